@@ -27,33 +27,33 @@ add_library(warnings INTERFACE)
 target_compile_options(warnings INTERFACE -Wall -Wextra -Werror -Wno-missing-field-initializers)
 
 # What needs no server. Built without the server's headers, so that the compiler enforces it.
-file(GLOB PLAIN_TRANSPORT CONFIGURE_DEPENDS src/transport/*.cpp)
+file(GLOB PLAIN_TRANSPORT CONFIGURE_DEPENDS src/transport/*.cpp src/transport/amqp/*.cpp)
 set(PLAIN_SOURCES
     ${PLAIN_TRANSPORT}
-    src/capture/trace_context.cpp
+    src/capture/write/trace_context.cpp
     src/log/event_id.cpp
     src/log/position.cpp
     src/log/settled_times.cpp
-    src/relay/batches.cpp
-    src/relay/claims.cpp
-    src/relay/child_process.cpp
-    src/relay/command_output.cpp
-    src/relay/credentials_text.cpp
-    src/relay/cloud_event.cpp
-    src/relay/envelope.cpp
-    src/relay/event_template.cpp
-    src/relay/filter.cpp
-    src/relay/header_object.cpp
-    src/relay/json_text.cpp
-    src/relay/message.cpp
-    src/relay/option_grammar.cpp
-    src/relay/options.cpp
-    src/relay/ordering_key.cpp
-    src/relay/parking.cpp
-    src/relay/parking_schedule.cpp
-    src/relay/queue_options.cpp
-    src/relay/recent_reads.cpp
-    src/relay/server_options.cpp
+    src/relay/flow/batches.cpp
+    src/relay/flow/claims.cpp
+    src/base/child_process.cpp
+    src/base/command_output.cpp
+    src/destination/credentials_text.cpp
+    src/relay/message/cloud_event.cpp
+    src/relay/message/envelope.cpp
+    src/relay/message/event_template.cpp
+    src/relay/message/filter.cpp
+    src/relay/message/header_object.cpp
+    src/base/json_text.cpp
+    src/relay/message/message.cpp
+    src/base/option_grammar.cpp
+    src/relay/message/options.cpp
+    src/relay/message/ordering_key.cpp
+    src/relay/flow/parking.cpp
+    src/relay/flow/parking_schedule.cpp
+    src/destination/queue_options.cpp
+    src/relay/flow/recent_reads.cpp
+    src/destination/server_options.cpp
     src/stats/openmetrics.cpp)
 add_library(plain STATIC ${PLAIN_SOURCES})
 target_include_directories(plain PUBLIC src)
@@ -86,7 +86,7 @@ endforeach()
 if(BUILD_MODULE)
     execute_process(COMMAND ${PG_CONFIG} --includedir-server
         OUTPUT_VARIABLE PG_INCLUDE OUTPUT_STRIP_TRAILING_WHITESPACE COMMAND_ERROR_IS_FATAL ANY)
-    file(GLOB MODULE_SOURCES CONFIGURE_DEPENDS src/*.cpp src/*/*.cpp)
+    file(GLOB MODULE_SOURCES CONFIGURE_DEPENDS src/*.cpp src/*/*.cpp src/*/*/*.cpp)
     add_library(outbox_relay MODULE ${MODULE_SOURCES})
     set_target_properties(outbox_relay PROPERTIES PREFIX "" CXX_VISIBILITY_PRESET hidden)
     target_include_directories(outbox_relay PRIVATE src)

@@ -1,8 +1,8 @@
 // What the bench's bare clients share: a connection made by librabbitmq's own calls, and errors as exceptions.
 #pragma once
 
-#include "transport/amqp_url.hpp"
-#include "transport/rabbitmq_c.hpp"
+#include "transport/amqp/amqp_url.hpp"
+#include "transport/amqp/rabbitmq_c.hpp"
 
 #include <chrono>
 #include <cstdint>

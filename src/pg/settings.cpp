@@ -58,7 +58,7 @@ int clock_offset;
 
 namespace {
 
-// Their values are those of relay/policies.hpp.
+// Their values are those of relay/message/policies.hpp.
 const config_enum_entry orderings[] = {{"strict", 0, false}, {"pipelined", 1, false}, {nullptr, 0, false}};
 const config_enum_entry unroutable_choices[] = {{"park", 0, false}, {"discard", 1, false}, {nullptr, 0, false}};
 const config_enum_entry dead_choices[] = {{"release", 0, false}, {"block", 1, false}, {nullptr, 0, false}};

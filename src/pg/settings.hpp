@@ -53,7 +53,7 @@ extern int progress_interval;   // milliseconds
 extern int max_attempts;        // refusals of one event
 extern int max_parked;          // events
 extern int unroutable_ttl;      // seconds
-extern int ordering;            // these three: a value of the enumeration of that name in relay/policies.hpp
+extern int ordering;            // these three: a value of the enumeration of that name in relay/message/policies.hpp
 extern int on_unroutable;
 extern int on_dead;
 extern int log_format;      // a value of relay::LogFormat

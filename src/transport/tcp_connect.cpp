@@ -1,7 +1,7 @@
 #include "transport/tcp_connect.hpp"
 
 #include "transport/addresses.hpp"
-#include "transport/descriptor.hpp"
+#include "base/descriptor.hpp"
 #include "transport/error.hpp"
 #include "transport/waiting_socket.hpp"
 

@@ -1,6 +1,6 @@
 // libFuzzer: write_json_string() against a writer that looks at one byte at a time, in buffers of every size, each of
 // which ends where AddressSanitizer watches. The server's growing buffer is made of malloc here.
-#include "capture/json_string.hpp"
+#include "capture/json/json_string.hpp"
 
 #include <cstdio>
 #include <cstdlib>

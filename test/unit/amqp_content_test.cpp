@@ -1,4 +1,4 @@
-#include "transport/amqp_content.hpp"
+#include "transport/amqp/amqp_content.hpp"
 
 #include <gtest/gtest.h>
 

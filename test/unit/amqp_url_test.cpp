@@ -1,4 +1,4 @@
-#include "transport/amqp_url.hpp"
+#include "transport/amqp/amqp_url.hpp"
 
 #include <gtest/gtest.h>
 

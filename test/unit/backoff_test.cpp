@@ -1,4 +1,4 @@
-#include "relay/backoff.hpp"
+#include "base/backoff.hpp"
 
 #include <gtest/gtest.h>
 

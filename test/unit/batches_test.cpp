@@ -1,4 +1,4 @@
-#include "relay/batches.hpp"
+#include "relay/flow/batches.hpp"
 
 #include <gtest/gtest.h>
 

@@ -2,7 +2,7 @@
 // them everything that Claims says of itself is what the model says.
 //
 // The seeds are fixed, but for one that is new in each run and printed; SEED=n in the environment repeats that one.
-#include "relay/claims.hpp"
+#include "relay/flow/claims.hpp"
 
 #include <gtest/gtest.h>
 

@@ -1,4 +1,4 @@
-#include "relay/claims.hpp"
+#include "relay/flow/claims.hpp"
 
 #include <gtest/gtest.h>
 

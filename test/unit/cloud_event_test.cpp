@@ -1,4 +1,4 @@
-#include "relay/cloud_event.hpp"
+#include "relay/message/cloud_event.hpp"
 
 #include "sample_event.hpp"
 

@@ -1,6 +1,6 @@
-#include "relay/command_output.hpp"
-#include "relay/credentials_text.hpp"
-#include "relay/option_error.hpp"
+#include "base/command_output.hpp"
+#include "destination/credentials_text.hpp"
+#include "base/option_error.hpp"
 
 #include <gtest/gtest.h>
 

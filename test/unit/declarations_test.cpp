@@ -1,6 +1,6 @@
 #include "publisher_fixture.hpp"
 
-#include "transport/declarations.hpp"
+#include "transport/amqp/declarations.hpp"
 #include "transport/waiting_socket.hpp"
 
 #include <csignal>

@@ -1,4 +1,4 @@
-#include "relay/depth_gate.hpp"
+#include "relay/flow/depth_gate.hpp"
 
 #include <gtest/gtest.h>
 

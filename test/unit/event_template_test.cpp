@@ -1,6 +1,6 @@
-#include "relay/event_template.hpp"
+#include "relay/message/event_template.hpp"
 
-#include "relay/option_error.hpp"
+#include "base/option_error.hpp"
 #include "sample_event.hpp"
 
 #include <gtest/gtest.h>

@@ -1,6 +1,6 @@
-#include "relay/filter.hpp"
+#include "relay/message/filter.hpp"
 
-#include "relay/option_error.hpp"
+#include "base/option_error.hpp"
 #include "sample_event.hpp"
 
 #include <gtest/gtest.h>

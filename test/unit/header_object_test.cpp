@@ -1,4 +1,4 @@
-#include "relay/header_object.hpp"
+#include "relay/message/header_object.hpp"
 
 #include <gtest/gtest.h>
 

@@ -1,4 +1,4 @@
-#include "transport/in_flight.hpp"
+#include "transport/amqp/in_flight.hpp"
 
 #include <gtest/gtest.h>
 

@@ -1,7 +1,7 @@
 #include "publisher_fixture.hpp"
 
-#include "relay/lost_leases.hpp"
-#include "transport/lease.hpp"
+#include "transport/amqp/lost_leases.hpp"
+#include "transport/amqp/lease.hpp"
 
 #include <optional>
 

@@ -1,4 +1,4 @@
-#include "relay/message.hpp"
+#include "relay/message/message.hpp"
 
 #include "log/header_names.hpp"
 #include "sample_event.hpp"

@@ -1,4 +1,4 @@
-#include "relay/options.hpp"
+#include "relay/message/options.hpp"
 
 #include <gtest/gtest.h>
 

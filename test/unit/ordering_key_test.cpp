@@ -1,4 +1,4 @@
-#include "relay/ordering_key.hpp"
+#include "relay/message/ordering_key.hpp"
 
 #include "sample_event.hpp"
 

@@ -1,4 +1,4 @@
-#include "relay/pace.hpp"
+#include "relay/flow/pace.hpp"
 
 #include <gtest/gtest.h>
 

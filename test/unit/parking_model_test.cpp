@@ -3,7 +3,7 @@
 // restart from the table now and then must go on as if nothing had happened.
 //
 // The seeds are fixed, but for one that is new in each run and printed; SEED=n in the environment repeats that one.
-#include "relay/parking.hpp"
+#include "relay/flow/parking.hpp"
 
 #include <gtest/gtest.h>
 

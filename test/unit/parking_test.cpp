@@ -1,4 +1,4 @@
-#include "relay/parking.hpp"
+#include "relay/flow/parking.hpp"
 
 #include <gtest/gtest.h>
 

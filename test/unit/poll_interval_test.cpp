@@ -1,4 +1,4 @@
-#include "relay/poll_interval.hpp"
+#include "relay/flow/poll_interval.hpp"
 
 #include <gtest/gtest.h>
 

@@ -2,7 +2,7 @@
 #pragma once
 
 #include "fake_broker.hpp"
-#include "transport/amqp_publisher.hpp"
+#include "transport/amqp/amqp_publisher.hpp"
 
 #include <gtest/gtest.h>
 

@@ -1,4 +1,4 @@
-#include "relay/queue_options.hpp"
+#include "destination/queue_options.hpp"
 
 #include <gtest/gtest.h>
 

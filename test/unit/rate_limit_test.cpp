@@ -1,4 +1,4 @@
-#include "relay/rate_limit.hpp"
+#include "relay/flow/rate_limit.hpp"
 
 #include <gtest/gtest.h>
 

@@ -1,4 +1,4 @@
-#include "relay/recent_reads.hpp"
+#include "relay/flow/recent_reads.hpp"
 
 #include <gtest/gtest.h>
 

@@ -1,4 +1,4 @@
-#include "transport/send_room.hpp"
+#include "transport/amqp/send_room.hpp"
 
 #include <gtest/gtest.h>
 

@@ -1,4 +1,4 @@
-#include "relay/server_options.hpp"
+#include "destination/server_options.hpp"
 
 #include <gtest/gtest.h>
 

@@ -1,4 +1,4 @@
-#include "capture/trace_context.hpp"
+#include "capture/write/trace_context.hpp"
 
 #include <gtest/gtest.h>
 

@@ -1,0 +1,90 @@
+#include "capture/plan/tracked_table.hpp"
+
+#include "capture/rule/target.hpp"
+#include "capture/plan/trigger_rule.hpp"
+#include "pg/compat.hpp"
+#include "pg/extension.hpp"
+
+extern "C" {
+#include "access/htup_details.h"
+#include "catalog/pg_trigger.h"
+#include "catalog/pg_type.h"
+#include "commands/trigger.h"
+#include "executor/executor.h"
+#include "executor/spi.h"
+#include "utils/datum.h"
+}
+
+namespace outbox::capture {
+
+namespace {
+
+const Trigger *find_row_trigger(Relation table)
+{
+    const Oid capture = pg::function_oid("capture");
+    // A copy: the relation cache's own may go when others are opened.
+    const TriggerDesc *triggers = CopyTriggerDesc(table->trigdesc);
+    for (int i = 0; triggers != nullptr && i < triggers->numtriggers; i++)
+        if (triggers->triggers[i].tgfoid == capture && TRIGGER_FOR_ROW(triggers->triggers[i].tgtype))
+            return &triggers->triggers[i];
+    return nullptr;
+}
+
+} // namespace
+
+Relation open_tracked(Oid table_oid)
+{
+    Relation table = open_target(table_oid);
+    if (!pg::compat::owns_table(table_oid, GetUserId()))
+        ereport(ERROR, errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
+                errmsg("must be owner of table \"%s\"", RelationGetRelationName(table)),
+                errhint("Events are made with the owner's privileges: call the function as the owner."));
+    return table;
+}
+
+CapturePlan *plan_of_table(Relation table)
+{
+    const Trigger *trigger = find_row_trigger(table);
+    if (trigger == nullptr)
+        ereport(ERROR, errcode(ERRCODE_UNDEFINED_OBJECT),
+                errmsg("table \"%s\" is not tracked", RelationGetRelationName(table)),
+                errhint("Track it with outbox.track(); the view outbox.rules lists the tracked tables."));
+    Rule rule = parse_trigger_rule(*trigger);
+    return compile_trigger_rule(&rule, *trigger, table);
+}
+
+Datum row_of_json(Relation table, Datum base, bool no_base, Datum json)
+{
+    MemoryContext caller = CurrentMemoryContext;
+    Oid types[] = {table->rd_rel->reltype, JSONBOID};
+    Datum values[] = {base, json};
+    const char nulls[] = {no_base ? 'n' : ' ', ' '};
+
+    SPI_connect();
+    if (SPI_execute_with_args("SELECT pg_catalog.jsonb_populate_record($1, $2)", 2, types, values, nulls, true, 1) !=
+            SPI_OK_SELECT ||
+        SPI_processed != 1)
+        elog(ERROR, "could not make a row of JSON");
+    bool is_null = false;
+    const Datum row = SPI_getbinval(SPI_tuptable->vals[0], SPI_tuptable->tupdesc, 1, &is_null);
+    MemoryContext spi = MemoryContextSwitchTo(caller);
+    const Datum copy = datumCopy(row, false, -1);
+    MemoryContextSwitchTo(spi);
+    SPI_finish();
+    return copy;
+}
+
+TupleTableSlot *slot_of_row(Relation table, Datum row)
+{
+    HeapTupleHeader header = DatumGetHeapTupleHeader(row);
+    HeapTupleData tuple{};
+    tuple.t_len = HeapTupleHeaderGetDatumLength(header);
+    ItemPointerSetInvalid(&tuple.t_self);
+    tuple.t_tableOid = RelationGetRelid(table);
+    tuple.t_data = header;
+    TupleTableSlot *slot =
+        MakeSingleTupleTableSlot(CreateTupleDescCopyConstr(RelationGetDescr(table)), &TTSOpsHeapTuple);
+    return ExecStoreHeapTuple(heap_copytuple(&tuple), slot, false);
+}
+
+} // namespace outbox::capture

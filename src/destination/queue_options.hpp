@@ -1,0 +1,24 @@
+// What outbox.declare_queue() declares: a queue bound to a relay's exchange, and with it one for the messages that its
+// consumers reject or leave for too long. Plain C++.
+//
+//   NAME        bound to the relay's exchange; expired and rejected messages go to
+//   NAME.dlx    a fanout exchange, and from there to
+//   NAME.dlq    where they are kept for longer
+#pragma once
+
+#include "relay/message/options.hpp"
+#include "transport/amqp/declarations.hpp"
+
+#include <string>
+#include <vector>
+
+namespace outbox::relay {
+
+// Throws OptionError.
+transport::Declarations declare_options(const std::string &queue, const RelayOptions &relay,
+                                        const std::vector<Option> &options);
+
+// The queues as a JSON object, each under its name with its exchange, binding keys and arguments.
+std::string json_of(const transport::Declarations &declarations);
+
+} // namespace outbox::relay

@@ -1,0 +1,21 @@
+// Where a relay publishes: the broker of the foreign server that its options name, or else of outbox_relay.amqp_url.
+#pragma once
+
+#include "destination/credentials.hpp"
+#include "relay/message/options.hpp"
+#include "transport/amqp/target.hpp"
+
+#include <optional>
+
+namespace outbox::relay {
+
+struct RelayBroker {
+    transport::Target target;      // without a lease
+    CredentialsSource credentials; // for the default broker: others have theirs in a user mapping
+};
+
+// As options, settings, servers and user mappings are now; nullopt: no broker is set. Inside a transaction. Throws
+// OptionError, transport::UrlError, pg::Error.
+std::optional<RelayBroker> load_broker(const RelayOptions &options);
+
+} // namespace outbox::relay

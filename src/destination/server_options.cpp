@@ -1,0 +1,131 @@
+#include "destination/server_options.hpp"
+
+#include "transport/amqp/amqp_url.hpp"
+
+#include <array>
+#include <string>
+#include <string_view>
+
+namespace outbox::relay {
+
+namespace {
+
+constexpr std::array<std::string_view, 2> switch_names{"off", "on"};
+constexpr std::array<std::string_view, 3> verify_names{"full", "ca", "off"}; // in the order of transport::Tls::Verify
+
+struct Server {
+    ServerOptions options;
+    std::string hosts;
+    int port = 0;           // 0: the protocol's own
+    std::string tls_option; // one that was given; empty: none
+};
+
+void set_host(Server &server, const Option &option)
+{
+    server.hosts = option.text;
+}
+
+void set_port(Server &server, const Option &option)
+{
+    server.port = whole_number(option, "", 1, 65535);
+}
+
+void set_vhost(Server &server, const Option &option)
+{
+    check_length(option, option.text);
+    server.options.url.vhost = option.text;
+}
+
+void set_tls(Server &server, const Option &option)
+{
+    server.options.url.tls = choice<int>(option, switch_names) == 1;
+}
+
+void set_tls_ca_file(Server &server, const Option &option)
+{
+    server.options.tls.ca_file = option.text;
+    server.tls_option = option.key;
+}
+
+void set_tls_cert_file(Server &server, const Option &option)
+{
+    server.options.tls.cert_file = option.text;
+    server.tls_option = option.key;
+}
+
+void set_tls_key_file(Server &server, const Option &option)
+{
+    server.options.tls.key_file = option.text;
+    server.tls_option = option.key;
+}
+
+void set_tls_verify(Server &server, const Option &option)
+{
+    server.options.tls.verify = choice<transport::Tls::Verify>(option, verify_names);
+    server.tls_option = option.key;
+}
+
+constexpr KnownOption<Server> server_options[] = {
+    {"host", "string", set_host},
+    {"port", "string", set_port},
+    {"tls", "string", set_tls},
+    {"tls_ca_file", "string", set_tls_ca_file},
+    {"tls_cert_file", "string", set_tls_cert_file},
+    {"tls_key_file", "string", set_tls_key_file},
+    {"tls_verify", "string", set_tls_verify},
+    {"vhost", "string", set_vhost},
+};
+
+void set_user(Credentials &credentials, const Option &option)
+{
+    credentials.user = option.text;
+}
+
+void set_password(Credentials &credentials, const Option &option)
+{
+    credentials.password = option.text;
+}
+
+constexpr KnownOption<Credentials> mapping_options[] = {
+    {"password", "string", set_password},
+    {"user", "string", set_user},
+};
+
+std::vector<transport::Endpoint> endpoints_of(const Server &server)
+{
+    const int port = server.port != 0         ? server.port
+                     : server.options.url.tls ? transport::tls_port
+                                              : transport::plain_port;
+    try {
+        return transport::parse_endpoints(server.hosts, static_cast<std::uint16_t>(port));
+    } catch (const transport::UrlError &) {
+        throw OptionError("invalid value for option \"host\": \"" + server.hosts + "\"",
+                          "Use names or addresses with a comma between them, each with or without a port of its own: "
+                          "mq1,mq2:5673,[::1].");
+    }
+}
+
+} // namespace
+
+ServerOptions parse_server_options(const std::vector<Option> &options, const transport::Tls &tls)
+{
+    Server server{.options = {.url = {}, .tls = tls}};
+    set_options(server_options, options, server);
+    if (server.hosts.empty())
+        throw OptionError("option \"host\" is needed", "It says where the broker listens: host 'mq1,mq2'.");
+    if (!server.options.url.tls && !server.tls_option.empty())
+        throw OptionError("option \"" + server.tls_option + "\" is of no use without TLS", "Add the option tls 'on'.");
+    server.options.url.endpoints = endpoints_of(server);
+    return server.options;
+}
+
+Credentials parse_mapping_options(const std::vector<Option> &options)
+{
+    Credentials credentials;
+    set_options(mapping_options, options, credentials);
+    if (credentials.user.empty() || credentials.password.empty())
+        throw OptionError("options \"user\" and \"password\" are needed", "They log in to the broker.");
+    return credentials;
+}
+
+} // namespace outbox::relay

@@ -1,0 +1,23 @@
+// What CREATE SERVER and CREATE USER MAPPING say of a broker, for the foreign data wrapper outbox_relay. Plain C++.
+#pragma once
+
+#include "destination/credentials_text.hpp"
+#include "base/option_grammar.hpp"
+#include "transport/amqp/target.hpp"
+
+#include <vector>
+
+namespace outbox::relay {
+
+struct ServerOptions {
+    transport::AmqpUrl url; // user and password are those of a user mapping
+    transport::Tls tls;
+};
+
+// tls: what holds where the server says nothing. Throws OptionError.
+ServerOptions parse_server_options(const std::vector<Option> &options, const transport::Tls &tls);
+
+// Throws OptionError, which quotes no value.
+Credentials parse_mapping_options(const std::vector<Option> &options);
+
+} // namespace outbox::relay

@@ -1,0 +1,105 @@
+// outbox.declare_queue(): the session that calls it connects to the relay's broker itself, as the relay would.
+#include "pg/encoding.hpp"
+#include "pg/extension.hpp"
+#include "pg/query.hpp"
+#include "destination/cancel_watch.hpp"
+#include "pg/option_sql.hpp"
+#include "relay/store/parked_table.hpp"
+#include "destination/queue_options.hpp"
+#include "destination/relay_broker.hpp"
+#include "relay/api/relay_change.hpp"
+#include "relay/store/relay_table.hpp"
+
+extern "C" {
+#include "mb/pg_wchar.h"
+#include "utils/fmgrprotos.h"
+}
+
+OUTBOX_SQL_FUNCTION(outbox_declare_queue)
+
+namespace outbox::relay {
+
+namespace {
+
+constexpr std::uint16_t access_refused = 403;
+constexpr std::uint16_t not_found = 404;
+constexpr std::uint16_t precondition_failed = 406;
+
+pg::Error refused(const transport::Error &error)
+{
+    const std::string words = in_database(error.what());
+    switch (error.reply_code()) {
+    case access_refused:
+        return {words, ERRCODE_INSUFFICIENT_PRIVILEGE,
+                "The relay's user needs the broker's permissions to configure, write and read queues and exchanges of "
+                "these names."};
+    case not_found:
+        return {words, ERRCODE_UNDEFINED_OBJECT, "Declare it, or let the relay do so (option \"declare\")."};
+    case precondition_failed:
+        return {words, ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
+                "It exists with other arguments, which a broker does not change: ask for those, or delete it first."};
+    default:
+        return {words, ERRCODE_CONNECTION_FAILURE};
+    }
+}
+
+// Asks the first of the hosts that answers.
+void declare(RelayBroker broker, const transport::Declarations &declarations)
+{
+    transport::Target &target = broker.target;
+    read_credentials(broker.credentials, std::chrono::steady_clock::now() + target.connect_timeout, &target.url);
+    const CancelWatch watch;
+    std::string problem;
+    static std::size_t address = 0; // of a host that has several: another one the next time, if this one fails
+    for (transport::Endpoint &endpoint : target.url.endpoints) {
+        endpoint.first_address = address;
+        try {
+            return transport::declare(target, endpoint, declarations);
+        } catch (const transport::Error &error) {
+            if (error.reply_code() != 0)
+                throw refused(error);
+            problem = error.what();
+        }
+        pg::call([] { CHECK_FOR_INTERRUPTS(); }); // a cancel comes as an error of the connection
+    }
+    ++address;
+    throw pg::Error(in_database(problem), ERRCODE_CONNECTION_FAILURE);
+}
+
+std::string declare_queue(const std::string &relay, const std::string &queue, const std::string &options)
+{
+    require_object(options);
+    if (relay == default_relay)
+        ensure_default_relay();
+    const RelayOptions of_relay = parse_options(load_options(find_relay(relay)));
+    const transport::Declarations declarations = declare_options(
+        pg::utf8(queue), of_relay, options_of("SELECT jsonb_strip_nulls($1::jsonb) AS options", options));
+    std::optional<RelayBroker> broker = load_broker(of_relay);
+    if (!broker)
+        throw pg::Error("no broker is set", ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
+                        "Set outbox_relay.amqp_url and reload, or give the relay a server.");
+    broker->target.connection_name = "outbox_relay " + pg::utf8(relay);
+    declare(std::move(*broker), declarations);
+    return json_of(declarations);
+}
+
+} // namespace
+
+} // namespace outbox::relay
+
+Datum outbox_declare_queue(PG_FUNCTION_ARGS)
+{
+    using namespace outbox;
+    pg::require_preload();
+    pg::require_arguments(fcinfo, {"relay", "queue", "options"});
+    return pg::entry([&] {
+        const std::string declared = relay::with_sql_errors([&] {
+            return relay::declare_queue(pg::text_argument(fcinfo, 0), pg::text_argument(fcinfo, 1),
+                                        pg::jsonb_argument(fcinfo, 2));
+        });
+        return pg::call([&] {
+            const char *text = pg_any_to_server(declared.c_str(), static_cast<int>(declared.size()), PG_UTF8);
+            return DirectFunctionCall1(jsonb_in, CStringGetDatum(text));
+        });
+    });
+}

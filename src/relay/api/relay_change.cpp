@@ -1,0 +1,157 @@
+#include "relay/api/relay_change.hpp"
+
+#include "worker/commit_actions.hpp"
+#include "destination/foreign_server.hpp"
+#include "relay/store/installation.hpp"
+#include "supervisor/lane_keeping.hpp"
+#include "pg/option_sql.hpp"
+#include "relay/store/parked_table.hpp"
+#include "relay/store/relay_start.hpp"
+#include "relay/store/relay_table.hpp"
+
+namespace outbox::relay {
+
+namespace {
+
+constexpr std::size_t max_name = 63; // bytes: it becomes part of the names of workers and connections
+
+// The only or the first row that the query finds for the name.
+int find_relay_by(const std::string &query, const std::string &name)
+{
+    const auto rows = pg::query(query, {name});
+    if (rows.empty())
+        throw pg::Error("relay \"" + name + "\" does not exist", ERRCODE_UNDEFINED_OBJECT,
+                        "outbox.relay lists the relays.");
+    return std::stoi(*rows.front().front());
+}
+
+// json: an object without nulls. Before it is stored: what is, everybody reads.
+RelayOptions require_valid_options(const std::string &json)
+{
+    RelayOptions options =
+        with_sql_errors([&] { return parse_options(options_of("SELECT $1::jsonb AS options", json)); });
+    if (!options.server.empty())
+        require_server(options.server);
+    return options;
+}
+
+void require_new_name(const std::string &name)
+{
+    if (name.empty() || name.size() > max_name)
+        throw pg::Error("invalid name of a relay: \"" + name + "\"", ERRCODE_INVALID_NAME,
+                        "A name has 1 to " + std::to_string(max_name) + " bytes.");
+    if (!pg::query("SELECT 1 FROM outbox.relay WHERE name = $1", {name}).empty())
+        throw pg::Error("relay \"" + name + "\" already exists", ERRCODE_DUPLICATE_OBJECT,
+                        "outbox.alter_relay changes its options.");
+}
+
+} // namespace
+
+void require_object(const std::string &options)
+{
+    if (pg::query("SELECT 1 WHERE jsonb_typeof($1::jsonb) = 'object'", {options}).empty())
+        throw pg::Error("options must be a JSON object", ERRCODE_INVALID_PARAMETER_VALUE,
+                        "For example: '{\"name\": \"value\"}'.");
+}
+
+int find_relay(const std::string &name)
+{
+    return find_relay_by("SELECT relay_id FROM outbox.relay WHERE name = $1"
+                         " UNION SELECT 1 WHERE $1 = 'default' AND NOT EXISTS (SELECT FROM outbox.dropped_default)"
+                         " ORDER BY relay_id DESC",
+                         name);
+}
+
+int lock_relay(const std::string &name)
+{
+    if (name == default_relay)
+        ensure_default_relay();
+    return find_relay_by("SELECT relay_id FROM outbox.relay WHERE name = $1 FOR UPDATE", name);
+}
+
+int lock_relay_and_parked(const std::string &name)
+{
+    const int relay_id = lock_relay(name);
+    lock_parked_against_lanes(relay_id);
+    return relay_id;
+}
+
+std::string create_relay(const std::string &name, const std::string &options)
+{
+    require_object(options);
+    // It begins with the first event: from now on, or it would wait for somebody who does not come.
+    if (name != default_relay)
+        ensure_default_relay();
+    require_new_name(name);
+    std::string kept = *pg::query("SELECT jsonb_strip_nulls($1::jsonb - 'start')", {options}).front().front();
+    const int lanes = require_valid_options(kept).lanes;
+    const auto rows = pg::query("INSERT INTO outbox.relay (name, options, lanes, log_id)"
+                                " VALUES ($1, $2::jsonb, $3::smallint, $4::uuid) RETURNING relay_id",
+                                {name, kept, std::to_string(lanes), own_the_log()});
+    const int relay_id = std::stoi(*rows.front().front());
+    record_start(relay_id, lanes, options);
+    announce_relay_change_at_commit();
+    return kept;
+}
+
+std::string alter_relay(const std::string &name, const std::string &changes)
+{
+    require_object(changes);
+    if (!pg::query("SELECT 1 WHERE $1::jsonb ? 'start'", {changes}).empty())
+        throw pg::Error("option \"start\" cannot be changed", ERRCODE_INVALID_PARAMETER_VALUE,
+                        "It says where a new relay begins: give it to outbox.create_relay.");
+    const std::string relay_id = std::to_string(lock_relay(name));
+    std::string options = *pg::query("SELECT jsonb_strip_nulls(options || $2::jsonb) FROM outbox.relay"
+                                     " WHERE relay_id = $1::int",
+                                     {relay_id, changes})
+                               .front()
+                               .front();
+    require_valid_options(options);
+    pg::query("UPDATE outbox.relay SET options = $2::jsonb WHERE relay_id = $1::int", {relay_id, options});
+    announce_relay_change_at_commit();
+    return options;
+}
+
+void drop_relay(const std::string &name)
+{
+    const int relay_id = lock_relay_and_parked(name);
+    // What was skipped before the relay came to it goes with the rest of the log that it has not settled.
+    const auto parked =
+        pg::query("SELECT count(*) FROM outbox.parked AS p WHERE relay_id = $1::int AND NOT " OUTBOX_AWAITED,
+                  {std::to_string(relay_id)});
+    if (parked.front().front() != "0")
+        throw pg::Error("relay \"" + name + "\" has " + *parked.front().front() + " events that are parked or dead",
+                        ERRCODE_OBJECT_IN_USE,
+                        "outbox.parked lists them: let them out with outbox.redrive, or give them up with "
+                        "outbox.discard.");
+    pg::query("DELETE FROM outbox.parked WHERE relay_id = $1::int", {std::to_string(relay_id)});
+    pg::query("DELETE FROM outbox.progress WHERE relay_id = $1::int", {std::to_string(relay_id)});
+    pg::query("DELETE FROM outbox.relay WHERE relay_id = $1::int", {std::to_string(relay_id)});
+    if (name == default_relay)
+        pg::query("INSERT INTO outbox.dropped_default DEFAULT VALUES");
+    announce_relay_change_at_commit();
+}
+
+void pause_relay(const std::string &name, const pg::Value &reason)
+{
+    pg::query("UPDATE outbox.relay SET paused_at = clock_timestamp(), paused_by = session_user, pause_reason = $2,"
+              "       resumed_at = NULL, resumed_by = NULL"
+              " WHERE relay_id = $1::int",
+              {std::to_string(lock_relay(name)), reason});
+    announce_relay_change_at_commit();
+}
+
+void resume_relay(const std::string &name)
+{
+    const int relay_id = lock_relay(name);
+    pg::query("UPDATE outbox.relay SET resumed_at = clock_timestamp(), resumed_by = session_user,"
+              "       lanes_change = CASE log_id WHEN $2::uuid THEN lanes_change END,"
+              "       start = CASE log_id WHEN $2::uuid THEN start END, log_id = $2::uuid"
+              " WHERE relay_id = $1::int",
+              {std::to_string(relay_id), own_the_log()});
+    if (const auto relay = load_relay(relay_id))
+        forget_crashes_of(*relay); // the keeper may not have seen the pause
+    announce_relay_change_at_commit();
+}
+
+} // namespace outbox::relay

@@ -1,0 +1,210 @@
+// outbox.trace(): where one event is, for each relay, and what it waits for there. The answer puts together what the
+// views show apart: the event's state and its row in outbox.parked, its relay, and what the lane shows of itself.
+#include "log/event_id.hpp"
+#include "log/open_writer.hpp"
+#include "pg/compat.hpp"
+#include "pg/extension.hpp"
+#include "pg/query.hpp"
+#include "pg/settings.hpp"
+#include "relay/store/relay_table.hpp"
+#include "stats/lane_stats.hpp"
+
+extern "C" {
+#include "utils/fmgrprotos.h"
+#include "utils/uuid.h"
+}
+
+OUTBOX_SQL_FUNCTION(outbox_trace)
+
+namespace outbox::relay {
+
+namespace {
+
+// A row of the answer, its values as texts. `detail` says what the state waits on.
+struct Trace {
+    pg::Value relay, lane, state, since, detail, attempts, next_attempt_at, last_error, claimed_at, processed_at;
+};
+
+void put(FunctionCallInfo fcinfo, const Trace &trace)
+{
+    pg::store_row(fcinfo, {trace.relay, trace.lane, trace.state, trace.since, trace.detail, trace.attempts,
+                           trace.next_attempt_at, trace.last_error, trace.claimed_at, trace.processed_at});
+}
+
+std::optional<std::string> id_of(const pg_uuid_t &event_id, const std::string &text)
+{
+    const auto emitted = pg::query("SELECT id FROM outbox.emitted WHERE event_id = $1::uuid"
+                                   " UNION ALL SELECT id FROM outbox.parked WHERE event_id = $1::uuid LIMIT 1",
+                                   {text});
+    if (!emitted.empty())
+        return emitted.front().front();
+    log::Uuid uuid;
+    std::copy(std::begin(event_id.data), std::end(event_id.data), uuid.begin());
+    return uuid[6] >> 4 == 7 ? std::optional(std::to_string(log::id_of(uuid).value)) : std::nullopt;
+}
+
+// The event as the log has it, or a relay that has parked it. $1: its id.
+#define EVENT                                                                                                          \
+    "(SELECT id, xid, event_id, event_type, entity_type, entity_id, ordering_key, initiator_type, created_at"          \
+    "   FROM outbox.event WHERE id = $1::bigint"                                                                       \
+    " UNION ALL"                                                                                                       \
+    " SELECT id, xid, event_id, event_type, entity_type, entity_id, ordering_key, initiator_type, created_at"          \
+    "   FROM outbox.parked WHERE id = $1::bigint LIMIT 1) AS e"
+
+// What its relay knows of the event. $2: relay.
+constexpr const char *standing =
+    "SELECT l.lane, coalesce(p.state, s.state), p.reason, p.routing_key, p.attempts, p.next_attempt_at, p.last_error,"
+    "       t.claimed_at, t.processed_at, coalesce(p.since, t.processed_at, t.claimed_at,"
+    "                                              CASE s.state WHEN 'unclaimed' THEN e.created_at END),"
+    "       (SELECT min(h.id) FROM outbox.parked AS h"
+    "         WHERE h.relay_id = p.relay_id AND h.key_hash = p.key_hash AND h.id < p.id"
+    "           AND (h.state = 'parked' OR h.blocking))"
+    "  FROM " EVENT "  LEFT JOIN outbox.parked AS p ON p.relay_id = $2::integer AND p.id = e.id"
+    " CROSS JOIN LATERAL (SELECT outbox.lane_of($2::integer, e.id, e.event_type, e.entity_type, e.entity_id,"
+    "                                           e.ordering_key, e.initiator_type) AS lane) AS l"
+    " CROSS JOIN LATERAL (SELECT outbox.state_of($2::integer, l.lane, e.id, e.xid) AS state) AS s"
+    " CROSS JOIN LATERAL (SELECT outbox.claimed_at($2::integer, l.lane, e.id, e.xid) AS claimed_at,"
+    "                            CASE WHEN p.id IS NULL THEN outbox.processed_at($2::integer, l.lane, e.id, e.xid) END"
+    "                                AS processed_at) AS t";
+
+// The last event before it of its key that the lane has claimed and not settled. $3: lane. Claims lie close together.
+constexpr const char *predecessor =
+    "SELECT b.id"
+    "  FROM " EVENT
+    " CROSS JOIN LATERAL (SELECT * FROM outbox.event WHERE id < e.id ORDER BY id DESC LIMIT 100000) AS b"
+    " WHERE b.entity_type IS NOT DISTINCT FROM e.entity_type"
+    "   AND coalesce(b.ordering_key, b.entity_id) = coalesce(e.ordering_key, e.entity_id)"
+    "   AND outbox.state_of($2::integer, $3::smallint, b.id, b.xid) = 'claimed'"
+    " ORDER BY b.id DESC LIMIT 1";
+
+std::string parked_detail(const pg::Row &row)
+{
+    if (row[1] == "dead")
+        return "a decision: outbox.redrive() or outbox.discard()";
+    if (row[10])
+        return "event " + *row[10] + ", which is before it in its key";
+    if (row[2] == "unroutable")
+        return "a queue that takes routing key \"" + row[3].value_or("") + "\"";
+    return row[2] == "refused" ? "its next attempt" : "its turn";
+}
+
+// Of a lane that does not relay: why not. Empty: it does.
+std::string lane_detail(const Relay &relay, int lane)
+{
+    if (!relay.at_home)
+        return "outbox.resume(): the relay came with a dump or a copied database";
+    if (relay.pause)
+        return "outbox.resume(): " + relay.pause->by + " has paused the relay" +
+               (relay.pause->reason.empty() ? "" : ": " + relay.pause->reason);
+    const stats::LaneStats shown = stats::shown_by(relay.relay_id, lane);
+    if (shown.state == stats::LaneState::idle || shown.state == stats::LaneState::relaying)
+        return {};
+    const std::string detail = shown.detail;
+    return std::string("its lane, which is ") + stats::name_of(shown.state) + (detail.empty() ? "" : ": ") + detail;
+}
+
+std::string waiting_detail(const std::string &id, const Relay &relay, const pg::Row &row)
+{
+    if (std::string detail = lane_detail(relay, std::stoi(*row[0])); !detail.empty())
+        return detail;
+    if (row[1] == "unclaimed")
+        return "its turn";
+    const auto before = pg::query(predecessor, {id, std::to_string(relay.relay_id), row[0]});
+    const Ordering ordering =
+        parse_options(load_options(relay.relay_id)).ordering.value_or(static_cast<Ordering>(pg::settings::ordering));
+    if (ordering == Ordering::pipelined || before.empty())
+        return "the broker's confirm";
+    return "event " + *before.front().front() + ", which is before it in its key";
+}
+
+Trace trace_for(const Relay &relay, const std::string &id)
+{
+    const auto rows = pg::query(standing, {id, std::to_string(relay.relay_id)});
+    if (rows.empty()) // since it was found
+        return {.relay = relay.name, .state = "gone", .detail = "it was parked, and has left a moment ago"};
+    const pg::Row &row = rows.front();
+    Trace trace{.relay = relay.name,
+                .lane = row[0],
+                .state = row[1],
+                .since = row[9],
+                .attempts = row[4],
+                .next_attempt_at = row[5],
+                .last_error = row[6],
+                .claimed_at = row[7],
+                .processed_at = row[8]};
+    if (!trace.state) {
+        trace.state = "left out";
+        trace.detail = row[0] ? "it was there before the relay began" : "the relay's filter does not let it through";
+    } else if (row[2]) {
+        trace.detail = parked_detail(row);
+    } else if (trace.state != "processed") {
+        trace.detail = waiting_detail(id, relay, row);
+    }
+    return trace;
+}
+
+// No relay has seen it, for nobody can.
+std::optional<Trace> trace_open(const std::string &id)
+{
+    const std::uint64_t xid = pg::call([&] { return U64FromFullTransactionId(log::open_writer({std::stoll(id)})); });
+    if (xid == 0)
+        return std::nullopt;
+    const auto rows =
+        pg::query("SELECT xact_start, format('the end of its transaction in process %s, which is %s', pid, state)"
+                  "  FROM pg_stat_activity WHERE backend_xid = xid($1::xid8)"
+                  " UNION ALL"
+                  " SELECT prepared, format('COMMIT PREPARED %L', gid) FROM pg_prepared_xacts"
+                  "  WHERE transaction = xid($1::xid8)",
+                  {std::to_string(xid)});
+    Trace trace{.state = "uncommitted", .detail = "the end of its transaction"};
+    if (!rows.empty()) {
+        trace.since = rows.front()[0];
+        trace.detail = rows.front()[1];
+    }
+    return trace;
+}
+
+// Neither in the log nor parked.
+Trace trace_absent(const std::optional<std::string> &id)
+{
+    if (id) {
+        if (const auto open = trace_open(*id))
+            return *open;
+        if (!pg::query("SELECT FROM outbox.slice WHERE highest_id >= $1::bigint LIMIT 1", {id}).empty())
+            return {.state = "gone", .detail = "the log does not go back that far, and no relay has it parked"};
+    }
+    return {.state = "unknown", .detail = "no transaction that has emitted it has committed"};
+}
+
+void trace(FunctionCallInfo fcinfo, const pg_uuid_t &event_id, const std::string &text)
+{
+    const auto id = id_of(event_id, text);
+    const auto found =
+        !id ? std::vector<pg::Row>{}
+            : pg::query("SELECT xid = pg_current_xact_id_if_assigned() FROM " EVENT " WHERE event_id = $2::uuid",
+                        {id, text});
+    if (found.empty())
+        return put(fcinfo, trace_absent(id));
+    if (found.front().front() == "t")
+        return put(fcinfo, {.state = "uncommitted", .detail = "the end of this transaction"});
+    std::vector<Relay> relays = load_relays();
+    if (awaits_default_relay())
+        relays.push_back({.relay_id = default_relay_id, .name = default_relay, .at_home = true});
+    for (const Relay &relay : relays)
+        put(fcinfo, trace_for(relay, *id));
+}
+
+} // namespace
+
+} // namespace outbox::relay
+
+Datum outbox_trace(PG_FUNCTION_ARGS)
+{
+    using namespace outbox;
+    pg::require_preload();
+    pg::compat::init_materialized_srf(fcinfo);
+    const pg_uuid_t *event_id = PG_GETARG_UUID_P(0);
+    const char *text = DatumGetCString(DirectFunctionCall1(uuid_out, UUIDPGetDatum(event_id)));
+    pg::entry([&] { relay::trace(fcinfo, *event_id, text); });
+    return Datum{0};
+}

@@ -1,0 +1,174 @@
+#include "relay/lane/lane_display.hpp"
+
+#include "pg/encoding.hpp"
+#include "pg/guard.hpp"
+#include "worker/worker.hpp"
+
+#include <cstdio>
+
+extern "C" {
+#include "mb/pg_wchar.h"
+#include "utils/timestamp.h"
+}
+
+namespace outbox::relay {
+
+namespace {
+
+constexpr std::chrono::minutes repeat_error_after{1};
+constexpr const char *without_lease = "publishes without a lease: the broker's user may not declare queues";
+constexpr std::chrono::seconds memory_interval{1};
+
+// Messages and routing keys are UTF-8, though the broker may cut its words within a character. In a database of another
+// encoding SQL could not show them: a character beyond ASCII becomes a question mark.
+std::string for_display(std::string text)
+{
+    pg::make_utf8(text.data());
+    if (GetDatabaseEncoding() == PG_UTF8)
+        return text;
+    std::erase_if(text, [](char c) { return (static_cast<unsigned char>(c) & 0xC0) == 0x80; });
+    for (char &c : text)
+        if (static_cast<unsigned char>(c) >= 0x80)
+            c = '?';
+    return text;
+}
+
+template <std::size_t N>
+void copy_text(char (&field)[N], const std::string &text)
+{
+    // Cut between two characters, or SQL could not show it.
+    const int length = pg_mbcliplen(text.c_str(), static_cast<int>(text.size()), N - 1);
+    std::memcpy(field, text.data(), static_cast<std::size_t>(length));
+    field[length] = '\0';
+}
+
+// Bytes of memory that are this process's own: resident and not shared.
+std::int64_t private_memory()
+{
+    const std::unique_ptr<std::FILE, int (*)(std::FILE *)> file(std::fopen("/proc/self/statm", "r"), &std::fclose);
+    long long resident = 0;
+    long long shared = 0;
+    if (!file || std::fscanf(file.get(), "%*d %lld %lld", &resident, &shared) != 2)
+        return 0;
+    return (resident - shared) * sysconf(_SC_PAGESIZE);
+}
+
+} // namespace
+
+std::int64_t timestamp_of(std::chrono::steady_clock::time_point time)
+{
+    using namespace std::chrono;
+    return GetCurrentTimestamp() - duration_cast<microseconds>(steady_clock::now() - time).count();
+}
+
+LaneDisplay::LaneDisplay(int slot, const LaneIdentity &identity)
+    : slot_(slot), name_(identity.relay_name + "/" + std::to_string(identity.lane))
+{
+    stats::read_entry(slot, &stats_);
+    stats_.pid = MyProcPid;
+    stats_.in_flight = stats_.claimed = stats_.oldest_claim = 0;
+    moved();
+    enter(stats::LaneState::starting);
+}
+
+void LaneDisplay::enter(stats::LaneState state, const std::string &utf8_detail)
+{
+    const bool at_work = state == stats::LaneState::idle || state == stats::LaneState::relaying;
+    const std::string detail = for_display(
+        at_work && utf8_detail.empty() && lease_ == transport::Lease::not_permitted ? without_lease : utf8_detail);
+    const bool same_state = stats_.state == state && stats_.since != 0;
+    if (same_state && detail == stats_.detail)
+        return;
+    if (!same_state)
+        stats_.since = GetCurrentTimestamp();
+    stats_.state = state;
+    copy_text(stats_.detail, detail);
+    show();
+
+    set_resting_activity(std::string(stats::name_of(state)) + (detail.empty() ? "" : ": ") + detail);
+}
+
+void LaneDisplay::error(const std::string &utf8_message, const std::string &hint, const std::string &topic)
+{
+    const std::string message = for_display(utf8_message);
+    copy_text(stats_.last_error, message);
+    stats_.last_error_at = GetCurrentTimestamp();
+    const auto now = std::chrono::steady_clock::now();
+    const std::string &logged = topic.empty() ? message : topic;
+    if (logged == logged_topic_ && now - logged_at_ < repeat_error_after)
+        return;
+    logged_topic_ = logged;
+    logged_at_ = now;
+    pg::call([&] {
+        ereport(WARNING, errmsg("outbox_relay: relay %s: %s", name_.c_str(), message.c_str()),
+                hint.empty() ? 0 : errhint("%s", hint.c_str()));
+    });
+}
+
+void LaneDisplay::broker(const std::string &redacted_url)
+{
+    copy_text(stats_.broker, for_display(redacted_url));
+}
+
+Wait LaneDisplay::awaits() const
+{
+    switch (stats_.state) {
+    case stats::LaneState::blocked:
+    case stats::LaneState::waiting_for_queue:
+    case stats::LaneState::holding:
+    case stats::LaneState::throttled:
+        return Wait::room;
+    default:
+        return stats_.in_flight > 0 ? Wait::confirms : Wait::events;
+    }
+}
+
+void LaneDisplay::lease(transport::Lease lease)
+{
+    lease_ = lease;
+    if (lease == transport::Lease::not_permitted)
+        error(without_lease,
+              "Nothing keeps a copy of this server from publishing as well. Let the user configure queues "
+              "of the form outbox_relay\\.lease\\..*, or set the relay's option \"lease\" to false.");
+}
+
+std::optional<std::chrono::nanoseconds> LaneDisplay::lease_age() const
+{
+    if (stats_.lease_seen_at == stats::LaneStats::Time{})
+        return std::nullopt;
+    return std::chrono::steady_clock::now() - stats_.lease_seen_at;
+}
+
+void LaneDisplay::queues(const std::vector<transport::QueueDepth> &depths)
+{
+    static_assert(std::extent_v<decltype(stats::LaneStats::queues)> == max_watched_queues);
+    std::size_t place = 0;
+    for (const transport::QueueDepth &depth : depths) {
+        stats::WatchedQueue &shown = stats_.queues[place++];
+        copy_text(shown.name, for_display(depth.queue));
+        shown.messages = depth.messages.value_or(0);
+        shown.seen_at = depth.messages ? timestamp_of(depth.seen_at) : 0;
+    }
+    for (; place < max_watched_queues; ++place)
+        stats_.queues[place] = {};
+}
+
+void LaneDisplay::moved()
+{
+    stats_.moved_at = std::chrono::steady_clock::now();
+}
+
+void LaneDisplay::show()
+{
+    const auto now = std::chrono::steady_clock::now();
+    stats_.delivered.advance(now);
+    if (lease_ == transport::Lease::held)
+        stats_.lease_seen_at = now;
+    if (now - memory_read_at_ >= memory_interval) {
+        memory_read_at_ = now;
+        stats_.memory = private_memory();
+    }
+    stats::write_entry(slot_, &stats_);
+}
+
+} // namespace outbox::relay

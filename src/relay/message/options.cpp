@@ -1,0 +1,262 @@
+#include "relay/message/options.hpp"
+
+#include "relay/message/cloud_event.hpp"
+#include "relay/message/ordering_key.hpp"
+
+#include <climits>
+#include <string_view>
+
+namespace outbox::relay {
+
+namespace {
+
+void set_server(RelayOptions &options, const Option &option)
+{
+    options.server = option.text;
+}
+
+void set_exchange(RelayOptions &options, const Option &option)
+{
+    check_length(option, option.text);
+    options.exchange = option.text;
+}
+
+void set_exchange_type(RelayOptions &options, const Option &option)
+{
+    check_length(option, option.text);
+    if (option.text.empty())
+        throw OptionError(
+            "option \"exchange_type\" must not be empty",
+            "Use topic, fanout, direct, headers, or the name of a type that a plugin of the broker brings.");
+    options.exchange_type = option.text;
+}
+
+void set_declare(RelayOptions &options, const Option &option)
+{
+    options.declare = option.text == "true";
+}
+
+void set_lease(RelayOptions &options, const Option &option)
+{
+    options.lease = option.text == "true";
+}
+
+void set_routing_key(RelayOptions &options, const Option &option)
+{
+    options.routing_key = EventTemplate::parse(option.text, option.key);
+    check_length(option, options.routing_key.expand({}));
+}
+
+void set_source(RelayOptions &options, const Option &option)
+{
+    check_length(option, option.text);
+    if (!is_uri_reference(option.text))
+        throw OptionError("invalid value for option \"source\": \"" + option.text + "\"",
+                          "Use a URI reference, such as https://example.com/orders or /orders.");
+    options.source = option.text;
+}
+
+EventTemplate number_template(const Option &option, const std::string &unit, std::uint64_t highest)
+{
+    EventTemplate parsed = EventTemplate::parse(option.text, option.key);
+    if (parsed.constant() && !whole_number_of(parsed.expand({}), highest))
+        throw OptionError("invalid value for option \"" + option.key + "\": " + option.text,
+                          "Use a whole number" + unit + " from 0 to " + std::to_string(highest) +
+                              ", or a template such as {headers." + option.key + "}.");
+    return parsed;
+}
+
+void set_correlation_id(RelayOptions &options, const Option &option)
+{
+    options.correlation_id = EventTemplate::parse(option.text, option.key);
+    check_length(option, options.correlation_id.expand({}));
+}
+
+void set_expiration(RelayOptions &options, const Option &option)
+{
+    options.expiration = number_template(option, " of milliseconds", longest_expiration);
+}
+
+void set_priority(RelayOptions &options, const Option &option)
+{
+    options.priority = number_template(option, "", highest_priority);
+}
+
+void set_app_id(RelayOptions &options, const Option &option)
+{
+    check_length(option, option.text);
+    options.app_id = option.text;
+}
+
+void set_body(RelayOptions &options, const Option &option)
+{
+    options.body = choice<Body>(option, body_names);
+}
+
+void set_event_types(RelayOptions &options, const Option &option)
+{
+    options.filter.event_types = PatternList(option.key, text_list(option));
+}
+
+void set_entities(RelayOptions &options, const Option &option)
+{
+    options.filter.entities = PatternList(option.key, text_list(option));
+}
+
+void set_initiator_types(RelayOptions &options, const Option &option)
+{
+    options.filter.initiator_types = PatternList(option.key, text_list(option));
+}
+
+// The ranges of these are those of the settings.
+void set_max_in_flight(RelayOptions &options, const Option &option)
+{
+    options.max_in_flight = whole_number(option, "messages", 1, 65'535);
+}
+
+void set_batch_size(RelayOptions &options, const Option &option)
+{
+    options.batch_size = whole_number(option, "events", 1, 100'000);
+}
+
+void set_batch_events(RelayOptions &options, const Option &option)
+{
+    options.batch_events = whole_number(option, "events", 1, 10'000);
+}
+
+void set_batch_body_size(RelayOptions &options, const Option &option)
+{
+    options.batch_body_size = whole_number(option, "bytes", 1, 512 * 1024 * 1024);
+}
+
+void set_linger(RelayOptions &options, const Option &option)
+{
+    options.linger = whole_number(option, "milliseconds", 0, 60'000);
+}
+
+void set_confirm_timeout(RelayOptions &options, const Option &option)
+{
+    options.confirm_timeout = whole_number(option, "milliseconds", 1'000, INT_MAX);
+}
+
+void set_max_attempts(RelayOptions &options, const Option &option)
+{
+    options.max_attempts = whole_number(option, "attempts", 1, 1'000'000);
+}
+
+void set_max_parked(RelayOptions &options, const Option &option)
+{
+    options.max_parked = whole_number(option, "events", 1, 10'000'000);
+}
+
+// Only outbox.kept_by() asks for it, in SQL.
+void check_max_retained(RelayOptions &, const Option &option)
+{
+    whole_number(option, "megabytes", 1, 1'000'000'000);
+}
+
+void set_unroutable_ttl(RelayOptions &options, const Option &option)
+{
+    options.unroutable_ttl = whole_number(option, "seconds", 1, INT_MAX);
+}
+
+void set_ordering(RelayOptions &options, const Option &option)
+{
+    options.ordering = choice<Ordering>(option, ordering_names);
+}
+
+void set_on_unroutable(RelayOptions &options, const Option &option)
+{
+    options.on_unroutable = choice<OnUnroutable>(option, on_unroutable_names);
+}
+
+void set_on_dead(RelayOptions &options, const Option &option)
+{
+    options.on_dead = choice<OnDead>(option, on_dead_names);
+}
+
+void set_lanes(RelayOptions &options, const Option &option)
+{
+    options.lanes = whole_number(option, "lanes", 1, max_lanes);
+}
+
+void set_max_rate(RelayOptions &options, const Option &option)
+{
+    options.max_rate = whole_number(option, "events per second", 1, 1'000'000);
+}
+
+void set_watch_queues(RelayOptions &options, const Option &option)
+{
+    options.watch_queues = text_list(option);
+    if (options.watch_queues.size() > max_watched_queues)
+        throw OptionError("option \"watch_queues\" names " + std::to_string(options.watch_queues.size()) + " queues",
+                          "A relay watches " + std::to_string(max_watched_queues) + " at most.");
+    for (const std::string &queue : options.watch_queues) {
+        check_length(option, queue);
+        if (queue.empty() || std::count(options.watch_queues.begin(), options.watch_queues.end(), queue) > 1)
+            throw OptionError("invalid value for option \"watch_queues\": \"" + queue + "\"",
+                              "Use the names of different queues.");
+    }
+}
+
+void set_max_depth(RelayOptions &options, const Option &option)
+{
+    options.max_depth = whole_number(option, "messages", 1, INT_MAX);
+}
+
+void set_resume_depth(RelayOptions &options, const Option &option)
+{
+    options.resume_depth = whole_number(option, "messages", 0, INT_MAX);
+}
+
+constexpr KnownOption<RelayOptions> known_options[] = {
+    {"app_id", "string", set_app_id},
+    {"batch_body_size", "number", set_batch_body_size},
+    {"batch_events", "number", set_batch_events},
+    {"batch_size", "number", set_batch_size},
+    {"body", "string", set_body},
+    {"confirm_timeout", "number", set_confirm_timeout},
+    {"correlation_id", "string", set_correlation_id},
+    {"declare", "boolean", set_declare},
+    {"entities", text_or_list, set_entities},
+    {"event_types", text_or_list, set_event_types},
+    {"exchange", "string", set_exchange},
+    {"exchange_type", "string", set_exchange_type},
+    {"expiration", "number or string", set_expiration},
+    {"initiator_types", text_or_list, set_initiator_types},
+    {"lanes", "number", set_lanes},
+    {"lease", "boolean", set_lease},
+    {"linger", "number", set_linger},
+    {"max_attempts", "number", set_max_attempts},
+    {"max_depth", "number", set_max_depth},
+    {"max_in_flight", "number", set_max_in_flight},
+    {"max_parked", "number", set_max_parked},
+    {"max_rate", "number", set_max_rate},
+    {"max_retained", "number", check_max_retained},
+    {"on_dead", "string", set_on_dead},
+    {"on_unroutable", "string", set_on_unroutable},
+    {"ordering", "string", set_ordering},
+    {"priority", "number or string", set_priority},
+    {"resume_depth", "number", set_resume_depth},
+    {"routing_key", "string", set_routing_key},
+    {"server", "string", set_server},
+    {"source", "string", set_source},
+    {"unroutable_ttl", "number", set_unroutable_ttl},
+    {"watch_queues", text_or_list, set_watch_queues},
+};
+
+} // namespace
+
+RelayOptions parse_options(const std::vector<Option> &options)
+{
+    RelayOptions parsed;
+    set_options(known_options, options, parsed);
+    if (parsed.max_depth && parsed.watch_queues.empty())
+        throw OptionError("option \"max_depth\" needs \"watch_queues\"", "It names the queues whose depth counts.");
+    if (parsed.resume_depth && parsed.resume_depth >= parsed.max_depth)
+        throw OptionError("option \"resume_depth\" must be below \"max_depth\"",
+                          "Above max_depth publishing pauses, and at resume_depth it goes on.");
+    return parsed;
+}
+
+} // namespace outbox::relay

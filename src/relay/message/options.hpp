@@ -1,0 +1,66 @@
+// A relay's options: one grammar, checked by outbox.alter_relay() and read by its lanes. Plain C++.
+#pragma once
+
+#include "relay/message/event_template.hpp"
+#include "relay/message/filter.hpp"
+#include "base/option_grammar.hpp"
+#include "relay/message/policies.hpp"
+
+#include <array>
+#include <cstdint>
+#include <optional>
+#include <string>
+#include <string_view>
+#include <vector>
+
+namespace outbox::relay {
+
+enum class Body { envelope, payload, cloudevents, cloudevents_binary, batch };
+constexpr std::array<std::string_view, 5> body_names{"envelope", "payload", "cloudevents", "cloudevents-binary",
+                                                     "batch"};
+
+struct RelayOptions {
+    std::string server; // the foreign server that names the broker; "": outbox_relay.amqp_url does
+    std::string exchange = "outbox";
+    std::string exchange_type = "topic";
+    bool declare = true; // declare the exchange if it does not exist
+    bool lease = true;   // publish only while holding the lane's lease
+    EventTemplate routing_key = EventTemplate::parse("{event_type}", "routing_key");
+    EventTemplate correlation_id; // these three: empty, the property is not sent
+    EventTemplate expiration;     // milliseconds
+    EventTemplate priority;
+    Body body = Body::envelope;
+    std::string source;                  // of CloudEvents, a URI reference; "": the log's UUID as a URN
+    std::string app_id = "outbox_relay"; // "": not sent
+    int batch_events = 50;               // these three: of the body "batch"
+    int batch_body_size = 1024 * 1024;   // bytes
+    int linger = 5;                      // milliseconds
+    Filter filter;
+    int lanes = 1;
+    std::optional<int> max_rate; // events per second, of all lanes together
+    std::vector<std::string> watch_queues;
+    std::optional<int> max_depth;    // messages: while a watched queue holds more, nothing is published,
+    std::optional<int> resume_depth; // until none holds more than this; by default half of it
+    // These: instead of the setting of the same name.
+    std::optional<int> max_in_flight;
+    std::optional<int> batch_size;
+    std::optional<int> confirm_timeout; // milliseconds
+    std::optional<int> max_attempts;
+    std::optional<int> max_parked;
+    std::optional<int> unroutable_ttl; // seconds
+    std::optional<Ordering> ordering;
+    std::optional<OnUnroutable> on_unroutable;
+    std::optional<OnDead> on_dead;
+    bool operator==(const RelayOptions &) const = default;
+};
+
+constexpr std::size_t max_watched_queues = 8;
+
+// What RabbitMQ takes.
+constexpr std::uint64_t highest_priority = 255;
+constexpr std::uint64_t longest_expiration = 4'294'967'295; // milliseconds
+
+// Throws OptionError for an unknown key, a value of the wrong type, or one that cannot work.
+RelayOptions parse_options(const std::vector<Option> &options);
+
+} // namespace outbox::relay

@@ -1,0 +1,35 @@
+#include "relay/store/installation.hpp"
+
+#include "log/progress.hpp"
+#include "pg/query.hpp"
+
+namespace outbox::relay {
+
+namespace {
+
+std::string log_id()
+{
+    const auto rows = pg::query("SELECT log_id FROM outbox.installation");
+    if (rows.empty())
+        throw pg::Error("table outbox.installation is empty", ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
+                        "Insert its row again: INSERT INTO outbox.installation (database_oid)"
+                        " SELECT oid FROM pg_database WHERE datname = current_database().");
+    return *rows.front().front();
+}
+
+} // namespace
+
+std::string own_the_log()
+{
+    pg::query("UPDATE outbox.installation SET log_id = gen_random_uuid(), database_oid = here.oid"
+              "  FROM pg_database AS here WHERE here.datname = current_database() AND database_oid <> here.oid");
+    return log_id();
+}
+
+LogIdentity load_log_identity()
+{
+    const std::string id = log_id();
+    return {.id = id, .epoch = id + '/' + std::to_string(log::current_timeline())};
+}
+
+} // namespace outbox::relay

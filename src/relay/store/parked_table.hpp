@@ -1,0 +1,55 @@
+// outbox.parked as a lane reads and writes it (C++ regime, inside a transaction).
+#pragma once
+
+#include "log/event.hpp"
+#include "relay/flow/parked_row.hpp"
+#include "relay/store/unsettled.hpp"
+
+#include <cstddef>
+#include <functional>
+#include <vector>
+
+// A condition on a row `p` of outbox.parked: the event was skipped in the log, and the relay has yet to pass it there.
+// Without the row it would be sent after all, and sent from the row it would come too early, and then again.
+#define OUTBOX_AWAITED                                                                                                 \
+    "(p.reason = 'skipped' AND EXISTS (SELECT FROM outbox.event AS e WHERE id = p.id AND " OUTBOX_UNSETTLED(           \
+        "$1::integer") "))"
+
+namespace outbox::relay {
+
+const char *name_of(Reason reason);
+
+// Texts of the lane and the broker are UTF-8: this one as the database writes it. The broker may have cut its words
+// within a character, which becomes question marks.
+std::string in_database(std::string text);
+
+// What a copy of an event takes along: the columns that outbox.event and outbox.parked both have in this catalog, those
+// that the library does not know included.
+std::string copied_columns();
+
+// Calls each for the relay's rows that are parked or blocking, in the order of ids; a page of them is in memory.
+void load_parked(int relay_id, const std::function<void(const ParkedRow &)> &each);
+// Ids that were given up by hand.
+std::vector<log::EventId> load_skipped(int relay_id);
+// Dead events block their keys no longer.
+void release_dead(int relay_id);
+
+// Shows the events of these ids (ascending), in their order, up to so many bytes of payload (one always). Returns the
+// last id shown, if there may be more behind it.
+std::optional<log::EventId> read_parked(int relay_id, const std::vector<log::EventId> &ids, std::size_t bytes,
+                                        const std::function<void(const log::EventView &)> &sink);
+
+// The same for one event of the log; false: there is none of that id.
+bool read_from_log(log::EventId id, const std::function<void(const log::EventView &)> &sink);
+
+// Writes the changes: added rows get their copies from the log. A row that someone else has added or taken away
+// meanwhile stays as that one left it.
+void write_parked(int relay_id, const ParkedChanges &changes);
+
+// For a lane, until the end of its transaction. False: somebody is changing parked events of the relay in one that has
+// not ended, or the relay is gone.
+bool lock_parked(int relay_id);
+// For whoever decides about them: no lane changes or sends them until the transaction ends.
+void lock_parked_against_lanes(int relay_id);
+
+} // namespace outbox::relay

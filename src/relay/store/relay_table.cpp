@@ -1,0 +1,103 @@
+#include "relay/store/relay_table.hpp"
+
+#include "pg/encoding.hpp"
+#include "pg/query.hpp"
+#include "relay/store/installation.hpp"
+
+namespace outbox::relay {
+
+namespace {
+
+Relay relay_of(const pg::Row &row)
+{
+    Relay relay{.relay_id = std::stoi(*row[0]),
+                .name = *row[1],
+                .at_home = row[2] == "t",
+                .lanes = std::stoi(*row[3]),
+                .wanted_lanes = std::stoi(*row[4]),
+                .lanes_change = std::nullopt,
+                .pause = std::nullopt,
+                .resumed_by = row[9].value_or(""),
+                .start = {}};
+    if (row[5])
+        relay.lanes_change = log::Snapshot::parse(*row[5]);
+    if (row[6])
+        relay.pause = Pause{.by = row[7].value_or(""), .since = *row[6], .reason = row[8].value_or("")};
+    if (row[10] && row[11])
+        relay.start.open = log::OpenWindow{log::Snapshot::parse(*row[10]), {std::stoll(*row[11])}};
+    else if (row[10])
+        relay.start.done = log::Snapshot::parse(*row[10]);
+    return relay;
+}
+
+std::vector<Relay> load_relays_where(const std::string &condition, const std::vector<pg::Value> &arguments)
+{
+    std::vector<Relay> relays;
+    for (const pg::Row &row : pg::query(
+             "SELECT relay_id, name, log_id = (SELECT log_id FROM outbox.installation),"
+             "       lanes, coalesce(options ->> 'lanes', '1'), lanes_change, CASE WHEN paused THEN paused_at END,"
+             "       paused_by, pause_reason, resumed_by, start, start_id"
+             "  FROM outbox.relay WHERE " +
+                 condition + " ORDER BY relay_id",
+             arguments))
+        relays.push_back(relay_of(row));
+    return relays;
+}
+
+} // namespace
+
+void ensure_default_relay()
+{
+    pg::query("INSERT INTO outbox.relay (relay_id, name, log_id)"
+              " SELECT 1, $1, $2::uuid WHERE NOT EXISTS (SELECT FROM outbox.dropped_default) ON CONFLICT DO NOTHING",
+              {default_relay, own_the_log()});
+}
+
+bool awaits_default_relay()
+{
+    return !pg::query("SELECT WHERE NOT EXISTS (SELECT FROM outbox.dropped_default)"
+                      "         AND NOT EXISTS (SELECT FROM outbox.relay WHERE name = $1)",
+                      {default_relay})
+                .empty();
+}
+
+std::vector<Relay> load_relays()
+{
+    return load_relays_where("true", {});
+}
+
+std::optional<Relay> load_relay(int relay_id)
+{
+    std::vector<Relay> found = load_relays_where("relay_id = $1::int", {std::to_string(relay_id)});
+    return found.empty() ? std::nullopt : std::optional(std::move(found.front()));
+}
+
+std::vector<Option> options_of(const std::string &source, const std::string &argument)
+{
+    std::vector<Option> options;
+    for (const pg::Row &row :
+         pg::query("SELECT o.key, jsonb_typeof(o.value), o.value #>> '{}', jsonb_typeof(item), item #>> '{}'"
+                   "  FROM (" +
+                       source +
+                       ") AS source"
+                       " CROSS JOIN jsonb_each(options) AS o"
+                       "  LEFT JOIN jsonb_array_elements(CASE WHEN jsonb_typeof(o.value) = 'array' THEN o.value END)"
+                       "            WITH ORDINALITY AS i (item, place) ON true"
+                       " ORDER BY o.key, place",
+                   {argument})) {
+        if (options.empty() || options.back().key != *row[0])
+            options.push_back(
+                {.key = *row[0], .json_type = *row[1], .text = pg::utf8(row[2].value_or("")), .items = {}});
+        if (row[3])
+            options.back().items.push_back(
+                {.key = {}, .json_type = *row[3], .text = pg::utf8(row[4].value_or("")), .items = {}});
+    }
+    return options;
+}
+
+std::vector<Option> load_options(int relay_id)
+{
+    return options_of("SELECT options FROM outbox.relay WHERE relay_id = $1::int", std::to_string(relay_id));
+}
+
+} // namespace outbox::relay

@@ -1,0 +1,48 @@
+// outbox.relay as the workers read it (C++ regime, inside a transaction).
+#pragma once
+
+#include "log/position.hpp"
+#include "relay/message/options.hpp"
+
+#include <optional>
+#include <string>
+#include <vector>
+
+namespace outbox::relay {
+
+// Who paused a relay; the texts are for people.
+struct Pause {
+    std::string by;
+    std::string since;
+    std::string reason; // empty: none was given
+    bool operator==(const Pause &) const = default;
+};
+
+struct Relay {
+    int relay_id;
+    std::string name;
+    bool at_home;     // it relays this database's log, and did not come with a dump or a copied database
+    int lanes;        // at work
+    int wanted_lanes; // by the options
+    std::optional<log::Snapshot> lanes_change;
+    std::optional<Pause> pause; // nullopt: it is not paused
+    std::string resumed_by;     // who ended the last one
+    log::Position start;        // it passes over what this has settled: events that were there before it
+};
+
+// The relay that needs no set-up: its row is written before the first event is published, unless it was dropped.
+constexpr const char *default_relay = "default";
+constexpr int default_relay_id = 1;
+void ensure_default_relay();
+// Whether that row is yet to be written.
+bool awaits_default_relay();
+
+std::vector<Relay> load_relays();
+std::optional<Relay> load_relay(int relay_id);
+
+// The options as they were given: pairs of key and JSON value.
+std::vector<Option> load_options(int relay_id);
+// The same of the object that a query returns in its column `options`. argument is its $1, a text.
+std::vector<Option> options_of(const std::string &source, const std::string &argument);
+
+} // namespace outbox::relay

@@ -1,0 +1,196 @@
+#include "retention/housekeeping.hpp"
+
+#include "log/ring.hpp"
+#include "pg/query.hpp"
+#include "pg/settings.hpp"
+#include "retention/archive.hpp"
+#include "retention/archiver.hpp"
+#include "worker/registry.hpp"
+#include "worker/server_log.hpp"
+#include "relay/store/unsettled.hpp"
+#include "worker/worker.hpp"
+
+#include <algorithm>
+
+namespace outbox::relay {
+
+namespace {
+
+using namespace std::chrono_literals;
+
+constexpr std::chrono::milliseconds longest_interval = 10s;
+constexpr auto lock_retry = 10s; // whoever waits for the lock makes others wait
+constexpr auto warning_interval = 1h;
+constexpr int page = 10'000; // rows
+
+// Often enough for a slice's share of the retention, however short that is.
+std::chrono::milliseconds interval()
+{
+    constexpr int looks = 50;
+    const std::chrono::milliseconds retention = std::chrono::seconds(pg::settings::retention);
+    return std::clamp<std::chrono::milliseconds>(retention / looks, 100ms, longest_interval);
+}
+
+// What a relay has not settled of a slice that is truncated all the same, as its owner wants it (max_retained).
+struct Loss {
+    std::string relay_id;
+    std::string relay;
+    std::string events;
+};
+
+std::vector<Loss> losses_in(int slice)
+{
+    std::vector<Loss> losses;
+    for (const pg::Row &row :
+         pg::query("SELECT u.relay_id, u.relay, count(e.id)"
+                   "  FROM outbox.unsettled_in($1::smallint) AS u JOIN outbox.relay AS r USING (relay_id)"
+                   "  LEFT JOIN outbox.event AS e ON e.slice = $1::smallint"
+                   "   AND " OUTBOX_UNSETTLED("r.relay_id") " GROUP BY u.relay_id, u.relay HAVING count(e.id) > 0",
+                   {std::to_string(slice)}))
+        losses.push_back({.relay_id = row[0].value(), .relay = row[1].value(), .events = row[2].value()});
+    return losses;
+}
+
+void tell_of(const Loss &loss)
+{
+    const LogScope scope({.relay = loss.relay});
+    pg::call([&] {
+        ereport(WARNING,
+                errmsg("outbox_relay: relay \"%s\" has lost %s events that it had not settled", loss.relay.c_str(),
+                       loss.events.c_str()),
+                errdetail("The log was larger than max_retained, and they were the oldest."),
+                errhint("outbox.stats() counts them as discarded. Without max_retained nothing is lost."));
+    });
+}
+
+} // namespace
+
+std::chrono::milliseconds Housekeeping::rest() const
+{
+    const auto left = std::chrono::ceil<std::chrono::milliseconds>(next_ - Clock::now());
+    return std::max<std::chrono::milliseconds>(left, 0ms);
+}
+
+void Housekeeping::keep()
+{
+    if (rest() > 0ms)
+        return;
+    next_ = Clock::now() + interval();
+    truncate();
+    turn();
+    archive();
+    forget_emitted();
+    if (pg::settings::dead_retention > 0)
+        discard_dead();
+}
+
+void Housekeeping::turn()
+{
+    log::Turn turn{};
+    in_transaction("turning the ring of slices", [&] { turn = log::turn_ring(); });
+    if (turn != log::Turn::no_slice_free || Clock::now() < warn_after_)
+        return;
+    warn_after_ = Clock::now() + warning_interval;
+    pg::call([] {
+        ereport(WARNING, errmsg("outbox_relay: no slice of the log is free: it grows where it is"),
+                errdetail("No event is lost; the disk space comes back when the slices are truncated."),
+                errhint("The view outbox.slices says what keeps each of them."));
+    });
+}
+
+void Housekeeping::truncate()
+{
+    std::vector<int> slices;
+    in_transaction("looking for slices to truncate", [&] { slices = log::truncatable_slices(); });
+    for (const int slice : slices) {
+        if (Clock::now() < locked_[slice])
+            continue;
+        try {
+            truncate(slice);
+        } catch (const pg::Error &error) {
+            if (!passes_by_itself(error))
+                throw;
+            locked_[slice] = Clock::now() + lock_retry;
+        }
+    }
+}
+
+void Housekeeping::truncate(int slice)
+{
+    std::optional<log::SliceLook> look;
+    std::vector<Loss> losses;
+    in_transaction("looking for events to be lost", [&] {
+        look = log::look_at_slice(slice); // one that was truncated before it may have been enough
+        if (look && look->unsettled != "{}")
+            losses = losses_in(slice); // before it is locked, for to count takes a while
+    });
+    if (!look)
+        return;
+    bool truncated = false;
+    in_transaction("truncating a slice", [&] {
+        truncated = log::claim_slice(slice, *look);
+        if (!truncated)
+            return;
+        for (const Loss &loss : losses)
+            pg::query("UPDATE outbox.relay SET discarded = discarded + $2::bigint WHERE relay_id = $1::integer",
+                      {loss.relay_id, loss.events});
+        log::truncate_slice(slice);
+    });
+    emitted_due_ |= truncated;
+    if (truncated)
+        for (const Loss &loss : losses)
+            tell_of(loss);
+}
+
+void Housekeeping::archive()
+{
+    std::string setting;
+    std::optional<ArchiveTask> due;
+    const bool running = keeper_entry(keeper_slot_).archiver != 0;
+    in_transaction("looking for slices to archive", [&] {
+        setting = archive_setting();
+        if (!running)
+            due = next_archive_task();
+    });
+    if (running && setting != archived_to_)
+        end_archiver(keeper_slot_); // it may be waiting for the one that was set before
+    if (!due)
+        return;
+    archived_to_ = setting;
+    if (start_archiver(keeper_slot_))
+        return;
+    warn_of_missing_slot("the archiver");
+    in_transaction("noting a failure", [&] {
+        record_archive_failure(due->slice, "no background worker slot is free for the archiver: max_worker_processes");
+    });
+}
+
+// The ids that callers of outbox.emit() chose are known as long as their events, in the log or parked.
+void Housekeeping::forget_emitted()
+{
+    const auto until = Clock::now() + 1s; // the keeper has other work
+    while (emitted_due_ && Clock::now() < until)
+        in_transaction("forgetting event ids", [&] {
+            const auto rows =
+                pg::query("WITH gone AS (DELETE FROM outbox.emitted WHERE ctid = ANY (ARRAY("
+                          "  SELECT ctid FROM outbox.emitted"
+                          "   WHERE id < coalesce((SELECT min(id) FROM outbox.event), 9223372036854775807)"
+                          "     AND NOT EXISTS (SELECT FROM outbox.parked AS p WHERE p.id = emitted.id) LIMIT " +
+                          std::to_string(page) + ")) RETURNING 1) SELECT count(*) FROM gone");
+            emitted_due_ = std::stoi(rows.front().front().value()) == page;
+        });
+}
+
+void Housekeeping::discard_dead()
+{
+    in_transaction("discarding dead events", [&] {
+        pg::query("SELECT outbox.discard(name, reason => 'older than outbox_relay.dead_retention',"
+                  "                      older_than => $1::interval)"
+                  "  FROM outbox.relay AS r"
+                  " WHERE EXISTS (SELECT FROM outbox.parked AS p WHERE p.relay_id = r.relay_id AND state = 'dead'"
+                  "                  AND since < clock_timestamp() - $1::interval)",
+                  {std::to_string(pg::settings::dead_retention) + " seconds"});
+    });
+}
+
+} // namespace outbox::relay

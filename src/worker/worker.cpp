@@ -1,0 +1,258 @@
+#include "worker/worker.hpp"
+
+#include "pg/advisory_lock.hpp"
+#include "pg/compat.hpp"
+#include "worker/server_log.hpp"
+
+extern "C" {
+#include "access/xact.h"
+#include "commands/dbcommands.h"
+#include "pgstat.h"
+#include "postmaster/interrupt.h"
+#include "storage/ipc.h"
+#include "storage/latch.h"
+#include "storage/procsignal.h"
+#include "tcop/tcopprot.h"
+#include "utils/guc.h"
+#include "utils/memutils.h"
+#include "utils/snapmgr.h"
+#include "utils/timeout.h"
+}
+
+namespace outbox::relay {
+
+namespace {
+
+bool lock_role(const LOCKTAG &role)
+{
+    return pg::call([&] { return LockAcquire(&role, ExclusiveLock, true, true) != LOCKACQUIRE_NOT_AVAIL; });
+}
+
+void end_statement()
+{
+    InterruptPending = 1;
+    QueryCancelPending = 1;
+}
+
+// The server's timeouts come as a SIGINT of the process to itself. One that somebody else sent (pg_cancel_backend) must
+// not break a transaction of ours: there is no statement of a user to cancel.
+void on_cancel(int)
+{
+    const int saved_errno = errno;
+    if (get_timeout_indicator(LOCK_TIMEOUT, false) || get_timeout_indicator(STATEMENT_TIMEOUT, false))
+        end_statement();
+    SetLatch(MyLatch);
+    errno = saved_errno;
+}
+
+void on_stop_at_once(int signal)
+{
+    end_statement();
+    SignalHandlerForShutdownRequest(signal);
+}
+
+std::string resting_activity;
+
+void report_resting()
+{
+    pgstat_report_activity(STATE_IDLE, resting_activity.c_str());
+}
+
+struct PinnedSetting {
+    const char *name;
+    const char *value;
+};
+
+// What ALTER DATABASE SET gives to every session is not meant for workers.
+constexpr PinnedSetting pinned_settings[] = {
+    {"role", "none"},
+    {"search_path", "pg_catalog, pg_temp"},
+    {"session_replication_role", "origin"},
+    {"default_transaction_read_only", "off"},
+    {"default_transaction_isolation", "read committed"},
+    {"statement_timeout", "0"},
+    {"idle_in_transaction_session_timeout", "0"},
+    {"transaction_timeout", "0"}, // since PostgreSQL 17
+    // Someone may hold a lock on our tables for hours: a worker must still answer signals.
+    {"lock_timeout", "1000"},
+    // In a deadlock with DDL on our tables the worker notices first, and gives way.
+    {"deadlock_timeout", "10"},
+    // Progress is recorded without waiting for the flush.
+    {"synchronous_commit", "off"},
+    // The shape of the window queries (src/log/window_query.cpp) must not depend on statistics.
+    {"plan_cache_mode", "force_generic_plan"},
+    {"enable_seqscan", "off"},
+    {"max_parallel_workers_per_gather", "0"},
+    {"jit", "off"},
+    // The first chunk of a huge window sorts a batch of rows: in memory.
+    {"work_mem", "16MB"},
+    {"row_security", "off"},
+    {"DateStyle", "ISO"},
+};
+
+} // namespace
+
+BackgroundWorker describe_worker(const char *function, const char *type, const std::string &name)
+{
+    BackgroundWorker worker{};
+    worker.bgw_flags = BGWORKER_SHMEM_ACCESS | BGWORKER_BACKEND_DATABASE_CONNECTION;
+    worker.bgw_start_time = BgWorkerStart_RecoveryFinished;
+    worker.bgw_restart_time = BGW_NEVER_RESTART;
+    strlcpy(worker.bgw_library_name, "outbox_relay", sizeof(worker.bgw_library_name));
+    strlcpy(worker.bgw_function_name, function, sizeof(worker.bgw_function_name));
+    strlcpy(worker.bgw_type, type, sizeof(worker.bgw_type));
+    strlcpy(worker.bgw_name, name.c_str(), sizeof(worker.bgw_name));
+    return worker;
+}
+
+void begin_worker()
+{
+    begin_server_log();
+    pqsignal(SIGTERM, SignalHandlerForShutdownRequest);
+    pqsignal(SIGHUP, SignalHandlerForConfigReload);
+    pqsignal(SIGINT, on_cancel);
+    BackgroundWorkerUnblockSignals();
+    // Until here the server has SIGHUP ignored: a reload since the fork, which gave this process its settings, was
+    // missed.
+    ConfigReloadPending = 1;
+}
+
+void end_statements_on_stop()
+{
+    pqsignal(SIGTERM, on_stop_at_once);
+}
+
+void connect_to_database(Oid database)
+{
+    pg::call([&] {
+        if (OidIsValid(database))
+            BackgroundWorkerInitializeConnectionByOid(database, InvalidOid, 0);
+        else
+            BackgroundWorkerInitializeConnection(nullptr, nullptr, 0);
+        for (const PinnedSetting &setting : pinned_settings)
+            if (GetConfigOption(setting.name, true, false) != nullptr)
+                SetConfigOption(setting.name, setting.value, PGC_SUSET, PGC_S_OVERRIDE);
+        SetConfigOption("application_name", MyBgworkerEntry->bgw_name, PGC_USERSET, PGC_S_OVERRIDE);
+        pgstat_report_appname(MyBgworkerEntry->bgw_name);
+        report_resting();
+    });
+    if (OidIsValid(database))
+        in_transaction("looking at the database",
+                       [] { set_log_database(pg::call([] { return get_database_name(MyDatabaseId); })); });
+}
+
+bool stop_requested()
+{
+    return ShutdownRequestPending != 0;
+}
+
+bool attend_server()
+{
+    if (!InterruptPending && !ConfigReloadPending)
+        return false;
+    return pg::call([] {
+        CHECK_FOR_INTERRUPTS();
+        if (!ConfigReloadPending)
+            return false;
+        ConfigReloadPending = false;
+        ProcessConfigFile(PGC_SIGHUP);
+        return true;
+    });
+}
+
+void wait_for_latch(long milliseconds, Wait wait)
+{
+    const std::uint32_t event = wait_event(wait);
+    pg::call([&] {
+        (void)WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, milliseconds, event);
+        ResetLatch(MyLatch);
+    });
+}
+
+void set_resting_activity(const std::string &activity)
+{
+    resting_activity = activity;
+    pg::call([] { report_resting(); });
+}
+
+void begin_transaction(const char *activity)
+{
+    pg::call([&] {
+        SetCurrentStatementStartTimestamp();
+        StartTransactionCommand();
+        pgstat_report_activity(STATE_RUNNING, activity);
+    });
+}
+
+void commit_transaction()
+{
+    pg::call([] {
+        CommitTransactionCommand();
+        pgstat_report_stat(false);
+        report_resting();
+    });
+}
+
+void abort_transaction()
+{
+    pg::call([] {
+        AbortCurrentTransaction();
+        report_resting();
+    });
+}
+
+StatementLimit::StatementLimit(std::chrono::milliseconds limit)
+{
+    if (limit.count() > 0)
+        enable_timeout_after(STATEMENT_TIMEOUT, static_cast<int>(limit.count()));
+}
+
+StatementLimit::~StatementLimit()
+{
+    disable_timeout(STATEMENT_TIMEOUT, false);
+}
+
+void warn_of_missing_slot(const char *wanted)
+{
+    using Clock = std::chrono::steady_clock;
+    static std::optional<Clock::time_point> warned_at;
+    const auto now = Clock::now();
+    if (warned_at && now - *warned_at < std::chrono::minutes(1))
+        return;
+    warned_at = now;
+    pg::call([&] {
+        ereport(WARNING, errcode(ERRCODE_CONFIGURATION_LIMIT_EXCEEDED),
+                errmsg("outbox_relay: no background worker slot is free for %s", wanted),
+                errdetail("Events are kept in the log until there is one."),
+                errhint("Increase max_worker_processes: the launcher takes one, each database with the extension one, "
+                        "each lane one, and each archiver one."));
+    });
+}
+
+bool passes_by_itself(const pg::Error &error)
+{
+    switch (error.sqlstate()) {
+    case ERRCODE_LOCK_NOT_AVAILABLE:
+    case ERRCODE_T_R_DEADLOCK_DETECTED:
+    case ERRCODE_UNDEFINED_TABLE:
+    case ERRCODE_INVALID_SCHEMA_NAME:
+        return true;
+    case ERRCODE_QUERY_CANCELED: // as it was asked to stop
+        return stop_requested();
+    default:
+        return false;
+    }
+}
+
+bool lock_keeper_role()
+{
+    return lock_role(pg::advisory_lock(pg::LockClass::keeper, 0, 0));
+}
+
+bool lock_lane(int relay_id, int lane)
+{
+    return lock_role(
+        pg::advisory_lock(pg::LockClass::lane, static_cast<std::uint32_t>(relay_id), static_cast<std::uint32_t>(lane)));
+}
+
+} // namespace outbox::relay
