@@ -1,7 +1,7 @@
 // The addresses of a host, and what connecting to each of them in turn has in common with and without TLS.
 #pragma once
 
-#include "transport/amqp/amqp_url.hpp"
+#include "transport/endpoint.hpp"
 
 #include <chrono>
 #include <cstdint>

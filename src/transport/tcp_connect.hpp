@@ -2,7 +2,7 @@
 // that does not answer, and does not tell why it failed.
 #pragma once
 
-#include "transport/amqp/amqp_url.hpp"
+#include "transport/endpoint.hpp"
 
 #include <chrono>
 

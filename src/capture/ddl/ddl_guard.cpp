@@ -38,6 +38,7 @@ extern "C" {
 #include "catalog/pg_trigger.h"
 #include "commands/event_trigger.h"
 #include "commands/trigger.h"
+#include "executor/spi.h"
 #include "utils/fmgroids.h"
 #include "utils/lsyscache.h"
 #include "utils/rel.h"
@@ -182,6 +183,31 @@ void guard_dropped_columns()
         else
             check_table(column->object, change);
     }
+}
+
+// In the event trigger on sql_drop: what is owed by the tables that were dropped goes with them, with a warning. A
+// table's OID may be used again.
+void forget_dropped_tables()
+{
+    List *tables =
+        reported("SELECT objid, object_identity FROM pg_catalog.pg_event_trigger_dropped_objects()"
+                 " WHERE classid = 'pg_catalog.pg_class'::regclass AND object_type = 'table' AND NOT is_temporary");
+    if (tables == NIL || !OidIsValid(pg::table_oid("capture_failure")))
+        return;
+    SPI_connect();
+    ListCell *cell = nullptr;
+    foreach (cell, tables) {
+        const auto *table = static_cast<Reported *>(lfirst(cell));
+        const std::uint64_t count = forget_table(table->object);
+        if (count > 0)
+            ereport(WARNING,
+                    errmsg_plural("with table %s, " UINT64_FORMAT " change is dropped that no event tells about",
+                                  "with table %s, " UINT64_FORMAT " changes are dropped that no event tells about",
+                                  count, table->name, count),
+                    errdetail("Their events could not be made; outbox.capture_failure held them until now."),
+                    errhint("To have the events, roll back and call outbox.reconcile() before the table is dropped."));
+    }
+    SPI_finish();
 }
 
 void check_with_inheritors(Oid table, const ColumnChange &change)

@@ -2,7 +2,8 @@
 // whether an event is settled. The lanes' own positions say so.
 #include "pg/extension.hpp"
 #include "pg/guard.hpp"
-#include "relay/api/relay_change.hpp"
+#include "pg/query.hpp"
+#include "relay/store/relay_table.hpp"
 #include "relay/store/relay_view.hpp"
 
 extern "C" {

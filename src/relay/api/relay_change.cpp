@@ -15,16 +15,6 @@ namespace {
 
 constexpr std::size_t max_name = 63; // bytes: it becomes part of the names of workers and connections
 
-// The only or the first row that the query finds for the name.
-int find_relay_by(const std::string &query, const std::string &name)
-{
-    const auto rows = pg::query(query, {name});
-    if (rows.empty())
-        throw pg::Error("relay \"" + name + "\" does not exist", ERRCODE_UNDEFINED_OBJECT,
-                        "outbox.relay lists the relays.");
-    return std::stoi(*rows.front().front());
-}
-
 // json: an object without nulls. Before it is stored: what is, everybody reads.
 RelayOptions require_valid_options(const std::string &json)
 {
@@ -52,14 +42,6 @@ void require_object(const std::string &options)
     if (pg::query("SELECT 1 WHERE jsonb_typeof($1::jsonb) = 'object'", {options}).empty())
         throw pg::Error("options must be a JSON object", ERRCODE_INVALID_PARAMETER_VALUE,
                         "For example: '{\"name\": \"value\"}'.");
-}
-
-int find_relay(const std::string &name)
-{
-    return find_relay_by("SELECT relay_id FROM outbox.relay WHERE name = $1"
-                         " UNION SELECT 1 WHERE $1 = 'default' AND NOT EXISTS (SELECT FROM outbox.dropped_default)"
-                         " ORDER BY relay_id DESC",
-                         name);
 }
 
 int lock_relay(const std::string &name)

@@ -17,9 +17,7 @@ void resume_relay(const std::string &name);
 
 // Options are a JSON object, or invalid_parameter_value is raised.
 void require_object(const std::string &options);
-// The relay's id. Raises undefined_object. The relay `default` has one before its first event, when it has no row yet.
-int find_relay(const std::string &name);
-// The same, with its row locked; that of `default` is written for it.
+// find_relay(), with its row locked; that of `default` is written for it.
 int lock_relay(const std::string &name);
 // The same, and its lanes change and send no parked event until the transaction ends.
 int lock_relay_and_parked(const std::string &name);

@@ -3,6 +3,7 @@
 #include "worker/commit_actions.hpp"
 #include "worker/registry.hpp"
 #include "relay/api/relay_change.hpp"
+#include "relay/store/relay_table.hpp"
 #include "stats/capture_stats.hpp"
 #include "stats/lane_stats.hpp"
 

@@ -61,6 +61,23 @@ bool awaits_default_relay()
                 .empty();
 }
 
+int find_relay_by(const std::string &query, const std::string &name)
+{
+    const auto rows = pg::query(query, {name});
+    if (rows.empty())
+        throw pg::Error("relay \"" + name + "\" does not exist", ERRCODE_UNDEFINED_OBJECT,
+                        "outbox.relay lists the relays.");
+    return std::stoi(*rows.front().front());
+}
+
+int find_relay(const std::string &name)
+{
+    return find_relay_by("SELECT relay_id FROM outbox.relay WHERE name = $1"
+                         " UNION SELECT 1 WHERE $1 = 'default' AND NOT EXISTS (SELECT FROM outbox.dropped_default)"
+                         " ORDER BY relay_id DESC",
+                         name);
+}
+
 std::vector<Relay> load_relays()
 {
     return load_relays_where("true", {});

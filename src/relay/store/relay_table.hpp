@@ -37,6 +37,11 @@ void ensure_default_relay();
 // Whether that row is yet to be written.
 bool awaits_default_relay();
 
+// The relay's id. Raises undefined_object. The relay `default` has one before its first event, when it has no row yet.
+int find_relay(const std::string &name);
+// The only or the first row that the query finds for the name.
+int find_relay_by(const std::string &query, const std::string &name);
+
 std::vector<Relay> load_relays();
 std::optional<Relay> load_relay(int relay_id);
 

@@ -2,7 +2,7 @@
 #include "pg/compat.hpp"
 #include "pg/extension.hpp"
 #include "pg/query.hpp"
-#include "relay/api/relay_change.hpp"
+#include "relay/store/relay_table.hpp"
 
 extern "C" {
 #include "utils/builtins.h"

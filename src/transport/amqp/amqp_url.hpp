@@ -2,6 +2,8 @@
 // hosts, separated by commas, as the URLs of PostgreSQL's own clients have them.
 #pragma once
 
+#include "transport/endpoint.hpp"
+
 #include <cstdint>
 #include <stdexcept>
 #include <string>
@@ -10,14 +12,6 @@
 #include <vector>
 
 namespace outbox::transport {
-
-// One place where the broker, or one node of its cluster, listens.
-struct Endpoint {
-    std::string host = "localhost";
-    std::uint16_t port = 5672;
-    std::size_t first_address = 0; // of a host that has several: the one to begin with, counted round
-    bool operator==(const Endpoint &) const = default;
-};
 
 struct AmqpUrl {
     std::string user = "guest";
