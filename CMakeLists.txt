@@ -17,6 +17,11 @@ if(NOT CMAKE_BUILD_TYPE)
     set(CMAKE_BUILD_TYPE RelWithDebInfo)
 endif()
 
+find_program(CCACHE ccache)
+if(CCACHE AND NOT DEFINED CMAKE_CXX_COMPILER_LAUNCHER)
+    set(CMAKE_CXX_COMPILER_LAUNCHER env CCACHE_SLOPPINESS=pch_defines,time_macros CCACHE_DEPEND=true ${CCACHE})
+endif()
+
 find_package(PkgConfig REQUIRED)
 pkg_check_modules(RABBITMQ REQUIRED IMPORTED_TARGET librabbitmq)
 find_package(OpenSSL REQUIRED)
@@ -27,36 +32,20 @@ add_library(warnings INTERFACE)
 target_compile_options(warnings INTERFACE -Wall -Wextra -Werror -Wno-missing-field-initializers)
 
 # What needs no server. Built without the server's headers, so that the compiler enforces it.
-file(GLOB PLAIN_TRANSPORT CONFIGURE_DEPENDS src/transport/*.cpp src/transport/amqp/*.cpp)
-set(PLAIN_SOURCES
-    ${PLAIN_TRANSPORT}
+file(GLOB_RECURSE PLAIN_SOURCES CONFIGURE_DEPENDS
+    src/base/*.cpp src/transport/*.cpp src/relay/flow/*.cpp src/relay/message/*.cpp)
+list(APPEND PLAIN_SOURCES
     src/capture/write/trace_context.cpp
+    src/destination/credentials_text.cpp
+    src/destination/queue_options.cpp
+    src/destination/server_options.cpp
     src/log/event_id.cpp
     src/log/position.cpp
     src/log/settled_times.cpp
-    src/relay/flow/batches.cpp
-    src/relay/flow/claims.cpp
-    src/base/child_process.cpp
-    src/base/command_output.cpp
-    src/destination/credentials_text.cpp
-    src/relay/message/cloud_event.cpp
-    src/relay/message/envelope.cpp
-    src/relay/message/event_template.cpp
-    src/relay/message/filter.cpp
-    src/relay/message/header_object.cpp
-    src/base/json_text.cpp
-    src/relay/message/message.cpp
-    src/base/option_grammar.cpp
-    src/relay/message/options.cpp
-    src/relay/message/ordering_key.cpp
-    src/relay/flow/parking.cpp
-    src/relay/flow/parking_schedule.cpp
-    src/destination/queue_options.cpp
-    src/relay/flow/recent_reads.cpp
-    src/destination/server_options.cpp
     src/stats/openmetrics.cpp)
 add_library(plain STATIC ${PLAIN_SOURCES})
 target_include_directories(plain PUBLIC src)
+target_precompile_headers(plain PRIVATE src/base/precompiled.hpp)
 target_link_libraries(plain PUBLIC PkgConfig::RABBITMQ OpenSSL::SSL resolv PRIVATE warnings)
 if(SANITIZE)
     # GCC's maybe-uninitialized goes wrong on instrumented code (GCC bug 105562).
@@ -71,7 +60,7 @@ file(GLOB UNIT_TESTS CONFIGURE_DEPENDS test/unit/*.cpp)
 add_executable(unit_tests ${UNIT_TESTS})
 target_include_directories(unit_tests PRIVATE test/unit)
 # Compiling the tests takes longer than running them.
-target_precompile_headers(unit_tests PRIVATE <gtest/gtest.h>)
+target_precompile_headers(unit_tests PRIVATE <gtest/gtest.h> src/base/precompiled.hpp)
 target_compile_options(unit_tests PRIVATE -O0 -g1)
 target_link_libraries(unit_tests PRIVATE plain warnings GTest::gtest_main Threads::Threads)
 gtest_discover_tests(unit_tests DISCOVERY_TIMEOUT 60 PROPERTIES TIMEOUT 600)
@@ -86,7 +75,7 @@ endforeach()
 if(BUILD_MODULE)
     execute_process(COMMAND ${PG_CONFIG} --includedir-server
         OUTPUT_VARIABLE PG_INCLUDE OUTPUT_STRIP_TRAILING_WHITESPACE COMMAND_ERROR_IS_FATAL ANY)
-    file(GLOB MODULE_SOURCES CONFIGURE_DEPENDS src/*.cpp src/*/*.cpp src/*/*/*.cpp)
+    file(GLOB_RECURSE MODULE_SOURCES CONFIGURE_DEPENDS src/*.cpp)
     add_library(outbox_relay MODULE ${MODULE_SOURCES})
     set_target_properties(outbox_relay PROPERTIES PREFIX "" CXX_VISIBILITY_PRESET hidden)
     target_include_directories(outbox_relay PRIVATE src)

@@ -1,11 +1,13 @@
 # outbox_relay: PGXS build.  make && make install && make installcheck
-# PG_CONFIG chooses the server; WERROR=-Werror makes warnings errors, as the tests do.
+# PG_CONFIG chooses the server; WERROR=-Werror makes warnings errors, as the tests do; CCACHE= turns ccache off.
 EXTENSION = outbox_relay
 MODULE_big = outbox_relay
 DATA = outbox_relay--1.0.sql
 OBJS = $(patsubst %.cpp,%.o,$(sort $(wildcard src/*.cpp src/*/*.cpp src/*/*/*.cpp)))
 REGRESS = $(patsubst sql/%.sql,%,$(sort $(wildcard sql/*.sql)))
 REGRESS_OPTS = --inputdir=.
+PCH = src/base/precompiled.hpp
+EXTRA_CLEAN = $(OBJS:.o=.d) $(PCH).gch $(PCH).d
 
 # The server must preload the library: CREATE EXTENSION says so if it does not. C++20 is not what the LLVM
 # bitcode rules of PGXS expect, and code that waits on a network gains nothing from inlining.
@@ -20,5 +22,20 @@ PG_CONFIG ?= pg_config
 PGXS := $(shell $(PG_CONFIG) --pgxs)
 include $(PGXS)
 
-# PGXS knows no dependencies between a C++ file and its headers: any header rebuilds all.
-$(OBJS): $(wildcard src/*/*.hpp src/*/*/*.hpp)
+CCACHE ?= $(shell command -v ccache)
+# ccache needs these two settings to work with a precompiled header.
+export CCACHE_SLOPPINESS ?= pch_defines,time_macros
+export CCACHE_DEPEND ?= true
+
+# Each dependency file lies beside its object. Those of PGXS go by base name, and base names are not unique here.
+COMPILE_CXX = $(CCACHE) $(CXX) $(CXXFLAGS) $(CPPFLAGS) -fPIC -MD -MP
+
+$(PCH).gch: $(PCH) Makefile
+	@mkdir -p $(@D)
+	$(COMPILE_CXX) -x c++-header -c -o $@ $<
+
+$(OBJS): %.o: %.cpp $(PCH).gch
+	@mkdir -p $(@D)
+	$(COMPILE_CXX) -include $(PCH) -c -o $@ $<
+
+-include $(OBJS:.o=.d) $(PCH).d

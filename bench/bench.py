@@ -27,19 +27,19 @@ PARTS = [*DELIVERY, "capture"]
 PROGRAMS = ["bare_publisher", "bare_consumer"]
 
 
-def build_programs(directory):
+def build_programs():
     """The bare publisher and consumer, by CMake; returns their paths by name."""
-    source, target = directory / "build" / "src", directory / "cmake"
+    source, target = build.SOURCE, build.directory() / "bench"
     for command in (["cmake", "-S", str(source), "-B", str(target), "-DCMAKE_BUILD_TYPE=Release", "-DBUILD_MODULE=OFF"],
                     ["cmake", "--build", str(target), "--target", *PROGRAMS, "-j", str(os.cpu_count())]):
         subprocess.run(command, check=True, stdout=subprocess.DEVNULL)
     return {name: target / name for name in PROGRAMS}
 
 
-def build_server(directory):
+def build_server():
     """A private server with the extension and the bench's own module; returns its pg_config."""
-    pg_config = build.build(directory / "build")
-    build.make(directory / "build" / "src" / "bench" / "floor", pg_config, "install")
+    pg_config = build.build()
+    build.make(build.directory() / "src" / "bench" / "floor", pg_config, "install")
     return pg_config
 
 
@@ -67,13 +67,13 @@ def main():
     broker = Broker(directory / "broker")
     pg = None
     try:
-        pg = Postgres(directory / "pg", build_server(directory), SETTINGS).create().start()
+        pg = Postgres(directory / "pg", build_server(), SETTINGS).create().start()
         pg.execute("CREATE EXTENSION outbox_relay")
         print(machine(pg) + "\n", flush=True)
         delivery = [DELIVERY[part] for part in parts if part in DELIVERY]
         if delivery:
             broker.create().start()
-            programs = build_programs(directory)
+            programs = build_programs()
             for part in delivery:
                 part.run(pg, broker, programs, options.rounds)
         if "capture" in parts:

@@ -61,7 +61,7 @@ class Demo:
         began = time.monotonic()
         print(f"{BOLD}outbox_relay{PLAIN}: committed changes, on a RabbitMQ exchange, milliseconds later\n")
         print("  building the extension ...", end="", flush=True)
-        pg_config = build.build(self.directory / "build")
+        pg_config = build.build(progress=show_progress)
         print(f" {time.monotonic() - began:.0f} s")
         print("  starting RabbitMQ and PostgreSQL ...", end="", flush=True)
         began = time.monotonic()
@@ -116,6 +116,14 @@ class Demo:
         for server in (self.pg, self.broker):
             if server:
                 server.remove()
+
+
+def show_progress(done: int, total: int) -> None:
+    """Rewrites the line on a terminal; elsewhere, prints every tenth of the way."""
+    if sys.stdout.isatty():
+        print(f"\r  building the extension ... {done} of {total} files,", end="", flush=True)
+    elif done * 10 // total > (done - 1) * 10 // total:
+        print(f" {done * 100 // total}%", end="", flush=True)
 
 
 def print_event(message, when):

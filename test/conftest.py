@@ -32,9 +32,9 @@ def workdir():
 
 
 @pytest.fixture(scope="session")
-def pg_config(workdir):
+def pg_config():
     """pg_config of a server with the extension installed: OUTBOX_PG_CONFIG, or built now."""
-    return os.environ.get("OUTBOX_PG_CONFIG") or build.build(workdir / "build")
+    return os.environ.get("OUTBOX_PG_CONFIG") or build.build()
 
 
 @pytest.fixture(scope="session")

@@ -21,6 +21,11 @@
 #include <utility>
 #include <vector>
 
+// A server without NLS defines gettext() as a macro, which breaks a later <libintl.h> (from <filesystem> or <locale>).
+#if __has_include(<libintl.h>)
+#include <libintl.h>
+#endif
+
 extern "C" {
 #include "postgres.h"
 

@@ -3,17 +3,26 @@
 PostgreSQL finds its files relative to its binaries, so a copy of its directories below another root is a
 complete server: `make install` into it takes no rights, and the system's own server never sees it.
 
-    python3 -m harness.build DIRECTORY      builds there and prints the path of the pg_config to use
+The build directory is kept, so the next build compiles only what has changed.
+
+    python3 -m harness.build                builds and prints the path of the pg_config to use
+    python3 -m harness.build --directory    prints the build directory
 """
 
+import fcntl
+import filecmp
+import hashlib
 import os
 import shutil
 import subprocess
 import sys
+import tempfile
+from contextlib import contextmanager
 from pathlib import Path
 
 SOURCE = Path(__file__).resolve().parents[2]
-NOT_SOURCE = shutil.ignore_patterns(".git", "*.o", "*.so", "*.bc", "build", "build-*", "results", "__pycache__", ".pytest_cache")
+NOT_SOURCE = shutil.ignore_patterns(".git", "*.o", "*.d", "*.gch", "*.so", "*.bc", "outbox_relay--*--*.sql", "build", "build-*",
+                                    "results", "__pycache__", ".*_cache")
 
 
 def system_pg_config():
@@ -28,31 +37,85 @@ def ask(pg_config, what):
     return subprocess.run([pg_config, f"--{what}"], check=True, stdout=subprocess.PIPE, text=True).stdout.strip()
 
 
+def directory(source=SOURCE):
+    """The build directory of this checkout and server. It is outside the checkout, which the servers' user may not read."""
+    top = Path(os.environ.get("OUTBOX_BUILD_DIR") or Path(tempfile.gettempdir(), f"outbox_relay-build-{os.geteuid()}")).absolute()
+    top.mkdir(mode=0o755, parents=True, exist_ok=True)
+    if top.lstat().st_uid != os.geteuid():
+        raise SystemExit(f"{top} belongs to another user: set OUTBOX_BUILD_DIR to a directory of your own")
+    server = system_pg_config()
+    path = top / hashlib.sha256(f"{source} {server} {ask(server, 'version')}".encode()).hexdigest()[:12]
+    path.mkdir(mode=0o755, exist_ok=True)
+    return path
+
+
+def mirror(source, target, ignore, copy):
+    """Makes target equal to source, except for ignored names. Unchanged files keep their timestamps."""
+    target.mkdir(parents=True, exist_ok=True)
+    names = {*os.listdir(source), *os.listdir(target)}
+    for name in names - ignore(source, names):
+        new, old = source / name, target / name
+        if new.is_dir() and not new.is_symlink():
+            mirror(new, old, ignore, copy)
+        elif old.is_dir() and not old.is_symlink():
+            shutil.rmtree(old)
+        elif not (new.is_file() and old.is_file() and filecmp.cmp(new, old)):
+            old.unlink(missing_ok=True)
+            if os.path.lexists(new):
+                copy(new, old, follow_symlinks=False)
+
+
+def copy_source(source=SOURCE):
+    """Updates the copy of the checkout in the build directory and returns its path."""
+    target = directory(source) / "src"
+    mirror(source, target, NOT_SOURCE, shutil.copy)
+    return target
+
+
 def copy_server(root, pg_config):
     """Copies the server's directories below root, each at its own path; returns the copy's pg_config."""
     for what in ("bindir", "pkglibdir", "sharedir", "includedir", "includedir-server"):
         source = Path(ask(pg_config, what))
-        target = root / source.relative_to("/")
-        if not target.exists():
-            shutil.copytree(source, target, symlinks=True, ignore=shutil.ignore_patterns("bitcode"))
+        mirror(source, root / source.relative_to("/"), shutil.ignore_patterns("bitcode", "outbox_*"), shutil.copy2)
     return root / Path(ask(pg_config, "bindir")).relative_to("/") / "pg_config"
 
 
-def make(source, pg_config, *targets):
+def make(source, pg_config, *targets, progress=None):
+    """Runs make. progress(done, total) is called for each file that it compiles."""
     options = "WERROR=-Werror -g0"      # a quarter of the time goes into what only a debugger reads
-    subprocess.run(["make", "-s", f"-j{os.cpu_count()}", f"PG_CONFIG={pg_config}", options, *targets], cwd=source, check=True,
-                   stdout=sys.stderr)
+    command = ["make", f"-j{os.cpu_count()}", f"PG_CONFIG={pg_config}", options, *targets]
+    if not shutil.which(ask(pg_config, "cc").split()[0]):       # conda's server names a compiler that it does not bring
+        command += ["CC=cc", "CXX=c++"]
+    # With relative paths, all build directories share their entries in ccache.
+    env = {**os.environ, "CCACHE_BASEDIR": str(directory().parent)}
+
+    def compilations(*flags):
+        with subprocess.Popen([*command, *flags], cwd=source, env=env, stdout=subprocess.PIPE, text=True) as run:
+            yield from (line for line in run.stdout if " -c -o " in line)
+        if run.returncode != 0:
+            raise SystemExit(f"make failed in {source}")
+
+    total = len(list(compilations("--dry-run"))) if progress else 0
+    for done, _ in enumerate(compilations(), 1):
+        if progress:
+            progress(done, total)
 
 
-def build(directory):
-    """Copies sources and server below directory, builds and installs there; returns the path of pg_config."""
-    source = directory / "src"
-    shutil.copytree(SOURCE, source, symlinks=True, ignore=NOT_SOURCE)
-    pg_config = copy_server(directory / "root", system_pg_config())
-    make(source, pg_config)
-    make(source, pg_config, "install")
+@contextmanager
+def locked(path):
+    """Lets one process at a time build in the directory."""
+    with open(path / "lock", "w", encoding="ascii") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        yield path
+
+
+def build(source=SOURCE, progress=None):
+    """Copies sources and server into the build directory, builds and installs there; returns the path of pg_config."""
+    with locked(directory(source)) as below:
+        pg_config = copy_server(below / "root", system_pg_config())
+        make(copy_source(source), pg_config, "install", progress=progress)
     return pg_config
 
 
 if __name__ == "__main__":
-    print(build(Path(sys.argv[1])))
+    print(directory() if sys.argv[1:] == ["--directory"] else build())

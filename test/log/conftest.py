@@ -1,6 +1,5 @@
 """A server with the extension, no broker, and the probe: the log's reader as SQL functions."""
 
-import shutil
 from pathlib import Path
 
 import pytest
@@ -11,13 +10,11 @@ PROBE = Path(__file__).parent / "probe"
 
 
 @pytest.fixture(scope="session")
-def probe_sql(workdir, pg_config):
+def probe_sql(pg_config):
     """Builds the probe's module; the SQL that makes its functions."""
-    below = workdir / "probe"
-    shutil.copytree(build.SOURCE / "src", below / "src", ignore=build.NOT_SOURCE)
-    shutil.copytree(PROBE, below / "test" / "log" / "probe", ignore=build.NOT_SOURCE)
-    source = below / "test" / "log" / "probe"
-    build.make(source, pg_config)
+    with build.locked(build.directory()):
+        source = build.copy_source() / "test" / "log" / "probe"
+        build.make(source, pg_config)
     return (PROBE / "probe.sql").read_text(encoding="utf-8") % {"module": source / "outbox_log_probe.so"}
 
 
