@@ -3,6 +3,7 @@
 EXTENSION = outbox_relay
 MODULE_big = outbox_relay
 DATA = outbox_relay--1.0.sql
+DATA_built = outbox_relay--1.0--1.1.sql
 OBJS = $(patsubst %.cpp,%.o,$(sort $(wildcard src/*.cpp src/*/*.cpp src/*/*/*.cpp)))
 REGRESS = $(patsubst sql/%.sql,%,$(sort $(wildcard sql/*.sql)))
 REGRESS_OPTS = --inputdir=.
@@ -21,6 +22,10 @@ SHLIB_LINK = -lrabbitmq -lssl -lcrypto -lresolv -lstdc++
 PG_CONFIG ?= pg_config
 PGXS := $(shell $(PG_CONFIG) --pgxs)
 include $(PGXS)
+
+# The update script is the concatenation of one file per subject, in name order.
+outbox_relay--1.0--1.1.sql: sql/updates/1.1 $(sort $(wildcard sql/updates/1.1/*.sql))
+	cat $(filter %.sql,$^) > $@
 
 CCACHE ?= $(shell command -v ccache)
 # ccache needs these two settings to work with a precompiled header.

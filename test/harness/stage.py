@@ -36,6 +36,12 @@ class Stage:
         with self.pg.connect() as session:
             backlog.make(session, events, **how)
 
+    def pause(self, relay="default", reason=None):
+        """Pauses the relay and waits for its lanes to exit. Until then they may still deliver."""
+        self.pg.execute("SELECT outbox.pause(%s, %s)", (relay, reason))
+        wait_until(lambda: self.pg.value("SELECT bool_and(state = 'paused') FROM outbox.stats() WHERE relay = %s", (relay,)),
+                   30, f"the relay {relay} is paused")
+
     # What the relay says
 
     def stats(self, relay="default", lane=0):
