@@ -1,0 +1,67 @@
+"""Runs clang-tidy, flake8, shellcheck and mypy on the files added since release 1.0: `bash test/run lint`."""
+
+import hashlib
+import os
+import re
+import subprocess
+import sys
+from concurrent.futures import ThreadPoolExecutor
+from functools import cache
+from pathlib import Path
+
+from harness import build
+
+FOLDERS = (".ci", "bench", "debian", "demo", "docs", "monitoring", "src", "test")
+
+
+def new_files() -> list[str]:
+    exempt = set(Path(__file__).with_name("exempt.txt").read_text(encoding="utf-8").splitlines()[1:])
+    present = {str(path) for folder in FOLDERS for path in Path(folder).rglob("*") if path.is_file()}
+    if exempt - present:
+        sys.exit(f"test/lint/exempt.txt lists files that were moved or deleted: {', '.join(sorted(exempt - present))}")
+    return sorted(present - exempt)
+
+
+def check(command: list[str], files: list[str]) -> bool:
+    return not files or subprocess.run([*command, *files], check=False).returncode == 0
+
+
+@cache
+def compiler_flags() -> list[str]:
+    return ["-xc++", "-std=c++20", "-w", "-Wno-register", "-D_GNU_SOURCE", "-Isrc", "-Itest/unit",
+            "-isystem", build.ask(build.system_pg_config(), "includedir-server")]
+
+
+def tidy(file: str, header_filter: str) -> bool:
+    """clang-tidy takes seconds per file, so a pass is remembered until the file, its headers or the checks change."""
+    includes = subprocess.check_output(["c++", "-MM", *compiler_flags(), file], text=True).replace("\\\n", " ").split()[1:]
+    inputs = b"".join(Path(path).read_bytes() for path in [".clang-tidy", __file__, *includes])
+    stamp = build.directory().parent / "tidy" / hashlib.sha256(inputs).hexdigest()
+    if not stamp.exists() and check(["clang-tidy", "--quiet", f"--header-filter={header_filter}", file, "--"], compiler_flags()):
+        stamp.parent.mkdir(exist_ok=True)
+        stamp.touch()
+    return stamp.exists()
+
+
+def main() -> int:
+    os.chdir(build.SOURCE)
+    files = new_files()
+    python = [file for file in files if file.endswith(".py")]
+    shell = [file for file in files if re.match(rb"#!.*\b(ba)?sh\b", Path(file).read_bytes())]
+    headers = [file for file in files if file.endswith(".hpp")]
+    sources = [file for file in files if file.endswith(".cpp")]
+    lone_headers = [header for header in headers if header.replace(".hpp", ".cpp") not in sources]
+
+    results = [check([sys.executable, "-m", "flake8", "--max-line-length=132"], python), check(["shellcheck"], shell)]
+    # Imported files of 1.0 have no annotations and are not checked.
+    results.append(check(["env", "MYPYPATH=test", sys.executable, "-m", "mypy", "--strict", "--allow-untyped-calls",
+                          "--follow-imports=silent", "--ignore-missing-imports", f"--cache-dir={build.directory() / 'mypy'}"],
+                         [file for file in python if not file.startswith("test/")]))
+    with ThreadPoolExecutor(os.cpu_count()) as pool:
+        results += pool.map(lambda file: tidy(file, "|".join(headers)), sources + lone_headers)
+    print(f"Linted {len(sources) + len(headers)} C++, {len(python)} Python and {len(shell)} shell files")
+    return 0 if all(results) else 1
+
+
+if __name__ == "__main__":
+    sys.exit(main())
