@@ -23,7 +23,7 @@ def of(stage, event_type):
 
 
 def test_an_event_is_unclaimed_then_claimed_then_processed_and_says_since_when(stage):
-    stage.pg.execute("SELECT outbox.pause('default')")
+    stage.pause()
     emit(stage, "thing.made")
     waiting = of(stage, "thing.made")
     assert (waiting["state"], waiting["claimed_at"], waiting["processed_at"]) == ("unclaimed", None, None)
@@ -79,7 +79,7 @@ def test_a_relay_shows_what_its_filter_lets_through_since_it_began(stage):
     emit(stage, "old.one")
     stage.wait_settled()
     stage.pg.execute("""SELECT outbox.create_relay('chosen', '{"exchange": "", "event_types": "new.*", "lanes": 3}')""")
-    stage.pg.execute("SELECT outbox.pause('chosen')")
+    stage.pause("chosen")
     for i in range(9):
         emit(stage, f"new.{i}", str(i))
     emit(stage, "other")
@@ -117,7 +117,7 @@ def wait_detail(stage, event_id, detail, timeout=30):
 
 
 def test_trace_says_what_an_event_waits_for_on_its_way(stage):
-    stage.pg.execute("SELECT outbox.pause('default', 'a new consumer')")
+    stage.pause(reason="a new consumer")
     first, second = emit_one(stage), emit_one(stage)
     paused = wait_detail(stage, first, "postgres has paused the relay: a new consumer")
     assert (paused["state"], paused["lane"]) == ("unclaimed", 0) and paused["since"]
@@ -157,10 +157,10 @@ def test_trace_says_what_a_parked_or_dead_event_waits_for(stage):
 
 
 def test_trace_tells_relays_apart(stage):
-    stage.pg.execute("SELECT outbox.pause('default')")
+    stage.pause()
     old = emit_one(stage)
     stage.pg.execute("""SELECT outbox.create_relay('other', '{"exchange": "", "event_types": "thing.*"}')""")
-    stage.pg.execute("SELECT outbox.pause('other')")
+    stage.pause("other")
     assert trace(stage, old)["state"] == "unclaimed"
     assert (trace(stage, old, "other")["state"], trace(stage, old, "other")["detail"]) == (
         "left out", "it was there before the relay began")

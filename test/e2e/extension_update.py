@@ -65,7 +65,7 @@ def test_a_library_serves_a_catalog_that_lacks_a_column_it_knows_and_has_one_it_
 
 @pytest.mark.server(bound=False)
 def test_a_parked_event_keeps_what_a_newer_catalog_says_of_it(stage):
-    stage.pg.execute("SELECT outbox.pause('default')")
+    stage.pause()
     stage.write(1)
     # The event has the column's default, as PostgreSQL reads rows that are older than the column.
     stage.pg.execute("ALTER TABLE outbox.event ADD region text DEFAULT 'north'; ALTER TABLE outbox.parked ADD region text;"

@@ -1,15 +1,14 @@
 """An event's values are those of to_json(row) under canonical settings, for every type, whatever settings the writer has.
 
-Rows are made at random; FIDELITY_SEED repeats a run, and the seed is among the figures.
+Rows are made at random; SEED repeats a run, and the seed is among the figures.
 """
 
-import os
 import random
 import time
 
 import pytest
 
-from harness import processes, session_settings, typed_table
+from harness import processes, seeds, session_settings, typed_table
 
 BATCH = 25      # rows that are written under the same settings
 
@@ -120,7 +119,7 @@ def compare(session, table, start):
 
 @pytest.mark.parametrize("rows_of_a_type", [40, pytest.param(1200, marks=pytest.mark.long)])
 def test_events_of_every_type_equal_to_json_of_the_row_whatever_the_session_has_set(server, foreign_locale, note, rows_of_a_type):
-    seed = int(os.environ.get("FIDELITY_SEED") or random.randrange(2**32))
+    seed = seeds.chosen()
     rng = random.Random(seed)
     began = time.monotonic()
     totals = [0, 0, 0, 0]

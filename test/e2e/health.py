@@ -38,7 +38,7 @@ def test_a_broker_away_is_degraded_failing_once_an_event_is_late_and_ok_again_wh
 def test_a_paused_relay_is_degraded_however_late_its_events_are(stage):
     stage.write(10)
     stage.wait_settled()
-    stage.pg.execute("SELECT outbox.pause('default', 'a migration')")
+    stage.pause(reason="a migration")
     stage.write(10)
     wait_for(stage.pg, "degraded", "paused", "a migration", max_delay="0")
     stage.pg.execute("SELECT outbox.resume('default')")
@@ -52,7 +52,7 @@ def test_an_event_is_late_from_its_commit_and_from_the_end_of_a_pause(stage):
         session.commit()
     assert health(stage.pg, "2 seconds")[0] == "degraded"
     wait_for(stage.pg, "failing", "no broker", max_delay="2 seconds")
-    stage.pg.execute("SELECT outbox.pause('default')")
+    stage.pause()
     wait_for(stage.pg, "degraded", "paused", max_delay="0")
     stage.pg.execute("SELECT outbox.resume('default')")
     assert health(stage.pg, "2 seconds")[0] == "degraded"

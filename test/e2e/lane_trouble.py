@@ -32,8 +32,7 @@ def test_a_lane_that_crashed_three_times_in_a_row_is_failing_until_it_is_paused_
     first_is_sent_again = 1  # if the last crash took back what was noted of its confirm
     assert stage.wait_state("failing")["backlog"] in (5, 5 + first_is_sent_again)
 
-    stage.pg.execute("SELECT outbox.pause('default')")
-    stage.wait_state("paused")
+    stage.pause()
     wait_until(lambda: not marks(stage), 20, "the crashes are forgotten")
     stage.pg.execute("SELECT outbox.resume('default')")
     stage.wait_settled()

@@ -73,8 +73,7 @@ def test_whoever_holds_the_lease_under_another_name_keeps_the_lane_out(stage):
     stage.write(20)
     stage.wait_settled()
     lease = next(line for line in stage.broker.ctl("list_queues", "name").splitlines() if ".lease." in line)
-    stage.pg.execute("SELECT outbox.pause('default')")
-    stage.wait_state("paused")
+    stage.pause()
     with stage.broker.connect() as other:
         other.channel().queue_declare(lease + "-2", exclusive=True)
         stage.pg.execute("SELECT outbox.resume('default')")

@@ -199,7 +199,7 @@ def test_a_paused_relay_rests_says_who_and_why_and_goes_on_where_it_was(stage, m
         workload.prepare(session)
     writers = Writers(stage.pg, count=4, duration=6)
     time.sleep(1)
-    stage.pg.execute("SELECT outbox.pause('second', 'a new consumer is on its way')")
+    stage.pause("second", reason="a new consumer is on its way")
     now = second.wait_state("paused")
     assert now["detail"] == "by postgres: a new consumer is on its way"
     assert now["since"] is not None
@@ -222,7 +222,7 @@ def test_a_paused_relay_rests_says_who_and_why_and_goes_on_where_it_was(stage, m
 
 def test_a_paused_relay_stays_paused_over_a_restart_of_the_server(stage, make_relay):
     second = make_relay("second").create()
-    stage.pg.execute("SELECT outbox.pause('second')")
+    stage.pause("second")
     stage.write(10)
     stage.wait_settled()
     stage.pg.restart()
@@ -285,7 +285,7 @@ def test_paused_relays_use_up_no_places_either_and_keep_their_counts(stage):
     stage.pg.execute("SELECT outbox.pause(name) FROM outbox.relay")
     stage.pg.execute("SELECT outbox.create_relay(name) FROM unnest(ARRAY['c', 'd', 'e']) AS name")
     wait_until(lambda: running() == {"c", "d", "e"}, 30, "three others run")
-    stage.pg.execute("SELECT outbox.pause('e')")
+    stage.pause("e")
     stage.pg.execute("SELECT outbox.resume('default')")
     wait_until(lambda: running() == {"default", "c", "d"}, 30, "the first one runs again")
     assert stage.stats()["confirmed"] == 10
@@ -331,8 +331,7 @@ def test_paused_relays_leave_the_keeper_alone_when_others_commit(stage):
     """A commit wakes the keeper only while there has never been an event."""
     stage.write(1)
     stage.wait_settled()
-    stage.pg.execute("SELECT outbox.pause('default')")
-    stage.wait_state("paused")
+    stage.pause()
     looks = "SELECT xact_commit FROM pg_stat_database WHERE datname = 'postgres'"
     (keeper,) = stage.pg.pids("outbox_relay keeper")
     switches = lambda: sum(int(line.split()[1]) for line in open(f"/proc/{keeper}/status")

@@ -5,6 +5,8 @@ import random
 
 import psycopg
 
+from harness import seeds
+
 COLUMNS = "id int, place int NOT NULL, name text, deleted_at int"
 PARTITIONED = f"""
     CREATE TABLE item ({COLUMNS}, PRIMARY KEY (id, place)) PARTITION BY RANGE (place);
@@ -84,7 +86,7 @@ def sort(rows):
 
 
 def test_events_applied_one_after_the_other_give_the_table(make_server, note):
-    seed = random.randrange(10 ** 9)
+    seed = seeds.chosen()
     chance = random.Random(seed)
     pg = make_server(outbox_relay__databases="none").start()
     last = events = 0

@@ -133,9 +133,12 @@ def test_a_slice_that_an_open_transaction_writes_to_is_kept_and_truncated_afterw
 
 
 def test_who_changes_a_relay_and_does_not_end_is_named(stage, ledger):
-    ledger.write(10)
+    ledger.write(1)
+    stage.wait_confirmed(1)     # The relay's row exists now. An uncommitted pause would create it, and no lane could start.
     with stage.pg.connect(autocommit=False) as session:
         session.execute("SELECT outbox.pause('default')")
+        ledger.write(10)
+        stage.wait_settled()
         wait_kept(stage, f"process {session.execute('SELECT pg_backend_pid()').fetchone()[0]}")
     wait_truncated(stage)
 

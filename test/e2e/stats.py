@@ -61,8 +61,7 @@ def test_a_file_of_another_version_is_ignored_and_said_so(stage):
 
 def test_reset_stats_lets_the_counts_of_one_relay_or_of_all_begin_anew(stage):
     relay_some(stage)
-    stage.pg.execute("SELECT outbox.pause('default')")
-    stage.wait_state("paused")
+    stage.pause()
     stage.pg.execute("SELECT outbox.reset_stats('default')")
     now = stage.stats()
     assert now["published"] == now["confirmed"] == now["bytes"] == 0

@@ -52,8 +52,7 @@ def test_what_was_captured_is_settled_pending_parked_or_dead_by_type(stage):
     emit(stage, "bad.two", 2)
     wait_until(lambda: stage.stats()["parked"] == 9, 20, "they are parked")
     stage.pg.execute("SELECT outbox.skip('default', max(id), 'test') FROM outbox.parked WHERE event_type = 'bad.one'")
-    stage.pg.execute("SELECT outbox.pause('default')")
-    stage.wait_state("paused")
+    stage.pause()
     emit(stage, "good.one", 5)
     assert verify(stage) == {"good.one": (35, 30, 5, 0, 0), "bad.one": (7, 0, 0, 6, 1), "bad.two": (2, 0, 0, 2, 0)}
 

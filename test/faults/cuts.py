@@ -6,6 +6,7 @@ import pytest
 from pika.spec import Basic
 
 from faults.network import through_proxy
+from harness import seeds
 from harness.load import CUT, Fault, cases
 from harness.proxy import FROM_BROKER, TO_BROKER, Cut
 from harness.waiting import wait_until
@@ -33,7 +34,7 @@ def make_plan(connection, chance, offsets):
 
 def cut_everywhere(offsets, every=1):
     def cut(load):
-        seed = random.randrange(2**32)
+        seed = seeds.chosen()
         plan = make_plan(load.proxy.connections[0], random.Random(seed), offsets)[::every]
         load.remark = f"{len(plan)} cuts, seed {seed}"
         load.proxy.plan.extend(plan)

@@ -1,12 +1,11 @@
 """A random sequence of faults: what each of them alone does not break, their order might."""
 
-import os
 import random
 import time
 
 import pytest
 
-from harness import acts
+from harness import acts, seeds
 from harness.load import CRASH, Fault
 
 FAULTS = {
@@ -22,8 +21,7 @@ FAULTS = {
 
 def sequence(seconds):
     def run(load):
-        seed = int(os.environ.get("OUTBOX_FAULT_SEED", random.randrange(2**32)))
-        print(f"seed {seed}")       # shown if it fails: OUTBOX_FAULT_SEED repeats it
+        seed = seeds.chosen()
         chance = random.Random(seed)
         deadline = time.monotonic() + seconds
         done = 0

@@ -1,15 +1,17 @@
 """A throw-away PostgreSQL server: trusts everybody, and listens on loopback and in its own directory only."""
 
 import os
+import select
 import shutil
 import signal
 import subprocess
+from contextlib import nullcontext
 from pathlib import Path
 
 import psycopg
 
 from harness import processes
-from harness.waiting import wait_until
+from harness.waiting import poll_connections, wait_until
 
 # fsync off: what is tested is the end of processes, not of the machine; what a process has written survives it.
 DEFAULTS = {
@@ -179,9 +181,21 @@ class Postgres:
         options.setdefault("connect_timeout", 10)
         return psycopg.connect(self.dsn(dbname, user), **options)
 
+    def session(self, dbname="postgres"):
+        """A context with a new connection or, inside wait_until, with the one of the previous poll."""
+        shared, dsn = poll_connections.get(), self.dsn(dbname)
+        if shared is None:
+            return self.connect(dbname)
+        # An idle connection is readable when the server has closed it.
+        if dsn in shared and (shared[dsn].closed or select.select([shared[dsn]], [], [], 0)[0]):
+            shared.pop(dsn).close()
+        if dsn not in shared:
+            shared[dsn] = self.connect(dbname, prepare_threshold=None)
+        return nullcontext(shared[dsn])
+
     def execute(self, sql, parameters=None, dbname="postgres"):
-        """Runs one statement in a session of its own; returns its rows, if it has any."""
-        with self.connect(dbname) as session:
+        """Runs one statement; returns its rows, if it has any."""
+        with self.session(dbname) as session:
             cursor = session.execute(sql, parameters)
             return cursor.fetchall() if cursor.description else None
 

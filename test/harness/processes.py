@@ -53,16 +53,27 @@ def start(command, log, env):
                                 cwd="/", start_new_session=True, **identity())
 
 
+_reservations = []
+
+
 def free_port():
-    """A free port of 127.0.0.1, below the range from which the kernel hands out client ports."""
+    """A free port of 127.0.0.1, below the range from which the kernel hands out client ports.
+
+    An abstract Unix socket reserves the number against other test processes, also while its server is stopped. Only the
+    newest reservations are kept, to stay within the limit of open files.
+    """
     for _ in range(200):
         port = random.randrange(15000, 30000)
-        with socket.socket() as probe:
+        with socket.socket() as probe, socket.socket(socket.AF_UNIX) as reservation:
             try:
+                reservation.bind(f"\0outbox_relay-port-{port}")
                 probe.bind(("127.0.0.1", port))
-                return port
             except OSError:
                 continue
+            _reservations.append(reservation.dup())
+            if len(_reservations) > 500:
+                _reservations.pop(0).close()
+            return port
     raise RuntimeError("no free port found on 127.0.0.1")
 
 

@@ -46,7 +46,7 @@ class Stage:
 
     def stats(self, relay="default", lane=0):
         """outbox.stats() of a lane as a dict; empty while it has not reported."""
-        with self.pg.connect() as session:
+        with self.pg.session() as session:
             cursor = session.execute("SELECT * FROM outbox.stats() WHERE relay = %s AND lane = %s", (relay, lane))
             row = cursor.fetchone()
             return dict(zip((column.name for column in cursor.description), row)) if row else {}

@@ -1,8 +1,26 @@
 """Bounded waiting."""
 
 import time
+from contextlib import contextmanager
+from contextvars import ContextVar
+
+# The connections that the polls of the current wait share, by address; None outside a wait. Opening a connection costs
+# many times as much as the query of a poll.
+poll_connections = ContextVar("poll_connections", default=None)
 
 
+@contextmanager
+def _sharing_connections():
+    token = poll_connections.set({})
+    try:
+        yield
+    finally:
+        for connection in poll_connections.get().values():
+            connection.close()
+        poll_connections.reset(token)
+
+
+@_sharing_connections()
 def wait_until(condition, timeout=30.0, what=None, interval=0.05):
     """Calls condition until it is true and returns what it gave; AssertionError after timeout seconds."""
     deadline = time.monotonic() + timeout
