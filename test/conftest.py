@@ -4,6 +4,7 @@ import os
 import shutil
 import signal
 import tempfile
+from collections import Counter
 from pathlib import Path
 
 import pytest
@@ -13,6 +14,8 @@ from harness.broker import Broker
 from harness.postgres import Postgres
 from harness.stage import Stage
 
+SLOW_FILES = {"archive", "credentials", "delivery", "failover", "lane_trouble", "parking", "retention", "tls", "verify"}
+
 
 def pytest_configure():
     # A terminated run ends what it started, as an interrupted one does.
@@ -20,6 +23,12 @@ def pytest_configure():
         raise KeyboardInterrupt
 
     signal.signal(signal.SIGTERM, interrupt)
+
+
+def pytest_collection_modifyitems(items):
+    """Starts the slow files first, so that the workers finish together: the known ones, then those with the most tests."""
+    tests_in = Counter(item.path for item in items)
+    items.sort(key=lambda item: (item.path.parent.name != "faults" and item.path.stem not in SLOW_FILES, -tests_in[item.path], item.path))
 
 
 @pytest.fixture(scope="session")

@@ -1,5 +1,6 @@
 // The standard headers, which the build compiles once and puts before every source file. Source files do not include
-// this header and must compile without it.
+// this header and must compile without it. <filesystem> and <random> are left out: even precompiled, they slow every
+// file down.
 #ifndef OUTBOX_PRECOMPILED_HPP // GCC warns about "#pragma once" in a header that it precompiles.
 #define OUTBOX_PRECOMPILED_HPP
 
@@ -8,17 +9,14 @@
 #include <atomic>
 #include <charconv>
 #include <chrono>
-#include <cmath>
 #include <cstdint>
 #include <cstring>
 #include <deque>
 #include <exception>
-#include <filesystem>
 #include <functional>
 #include <map>
 #include <memory>
 #include <optional>
-#include <random>
 #include <set>
 #include <stdexcept>
 #include <string>

@@ -42,6 +42,7 @@ def test_it_returns_once_every_event_is_settled_though_others_keep_coming(stage,
 
 
 @pytest.mark.server(connected=False)
+@pytest.mark.deadline
 def test_it_says_what_is_not_settled_when_time_is_up_and_holds_no_snapshot_meanwhile(stage):
     stage.pg.execute("SELECT outbox.emit(type, '{}') FROM unnest('{a.b,a.b,c.d}'::text[]) AS type")
     with stage.pg.connect() as session:

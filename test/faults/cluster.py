@@ -68,6 +68,6 @@ CLUSTER = {
 }
 
 
-@pytest.mark.parametrize("name, fault", cases(CLUSTER, short=("node of a cluster killed",)))
+@pytest.mark.parametrize("name, fault", cases(CLUSTER, short=()))
 def test_trouble_in_a_cluster_in_the_middle_of_load(cluster_load, name, fault):
     cluster_load.through("cluster", name, fault)

@@ -15,7 +15,8 @@ LIMIT = 5.0
 TABLES = ("outbox.event", "outbox.progress", "outbox.relay")
 
 
-@pytest.mark.parametrize("table", TABLES)
+@pytest.mark.deadline
+@pytest.mark.parametrize("table", [TABLES[0], *(pytest.param(table, marks=pytest.mark.long) for table in TABLES[1:])])
 def test_workers_that_wait_for_a_lock_end_when_asked_and_go_on_after_it(stage, table):
     stage.write(200)
     stage.wait_settled()
@@ -39,6 +40,7 @@ def test_workers_that_wait_for_a_lock_end_when_asked_and_go_on_after_it(stage, t
 
 
 @pytest.mark.server(outbox_relay__poll_interval_min=100, outbox_relay__poll_interval_max=100)
+@pytest.mark.deadline
 def test_a_slow_read_of_the_log_does_not_cost_the_connection(stage):
     stage.write(10)
     stage.wait_settled()
@@ -64,6 +66,7 @@ def test_a_slow_read_of_the_log_does_not_cost_the_connection(stage):
     assert (stats["reconnects"], stats["last_error"]) == (0, None)
 
 
+@pytest.mark.deadline
 def test_a_fast_stop_does_not_wait_for_a_lock_that_a_prepared_transaction_holds(stage):
     stage.write(50)
     stage.wait_settled()

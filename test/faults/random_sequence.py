@@ -41,8 +41,8 @@ SEQUENCES = {
 }
 
 
-@pytest.mark.parametrize("name", [pytest.param(name, marks=pytest.mark.long) if "minutes" in name else name
-                                  for name in SEQUENCES])
+@pytest.mark.long
+@pytest.mark.parametrize("name", SEQUENCES)
 def test_a_random_sequence_of_faults_in_the_middle_of_load(load, name):
     seconds, repeats = SEQUENCES[name]
     load.through("random", name, Fault(sequence(seconds), repeats, writers_fail=True))

@@ -153,6 +153,7 @@ class Broker:
             RABBITMQ_LOG_BASE=str(self.directory / "log"),
             RABBITMQ_PID_FILE=str(self.directory / "pid"),
             # An idle machine gives the processor back at once.
+            RABBITMQ_CTL_ERL_ARGS="+S 1 +sbwt none +sbwtdcpu none +sbwtdio none",
             RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS="+sbwt none +sbwtdcpu none +sbwtdio none -kernel inet_dist_use_interface {127,0,0,1}",
         )
 
