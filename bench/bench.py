@@ -64,7 +64,7 @@ def main():
     directory = Path(tempfile.mkdtemp(prefix="outbox_relay_bench."))
     directory.chmod(0o755)
     processes.own(directory)
-    broker = Broker(directory / "broker")
+    broker = Broker(directory / "broker", flags="")
     pg = None
     try:
         pg = Postgres(directory / "pg", build_server(), SETTINGS).create().start()

@@ -14,7 +14,9 @@ from harness.broker import Broker
 from harness.postgres import Postgres
 from harness.stage import Stage
 
-SLOW_FILES = {"archive", "credentials", "delivery", "failover", "lane_trouble", "parking", "retention", "tls", "verify"}
+collect_ignore_glob = ["*/conftest.py"]     # python_files would take them for tests, and their names collide
+
+SLOW_FILES = {"archive", "credentials", "delivery", "failover", "lane_trouble", "parking", "retention", "tls"}
 
 
 def pytest_configure():

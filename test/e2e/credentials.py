@@ -18,7 +18,7 @@ LOOKS = ["SHOW ALL", "SELECT pg_settings::text FROM pg_settings", "SELECT s::tex
 def user(broker):
     broker.add_user("rotating", OLD)
     yield "rotating"
-    broker.ctl("delete_user", "rotating")
+    broker.change_user("delete_user", "rotating")
 
 
 @pytest.fixture
@@ -33,7 +33,7 @@ def write(path, text):
 
 
 def rotate(broker):
-    broker.ctl("change_password", "rotating", NEW)
+    broker.change_user("change_password", "rotating", NEW)
     broker.ctl("close_all_user_connections", "rotating", "rotated")
 
 
@@ -107,16 +107,17 @@ def test_what_is_wrong_with_them_is_said_without_them(stage, settings, problem):
 
 
 @pytest.mark.server(connected=False)
+@pytest.mark.long
 def test_a_user_who_may_not_write_tries_less_and_less_often_however_many_hosts_there_are(stage, user, secret_file):
     write(secret_file, plain(OLD))
-    stage.broker.ctl("set_permissions", user, ".*", "^outbox_relay.*", ".*")
+    stage.broker.change_user("set_permissions", user, "/", ".*", "^outbox_relay.*", ".*")
     stage.write(1)
     hosts = ",".join([f"127.0.0.1:{stage.broker.port}"] * 3)
     stage.pg.set(outbox_relay__credentials_file=secret_file, outbox_relay__amqp_url=f"amqp://{hosts}")
     wait_until(lambda: "access to exchange" in (stage.stats().get("last_error") or ""), 15, "the broker says why")
     time.sleep(5)
     assert stage.stats()["reconnects"] <= 30
-    stage.broker.ctl("set_permissions", user, ".*", ".*", ".*")
+    stage.broker.change_user("set_permissions", user, "/", ".*", ".*", ".*")
     stage.wait_settled(60)
 
 

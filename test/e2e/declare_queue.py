@@ -57,13 +57,13 @@ def test_what_the_broker_refuses_is_an_error_that_says_what_to_do(stage, queues)
         declare(stage, "audit", '{"dead_letters": false, "message_ttl": 1000}')
     assert refused.value.diag.message_hint.startswith("It exists with other arguments")
 
-    stage.broker.ctl("set_permissions", "guest", "outbox.*", ".*", ".*")
+    stage.broker.change_user("set_permissions", "guest", "/", "outbox.*", ".*", ".*")
     try:
         with pytest.raises(errors.InsufficientPrivilege, match="access to exchange 'search.dlx' in vhost '/' refused") as refused:
             declare(stage)
         assert "permissions to configure" in refused.value.diag.message_hint
     finally:
-        stage.broker.ctl("set_permissions", "guest", ".*", ".*", ".*")
+        stage.broker.change_user("set_permissions", "guest", "/", ".*", ".*", ".*")
 
     stage.pg.execute("CREATE ROLE deployer LOGIN; GRANT USAGE ON SCHEMA outbox TO deployer")
     with stage.pg.connect(user="deployer") as deployer:

@@ -64,6 +64,7 @@ def test_no_function_or_view_takes_down_a_server_that_has_not_preloaded_the_libr
             assert not session.closed, call
 
 
+@pytest.mark.long
 def test_a_database_that_is_no_longer_chosen_relays_nothing_though_its_keeper_could_not_end_the_lanes(stage):
     stage.write(1)
     stage.wait_settled()
@@ -127,6 +128,7 @@ def test_an_extension_created_anew_in_the_transaction_that_drops_it_relays(stage
 
 
 @pytest.mark.server(max_worker_processes="4")
+@pytest.mark.long
 def test_a_server_of_many_databases_finds_the_one_with_the_extension_at_once(stage):
     for number in range(8):
         stage.pg.execute(f"CREATE DATABASE plain{number}")

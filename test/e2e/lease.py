@@ -100,9 +100,9 @@ def test_two_databases_on_one_vhost_do_not_disturb_each_other(stage):
 
 @pytest.mark.server(connected=False)
 def test_a_user_that_may_only_write_publishes_without_a_lease_and_it_shows(stage):
-    stage.broker.ctl("add_user", "writer", "w")
+    stage.broker.change_user("add_user", "writer", "w")
     try:
-        stage.broker.ctl("set_permissions", "-p", "/", "writer", "^$", "^outbox$", "^$")
+        stage.broker.change_user("set_permissions", "writer", "/", "^$", "^outbox$", "^$")
         stage.pg.execute("""SELECT outbox.alter_relay('default', '{"declare": false}')""")
         stage.pg.set(outbox_relay__amqp_url=stage.broker.url("writer", "w"))
         stage.write(20)
@@ -114,4 +114,4 @@ def test_a_user_that_may_only_write_publishes_without_a_lease_and_it_shows(stage
         stage.pg.execute("""SELECT outbox.alter_relay('default', '{"lease": false}')""")
         wait_until(lambda: stage.stats()["state"] == "idle" and not stage.stats()["detail"], 20, "no lease is asked for")
     finally:
-        stage.broker.ctl("delete_user", "writer")
+        stage.broker.change_user("delete_user", "writer")

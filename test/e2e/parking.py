@@ -138,7 +138,7 @@ def test_an_event_over_which_the_broker_closes_the_channel_is_dead_and_its_key_g
 
 
 def test_words_of_the_broker_that_it_cut_within_a_character_are_kept_as_text(stage):
-    stage.broker.ctl("set_topic_permissions", "guest", "outbox", "^good", ".*")
+    stage.broker.change_user("set_topic_permissions", "guest", "/", "outbox", "^good", ".*")
     try:
         for indent in ("", "x"):
             emit(stage, "плохо." + indent + "ё" * 110)
@@ -146,12 +146,12 @@ def test_words_of_the_broker_that_it_cut_within_a_character_are_kept_as_text(sta
         errors = stage.pg.execute("SELECT convert_from(convert_to(last_error, 'UTF8'), 'UTF8') FROM outbox.parked")
         assert all("access to topic 'плохо." in error for (error,) in errors)
     finally:
-        stage.broker.ctl("clear_topic_permissions", "guest")
+        stage.broker.change_user("clear_topic_permissions", "guest", "/")
     wait_parked(stage, 0)
 
 
 def test_events_of_a_topic_that_is_forbidden_for_a_while_wait_for_it_in_order(stage):
-    stage.broker.ctl("set_topic_permissions", "guest", "outbox", "^good", ".*")
+    stage.broker.change_user("set_topic_permissions", "guest", "/", "outbox", "^good", ".*")
     try:
         emit(stage, "bad.first", "1")
         emit(stage, "good.second", "1")
@@ -163,7 +163,7 @@ def test_events_of_a_topic_that_is_forbidden_for_a_while_wait_for_it_in_order(st
         assert stage.stats()["reconnects"] <= 8, "it is tried less and less often"
         assert "access to topic" in stage.pg.value("SELECT max(last_error) FROM outbox.parked")
     finally:
-        stage.broker.ctl("clear_topic_permissions", "guest")
+        stage.broker.change_user("clear_topic_permissions", "guest", "/")
     wait_parked(stage, 0)
     assert stage.report().nothing_wrong()
 

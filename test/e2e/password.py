@@ -40,7 +40,7 @@ def assert_hidden(text):
 def secret_user(broker):
     broker.add_user("relay", PASSWORD)
     yield broker.url("relay", ENCODED)
-    broker.ctl("delete_user", "relay")
+    broker.change_user("delete_user", "relay")
 
 
 # The server itself logs the text of a statement that failed, and ALTER SYSTEM has the URL in its text.

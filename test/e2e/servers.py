@@ -33,12 +33,12 @@ def other(session_broker):
     """Another broker: a virtual host of the one there is, with a user and a queue of its own."""
     session_broker.ctl("add_vhost", VHOST)
     session_broker.add_user("searcher", OLD, VHOST)
-    session_broker.ctl("set_permissions", "-p", VHOST, "guest", ".*", ".*", ".*")
+    session_broker.change_user("set_permissions", "guest", VHOST, ".*", ".*", ".*")
     with inside(session_broker):
         session_broker.declare("found")
     yield session_broker
     session_broker.ctl("delete_vhost", VHOST)
-    session_broker.ctl("delete_user", "searcher")
+    session_broker.change_user("delete_user", "searcher")
 
 
 def create_server(stage, user="guest", password="guest"):
@@ -70,7 +70,7 @@ def test_a_relay_publishes_to_its_own_server_and_follows_every_change_of_it(stag
     assert stage.stats()["broker"].startswith("amqp://guest@")
 
     # A rotated password: the next login is refused, until the mapping has the new one.
-    other.ctl("change_password", "searcher", NEW)
+    other.change_user("change_password", "searcher", NEW)
     other.ctl("close_all_user_connections", "searcher", "rotated")
     says(stage, 'broker refused the login of user "searcher"')
     stage.pg.execute(f"ALTER USER MAPPING FOR postgres SERVER search OPTIONS (SET password '{NEW}')")

@@ -83,6 +83,7 @@ def test_it_finds_a_settled_event_that_was_taken_out_of_the_log_and_a_count_that
 
 
 @pytest.mark.server(outbox_relay__max_claims=300, outbox_relay__batch_size=50)
+@pytest.mark.long
 def test_it_agrees_at_any_moment_while_writers_write_lanes_and_filters_change_and_connections_break(stage):
     with stage.pg.connect() as session:
         workload.prepare(session)

@@ -17,7 +17,7 @@ def as_user(load, configure=".*"):
     load.broker.add_user(USER, PASSWORD)
     load.closing.callback(load.broker.ctl, "delete_user", USER)
     if configure != ".*":
-        load.broker.ctl("set_permissions", USER, configure, ".*", configure)
+        load.broker.change_user("set_permissions", USER, "/", configure, ".*", configure)
     return {"outbox_relay__amqp_url": load.broker.url(USER, PASSWORD)}
 
 
@@ -27,7 +27,7 @@ def may_only_write(load):
 
 def in_vhost(load):
     load.broker.ctl("add_vhost", "load")
-    load.broker.ctl("set_permissions", "-p", "load", "guest", ".*", ".*", ".*")
+    load.broker.change_user("set_permissions", "guest", "load", ".*", ".*", ".*")
     load.broker.vhost = "load"
     load.closing.callback(leave_vhost, load)
     return through_proxy(load)
@@ -84,7 +84,7 @@ def delete_vhost(load):
     load.wait_state("backing off")
     time.sleep(SHORT_WHILE)
     load.broker.ctl("add_vhost", "load")
-    load.broker.ctl("set_permissions", "-p", "load", "guest", ".*", ".*", ".*")
+    load.broker.change_user("set_permissions", "guest", "load", ".*", ".*", ".*")
     declare_again(load)
 
 
@@ -93,11 +93,11 @@ def take_permission(load):
     close_connections(load)     # a channel remembers what it was once allowed
     wait_until(lambda: "refused" in load.stats()["last_error"], 15, "the broker's refusal is told")
     time.sleep(SHORT_WHILE)
-    load.broker.ctl("set_permissions", USER, ".*", ".*", ".*")
+    load.broker.change_user("set_permissions", USER, "/", ".*", ".*", ".*")
 
 
 def change_password(load):
-    load.broker.ctl("change_password", USER, "rotated")
+    load.broker.change_user("change_password", USER, "rotated")
     close_connections(load)
     now = load.wait_state("backing off")
     assert PASSWORD not in now["last_error"]
@@ -131,6 +131,6 @@ BROKER = {
 }
 
 
-@pytest.mark.parametrize("name, fault", cases(BROKER, short=("exchange deleted", "queue deleted")))
+@pytest.mark.parametrize("name, fault", cases(BROKER, short=("exchange deleted",)))
 def test_trouble_at_the_broker_in_the_middle_of_load(load, name, fault):
     load.through("broker", name, fault)

@@ -78,6 +78,6 @@ NETWORK = {
 }
 
 
-@pytest.mark.parametrize("name, fault", cases(NETWORK, short=("broker stopped with kill -STOP for 8 s", "connections half-open")))
+@pytest.mark.parametrize("name, fault", cases(NETWORK, short=("connections half-open",)))
 def test_trouble_with_the_network_in_the_middle_of_load(load, name, fault):
     load.through("network", name, fault)

@@ -58,6 +58,7 @@ def test_one_transaction_of_very_many_events_is_delivered_in_flat_memory(stage, 
 
 @pytest.mark.server(connected=False)
 @pytest.mark.parametrize("events", [20_000, MILLION])
+@pytest.mark.long
 def test_a_backlog_of_very_many_events_is_delivered_in_flat_memory(stage, note, events):
     run(stage, note, events, transactions=events // 1000)
 
@@ -72,6 +73,7 @@ def test_an_open_transaction_beside_it_changes_nothing(stage, note, events):
 
 
 @pytest.mark.server(connected=False)
+@pytest.mark.long
 def test_rows_of_a_megabyte_are_delivered_in_flat_memory(stage, note):
     prepare(stage)
     with stage.pg.connect() as session:

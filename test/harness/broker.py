@@ -3,6 +3,7 @@
 import shutil
 import signal
 import socket
+import subprocess
 from contextlib import contextmanager
 from pathlib import Path
 
@@ -33,11 +34,15 @@ ssl_options.verify = verify_peer
 ssl_options.fail_if_no_peer_cert = true
 """
 
+# Erlang flags for a broker that shares its cores with many others.
+SMALL = "+S 1 +SDcpu 1 +SDio 2 +P 32768 +Q 4096"
+
 
 class Broker:
     """tls: an Authority (harness/certificates.py); it then also listens for TLS."""
 
-    def __init__(self, directory, tls=None):
+    def __init__(self, directory, tls=None, flags=SMALL):
+        self.flags = flags
         self.directory = Path(directory)
         self.tls = tls
         self.tls_port = processes.free_port() if tls else None
@@ -49,6 +54,7 @@ class Broker:
         self.epmd = None
         self.vhost = "%2f"      # of url() and of the clients
         self._alarm = False
+        self._stopped = False   # RabbitMQ is, but not its Erlang VM
 
     # Life
 
@@ -74,13 +80,18 @@ class Broker:
             command = ["epmd", "-port", str(self.epmd_port), "-address", "127.0.0.1"]
             self.epmd = processes.start(command, self.log, self._environment())
             wait_until(lambda: _listens(self.epmd_port), 10, "epmd listens")
-        self.process = processes.start([str(PROGRAMS / "rabbitmq-server")], self.log, self._environment())
+        if self._stopped and self.process.poll() is None:
+            self.evaluate("rabbit:start()")
+        else:
+            self.process = processes.start([str(PROGRAMS / "rabbitmq-server")], self.log, self._environment())
+        self._stopped = False
         wait_until(self.accepts, timeout, f"broker accepts connections (see {self.directory})", interval=0.1)
         return self
 
     def stop(self):
-        """Orderly stop: what is durable is on disk."""
-        processes.end(self.process)
+        """Orderly stop: what is durable is on disk. As with `rabbitmqctl stop_app`, the VM stays: booting it is the slow part."""
+        self.evaluate("rabbit:stop()")
+        self._stopped = True
 
     def kill(self):
         """kill -9."""
@@ -106,7 +117,7 @@ class Broker:
                        for path in sorted((self.directory / "log").glob("*.log")))
 
     def running(self):
-        return self.process is not None and self.process.poll() is None
+        return self.process is not None and self.process.poll() is None and not self._stopped
 
     @contextmanager
     def suspended(self):
@@ -154,7 +165,7 @@ class Broker:
             RABBITMQ_PID_FILE=str(self.directory / "pid"),
             # An idle machine gives the processor back at once.
             RABBITMQ_CTL_ERL_ARGS="+S 1 +sbwt none +sbwtdcpu none +sbwtdio none",
-            RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS="+sbwt none +sbwtdcpu none +sbwtdio none -kernel inet_dist_use_interface {127,0,0,1}",
+            RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS=self.flags + " +sbwt none +sbwtdcpu none +sbwtdio none -kernel inet_dist_use_interface {127,0,0,1}",
         )
 
     # Administration
@@ -164,11 +175,23 @@ class Broker:
         return processes.run([str(PROGRAMS / "rabbitmqctl"), "-q", *arguments], timeout=timeout,
                              env=self._environment()).stdout
 
+    def evaluate(self, expression):
+        """Evaluates Erlang that must return ok. This takes milliseconds, whereas rabbitmqctl boots an Erlang VM."""
+        cookie = (self.directory / "home" / ".erlang.cookie").read_text(encoding="ascii").strip()
+        done = subprocess.run([Path(shutil.which("erl")).resolve().with_name("erl_call"), "-address", f"127.0.0.1:{self.dist_port}",
+                               "-c", cookie, "-r", "-e"], input=f"{expression}.\n", capture_output=True, text=True, timeout=300)
+        assert done.stdout.strip() == "{ok, ok}", f"{expression}: {done.stdout} {done.stderr}"
+
+    def change_user(self, function, *arguments):
+        """Calls a function of the broker's user database, such as delete_user or change_password."""
+        binaries = ", ".join(f"list_to_binary({list(argument.encode())})" for argument in (*arguments, "test"))
+        self.evaluate(f"rabbit_auth_backend_internal:{function}({binaries})")
+
     @contextmanager
     def blocking(self):
         """The memory alarm: the broker sends connection.blocked to whoever publishes."""
         self._alarm = True
-        self.ctl("set_vm_memory_high_watermark", "0.000001")
+        self.evaluate("vm_memory_monitor:set_vm_memory_high_watermark(0.000001)")
         try:
             yield
         finally:
@@ -178,8 +201,8 @@ class Broker:
     def hanging(self, queue):
         """The queue's own process stands still: the broker answers as ever, but confirms no message that goes there."""
         def tell(what):
-            self.ctl("eval", f'{{ok, Q}} = rabbit_amqqueue:lookup(rabbit_misc:r(<<"/">>, queue, <<"{queue}">>)),'
-                             f" sys:{what}(amqqueue:get_pid(Q)).")
+            self.evaluate(f'{{ok, Q}} = rabbit_amqqueue:lookup(rabbit_misc:r(<<"/">>, queue, <<"{queue}">>)),'
+                          f" sys:{what}(amqqueue:get_pid(Q))")
         tell("suspend")
         try:
             yield
@@ -203,12 +226,12 @@ class Broker:
             self.ctl("close_all_connections", "another certificate")
 
     def unblock(self):
-        self.ctl("set_vm_memory_high_watermark", "0.6")
+        self.evaluate("vm_memory_monitor:set_vm_memory_high_watermark(0.6)")
         self._alarm = False
 
     def add_user(self, user, password, vhost="/"):
-        self.ctl("add_user", user, password)
-        self.ctl("set_permissions", "-p", vhost, user, ".*", ".*", ".*")
+        self.change_user("add_user", user, password)
+        self.change_user("set_permissions", user, vhost, ".*", ".*", ".*")
 
     def url(self, user="guest", password="guest", vhost=None):
         return f"amqp://{user}:{password}@127.0.0.1:{self.port}/{vhost or self.vhost}"

@@ -21,7 +21,7 @@ DEFAULTS = {
     "max_connections": "60",
     "max_worker_processes": "24",
     "max_prepared_transactions": "10",
-    "shared_buffers": "256MB",
+    "shared_buffers": "64MB",
     "max_wal_size": "4GB",
     "log_line_prefix": "%m [%p] %b ",
     "log_min_messages": "info",

@@ -23,11 +23,12 @@ def _sharing_connections():
 @_sharing_connections()
 def wait_until(condition, timeout=30.0, what=None, interval=0.05):
     """Calls condition until it is true and returns what it gave; AssertionError after timeout seconds."""
-    deadline = time.monotonic() + timeout
+    began = time.monotonic()
+    deadline = began + timeout
     while True:
         result = condition()
         if result:
             return result
         if time.monotonic() > deadline:
             raise AssertionError(f"not within {timeout:g} s: {what or condition}")
-        time.sleep(interval)
+        time.sleep(interval * min(1 + time.monotonic() - began, 5))      # a long wait polls less often

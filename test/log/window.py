@@ -31,6 +31,7 @@ def assert_each_once_in_order(pg, events, who):
         assert seen == list(range(1, len(seen) + 1)), f"{who}: key {key} came out of order"
 
 
+@pytest.mark.long
 def test_every_committed_event_is_read_once_in_order_per_key_and_a_cursor_on_the_id_loses_some(log, note):
     log.execute(SETUP)
     lanes = {
