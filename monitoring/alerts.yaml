@@ -1,5 +1,5 @@
 # Alerts for Prometheus. What is wrong is decided in the database, by outbox.problems(): these say how long it may last
-# before somebody is told. docs/runbook.md has a section for each problem.
+# before somebody is told. docs/how-to/troubleshooting.md has a section for each problem.
 groups:
   - name: outbox_relay
     rules:

@@ -1,4 +1,4 @@
-// All outbox_relay.* settings (docs/settings.md describes them). Defined once, at preload.
+// All outbox_relay.* settings (docs/reference/settings.md describes them). Defined once, at preload.
 #pragma once
 
 #include "pg/postgres.hpp"

@@ -9,7 +9,7 @@
 
 namespace outbox::stats {
 
-// The states of a lane (docs/architecture.md has them as one picture).
+// The states of a lane (docs/internals/architecture.md has them as one picture).
 enum class LaneState : std::uint8_t {
     stopped,      // no worker
     starting,     // worker started, position not read yet

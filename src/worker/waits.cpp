@@ -7,7 +7,7 @@ namespace outbox::relay {
 
 namespace {
 
-// In the order of Wait (docs/monitoring.md lists them).
+// In the order of Wait (docs/how-to/monitoring.md lists them).
 constexpr std::array names = {"OutboxConnect",  "OutboxRetry",        "OutboxEvents",
                               "OutboxConfirms", "OutboxBackpressure", "OutboxKeeper",
                               "OutboxLauncher", "OutboxArchive",      "OutboxDrain"};

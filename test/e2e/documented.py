@@ -33,7 +33,7 @@ def test_every_example_of_capture_makes_what_is_shown_below_it(make_server, note
     pg.execute("CREATE ROLE migrator; CREATE ROLE importer; CREATE ROLE app")
     run_blocks = shown = 0
     wrong = []
-    for number, text in enumerate(sections("capture.md")):
+    for number, text in enumerate(sections("reference/rules.md") + sections("how-to/capture.md")):
         dbname = f"section_{number}"
         pg.execute(f"CREATE DATABASE {dbname} TEMPLATE model")
         events = rows = []
@@ -53,9 +53,9 @@ def test_every_example_of_capture_makes_what_is_shown_below_it(make_server, note
     # Each key of a rule is in the table, and in an example.
     pg.execute("CREATE TABLE plain (id int PRIMARY KEY)", dbname="model")
     keys = set(pg.value("SELECT outbox.track('plain')", dbname="model"))
-    examples = "".join(block for language, block in blocks((DOCS / "capture.md").read_text(encoding="utf-8"))
+    examples = "".join(block for language, block in blocks((DOCS / "reference/rules.md").read_text(encoding="utf-8"))
                        if language == "sql")
-    assert set(re.findall(r"`(\w+)`", "".join(re.findall(r"^\|([^|]*)\|", section("capture.md", "## The rule"),
+    assert set(re.findall(r"`(\w+)`", "".join(re.findall(r"^\|([^|]*)\|", section("reference/rules.md", "## Rule keys"),
                                                          re.MULTILINE)))) == keys
     assert {key for key in keys if f'"{key}":' not in examples} == set()
 
@@ -78,7 +78,7 @@ OLD_TRIGGER = """
 
 
 def test_the_switch_brings_over_what_was_not_sent_and_captures_each_change_once(pg):
-    create, switch = (text for _, text in blocks(section("migrating.md", "## The switch")))
+    create, switch = (text for _, text in blocks(section("how-to/migrating.md", "## Cut over")))
     pg.psql("-c", create, "-c", OLD_TRIGGER)
     unsent = pg.execute("SELECT event_id, event_type, entity_id, payload FROM old_outbox WHERE processed_at IS NULL ORDER BY id")
     assert len(unsent) == 5
@@ -105,7 +105,7 @@ def test_the_switch_brings_over_what_was_not_sent_and_captures_each_change_once(
 
 
 def test_an_application_that_writes_debeziums_outbox_goes_on_as_it_is(pg):
-    ((_, sql),) = blocks(section("migrating.md", "## From Debezium's outbox"))
+    ((_, sql),) = blocks(section("how-to/migrating.md", "## From Debezium's outbox"))
     pg.psql("-c", sql, "-c", "CREATE ROLE app LOGIN", "-c", "GRANT INSERT, DELETE, SELECT ON outboxevent TO app")
     with pg.connect(user="app", autocommit=False) as session:
         for row in ("'Order', '7', 'OrderCreated', '{\"total\": 1}'", "'Order', '7', 'OrderForgotten', NULL"):
@@ -118,8 +118,8 @@ def test_an_application_that_writes_debeziums_outbox_goes_on_as_it_is(pg):
 
 
 def test_the_migrations_of_django_and_rails_track_a_table_and_take_it_back(pg):
-    ((_, django),) = blocks(section("migrating.md", "## From django-pgtrigger"))
-    ((_, rails),) = blocks(section("migrating.md", "## From Rails"))
+    ((_, django),) = blocks(section("how-to/migrating.md", "## From django-pgtrigger"))
+    ((_, rails),) = blocks(section("how-to/migrating.md", "## From Rails"))
     migrations = mock.Mock()
     exec(django, {"migrations": migrations, "pgtrigger": mock.Mock()})
     ((forward,), backward), = ((call.args, call.kwargs["reverse_sql"]) for call in migrations.RunSQL.call_args_list)
@@ -133,7 +133,7 @@ def test_the_migrations_of_django_and_rails_track_a_table_and_take_it_back(pg):
 
 
 def test_the_grants_let_an_application_emit_and_a_deployer_track(pg):
-    ((_, sql),) = blocks(section("migrating.md", "## Privileges"))
+    ((_, sql),) = blocks(section("how-to/migrating.md", "## Privileges"))
     pg.psql("-c", sql, "-c", "GRANT CREATE ON SCHEMA public TO deployer")
     with pg.connect(user="deployer") as deployer, pg.connect(user="app") as app:
         deployer.execute("CREATE TABLE issues (id int PRIMARY KEY)")
@@ -147,7 +147,7 @@ def test_the_grants_let_an_application_emit_and_a_deployer_track(pg):
 
 @pytest.mark.parametrize("databases", ["none", ""])
 def test_a_test_server_needs_no_broker_and_copies_of_a_template_relay_nothing(make_server, databases):
-    command, test, output = (text for _, text in blocks(section("migrating.md", "## In CI")))
+    command, test, output = (text for _, text in blocks(section("how-to/migrating.md", "## In CI")))
     settings = dict(re.findall(r"-c (\S+)=(\S+)", command))
     assert settings == {"shared_preload_libraries": "outbox_relay", "outbox_relay.databases": "none"}
     pg = make_server(outbox_relay__databases=databases).start()

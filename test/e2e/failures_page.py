@@ -1,10 +1,10 @@
-"""docs/failures.md: what it quotes is what the program says, and no state is missing."""
+"""docs/how-to/troubleshooting.md: what it quotes is what the program says, and no state is missing."""
 
 import re
 from pathlib import Path
 
 TOP = Path(__file__).parents[2]
-PAGE = (TOP / "docs" / "failures.md").read_text(encoding="utf-8")
+PAGE = (TOP / "docs" / "how-to/troubleshooting.md").read_text(encoding="utf-8")
 STRING = re.compile(r'"((?:[^"\\\n]|\\.)*)"')
 
 

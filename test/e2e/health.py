@@ -111,6 +111,6 @@ def test_every_problem_is_on_the_page_about_monitoring():
     script = (TOP / "outbox_relay--1.0.sql").read_text(encoding="utf-8")
     body = script.partition("$problems$")[2].partition("$problems$")[0]
     problems = {"behind", *re.findall(r"'degraded', '([a-z ]+)'", body), *re.findall(r"\('[a-z ]+', +'([a-z ]+)'\)", body)}
-    page = (TOP / "docs" / "monitoring.md").read_text(encoding="utf-8")
+    page = (TOP / "docs" / "how-to/monitoring.md").read_text(encoding="utf-8")
     assert len(problems) > 10
     assert {problem for problem in problems if f"| `{problem}` |" not in page} == set()

@@ -1,4 +1,4 @@
-"""What a consumer gets: docs/message-format.md, seen through an independent client."""
+"""What a consumer gets: docs/reference/message-format.md, seen through an independent client."""
 
 import datetime
 import json

@@ -18,7 +18,7 @@ def named_tests(page):
             yield file, "test_" + re.sub(r"[^a-z0-9]+", "_", sentence.lower())
 
 
-@pytest.mark.parametrize("page", ["guarantees.md"])
+@pytest.mark.parametrize("page", ["reference/guarantees.md"])
 def test_every_test_that_a_page_names_exists(page):
     named = list(named_tests(page))
     missing = [(file, name) for file, name in named
@@ -28,8 +28,8 @@ def test_every_test_that_a_page_names_exists(page):
 
 
 def test_every_file_exists_that_shows_a_way_in_which_rows_change():
-    page = (DOCS / "capture.md").read_text(encoding="utf-8")
-    rows = re.findall(r"^\| .* \| ([^|]+) \|$", page.split("## Every way a row changes\n")[1].split("\n## ")[0], re.MULTILINE)
+    page = (DOCS / "reference/captured-changes.md").read_text(encoding="utf-8")
+    rows = re.findall(r"^\| .* \| ([^|]+) \|$", page.split("## Statements\n")[1].split("\n## ")[0], re.MULTILINE)
     named = {name for row in rows[1:] for name in row.split(", ")}
     files = {path.stem for folder in (TESTS.parent / "sql", TESTS / "e2e") for path in folder.iterdir()}
     assert len(rows) > 30
@@ -43,7 +43,7 @@ def anchors(page):
 
 
 def test_every_link_leads_somewhere():
-    links = [(page, file, anchor) for page in (*TESTS.parent.glob("*.md"), *DOCS.glob("*.md"))
+    links = [(page, file, anchor) for page in (*TESTS.parent.glob("*.md"), *DOCS.rglob("*.md"))
              for file, anchor in LINK.findall(page.read_text(encoding="utf-8"))]
     broken = []
     for page, file, anchor in links:

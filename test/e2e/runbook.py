@@ -1,4 +1,4 @@
-"""What docs/runbook.md says to do about each problem makes it go away: its SQL is run as it stands there."""
+"""What docs/how-to/troubleshooting.md says to do about each problem makes it go away: its SQL is run as it stands there."""
 
 import re
 from contextlib import contextmanager
@@ -164,7 +164,7 @@ def test_what_the_runbook_says_of_a_problem_ends_it(stage, problem):
     provoke, _ = CASES[problem]
     with provoke(stage):
         wait_until(lambda: problem in problems(stage), 30, f"health says {problem}")
-    for _, sql in blocks(section("runbook.md", f"## {problem}")):
+    for _, sql in blocks(section("how-to/troubleshooting.md", f"## {problem}")):
         script = stage.pg.directory / "cure.sql"
         script.write_text(sql, encoding="utf-8")
         stage.pg.psql("-f", str(script))
@@ -172,7 +172,7 @@ def test_what_the_runbook_says_of_a_problem_ends_it(stage, problem):
 
 
 def test_every_problem_has_a_section():
-    _, *listed = re.findall(r"^\| `([a-z ]+)` \|", section("monitoring.md", "## Health"), re.MULTILINE)    # below the heading
+    _, *listed = re.findall(r"^\| `([a-z ]+)` \|", section("how-to/monitoring.md", "## Health"), re.MULTILINE)    # below the heading
     assert set(listed) == set(CASES)
 
 
@@ -180,7 +180,7 @@ def test_changes_that_fail_for_a_broken_rule_go_through_and_are_made_up_for(stag
     stage.pg.execute("CREATE TABLE price (id int, amount int); CREATE TABLE orders (id int PRIMARY KEY, updated_at timestamptz DEFAULT now())")
     stage.pg.execute("SELECT outbox.track('orders', %s)", ('{"enrich": {"price": "SELECT max(amount) FROM price"}}',))
     stage.pg.execute("ALTER TABLE price RENAME amount TO cents")
-    let_through, make_up = (sql for _, sql in blocks(section("runbook.md", "## Changes fail")))
+    let_through, make_up = (sql for _, sql in blocks(section("how-to/troubleshooting.md", "## Writes to a tracked table fail")))
     with pytest.raises(psycopg.errors.UndefinedColumn):
         stage.pg.execute("INSERT INTO orders VALUES (1)")
     stage.pg.psql("-c", let_through)
@@ -195,7 +195,7 @@ def test_a_replay_sends_everything_again_and_disturbs_nobody(stage):
     stage.write(100)
     stage.wait_settled()
     stage.broker.declare("again", exchange="replay")
-    stage.pg.psql("-c", blocks(section("runbook.md", "## A consumer needs everything again"))[0][1])
+    stage.pg.psql("-c", blocks(section("how-to/relays.md", "## Replay events"))[0][1])
     wanted = {row[0] for row in stage.pg.execute("SELECT event_id::text FROM outbox.event")}
     received = read_queue(stage.broker, "again", wanted, 30)
     stage.broker.delete(queues=["again"], exchanges=["replay"])

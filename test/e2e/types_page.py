@@ -1,9 +1,9 @@
-"""Every line of the tables in docs/types.md is true."""
+"""Every line of the tables in docs/reference/types.md is true."""
 
 import re
 from pathlib import Path
 
-PAGE = Path(__file__).resolve().parents[2] / "docs" / "types.md"
+PAGE = Path(__file__).resolve().parents[2] / "docs" / "reference/types.md"
 LINE = re.compile(r"^\| `(.+)` \| `(.+)` \| `(.+)` \|$", re.MULTILINE)
 CODE = re.compile(r"^```sql\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 

@@ -1,4 +1,4 @@
-"""The fixture of the fault table, and the table itself: at the end of a run, and with --write-table in docs/reliability.md."""
+"""The fixture of the fault table, and the table itself: at the end of a run, and with --write-table in docs/internals/fault-report.md."""
 
 from pathlib import Path
 
@@ -7,11 +7,11 @@ import pytest
 from harness import fault_table
 from harness.load import Load
 
-PAGE = Path(__file__).resolve().parents[2] / "docs" / "reliability.md"
+PAGE = Path(__file__).resolve().parents[2] / "docs" / "internals/fault-report.md"
 
 
 def pytest_addoption(parser):
-    parser.addoption("--write-table", action="store_true", help="keep the fault table in docs/reliability.md")
+    parser.addoption("--write-table", action="store_true", help="keep the fault table in docs/internals/fault-report.md")
 
 
 @pytest.fixture

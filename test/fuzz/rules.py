@@ -39,9 +39,9 @@ CHANGES = [
 
 def corpus():
     """Every rule of the docs, and the keys of the table there."""
-    page = (SOURCE / "docs" / "capture.md").read_text(encoding="utf-8")
+    page = "".join((SOURCE / "docs" / name).read_text(encoding="utf-8") for name in ("reference/rules.md", "how-to/capture.md"))
     rules = [json.loads(rule) for rule in re.findall(r"(?:outbox\.track\('[^']*', |outbox\.capture\()'(\{[^']*\})'", page)]
-    table = page[page.index("## The rule"):page.index("### entity")]
+    table = page[page.index("## Rule keys"):page.index("### entity")]
     keys = sorted({key for line in table.splitlines() if line.startswith("| `") for key in re.findall(r"`(\w+)`", line.split("|")[1])})
     assert len(rules) > 10 and "verbs" in keys
     return rules, keys

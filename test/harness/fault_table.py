@@ -1,4 +1,4 @@
-"""The fault table: a line per fault with what was committed, what arrived, and how late. Kept in docs/reliability.md.
+"""The fault table: a line per fault with what was committed, what arrived, and how late. Kept in docs/internals/fault-report.md.
 
 A line is that of the fault's latest run: a run of some faults only replaces their lines.
 """
@@ -7,7 +7,7 @@ from dataclasses import asdict, dataclass
 
 BEGIN = "<!-- fault table: test/faults/all writes what is between these two lines -->"
 END = "<!-- end of the fault table -->"
-HEAD = ("| fault | committed | received | lost | phantom | out of order | repeats | longest delay |\n"
+HEAD = ("| fault | committed | received | lost | phantom | out of order | duplicates | longest delay |\n"
         "|---|---:|---:|---:|---:|---:|---:|---:|\n")
 
 

@@ -1,4 +1,4 @@
-"""Writes a platform's row of the table in docs/platforms.md: versions, and the tests that test/run counted there.
+"""Writes a platform's row of the table in docs/reference/platforms.md: versions, and whether test/run passed there.
 
     python3 platform_table.py OUTPUT RELEASE CELL...    OUTPUT: the file with what test/run printed
 
@@ -9,7 +9,7 @@ import re
 import sys
 from pathlib import Path
 
-PAGE = Path(__file__).resolve().parents[2] / "docs" / "platforms.md"
+PAGE = Path(__file__).resolve().parents[2] / "docs" / "reference/platforms.md"
 
 # In the closing lines of pytest, GoogleTest, pg_regress and pg_prove: how many ran, and how many of them failed.
 RUNNERS = (
@@ -40,7 +40,7 @@ def write_row(page, release, cells):
 
 def main(output, release, *cells):
     passed, failed = count(Path(output).read_text(encoding="utf-8", errors="replace"))
-    print(write_row(PAGE, release, [*cells, str(passed), str(failed)]))
+    print(write_row(PAGE, release, [*cells, "fail" if failed or not passed else "pass"]))
     return 1 if failed or not passed else 0
 
 

@@ -1,4 +1,4 @@
-"""Draws docs/monitoring.png: the dashboard over minutes in which things go wrong.
+"""Draws docs/how-to/monitoring.png: the dashboard over minutes in which things go wrong.
 
 Not a part of test/run: test/monitor/draw runs it.
 """
@@ -64,6 +64,6 @@ def test_the_dashboard_is_drawn(stage, prometheus):
         with Consumer(stage.broker, stage.queue, keep=False) as consumer:
             time.sleep(10)      # until there are rates
             story = tell(stage, consumer)
-            dashboard.draw(prometheus, story.began, time.time(), story.chapters, DOCS / "monitoring.png")
+            dashboard.draw(prometheus, story.began, time.time(), story.chapters, DOCS / "how-to/monitoring.png")
     finally:
         writers.stop()

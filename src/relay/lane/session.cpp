@@ -1,4 +1,4 @@
-// The lane loop (docs/architecture.md has the states of a lane as one picture):
+// The lane loop (docs/internals/architecture.md has the states of a lane as one picture):
 //
 //   take what the broker answered -> settle, or set aside -> record progress when due -> publish what is allowed,
 //   reading on when the claims are used up -> wait for the broker, a commit, or the next thing due

@@ -1,5 +1,5 @@
-// What a session says of itself: its figures, its state (docs/architecture.md has them as one picture), and what that
-// waits for.
+// What a session says of itself: its figures, its state (docs/internals/architecture.md has them as one picture), and
+// what that waits for.
 #include "relay/lane/session.hpp"
 
 #include "stats/lane_stats.hpp"

@@ -1,5 +1,5 @@
 // An event as a CloudEvent 1.0: in structured mode one JSON object, in binary mode the payload with attributes in
-// headers. Both have the same attributes; docs/message-format.md lists them. Plain C++.
+// headers. Both have the same attributes; docs/reference/message-format.md lists them. Plain C++.
 //
 // The specification has a binding for AMQP 1.0 only. Attributes in headers are named as it names application
 // properties, cloudEvents_type and so on: that is what RabbitMQ makes of such headers for its AMQP 1.0 consumers.

@@ -1,4 +1,5 @@
-// The body `envelope`: all of an event but its headers, as one JSON object (docs/message-format.md). Plain C++.
+// The body `envelope`: all of an event but its headers, as one JSON object (docs/reference/message-format.md). Plain
+// C++.
 #pragma once
 
 #include "log/event.hpp"

@@ -1,4 +1,4 @@
-// Makes the message of an event (docs/message-format.md). Plain C++.
+// Makes the message of an event (docs/reference/message-format.md). Plain C++.
 #pragma once
 
 #include "log/event.hpp"
