@@ -1,0 +1,84 @@
+"""The function reference matches the catalog of a fresh installation, and its examples run."""
+
+import re
+
+import pytest
+
+from harness.pages import DOCS, blocks, section
+
+PAGE = "reference/functions.md"
+
+# One row per routine and view: name, signature, result columns, and whether pg_monitor has access.
+CATALOG = """
+    SELECT proname::text,
+           format(CASE prokind WHEN 'p' THEN 'PROCEDURE outbox.%s(%s)' ELSE 'outbox.%s(%s) RETURNS %s' END,
+                  proname, pg_get_function_arguments(oid), pg_get_function_result(oid)),
+           ARRAY(SELECT name FROM unnest(proargnames, proargmodes) AS a (name, mode) WHERE mode IN ('o', 't')),
+           has_function_privilege('pg_monitor', oid, 'EXECUTE')
+      FROM pg_proc WHERE pronamespace = 'outbox'::regnamespace
+    UNION ALL
+    SELECT relname::text, 'VIEW outbox.' || relname,
+           ARRAY(SELECT attname::text FROM pg_attribute WHERE attrelid = c.oid AND attnum > 0),
+           has_table_privilege('pg_monitor', oid, 'SELECT')
+      FROM pg_class AS c WHERE relnamespace = 'outbox'::regnamespace AND relkind = 'v'
+"""
+
+# Rewrites the server's spelling of a signature to the page's.
+SPELLINGS = (
+    (r"timestamp with time zone", "timestamptz"),
+    (r"(, )?OUT [^,)]+|\bIN |::\w+(\[\])?", ""),
+    (r"TABLE\(.*\)", "SETOF record"),
+    (r"'00:01:00'", "'1 minute'"),
+    (r"'00:0(\d):00'", r"'\1 minutes'"),
+)
+
+
+@pytest.fixture
+def catalog(make_server):
+    pg = make_server().start()
+    pg.execute("CREATE EXTENSION outbox_relay")
+    return pg.execute(CATALOG)
+
+
+def entries():
+    """The text of each public entry, by name."""
+    names = re.findall(r"^### (\w+)$", (DOCS / PAGE).read_text(encoding="utf-8"), re.MULTILINE)
+    return {name: section(PAGE, f"### {name}") for name in names}
+
+
+def test_every_function_and_view_is_documented_or_listed_as_internal(catalog):
+    public = set(entries())
+    internal = set(re.findall(r"`(\w+)`", section(PAGE, "## Internal functions")))
+    assert public | internal == {name for name, *_ in catalog}
+    assert not public & internal
+
+
+def test_every_entry_has_its_signature_columns_privileges_and_an_example(catalog):
+    public = entries()
+    for name, signature, columns, granted_to_monitor in catalog:
+        if name not in public:
+            continue
+        text = public[name]
+        code = dict(blocks(text))
+        for pattern, replacement in SPELLINGS:
+            signature = re.sub(pattern, replacement, signature)
+        assert signature in " ".join(code["text"].split())
+        assert re.search(rf"outbox\.{name}\b", code.get("sql", "")), f"{name} has no example"
+        assert "\nPrivileges: " in text, name
+        assert ("\nPrivileges: pg_monitor" in text) == granted_to_monitor, name
+        alias = re.search(r"same columns as \[`(\w+)`\]", text)
+        described = public[alias.group(1)] if alias else text
+        assert [column for column in columns if f"`{column}`" not in described] == [], name
+
+
+@pytest.mark.server(bound=False)
+def test_the_examples_run_in_page_order(stage):
+    script = stage.pg.directory / "examples.sql"
+    examples = [code for language, code in blocks((DOCS / PAGE).read_text(encoding="utf-8")) if language == "sql"]
+    script.write_text("".join(examples), encoding="utf-8")
+    try:
+        stage.pg.psql("-f", str(script))
+    finally:
+        stage.broker.delete(queues=["events", "events.dlq"], exchanges=["events.dlx", "search"])
+    # No queue was bound at first, so the examples had a parked event to skip and discard.
+    assert '1 events of relay "default" were discarded' in stage.pg.log_text()
