@@ -22,7 +22,7 @@ void refuse_type(const Option &option, std::string_view json_types)
 {
     throw OptionError("option \"" + option.key + "\" must be of type " + std::string(json_types) + ", not " +
                           option.json_type,
-                      "null puts an option back to its default.");
+                      "Use null to reset an option to its default.");
 }
 
 void check_length(const Option &option, std::string_view text)

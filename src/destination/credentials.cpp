@@ -28,7 +28,7 @@ std::string file_text(const std::string &path)
 {
     if (transport::reading_may_hang(path))
         throw OptionError("outbox_relay.credentials_file \"" + path + "\" is a pipe or a device",
-                          "What a program prints is read by outbox_relay.credentials_command.");
+                          "Use outbox_relay.credentials_command to read credentials from a program.");
     errno = 0;
     std::ifstream file(path, std::ios::binary);
     std::string text(longest + 1, '\0');
@@ -36,11 +36,11 @@ std::string file_text(const std::string &path)
     if (!file.is_open() || file.bad())
         throw OptionError("could not read outbox_relay.credentials_file \"" + path +
                               "\": " + (errno != 0 ? strerror(errno) : "it is no file"),
-                          "The server's operating system user reads it.");
+                          "Make the file readable by the server's operating system user.");
     text.resize(static_cast<std::size_t>(file.gcount()));
     if (text.size() > longest)
         throw OptionError("outbox_relay.credentials_file \"" + path + "\" is longer than 65536 bytes",
-                          "It holds a user and a password.");
+                          "The file must contain only a user name and a password.");
     return text;
 }
 
@@ -49,9 +49,9 @@ std::string printed_text(const std::string &command, std::chrono::steady_clock::
     try {
         return command_output(command, deadline, longest);
     } catch (const std::runtime_error &error) {
-        throw OptionError(std::string("outbox_relay.credentials_command: ") + error.what(),
-                          "It has outbox_relay.connect_timeout to end in; the server's log has what it wrote to its "
-                          "standard error.");
+        throw OptionError(
+            std::string("outbox_relay.credentials_command: ") + error.what(),
+            "The command must finish within outbox_relay.connect_timeout. See the server log for its standard error.");
     }
 }
 
@@ -112,7 +112,7 @@ void read_credentials(const CredentialsSource &source, std::chrono::steady_clock
         return;
     if (!source.file.empty() && !source.command.empty())
         throw OptionError("both outbox_relay.credentials_file and outbox_relay.credentials_command are set",
-                          "Empty one of them.");
+                          "Unset one of the two settings.");
     const std::string text = source.file.empty() ? printed_text(source.command, deadline) : file_text(source.file);
     Credentials read;
     if (!looks_like_json(text))

@@ -21,7 +21,7 @@ namespace outbox::relay {
 namespace {
 
 constexpr const char *create_hint =
-    "CREATE SERVER ... FOREIGN DATA WRAPPER outbox_relay makes one; the relay's option \"server\" names it.";
+    "Use CREATE SERVER ... FOREIGN DATA WRAPPER outbox_relay, or change the relay option \"server\".";
 
 std::vector<Option> options_of(const std::vector<pg::Row> &rows)
 {
@@ -77,10 +77,12 @@ void check(Oid catalog, const std::vector<Option> &options)
         break;
     case ForeignDataWrapperRelationId:
         if (!options.empty())
-            throw OptionError("the foreign data wrapper itself has no options", "Its servers and user mappings have.");
+            throw OptionError("foreign-data wrapper outbox_relay does not accept options",
+                              "Set options on a server or user mapping instead.");
         break;
     default:
-        throw OptionError("a server of outbox_relay has no tables", "It is the broker of relays.");
+        throw OptionError("foreign-data wrapper outbox_relay does not support foreign tables",
+                          "Use the server in the relay option \"server\" instead.");
     }
 }
 
@@ -103,7 +105,7 @@ ServerOptions load_server(const std::string &name, const transport::Tls &tls)
                                    {server});
     if (mapping.empty())
         throw OptionError("foreign server \"" + name + "\" has no user mapping for the extension's owner or PUBLIC",
-                          "CREATE USER MAPPING FOR PUBLIC SERVER ... OPTIONS (user ..., password ...)");
+                          "Use CREATE USER MAPPING FOR PUBLIC SERVER ... OPTIONS (user ..., password ...).");
     Credentials credentials = parse_mapping_options(options_of(mapping));
     loaded.url.user = std::move(credentials.user);
     loaded.url.password = std::move(credentials.password);
@@ -117,7 +119,7 @@ void require_server(const std::string &name)
         throw pg::Error(unknown_server(name), ERRCODE_UNDEFINED_OBJECT, create_hint);
     if (found.front()[1] != "t")
         throw pg::Error("permission denied for foreign server " + name, ERRCODE_INSUFFICIENT_PRIVILEGE,
-                        "GRANT USAGE ON FOREIGN SERVER gives it.");
+                        "Use GRANT USAGE ON FOREIGN SERVER to allow access.");
 }
 
 std::uint32_t server_changes()

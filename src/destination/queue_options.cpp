@@ -94,13 +94,14 @@ constexpr KnownOption<QueueOptions> queue_options[] = {
 std::vector<std::string> binding_keys(const QueueOptions &options, const RelayOptions &relay)
 {
     if (relay.exchange.empty() && options.binding_keys)
-        throw OptionError("option \"binding_keys\" is of no use on the broker's default exchange",
-                          "It routes by the queue's name.");
+        throw OptionError("option \"binding_keys\" cannot be used with the default exchange",
+                          "Omit the option. The default exchange routes by queue name.");
     if (relay.exchange.empty())
         return {};
     if (relay.exchange_type == "direct" && !options.binding_keys)
-        throw OptionError("option \"binding_keys\" is needed: exchange \"" + relay.exchange + "\" is a direct one",
-                          "It takes no patterns: name each routing key.");
+        throw OptionError("option \"binding_keys\" is required because exchange \"" + relay.exchange +
+                              "\" is a direct exchange",
+                          "List each routing key. Direct exchanges do not support patterns.");
     return options.binding_keys.value_or(std::vector<std::string>{"#"});
 }
 
@@ -122,8 +123,8 @@ transport::Declarations declare_options(const std::string &queue, const RelayOpt
                                         const std::vector<Option> &options)
 {
     if (queue.empty() || queue.size() > longest_name)
-        throw OptionError("invalid name of a queue: \"" + queue + "\"",
-                          "A name has 1 to " + std::to_string(longest_name) + " bytes.");
+        throw OptionError("invalid queue name \"" + queue + "\"",
+                          "Use a name of 1 to " + std::to_string(longest_name) + " bytes.");
     QueueOptions parsed;
     set_options(queue_options, options, parsed);
     transport::QueueDeclaration main{.name = queue,

@@ -100,8 +100,7 @@ std::vector<transport::Endpoint> endpoints_of(const Server &server)
         return transport::parse_endpoints(server.hosts, static_cast<std::uint16_t>(port));
     } catch (const transport::UrlError &) {
         throw OptionError("invalid value for option \"host\": \"" + server.hosts + "\"",
-                          "Use names or addresses with a comma between them, each with or without a port of its own: "
-                          "mq1,mq2:5673,[::1].");
+                          "Use a comma-separated list of hosts with optional ports, such as mq1,mq2:5673,[::1].");
     }
 }
 
@@ -112,9 +111,9 @@ ServerOptions parse_server_options(const std::vector<Option> &options, const tra
     Server server{.options = {.url = {}, .tls = tls}};
     set_options(server_options, options, server);
     if (server.hosts.empty())
-        throw OptionError("option \"host\" is needed", "It says where the broker listens: host 'mq1,mq2'.");
+        throw OptionError("option \"host\" is required", "Specify the broker's hosts, for example host 'mq1,mq2'.");
     if (!server.options.url.tls && !server.tls_option.empty())
-        throw OptionError("option \"" + server.tls_option + "\" is of no use without TLS", "Add the option tls 'on'.");
+        throw OptionError("option \"" + server.tls_option + "\" requires TLS", "Add the option tls 'on'.");
     server.options.url.endpoints = endpoints_of(server);
     return server.options;
 }
@@ -124,7 +123,8 @@ Credentials parse_mapping_options(const std::vector<Option> &options)
     Credentials credentials;
     set_options(mapping_options, options, credentials);
     if (credentials.user.empty() || credentials.password.empty())
-        throw OptionError("options \"user\" and \"password\" are needed", "They log in to the broker.");
+        throw OptionError("options \"user\" and \"password\" are required",
+                          "Specify the broker credentials in the user mapping.");
     return credentials;
 }
 

@@ -48,13 +48,13 @@ bool preloaded()
 void require_preload()
 {
     if (!is_preloaded)
-        ereport(ERROR, errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-                errmsg("outbox_relay is not in shared_preload_libraries"),
-                errdetail("The library keeps its clock in shared memory and runs background workers, so the server "
-                          "must load it when it starts."),
-                errhint("Add shared_preload_libraries = 'outbox_relay' to postgresql.conf (after a comma, if it names "
-                        "others) and restart the server. To be rid of the extension instead: DROP EXTENSION "
-                        "outbox_relay CASCADE."));
+        ereport(
+            ERROR, errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+            errmsg("outbox_relay is not in shared_preload_libraries"),
+            errdetail("The library keeps its clock in shared memory and runs background workers, so the server "
+                      "must load it when it starts."),
+            errhint("Add shared_preload_libraries = 'outbox_relay' to postgresql.conf, keeping any existing entries, "
+                    "and restart the server. To uninstall instead, run DROP EXTENSION outbox_relay CASCADE."));
 }
 
 void require_arguments(FunctionCallInfo fcinfo, std::initializer_list<const char *> names)
@@ -70,8 +70,8 @@ void require_new_snapshots(const char *function, const char *why)
 {
     if (IsolationUsesXactSnapshot())
         ereport(ERROR, errcode(ERRCODE_INVALID_TRANSACTION_STATE),
-                errmsg("%s() cannot run in a transaction that keeps its snapshot", function), errdetail("%s", why),
-                errhint("Use READ COMMITTED."));
+                errmsg("%s() cannot run in a REPEATABLE READ or SERIALIZABLE transaction", function),
+                errdetail("%s", why), errhint("Use READ COMMITTED."));
 }
 
 } // namespace outbox::pg

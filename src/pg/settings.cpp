@@ -170,7 +170,8 @@ bool check_databases(char **new_value, void **, GucSource)
     if (SplitIdentifierString(pstrdup(*new_value), ',', &names))
         return true;
     GUC_check_errdetail("List syntax is invalid.");
-    GUC_check_errhint("Give database names separated by commas, odd ones in double quotes.");
+    GUC_check_errhint(
+        "Separate database names with commas, and double-quote names with uppercase or special characters.");
     return false;
 }
 
@@ -196,69 +197,70 @@ void define_path(const char *name, const char *description, const char *more, ch
 
 void define_broker_settings()
 {
-    define_path("outbox_relay.credentials_file", "File with the broker's user and password.",
-                "They take the place of those in amqp_url.", &credentials_file);
-    define_path("outbox_relay.credentials_command", "Shell command that prints the broker's user and password.",
-                "They take the place of those in amqp_url.", &credentials_command);
-    define_path("outbox_relay.tls_ca_file", "Certificate authorities that the broker's certificate must come from.",
-                "Empty: those that the system trusts.", &tls_ca_file);
-    define_path("outbox_relay.tls_cert_file", "Client certificate for the broker.", "Empty: none.", &tls_cert_file);
-    define_path("outbox_relay.tls_key_file", "Key of the client certificate.", "Empty: it is in tls_cert_file.",
-                &tls_key_file);
-    define_choice("outbox_relay.tls_verify", "What of the broker's certificate is verified.", &tls_verify,
+    define_path("outbox_relay.credentials_file", "Sets the file that contains the broker user name and password.",
+                "Overrides the credentials in outbox_relay.amqp_url.", &credentials_file);
+    define_path("outbox_relay.credentials_command",
+                "Sets the shell command that prints the broker user name and password.",
+                "Overrides the credentials in outbox_relay.amqp_url.", &credentials_command);
+    define_path("outbox_relay.tls_ca_file", "Sets the CA file used to verify the broker certificate.",
+                "An empty string uses the system's certificate authorities.", &tls_ca_file);
+    define_path("outbox_relay.tls_cert_file", "Sets the client certificate file for broker connections.",
+                "An empty string sends no client certificate.", &tls_cert_file);
+    define_path("outbox_relay.tls_key_file", "Sets the private key file for the client certificate.",
+                "An empty string reads the key from outbox_relay.tls_cert_file.", &tls_key_file);
+    define_choice("outbox_relay.tls_verify", "Sets the verification level for the broker certificate.", &tls_verify,
                   tls_verifications);
 }
 
 void define_limits()
 {
-    define_int("outbox_relay.max_in_flight", "Messages published and not yet confirmed, per lane.", &max_in_flight,
-               4096, 1, 65535, 0);
-    define_int("outbox_relay.max_in_flight_size", "Bytes published and not yet confirmed, per lane.",
+    define_int("outbox_relay.max_in_flight", "Sets the maximum number of unconfirmed messages per lane.",
+               &max_in_flight, 4096, 1, 65535, 0);
+    define_int("outbox_relay.max_in_flight_size", "Sets the maximum total size of unconfirmed messages per lane.",
                &max_in_flight_size, 16 * 1024, 64, INT_MAX, GUC_UNIT_KB);
-    define_int("outbox_relay.max_claims", "Events read and not yet settled, per lane.", &max_claims, 20000, 1, 1000000,
-               0);
-    define_int("outbox_relay.max_claims_size", "Bytes of events read and not yet settled, per lane.", &max_claims_size,
-               64 * 1024, 64, INT_MAX, GUC_UNIT_KB);
-    define_int("outbox_relay.batch_size", "Events read from the log at a time.", &batch_size, 1000, 1, 100000, 0);
-    define_int("outbox_relay.batch_bytes", "Bytes of payload read from the log at a time.", &batch_bytes, 4 * 1024, 64,
-               INT_MAX, GUC_UNIT_KB);
-    define_int("outbox_relay.max_message_size", "Largest message body that is sent.", &max_message_size, 16 * 1024, 1,
-               512 * 1024, GUC_UNIT_KB);
-    define_int("outbox_relay.max_event_size",
-               "Largest payload that is captured as it is, unless the rule says otherwise.", &max_event_size, 15 * 1024,
-               1, 1024 * 1024 - 1, GUC_UNIT_KB);
+    define_int("outbox_relay.max_claims", "Sets the maximum number of unsettled events a lane holds in memory.",
+               &max_claims, 20000, 1, 1000000, 0);
+    define_int("outbox_relay.max_claims_size",
+               "Sets the maximum total size of unsettled events a lane holds in memory.", &max_claims_size, 64 * 1024,
+               64, INT_MAX, GUC_UNIT_KB);
+    define_int("outbox_relay.batch_size", "Sets the maximum number of events per read from the log.", &batch_size, 1000,
+               1, 100000, 0);
+    define_int("outbox_relay.batch_bytes", "Sets the maximum total payload size per read from the log.", &batch_bytes,
+               4 * 1024, 64, INT_MAX, GUC_UNIT_KB);
+    define_int("outbox_relay.max_message_size", "Sets the maximum size of a message body.", &max_message_size,
+               16 * 1024, 1, 512 * 1024, GUC_UNIT_KB);
+    define_int("outbox_relay.max_event_size", "Sets the default maximum size of a captured payload.", &max_event_size,
+               15 * 1024, 1, 1024 * 1024 - 1, GUC_UNIT_KB);
 }
 
 void define_refusal_settings()
 {
-    define_int("outbox_relay.max_attempts", "An event that the broker has refused so often is dead.", &max_attempts, 20,
-               1, 1000000, 0);
-    define_int("outbox_relay.max_parked", "Parked events of a lane above which it reads no more of the log.",
+    define_int("outbox_relay.max_attempts", "Sets the number of broker refusals after which an event is dead.",
+               &max_attempts, 20, 1, 1000000, 0);
+    define_int("outbox_relay.max_parked", "Sets the number of parked events at which a lane stops reading.",
                &max_parked, 100000, 1, 10000000, 0);
-    define_int("outbox_relay.unroutable_ttl", "An event that no queue has taken for so long is dead.", &unroutable_ttl,
+    define_int("outbox_relay.unroutable_ttl", "Sets the time after which an unroutable event is dead.", &unroutable_ttl,
                2 * SECS_PER_DAY, 1, INT_MAX, GUC_UNIT_S);
-    define_choice("outbox_relay.ordering", "How the messages of one ordering key follow each other.", &ordering,
+    define_choice("outbox_relay.ordering", "Selects strict or pipelined publishing within an ordering key.", &ordering,
                   orderings);
-    define_choice("outbox_relay.on_unroutable", "What becomes of an event that no queue takes.", &on_unroutable,
-                  unroutable_choices);
-    define_choice("outbox_relay.on_dead", "What becomes of the later events of a dead event's key.", &on_dead,
-                  dead_choices);
+    define_choice("outbox_relay.on_unroutable", "Selects whether unroutable events are parked or discarded.",
+                  &on_unroutable, unroutable_choices);
+    define_choice("outbox_relay.on_dead", "Selects whether a dead event blocks later events of its ordering key.",
+                  &on_dead, dead_choices);
 }
 
 void define_retention_settings()
 {
-    define_int("outbox_relay.retention", "How long settled events are kept in the log, at least.", &retention,
+    define_int("outbox_relay.retention", "Sets how long settled events are kept in the log.", &retention,
                2 * SECS_PER_DAY, 1, INT_MAX, GUC_UNIT_S);
-    define_int("outbox_relay.retention_size", "Size of the log above which settled events are kept for less time.",
+    define_int("outbox_relay.retention_size", "Sets the log size above which settled events are removed early.",
                &retention_size, 10 * 1024 * 1024, 1024, INT_MAX, GUC_UNIT_KB);
-    define_int("outbox_relay.max_retained",
-               "Size of the log above which relays lose events that they have not settled.", &max_retained, 0, 0,
-               INT_MAX, GUC_UNIT_KB);
-    define_int("outbox_relay.dead_retention", "How long dead events are kept.", &dead_retention, 0, 0, INT_MAX,
+    define_int("outbox_relay.max_retained", "Sets the log size above which unsettled events are discarded.",
+               &max_retained, 0, 0, INT_MAX, GUC_UNIT_KB);
+    define_int("outbox_relay.dead_retention", "Sets how long dead events are kept.", &dead_retention, 0, 0, INT_MAX,
                GUC_UNIT_S);
-    define_int("outbox_relay.archive_timeout",
-               "An archive that takes nothing for so long has failed, and is tried again.", &archive_timeout, 600, 0,
-               INT_MAX / 1000, GUC_UNIT_S);
+    define_int("outbox_relay.archive_timeout", "Sets the maximum time to wait for the archive to make progress.",
+               &archive_timeout, 600, 0, INT_MAX / 1000, GUC_UNIT_S);
 }
 
 } // namespace
@@ -279,45 +281,47 @@ void define(UrlCheck check, FormCheck traceparent_check, FormCheck tracestate_ch
     has_traceparent_form = traceparent_check;
     has_tracestate_form = tracestate_check;
 
-    DefineCustomStringVariable("outbox_relay.amqp_url", "The broker: amqp://user:password@host:port/vhost.",
-                               "Empty: no broker is set. The value is never shown.", &shown_amqp_url, "", PGC_SIGHUP,
-                               GUC_SUPERUSER_ONLY, check_amqp_url, assign_amqp_url, nullptr);
-    DefineCustomStringVariable("outbox_relay.mask_salt", "Secret that hashes of masked columns begin with.",
-                               "Rules that mask by sha256 need it. The value is never shown.", &shown_mask_salt, "",
-                               PGC_SIGHUP, GUC_SUPERUSER_ONLY, check_mask_salt, assign_mask_salt, nullptr);
-    DefineCustomStringVariable("outbox_relay.traceparent", "The trace that the session's events belong to.",
-                               "W3C Trace Context. Events carry it in their headers.", &traceparent, "", PGC_USERSET, 0,
+    DefineCustomStringVariable("outbox_relay.amqp_url", "Sets the URL of the default broker.",
+                               "The format is amqp://user:password@host:port/vhost. An empty string means no broker. "
+                               "The value is never shown.",
+                               &shown_amqp_url, "", PGC_SIGHUP, GUC_SUPERUSER_ONLY, check_amqp_url, assign_amqp_url,
+                               nullptr);
+    DefineCustomStringVariable("outbox_relay.mask_salt", "Sets the secret salt for hashing masked columns.",
+                               "Required for sha256 masks. The value is never shown.", &shown_mask_salt, "", PGC_SIGHUP,
+                               GUC_SUPERUSER_ONLY, check_mask_salt, assign_mask_salt, nullptr);
+    DefineCustomStringVariable("outbox_relay.traceparent", "Sets the traceparent header of this session's events.",
+                               "The value must be in W3C Trace Context format.", &traceparent, "", PGC_USERSET, 0,
                                check_traceparent, nullptr, nullptr);
-    DefineCustomStringVariable("outbox_relay.tracestate", "What tracing systems add to outbox_relay.traceparent.",
-                               "W3C Trace Context. Events carry it in their headers.", &tracestate, "", PGC_USERSET, 0,
+    DefineCustomStringVariable("outbox_relay.tracestate", "Sets the tracestate header of this session's events.",
+                               "The value must be in W3C Trace Context format.", &tracestate, "", PGC_USERSET, 0,
                                check_tracestate, nullptr, nullptr);
-    DefineCustomStringVariable("outbox_relay.databases", "Databases to relay from, separated by commas.",
-                               "Empty: every database that has the extension.", &databases, "", PGC_SIGHUP, 0,
-                               check_databases, nullptr, nullptr);
+    DefineCustomStringVariable("outbox_relay.databases", "Sets the list of databases whose events are relayed.",
+                               "An empty string selects every database that has the extension.", &databases, "",
+                               PGC_SIGHUP, 0, check_databases, nullptr, nullptr);
 
-    define_int("outbox_relay.heartbeat", "Heartbeat asked of the broker.", &heartbeat, 10, 1, 3600, GUC_UNIT_S);
-    define_int("outbox_relay.connect_timeout", "Time to resolve, connect, log in and check the exchange.",
+    define_int("outbox_relay.heartbeat", "Sets the heartbeat interval requested from the broker.", &heartbeat, 10, 1,
+               3600, GUC_UNIT_S);
+    define_int("outbox_relay.connect_timeout", "Sets the maximum time to establish a broker connection.",
                &connect_timeout, 3000, 100, 60000, GUC_UNIT_MS);
-    define_int("outbox_relay.confirm_timeout", "Without the confirm that is due for so long, the connection is broken.",
+    define_int("outbox_relay.confirm_timeout", "Sets the maximum time to wait for a confirm before reconnecting.",
                &confirm_timeout, 60000, 1000, INT_MAX, GUC_UNIT_MS);
-    define_int("outbox_relay.stop_timeout", "Time a stopping lane waits for confirms.", &stop_timeout, 2000, 0, 60000,
-               GUC_UNIT_MS);
-    define_int("outbox_relay.worker_memory_limit", "A lane with more memory of its own ends in order, and is replaced.",
+    define_int("outbox_relay.stop_timeout", "Sets the maximum time a stopping lane waits for confirms.", &stop_timeout,
+               2000, 0, 60000, GUC_UNIT_MS);
+    define_int("outbox_relay.worker_memory_limit", "Sets the memory limit above which a lane worker restarts.",
                &worker_memory_limit, 500 * 1024, 0, INT_MAX, GUC_UNIT_KB);
-    define_int("outbox_relay.claim_timeout",
-               "A lane whose claims stand still for so long is asked to end, and replaced.", &claim_timeout, 300000, 0,
-               INT_MAX, GUC_UNIT_MS);
+    define_int("outbox_relay.claim_timeout", "Sets the time after which a stalled lane worker is restarted.",
+               &claim_timeout, 300000, 0, INT_MAX, GUC_UNIT_MS);
     define_int("outbox_relay.crash_limit",
-               "A lane that has crashed so often in a row is started every 10 minutes only.", &crash_limit, 3, 0,
+               "Sets the number of consecutive crashes after which lane restarts are delayed.", &crash_limit, 3, 0,
                1000000, 0);
-    define_int("outbox_relay.poll_interval_min", "Shortest wait between two looks at the log without a wake-up.",
-               &poll_interval_min, 250, 10, 60000, GUC_UNIT_MS);
-    define_int("outbox_relay.poll_interval_max", "Longest wait between two looks at the log without a wake-up.",
-               &poll_interval_max, 2000, 10, 600000, GUC_UNIT_MS);
-    define_int("outbox_relay.progress_interval", "Time between two progress records under load.", &progress_interval,
-               200, 10, 60000, GUC_UNIT_MS);
+    define_int("outbox_relay.poll_interval_min", "Sets the minimum interval for polling the log.", &poll_interval_min,
+               250, 10, 60000, GUC_UNIT_MS);
+    define_int("outbox_relay.poll_interval_max", "Sets the maximum interval for polling the log.", &poll_interval_max,
+               2000, 10, 600000, GUC_UNIT_MS);
+    define_int("outbox_relay.progress_interval", "Sets the interval between progress records under load.",
+               &progress_interval, 200, 10, 60000, GUC_UNIT_MS);
 
-    define_choice("outbox_relay.log_format", "Form of the lines that workers write to the server's log.", &log_format,
+    define_choice("outbox_relay.log_format", "Sets the format of worker messages in the server log.", &log_format,
                   log_formats);
 
     define_broker_settings();
@@ -325,7 +329,7 @@ void define(UrlCheck check, FormCheck traceparent_check, FormCheck tracestate_ch
     define_refusal_settings();
     define_retention_settings();
 
-    DefineCustomIntVariable("outbox_relay.clock_offset", "Added to the clock that event ids are made from.",
+    DefineCustomIntVariable("outbox_relay.clock_offset", "Sets an offset for the clock that generates event IDs.",
                             "For tests.", &clock_offset, 0, -1000000000, 1000000000, PGC_SUSET,
                             GUC_UNIT_S | GUC_NOT_IN_SAMPLE | GUC_NO_SHOW_ALL, nullptr, nullptr, nullptr);
 

@@ -10,7 +10,8 @@ namespace outbox::relay {
 
 namespace {
 
-constexpr const char *options_hint = "Use {\"table\": \"schema.name\"} or {\"command\": \"...\"}; null ends archiving.";
+constexpr const char *options_hint =
+    "Use {\"table\": \"schema.name\"} or {\"command\": \"...\"}, or null to disable archiving.";
 
 // The worker is a superuser, and what hangs on a table runs with it: triggers, defaults, checks. So the table must
 // belong to whom the log belongs to, and so must its partitions, and its schema, whose owner could put another one in
@@ -36,20 +37,20 @@ Archive table_archive(const std::string &name)
         " GROUP BY c.oid, c.relowner, log.relowner",
         {name});
     if (rows.empty())
-        throw OptionError("table \"" + name + "\" does not exist, or events cannot be archived in it",
-                          "Give the schema, too. CREATE TABLE archive.event (LIKE outbox.event) makes one.");
+        throw OptionError(
+            "table \"" + name + "\" does not exist, or events cannot be archived in it",
+            "Use a schema-qualified name. To create a table, run CREATE TABLE archive.event (LIKE outbox.event).");
     const pg::Row &row = rows.front();
     if (row[1] != "t")
         throw OptionError("table \"" + name + "\", or a partition of it, does not belong to role \"" + row[2].value() +
                               "\"",
-                          "Events are archived with the rights of that role: ALTER TABLE ... OWNER TO it.");
+                          "Archiving runs as that role. Use ALTER TABLE ... OWNER TO to transfer the table.");
     if (row[5] != "t")
-        throw OptionError(
-            "the schema of table \"" + name + "\" does not belong to role \"" + row[2].value() + "\"",
-            "Events are archived with the rights of that role: CREATE SCHEMA archive, and a table there.");
+        throw OptionError("the schema of table \"" + name + "\" does not belong to role \"" + row[2].value() + "\"",
+                          "Archiving runs as that role. Create the table in a schema that the role owns.");
     if (row[4] != "2")
         throw OptionError("table \"" + name + "\" lacks column \"event_id\" or \"payload\"",
-                          "Its columns are named like those of outbox.event; others of these may be missing.");
+                          "Add both columns. The other columns of outbox.event are optional.");
     return {.table = row[0].value(), .columns = row[3].value(), .command = {}};
 }
 

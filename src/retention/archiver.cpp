@@ -249,8 +249,8 @@ void report(const ArchiveTask &task, const std::string &problem, const std::stri
 {
     in_transaction("noting a failure", [&] { record_archive_failure(task.slice, problem); });
     pg::call([&] {
-        ereport(WARNING, errmsg("outbox_relay: slice %d could not be archived: %s", task.slice, problem.c_str()),
-                errdetail("Its events are kept, and it is tried again."),
+        ereport(WARNING, errmsg("outbox_relay: could not archive slice %d: %s", task.slice, problem.c_str()),
+                errdetail("The events are kept, and archiving will be retried."),
                 hint.empty() ? 0 : errhint("%s", hint.c_str()));
     });
 }

@@ -56,10 +56,9 @@ void tell_of(const Loss &loss)
     const LogScope scope({.relay = loss.relay});
     pg::call([&] {
         ereport(WARNING,
-                errmsg("outbox_relay: relay \"%s\" has lost %s events that it had not settled", loss.relay.c_str(),
-                       loss.events.c_str()),
-                errdetail("The log was larger than max_retained, and they were the oldest."),
-                errhint("outbox.stats() counts them as discarded. Without max_retained nothing is lost."));
+                errmsg("outbox_relay: relay \"%s\" lost %s unsettled events", loss.relay.c_str(), loss.events.c_str()),
+                errdetail("The oldest events were discarded because the log exceeded max_retained."),
+                errhint("Raise or disable max_retained to prevent further loss."));
     });
 }
 
@@ -92,9 +91,9 @@ void Housekeeping::turn()
         return;
     warn_after_ = Clock::now() + warning_interval;
     pg::call([] {
-        ereport(WARNING, errmsg("outbox_relay: no slice of the log is free: it grows where it is"),
-                errdetail("No event is lost; the disk space comes back when the slices are truncated."),
-                errhint("The view outbox.slices says what keeps each of them."));
+        ereport(WARNING, errmsg("outbox_relay: event log has no free slice"),
+                errdetail("The current slice will grow until another is truncated. No events are lost."),
+                errhint("Check the kept_by column of outbox.slices."));
     });
 }
 

@@ -17,7 +17,7 @@ Datum outbox_free_disk_space(PG_FUNCTION_ARGS)
     const char *directory = GetDatabasePath(MyDatabaseId, OidIsValid(own) ? own : MyDatabaseTableSpace);
     struct statvfs space {};
     if (statvfs(directory, &space) != 0)
-        ereport(ERROR, errcode_for_file_access(), errmsg("could not ask for the free space of \"%s\": %m", directory),
-                errdetail("The table grows there."), errhint("See whether the file system is mounted."));
+        ereport(ERROR, errcode_for_file_access(), errmsg("could not determine free space in \"%s\": %m", directory),
+                errdetail("The table is stored in this directory."), errhint("Check that the file system is mounted."));
     PG_RETURN_INT64(static_cast<std::int64_t>(space.f_bavail) * static_cast<std::int64_t>(space.f_frsize));
 }

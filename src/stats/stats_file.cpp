@@ -125,7 +125,8 @@ void keep_stats()
     if (file == nullptr)
         return;
     if (!read_all(file))
-        ereport(LOG, errmsg("outbox_relay: statistics begin anew: file \"%s\" is of another version", path));
+        ereport(LOG,
+                errmsg("outbox_relay: resetting statistics because file \"%s\" has an incompatible version", path));
     FreeFile(file);
     unlink(path);
 }

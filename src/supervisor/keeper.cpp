@@ -162,10 +162,11 @@ void Keeper::warn_of_foreign_relay(const Relay &relay)
         return;
     pg::call([&] {
         ereport(WARNING,
-                errmsg("outbox_relay: relay \"%s\" came with a dump or a copied database and is paused",
+                errmsg("outbox_relay: relay \"%s\" is paused because it was restored from a dump or copied from "
+                       "another database",
                        relay.name.c_str()),
-                errdetail("Its events may have been sent from there."),
-                errhint("Use outbox.resume to let it relay from this database."));
+                errdetail("The original database may already have published its events."),
+                errhint("Use outbox.resume() to publish from this database."));
     });
 }
 
@@ -176,9 +177,10 @@ void Keeper::warn_of_lock(const Relay &relay)
     if (!changes || !in_the_way_.insert(relay.relay_id).second)
         return;
     pg::call([&] {
-        ereport(WARNING, errmsg("outbox_relay: the lanes of relay \"%s\" cannot be changed now", relay.name.c_str()),
-                errdetail("A transaction that has not ended changes the relay, or its parked events. The relay sends "
-                          "nothing until then."),
+        ereport(WARNING,
+                errmsg("outbox_relay: cannot change the number of lanes of relay \"%s\" yet", relay.name.c_str()),
+                errdetail("An open transaction has changed the relay or its parked events. Publishing resumes when "
+                          "that transaction finishes."),
                 errhint("SELECT pid FROM pg_locks WHERE relation = 'outbox.relay'::regclass"));
     });
 }
@@ -190,7 +192,7 @@ void Keeper::note_pause(const Relay &relay)
     if (!relay.pause) {
         if (noted != paused_.end())
             pg::call([&] {
-                ereport(LOG, errmsg("outbox_relay: relay \"%s\" goes on", relay.name.c_str()),
+                ereport(LOG, errmsg("outbox_relay: relay \"%s\" was resumed", relay.name.c_str()),
                         errdetail("Resumed by %s.", relay.resumed_by.c_str()));
             });
         paused_.erase(relay.relay_id);

@@ -78,9 +78,9 @@ bool watch_lane(int slot, const Relay &relay)
     if (first_time) {
         pg::call([&] {
             ereport(WARNING,
-                    errmsg("outbox_relay: relay %s/%d has stood still since %s", relay.name.c_str(), shown.lane,
+                    errmsg("outbox_relay: relay %s/%d has been stalled since %s", relay.name.c_str(), shown.lane,
                            since.c_str()),
-                    errdetail("Its worker, process %d, is asked to end, and replaced.", pid));
+                    errdetail("Worker process %d will be terminated and replaced.", pid));
         });
         kill(pid, SIGTERM);
         return false;
@@ -91,13 +91,13 @@ bool watch_lane(int slot, const Relay &relay)
                                   .c_str());
     if (!told)
         pg::call([&] {
-            ereport(
-                WARNING,
-                errmsg("outbox_relay: relay %s/%d stands still and does not end", relay.name.c_str(), shown.lane),
-                errdetail("Process %d has not ended on SIGTERM. It may still publish, so nobody does in its place.",
-                          pid),
-                errhint("See what holds it up: is it stopped by a signal, or does it wait for a disk? If it must be "
-                        "ended by SIGKILL, the server restarts."));
+            ereport(WARNING,
+                    errmsg("outbox_relay: relay %s/%d is stalled and does not exit", relay.name.c_str(), shown.lane),
+                    errdetail(
+                        "Process %d did not exit on SIGTERM. No replacement is started because it might still publish.",
+                        pid),
+                    errhint("Check whether the process is suspended or waiting for disk I/O. Sending SIGKILL restarts "
+                            "the server."));
         });
     return false;
 }
@@ -127,10 +127,9 @@ void show_crashes(int slot, const Relay &relay, int lane, const Crashes &crashes
     pg::call([&] {
         ereport(WARNING,
                 errmsg("outbox_relay: relay %s/%d has crashed %lld times in a row", relay.name.c_str(), lane, count),
-                errdetail("It is started again at %s, so that its crashes do not keep restarting the server.",
-                          next.c_str()),
-                errhint("The server's log says how it ended. To try at once use outbox.pause and outbox.resume; "
-                        "outbox_relay.crash_limit says how many crashes are too many."));
+                errdetail("The next start is delayed until %s to avoid repeated server restarts.", next.c_str()),
+                errhint("See the server log for the cause. To retry immediately, call outbox.pause() and then "
+                        "outbox.resume(). The threshold is outbox_relay.crash_limit."));
     });
 }
 

@@ -23,8 +23,7 @@ void refuse_prepare()
     if (wishes.relays_changed || wishes.keeper_wanted)
         ereport(ERROR, errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
                 errmsg("cannot PREPARE a transaction that has changed outbox_relay or its relays"),
-                errdetail("The background workers are told when it commits, which PREPARE would put off to another "
-                          "session."),
+                errdetail("Background workers must be notified at commit by the session that made the change."),
                 errhint("Use COMMIT."));
 }
 

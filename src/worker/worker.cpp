@@ -223,9 +223,9 @@ void warn_of_missing_slot(const char *wanted)
     pg::call([&] {
         ereport(WARNING, errcode(ERRCODE_CONFIGURATION_LIMIT_EXCEEDED),
                 errmsg("outbox_relay: no background worker slot is free for %s", wanted),
-                errdetail("Events are kept in the log until there is one."),
-                errhint("Increase max_worker_processes: the launcher takes one, each database with the extension one, "
-                        "each lane one, and each archiver one."));
+                errdetail("Events wait in the log until a slot is available."),
+                errhint("Increase max_worker_processes. One slot is needed for the launcher, and one for each database "
+                        "with the extension, each lane and each archiver."));
     });
 }
 

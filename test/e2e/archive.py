@@ -76,7 +76,7 @@ def test_a_command_reads_an_event_per_line_and_a_failure_costs_nothing_but_repea
     wait_failing(stage, "does not read on|exit code 3")
     assert stage.pg.value("SELECT count(*) FROM outbox.event") == len(written)
     assert stage.pg.value("SELECT count(*) FROM outbox.slices WHERE kept_by = '{archive}'") == 1
-    assert "could not be archived" in stage.pg.log_text()
+    assert "could not archive slice" in stage.pg.log_text()
 
     (directory / "ready").touch()
     wait_truncated(stage)
@@ -228,7 +228,7 @@ def test_a_slow_archive_that_goes_on_taking_events_is_none_that_hangs(stage):
     write(stage, 10_000)
     wait_truncated(stage)
     assert time.monotonic() - began > 4
-    assert "could not be archived" not in stage.pg.log_text()
+    assert "could not archive slice" not in stage.pg.log_text()
 
 
 @pytest.mark.server(max_worker_processes="4")

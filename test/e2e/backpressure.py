@@ -51,4 +51,4 @@ def test_a_lane_pauses_while_a_watched_queue_holds_too_much_and_goes_on_below_th
     assert report.exact(), report
     assert "404 NOT_FOUND - no queue 'missing'" in stage.wait_state("idle")["detail"]
     assert stage.stats()["reconnects"] == 0
-    assert "stood still" not in stage.pg.log_text()
+    assert "been stalled" not in stage.pg.log_text()

@@ -55,7 +55,7 @@ def test_what_the_broker_refuses_is_an_error_that_says_what_to_do(stage, queues)
     assert list(queues()) == ["audit"]
     with pytest.raises(errors.ObjectNotInPrerequisiteState, match="inequivalent arg 'x-message-ttl' for queue 'audit'") as refused:
         declare(stage, "audit", '{"dead_letters": false, "message_ttl": 1000}')
-    assert refused.value.diag.message_hint.startswith("It exists with other arguments")
+    assert refused.value.diag.message_hint.startswith("The queue or exchange exists with other arguments")
 
     stage.broker.change_user("set_permissions", "guest", "/", "outbox.*", ".*", ".*")
     try:

@@ -56,7 +56,7 @@ def test_it_says_what_is_not_settled_when_time_is_up_and_holds_no_snapshot_meanw
         assert 2 <= time.monotonic() - began < 6
         watcher.join()
     assert "has yet to settle 3 events" in late.value.diag.message_primary
-    assert late.value.diag.message_detail == "They are: a.b (2), c.d (1)."
+    assert late.value.diag.message_detail == "Pending event types: a.b (2), c.d (1)."
     assert seen.count(None) > len(seen) / 2, seen
 
 

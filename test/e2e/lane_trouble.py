@@ -81,7 +81,7 @@ def test_a_lane_that_stands_still_is_replaced_and_one_that_does_not_end_is_faili
     stage.wait_settled()
     report = stage.report()
     assert report.exact(), report
-    for told in "has stood still since", "stands still and does not end":
+    for told in "has been stalled since", "is stalled and does not exit":
         assert stage.pg.log_text().count(told) == 1
 
 
@@ -94,11 +94,11 @@ def test_a_lane_that_gets_nothing_done_while_the_broker_answers_is_replaced(stag
         stage.write(5)
         wait_until(lambda: stage.stats()["in_flight"] == 5, 10, "all is in flight")
         wait_until(lambda: stage.stats()["pid"] not in (None, pid), 20, "the lane is replaced")
-        assert stage.pg.log_text().count("has stood still since") == 1
+        assert stage.pg.log_text().count("has been stalled since") == 1
     stage.wait_settled()
     report = stage.report()
     assert report.nothing_wrong() and report.repeats >= 5 and report.repeats % 5 == 0, "each lane has sent the five once"
-    assert "does not end" not in stage.pg.log_text()
+    assert "does not exit" not in stage.pg.log_text()
     assert "not confirmed within" not in stage.pg.log_text()
 
 
@@ -115,7 +115,7 @@ def test_a_lane_that_has_nothing_to_do_or_has_to_wait_is_not_taken_for_one_that_
     stage.broker.start()
     stage.wait_settled()
     assert stage.lane_pid() == pid
-    assert "stood still" not in stage.pg.log_text()
+    assert "been stalled" not in stage.pg.log_text()
 
 
 @pytest.mark.server(outbox_relay__worker_memory_limit="500")     # meant as MB; no lane is as small as 500 kB

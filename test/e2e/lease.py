@@ -34,7 +34,7 @@ def test_a_copy_publishes_nothing_until_the_original_is_gone(stage, copy):
     assert "another server, or a copy of this one, publishes for this relay" in waiting["detail"]
     assert "outbox_relay.lease." in waiting["detail"]
     before = waiting["published"]       # by the original: its statistics were copied, too
-    wait_until(lambda: "Stop the one that should not publish" in other.pg.log_text(), 10, "the log has a warning")
+    wait_until(lambda: "Stop the server that should not publish" in other.pg.log_text(), 10, "the log has a warning")
 
     stage.write(50)
     stage.wait_settled()

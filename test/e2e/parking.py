@@ -189,7 +189,7 @@ def test_a_skipped_event_of_the_log_is_never_sent_and_its_key_goes_on(stage):
     stage.pg.execute("SELECT outbox.skip('default', %s, 'it breaks the consumer')", (ids[1],))
     for decision in ("discard", "redrive"):
         assert stage.pg.value(f"SELECT outbox.{decision}('default')") == 0, "or the lane would send it after all, or twice"
-        with pytest.raises(psycopg.errors.ObjectNotInPrerequisiteState, match="before the relay had come to it"):
+        with pytest.raises(psycopg.errors.ObjectNotInPrerequisiteState, match="the relay has not reached it yet"):
             stage.pg.execute(f"SELECT outbox.{decision}('default', %s)", (ids[1],))
     stage.pg.execute("SELECT outbox.create_relay('other', '{\"start\": \"beginning\"}')")
     stage.pg.execute("SELECT outbox.skip('other', %s, 'x')", (ids[1],))

@@ -257,7 +257,7 @@ def test_a_dropped_relay_ends_and_gives_its_place_and_position_back(stage, make_
 def test_a_relay_is_not_dropped_by_whoever_may_not_see_what_it_has_parked(stage):
     with stage.pg.connect(autocommit=False) as session:
         session.execute("SET TRANSACTION ISOLATION LEVEL REPEATABLE READ")
-        with pytest.raises(psycopg.errors.InvalidTransactionState, match="keeps its snapshot"):
+        with pytest.raises(psycopg.errors.InvalidTransactionState, match="REPEATABLE READ or SERIALIZABLE"):
             session.execute("SELECT outbox.drop_relay('default')")
 
 

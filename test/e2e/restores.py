@@ -33,7 +33,7 @@ def test_a_dump_restored_on_another_server_publishes_nothing_until_it_is_resumed
     other.pg.execute("UPDATE item SET version = version + 1")
     paused = other.wait_state("paused")
     assert paused["detail"].startswith(PAUSED) and paused["backlog"] == 20
-    wait_until(lambda: PAUSED in other.pg.log_text(), 10, "the log has a warning")
+    wait_until(lambda: "is paused because it was restored from a dump" in other.pg.log_text(), 10, "the log has a warning")
     assert read_queue(stage.broker, stage.queue, (), quiet=2) == []
 
     other.pg.execute("SELECT outbox.resume('default')")
@@ -123,7 +123,7 @@ def test_a_server_restored_to_a_point_in_time_sends_again_what_was_not_on_record
     assert [message.event_id for message in again[:5]] == unrecorded
     assert len(again) == 6 and {message.headers["outbox-epoch"].split("/")[1] for message in again} == {"2"}
     for _ in range(2):
-        assert restored.pg.log_text().count("which is older than the server's timeline") == 1
+        assert restored.pg.log_text().count("on an earlier timeline") == 1
         restored.pg.restart()
         restored.write(1)
         restored.wait_settled()

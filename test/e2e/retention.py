@@ -162,7 +162,7 @@ def test_writing_goes_on_when_no_slice_is_free(stage, ledger):
     wait_until(lambda: ledger.write(10) or stage.pg.value("SELECT count(*) FROM outbox.slices WHERE state = 'free'") == 0,
                30, "all slices are full", interval=0.2)
     ledger.write(10)
-    wait_until(lambda: "no slice of the log is free" in stage.pg.log_text(), 10, "the log says so")
+    wait_until(lambda: "event log has no free slice" in stage.pg.log_text(), 10, "the log says so")
     assert events(stage) == len(ledger.rows)
     stage.connect_broker()
     assert ledger.report().exact()
@@ -242,6 +242,6 @@ def test_above_max_retained_a_relay_loses_the_oldest_events_and_says_how_many(st
     stage.pg.execute("SELECT outbox.drop_relay('default'), outbox.drop_relay('patient')")
     wait_until(lambda: stage.pg.execute(fill) and stage.pg.value("SELECT discarded FROM outbox.relay") > 0, 60, "the oldest are lost",
                interval=0.2)
-    wait_until(lambda: 'relay "impatient" has lost ' in stage.pg.log_text(), 10, "the log says so")
+    wait_until(lambda: 'relay "impatient" lost ' in stage.pg.log_text(), 10, "the log says so")
     wait_until(lambda: stage.stats("impatient")["backlog"] == stage.pg.value("SELECT count(*) FROM outbox.event WHERE event_type = 't'"),
                10, "what is left is what the relay still has to do")

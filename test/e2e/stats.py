@@ -56,7 +56,7 @@ def test_a_file_of_another_version_is_ignored_and_said_so(stage):
         file.write(b"\xff")
     stage.pg.start()
     assert stage.stats()["confirmed"] == 0
-    assert "statistics begin anew" in stage.pg.log_text()
+    assert "resetting statistics" in stage.pg.log_text()
 
 
 def test_reset_stats_lets_the_counts_of_one_relay_or_of_all_begin_anew(stage):

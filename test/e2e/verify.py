@@ -40,7 +40,7 @@ def cook(stage, sql):
 def test_a_transaction_that_keeps_its_snapshot_is_refused(stage):
     with stage.pg.connect(autocommit=False) as session:
         session.execute("SET TRANSACTION ISOLATION LEVEL REPEATABLE READ")
-        with pytest.raises(psycopg.errors.InvalidTransactionState, match="keeps its snapshot"):
+        with pytest.raises(psycopg.errors.InvalidTransactionState, match="REPEATABLE READ or SERIALIZABLE"):
             session.execute(NUMBERS, ("default",))
 
 

@@ -119,7 +119,7 @@ TEST(OptionsTest, AValueOfTheWrongTypeIsRefused)
     };
     for (const auto &[option, message] : cases) {
         EXPECT_STREQ(error_of(option).what(), message);
-        EXPECT_EQ(error_of(option).hint(), "null puts an option back to its default.");
+        EXPECT_EQ(error_of(option).hint(), "Use null to reset an option to its default.");
     }
 }
 

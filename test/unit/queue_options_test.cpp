@@ -75,10 +75,10 @@ TEST(QueueOptionsTest, TheExchangeDecidesHowAQueueIsBound)
     const std::vector<Option> key{{"binding_keys", "string", "order.paid", {}}};
     EXPECT_NE(declared(key, on("x", "direct")).find("[\"order.paid\"]"), std::string::npos);
     EXPECT_STREQ(error_of({}, on("x", "direct")).what(),
-                 "option \"binding_keys\" is needed: exchange \"x\" is a direct one");
+                 "option \"binding_keys\" is required because exchange \"x\" is a direct exchange");
     EXPECT_NE(declared({}, on("", "topic")).find("\"binding_keys\":[]"), std::string::npos);
     EXPECT_STREQ(error_of(key, on("", "topic")).what(),
-                 "option \"binding_keys\" is of no use on the broker's default exchange");
+                 "option \"binding_keys\" cannot be used with the default exchange");
 }
 
 TEST(QueueOptionsTest, WhatTheBrokerCannotTakeIsRefused)
@@ -91,7 +91,7 @@ TEST(QueueOptionsTest, WhatTheBrokerCannotTakeIsRefused)
               "Known options: binding_keys, dead_letter_ttl, dead_letters, max_length, message_ttl, overflow, type.");
     EXPECT_NO_THROW(declare_options(std::string(251, 'q'), {}, {}));
     for (const std::string &name : {std::string(), std::string(252, 'q')})
-        EXPECT_EQ(error_of({}, {}, name).hint(), "A name has 1 to 251 bytes.");
+        EXPECT_EQ(error_of({}, {}, name).hint(), "Use a name of 1 to 251 bytes.");
 }
 
 } // namespace

@@ -81,7 +81,7 @@ TEST(ServerOptionsTest, WhatCannotWorkIsRefusedWithAHint)
         std::string hint;
     };
     const Case cases[] = {
-        {{}, "option \"host\" is needed", "host 'mq1,mq2'"},
+        {{}, "option \"host\" is required", "host 'mq1,mq2'"},
         {{{"host", "a,,b"}}, "invalid value for option \"host\": \"a,,b\"", "mq2:5673"},
         {{{"host", "a:x"}}, "invalid value for option \"host\": \"a:x\"", "mq2:5673"},
         {{{"host", "a"}, {"port", "0"}}, "invalid value for option \"port\": 0", "Use a whole number from 1 to 65535."},
@@ -89,7 +89,7 @@ TEST(ServerOptionsTest, WhatCannotWorkIsRefusedWithAHint)
         {{{"host", "a"}, {"tls", "on"}, {"tls_verify", "peer"}},
          "invalid value for option \"tls_verify\": \"peer\"",
          "Use full, ca or off."},
-        {{{"host", "a"}, {"tls_ca_file", "/ca"}}, "option \"tls_ca_file\" is of no use without TLS", "tls 'on'"},
+        {{{"host", "a"}, {"tls_ca_file", "/ca"}}, "option \"tls_ca_file\" requires TLS", "tls 'on'"},
         {{{"hostname", "a"}},
          "unknown option \"hostname\"",
          "Known options: host, port, tls, tls_ca_file, tls_cert_file, tls_key_file, tls_verify, vhost."},
@@ -108,7 +108,7 @@ TEST(ServerOptionsTest, AMappingHasAUserAndAPasswordAndNoErrorQuotesThem)
     EXPECT_EQ(read.password, "s3cret: %");
     for (const Texts &texts :
          std::vector<Texts>{{{"password", "s3cret"}}, {{"user", "s3cret"}}, {{"user", ""}, {"password", "s3cret"}}})
-        EXPECT_STREQ(mapping_error(texts).what(), "options \"user\" and \"password\" are needed");
+        EXPECT_STREQ(mapping_error(texts).what(), "options \"user\" and \"password\" are required");
     const OptionError unknown = mapping_error({{"user", "relay"}, {"pass", "s3cret"}});
     EXPECT_STREQ(unknown.what(), "unknown option \"pass\"");
     EXPECT_EQ(unknown.hint(), "Known options: password, user.");

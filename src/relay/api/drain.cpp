@@ -67,8 +67,8 @@ void require_no_transaction(FunctionCallInfo fcinfo)
         castNode(CallContext, fcinfo->context)->atomic)
         ereport(ERROR, errcode(ERRCODE_ACTIVE_SQL_TRANSACTION),
                 errmsg("outbox.drain cannot run inside a transaction block or a function"),
-                errdetail("It ends its transaction again and again, so that it holds no snapshot while it waits."),
-                errhint("Commit, then CALL it as a statement of its own."));
+                errdetail("The procedure commits repeatedly to avoid holding a snapshot while it waits."),
+                errhint("Commit first, then run CALL as a separate statement."));
 }
 
 } // namespace
@@ -92,7 +92,7 @@ Datum outbox_drain(PG_FUNCTION_ARGS)
         ereport(ERROR, errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
                 errmsg("relay \"%s\" has yet to settle %lld events that were committed before the call", relay,
                        static_cast<long long>(left.events)),
-                errdetail("They are: %s.", left.types), errhint("outbox.stats() says what its lanes wait for."));
+                errdetail("Pending event types: %s.", left.types), errhint("Check the lane states in outbox.stats()."));
     SPI_finish();
     PG_RETURN_VOID();
 }

@@ -73,8 +73,8 @@ std::int64_t retry(const std::string &relay)
                   {relay_id, std::to_string(id)})
             .empty())
         refuse(relay, id, why, ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE, hint);
-    refuse(relay, id, "was skipped before the relay had come to it", ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
-           "Its row is what keeps the relay from sending it: decide when the relay has passed it in the log.");
+    refuse(relay, id, "was skipped, but the relay has not reached it yet", ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
+           "Try again after the relay has passed the event in the log.");
 }
 
 // Without an id: all, but for those that somebody gave up. A dead event that kept its key waiting was overtaken by
@@ -91,7 +91,7 @@ std::int64_t redrive(const std::string &relay, const Id &id)
         {relay_id, text_of(id)});
     if (id && count == 0)
         refuse_unchanged(relay, relay_id, *id, "state = 'dead'", "is not dead",
-                         "outbox.parked lists the dead events; outbox.retry() makes parked ones due.");
+                         "Find dead events in outbox.parked. Use outbox.retry() for parked events.");
     return count;
 }
 
@@ -108,9 +108,9 @@ std::int64_t discard(const std::string &relay, const Id &id, const pg::Value &re
                   {relay_id, text_of(id), older_than});
     const std::int64_t count = std::stoll(*rows.front().front());
     if (id && count == 0)
-        refuse_unchanged(relay, relay_id, *id, "true", "is not parked or dead",
-                         "outbox.parked lists parked and dead events; outbox.skip() gives up one that is still in the "
-                         "log.");
+        refuse_unchanged(
+            relay, relay_id, *id, "true", "is not parked or dead",
+            "Find parked and dead events in outbox.parked. Use outbox.skip() for an event that is pending in the log.");
     pg::query("UPDATE outbox.relay SET discarded = discarded + $2::bigint WHERE relay_id = $1::integer",
               {relay_id, std::to_string(count)});
     if (count > 0)
@@ -158,8 +158,8 @@ void skip(const std::string &relay, std::int64_t id, const std::string &reason)
     if (rows.empty())
         skip_in_log(relay, relay_id, id, error);
     else if (*rows.front().front() == "t")
-        refuse(relay, id, "is dead already", ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
-               "outbox.discard() removes it, outbox.redrive() sends it.");
+        refuse(relay, id, "is already dead", ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
+               "Use outbox.redrive() to resend the event or outbox.discard() to delete it.");
     else
         pg::query(
             "UPDATE outbox.parked SET state = 'dead', reason = 'skipped', next_attempt_at = NULL, blocking = false,"

@@ -31,13 +31,12 @@ pg::Error refused(const transport::Error &error)
     switch (error.reply_code()) {
     case access_refused:
         return {words, ERRCODE_INSUFFICIENT_PRIVILEGE,
-                "The relay's user needs the broker's permissions to configure, write and read queues and exchanges of "
-                "these names."};
+                "Grant the broker user permissions to configure, write and read these queues and exchanges."};
     case not_found:
-        return {words, ERRCODE_UNDEFINED_OBJECT, "Declare it, or let the relay do so (option \"declare\")."};
+        return {words, ERRCODE_UNDEFINED_OBJECT, "Declare the exchange, or enable the relay option \"declare\"."};
     case precondition_failed:
         return {words, ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
-                "It exists with other arguments, which a broker does not change: ask for those, or delete it first."};
+                "The queue or exchange exists with other arguments. Use the same arguments, or delete it first."};
     default:
         return {words, ERRCODE_CONNECTION_FAILURE};
     }

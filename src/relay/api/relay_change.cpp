@@ -28,11 +28,11 @@ RelayOptions require_valid_options(const std::string &json)
 void require_new_name(const std::string &name)
 {
     if (name.empty() || name.size() > max_name)
-        throw pg::Error("invalid name of a relay: \"" + name + "\"", ERRCODE_INVALID_NAME,
-                        "A name has 1 to " + std::to_string(max_name) + " bytes.");
+        throw pg::Error("invalid relay name \"" + name + "\"", ERRCODE_INVALID_NAME,
+                        "Use a name of 1 to " + std::to_string(max_name) + " bytes.");
     if (!pg::query("SELECT 1 FROM outbox.relay WHERE name = $1", {name}).empty())
         throw pg::Error("relay \"" + name + "\" already exists", ERRCODE_DUPLICATE_OBJECT,
-                        "outbox.alter_relay changes its options.");
+                        "Use outbox.alter_relay() to change its options.");
 }
 
 } // namespace
@@ -81,7 +81,7 @@ std::string alter_relay(const std::string &name, const std::string &changes)
     require_object(changes);
     if (!pg::query("SELECT 1 WHERE $1::jsonb ? 'start'", {changes}).empty())
         throw pg::Error("option \"start\" cannot be changed", ERRCODE_INVALID_PARAMETER_VALUE,
-                        "It says where a new relay begins: give it to outbox.create_relay.");
+                        "Specify \"start\" when calling outbox.create_relay().");
     const std::string relay_id = std::to_string(lock_relay(name));
     std::string options = *pg::query("SELECT jsonb_strip_nulls(options || $2::jsonb) FROM outbox.relay"
                                      " WHERE relay_id = $1::int",
@@ -104,8 +104,8 @@ void drop_relay(const std::string &name)
     if (parked.front().front() != "0")
         throw pg::Error("relay \"" + name + "\" has " + *parked.front().front() + " events that are parked or dead",
                         ERRCODE_OBJECT_IN_USE,
-                        "outbox.parked lists them: let them out with outbox.redrive, or give them up with "
-                        "outbox.discard.");
+                        "Deliver the events in outbox.parked with outbox.retry() or outbox.redrive(), or delete them "
+                        "with outbox.discard().");
     pg::query("DELETE FROM outbox.parked WHERE relay_id = $1::int", {std::to_string(relay_id)});
     pg::query("DELETE FROM outbox.progress WHERE relay_id = $1::int", {std::to_string(relay_id)});
     pg::query("DELETE FROM outbox.relay WHERE relay_id = $1::int", {std::to_string(relay_id)});

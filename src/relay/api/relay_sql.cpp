@@ -82,7 +82,7 @@ Datum outbox_drop_relay(PG_FUNCTION_ARGS)
     using namespace outbox;
     pg::require_preload();
     pg::require_arguments(fcinfo, {"name"});
-    pg::require_new_snapshots("outbox.drop_relay", "Events that were parked since would be lost.");
+    pg::require_new_snapshots("outbox.drop_relay", "Events parked after the transaction's snapshot would be lost.");
     pg::entry([&] { relay::drop_relay(pg::text_argument(fcinfo, 0)); });
     PG_RETURN_VOID();
 }
@@ -113,7 +113,7 @@ Datum outbox_reclaim(PG_FUNCTION_ARGS)
     pg::require_preload();
     if (PG_ARGISNULL(0))
         ereport(ERROR, errcode(ERRCODE_NULL_VALUE_NOT_ALLOWED), errmsg("older_than must not be null"),
-                errhint("Use interval '0' to give up every claim."));
+                errhint("Use interval '0' to release all claims."));
     const TimestampTz limit = DatumGetTimestampTz(
         DirectFunctionCall2(timestamptz_mi_interval, TimestampTzGetDatum(GetCurrentTimestamp()), PG_GETARG_DATUM(0)));
     const std::int64_t events = pg::entry([&] {

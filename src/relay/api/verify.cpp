@@ -101,7 +101,7 @@ void say_when_it_begins(std::int64_t minute)
     const TimestampTz time = (minute * 60 - log::to_unix_microseconds(0) / USECS_PER_SEC) * USECS_PER_SEC;
     pg::call([&] {
         ereport(NOTICE, errmsg("only events captured since %s can be verified", timestamptz_to_str(time)),
-                errdetail("Earlier ones were truncated, or captured before the relay was made."));
+                errdetail("Earlier events were truncated, or captured before the relay was created."));
     });
 }
 
@@ -114,7 +114,7 @@ Datum outbox_verify(PG_FUNCTION_ARGS)
     using namespace outbox;
     pg::require_preload();
     pg::require_arguments(fcinfo, {"relay"});
-    pg::require_new_snapshots("outbox.verify", "What has been truncated since would be missing.");
+    pg::require_new_snapshots("outbox.verify", "Events truncated after the transaction's snapshot would be missing.");
     pg::compat::init_materialized_srf(fcinfo);
     const std::int64_t since = PG_ARGISNULL(1) ? 0 : relay::minute_of(PG_GETARG_TIMESTAMPTZ(1));
     const std::int64_t until = PG_ARGISNULL(2) ? relay::last_minute : relay::minute_of(PG_GETARG_TIMESTAMPTZ(2)) + 1;

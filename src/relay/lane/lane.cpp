@@ -218,8 +218,8 @@ void Lane::say_oversized()
         ereport(LOG,
                 errmsg("outbox_relay: relay %s/%d uses %s MB of memory, more than outbox_relay.worker_memory_limit",
                        identity_.relay_name.c_str(), identity_.lane, memory.c_str()),
-                errdetail("It ends in order, and is started again."),
-                errhint("If this comes again and again, lower outbox_relay.max_claims_size or max_in_flight_size, or "
+                errdetail("The lane will shut down cleanly and restart."),
+                errhint("If this recurs, lower outbox_relay.max_claims_size or outbox_relay.max_in_flight_size, or "
                         "raise the limit."));
     });
 }
@@ -259,8 +259,7 @@ void Lane::wait_for_lease(const transport::LeaseHeld &held)
         display_.enter(stats::LaneState::waiting_for_lease, problem + ", whose node of the broker does not answer");
     } else {
         const std::string holder = problem + ": another server, or a copy of this one, publishes for this relay";
-        display_.error(holder, "Stop the one that should not publish. A copy that shall publish beside the original "
-                               "needs a virtual host of its own.");
+        display_.error(holder, "Stop the server that should not publish, or give it a separate virtual host.");
         display_.enter(stats::LaneState::waiting_for_lease, holder);
     }
     rest(lease_backoff_.next());

@@ -128,8 +128,8 @@ void LaneDisplay::lease(transport::Lease lease)
     lease_ = lease;
     if (lease == transport::Lease::not_permitted)
         error(without_lease,
-              "Nothing keeps a copy of this server from publishing as well. Let the user configure queues "
-              "of the form outbox_relay\\.lease\\..*, or set the relay's option \"lease\" to false.");
+              "To prevent a copy of this server from also publishing, grant the broker user configure permission on "
+              "outbox_relay\\.lease\\..*. Otherwise set the relay option \"lease\" to false.");
 }
 
 std::optional<std::chrono::nanoseconds> LaneDisplay::lease_age() const

@@ -15,11 +15,10 @@ void say_restored(const LaneIdentity &identity, const log::Progress &progress)
 {
     pg::call([&] {
         ereport(LOG,
-                errmsg("outbox_relay: relay %s/%d goes on from its record of %s, which is older than the server's "
-                       "timeline",
+                errmsg("outbox_relay: relay %s/%d resumes from progress recorded at %s on an earlier timeline",
                        identity.relay_name.c_str(), identity.lane, timestamptz_to_str(progress.recorded_at)),
-                errdetail("The server was restored or promoted. What was sent after that record is sent again; the "
-                          "header outbox-epoch has changed."));
+                errdetail("The server was restored or promoted. Events sent after that record will be resent with a "
+                          "new outbox-epoch header."));
     });
 }
 

@@ -23,9 +23,9 @@ constexpr auto longest_expiry_interval = 60s;
 constexpr std::size_t most_warnings = 100; // of different routing keys
 constexpr std::size_t most_routes_shown = 3;
 
-constexpr const char *dead_hint = "outbox.redrive() gives it fresh attempts, outbox.discard() removes it.";
-constexpr const char *full_queue_hint = "A full queue with the overflow policy reject-publish does this: it is tried "
-                                        "again, and goes on when there is room.";
+constexpr const char *dead_hint = "Use outbox.redrive() to resend dead events or outbox.discard() to delete them.";
+constexpr const char *full_queue_hint =
+    "Check for a full queue with the overflow policy reject-publish. The message is retried automatically.";
 
 } // namespace
 
@@ -104,7 +104,7 @@ void Session::take_return(Seq seq, const transport::Outcome &outcome)
     if (place_.warned_of.size() < most_warnings && place_.warned_of.insert(routing_key).second)
         display_.error("event " + claim.message.message_id + ": " + error,
                        discards ? "Events of this routing key are discarded (option on_unroutable)."
-                                : "Bind a queue for this routing key: events of it are parked until then.",
+                                : "Bind a queue for this routing key. Its events are parked until then.",
                        error);
     if (discards) {
         ++display_.counts().discarded;
@@ -159,7 +159,7 @@ void Session::take_unfit(Seq seq, const std::string &reason)
         return settle(seq);
     parking_.unfit(event_of(seq), reason, wall_now());
     display_.error("event " + claims_[seq].message.message_id + " is dead: " + reason,
-                   "No broker takes such a message; outbox_relay.max_message_size limits the body. " +
+                   "Check the message against the broker's limits and outbox_relay.max_message_size. " +
                        std::string(dead_hint),
                    "dead");
     set_aside(seq);

@@ -37,7 +37,7 @@ constexpr std::string_view header_prefix = "headers.";
     for (const auto &field : known_fields)
         list.append(field.first).append(", ");
     throw OptionError("unknown field \"" + std::string(name) + "\" in option \"" + std::string(option) + "\"",
-                      "Known fields: " + list + "and headers.NAME for a header of the event's own.");
+                      "Known fields: " + list + "and headers.NAME for a custom header.");
 }
 
 [[noreturn]] void refuse_brace(std::string_view option)

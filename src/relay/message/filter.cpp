@@ -59,14 +59,14 @@ PatternList::PatternList(const std::string &option, const std::vector<std::strin
         const bool excludes = pattern.starts_with('!');
         if (pattern.size() == (excludes ? 1 : 0))
             throw OptionError("option \"" + option + "\" has an empty pattern",
-                              "* stands for any text, ? for one character; a pattern that begins with ! excludes.");
+                              "Use * to match any text, ? to match one character, and a leading ! to exclude.");
         if (excludes)
             excluded_.push_back(pattern.substr(1));
         else
             included_.push_back(pattern);
     }
     if (empty())
-        throw OptionError("option \"" + option + "\" has no pattern", "null puts an option back to its default.");
+        throw OptionError("option \"" + option + "\" has no pattern", "Use null to reset an option to its default.");
 }
 
 bool PatternList::passes(std::optional<std::string_view> text) const

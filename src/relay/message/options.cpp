@@ -25,9 +25,8 @@ void set_exchange_type(RelayOptions &options, const Option &option)
 {
     check_length(option, option.text);
     if (option.text.empty())
-        throw OptionError(
-            "option \"exchange_type\" must not be empty",
-            "Use topic, fanout, direct, headers, or the name of a type that a plugin of the broker brings.");
+        throw OptionError("option \"exchange_type\" must not be empty",
+                          "Use topic, fanout, direct, headers, or a type provided by a broker plugin.");
     options.exchange_type = option.text;
 }
 
@@ -195,7 +194,7 @@ void set_watch_queues(RelayOptions &options, const Option &option)
         check_length(option, queue);
         if (queue.empty() || std::count(options.watch_queues.begin(), options.watch_queues.end(), queue) > 1)
             throw OptionError("invalid value for option \"watch_queues\": \"" + queue + "\"",
-                              "Use the names of different queues.");
+                              "Use distinct, nonempty queue names.");
     }
 }
 
@@ -252,10 +251,11 @@ RelayOptions parse_options(const std::vector<Option> &options)
     RelayOptions parsed;
     set_options(known_options, options, parsed);
     if (parsed.max_depth && parsed.watch_queues.empty())
-        throw OptionError("option \"max_depth\" needs \"watch_queues\"", "It names the queues whose depth counts.");
+        throw OptionError("option \"max_depth\" needs \"watch_queues\"",
+                          "List the queues to monitor in \"watch_queues\".");
     if (parsed.resume_depth && parsed.resume_depth >= parsed.max_depth)
         throw OptionError("option \"resume_depth\" must be below \"max_depth\"",
-                          "Above max_depth publishing pauses, and at resume_depth it goes on.");
+                          "Publishing pauses above max_depth and resumes at resume_depth.");
     return parsed;
 }
 

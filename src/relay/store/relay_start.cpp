@@ -34,9 +34,9 @@ log::EventId first_id_of(const std::string &time)
                                 {time});
     const pg::Row &row = rows.front();
     if (row[0] != "t")
-        refuse(time, ": it is not finite");
+        refuse(time, ": timestamp must be finite");
     if (row[1] == "t")
-        refuse(time, ": it lies in the future");
+        refuse(time, ": timestamp is in the future");
     return {std::stoll(row[2].value())};
 }
 
@@ -64,7 +64,7 @@ void record_start(int relay_id, int lanes, const std::string &options)
     const pg::Row &row = rows.front();
     const std::string start = row[3].value();
     if (row[4] != "t")
-        refuse(start, ": it is no string");
+        refuse(start, ": value must be a string");
 
     log::Snapshot now = log::Snapshot::parse(row[0].value());
     now.hide(std::stoull(row[1].value()));

@@ -129,7 +129,7 @@ void refuse_query_and_fragment(std::string_view rest)
         if (parameter.name != name)
             continue;
         throw UrlError("query parameter \"" + std::string(name) + "\" of the broker URL is not supported",
-                       parameter.setting.empty() ? "It is negotiated with the broker: leave it out."
+                       parameter.setting.empty() ? "Remove the parameter. Its value is negotiated with the broker."
                                                  : "Use the setting " + std::string(parameter.setting) + ".");
     }
     throw UrlError("broker URL has query parameters, which are not supported",
