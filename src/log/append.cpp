@@ -1,6 +1,6 @@
 // Writing an event costs what the row itself costs: no SPI, no executor, no plan. The row goes into the slice's
-// table and indexes as the executor would put it there, but for what a row of ours can do without: triggers (they
-// refuse everybody else), privileges, and constraints, which hold by construction.
+// table and indexes as the executor would put it there, but for what a row of ours can do without: BEFORE triggers
+// (they refuse everybody else), privileges, and constraints, which hold by construction.
 #include "log/append.hpp"
 
 #include "log/clock.hpp"
@@ -192,7 +192,9 @@ EventId append(const NewEvent &event, pg_uuid_t *event_id_out)
     TupleTableSlot *row = form_row(*target, event, id, event_id);
     table_tuple_insert(slice, row, GetCurrentCommandId(true), 0, nullptr);
     insert_into_indexes(*target, slice, row);
+    const ItemPointerData stored = row->tts_tid;
     ExecClearTuple(row);
+    fire_after_insert(slice, stored);
     table_close(slice, NoLock);
 
     note_events_written();

@@ -91,6 +91,12 @@ Receiver make_receiver(const StreamLimits &limits, Show show, void *context)
 
 } // namespace
 
+void lock_and_push_snapshot(SPIPlanPtr plan)
+{
+    ReleaseCachedPlan(SPI_plan_get_cached_plan(plan), CurrentResourceOwner); // the locks stay
+    PushActiveSnapshot(GetTransactionSnapshot());
+}
+
 StreamResult stream_events(SPIPlanPtr plan, ParamListInfo parameters, const StreamLimits &limits, Show show,
                            void *context)
 {
@@ -109,7 +115,6 @@ StreamResult run_event_query(EventQuery *query, ParamListInfo parameters, const 
                              void *context)
 {
     SPI_connect();
-    PushActiveSnapshot(GetTransactionSnapshot());
     if (query->plan == nullptr) {
         SPIPlanPtr plan = SPI_prepare(query->sql, query->parameter_count, query->parameter_types);
         if (plan == nullptr)
@@ -117,6 +122,7 @@ StreamResult run_event_query(EventQuery *query, ParamListInfo parameters, const 
         SPI_keepplan(plan);
         query->plan = plan;
     }
+    lock_and_push_snapshot(query->plan);
     const StreamResult result = stream_events(query->plan, parameters, limits, show, context);
     PopActiveSnapshot();
     SPI_finish();

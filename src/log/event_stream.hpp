@@ -45,4 +45,8 @@ struct EventQuery {
 StreamResult run_event_query(EventQuery *query, ParamListInfo parameters, const StreamLimits &limits, Show show,
                              void *context);
 
+// Locks the tables of a saved plan, then pushes a new snapshot. The order matters: pg_repack and ALTER TABLE rewrite
+// rows under a new transaction id, so a snapshot from before the wait for their lock would miss committed events.
+void lock_and_push_snapshot(SPIPlanPtr plan);
+
 } // namespace outbox::log

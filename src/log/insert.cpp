@@ -10,8 +10,10 @@ extern "C" {
 #include "access/xact.h"
 #include "catalog/index.h"
 #include "catalog/pg_am.h"
+#include "commands/trigger.h"
 #include "executor/executor.h"
 #include "utils/lsyscache.h"
+#include "utils/snapmgr.h"
 }
 
 namespace outbox::log {
@@ -66,6 +68,27 @@ void insert_into_index(Relation table, Relation index, IndexInfo *info, TupleTab
         insert_into_foreign_index(table, index, row);
 }
 
+void fire_after_insert(Relation table, ItemPointerData row)
+{
+    if (likely(table->trigdesc == nullptr || !table->trigdesc->trig_insert_after_row))
+        return;
+    EState *estate = CreateExecutorState();
+    MemoryContext caller = MemoryContextSwitchTo(estate->es_query_cxt);
+    ResultRelInfo *target = makeNode(ResultRelInfo);
+    InitResultRelInfo(target, table, 0, nullptr, 0);
+    TupleTableSlot *slot = table_slot_create(table, &estate->es_tupleTable);
+    if (!table_tuple_fetch_row_version(table, &row, SnapshotAny, slot))
+        elog(ERROR, "could not fetch the new row of \"%s\"", RelationGetRelationName(table));
+    estate->es_opened_result_relations = list_make1(target);
+    AfterTriggerBeginQuery();
+    ExecARInsertTriggers(estate, target, slot, NIL, nullptr);
+    AfterTriggerEndQuery(estate);
+    ExecResetTupleTable(estate->es_tupleTable, false);
+    ExecCloseResultRelations(estate);
+    MemoryContextSwitchTo(caller);
+    FreeExecutorState(estate);
+}
+
 void insert_row(const char *table_name, const NamedValue *values, int count)
 {
     Relation table = open_own_table(table_name);
@@ -89,6 +112,7 @@ void insert_row(const char *table_name, const NamedValue *values, int count)
             insert_into_index(table, index, info, row);
         index_close(index, NoLock);
     }
+    fire_after_insert(table, row->tts_tid);
     ExecDropSingleTupleTableSlot(row);
     table_close(table, NoLock);
 }

@@ -1,5 +1,5 @@
-// Rows of the extension's own tables, inserted without the executor: no privileges of the user, no triggers (logical
-// replication's role would make ours drop the row), no plan. Constraints hold by construction.
+// Rows of the extension's own tables, inserted without the executor: no privileges of the user, no BEFORE triggers
+// (logical replication's role would make ours drop the row), no plan. Constraints hold by construction.
 //
 // Server regime.
 #pragma once
@@ -16,6 +16,10 @@ namespace outbox::log {
 
 // The entry of a row that table_tuple_insert() has stored.
 void insert_into_index(Relation table, Relation index, IndexInfo *info, TupleTableSlot *row);
+
+// Fires the table's AFTER INSERT row triggers. The extension has none, but tools such as pg_repack add one to follow
+// the inserts while they copy the table.
+void fire_after_insert(Relation table, ItemPointerData row);
 
 struct NamedValue {
     const char *column; // one that the catalog does not have is left out

@@ -113,6 +113,8 @@ bool claim_slice(int slice, const SliceLook &before)
     // As it is set locally, it is taken back when the transaction ends.
     pg::query("SELECT set_config('lock_timeout', '20ms', true)");
     pg::query("LOCK TABLE outbox.relay, outbox.archive IN SHARE MODE");
+    // A table that is rewritten after the check below has taken its snapshot would look empty to it.
+    pg::query("LOCK TABLE outbox.event, outbox.progress IN ACCESS SHARE MODE");
     if (pg::query("SELECT FROM outbox.slice"
                   " WHERE slice = $1::smallint AND until IS NOT NULL AND outbox.kept_by(slice) = '{}'"
                   "   AND NOT EXISTS (SELECT FROM outbox.unsettled_in(slice) WHERE relay_id <> ALL ($2::integer[]))",

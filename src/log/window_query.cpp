@@ -149,15 +149,16 @@ ChunkResult read_chunk(const ChunkQuery &query, Show show, void *context)
 {
     Statement *statement = std::find_if(std::begin(statements), std::end(statements),
                                         [&](const Statement &candidate) { return candidate.step == query.step; });
-    // The text of the snapshot that the query runs in: taken from the very same one, it becomes the position.
-    PushActiveSnapshot(GetTransactionSnapshot());
-    const Datum current =
-        query.limit != nullptr ? from_text(PG_SNAPSHOTOID, query.limit) : DirectFunctionCall1(pg_current_snapshot, 0);
-    char *snapshot = DatumGetCString(DirectFunctionCall1(pg_snapshot_out, current));
-
+    MemoryContext caller = CurrentMemoryContext;
     SPI_connect();
     const int nest_level = NewGUCNestLevel();
     pin_planner(*statement);
+    // The text of the snapshot that the query runs in: taken from the very same one, it becomes the position.
+    lock_and_push_snapshot(plan_of(statement));
+    const Datum current =
+        query.limit != nullptr ? from_text(PG_SNAPSHOTOID, query.limit) : DirectFunctionCall1(pg_current_snapshot, 0);
+    char *snapshot = MemoryContextStrdup(caller, DatumGetCString(DirectFunctionCall1(pg_snapshot_out, current)));
+
     StreamResult result =
         stream_events(plan_of(statement), parameters_of(query, current), {query.rows, query.bytes}, show, context);
     if (query.step == Step::resume && !result.limited)
