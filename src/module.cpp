@@ -3,6 +3,7 @@
 #include "log/append.hpp"
 #include "log/clock.hpp"
 #include "log/commit_time.hpp"
+#include "log/truncate_guard.hpp"
 #include "pg/extension.hpp"
 #include "pg/settings.hpp"
 #include "relay/store/claim_board.hpp"
@@ -91,6 +92,7 @@ void _PG_init()
     shmem_startup_hook = attach_shmem;
 
     outbox::log::on_events_committed = outbox::relay::wake_lanes;
+    outbox::log::install_truncate_guard();
     outbox::relay::install_utility_hook();
 
     // pg_upgrade starts both servers with the library: nothing may be relayed there.

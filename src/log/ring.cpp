@@ -70,6 +70,19 @@ void truncate_tables(int slice)
 
 } // namespace
 
+void repair_ring()
+{
+    // A slice without its row may hold events, so it counts as full.
+    pg::query("INSERT INTO outbox.slice (slice, until) SELECT i, clock_timestamp() FROM generate_series(0, 7) AS i"
+              " WHERE i NOT IN (SELECT slice FROM outbox.slice)");
+    if (pg::change("UPDATE outbox.slice SET writing = true, until = NULL"
+                   " WHERE slice = 0 AND NOT EXISTS (SELECT FROM outbox.slice WHERE writing)",
+                   {}) == 0)
+        return;
+    pg::query("DELETE FROM outbox.archiving WHERE slice = 0");
+    pg::call([] { CacheInvalidateRelcacheByRelid(pg::table_oid("slice")); });
+}
+
 Turn turn_ring()
 {
     if (pg::query("SELECT WHERE outbox.turn_due()").empty())

@@ -10,6 +10,9 @@
 
 namespace outbox::log {
 
+// Restores rows of outbox.slice that were deleted, for example by a tool that empties every table.
+void repair_ring();
+
 enum class Turn {
     not_due,
     done,

@@ -61,7 +61,7 @@ void on_relcache_invalidation(Datum, Oid relation)
 
 std::int16_t slice_written_now(Oid slice_table)
 {
-    int slice = -1;
+    int slice = 0; // if no row says otherwise, as repair_ring() will have it
     for_each_row(slice_table, [&](HeapTuple tuple, TupleDesc descriptor) {
         Datum writing = 0;
         Datum number = 0;
@@ -69,11 +69,6 @@ std::int16_t slice_written_now(Oid slice_table)
             column_value(tuple, descriptor, slice_table, "slice", &number))
             slice = DatumGetInt16(number);
     });
-    if (slice < 0)
-        ereport(ERROR, errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-                errmsg("no slice of outbox.event is being written"),
-                errdetail("No row of outbox.slice has \"writing\" set."),
-                errhint("Run UPDATE outbox.slice SET writing = true WHERE slice = 0."));
     return static_cast<std::int16_t>(slice);
 }
 

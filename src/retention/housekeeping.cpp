@@ -86,7 +86,10 @@ void Housekeeping::keep()
 void Housekeeping::turn()
 {
     log::Turn turn{};
-    in_transaction("turning the ring of slices", [&] { turn = log::turn_ring(); });
+    in_transaction("turning the ring of slices", [&] {
+        log::repair_ring();
+        turn = log::turn_ring();
+    });
     if (turn != log::Turn::no_slice_free || Clock::now() < warn_after_)
         return;
     warn_after_ = Clock::now() + warning_interval;

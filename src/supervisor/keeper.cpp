@@ -129,7 +129,7 @@ void Keeper::learn()
 
 bool Keeper::log_is_used() const
 {
-    if (log_is_used_)
+    if (log_is_used_ && !awaits_default_relay())
         return true;
     keeper_entry(slot_).awaits_events = true;
     if (pg::query("SELECT FROM outbox.event LIMIT 1").empty())

@@ -12,8 +12,7 @@ std::string log_id()
     const auto rows = pg::query("SELECT log_id FROM outbox.installation");
     if (rows.empty())
         throw pg::Error("table outbox.installation is empty", ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
-                        "Insert its row again: INSERT INTO outbox.installation (database_oid)"
-                        " SELECT oid FROM pg_database WHERE datname = current_database().");
+                        "The keeper restores its row within 10 seconds.");
     return *rows.front().front();
 }
 
@@ -21,6 +20,9 @@ std::string log_id()
 
 std::string own_the_log()
 {
+    pg::query("INSERT INTO outbox.installation (database_oid) SELECT oid FROM pg_database"
+              " WHERE datname = current_database() AND NOT EXISTS (SELECT FROM outbox.installation)"
+              " ON CONFLICT DO NOTHING");
     pg::query("UPDATE outbox.installation SET log_id = gen_random_uuid(), database_oid = here.oid"
               "  FROM pg_database AS here WHERE here.datname = current_database() AND database_oid <> here.oid");
     return log_id();
