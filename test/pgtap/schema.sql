@@ -63,7 +63,7 @@ SELECT is_empty($$
 SELECT is((SELECT extnamespace::regnamespace::text FROM pg_extension WHERE extname = 'outbox_relay'), 'pg_catalog',
     'the extension does not go when a schema of the application is dropped');
 SELECT results_eq($$SELECT unnest(extconfig)::regclass::text FROM pg_extension WHERE extname = 'outbox_relay'$$,
-    ARRAY['outbox.relay', 'outbox.dropped_default', 'outbox.parked', 'outbox.relay_id', 'outbox.archive'],
+    ARRAY['outbox.relay', 'outbox.dropped_default', 'outbox.parked', 'outbox.archive'],
     'a dump carries relays, parked and dead events, and where to archive, and neither the log nor its positions');
 SELECT is((SELECT extrelocatable FROM pg_extension WHERE extname = 'outbox_relay'), false, 'the extension stays in its schema');
 SELECT sequences_are('outbox', ARRAY['relay_id'], 'no sequence but that of relays: lastval() belongs to the application');

@@ -25,6 +25,15 @@ RelayOptions require_valid_options(const std::string &json)
     return options;
 }
 
+// Dumps carry the relays but not their sequence, so after a restore it has to catch up.
+int next_relay_id()
+{
+    for (;;)
+        for (const pg::Row &row : pg::query("SELECT id FROM nextval('outbox.relay_id') AS id"
+                                            " WHERE NOT EXISTS (SELECT FROM outbox.relay WHERE relay_id >= id)"))
+            return std::stoi(row.front().value());
+}
+
 void require_new_name(const std::string &name)
 {
     if (name.empty() || name.size() > max_name)
@@ -67,10 +76,10 @@ std::string create_relay(const std::string &name, const std::string &options)
     require_new_name(name);
     std::string kept = *pg::query("SELECT jsonb_strip_nulls($1::jsonb - 'start')", {options}).front().front();
     const int lanes = require_valid_options(kept).lanes;
-    const auto rows = pg::query("INSERT INTO outbox.relay (name, options, lanes, log_id)"
-                                " VALUES ($1, $2::jsonb, $3::smallint, $4::uuid) RETURNING relay_id",
-                                {name, kept, std::to_string(lanes), own_the_log()});
-    const int relay_id = std::stoi(*rows.front().front());
+    const int relay_id = next_relay_id();
+    pg::query("INSERT INTO outbox.relay (relay_id, name, options, lanes, log_id)"
+              " VALUES ($1::int, $2, $3::jsonb, $4::smallint, $5::uuid)",
+              {std::to_string(relay_id), name, kept, std::to_string(lanes), own_the_log()});
     record_start(relay_id, lanes, options);
     announce_relay_change_at_commit();
     return kept;
