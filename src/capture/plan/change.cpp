@@ -13,10 +13,16 @@ bool any_changed(const ColumnList &watched, const Row &before, const Row &after)
                        [&](const Column &column) { return value_changed(column, before, after); });
 }
 
+RowState state_of(const CapturePlan &plan, const Row &row)
+{
+    const int index = plan.soft_delete.index;
+    return index < 0 || row.nulls[index] ? RowState::live : state_of_value(plan.soft_delete, row.values[index]);
+}
+
 // Both rows are there, and count.
 bool find_update(const CapturePlan &plan, Change *change)
 {
-    const bool deleted = is_soft_deleted(plan, change->row) && !is_soft_deleted(plan, change->before);
+    const bool deleted = state_of(plan, change->row) > state_of(plan, change->before);
     change->operation = deleted ? Operation::remove : Operation::update;
     const bool watched = any_changed(plan.watch, change->before, change->row);
     if (plan.watch.count > 0 && !watched && !deleted)
@@ -40,7 +46,7 @@ void set_rows(const CapturePlan &plan, TupleTableSlot *old_row, TupleTableSlot *
 
 bool is_soft_deleted(const CapturePlan &plan, const Row &row)
 {
-    return plan.soft_delete >= 0 && !row.nulls[plan.soft_delete];
+    return state_of(plan, row) == RowState::deleted;
 }
 
 bool meets_condition(const CapturePlan &plan, TupleTableSlot *row)

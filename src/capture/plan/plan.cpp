@@ -186,11 +186,8 @@ CapturePlan *compile_plan(const Rule &rule, Relation table)
     plan->workspace_id = compile_list(rule.workspace_id, columns, plan);
     plan->project_id = compile_list(rule.project_id, columns, plan);
     plan->initiator_id = compile_list(rule.initiator_id, columns, plan);
-    plan->soft_delete = -1;
-    if (rule.soft_delete.count > 0) {
-        plan->soft_delete = find_column(columns, rule.soft_delete.text());
-        plan->attributes = std::max(plan->attributes, plan->soft_delete + 1);
-    }
+    plan->soft_delete = compile_soft_delete(rule, table);
+    plan->attributes = std::max(plan->attributes, plan->soft_delete.index + 1);
 
     compile_names(rule, plan);
     plan->max_payload_size = rule.max_event_size.count > 0 ? pg_strtoint32(rule.max_event_size.text()) : 0;

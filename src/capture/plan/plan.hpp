@@ -3,6 +3,7 @@
 
 #include "capture/json/canonical_settings.hpp"
 #include "capture/json/json_writer.hpp"
+#include "capture/plan/soft_delete.hpp"
 #include "capture/rule/rule.hpp"
 
 extern "C" {
@@ -42,7 +43,7 @@ struct CapturePlan {
     ColumnList workspace_id;
     ColumnList project_id;
     ColumnList initiator_id;
-    int soft_delete; // index; -1: none
+    SoftDelete soft_delete;
 
     text *event_types[operation_count]; // null: not captured
     const char *verbs[operation_count];
