@@ -99,16 +99,6 @@ SettingsMask settings_of_builtin(Oid type)
     }
 }
 
-// to_json() writes types that are not the server's own by their cast to json. InvalidOid: there is none.
-Oid find_cast_to_json(Oid type)
-{
-    Oid function = InvalidOid;
-    if (type < FirstNormalObjectId ||
-        find_coercion_pathway(JSONOID, type, COERCION_EXPLICIT, &function) != COERCION_PATH_FUNC)
-        return InvalidOid;
-    return function;
-}
-
 bool is_written_in_c(Oid function)
 {
     HeapTuple tuple = SearchSysCache1(PROCOID, ObjectIdGetDatum(function));
@@ -142,6 +132,15 @@ SettingsMask settings_of_row_type(Oid type, List **row_types)
 } // namespace
 
 const SettingsMask all_settings_but_search_path = unknown;
+
+Oid find_cast_to_json(Oid type)
+{
+    Oid function = InvalidOid;
+    if (type < FirstNormalObjectId ||
+        find_coercion_pathway(JSONOID, type, COERCION_EXPLICIT, &function) != COERCION_PATH_FUNC)
+        return InvalidOid;
+    return function;
+}
 
 SettingsMask settings_of_type(Oid type, List **row_types)
 {

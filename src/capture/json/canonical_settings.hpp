@@ -23,6 +23,9 @@ extern const SettingsMask all_settings_but_search_path;
 // *row_types. Appends the relations of the others: a change of one of them may change the answer.
 SettingsMask settings_of_type(Oid type, List **row_types);
 
+// to_json() writes types that are not the server's own by their cast to json. InvalidOid: there is none.
+Oid find_cast_to_json(Oid type);
+
 // A setting, the value that it is to have, and whether the session's own value is as good.
 struct FixedSetting {
     const char *name;

@@ -2,7 +2,9 @@
 
 #include "capture/json/json_writer.hpp"
 
+#include "capture/json/canonical_settings.hpp"
 #include "capture/json/datetime_text.hpp"
+#include "capture/json/leaf_types.hpp"
 #include "capture/json/mask.hpp"
 #include "log/uuid_text.hpp"
 #include "pg/attempt.hpp"
@@ -137,9 +139,40 @@ FmgrInfo *prepare_to_json(Oid type)
     return function;
 }
 
+bool uses_cast(Oid type)
+{
+    List *leaves = add_leaf_types(NIL, type);
+    ListCell *cell = nullptr;
+    foreach (cell, leaves)
+        if (lfirst_oid(cell) == RECORDOID || OidIsValid(find_cast_to_json(lfirst_oid(cell))))
+            return true;
+    return false;
+}
+
+// The output of the value's type, as a JSON string.
+text *text_form(const ValueFormat &format, Datum value)
+{
+    Oid output = InvalidOid;
+    bool is_varlena = false;
+    getTypeOutputInfo(get_fn_expr_argtype(format.to_json, 0), &output, &is_varlena);
+    const char *string = OidOutputFunctionCall(output, value);
+    StringInfoData out;
+    start_text(&out, 0);
+    write_json_string(&out, string, strlen(string));
+    return finish_text(&out);
+}
+
+// The cast of PostGIS, for example, raises an error for curves and writes a bare NaN for such a coordinate.
 text *call_to_json(const ValueFormat &format, Datum value)
 {
-    return DatumGetTextPP(FunctionCall1(format.to_json, value));
+    if (likely(!format.uses_cast))
+        return DatumGetTextPP(FunctionCall1(format.to_json, value));
+    text *json = nullptr;
+    const ErrorData *error = pg::attempt([&] {
+        const char *unchecked = TextDatumGetCString(FunctionCall1(format.to_json, value));
+        json = DatumGetTextPP(DirectFunctionCall1(json_in, CStringGetDatum(unchecked)));
+    });
+    return error == nullptr ? json : text_form(format, value);
 }
 
 void append_text(StringInfo out, const text *string)
@@ -206,7 +239,7 @@ ValueFormat format_of_type(Oid type)
     case JSONBOID:
         return plain(Format::jsonb);
     default:
-        return ValueFormat{.format = Format::other, .to_json = prepare_to_json(type)};
+        return ValueFormat{.format = Format::other, .uses_cast = uses_cast(type), .to_json = prepare_to_json(type)};
     }
 }
 

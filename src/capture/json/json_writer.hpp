@@ -35,6 +35,7 @@ enum class Format : std::uint8_t {
 // How the values of one type are written.
 struct ValueFormat {
     Format format;
+    bool uses_cast;            // format other: a cast to json is involved, which may fail or return invalid JSON
     FmgrInfo *to_json;         // format other: prepared for the type
     const ValueFormat *hashed; // format sha256: how the text is written
 };
