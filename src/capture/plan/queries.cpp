@@ -3,6 +3,7 @@
 #include "capture/plan/payload.hpp"
 #include "capture/plan/query_check.hpp"
 #include "capture/rule/rule_context.hpp"
+#include "capture/rule/search_path.hpp"
 #include "pg/compat.hpp"
 
 extern "C" {
@@ -266,18 +267,14 @@ text *answer_object(const char *key, Query *query, Rows *rows, MemoryContext cal
     return object;
 }
 
-} // namespace
-
-Queries *compile_queries(const Rule &rule, Relation table)
+Queries *compile_in_path(const Rule &rule, Relation table, const char *search_path)
 {
-    if (!rule.has_queries())
-        return nullptr;
     auto *queries = static_cast<Queries *>(palloc0(sizeof(Queries)));
     queries->has_variant = rule.variant.count > 0;
     queries->numbers_as_strings = rule.numbers.is("string");
     queries->table = pstrdup(RelationGetRelationName(table));
     queries->owner = rule.owner;
-    queries->search_path = pstrdup(rule.search_path.text());
+    queries->search_path = search_path;
     queries->context = CurrentMemoryContext;
 
     const Oid row_type = get_rel_type_id(rule.table);
@@ -292,6 +289,22 @@ Queries *compile_queries(const Rule &rule, Relation table)
     SPI_finish();
     leave_rule_context(context);
     return queries;
+}
+
+} // namespace
+
+Queries *compile_queries(const Rule &rule, Relation table)
+{
+    if (!rule.has_queries())
+        return nullptr;
+    List *tables = list_make1_oid(RelationGetRelid(table));
+    Queries *queries = compile_in_path(rule, table, effective_search_path(rule, tables));
+    // The tables that the SQL reads are known only now, and their types may extend the path.
+    for (const Query *query : {&queries->values, &queries->data, &queries->previous})
+        if (query->plan != nullptr)
+            tables = list_concat_unique_oid(tables, source_of(query->plan).relationOids);
+    const char *path = effective_search_path(rule, tables);
+    return strcmp(path, queries->search_path) == 0 ? queries : compile_in_path(rule, table, path);
 }
 
 bool answer(Queries *queries, const Change &change, Answers *answers)

@@ -2,6 +2,7 @@
 
 #include "capture/json/canonical_settings.hpp"
 #include "capture/rule/rule_context.hpp"
+#include "capture/rule/search_path.hpp"
 #include "pg/compat.hpp"
 
 extern "C" {
@@ -135,7 +136,7 @@ Condition *compile_condition(const Rule &rule, Relation table)
         return nullptr;
     auto *condition = static_cast<Condition *>(palloc(sizeof(Condition)));
     condition->owner = rule.owner;
-    condition->search_path = pstrdup(rule.search_path.text());
+    condition->search_path = effective_search_path(rule, list_make1_oid(RelationGetRelid(table)));
     // Constants are read now, by the settings that hold now; and functions of constants are called.
     const RuleContext context = enter_rule_context(condition->owner, condition->search_path);
     ErrorContextCallback description{

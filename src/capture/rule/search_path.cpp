@@ -1,7 +1,13 @@
 #include "capture/rule/search_path.hpp"
 
+#include "capture/json/leaf_types.hpp"
+
 extern "C" {
+#include "access/transam.h"
+#include "catalog/pg_type.h"
 #include "miscadmin.h"
+#include "utils/builtins.h"
+#include "utils/syscache.h"
 #include "utils/varlena.h"
 }
 
@@ -52,6 +58,30 @@ bool names_schema(const Rule &rule, const char *schema)
             return true;
     }
     return false;
+}
+
+const char *effective_search_path(const Rule &rule, List *tables)
+{
+    List *types = NIL;
+    ListCell *cell = nullptr;
+    foreach (cell, tables)
+        if (const Oid row_type = get_rel_type_id(lfirst_oid(cell)); OidIsValid(row_type))
+            types = add_leaf_types(types, row_type);
+
+    List *schemas = NIL;
+    foreach (cell, types)
+        if (const Oid type = lfirst_oid(cell); type >= FirstNormalObjectId && get_typtype(type) == TYPTYPE_BASE)
+            schemas = list_append_unique_oid(
+                schemas, GetSysCacheOid1(TYPEOID, Anum_pg_type_typnamespace, ObjectIdGetDatum(type)));
+
+    const char *path = pstrdup(rule.search_path.text());
+    if (rule.search_path.is("\"\""))
+        return path;
+    foreach (cell, schemas)
+        if (const char *schema = get_namespace_name(lfirst_oid(cell));
+            strncmp(schema, "pg_", 3) != 0 && !names_schema(rule, schema))
+            path = psprintf("%s, %s", path, quote_identifier(schema));
+    return path;
 }
 
 } // namespace outbox::capture

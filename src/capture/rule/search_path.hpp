@@ -12,4 +12,8 @@ void check_search_path(const Rule &rule);
 // of the table is taken, whatever its name.
 bool names_schema(const Rule &rule, const char *schema);
 
+// The rule's search_path, followed by the schemas of the extension types in the columns of `tables` (OIDs). Without its
+// own operators, a type such as citext is silently compared as text. The empty path stays empty.
+const char *effective_search_path(const Rule &rule, List *tables);
+
 } // namespace outbox::capture
