@@ -8,6 +8,7 @@
 // Server regime.
 #include "capture/plan/plan.hpp"
 #include "capture/rule/target.hpp"
+#include "pg/attempt.hpp"
 #include "pg/compat.hpp"
 #include "pg/extension.hpp"
 
@@ -56,10 +57,23 @@ int row_events(const Rule &rule)
     return events;
 }
 
+// Rules that version 1.0 stored lack the newer keys.
+bool holds_rule(const Trigger &trigger, const char *rule)
+{
+    const auto json = [](const char *text) { return DirectFunctionCall1(jsonb_in, CStringGetDatum(text)); };
+    bool equal = false;
+    (void)pg::attempt([&] {
+        const Datum stored = DirectFunctionCall2(
+            jsonb_concat, json(R"({"ignore": null, "initiator_id_setting": null})"), json(trigger.tgargs[0]));
+        equal = DatumGetBool(DirectFunctionCall2(jsonb_eq, stored, json(rule)));
+    });
+    return equal;
+}
+
 bool trigger_matches(const Trigger &trigger, int type, const char *rule)
 {
-    return trigger.tgtype == type && trigger.tgnargs == 1 && strcmp(trigger.tgargs[0], rule) == 0 &&
-           trigger.tgqual == nullptr && trigger.tgnattr == 0 && trigger.tgenabled != TRIGGER_DISABLED;
+    return trigger.tgtype == type && trigger.tgnargs == 1 && holds_rule(trigger, rule) && trigger.tgqual == nullptr &&
+           trigger.tgnattr == 0 && trigger.tgenabled != TRIGGER_DISABLED;
 }
 
 Twin examine_twin(Relation table, const char *name, bool row, int events, const char *rule)

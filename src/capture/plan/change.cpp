@@ -28,7 +28,9 @@ bool find_update(const CapturePlan &plan, Change *change)
     if (plan.watch.count > 0 && !watched && !deleted)
         return false;
     change->changed_count = find_changes(plan, change->before, change->row, change->changed);
-    return deleted || watched || change->changed_count > 0;
+    return deleted || watched || std::any_of(change->changed, change->changed + change->changed_count, [&](int place) {
+               return !plan.columns[place].ignored;
+           });
 }
 
 void set_rows(const CapturePlan &plan, TupleTableSlot *old_row, TupleTableSlot *new_row, Change *change)

@@ -75,6 +75,7 @@ void compile_captured_columns(const Rule &rule, Relation table, CapturePlan *pla
         Column *column = &plan->columns[plan->column_count++];
         *column = compile_column(columns, i, plan);
         column->format = shown_format(rule, name, column->format);
+        column->ignored = rule.ignore.has(name);
     }
     if (plan->column_count == 0)
         ereport(ERROR, errcode(ERRCODE_INVALID_PARAMETER_VALUE),
@@ -96,7 +97,7 @@ void refuse_enriched_columns(const Rule &rule, Relation table, const CapturePlan
 }
 
 // A setting that only superusers may read must not reach an event, whoever makes the change.
-const char *compile_setting(const Value &setting)
+const char *compile_setting(const Value &setting, const char *field)
 {
     if (setting.count == 0)
         return nullptr;
@@ -104,7 +105,7 @@ const char *compile_setting(const Value &setting)
         ereport(ERROR, errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
                 errmsg("setting \"%s\" cannot be used in a rule", setting.text()),
                 errdetail("Its value may be read by superusers only; events are read by others."),
-                errhint("Name a setting of your own for \"initiator_type_setting\", such as \"app.initiator_type\"."));
+                errhint("Name a setting of your own for \"%s_setting\", such as \"app.%s\".", field, field));
     return pstrdup(setting.text());
 }
 
@@ -124,7 +125,8 @@ void compile_names(const Rule &rule, CapturePlan *plan)
     }
     plan->entity_type = cstring_to_text(rule.entity.text());
     plan->schema_version = optional_text(rule.schema_version);
-    plan->initiator_type_setting = compile_setting(rule.initiator_type_setting);
+    plan->initiator_type_setting = compile_setting(rule.initiator_type_setting, "initiator_type");
+    plan->initiator_id_setting = compile_setting(rule.initiator_id_setting, "initiator_id");
 }
 
 CapturePlan *empty_plan(const Rule &rule)

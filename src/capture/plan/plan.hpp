@@ -16,6 +16,7 @@ struct Column {
     std::int16_t index; // attribute number - 1
     std::int16_t length;
     bool by_value;
+    bool ignored; // a change to it alone makes no event
     ValueFormat format;
     const char *key; // `,"name":` escaped; the first of an object leaves out the comma
     int key_size;
@@ -49,6 +50,7 @@ struct CapturePlan {
     const char *verbs[operation_count];
     text *entity_type;
     text *schema_version;
+    const char *initiator_id_setting;
     const char *initiator_type_setting;
     Queries *queries;      // null: the event is made of the row alone
     bool serialize;        // the ordering key is locked before the event has an id

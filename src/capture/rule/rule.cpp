@@ -78,12 +78,14 @@ constexpr KeyDefinition key_definitions[] = {
     {"columns", &Rule::columns, &column_list},
     {"exclude", &Rule::exclude, &column_list_or_empty},
     {"watch", &Rule::watch, &column_list},
+    {"ignore", &Rule::ignore, &column_list_or_empty},
     {"mask", &Rule::mask, &mask_by_column},
     {"numbers", &Rule::numbers, &number_style},
     {"soft_delete", &Rule::soft_delete, &column_or_null},
     {"workspace_id", &Rule::workspace_id, &column_or_null},
     {"project_id", &Rule::project_id, &column_or_null},
     {"initiator_id", &Rule::initiator_id, &columns_or_null},
+    {"initiator_id_setting", &Rule::initiator_id_setting, &string_or_null},
     {"initiator_type_setting", &Rule::initiator_type_setting, &string_or_null},
     {"schema_version", &Rule::schema_version, &string_or_null},
     {"enrich", &Rule::enrich, &sql_by_name},
@@ -273,6 +275,12 @@ void refuse_contradictions(const Rule &rule)
         ereport(ERROR, errcode(ERRCODE_INVALID_PARAMETER_VALUE),
                 errmsg("a rule takes \"columns\" or \"exclude\", not both"),
                 errhint("Give the columns to capture, or those to leave out."));
+
+    for (int i = 0; i < rule.ignore.count; i++)
+        if (rule.watch.has(rule.ignore.items[i]))
+            ereport(ERROR, errcode(ERRCODE_INVALID_PARAMETER_VALUE),
+                    errmsg("column \"%s\" is in both \"watch\" and \"ignore\"", rule.ignore.items[i]),
+                    errhint("Remove it from one of the two keys."));
 
     const auto not_captured = [&](Operation operation) {
         return rule.verb(operation).given && rule.verb(operation).count == 0;

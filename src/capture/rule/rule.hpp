@@ -52,11 +52,13 @@ struct Rule {
     Value columns;                // none: all but exclude
     Value exclude;
     Value watch; // none: every captured column
+    Value ignore;
     Value condition;
     Value soft_delete;
     Value workspace_id;
     Value project_id;
     Value initiator_id;
+    Value initiator_id_setting;
     Value initiator_type_setting;
     Value schema_version;
     Value variant;
@@ -96,7 +98,7 @@ struct ColumnKey {
 };
 
 // Fills `keys` (room for column_key_count); returns how many.
-inline constexpr int column_key_count = 10;
+inline constexpr int column_key_count = 11;
 int column_keys(const Rule &rule, ColumnKey *keys);
 
 // The columns of the primary key, or of the index that the table's owner declared to be its replica identity; none: it

@@ -16,12 +16,10 @@ namespace outbox::capture {
 namespace {
 
 // A setting that is not set, or is empty, leaves the default.
-text *initiator_type_of(const CapturePlan &plan)
+text *value_of_setting(const char *name)
 {
-    if (plan.initiator_type_setting == nullptr)
-        return nullptr;
-    const char *type = GetConfigOption(plan.initiator_type_setting, true, true);
-    return type != nullptr && *type != '\0' ? cstring_to_text(type) : nullptr;
+    const char *value = name != nullptr ? GetConfigOption(name, true, true) : nullptr;
+    return value != nullptr && *value != '\0' ? cstring_to_text(value) : nullptr;
 }
 
 void set_context(const CapturePlan &plan, const Change &change, Relation table, log::NewEvent *event)
@@ -30,7 +28,8 @@ void set_context(const CapturePlan &plan, const Change &change, Relation table, 
     event->ordering_key = key_text(plan.ordering_key, change.row);
     event->workspace_id = first_text(plan.workspace_id, change.row);
     event->project_id = first_text(plan.project_id, change.row);
-    event->initiator_id = first_text(plan.initiator_id, change.latest);
+    if (event->initiator_id == nullptr)
+        event->initiator_id = first_text(plan.initiator_id, change.latest);
 }
 
 bool ask_queries(const CapturePlan &plan, const Change &change, log::NewEvent *event, Answers *answers)
@@ -76,7 +75,8 @@ bool make_event(CapturePlan *plan, const Change &change, Relation table, Purpose
         return false;
     event->entity_type = plan->entity_type;
     event->schema_version = plan->schema_version;
-    event->initiator_type = initiator_type_of(*plan);
+    event->initiator_type = value_of_setting(plan->initiator_type_setting);
+    event->initiator_id = value_of_setting(plan->initiator_id_setting);
     if (change.operation == Operation::truncate) {
         event->payload = empty_payload();
         return true;
