@@ -1,5 +1,6 @@
 #include "relay/api/relay_change.hpp"
 
+#include "log/log_owner.hpp"
 #include "worker/commit_actions.hpp"
 #include "destination/foreign_server.hpp"
 #include "relay/store/installation.hpp"
@@ -25,13 +26,13 @@ RelayOptions require_valid_options(const std::string &json)
     return options;
 }
 
-// Dumps carry the relays but not their sequence, so after a restore it has to catch up.
-int next_relay_id()
+// Dumps carry the relays but not their sequence. Unlike setval(), nextval() cannot move it back in a race.
+void skip_restored_ids()
 {
-    for (;;)
-        for (const pg::Row &row : pg::query("SELECT id FROM nextval('outbox.relay_id') AS id"
-                                            " WHERE NOT EXISTS (SELECT FROM outbox.relay WHERE relay_id >= id)"))
-            return std::stoi(row.front().value());
+    const log::CallerIdentity caller = pg::call([] { return log::become_log_owner(); });
+    pg::query("SELECT nextval('outbox.relay_id') FROM outbox.relay_id,"
+              " generate_series(last_value + is_called::int, (SELECT max(r.relay_id) FROM outbox.relay AS r))");
+    pg::call([&] { log::become_caller(caller); });
 }
 
 void require_new_name(const std::string &name)
@@ -76,10 +77,11 @@ std::string create_relay(const std::string &name, const std::string &options)
     require_new_name(name);
     std::string kept = *pg::query("SELECT jsonb_strip_nulls($1::jsonb - 'start')", {options}).front().front();
     const int lanes = require_valid_options(kept).lanes;
-    const int relay_id = next_relay_id();
-    pg::query("INSERT INTO outbox.relay (relay_id, name, options, lanes, log_id)"
-              " VALUES ($1::int, $2, $3::jsonb, $4::smallint, $5::uuid)",
-              {std::to_string(relay_id), name, kept, std::to_string(lanes), own_the_log()});
+    skip_restored_ids();
+    const auto rows = pg::query("INSERT INTO outbox.relay (name, options, lanes, log_id)"
+                                " VALUES ($1, $2::jsonb, $3::smallint, $4::uuid) RETURNING relay_id",
+                                {name, kept, std::to_string(lanes), own_the_log()});
+    const int relay_id = std::stoi(*rows.front().front());
     record_start(relay_id, lanes, options);
     announce_relay_change_at_commit();
     return kept;
@@ -117,6 +119,7 @@ void drop_relay(const std::string &name)
                         "with outbox.discard().");
     pg::query("DELETE FROM outbox.parked WHERE relay_id = $1::int", {std::to_string(relay_id)});
     pg::query("DELETE FROM outbox.progress WHERE relay_id = $1::int", {std::to_string(relay_id)});
+    skip_restored_ids();
     pg::query("DELETE FROM outbox.relay WHERE relay_id = $1::int", {std::to_string(relay_id)});
     if (name == default_relay)
         pg::query("INSERT INTO outbox.dropped_default DEFAULT VALUES");
