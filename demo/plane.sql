@@ -4,26 +4,17 @@
 CREATE EXTENSION outbox_relay;
 
 -- An issue as its events show it: without its descriptions, with its labels and those who work on it.
-CREATE FUNCTION assignee_ids(issue uuid) RETURNS uuid[] STABLE
-    RETURN ARRAY(SELECT assignee_id FROM issue_assignees WHERE issue_id = issue AND deleted_at IS NULL ORDER BY 1);
-CREATE FUNCTION label_ids(issue uuid) RETURNS uuid[] STABLE
-    RETURN ARRAY(SELECT label_id FROM issue_labels WHERE issue_id = issue AND deleted_at IS NULL ORDER BY 1);
 CREATE VIEW workitem AS
     SELECT id, workspace_id, project_id, parent_id, state_id, estimate_point_id, type_id, point, name, priority,
            start_date, target_date, sequence_id, sort_order, completed_at, archived_at, is_draft, external_source,
            external_id, created_at, updated_at, deleted_at, created_by_id, updated_by_id,
-           label_ids(id), assignee_ids(id)
+           ARRAY(SELECT l.label_id FROM issue_labels l WHERE l.issue_id = issues.id AND l.deleted_at IS NULL ORDER BY 1) AS label_ids,
+           ARRAY(SELECT l.assignee_id FROM issue_assignees l WHERE l.issue_id = issues.id AND l.deleted_at IS NULL ORDER BY 1) AS assignee_ids
       FROM issues;
 
--- What the event types of an issue begin with; null: with the rule's entity.
-CREATE FUNCTION prefix_of(type uuid) RETURNS text STABLE
-    RETURN (SELECT 'epic' FROM issue_types WHERE id = type AND is_epic);
-
--- A list as it was before one row changed, which put an id into it and took one out (or none: null).
-CREATE FUNCTION ids_before(ids uuid[], put_in uuid, taken_out uuid) RETURNS uuid[] IMMUTABLE
-    RETURN ARRAY(SELECT unnest(array_remove(ids, put_in)) UNION SELECT taken_out WHERE taken_out IS NOT NULL ORDER BY 1);
-
 -- In the SQL of a rule $1 is the new row, null after a DELETE, and $2 the old one, null after an INSERT.
+-- Rules that read tables have "serialize": "commit", which adds no deadlocks. Their subqueries are written inline, because
+-- a SQL function is planned again for each transaction.
 SELECT outbox.track(target, common || rule)
   FROM (SELECT '{
             "verbs": {"truncate": null},
@@ -33,27 +24,30 @@ SELECT outbox.track(target, common || rule)
        (VALUES
         ('issues'::regclass, '{
             "entity": "workitem",
-            "variant": "prefix_of((coalesce($1, $2)).type_id)",
+            "serialize": "commit",
+            "variant": "SELECT ''epic'' FROM issue_types t WHERE t.id = (coalesce($1, $2)).type_id AND t.is_epic",
             "exclude": ["description_json", "description_html", "description_stripped", "description_binary"],
-            "enrich": {"assignee_ids": "assignee_ids((coalesce($1, $2)).id)",
-                       "label_ids": "label_ids((coalesce($1, $2)).id)"}}'::jsonb),
+            "enrich": {"assignee_ids": "ARRAY(SELECT l.assignee_id FROM issue_assignees l WHERE l.issue_id = coalesce($1.id, $2.id) AND l.deleted_at IS NULL ORDER BY 1)",
+                       "label_ids": "ARRAY(SELECT l.label_id FROM issue_labels l WHERE l.issue_id = coalesce($1.id, $2.id) AND l.deleted_at IS NULL ORDER BY 1)"}}'::jsonb),
         -- Who works on an issue, and its labels, are news of the issue. None are told of one that is deleted.
         ('issue_assignees', '{
             "entity": "workitem",
+            "serialize": "commit",
             "entity_id": "issue_id",
             "verbs": {"insert": "updated", "update": "updated", "delete": "updated", "truncate": null},
             "condition": "deleted_at IS NULL",
             "watch": ["assignee_id"],
-            "data_query": "SELECT * FROM workitem WHERE id = (coalesce($1, $2)).issue_id AND deleted_at IS NULL",
-            "previous_query": "SELECT ids_before(assignee_ids((coalesce($1, $2)).issue_id), $1.assignee_id, $2.assignee_id) AS assignee_ids"}'),
+            "data_query": "SELECT * FROM workitem WHERE id = coalesce($1.issue_id, $2.issue_id) AND deleted_at IS NULL",
+            "previous_query": "SELECT ARRAY(SELECT l.assignee_id FROM issue_assignees l WHERE l.issue_id = coalesce($1.issue_id, $2.issue_id) AND l.deleted_at IS NULL AND l.assignee_id IS DISTINCT FROM $1.assignee_id UNION SELECT $2.assignee_id WHERE $2.assignee_id IS NOT NULL ORDER BY 1) AS assignee_ids"}'),
         ('issue_labels', '{
             "entity": "workitem",
+            "serialize": "commit",
             "entity_id": "issue_id",
             "verbs": {"insert": "updated", "update": "updated", "delete": "updated", "truncate": null},
             "condition": "deleted_at IS NULL",
             "watch": ["label_id"],
-            "data_query": "SELECT * FROM workitem WHERE id = (coalesce($1, $2)).issue_id AND deleted_at IS NULL",
-            "previous_query": "SELECT ids_before(label_ids((coalesce($1, $2)).issue_id), $1.label_id, $2.label_id) AS label_ids"}'),
+            "data_query": "SELECT * FROM workitem WHERE id = coalesce($1.issue_id, $2.issue_id) AND deleted_at IS NULL",
+            "previous_query": "SELECT ARRAY(SELECT l.label_id FROM issue_labels l WHERE l.issue_id = coalesce($1.issue_id, $2.issue_id) AND l.deleted_at IS NULL AND l.label_id IS DISTINCT FROM $1.label_id UNION SELECT $2.label_id WHERE $2.label_id IS NOT NULL ORDER BY 1) AS label_ids"}'),
         ('issue_comments', '{"entity": "workitem.comment"}'),
         ('issue_links', '{"entity": "workitem.link"}'),
         -- These know no update that brings a row back: to them a soft-deleted one is not there, and its return is a creation.

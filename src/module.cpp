@@ -1,4 +1,5 @@
 // The front door: the server loads the library here, and the parts are hooked up.
+#include "capture/ddl/before_ddl.hpp"
 #include "capture/write/trace_context.hpp"
 #include "log/append.hpp"
 #include "log/clock.hpp"
@@ -93,6 +94,7 @@ void _PG_init()
 
     outbox::log::on_events_committed = outbox::relay::wake_lanes;
     outbox::log::install_truncate_guard();
+    outbox::capture::install_ddl_hook();
     outbox::relay::install_utility_hook();
 
     // pg_upgrade starts both servers with the library: nothing may be relayed there.

@@ -92,17 +92,6 @@ std::uint64_t random_bits()
     return ahead[--left];
 }
 
-pg_uuid_t event_id_of(const NewEvent &event, EventId id)
-{
-    if (event.event_id != nullptr)
-        return *event.event_id;
-    const Uuid uuid = uuid_of(id, random_bits());
-    pg_uuid_t result;
-    static_assert(sizeof(result.data) == sizeof(uuid));
-    std::memcpy(result.data, uuid.data(), sizeof(result.data));
-    return result;
-}
-
 class Row {
   public:
     explicit Row(const WriteTarget &target) : target_(target), slot_(target.slot)
@@ -173,6 +162,17 @@ EventId next_id()
 }
 
 } // namespace
+
+pg_uuid_t event_id_of(const NewEvent &event, EventId id)
+{
+    if (event.event_id != nullptr)
+        return *event.event_id;
+    const Uuid uuid = uuid_of(id, random_bits());
+    pg_uuid_t result;
+    static_assert(sizeof(result.data) == sizeof(uuid));
+    std::memcpy(result.data, uuid.data(), sizeof(result.data));
+    return result;
+}
 
 EventId take_id()
 {

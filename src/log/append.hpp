@@ -36,6 +36,9 @@ extern void (*on_events_committed)();
 // The next id of the server's clock. Gives the transaction its xid first: for one row, id order is commit order.
 EventId take_id();
 
+// The event's own event_id, or a new one made from id.
+pg_uuid_t event_id_of(const NewEvent &event, EventId id);
+
 // Inserts the event into the slice written now, without SPI and without BEFORE triggers; returns its id.
 // If event_id_out is given, the row's event_id is stored there.
 // Errors: object_not_in_prerequisite_state (library not preloaded, read-only, or no extension in this database).

@@ -67,6 +67,16 @@ inline LocalTransactionId my_local_transaction_id()
 #endif
 }
 
+// Whether this backend holds the lock in exactly this mode.
+inline bool holds_lock(const LOCKTAG &tag, LOCKMODE mode)
+{
+#if PG_VERSION_NUM >= 170000
+    return LockHeldByMe(&tag, mode, false);
+#else
+    return LockHeldByMe(&tag, mode);
+#endif
+}
+
 inline WaitEventSet *create_wait_event_set(int events)
 {
 #if PG_VERSION_NUM >= 170000

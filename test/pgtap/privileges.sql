@@ -3,9 +3,10 @@ BEGIN;
 CREATE EXTENSION pgtap;
 SELECT no_plan();
 
-SELECT is_empty($$
-    SELECT p.oid::regprocedure, a.grantee FROM pg_proc p, aclexplode(coalesce(p.proacl, acldefault('f', p.proowner))) AS a
-     WHERE p.pronamespace = 'outbox'::regnamespace AND a.grantee = 0$$, 'no function can be executed by PUBLIC');
+SELECT results_eq($$
+    SELECT p.oid::regprocedure::text FROM pg_proc p, aclexplode(coalesce(p.proacl, acldefault('f', p.proowner))) AS a
+     WHERE p.pronamespace = 'outbox'::regnamespace AND a.grantee = 0$$, ARRAY['outbox.capture()'],
+    'PUBLIC can execute only the trigger function, which new partitions need');
 SELECT is_empty($$
     SELECT c.relname, a.privilege_type FROM pg_class c, aclexplode(c.relacl) AS a
      WHERE c.relnamespace = 'outbox'::regnamespace AND a.grantee = 0$$, 'PUBLIC has no privilege on any table or view');

@@ -22,6 +22,7 @@
 #include "capture/reconcile/owed_events.hpp"
 #include "capture/plan/plan.hpp"
 #include "capture/ddl/schema_guard.hpp"
+#include "capture/ddl/trigger_guard.hpp"
 #include "capture/plan/trigger_rule.hpp"
 #include "pg/attempt.hpp"
 #include "pg/compat.hpp"
@@ -137,14 +138,6 @@ List *typed_tables(Oid composite)
 {
     return scan_catalog(RelationRelationId, Anum_pg_class_reloftype, get_rel_type_id(composite),
                         [](HeapTuple tuple) { return reinterpret_cast<Form_pg_class>(GETSTRUCT(tuple))->oid; });
-}
-
-Oid table_of_trigger(Oid trigger)
-{
-    Relation triggers = table_open(TriggerRelationId, AccessShareLock);
-    HeapTuple tuple = get_catalog_object_by_oid(triggers, Anum_pg_trigger_oid, trigger);
-    table_close(triggers, AccessShareLock);
-    return HeapTupleIsValid(tuple) ? reinterpret_cast<Form_pg_trigger>(GETSTRUCT(tuple))->tgrelid : InvalidOid;
 }
 
 bool uses_composite(Oid oid, Oid composite)
@@ -272,38 +265,6 @@ void guard_renamed_value(Node *command)
     ListCell *cell = nullptr;
     foreach (cell, captured_tables())
         check_table(lfirst_oid(cell), {.kind = ColumnChange::value_renamed, .column = ""});
-}
-
-// SQL of a rule runs as the table's owner, but making a trigger takes no more than the privilege TRIGGER, and the
-// server does not keep who made it.
-void check_author(Oid trigger, Relation table)
-{
-    if (pg::compat::owns_table(RelationGetRelid(table), GetUserId()))
-        return;
-    const Oid capture = pg::function_oid("capture");
-    const TriggerDesc *triggers = CopyTriggerDesc(table->trigdesc);
-    for (int i = 0; triggers != nullptr && i < triggers->numtriggers; i++)
-        // A rule that cannot be read now may be read later: this raises why.
-        if (const Trigger &made = triggers->triggers[i];
-            made.tgoid == trigger && made.tgfoid == capture && !made.tgisclone && parse_trigger_rule(made).has_sql())
-            ereport(ERROR, errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
-                    errmsg("only the owner of table \"%s\" can capture it by a rule with SQL",
-                           RelationGetRelationName(table)),
-                    errdetail("The SQL would run with the owner's privileges."),
-                    errhint("Let the owner create the trigger, or leave the SQL out."));
-}
-
-void guard_new_triggers()
-{
-    List *created = reported("SELECT objid, NULL::text FROM pg_catalog.pg_event_trigger_ddl_commands()"
-                             " WHERE classid = 'pg_catalog.pg_trigger'::regclass");
-    ListCell *cell = nullptr;
-    foreach (cell, created) {
-        const Oid oid = static_cast<Reported *>(lfirst(cell))->object;
-        Relation table = relation_open(table_of_trigger(oid), AccessShareLock);
-        check_author(oid, table);
-        relation_close(table, AccessShareLock);
-    }
 }
 
 } // namespace

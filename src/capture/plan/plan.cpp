@@ -129,6 +129,26 @@ void compile_names(const Rule &rule, CapturePlan *plan)
     plan->initiator_id_setting = compile_setting(rule.initiator_id_setting, "initiator_id");
 }
 
+// True if the ordering key is the table's primary key, and not also a reference to a row of another table.
+bool owns_key(const Rule &rule, Relation table)
+{
+    const Value &key = rule.ordering_key.count > 0 ? rule.ordering_key : rule.entity_id;
+    const Value primary = key_columns(table);
+    if (primary.count != key.count ||
+        !std::all_of(key.items, key.items + key.count, [&](const char *name) { return primary.has(name); }))
+        return false;
+    const auto in_key = [&](AttrNumber number) {
+        return key.has(NameStr(TupleDescAttr(RelationGetDescr(table), number - 1)->attname));
+    };
+    ListCell *cell = nullptr;
+    foreach (cell, RelationGetFKeyList(table)) {
+        const auto *reference = lfirst_node(ForeignKeyCacheInfo, cell);
+        if (std::count_if(reference->conkey, reference->conkey + reference->nkeys, in_key) == key.count)
+            return false;
+    }
+    return true;
+}
+
 CapturePlan *empty_plan(const Rule &rule)
 {
     auto *plan = static_cast<CapturePlan *>(palloc0(sizeof(CapturePlan)));
@@ -197,8 +217,10 @@ CapturePlan *compile_plan(const Rule &rule, Relation table)
     plan->record_failures = rule.on_failure.is("record");
     plan->queries = compile_queries(rule, table);
     const bool reads_tables = plan->queries != nullptr && plan->queries->reads_tables;
-    plan->serialize = rule.serialize.is("true") || (reads_tables && !rule.serialize.is("false"));
+    plan->at_commit = rule.serialize.is("commit");
+    plan->serialize = plan->at_commit || rule.serialize.is("true") || (reads_tables && !rule.serialize.is("false"));
     plan->tells_of_another = rule.data_query.count > 0;
+    plan->owns_key = plan->serialize && !plan->tells_of_another && owns_key(rule, table);
     return plan;
 }
 

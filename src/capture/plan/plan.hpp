@@ -54,6 +54,8 @@ struct CapturePlan {
     const char *initiator_type_setting;
     Queries *queries;      // null: the event is made of the row alone
     bool serialize;        // the ordering key is locked before the event has an id
+    bool at_commit;        // and that happens at commit (commit_queue.hpp)
+    bool owns_key;         // the ordering key begins and ends with the row
     bool tells_of_another; // data_query puts another row in the place of the one that changed
 
     int max_payload_size; // bytes; 0: the setting counts

@@ -4,6 +4,7 @@
 #include "capture/plan/query_check.hpp"
 #include "capture/rule/rule_context.hpp"
 #include "capture/rule/search_path.hpp"
+#include "pg/attempt.hpp"
 #include "pg/compat.hpp"
 
 extern "C" {
@@ -157,15 +158,16 @@ void prepare_conversion(TupleDesc partition, Oid row_type, Queries *queries)
     queries->written_for = MakeSingleTupleTableSlot(columns, &TTSOpsVirtual);
 }
 
-// The queries' parameters.
-struct Rows {
-    Datum values[2];
-    char nulls[2];
+// What the queries of one change share.
+struct Call {
+    QueryRows rows;
+    QueryBatch *batch;
+    MemoryContext caller;
 };
 
-Rows rows_of(const Queries &queries, const Change &change)
+QueryRows rows_of(const Queries &queries, const Change &change)
 {
-    Rows rows{.values = {}, .nulls = {'n', 'n'}};
+    QueryRows rows{.values = {}, .nulls = {'n', 'n'}};
     int i = 0;
     for (TupleTableSlot *row : {change.new_row, change.old_row}) {
         if (row != nullptr) {
@@ -191,39 +193,82 @@ void fit_columns(Query *query, TupleDesc result, const Queries &queries)
     MemoryContextSwitchTo(caller);
 }
 
-// The only row of the result; its values live until SPI_finish. Returns false if there is none.
-bool run(Query *query, Rows *rows, const Queries &queries, Row *row)
+// Not every query has this form: max($1.x), for example, would become an aggregate of the outer query.
+void prepare_rescannable(Query *query, Queries *queries)
 {
-    refuse_temporary(query);
-    const int code = SPI_execute_plan(query->plan, rows->values, rows->nulls, true, 2);
+    query->rescannable = static_cast<Query *>(MemoryContextAllocZero(queries->context, sizeof(Query)));
+    const char *sql = rescannable_sql(source_of(query->plan).query_string);
+    const ErrorData *error = pg::attempt([&] {
+        SPI_connect();
+        keep(query->rescannable, prepare(sql, SPI_getargtypeid(query->plan, 0), QueryGives::values), queries);
+        SPI_finish();
+    });
+    if (error != nullptr)
+        query->rescannable->plan = nullptr;
+}
+
+// Brings the plan up to date. That locks its tables, which must precede the snapshot: a table that is rewritten after a
+// snapshot looks empty to it.
+void make_ready(Query *query, const char *key, const QueryBatch *batch, Queries *queries)
+{
+    if (query->plan == nullptr)
+        return;
+    const KeyContext description(key, *queries);
+    if (batch != nullptr && query->rescannable == nullptr)
+        prepare_rescannable(query, queries);
+    if (batch == nullptr || query->rescannable->plan == nullptr)
+        refuse_temporary(query);
+    else if (!batch->has(query->rescannable->plan))
+        refuse_temporary(query->rescannable);
+    description.end();
+}
+
+const char *key_of_values(const Queries &queries)
+{
+    return queries.has_variant ? "variant or enrich" : "enrich";
+}
+
+QueryResult execute(Query *query, Call *call)
+{
+    if (call->batch != nullptr && query->rescannable->plan != nullptr)
+        return call->batch->run(query->rescannable->plan, call->rows);
+    const int code = SPI_execute_plan(query->plan, call->rows.values, call->rows.nulls, true, 2);
     if (code != SPI_OK_SELECT)
         elog(ERROR, "SPI_execute_plan failed: %s", SPI_result_code_string(code));
-    if (SPI_processed > 1)
+    return {.rows = SPI_processed,
+            .first = SPI_processed > 0 ? SPI_tuptable->vals[0] : nullptr,
+            .columns = SPI_tuptable->tupdesc};
+}
+
+// The only row of the result; its values live until SPI_finish. Returns false if there is none.
+bool run(Query *query, Call *call, const Queries &queries, Row *row)
+{
+    const auto [count, first, result] = execute(query, call);
+    if (count > 1)
         ereport(ERROR, errcode(ERRCODE_CARDINALITY_VIOLATION), errmsg("query gives more than one row"),
                 errhint("An event is about one row: aggregate, or add a WHERE clause that finds one."));
-    if (SPI_processed == 0)
+    if (count == 0)
         return false;
 
-    TupleDesc result = SPI_tuptable->tupdesc;
     fit_columns(query, result, queries);
     auto *values = static_cast<Datum *>(palloc(sizeof(Datum) * result->natts));
     auto *nulls = static_cast<bool *>(palloc(sizeof(bool) * result->natts));
-    heap_deform_tuple(SPI_tuptable->vals[0], result, values, nulls);
+    heap_deform_tuple(first, result, values, nulls);
     *row = Row{.values = values, .nulls = nulls};
     return true;
 }
 
-void answer_values(Queries *queries, Rows *rows, MemoryContext caller, Answers *answers)
+void answer_values(Queries *queries, Call *call, Answers *answers)
 {
-    const KeyContext description(queries->has_variant ? "variant or enrich" : "enrich", *queries);
+    const KeyContext description(key_of_values(*queries), *queries);
     Row row{};
-    if (!run(&queries->values, rows, *queries, &row))
+    if (!run(&queries->values, call, *queries, &row))
         elog(ERROR, "expressions without FROM gave no row");
     const ColumnList columns = queries->values.columns;
     for (int i = queries->has_variant ? 1 : 0; i < columns.count; i++)
         write_member(&answers->members, columns.columns[i], row, false);
     if (queries->has_variant && !row.is_null(columns.columns[0])) {
-        MemoryContext spi = MemoryContextSwitchTo(caller);
+        MemoryContext spi = MemoryContextSwitchTo(call->caller);
         answers->variant = DatumGetTextPCopy(row.value(columns.columns[0]));
         MemoryContextSwitchTo(spi);
     }
@@ -241,16 +286,16 @@ void check_object(const StringInfoData &json)
 }
 
 // Null: there is no row.
-text *answer_object(const char *key, Query *query, Rows *rows, MemoryContext caller, const Queries &queries)
+text *answer_object(const char *key, Query *query, Call *call, const Queries &queries)
 {
     const KeyContext description(key, queries);
     text *object = nullptr;
     Row row{};
-    if (run(query, rows, queries, &row)) {
+    if (run(query, call, queries, &row)) {
         const ColumnList columns = query->columns;
         const bool whole = is_whole_object(columns);
         if (!whole || !row.is_null(columns.columns[0])) {
-            MemoryContext spi = MemoryContextSwitchTo(caller);
+            MemoryContext spi = MemoryContextSwitchTo(call->caller);
             StringInfoData out;
             start_text(&out, 0);
             MemoryContextSwitchTo(spi);
@@ -307,30 +352,31 @@ Queries *compile_queries(const Rule &rule, Relation table)
     return strcmp(path, queries->search_path) == 0 ? queries : compile_in_path(rule, table, path);
 }
 
-bool answer(Queries *queries, const Change &change, Answers *answers)
+bool answer(Queries *queries, const Change &change, QueryBatch *batch, Answers *answers)
 {
     *answers = {};
     initStringInfo(&answers->members);
-    Rows rows = rows_of(*queries, change);
+    Call call{.rows = rows_of(*queries, change), .batch = batch, .caller = CurrentMemoryContext};
 
-    MemoryContext caller = CurrentMemoryContext;
-    const RuleContext context = enter_rule_context(queries->owner, queries->search_path);
     // What the statement itself has done must be seen, and what others have committed before they gave up the lock.
-    CommandCounterIncrement();
-    PushActiveSnapshot(GetLatestSnapshot());
+    if (batch == nullptr)
+        CommandCounterIncrement();
     SPI_connect();
+    make_ready(&queries->data, "data_query", batch, queries);
+    make_ready(&queries->values, key_of_values(*queries), batch, queries);
+    make_ready(&queries->previous, "previous_query", batch, queries);
+    PushActiveSnapshot(GetLatestSnapshot());
     bool found = true;
     if (queries->data.plan != nullptr) {
-        answers->data = answer_object("data_query", &queries->data, &rows, caller, *queries);
+        answers->data = answer_object("data_query", &queries->data, &call, *queries);
         found = answers->data != nullptr;
     }
     if (found && queries->values.plan != nullptr)
-        answer_values(queries, &rows, caller, answers);
+        answer_values(queries, &call, answers);
     if (found && queries->previous.plan != nullptr && !change.before_unknown)
-        answers->previous = answer_object("previous_query", &queries->previous, &rows, caller, *queries);
-    SPI_finish();
+        answers->previous = answer_object("previous_query", &queries->previous, &call, *queries);
     PopActiveSnapshot();
-    leave_rule_context(context);
+    SPI_finish();
     if (queries->previous.plan != nullptr && answers->previous == nullptr)
         answers->previous = cstring_to_text("{}");
     return found;

@@ -6,6 +6,7 @@
 #pragma once
 
 #include "capture/plan/change.hpp"
+#include "capture/plan/query_batch.hpp"
 
 extern "C" {
 #include "access/attmap.h"
@@ -19,6 +20,7 @@ struct Query {
     int generation;     // of the plan that was looked at last
     TupleDesc result;   // what `columns` describes; null: not run yet
     ColumnList columns; // of its result
+    Query *rescannable; // its form for a batch, whose plan is null if there is none; null: not needed yet
 };
 
 struct Queries {
@@ -50,7 +52,8 @@ struct Answers {
     text *previous;         // the same for previous_query; {} if that has nothing to tell
 };
 
-// Returns false if data_query found no row: there is nothing to tell about.
-bool answer(Queries *queries, const Change &change, Answers *answers);
+// Returns false if data_query found no row: there is nothing to tell about. The caller has entered the rule's
+// context (rule_context.hpp). The batch may be null.
+bool answer(Queries *queries, const Change &change, QueryBatch *batch, Answers *answers);
 
 } // namespace outbox::capture

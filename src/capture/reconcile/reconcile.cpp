@@ -9,6 +9,7 @@
 #include "capture/reconcile/owed_events.hpp"
 #include "capture/plan/payload.hpp"
 #include "capture/reconcile/reconciliation.hpp"
+#include "capture/write/commit_queue.hpp"
 #include "capture/write/row_image.hpp"
 #include "capture/rule/rule_context.hpp"
 #include "capture/plan/tracked_table.hpp"
@@ -165,6 +166,7 @@ Datum outbox_reconcile(PG_FUNCTION_ARGS)
     const auto column = [&](int argument) {
         return PG_ARGISNULL(argument) ? nullptr : text_to_cstring(PG_GETARG_TEXT_PP(argument));
     };
+    (void)capture::flush_pending_events();
     Relation table = capture::open_tracked(PG_GETARG_OID(target));
     capture::reconcile(table,
                        {.since = PG_ARGISNULL(since) ? nullptr : &from,

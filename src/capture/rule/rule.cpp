@@ -49,7 +49,8 @@ constexpr Shape columns_or_null{
 constexpr Shape column_list{array | null, Holds::columns, "It takes an array of names of columns, or null.", {}};
 constexpr Shape column_list_or_empty{
     array | empty_array | null, Holds::columns, "It takes an array of names of columns, or null.", {}};
-constexpr Shape flag_or_null{boolean | null, Holds::text, "It takes true, false or null.", {}};
+constexpr Shape lock_timing{
+    boolean | string | null, Holds::text, "It takes \"commit\", true, false or null.", {"commit"}};
 constexpr Shape size_or_null{size | null, Holds::text, "It takes a number of bytes from 1 to 1073741823, or null.", {}};
 constexpr Shape mask_by_column{
     object | null,
@@ -92,7 +93,7 @@ constexpr KeyDefinition key_definitions[] = {
     {"data_query", &Rule::data_query, &sql_or_null},
     {"previous_query", &Rule::previous_query, &sql_or_null},
     {"search_path", &Rule::search_path, &string_or_null},
-    {"serialize", &Rule::serialize, &flag_or_null},
+    {"serialize", &Rule::serialize, &lock_timing},
     {"max_event_size", &Rule::max_event_size, &size_or_null},
     {"on_oversize", &Rule::on_oversize, &oversize_policy},
     {"on_failure", &Rule::on_failure, &failure_policy},
@@ -300,14 +301,14 @@ void refuse_contradictions(const Rule &rule)
 void complete_choices(Rule *rule)
 {
     for (const KeyDefinition &key : key_definitions)
-        if (!(rule->*key.value).given && has_choices(*key.shape) && key.shape->holds == Holds::text)
+        if (!(rule->*key.value).given && has_choices(*key.shape) && !takes(*key.shape, null))
             rule->*key.value = single_value(key.shape->choices[0]);
 }
 
 void push_item(JsonbParseState **state, JsonbIteratorToken token, const Shape &shape, const char *item)
 {
     JsonbValue value;
-    if (takes(shape, boolean)) {
+    if (takes(shape, boolean) && !is_choice(shape, item)) {
         value.type = jbvBool;
         value.val.boolean = strcmp(item, "true") == 0;
         pushJsonbValue(state, token, &value);

@@ -5,15 +5,14 @@
 //
 // Server regime.
 #include "capture/json/json_writer.hpp"
+#include "capture/write/commit_queue.hpp"
+#include "capture/write/emitted_ids.hpp"
 #include "capture/write/trace_headers.hpp"
 #include "log/append.hpp"
 #include "log/header_names.hpp"
 #include "pg/extension.hpp"
-#include "pg/query.hpp"
 
 extern "C" {
-#include "catalog/pg_type.h"
-#include "executor/spi.h"
 #include "utils/builtins.h"
 #include "utils/fmgrprotos.h"
 }
@@ -126,28 +125,6 @@ text *json_text(Jsonb *json)
     return finish_text(&out);
 }
 
-// False if an event of this event_id was emitted before.
-bool claim_event_id(const pg_uuid_t *event_id, log::EventId id)
-{
-    static SPIPlanPtr insert;
-    const int nest_level = pg::enter_own_statement();
-    SPI_connect();
-    if (insert == nullptr) {
-        Oid types[] = {UUIDOID, INT8OID};
-        insert =
-            SPI_prepare("INSERT INTO outbox.emitted (event_id, id) VALUES ($1, $2) ON CONFLICT DO NOTHING", 2, types);
-        if (insert == nullptr || SPI_keepplan(insert) != 0)
-            elog(ERROR, "could not prepare the insert into outbox.emitted");
-    }
-    Datum values[] = {UUIDPGetDatum(event_id), Int64GetDatum(id.value)};
-    if (SPI_execute_plan(insert, values, nullptr, false, 0) != SPI_OK_INSERT)
-        elog(ERROR, "could not insert into outbox.emitted");
-    const bool claimed = SPI_processed == 1;
-    SPI_finish();
-    pg::leave_own_statement(nest_level);
-    return claimed;
-}
-
 log::NewEvent event_of_arguments(FunctionCallInfo fcinfo)
 {
     refuse_null(fcinfo, event_type, "event_type");
@@ -190,6 +167,12 @@ Datum outbox_emit(PG_FUNCTION_ARGS)
             PG_RETURN_UUID_P(event.event_id);
     }
     auto *written = static_cast<pg_uuid_t *>(palloc(sizeof(pg_uuid_t)));
-    log::append(event, written);
+    if (capture::has_pending_events()) {
+        *written = log::event_id_of(event, log::take_id());
+        event.event_id = written;
+        capture::queue_event({.event = event});
+    } else {
+        log::append(event, written);
+    }
     PG_RETURN_UUID_P(written);
 }

@@ -5,6 +5,7 @@
 #include "log/append.hpp"
 #include "log/insert.hpp"
 #include "pg/attempt.hpp"
+#include "stats/capture_counts.hpp"
 
 extern "C" {
 #include "access/xact.h"
@@ -145,6 +146,7 @@ void record_failure(const TriggerData &call, const CapturePlan *plan, const RowV
         log::NamedValue::of("context", optional_text(error.context)),
     };
     log::insert_row("capture_failure", values, std::size(values));
+    stats::count_capture(RelationGetRelid(table), stats::CaptureCount::failures);
 }
 
 void warn_once(Oid table, const ErrorData &error)

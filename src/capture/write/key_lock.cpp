@@ -27,17 +27,41 @@ std::uint64_t hash(const text *string, std::uint64_t seed)
                                static_cast<int>(VARSIZE_ANY_EXHDR(string)), seed);
 }
 
-// Returns false if the transaction held it before.
-bool lock(std::uint64_t id, pg::LockClass lock_class, LOCKMODE mode)
+LOCKTAG tag_of(pg::LockClass lock_class, std::uint64_t id)
 {
-    const LOCKTAG tag =
-        pg::advisory_lock(lock_class, static_cast<std::uint32_t>(id >> 32), static_cast<std::uint32_t>(id));
-    return pg::lock_until_end(tag, mode) != LOCKACQUIRE_ALREADY_HELD;
+    return pg::advisory_lock(lock_class, static_cast<std::uint32_t>(id >> 32), static_cast<std::uint32_t>(id));
+}
+
+// The shared lock belongs to the top-level transaction, so that any subtransaction can release it.
+void share_entity(const LOCKTAG &entity, bool wanted)
+{
+    if (pg::compat::holds_lock(entity, RowExclusiveLock) == wanted)
+        return;
+    ResourceOwner statement = CurrentResourceOwner;
+    CurrentResourceOwner = TopTransactionResourceOwner;
+    if (wanted)
+        (void)LockAcquire(&entity, RowExclusiveLock, false, false);
+    else
+        (void)LockRelease(&entity, RowExclusiveLock, false);
+    CurrentResourceOwner = statement;
+}
+
+void lock_entity(const LOCKTAG &entity)
+{
+    share_entity(entity, false);
+    (void)pg::lock_until_end(entity, ExclusiveLock);
 }
 
 } // namespace
 
-void lock_key(const text *entity_type, const text *key)
+KeyHash key_of(const log::NewEvent &event)
+{
+    const std::uint64_t entity = hash(event.entity_type, 0);
+    return {.entity = entity,
+            .key = hash(event.ordering_key != nullptr ? event.ordering_key : event.entity_id, entity)};
+}
+
+void lock_key(const KeyHash &key)
 {
     static LocalTransactionId transaction = InvalidLocalTransactionId;
     static int single_keys = 0;
@@ -46,12 +70,50 @@ void lock_key(const text *entity_type, const text *key)
         single_keys = 0;
     }
 
-    const std::uint64_t entity = hash(entity_type, 0);
-    (void)lock(entity, pg::LockClass::entity, RowExclusiveLock);
-    if (single_keys >= single_key_limit())
-        (void)lock(entity, pg::LockClass::entity, ExclusiveLock);
-    else if (lock(hash(key, entity), pg::LockClass::ordering_key, ExclusiveLock))
-        single_keys++;
+    const LOCKTAG entity = tag_of(pg::LockClass::entity, key.entity);
+    const LOCKTAG single = tag_of(pg::LockClass::ordering_key, key.key);
+    if (pg::compat::holds_lock(single, ExclusiveLock))
+        return;
+    if (!pg::compat::holds_lock(entity, ExclusiveLock)) {
+        if (single_keys < single_key_limit()) {
+            share_entity(entity, true);
+            (void)pg::lock_until_end(single, ExclusiveLock);
+            single_keys++;
+            return;
+        }
+        lock_entity(entity);
+    }
+    (void)LockAcquire(&single, ExclusiveLock, false, false);
+    (void)LockRelease(&single, ExclusiveLock, false);
+}
+
+void KeySet::add(const KeyHash &key)
+{
+    const KeyHash whole{.entity = key.entity, .key = 0};
+    if (std::binary_search(keys_, keys_ + count_, whole) || std::binary_search(keys_, keys_ + count_, key))
+        return;
+    const Size size = sizeof(KeyHash) * (count_ + 1);
+    keys_ = static_cast<KeyHash *>(keys_ == nullptr ? MemoryContextAlloc(TopTransactionContext, size)
+                                                    : repalloc(keys_, size));
+    KeyHash *end = keys_ + count_;
+    if (count_ < single_key_limit()) {
+        *end = key;
+    } else {
+        end = std::remove_if(keys_, end, [&](const KeyHash &known) { return known.entity == key.entity; });
+        *end = whole;
+    }
+    std::rotate(std::upper_bound(keys_, end, *end), end, end + 1);
+    count_ = static_cast<int>(end + 1 - keys_);
+}
+
+void KeySet::lock() const
+{
+    for (int i = 0; i < count_; i++) {
+        if (keys_[i].key == 0)
+            lock_entity(tag_of(pg::LockClass::entity, keys_[i].entity));
+        else
+            lock_key(keys_[i]);
+    }
 }
 
 } // namespace outbox::capture

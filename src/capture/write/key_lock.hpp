@@ -3,17 +3,39 @@
 //
 // The lock table is finite, so a transaction locks only so many keys one by one (hashed to 64 bits), and from then on
 // all keys of the entity type at once. Whoever locks single keys holds the latter's lock, too, in a mode that only
-// that conflicts with. So transactions wait for each other's keys and for bulk loads, and for nothing else; two bulk
-// loads of one entity type, each waiting for the other to end, are a deadlock.
+// that conflicts with. So transactions wait for each other's keys and for bulk loads, and for nothing else.
+//
+// A transaction releases that shared lock before it waits for the exclusive one, or two bulk loads would deadlock. It
+// keeps its single keys meanwhile, so the holder of the exclusive lock still checks each key that it uses.
 //
 // Server regime.
 #pragma once
 
-#include "pg/postgres.hpp"
+#include "log/append.hpp"
 
 namespace outbox::capture {
 
-// Waits for other transactions that hold the lock. Null texts count as empty.
-void lock_key(const text *entity_type, const text *key);
+struct KeyHash {
+    std::uint64_t entity;
+    std::uint64_t key;
+    auto operator<=>(const KeyHash &) const = default;
+};
+
+KeyHash key_of(const log::NewEvent &event);
+
+// Waits for other transactions that hold the lock.
+void lock_key(const KeyHash &key);
+
+// Keys to be locked together. Every transaction locks them in the same order, so these locks cannot deadlock. The set
+// lives in TopTransactionContext, and is bounded like the locks.
+class KeySet {
+  public:
+    void add(const KeyHash &key);
+    void lock() const;
+
+  private:
+    KeyHash *keys_ = nullptr; // sorted; key 0 stands for the whole entity type
+    int count_ = 0;
+};
 
 } // namespace outbox::capture

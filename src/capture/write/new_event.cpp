@@ -4,6 +4,7 @@
 #include "capture/plan/payload.hpp"
 #include "capture/plan/payload_limit.hpp"
 #include "capture/plan/queries.hpp"
+#include "capture/rule/rule_context.hpp"
 #include "stats/capture_counts.hpp"
 
 extern "C" {
@@ -32,9 +33,10 @@ void set_context(const CapturePlan &plan, const Change &change, Relation table, 
         event->initiator_id = first_text(plan.initiator_id, change.latest);
 }
 
-bool ask_queries(const CapturePlan &plan, const Change &change, log::NewEvent *event, Answers *answers)
+bool ask_queries(const CapturePlan &plan, const Change &change, QueryBatch *batch, log::NewEvent *event,
+                 Answers *answers)
 {
-    if (!answer(plan.queries, change, answers))
+    if (!answer(plan.queries, change, batch, answers))
         return false;
     if (answers->variant != nullptr && VARSIZE_ANY_EXHDR(answers->variant) > 0)
         event->event_type =
@@ -47,7 +49,7 @@ void set_payload(CapturePlan *plan, const Change &change, const Answers *answers
 {
     const Payload payload = limited_payload(plan, change, answers, table);
     event->payload = payload.json;
-    if (unlikely(payload.truncated) && purpose == Purpose::log)
+    if (unlikely(payload.truncated) && purpose != Purpose::preview)
         stats::count_capture(RelationGetRelid(table), stats::CaptureCount::oversized);
 }
 
@@ -84,16 +86,34 @@ bool make_event(CapturePlan *plan, const Change &change, Relation table, Purpose
 
     const int nest_level = enter_canonical_settings(plan->settings);
     set_context(*plan, change, table, event);
-    Answers answers{};
     if (plan->serialize && purpose == Purpose::log)
-        lock_key(event->entity_type, event->ordering_key != nullptr ? event->ordering_key : event->entity_id);
-    if (plan->queries != nullptr && purpose == Purpose::log)
-        event->id = log::take_id(); // before it reads: what is committed meanwhile has a later one
-    const bool found = plan->queries == nullptr || ask_queries(*plan, change, event, &answers);
-    if (found)
-        set_payload(plan, change, plan->queries != nullptr ? &answers : nullptr, table, purpose, event);
+        lock_key(key_of(*event));
+    bool found = true;
+    if (plan->queries == nullptr) {
+        set_payload(plan, change, nullptr, table, purpose, event);
+    } else if (purpose != Purpose::commit) {
+        if (purpose != Purpose::preview)
+            event->id = log::take_id(); // before it reads: what is committed meanwhile has a later one
+        Answers answers{};
+        const RuleContext context = enter_rule_context(plan->queries->owner, plan->queries->search_path);
+        found = ask_queries(*plan, change, nullptr, event, &answers);
+        leave_rule_context(context);
+        if (found)
+            set_payload(plan, change, &answers, table, purpose, event);
+    }
     leave_canonical_settings(nest_level);
     return found;
+}
+
+bool complete_event(CapturePlan *plan, const Change &change, Relation table, QueryBatch *batch, log::NewEvent *event)
+{
+    Answers answers{};
+    if (!ask_queries(*plan, change, batch, event, &answers))
+        return false;
+    const int nest_level = enter_canonical_settings(plan->settings);
+    set_payload(plan, change, &answers, table, Purpose::commit, event);
+    leave_canonical_settings(nest_level);
+    return true;
 }
 
 } // namespace outbox::capture

@@ -6,9 +6,13 @@
 
 namespace outbox::capture {
 
+class QueryBatch;
+
 enum class Purpose {
-    log,     // takes the event's id, and before that, if the rule has queries, the lock of its ordering key
-    preview, // only to be looked at
+    log,          // takes the event's id, and before that, if the rule has queries, the lock of its ordering key
+    log_unlocked, // the same without the lock
+    commit,       // leaves the queries and the payload to complete_event()
+    preview,      // only to be looked at
 };
 
 // What the event of the row names it by. Raises not_null_violation.
@@ -17,5 +21,8 @@ text *entity_id_of(const CapturePlan &plan, const Row &row, Relation table);
 // Returns false if there is no event to write: the operation is not captured, or data_query found no row. What the
 // event points to lies in CurrentMemoryContext. Raises what is wrong with the row or with the rule's SQL.
 bool make_event(CapturePlan *plan, const Change &change, Relation table, Purpose purpose, log::NewEvent *event);
+
+// The rest of make_event() after Purpose::commit. The caller holds the key's lock and has entered the rule's context.
+bool complete_event(CapturePlan *plan, const Change &change, Relation table, QueryBatch *batch, log::NewEvent *event);
 
 } // namespace outbox::capture

@@ -5,6 +5,7 @@
 //
 // Server regime.
 #include "capture/write/capture_off.hpp"
+#include "capture/write/commit_queue.hpp"
 #include "capture/write/failure.hpp"
 #include "capture/write/new_event.hpp"
 #include "capture/plan/plan_cache.hpp"
@@ -54,15 +55,39 @@ Operation fired_operation(const TriggerData *call)
     return TRIGGER_FIRED_BY_UPDATE(call->tg_event) ? Operation::update : Operation::truncate;
 }
 
+Purpose purpose_of(const CapturePlan &plan, const TriggerData *call)
+{
+    // By the commit, ON DELETE CASCADE has removed the rows that a deleted entity's event should show.
+    if (plan.at_commit)
+        return plan.owns_key && TRIGGER_FIRED_BY_DELETE(call->tg_event) ? Purpose::log_unlocked : Purpose::commit;
+    // No other transaction can see a new entity yet.
+    return plan.owns_key && TRIGGER_FIRED_BY_INSERT(call->tg_event) ? Purpose::log_unlocked : Purpose::log;
+}
+
+HeapTuple tuple_of(TupleTableSlot *row)
+{
+    return row != nullptr ? ExecFetchSlotHeapTuple(row, false, nullptr) : nullptr;
+}
+
 // Returns false if there is no event to write.
-bool make(CapturePlan *plan, const TriggerData *call, const RowVersions &rows, log::NewEvent *event)
+bool make(CapturePlan *plan, const TriggerData *call, const RowVersions &rows, PendingEvent *made)
 {
     Change change;
     if (TRIGGER_FIRED_BY_TRUNCATE(call->tg_event))
         change = truncation();
     else if (!find_change(*plan, rows, &change))
         return false;
-    return make_event(plan, change, call->tg_relation, Purpose::log, event);
+    *made = {.plan = plan,
+             .table = RelationGetRelid(call->tg_relation),
+             .trigger = call->tg_trigger->tgoid,
+             .operation = change.operation};
+    if (!make_event(plan, change, call->tg_relation, purpose_of(*plan, call), &made->event))
+        return false;
+    if (made->event.payload == nullptr) {
+        made->old_row = tuple_of(change.old_row);
+        made->new_row = tuple_of(change.new_row);
+    }
+    return true;
 }
 
 // What is found out once for each statement, and for each partition that it reaches: each has an FmgrInfo of its own.
@@ -87,8 +112,8 @@ Statement *statement_of(FunctionCallInfo fcinfo, const TriggerData *call)
 void go_on_without_event(FunctionCallInfo fcinfo, const TriggerData *call, const CapturePlan *plan,
                          const RowVersions &rows, const ErrorData &error)
 {
+    (void)flush_pending_events(); // a failure's id orders it among the events
     record_failure(*call, plan, rows, error);
-    stats::count_capture(RelationGetRelid(call->tg_relation), stats::CaptureCount::failures);
     warn_once(statement_of(fcinfo, call)->tracked_table, error);
 }
 
@@ -150,18 +175,20 @@ void let_by(FunctionCallInfo fcinfo, const TriggerData *call)
 // id.
 void capture_rows(FunctionCallInfo fcinfo, const TriggerData *call, CapturePlan *plan, const RowVersions &rows)
 {
-    log::NewEvent event;
+    PendingEvent pending;
     bool made = false;
     if (likely(!plan->record_failures || !may_record(call))) {
-        made = make(plan, call, rows, &event);
-    } else if (const ErrorData *error = pg::attempt([&] { made = make(plan, call, rows, &event); })) {
+        made = make(plan, call, rows, &pending);
+    } else if (const ErrorData *error = pg::attempt([&] { made = make(plan, call, rows, &pending); })) {
         go_on_without_event(fcinfo, call, plan, rows, *error);
         return;
     }
     if (!made)
         return;
-    event.headers = trace_headers();
-    log::append(event);
+    pending.event.headers = trace_headers();
+    if (plan->at_commit || has_pending_events())
+        return queue_event(pending);
+    log::append(pending.event);
     stats::count_capture(RelationGetRelid(call->tg_relation), stats::CaptureCount::events);
 }
 

@@ -1,0 +1,78 @@
+#include "capture/ddl/before_ddl.hpp"
+
+#include "capture/ddl/trigger_guard.hpp"
+#include "capture/write/commit_queue.hpp"
+
+extern "C" {
+#include "catalog/namespace.h"
+#include "tcop/utility.h"
+#include "utils/lsyscache.h"
+}
+
+namespace outbox::capture {
+
+namespace {
+
+ProcessUtility_hook_type previous_hook;
+
+// True if the list names a permanent relation. Its items are RangeVars or qualified names.
+bool any_permanent(List *relations)
+{
+    ListCell *cell = nullptr;
+    foreach (cell, relations) {
+        const RangeVar *name = IsA(lfirst(cell), RangeVar) ? lfirst_node(RangeVar, cell)
+                                                           : makeRangeVarFromNameList(lfirst_node(List, cell));
+        const Oid relation = RangeVarGetRelid(name, NoLock, true);
+        if (OidIsValid(relation) && !isTempNamespace(get_rel_namespace(relation)))
+            return true;
+    }
+    return false;
+}
+
+// Whether the statement could invalidate queued rows, their TOAST pointers or a rule's queries. An early flush can
+// deadlock, so the DDL of ordinary transactions, such as a staging table, is exempt.
+bool needs_flush(Node *statement, ProcessUtilityContext context)
+{
+    if (context == PROCESS_UTILITY_SUBCOMMAND)
+        return false;
+    switch (nodeTag(statement)) {
+    case T_CommentStmt:
+    case T_CreateSeqStmt:
+    case T_CreateStmt:
+    case T_CreateTableAsStmt:
+    case T_IndexStmt:
+    case T_RefreshMatViewStmt:
+        return false;
+    case T_AlterTableStmt:
+        return any_permanent(lappend(NIL, castNode(AlterTableStmt, statement)->relation));
+    case T_DropStmt:
+        return castNode(DropStmt, statement)->removeType != OBJECT_TABLE ||
+               any_permanent(castNode(DropStmt, statement)->objects);
+    case T_TruncateStmt:
+        return any_permanent(castNode(TruncateStmt, statement)->relations);
+    default:
+        return GetCommandLogLevel(statement) == LOGSTMT_DDL;
+    }
+}
+
+void on_utility(PlannedStmt *planned, const char *text, bool read_only_tree, ProcessUtilityContext context,
+                ParamListInfo parameters, QueryEnvironment *environment, DestReceiver *receiver,
+                QueryCompletion *completion)
+{
+    if (has_pending_events() && needs_flush(planned->utilityStmt, context))
+        (void)flush_pending_events();
+    if (IsA(planned->utilityStmt, CreateTrigStmt))
+        require_capture_privilege(*castNode(CreateTrigStmt, planned->utilityStmt));
+    (previous_hook != nullptr ? previous_hook : standard_ProcessUtility)(planned, text, read_only_tree, context,
+                                                                         parameters, environment, receiver, completion);
+}
+
+} // namespace
+
+void install_ddl_hook()
+{
+    previous_hook = ProcessUtility_hook;
+    ProcessUtility_hook = on_utility;
+}
+
+} // namespace outbox::capture

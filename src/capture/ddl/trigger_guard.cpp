@@ -1,0 +1,78 @@
+#include "capture/ddl/trigger_guard.hpp"
+
+#include "capture/ddl/ddl_report.hpp"
+#include "capture/plan/trigger_rule.hpp"
+#include "log/log_owner.hpp"
+#include "pg/compat.hpp"
+
+extern "C" {
+#include "access/relation.h"
+#include "access/table.h"
+#include "catalog/pg_trigger.h"
+#include "commands/trigger.h"
+#include "parser/parse_func.h"
+}
+
+namespace outbox::capture {
+
+namespace {
+
+Oid table_of_trigger(Oid trigger)
+{
+    Relation triggers = table_open(TriggerRelationId, AccessShareLock);
+    HeapTuple tuple = get_catalog_object_by_oid(triggers, Anum_pg_trigger_oid, trigger);
+    table_close(triggers, AccessShareLock);
+    return HeapTupleIsValid(tuple) ? reinterpret_cast<Form_pg_trigger>(GETSTRUCT(tuple))->tgrelid : InvalidOid;
+}
+
+// SQL of a rule runs as the table's owner, but making a trigger takes no more than the privilege TRIGGER, and the
+// server does not keep who made it.
+void check_author(Oid trigger, Relation table)
+{
+    if (pg::compat::owns_table(RelationGetRelid(table), GetUserId()))
+        return;
+    const Oid capture = pg::function_oid("capture");
+    const TriggerDesc *triggers = CopyTriggerDesc(table->trigdesc);
+    for (int i = 0; triggers != nullptr && i < triggers->numtriggers; i++)
+        // A rule that cannot be read now may be read later: this raises why.
+        if (const Trigger &made = triggers->triggers[i];
+            made.tgoid == trigger && made.tgfoid == capture && !made.tgisclone && parse_trigger_rule(made).has_sql())
+            ereport(ERROR, errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
+                    errmsg("only the owner of table \"%s\" can capture it by a rule with SQL",
+                           RelationGetRelationName(table)),
+                    errdetail("The SQL would run with the owner's privileges."),
+                    errhint("Let the owner create the trigger, or leave the SQL out."));
+}
+
+} // namespace
+
+void require_capture_privilege(const CreateTrigStmt &statement)
+{
+    const bool granted_to_public = OidIsValid(pg::function_oid("flush")); // both came with version 1.1
+    if (!granted_to_public || LookupFuncName(statement.funcname, 0, nullptr, true) != pg::function_oid("capture"))
+        return;
+    const log::CallerIdentity caller = log::become_log_owner();
+    const List *grants = reported(
+        psprintf("SELECT oid, NULL::text FROM pg_proc, aclexplode(proacl)"
+                 " WHERE pronamespace = 'outbox'::regnamespace AND proname IN ('capture', 'track')"
+                 "   AND CASE grantee WHEN 0 THEN proname = 'track' ELSE pg_has_role(%u::oid, grantee, 'USAGE') END",
+                 caller.user));
+    log::become_caller(caller);
+    if (grants == NIL)
+        aclcheck_error(ACLCHECK_NO_PRIV, OBJECT_FUNCTION, "outbox.capture");
+}
+
+void guard_new_triggers()
+{
+    List *created = reported("SELECT objid, NULL::text FROM pg_catalog.pg_event_trigger_ddl_commands()"
+                             " WHERE classid = 'pg_catalog.pg_trigger'::regclass");
+    ListCell *cell = nullptr;
+    foreach (cell, created) {
+        const Oid oid = static_cast<Reported *>(lfirst(cell))->object;
+        Relation table = relation_open(table_of_trigger(oid), AccessShareLock);
+        check_author(oid, table);
+        relation_close(table, AccessShareLock);
+    }
+}
+
+} // namespace outbox::capture

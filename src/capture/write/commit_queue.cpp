@@ -1,0 +1,131 @@
+#include "capture/write/commit_queue.hpp"
+
+#include "capture/write/key_lock.hpp"
+#include "capture/write/pending_writer.hpp"
+#include "pg/extension.hpp"
+
+extern "C" {
+#include "access/xact.h"
+#include "utils/memutils.h"
+#include "utils/portal.h"
+#include "utils/snapmgr.h"
+}
+
+namespace outbox::capture {
+
+namespace {
+
+struct Queue {
+    Spool spool;
+    KeySet keys; // may include keys of events that were rolled back
+    bool flush_scheduled = false;
+    SubTransactionId flushing_in = InvalidSubTransactionId;
+};
+
+Queue queue;
+
+// Also called when the subtransaction that made the portal aborts.
+void on_portal_cleanup(Portal portal)
+{
+    portal->cleanup = nullptr;
+    queue.flush_scheduled = false;
+    if (IsTransactionState())
+        (void)flush_pending_events();
+}
+
+// Rule queries are user code, which must not run in a transaction callback: postgres_fdw, for one, may have committed
+// by then. A commit closes portals earlier, after the deferred triggers, and expects user code there. A deferred
+// trigger would also do, but SET CONSTRAINTS fires it early and it makes ALTER TABLE fail.
+void schedule_flush()
+{
+    if (queue.flush_scheduled || queue.flushing_in != InvalidSubTransactionId)
+        return;
+    Portal portal = CreateNewPortal();
+    PortalDefineQuery(portal, nullptr, "", CMDTAG_UNKNOWN, NIL, nullptr);
+    portal->status = PORTAL_DONE; // it can only be closed
+    portal->visible = false;
+    portal->cleanup = on_portal_cleanup;
+    queue.flush_scheduled = true;
+}
+
+void on_transaction(XactEvent event, void *)
+{
+    if (event == XACT_EVENT_PRE_COMMIT || event == XACT_EVENT_PRE_PREPARE) {
+        (void)flush_pending_events(); // there are some only if CLOSE ALL closed the portal and was rolled back
+        queue.spool.close();
+    }
+    queue = {};
+}
+
+void on_subtransaction(SubXactEvent event, SubTransactionId id, SubTransactionId parent, void *)
+{
+    if (event == SUBXACT_EVENT_COMMIT_SUB) {
+        queue.spool.commit_subtransaction(id, parent);
+    } else if (event == SUBXACT_EVENT_ABORT_SUB) {
+        queue.spool.abort_subtransaction(id);
+        if (queue.flushing_in == id)
+            queue.flushing_in = InvalidSubTransactionId;
+    }
+}
+
+// Writes the events that are pending now. User code that runs meanwhile may queue more.
+std::int64_t write_round()
+{
+    queue.keys.lock();
+    CommandCounterIncrement();
+    PushActiveSnapshot(GetTransactionSnapshot());
+    const std::int64_t written = write_pending(&queue.spool);
+    PopActiveSnapshot();
+    CommandCounterIncrement();
+    return written;
+}
+
+} // namespace
+
+bool has_pending_events()
+{
+    return queue.spool.count() > 0 || queue.flushing_in != InvalidSubTransactionId;
+}
+
+void queue_event(const PendingEvent &pending)
+{
+    static bool registered = false;
+    if (!registered) {
+        RegisterXactCallback(on_transaction, nullptr);
+        RegisterSubXactCallback(on_subtransaction, nullptr);
+        registered = true;
+    }
+    schedule_flush();
+    if (pending.plan != nullptr && pending.plan->at_commit)
+        queue.keys.add(key_of(pending.event));
+    push_event(&queue.spool, pending);
+}
+
+std::int64_t flush_pending_events()
+{
+    if (queue.flushing_in != InvalidSubTransactionId)
+        ereport(ERROR, errcode(ERRCODE_OBJECT_IN_USE), errmsg("pending events are already being written"),
+                errhint("Do not run DDL or outbox.flush() in a function that a rule calls."));
+    constexpr int round_limit = 100;
+    std::int64_t written = 0;
+    queue.flushing_in = GetCurrentSubTransactionId();
+    for (int round = 0; queue.spool.count() > 0; round++) {
+        if (round == round_limit)
+            ereport(ERROR, errcode(ERRCODE_STATEMENT_TOO_COMPLEX),
+                    errmsg("events caused by rules are nested more than %d levels deep", round_limit),
+                    errhint("Do not change tracked tables in a function that a rule calls."));
+        written += write_round();
+    }
+    queue.flushing_in = InvalidSubTransactionId;
+    return written;
+}
+
+} // namespace outbox::capture
+
+OUTBOX_SQL_FUNCTION(outbox_flush)
+
+Datum outbox_flush(PG_FUNCTION_ARGS)
+{
+    outbox::pg::require_preload();
+    PG_RETURN_INT64(outbox::capture::flush_pending_events());
+}

@@ -1,0 +1,23 @@
+// The events that wait for the end of the transaction: those of rules with "serialize": "commit", and all events after
+// the first of them, so that the transaction's events keep their order.
+//
+// At commit the application has taken all its row locks. The queue then locks the ordering keys in sorted order, runs
+// the rules' queries and writes the events. A transaction that holds these locks waits for no row, so they add no
+// deadlock.
+//
+// Server regime.
+#pragma once
+
+#include "capture/write/pending_event.hpp"
+
+namespace outbox::capture {
+
+bool has_pending_events();
+
+void queue_event(const PendingEvent &pending);
+
+// Writes the pending events now and returns their number. The keys stay locked until the transaction ends, so the
+// statements that follow can deadlock on them. Rolling back to an earlier savepoint makes the events pending again.
+std::int64_t flush_pending_events();
+
+} // namespace outbox::capture

@@ -1,0 +1,52 @@
+#include "capture/write/emitted_ids.hpp"
+
+#include "log/log_owner.hpp"
+#include "pg/query.hpp"
+
+extern "C" {
+#include "catalog/pg_type.h"
+#include "executor/spi.h"
+}
+
+namespace outbox::capture {
+
+namespace {
+
+// Returns true if a row was written. ON CONFLICT always uses the index and takes no predicate lock.
+bool upsert(SPIPlanPtr *plan, const char *action, const pg_uuid_t *event_id, log::EventId id)
+{
+    const int nest_level = pg::enter_own_statement();
+    SPI_connect();
+    if (*plan == nullptr) {
+        Oid types[] = {UUIDOID, INT8OID};
+        *plan = SPI_prepare(
+            psprintf("INSERT INTO outbox.emitted (event_id, id) VALUES ($1, $2) ON CONFLICT %s", action), 2, types);
+        if (*plan == nullptr || SPI_keepplan(*plan) != 0)
+            elog(ERROR, "could not prepare the insert into outbox.emitted");
+    }
+    Datum values[] = {UUIDPGetDatum(event_id), Int64GetDatum(id.value)};
+    if (SPI_execute_plan(*plan, values, nullptr, false, 0) != SPI_OK_INSERT)
+        elog(ERROR, "could not insert into outbox.emitted");
+    const bool written = SPI_processed == 1;
+    SPI_finish();
+    pg::leave_own_statement(nest_level);
+    return written;
+}
+
+} // namespace
+
+bool claim_event_id(const pg_uuid_t *event_id, log::EventId id)
+{
+    static SPIPlanPtr plan;
+    return upsert(&plan, "DO NOTHING", event_id, id);
+}
+
+void move_event_id(const pg_uuid_t *event_id, log::EventId id)
+{
+    static SPIPlanPtr plan;
+    const log::CallerIdentity caller = log::become_log_owner();
+    (void)upsert(&plan, "(event_id) DO UPDATE SET id = $2", event_id, id);
+    log::become_caller(caller);
+}
+
+} // namespace outbox::capture

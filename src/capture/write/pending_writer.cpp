@@ -1,0 +1,138 @@
+#include "capture/write/pending_writer.hpp"
+
+#include "capture/plan/diff.hpp"
+#include "capture/plan/queries.hpp"
+#include "capture/rule/rule_context.hpp"
+#include "capture/write/emitted_ids.hpp"
+#include "capture/write/failure.hpp"
+#include "capture/write/key_lock.hpp"
+#include "capture/write/new_event.hpp"
+#include "capture/write/pending_event.hpp"
+#include "pg/attempt.hpp"
+#include "stats/capture_counts.hpp"
+
+extern "C" {
+#include "access/table.h"
+#include "utils/memutils.h"
+}
+
+namespace outbox::capture {
+
+namespace {
+
+// With fewer events, the larger plans of a batch cost more than they save.
+constexpr std::int64_t smallest_batch = 4;
+
+void record_late_failure(const PendingEvent &pending, Relation table, const Change &change, const ErrorData &error)
+{
+    const TriggerDesc *triggers = CopyTriggerDesc(table->trigdesc);
+    for (int i = 0; triggers != nullptr && i < triggers->numtriggers; i++)
+        if (triggers->triggers[i].tgoid == pending.trigger) {
+            const TriggerData call{.tg_relation = table, .tg_trigger = &triggers->triggers[i]};
+            record_failure(call, pending.plan, {.before = change.old_row, .after = change.new_row}, error);
+            return warn_once(linitial_oid(pending.plan->relations), error);
+        }
+    elog(ERROR, "could not find trigger %u of a pending event", pending.trigger);
+}
+
+// Keeps the table open and the rule's context entered for consecutive events of one plan.
+class Writer {
+  public:
+    explicit Writer(bool batched) : batched_(batched) {}
+
+    bool write(PendingEvent pending)
+    {
+        if (pending.plan != nullptr && pending.plan->at_commit)
+            lock_key(key_of(pending.event));
+        if (pending.event.payload == nullptr && !complete(&pending))
+            return false;
+        pending.event.id = {};
+        const log::EventId id = log::append(pending.event);
+        if (pending.plan != nullptr)
+            stats::count_capture(pending.table, stats::CaptureCount::events);
+        else
+            move_event_id(pending.event.event_id, id);
+        return true;
+    }
+
+    void end()
+    {
+        batch_.end();
+        leave();
+    }
+
+  private:
+    void enter(const PendingEvent &pending)
+    {
+        if (pending.plan == plan_)
+            return;
+        leave();
+        plan_ = pending.plan;
+        table_ = table_open(pending.table, AccessShareLock);
+        context_ = enter_rule_context(plan_->queries->owner, plan_->queries->search_path);
+        MemoryContext row = MemoryContextSwitchTo(memory_);
+        old_row_ = MakeSingleTupleTableSlot(RelationGetDescr(table_), &TTSOpsHeapTuple);
+        new_row_ = MakeSingleTupleTableSlot(RelationGetDescr(table_), &TTSOpsHeapTuple);
+        MemoryContextSwitchTo(row);
+    }
+
+    void leave()
+    {
+        if (plan_ == nullptr)
+            return;
+        ExecDropSingleTupleTableSlot(old_row_);
+        ExecDropSingleTupleTableSlot(new_row_);
+        leave_rule_context(context_);
+        table_close(table_, NoLock);
+    }
+
+    bool complete(PendingEvent *pending)
+    {
+        enter(*pending);
+        const auto stored = [](HeapTuple row, TupleTableSlot *slot) {
+            return row != nullptr ? ExecStoreHeapTuple(row, slot, false) : nullptr;
+        };
+        Change change = change_of_rows(*plan_, stored(pending->old_row, old_row_), stored(pending->new_row, new_row_));
+        change.operation = pending->operation;
+        if (change.old_row != nullptr && change.new_row != nullptr)
+            change.changed_count = find_changes(*plan_, change.before, change.row, change.changed);
+        if (!plan_->record_failures)
+            return complete_event(plan_, change, table_, batched_ ? &batch_ : nullptr, &pending->event);
+
+        bool made = false;
+        if (const ErrorData *error =
+                pg::attempt([&] { made = complete_event(plan_, change, table_, nullptr, &pending->event); }))
+            record_late_failure(*pending, table_, change, *error);
+        return made;
+    }
+
+    bool batched_;
+    QueryBatch batch_;
+    MemoryContext memory_ = CurrentMemoryContext;
+    CapturePlan *plan_ = nullptr;
+    Relation table_ = nullptr;
+    RuleContext context_{};
+    TupleTableSlot *old_row_ = nullptr;
+    TupleTableSlot *new_row_ = nullptr;
+};
+
+} // namespace
+
+std::int64_t write_pending(Spool *spool)
+{
+    Writer writer(spool->count() >= smallest_batch);
+    MemoryContext row = AllocSetContextCreate(CurrentMemoryContext, "outbox pending event", ALLOCSET_DEFAULT_SIZES);
+    MemoryContext caller = MemoryContextSwitchTo(row);
+    std::int64_t written = 0;
+    for (std::int64_t left = spool->count(); left > 0; left--) {
+        CHECK_FOR_INTERRUPTS();
+        MemoryContextReset(row);
+        written += writer.write(pop_event(spool));
+    }
+    writer.end();
+    MemoryContextSwitchTo(caller);
+    MemoryContextDelete(row);
+    return written;
+}
+
+} // namespace outbox::capture

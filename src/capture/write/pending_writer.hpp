@@ -1,0 +1,12 @@
+// Completes pending events and appends them to the log. Server regime.
+#pragma once
+
+#include "capture/write/spool.hpp"
+
+namespace outbox::capture {
+
+// Takes the events that are in the spool at the call and returns how many it wrote. Their keys are locked, and a
+// snapshot is active.
+std::int64_t write_pending(Spool *spool);
+
+} // namespace outbox::capture
