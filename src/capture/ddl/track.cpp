@@ -1,12 +1,12 @@
-// outbox.track() and outbox.untrack(): the capture triggers of a table. The rule lives in the triggers' argument,
-// in its normal form with all defaults filled in, so that it keeps its meaning when the table is renamed; nothing
-// else is stored.
+// outbox.track(), alter_rule() and untrack(): the capture triggers of a table. The rule lives in the triggers'
+// argument, in its normal form with all defaults filled in, so that it keeps its meaning when the table is renamed;
+// nothing else is stored.
 //
 // The triggers are made by SQL commands, so that locks, privileges, partitions and event triggers are the
 // server's business. What the commands need is read before the first one runs: they rebuild the relation's cache.
 //
 // Server regime.
-#include "capture/plan/plan.hpp"
+#include "capture/ddl/rule_change.hpp"
 #include "capture/rule/target.hpp"
 #include "pg/attempt.hpp"
 #include "pg/compat.hpp"
@@ -148,6 +148,8 @@ struct Tracking {
     const char *table;
     Twin row;
     Twin truncate;
+    Rule parsed;
+    const CapturePlan *plan;
 
     bool matches() const { return row.matches && truncate.matches; }
 };
@@ -160,7 +162,7 @@ Tracking examine(Relation table, Jsonb *rule_json)
     Rule rule = parse_rule(rule_json);
     complete_rule(&rule, table, RelationGetRelationName(table));
     require_owner_of_sql(rule, table);
-    (void)compile_plan(rule, table); // raises what would be wrong when a row changes
+    const CapturePlan *plan = compile_plan(rule, table); // raises what would be wrong when a row changes
 
     Jsonb *complete = rule_to_jsonb(rule);
     const char *rule_text = JsonbToCString(nullptr, &complete->root, VARSIZE(complete));
@@ -169,7 +171,9 @@ Tracking examine(Relation table, Jsonb *rule_json)
                     .rule_text = rule_text,
                     .table = qualified_name(table),
                     .row = examine_twin(table, row_trigger_name, true, row_events(rule), rule_text),
-                    .truncate = examine_twin(table, truncate_trigger_name, false, truncate_events, rule_text)};
+                    .truncate = examine_twin(table, truncate_trigger_name, false, truncate_events, rule_text),
+                    .parsed = rule,
+                    .plan = plan};
 }
 
 void establish_triggers(const Tracking &tracking)
@@ -189,10 +193,24 @@ void lock_for(const Tracking &tracking, Oid table)
     LockRelationOid(table, exclusive ? AccessExclusiveLock : ShareRowExclusiveLock);
 }
 
-Jsonb *track(Oid table_oid, Jsonb *rule_json)
+// What happens to a trigger that the table's owner has disabled. Replacing it enables it.
+enum class Disabled : std::uint8_t { enable, keep };
+
+void disable_again(const Tracking &tracking)
+{
+    SPI_connect();
+    for (const Twin &twin : {tracking.row, tracking.truncate})
+        if (twin.enabled == TRIGGER_DISABLED && twin.events != 0)
+            run_command(psprintf("ALTER TABLE %s DISABLE TRIGGER %s", tracking.table, twin.name));
+    SPI_finish();
+}
+
+// rule_for(table) returns the rule. It is called again under the lock, so concurrent changes of single keys all count.
+template <typename F>
+Jsonb *track(Oid table_oid, F &&rule_for, Disabled disabled = Disabled::enable)
 {
     Relation table = open_target(table_oid);
-    Tracking tracking = examine(table, rule_json);
+    Tracking tracking = examine(table, rule_for(table));
     relation_close(table, AccessShareLock);
     if (tracking.matches())
         return tracking.rule;
@@ -200,11 +218,15 @@ Jsonb *track(Oid table_oid, Jsonb *rule_json)
     // Until the lock is held, others may alter the table, and the rule would not fit it.
     lock_for(tracking, table_oid);
     table = open_target(table_oid);
-    tracking = examine(table, rule_json);
+    tracking = examine(table, rule_for(table));
     refuse_captured_partitions(table);
     warn_of_earlier_triggers(table);
+    warn_of_exposed_columns(table, tracking.parsed);
+    recommend_commit(table, tracking.parsed, *tracking.plan);
     relation_close(table, AccessShareLock);
     establish_triggers(tracking);
+    if (disabled == Disabled::keep)
+        disable_again(tracking);
     return tracking.rule;
 }
 
@@ -240,12 +262,21 @@ void untrack(Oid table_oid, bool if_exists)
 } // namespace outbox::capture
 
 OUTBOX_SQL_FUNCTION(outbox_track)
+OUTBOX_SQL_FUNCTION(outbox_alter_rule)
 OUTBOX_SQL_FUNCTION(outbox_untrack)
 
 Datum outbox_track(PG_FUNCTION_ARGS)
 {
     outbox::pg::require_arguments(fcinfo, {"target", "rule"});
-    PG_RETURN_JSONB_P(outbox::capture::track(PG_GETARG_OID(0), PG_GETARG_JSONB_P(1)));
+    PG_RETURN_JSONB_P(outbox::capture::track(PG_GETARG_OID(0), [&](Relation) { return PG_GETARG_JSONB_P(1); }));
+}
+
+Datum outbox_alter_rule(PG_FUNCTION_ARGS)
+{
+    using namespace outbox::capture;
+    outbox::pg::require_arguments(fcinfo, {"target", "changes"});
+    const auto merged = [&](Relation table) { return merged_rule(table, PG_GETARG_JSONB_P(1)); };
+    PG_RETURN_JSONB_P(track(PG_GETARG_OID(0), merged, Disabled::keep));
 }
 
 Datum outbox_untrack(PG_FUNCTION_ARGS)

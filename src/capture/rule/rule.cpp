@@ -365,17 +365,21 @@ Rule parse_rule(Jsonb *json)
     return rule;
 }
 
-Jsonb *rule_to_jsonb(const Rule &rule)
+Jsonb *rule_to_jsonb(const Rule &rule, bool only_given)
 {
     JsonbParseState *state = nullptr;
     pushJsonbValue(&state, WJB_BEGIN_OBJECT, nullptr);
     for (const KeyDefinition &key : key_definitions) {
+        if (only_given && !(rule.*key.value).given)
+            continue;
         push_string(&state, WJB_KEY, key.name);
         push_value(&state, *key.shape, rule.*key.value);
     }
     push_string(&state, WJB_KEY, verbs_key);
     pushJsonbValue(&state, WJB_BEGIN_OBJECT, nullptr);
     for (int i = 0; i < operation_count; i++) {
+        if (only_given && !rule.verbs[i].given)
+            continue;
         push_string(&state, WJB_KEY, operation_names[i]);
         push_value(&state, string_or_null, rule.verbs[i]);
     }
@@ -391,7 +395,8 @@ int column_keys(const Rule &rule, ColumnKey *keys)
         if (key.shape->holds != Holds::text)
             keys[count++] = ColumnKey{.name = key.name,
                                       .count = value.count,
-                                      .columns = key.shape->holds == Holds::columns ? value.items : value.names};
+                                      .columns = key.shape->holds == Holds::columns ? value.items : value.names,
+                                      .value = key.value};
     }
     Assert(count == column_key_count);
     return count;

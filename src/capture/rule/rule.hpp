@@ -88,13 +88,15 @@ struct Rule {
 // Raises invalid_parameter_value for what no table could make valid.
 Rule parse_rule(Jsonb *json);
 
-Jsonb *rule_to_jsonb(const Rule &rule);
+// only_given: leaves out the keys that the rule leaves out, so that their defaults still apply.
+Jsonb *rule_to_jsonb(const Rule &rule, bool only_given = false);
 
 // A key that names columns.
 struct ColumnKey {
     const char *name;
     int count;
     const char **columns;
+    Value Rule::*value;
 };
 
 // Fills `keys` (room for column_key_count); returns how many.

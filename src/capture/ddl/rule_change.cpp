@@ -1,0 +1,87 @@
+#include "capture/ddl/rule_change.hpp"
+
+#include "capture/plan/trigger_rule.hpp"
+#include "capture/rule/target.hpp"
+#include "pg/attempt.hpp"
+#include "pg/query.hpp"
+
+extern "C" {
+#include "utils/builtins.h"
+}
+
+namespace outbox::capture {
+
+namespace {
+
+constexpr const char *merge_query = R"sql(
+SELECT $1::jsonb || coalesce(jsonb_object_agg(key, CASE
+           WHEN jsonb_typeof(value) <> 'object' THEN value
+           WHEN key IN ('mask', 'enrich') THEN coalesce(nullif(jsonb_strip_nulls(current || value), '{}'), 'null')
+           WHEN key = 'verbs' THEN current || value
+           ELSE value END), '{}')
+  FROM jsonb_each($2::jsonb), coalesce(nullif($1::jsonb -> key, 'null'), '{}') AS current
+)sql";
+
+Jsonb *merge(const char *rule, const char *changes)
+{
+    return pg::entry([&] {
+        const std::string merged = pg::query(merge_query, {rule, changes}).front().front().value();
+        return pg::call([&] { return DatumGetJsonbP(DirectFunctionCall1(jsonb_in, CStringGetDatum(merged.c_str()))); });
+    });
+}
+
+bool publishes(const Rule &rule, const char *column)
+{
+    return rule.data_query.count == 0 && rule.captures(column) &&
+           std::none_of(rule.mask.names, rule.mask.names + rule.mask.count,
+                        [&](const char *masked) { return strcmp(masked, column) == 0; });
+}
+
+} // namespace
+
+Jsonb *merged_rule(Relation table, Jsonb *changes)
+{
+    if (!JB_ROOT_IS_OBJECT(changes))
+        ereport(ERROR, errcode(ERRCODE_INVALID_PARAMETER_VALUE), errmsg("changes must be a JSON object"),
+                errhint("Pass the rule keys to change, such as {\"ignore\": [\"updated_at\"]}."));
+    const Trigger *trigger = find_trigger(table, row_trigger_name);
+    if (trigger == nullptr || trigger->tgnargs != 1)
+        ereport(
+            ERROR, errcode(ERRCODE_UNDEFINED_OBJECT),
+            errmsg("table \"%s\" is not tracked", RelationGetRelationName(table)),
+            errhint("Call outbox.track() first. Change a manually created trigger with CREATE OR REPLACE TRIGGER."));
+    return merge(trigger->tgargs[0], JsonbToCString(nullptr, &changes->root, 0));
+}
+
+void warn_of_exposed_columns(Relation table, const Rule &rule)
+{
+    Rule current{};
+    if (find_trigger(table, row_trigger_name) == nullptr ||
+        pg::attempt([&] { current = parse_trigger_rule(*find_trigger(table, row_trigger_name)); }) != nullptr)
+        return;
+    StringInfoData exposed;
+    initStringInfo(&exposed);
+    for (int i = 0; i < RelationGetNumberOfAttributes(table); i++) {
+        Form_pg_attribute column = TupleDescAttr(RelationGetDescr(table), i);
+        const char *name = NameStr(column->attname);
+        if (can_capture(column) && publishes(rule, name) && !publishes(current, name))
+            appendStringInfo(&exposed, "%s%s", exposed.len > 0 ? ", " : "", quote_identifier(name));
+    }
+    if (exposed.len > 0)
+        ereport(WARNING,
+                errmsg("new rule of table \"%s\" publishes previously hidden columns: %s",
+                       RelationGetRelationName(table), exposed.data),
+                errhint("Name them in \"exclude\" or \"mask\" to keep them hidden. outbox.track() replaces the whole "
+                        "rule; outbox.alter_rule() replaces single keys."));
+}
+
+void recommend_commit(Relation table, const Rule &rule, const CapturePlan &plan)
+{
+    if (plan.serialize && rule.serialize.count == 0)
+        ereport(NOTICE,
+                errmsg("rule of table \"%s\" reads tables and can cause deadlocks", RelationGetRelationName(table)),
+                errdetail("It locks the ordering key from the row change until commit."),
+                errhint("Add \"serialize\": \"commit\" to the rule."));
+}
+
+} // namespace outbox::capture

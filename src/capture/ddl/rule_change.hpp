@@ -1,0 +1,18 @@
+// Replacing the rule of a tracked table. Server regime.
+#pragma once
+
+#include "capture/plan/plan.hpp"
+
+namespace outbox::capture {
+
+// The table's rule with the keys of `changes` replaced. "verbs", "mask" and "enrich" are merged by member, and null
+// removes a member of the last two. Raises undefined_object unless outbox.track() tracks the table.
+Jsonb *merged_rule(Relation table, Jsonb *changes);
+
+// Warns if the new rule publishes a column that the table's current rule hides.
+void warn_of_exposed_columns(Relation table, const Rule &rule);
+
+// Recommends "serialize": "commit" to a rule that reads tables and has made no choice.
+void recommend_commit(Relation table, const Rule &rule, const CapturePlan &plan);
+
+} // namespace outbox::capture
