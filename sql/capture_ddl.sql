@@ -42,12 +42,11 @@ SELECT outbox.track('t_new', '{"entity": "again"}') IS NOT NULL AS tracked;
 UPDATE t_new SET b = 'h';
 SELECT event_type, payload FROM seen WHERE entity_type IN ('other', 'again') ORDER BY id;
 
--- A column that the rule names stays (capture_ddl_guard has the rest of it).
+-- The rule follows a renamed column.
 CREATE TABLE named (id int PRIMARY KEY, a text, owner_id int);
 SELECT outbox.track('named', '{"initiator_id": "owner_id"}') IS NOT NULL AS tracked;
 INSERT INTO named VALUES (1, 'x', 7);
 ALTER TABLE named RENAME COLUMN owner_id TO keeper_id;
-\echo :LAST_ERROR_SQLSTATE
 INSERT INTO named VALUES (2, 'y', 8);
 SELECT event_type, entity_id, initiator_id FROM seen WHERE entity_type = 'named' ORDER BY id;
 

@@ -6,20 +6,17 @@ CREATE TEMP VIEW seen AS SELECT * FROM outbox.event WHERE id > :start;
 CREATE SCHEMA guard;
 SET search_path = guard;
 
--- What the rule names stays.
+-- A column that the rule needs stays. rule_changes has the changes that a rule follows.
 CREATE TABLE t (id int PRIMARY KEY, a text, owner_id int, spare int);
 SELECT outbox.track('t', '{"initiator_id": ["owner_id"]}') IS NOT NULL AS tracked;
 INSERT INTO t VALUES (1, 'x', 7, 0);
-ALTER TABLE t RENAME COLUMN owner_id TO keeper_id;
-\echo :LAST_ERROR_SQLSTATE
-ALTER TABLE t DROP COLUMN owner_id;
-\echo :LAST_ERROR_SQLSTATE
-ALTER TABLE t DROP COLUMN a, DROP COLUMN owner_id, ADD COLUMN b int;
-ALTER TABLE t RENAME COLUMN id TO number;
 ALTER TABLE t DROP COLUMN id CASCADE;
+\echo :LAST_ERROR_SQLSTATE
+ALTER TABLE t DROP COLUMN a, DROP COLUMN id, ADD COLUMN b int;
 -- The server takes a table for a view here.
 ALTER VIEW t RENAME COLUMN owner_id TO keeper_id;
-ALTER MATERIALIZED VIEW t RENAME COLUMN owner_id TO keeper_id;
+SELECT rule -> 'initiator_id' AS initiator_id FROM outbox.rules WHERE target = 't'::regclass;
+ALTER MATERIALIZED VIEW t RENAME COLUMN keeper_id TO owner_id;
 -- Nothing of it was done.
 INSERT INTO t VALUES (2, 'y', 8, 0);
 -- What it does not name is free.
@@ -62,8 +59,10 @@ DECLARE
 BEGIN
     PERFORM outbox.track('keys', rule);
     ALTER TABLE keys DROP COLUMN c;
+    RAISE 'undo';
+EXCEPTION WHEN raise_exception THEN
     RETURN 'dropped';
-EXCEPTION WHEN dependent_objects_still_exist THEN
+WHEN dependent_objects_still_exist THEN
     GET STACKED DIAGNOSTICS said = PG_EXCEPTION_DETAIL;
     RETURN said;
 END
@@ -77,7 +76,7 @@ SELECT refused('{}');
 -- SQL in a rule: what it needs stays, and keeps a type that fits.
 CREATE TABLE with_sql (id int PRIMARY KEY, kind text, n int, spare int);
 SELECT outbox.track('with_sql', '{"condition": "kind = ''a''", "enrich": {"twice": "$1.n * 2"}}') IS NOT NULL AS tracked;
-ALTER TABLE with_sql RENAME kind TO sort;
+ALTER TABLE with_sql DROP COLUMN kind;
 ALTER TABLE with_sql DROP COLUMN n;
 ALTER TABLE with_sql ALTER COLUMN spare TYPE bigint, ALTER COLUMN n TYPE date USING now();
 ALTER TABLE with_sql ALTER COLUMN n TYPE bigint;
@@ -116,7 +115,7 @@ SELECT outbox.track('caught', '{"columns": ["a"]}') IS NOT NULL AS tracked;
 BEGIN;
 INSERT INTO caught VALUES (1, 1);
 SAVEPOINT before;
-ALTER TABLE caught RENAME a TO b;
+ALTER TABLE caught DROP COLUMN id;
 ROLLBACK TO before;
 INSERT INTO caught VALUES (2, 2);
 COMMIT;

@@ -1,41 +1,30 @@
 #include "capture/ddl/schema_guard.hpp"
 
 #include "capture/ddl/ddl_report.hpp"
+#include "capture/ddl/stored_rule.hpp"
 #include "capture/rule/search_path.hpp"
-#include "capture/rule/target.hpp"
 
 extern "C" {
-#include "access/relation.h"
 #include "nodes/parsenodes.h"
+#include "utils/lsyscache.h"
 }
 
 namespace outbox::capture {
 
 namespace {
 
-void check_rules(Relation table, const char *verb, const char *schema)
-{
-    TriggerRule *rules = nullptr;
-    const int count = rules_of(table, &rules);
-    for (int i = 0; i < count; i++)
-        if (rules[i].rule.has_sql() && names_schema(rules[i].rule, schema))
-            ereport(
-                ERROR, errcode(ERRCODE_DEPENDENT_OBJECTS_STILL_EXIST),
-                errmsg("cannot %s schema \"%s\": the rule of table %s names it", verb, schema, qualified_name(table)),
-                errdetail("SQL in the rule of trigger \"%s\" finds its names by the rule's key \"search_path\".",
-                          rules[i].trigger->tgname),
-                errhint("%s", hint_for(*rules[i].trigger)));
-}
-
 void check_schema(const char *verb, const char *schema)
 {
     ListCell *cell = nullptr;
-    foreach (cell, captured_tables()) {
-        Relation table = try_relation_open(lfirst_oid(cell), AccessShareLock);
-        if (table == nullptr)
-            continue;
-        check_rules(table, verb, schema);
-        relation_close(table, AccessShareLock);
+    foreach (cell, stored_rules()) {
+        const auto &stored = *static_cast<StoredRule *>(lfirst(cell));
+        if (stored.rule.has_sql() && names_schema(stored.rule, schema))
+            ereport(
+                ERROR, errcode(ERRCODE_DEPENDENT_OBJECTS_STILL_EXIST),
+                errmsg("cannot %s schema \"%s\" because the rule of table \"%s\" depends on it", verb, schema,
+                       get_rel_name(stored.rule.table)),
+                errdetail("The schema is in the \"search_path\" of the rule of trigger \"%s\".", stored.trigger.tgname),
+                errhint("%s", hint_for(stored)));
     }
 }
 

@@ -1,6 +1,7 @@
 #include "capture/reconcile/owed_events.hpp"
 
 #include "log/log_owner.hpp"
+#include "pg/query.hpp"
 
 extern "C" {
 #include "catalog/pg_type.h"
@@ -27,8 +28,10 @@ void run(const char *sql, int expected, std::initializer_list<Oid> types, std::i
          const char *nulls = nullptr)
 {
     const log::CallerIdentity caller = log::become_log_owner();
+    const int nest_level = pg::enter_own_statement();
     const int code = SPI_execute_with_args(sql, static_cast<int>(types.size()), const_cast<Oid *>(types.begin()),
                                            const_cast<Datum *>(values.begin()), nulls, false, 0);
+    pg::leave_own_statement(nest_level);
     log::become_caller(caller);
     if (code != expected)
         elog(ERROR, "could not run %s: %s", sql, SPI_result_code_string(code));
@@ -92,6 +95,18 @@ std::uint64_t forget_table(Oid table)
     run("DELETE FROM outbox.capture_failure WHERE target = $1", SPI_OK_DELETE, {REGCLASSOID},
         {ObjectIdGetDatum(table)});
     return SPI_processed;
+}
+
+void rename_in_failures(Oid table, const char *column, const char *new_name)
+{
+    SPI_connect();
+    for (const char *image : {"row_key", "row_data"})
+        run(psprintf("UPDATE outbox.capture_failure SET %1$s = %1$s - $2 || jsonb_build_object($3, %1$s -> $2)"
+                     " WHERE %1$s ? $2 AND (target = $1 OR target IN (SELECT relid FROM pg_partition_tree($1)))",
+                     image),
+            SPI_OK_UPDATE, {REGCLASSOID, TEXTOID, TEXTOID},
+            {ObjectIdGetDatum(table), CStringGetTextDatum(column), CStringGetTextDatum(new_name)});
+    SPI_finish();
 }
 
 } // namespace outbox::capture

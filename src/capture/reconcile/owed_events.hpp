@@ -33,4 +33,7 @@ void note_error(const OwedEvent &owed, const ErrorData &error);
 // Deletes the failures of a table and returns their number.
 std::uint64_t forget_table(Oid table);
 
+// Renames a column in the recorded rows of a table and its partitions. Opens its own SPI connection.
+void rename_in_failures(Oid table, const char *column, const char *new_name);
+
 } // namespace outbox::capture

@@ -150,10 +150,8 @@ void complete_rule(Rule *rule, Relation table, const char *entity_name)
     if (!rule->entity_id.given)
         rule->entity_id = require_key_columns(table);
 
-    default_to_column(&rule->soft_delete, columns, "deleted_at");
-    default_to_column(&rule->workspace_id, columns, "workspace_id");
-    default_to_column(&rule->project_id, columns, "project_id");
-    default_to_column(&rule->initiator_id, columns, "initiator_id");
+    for (const ColumnDefault &key : column_defaults)
+        default_to_column(&(rule->*key.value), columns, key.column);
     complete_search_path(rule, RelationGetNamespace(table));
     refuse_masked_identity(*rule);
     check_search_path(*rule);

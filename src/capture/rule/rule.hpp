@@ -82,8 +82,19 @@ struct Rule {
         return variant.count > 0 || enrich.count > 0 || data_query.count > 0 || previous_query.count > 0;
     }
     bool has_sql() const { return has_queries() || condition.count > 0; }
+    std::array<Value, 5> sql() const { return {condition, variant, enrich, data_query, previous_query}; }
     const Value &verb(Operation operation) const { return verbs[static_cast<int>(operation)]; }
 };
+
+// The keys that default to a column, if the table has one of this name.
+struct ColumnDefault {
+    Value Rule::*value;
+    const char *column;
+};
+inline constexpr ColumnDefault column_defaults[] = {{&Rule::soft_delete, "deleted_at"},
+                                                    {&Rule::workspace_id, "workspace_id"},
+                                                    {&Rule::project_id, "project_id"},
+                                                    {&Rule::initiator_id, "initiator_id"}};
 
 // Raises invalid_parameter_value for what no table could make valid.
 Rule parse_rule(Jsonb *json);

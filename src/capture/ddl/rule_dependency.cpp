@@ -1,0 +1,99 @@
+#include "capture/ddl/rule_dependency.hpp"
+
+#include "capture/json/canonical_settings.hpp"
+#include "capture/rule/search_path.hpp"
+#include "capture/rule/sql_tokens.hpp"
+
+extern "C" {
+#include "utils/lsyscache.h"
+#include "utils/syscache.h"
+}
+
+namespace outbox::capture {
+
+namespace {
+
+// True if matches(token, next token) is true anywhere in the rule's SQL.
+template <typename F>
+bool any_token(const Rule &rule, F &&matches)
+{
+    for (const Value &value : rule.sql())
+        for (const char *sql : std::span(value.items, value.count)) {
+            const auto tokens = tokens_of(sql);
+            for (std::size_t i = 0; i < tokens.size(); i++)
+                if (matches(tokens[i], i + 1 < tokens.size() ? tokens[i + 1] : Token{}))
+                    return true;
+        }
+    return false;
+}
+
+bool mentions(const Rule &rule, const char *name)
+{
+    return name != nullptr && any_token(rule, [&](const Token &token, const Token &) { return token.is_name(name); });
+}
+
+bool mentions_object(const Rule &rule, const char *schema, const char *name)
+{
+    return mentions(rule, name) &&
+           (schema == nullptr || rule.search_path.count == 0 || names_schema(rule, schema) || mentions(rule, schema));
+}
+
+// By its name, a star or a whole row. count(*) and coalesce($1, $2) use no column.
+bool may_use_column(const Rule &rule, const char *column)
+{
+    bool in_coalesce = false;
+    return any_token(rule, [&](const Token &token, const Token &next) {
+        if (next.text == "(")
+            in_coalesce = token.is_name("coalesce");
+        return token.is_name(column) || (token.text == "*" && next.text != ")") ||
+               (token.is_row() && next.text != "." && !in_coalesce);
+    });
+}
+
+bool has_enrichment(const Rule &rule, const char *name)
+{
+    return name != nullptr && std::any_of(rule.enrich.names, rule.enrich.names + rule.enrich.count,
+                                          [&](const char *known) { return strcmp(known, name) == 0; });
+}
+
+bool has_column_of(Oid table, Oid composite)
+{
+    List *row_types = NIL;
+    for (AttrNumber number = 1; SearchSysCacheExists2(ATTNUM, ObjectIdGetDatum(table), Int16GetDatum(number)); number++)
+        if (const Oid type = get_atttype(table, number); OidIsValid(type))
+            (void)settings_of_type(type, &row_types);
+    return list_member_oid(row_types, composite);
+}
+
+// A value may also be part of an array literal. Only its start is compared if it needs escapes.
+bool mentions_value(const Rule &rule, std::string_view value)
+{
+    const std::string_view start = value.substr(0, value.find_first_of("'\"\\"));
+    return any_token(rule, [&](const Token &token, const Token &) {
+        return token.name == nullptr && token.text.find(start) != std::string_view::npos;
+    });
+}
+
+} // namespace
+
+Dependency sql_dependency(const Rule &rule, const SchemaChange &change)
+{
+    const auto own_if = [](bool depends) { return depends ? Dependency::own : Dependency::none; };
+    const auto other_if = [](bool depends) { return depends ? Dependency::other : Dependency::none; };
+    if (!rule.has_sql())
+        return Dependency::none;
+    if (change.kind == SchemaChange::Kind::value_renamed)
+        return own_if(mentions_value(rule, change.name));
+    if (change.kind == SchemaChange::Kind::object_gone)
+        return change.object == rule.table ? own_if(mentions(rule, change.name))
+                                           : other_if(mentions_object(rule, change.schema, change.name));
+    const auto is_named = [&] { return mentions(rule, change.name) || mentions(rule, change.new_name); };
+    if (change.object == rule.table)
+        return own_if(may_use_column(rule, change.name) || is_named() || has_enrichment(rule, change.name) ||
+                      has_enrichment(rule, change.new_name));
+    if (get_rel_relkind(change.object) == RELKIND_COMPOSITE_TYPE)
+        return own_if(has_column_of(rule.table, change.object));
+    return other_if(mentions_object(rule, change.schema, get_rel_name(change.object)) && is_named());
+}
+
+} // namespace outbox::capture

@@ -1,0 +1,18 @@
+// Whether the SQL of a rule can depend on a change. The answer comes from its text: compiling it would wait for locks
+// on every table that it reads. What the SQL reaches only through a function body is not seen. Server regime.
+#pragma once
+
+#include "capture/ddl/schema_change.hpp"
+#include "capture/rule/rule.hpp"
+
+namespace outbox::capture {
+
+enum class Dependency : std::uint8_t {
+    none,
+    own,   // on the rule's table, or on a type
+    other, // on another relation or a function
+};
+
+Dependency sql_dependency(const Rule &rule, const SchemaChange &change);
+
+} // namespace outbox::capture

@@ -1,0 +1,19 @@
+// Makes a rule follow a renamed or dropped column. The functions edit the rule in memory and return true if it changed.
+// Server regime.
+#pragma once
+
+#include "capture/ddl/stored_rule.hpp"
+
+namespace outbox::capture {
+
+// For a column of the rule's own table.
+bool rename_in_keys(Rule *rule, const char *column, const char *new_name);
+
+// The same, with a notice. Raises dependent_objects_still_exist for a column of entity_id or ordering_key.
+bool drop_from_keys(StoredRule *stored, const char *column);
+
+// For a column of any table. The parser decides which occurrences of the name meant that column: those that it cannot
+// resolve any more.
+bool rename_in_sql(StoredRule *stored, const char *column, const char *new_name);
+
+} // namespace outbox::capture

@@ -1,0 +1,36 @@
+// What a DDL command changed, as far as rules can depend on it. Server regime, inside an event trigger.
+#pragma once
+
+#include "pg/postgres.hpp"
+
+extern "C" {
+#include "nodes/pg_list.h"
+}
+
+namespace outbox::capture {
+
+struct SchemaChange {
+    enum class Kind : std::uint8_t {
+        column_added,
+        column_dropped,
+        column_renamed,
+        column_retyped,
+        object_gone,   // a relation or function was dropped, renamed or moved
+        value_renamed, // of an enum
+    };
+
+    Kind kind;
+    Oid object;           // of a column: its table, view or composite type
+    const char *name;     // of the column, object or value, before the change
+    const char *new_name; // of a renamed column
+    const char *schema;   // of the object; null: unknown
+
+    bool is_of_column() const { return kind != Kind::object_gone && kind != Kind::value_renamed; }
+};
+
+// Lists of SchemaChange. The first is for sql_drop, which sees every dropped column, also one that a CASCADE dropped.
+// The second is for ddl_command_end, and includes the inheritors of the altered table and the tables of a type.
+List *dropped_objects();
+List *altered_objects(Node *command);
+
+} // namespace outbox::capture

@@ -1,0 +1,111 @@
+#include "capture/ddl/stored_rule.hpp"
+
+#include "capture/plan/trigger_rule.hpp"
+#include "capture/rule/target.hpp"
+#include "pg/attempt.hpp"
+#include "pg/extension.hpp"
+
+extern "C" {
+#include "access/genam.h"
+#include "access/htup_details.h"
+#include "access/table.h"
+#include "access/xact.h"
+#include "catalog/indexing.h"
+#include "catalog/pg_inherits.h"
+#include "catalog/pg_trigger.h"
+#include "storage/lmgr.h"
+#include "utils/builtins.h"
+#include "utils/fmgroids.h"
+#include "utils/inval.h"
+#include "utils/syscache.h"
+}
+
+namespace outbox::capture {
+
+namespace {
+
+// Calls visit(catalog, tuple, form, argument) for each trigger that passes one argument to outbox.capture().
+template <typename F>
+void for_each_trigger(LOCKMODE mode, F &&visit)
+{
+    ScanKeyData key;
+    ScanKeyInit(&key, Anum_pg_trigger_tgfoid, BTEqualStrategyNumber, F_OIDEQ,
+                ObjectIdGetDatum(pg::function_oid("capture")));
+    Relation catalog = table_open(TriggerRelationId, mode);
+    SysScanDesc scan = systable_beginscan(catalog, InvalidOid, false, nullptr, 1, &key);
+    while (HeapTuple tuple = systable_getnext(scan)) {
+        const auto *form = reinterpret_cast<Form_pg_trigger>(GETSTRUCT(tuple));
+        bool is_null = false;
+        if (form->tgnargs == 1)
+            visit(
+                catalog, tuple, *form,
+                TextDatumGetCString(heap_getattr(tuple, Anum_pg_trigger_tgargs, RelationGetDescr(catalog), &is_null)));
+    }
+    systable_endscan(scan);
+    table_close(catalog, mode);
+}
+
+} // namespace
+
+List *stored_rules()
+{
+    List *rules = NIL;
+    for_each_trigger(AccessShareLock, [&](Relation, HeapTuple, const FormData_pg_trigger &form, char *argument) {
+        if (OidIsValid(form.tgparentid) || !TRIGGER_FOR_ROW(form.tgtype))
+            return;
+        auto *stored = static_cast<StoredRule *>(palloc(sizeof(StoredRule)));
+        stored->trigger = {.tgoid = form.oid,
+                           .tgname = pstrdup(NameStr(form.tgname)),
+                           .tgtype = form.tgtype,
+                           .tgnargs = 1,
+                           .tgargs = new (palloc(sizeof(char *))) char *(argument)};
+        if (pg::attempt([&] { stored->rule = parse_trigger_rule(stored->trigger); }) != nullptr)
+            return; // it never worked
+        stored->rule.table = form.tgrelid;
+        stored->rule.owner = GetSysCacheOid1(RELOID, Anum_pg_class_relowner, ObjectIdGetDatum(form.tgrelid));
+        rules = lappend(rules, stored);
+    });
+    return rules;
+}
+
+void store_rule(const StoredRule &stored)
+{
+    const char *json = JsonbToCString(nullptr, &rule_to_jsonb(stored.rule, true)->root, 0);
+    Datum arguments = PointerGetDatum(cstring_to_text_with_len(json, static_cast<int>(strlen(json)) + 1));
+    // This mode blocks trigger DDL but no writers, which may be waiting for the table that the caller alters.
+    LockRelationOid(stored.rule.table, RowExclusiveLock);
+    List *partitions = find_all_inheritors(stored.rule.table, RowExclusiveLock, nullptr);
+    for_each_trigger(RowExclusiveLock,
+                     [&](Relation catalog, HeapTuple tuple, const FormData_pg_trigger &form, const char *argument) {
+                         const bool related = OidIsValid(form.tgparentid) ? list_member_oid(partitions, form.tgrelid)
+                                                                          : form.tgrelid == stored.rule.table;
+                         if (!related || strcmp(argument, stored.trigger.tgargs[0]) != 0)
+                             return;
+                         int column = Anum_pg_trigger_tgargs;
+                         bool is_null = false;
+                         CatalogTupleUpdate(catalog, &tuple->t_self,
+                                            heap_modify_tuple_by_cols(tuple, RelationGetDescr(catalog), 1, &column,
+                                                                      &arguments, &is_null));
+                         CacheInvalidateRelcacheByRelid(form.tgrelid);
+                     });
+    CommandCounterIncrement();
+}
+
+const ErrorData *try_rule(StoredRule stored)
+{
+    Relation table = try_table_open(stored.rule.table, AccessShareLock);
+    if (table == nullptr)
+        return nullptr;
+    const ErrorData *error = pg::attempt([&] { (void)compile_trigger_rule(&stored.rule, stored.trigger, table); });
+    table_close(table, AccessShareLock);
+    return error;
+}
+
+const char *hint_for(const StoredRule &stored)
+{
+    return strcmp(stored.trigger.tgname, row_trigger_name) == 0
+               ? "Change the rule first with outbox.alter_rule(), or remove it with outbox.untrack()."
+               : "Replace or drop the trigger first.";
+}
+
+} // namespace outbox::capture
