@@ -13,6 +13,7 @@ import capture
 import drain
 import hot_key
 import latency
+import plane
 import unchanged
 from harness import build, processes
 from harness.broker import Broker
@@ -23,7 +24,7 @@ SETTINGS = {"autovacuum": "off", "shared_buffers": "512MB", "max_wal_size": "8GB
             "log_min_messages": "warning", "outbox_relay.amqp_url": ""}
 
 DELIVERY = {"drain": drain, "hot_key": hot_key, "latency": latency}
-PARTS = [*DELIVERY, "capture"]
+PARTS = [*DELIVERY, "capture", "plane"]
 PROGRAMS = ["bare_publisher", "bare_consumer"]
 
 
@@ -79,6 +80,9 @@ def main():
         if "capture" in parts:
             capture.run(pg, options.rounds)
             unchanged.run(pg, options.rounds)
+        if "plane" in parts:
+            pg.set(outbox_relay__amqp_url="")
+            plane.run(pg, options.rounds)
     finally:
         if pg:
             pg.remove()

@@ -147,7 +147,8 @@ def print_table(taken, title):
 
 
 def run(pg, rounds):
-    pg.execute((Path(__file__).parent / "capture.sql").read_text(encoding="utf-8"))
+    for script in ("classic_outbox.sql", "capture.sql"):
+        pg.execute((Path(__file__).parent / script).read_text(encoding="utf-8"))
     pg.set(outbox_relay__amqp_url="")
     print(f"Extra time per row, medians of {rounds} alternating rounds. Behind it: outbox_relay's in floors, the others'"
           " in outbox_relay's\n")

@@ -46,5 +46,23 @@ UPDATE doc SET deleted_at = '2024-05-06 07:08:09+00';
 UPDATE doc SET archived_by = 4;
 SELECT event_type, payload FROM seen WHERE entity_type = 'doc' ORDER BY id;
 
+-- False and 0 mean live. Row 1 is deleted while live, which always makes an event. Row 2 is soft-deleted first.
+CREATE FUNCTION verbs(definition text, live text, gone text) RETURNS text LANGUAGE plpgsql AS $$
+DECLARE
+    start bigint := (SELECT max(id) FROM seen);
+BEGIN
+    EXECUTE format('CREATE TABLE s (id int PRIMARY KEY, deleted_at %s); INSERT INTO s VALUES (1, %L), (2, %2$L)', definition, live);
+    PERFORM outbox.track('s');
+    EXECUTE format('DELETE FROM s WHERE id = 1; UPDATE s SET deleted_at = %L; DELETE FROM s; DROP TABLE s', gone);
+    RETURN (SELECT string_agg(entity_id || ' ' || event_type, ', ' ORDER BY id) FROM seen WHERE id > start);
+END
+$$;
+CREATE DOMAIN flag AS boolean NOT NULL DEFAULT false;
+SELECT *, verbs(definition, live, gone) FROM (VALUES
+    ('bigint NOT NULL DEFAULT 0', '0', '1700000000'), ('boolean NOT NULL', 'f', 't'), ('boolean', 'f', 't'), ('flag', 'f', 't'),
+    ('numeric(10, 2) DEFAULT 0', '0', '1.5'), ('int', '-1', '5'), ('int DEFAULT 1', '1', '2'),
+    ('timestamptz', 'infinity', '2024-01-01'), ('timestamp', 'epoch', '2024-01-01'), ('date', '9999-12-31', '2024-01-01'),
+    ('date NOT NULL', '2000-01-01', '2024-01-01'), ('text', 'N', 'Y'), ('text', NULL, 'ada')) AS c (definition, live, gone);
+
 SET client_min_messages = warning;
 DROP SCHEMA soft CASCADE;

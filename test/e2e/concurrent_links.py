@@ -8,38 +8,26 @@ import random
 import threading
 import time
 import uuid
-from pathlib import Path
+from concurrent.futures import ThreadPoolExecutor
 
 import psycopg
 import pytest
 
+from harness import tracker
+from harness.tracker import LAST_EVENTS, STALE_ISSUES
 from harness.waiting import wait_until
 
-DEMO = Path(__file__).resolve().parents[2] / "demo"
 ISSUES = 3
 PEOPLE = [str(uuid.UUID(int=100 + i)) for i in range(6)]
 LABELS = [str(uuid.UUID(int=200 + i)) for i in range(6)]
 LINKS = {"issue_assignees": ("assignee_id", PEOPLE), "issue_labels": ("label_id", LABELS)}
 
-LAST_EVENTS = """
-    SELECT DISTINCT ON (entity_id) entity_id::uuid AS issue, payload->'data'->>'name' AS name,
-           ARRAY(SELECT json_array_elements_text(payload->'data'->'assignee_ids'))::uuid[] AS assignee_ids,
-           ARRAY(SELECT json_array_elements_text(payload->'data'->'label_ids'))::uuid[] AS label_ids
-      FROM outbox.event WHERE entity_type = 'workitem' ORDER BY entity_id, id DESC
-"""
-STALE_ISSUES = f"""
-    SELECT count(*) FROM workitem JOIN ({LAST_EVENTS}) AS last ON last.issue = workitem.id
-     WHERE (last.name, last.assignee_ids, last.label_ids)
-           IS DISTINCT FROM (workitem.name::text, workitem.assignee_ids, workitem.label_ids)
-"""
-
 
 @pytest.fixture
 def pg(make_server):
-    """Plane, with a few issues."""
-    server = make_server().start()
-    for part in ("tables.sql", "plane.sql"):
-        server.execute((DEMO / part).read_text(encoding="utf-8"))
+    """Plane, with a few issues, and rules that lock a key when its row changes. commit_time_rules.py has the others."""
+    server = tracker.install(make_server().start())
+    tracker.set_serialize(server, "null")
     server.execute("INSERT INTO labels (id, name) SELECT unnest(%s::uuid[]), 'a label'", (LABELS,))
     server.execute("INSERT INTO issues (id, name) SELECT unnest(%s::uuid[]), 'an issue'", (issues(),))
     return server
@@ -50,9 +38,7 @@ def issues():
 
 
 def do_without_the_lock(pg):
-    for table in ("issues", *LINKS):
-        pg.execute("SELECT outbox.track(target, rule || '{\"serialize\": false}') FROM outbox.rules"
-                   " WHERE target = %s::regclass", (table,))
+    tracker.set_serialize(pg, "false")
 
 
 def waits_for(pg, waiting, holder):
@@ -239,26 +225,36 @@ def test_a_bulk_load_and_small_transactions_on_other_issues_do_not_deadlock(pg):
         ISSUES + 3 * (400 * 6 + 2 * 5 * 60 + 20 * 30))
 
 
-def test_of_two_bulk_loads_at_a_time_one_ends_as_a_deadlock_and_the_other_goes_through(pg):
-    load = "INSERT INTO issues (name) SELECT 'issue ' || i FROM generate_series(1, 1000) AS i"
-    ended = []
-
-    def finish(session):
-        try:
-            session.execute(load)
-            session.commit()
-            ended.append("loaded")
-        except psycopg.errors.DeadlockDetected:
-            session.rollback()
-            ended.append("deadlock")
-
-    with pg.connect(autocommit=False) as first, pg.connect(autocommit=False) as second:
+def test_two_loads_of_new_issues_do_not_wait_for_each_other(pg):
+    with pg.connect(autocommit=False) as first, pg.connect(autocommit=False, options="-c lock_timeout=5s") as second:
         for session in (first, second):
-            session.execute("INSERT INTO issues (name) VALUES ('its first issue')")
-        loads = [threading.Thread(target=finish, args=(session,)) for session in (first, second)]
-        for thread in loads:
-            thread.start()
-        for thread in loads:
-            thread.join(60)
-    assert sorted(ended) == ["deadlock", "loaded"]
-    assert pg.value("SELECT count(*) FROM outbox.event WHERE event_type = 'workitem.created'") == ISSUES + 1001
+            session.execute("INSERT INTO issues (name) SELECT 'issue ' || i FROM generate_series(1, 1000) AS i")
+    assert pg.value("SELECT count(*) FROM outbox.event WHERE event_type = 'workitem.created'") == ISSUES + 2000
+
+
+LINK_NEW_ISSUES = """WITH new AS (INSERT INTO issues (name) SELECT 'issue ' || i FROM generate_series(1, %s) AS i RETURNING id)
+                     INSERT INTO issue_assignees (issue_id, assignee_id) SELECT id, gen_random_uuid() FROM new"""
+
+
+def test_two_bulk_loads_of_unrelated_links_both_commit(pg):
+    def finish(session):
+        with session:
+            session.execute(LINK_NEW_ISSUES, (1000,))
+
+    sessions = [pg.connect(autocommit=False) for _ in range(2)]
+    for session in sessions:
+        session.execute(LINK_NEW_ISSUES, (1,))
+    with ThreadPoolExecutor() as pool:
+        list(pool.map(finish, sessions))
+    assert pg.value("SELECT count(*) FROM outbox.event WHERE event_type = 'workitem.updated'") == 2002
+    assert pg.value(STALE_ISSUES) == 0
+
+
+def test_a_bulk_load_waits_for_the_keys_of_another_that_was_rolled_back_to_a_savepoint(pg):
+    with pg.connect(autocommit=False) as first, pg.connect(autocommit=False, options="-c lock_timeout=200ms") as second:
+        assign(first)
+        with first.transaction(force_rollback=True):
+            first.execute(LINK_NEW_ISSUES, (300,))
+        second.execute(LINK_NEW_ISSUES, (300,))
+        with pytest.raises(psycopg.errors.LockNotAvailable):
+            label(second)

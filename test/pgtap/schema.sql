@@ -8,12 +8,12 @@ SELECT tables_are('outbox', ARRAY['event', 'slice', 'capture_failure', 'emitted'
                             || ARRAY(SELECT t || '_' || i FROM unnest(ARRAY['event', 'progress', 'tally']) AS t, generate_series(0, 7) AS i));
 SELECT views_are('outbox', ARRAY['rules', 'stat_relay', 'blocked_keys', 'slices', 'stat_archive', 'outbox']);
 SELECT functions_are('outbox', ARRAY[
-    'alter_relay', 'archive_to',
+    'alter_relay', 'alter_rule', 'archive_to',
     'capture', 'capture_off', 'capture_stats', 'check_preload', 'check_server_options', 'claimed_at', 'claim_count',
     'commit_time', 'create_relay',
     'declare_queue', 'delay_stats', 'discard', 'drain', 'drop_relay',
     'emit', 'events',
-    'find_relay', 'free_disk_space',
+    'find_relay', 'flush', 'free_disk_space',
     'guard_rules',
     'health',
     'kept_by',

@@ -73,7 +73,7 @@ bool follow(StoredRule *stored, const SchemaChange &change)
                drop_from_keys(stored, change.name);
     if (change.kind != Kind::column_renamed)
         return false;
-    if (own)
+    if (own && stored->rule.on_failure.is("record"))
         rename_in_failures(change.object, change.name, change.new_name);
     const bool in_keys = own && rename_in_keys(&stored->rule, change.name, change.new_name);
     return (sql_dependency(stored->rule, change) != Dependency::none &&
