@@ -34,7 +34,7 @@ BY_HAND = """
       (restart the server)
       psql -c "CREATE EXTENSION outbox_relay" -c "SELECT outbox.declare_queue('default', 'events')" \\
            -c "SELECT outbox.track('your_table')"
-  docs/getting-started.md goes through it step by step.
+  docs/tutorial/getting-started.md goes through it step by step.
 """
 
 KEPT = """

@@ -112,7 +112,7 @@ CREATE TABLE house (id int PRIMARY KEY, at address);
 SELECT outbox.track('house', '{"condition": "(at).zip > 0"}') IS NOT NULL AS tracked;
 ALTER TYPE address DROP ATTRIBUTE zip;
 ALTER TYPE address RENAME ATTRIBUTE zip TO code;
-ALTER TYPE address ALTER ATTRIBUTE zip TYPE text;
+ALTER TYPE address ALTER ATTRIBUTE code TYPE text;
 ALTER TYPE address ADD ATTRIBUTE street text;
 ALTER TYPE address DROP ATTRIBUTE city;
 

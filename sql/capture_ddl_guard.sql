@@ -17,7 +17,6 @@ ALTER TABLE t DROP COLUMN a, DROP COLUMN id, ADD COLUMN b int;
 ALTER VIEW t RENAME COLUMN owner_id TO keeper_id;
 SELECT rule -> 'initiator_id' AS initiator_id FROM outbox.rules WHERE target = 't'::regclass;
 ALTER MATERIALIZED VIEW t RENAME COLUMN keeper_id TO owner_id;
--- Nothing of it was done.
 INSERT INTO t VALUES (2, 'y', 8, 0);
 -- What it does not name is free.
 ALTER TABLE t RENAME COLUMN a TO text;
@@ -32,14 +31,6 @@ ALTER TABLE public.t2 SET SCHEMA guard;
 ALTER TABLE t2 DROP COLUMN owner_id, ADD COLUMN owner_id bigint DEFAULT 9;
 INSERT INTO t2 VALUES (3, 'z');
 SELECT event_type, entity_id, initiator_id, payload -> 'data' AS data FROM seen WHERE entity_type = 't' ORDER BY id;
--- The way that the hint names.
-SELECT outbox.track('t2', '{"entity": "t", "initiator_id": null}') IS NOT NULL AS tracked;
-ALTER TABLE t2 RENAME COLUMN owner_id TO keeper_id;
-SELECT outbox.track('t2', '{"entity": "t", "initiator_id": "keeper_id"}') IS NOT NULL AS tracked;
-INSERT INTO t2 (id, keeper_id) VALUES (4, 10);
-SELECT entity_id, initiator_id FROM seen WHERE entity_type = 't' ORDER BY id DESC LIMIT 1;
-SELECT outbox.untrack('t2');
-ALTER TABLE t2 DROP COLUMN keeper_id;
 
 -- A table that its own rule reads cannot get another name, or go where the rule does not look.
 CREATE TABLE member (team int, person int, PRIMARY KEY (team, person));
@@ -126,8 +117,6 @@ CREATE TABLE hand (id int PRIMARY KEY, a int, b int);
 CREATE TRIGGER capture AFTER INSERT ON hand FOR EACH ROW EXECUTE FUNCTION outbox.capture('{"exclude": ["a"], "workspace_id": "b"}');
 ALTER TABLE hand RENAME id TO number;
 ALTER TABLE hand DROP COLUMN number;
-ALTER TABLE hand RENAME a TO c;
-ALTER TABLE hand RENAME b TO c;
 CREATE OR REPLACE TRIGGER capture AFTER INSERT ON hand FOR EACH ROW EXECUTE FUNCTION outbox.capture('{"entity_id": "number", "exclude": ["number", "a"]}');
 ALTER TABLE hand DROP COLUMN b;
 DROP TRIGGER capture ON hand;
@@ -142,34 +131,32 @@ CREATE TRIGGER no_column AFTER INSERT ON broken FOR EACH ROW EXECUTE FUNCTION ou
 ALTER TABLE broken RENAME a TO x;
 ALTER TABLE broken DROP COLUMN c;
 ALTER TABLE broken ADD COLUMN y int;
-ALTER TABLE broken RENAME x TO a;
 -- Disabled, it may be enabled again.
 ALTER TABLE broken DISABLE TRIGGER no_column;
 ALTER TABLE broken RENAME x TO a;
-DROP TRIGGER no_column ON broken;
-ALTER TABLE broken RENAME x TO a;
+SELECT encode(tgargs, 'escape') AS rule FROM pg_trigger WHERE tgname = 'no_column';
 
 -- Tables that inherit, partitions, tables of a type: the command names another one.
 CREATE TABLE parent (id int, a int, b int);
 CREATE TABLE child (PRIMARY KEY (id)) INHERITS (parent);
 CREATE TABLE grandchild (PRIMARY KEY (id)) INHERITS (child);
 SELECT outbox.track('grandchild', '{"columns": ["a"]}') IS NOT NULL AS tracked;
-ALTER TABLE parent RENAME a TO c;
-ALTER TABLE parent DROP COLUMN a;
+ALTER TABLE parent RENAME id TO key;
+ALTER TABLE parent DROP COLUMN key;
 ALTER TABLE parent RENAME b TO c;
 ALTER TABLE parent DROP COLUMN c;
 CREATE TABLE parted (id int, a int, b int, PRIMARY KEY (id)) PARTITION BY RANGE (id);
 CREATE TABLE part PARTITION OF parted FOR VALUES FROM (0) TO (10);
 SELECT outbox.track('parted', '{"columns": ["a"]}') IS NOT NULL AS tracked;
-ALTER TABLE parted RENAME a TO c;
-ALTER TABLE parted DROP COLUMN a;
+ALTER TABLE parted RENAME id TO key;
+ALTER TABLE parted DROP COLUMN key;
 ALTER TABLE parted RENAME b TO c;
 ALTER TABLE parted DROP COLUMN c;
 CREATE TYPE shape AS (id int, a int, b int);
 CREATE TABLE typed OF shape (PRIMARY KEY (id));
 SELECT outbox.track('typed', '{"columns": ["a"]}') IS NOT NULL AS tracked;
-ALTER TYPE shape RENAME ATTRIBUTE a TO c CASCADE;
-ALTER TYPE shape DROP ATTRIBUTE a CASCADE;
+ALTER TYPE shape RENAME ATTRIBUTE id TO key CASCADE;
+ALTER TYPE shape DROP ATTRIBUTE key CASCADE;
 ALTER TYPE shape RENAME ATTRIBUTE b TO c CASCADE;
 ALTER TYPE shape ALTER ATTRIBUTE a TYPE bigint CASCADE;
 ALTER TYPE shape DROP ATTRIBUTE c CASCADE;
@@ -209,8 +196,8 @@ CREATE ROLE regress_outbox_owner;
 GRANT USAGE, CREATE ON SCHEMA guard TO regress_outbox_owner;
 ALTER TABLE whole OWNER TO regress_outbox_owner;
 SET ROLE regress_outbox_owner;
-ALTER TABLE whole RENAME a TO b;
-ALTER TABLE whole DROP COLUMN a;
+ALTER TABLE whole RENAME id TO key;
+ALTER TABLE whole DROP COLUMN key;
 ALTER TABLE whole ADD COLUMN c int, ALTER COLUMN a TYPE bigint;
 ALTER TABLE whole RENAME c TO d;
 ALTER TABLE whole DROP COLUMN d;

@@ -84,7 +84,7 @@ INSERT INTO work VALUES (1, 0, 'a');
 \echo :LAST_ERROR_SQLSTATE
 SELECT outbox.track('work', '{"variant": "repeat($1.name, 248)"}') IS NOT NULL AS tracked;
 INSERT INTO work VALUES (1, 0, 'a');
--- Columns of other tables are not guarded.
+-- The rule follows a renamed column of another table.
 SELECT outbox.track('work', '{"enrich": {"kind": "SELECT name FROM kind WHERE id = $1.kind_id"}}') IS NOT NULL AS tracked;
 INSERT INTO work VALUES (1, 1, 'a');
 ALTER TABLE kind RENAME name TO title;

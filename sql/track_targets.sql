@@ -54,10 +54,6 @@ SELECT outbox.track('owned');
 RESET ROLE;
 GRANT EXECUTE ON FUNCTION outbox.track(regclass, jsonb), outbox.untrack(regclass, boolean) TO regress_outbox_owner;
 SET ROLE regress_outbox_owner;
-SELECT outbox.track('owned');
-RESET ROLE;
-GRANT EXECUTE ON FUNCTION outbox.capture() TO regress_outbox_owner;
-SET ROLE regress_outbox_owner;
 SELECT outbox.track('owned') ->> 'entity' AS entity;
 -- Another's table.
 SELECT outbox.track('t');

@@ -24,7 +24,7 @@ const TriggerData *trigger_data(FunctionCallInfo fcinfo, const char *function)
         ereport(ERROR, errcode(ERRCODE_E_R_I_E_TRIGGER_PROTOCOL_VIOLATED),
                 errmsg("function outbox.%s() can only be a BEFORE ROW trigger", function),
                 errdetail("CREATE EXTENSION makes the triggers that call it."),
-                errhint("Do not call it, and make no trigger with it."));
+                errhint("Do not call it or use it in your own triggers."));
     return data;
 }
 
@@ -34,16 +34,16 @@ Datum outbox_refuse_foreign_row(PG_FUNCTION_ARGS)
 {
     const auto *data = reinterpret_cast<const TriggerData *>(fcinfo->context);
     if (CALLED_AS_TRIGGER(fcinfo) && TRIGGER_FIRED_BY_TRUNCATE(data->tg_event))
-        ereport(ERROR, errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-                errmsg("table \"%s\" cannot be truncated", RelationGetRelationName(data->tg_relation)),
-                errdetail("It may hold events that no relay has sent yet."),
-                errhint("DROP EXTENSION outbox_relay gives the whole log up."));
+        ereport(
+            ERROR, errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+            errmsg("table \"%s\" cannot be truncated", RelationGetRelationName(data->tg_relation)),
+            errdetail("It may hold events that no relay has sent yet."),
+            errhint(
+                "Exclude schema outbox from tools that empty every table. To discard the log, drop the extension."));
     data = trigger_data(fcinfo, "refuse_foreign_row");
     ereport(ERROR, errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-            errmsg("table \"%s\" takes no rows but those of outbox_relay itself",
-                   RelationGetRelationName(data->tg_relation)),
-            errdetail("Relays know what they have read by the transaction that wrote it; a row written, changed or "
-                      "deleted by hand would break that."),
+            errmsg("table \"%s\" can only be changed by outbox_relay", RelationGetRelationName(data->tg_relation)),
+            errdetail("Relays track their position by transaction ID, which manual changes would invalidate."),
             errhint("Use outbox.emit() to write an event."));
     PG_RETURN_NULL();
 }

@@ -1,4 +1,4 @@
-// Reads the log window by window (C++ regime). See docs/architecture.md, "The window algorithm".
+// Reads the log window by window (C++ regime). See docs/internals/architecture.md, "The window algorithm".
 //
 // Must be called inside a transaction with no snapshot pushed; it takes its own and leaves none behind.
 #pragma once

@@ -63,7 +63,7 @@ void require_arguments(FunctionCallInfo fcinfo, std::initializer_list<const char
     for (const char *name : names)
         if (PG_ARGISNULL(number++))
             ereport(ERROR, errcode(ERRCODE_NULL_VALUE_NOT_ALLOWED), errmsg("argument \"%s\" must not be null", name),
-                    errhint("Leave it out for its default, if it has one."));
+                    errhint("Pass a value, or omit an optional argument to use its default."));
 }
 
 void require_new_snapshots(const char *function, const char *why)

@@ -26,7 +26,7 @@ def test_a_write_by_hand_is_refused(log, table):
     if table != "outbox.event_3":  # it is empty
         writes += [f"UPDATE {table} SET event_type = 'other'", f"DELETE FROM {table}"]
     for write in writes:
-        with pytest.raises(psycopg.errors.ObjectNotInPrerequisiteState, match="takes no rows but those of outbox_relay"):
+        with pytest.raises(psycopg.errors.ObjectNotInPrerequisiteState, match="can only be changed by outbox_relay"):
             log.execute(write)
     assert log.execute("SELECT event_type FROM outbox.event") == [("t",)]
 

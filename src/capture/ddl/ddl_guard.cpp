@@ -169,7 +169,7 @@ Datum outbox_guard_rules(PG_FUNCTION_ARGS)
         ereport(ERROR, errcode(ERRCODE_E_R_I_E_EVENT_TRIGGER_PROTOCOL_VIOLATED),
                 errmsg("outbox.guard_rules() can only be called as an event trigger"),
                 errdetail("CREATE EXTENSION makes the event triggers that call it."),
-                errhint("Do not call it, and make no event trigger with it."));
+                errhint("Do not call it or use it in your own event triggers."));
     const auto *call = reinterpret_cast<EventTriggerData *>(fcinfo->context);
     if (strcmp(call->event, "sql_drop") == 0) {
         guard_dropped_schemas();

@@ -18,7 +18,7 @@ const char *required_salt()
     const char *salt = pg::settings::mask_salt();
     if (*salt == '\0')
         ereport(ERROR, errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-                errmsg("a column is to be masked by sha256, but outbox_relay.mask_salt is not set"),
+                errmsg("sha256 masking requires outbox_relay.mask_salt"),
                 errhint("Set outbox_relay.mask_salt to a secret in postgresql.conf and reload the server, or mask by "
                         "\"redact\" or \"null\"."));
     return salt;

@@ -245,7 +245,7 @@ bool run(Query *query, Call *call, const Queries &queries, Row *row)
 {
     const auto [count, first, result] = execute(query, call);
     if (count > 1)
-        ereport(ERROR, errcode(ERRCODE_CARDINALITY_VIOLATION), errmsg("query gives more than one row"),
+        ereport(ERROR, errcode(ERRCODE_CARDINALITY_VIOLATION), errmsg("query returned more than one row"),
                 errhint("An event is about one row: aggregate, or add a WHERE clause that finds one."));
     if (count == 0)
         return false;
@@ -280,7 +280,7 @@ void check_object(const StringInfoData &json)
     const std::string_view text(json.data + VARHDRSZ, json.len - VARHDRSZ);
     const std::size_t first = text.find_first_not_of(" \t\n\r");
     if (first == std::string_view::npos || text[first] != '{')
-        ereport(ERROR, errcode(ERRCODE_DATATYPE_MISMATCH), errmsg("query must give a JSON object"),
+        ereport(ERROR, errcode(ERRCODE_DATATYPE_MISMATCH), errmsg("query must return a JSON object"),
                 errdetail("It gives %.*s.", pg_mbcliplen(text.data(), static_cast<int>(text.size()), 40), text.data()),
                 errhint("Select the members as columns, or build an object with json_build_object()."));
 }

@@ -15,7 +15,7 @@ namespace {
 
 [[noreturn]] void refuse(const char *detail, const char *hint)
 {
-    ereport(ERROR, errcode(ERRCODE_INVALID_PARAMETER_VALUE), errmsg("SQL in a rule must be one query that only reads"),
+    ereport(ERROR, errcode(ERRCODE_INVALID_PARAMETER_VALUE), errmsg("SQL in a rule must be a single read-only query"),
             errdetail("%s", detail), errhint("%s", hint));
     pg_unreachable();
 }
@@ -55,7 +55,7 @@ const CachedPlanSource &only_statement(SPIPlanPtr plan)
     const auto *source = list_length(sources) == 1 ? static_cast<CachedPlanSource *>(linitial(sources)) : nullptr;
     if (source == nullptr || source->commandTag != CMDTAG_SELECT || source->resultDesc == nullptr ||
         source->resultDesc->natts == 0)
-        refuse("It is no query, or several.", "Give one SELECT, or for \"variant\" and \"enrich\" one expression.");
+        refuse("It is not a single SELECT.", "Give one SELECT, or for \"variant\" and \"enrich\" one expression.");
     return *source;
 }
 
@@ -80,14 +80,13 @@ bool is_expression(const Query &query)
 void check_one_value(const CachedPlanSource &statement)
 {
     if (!is_expression(*linitial_node(Query, statement.query_list)))
-        refuse("It is more than an expression.",
-               "Close the brackets that it opens, and put a query into brackets of its own.");
+        refuse("It is more than an expression.", "Balance the parentheses, and enclose each subquery in parentheses.");
     if (linitial_node(Query, statement.query_list)->hasTargetSRFs)
-        ereport(ERROR, errcode(ERRCODE_INVALID_PARAMETER_VALUE), errmsg("SQL in a rule must give one value here"),
+        ereport(ERROR, errcode(ERRCODE_INVALID_PARAMETER_VALUE), errmsg("SQL of this rule key must return one value"),
                 errdetail("It calls a function that returns a set."),
                 errhint("Aggregate the set, such as by ARRAY(SELECT ...)."));
     if (const int count = count_values(statement); count != 1)
-        ereport(ERROR, errcode(ERRCODE_INVALID_PARAMETER_VALUE), errmsg("SQL in a rule must give one value here"),
+        ereport(ERROR, errcode(ERRCODE_INVALID_PARAMETER_VALUE), errmsg("SQL of this rule key must return one value"),
                 errdetail("It gives %d.", count),
                 errhint("\"variant\" and each of \"enrich\" are one expression, or one query of one column."));
 }

@@ -141,7 +141,7 @@ void refuse_replica_role()
     if (SessionReplicationRole == SESSION_REPLICATION_ROLE_REPLICA)
         ereport(ERROR, errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
                 errmsg("cannot reconcile while session_replication_role is replica"),
-                errdetail("outbox.capture_failure takes no changes of replication."),
+                errdetail("outbox.capture_failure cannot be changed in this mode."),
                 errhint("RESET session_replication_role first."));
 }
 

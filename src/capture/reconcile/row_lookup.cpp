@@ -93,7 +93,7 @@ TupleTableSlot *find_and_lock(const RowLookup &lookup, Jsonb *image)
         if (text == nullptr)
             ereport(
                 ERROR, errcode(ERRCODE_DATA_EXCEPTION),
-                errmsg("it is not known which row of table \"%s\" is meant", RelationGetRelationName(lookup.table)),
+                errmsg("could not identify the row of table \"%s\"", RelationGetRelationName(lookup.table)),
                 errdetail("The value of its column \"%s\" is null, or could not be read.", NameStr(column->attname)),
                 errhint("Emit an event with outbox.emit() and delete the row of outbox.capture_failure."));
         values[i] = value_of_text(column, text);

@@ -42,10 +42,10 @@ const char *time_expression(Relation table, const char *column, const char *hint
     if (place < 0)
         ereport(ERROR, errcode(ERRCODE_UNDEFINED_COLUMN),
                 errmsg("table \"%s\" has no column \"%s\"", RelationGetRelationName(table), column),
-                errdetail("It would say when a row was changed, or created."), errhint("%s", hint));
+                errdetail("The column is needed to find changed or new rows."), errhint("%s", hint));
     if (!is_time(table, place))
         ereport(ERROR, errcode(ERRCODE_DATATYPE_MISMATCH),
-                errmsg("column \"%s\" of table \"%s\" is no timestamp", column, RelationGetRelationName(table)),
+                errmsg("column \"%s\" of table \"%s\" is not a timestamp", column, RelationGetRelationName(table)),
                 errdetail("Its type is %s.", format_type_be(TupleDescAttr(RelationGetDescr(table), place)->atttypid)),
                 errhint("Name a column of type timestamp with time zone, or of timestamp, which is read as UTC."));
     return psprintf("t.%s::timestamptz", quote_identifier(column));

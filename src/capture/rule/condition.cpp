@@ -95,8 +95,7 @@ void check_references(Node *expression, Relation table)
                    "Use columns that are stored in the table.");
     }
     if (contain_mutable_functions(expression))
-        refuse("It calls a function that is not immutable.",
-               "The answer for a row must never change: compare columns with constants.");
+        refuse("It calls a function that is not immutable.", "Use only immutable functions and operators.");
 }
 
 // The table goes by the name of the one that the rule was written for, also if it is a partition of that.

@@ -275,7 +275,7 @@ void refuse_contradictions(const Rule &rule)
     if (rule.columns.count > 0 && rule.exclude.count > 0)
         ereport(ERROR, errcode(ERRCODE_INVALID_PARAMETER_VALUE),
                 errmsg("a rule takes \"columns\" or \"exclude\", not both"),
-                errhint("Give the columns to capture, or those to leave out."));
+                errhint("List either the columns to capture or the columns to omit."));
 
     for (int i = 0; i < rule.ignore.count; i++)
         if (rule.watch.has(rule.ignore.items[i]))
@@ -287,14 +287,14 @@ void refuse_contradictions(const Rule &rule)
         return rule.verb(operation).given && rule.verb(operation).count == 0;
     };
     if (not_captured(Operation::insert) && not_captured(Operation::update) && not_captured(Operation::remove))
-        ereport(ERROR, errcode(ERRCODE_INVALID_PARAMETER_VALUE), errmsg("the rule captures no change of any row"),
+        ereport(ERROR, errcode(ERRCODE_INVALID_PARAMETER_VALUE), errmsg("rule must capture insert, update or delete"),
                 errdetail("Its verbs for insert, update and delete are all null."),
-                errhint("Leave a verb out to have its default; end the capture of a table with outbox.untrack()."));
+                errhint("Omit a verb to use its default, or stop capturing with outbox.untrack()."));
 
     if (rule.data_query.count > 0 && (rule.enrich.count > 0 || rule.mask.count > 0))
         ereport(ERROR, errcode(ERRCODE_INVALID_PARAMETER_VALUE),
                 errmsg("a rule takes \"data_query\" or \"%s\", not both", rule.enrich.count > 0 ? "enrich" : "mask"),
-                errhint("Let the query itself compute what data holds."));
+                errhint("Add or mask the fields in the query."));
 }
 
 // What does not depend on the table.

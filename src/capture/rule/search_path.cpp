@@ -31,7 +31,7 @@ void check_search_path(const Rule &rule)
     if (!split(rule, &schemas))
         ereport(ERROR, errcode(ERRCODE_INVALID_PARAMETER_VALUE),
                 errmsg("value of rule key \"search_path\" is not valid"),
-                errdetail("\"%s\" is no list of schemas.", rule.search_path.text()),
+                errdetail("\"%s\" is not a list of schemas.", rule.search_path.text()),
                 errhint("Separate names by commas, and put those with upper case or special characters in double "
                         "quotes; \"\" is the empty path."));
     // Whoever changes a row may have temporary objects; the rule's SQL runs as the table's owner.

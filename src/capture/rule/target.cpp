@@ -45,7 +45,7 @@ void check_kind(Relation relation)
     case RELKIND_MATVIEW:
         refuse_kind(relation, "Track the tables that it reads.");
     case RELKIND_FOREIGN_TABLE:
-        refuse_kind(relation, "Track the table where it is stored: other sessions change it there unseen.");
+        refuse_kind(relation, "Track the table on the remote server.");
     default:
         refuse_kind(relation, "Track a table.");
     }
@@ -126,7 +126,7 @@ void refuse_other_capture_triggers(Relation table)
         if (our_name == (trigger.tgfoid == capture))
             continue;
         ereport(ERROR, errcode(ERRCODE_DUPLICATE_OBJECT),
-                errmsg("table \"%s\" has a trigger \"%s\" that is in the way", RelationGetRelationName(table),
+                errmsg("table \"%s\" has a trigger \"%s\" that conflicts with capture", RelationGetRelationName(table),
                        trigger.tgname),
                 our_name ? errdetail("outbox.track() needs the name for its own trigger.")
                          : errdetail("It runs outbox.capture() too: each change would be captured twice."),
@@ -141,7 +141,7 @@ void refuse_captured_partitions(Relation table)
         Relation partition = relation_open(lfirst_oid(cell), NoLock);
         if (const char *trigger = find_own_capture(partition))
             ereport(ERROR, errcode(ERRCODE_DUPLICATE_OBJECT),
-                    errmsg("partition \"%s\" of table \"%s\" is tracked by itself", RelationGetRelationName(partition),
+                    errmsg("partition \"%s\" of table \"%s\" has its own rule", RelationGetRelationName(partition),
                            RelationGetRelationName(table)),
                     errdetail("Its trigger \"%s\" would capture a change that the table's rule captures too.", trigger),
                     errhint("Untrack the partition first."));
@@ -160,7 +160,7 @@ void warn_of_earlier_triggers(Relation table)
             ereport(WARNING,
                     errmsg("trigger \"%s\" of table \"%s\" fires before the capture", trigger.tgname,
                            RelationGetRelationName(table)),
-                    errdetail("What it changes is captured before the change that fired it."),
+                    errdetail("The trigger's changes are captured before the change that fired it."),
                     errhint("Give it a name that sorts after \"%s\".", row_trigger_name));
     }
 }

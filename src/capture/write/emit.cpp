@@ -57,8 +57,7 @@ void check_event_type(const text *type)
     const std::size_t size = VARSIZE_ANY_EXHDR(type);
     if (size == 0 || size > event_type_limit)
         ereport(ERROR, errcode(ERRCODE_INVALID_PARAMETER_VALUE), errmsg("event_type must have 1 to 255 bytes"),
-                errdetail("It has %zu.", size),
-                errhint("It is the default routing key; RabbitMQ takes no longer one."));
+                errdetail("It has %zu.", size), errhint("Use a shorter event type: it is the default routing key."));
 }
 
 // The key that orders events is the pair of entity_type and one of these.

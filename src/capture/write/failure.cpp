@@ -153,11 +153,10 @@ void warn_once(Oid table, const ErrorData &error)
 {
     if (!is_first_failure(table))
         return;
-    ereport(
-        WARNING, errcode(error.sqlerrcode),
-        errmsg("changes of table \"%s\" went on without their events", get_rel_name(table)),
-        errdetail("The first error: %s", error.message != nullptr ? error.message : "none given"),
-        errhint("outbox.capture_failure holds them; when the cause is mended, outbox.reconcile() emits the events."));
+    ereport(WARNING, errcode(error.sqlerrcode),
+            errmsg("changes of table \"%s\" were not captured", get_rel_name(table)),
+            errdetail("The first error: %s", error.message != nullptr ? error.message : "none given"),
+            errhint("See outbox.capture_failure, fix the cause, and call outbox.reconcile()."));
 }
 
 } // namespace outbox::capture

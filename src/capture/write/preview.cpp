@@ -53,7 +53,7 @@ void check_rows(const OperationName &operation, bool old_row, bool new_row)
     if (operation.old_row == old_row && operation.new_row == new_row)
         return;
     ereport(ERROR, errcode(ERRCODE_INVALID_PARAMETER_VALUE),
-            errmsg("operation \"%s\" does not fit the rows given", operation.name),
+            errmsg("operation \"%s\" does not match the given rows", operation.name),
             errhint("insert has a new row, delete an old one, update both, truncate none; the others are null."));
 }
 
