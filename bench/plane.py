@@ -12,7 +12,7 @@ HERE = Path(__file__).parent
 ROWS, SINGLE_ROWS, TURNS = 5000, 250, 4
 
 # Each side has a database, and all get the same rows. A statement changes the rows that {numbers} returns as i.
-SIDES = {"untracked": [], "plpgsql": ["classic_outbox.sql", "plane.sql"], "relay": []}
+SIDES: dict[str, list[str]] = {"untracked": [], "plpgsql": ["classic_outbox.sql", "plane.sql"], "relay": []}
 OPERATIONS = {
     "issue insert": """
         INSERT INTO issues (id, workspace_id, project_id, type_id, name, description_html, sequence_id, created_by_id,
@@ -50,7 +50,8 @@ def create(pg: Postgres, side: str) -> None:
         for statement in OPERATIONS.values():
             session.execute(in_bulk(statement, range(ROWS)))
         session.execute("SET session_replication_role = replica")       # labels, without events
-        session.execute(f"INSERT INTO issue_labels (issue_id, label_id) SELECT key(i), key(0) FROM generate_series(0, {ROWS * 8}) i")
+        session.execute("INSERT INTO issue_labels (issue_id, label_id)"
+                        f" SELECT key(i), key(0) FROM generate_series(0, {ROWS * 8}) i")
         session.execute("VACUUM ANALYZE")
 
 

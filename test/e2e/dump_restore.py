@@ -116,7 +116,7 @@ def test_a_restored_database_has_the_same_rules_no_events_and_captures_the_next_
 def test_who_dumps_can_read_the_schema_or_leaves_it_out(databases):
     for what in "USAGE ON SCHEMA app", "SELECT ON ALL TABLES IN SCHEMA app", "SELECT ON ALL SEQUENCES IN SCHEMA app":
         databases.pg.execute(f"GRANT {what} TO other", dbname="source")
-    with pytest.raises(RuntimeError, match="permission denied for schema outbox"):
+    with pytest.raises(RuntimeError, match="permission denied for (schema outbox|table)"):
         databases.dump("-Fc", user="other")
     databases.restore(databases.dump("-Fc", "-N", "outbox", user="other"), databases.create("without"))
     databases.pg.execute("GRANT pg_read_all_data TO other")

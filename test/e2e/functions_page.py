@@ -14,7 +14,7 @@ CATALOG = """
            format(CASE prokind WHEN 'p' THEN 'PROCEDURE outbox.%s(%s)' ELSE 'outbox.%s(%s) RETURNS %s' END,
                   proname, pg_get_function_arguments(oid), pg_get_function_result(oid)),
            ARRAY(SELECT name FROM unnest(proargnames, proargmodes) AS a (name, mode) WHERE mode IN ('o', 't')),
-           has_function_privilege('pg_monitor', oid, 'EXECUTE')
+           has_function_privilege('pg_monitor', oid, 'EXECUTE') AND NOT has_function_privilege('public', oid, 'EXECUTE')
       FROM pg_proc WHERE pronamespace = 'outbox'::regnamespace
     UNION ALL
     SELECT relname::text, 'VIEW outbox.' || relname,

@@ -1,5 +1,8 @@
 """Tools that rewrite, reindex, empty or dump every table of a database, and tools that add partitions."""
 
+import os
+import signal
+
 import psycopg
 import pytest
 
@@ -58,17 +61,19 @@ def test_maintenance_of_the_whole_database_under_load_loses_no_event(stage, note
     assert set(before).isdisjoint(pg.execute(files)), "both tables were processed"
 
 
-@pytest.mark.server(outbox_relay__poll_interval_min=50, outbox_relay__poll_interval_max=50)
+@pytest.mark.server(outbox_relay__poll_interval_min="1min", outbox_relay__poll_interval_max="1min")
 def test_a_lane_that_waits_for_a_rewrite_of_the_log_misses_no_event(stage):
     stage.write(1)
     stage.wait_settled()
+    lane = stage.lane_pid()
     with stage.pg.connect(autocommit=False) as rewriting:
-        rewriting.execute("LOCK outbox.event_7")
-        stage.write(10)
-        written = stage.pg.value("SELECT now()")
-        rewriting.execute("ALTER TABLE outbox.event_0 SET UNLOGGED; ALTER TABLE outbox.event_0 SET LOGGED")
-        wait_until(lambda: stage.pg.execute("SELECT 1 FROM pg_stat_activity WHERE backend_type = 'outbox_relay lane'"
-                                            " AND wait_event_type = 'Lock' AND query ~ 'reading' AND xact_start > %s", (written,)),
+        os.kill(lane, signal.SIGSTOP)
+        try:
+            stage.write(10)
+            rewriting.execute("ALTER TABLE outbox.event_0 SET UNLOGGED; ALTER TABLE outbox.event_0 SET LOGGED")
+        finally:
+            os.kill(lane, signal.SIGCONT)
+        wait_until(lambda: stage.pg.execute("SELECT 1 FROM pg_locks WHERE pid = %s AND NOT granted", (lane,)),
                    what="the lane waits to read")
     report = stage.report(timeout=30)
     assert report.exact() and report.committed == 11, report
@@ -117,7 +122,8 @@ def test_capture_and_delivery_recover_after_every_row_was_deleted(stage):
     stage.write(10)
     report = stage.report()
     assert report.nothing_wrong() and report.committed == 10, report
-    wait_until(lambda: stage.pg.execute("SELECT count(*), sum(writing::int) FROM outbox.slice") == [(8, 1)], what="the ring is whole")
+    wait_until(lambda: stage.pg.execute("SELECT count(*), sum(writing::int) FROM outbox.slice") == [(8, 1)],
+               what="the ring is whole")
     stage.wait_settled()
 
 
@@ -154,7 +160,8 @@ def test_the_owner_creates_and_attaches_partitions_but_no_capture_trigger(pg):
 def test_pg_partman_adds_captured_partitions_as_the_owner(pg):
     pg.execute("CREATE SCHEMA partman AUTHORIZATION app; CREATE EXTENSION pg_partman SCHEMA partman;"
                " GRANT ALL ON ALL TABLES IN SCHEMA partman TO app")
-    kind = pg.value("SELECT CASE WHEN extversion < '5' THEN 'native' ELSE 'range' END FROM pg_extension WHERE extname = 'pg_partman'")
+    kind = pg.value("SELECT CASE WHEN extversion < '5' THEN 'native' ELSE 'range' END"
+                    " FROM pg_extension WHERE extname = 'pg_partman'")
     with pg.connect(user="app") as app:
         app.execute("SELECT partman.create_parent('public.reading', 'id', p_type => %s, p_interval => '10')", (kind,))
         app.execute("INSERT INTO reading VALUES (45)")

@@ -90,8 +90,9 @@ def test_a_session_that_lives_long_notices_ddl_and_rules_of_others(pg):
         assert newest("UPDATE u SET n = '6'") == ("t.updated", {"id": 1, "c": "x", "n": "6"})
         pg.execute("SELECT outbox.track('u', '{\"entity\": \"other\", \"columns\": [\"n\"]}')")
         assert newest("UPDATE u SET n = '7'") == ("other.updated", {"n": "7"})
-        with pytest.raises(psycopg.errors.DependentObjectsStillExist):
-            pg.execute("ALTER TABLE u RENAME COLUMN n TO m")
+        pg.execute("ALTER TABLE u RENAME COLUMN n TO m")
+        assert newest("UPDATE u SET m = '0'") == ("other.updated", {"m": "0"})
+        pg.execute("ALTER TABLE u RENAME COLUMN m TO n")
         assert newest("UPDATE u SET n = '8'") == ("other.updated", {"n": "8"})
         pg.execute("ALTER TABLE u DISABLE TRIGGER ALL")
         assert newest("UPDATE u SET n = '9'") == ("other.updated", {"n": "8"})

@@ -49,7 +49,7 @@ class Connection:
         waiting = b""
         try:
             while not self.closed.is_set():
-                if self.frozen or not select.select([source], [], [], 0.1)[0]:
+                if self.frozen or not select.select([source], [], [], 0.1)[0] or self.frozen:      # also if frozen meanwhile
                     time.sleep(0.02 if self.frozen else 0)
                     continue
                 data = source.recv(self._proxy.chunk)

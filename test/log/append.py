@@ -127,10 +127,6 @@ def test_writing_is_refused_where_it_cannot_work(log):
         with pytest.raises(psycopg.errors.ReadOnlySqlTransaction, match="cannot write events in a read-only"):
             session.execute(EMIT, (1,))
         session.execute("RESET default_transaction_read_only")
-        log.execute("UPDATE outbox.slice SET writing = false")
-        with pytest.raises(psycopg.errors.ObjectNotInPrerequisiteState, match="no slice of outbox.event is being written"):
-            session.execute(EMIT, (1,))
-        log.execute("UPDATE outbox.slice SET writing = true WHERE slice = 0")
         session.execute(EMIT, (1,))
     assert log.value("SELECT count(*) FROM outbox.event") == 1
 

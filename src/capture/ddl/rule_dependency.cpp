@@ -32,10 +32,18 @@ bool mentions(const Rule &rule, const char *name)
     return name != nullptr && any_token(rule, [&](const Token &token, const Token &) { return token.is_name(name); });
 }
 
+bool mentions_qualified(const Rule &rule, const char *schema, const char *name)
+{
+    bool after_schema = false;
+    return any_token(rule, [&](const Token &token, const Token &next) {
+        return std::exchange(after_schema, token.is_name(schema)) && token.text == "." && next.is_name(name);
+    });
+}
+
 bool mentions_object(const Rule &rule, const char *schema, const char *name)
 {
-    return mentions(rule, name) &&
-           (schema == nullptr || rule.search_path.count == 0 || names_schema(rule, schema) || mentions(rule, schema));
+    return mentions(rule, name) && (schema == nullptr || rule.search_path.count == 0 || names_schema(rule, schema) ||
+                                    mentions_qualified(rule, schema, name));
 }
 
 // By its name, a star or a whole row. count(*) and coalesce($1, $2) use no column.

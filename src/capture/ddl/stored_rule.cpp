@@ -50,7 +50,7 @@ void for_each_trigger(LOCKMODE mode, F &&visit)
 List *stored_rules()
 {
     List *rules = NIL;
-    for_each_trigger(AccessShareLock, [&](Relation, HeapTuple, const FormData_pg_trigger &form, char *argument) {
+    for_each_trigger(AccessShareLock, [&](Relation, HeapTuple, const FormData_pg_trigger &form, const char *argument) {
         if (OidIsValid(form.tgparentid) || !TRIGGER_FOR_ROW(form.tgtype))
             return;
         auto *stored = static_cast<StoredRule *>(palloc(sizeof(StoredRule)));
@@ -58,7 +58,7 @@ List *stored_rules()
                            .tgname = pstrdup(NameStr(form.tgname)),
                            .tgtype = form.tgtype,
                            .tgnargs = 1,
-                           .tgargs = new (palloc(sizeof(char *))) char *(argument)};
+                           .tgargs = new (palloc(sizeof(char *))) char *(pstrdup(argument))};
         if (pg::attempt([&] { stored->rule = parse_trigger_rule(stored->trigger); }) != nullptr)
             return; // it never worked
         stored->rule.table = form.tgrelid;

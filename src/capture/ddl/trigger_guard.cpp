@@ -49,7 +49,8 @@ void check_author(Oid trigger, Relation table)
 void require_capture_privilege(const CreateTrigStmt &statement)
 {
     const bool granted_to_public = OidIsValid(pg::function_oid("flush")); // both came with version 1.1
-    if (!granted_to_public || LookupFuncName(statement.funcname, 0, nullptr, true) != pg::function_oid("capture"))
+    if (!granted_to_public || superuser() ||
+        LookupFuncName(statement.funcname, 0, nullptr, true) != pg::function_oid("capture"))
         return;
     const log::CallerIdentity caller = log::become_log_owner();
     const List *grants = reported(

@@ -44,7 +44,7 @@ class Writer {
     {
         if (pending.plan != nullptr && pending.plan->at_commit)
             lock_key(key_of(pending.event));
-        if (pending.event.payload == nullptr && !complete(&pending))
+        if (pending.plan != nullptr && pending.event.payload == nullptr && !complete(&pending))
             return false;
         pending.event.id = {};
         const log::EventId id = log::append(pending.event);
