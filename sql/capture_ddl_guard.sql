@@ -32,14 +32,12 @@ ALTER TABLE t2 DROP COLUMN owner_id, ADD COLUMN owner_id bigint DEFAULT 9;
 INSERT INTO t2 VALUES (3, 'z');
 SELECT event_type, entity_id, initiator_id, payload -> 'data' AS data FROM seen WHERE entity_type = 't' ORDER BY id;
 
--- A table that its own rule reads cannot get another name, or go where the rule does not look.
+-- A table that its own rule reads can get another name, but cannot go where the rule does not look.
 CREATE TABLE member (team int, person int, PRIMARY KEY (team, person));
 SELECT outbox.track('member', '{"enrich": {"people": "SELECT count(*) FROM member WHERE team = $1.team"}}') IS NOT NULL AS tracked;
 ALTER TABLE member RENAME TO members;
-ALTER TABLE member SET SCHEMA public;
-INSERT INTO member VALUES (1, 1);
-SELECT outbox.track('member', '{"enrich": {"people": "1"}}') IS NOT NULL AS tracked;
-ALTER TABLE member RENAME TO members;
+ALTER TABLE members SET SCHEMA public;
+INSERT INTO members VALUES (1, 1);
 DROP TABLE members;
 
 -- Every key that names columns.

@@ -16,6 +16,8 @@ CREATE TABLE t (id int PRIMARY KEY, name text, password text, email text, update
 CREATE TABLE part PARTITION OF t DEFAULT;
 SELECT outbox.alter_rule('t', '{}');
 SELECT outbox.track('t', '{"exclude": ["password"], "mask": {"email": "redact"}, "initiator_id": "author"}') ->> 'entity';
+SELECT outbox.alter_rule('part', '{}');
+SELECT outbox.alter_rule('t', '{"initiator_id_setting": "user_id"}');
 SELECT outbox.alter_rule('t', '[]');
 SELECT outbox.alter_rule('t', '{"exclud": []}') IS NULL;
 SELECT outbox.alter_rule('t', '{"ignore": ["name"], "watch": ["name"]}');
@@ -60,6 +62,20 @@ SELECT news();
 
 ALTER TABLE t DROP name, DROP password, DROP updated_at, DROP author;
 INSERT INTO t VALUES (2, 'b');
+SELECT news();
+-- A rule follows a renamed table, unless a replacement takes its name in the same transaction.
+BEGIN;
+ALTER TABLE other RENAME TO interim;
+ALTER TABLE interim RENAME "order" TO id;
+ALTER TABLE interim RENAME TO others;
+COMMIT;
+SELECT rule #>> '{enrich,both}' FROM outbox.rules WHERE target = 't'::regclass;
+ALTER TABLE others RENAME TO other;
+BEGIN;
+ALTER TABLE other RENAME TO other_old;
+CREATE TABLE other AS SELECT 3 AS id, 'replacement' AS name;
+COMMIT;
+INSERT INTO t VALUES (3, 'c');
 SELECT news();
 ALTER TABLE other DROP name;
 DROP TABLE other;

@@ -148,8 +148,7 @@ void assign_mask_salt(const char *, void *extra)
 void tell_of_form(const char *name, const char *value, FormCheck has_form, GucSource source)
 {
     if (source == PGC_S_SESSION && !InitializingParallelWorker && *value != '\0' && !has_form(value))
-        ereport(NOTICE, errmsg("\"%s\" is not a valid W3C %s and is ignored", name,
-                               std::strchr(name, '.') + 1));
+        ereport(NOTICE, errmsg("\"%s\" is not a valid W3C %s and is ignored", name, std::strchr(name, '.') + 1));
 }
 
 bool check_traceparent(char **new_value, void **, GucSource source)

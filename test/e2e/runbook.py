@@ -179,13 +179,13 @@ def test_every_problem_has_a_section():
 def test_changes_that_fail_for_a_broken_rule_go_through_and_are_made_up_for(stage):
     stage.pg.execute("CREATE TABLE price (id int, amount int); CREATE TABLE orders (id int PRIMARY KEY, updated_at timestamptz DEFAULT now())")
     stage.pg.execute("SELECT outbox.track('orders', %s)", ('{"enrich": {"price": "SELECT max(amount) FROM price"}}',))
-    stage.pg.execute("ALTER TABLE price RENAME TO cost")
+    stage.pg.execute("DROP TABLE price")
     let_through, make_up = (sql for _, sql in blocks(section("how-to/troubleshooting.md", "## Writes to a tracked table fail")))
     with pytest.raises(psycopg.errors.UndefinedTable):
         stage.pg.execute("INSERT INTO orders VALUES (1)")
     stage.pg.psql("-c", let_through)
     stage.pg.execute("INSERT INTO orders VALUES (1)")
-    stage.pg.execute("ALTER TABLE cost RENAME TO price")
+    stage.pg.execute("CREATE TABLE price (amount int)")
     stage.pg.psql("-c", make_up)
     stage.pg.execute("INSERT INTO orders VALUES (2)")
     assert stage.pg.execute("SELECT event_type, entity_id FROM outbox.event ORDER BY id") == [("orders.updated", "1"), ("orders.created", "2")]

@@ -9,6 +9,7 @@
 //
 // Server regime.
 #include "capture/ddl/ddl_report.hpp"
+#include "capture/ddl/deferred_renames.hpp"
 #include "capture/ddl/rule_dependency.hpp"
 #include "capture/ddl/rule_edit.hpp"
 #include "capture/ddl/schema_guard.hpp"
@@ -71,22 +72,26 @@ bool follow(StoredRule *stored, const SchemaChange &change)
     if (change.kind == Kind::column_dropped)
         return own && get_attnum(change.object, change.name) == InvalidAttrNumber &&
                drop_from_keys(stored, change.name);
+    if (own && change.renames_relation() && sql_dependency(stored->rule, change) != Dependency::none)
+        return rename_in_sql(stored, change);
     if (change.kind != Kind::column_renamed)
         return false;
     if (own && stored->rule.on_failure.is("record"))
         rename_in_failures(change.object, change.name, change.new_name);
     const bool in_keys = own && rename_in_keys(&stored->rule, change.name, change.new_name);
-    return (sql_dependency(stored->rule, change) != Dependency::none &&
-            rename_in_sql(stored, change.name, change.new_name)) ||
-           in_keys;
+    return (sql_dependency(stored->rule, change) != Dependency::none && rename_in_sql(stored, change)) || in_keys;
 }
 
-// Dropping or renaming another relation or a function only warns, because its replacement usually follows. So does any
+// Dropping or moving another relation or a function only warns, because its replacement usually follows. So does any
 // change to another table if the rule records its failures. Returns false after a warning.
 bool check(StoredRule stored, const SchemaChange &change, bool command_alters_columns)
 {
     Rule &rule = stored.rule;
     const Dependency dependency = sql_dependency(rule, change);
+    if (dependency == Dependency::other && change.renames_relation()) {
+        follow_at_commit(stored);
+        return true;
+    }
     if (dependency == Dependency::none) {
         if (change.kind != Kind::column_dropped || change.object != rule.table)
             return true;
@@ -124,6 +129,8 @@ void guard(List *changes)
         if (edited)
             store_rule(*stored);
     }
+    foreach (change, changes)
+        remember_rename(*static_cast<SchemaChange *>(lfirst(change)));
 }
 
 // In the event trigger on sql_drop: what is owed by the tables that were dropped goes with them, with a warning. A

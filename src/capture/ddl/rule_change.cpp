@@ -50,6 +50,10 @@ Jsonb *merged_rule(Relation table, Jsonb *changes)
             ERROR, errcode(ERRCODE_UNDEFINED_OBJECT),
             errmsg("table \"%s\" is not tracked", RelationGetRelationName(table)),
             errhint("Call outbox.track() first. Change a manually created trigger with CREATE OR REPLACE TRIGGER."));
+    if (trigger->tgisclone)
+        ereport(ERROR, errcode(ERRCODE_WRONG_OBJECT_TYPE),
+                errmsg("partition \"%s\" uses the rule of its parent", RelationGetRelationName(table)),
+                errhint("Call outbox.alter_rule() on the partitioned table."));
     return merge(trigger->tgargs[0], JsonbToCString(nullptr, &changes->root, 0));
 }
 

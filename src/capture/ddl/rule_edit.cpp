@@ -49,18 +49,28 @@ const char *position_in(const char *sql, const ErrorData &error)
     return nullptr;
 }
 
-// The error points to the start of the reference, such as the "t" of t.name.
-bool rename_at_error(Rule *rule, const ErrorData *error, const char *column, const char *new_name)
+bool has_word(const char *message, const char *word)
 {
-    if (error == nullptr || error->sqlerrcode != ERRCODE_UNDEFINED_COLUMN || error->internalquery == nullptr ||
-        strstr(error->message, column) == nullptr)
+    const auto in_word = [](char c) { return isalnum(static_cast<unsigned char>(c)) != 0 || c == '_'; };
+    for (const char *at = strstr(message, word); at != nullptr; at = strstr(at + 1, word))
+        if ((at == message || !in_word(at[-1])) && !in_word(at[strlen(word)]))
+            return true;
+    return false;
+}
+
+// The error points to the start of the reference, such as the "t" of t.name.
+bool rename_at_error(Rule *rule, const ErrorData *error, const SchemaChange &change)
+{
+    const int undefined = change.is_of_column() ? ERRCODE_UNDEFINED_COLUMN : ERRCODE_UNDEFINED_TABLE;
+    if (error == nullptr || error->sqlerrcode != undefined || error->internalquery == nullptr ||
+        !has_word(error->message, change.name))
         return false;
     for (const Value &value : rule->sql())
         for (const char *&sql : std::span(value.items, value.count))
             if (const char *position = position_in(sql, *error))
                 for (const Token &token : tokens_of(sql))
-                    if (token.text.data() >= position && token.is_name(column)) {
-                        sql = replace_token(sql, token, quote_identifier(new_name));
+                    if (token.text.data() >= position && token.is_name(change.name)) {
+                        sql = replace_token(sql, token, quote_identifier(change.new_name));
                         return true;
                     }
     return false;
@@ -98,10 +108,10 @@ bool drop_from_keys(StoredRule *stored, const char *column)
     });
 }
 
-bool rename_in_sql(StoredRule *stored, const char *column, const char *new_name)
+bool rename_in_sql(StoredRule *stored, const SchemaChange &change)
 {
     bool changed = false;
-    while (rename_at_error(&stored->rule, try_rule(*stored), column, new_name))
+    while (rename_at_error(&stored->rule, try_rule(*stored), change))
         changed = true;
     return changed;
 }

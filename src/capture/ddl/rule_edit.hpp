@@ -2,6 +2,7 @@
 // Server regime.
 #pragma once
 
+#include "capture/ddl/schema_change.hpp"
 #include "capture/ddl/stored_rule.hpp"
 
 namespace outbox::capture {
@@ -12,8 +13,8 @@ bool rename_in_keys(Rule *rule, const char *column, const char *new_name);
 // The same, with a notice. Raises dependent_objects_still_exist for a column of entity_id or ordering_key.
 bool drop_from_keys(StoredRule *stored, const char *column);
 
-// For a column of any table. The parser decides which occurrences of the name meant that column: those that it cannot
+// For any relation or column. The parser decides which occurrences of the name meant it: those that it cannot
 // resolve any more.
-bool rename_in_sql(StoredRule *stored, const char *column, const char *new_name);
+bool rename_in_sql(StoredRule *stored, const SchemaChange &change);
 
 } // namespace outbox::capture

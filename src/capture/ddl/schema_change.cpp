@@ -67,8 +67,10 @@ List *renamed_objects(const RenameStmt &rename)
     if (rename.renameType == OBJECT_COLUMN || rename.renameType == OBJECT_ATTRIBUTE)
         return add_altered(NIL, {.kind = Kind::column_renamed, .name = rename.subname, .new_name = rename.newname});
     if (rename.relation != nullptr && rename.subname == nullptr)
-        return add_altered(
-            NIL, {.kind = Kind::object_gone, .name = rename.relation->relname, .schema = rename.relation->schemaname});
+        return add_altered(NIL, {.kind = Kind::object_gone,
+                                 .name = rename.relation->relname,
+                                 .new_name = rename.newname,
+                                 .schema = rename.relation->schemaname});
     return NIL;
 }
 

@@ -22,9 +22,10 @@ struct SchemaChange {
     Kind kind;
     Oid object;           // of a column: its table, view or composite type
     const char *name;     // of the column, object or value, before the change
-    const char *new_name; // of a renamed column
+    const char *new_name; // of a renamed column or relation
     const char *schema;   // of the object; null: unknown
 
+    bool renames_relation() const { return kind == Kind::object_gone && new_name != nullptr; }
     bool is_of_column() const { return kind != Kind::object_gone && kind != Kind::value_renamed; }
 };
 

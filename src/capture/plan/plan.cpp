@@ -106,6 +106,12 @@ const char *compile_setting(const Value &setting, const char *field)
                 errmsg("setting \"%s\" cannot be used in a rule", setting.text()),
                 errdetail("Its value may be read by superusers only; events are read by others."),
                 errhint("Name a setting of your own for \"%s_setting\", such as \"app.%s\".", field, field));
+    // Version 1.0 accepted any name for initiator_type.
+    if (strcmp(field, "initiator_id") == 0 && strchr(setting.text(), '.') == nullptr &&
+        GetConfigOption(setting.text(), true, false) == nullptr)
+        ereport(ERROR, errcode(ERRCODE_INVALID_PARAMETER_VALUE),
+                errmsg("setting \"%s\" does not exist", setting.text()),
+                errhint("A custom setting needs a prefix, such as \"app.%s\".", setting.text()));
     return pstrdup(setting.text());
 }
 

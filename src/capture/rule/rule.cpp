@@ -275,7 +275,7 @@ void refuse_contradictions(const Rule &rule)
     if (rule.columns.count > 0 && rule.exclude.count > 0)
         ereport(ERROR, errcode(ERRCODE_INVALID_PARAMETER_VALUE),
                 errmsg("a rule takes \"columns\" or \"exclude\", not both"),
-                errhint("List either the columns to capture or the columns to omit."));
+                errhint("List either the columns to capture or the columns to omit, and set the other key to null."));
 
     for (int i = 0; i < rule.ignore.count; i++)
         if (rule.watch.has(rule.ignore.items[i]))
