@@ -144,7 +144,7 @@ def test_a_new_number_of_lanes_does_not_wait_for_a_queue_that_is_full(stage):
         set_lanes(stage, 2)
         stage.pg.execute("SELECT outbox.emit('good.type', '{}', 'thing', n::text) FROM generate_series(3001, 3010) AS n")
         wait_until(lambda: stage.broker.depth(stage.queue) == 20, 60, "the other queue gets its events")
-        assert len(lanes(stage)) == 2
+        wait_until(lambda: len(lanes(stage)) == 2, 60, "two lanes follow")
         stage.pg.set(outbox_relay__max_claims=100)      # it does not fit into memory, either
         set_lanes(stage, 3)
         wait_until(lambda: len(lanes(stage)) == 3, 60, "three lanes follow")

@@ -207,7 +207,7 @@ def test_settled_events_go_earlier_when_the_log_is_large_and_none_is_lost(stage,
 
 @pytest.mark.server(outbox_relay__retention="1s", outbox_relay__retention_size="1MB", outbox_relay__max_retained="16MB", connected=False)
 def test_above_max_retained_a_relay_loses_little_at_a_time(stage, note):
-    wait_until(lambda: write_half_a_megabyte(stage) or stage.pg.value("SELECT discarded FROM outbox.relay") > 0, 60, "the oldest are lost",
+    wait_until(lambda: write_half_a_megabyte(stage) or stage.pg.execute("SELECT 1 FROM outbox.relay WHERE discarded > 0"), 60, "the oldest are lost",
                interval=0.1)
     discarded, kept = stage.pg.value("SELECT discarded FROM outbox.relay"), events(stage)
     note(f"{discarded} lost, {kept} kept")
