@@ -321,19 +321,45 @@ void act_as_log_owner()
     });
 }
 
-void detach(int, Datum keeper_slot)
+void detach(int, Datum slot)
 {
-    detach_archiver(DatumGetInt32(keeper_slot));
+    detach_worker(WorkerKind::archiver, DatumGetInt32(slot), End::obsolete); // its retries are scheduled per slice
+}
+
+// Under the registry's lock. 0: not running.
+pid_t archiver_pid()
+{
+    const int slot = find_slot({WorkerKind::archiver, MyDatabaseId});
+    return slot < 0 ? 0 : worker_slot(WorkerKind::archiver, slot).pid;
 }
 
 } // namespace
 
-bool start_archiver(int keeper_slot)
+bool start_archiver()
 {
-    BackgroundWorker worker = describe_worker("outbox_archiver_main", "outbox_relay archiver", "outbox_relay archiver");
-    worker.bgw_main_arg = Int32GetDatum(keeper_slot);
-    worker.bgw_notify_pid = MyProcPid;
-    return pg::call([&] { return RegisterDynamicBackgroundWorker(&worker, nullptr); });
+    int slot = -1;
+    {
+        const RegistryLock lock;
+        slot = claim_slot({WorkerKind::archiver, MyDatabaseId});
+        if (slot >= 0 && !worker_slot(WorkerKind::archiver, slot).may_start())
+            return true;
+    }
+    return slot >= 0 &&
+           start_worker(WorkerKind::archiver, slot,
+                        describe_worker("outbox_archiver_main", "outbox_relay archiver", "outbox_relay archiver"));
+}
+
+bool archiver_runs()
+{
+    const RegistryLock lock;
+    return archiver_pid() != 0;
+}
+
+void end_archiver()
+{
+    const RegistryLock lock;
+    if (const pid_t pid = archiver_pid(); pid != 0)
+        kill(pid, SIGTERM);
 }
 
 } // namespace outbox::relay
@@ -343,9 +369,10 @@ void outbox_archiver_main(Datum argument)
     using namespace outbox;
     pg::entry([&] {
         relay::begin_worker();
-        const Oid database = relay::attach_archiver(DatumGetInt32(argument));
-        if (!OidIsValid(database))
+        const auto key = relay::attach_worker(relay::WorkerKind::archiver, DatumGetInt32(argument));
+        if (!key)
             return;
+        const Oid database = key->database;
         before_shmem_exit(relay::detach, argument);
         relay::connect_to_database(database);
         relay::end_statements_on_stop();

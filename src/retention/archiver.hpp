@@ -2,8 +2,9 @@
 
 namespace outbox::relay {
 
-// Starts the archiver of this database (archiver.cpp), which must not run yet. keeper_slot is that of its keeper, which
-// must be told when it ends. False: no worker slot is free.
-bool start_archiver(int keeper_slot);
+// Starts the archiver of this database (archiver.cpp). False: no worker slot is free.
+bool start_archiver();
+bool archiver_runs();
+void end_archiver(); // asks it to, if it runs
 
 } // namespace outbox::relay

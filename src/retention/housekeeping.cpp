@@ -148,18 +148,18 @@ void Housekeeping::archive()
 {
     std::string setting;
     std::optional<ArchiveTask> due;
-    const bool running = keeper_entry(keeper_slot_).archiver != 0;
+    const bool running = archiver_runs();
     in_transaction("looking for slices to archive", [&] {
         setting = archive_setting();
         if (!running)
             due = next_archive_task();
     });
     if (running && setting != archived_to_)
-        end_archiver(keeper_slot_); // it may be waiting for the one that was set before
+        end_archiver(); // it may be waiting for the one that was set before
     if (!due)
         return;
     archived_to_ = setting;
-    if (start_archiver(keeper_slot_))
+    if (start_archiver())
         return;
     warn_of_missing_slot("the archiver");
     in_transaction("noting a failure", [&] {

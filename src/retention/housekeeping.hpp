@@ -10,8 +10,6 @@ namespace outbox::relay {
 
 class Housekeeping {
   public:
-    explicit Housekeeping(int keeper_slot) : keeper_slot_(keeper_slot) {}
-
     // Does what is due. To be called again and again. Throws pg::Error.
     void keep();
     // Until something may be due again.
@@ -27,7 +25,6 @@ class Housekeeping {
     void forget_emitted();
     static void discard_dead();
 
-    int keeper_slot_;
     std::string archived_to_; // what was set when the archiver was started
     Clock::time_point next_{};
     Clock::time_point warn_after_{};          // of a ring without a free slice

@@ -5,7 +5,6 @@
 //
 // A lane is started once there is something to relay: a database whose log is empty costs one worker, not two. One
 // whose relay is paused ends by itself, and is started again when the relay is resumed.
-#include "pg/compat.hpp"
 #include "pg/extension.hpp"
 #include "pg/guard.hpp"
 #include "pg/query.hpp"
@@ -49,12 +48,12 @@ End how_it_ends = End::failed;
 
 void detach(int, Datum slot)
 {
-    detach_keeper(DatumGetInt32(slot), how_it_ends);
+    detach_worker(WorkerKind::keeper, DatumGetInt32(slot), how_it_ends);
 }
 
 class Keeper {
   public:
-    explicit Keeper(int slot) : slot_(slot), housekeeping_(slot) {}
+    explicit Keeper(int slot) : slot_(slot) {}
     // Returns how it ended.
     End run();
 
@@ -131,10 +130,10 @@ bool Keeper::log_is_used() const
 {
     if (log_is_used_ && !awaits_default_relay())
         return true;
-    keeper_entry(slot_).awaits_events = true;
+    keeper_entry(slot_).sleeping = true;
     if (pg::query("SELECT FROM outbox.event LIMIT 1").empty())
         return false;
-    keeper_entry(slot_).awaits_events = false;
+    keeper_entry(slot_).sleeping = false;
     ensure_default_relay();
     return true;
 }
@@ -299,26 +298,6 @@ End Keeper::run()
     return End::in_order;
 }
 
-// Takes the entry, unless its database has a keeper already.
-bool attach(int slot, Oid *database)
-{
-    const RegistryLock lock;
-    KeeperEntry &entry = keeper_entry(slot);
-    if (entry.state != KeeperState::starting)
-        return false;
-    if (entry.held_by != 0) {
-        entry.state = KeeperState::wanted;
-        entry.not_before = {};
-        return false;
-    }
-    entry.state = KeeperState::running;
-    entry.pid = MyProcPid;
-    entry.attached_at = Clock::now();
-    entry.proc_number = pg::compat::my_proc_number();
-    *database = entry.database;
-    return true;
-}
-
 } // namespace
 
 } // namespace outbox::relay
@@ -328,11 +307,11 @@ void outbox_keeper_main(Datum argument)
     using namespace outbox;
     pg::entry([&] {
         relay::begin_worker();
-        Oid database = InvalidOid;
-        if (!relay::attach(DatumGetInt32(argument), &database))
+        const auto key = relay::attach_worker(relay::WorkerKind::keeper, DatumGetInt32(argument));
+        if (!key)
             return;
         before_shmem_exit(relay::detach, argument);
-        relay::connect_to_database(database);
+        relay::connect_to_database(key->database);
         relay::end_statements_on_stop();
         if (relay::lock_keeper_role())
             relay::how_it_ends = relay::Keeper(DatumGetInt32(argument)).run();

@@ -22,23 +22,19 @@ namespace outbox::relay {
 
 namespace {
 
-constexpr std::chrono::seconds startup_limit{10};
-
 bool start_lane(int slot, const Relay &relay, int lane)
 {
     const std::string name = relay.name + "/" + std::to_string(lane);
     BackgroundWorker worker = describe_worker("outbox_lane_main", "outbox_relay lane", "outbox_relay lane " + name);
-    worker.bgw_main_arg = Int32GetDatum(slot);
     strlcpy(worker.bgw_extra, relay.name.c_str(), sizeof(worker.bgw_extra)); // for its log lines
-    worker.bgw_notify_pid = MyProcPid;
-    return pg::call([&] { return RegisterDynamicBackgroundWorker(&worker, nullptr); });
+    return start_worker(WorkerKind::lane, slot, worker);
 }
 
 // The lane's place, taken if it has none; -1: all are in use. Under the registry's lock.
 int take_place(int relay_id, int lane)
 {
     const bool known = find_lane(MyDatabaseId, relay_id, lane) >= 0;
-    const int slot = claim_lane_slot(MyDatabaseId, relay_id, lane);
+    const int slot = claim_slot({WorkerKind::lane, MyDatabaseId, relay_id, lane});
     if (slot >= 0 && !known) {
         stats::take_entry(slot, MyDatabaseId, relay_id, lane);
         clear_claims(slot);
@@ -61,7 +57,7 @@ bool watch_lane(int slot, const Relay &relay)
     Clock::time_point moved_at;
     {
         const RegistryLock lock;
-        LaneEntry &entry = lane_entry(slot);
+        WorkerSlot &entry = lane_entry(slot);
         moved_at = std::max(entry.attached_at, shown.moved_at);
         const milliseconds limit(pg::settings::claim_timeout);
         const bool stands = limit.count() > 0 && now - moved_at > std::max<milliseconds>(limit, grace);
@@ -165,10 +161,8 @@ bool keep_lane(const Relay &relay, int lane)
         const RegistryLock lock;
         slot = take_place(relay.relay_id, lane);
         if (slot >= 0) {
-            LaneEntry &entry = lane_entry(slot);
-            const auto now = Clock::now();
-            runs = entry.pid != 0;
-            if (!runs && (entry.not_before > now || (entry.started_at && now - *entry.started_at < startup_limit)))
+            runs = lane_entry(slot).pid != 0;
+            if (!runs && !lane_entry(slot).may_start())
                 return false;
         }
     }
@@ -180,15 +174,8 @@ bool keep_lane(const Relay &relay, int lane)
             show_crashes(slot, relay, lane, crashes, *next);
             return true;
         }
-        const RegistryLock lock;
-        lane_entry(slot).started_at = Clock::now();
-    }
-    if (slot >= 0 && start_lane(slot, relay, lane))
-        return true;
-    if (slot >= 0) {
-        const RegistryLock lock;
-        lane_entry(slot).started_at = {};
-        lane_entry(slot).not_before = Clock::now() + startup_limit / 2;
+        if (start_lane(slot, relay, lane))
+            return true;
     }
     warn_of_missing_slot("a lane");
     return false;
@@ -219,15 +206,15 @@ void release_places(const std::vector<Relay> &relays)
 {
     const RegistryLock lock;
     for (int slot = 0; slot < registry_capacity(); ++slot) {
-        const LaneEntry &entry = lane_entry(slot);
-        const Relay *relay = relay_of(relays, entry.relay_id, entry.lane);
-        if (entry.database != MyDatabaseId || entry.pid != 0 || (relay != nullptr && !relay->pause))
+        const WorkerSlot &entry = lane_entry(slot);
+        const Relay *relay = relay_of(relays, entry.key.id, entry.key.shard);
+        if (entry.key.database != MyDatabaseId || entry.pid != 0 || (relay != nullptr && !relay->pause))
             continue;
         if (relay == nullptr) {
-            forget_crashes(MyDatabaseId, entry.relay_id, entry.lane);
+            forget_crashes(MyDatabaseId, entry.key.id, entry.key.shard);
             stats::clear_entry(slot);
         }
-        release_lane_slot(slot);
+        release_slot(lane_entry(slot));
     }
     clear_stats_without_relay(relays);
 }
@@ -239,14 +226,14 @@ void release_place(int relay_id, int lane)
     if (slot < 0 || lane_entry(slot).pid != 0)
         return;
     forget_crashes(MyDatabaseId, relay_id, lane);
-    release_lane_slot(slot);
+    release_slot(lane_entry(slot));
 }
 
 bool has_place(int relay_id)
 {
     const RegistryLock lock;
     for (int slot = 0; slot < registry_capacity(); ++slot)
-        if (lane_entry(slot).database == MyDatabaseId && lane_entry(slot).relay_id == relay_id)
+        if (lane_entry(slot).key.database == MyDatabaseId && lane_entry(slot).key.id == relay_id)
             return true;
     return false;
 }
@@ -256,8 +243,8 @@ bool has_running_lane(int relay_id)
     const RegistryLock lock;
     bool running = false;
     for (int slot = 0; slot < registry_capacity(); ++slot) {
-        LaneEntry &entry = lane_entry(slot);
-        if (entry.database != MyDatabaseId || entry.relay_id != relay_id)
+        WorkerSlot &entry = lane_entry(slot);
+        if (entry.key.database != MyDatabaseId || entry.key.id != relay_id)
             continue;
         running |= entry.pid != 0;
         entry.started_at = {}; // one that the postmaster has yet to start finds itself not expected

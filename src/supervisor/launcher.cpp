@@ -53,8 +53,6 @@ namespace {
 
 constexpr long scan_interval = 60'000; // milliseconds
 constexpr long retry_interval = 1'000;
-constexpr std::chrono::seconds startup_limit{10}; // by then a keeper is up, or has failed
-constexpr std::chrono::seconds slot_retry_interval{5};
 
 void forget_launcher(int, Datum)
 {
@@ -124,7 +122,6 @@ class Launcher {
     bool start_keepers();
     Next take_next();
     bool wants_unknown_database();
-    static bool start_keeper(int slot);
 
     std::set<Oid> databases_; // as the last scan found them
     std::set<Oid> looked_at_; // databases whose keeper was wanted once; what became of it is the keeper's business
@@ -151,14 +148,14 @@ void Launcher::scan()
 
     const RegistryLock lock;
     for (int slot = 0; slot < registry_capacity(); ++slot) {
-        const KeeperEntry &entry = keeper_entry(slot);
-        if (entry.state == KeeperState::running && !databases_.contains(entry.database))
+        const WorkerSlot &entry = keeper_entry(slot);
+        if (entry.pid != 0 && !databases_.contains(entry.key.database))
             kill(entry.pid, SIGTERM); // no longer chosen
     }
     for (const Oid database : databases_) {
         if (looked_at_.contains(database))
             continue;
-        if (claim_keeper_slot(database) < 0) {
+        if (claim_slot({WorkerKind::keeper, database}) < 0) {
             next_scan_ = {}; // as many keepers as the server has workers: goes on when one of them ends
             break;
         }
@@ -171,44 +168,29 @@ void Launcher::release_holds()
 {
     const RegistryLock lock;
     for (int slot = 0; slot < registry_capacity(); ++slot) {
-        KeeperEntry &entry = keeper_entry(slot);
+        WorkerSlot &entry = keeper_entry(slot);
         if (entry.held_by != 0 && kill(entry.held_by, 0) != 0 && errno == ESRCH)
             entry.held_by = 0;
     }
 }
 
-bool Launcher::start_keeper(int slot)
-{
-    BackgroundWorker worker = describe_worker("outbox_keeper_main", "outbox_relay keeper", "outbox_relay keeper");
-    worker.bgw_main_arg = Int32GetDatum(slot);
-    worker.bgw_notify_pid = MyProcPid;
-    return pg::call([&] { return RegisterDynamicBackgroundWorker(&worker, nullptr); });
-}
-
-// Takes the next keeper to be started, if its time has come: the entry is then `starting`.
+// Finds the next keeper to be started, if its time has come.
 Launcher::Next Launcher::take_next()
 {
     const RegistryLock lock;
-    const auto now = Clock::now();
     Next next{-1, false};
     for (int slot = 0; slot < registry_capacity(); ++slot) {
-        KeeperEntry &entry = keeper_entry(slot);
-        if (entry.state == KeeperState::starting && entry.not_before > now)
+        const WorkerSlot &entry = keeper_entry(slot);
+        if (entry.starting())
             return {-1, true}; // one at a time
-        if (entry.state == KeeperState::starting)
-            entry.state = KeeperState::wanted; // it never came up
-        if (entry.state != KeeperState::wanted || entry.held_by != 0)
+        if (!entry.wanted() || entry.held_by != 0)
             continue;
-        if (!databases_.contains(entry.database))
-            next.more = !release_database(entry.database) || next.more;
-        else if (entry.not_before > now)
+        if (!databases_.contains(entry.key.database))
+            next.more = !release_database(entry.key.database) || next.more;
+        else if (!entry.may_start())
             next.more = true;
         else if (next.slot < 0)
             next.slot = slot;
-    }
-    if (next.slot >= 0) {
-        keeper_entry(next.slot).state = KeeperState::starting;
-        keeper_entry(next.slot).not_before = now + startup_limit;
     }
     return next;
 }
@@ -222,14 +204,9 @@ bool Launcher::start_keepers()
     const Next next = take_next();
     if (next.slot < 0)
         return next.more;
-    if (!start_keeper(next.slot)) {
-        {
-            const RegistryLock lock;
-            keeper_entry(next.slot).state = KeeperState::wanted;
-            keeper_entry(next.slot).not_before = Clock::now() + slot_retry_interval;
-        }
+    if (!start_worker(WorkerKind::keeper, next.slot,
+                      describe_worker("outbox_keeper_main", "outbox_relay keeper", "outbox_relay keeper")))
         warn_of_missing_slot("a keeper");
-    }
     return true;
 }
 
@@ -238,7 +215,7 @@ bool Launcher::wants_unknown_database()
 {
     const RegistryLock lock;
     for (int slot = 0; slot < registry_capacity(); ++slot)
-        if (keeper_entry(slot).state == KeeperState::wanted && !databases_.contains(keeper_entry(slot).database))
+        if (keeper_entry(slot).wanted() && !databases_.contains(keeper_entry(slot).key.database))
             return true;
     return false;
 }

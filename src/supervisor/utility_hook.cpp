@@ -86,29 +86,17 @@ bool drops_extension(Node *statement)
 }
 
 // Asks the database's workers to end. Returns whether there are any left.
-bool end_workers(Oid database, bool ask)
+bool end_workers(Oid database)
 {
     const RegistryLock lock;
-    bool any = false;
-    for (int slot = 0; slot < registry_capacity(); ++slot) {
-        const bool kept = keeper_entry(slot).database == database;
-        const pid_t keeper = kept ? keeper_entry(slot).pid : 0;
-        const pid_t archiver = kept ? keeper_entry(slot).archiver : 0;
-        const pid_t lane = lane_entry(slot).database == database ? lane_entry(slot).pid : 0;
-        for (const pid_t pid : {keeper, archiver, lane}) {
-            any |= pid != 0;
-            if (pid != 0 && ask)
-                kill(pid, SIGTERM);
-        }
-    }
-    return any;
+    return stop_workers(database);
 }
 
 void wait_for_end_of_workers(Oid database)
 {
     const auto deadline = Clock::now() + patience;
-    bool ask = true; // again and again: a worker may have been on its way up when it was asked first
-    while (end_workers(database, ask) && Clock::now() < deadline) {
+    // Again and again: a worker may have been on its way up when it was asked first
+    while (end_workers(database) && Clock::now() < deadline) {
         (void)WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, check_interval, PG_WAIT_EXTENSION);
         ResetLatch(MyLatch);
         CHECK_FOR_INTERRUPTS();

@@ -1,6 +1,9 @@
 #include "worker/registry.hpp"
 
 #include "pg/compat.hpp"
+#include "pg/guard.hpp"
+
+#include <span>
 
 extern "C" {
 #include "storage/ipc.h"
@@ -13,6 +16,8 @@ namespace outbox::relay {
 namespace {
 
 constexpr char shmem_name[] = "outbox_relay registry";
+constexpr std::chrono::seconds startup_limit{10}; // by then a worker is up, or has failed
+constexpr std::chrono::seconds no_room_delay{5};
 
 struct Registry {
     int launcher;
@@ -21,16 +26,30 @@ struct Registry {
 };
 
 Registry *registry;
-KeeperEntry *keepers;
-LaneEntry *lanes;
+std::span<WorkerSlot> slots;
 LWLock *lock;
+
+Size slot_count()
+{
+    return mul_size(worker_kinds, static_cast<Size>(max_worker_processes));
+}
 
 Size shmem_size()
 {
-    const auto workers = static_cast<Size>(max_worker_processes);
-    Size size = MAXALIGN(sizeof(Registry));
-    size = add_size(size, MAXALIGN(mul_size(workers, sizeof(KeeperEntry))));
-    return add_size(size, mul_size(workers, sizeof(LaneEntry)));
+    return add_size(MAXALIGN(sizeof(Registry)), mul_size(slot_count(), sizeof(WorkerSlot)));
+}
+
+WorkerSlot *keeper_of(Oid database)
+{
+    const int slot = find_slot({WorkerKind::keeper, database});
+    return slot < 0 ? nullptr : &keeper_entry(slot);
+}
+
+void release_slots(Oid database)
+{
+    for (WorkerSlot &slot : slots)
+        if (slot.key.database == database)
+            release_slot(slot);
 }
 
 // A worker that failed before is started again after 1, 2, 4 ... 60 seconds.
@@ -46,8 +65,7 @@ void wake_process(int proc_number)
 }
 
 // A worker that failed after it had run for a while is not one that keeps failing.
-template <typename Entry>
-void note_end(Entry &entry, End end)
+void note_end(WorkerSlot &entry, End end)
 {
     if (Clock::now() - entry.attached_at > std::chrono::minutes(1))
         entry.failures = 0;
@@ -70,17 +88,11 @@ void attach_registry_shmem()
     LWLockAcquire(AddinShmemInitLock, LW_EXCLUSIVE);
     bool found = false;
     auto *memory = static_cast<char *>(ShmemInitStruct(shmem_name, shmem_size(), &found));
-    const auto workers = static_cast<Size>(max_worker_processes);
     registry = reinterpret_cast<Registry *>(memory);
-    keepers = reinterpret_cast<KeeperEntry *>(memory + MAXALIGN(sizeof(Registry)));
-    lanes = reinterpret_cast<LaneEntry *>(reinterpret_cast<char *>(keepers) + MAXALIGN(workers * sizeof(KeeperEntry)));
+    slots = {reinterpret_cast<WorkerSlot *>(memory + MAXALIGN(sizeof(Registry))), slot_count()};
     if (!found) {
         new (registry) Registry{.launcher = -1, .database_scan_requested = false, .relay_changes = 0};
-        for (Size i = 0; i < workers; ++i) {
-            new (&keepers[i]) KeeperEntry{};
-            new (&lanes[i]) LaneEntry{};
-            keepers[i].proc_number = lanes[i].proc_number = -1;
-        }
+        std::uninitialized_value_construct(slots.begin(), slots.end());
     }
     lock = &GetNamedLWLockTranche(shmem_name)->lock;
     LWLockRelease(AddinShmemInitLock);
@@ -99,115 +111,69 @@ int registry_capacity()
 {
     return max_worker_processes;
 }
-KeeperEntry &keeper_entry(int slot)
+
+WorkerSlot &worker_slot(WorkerKind kind, int slot)
 {
-    return keepers[slot];
-}
-LaneEntry &lane_entry(int slot)
-{
-    return lanes[slot];
+    return slots[static_cast<int>(kind) * max_worker_processes + slot];
 }
 
-int find_keeper(Oid database)
+bool WorkerSlot::starting() const
+{
+    return started_at && Clock::now() - *started_at < startup_limit;
+}
+
+int find_slot(const WorkerKey &key)
 {
     for (int slot = 0; slot < max_worker_processes; ++slot)
-        if (keepers[slot].state != KeeperState::vacant && keepers[slot].database == database)
+        if (worker_slot(key.kind, slot).key == key)
             return slot;
     return -1;
 }
 
-int find_lane(Oid database, int relay_id, int lane)
+int claim_slot(const WorkerKey &key)
 {
-    for (int slot = 0; slot < max_worker_processes; ++slot) {
-        const LaneEntry &entry = lanes[slot];
-        if (entry.database == database && entry.relay_id == relay_id && entry.lane == lane)
+    if (const int known = find_slot(key); known >= 0)
+        return known;
+    for (int slot = 0; slot < max_worker_processes; ++slot)
+        if (WorkerSlot &entry = worker_slot(key.kind, slot); !OidIsValid(entry.key.database)) {
+            std::construct_at(&entry)->key = key;
             return slot;
-    }
+        }
     return -1;
 }
 
-int claim_keeper_slot(Oid database)
+void release_slot(WorkerSlot &slot)
 {
-    int slot = find_keeper(database);
-    for (int candidate = 0; slot < 0 && candidate < max_worker_processes; ++candidate) {
-        if (keepers[candidate].state != KeeperState::vacant)
-            continue;
-        slot = candidate;
-        keepers[slot] = KeeperEntry{};
-        keepers[slot].database = database;
-        keepers[slot].proc_number = -1;
-        keepers[slot].state = KeeperState::wanted;
-    }
-    return slot;
-}
-
-int claim_lane_slot(Oid database, int relay_id, int lane)
-{
-    int slot = find_lane(database, relay_id, lane);
-    for (int candidate = 0; slot < 0 && candidate < max_worker_processes; ++candidate) {
-        LaneEntry &entry = lanes[candidate];
-        if (OidIsValid(entry.database))
-            continue;
-        slot = candidate;
-        entry.relay_id = relay_id;
-        entry.lane = static_cast<std::int16_t>(lane);
-        entry.pid = 0;
-        entry.proc_number = -1;
-        entry.started_at = {};
-        entry.not_before = {};
-        entry.failures = 0;
-        entry.database = database;
-    }
-    return slot;
-}
-
-void release_lane_slot(int slot)
-{
-    if (lanes[slot].pid == 0)
-        lanes[slot].database = InvalidOid;
+    if (slot.pid == 0)
+        slot.key = {};
 }
 
 bool stop_workers(Oid database)
 {
     bool any = false;
-    const auto stop = [&any](pid_t pid) {
-        if (pid != 0)
-            kill(pid, SIGTERM);
-        any |= pid != 0;
-    };
-    for (int slot = 0; slot < max_worker_processes; ++slot)
-        if (lanes[slot].database == database)
-            stop(lanes[slot].pid);
-    if (const int keeper = find_keeper(database); keeper >= 0)
-        stop(keepers[keeper].archiver);
+    for (const WorkerSlot &slot : slots)
+        if (slot.key.database == database && slot.pid != 0 && slot.pid != MyProcPid) {
+            kill(slot.pid, SIGTERM);
+            any = true;
+        }
     return any;
 }
 
 bool release_database(Oid database)
 {
-    const bool all_ended = !stop_workers(database);
-    for (int slot = 0; slot < max_worker_processes; ++slot)
-        if (lanes[slot].database == database)
-            release_lane_slot(slot);
-    const int keeper = find_keeper(database);
-    if (keeper >= 0 && keepers[keeper].pid == 0 && all_ended)
-        keepers[keeper].state = KeeperState::vacant;
-    return all_ended;
-}
-
-bool takes_workers(Oid database)
-{
-    const int slot = find_keeper(database);
-    return slot >= 0 && keepers[slot].state == KeeperState::running && keepers[slot].held_by == 0;
+    if (stop_workers(database))
+        return false;
+    release_slots(database);
+    return true;
 }
 
 bool hold_database(Oid database)
 {
     const RegistryLock guard;
-    const int slot = find_keeper(database);
-    if (slot < 0 || keepers[slot].held_by != 0)
+    WorkerSlot *keeper = keeper_of(database);
+    if (keeper == nullptr || keeper->held_by != 0)
         return false;
-    keepers[slot].held_by = MyProcPid;
+    keeper->held_by = MyProcPid;
     return true;
 }
 
@@ -215,9 +181,8 @@ void release_held_database(Oid database)
 {
     {
         const RegistryLock guard;
-        const int slot = find_keeper(database);
-        if (slot >= 0 && keepers[slot].held_by == MyProcPid)
-            keepers[slot].held_by = 0;
+        if (WorkerSlot *keeper = keeper_of(database); keeper != nullptr && keeper->held_by == MyProcPid)
+            keeper->held_by = 0;
     }
     wake_launcher();
 }
@@ -233,9 +198,8 @@ void wake_launcher()
 
 void wake_keeper(Oid database)
 {
-    for (int slot = 0; slot < max_worker_processes; ++slot)
-        if (keepers[slot].database == database && keepers[slot].state == KeeperState::running)
-            wake_process(keepers[slot].proc_number);
+    if (const WorkerSlot *keeper = keeper_of(database))
+        wake_process(keeper->proc_number);
 }
 
 void request_database_scan()
@@ -251,25 +215,17 @@ bool take_database_scan_request()
 
 void wake_lanes()
 {
-    for (int slot = 0; slot < max_worker_processes; ++slot) {
-        LaneEntry &entry = lanes[slot];
-        if (entry.database != MyDatabaseId || entry.pid == 0)
-            continue;
-        if (entry.sleeping.exchange(false))
-            wake_process(entry.proc_number);
-    }
-    for (int slot = 0; slot < max_worker_processes; ++slot)
-        if (keepers[slot].database == MyDatabaseId && keepers[slot].awaits_events)
-            wake_process(keepers[slot].proc_number);
+    for (WorkerSlot &slot : slots)
+        if (slot.key.database == MyDatabaseId && slot.sleeping.exchange(false))
+            wake_process(slot.proc_number);
 }
 
 void announce_relay_change()
 {
     registry->relay_changes.fetch_add(1);
-    for (int slot = 0; slot < max_worker_processes; ++slot)
-        if (lanes[slot].database == MyDatabaseId && lanes[slot].pid != 0)
-            wake_process(lanes[slot].proc_number);
-    wake_keeper(MyDatabaseId);
+    for (const WorkerSlot &slot : slots)
+        if (slot.key.database == MyDatabaseId)
+            wake_process(slot.proc_number);
 }
 
 std::uint32_t relay_changes()
@@ -281,65 +237,60 @@ void request_keeper(Oid database)
 {
     {
         const RegistryLock guard;
-        const int slot = claim_keeper_slot(database);
+        const int slot = claim_slot({WorkerKind::keeper, database});
         if (slot >= 0)
-            keepers[slot].requested = true;
+            keeper_entry(slot).requested = true;
     }
     wake_launcher();
     wake_keeper(database);
 }
 
-void detach_keeper(int slot, End end)
+bool start_worker(WorkerKind kind, int slot, BackgroundWorker worker)
 {
+    WorkerSlot &entry = worker_slot(kind, slot);
     {
         const RegistryLock guard;
-        KeeperEntry &entry = keepers[slot];
-        note_end(entry, end);
-        entry.state = end == End::obsolete && !entry.requested ? KeeperState::vacant : KeeperState::wanted;
+        entry.started_at = Clock::now();
     }
-    wake_launcher();
+    worker.bgw_main_arg = Int32GetDatum(slot);
+    worker.bgw_notify_pid = MyProcPid;
+    if (pg::call([&] { return RegisterDynamicBackgroundWorker(&worker, nullptr); }))
+        return true;
+    const RegistryLock guard;
+    entry.started_at = {};
+    entry.not_before = Clock::now() + no_room_delay;
+    return false;
 }
 
-void detach_lane(int slot, End end)
-{
-    const Oid database = lanes[slot].database;
-    {
-        const RegistryLock guard;
-        LaneEntry &entry = lanes[slot];
-        note_end(entry, end);
-        entry.started_at = {};
-        if (end == End::obsolete)
-            entry.database = InvalidOid;
-    }
-    wake_keeper(database);
-}
-
-Oid attach_archiver(int keeper_slot)
+std::optional<WorkerKey> attach_worker(WorkerKind kind, int slot)
 {
     const RegistryLock guard;
-    KeeperEntry &entry = keepers[keeper_slot];
-    if (entry.archiver != 0 || !takes_workers(entry.database))
-        return InvalidOid;
-    entry.archiver = MyProcPid;
-    return entry.database;
+    WorkerSlot &entry = worker_slot(kind, slot);
+    if (!std::exchange(entry.started_at, {}) || !entry.wanted())
+        return std::nullopt;
+    const WorkerSlot *keeper = keeper_of(entry.key.database);
+    if (keeper == nullptr || keeper->held_by != 0 || (keeper != &entry && keeper->pid == 0))
+        return std::nullopt;
+    entry.pid = MyProcPid;
+    entry.proc_number = pg::compat::my_proc_number();
+    entry.attached_at = Clock::now();
+    entry.asked_at = {};
+    entry.sleeping = false;
+    return entry.key;
 }
 
-void end_archiver(int keeper_slot)
+void detach_worker(WorkerKind kind, int slot, End end)
 {
-    const RegistryLock guard;
-    if (keepers[keeper_slot].archiver != 0)
-        kill(keepers[keeper_slot].archiver, SIGTERM);
-}
-
-void detach_archiver(int keeper_slot)
-{
-    const Oid database = keepers[keeper_slot].database;
+    WorkerSlot &entry = worker_slot(kind, slot);
+    const Oid database = entry.key.database;
+    const bool is_keeper = kind == WorkerKind::keeper;
     {
         const RegistryLock guard;
-        if (keepers[keeper_slot].archiver == MyProcPid)
-            keepers[keeper_slot].archiver = 0;
+        note_end(entry, end);
+        if (end == End::obsolete && !entry.requested)
+            is_keeper ? release_slots(database) : release_slot(entry);
     }
-    wake_keeper(database);
+    is_keeper ? wake_launcher() : wake_keeper(database);
 }
 
 } // namespace outbox::relay

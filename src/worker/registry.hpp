@@ -9,17 +9,17 @@
 #include <chrono>
 #include <optional>
 
+extern "C" {
+#include "postmaster/bgworker.h"
+}
+
 namespace outbox::relay {
 
 // One for all processes, and nobody sets it back: for how long something lasts, and when it is due.
 using Clock = std::chrono::steady_clock;
 
-enum class KeeperState : std::uint8_t {
-    vacant,   // the entry is unused
-    wanted,   // to be started
-    starting, // handed to the postmaster
-    running,
-};
+enum class WorkerKind : std::uint8_t { keeper, lane, archiver };
+constexpr int worker_kinds = 3;
 
 // How a worker ended.
 enum class End : std::uint8_t {
@@ -28,33 +28,32 @@ enum class End : std::uint8_t {
     obsolete, // there is nothing left for it to do: its entry is given back
 };
 
-struct KeeperEntry {
-    Oid database;
-    KeeperState state;
-    bool requested;     // asked for since the keeper last looked at its database
-    bool awaits_events; // wants to be woken by a commit that wrote events
-    pid_t pid;          // 0: not running
-    int proc_number;
-    pid_t archiver;                // 0: not running
-    pid_t held_by;                 // a backend whose DDL needs the database without workers; 0: nobody
-    Clock::time_point attached_at; // when the worker took the entry
-    std::int32_t failures;         // ends in a row that were not in order
-    Clock::time_point not_before;  // when it may be started again
+struct WorkerKey {
+    WorkerKind kind{};
+    Oid database = InvalidOid; // InvalidOid: the slot is unused
+    int id = 0;                // of a lane: its relay
+    int shard = 0;             // and its number
+    bool operator==(const WorkerKey &) const = default;
 };
 
-struct LaneEntry {
-    Oid database; // InvalidOid: the entry is unused
-    std::int32_t relay_id;
-    std::int16_t lane;
-    pid_t pid; // 0: not running
-    int proc_number;
-    std::optional<Clock::time_point> started_at; // when it was handed to the postmaster; none: not to be expected
+// A worker that is running or wanted. All kinds share one life cycle and one restart policy.
+struct WorkerSlot {
+    WorkerKey key;
+    pid_t pid = 0; // 0: not running
+    int proc_number = -1;
+    std::optional<Clock::time_point> started_at; // when it was handed to the postmaster; none: not expected
     Clock::time_point attached_at;
-    std::optional<Clock::time_point> asked_at; // when its keeper asked it to stop because it stands still
-    std::int32_t failures;
-    Clock::time_point not_before;
-    std::atomic<bool> sleeping;                  // wants to be woken by a commit
-    std::atomic<std::uint32_t> reclaim_requests; // counts up
+    std::optional<Clock::time_point> asked_at; // when it was asked to stop because it was stalled
+    int failures = 0;                          // consecutive
+    Clock::time_point not_before;              // the earliest restart
+    bool requested = false;                    // wanted again, even if it is about to exit as obsolete
+    pid_t held_by = 0;                         // of a keeper: a backend whose DDL needs the database without workers
+    std::atomic<bool> sleeping;                // wants to be woken by a commit that wrote events
+    std::atomic<std::uint32_t> reclaim_requests;
+
+    bool wanted() const { return OidIsValid(key.database) && pid == 0; }
+    bool starting() const;
+    bool may_start() const { return wanted() && !starting() && Clock::now() >= not_before; }
 };
 
 void request_registry_shmem();
@@ -70,26 +69,33 @@ class RegistryLock {
     RegistryLock &operator=(const RegistryLock &) = delete;
 };
 
-// Entries: as many as the server can have workers, at fixed places.
+// Each kind has as many slots as the server can have workers, numbered from 0.
 int registry_capacity();
-KeeperEntry &keeper_entry(int slot);
-LaneEntry &lane_entry(int slot);
+WorkerSlot &worker_slot(WorkerKind kind, int slot);
+inline WorkerSlot &keeper_entry(int slot)
+{
+    return worker_slot(WorkerKind::keeper, slot);
+}
+inline WorkerSlot &lane_entry(int slot)
+{
+    return worker_slot(WorkerKind::lane, slot);
+}
 
 // Under the lock. -1: none.
-int find_keeper(Oid database);
-int find_lane(Oid database, int relay_id, int lane);
-// Under the lock. Finds the entry or takes a vacant one (a running or wanted worker's is never taken); -1: all in use.
-int claim_keeper_slot(Oid database);
-int claim_lane_slot(Oid database, int relay_id, int lane);
-// Under the lock. Gives the entry back, unless its worker runs.
-void release_lane_slot(int slot);
-// Under the lock. Asks the database's lanes and its archiver to end. False: none runs.
+int find_slot(const WorkerKey &key);
+inline int find_lane(Oid database, int relay_id, int lane)
+{
+    return find_slot({WorkerKind::lane, database, relay_id, lane});
+}
+// Under the lock. Finds the slot or takes an unused one; -1: all are in use.
+int claim_slot(const WorkerKey &key);
+// Under the lock. Gives the slot back, unless its worker runs.
+void release_slot(WorkerSlot &slot);
+// Under the lock. Asks the database's workers, other than the caller, to exit. False: none runs.
 bool stop_workers(Oid database);
 // Under the lock. Forgets a database that is no more, or no longer chosen. False: workers that its keeper has left
 // running are asked to end first, so it is to be called again.
 bool release_database(Oid database);
-// Under the lock. Its keeper runs, and nobody holds the database.
-bool takes_workers(Oid database);
 
 // Holds a database for DDL: none of its workers is started meanwhile. False: it has no keeper, or is held already.
 bool hold_database(Oid database);
@@ -113,13 +119,12 @@ std::uint32_t relay_changes();
 // Asks for the keeper of this database, and wakes the launcher. A keeper on its way out comes back.
 void request_keeper(Oid database);
 
-// A worker's last word, from a before_shmem_exit callback.
-void detach_keeper(int slot, End end);
-void detach_lane(int slot, End end);
-
-// The archiver of a database has its place with the keeper. InvalidOid: there is one already, or none is wanted.
-Oid attach_archiver(int keeper_slot);
-void detach_archiver(int keeper_slot);
-void end_archiver(int keeper_slot); // asks it to, if it runs
+// Asks the postmaster for the slot's worker, which gets the slot's number as its argument. False: the server has no
+// room for it. Throws pg::Error.
+bool start_worker(WorkerKind kind, int slot, BackgroundWorker worker);
+// Called by the new worker. nullopt: it is no longer wanted.
+std::optional<WorkerKey> attach_worker(WorkerKind kind, int slot);
+// Called from its before_shmem_exit callback.
+void detach_worker(WorkerKind kind, int slot, End end);
 
 } // namespace outbox::relay

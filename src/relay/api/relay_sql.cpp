@@ -30,10 +30,10 @@ std::int64_t reclaim(int relay_id, TimestampTz limit)
 {
     std::int64_t events = 0;
     for (int slot = 0; slot < registry_capacity(); ++slot) {
-        LaneEntry &entry = lane_entry(slot);
+        WorkerSlot &entry = lane_entry(slot);
         stats::LaneStats stats;
         stats::read_entry(slot, &stats);
-        if (entry.database != MyDatabaseId || (relay_id != 0 && entry.relay_id != relay_id) || stats.claimed == 0 ||
+        if (entry.key.database != MyDatabaseId || (relay_id != 0 && entry.key.id != relay_id) || stats.claimed == 0 ||
             stats.oldest_claim > limit)
             continue;
         events += stats.claimed;

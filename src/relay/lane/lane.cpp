@@ -12,7 +12,6 @@
 // order, and backs off when all have failed.
 //
 // A broken broker costs nothing but time: no event is marked, no transaction is open while it waits.
-#include "pg/compat.hpp"
 #include "pg/extension.hpp"
 #include "pg/guard.hpp"
 #include "pg/settings.hpp"
@@ -58,7 +57,7 @@ void detach(int, Datum slot)
         stats::clear_entry(DatumGetInt32(slot));
     else
         stats::show_stopped(DatumGetInt32(slot));
-    detach_lane(DatumGetInt32(slot), how_it_ends);
+    detach_worker(WorkerKind::lane, DatumGetInt32(slot), how_it_ends);
 }
 
 class Lane {
@@ -301,27 +300,6 @@ void Lane::rest(Backoff::Duration duration)
     }
 }
 
-// Takes the entry; InvalidOid: it is somebody else's, or there is no keeper any more.
-Oid attach(int slot, int *relay_id, int *lane)
-{
-    const RegistryLock lock;
-    LaneEntry &entry = lane_entry(slot);
-    if (!OidIsValid(entry.database) || entry.pid != 0 || !entry.started_at)
-        return InvalidOid;
-    if (!takes_workers(entry.database)) {
-        entry.started_at = {};
-        return InvalidOid;
-    }
-    entry.pid = MyProcPid;
-    entry.attached_at = Clock::now();
-    entry.asked_at = {};
-    entry.proc_number = pg::compat::my_proc_number();
-    entry.sleeping = false;
-    *relay_id = entry.relay_id;
-    *lane = entry.lane;
-    return entry.database;
-}
-
 // Throws Gone if the extension or the relay is no more.
 LaneIdentity identify(int relay_id, int lane)
 {
@@ -366,17 +344,15 @@ void outbox_lane_main(Datum argument)
     using namespace outbox;
     pg::entry([&] {
         relay::begin_worker();
-        int relay_id = 0;
-        int lane = 0;
-        const Oid database = relay::attach(DatumGetInt32(argument), &relay_id, &lane);
-        if (!OidIsValid(database))
+        const auto key = relay::attach_worker(relay::WorkerKind::lane, DatumGetInt32(argument));
+        if (!key)
             return;
         // For good: the error that ends the worker is written when all other objects are gone.
-        static const relay::LogScope scope({.relay = MyBgworkerEntry->bgw_extra, .lane = lane});
+        static const relay::LogScope scope({.relay = MyBgworkerEntry->bgw_extra, .lane = key->shard});
         before_shmem_exit(relay::detach, argument);
-        pg::call([&] { relay::leave_crash_mark(database, relay_id, lane); });
-        relay::connect_to_database(database);
-        relay::relay_until_stopped(DatumGetInt32(argument), relay_id, lane);
+        pg::call([&] { relay::leave_crash_mark(key->database, key->id, key->shard); });
+        relay::connect_to_database(key->database);
+        relay::relay_until_stopped(DatumGetInt32(argument), key->id, key->shard);
     });
     proc_exit(0);
 }
