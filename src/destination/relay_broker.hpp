@@ -12,6 +12,7 @@ namespace outbox::relay {
 struct RelayBroker {
     transport::Target target;      // without a lease
     CredentialsSource credentials; // for the default broker: others have theirs in a user mapping
+    bool operator==(const RelayBroker &) const = default;
 };
 
 // As options, settings, servers and user mappings are now; nullopt: no broker is set. Inside a transaction. Throws

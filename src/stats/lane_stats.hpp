@@ -4,8 +4,7 @@
 #pragma once
 
 #include "pg/postgres.hpp"
-#include "stats/histogram.hpp"
-#include "stats/rate.hpp"
+#include "stats/lane_counts.hpp"
 
 namespace outbox::stats {
 
@@ -21,8 +20,8 @@ enum class LaneState : std::uint8_t {
     waiting_for_lease, // another connection holds the lane's lease
     waiting_for_queue, // a watched queue holds too many messages
     blocked,           // the broker sent connection.blocked
-    holding,           // the broker refused many messages in a row: waits before it tries one; or too many are parked
-    probing,           // tries one
+    holding,           // a route is full, too many events are parked, or the synchronous standby is behind
+    probing,           // tries one message on a full route
     throttled,         // publishes as fast as max_rate allows
     draining,          // settles the last events before the number of lanes changes
     stopping,          // waits for the last confirms
@@ -36,26 +35,6 @@ struct WatchedQueue {
     char name[256];        // "": none is watched here
     std::int64_t messages; // ready for consumers
     std::int64_t seen_at;  // 0: the depth is not known
-};
-
-// What outbox.reset_stats() sets to zero.
-struct LaneCounts {
-    std::int64_t counted_since; // all times are TimestampTz, 0: never
-    std::int64_t published;     // messages handed to the broker, repeats included
-    std::int64_t confirmed;
-    std::int64_t returned;
-    std::int64_t refused;
-    std::int64_t republished;  // published again by this worker
-    std::int64_t filtered;     // events that the relay's filter left out
-    std::int64_t discarded;    // events that no queue took, given up by on_unroutable "discard"
-    std::int64_t order_breaks; // events confirmed after a later one of their key
-    std::int64_t bytes;        // of bodies published
-    std::int64_t reconnects;
-    std::int64_t last_error_at;
-    char last_error[512];
-    Rate delivered;          // events confirmed
-    Histogram delays;        // of each of them, from its capture on
-    Histogram commit_delays; // from the commit, where that is known (log/commit_time.hpp), or else from the capture
 };
 
 struct LaneStats : LaneCounts {

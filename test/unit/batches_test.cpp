@@ -69,16 +69,6 @@ TEST_F(BatchesTest, TheOldestGoesOutFirstAndEachHasOneRoutingKey)
     EXPECT_EQ(all(), (std::vector<Seqs>{{4}}));
 }
 
-TEST_F(BatchesTest, APreferredOneGoesOutNextAndNoneLingersBehindIt)
-{
-    for (const Seq seq : {1, 2, 3, 4, 5})
-        gather(seq, claim(seq == 5 ? "b" : "a"));
-    EXPECT_TRUE(batches_.prefer([](Seq seq) { return seq == 2; })) << "the first of its message may be settled";
-    EXPECT_FALSE(batches_.prefer([](Seq seq) { return seq == 6; }));
-    EXPECT_TRUE(batches_.prefer([](Seq seq) { return seq == 5; }));
-    EXPECT_EQ(all(), (std::vector<Seqs>{{5}, {1, 2, 3}, {4}}));
-}
-
 TEST_F(BatchesTest, PropertiesAreOnePerMessage)
 {
     const auto with = [&](auto &&change) {

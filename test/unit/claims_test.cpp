@@ -90,30 +90,6 @@ TEST_F(ClaimsTest, UnorderedOnesAreAllReadyInReadingOrder)
     EXPECT_EQ(publish_all(), Ids({10, 30, 20}));
 }
 
-TEST_F(ClaimsTest, AReadyOneIsFoundByWhatItIs)
-{
-    add(1, key_a);
-    add(2, key_a);
-    add(3);
-    const auto find = [this](std::int64_t id) {
-        return claims_.find_ready([id](const Claim &claim) { return claim.id.value == id; });
-    };
-    EXPECT_EQ(find(3), 3U);
-    EXPECT_EQ(find(2), std::nullopt) << "it waits behind the first of its key";
-    EXPECT_EQ(claims_.next_ready(), 1U) << "it stays ready";
-}
-
-TEST_F(ClaimsTest, TheSmallestOfAStateIsFound)
-{
-    EXPECT_EQ(claims_.smallest(Claim::State::ready), std::nullopt);
-    add(1, key_a, 30);
-    add(2, key_a, 5);
-    add(3, key_b, 20);
-    add(4, unordered, 20);
-    EXPECT_EQ(claims_[*claims_.smallest(Claim::State::ready)].id.value, 3);
-    EXPECT_EQ(claims_.smallest(Claim::State::waiting), std::nullopt) << "another of its key is before it";
-}
-
 TEST_F(ClaimsTest, OfEachKeyOneIsOutAtATime)
 {
     add(1, key_a);

@@ -62,16 +62,6 @@ TEST_F(ParkingTest, AClockThatIsSetBackMakesNobodyWaitForIt)
     EXPECT_EQ(wait(), 1s);
 }
 
-TEST_F(ParkingTest, OfRoutingKeysThatAreLeftOutNothingIsDue)
-{
-    for (const std::int64_t id : {1, 2, 3})
-        parking_.put_behind(event(id, unordered, id == 2 ? "other" : "full"), now_);
-    EXPECT_EQ(parking_.next_due(now_, {"full", "other"}), std::nullopt);
-    EXPECT_EQ(parking_.due(10, now_, {"full"}), std::vector<EventId>({{2}}));
-    EXPECT_EQ(parking_.next_due(now_, {"full"}), std::nullopt);
-    EXPECT_EQ(due(), Ids({1, 3}));
-}
-
 TEST_F(ParkingTest, AProbeWaitsASecondAndTwiceAsLongEachTimeUpToAMinute)
 {
     parking_.returned(event(1), "no queue", now_);

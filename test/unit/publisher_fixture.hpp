@@ -27,7 +27,7 @@ class PublisherTest : public testing::Test {
     using Clock = transport::Clock;
     using Error = transport::Error;
     using Message = transport::Message;
-    using Outcome = transport::Outcome;
+    using Outcome = transport::AmqpOutcome;
 
     static Message message(const std::string &id, std::size_t size = 800)
     {

@@ -7,7 +7,7 @@
 #include "relay/store/parked_table.hpp"
 #include "relay/api/relay_change.hpp"
 #include "relay/store/relay_table.hpp"
-#include "relay/store/tally.hpp"
+#include "relay/store/tally_table.hpp"
 
 extern "C" {
 #include "utils/builtins.h"

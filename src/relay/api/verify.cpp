@@ -7,7 +7,7 @@
 #include "pg/extension.hpp"
 #include "pg/query.hpp"
 #include "relay/store/relay_table.hpp"
-#include "relay/store/tally.hpp"
+#include "relay/store/tally_table.hpp"
 
 extern "C" {
 #include "utils/builtins.h"

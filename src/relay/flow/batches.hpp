@@ -58,21 +58,6 @@ class Batches {
     std::optional<std::vector<Seq>> next(Time now);
     // The message that next() has given may not go out yet: it is the next one again.
     void put_back(std::vector<Seq> message) { closed_.push_front(std::move(message)); }
-    // Of the messages there are, the first with a claim that is `chosen` goes out next. False: there is none. None
-    // lingers any more.
-    template <typename Chosen>
-    bool prefer(Chosen &&chosen)
-    {
-        while (!groups_.empty())
-            close(groups_.begin());
-        const auto found = std::find_if(closed_.begin(), closed_.end(), [&](const std::vector<Seq> &message) {
-            return std::any_of(message.begin(), message.end(), chosen);
-        });
-        if (found == closed_.end())
-            return false;
-        std::rotate(closed_.begin(), found, std::next(found));
-        return true;
-    }
     // When the next message is to go out; nullopt: nothing is gathered. Past: at once.
     std::optional<Time> due() const;
 

@@ -51,15 +51,6 @@ std::optional<Seq> Claims::next_ready()
     return std::nullopt;
 }
 
-std::optional<Seq> Claims::smallest(Claim::State state) const
-{
-    std::optional<Seq> found;
-    for (Seq seq = first_; seq < first_ + claims_.size(); ++seq)
-        if (claim(seq).state == state && is_first(seq) && (!found || claim(seq).bytes < claim(*found).bytes))
-            found = seq;
-    return found;
-}
-
 std::optional<Seq> Claims::next_waiting(Seq seq) const
 {
     const Seq next = claim(seq).next_of_key;

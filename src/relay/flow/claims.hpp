@@ -78,19 +78,6 @@ class Claims {
     void pass_over(log::EventId last) { interleaved_ = std::max(interleaved_, last); }
     // The first ready claim in reading order; nullopt: none. It stays ready.
     std::optional<Seq> next_ready();
-    // The first that `chosen` is true of as well. Looks through all claims.
-    template <typename Chosen>
-    std::optional<Seq> find_ready(Chosen &&chosen) const
-    {
-        const auto found = std::find_if(claims_.begin(), claims_.end(), [&](const Claim &claim) {
-            return claim.state == Claim::State::ready && chosen(claim);
-        });
-        return found == claims_.end() ? std::nullopt
-                                      : std::optional(first_ + static_cast<Seq>(found - claims_.begin()));
-    }
-    // Of those in that state and the first of their keys, the one whose message is the smallest. Looks through all
-    // claims.
-    std::optional<Seq> smallest(Claim::State state) const;
     Claim &operator[](Seq seq) { return claims_[seq - first_]; }
     const Claim &operator[](Seq seq) const { return claims_[seq - first_]; }
 
@@ -129,8 +116,6 @@ class Claims {
         return found;
     }
 
-    bool rests_still(Seq seq) const { return seq >= first_ && at_rest(claim(seq)); }
-
     std::size_t unsettled() const { return unsettled_; }
     std::size_t bytes() const { return bytes_; } // of what is unsettled
     std::size_t bytes_in_flight() const { return bytes_in_flight_; }
@@ -156,7 +141,6 @@ class Claims {
         return claim.state != Claim::State::in_flight && claim.state != Claim::State::settled;
     }
     const Claim &claim(Seq seq) const { return claims_[seq - first_]; }
-    bool is_first(Seq seq) const { return !claim(seq).key || chains_.at(*claim(seq).key).first == seq; }
     void make_ready(Seq seq);
     void leave_chain(std::uint64_t key);
     void drop_settled_prefix();

@@ -77,6 +77,13 @@ void Parking::restore(const ParkedRow &row)
     route.held = true;
 }
 
+void Parking::keep_full_routes(const Parking &previous)
+{
+    for (const auto &[name, route] : previous.routes_)
+        if (route.full)
+            mark_full(name, route.probe_at);
+}
+
 void Parking::begin(WallTime now, bool asked)
 {
     for (auto &[name, route] : routes_) // no later than it could be by this clock, which may have been set back
@@ -142,11 +149,18 @@ bool Parking::holds_route(EventId id, std::string_view routing_key) const
     return route != routes_.end() && route->second.held && route->second.probe != id;
 }
 
+bool Parking::is_full_route(std::string_view routing_key) const
+{
+    const auto route = full_routes_ == 0 ? routes_.end() : routes_.find(routing_key);
+    return route != routes_.end() && route->second.full;
+}
+
 std::vector<std::string> Parking::held_routes(std::size_t most) const
 {
     std::vector<std::string> names;
+    most = std::min(most, held_routes_ - full_routes_);
     for (auto route = routes_.begin(); route != routes_.end() && names.size() < most; ++route)
-        if (route->second.held)
+        if (route->second.held && !route->second.full)
             names.push_back(route->first);
     return names;
 }
@@ -168,7 +182,7 @@ void Parking::leave(Route &route)
 {
     if (--route.entries > 0)
         return;
-    held_routes_ -= route.held ? 1 : 0;
+    reset(route);
     routes_.erase(routes_.find(*route.name));
 }
 
@@ -180,6 +194,7 @@ std::pair<Parking::Entry &, bool> Parking::admit(const Event &event)
     if (*entry.route->name != event.routing_key)
         change_route(event.id, entry, event.routing_key);
     entry.late = entry.late || event.late;
+    entry.bytes = event.bytes;
     if (entry.loaded)
         mark_unloaded(entry);
     return {entry, is_new};
@@ -198,6 +213,11 @@ void Parking::keep(EventId id, Entry &entry, bool is_new, const std::string &err
         changes_->add(row_of(id, entry, error));
     else
         changes_->change(row_of(id, entry, error));
+    reschedule(id, entry, now);
+}
+
+void Parking::reschedule(EventId id, Entry &entry, WallTime now)
+{
     release_probe(*entry.route, id);
     if (is_head(id, entry))
         schedule(id, entry, now);
@@ -223,10 +243,12 @@ Parking::Fate Parking::give_up(EventId id, Entry &entry, bool is_new, const std:
 
 void Parking::delivered(const Event &event, WallTime now)
 {
-    if (const auto route = routes_.find(event.routing_key); route != routes_.end() && route->second.held)
+    // Confirms wait for the disk and refusals do not, so only its probe shows that a full route has room again.
+    const auto recovered = [&](const Route &route) { return route.full ? route.probe == event.id : route.held; };
+    if (const auto route = routes_.find(event.routing_key); route != routes_.end() && recovered(route->second))
         free(route->second, now);
     if (const auto parked = entries_.find(event.id); parked != entries_.end()) {
-        if (Route &former = *parked->second.route; former.held) // by another template: it may let all of them out
+        if (Route &former = *parked->second.route; recovered(former)) // by another template: it may let all of them out
             free(former, now);
         if (event.key)
             keys_.at(*event.key).flowing = true;
@@ -245,6 +267,8 @@ void Parking::dropped(EventId id, WallTime now)
 Parking::Fate Parking::returned(const Event &event, const std::string &error, WallTime now)
 {
     const auto [entry, is_new] = admit(event);
+    if (entry.route->full)
+        free(*entry.route, now);
     hold(*entry.route, event.id, now);
     set_reason(entry, Reason::unroutable, now);
     entry.next = entry.route->probe_at;
@@ -259,14 +283,17 @@ Parking::Fate Parking::returned(const Event &event, const std::string &error, Wa
 Parking::Fate Parking::refused(const Event &event, const std::string &error, WallTime now)
 {
     const auto [entry, is_new] = admit(event);
-    if (entry.route->held)
+    const bool full = entry.route->full;
+    if (full)
+        hold(*entry.route, event.id, now);
+    else if (entry.route->held)
         free(*entry.route, now); // a queue was there to refuse it
     set_reason(entry, Reason::refused, now);
     if (event.key)
         keys_.at(*event.key).flowing = false;
-    if (++entry.attempts >= rules_.max_attempts)
+    if (!full && ++entry.attempts >= rules_.max_attempts)
         return give_up(event.id, entry, is_new, error, now);
-    entry.next = now + wait_after(entry.attempts);
+    entry.next = full ? now : now + wait_after(entry.attempts);
     keep(event.id, entry, is_new, error, now);
     return Fate::parked;
 }
@@ -281,11 +308,13 @@ Parking::Fate Parking::unfit(const Event &event, const std::string &error, WallT
 void Parking::put_behind(const Event &event, WallTime now)
 {
     const auto [entry, is_new] = admit(event);
-    if (entry.route->held) {
+    if (entry.route->held && !entry.route->full) {
         set_reason(entry, Reason::unroutable, now);
         entry.next = entry.route->probe_at;
     } else if (is_new) {
         set_reason(entry, Reason::waiting, now);
+    } else if (!event.late) {
+        return reschedule(event.id, entry, now); // its row is up to date
     }
     keep(event.id, entry, is_new, {}, now);
 }

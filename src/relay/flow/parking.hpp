@@ -3,14 +3,16 @@
 //
 //   key      Its entries go out in the order of their ids. The first is its head; the others wait for it. While one
 //            of them is not loaded, every new event of the key must be put behind it.
-//   route    A routing key that no queue takes is held: its events are not even sent. One of its heads at a time is
-//            the probe, tried with a growing wait; when a queue takes it, the route is free and all its heads are due.
+//   route    A routing key, with a circuit breaker. It is held (the circuit is open) when no queue takes it, or when it
+//            is full (circuit_breaker.hpp). Its events are then parked without being sent, and use no attempts. One
+//            head at a time is the probe, tried with a growing wait; once that is delivered, all its heads are due.
 //   loaded   An entry that due() gave out has a claim (claims.hpp), until its outcome is known or it is unloaded.
 //   flowing  A key whose last outcome was a delivery: the entries behind its head are loaded along with it.
 //
 // What changes in the table is left in the ParkedChanges, for the record of progress that passes the events.
 #pragma once
 
+#include "relay/flow/circuit_breaker.hpp"
 #include "relay/flow/parked_row.hpp"
 
 #include <set>
@@ -35,6 +37,7 @@ class Parking {
         OrderingKey key;
         std::string_view routing_key;
         bool late = false;
+        std::size_t bytes = 0;
     };
     enum class Fate : std::uint8_t { parked, dead };
 
@@ -47,6 +50,8 @@ class Parking {
 
     // First, takes over the rows of the table that are parked or blocking; then begins with what is due.
     void restore(const ParkedRow &row);
+    // Which routes are full is not stored in the table.
+    void keep_full_routes(const Parking &previous);
     // asked: somebody has decided about parked events, so each routing key that is held is tried at once.
     void begin(WallTime now, bool asked = false);
 
@@ -59,8 +64,13 @@ class Parking {
     // The event is not to be sent, because its routing key is held; the probe of it is.
     bool holds_route(log::EventId id, std::string_view routing_key) const;
     bool late(log::EventId id) const { return entries_.at(id).late; }
-    // Routing keys that are held, `most` at most.
+    bool is_full_route(std::string_view routing_key) const;
+    std::size_t full_routes() const { return full_routes_; }
+    // Routing keys that no queue takes, `most` at most.
     std::vector<std::string> held_routes(std::size_t most) const;
+
+    // Opens the circuit of a route, and of the others that have parked events. An event of the route must follow.
+    void mark_full(std::string_view routing_key, const std::vector<std::string> &others, WallTime now);
 
     // What happened to an event that was sent, or could not be.
     void delivered(const Event &event, WallTime now);
@@ -73,10 +83,10 @@ class Parking {
     // An event of the key behind that id was delivered: those parked before it come late.
     void overtaken(const OrderingKey &key, log::EventId by);
 
-    // Loads what is due, `most` at most, and nothing of the routing keys in `but`: the ids. They may be of any order.
-    std::vector<log::EventId> due(std::size_t most, WallTime now, const std::set<std::string> &but = {});
+    // Loads what is due, `most` at most: the ids. They may be of any order.
+    std::vector<log::EventId> due(std::size_t most, WallTime now);
     // When the next one is due; nullopt: nothing waits for a time. Long past: at once.
-    std::optional<WallTime> next_due(WallTime now, const std::set<std::string> &but = {}) const;
+    std::optional<WallTime> next_due(WallTime now) const;
     // An entry that has a claim already.
     void loaded(log::EventId id);
     // An entry that was loaded and not tried goes back.
@@ -98,9 +108,10 @@ class Parking {
         const std::string *name = nullptr;
         std::size_t entries = 0;
         bool held = false;
+        bool full = false; // held because of refusals
         std::chrono::seconds wait{0};
         WallTime probe_at{};
-        std::set<log::EventId> heads; // unroutable, and kept back while the route is held
+        std::set<log::EventId> heads; // kept back while the route is held
         std::optional<log::EventId> probe;
         log::EventId last_probe;
     };
@@ -113,6 +124,7 @@ class Parking {
         bool loaded = false;
         bool scheduled = false; // in due_, at `due`
         int attempts = 0;
+        std::size_t bytes = 0; // 0: not known
         WallTime next{};
         WallTime since{};
         WallTime due{};
@@ -120,8 +132,11 @@ class Parking {
 
     Route &route_of(std::string_view name);
     void hold(Route &route, log::EventId id, WallTime now);
+    void mark_full(std::string_view routing_key, WallTime now);
     void free(Route &route, WallTime now);
     void plan_probe(Route &route);
+    void start_probe(Route &route);
+    void reset(Route &route);
 
     Entry &insert(log::EventId id, const OrderingKey &key, std::string_view routing_key);
     std::pair<Entry &, bool> admit(const Event &event);
@@ -135,9 +150,10 @@ class Parking {
     bool is_head(log::EventId id, const Entry &entry) const;
     void become_unroutable(log::EventId id, Entry &entry, WallTime now);
     void schedule(log::EventId id, Entry &entry, WallTime now);
+    void reschedule(log::EventId id, Entry &entry, WallTime now);
     void schedule_at(log::EventId id, Entry &entry, WallTime due);
     void unschedule(log::EventId id, Entry &entry);
-    std::optional<std::pair<WallTime, log::EventId>> next(WallTime now, const std::set<std::string> &but) const;
+    std::optional<std::pair<WallTime, log::EventId>> next(WallTime now) const;
     void release_probe(Route &route, log::EventId id);
     void load(log::EventId id, Entry &entry);
     void load_followers(log::EventId head, const Key &key, std::size_t most, std::vector<log::EventId> &ids);
@@ -150,6 +166,8 @@ class Parking {
     std::unordered_map<std::uint64_t, Key> keys_;
     std::map<std::string, Route, std::less<>> routes_; // of every entry; they stay where they are
     std::size_t held_routes_ = 0;
+    std::size_t full_routes_ = 0;
+    ProbeQueue probes_; // of full routes
     std::set<std::pair<WallTime, log::EventId>> due_;
 };
 

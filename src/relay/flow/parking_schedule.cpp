@@ -16,22 +16,50 @@ constexpr WallTime at_once = WallTime::min();
 
 void Parking::hold(Route &route, EventId id, WallTime now)
 {
+    if (route.full)
+        probes_.failed();
     if (!route.held) {
         route.held = true;
         ++held_routes_;
         route.wait = first_wait;
         route.probe_at = now + route.wait;
     } else if (route.probe == id) {
-        route.wait = std::min(route.wait * 2, longest_probe_wait);
+        route.wait = std::min(route.wait * 2, route.full ? ProbeQueue::longest_wait : longest_probe_wait);
         route.probe_at = now + route.wait;
     }
 }
 
+void Parking::mark_full(std::string_view routing_key, WallTime now)
+{
+    const auto route = routes_.find(routing_key);
+    if (route == routes_.end() || route->second.held)
+        return;
+    route->second.full = true;
+    ++full_routes_;
+    hold(route->second, {}, now);
+}
+
+void Parking::mark_full(std::string_view routing_key, const std::vector<std::string> &others, WallTime now)
+{
+    mark_full(*route_of(routing_key).name, now);
+    for (const std::string &other : others)
+        mark_full(other, now);
+}
+
+void Parking::reset(Route &route)
+{
+    if (route.full)
+        probes_.remove(route.probe_at, *route.name);
+    held_routes_ -= std::exchange(route.held, false) ? 1 : 0;
+    full_routes_ -= std::exchange(route.full, false) ? 1 : 0;
+    route.probe.reset();
+}
+
 void Parking::free(Route &route, WallTime now)
 {
-    route.held = false;
-    --held_routes_;
-    route.probe.reset();
+    if (route.full)
+        probes_.succeeded();
+    reset(route);
     for (const EventId id : std::exchange(route.heads, {})) {
         Entry &entry = entries_.at(id);
         unschedule(id, entry);
@@ -44,11 +72,24 @@ void Parking::plan_probe(Route &route)
 {
     if (!route.held || route.probe || route.heads.empty())
         return;
+    if (route.full)
+        return probes_.add(route.probe_at, *route.name);
     auto next = route.heads.upper_bound(route.last_probe);
     if (next == route.heads.end())
         next = route.heads.begin();
     route.probe = *next;
     schedule_at(*next, entries_.at(*next), route.probe_at);
+}
+
+// A full route is probed with its smallest message: a queue with a limit in bytes may never accept a large one.
+void Parking::start_probe(Route &route)
+{
+    if (route.heads.empty())
+        return;
+    const EventId id =
+        *std::ranges::min_element(route.heads, {}, [&](EventId head) { return entries_.at(head).bytes; });
+    route.probe = id;
+    schedule_at(id, entries_.at(id), at_once);
 }
 
 void Parking::release_probe(Route &route, EventId id)
@@ -79,9 +120,9 @@ void Parking::schedule(EventId id, Entry &entry, WallTime now)
 {
     if (entry.loaded || entry.dead || entry.scheduled)
         return;
-    if (entry.reason == Reason::waiting && entry.route->held)
+    if (entry.reason == Reason::waiting && entry.route->held && !entry.route->full)
         become_unroutable(id, entry, now);
-    if (entry.reason == Reason::unroutable && entry.route->held) {
+    if (entry.route->full || (entry.reason == Reason::unroutable && entry.route->held)) {
         entry.route->heads.insert(id);
         plan_probe(*entry.route);
     } else {
@@ -123,36 +164,36 @@ void Parking::mark_unloaded(Entry &entry)
 
 // The next in turn, and when. Nobody has to wait for longer than longest_wait: a later time was told by a clock that
 // has been set back since.
-std::optional<std::pair<WallTime, EventId>> Parking::next(WallTime now, const std::set<std::string> &but) const
+std::optional<std::pair<WallTime, EventId>> Parking::next(WallTime now) const
 {
-    const auto is_left = [&](const auto &route) { return !but.contains(route.first); };
-    if (due_.empty() || std::none_of(routes_.begin(), routes_.end(), is_left))
+    if (due_.empty())
         return std::nullopt;
-    const auto wanted = [&](const auto &due) { return !but.contains(*entries_.at(due.second).route->name); };
-    if (const auto &last = *due_.rbegin(); last.first > now + longest_wait && wanted(last))
+    if (const auto &last = *due_.rbegin(); last.first > now + longest_wait)
         return std::pair(now, last.second);
-    const auto first = std::find_if(due_.begin(), due_.end(), wanted);
-    return first == due_.end() ? std::nullopt : std::optional(*first);
+    return *due_.begin();
 }
 
-std::optional<WallTime> Parking::next_due(WallTime now, const std::set<std::string> &but) const
+std::optional<WallTime> Parking::next_due(WallTime now) const
 {
-    const auto first = next(now, but);
-    return first ? std::optional(first->first) : std::nullopt;
+    const auto probe = probes_.next_due(now);
+    const auto first = next(now);
+    return first ? std::min(first->first, probe.value_or(WallTime::max())) : probe;
 }
 
-std::vector<EventId> Parking::due(std::size_t most, WallTime now, const std::set<std::string> &but)
+std::vector<EventId> Parking::due(std::size_t most, WallTime now)
 {
+    while (const auto route = probes_.take(now))
+        start_probe(routes_.at(*route));
     std::vector<EventId> ids;
     while (ids.size() < most) {
-        const auto first = next(now, but);
+        const auto first = next(now);
         if (!first || first->first > now)
             break;
         const EventId id = first->second;
         Entry &entry = entries_.at(id);
         if (holds_route(id, *entry.route->name)) {
             unschedule(id, entry);
-            if (entry.reason != Reason::unroutable)
+            if (entry.reason != Reason::unroutable && !entry.route->full)
                 become_unroutable(id, entry, now);
             schedule(id, entry, now);
             continue;
@@ -190,9 +231,7 @@ void Parking::unload(EventId id, WallTime now)
     if (found == entries_.end() || !found->second.loaded)
         return;
     mark_unloaded(found->second);
-    release_probe(*found->second.route, id);
-    if (is_head(id, found->second))
-        schedule(id, found->second, now);
+    reschedule(id, found->second, now);
 }
 
 void Parking::forget(EventId id, WallTime now)

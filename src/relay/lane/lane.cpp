@@ -4,29 +4,17 @@
 //   no broker set: unconfigured -> connecting -> a session -> lost or refused: backing off -> connecting ...
 //   somebody else holds its lease: waiting for lease -> connecting ...
 //
-// The lease is a queue that one connection at a time can hold. A physical copy of the server, or an old primary beside
-// a promoted one, has the same log, relays and positions: it waits, and publishes nothing. If the lease is lost with a
-// node of the broker, the lane takes it under another name.
-//
-// Of several hosts it stays with one as long as that one works; after a failure it tries the others at once, in their
-// order, and backs off when all have failed.
-//
 // A broken broker costs nothing but time: no event is marked, no transaction is open while it waits.
 #include "pg/extension.hpp"
 #include "pg/guard.hpp"
-#include "pg/settings.hpp"
 #include "base/backoff.hpp"
 #include "relay/store/claim_board.hpp"
 #include "worker/crash_mark.hpp"
-#include "relay/lane/lane_display.hpp"
-#include "relay/lane/lane_place.hpp"
-#include "transport/amqp/lost_leases.hpp"
 #include "worker/registry.hpp"
 #include "relay/store/relay_table.hpp"
 #include "worker/server_log.hpp"
 #include "relay/lane/session.hpp"
 #include "worker/worker.hpp"
-#include "transport/amqp/amqp_url.hpp"
 
 extern "C" {
 #include "storage/ipc.h"
@@ -43,8 +31,6 @@ using namespace std::chrono_literals;
 
 constexpr auto first_backoff = 250ms;
 constexpr auto longest_backoff = 30s;
-constexpr auto first_lease_wait = 100ms;
-constexpr auto longest_lease_wait = 5s;
 constexpr long attend_interval = 1'000; // milliseconds
 
 End how_it_ends = End::failed;
@@ -62,9 +48,9 @@ void detach(int, Datum slot)
 
 class Lane {
   public:
-    Lane(int slot, LaneIdentity identity)
-        : slot_(slot), identity_(std::move(identity)), display_(slot, identity_), place_(load_place(identity_))
+    Lane(int slot, LaneIdentity identity) : context_{slot, std::move(identity)}
     {
+        context_.place = load_place(context_.identity);
     }
 
     // Returns when the worker is asked to stop, or has become too large. Throws Gone, Dismissed, pg::Error.
@@ -72,83 +58,58 @@ class Lane {
 
   private:
     class Judgement;
-    Session::End connect_and_relay(const LaneConfig &config);
+    Session::End connect_and_relay();
     void say_oversized();
     void record_place();
-    void wait_for_lease(const transport::LeaseHeld &held);
-    bool another_host_is_left();
-    void back_off(const std::string &problem, const std::string &hint = {});
+    void back_off(const Retry &retry);
     void rest(Backoff::Duration duration);
 
-    int slot_;
-    LaneIdentity identity_;
-    LaneDisplay display_;
-    LanePlace place_;
+    LaneContext context_;
     Backoff backoff_{first_backoff, longest_backoff, static_cast<unsigned>(MyProcPid)};
-    Backoff lease_backoff_{first_lease_wait, longest_lease_wait, static_cast<unsigned>(MyProcPid)};
-    LostLeases lost_leases_;
     bool connected_before_ = false;
-    std::uint32_t changes_seen_ = 0;
-    std::size_t endpoint_ = 0;         // of the hosts: the one to connect to
-    std::size_t endpoints_failed_ = 0; // in a row
-    std::size_t endpoints_ = 1;
-    std::size_t address_ = 0; // of a host that has several: where to begin
 };
 
 // When a connection is over: had it come to be of use? A broker that lets one in, and throws it out over the first
 // message, is to be tried less and less often.
 class Lane::Judgement {
   public:
-    explicit Judgement(Lane &lane) : lane_(lane), outcomes_(outcomes()) {}
+    explicit Judgement(Lane &lane) : lane_(lane), outcomes_(lane.context_.outcomes()) {}
     ~Judgement()
     {
-        if (outcomes() == outcomes_ && transport::Clock::now() - since_ < longest_backoff)
+        if (lane_.context_.outcomes() == outcomes_ && transport::Clock::now() - since_ < longest_backoff)
             return;
         lane_.backoff_.reset();
-        lane_.endpoints_failed_ = 0;
+        lane_.context_.destination->succeeded();
     }
     Judgement(const Judgement &) = delete;
     Judgement &operator=(const Judgement &) = delete;
 
   private:
-    std::int64_t outcomes() const
-    {
-        const stats::LaneStats &counts = lane_.display_.counts();
-        return counts.confirmed + counts.returned + counts.refused + lane_.place_.progress.settled;
-    }
-
     Lane &lane_;
     std::int64_t outcomes_;
     transport::Clock::time_point since_ = transport::Clock::now();
 };
 
-Session::End Lane::connect_and_relay(const LaneConfig &config)
+Session::End Lane::connect_and_relay()
 {
-    transport::Target target = config.target;
-    target.lost_leases = lost_leases_.lost();
-    endpoints_ = target.url.endpoints.size();
-    transport::Endpoint &endpoint = target.url.endpoints[endpoint_ %= endpoints_];
-    endpoint.first_address = address_;
-    display_.moved();
-    display_.enter(stats::LaneState::connecting, endpoint.host + ":" + std::to_string(endpoint.port));
+    Destination &destination = *context_.destination;
+    context_.display.moved();
+    context_.display.enter(stats::LaneState::connecting, destination.peer());
     {
         const ShownWait shown(Wait::connection);
-        read_credentials(config.credentials, transport::Clock::now() + target.connect_timeout, &target.url);
+        context_.display.broker(destination.prepare());
     }
-    display_.broker(target.url.redacted(endpoint));
     if (attend_server() || stop_requested())
         return Session::End::reconfigured; // or not at all
-    transport::AmqpPublisher publisher = [&] {
+    auto publisher = [&] {
         const ShownWait shown(Wait::connection);
-        return transport::AmqpPublisher(target, endpoint);
+        return destination.connect(
+            [&](const auto &message, const auto &hint) { context_.display.error(message, hint); });
     }();
     if (std::exchange(connected_before_, true))
-        ++display_.counts().reconnects;
-    lease_backoff_.reset();
-    lost_leases_.rest();
-    display_.lease(publisher.lease());
+        ++context_.display.counts().reconnects;
     const Judgement judgement(*this);
-    return Session(identity_, slot_, config, changes_seen_, publisher, place_, display_).run();
+    return Session(context_, std::move(publisher)).run();
 }
 
 void Lane::run()
@@ -156,19 +117,16 @@ void Lane::run()
     bool oversized = false;
     while (!stop_requested() && !oversized) {
         // The texts are kept, and the catch blocks closed, before the server is called again.
-        std::string problem;
-        std::string hint;
-        bool at_once = false;
-        std::optional<transport::LeaseHeld> held;
+        std::optional<Retry> retry;
         std::exception_ptr dismissed;
         try {
             attend_server();
-            changes_seen_ = config_changes(); // one that comes while the options are read counts as unseen
-            const LaneConfig config = load_config(identity_);
-            if (config.has_broker) {
-                oversized = connect_and_relay(config) == Session::End::oversized;
+            context_.changes_seen = config_changes(); // one that comes while the options are read counts as unseen
+            context_.config = load_config(context_.identity, *context_.destination);
+            if (context_.config.destination) {
+                oversized = connect_and_relay() == Session::End::oversized;
             } else {
-                display_.enter(
+                context_.display.enter(
                     stats::LaneState::unconfigured,
                     "no broker is set: outbox_relay.amqp_url is empty, or was refused (the server's log says why)");
                 rest(longest_backoff);
@@ -177,46 +135,29 @@ void Lane::run()
             throw;
         } catch (const Dismissed &) {
             dismissed = std::current_exception();
-        } catch (const transport::UrlError &error) {
-            problem = error.what();
-            hint = error.hint();
-        } catch (const OptionError &error) {
-            problem = error.what();
-            hint = error.hint();
-        } catch (const transport::LeaseHeld &error) {
-            held = error;
-        } catch (const transport::Error &error) {
-            problem = error.what();
-            at_once = another_host_is_left();
         } catch (const Busy &error) {
-            problem = error.what();
-            backoff_.reset(); // it ends with somebody's transaction, and nobody tells
+            retry = {.problem = error.what(), .delay = first_backoff}; // nothing announces the end of that transaction
         } catch (const std::exception &error) {
-            problem = error.what();
+            retry = context_.destination->failed(error, context_.display.lease_age());
         }
         record_place();
         if (oversized)
             say_oversized();
         if (dismissed)
             std::rethrow_exception(dismissed);
-        display_.lease(transport::Lease::none);
-        if (held)
-            wait_for_lease(*held);
-        else if (at_once)
-            display_.error(problem);
-        else if (!problem.empty())
-            back_off(problem, hint);
+        if (retry)
+            back_off(*retry);
     }
 }
 
 // It ends in order, and its keeper starts it again at once. Its place is on record.
 void Lane::say_oversized()
 {
-    const std::string memory = std::to_string(display_.counts().memory / 1024 / 1024);
+    const std::string memory = std::to_string(context_.display.counts().memory / 1024 / 1024);
     pg::call([&] {
         ereport(LOG,
                 errmsg("outbox_relay: relay %s/%d uses %s MB of memory, more than outbox_relay.worker_memory_limit",
-                       identity_.relay_name.c_str(), identity_.lane, memory.c_str()),
+                       context_.identity.relay_name.c_str(), context_.identity.lane, memory.c_str()),
                 errdetail("The lane will shut down cleanly and restart."),
                 errhint("If this recurs, lower outbox_relay.max_claims_size or outbox_relay.max_in_flight_size, or "
                         "raise the limit."));
@@ -226,76 +167,43 @@ void Lane::say_oversized()
 // A failure here costs repeats at worst: the place is kept in memory, and the next session records it.
 void Lane::record_place()
 {
-    if (place_.recorded())
+    if (context_.place.recorded())
         return;
     std::string problem;
     try {
-        record(identity_, place_);
+        record(context_.identity, context_.place);
     } catch (const pg::Error &error) {
         problem = error.what();
     }
     if (!problem.empty())
-        display_.error("progress was not recorded: " + problem);
+        context_.display.error("progress was not recorded: " + problem);
 }
 
-// The broker does not tell who holds it. It lets go of a connection that broke without a word after two heartbeats, and
-// so does a client whose node of the broker is gone.
-void Lane::wait_for_lease(const transport::LeaseHeld &held)
+void Lane::back_off(const Retry &retry)
 {
-    const Clock::duration patience = 3 * std::chrono::seconds(pg::settings::heartbeat);
-    const auto age = display_.lease_age();
-    const bool ours = age && *age < patience;
-    if (held.answers())
-        lost_leases_.answered(held.queue());
-    else if (lost_leases_.silent(held.queue(), ours ? 1s : patience, Clock::now()))
+    if (!retry.expected)
+        context_.display.error(retry.problem, retry.hint);
+    if (retry.delay == 0ms)
         return;
-
-    const std::string problem = held.what();
-    if (ours) {
-        display_.enter(stats::LaneState::waiting_for_lease,
-                       problem + ": the last one of this lane, which the broker has not given up yet");
-    } else if (!held.answers()) {
-        display_.enter(stats::LaneState::waiting_for_lease, problem + ", whose node of the broker does not answer");
-    } else {
-        const std::string holder = problem + ": another server, or a copy of this one, publishes for this relay";
-        display_.error(holder, "Stop the server that should not publish, or give it a separate virtual host.");
-        display_.enter(stats::LaneState::waiting_for_lease, holder);
-    }
-    rest(lease_backoff_.next());
-}
-
-// After a failure of the connection: turns to the next host. False: all have failed.
-bool Lane::another_host_is_left()
-{
-    ++endpoint_;
-    if (++endpoints_failed_ < endpoints_)
-        return true;
-    endpoints_failed_ = 0;
-    ++address_;
-    return false;
-}
-
-void Lane::back_off(const std::string &problem, const std::string &hint)
-{
-    display_.error(problem, hint);
-    display_.enter(stats::LaneState::backing_off, problem);
-    rest(backoff_.next());
+    context_.display.enter(retry.awaits_lease ? stats::LaneState::waiting_for_lease : stats::LaneState::backing_off,
+                           retry.problem);
+    rest(retry.delay ? *retry.delay : backoff_.next());
 }
 
 // Waits, unless something happens that is worth another try: new settings, a changed relay, a reclaim, a stop.
 void Lane::rest(Backoff::Duration duration)
 {
     const auto until = Clock::now() + duration;
-    const std::uint32_t reclaims = lane_entry(slot_).reclaim_requests;
-    lane_entry(slot_).sleeping = false; // a commit changes nothing here
-    lost_leases_.rest();
+    const std::uint32_t reclaims = lane_entry(context_.slot).reclaim_requests;
+    lane_entry(context_.slot).sleeping = false; // a commit changes nothing here
     while (!stop_requested() && Clock::now() < until) {
         const auto left = std::chrono::ceil<std::chrono::milliseconds>(until - Clock::now());
-        display_.moved();
-        display_.show();
+        context_.display.moved();
+        context_.display.show();
         wait_for_latch(std::min<long>(left.count(), attend_interval), Wait::retry);
         hear_of_changes();
-        if (attend_server() || config_changes() != changes_seen_ || lane_entry(slot_).reclaim_requests != reclaims)
+        if (attend_server() || config_changes() != context_.changes_seen ||
+            lane_entry(context_.slot).reclaim_requests != reclaims)
             return;
     }
 }

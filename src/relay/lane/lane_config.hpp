@@ -2,13 +2,8 @@
 #pragma once
 
 #include "pg/postgres.hpp"
-#include "relay/flow/batches.hpp"
-#include "destination/credentials.hpp"
-#include "relay/flow/depth_gate.hpp"
-#include "relay/message/log_identity.hpp"
-#include "relay/message/options.hpp"
-#include "relay/flow/parking.hpp"
-#include "transport/amqp/amqp_publisher.hpp"
+#include "destination/destination.hpp"
+#include "relay/flow/flow_config.hpp"
 
 #include <chrono>
 #include <cstddef>
@@ -18,24 +13,11 @@
 
 namespace outbox::relay {
 
-struct LaneConfig {
-    bool has_broker = false; // if not, the next two say nothing
-    transport::Target target;
-    CredentialsSource credentials; // instead of the target's user and password
-    RelayOptions options;
-    LogIdentity log;
-    BatchLimits batch;
-    double max_rate = 0; // events per second of this lane; 0: no limit
-    DepthLimits depths;  // of the target's watched queues
+struct LaneConfig : FlowConfig {
+    std::optional<unsigned> destination; // the version of its parameters; nullopt: none are set
     int lanes = 1;
     std::optional<log::Snapshot> limit; // nothing is read that is not visible in it (lanes_change.hpp)
-    std::int64_t batch_size = 0;
-    std::size_t max_in_flight = 0;
-    std::size_t max_in_flight_bytes = 0;
-    std::chrono::milliseconds confirm_timeout{0};
-    Ordering ordering = Ordering::strict;
-    OnUnroutable on_unroutable = OnUnroutable::park;
-    ParkingRules parking;
+    std::size_t batch_size = 0;
     bool operator==(const LaneConfig &) const = default;
 };
 
@@ -59,8 +41,8 @@ struct LaneIdentity {
     int lane;
 };
 
-// Reads both, in a transaction of its own. Throws Gone, Dismissed, OptionError, transport::UrlError, pg::Error.
-LaneConfig load_config(const LaneIdentity &identity);
+// Reads both, in a transaction of its own. Throws Gone, Dismissed, OptionError, pg::Error.
+LaneConfig load_config(const LaneIdentity &identity, Destination &destination);
 
 // Counts up when something may have changed that a configuration is made of, but for settings.
 std::uint32_t config_changes();

@@ -16,7 +16,6 @@ namespace outbox::relay {
 namespace {
 
 constexpr std::chrono::minutes repeat_error_after{1};
-constexpr const char *without_lease = "publishes without a lease: the broker's user may not declare queues";
 constexpr std::chrono::seconds memory_interval{1};
 
 // Messages and routing keys are UTF-8, though the broker may cut its words within a character. In a database of another
@@ -73,12 +72,10 @@ LaneDisplay::LaneDisplay(int slot, const LaneIdentity &identity)
 
 void LaneDisplay::enter(stats::LaneState state, const std::string &utf8_detail)
 {
-    const bool at_work = state == stats::LaneState::idle || state == stats::LaneState::relaying;
-    const std::string detail = for_display(
-        at_work && utf8_detail.empty() && lease_ == transport::Lease::not_permitted ? without_lease : utf8_detail);
+    const std::string detail = for_display(utf8_detail);
     const bool same_state = stats_.state == state && stats_.since != 0;
     if (same_state && detail == stats_.detail)
-        return;
+        return show();
     if (!same_state)
         stats_.since = GetCurrentTimestamp();
     stats_.state = state;
@@ -123,15 +120,6 @@ Wait LaneDisplay::awaits() const
     }
 }
 
-void LaneDisplay::lease(transport::Lease lease)
-{
-    lease_ = lease;
-    if (lease == transport::Lease::not_permitted)
-        error(without_lease,
-              "To prevent a copy of this server from also publishing, grant the broker user configure permission on "
-              "outbox_relay\\.lease\\..*. Otherwise set the relay option \"lease\" to false.");
-}
-
 std::optional<std::chrono::nanoseconds> LaneDisplay::lease_age() const
 {
     if (stats_.lease_seen_at == stats::LaneStats::Time{})
@@ -162,7 +150,7 @@ void LaneDisplay::show()
 {
     const auto now = std::chrono::steady_clock::now();
     stats_.delivered.advance(now);
-    if (lease_ == transport::Lease::held)
+    if (holds_lease_)
         stats_.lease_seen_at = now;
     if (now - memory_read_at_ >= memory_interval) {
         memory_read_at_ = now;

@@ -4,7 +4,6 @@
 #include "relay/lane/lane_config.hpp"
 #include "worker/waits.hpp"
 #include "stats/lane_stats.hpp"
-#include "transport/amqp/lease.hpp"
 #include "transport/queue_depth.hpp"
 
 #include <string>
@@ -24,7 +23,7 @@ class LaneDisplay {
 
     stats::LaneStats &counts() { return stats_; }
 
-    // Shown at once if it is another state or detail than before; since when is of the state.
+    // Includes show(); since when is of the state.
     void enter(stats::LaneState state, const std::string &detail = {});
     // Keeps the error for outbox.stats(), and writes it to the log unless the one written last, a minute ago at most,
     // was of the same topic. No topic: the message is its own.
@@ -34,7 +33,7 @@ class LaneDisplay {
     Wait awaits() const;
 
     // Of the connection that the lane has from now on: whether it holds the lease.
-    void lease(transport::Lease lease);
+    void lease(bool held) { holds_lease_ = held; }
     // How long ago a connection of this lane was last seen to hold the lease; nullopt: never since the server started.
     std::optional<std::chrono::nanoseconds> lease_age() const;
     // What is known of the queues that the relay watches.
@@ -47,7 +46,7 @@ class LaneDisplay {
   private:
     int slot_;
     std::string name_; // relay/lane
-    transport::Lease lease_ = transport::Lease::none;
+    bool holds_lease_ = false;
     stats::LaneStats stats_{};
     std::string logged_topic_;
     stats::LaneStats::Time logged_at_{};

@@ -8,7 +8,7 @@
 #include "pg/query.hpp"
 #include "pg/transaction_lock.hpp"
 #include "base/json_text.hpp"
-#include "relay/store/tally.hpp"
+#include "relay/store/tally_table.hpp"
 
 extern "C" {
 #include "catalog/pg_type.h"

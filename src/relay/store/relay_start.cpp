@@ -9,7 +9,7 @@
 
 #include "log/progress.hpp"
 #include "pg/query.hpp"
-#include "relay/store/tally.hpp"
+#include "relay/store/tally_table.hpp"
 
 #include <limits>
 

@@ -49,5 +49,7 @@ std::optional<Relay> load_relay(int relay_id);
 std::vector<Option> load_options(int relay_id);
 // The same of the object that a query returns in its column `options`. argument is its $1, a text.
 std::vector<Option> options_of(const std::string &source, const std::string &argument);
+// Changes whenever the relay's row does. Much cheaper than load_options().
+std::string relay_version(int relay_id);
 
 } // namespace outbox::relay

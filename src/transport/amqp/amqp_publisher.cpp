@@ -37,7 +37,7 @@ struct Returning {
 } // namespace
 
 struct AmqpPublisher::Impl {
-    using Sink = std::function<void(const Outcome &)>;
+    using Sink = std::function<void(const AmqpOutcome &)>;
 
     Impl(const Target &target, const Endpoint &endpoint)
         : max_message_size(target.max_message_size), session(open_session(target, endpoint)),
@@ -52,7 +52,7 @@ struct AmqpPublisher::Impl {
     void on_return(const amqp_basic_return_t &method);
     void on_returned_header(const amqp_frame_t &frame);
     void on_returned_body(const amqp_frame_t &frame);
-    void on_answer(std::uint64_t tag, bool multiple, Outcome::Kind kind, const Sink &sink);
+    void on_answer(std::uint64_t tag, bool multiple, AmqpOutcome::Kind kind, const Sink &sink);
     void on_blocked(const amqp_connection_blocked_t &method);
     void on_unblocked();
     [[noreturn]] void on_channel_close(const amqp_channel_close_t &method, const Sink &sink);
@@ -103,12 +103,12 @@ void AmqpPublisher::Impl::on_method(const amqp_method_t &method, const Sink &sin
     switch (method.id) {
     case AMQP_BASIC_ACK_METHOD: {
         const auto &ack = *static_cast<const amqp_basic_ack_t *>(method.decoded);
-        on_answer(ack.delivery_tag, ack.multiple != 0, Outcome::Kind::confirmed, sink);
+        on_answer(ack.delivery_tag, ack.multiple != 0, AmqpOutcome::Kind::confirmed, sink);
         break;
     }
     case AMQP_BASIC_NACK_METHOD: {
         const auto &nack = *static_cast<const amqp_basic_nack_t *>(method.decoded);
-        on_answer(nack.delivery_tag, nack.multiple != 0, Outcome::Kind::refused, sink);
+        on_answer(nack.delivery_tag, nack.multiple != 0, AmqpOutcome::Kind::refused, sink);
         break;
     }
     case AMQP_BASIC_RETURN_METHOD:
@@ -164,16 +164,16 @@ void AmqpPublisher::Impl::on_returned_body(const amqp_frame_t &frame)
         returning.next = Returning::Next::nothing;
 }
 
-void AmqpPublisher::Impl::on_answer(std::uint64_t tag, bool multiple, Outcome::Kind kind, const Sink &sink)
+void AmqpPublisher::Impl::on_answer(std::uint64_t tag, bool multiple, AmqpOutcome::Kind kind, const Sink &sink)
 {
     // A message that is still being sent can not have been answered: its owner would free it under the send.
     if (tag == 0 || tag > in_flight.newest_tag() - (sender.half_sent() ? 1 : 0))
         throw Error(Error::Kind::lost, "broker answered message " + std::to_string(tag) + ", which was not sent");
     const std::uint64_t oldest = in_flight.oldest_tag();
     in_flight.answer(tag, multiple, [&](InFlight::Entry &entry) {
-        Outcome outcome{kind, entry.token, 0, {}};
-        if (entry.returned && kind == Outcome::Kind::confirmed) {
-            outcome.kind = Outcome::Kind::returned;
+        AmqpOutcome outcome{kind, entry.token, 0, {}, entry.message};
+        if (entry.returned && kind == AmqpOutcome::Kind::confirmed) {
+            outcome.kind = AmqpOutcome::Kind::returned;
             outcome.reply_code = entry.returned->code;
             outcome.reply_text = std::move(entry.returned->text);
         }
@@ -211,12 +211,13 @@ void AmqpPublisher::Impl::on_channel_close(const amqp_channel_close_t &method, c
     // Of several it does not say which one it means.
     if (unfit && in_flight.size() == 1 && !sender.half_sent())
         in_flight.answer(in_flight.newest_tag(), true, [&](const InFlight::Entry &entry) {
-            sink({forbidden ? Outcome::Kind::returned : Outcome::Kind::unfit, entry.token, method.reply_code,
-                  std::string(as_view(method.reply_text))});
+            sink({forbidden ? AmqpOutcome::Kind::returned : AmqpOutcome::Kind::unfit, entry.token, method.reply_code,
+                  std::string(as_view(method.reply_text)), entry.message});
         });
     amqp_channel_close_ok_t answer{};
     static_cast<void>(amqp_send_method(state(), publish_channel, AMQP_CHANNEL_CLOSE_OK_METHOD, &answer));
-    throw Error(unfit ? Error::Kind::unfit : Error::Kind::closed, "broker closed the channel: " + text);
+    throw Error(unfit ? Error::Kind::unfit : Error::Kind::closed, "broker closed the channel: " + text,
+                method.reply_code);
 }
 
 void AmqpPublisher::Impl::on_connection_close(const amqp_connection_close_t &method) const
@@ -224,7 +225,7 @@ void AmqpPublisher::Impl::on_connection_close(const amqp_connection_close_t &met
     const std::string text = broker_text(method.reply_code, method.reply_text);
     amqp_connection_close_ok_t answer{};
     static_cast<void>(amqp_send_method(state(), 0, AMQP_CONNECTION_CLOSE_OK_METHOD, &answer));
-    throw Error(Error::Kind::closed, "broker closed the connection: " + text);
+    throw Error(Error::Kind::closed, "broker closed the connection: " + text, method.reply_code);
 }
 
 AmqpPublisher::AmqpPublisher(const Target &target, const Endpoint &endpoint)
@@ -260,7 +261,7 @@ void AmqpPublisher::publish(const Message &message, Token token)
     impl_->sender.begin(message);
 }
 
-void AmqpPublisher::advance(const std::function<void(const Outcome &)> &sink)
+void AmqpPublisher::advance(const std::function<void(const AmqpOutcome &)> &sink)
 {
     impl_->read(sink);
     impl_->sender.send_on();

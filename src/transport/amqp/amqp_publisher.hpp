@@ -6,8 +6,7 @@
 
 #include "transport/error.hpp"
 #include "transport/amqp/lease.hpp"
-#include "transport/message.hpp"
-#include "transport/queue_depth.hpp"
+#include "transport/publisher.hpp"
 #include "transport/amqp/target.hpp"
 
 #include <chrono>
@@ -18,13 +17,8 @@
 
 namespace outbox::transport {
 
-using Clock = std::chrono::steady_clock;
-
-// Chosen by the caller for each message and handed back with its outcome.
-using Token = std::uint64_t;
-
 // How the broker answered one message.
-struct Outcome {
+struct AmqpOutcome {
     enum class Kind {
         confirmed, // basic.ack with no basic.return before it
         returned,  // basic.return (no route), then basic.ack; or the user may not write to the topic, and Error follows
@@ -35,6 +29,7 @@ struct Outcome {
     Token token;
     std::uint16_t reply_code = 0; // of basic.return or channel.close
     std::string reply_text;
+    const Message *message;
 };
 
 class AmqpPublisher {
@@ -59,7 +54,7 @@ class AmqpPublisher {
     // where it is, unchanged, until its outcome. Requires ready() and an empty unfit_reason(). Throws Error.
     void publish(const Message &message, Token token);
     // Reads all that has arrived and sends what is half sent. Calls sink for each outcome. Throws Error.
-    void advance(const std::function<void(const Outcome &)> &sink);
+    void advance(const std::function<void(const AmqpOutcome &)> &sink);
     // Ends a burst of publish() calls: what was held back to fill packets goes out. Never waits.
     void flush();
 

@@ -1,4 +1,4 @@
-#include "relay/store/tally.hpp"
+#include "relay/store/tally_table.hpp"
 
 #include "pg/query.hpp"
 #include "base/json_text.hpp"

@@ -1,5 +1,7 @@
-#include "relay/lane/lane_place.hpp"
+#include "relay/lane/checkpoint.hpp"
 
+#include "pg/settings.hpp"
+#include "relay/store/tally_table.hpp"
 #include "relay/store/parked_table.hpp"
 #include "worker/worker.hpp"
 
@@ -10,6 +12,9 @@ extern "C" {
 namespace outbox::relay {
 
 namespace {
+
+constexpr std::chrono::milliseconds quiet_period{100}; // after it, an idle lane does not wait for progress_interval
+constexpr std::chrono::microseconds time_per_change{100};
 
 void say_restored(const LaneIdentity &identity, const log::Progress &progress)
 {
@@ -70,6 +75,56 @@ bool record(const LaneIdentity &identity, LanePlace &place)
     if (all)
         place.changes.clear();
     return all;
+}
+
+Checkpoint::~Checkpoint()
+{
+    try {
+        ledger_.save_position(position_);
+        ledger_.save_in_doubt(position_);
+    } catch (const std::bad_alloc &) {
+        // The older place only causes duplicates.
+    }
+}
+
+void Checkpoint::write()
+{
+    ledger_.save_position(position_);
+    written_at_ = transport::Clock::now();
+    locked_out_ = !record(lane_.identity, lane_.place);
+}
+
+void Checkpoint::write_if_due(Time now)
+{
+    if (std::exchange(settled_, lane_.place.progress.settled) != lane_.place.progress.settled)
+        settled_at_ = now;
+    if (now >= next_deadline())
+        write();
+}
+
+bool Checkpoint::write_parked()
+{
+    if (!lane_.place.changes.empty() && !locked_out_) // while locked out, write_if_due() keeps trying
+        write();
+    return !locked_out_;
+}
+
+bool Checkpoint::buffer_full() const
+{
+    return lane_.place.changes.size() >= (locked_out_ ? lane_.config.parking.max_parked : lane_.config.batch_size);
+}
+
+Checkpoint::Time Checkpoint::next_deadline() const
+{
+    if (lane_.place.recorded())
+        return Time::max();
+    const Time regular = written_at_ + std::chrono::milliseconds(pg::settings::progress_interval);
+    if (locked_out_) // each record lists all events yet to be parked
+        return std::max(regular, written_at_ + static_cast<long>(lane_.place.changes.size()) * time_per_change);
+    if (buffer_full())
+        return written_at_;
+    const bool idle = ledger_.claims().unsettled() == 0 && settled_at_ > written_at_;
+    return idle ? std::min(regular, settled_at_ + quiet_period) : regular;
 }
 
 } // namespace outbox::relay

@@ -1,0 +1,29 @@
+// With synchronous replication, holds events back until the standby has flushed their commits (G3).
+//
+// Visibility does not prove that. A commit becomes visible without the standby when its wait is canceled, when the
+// session lowered synchronous_commit, and after a restart.
+#pragma once
+
+#include <chrono>
+#include <cstdint>
+#include <optional>
+
+namespace outbox::log {
+
+class StandbyGate {
+  public:
+    using Clock = std::chrono::steady_clock;
+
+    // Call after reading events, whose commits are then flushed locally.
+    void close(Clock::time_point now);
+    // Opens the gate if the standby has caught up. Returns whether it is open.
+    bool poll();
+
+    std::optional<Clock::time_point> closed_since() const { return closed_since_; }
+
+  private:
+    std::uint64_t awaited_ = 0; // a WAL position
+    std::optional<Clock::time_point> closed_since_;
+};
+
+} // namespace outbox::log

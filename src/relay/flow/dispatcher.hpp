@@ -1,0 +1,77 @@
+// Turns claims into messages, decides when they may go out, and hands their outcomes to the ledger. Plain C++; it reads
+// no clock.
+#pragma once
+
+#include "relay/flow/ledger.hpp"
+#include "relay/flow/rate_limit.hpp"
+
+namespace outbox::relay {
+
+struct Now {
+    transport::Clock::time_point steady;
+    WallTime wall;
+    static Now read() { return {transport::Clock::now(), wall_now()}; }
+};
+
+enum class WaitReason : std::uint8_t {
+    events,    // no message is ready
+    publisher, // for outcomes, or for room in the connection
+    rate,      // max_rate
+};
+
+class Dispatcher {
+  public:
+    using Time = transport::Clock::time_point;
+
+    Dispatcher(const FlowConfig &config, Ledger &ledger, transport::Publisher &publisher, stats::LaneCounts &counts)
+        : config_(config), ledger_(ledger), claims_(ledger.claims()), publisher_(publisher), counts_(counts),
+          batches_(config.batch), rate_(config.max_rate), window_(config.max_in_flight)
+    {
+    }
+
+    Claim make_claim(const log::EventView &event, Time now) const;
+    // Takes an event from the log.
+    void add(Claim claim, WallTime now);
+    // Publishes as much as is allowed.
+    WaitReason step(const Now &now);
+    void take_outcomes(WallTime now);
+    // Allows one message in flight, and one more per confirm. This limits duplicates if a failure recurs.
+    void slow_start() { window_ = 1; }
+
+    // When step() can go on without any I/O; Time::max(): never.
+    Time next_deadline(WaitReason reason) const;
+    std::size_t in_flight() const { return in_flight_; }
+    bool probing() const { return probe_.has_value(); }
+
+  private:
+    // A message of several events. A single event is sent from its claim, without a copy.
+    struct Batch {
+        std::vector<Seq> claims;
+        transport::Message message;
+    };
+
+    bool batching() const { return config_.options.body == Body::batch; }
+    bool has_room();
+    bool message_due(Time now);
+    bool expect(Seq seq, Seq before);
+    bool admit(Seq seq, WallTime now);
+    void select(const Now &now);
+    bool send(const Now &now);
+    void take_outcome(const transport::Outcome &outcome, WallTime now);
+
+    const FlowConfig &config_;
+    Ledger &ledger_;
+    Claims &claims_;
+    transport::Publisher &publisher_;
+    stats::LaneCounts &counts_;
+    Batches batches_;
+    RateLimit rate_;
+    std::size_t window_;
+    std::size_t in_flight_ = 0;
+    bool isolating_ = false;                      // a suspect is in flight, or is next
+    std::optional<Seq> probe_;                    // in flight on a full route
+    std::vector<Seq> selected_;                   // the events of the next message; the first is its token
+    std::unordered_map<Seq, Batch> sent_batches_; // in flight
+};
+
+} // namespace outbox::relay

@@ -1,0 +1,53 @@
+// Stores a lane's place, and decides when that is worth a transaction.
+#pragma once
+
+#include "relay/flow/ledger.hpp"
+#include "relay/lane/lane_context.hpp"
+
+namespace outbox::relay {
+
+// The place the lane left off at; the beginning of the log if it never ran. The server's log is told if a restore or a
+// promotion came between.
+LanePlace load_place(const LaneIdentity &identity);
+
+// Records the progress and the changes of parked events, in one transaction that does not wait for the flush: so an
+// event is passed only where it is stored as parked. False: somebody is changing the parked events, so their changes
+// are yet to be recorded. Throws pg::Error, Gone.
+bool record(const LaneIdentity &identity, LanePlace &place);
+
+class Checkpoint {
+  public:
+    using Time = transport::Clock::time_point;
+
+    // `position` is the reader's, and follows it.
+    Checkpoint(LaneContext &lane, Ledger &ledger, const log::Position &position)
+        : lane_(lane), ledger_(ledger), position_(position)
+    {
+    }
+    // Leaves the place ready for the next session.
+    ~Checkpoint();
+    Checkpoint(const Checkpoint &) = delete;
+    Checkpoint &operator=(const Checkpoint &) = delete;
+
+    void write_if_due(Time now);
+    // Brings outbox.parked up to date. False: a user's transaction has locked it.
+    bool write_parked();
+    Time next_deadline() const;
+
+    bool locked_out() const { return locked_out_; }
+    // So many changes of parked events are buffered that reading must pause.
+    bool buffer_full() const;
+
+  private:
+    void write();
+
+    LaneContext &lane_;
+    Ledger &ledger_;
+    const log::Position &position_;
+    Time written_at_{};
+    Time settled_at_{};
+    std::int64_t settled_ = 0;
+    bool locked_out_ = false;
+};
+
+} // namespace outbox::relay

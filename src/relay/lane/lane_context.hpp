@@ -1,0 +1,27 @@
+// What a lane keeps from one connection to the next, and lends to the parts of each session.
+#pragma once
+
+#include "relay/flow/lane_place.hpp"
+#include "relay/lane/lane_config.hpp"
+#include "relay/lane/lane_display.hpp"
+
+namespace outbox::relay {
+
+struct LaneContext {
+    int slot;
+    LaneIdentity identity;
+    LaneDisplay display{slot, identity};
+    std::unique_ptr<Destination> destination = make_destination();
+    LanePlace place{};
+    LaneConfig config{};            // constant during a session
+    std::uint32_t changes_seen = 0; // config_changes() before config was last read
+
+    // Grows whenever a message is answered or an event is settled.
+    std::int64_t outcomes()
+    {
+        const stats::LaneStats &counts = display.counts();
+        return counts.confirmed + counts.returned + counts.refused + place.progress.settled;
+    }
+};
+
+} // namespace outbox::relay

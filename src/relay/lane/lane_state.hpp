@@ -1,0 +1,26 @@
+// The state and detail that outbox.stats() shows for a connected lane.
+#pragma once
+
+#include "relay/flow/dispatcher.hpp"
+#include "relay/lane/lane_config.hpp"
+#include "stats/lane_stats.hpp"
+
+namespace outbox::relay {
+
+inline constexpr const char *parked_are_locked =
+    "the parked events are being changed in a transaction that has not ended";
+
+struct LaneSituation {
+    const LaneConfig &config;
+    const Ledger &ledger;
+    const transport::Status &publisher;
+    WaitReason reason;
+    bool probing;
+    bool caught_up;
+    bool locked_out;
+    bool awaits_standby;
+};
+
+std::pair<stats::LaneState, std::string> describe(const LaneSituation &lane);
+
+} // namespace outbox::relay

@@ -1,0 +1,78 @@
+#include "relay/lane/log_source.hpp"
+
+#include "pg/settings.hpp"
+#include "relay/store/claim_board.hpp"
+#include "relay/store/relay_table.hpp"
+#include "worker/registry.hpp"
+#include "worker/worker.hpp"
+
+namespace outbox::relay {
+
+namespace settings = pg::settings;
+
+LogSource::Time LogSource::next_deadline() const
+{
+    // Outstanding events are reread in any case, because no parked event is retried before them.
+    if (reader_.at_limit() || (ledger_.parking().full() && !reader_.rereading()))
+        return Time::max();
+    if (!caught_up_ || !lane_entry(lane_.slot).sleeping)
+        return read_at_;
+    return read_at_ + poll_.current(std::chrono::milliseconds(settings::poll_interval_min),
+                                    std::chrono::milliseconds(settings::poll_interval_max));
+}
+
+// A transaction may have changed the filter, and written events that only the new one passes.
+bool LogSource::filter_is_current()
+{
+    std::string version = relay_version(lane_.identity.relay_id);
+    if (version != checked_version_ && parse_options(load_options(lane_.identity.relay_id)) != lane_.config.options)
+        return false;
+    checked_version_ = std::move(version);
+    return true;
+}
+
+bool LogSource::read(std::size_t room)
+{
+    lane_entry(lane_.slot).sleeping = true; // before the snapshot, so that any later commit wakes the lane
+    const Now now = Now::read();
+    const log::WindowReader::Limits limits{static_cast<std::int64_t>(room), settings::kilobytes(settings::batch_bytes)};
+    // The reader advances only after its claims are added: an error in between would skip a chunk.
+    log::WindowReader reader = reader_;
+    auto end = log::WindowReader::Chunk::more;
+    Tally filtered;
+    bool other_lanes = false;
+    chunk_.clear();
+    caught_up_ = false;
+    in_transaction("reading the log", [&] {
+        require_extension(lane_.identity);
+        end = reader.read(limits, [&](const log::EventView &event) {
+            if (lane_.config.lanes > 1 &&
+                lane_of(ordering_key_of(event), event.id, lane_.config.lanes) != lane_.identity.lane)
+                other_lanes = true;
+            else if (lane_.config.options.filter.passes(event))
+                chunk_.push_back(dispatcher_.make_claim(event, now.steady));
+            else
+                filtered.add(event.id, event.event_type);
+        });
+        if (filtered.total() > 0 && !filter_is_current())
+            lane_.changes_seen = config_changes() - 1; // a direct UPDATE announces nothing
+    });
+    if (config_changes() != lane_.changes_seen)
+        return false; // the chunk is read again with the new options
+
+    if (!chunk_.empty())
+        show_claims(lane_.slot, chunk_.front().id, chunk_.back().id, reader.position().newest(), reader_.rereading());
+    for (Claim &claim : chunk_)
+        dispatcher_.add(std::move(claim), now.wall);
+    reader_ = std::move(reader);
+    ledger_.add_filtered(filtered);
+    caught_up_ = end == log::WindowReader::Chunk::all_read;
+    read_at_ = now.steady;
+    // Without a record, the events passed over would count as backlog.
+    if (filtered.total() > 0 || other_lanes || reader_.at_limit() || reader_.position().open)
+        lane_.place.progress_recorded = false;
+    chunk_.empty() ? poll_.found_nothing() : poll_.found();
+    return !chunk_.empty();
+}
+
+} // namespace outbox::relay

@@ -1,0 +1,42 @@
+// Reads the log into claims, one chunk per transaction.
+#pragma once
+
+#include "log/window.hpp"
+#include "relay/flow/dispatcher.hpp"
+#include "relay/flow/poll_interval.hpp"
+#include "relay/lane/lane_context.hpp"
+
+namespace outbox::relay {
+
+class LogSource {
+  public:
+    using Time = transport::Clock::time_point;
+
+    LogSource(LaneContext &lane, Ledger &ledger, Dispatcher &dispatcher)
+        : lane_(lane), ledger_(ledger), dispatcher_(dispatcher),
+          reader_(lane.place.progress.position, lane.config.limit)
+    {
+    }
+
+    // Reads at most `room` events. False: there were none for this lane.
+    bool read(std::size_t room);
+    // When the next read is due.
+    Time next_deadline() const;
+    bool caught_up() const { return caught_up_; }
+    const log::WindowReader &reader() const { return reader_; }
+
+  private:
+    bool filter_is_current();
+
+    LaneContext &lane_;
+    Ledger &ledger_;
+    Dispatcher &dispatcher_;
+    log::WindowReader reader_;
+    PollInterval poll_;
+    std::vector<Claim> chunk_;
+    std::string checked_version_; // of the relay's row
+    bool caught_up_ = false;
+    Time read_at_{};
+};
+
+} // namespace outbox::relay

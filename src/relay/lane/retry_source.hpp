@@ -1,0 +1,38 @@
+// Reads outbox.parked: its entries into the ledger, and due events into claims.
+#pragma once
+
+#include "log/window.hpp"
+#include "relay/flow/dispatcher.hpp"
+#include "relay/lane/lane_context.hpp"
+
+namespace outbox::relay {
+
+class RetrySource {
+  public:
+    using Time = transport::Clock::time_point;
+
+    RetrySource(LaneContext &lane, Ledger &ledger, const Dispatcher &dispatcher, const log::WindowReader &reader)
+        : lane_(lane), ledger_(ledger), dispatcher_(dispatcher), reader_(reader)
+    {
+    }
+
+    // These two require that the lane's own changes are in the table.
+    void reload(bool probe_now);
+    bool read(std::size_t room); // false: nothing was loaded
+
+    void expire(const Now &now);
+    // When the next read is due.
+    Time next_deadline(const Now &now) const;
+    bool locked_out() const { return locked_out_; }
+
+  private:
+    LaneContext &lane_;
+    Ledger &ledger_;
+    const Dispatcher &dispatcher_;
+    const log::WindowReader &reader_;
+    Time read_after_{};
+    Time expire_at_{};
+    bool locked_out_ = false; // by a user's transaction
+};
+
+} // namespace outbox::relay

@@ -1,0 +1,69 @@
+// What a lane needs from a connection, whatever its protocol.
+#pragma once
+
+#include "transport/message.hpp"
+#include "transport/queue_depth.hpp"
+
+#include <chrono>
+#include <cstdint>
+#include <functional>
+#include <string>
+#include <vector>
+
+namespace outbox::transport {
+
+using Clock = std::chrono::steady_clock;
+
+// Chosen by the caller for each message and handed back with its outcome.
+using Token = std::uint64_t;
+
+struct Outcome {
+    enum class Kind : std::uint8_t {
+        confirmed,
+        refused,    // no room for it now
+        unroutable, // nobody receives its route
+        denied,     // the user may not write to its route
+        unfit,      // it will never be accepted
+    };
+    Kind kind;
+    Token token;
+    std::string error{};
+    const char *hint = "";
+};
+
+struct Status {
+    enum class Flow : std::uint8_t { open, blocked, queue_full };
+    Flow flow = Flow::open;
+    std::string detail; // why the flow is stopped, or else a warning
+    bool holds_lease = false;
+    std::vector<QueueDepth> depths;
+};
+
+// Never blocks, except in close(). Each token gets one outcome, in any order. After throwing Error the publisher is
+// unusable, and unanswered messages may have been delivered.
+class Publisher {
+  public:
+    using Sink = std::function<void(const Outcome &)>;
+    virtual ~Publisher() = default;
+
+    // Why the message can never be sent; empty if it can.
+    virtual std::string unfit_reason(const Message &message) const = 0;
+    // Whether the message may break the connection, and so must be the only one in flight. in_doubt: the previous
+    // connection ended without answering it.
+    virtual bool suspects(const Message &message, bool in_doubt) const = 0;
+
+    virtual bool ready() = 0;
+    // Requires ready(). The message must stay valid until its outcome, or until the publisher is destroyed.
+    virtual void publish(const Message &message, Token token) = 0;
+    // Ends a burst of publish() calls.
+    virtual void flush() = 0;
+    // Does pending I/O and reports outcomes. Call it when the socket is ready, and at least once a second.
+    virtual void advance(const Sink &sink) = 0;
+    virtual void close(std::chrono::milliseconds limit) noexcept = 0;
+
+    virtual int socket() const = 0; // fixed for the publisher's life
+    virtual bool wants_write() const = 0;
+    virtual const Status &status() const = 0;
+};
+
+} // namespace outbox::transport
