@@ -4,6 +4,7 @@
 #include "log/append.hpp"
 #include "log/clock.hpp"
 #include "log/commit_time.hpp"
+#include "log/slice_writers.hpp"
 #include "log/truncate_guard.hpp"
 #include "pg/extension.hpp"
 #include "pg/settings.hpp"
@@ -35,6 +36,7 @@ void request_shmem()
         previous_shmem_request();
     outbox::log::request_clock_shmem();
     outbox::log::request_commit_times_shmem();
+    outbox::log::request_slice_writers_shmem();
     outbox::relay::request_registry_shmem();
     outbox::relay::request_claim_board_shmem();
     outbox::stats::request_lane_stats_shmem();
@@ -47,6 +49,7 @@ void attach_shmem()
         previous_shmem_startup();
     outbox::log::attach_clock_shmem();
     outbox::log::attach_commit_times_shmem();
+    outbox::log::attach_slice_writers_shmem();
     outbox::relay::attach_registry_shmem();
     outbox::relay::attach_claim_board_shmem();
     outbox::stats::attach_lane_stats_shmem();

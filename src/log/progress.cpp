@@ -62,14 +62,14 @@ void record_progress(int relay_id, int lane, const Progress &progress)
         upper = position.open->upper.text();
         last = std::to_string(position.open->last.value);
     }
-    pg::query(
+    static pg::PreparedQuery insert(
         "INSERT INTO outbox.progress (slice, relay_id, lane, seq, done, upper, last_id, outstanding, settled,"
         " highest_id, timeline)"
         " VALUES ((SELECT slice FROM outbox.slice WHERE writing), $1::int, $2::smallint, $3::bigint,"
-        " $4::pg_snapshot, $5::pg_snapshot, $6::bigint, $7::int8multirange, $8::bigint, $9::bigint, $10::integer)",
-        {std::to_string(relay_id), std::to_string(lane), std::to_string(progress.seq), position.done.text(), upper,
-         last, position.outstanding.text(), std::to_string(progress.settled), std::to_string(progress.highest.value),
-         std::to_string(current_timeline())});
+        " $4::pg_snapshot, $5::pg_snapshot, $6::bigint, $7::int8multirange, $8::bigint, $9::bigint, $10::integer)");
+    insert({std::to_string(relay_id), std::to_string(lane), std::to_string(progress.seq), position.done.text(), upper,
+            last, position.outstanding.text(), std::to_string(progress.settled), std::to_string(progress.highest.value),
+            std::to_string(current_timeline())});
 }
 
 } // namespace outbox::log

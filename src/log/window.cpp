@@ -79,6 +79,8 @@ WindowReader::Chunk WindowReader::read(const Limits &limits, const std::function
     const ChunkQuery query{
         .step = step,
         .done = done.c_str(),
+        .done_xmin = position_.done.xmin,
+        .done_has_running = !position_.done.xip.empty(),
         .upper = position_.open ? upper.c_str() : nullptr,
         .last = position_.open ? position_.open->last : EventId{},
         .outstanding = outstanding.c_str(),

@@ -9,12 +9,19 @@
 //            many ids may be of the window, of a transaction that was open for long: the walk has a limit of its own.
 //   reread   is the same for each of the ranges, which unnest() gives in ascending order.
 //
+// Under live traffic, starting the executor costs more than reading. So `fresh` also has smaller forms for one slice.
+//
 // The plans are generic: they know no values, and so they never change while the lane runs.
 #include "log/window_query.hpp"
+
+#include "log/slice_writers.hpp"
 
 extern "C" {
 #include "access/xlog.h"
 #include "catalog/pg_type.h"
+#include "jit/jit.h"
+#include "optimizer/cost.h"
+#include "utils/memutils.h"
 #include "utils/builtins.h"
 #include "utils/fmgrprotos.h"
 #include "utils/guc.h"
@@ -27,6 +34,11 @@ namespace outbox::log {
 namespace {
 
 #define LONGEST_WALK "100000"
+
+#define FRESH(table, or_running)                                                                                       \
+    "SELECT * FROM (SELECT * FROM " table " WHERE xid >= pg_snapshot_xmax($1)" or_running " OFFSET 0) AS event"        \
+    " WHERE pg_visible_in_snapshot(xid, $2) ORDER BY id LIMIT $5"
+#define OR_RUNNING " OR xid = ANY (ARRAY(SELECT pg_snapshot_xip($1)))"
 
 // $1 done, $2 upper, $3 last, $4 outstanding, $5 rows
 constexpr int parameter_count = 5;
@@ -53,29 +65,23 @@ Statement statements[] = {
      " WHERE NOT pg_visible_in_snapshot(xid, $1) AND pg_visible_in_snapshot(xid, $2)"
      " LIMIT $5",
      nullptr},
-    {Step::fresh, true,
-     "SELECT * FROM (SELECT * FROM outbox.event"
-     "  WHERE xid >= pg_snapshot_xmax($1) OR xid = ANY (ARRAY(SELECT pg_snapshot_xip($1))) OFFSET 0) AS event"
-     " WHERE pg_visible_in_snapshot(xid, $2)"
-     " ORDER BY id LIMIT $5",
-     nullptr},
+    {Step::fresh, true, FRESH("outbox.event", OR_RUNNING), nullptr},
 };
 
-void pin(const char *setting, const char *value)
-{
-    set_config_option(setting, value, PGC_USERSET, PGC_S_SESSION, GUC_ACTION_SAVE, true, 0, false);
-}
-
-// Settings that the plans are made with: a plan is made again, by any run, when statistics or tables change.
+// Settings that the plans are made with: a plan is made again, by any run, when statistics or tables change. Those of
+// `fresh` normally hold in a worker already.
 void pin_planner(const Statement &statement)
 {
-    const char *sorting = statement.sorts ? "on" : "off";
-    pin("enable_seqscan", "off");
-    pin("enable_indexscan", "on");
-    pin("enable_bitmapscan", sorting);
-    pin("enable_sort", sorting);
-    pin("jit", "off");
-    pin("max_parallel_workers_per_gather", "0");
+    const auto pin = [](const char *setting, bool current, bool wanted) {
+        if (current != wanted)
+            set_config_option(setting, wanted ? "1" : "0", PGC_USERSET, PGC_S_SESSION, GUC_ACTION_SAVE, true, 0, false);
+    };
+    pin("enable_seqscan", enable_seqscan, false);
+    pin("enable_indexscan", enable_indexscan, true);
+    pin("enable_bitmapscan", enable_bitmapscan, statement.sorts);
+    pin("enable_sort", enable_sort, statement.sorts);
+    pin("jit", jit_enabled, false);
+    pin("max_parallel_workers_per_gather", max_parallel_workers_per_gather > 0, false);
 }
 
 SPIPlanPtr plan_of(Statement *statement)
@@ -89,6 +95,30 @@ SPIPlanPtr plan_of(Statement *statement)
         statement->plan = plan;
     }
     return statement->plan;
+}
+
+SPIPlanPtr plan_of_slice(int slice, bool has_running)
+{
+    static Statement of_slice[slice_count][2];
+    Statement *statement = &of_slice[slice][has_running];
+    if (statement->sql == nullptr)
+        statement->sql = MemoryContextStrdup(
+            TopMemoryContext, psprintf(FRESH("outbox.event_%d", "%s"), slice, has_running ? OR_RUNNING : ""));
+    return plan_of(statement);
+}
+
+// Returns the smallest plan that finds all events of the new snapshot.
+SPIPlanPtr push_snapshot_for(const ChunkQuery &query, Statement *statement)
+{
+    if (const auto slice = query.step == Step::fresh ? only_slice_since(query.done_xmin) : std::nullopt) {
+        SPIPlanPtr plan = plan_of_slice(*slice, query.done_has_running);
+        lock_and_push_snapshot(plan);
+        if (only_slice_since(query.done_xmin) == slice)
+            return plan;
+        PopActiveSnapshot();
+    }
+    lock_and_push_snapshot(plan_of(statement));
+    return plan_of(statement);
 }
 
 Datum from_text(Oid type, const char *value)
@@ -154,13 +184,12 @@ ChunkResult read_chunk(const ChunkQuery &query, Show show, void *context)
     const int nest_level = NewGUCNestLevel();
     pin_planner(*statement);
     // The text of the snapshot that the query runs in: taken from the very same one, it becomes the position.
-    lock_and_push_snapshot(plan_of(statement));
+    SPIPlanPtr plan = push_snapshot_for(query, statement);
     const Datum current =
         query.limit != nullptr ? from_text(PG_SNAPSHOTOID, query.limit) : DirectFunctionCall1(pg_current_snapshot, 0);
     char *snapshot = MemoryContextStrdup(caller, DatumGetCString(DirectFunctionCall1(pg_snapshot_out, current)));
 
-    StreamResult result =
-        stream_events(plan_of(statement), parameters_of(query, current), {query.rows, query.bytes}, show, context);
+    StreamResult result = stream_events(plan, parameters_of(query, current), {query.rows, query.bytes}, show, context);
     if (query.step == Step::resume && !result.limited)
         if (const auto last = end_of_walk(query.last)) {
             result.limited = true;

@@ -17,6 +17,8 @@ enum class Step {
 struct ChunkQuery {
     Step step;
     const char *done;
+    std::uint64_t done_xmin;
+    bool done_has_running;
     const char *upper; // null: no window is open
     EventId last;
     const char *outstanding;

@@ -3,6 +3,7 @@
 #include "log/catalog.hpp"
 #include "log/clock.hpp"
 #include "log/highest_id.hpp"
+#include "log/slice_writers.hpp"
 #include "pg/extension.hpp"
 #include "pg/transaction_lock.hpp"
 
@@ -220,6 +221,7 @@ Relation open_write_target(const WriteTarget **target)
         make_cache();
         slice = table_open(cache.target.relation, NoLock);
     }
+    note_slice_writer(cache.target.slice, U64FromFullTransactionId(GetTopFullTransactionId()));
     locked_at = {.transaction = GetTopFullTransactionId(), .subtransaction = GetCurrentSubTransactionId()};
     return slice;
 }

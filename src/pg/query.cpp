@@ -25,7 +25,17 @@ struct RawResult {
     std::uint64_t changed;
 };
 
-RawResult run(const char *statement, int count, const char *const *arguments, MemoryContext result_context)
+SPIPlanPtr prepare(const char *statement, int count, Oid *types)
+{
+    SPIPlanPtr plan = SPI_prepare(statement, count, types);
+    if (plan == nullptr || SPI_keepplan(plan) != 0)
+        elog(ERROR, "SPI_prepare failed: %s", SPI_result_code_string(SPI_result));
+    return plan;
+}
+
+// kept: where the plan is kept; null: it is not.
+RawResult run(const char *statement, SPIPlanPtr *kept, int count, const char *const *arguments,
+              MemoryContext result_context)
 {
     auto *types = static_cast<Oid *>(palloc0(sizeof(Oid) * (count + 1)));
     auto *values = static_cast<Datum *>(palloc0(sizeof(Datum) * (count + 1)));
@@ -40,7 +50,11 @@ RawResult run(const char *statement, int count, const char *const *arguments, Me
     const int nest_level = enter_own_statement();
     SPI_connect();
     PushActiveSnapshot(in_callers_snapshot ? GetActiveSnapshot() : GetTransactionSnapshot());
-    const int code = SPI_execute_with_args(statement, count, types, values, nulls, in_callers_snapshot, 0);
+    if (kept != nullptr && *kept == nullptr)
+        *kept = prepare(statement, count, types);
+    const int code = kept != nullptr
+                         ? SPI_execute_plan(*kept, values, nulls, in_callers_snapshot, 0)
+                         : SPI_execute_with_args(statement, count, types, values, nulls, in_callers_snapshot, 0);
     if (code < 0)
         elog(ERROR, "SPI_execute_with_args failed: %s", SPI_result_code_string(code));
 
@@ -64,14 +78,24 @@ RawResult run(const char *statement, int count, const char *const *arguments, Me
     return result;
 }
 
-RawResult run(const std::string &statement, const std::vector<Value> &arguments)
+RawResult run(const char *statement, SPIPlanPtr *kept, const std::vector<Value> &arguments)
 {
     std::vector<const char *> texts;
     texts.reserve(arguments.size());
     for (const Value &argument : arguments)
         texts.push_back(argument ? argument->c_str() : nullptr);
     MemoryContext context = CurrentMemoryContext;
-    return call([&] { return run(statement.c_str(), static_cast<int>(texts.size()), texts.data(), context); });
+    return call([&] { return run(statement, kept, static_cast<int>(texts.size()), texts.data(), context); });
+}
+
+std::vector<Row> rows_of(const RawResult &raw)
+{
+    std::vector<Row> rows(raw.rows, Row(raw.columns));
+    for (std::size_t row = 0; row < raw.rows; ++row)
+        for (std::size_t column = 0; column < raw.columns; ++column)
+            if (const char *value = raw.values[row * raw.columns + column])
+                rows[row][column] = value;
+    return rows;
 }
 
 } // namespace
@@ -94,18 +118,17 @@ void leave_own_statement(int nest_level)
 
 std::vector<Row> query(const std::string &statement, const std::vector<Value> &arguments)
 {
-    const RawResult raw = run(statement, arguments);
-    std::vector<Row> rows(raw.rows, Row(raw.columns));
-    for (std::size_t row = 0; row < raw.rows; ++row)
-        for (std::size_t column = 0; column < raw.columns; ++column)
-            if (const char *value = raw.values[row * raw.columns + column])
-                rows[row][column] = value;
-    return rows;
+    return rows_of(run(statement.c_str(), nullptr, arguments));
+}
+
+std::vector<Row> PreparedQuery::operator()(const std::vector<Value> &arguments)
+{
+    return rows_of(run(statement_, &plan_, arguments));
 }
 
 std::int64_t change(const std::string &statement, const std::vector<Value> &arguments)
 {
-    return static_cast<std::int64_t>(run(statement, arguments).changed);
+    return static_cast<std::int64_t>(run(statement.c_str(), nullptr, arguments).changed);
 }
 
 void store_row(FunctionCallInfo fcinfo, const Row &row)

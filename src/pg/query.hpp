@@ -7,6 +7,8 @@
 #include <string>
 #include <vector>
 
+struct _SPI_plan;
+
 namespace outbox::pg {
 
 using Value = std::optional<std::string>; // nullopt: SQL null
@@ -17,6 +19,17 @@ using Row = std::vector<Value>;
 std::vector<Row> query(const std::string &statement, const std::vector<Value> &arguments = {});
 // The same of a statement without RETURNING: how many rows it has changed.
 std::int64_t change(const std::string &statement, const std::vector<Value> &arguments);
+
+// Like query(), but planned once. Declare it static: the plan is never freed.
+class PreparedQuery {
+  public:
+    explicit constexpr PreparedQuery(const char *statement) : statement_(statement) {}
+    std::vector<Row> operator()(const std::vector<Value> &arguments);
+
+  private:
+    const char *statement_;
+    _SPI_plan *plan_ = nullptr;
+};
 
 // For a function that a user's query calls for its rows: while this lives, query() reads in the snapshot of that query,
 // so that what the function says fits what the query sees. It can only read.

@@ -68,7 +68,7 @@ void set_properties_on_request(transport::Message &message, const EventView &eve
 
 void set_body(transport::Message &message, const EventView &event, const RelayOptions &options, const LogIdentity &log)
 {
-    const std::string source = options.source.empty() ? "urn:uuid:" + log.id : options.source;
+    const auto source = [&] { return options.source.empty() ? "urn:uuid:" + log.id : options.source; };
     message.content_type = "application/json";
     switch (options.body) {
     case Body::envelope:
@@ -82,10 +82,10 @@ void set_body(transport::Message &message, const EventView &event, const RelayOp
         break;
     case Body::cloudevents:
         message.content_type = "application/cloudevents+json; charset=utf-8";
-        append_cloud_event(message.body, event, source, message.headers);
+        append_cloud_event(message.body, event, source(), message.headers);
         break;
     case Body::cloudevents_binary:
-        append_cloud_headers(message.headers, event, source);
+        append_cloud_headers(message.headers, event, source());
         message.body = event.payload;
         break;
     }

@@ -119,7 +119,8 @@ std::vector<Option> load_options(int relay_id)
 
 std::string relay_version(int relay_id)
 {
-    const auto rows = pg::query("SELECT xmin FROM outbox.relay WHERE relay_id = $1::int", {std::to_string(relay_id)});
+    static pg::PreparedQuery select("SELECT xmin FROM outbox.relay WHERE relay_id = $1::int");
+    const auto rows = select({std::to_string(relay_id)});
     return rows.empty() ? "gone" : rows.front().front().value();
 }
 

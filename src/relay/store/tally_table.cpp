@@ -17,11 +17,12 @@ void record_tally(int relay_id, int lane, const Tally &tally)
         append_json_string(json, in_database(std::get<1>(kind)));
         json += '}';
     }
-    pg::query("INSERT INTO outbox.tally (slice, relay_id, lane, minute, event_type, events)"
-              " SELECT (SELECT slice FROM outbox.slice WHERE writing), $1::integer, $2::smallint,"
-              "        timestamptz 'epoch' + minute * interval '1 minute', event_type, events"
-              "   FROM jsonb_to_recordset($3::jsonb) AS t (minute bigint, event_type text, events bigint)",
-              {std::to_string(relay_id), std::to_string(lane), json + "]"});
+    static pg::PreparedQuery insert(
+        "INSERT INTO outbox.tally (slice, relay_id, lane, minute, event_type, events)"
+        " SELECT (SELECT slice FROM outbox.slice WHERE writing), $1::integer, $2::smallint,"
+        "        timestamptz 'epoch' + minute * interval '1 minute', event_type, events"
+        "   FROM jsonb_to_recordset($3::jsonb) AS t (minute bigint, event_type text, events bigint)");
+    insert({std::to_string(relay_id), std::to_string(lane), json + "]"});
 }
 
 } // namespace outbox::relay
