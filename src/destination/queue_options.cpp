@@ -18,6 +18,8 @@ constexpr std::size_t longest_name = 255 - std::string_view(".dlx").size(); // b
 constexpr std::int64_t hour = 3'600'000;                                    // milliseconds
 constexpr std::int64_t day = 24 * hour;
 
+constexpr const char *delivery_limit = "x-delivery-limit";
+
 constexpr std::array<std::string_view, 2> type_names{"quorum", "classic"};
 constexpr std::array<std::string_view, 2> overflow_names{"reject-publish", "drop-head"};
 
@@ -145,11 +147,23 @@ transport::Declarations declare_options(const std::string &queue, const RelayOpt
                                      .binding_keys = {""}};
     if (parsed.dead_letter_ttl > 0)
         dead.arguments.emplace_back("x-message-ttl", parsed.dead_letter_ttl);
+    // RabbitMQ 4 deletes a message after 20 requeues by default. -1 turns that off there, but means 0 in RabbitMQ 3.
+    if (parsed.type == "quorum")
+        dead.arguments.emplace_back(delivery_limit, std::int64_t{INT_MAX});
     main.arguments.emplace_back("x-dead-letter-exchange", exchange);
     // The broker keeps a dead letter until the other queue has confirmed it; it can do so only in this case.
     if (parsed.type == "quorum" && parsed.overflow == "reject-publish")
         main.arguments.emplace_back("x-dead-letter-strategy", "at-least-once");
     return {.exchanges = {{exchange, "fanout"}}, .queues = {std::move(dead), std::move(main)}};
+}
+
+bool remove_delivery_limit(transport::Declarations &declarations)
+{
+    std::size_t removed = 0;
+    for (transport::QueueDeclaration &queue : declarations.queues)
+        removed +=
+            std::erase_if(queue.arguments, [](const auto &argument) { return argument.first == delivery_limit; });
+    return removed > 0;
 }
 
 std::string json_of(const transport::Declarations &declarations)

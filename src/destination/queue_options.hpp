@@ -21,4 +21,7 @@ transport::Declarations declare_options(const std::string &queue, const RelayOpt
 // The queues as a JSON object, each under its name with its exchange, binding keys and arguments.
 std::string json_of(const transport::Declarations &declarations);
 
+// For a dead-letter queue that version 1.0 declared without this argument. False: there was none to remove.
+bool remove_delivery_limit(transport::Declarations &declarations);
+
 } // namespace outbox::relay

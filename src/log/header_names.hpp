@@ -17,4 +17,13 @@ inline bool is_own_header(std::string_view name)
            std::find(std::begin(names), std::end(names), name) != std::end(names);
 }
 
+// What RabbitMQ adds on delivery, dead-lettering, federation and shoveling.
+inline bool is_broker_header(std::string_view name)
+{
+    constexpr std::string_view names[] = {"x-death", "x-delivery-count", "x-acquired-count", "x-stream-offset",
+                                          "x-received-from"};
+    return name.starts_with("x-first-death-") || name.starts_with("x-last-death-") || name.starts_with("x-shovelled") ||
+           std::find(std::begin(names), std::end(names), name) != std::end(names);
+}
+
 } // namespace outbox::log

@@ -19,9 +19,19 @@ def test_every_folder_has_a_place_in_the_order():
     assert {str(path.parent) for path in FILES} == set(ALLOWED)
 
 
+def includes_of(path):
+    return re.findall(r'^#include "(.+\.hpp)"', (SRC / path).read_text(encoding="utf-8"), re.MULTILINE)
+
+
+def test_lanes_include_no_amqp_header_even_indirectly():
+    reached = [str(path) for path in FILES if str(path.parent) in ("relay/lane", "relay/flow")]
+    for path in reached:
+        reached += set(includes_of(path)) - set(reached)
+    assert [path for path in reached if "amqp" in path] == []
+
+
 def test_no_file_includes_a_higher_folder():
-    includes = [(path, header) for path in FILES
-                for header in re.findall(r'^#include "(.+\.hpp)"', (SRC / path).read_text(encoding="utf-8"), re.MULTILINE)]
+    includes = [(path, header) for path in FILES for header in includes_of(path)]
     assert len(includes) > len(FILES)
     assert [f"{path} includes {header}" for path, header in includes
             if str(Path(header).parent) not in ALLOWED[str(path.parent)]] == []

@@ -114,7 +114,7 @@ def test_above_max_parked_the_lane_reads_no_more_names_the_routing_keys_and_goes
 
 def test_a_message_that_fits_no_broker_is_dead_and_redriven_when_it_fits(stage):
     stage.pg.set(outbox_relay__max_message_size="64kB")
-    stage.pg.execute("SELECT outbox.emit('large', to_jsonb(repeat('x', 100000)))")
+    stage.pg.execute("SELECT outbox.emit('large', to_jsonb(repeat('x', 65500)))")      # too large only with its envelope
     wait_parked(stage, 1, "state = 'dead' AND reason = 'unfit' AND attempts = 0")
     stage.pg.execute("SELECT outbox.redrive('default')")
     wait_parked(stage, 1, "state = 'dead' AND reason = 'unfit'")
@@ -122,14 +122,22 @@ def test_a_message_that_fits_no_broker_is_dead_and_redriven_when_it_fits(stage):
     stage.pg.execute("SELECT outbox.redrive('default')")
     wait_parked(stage, 0)
     (message,) = read_queue(stage.broker, stage.queue, (), quiet=1)
-    assert len(message.envelope["payload"]) == 100_000
+    assert len(message.envelope["payload"]) == 65_500
     assert "outbox-late" not in message.headers, "an unordered event has no order to break"
 
 
 # By hand
 
-def test_an_event_over_which_the_broker_closes_the_channel_is_dead_and_its_key_goes_on(stage):
-    stage.pg.execute("SELECT outbox.emit('t', to_jsonb(i), 'thing', '1', headers => CASE i WHEN 50 THEN '{\"CC\": \"x\"}'::jsonb END)"
+@pytest.fixture
+def small_broker_limit(broker):
+    limit = "application:set_env(rabbit, max_message_size, {0}), persistent_term:put(max_message_size, {0})"
+    broker.evaluate(limit.format(100_000))
+    yield
+    broker.evaluate(limit.format(2**27))
+
+
+def test_an_event_over_which_the_broker_closes_the_channel_is_dead_and_its_key_goes_on(stage, small_broker_limit):
+    stage.pg.execute("SELECT outbox.emit('t', to_jsonb(i), 'thing', '1', initiator_id => CASE i WHEN 50 THEN repeat('x', 200000) END)"
                      "  FROM generate_series(1, 100) AS i")
     wait_parked(stage, 1, "state = 'dead' AND reason = 'unfit' AND last_error LIKE '%406%'")
     stage.wait_settled()

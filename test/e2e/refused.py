@@ -91,16 +91,16 @@ def test_with_on_dead_block_the_key_waits_until_someone_decides(stage, broker, o
     assert stage.stats()["discarded"] == (1 if decision == "discard" else 0)
 
 
-def test_twenty_refusals_in_a_row_hold_the_lane_which_charges_no_attempt_from_then_on(stage):
+def test_twenty_refusals_in_a_row_open_the_circuit_which_charges_no_attempt_from_then_on(stage):
     fill(stage)
     stage.pg.execute("SELECT outbox.emit('full.type', '{}', 'thing', i::text) FROM generate_series(1, 3000) AS i")
     now = stage.wait_state("holding")
     assert "basic.nack" in now["detail"]
     time.sleep(5)
     now = stage.wait_state("holding", "probing")
-    assert now["parked"] == 19 and now["backlog"] == 3000 - 19
+    assert now["parked"] == 3000 and now["backlog"] == 0
     assert now["refused"] <= 3000 + 6, "after what was in flight, a lane that holds tries one event at a time"
-    assert {row[4] for row in parked(stage)} == {1}
+    assert sum(row[4] for row in parked(stage)) == 19
     make_room(stage)
     stage.pg.execute("SELECT outbox.retry('default')")
     wait_parked(stage, 0)
@@ -141,6 +141,7 @@ def test_an_event_that_is_overtaken_while_it_waits_to_go_out_with_others_says_th
     assert [[event["entity_id"] for event in events] for events in late] == [["one"]]
 
 
+@pytest.mark.server(outbox_relay__max_claims=100)
 @pytest.mark.parametrize("body, messages", [("envelope", 3), ("batch", 1)])
 def test_a_lane_that_holds_finds_what_other_queues_take_behind_many_refusals(stage, broker, other, body, messages):
     alter(stage, json.dumps({"body": body, "batch_size": 100, "max_in_flight": 5}))

@@ -183,7 +183,7 @@ def test_chosen_event_ids_are_forgotten_with_their_events(stage):
 
 @pytest.mark.server(outbox_relay__dead_retention="2s", outbox_relay__max_message_size="1kB")
 def test_dead_events_have_a_retention_of_their_own(stage):
-    stage.pg.execute("SELECT outbox.emit('t', to_jsonb(repeat('x', 2000)))")
+    stage.pg.execute("SELECT outbox.emit('t', to_jsonb(repeat('x', 1000)))")
     wait_until(lambda: stage.pg.value("SELECT count(*) FROM outbox.parked WHERE state = 'dead'") == 1, 10, "it is dead")
     wait_until(lambda: stage.pg.value("SELECT count(*) FROM outbox.parked") == 0, 20, "it is discarded")
     assert stage.stats()["discarded"] == 1

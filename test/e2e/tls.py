@@ -167,3 +167,32 @@ def test_a_port_without_tls_and_one_that_is_closed_are_told_apart(stage, authori
     use(stage, "localhost", stage.broker.port, authority)
     assert_fails_with(stage, "TLS handshake failed", "no answer in time")
     assert stage.stats()["pid"]
+
+
+@pytest.mark.server(connected=False)
+def test_a_file_that_cannot_be_read_is_named_with_the_reason(stage, authority, client):
+    stage.write(1)
+    use(stage, "localhost", stage.broker.tls_port, authority)
+    key = stage.pg.directory / "closed.key"
+    key.touch(mode=0)
+    stage.pg.set(outbox_relay__tls_cert_file=client.cert_file, outbox_relay__tls_key_file=key)
+    assert_fails_with(stage, f'"{key}": Permission denied')
+    stage.pg.set(outbox_relay__tls_ca_file="/nowhere/ca.pem", outbox_relay__tls_key_file=client.key_file)
+    assert_fails_with(stage, '"/nowhere/ca.pem": No such file or directory')
+
+
+@pytest.mark.server(connected=False)
+def test_a_broker_that_offers_only_certificate_login_gets_it(stage, authority, client):
+    offer = "application:set_env(rabbit, ssl_cert_login_from, common_name), application:set_env(rabbit, auth_mechanisms, ['{}'])"
+    stage.broker.evaluate(offer.format("EXTERNAL"))
+    try:
+        stage.write(10)
+        stage.connect_broker()
+        assert_fails_with(stage, "no usable login mechanism")
+        use(stage, "localhost", stage.broker.tls_port, authority, client)
+        assert_fails_with(stage, "refused the login by client certificate")
+        use(stage, "localhost", stage.broker.tls_port, authority, authority.issue("guest"))
+        stage.wait_settled(30)
+    finally:
+        stage.broker.evaluate(offer.format("PLAIN"))
+    assert stage.report().exact()

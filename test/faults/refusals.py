@@ -121,7 +121,7 @@ def emit_unfit(load):
     """Headers are refused where they are emitted; the others, each under a key of its own, are dead at once, and kept."""
     with load.pg.connect() as session:
         for number in range(UNFIT // 2):
-            session.execute("SELECT outbox.emit('big', jsonb_build_object('x', repeat('x', 100000)), 'unfit', %s)",
+            session.execute("SELECT outbox.emit('big', jsonb_build_object('x', repeat('x', 65500)), 'unfit', %s)",
                             (f"body {number}",))
             with pytest.raises(psycopg.errors.ProgramLimitExceeded):
                 session.execute("SELECT outbox.emit('heads', '{}', headers => jsonb_build_object('x', repeat('x', 200000)))")

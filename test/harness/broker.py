@@ -1,5 +1,6 @@
 """A throw-away RabbitMQ on loopback, started directly: no wrapper, no plugin, an epmd of its own."""
 
+import os
 import shutil
 import signal
 import socket
@@ -12,7 +13,7 @@ import pika
 from harness import processes
 from harness.waiting import wait_until
 
-PROGRAMS = Path("/usr/lib/rabbitmq/bin")
+PROGRAMS = Path(os.environ.get("OUTBOX_RABBITMQ_BIN", "/usr/lib/rabbitmq/bin"))
 
 CONFIGURATION = """\
 listeners.tcp.1 = 127.0.0.1:{port}
@@ -65,7 +66,7 @@ class Broker:
             self.certificate = self.tls.issue("broker", "DNS:localhost")
             self._present(self.certificate)
             configuration += TLS_CONFIGURATION.format(tls_port=self.tls_port, tls=self.tls, directory=self.directory)
-        for name, text in (("rabbitmq.conf", configuration), ("enabled_plugins", "[].\n")):
+        for name, text in (("rabbitmq.conf", configuration), ("enabled_plugins", "[rabbitmq_auth_mechanism_ssl].\n" if self.tls else "[].\n")):
             (self.directory / name).write_text(text, encoding="ascii")
         for name in ("home", "mnesia", "log"):
             (self.directory / name).mkdir()

@@ -12,7 +12,8 @@ from collections import deque
 from contextlib import suppress
 from dataclasses import dataclass
 
-from pika.frame import decode_frame
+from pika import spec
+from pika.frame import Method, decode_frame
 
 from harness.confirms import Confirms
 
@@ -72,6 +73,13 @@ class Connection:
                 self._proxy.was_made(self.cut)
                 self.close()
                 return b""
+            if direction == TO_BROKER and self._proxy.poison and self._proxy.poison in data[:size]:
+                self.frozen = True
+                self._sockets[0].sendall(Method(0, spec.Connection.Close(541, "INTERNAL_ERROR", 0, 0)).marshal())
+                while self._sockets[0].recv(65536):
+                    pass
+                self.close()
+                return b""
             look(frame)
             sink.sendall(data[:size])
             data = data[size:]
@@ -102,6 +110,7 @@ class Proxy:
         self.plan = deque()     # cuts to be made: each connection takes one, and takes it off once it is made
         self.pause = 0.0        # seconds before each chunk of `chunk` bytes
         self.chunk = 65536
+        self.poison = None      # a frame with these bytes is answered as if it had crashed the broker's channel
         self._listener = socket.create_server((address, port))
         self.address, self.port = self._listener.getsockname()
         threading.Thread(target=self._accept, daemon=True).start()

@@ -78,8 +78,6 @@ TEST(TraceContextTest, ATracestateIsAListOfMembers)
                                    "t@" + std::string(15, 's') + "=v",
                                    long_key + "b=v",
                                    "a=" + std::string(257, 'v'),
-                                   "a=" + std::string(200, 'v') + ",b=" + std::string(200, 'v') +
-                                       ",c=" + std::string(200, 'v'),
                                    std::string(32, ',') + "a=1",
                                    "a=1,b"};
     for (const std::string &text : refused)

@@ -11,6 +11,9 @@
 #include "log/append.hpp"
 #include "log/header_names.hpp"
 #include "pg/extension.hpp"
+#include "pg/settings.hpp"
+
+#include <charconv>
 
 extern "C" {
 #include "utils/builtins.h"
@@ -70,6 +73,34 @@ void check_entity(const log::NewEvent &event)
                 errhint("Give entity_type too."));
 }
 
+void check_payload(const text *json)
+{
+    const std::size_t size = VARSIZE_ANY_EXHDR(json);
+    const std::size_t limit = pg::settings::kilobytes(pg::settings::max_message_size);
+    if (size > limit)
+        ereport(ERROR, errcode(ERRCODE_PROGRAM_LIMIT_EXCEEDED),
+                errmsg("payload of %zu bytes exceeds outbox_relay.max_message_size (%zu bytes)", size, limit),
+                errhint("Emit a reference to the data, or raise this setting and the broker's limit."));
+}
+
+// A number travels as a 64-bit integer or as a double.
+bool arrives_unchanged(Numeric number)
+{
+    const std::string_view digits = DatumGetCString(DirectFunctionCall1(numeric_out, NumericGetDatum(number)));
+    std::int64_t whole = 0;
+    if (const auto [end, error] = std::from_chars(digits.begin(), digits.end(), whole);
+        error == std::errc{} && end == digits.end())
+        return true;
+    double real = 0;
+    if (std::from_chars(digits.begin(), digits.end(), real).ec != std::errc{})
+        return false;
+    char shortest[32] = {};
+    std::to_chars(shortest, std::end(shortest) - 1, real, std::chars_format::scientific);
+    const Datum arrived =
+        DirectFunctionCall3(numeric_in, CStringGetDatum(shortest), ObjectIdGetDatum(InvalidOid), Int32GetDatum(-1));
+    return DatumGetBool(DirectFunctionCall2(numeric_eq, NumericGetDatum(number), arrived));
+}
+
 void check_header(const JsonbValue &name, const JsonbValue &value)
 {
     const char *hint = "Headers are an object of strings, numbers and booleans, such as {\"tenant\": \"blue\"}.";
@@ -82,6 +113,11 @@ void check_header(const JsonbValue &name, const JsonbValue &value)
             ERROR, errcode(ERRCODE_INVALID_PARAMETER_VALUE),
             errmsg("header \"%.*s\" must be a string, a number or a boolean", name.val.string.len, name.val.string.val),
             errhint("%s", hint));
+    if (value.type == jbvNumeric && !arrives_unchanged(value.val.numeric))
+        ereport(ERROR, errcode(ERRCODE_NUMERIC_VALUE_OUT_OF_RANGE),
+                errmsg("number in header \"%.*s\" fits neither bigint nor double precision", name.val.string.len,
+                       name.val.string.val),
+                errhint("Pass it as a string, or round it to 15 significant digits."));
 }
 
 constexpr Size max_headers_size = 4096;
@@ -100,7 +136,8 @@ Jsonb *take_headers(Jsonb *given)
     (void)JsonbIteratorNext(&iterator, &name, false);
     while (JsonbIteratorNext(&iterator, &name, true) == WJB_KEY) {
         (void)JsonbIteratorNext(&iterator, &value, true);
-        if (log::is_own_header({name.val.string.val, static_cast<std::size_t>(name.val.string.len)}))
+        const std::string_view key(name.val.string.val, name.val.string.len);
+        if (log::is_own_header(key) || log::is_broker_header(key))
             continue;
         check_header(name, value);
         pushJsonbValue(&state, WJB_KEY, &name);
@@ -143,6 +180,7 @@ log::NewEvent event_of_arguments(FunctionCallInfo fcinfo)
     event.schema_version = text_argument(fcinfo, schema_version);
 
     check_event_type(event.event_type);
+    check_payload(event.payload);
     check_entity(event);
     event.headers = with_trace_headers(PG_ARGISNULL(headers) ? nullptr : take_headers(PG_GETARG_JSONB_P(headers)));
     return event;

@@ -2,6 +2,7 @@
 
 #include <algorithm>
 #include <cstddef>
+#include <utility>
 
 namespace outbox::capture {
 
@@ -10,7 +11,7 @@ namespace {
 using std::string_view;
 
 constexpr std::size_t longest_traceparent = 255; // of versions to come; that of version 00 has 55 bytes
-constexpr std::size_t longest_tracestate = 512;
+constexpr std::size_t long_member = 128;
 constexpr std::ptrdiff_t most_members = 32;
 
 bool is_digit(char c)
@@ -89,7 +90,7 @@ bool is_traceparent(string_view text)
 // Members key=value with commas between them. Empty ones are allowed, all of them being empty is not.
 bool is_tracestate(string_view text)
 {
-    if (text.size() > longest_tracestate || std::count(text.begin(), text.end(), ',') >= most_members)
+    if (std::count(text.begin(), text.end(), ',') >= most_members)
         return false;
     bool any = false;
     for (bool more = true; more;) {
@@ -102,6 +103,35 @@ bool is_tracestate(string_view text)
         text.remove_prefix(more ? comma + 1 : text.size());
     }
     return any;
+}
+
+// As the recommendation asks: long members are removed first, then members from the end.
+Tracestate truncated_tracestate(string_view text)
+{
+    Tracestate result{};
+    if (text.size() < result.size()) {
+        text.copy(result.data(), text.size());
+        return result;
+    }
+    std::array<string_view, most_members> members;
+    std::size_t size = 0; // with a comma or the terminator after each member
+    for (string_view &member : members) {
+        const auto end = std::min(text.find(','), text.size());
+        member = trimmed(text.substr(0, end));
+        text.remove_prefix(std::min(end + 1, text.size()));
+        size += member.empty() ? 0 : member.size() + 1;
+    }
+    for (const std::size_t longer_than : {long_member, std::size_t{0}})
+        for (auto member = members.rbegin(); member != members.rend() && size > result.size(); ++member)
+            if (member->size() > longer_than)
+                size -= std::exchange(*member, {}).size() + 1;
+    char *out = result.data();
+    for (const string_view member : members) {
+        if (!member.empty() && out != result.data())
+            *out++ = ',';
+        out = std::copy(member.begin(), member.end(), out);
+    }
+    return result;
 }
 
 } // namespace outbox::capture

@@ -29,9 +29,10 @@ Jsonb *build(const char *traceparent, const char *tracestate)
     pushJsonbValue(&state, WJB_BEGIN_OBJECT, nullptr);
     push_string(&state, WJB_KEY, "traceparent");
     push_string(&state, WJB_VALUE, traceparent);
-    if (is_tracestate(tracestate)) {
+    const Tracestate kept = is_tracestate(tracestate) ? truncated_tracestate(tracestate) : Tracestate{};
+    if (kept[0] != '\0') {
         push_string(&state, WJB_KEY, "tracestate");
-        push_string(&state, WJB_VALUE, tracestate);
+        push_string(&state, WJB_VALUE, kept.data());
     }
     return JsonbValueToJsonb(pushJsonbValue(&state, WJB_END_OBJECT, nullptr));
 }

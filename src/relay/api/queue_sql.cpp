@@ -42,8 +42,25 @@ pg::Error refused(const transport::Error &error)
     }
 }
 
+void declare_at(const transport::Target &target, const transport::Endpoint &endpoint,
+                transport::Declarations &declarations)
+{
+    try {
+        return transport::declare(target, endpoint, declarations);
+    } catch (const transport::Error &error) {
+        if (std::strstr(error.what(), "'x-delivery-limit'") == nullptr || !remove_delivery_limit(declarations))
+            throw;
+    }
+    transport::declare(target, endpoint, declarations);
+    pg::call([] {
+        ereport(NOTICE, errmsg("the dead-letter queue exists without a delivery limit of its own"),
+                errdetail("RabbitMQ 4 deletes a message from it after 20 requeues."),
+                errhint("Set a high delivery-limit by policy, or delete the empty queue and declare it again."));
+    });
+}
+
 // Asks the first of the hosts that answers.
-void declare(RelayBroker broker, const transport::Declarations &declarations)
+void declare(RelayBroker broker, transport::Declarations &declarations)
 {
     transport::Target &target = broker.target;
     read_credentials(broker.credentials, std::chrono::steady_clock::now() + target.connect_timeout, &target.url);
@@ -53,7 +70,7 @@ void declare(RelayBroker broker, const transport::Declarations &declarations)
     for (transport::Endpoint &endpoint : target.url.endpoints) {
         endpoint.first_address = address;
         try {
-            return transport::declare(target, endpoint, declarations);
+            return declare_at(target, endpoint, declarations);
         } catch (const transport::Error &error) {
             if (error.reply_code() != 0)
                 throw refused(error);
@@ -71,7 +88,7 @@ std::string declare_queue(const std::string &relay, const std::string &queue, co
     if (relay == default_relay)
         ensure_default_relay();
     const RelayOptions of_relay = parse_options(load_options(find_relay(relay)));
-    const transport::Declarations declarations = declare_options(
+    transport::Declarations declarations = declare_options(
         pg::utf8(queue), of_relay, options_of("SELECT jsonb_strip_nulls($1::jsonb) AS options", options));
     std::optional<RelayBroker> broker = load_broker(of_relay);
     if (!broker)

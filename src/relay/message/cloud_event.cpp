@@ -28,6 +28,24 @@ bool has_control_character(string_view text)
     return false;
 }
 
+// For a required attribute, which cannot be left out: percent-encodes control characters.
+std::string without_control_characters(string_view text)
+{
+    std::string encoded;
+    while (!text.empty()) {
+        const string_view character = text.substr(0, text.front() == '\xC2' ? 2 : 1);
+        text.remove_prefix(character.size());
+        if (!has_control_character(character)) {
+            encoded += character;
+            continue;
+        }
+        constexpr string_view digits = "0123456789ABCDEF";
+        for (const char c : character)
+            encoded += {'%', digits[static_cast<unsigned char>(c) / 16], digits[static_cast<unsigned char>(c) % 16]};
+    }
+    return encoded;
+}
+
 // RFC 3339 has years of four digits.
 bool has_rfc3339_text(std::int64_t microseconds)
 {
@@ -56,7 +74,7 @@ void for_each_attribute(const log::EventView &event, string_view source, const H
     each("specversion", string_view("1.0"));
     each("id", event.event_id);
     each("source", source);
-    each("type", event.event_type);
+    each("type", string_view(without_control_characters(event.event_type)));
     if (has_rfc3339_text(event.created_at))
         each("time", string_view(timestamp_text(event.created_at)));
     optional("subject", event.entity_id);
@@ -91,7 +109,7 @@ void append_cloud_headers(Headers &headers, const log::EventView &event, string_
 {
     Headers attributes;
     for_each_attribute(event, source, headers, [&](string_view name, string_view value) {
-        if (value.size() <= longest_copied_header)
+        if (value.size() <= longest_copied_header || name == "type" || name == "tracestate")
             attributes.emplace_back(std::string(prefix).append(name), std::string(value));
     });
     std::move(attributes.begin(), attributes.end(), std::back_inserter(headers));

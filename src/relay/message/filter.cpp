@@ -55,6 +55,10 @@ bool any_matches(const std::vector<std::string> &patterns, std::string_view text
 
 PatternList::PatternList(const std::string &option, const std::vector<std::string> &patterns)
 {
+    constexpr std::size_t limit = 10'000; // each event is matched against all of them
+    if (patterns.size() > limit)
+        throw OptionError("option \"" + option + "\" has more than " + std::to_string(limit) + " patterns",
+                          "Combine patterns with the wildcards * and ?.");
     for (const std::string &pattern : patterns) {
         const bool excludes = pattern.starts_with('!');
         if (pattern.size() == (excludes ? 1 : 0))

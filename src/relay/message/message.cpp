@@ -5,6 +5,7 @@
 #include "relay/message/header_object.hpp"
 
 #include <algorithm>
+#include <charconv>
 #include <chrono>
 #include <optional>
 #include <string_view>
@@ -27,6 +28,22 @@ std::int64_t floor_to_milliseconds(std::int64_t microseconds)
     return std::chrono::floor<std::chrono::milliseconds>(std::chrono::microseconds(microseconds)).count();
 }
 
+// RabbitMQ interprets these headers, and closes the channel or connection if their type is not what it expects.
+void defuse(std::string &name, transport::HeaderValue &value)
+{
+    if (name == "CC" || name == "BCC") { // additional routing keys
+        name.insert(0, "outbox-");
+    } else if (name == "x-stream-filter-value") {
+        std::array<char, 32> digits{};
+        if (const auto *whole = std::get_if<std::int64_t>(&value))
+            value = std::to_string(*whole);
+        else if (const auto *real = std::get_if<double>(&value))
+            value = std::string(digits.data(), std::to_chars(digits.begin(), digits.end(), *real).ptr);
+        else if (const auto *truth = std::get_if<bool>(&value))
+            value = std::string(*truth ? "true" : "false");
+    }
+}
+
 void add_headers(transport::Message &message, const EventView &event, const LogIdentity &log)
 {
     auto &headers = message.headers;
@@ -45,8 +62,11 @@ void add_headers(transport::Message &message, const EventView &event, const LogI
     add("initiator-id", event.initiator_id);
     add("initiator-type", event.initiator_type);
     add("schema-version", event.schema_version);
-    if (event.headers)
-        append_header_object(headers, *event.headers); // of other names: log/header_names.hpp
+    if (!event.headers)
+        return;
+    append_header_object(headers, *event.headers); // of other names: log/header_names.hpp
+    for (auto &[name, value] : headers)
+        defuse(name, value);
 }
 
 // What the relay's options ask for. A value that AMQP or the broker does not take is left out: the event is worth more

@@ -93,7 +93,8 @@ std::vector<Option> options_of(const std::string &source, const std::string &arg
 {
     std::vector<Option> options;
     for (const pg::Row &row :
-         pg::query("SELECT o.key, jsonb_typeof(o.value), o.value #>> '{}', jsonb_typeof(item), item #>> '{}'"
+         pg::query("SELECT o.key, jsonb_typeof(o.value), CASE WHEN coalesce(place, 1) = 1 THEN o.value #>> '{}' END,"
+                   "       jsonb_typeof(item), item #>> '{}'"
                    "  FROM (" +
                        source +
                        ") AS source"

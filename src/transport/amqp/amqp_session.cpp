@@ -53,9 +53,12 @@ class Opening {
     OpenSession open()
     {
         check_names();
-        connect();
+        const bool has_certificate = target_.url.tls && !target_.tls.cert_file.empty();
+        if (!log_in(AMQP_SASL_METHOD_PLAIN) && !(has_certificate && log_in(AMQP_SASL_METHOD_EXTERNAL)))
+            throw Error(
+                Error::Kind::login,
+                "broker offers no usable login mechanism: enable PLAIN, or use EXTERNAL with a TLS client certificate");
         const WaitingSocket waiting(amqp_get_sockfd(state()));
-        log_in();
         open_channel();
         if (!target_.lease.empty())
             take_lease();
@@ -95,7 +98,7 @@ class Opening {
         amqp_tcp_socket_set_sockfd(socket, fd);
     }
 
-    void log_in();
+    bool log_in(amqp_sasl_method_enum mechanism);
     void open_channel();
     void reopen_channel();
     void take_lease();
@@ -161,8 +164,11 @@ amqp_table_entry_t capability(const char *name)
     return entry;
 }
 
-void Opening::log_in()
+// Connects and logs in. False: the broker does not offer the mechanism.
+bool Opening::log_in(amqp_sasl_method_enum mechanism)
 {
+    connect();
+    const WaitingSocket waiting(amqp_get_sockfd(state()));
     // connection.blocked is sent only to clients that announce it; a refused login is told, not just hung up on.
     amqp_table_entry_t capabilities[] = {
         capability("connection.blocked"),
@@ -185,7 +191,12 @@ void Opening::log_in()
     const auto frame_max = static_cast<int>(SendRoom(amqp_get_sockfd(state())).frame_max());
     const amqp_rpc_reply_t reply = amqp_login_with_properties(
         state(), target_.url.vhost.c_str(), 0, frame_max, static_cast<int>(target_.heartbeat.count()), &table,
-        AMQP_SASL_METHOD_PLAIN, target_.url.user.c_str(), target_.url.password.c_str());
+        mechanism, target_.url.user.c_str(), target_.url.password.c_str());
+    if (reply.reply_type == AMQP_RESPONSE_LIBRARY_EXCEPTION &&
+        reply.library_error == AMQP_STATUS_BROKER_UNSUPPORTED_SASL_METHOD)
+        return false;
+    if (reply.reply_type == AMQP_RESPONSE_SERVER_EXCEPTION && mechanism == AMQP_SASL_METHOD_EXTERNAL)
+        throw Error(Error::Kind::login, "broker refused the login by client certificate: " + refusal(reply.reply).text);
     if (reply.reply_type == AMQP_RESPONSE_SERVER_EXCEPTION) {
         const Refusal refused = refusal(reply.reply);
         const bool login = refused.code == AMQP_ACCESS_REFUSED || refused.code == AMQP_NOT_ALLOWED ||
@@ -201,6 +212,7 @@ void Opening::log_in()
     if (amqp_get_frame_max(state()) < AMQP_FRAME_MIN_SIZE)
         throw Error(Error::Kind::closed, "broker offers frames of " + std::to_string(amqp_get_frame_max(state())) +
                                              " bytes, below AMQP's minimum");
+    return true;
 }
 
 void Opening::open_channel()

@@ -5,6 +5,7 @@
 #include "base/file_kind.hpp"
 #include "transport/waiting_socket.hpp"
 
+#include <system_error>
 #include <new>
 #include <optional>
 
@@ -164,6 +165,11 @@ Connection connect_tls(const Tls &tls, const Endpoint &endpoint, Clock::time_poi
 
 std::string tls_problem()
 {
+    // A failed system call is the first error, and the later ones only say "system lib".
+    if (const unsigned long first = ERR_peek_error(); ERR_GET_LIB(first) == ERR_LIB_SYS) {
+        ERR_clear_error();
+        return std::generic_category().message(ERR_GET_REASON(first));
+    }
     const unsigned long code = ERR_peek_last_error();
     const char *reason = ERR_reason_error_string(code);
     ERR_clear_error();

@@ -1,0 +1,198 @@
+// Dispatcher and Ledger with a fake clock and a fake publisher.
+#include "relay/flow/dispatcher.hpp"
+
+#include <gtest/gtest.h>
+
+#include <random>
+#include <sstream>
+
+namespace outbox::relay {
+namespace {
+
+using namespace std::chrono_literals;
+using transport::Message;
+using Kind = transport::Outcome::Kind;
+
+// Answers everything in flight when it is advanced. A body is an event id, or an array of them.
+struct FakePublisher : transport::Publisher {
+    std::string unfit_reason(const Message &) const override { return {}; }
+    bool suspects(const Message &, bool) const override { return false; }
+    bool ready() override { return true; }
+    void publish(const Message &message, transport::Token token) override { in_flight.emplace_back(&message, token); }
+    void flush() override {}
+    void close(std::chrono::milliseconds) noexcept override {}
+    int socket() const override { return -1; }
+    bool wants_write() const override { return false; }
+    const transport::Status &status() const override { return open; }
+    void advance(const Sink &sink) override
+    {
+        for (const auto &[message, token] : std::exchange(in_flight, {})) {
+            const Kind kind = answer(*message);
+            std::istringstream body(message->body.substr(message->body.starts_with('[') ? 1 : 0));
+            char separator = 0;
+            for (int id = 0; kind == Kind::confirmed && body >> id; body >> separator)
+                delivered.push_back(id);
+            sink({kind, token});
+        }
+    }
+
+    std::function<Kind(const Message &)> answer = [](const Message &message) {
+        return message.routing_key.starts_with("full") ? Kind::refused : Kind::confirmed;
+    };
+    std::vector<std::pair<const Message *, transport::Token>> in_flight;
+    std::vector<int> delivered;
+    transport::Status open;
+};
+
+class DispatcherTest : public testing::TestWithParam<Body> {
+  protected:
+    void emit(const std::string &route, int count = 1, OrderingKey key = {}, std::size_t padding = 0)
+    {
+        while (count-- > 0) {
+            Claim &claim = log_.emplace_back();
+            claim.id.value = std::ssize(log_);
+            claim.key = key;
+            claim.message.routing_key = route;
+            claim.message.body = std::to_string(claim.id.value) + std::string(padding, ' ');
+            claim.bytes = claim.message.body.size();
+            dispatcher_.add(claim, now_.wall);
+        }
+    }
+
+    // Does all that needs no time to pass.
+    void work()
+    {
+        do {
+            dispatcher_.take_outcomes(now_.wall);
+            auto due = ledger_.parking().due(1000, now_.wall);
+            std::sort(due.begin(), due.end());
+            for (const log::EventId id : due)
+                ledger_.add_retry(event(id.value));
+            dispatcher_.step(now_);
+        } while (dispatcher_.in_flight() > 0);
+    }
+
+    void run(std::chrono::seconds duration)
+    {
+        for (; duration > 0s; --duration) {
+            work();
+            now_ = {now_.steady + 1s, now_.wall + 1s};
+        }
+    }
+
+    void make_room()
+    {
+        publisher_.answer = [](const Message &) { return Kind::confirmed; };
+    }
+    const Claim &event(std::int64_t id) const { return log_.at(static_cast<std::size_t>(id - 1)); }
+
+    FlowConfig config_ = [] {
+        FlowConfig config;
+        config.options.body = GetParam();
+        config.max_in_flight = 32;
+        config.max_in_flight_bytes = 1'000'000;
+        return config;
+    }();
+    LanePlace place_;
+    stats::LaneCounts counts_{};
+    int dead_ = 0;
+    FakePublisher publisher_;
+    Ledger ledger_{config_, place_, counts_,
+                   [this](const DeliveryProblem &problem) { dead_ += problem.topic == "dead" ? 1 : 0; }};
+    Dispatcher dispatcher_{config_, ledger_, publisher_, counts_};
+    Now now_{Dispatcher::Time(1h), WallTime(1000h)};
+    std::vector<Claim> log_;
+};
+
+INSTANTIATE_TEST_SUITE_P(Bodies, DispatcherTest, testing::Values(Body::envelope, Body::batch));
+
+TEST_P(DispatcherTest, AFullRouteDoesNotDelayOthers)
+{
+    emit("full", 3000);
+    emit("good", 100);
+    work();
+    EXPECT_EQ(publisher_.delivered.size(), 100U);
+    EXPECT_EQ(ledger_.parking().size(), 3000U);
+    EXPECT_LE(counts_.refused, 32);
+}
+
+TEST_P(DispatcherTest, AnOpenCircuitOnlyProbesAndUsesNoAttempts)
+{
+    emit("full", 100);
+    run(2h);
+    EXPECT_LE(counts_.refused, 32 + 5 + 2h / ProbeQueue::longest_wait);
+    EXPECT_EQ(dead_, 0);
+    make_room();
+    run(ProbeQueue::longest_wait + 1s);
+    EXPECT_EQ(publisher_.delivered.size(), 100U);
+    EXPECT_EQ(ledger_.parking().full_routes(), 0U);
+}
+
+TEST_P(DispatcherTest, ManyFullRoutesShareOneProbePerSecondAndRecoverTogether)
+{
+    for (int route = 0; route < 1000; route++)
+        emit("full." + std::to_string(route));
+    run(300s);
+    EXPECT_LE(counts_.refused, 1000 + 300);
+    make_room();
+    run(3s);
+    EXPECT_EQ(publisher_.delivered.size(), 1000U);
+}
+
+TEST_P(DispatcherTest, ASingleRefusedEventUsesItsAttemptsAndReleasesItsKey)
+{
+    emit("full", 1, 7);
+    emit("good", 1, 7);
+    run(2h);
+    EXPECT_EQ(counts_.refused, config_.parking.max_attempts);
+    EXPECT_EQ(dead_, 1);
+    EXPECT_EQ(publisher_.delivered, std::vector{2});
+}
+
+TEST_P(DispatcherTest, SmallMessagesPassLargeOnesThatNeverFit)
+{
+    publisher_.answer = [](const Message &message) {
+        return message.body.size() > 1000 ? Kind::refused : Kind::confirmed;
+    };
+    emit("one", 40, {}, 2000);
+    run(3s);
+    emit("one", 100);
+    run(30s);
+    EXPECT_EQ(publisher_.delivered.size(), 100U);
+}
+
+TEST_P(DispatcherTest, ASlowStartDoublesPerRoundTrip)
+{
+    for (int route = 0; route < 100; route++)
+        emit(std::to_string(route));
+    dispatcher_.slow_start();
+    for (const std::size_t window : {1U, 2U, 4U, 8U, 16U, 32U, 32U}) {
+        EXPECT_EQ(dispatcher_.step(now_), WaitReason::publisher);
+        EXPECT_EQ(dispatcher_.in_flight(), window);
+        dispatcher_.take_outcomes(now_.wall);
+    }
+}
+
+TEST_P(DispatcherTest, RoutesThatFailAtRandomDeliverEverythingOnceAndInOrder)
+{
+    std::seed_seq seed{1};
+    std::minstd_rand random(seed);
+    std::map<std::string, Kind> routes;
+    publisher_.answer = [&](const Message &message) { return routes[message.routing_key]; };
+    for (int second = 0; second < 1500; second++) {
+        routes[std::to_string(random() % 4)] =
+            std::array{Kind::confirmed, Kind::confirmed, Kind::refused, Kind::unroutable}[random() % 4];
+        for (int count = 0; count < 10; count++)
+            emit(std::to_string(random() % 4), 1, random() % 200);
+        run(1s);
+    }
+    make_room();
+    run(10min);
+    ASSERT_EQ(publisher_.delivered.size(), log_.size());
+    std::map<OrderingKey, int> newest;
+    for (const int id : publisher_.delivered)
+        ASSERT_LT(std::exchange(newest[event(id).key], id), id);
+}
+
+} // namespace
+} // namespace outbox::relay
