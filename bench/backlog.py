@@ -67,10 +67,10 @@ def lanes(pg):
 
 
 def settled(pg):
-    """relay: (events its lane has settled in its life, when it last recorded that)"""
-    rows = pg.execute("SELECT DISTINCT ON (relay_id) r.name, p.settled, extract(epoch FROM p.recorded_at)::float8"
+    """relay: events its lane has settled in its life"""
+    rows = pg.execute("SELECT DISTINCT ON (relay_id) r.name, p.settled"
                       " FROM outbox.progress p JOIN outbox.relay r USING (relay_id) ORDER BY relay_id, p.seq DESC")
-    return {relay: (count, at) for relay, count, at in rows}
+    return dict(rows)
 
 
 def write(pg, events):
@@ -86,13 +86,13 @@ def drain(pg, broker, events):
     event)."""
     pg.execute("CHECKPOINT")
     running = lanes(pg)
-    before = {relay: settled(pg)[relay][0] for relay in running}
+    before = {relay: settled(pg)[relay] for relay in running}
     cpu = {relay: processes.cpu_seconds(pid) for relay, (pid, _) in running.items()}
     began = time.time()
     connect(pg, broker)
-    wait_until(lambda: all(settled(pg)[relay][0] >= before[relay] + events for relay in running), 300,
+    wait_until(lambda: all(settled(pg)[relay] >= before[relay] + events for relay in running), 300,
                "the backlog is drained", interval=0.25)
-    seconds = max(settled(pg)[relay][1] for relay in running) - began
+    seconds = pg.value("SELECT extract(epoch FROM max(since))::float8 FROM outbox.stats() WHERE state = 'idle'") - began
     spent = sum(processes.cpu_seconds(pid) - cpu[relay] for relay, (pid, _) in running.items())
     total = events * len(running)
     return total / seconds, spent / total * 1e6

@@ -6,7 +6,8 @@
 //
 // Prints one JSON object: messages per second, and microseconds of its own CPU time per message. With --rate it
 // publishes so many messages a second instead of as fast as it can, numbers them by their message_id from 0 on, and
-// prints when each was published, in microseconds since 1970.
+// prints when each was published, in microseconds since 1970. With --wal2json it publishes each line of its input,
+// with the transaction id as message_id.
 #include "amqp_client.hpp"
 
 #include <array>
@@ -16,6 +17,7 @@
 #include <cstdio>
 #include <cstdlib>
 #include <exception>
+#include <iostream>
 #include <stdexcept>
 #include <string>
 #include <string_view>
@@ -37,15 +39,21 @@ struct Options {
     std::size_t size = 800;
     std::uint64_t window = 4096;
     std::uint64_t rate = 0; // messages per second; 0: as fast as it can
+    bool wal2json = false;
 };
 
 Options parse_options(int argc, char **argv)
 {
     static const option known[] = {
-        {"url", required_argument, nullptr, 'u'},         {"exchange", required_argument, nullptr, 'e'},
-        {"routing-key", required_argument, nullptr, 'k'}, {"count", required_argument, nullptr, 'n'},
-        {"size", required_argument, nullptr, 's'},        {"window", required_argument, nullptr, 'w'},
-        {"rate", required_argument, nullptr, 'r'},        {nullptr, 0, nullptr, 0},
+        {"url", required_argument, nullptr, 'u'},
+        {"exchange", required_argument, nullptr, 'e'},
+        {"routing-key", required_argument, nullptr, 'k'},
+        {"count", required_argument, nullptr, 'n'},
+        {"size", required_argument, nullptr, 's'},
+        {"window", required_argument, nullptr, 'w'},
+        {"rate", required_argument, nullptr, 'r'},
+        {"wal2json", no_argument, nullptr, 'j'},
+        {nullptr, 0, nullptr, 0},
     };
     Options options;
     for (int c = 0; (c = getopt_long(argc, argv, "u:e:k:n:s:w:r:", known, nullptr)) != -1;) {
@@ -71,9 +79,12 @@ Options parse_options(int argc, char **argv)
         case 'r':
             options.rate = std::stoull(optarg);
             break;
+        case 'j':
+            options.wal2json = true;
+            break;
         default:
             throw std::invalid_argument("usage: bare_publisher [--url URL] [--exchange NAME] [--routing-key KEY]"
-                                        " [--count N] [--size BYTES] [--window N] [--rate N]");
+                                        " [--count N] [--size BYTES] [--window N] [--rate N] [--wal2json]");
         }
     }
     return options;
@@ -132,6 +143,20 @@ class Publisher {
             const std::int64_t patience = published_ < options_.count ? wait : 1'000'000;
             timeval timeout{patience / 1'000'000, patience % 1'000'000};
             read_answer(&timeout);
+        }
+    }
+
+    void run_on_input()
+    {
+        constexpr std::string_view field = "\"xid\":";
+        std::ios::sync_with_stdio(false);
+        timeval no_time{0, 0};
+        while (published_ < options_.count && std::getline(std::cin, body_)) {
+            const std::string xid = std::to_string(std::stoul(body_.substr(body_.find(field) + field.size(), 12)));
+            properties_.message_id = as_bytes(xid);
+            publish();
+            while (read_answer(published_ - answered_ < options_.window ? &no_time : nullptr))
+                continue;
         }
     }
 
@@ -251,7 +276,7 @@ int main(int argc, char **argv)
         Publisher publisher(options);
         const double cpu_before = cpu_seconds();
         const auto start = std::chrono::steady_clock::now();
-        options.rate ? publisher.run_at_rate() : publisher.run();
+        options.wal2json ? publisher.run_on_input() : options.rate ? publisher.run_at_rate() : publisher.run();
         const double seconds = std::chrono::duration<double>(std::chrono::steady_clock::now() - start).count();
         const double cpu = cpu_seconds() - cpu_before;
         const auto count = static_cast<double>(options.count);

@@ -13,18 +13,21 @@ import capture
 import drain
 import hot_key
 import latency
+import live
 import plane
+import scale
 import unchanged
 from harness import build, processes
 from harness.broker import Broker
 from harness.postgres import Postgres
+from methods import Rig
 
 # As a server is run in earnest, but for fsync: disks differ more than what is compared here.
 SETTINGS = {"autovacuum": "off", "shared_buffers": "512MB", "max_wal_size": "8GB", "checkpoint_timeout": "1h",
             "log_min_messages": "warning", "outbox_relay.amqp_url": ""}
 
-DELIVERY = {"drain": drain, "hot_key": hot_key, "latency": latency}
-PARTS = [*DELIVERY, "capture", "plane"]
+DELIVERY = {"drain": drain, "hot_key": hot_key, "latency": latency, "scale": scale}
+PARTS = [*DELIVERY, *live.PARTS, "capture", "plane"]
 PROGRAMS = ["bare_publisher", "bare_consumer"]
 
 
@@ -53,10 +56,11 @@ def machine(pg):
 
 def main():
     arguments = argparse.ArgumentParser(description=__doc__)
-    arguments.add_argument("part", nargs="?", choices=PARTS, help="default: all")
+    arguments.add_argument("parts", nargs="*", choices=[*PARTS, "all"], default="all")
+    arguments.add_argument("--plot", type=Path, help="where to draw the results of live and peers")
     arguments.add_argument("--rounds", type=int, default=5, help="rounds of each side (default 5)")
     options = arguments.parse_args()
-    parts = [options.part] if options.part else PARTS
+    parts = PARTS if "all" in options.parts else options.parts
 
     def interrupt(*_):
         raise KeyboardInterrupt
@@ -72,11 +76,14 @@ def main():
         pg.execute("CREATE EXTENSION outbox_relay")
         print(machine(pg) + "\n", flush=True)
         delivery = [DELIVERY[part] for part in parts if part in DELIVERY]
-        if delivery:
+        traffic = [part for part in parts if part in live.PARTS]
+        if delivery or traffic:
             broker.create().start()
             programs = build_programs()
             for part in delivery:
                 part.run(pg, broker, programs, options.rounds)
+            if traffic:
+                live.run(Rig(pg, broker, programs), traffic, options.rounds, options.plot)
         if "capture" in parts:
             capture.run(pg, options.rounds)
             unchanged.run(pg, options.rounds)
