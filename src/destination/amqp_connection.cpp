@@ -88,14 +88,14 @@ Outcome AmqpConnection::interpret(const AmqpOutcome &answer)
         return {Outcome::Kind::confirmed, answer.token};
     }
     const std::string reply = std::to_string(answer.reply_code) + " " + answer.reply_text;
-    const std::string where = ", exchange \"" + exchange_ + "\", routing key \"" + route + "\"";
+    const std::string where = "\"" + exchange_ + "\", routing key \"" + route + "\"";
     if (answer.kind == AmqpOutcome::Kind::unfit)
         return {Outcome::Kind::unfit, answer.token, "the broker does not take it: " + reply};
     if (answer.kind == AmqpOutcome::Kind::refused)
         return {
-            Outcome::Kind::refused, answer.token, "the broker refused it (basic.nack)" + where,
+            Outcome::Kind::refused, answer.token, "the broker refused it (basic.nack), exchange " + where,
             "Check for a full queue with the overflow policy reject-publish. The message is retried automatically."};
-    const std::string error = "no queue takes it: " + reply + where;
+    const std::string error = "no queue takes it: " + reply + ", exchange " + where;
     if (answer.reply_code != AMQP_ACCESS_REFUSED)
         return {Outcome::Kind::unroutable, answer.token, error,
                 "Bind a queue for this routing key. Its events are parked until then."};

@@ -35,7 +35,7 @@ def test_a_lane_pauses_while_a_watched_queue_holds_too_much_and_goes_on_below_th
     stage.write(300)
     stats = stage.wait_state("waiting for queue")
     assert stats["detail"].startswith(f'queue "{stage.queue}" holds ')
-    assert stats["detail"].endswith(" messages: goes on at 20 (resume_depth)")
+    assert stats["detail"].endswith(" messages: goes on at 20 (resume_depth). If it is a stream, remove it from watch_queues")
     wait_until(lambda: stage.stats()["in_flight"] == 0, 10, "what was in flight has arrived")
     held = stage.broker.depth(stage.queue)
     assert 50 < held < 300

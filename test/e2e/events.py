@@ -41,14 +41,14 @@ def test_an_event_is_unclaimed_then_claimed_then_processed_and_says_since_when(s
     assert claimed["claimed_at"] < done["processed_at"] < claimed["claimed_at"] + timedelta(minutes=5)
 
 
+@pytest.mark.server(outbox_relay__progress_interval="10ms")
 def test_the_time_is_that_of_the_first_record_that_settles_an_event_also_for_one_that_came_late(stage):
     """Hundreds of records of progress, and a transaction that ran beside them and committed last."""
     with stage.pg.connect(autocommit=False) as late:
         late.execute("SELECT outbox.emit('late.first', '{}')")
         for i in range(60):
             emit(stage, f"early.{i}")
-            stage.wait_confirmed(i + 1)
-        stage.wait_settled()
+            stage.wait_settled()
         settled_before = stage.pg.value("SELECT clock_timestamp()")
         late.commit()
     stage.wait_settled()

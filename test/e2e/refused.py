@@ -129,9 +129,8 @@ def test_a_lane_that_holds_and_has_nothing_to_try_rests(stage, body):
 def test_an_event_that_is_overtaken_while_it_waits_to_go_out_with_others_says_that_it_is_late(stage, broker, other):
     alter(stage, '{"body": "batch", "ordering": "pipelined"}')
     fill(stage, "full.#")
-    emit(stage, "full.type", count=100)
-    stage.wait_state("holding")
-    stage.pg.execute("SELECT outbox.emit(type || '.type', '{}', 'thing', 'one') FROM unnest(ARRAY['full', 'good']) AS type")
+    stage.pg.execute("SELECT outbox.emit(type || '.type', '{}', 'thing', key)"
+                     "  FROM (VALUES ('full', 'two'), ('full', 'one'), ('good', 'one')) AS e (type, key)")
     wait_until(lambda: broker.depth(other) == 1, 60, "the later one of the key has come")
     make_room(stage, "full.#")
     stage.pg.execute("SELECT outbox.retry('default')")

@@ -7,6 +7,7 @@
 #include "log/position.cpp"
 #include "log/progress.cpp"
 #include "log/ring.cpp"
+#include "log/slice_writers.cpp"
 #include "log/utf8.cpp"
 #include "log/window.cpp"
 #include "log/window_query.cpp"
