@@ -36,8 +36,8 @@ namespace {
 #define LONGEST_WALK "100000"
 
 #define FRESH(table, or_running)                                                                                       \
-    "SELECT * FROM (SELECT * FROM " table " WHERE xid >= pg_snapshot_xmax($1)" or_running " OFFSET 0) AS event"        \
-    " WHERE pg_visible_in_snapshot(xid, $2) ORDER BY id LIMIT $5"
+    "SELECT * FROM (SELECT * FROM " table " WHERE (xid >= pg_snapshot_xmax($1)" or_running ")"                         \
+    " AND pg_visible_in_snapshot(xid, $2) OFFSET 0) AS event ORDER BY id LIMIT $5"
 #define OR_RUNNING " OR xid = ANY (ARRAY(SELECT pg_snapshot_xip($1)))"
 
 // $1 done, $2 upper, $3 last, $4 outstanding, $5 rows

@@ -23,10 +23,10 @@ WaitSet::~WaitSet()
     FreeWaitEventSet(set_);
 }
 
-void WaitSet::wait(bool for_writing, long milliseconds, Wait wait)
+bool WaitSet::wait(bool for_writing, long milliseconds, Wait wait)
 {
     const std::uint32_t event = wait_event(wait);
-    pg::call([&] {
+    return pg::call([&] {
         const std::uint32_t events = WL_SOCKET_READABLE | (for_writing ? WL_SOCKET_WRITEABLE : 0);
         ModifyWaitEvent(set_, socket_event_, events, nullptr);
         WaitEvent happened[3];
@@ -34,6 +34,7 @@ void WaitSet::wait(bool for_writing, long milliseconds, Wait wait)
         if (std::any_of(happened, happened + count,
                         [](const WaitEvent &one) { return (one.events & WL_LATCH_SET) != 0; }))
             ResetLatch(MyLatch);
+        return count == 1 && happened[0].events == WL_LATCH_SET;
     });
 }
 

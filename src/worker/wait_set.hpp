@@ -16,7 +16,8 @@ class WaitSet {
     WaitSet &operator=(const WaitSet &) = delete;
 
     // For the socket, the latch, which it resets, or so long. Ends the process if the postmaster has died.
-    void wait(bool for_writing, long milliseconds, Wait wait);
+    // Returns true if only the latch was reported. The socket may be ready all the same.
+    bool wait(bool for_writing, long milliseconds, Wait wait);
 
   private:
     WaitEventSet *set_;

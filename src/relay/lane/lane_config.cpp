@@ -27,8 +27,14 @@ ParkingRules parking_rules(const RelayOptions &options)
 
 void require_extension(const LaneIdentity &identity)
 {
+    // pg_extension has no catalog cache, but the log's table has, and is dropped with the extension.
+    static Oid checked_log = InvalidOid;
+    const Oid log = pg::call([] { return pg::table_oid("event"); });
+    if (OidIsValid(log) && log == checked_log)
+        return;
     if (pg::call([] { return pg::extension_oid(); }) != identity.extension)
         throw Gone("extension outbox_relay was dropped");
+    checked_log = log;
 }
 
 std::uint32_t config_changes()

@@ -76,10 +76,11 @@ Session::End Session::relay()
     retries_.reload(false);
     if (log_.reader().rereading() || !ledger_.parking().empty())
         dispatcher_.slow_start();
-    for (;;) {
+    for (bool skip_socket = false;;) {
         if (const auto end = end_requested())
             return *end;
-        dispatcher_.take_outcomes(wall_now());
+        if (!skip_socket)
+            dispatcher_.take_outcomes(wall_now());
         if (parked_changed_ && checkpoint_.write_parked()) {
             retries_.reload(true);
             parked_changed_ = false;
@@ -92,9 +93,11 @@ Session::End Session::relay()
             throw Dismissed("everything up to the change of the number of lanes is settled");
         show(reason);
         const Time until = std::clamp(next_deadline(reason, now), now.steady, now.steady + longest_wait);
-        wait_set_.wait(publisher_->wants_write(),
-                       std::chrono::ceil<std::chrono::milliseconds>(until - now.steady).count(),
-                       lane_.display.awaits());
+        const bool woken = wait_set_.wait(publisher_->wants_write(),
+                                          std::chrono::ceil<std::chrono::milliseconds>(until - now.steady).count(),
+                                          lane_.display.awaits());
+        // A commit that wakes an idle lane goes out first. Never twice in a row, because of heartbeats.
+        skip_socket = woken && dispatcher_.in_flight() == 0 && !skip_socket;
     }
 }
 
