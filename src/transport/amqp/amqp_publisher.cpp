@@ -41,7 +41,7 @@ struct AmqpPublisher::Impl {
 
     Impl(const Target &target, const Endpoint &endpoint)
         : max_message_size(target.max_message_size), session(open_session(target, endpoint)),
-          sender(state(), target.exchange), queues(target.watched_queues, session.lease_queue)
+          sender(state(), target.url.tls, target.exchange), queues(target.watched_queues, session.lease_queue)
     {
     }
 
@@ -267,6 +267,7 @@ void AmqpPublisher::advance(const std::function<void(const AmqpOutcome &)> &sink
     impl_->sender.send_on();
     if (!impl_->is_blocked)
         impl_->queues.ask(impl_->sender, Clock::now());
+    flush();
 }
 
 void AmqpPublisher::flush()

@@ -5,16 +5,19 @@
 #include <string_view>
 #include <utility>
 
-#include <netinet/in.h>
-#include <netinet/tcp.h>
-#include <sys/socket.h>
-
 namespace outbox::transport {
 
-MessageSender::MessageSender(amqp_connection_state_t connection, std::string exchange)
-    : connection_(connection), exchange_(std::move(exchange)),
+MessageSender::MessageSender(amqp_connection_state_t connection, bool tls, std::string exchange)
+    : writer_(connection, tls), exchange_(std::move(exchange)),
       frame_max_(static_cast<std::size_t>(amqp_get_frame_max(connection))), room_(amqp_get_sockfd(connection))
 {
+}
+
+bool MessageSender::ready()
+{
+    if (!room_.covers(1))
+        flush();
+    return !half_sent() && room_.any();
 }
 
 void MessageSender::begin(const Message &message)
@@ -22,7 +25,6 @@ void MessageSender::begin(const Message &message)
     next_ = Next::method;
     message_ = &message;
     body_sent_ = 0;
-    cork(true);
     send_on();
 }
 
@@ -59,18 +61,18 @@ bool MessageSender::send_method(amqp_channel_t channel, amqp_method_number_t id,
 
 void MessageSender::flush()
 {
-    cork(false);
+    writer_.flush();
 }
 
 // False: the socket does not take it now.
 bool MessageSender::send(amqp_frame_t &frame, std::size_t size, amqp_channel_t channel)
 {
+    if (!room_.covers(size))
+        flush();
     if (!room_.take(size))
         return false;
     frame.channel = channel;
-    const int status = amqp_send_frame(connection_, &frame);
-    if (status != AMQP_STATUS_OK)
-        throw_lost(status);
+    writer_.add(frame, size);
     return true;
 }
 
@@ -117,17 +119,6 @@ bool MessageSender::send_body()
     if (part.size() == left.size())
         next_ = Next::nothing;
     return true;
-}
-
-// librabbitmq sends every frame by itself: corked, the kernel puts them together into full packets.
-void MessageSender::cork(bool on)
-{
-    if (corked_ == on)
-        return;
-    const int value = on ? 1 : 0;
-    // Without it the packets are smaller; nothing else changes.
-    static_cast<void>(setsockopt(amqp_get_sockfd(connection_), IPPROTO_TCP, TCP_CORK, &value, sizeof value));
-    corked_ = on;
 }
 
 } // namespace outbox::transport

@@ -5,6 +5,7 @@
 #pragma once
 
 #include "transport/amqp/amqp_content.hpp"
+#include "transport/amqp/frame_writer.hpp"
 #include "transport/message.hpp"
 #include "transport/amqp/rabbitmq_c.hpp"
 #include "transport/amqp/send_room.hpp"
@@ -17,12 +18,12 @@ namespace outbox::transport {
 class MessageSender {
   public:
     // The connection must outlive the sender.
-    MessageSender(amqp_connection_state_t connection, std::string exchange);
+    MessageSender(amqp_connection_state_t connection, bool tls, std::string exchange);
 
     std::size_t frame_max() const { return frame_max_; }
     bool half_sent() const { return next_ != Next::nothing; }
     // True if a message can be begun: none is half sent, and the socket takes more.
-    bool ready() { return !half_sent() && room_.any(); }
+    bool ready();
     bool wants_write() const { return half_sent() || room_.exhausted(); }
 
     // Sends the message, or its beginning. It must stay where it is until half_sent() is false.
@@ -42,9 +43,8 @@ class MessageSender {
     bool send_publish();
     bool send_header();
     bool send_body();
-    void cork(bool on);
 
-    amqp_connection_state_t connection_;
+    FrameWriter writer_;
     std::string exchange_;
     std::size_t frame_max_;
     SendRoom room_;
@@ -52,7 +52,6 @@ class MessageSender {
     Next next_ = Next::nothing;
     const Message *message_ = nullptr;
     std::size_t body_sent_ = 0;
-    bool corked_ = false;
 };
 
 } // namespace outbox::transport

@@ -38,6 +38,9 @@ class SendRoom {
         return true;
     }
 
+    // False: take() would ask the socket, which must have been given all earlier frames by then.
+    bool covers(std::size_t frame_size) const { return left_ >= frame_size + packet_overhead; }
+
     // True while a frame may be sent.
     bool any() { return left_ > packet_overhead || refill(); }
 
