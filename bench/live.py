@@ -53,6 +53,7 @@ def write(rig: Rig, sessions: Sessions, rate: int, count: int) -> None:
 
 def counters(rig: Rig, sessions: Sessions, daemons: list[int], lanes: list[int]) -> list[float]:
     """The running totals behind the last five COLUMNS."""
+    assert rig.pg.process is not None
     postmaster = rig.pg.process.pid
     fields = Path(f"/proc/{postmaster}/stat").read_text(encoding="ascii").rpartition(")")[2].split()
     exited = (int(fields[13]) + int(fields[14])) / os.sysconf("SC_CLK_TCK")       # pgbench's backends
@@ -127,7 +128,7 @@ def run(rig: Rig, parts: list[str], rounds: int, plot: Path | None) -> None:
     for method in list(dict.fromkeys(method for _, method in cases)) * rounds:
         for rate, figures in measure(rig, method, [rate for rate, name in cases if name == method]).items():
             samples[rate, method].append(figures)
-    results = {case: dict(zip(COLUMNS, map(median, zip(*samples[case])))) for case in cases}
+    results = {case: {column: float(median(values)) for column, *values in zip(COLUMNS, *samples[case])} for case in cases}
 
     print(f"Single-row updates with fsync on; CPU, WAL and XIDs are per event; medians of {rounds} alternating rounds\n")
     print(f"| Load | Method | {' | '.join(COLUMNS)} |\n|---|---|{'---:|' * len(COLUMNS)}")

@@ -32,6 +32,18 @@ SELECT r.name, r.relay_id, l.lane, r.lanes, r.takes_all, r.resting, r.detail,
  ORDER BY r.relay_id, l.lane
 )sql";
 
+// The backlog of a full route is in outbox.parked. It counts as pending, so that it raises the same alerts.
+void add_held_events(const std::string &relay_id, Backlog &backlog)
+{
+    const auto rows =
+        pg::query("SELECT (extract(epoch FROM min(parked_at) - '2000-01-01 00:00:00+00') * 1000000)::bigint"
+                  "  FROM outbox.parked WHERE relay_id = $1::int AND state = 'parked' AND reason <> 'unroutable'",
+                  {relay_id});
+    const std::int64_t oldest = pg::time_of(rows.front().front());
+    if (oldest != 0 && (backlog.oldest == 0 || oldest < backlog.oldest))
+        backlog.oldest = oldest;
+}
+
 LaneReport report_of(const pg::Row &row)
 {
     const LanePosition position{.relay_id = *row[1],
@@ -59,6 +71,8 @@ LaneReport report_of(const pg::Row &row)
     report.state = name_of(shown.state);
     report.since = shown.since;
     report.detail = shown.detail;
+    if (shown.state == LaneState::holding || shown.state == LaneState::probing)
+        add_held_events(position.relay_id, report.backlog);
     if (shown.state == LaneState::stopped) // what it waits for
         report.detail = report.backlog.events > 0
                             ? "see outbox_relay.databases, max_worker_processes and the server's log"

@@ -101,6 +101,7 @@ def test_twenty_refusals_in_a_row_open_the_circuit_which_charges_no_attempt_from
     assert now["parked"] == 3000 and now["backlog"] == 0
     assert now["refused"] <= 3000 + 6, "after what was in flight, a lane that holds tries one event at a time"
     assert sum(row[4] for row in parked(stage)) == 19
+    assert ("failing", "held") in stage.pg.execute("SELECT severity, problem FROM outbox.problems('2 s')")
     make_room(stage)
     stage.pg.execute("SELECT outbox.retry('default')")
     wait_parked(stage, 0)

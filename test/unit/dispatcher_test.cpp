@@ -139,6 +139,22 @@ TEST_P(DispatcherTest, ManyFullRoutesShareOneProbePerSecondAndRecoverTogether)
     EXPECT_EQ(publisher_.delivered.size(), 1000U);
 }
 
+TEST_P(DispatcherTest, ASlowConsumerCausesFewerRefusalsThanDeliveries)
+{
+    if (GetParam() == Body::batch)
+        GTEST_SKIP() << "the queue's limit counts messages";
+    int room = 0;
+    publisher_.answer = [&](const Message &) { return room-- > 0 ? Kind::confirmed : Kind::refused; };
+    emit("one", 600, {}, 100);
+    for (int second = 0; second < 70; second++) {
+        room = 10;
+        run(1s);
+    }
+    EXPECT_EQ(publisher_.delivered.size(), 600U);
+    EXPECT_LT(counts_.refused, 300);
+    EXPECT_EQ(counts_.republished, counts_.refused);
+}
+
 TEST_P(DispatcherTest, ASingleRefusedEventUsesItsAttemptsAndReleasesItsKey)
 {
     emit("full", 1, 7);

@@ -156,15 +156,25 @@ void Dispatcher::take_outcomes(WallTime now)
     publisher_.advance([this, now](const Outcome &outcome) { take_outcome(outcome, now); });
 }
 
+// A recovering route adds one message per round trip, because all that are in flight when it fills again are refused.
+void Dispatcher::grow_window(const std::string &route)
+{
+    if (ledger_.parking().is_recovering(route, 0) && ++confirms_ < window_)
+        return;
+    confirms_ = 0;
+    window_ = std::min(window_ + 1, config_.max_in_flight);
+}
+
 void Dispatcher::take_outcome(const Outcome &outcome, WallTime now)
 {
     --in_flight_;
     if (probe_ == outcome.token)
         probe_.reset();
-    const bool full_route = ledger_.parking().is_full_route(claims_[outcome.token].message.routing_key);
+    const std::string &route = claims_[outcome.token].message.routing_key;
+    const bool full_route = ledger_.parking().is_full_route(route);
     if (outcome.kind == Outcome::Kind::confirmed) {
         ++counts_.confirmed;
-        window_ = full_route ? 1 : std::min(window_ + 1, config_.max_in_flight); // its backlog is about to be released
+        full_route ? slow_start() : grow_window(route); // a confirmed probe releases a backlog
     } else if (outcome.kind == Outcome::Kind::refused) {
         ++counts_.refused;
         window_ = full_route ? window_ : 1; // a failed probe must not slow other routes

@@ -57,6 +57,7 @@ class Dispatcher {
     bool admit(Seq seq, WallTime now);
     void select(const Now &now);
     bool send(const Now &now);
+    void grow_window(const std::string &route);
     void take_outcome(const transport::Outcome &outcome, WallTime now);
 
     const FlowConfig &config_;
@@ -67,6 +68,7 @@ class Dispatcher {
     Batches batches_;
     RateLimit rate_;
     std::size_t window_;
+    std::size_t confirms_ = 0; // since the window last grew
     std::size_t in_flight_ = 0;
     bool isolating_ = false;                      // a suspect is in flight, or is next
     std::optional<Seq> probe_;                    // in flight on a full route

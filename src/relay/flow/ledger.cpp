@@ -36,6 +36,7 @@ bool Ledger::add(Claim claim, WallTime now)
 void Ledger::add_retry(Claim claim)
 {
     claim.parked = true;
+    claim.out_before |= parking_.was_refused(claim.id);
     if (parking_.late(claim.id))
         mark_late(claim);
     claims_.add(std::move(claim));
@@ -154,7 +155,7 @@ void Ledger::count_refusal(std::span<const Seq> message, WallTime now)
     if (given_up(first) || parking_.is_full_route(route))
         return;
     const std::vector<std::string> tripped = refusals_.add(route, first.id, message.size());
-    if (!tripped.empty())
+    if (!tripped.empty() || (message.size() == 1 && parking_.is_recovering(route, first.bytes)))
         parking_.mark_full(route, tripped, now);
 }
 

@@ -155,6 +155,13 @@ bool Parking::is_full_route(std::string_view routing_key) const
     return route != routes_.end() && route->second.full;
 }
 
+bool Parking::is_recovering(std::string_view routing_key, std::size_t bytes) const
+{
+    const auto route = routes_.find(routing_key);
+    return route != routes_.end() && route->second.accepted > 0 &&
+           bytes <= route->second.accepted + route->second.accepted / 4;
+}
+
 std::vector<std::string> Parking::held_routes(std::size_t most) const
 {
     std::vector<std::string> names;
@@ -245,8 +252,13 @@ void Parking::delivered(const Event &event, WallTime now)
 {
     // Confirms wait for the disk and refusals do not, so only its probe shows that a full route has room again.
     const auto recovered = [&](const Route &route) { return route.full ? route.probe == event.id : route.held; };
-    if (const auto route = routes_.find(event.routing_key); route != routes_.end() && recovered(route->second))
-        free(route->second, now);
+    if (const auto found = routes_.find(event.routing_key); found != routes_.end()) {
+        Route &route = found->second;
+        if (route.full || route.accepted > 0)
+            route.accepted = std::max(route.accepted, event.bytes);
+        if (recovered(route))
+            free(route, now);
+    }
     if (const auto parked = entries_.find(event.id); parked != entries_.end()) {
         if (Route &former = *parked->second.route; recovered(former)) // by another template: it may let all of them out
             free(former, now);

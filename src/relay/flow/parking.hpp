@@ -65,6 +65,10 @@ class Parking {
     bool holds_route(log::EventId id, std::string_view routing_key) const;
     bool late(log::EventId id) const { return entries_.at(id).late; }
     bool is_full_route(std::string_view routing_key) const;
+    // The route was full, has not worked off its events, and has since accepted a message of about this size. A refusal
+    // then means that it is full again.
+    bool is_recovering(std::string_view routing_key, std::size_t bytes) const;
+    bool was_refused(log::EventId id) const { return entries_.at(id).reason == Reason::refused; }
     std::size_t full_routes() const { return full_routes_; }
     // Routing keys that no queue takes, `most` at most.
     std::vector<std::string> held_routes(std::size_t most) const;
@@ -108,7 +112,8 @@ class Parking {
         const std::string *name = nullptr;
         std::size_t entries = 0;
         bool held = false;
-        bool full = false; // held because of refusals
+        bool full = false;        // held because of refusals
+        std::size_t accepted = 0; // the largest event delivered since it was full, in bytes
         std::chrono::seconds wait{0};
         WallTime probe_at{};
         std::set<log::EventId> heads; // kept back while the route is held
