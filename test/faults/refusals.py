@@ -80,9 +80,9 @@ def with_bindings(load, rows):
 def bind_the_rest(seconds):
     def fault(load):
         time.sleep(seconds)
-        for messages in load.collect().values():
-            newest = max(message.id for message in messages) / 1e6
-            assert newest > time.time() - 5, "what has a binding does not wait for what has none"
+        # One collect() returns only what fits into the consumer's pipe.
+        wait_until(lambda: all(max(message.id for message in messages) / 1e6 > time.time() - 5
+                               for messages in load.collect().values()), 30, "what has a binding does not wait for what has none")
         with_bindings(load, range(2, steady.KEYS + 1, 2))
         for relay in load.relays:
             load.pg.execute("SELECT outbox.retry(%s)", (relay,))
