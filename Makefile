@@ -33,7 +33,8 @@ export CCACHE_SLOPPINESS ?= pch_defines,time_macros
 export CCACHE_DEPEND ?= true
 
 # Each dependency file lies beside its object. Those of PGXS go by base name, and base names are not unique here.
-COMPILE_CXX = $(CCACHE) $(CXX) $(CXXFLAGS) $(CPPFLAGS) -fPIC -MD -MP
+# A server built with a newer GCC passes -fexcess-precision, which GCC 12 refuses for C++.
+COMPILE_CXX = $(CCACHE) $(CXX) $(filter-out -fexcess-precision=%,$(CXXFLAGS)) $(CPPFLAGS) -fPIC -MD -MP
 
 $(PCH).gch: $(PCH) Makefile
 	@mkdir -p $(@D)
