@@ -36,9 +36,9 @@ Results = dict[tuple[int, str], dict[str, float]]
 
 def write(rig: Rig, sessions: Sessions, rate: int, count: int) -> None:
     if rate == FLAT_OUT:
-        script = f"\\set id random(0, {ROWS - 1})\n{UPDATE.format(':id')}"
-        subprocess.run([rig.pg.bin / "pgbench", "-n", "-Mextended", "-f-", f"-c{CLIENTS}", f"-t{count // CLIENTS}", rig.pg.dsn()],
-                       input=script, text=True, check=True, capture_output=True)
+        script = UPDATE.format(f"(SELECT floor(random() * {ROWS})::int)")
+        subprocess.run([rig.pg.bin / "pgbench", "-n", "-f-", f"-c{CLIENTS}", f"-t{count // CLIENTS}", rig.pg.dsn()],
+                       input=script, text=True, check=True, stdout=subprocess.DEVNULL)
         return
     start = time.monotonic()
 
