@@ -177,6 +177,23 @@ TEST_P(DispatcherTest, SmallMessagesPassLargeOnesThatNeverFit)
     EXPECT_EQ(publisher_.delivered.size(), 100U);
 }
 
+TEST_P(DispatcherTest, ASmallEventThatIsAlwaysRefusedDoesNotKeepTheCircuitOpen)
+{
+    emit("full");
+    emit("full", 100, {}, 50);
+    run(3s);
+    publisher_.answer = [](const Message &message) {
+        const bool first = std::stoi(message.body.substr(message.body.starts_with('[') ? 1 : 0)) == 1;
+        return first ? Kind::refused : Kind::confirmed;
+    };
+    for (int minute = 0; minute < 120; minute++) {
+        emit("full", 1, {}, 50);
+        run(1min);
+    }
+    EXPECT_EQ(publisher_.delivered.size(), 220U);
+    EXPECT_EQ(dead_, 1);
+}
+
 TEST_P(DispatcherTest, ASlowStartDoublesPerRoundTrip)
 {
     for (int route = 0; route < 100; route++)

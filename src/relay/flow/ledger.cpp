@@ -122,6 +122,7 @@ void Ledger::confirmed(Seq seq, WallTime now)
         if (config_.ordering == Ordering::pipelined)
             parking_.overtaken(claim.key, claim.id);
     }
+    reopeners_.erase(claim.id);
     refusals_.confirmed(claim.message.routing_key);
     place_.warned_of.erase(claim.message.routing_key);
     count_settled(claim);
@@ -155,7 +156,9 @@ void Ledger::count_refusal(std::span<const Seq> message, WallTime now)
     if (given_up(first) || parking_.is_full_route(route))
         return;
     const std::vector<std::string> tripped = refusals_.add(route, first.id, message.size());
-    if (!tripped.empty() || (message.size() == 1 && parking_.is_recovering(route, first.bytes)))
+    // An event reopens a circuit only once, because the refusal may be its own fault.
+    if (!tripped.empty() ||
+        (message.size() == 1 && parking_.is_recovering(route, first.bytes) && reopeners_.insert(first.id).second))
         parking_.mark_full(route, tripped, now);
 }
 

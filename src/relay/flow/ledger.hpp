@@ -73,6 +73,7 @@ class Ledger {
     Claims claims_;
     Parking parking_;
     Refusals refusals_;
+    std::set<log::EventId> reopeners_; // undelivered events whose refusal has reopened a circuit
     std::vector<log::EventId> skipped_;
     std::string last_refusal_;
 };

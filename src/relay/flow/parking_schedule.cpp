@@ -81,13 +81,15 @@ void Parking::plan_probe(Route &route)
     schedule_at(*next, entries_.at(*next), route.probe_at);
 }
 
-// A full route is probed with its smallest message: a queue with a limit in bytes may never accept a large one.
+// A full route is probed with its smallest message: a queue with a limit in bytes may never accept a large one. Every
+// other probe is the newest message, in case the smallest is refused for another reason.
 void Parking::start_probe(Route &route)
 {
     if (route.heads.empty())
         return;
-    const EventId id =
+    const EventId smallest =
         *std::ranges::min_element(route.heads, {}, [&](EventId head) { return entries_.at(head).bytes; });
+    const EventId id = smallest == route.last_probe ? *route.heads.rbegin() : smallest;
     route.probe = id;
     schedule_at(id, entries_.at(id), at_once);
 }
