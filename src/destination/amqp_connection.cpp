@@ -85,6 +85,7 @@ Outcome AmqpConnection::interpret(const AmqpOutcome &answer)
     const std::string &route = answer.message->routing_key;
     if (answer.kind == AmqpOutcome::Kind::confirmed) {
         suspects_.routes.erase(route);
+        suspects_.blamed = false;
         return {Outcome::Kind::confirmed, answer.token};
     }
     const std::string reply = std::to_string(answer.reply_code) + " " + answer.reply_text;
@@ -111,9 +112,11 @@ void AmqpConnection::assign_blame(const Error &error, const Sink &sink)
         return;
     if (std::exchange(suspects_.message_id, alone_->message->message_id) != alone_->message->message_id)
         suspects_.failures = 0;
-    if (++suspects_.failures >= failures_to_blame)
-        sink(
-            {Outcome::Kind::unfit, alone_->token, std::string("it repeatedly caused a broker error: ") + error.what()});
+    if (++suspects_.failures < failures_to_blame)
+        return;
+    // A broker that fails on every message must not dead-letter the whole backlog.
+    const auto kind = std::exchange(suspects_.blamed, true) ? Outcome::Kind::refused : Outcome::Kind::unfit;
+    sink({kind, alone_->token, std::string("it repeatedly caused a broker error: ") + error.what()});
 }
 
 void AmqpConnection::update_status()

@@ -23,6 +23,7 @@ class AmqpConnection final : public transport::Publisher {
         std::set<std::string> routes; // denied by topic permissions
         std::string message_id;       // was alone in flight when the broker failed,
         int failures = 0;             // so many times in a row
+        bool blamed = false;          // a message was dead-lettered for that, and none was confirmed since
     };
     static constexpr const char *without_lease = "publishes without a lease: the broker's user may not declare queues";
 

@@ -53,6 +53,19 @@ def test_a_message_that_keeps_killing_the_connection_is_dead_lettered(stage, bod
     assert len({message.event_id for message in read_queue(stage.broker, stage.queue, (), quiet=0.5)}) == 8
 
 
+@pytest.mark.server(connected=False)
+def test_a_broker_that_fails_on_every_message_does_not_dead_letter_them_all(stage):
+    proxy = Proxy(stage.broker.port)
+    proxy.poison = b"poison"
+    try:
+        stage.pg.execute("""SELECT outbox.emit('t', '"poison"') FROM generate_series(1, 2)""")
+        stage.pg.set(outbox_relay__amqp_url=f"amqp://guest:guest@127.0.0.1:{proxy.port}/%2f")
+        wait_parked(stage, 2)
+    finally:
+        proxy.close()
+    assert [state for _, _, state, *_ in parked(stage)] == ["dead", "parked"]
+
+
 def test_a_dead_letter_survives_requeues_and_its_headers_can_be_passed_on(stage, channel):
     stage.pg.execute("SELECT outbox.declare_queue('default', 'work')")
     stage.pg.execute(EMIT, ('{"tenant": "blue"}',))
