@@ -121,6 +121,11 @@ bool EventTemplate::constant() const
     return std::all_of(parts_.begin(), parts_.end(), [](const Part &part) { return part.kind == Part::Kind::literal; });
 }
 
+bool EventTemplate::uses_headers() const
+{
+    return std::ranges::any_of(parts_, [](const Part &part) { return part.kind == Part::Kind::header; });
+}
+
 std::string EventTemplate::expand(const EventView &event) const
 {
     std::string expanded;

@@ -21,6 +21,7 @@ class EventTemplate {
     std::string expand(const log::EventView &event) const;
     bool empty() const { return parts_.empty(); }
     bool constant() const; // the same for every event
+    bool uses_headers() const;
     bool operator==(const EventTemplate &other) const { return text_ == other.text_; }
 
   private:

@@ -1,5 +1,6 @@
 #include "relay/message/message.hpp"
 
+#include "relay/message/celery.hpp"
 #include "relay/message/cloud_event.hpp"
 #include "relay/message/envelope.hpp"
 #include "relay/message/header_object.hpp"
@@ -96,6 +97,9 @@ void set_body(transport::Message &message, const EventView &event, const RelayOp
         break;
     case Body::batch:
         append_envelope_with_headers(message.body, event);
+        break;
+    case Body::celery:
+        make_celery_task(message, event, options);
         break;
     case Body::payload:
         message.body = event.payload;

@@ -1,5 +1,6 @@
 #include "relay/message/options.hpp"
 
+#include "relay/message/celery.hpp"
 #include "relay/message/cloud_event.hpp"
 #include "relay/message/ordering_key.hpp"
 
@@ -90,6 +91,16 @@ void set_app_id(RelayOptions &options, const Option &option)
 void set_body(RelayOptions &options, const Option &option)
 {
     options.body = choice<Body>(option, body_names);
+}
+
+void set_task(RelayOptions &options, const Option &option)
+{
+    options.task = parse_task(option);
+}
+
+void set_task_keyword(RelayOptions &options, const Option &option)
+{
+    options.task_keyword = parse_task_keyword(option);
 }
 
 void set_event_types(RelayOptions &options, const Option &option)
@@ -240,6 +251,8 @@ constexpr KnownOption<RelayOptions> known_options[] = {
     {"routing_key", "string", set_routing_key},
     {"server", "string", set_server},
     {"source", "string", set_source},
+    {"task", "string", set_task},
+    {"task_keyword", "string", set_task_keyword},
     {"unroutable_ttl", "number", set_unroutable_ttl},
     {"watch_queues", text_or_list, set_watch_queues},
 };
@@ -250,6 +263,12 @@ RelayOptions parse_options(const std::vector<Option> &options)
 {
     RelayOptions parsed;
     set_options(known_options, options, parsed);
+    if (parsed.body == Body::celery && parsed.task.empty())
+        throw OptionError("body \"celery\" needs option \"task\"",
+                          "Add the task's name, such as \"task\": \"app.tasks.on_event\".");
+    if (parsed.body != Body::celery && !(parsed.task.empty() && parsed.task_keyword.empty()))
+        throw OptionError("options \"task\" and \"task_keyword\" need body \"celery\"",
+                          "Add \"body\": \"celery\", or set them to null.");
     if (parsed.max_depth && parsed.watch_queues.empty())
         throw OptionError("option \"max_depth\" needs \"watch_queues\"",
                           "List the queues to monitor in \"watch_queues\".");

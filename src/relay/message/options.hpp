@@ -15,9 +15,9 @@
 
 namespace outbox::relay {
 
-enum class Body { envelope, payload, cloudevents, cloudevents_binary, batch };
-constexpr std::array<std::string_view, 5> body_names{"envelope", "payload", "cloudevents", "cloudevents-binary",
-                                                     "batch"};
+enum class Body { envelope, payload, cloudevents, cloudevents_binary, batch, celery };
+constexpr std::array<std::string_view, 6> body_names{"envelope",           "payload", "cloudevents",
+                                                     "cloudevents-binary", "batch",   "celery"};
 
 struct RelayOptions {
     std::string server; // the foreign server that names the broker; "": outbox_relay.amqp_url does
@@ -35,6 +35,8 @@ struct RelayOptions {
     int batch_events = 50;               // these three: of the body "batch"
     int batch_body_size = 1024 * 1024;   // bytes
     int linger = 5;                      // milliseconds
+    EventTemplate task;                  // of the body "celery"
+    std::string task_keyword;            // "": the envelope is positional
     Filter filter;
     int lanes = 1;
     std::optional<int> max_rate; // events per second, of all lanes together
