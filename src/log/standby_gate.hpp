@@ -20,6 +20,11 @@ class StandbyGate {
     bool poll();
 
     std::optional<Clock::time_point> closed_since() const { return closed_since_; }
+    // When to poll again. The interval grows with the wait.
+    Clock::time_point next_poll(Clock::time_point now) const
+    {
+        return closed_since_ ? now + (now - *closed_since_) / 4 : Clock::time_point::max();
+    }
 
   private:
     std::uint64_t awaited_ = 0; // a WAL position

@@ -93,7 +93,7 @@ void write_as_json(ErrorData *report)
     append_text(&line, "backend_type", get_backend_type_for_log());
     append_text(&line, "error_severity", error_severity(report->elevel));
     append_text(&line, "state_code", unpack_sql_state(report->sqlerrcode));
-    append_text(&line, "relay", subject.relay.c_str());
+    append_text(&line, subject.noun, subject.relay.c_str());
     if (subject.lane >= 0)
         append_number(&line, "lane", subject.lane);
     append_text(&line, "event_id", subject.event_id.c_str());
@@ -115,9 +115,9 @@ void add_context(void *)
         category == ERRCODE_WARNING)
         return;
     if (subject.lane >= 0)
-        errcontext("relay %s/%d", subject.relay.c_str(), subject.lane);
+        errcontext("%s %s/%d", subject.noun, subject.relay.c_str(), subject.lane);
     else
-        errcontext("relay \"%s\"", subject.relay.c_str());
+        errcontext("%s \"%s\"", subject.noun, subject.relay.c_str());
 }
 
 } // namespace

@@ -12,6 +12,7 @@ struct LogSubject {
     std::string relay; // "": none
     int lane = -1;     // -1: none
     std::string event_id;
+    const char *noun = "relay"; // or "inbox"
 };
 
 // While it lives, the lines of this process are about that. The innermost one counts.

@@ -8,14 +8,8 @@ using transport::Outcome;
 
 Claim Dispatcher::make_claim(const log::EventView &event, Time now) const
 {
-    Claim claim{.id = event.id,
-                .key = ordering_key_of(event),
-                .out_before = ledger_.was_in_doubt(event.id),
-                .created_at = event.created_at,
-                .committed_at = event.committed_at,
-                .claimed_at = now,
-                .message = make_message(event, config_.options, config_.log)};
-    claim.bytes = claim.message.body.size();
+    Claim claim = claim_of(event, make_message(event, config_.options, config_.log), now);
+    claim.out_before = ledger_.was_in_doubt(event.id);
     claim.alone = publisher_.suspects(claim.message, claim.out_before);
     claim.at_most = claim.alone ? 1 : 0;
     return claim;

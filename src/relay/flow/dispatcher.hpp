@@ -2,16 +2,11 @@
 // no clock.
 #pragma once
 
+#include "relay/flow/intake.hpp"
 #include "relay/flow/ledger.hpp"
 #include "relay/flow/rate_limit.hpp"
 
 namespace outbox::relay {
-
-struct Now {
-    transport::Clock::time_point steady;
-    WallTime wall;
-    static Now read() { return {transport::Clock::now(), wall_now()}; }
-};
 
 enum class WaitReason : std::uint8_t {
     events,    // no message is ready
@@ -19,19 +14,16 @@ enum class WaitReason : std::uint8_t {
     rate,      // max_rate
 };
 
-class Dispatcher {
+class Dispatcher final : public Intake {
   public:
-    using Time = transport::Clock::time_point;
-
     Dispatcher(const FlowConfig &config, Ledger &ledger, transport::Publisher &publisher, stats::LaneCounts &counts)
         : config_(config), ledger_(ledger), claims_(ledger.claims()), publisher_(publisher), counts_(counts),
           batches_(config.batch), rate_(config.max_rate), window_(config.max_in_flight)
     {
     }
 
-    Claim make_claim(const log::EventView &event, Time now) const;
-    // Takes an event from the log.
-    void add(Claim claim, WallTime now);
+    Claim make_claim(const log::EventView &event, Time now) const override;
+    void add(Claim claim, WallTime now) override;
     // Publishes as much as is allowed.
     WaitReason step(const Now &now);
     void take_outcomes(WallTime now);

@@ -5,21 +5,14 @@
 //   somebody else holds its lease: waiting for lease -> connecting ...
 //
 // A broken broker costs nothing but time: no event is marked, no transaction is open while it waits.
-#include "pg/extension.hpp"
 #include "pg/guard.hpp"
 #include "base/backoff.hpp"
-#include "relay/store/claim_board.hpp"
-#include "worker/crash_mark.hpp"
 #include "worker/registry.hpp"
-#include "relay/store/relay_table.hpp"
-#include "worker/server_log.hpp"
+#include "relay/lane/lane_process.hpp"
 #include "relay/lane/session.hpp"
 #include "worker/worker.hpp"
 
 extern "C" {
-#include "storage/ipc.h"
-#include "utils/timestamp.h"
-
 PGDLLEXPORT void outbox_lane_main(Datum argument);
 }
 
@@ -33,19 +26,6 @@ constexpr auto first_backoff = 250ms;
 constexpr auto longest_backoff = 30s;
 constexpr long attend_interval = 1'000; // milliseconds
 
-End how_it_ends = End::failed;
-
-void detach(int, Datum slot)
-{
-    take_crash_mark_back();
-    show_no_claims(DatumGetInt32(slot));
-    if (how_it_ends == End::obsolete)
-        stats::clear_entry(DatumGetInt32(slot));
-    else
-        stats::show_stopped(DatumGetInt32(slot));
-    detach_worker(WorkerKind::lane, DatumGetInt32(slot), how_it_ends);
-}
-
 class Lane {
   public:
     Lane(int slot, LaneIdentity identity) : context_{slot, std::move(identity)}
@@ -58,8 +38,7 @@ class Lane {
 
   private:
     class Judgement;
-    Session::End connect_and_relay();
-    void say_oversized();
+    SessionEnd connect_and_relay();
     void record_place();
     void back_off(const Retry &retry);
     void rest(Backoff::Duration duration);
@@ -90,7 +69,7 @@ class Lane::Judgement {
     transport::Clock::time_point since_ = transport::Clock::now();
 };
 
-Session::End Lane::connect_and_relay()
+SessionEnd Lane::connect_and_relay()
 {
     Destination &destination = *context_.destination;
     context_.display.moved();
@@ -100,7 +79,7 @@ Session::End Lane::connect_and_relay()
         context_.display.broker(destination.prepare());
     }
     if (attend_server() || stop_requested())
-        return Session::End::reconfigured; // or not at all
+        return SessionEnd::reconfigured; // or not at all
     auto publisher = [&] {
         const ShownWait shown(Wait::connection);
         return destination.connect(
@@ -124,7 +103,7 @@ void Lane::run()
             context_.changes_seen = config_changes(); // one that comes while the options are read counts as unseen
             context_.config = load_config(context_.identity, *context_.destination);
             if (context_.config.destination) {
-                oversized = connect_and_relay() == Session::End::oversized;
+                oversized = connect_and_relay() == SessionEnd::oversized;
             } else {
                 context_.display.enter(
                     stats::LaneState::unconfigured,
@@ -142,26 +121,12 @@ void Lane::run()
         }
         record_place();
         if (oversized)
-            say_oversized();
+            log_memory_restart(context_.display);
         if (dismissed)
             std::rethrow_exception(dismissed);
         if (retry)
             back_off(*retry);
     }
-}
-
-// It ends in order, and its keeper starts it again at once. Its place is on record.
-void Lane::say_oversized()
-{
-    const std::string memory = std::to_string(context_.display.counts().memory / 1024 / 1024);
-    pg::call([&] {
-        ereport(LOG,
-                errmsg("outbox_relay: relay %s/%d uses %s MB of memory, more than outbox_relay.worker_memory_limit",
-                       context_.identity.relay_name.c_str(), context_.identity.lane, memory.c_str()),
-                errdetail("The lane will shut down cleanly and restart."),
-                errhint("If this recurs, lower outbox_relay.max_claims_size or outbox_relay.max_in_flight_size, or "
-                        "raise the limit."));
-    });
 }
 
 // A failure here costs repeats at worst: the place is kept in memory, and the next session records it.
@@ -208,59 +173,12 @@ void Lane::rest(Backoff::Duration duration)
     }
 }
 
-// Throws Gone if the extension or the relay is no more.
-LaneIdentity identify(int relay_id, int lane)
-{
-    LaneIdentity identity{InvalidOid, relay_id, {}, lane};
-    in_transaction("reading the relay", [&] {
-        identity.extension = pg::call([] { return pg::extension_oid(); });
-        if (!OidIsValid(identity.extension))
-            throw Gone("extension outbox_relay was dropped");
-        const std::optional<Relay> relay = load_relay(relay_id);
-        if (!relay)
-            throw Gone("the relay is no more");
-        identity.relay_name = relay->name;
-    });
-    return identity;
-}
-
-void relay_until_stopped(int slot, int relay_id, int lane)
-{
-    try {
-        // Not ours: an earlier worker of the lane still has it. The keeper tries again.
-        if (!lock_lane(relay_id, lane))
-            return;
-        Lane(slot, identify(relay_id, lane)).run();
-        how_it_ends = End::in_order;
-    } catch (const Gone &) {
-        how_it_ends = End::obsolete;
-    } catch (const Dismissed &) {
-        how_it_ends = End::in_order;
-    } catch (const pg::Error &error) {
-        if (!passes_by_itself(error))
-            throw;
-        how_it_ends = End::in_order; // the keeper starts it again at once
-    }
-}
-
 } // namespace
 
 } // namespace outbox::relay
 
 void outbox_lane_main(Datum argument)
 {
-    using namespace outbox;
-    pg::entry([&] {
-        relay::begin_worker();
-        const auto key = relay::attach_worker(relay::WorkerKind::lane, DatumGetInt32(argument));
-        if (!key)
-            return;
-        // For good: the error that ends the worker is written when all other objects are gone.
-        static const relay::LogScope scope({.relay = MyBgworkerEntry->bgw_extra, .lane = key->shard});
-        before_shmem_exit(relay::detach, argument);
-        pg::call([&] { relay::leave_crash_mark(key->database, key->id, key->shard); });
-        relay::connect_to_database(key->database);
-        relay::relay_until_stopped(DatumGetInt32(argument), key->id, key->shard);
-    });
-    proc_exit(0);
+    using namespace outbox::relay;
+    run_lane_process(argument, "relay", [](int slot, const LaneIdentity &identity) { Lane(slot, identity).run(); });
 }

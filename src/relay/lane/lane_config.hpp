@@ -39,6 +39,7 @@ struct LaneIdentity {
     int relay_id;
     std::string relay_name;
     int lane;
+    const char *noun; // "relay" or "inbox"
 };
 
 // Reads both, in a transaction of its own. Throws Gone, Dismissed, OptionError, pg::Error.

@@ -61,7 +61,7 @@ std::int64_t timestamp_of(std::chrono::steady_clock::time_point time)
 }
 
 LaneDisplay::LaneDisplay(int slot, const LaneIdentity &identity)
-    : slot_(slot), name_(identity.relay_name + "/" + std::to_string(identity.lane))
+    : slot_(slot), name_(identity.noun + (" " + identity.relay_name) + "/" + std::to_string(identity.lane))
 {
     stats::read_entry(slot, &stats_);
     stats_.pid = MyProcPid;
@@ -97,7 +97,7 @@ void LaneDisplay::error(const std::string &utf8_message, const std::string &hint
     logged_topic_ = logged;
     logged_at_ = now;
     pg::call([&] {
-        ereport(WARNING, errmsg("outbox_relay: relay %s: %s", name_.c_str(), message.c_str()),
+        ereport(WARNING, errmsg("outbox_relay: %s: %s", name_.c_str(), message.c_str()),
                 hint.empty() ? 0 : errhint("%s", hint.c_str()));
     });
 }

@@ -22,6 +22,7 @@ class LaneDisplay {
     LaneDisplay &operator=(const LaneDisplay &) = delete;
 
     stats::LaneStats &counts() { return stats_; }
+    const std::string &name() const { return name_; }
 
     // Includes show(); since when is of the state.
     void enter(stats::LaneState state, const std::string &detail = {});
@@ -45,7 +46,7 @@ class LaneDisplay {
 
   private:
     int slot_;
-    std::string name_; // relay/lane
+    std::string name_; // "relay default/0"
     bool holds_lease_ = false;
     stats::LaneStats stats_{};
     std::string logged_topic_;

@@ -10,15 +10,18 @@ namespace outbox::relay {
 inline constexpr const char *parked_are_locked =
     "the parked events are being changed in a transaction that has not ended";
 
-struct LaneSituation {
+struct DeliveryState {
+    const transport::Status &publisher;
+    WaitReason reason = WaitReason::events;
+    bool probing = false;
+    bool awaits_standby = false;
+};
+
+struct LaneSituation : DeliveryState {
     const LaneConfig &config;
     const Ledger &ledger;
-    const transport::Status &publisher;
-    WaitReason reason;
-    bool probing;
     bool caught_up;
     bool locked_out;
-    bool awaits_standby;
 };
 
 std::pair<stats::LaneState, std::string> describe(const LaneSituation &lane);

@@ -50,7 +50,7 @@ bool LogSource::read(std::size_t room)
                 lane_of(ordering_key_of(event), event.id, lane_.config.lanes) != lane_.identity.lane)
                 other_lanes = true;
             else if (lane_.config.options.filter.passes(event))
-                chunk_.push_back(dispatcher_.make_claim(event, now.steady));
+                chunk_.push_back(intake_.make_claim(event, now.steady));
             else
                 filtered.add(event.id, event.event_type);
         });
@@ -63,7 +63,7 @@ bool LogSource::read(std::size_t room)
     if (!chunk_.empty())
         show_claims(lane_.slot, chunk_.front().id, chunk_.back().id, reader.position().newest(), reader_.rereading());
     for (Claim &claim : chunk_)
-        dispatcher_.add(std::move(claim), now.wall);
+        intake_.add(std::move(claim), now.wall);
     reader_ = std::move(reader);
     ledger_.add_filtered(filtered);
     caught_up_ = end == log::WindowReader::Chunk::all_read;

@@ -2,7 +2,8 @@
 #pragma once
 
 #include "log/window.hpp"
-#include "relay/flow/dispatcher.hpp"
+#include "relay/flow/intake.hpp"
+#include "relay/flow/ledger.hpp"
 #include "relay/flow/poll_interval.hpp"
 #include "relay/lane/lane_context.hpp"
 
@@ -12,9 +13,8 @@ class LogSource {
   public:
     using Time = transport::Clock::time_point;
 
-    LogSource(LaneContext &lane, Ledger &ledger, Dispatcher &dispatcher)
-        : lane_(lane), ledger_(ledger), dispatcher_(dispatcher),
-          reader_(lane.place.progress.position, lane.config.limit)
+    LogSource(LaneContext &lane, Ledger &ledger, Intake &intake)
+        : lane_(lane), ledger_(ledger), intake_(intake), reader_(lane.place.progress.position, lane.config.limit)
     {
     }
 
@@ -30,7 +30,7 @@ class LogSource {
 
     LaneContext &lane_;
     Ledger &ledger_;
-    Dispatcher &dispatcher_;
+    Intake &intake_;
     log::WindowReader reader_;
     PollInterval poll_;
     std::vector<Claim> chunk_;

@@ -50,9 +50,9 @@ bool RetrySource::read(std::size_t room)
             return;
         ids = parking.due(room, now.wall);
         std::sort(ids.begin(), ids.end());
-        last = read_parked(
-            lane_.identity.relay_id, ids, pg::settings::kilobytes(pg::settings::batch_bytes),
-            [&](const log::EventView &event) { chunk.push_back(dispatcher_.make_claim(event, now.steady)); });
+        last =
+            read_parked(lane_.identity.relay_id, ids, pg::settings::kilobytes(pg::settings::batch_bytes),
+                        [&](const log::EventView &event) { chunk.push_back(intake_.make_claim(event, now.steady)); });
     });
     read_after_ = now.steady + (locked_out_ ? locked_interval : read_interval);
 

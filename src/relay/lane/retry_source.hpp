@@ -2,7 +2,8 @@
 #pragma once
 
 #include "log/window.hpp"
-#include "relay/flow/dispatcher.hpp"
+#include "relay/flow/intake.hpp"
+#include "relay/flow/ledger.hpp"
 #include "relay/lane/lane_context.hpp"
 
 namespace outbox::relay {
@@ -11,8 +12,8 @@ class RetrySource {
   public:
     using Time = transport::Clock::time_point;
 
-    RetrySource(LaneContext &lane, Ledger &ledger, const Dispatcher &dispatcher, const log::WindowReader &reader)
-        : lane_(lane), ledger_(ledger), dispatcher_(dispatcher), reader_(reader)
+    RetrySource(LaneContext &lane, Ledger &ledger, const Intake &intake, const log::WindowReader &reader)
+        : lane_(lane), ledger_(ledger), intake_(intake), reader_(reader)
     {
     }
 
@@ -28,7 +29,7 @@ class RetrySource {
   private:
     LaneContext &lane_;
     Ledger &ledger_;
-    const Dispatcher &dispatcher_;
+    const Intake &intake_;
     const log::WindowReader &reader_;
     Time read_after_{};
     Time expire_at_{};

@@ -1,0 +1,38 @@
+// The receiver of the events that a lane reads. Plain C++.
+#pragma once
+
+#include "relay/flow/parked_row.hpp"
+#include "transport/publisher.hpp"
+
+namespace outbox::relay {
+
+struct Now {
+    transport::Clock::time_point steady;
+    WallTime wall;
+    static Now read() { return {transport::Clock::now(), wall_now()}; }
+};
+
+class Intake {
+  public:
+    using Time = transport::Clock::time_point;
+    virtual ~Intake() = default;
+
+    // Copies what delivery needs. The claim may be dropped and the event read again.
+    virtual Claim make_claim(const log::EventView &event, Time now) const = 0;
+    // Takes an event from the log.
+    virtual void add(Claim claim, WallTime now) = 0;
+
+  protected:
+    static Claim claim_of(const log::EventView &event, transport::Message message, Time now)
+    {
+        return {.id = event.id,
+                .key = ordering_key_of(event),
+                .bytes = message.body.size(),
+                .created_at = event.created_at,
+                .committed_at = event.committed_at,
+                .claimed_at = now,
+                .message = std::move(message)};
+    }
+};
+
+} // namespace outbox::relay

@@ -1,0 +1,130 @@
+#include "relay/lane/feed.hpp"
+
+#include "pg/settings.hpp"
+#include "relay/lane/lane_process.hpp"
+#include "relay/store/claim_board.hpp"
+#include "worker/crash_mark.hpp"
+#include "worker/registry.hpp"
+#include "worker/server_log.hpp"
+#include "worker/worker.hpp"
+
+namespace outbox::relay {
+
+namespace settings = pg::settings;
+
+namespace {
+
+constexpr std::chrono::seconds longest_wait{1}; // the server must be attended at least this often
+// A settled claim is kept until all before it are. This limits their span, in multiples of max_claims.
+constexpr std::size_t span_limit = 4;
+
+} // namespace
+
+Ledger make_ledger(LaneContext &lane)
+{
+    return {lane.config, lane.place, lane.display.counts(), [&lane](const DeliveryProblem &problem) {
+                const LogScope scope(
+                    {.relay = lane.identity.relay_name, .lane = lane.identity.lane, .event_id = problem.event_id});
+                lane.display.error(problem.message, problem.hint, problem.topic);
+            }};
+}
+
+Feed::Feed(LaneContext &lane, Ledger &ledger, Intake &intake)
+    : lane_(lane), ledger_(ledger), log_(lane, ledger, intake), retries_(lane, ledger, intake, log_.reader()),
+      reclaims_seen_(lane_entry(lane.slot).reclaim_requests)
+{
+}
+
+Feed::~Feed()
+{
+    show_no_claims(lane_.slot);
+    stats::LaneStats &shown = lane_.display.counts();
+    shown.in_flight = shown.claimed = shown.oldest_claim = 0;
+}
+
+bool Feed::start()
+{
+    if (!checkpoint_.write_parked())
+        throw Busy(parked_are_locked);
+    retries_.reload(false);
+    return log_.reader().rereading() || !ledger_.parking().empty();
+}
+
+std::optional<SessionEnd> Feed::end_requested()
+{
+    const bool settings_read = attend_server();
+    outlive_crashes();
+    if (stop_requested())
+        return SessionEnd::stopped;
+    if (reclaims_seen_ != lane_entry(lane_.slot).reclaim_requests)
+        return SessionEnd::reclaimed;
+    if (exceeds_memory_limit(lane_.slot, lane_.display))
+        return SessionEnd::oversized;
+    const auto changes = config_changes();
+    if ((settings_read || changes != lane_.changes_seen) &&
+        load_config(lane_.identity, *lane_.destination) != lane_.config)
+        return SessionEnd::reconfigured;
+    parked_changed_ |= std::exchange(lane_.changes_seen, changes) != changes;
+    return std::nullopt;
+}
+
+void Feed::refresh()
+{
+    if (!parked_changed_ || !checkpoint_.write_parked())
+        return;
+    retries_.reload(true);
+    parked_changed_ = false;
+}
+
+bool Feed::read()
+{
+    const Now now = Now::read();
+    const bool retries =
+        room() > 0 && retries_.next_deadline(now) <= now.steady && checkpoint_.write_parked() && retries_.read(room());
+    const bool fresh =
+        room() > 0 && log_.next_deadline() <= now.steady && !checkpoint_.buffer_full() && log_.read(room());
+    return retries || fresh;
+}
+
+// How many events the next read may claim.
+std::size_t Feed::room() const
+{
+    const Claims &claims = ledger_.claims();
+    const auto max_claims = static_cast<std::size_t>(settings::max_claims);
+    if (claims.unsettled() >= max_claims || claims.span() >= span_limit * max_claims ||
+        claims.bytes() >= settings::kilobytes(settings::max_claims_size))
+        return 0;
+    return std::min(max_claims - claims.unsettled(), lane_.config.batch_size);
+}
+
+void Feed::maintain(const Now &now)
+{
+    retries_.expire(now);
+    checkpoint_.write_if_due(now.steady);
+    if (log_.reader().at_limit() && ledger_.claims().unsettled() == 0 && lane_.place.recorded())
+        throw Dismissed("everything up to the change of the number of lanes is settled");
+}
+
+long Feed::sleep_time(Time deadline, bool wants_events, const Now &now) const
+{
+    Time due = std::min(deadline, checkpoint_.next_deadline());
+    if (wants_events && room() > 0)
+        due = std::min({due, checkpoint_.locked_out() ? Time::max() : retries_.next_deadline(now),
+                        checkpoint_.buffer_full() ? Time::max() : log_.next_deadline()});
+    due = std::clamp<Time>(due, now.steady, now.steady + longest_wait);
+    return std::chrono::ceil<std::chrono::milliseconds>(due - now.steady).count();
+}
+
+void Feed::show(const DeliveryState &delivery)
+{
+    const Claims &claims = ledger_.claims();
+    stats::LaneStats &counts = lane_.display.counts();
+    counts.claimed = static_cast<std::int64_t>(claims.unsettled());
+    counts.oldest_claim = claims.oldest() == nullptr ? 0 : timestamp_of(claims.oldest()->claimed_at);
+    lane_.display.queues(delivery.publisher.depths);
+    const auto [state, detail] = describe(
+        {delivery, lane_.config, ledger_, log_.caught_up(), checkpoint_.locked_out() || retries_.locked_out()});
+    lane_.display.enter(state, detail);
+}
+
+} // namespace outbox::relay
