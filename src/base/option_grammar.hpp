@@ -31,6 +31,11 @@ struct KnownOption {
     void (*set)(Options &, const Option &);
 };
 
+inline bool is_one_of(std::string_view text, std::initializer_list<std::string_view> names)
+{
+    return std::ranges::find(names, text) != names.end();
+}
+
 // As text_list() takes it.
 constexpr std::string_view text_or_list = "string or array";
 

@@ -10,6 +10,7 @@
 #include "destination/destination.hpp"
 #include "destination/foreign_server.hpp"
 #include "destination/relay_broker.hpp"
+#include "pg/guard.hpp"
 #include "pg/settings.hpp"
 #include "transport/amqp/lost_leases.hpp"
 
@@ -106,6 +107,8 @@ Retry AmqpDestination::failed(const std::exception &error, LeaseAge lease_age)
         retry = await_lease(*held, lease_age);
     else if (const auto *invalid = dynamic_cast<const OptionError *>(&error))
         retry.hint = invalid->hint();
+    else if (const auto *raised = dynamic_cast<const pg::Error *>(&error))
+        retry.hint = raised->hint();
     else if (dynamic_cast<const transport::Error *>(&error) != nullptr && turn_to_next_host())
         retry.delay = 0ms;
     if (retry.delay != 0ms)

@@ -97,6 +97,15 @@ inline uint32 wait_event(const char *name)
 #endif
 }
 
+inline bool can_set_role(Oid member, Oid role)
+{
+#if PG_VERSION_NUM >= 160000
+    return member_can_set_role(member, role);
+#else
+    return is_member_of_role(member, role);
+#endif
+}
+
 inline bool owns_database(Oid database, Oid role)
 {
 #if PG_VERSION_NUM >= 160000

@@ -35,6 +35,11 @@ Oid function_oid(const char *name)
                            ObjectIdGetDatum(get_namespace_oid("outbox", true)));
 }
 
+bool has_catalog_1_1()
+{
+    return OidIsValid(function_oid("guard_handler_role"));
+}
+
 void mark_preloaded()
 {
     is_preloaded = true;

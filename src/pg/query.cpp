@@ -121,6 +121,11 @@ std::vector<Row> query(const std::string &statement, const std::vector<Value> &a
     return rows_of(run(statement.c_str(), nullptr, arguments));
 }
 
+std::string query_value(const std::string &statement, const std::vector<Value> &arguments)
+{
+    return query(statement, arguments).at(0).at(0).value();
+}
+
 std::vector<Row> PreparedQuery::operator()(const std::vector<Value> &arguments)
 {
     return rows_of(run(statement_, &plan_, arguments));
@@ -129,6 +134,11 @@ std::vector<Row> PreparedQuery::operator()(const std::vector<Value> &arguments)
 std::int64_t change(const std::string &statement, const std::vector<Value> &arguments)
 {
     return static_cast<std::int64_t>(run(statement.c_str(), nullptr, arguments).changed);
+}
+
+Datum jsonb_result(const std::string &json)
+{
+    return call([&] { return DirectFunctionCall1(jsonb_in, CStringGetDatum(json.c_str())); });
 }
 
 void store_row(FunctionCallInfo fcinfo, const Row &row)

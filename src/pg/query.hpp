@@ -20,6 +20,9 @@ std::vector<Row> query(const std::string &statement, const std::vector<Value> &a
 // The same of a statement without RETURNING: how many rows it has changed.
 std::int64_t change(const std::string &statement, const std::vector<Value> &arguments);
 
+// The result of a query that returns a single value, which is not null.
+std::string query_value(const std::string &statement, const std::vector<Value> &arguments = {});
+
 // Like query(), but planned once. Declare it static: the plan is never freed.
 class PreparedQuery {
   public:
@@ -52,6 +55,9 @@ std::string text_argument(FunctionCallInfo fcinfo, int number);
 std::string jsonb_argument(FunctionCallInfo fcinfo, int number);
 // One that is an interval, and not null, as SQL reads it.
 std::string interval_argument(FunctionCallInfo fcinfo, int number);
+
+// JSON text as the result of a function that returns jsonb.
+Datum jsonb_result(const std::string &json);
 
 // Adds a row, in the text form of its values, to the result of a set-returning function that materializes it.
 void store_row(FunctionCallInfo fcinfo, const Row &row);

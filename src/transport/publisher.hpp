@@ -21,6 +21,7 @@ struct Outcome {
     enum class Kind : std::uint8_t {
         confirmed,
         refused,    // no room for it now
+        failed,     // its handler raised an error, which says nothing about other messages
         unroutable, // nobody receives its route
         denied,     // the user may not write to its route
         unfit,      // it will never be accepted

@@ -4,6 +4,8 @@
 #include "pg/compat.hpp"
 #include "worker/server_log.hpp"
 
+#include <csignal>
+
 extern "C" {
 #include "access/xact.h"
 #include "commands/dbcommands.h"
@@ -45,9 +47,12 @@ void on_cancel(int)
     errno = saved_errno;
 }
 
-void on_stop_at_once(int signal)
+volatile std::sig_atomic_t stop_ends_statements = 0;
+
+void on_stop(int signal)
 {
-    end_statement();
+    if (stop_ends_statements != 0)
+        end_statement();
     SignalHandlerForShutdownRequest(signal);
 }
 
@@ -61,24 +66,25 @@ void report_resting()
 struct PinnedSetting {
     const char *name;
     const char *value;
+    bool for_handlers = false; // also holds while user code runs
 };
 
 // What ALTER DATABASE SET gives to every session is not meant for workers.
 constexpr PinnedSetting pinned_settings[] = {
-    {"role", "none"},
+    {"role", "none", true},
     {"search_path", "pg_catalog, pg_temp"},
-    {"session_replication_role", "origin"},
-    {"default_transaction_read_only", "off"},
-    {"default_transaction_isolation", "read committed"},
-    {"statement_timeout", "0"},
-    {"idle_in_transaction_session_timeout", "0"},
-    {"transaction_timeout", "0"}, // since PostgreSQL 17
+    {"session_replication_role", "origin", true},
+    {"default_transaction_read_only", "off", true},
+    {"default_transaction_isolation", "read committed", true},
+    {"statement_timeout", "0", true},
+    {"idle_in_transaction_session_timeout", "0", true},
+    {"transaction_timeout", "0", true}, // since PostgreSQL 17
     // Someone may hold a lock on our tables for hours: a worker must still answer signals.
     {"lock_timeout", "1000"},
     // In a deadlock with DDL on our tables the worker notices first, and gives way.
     {"deadlock_timeout", "10"},
     // Progress is recorded without waiting for the flush.
-    {"synchronous_commit", "off"},
+    {"synchronous_commit", "off", true},
     // The shape of the window queries (src/log/window_query.cpp) must not depend on statistics.
     {"plan_cache_mode", "force_generic_plan"},
     {"enable_seqscan", "off"},
@@ -89,6 +95,8 @@ constexpr PinnedSetting pinned_settings[] = {
     {"row_security", "off"},
     {"DateStyle", "ISO"},
 };
+
+std::array<const char *, std::size(pinned_settings)> unpinned_values;
 
 } // namespace
 
@@ -108,7 +116,7 @@ BackgroundWorker describe_worker(const char *function, const char *type, const s
 void begin_worker()
 {
     begin_server_log();
-    pqsignal(SIGTERM, SignalHandlerForShutdownRequest);
+    pqsignal(SIGTERM, on_stop);
     pqsignal(SIGHUP, SignalHandlerForConfigReload);
     pqsignal(SIGINT, on_cancel);
     BackgroundWorkerUnblockSignals();
@@ -117,9 +125,9 @@ void begin_worker()
     ConfigReloadPending = 1;
 }
 
-void end_statements_on_stop()
+void end_statements_on_stop(bool enabled)
 {
-    pqsignal(SIGTERM, on_stop_at_once);
+    stop_ends_statements = enabled ? 1 : 0;
 }
 
 void connect_to_database(Oid database)
@@ -130,15 +138,30 @@ void connect_to_database(Oid database)
         else
             BackgroundWorkerInitializeConnection(nullptr, nullptr, 0);
         for (const PinnedSetting &setting : pinned_settings)
-            if (GetConfigOption(setting.name, true, false) != nullptr)
+            if (const char *value = GetConfigOption(setting.name, true, false)) {
+                unpinned_values[&setting - pinned_settings] = MemoryContextStrdup(TopMemoryContext, value);
                 SetConfigOption(setting.name, setting.value, PGC_SUSET, PGC_S_OVERRIDE);
+            }
         SetConfigOption("application_name", MyBgworkerEntry->bgw_name, PGC_USERSET, PGC_S_OVERRIDE);
         pgstat_report_appname(MyBgworkerEntry->bgw_name);
         report_resting();
     });
     if (OidIsValid(database))
-        in_transaction("looking at the database",
-                       [] { set_log_database(pg::call([] { return get_database_name(MyDatabaseId); })); });
+        in_transaction("looking at the database", [] {
+            set_log_database(pg::call([] { return get_database_name(MyDatabaseId); }));
+            // A worker starts without this setting, so a rollback would have no value to restore.
+            pg::call([] {
+                SetConfigOption("session_authorization", GetUserNameFromId(GetUserId(), false), PGC_SUSET,
+                                PGC_S_OVERRIDE);
+            });
+        });
+}
+
+void unpin_settings()
+{
+    for (const PinnedSetting &setting : pinned_settings)
+        if (!setting.for_handlers)
+            SetConfigOption(setting.name, unpinned_values[&setting - pinned_settings], PGC_SUSET, PGC_S_SESSION);
 }
 
 bool stop_requested()
@@ -225,7 +248,7 @@ void warn_of_missing_slot(const char *wanted)
                 errmsg("outbox_relay: no background worker slot is free for %s", wanted),
                 errdetail("Events wait in the log until a slot is available."),
                 errhint("Increase max_worker_processes. One slot is needed for the launcher, and one for each database "
-                        "with the extension, each lane and each archiver."));
+                        "with the extension, each lane, each inbox and each archiver."));
     });
 }
 

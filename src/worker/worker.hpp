@@ -22,11 +22,14 @@ BackgroundWorker describe_worker(const char *function, const char *type, const s
 void begin_worker();
 
 // SIGTERM ends the statement that runs as well, with an error: for workers that lose nothing by it.
-void end_statements_on_stop();
+void end_statements_on_stop(bool enabled = true);
 
 // Connects to a database (InvalidOid: to none, for the shared catalogs only) and pins the settings that would
 // otherwise come from the database, its roles or postgresql.conf and could break a worker's own queries.
 void connect_to_database(Oid database);
+
+// Restores the settings that user code expects. Call it in a GUC nest level that will be rolled back. Server regime.
+void unpin_settings();
 
 bool stop_requested();
 

@@ -7,6 +7,7 @@
 #include "capture/json/json_writer.hpp"
 #include "capture/write/commit_queue.hpp"
 #include "capture/write/emitted_ids.hpp"
+#include "capture/write/depth_header.hpp"
 #include "capture/write/trace_headers.hpp"
 #include "log/append.hpp"
 #include "log/header_names.hpp"
@@ -183,6 +184,7 @@ log::NewEvent event_of_arguments(FunctionCallInfo fcinfo)
     check_payload(event.payload);
     check_entity(event);
     event.headers = with_trace_headers(PG_ARGISNULL(headers) ? nullptr : take_headers(PG_GETARG_JSONB_P(headers)));
+    event.headers = with_depth_header(event.headers);
     return event;
 }
 

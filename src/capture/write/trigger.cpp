@@ -9,6 +9,7 @@
 #include "capture/write/failure.hpp"
 #include "capture/write/new_event.hpp"
 #include "capture/plan/plan_cache.hpp"
+#include "capture/write/depth_header.hpp"
 #include "capture/write/trace_headers.hpp"
 #include "capture/plan/trigger_rule.hpp"
 #include "pg/attempt.hpp"
@@ -185,7 +186,7 @@ void capture_rows(FunctionCallInfo fcinfo, const TriggerData *call, CapturePlan 
     }
     if (!made)
         return;
-    pending.event.headers = trace_headers();
+    pending.event.headers = with_depth_header(trace_headers());
     if (plan->at_commit || has_pending_events())
         return queue_event(pending);
     log::append(pending.event);

@@ -1,6 +1,9 @@
 #include "relay/api/relay_change.hpp"
 
+#include "handler/lookup.hpp"
 #include "log/log_owner.hpp"
+#include "pg/extension.hpp"
+#include "pg/settings.hpp"
 #include "worker/commit_actions.hpp"
 #include "destination/foreign_server.hpp"
 #include "relay/store/installation.hpp"
@@ -47,6 +50,18 @@ void require_new_name(const std::string &name)
 
 } // namespace
 
+void warn_of_unused_default()
+{
+    if (*pg::settings::amqp_url() != '\0' ||
+        pg::query("SELECT FROM outbox.relay WHERE name = $1 AND NOT options ?| '{server, handler}'", {default_relay})
+            .empty())
+        return;
+    pg::call([] {
+        ereport(NOTICE, errmsg("relay \"default\" has no broker, so it keeps every event in the log"),
+                errhint("If you need no broker, run SELECT outbox.drop_relay('default')."));
+    });
+}
+
 void require_object(const std::string &options)
 {
     if (pg::query("SELECT 1 WHERE jsonb_typeof($1::jsonb) = 'object'", {options}).empty())
@@ -76,7 +91,12 @@ std::string create_relay(const std::string &name, const std::string &options)
         ensure_default_relay();
     require_new_name(name);
     std::string kept = *pg::query("SELECT jsonb_strip_nulls($1::jsonb - 'start')", {options}).front().front();
-    const int lanes = require_valid_options(kept).lanes;
+    const RelayOptions parsed = require_valid_options(kept);
+    const int lanes = parsed.lanes;
+    if (!parsed.handler.function.empty()) {
+        kept = register_handler(kept, parsed.handler);
+        warn_of_unused_default();
+    }
     skip_restored_ids();
     const auto rows = pg::query("INSERT INTO outbox.relay (name, options, lanes, log_id)"
                                 " VALUES ($1, $2::jsonb, $3::smallint, $4::uuid) RETURNING relay_id",
@@ -94,12 +114,12 @@ std::string alter_relay(const std::string &name, const std::string &changes)
         throw pg::Error("option \"start\" cannot be changed", ERRCODE_INVALID_PARAMETER_VALUE,
                         "Specify \"start\" when calling outbox.create_relay().");
     const std::string relay_id = std::to_string(lock_relay(name));
-    std::string options = *pg::query("SELECT jsonb_strip_nulls(options || $2::jsonb) FROM outbox.relay"
-                                     " WHERE relay_id = $1::int",
-                                     {relay_id, changes})
-                               .front()
-                               .front();
-    require_valid_options(options);
+    std::string options = pg::query_value(
+        "SELECT jsonb_strip_nulls(CASE $2::jsonb -> 'handler' WHEN 'null' THEN options - 'role' ELSE options END"
+        " || $2::jsonb) FROM outbox.relay WHERE relay_id = $1::int",
+        {relay_id, changes});
+    if (const HandlerOptions handler = require_valid_options(options).handler; !handler.function.empty())
+        options = register_handler(options, handler);
     pg::query("UPDATE outbox.relay SET options = $2::jsonb WHERE relay_id = $1::int", {relay_id, options});
     announce_relay_change_at_commit();
     return options;

@@ -15,6 +15,8 @@ void drop_relay(const std::string &name);
 void pause_relay(const std::string &name, const pg::Value &reason);
 void resume_relay(const std::string &name);
 
+// Tells a user without a broker that the relay `default` would retain the log for ever.
+void warn_of_unused_default();
 // Options are a JSON object, or invalid_parameter_value is raised.
 void require_object(const std::string &options);
 // find_relay(), with its row locked; that of `default` is written for it.

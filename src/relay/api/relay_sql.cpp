@@ -50,10 +50,8 @@ Datum change_options(FunctionCallInfo fcinfo, Change change)
 {
     pg::require_preload();
     pg::require_arguments(fcinfo, {"name", "options"});
-    return pg::entry([&] {
-        const std::string options = change(pg::text_argument(fcinfo, 0), pg::jsonb_argument(fcinfo, 1));
-        return pg::call([&] { return DirectFunctionCall1(jsonb_in, CStringGetDatum(options.c_str())); });
-    });
+    return pg::entry(
+        [&] { return pg::jsonb_result(change(pg::text_argument(fcinfo, 0), pg::jsonb_argument(fcinfo, 1))); });
 }
 
 } // namespace

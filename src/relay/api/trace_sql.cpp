@@ -110,10 +110,10 @@ std::string waiting_detail(const std::string &id, const Relay &relay, const pg::
     if (row[1] == "unclaimed")
         return "its turn";
     const auto before = pg::query(predecessor, {id, std::to_string(relay.relay_id), row[0]});
-    const Ordering ordering =
-        parse_options(load_options(relay.relay_id)).ordering.value_or(static_cast<Ordering>(pg::settings::ordering));
+    const RelayOptions options = parse_options(load_options(relay.relay_id));
+    const Ordering ordering = options.ordering.value_or(static_cast<Ordering>(pg::settings::ordering));
     if (ordering == Ordering::pipelined || before.empty())
-        return "the broker's confirm";
+        return options.handler.function.empty() ? "the broker's confirm" : "the handler";
     return "event " + *before.front().front() + ", which is before it in its key";
 }
 

@@ -16,6 +16,8 @@ struct LanePlace {
     ParkedChanges changes; // what the next record does to parked events
     Tally tally;           // what was settled since the last one
     bool progress_recorded = true;
+    // It has passed events whose effects are not committed. If the session ends so, the place must be loaded again.
+    bool uncommitted = false;
     std::vector<log::EventId> in_doubt; // unanswered when the last connection ended. Ascending
     std::set<std::string> warned_of;    // routing keys that no queue took
 

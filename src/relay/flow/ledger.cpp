@@ -100,7 +100,7 @@ void Ledger::apply(const Outcome &outcome, std::span<const Seq> message, WallTim
             confirmed(seq, now);
         else if (given_up(claims_[seq]))
             settle(seq);
-        else if (outcome.kind == Outcome::Kind::refused)
+        else if (outcome.kind == Outcome::Kind::refused || outcome.kind == Outcome::Kind::failed)
             refused(seq, outcome, message.size(), now);
         else if (outcome.kind == Outcome::Kind::unfit)
             unfit(seq, outcome, message.size(), now);
@@ -181,9 +181,10 @@ void Ledger::unfit(Seq seq, const Outcome &outcome, std::size_t events, WallTime
     if (events > 1)
         return split(seq, events);
     parking_.unfit(event_of(seq), outcome.error, now);
-    report(seq, " is dead: " + outcome.error,
-           "Check the message against the broker's limits and outbox_relay.max_message_size. " + std::string(dead_hint),
-           "dead");
+    const std::string hint = *outcome.hint != '\0'
+                                 ? outcome.hint
+                                 : "Check the message against the broker's limits and outbox_relay.max_message_size.";
+    report(seq, " is dead: " + outcome.error, hint + " " + dead_hint, "dead");
     set_aside(seq, now);
 }
 

@@ -36,6 +36,23 @@ log::Progress without_parked(const LanePlace &place)
     return progress;
 }
 
+void write_place(const LaneIdentity &identity, LanePlace &place, bool with_parked)
+{
+    ++place.progress.seq;
+    log::record_progress(identity.relay_id, identity.lane, with_parked ? place.progress : without_parked(place));
+    record_tally(identity.relay_id, identity.lane, place.tally);
+    if (with_parked)
+        write_parked(identity.relay_id, place.changes);
+}
+
+void mark_recorded(LanePlace &place, bool with_parked)
+{
+    place.progress_recorded = true;
+    place.tally = {};
+    if (with_parked)
+        place.changes.clear();
+}
+
 } // namespace
 
 LanePlace load_place(const LaneIdentity &identity)
@@ -56,25 +73,29 @@ bool record(const LaneIdentity &identity, LanePlace &place)
 {
     bool all = false;
     bool some = false;
-    ++place.progress.seq;
     in_transaction("recording progress", [&] {
         require_extension(identity);
         all = place.changes.empty() || lock_parked(identity.relay_id);
         some = all || (!place.progress_recorded && place.changes.only_park());
-        if (!some)
-            return;
-        log::record_progress(identity.relay_id, identity.lane, all ? place.progress : without_parked(place));
-        record_tally(identity.relay_id, identity.lane, place.tally);
-        if (all)
-            write_parked(identity.relay_id, place.changes);
+        if (some)
+            write_place(identity, place, all);
     });
-    if (some) {
-        place.progress_recorded = true;
-        place.tally = {};
-    }
-    if (all)
-        place.changes.clear();
+    if (some)
+        mark_recorded(place, all);
     return all;
+}
+
+void Checkpoint::join_transaction()
+{
+    ledger_.save_position(position_);
+    write_place(lane_.identity, lane_.place, true);
+}
+
+void Checkpoint::committed()
+{
+    mark_recorded(lane_.place, true);
+    lane_.place.uncommitted = locked_out_ = false;
+    written_at_ = transport::Clock::now();
 }
 
 Checkpoint::~Checkpoint()

@@ -34,6 +34,11 @@ class Checkpoint {
     bool write_parked();
     Time next_deadline() const;
 
+    // Stores the place in the caller's transaction, which holds lock_parked() if there are parked events.
+    void join_transaction();
+    // That transaction has committed.
+    void committed();
+
     bool locked_out() const { return locked_out_; }
     // So many changes of parked events are buffered that reading must pause.
     bool buffer_full() const;

@@ -8,6 +8,7 @@
 #include "pg/guard.hpp"
 #include "base/backoff.hpp"
 #include "worker/registry.hpp"
+#include "relay/lane/handler_session.hpp"
 #include "relay/lane/lane_process.hpp"
 #include "relay/lane/session.hpp"
 #include "worker/worker.hpp"
@@ -38,6 +39,7 @@ class Lane {
 
   private:
     class Judgement;
+    SessionEnd run_session();
     SessionEnd connect_and_relay();
     void record_place();
     void back_off(const Retry &retry);
@@ -91,6 +93,23 @@ SessionEnd Lane::connect_and_relay()
     return Session(context_, std::move(publisher)).run();
 }
 
+SessionEnd Lane::run_session()
+{
+    if (context_.config.destination)
+        return connect_and_relay();
+    if (!context_.config.options.handler.function.empty()) {
+        context_.display.broker({});
+        const Judgement judgement(*this);
+        return run_handler_session(context_);
+    }
+    context_.display.enter(
+        stats::LaneState::unconfigured,
+        "no broker is set: outbox_relay.amqp_url is empty, or was refused (the server's log says why). "
+        "If you need no broker, release the log with outbox.drop_relay()");
+    rest(longest_backoff);
+    return SessionEnd::reconfigured;
+}
+
 void Lane::run()
 {
     bool oversized = false;
@@ -102,14 +121,9 @@ void Lane::run()
             attend_server();
             context_.changes_seen = config_changes(); // one that comes while the options are read counts as unseen
             context_.config = load_config(context_.identity, *context_.destination);
-            if (context_.config.destination) {
-                oversized = connect_and_relay() == SessionEnd::oversized;
-            } else {
-                context_.display.enter(
-                    stats::LaneState::unconfigured,
-                    "no broker is set: outbox_relay.amqp_url is empty, or was refused (the server's log says why)");
-                rest(longest_backoff);
-            }
+            if (context_.place.uncommitted)
+                context_.place = load_place(context_.identity);
+            oversized = run_session() == SessionEnd::oversized;
         } catch (const Gone &) {
             throw;
         } catch (const Dismissed &) {
@@ -132,7 +146,7 @@ void Lane::run()
 // A failure here costs repeats at worst: the place is kept in memory, and the next session records it.
 void Lane::record_place()
 {
-    if (context_.place.recorded())
+    if (context_.place.recorded() || context_.place.uncommitted)
         return;
     std::string problem;
     try {

@@ -63,8 +63,9 @@ LaneConfig load_config(const LaneIdentity &identity, Destination &destination)
         config.limit = relay->lanes_change;
         config.options = parse_options(load_options(identity.relay_id));
         config.log = load_log_identity();
-        config.destination =
-            destination.configure(config.options, {config.log.id, pg::utf8(identity.relay_name), identity.lane});
+        if (config.options.handler.function.empty())
+            config.destination =
+                destination.configure(config.options, {config.log.id, pg::utf8(identity.relay_name), identity.lane});
     });
     const RelayOptions &options = config.options;
     config.batch = {.events = static_cast<std::size_t>(options.batch_events),
@@ -74,7 +75,8 @@ LaneConfig load_config(const LaneIdentity &identity, Destination &destination)
     config.batch_size = static_cast<std::size_t>(options.batch_size.value_or(settings::batch_size));
     config.max_in_flight = static_cast<std::size_t>(options.max_in_flight.value_or(settings::max_in_flight));
     config.max_in_flight_bytes = settings::kilobytes(settings::max_in_flight_size);
-    config.ordering = options.ordering.value_or(static_cast<Ordering>(settings::ordering));
+    config.ordering =
+        !config.destination ? Ordering::strict : options.ordering.value_or(static_cast<Ordering>(settings::ordering));
     config.on_unroutable = options.on_unroutable.value_or(static_cast<OnUnroutable>(settings::on_unroutable));
     config.parking = parking_rules(options);
     return config;

@@ -141,9 +141,9 @@ void LaneDisplay::queues(const std::vector<transport::QueueDepth> &depths)
         stats_.queues[place] = {};
 }
 
-void LaneDisplay::moved()
+void LaneDisplay::moved(std::chrono::milliseconds grace)
 {
-    stats_.moved_at = std::chrono::steady_clock::now();
+    stats_.moved_at = std::chrono::steady_clock::now() + grace;
 }
 
 void LaneDisplay::show()

@@ -40,7 +40,8 @@ class LaneDisplay {
     // What is known of the queues that the relay watches.
     void queues(const std::vector<transport::QueueDepth> &depths);
     // The lane does not stand still: something moved, or it has to wait. To be said once a second.
-    void moved();
+    // `grace`: the next step may take this long.
+    void moved(std::chrono::milliseconds grace = {});
     // Brings the entry up to date.
     void show();
 

@@ -11,6 +11,23 @@ namespace outbox::relay {
 
 namespace {
 
+void set_handler(RelayOptions &options, const Option &option)
+{
+    if (option.text.empty())
+        throw OptionError("option \"handler\" must not be empty", "Use a function name such as app.on_event.");
+    options.handler.function = option.text;
+}
+
+void set_handler_timeout(RelayOptions &options, const Option &option)
+{
+    options.handler.timeout = whole_number(option, "milliseconds", 1, 600'000);
+}
+
+void set_role(RelayOptions &options, const Option &option)
+{
+    options.handler.role = option.text;
+}
+
 void set_server(RelayOptions &options, const Option &option)
 {
     options.server = option.text;
@@ -233,6 +250,8 @@ constexpr KnownOption<RelayOptions> known_options[] = {
     {"exchange", "string", set_exchange},
     {"exchange_type", "string", set_exchange_type},
     {"expiration", "number or string", set_expiration},
+    {"handler", "string", set_handler},
+    {"handler_timeout", "number", set_handler_timeout},
     {"initiator_types", text_or_list, set_initiator_types},
     {"lanes", "number", set_lanes},
     {"lease", "boolean", set_lease},
@@ -248,6 +267,7 @@ constexpr KnownOption<RelayOptions> known_options[] = {
     {"ordering", "string", set_ordering},
     {"priority", "number or string", set_priority},
     {"resume_depth", "number", set_resume_depth},
+    {"role", "string", set_role},
     {"routing_key", "string", set_routing_key},
     {"server", "string", set_server},
     {"source", "string", set_source},
@@ -257,12 +277,30 @@ constexpr KnownOption<RelayOptions> known_options[] = {
     {"watch_queues", text_or_list, set_watch_queues},
 };
 
+void check_applicability(const Option &option, bool has_handler)
+{
+    if (is_one_of(option.key, {"batch_size", "entities", "event_types", "initiator_types", "lanes", "max_attempts",
+                               "max_parked", "max_rate", "max_retained", "on_dead"}) ||
+        is_one_of(option.key, {"handler", "handler_timeout", "role"}) == has_handler)
+        return;
+    throw OptionError("option \"" + option.key + "\" does not apply to a relay " + (has_handler ? "with" : "without") +
+                          " a handler",
+                      "Omit the option, or set it to null.");
+}
+
 } // namespace
+
+void set_relay_option(RelayOptions &options, const Option &option)
+{
+    set_options(known_options, {option}, options);
+}
 
 RelayOptions parse_options(const std::vector<Option> &options)
 {
     RelayOptions parsed;
     set_options(known_options, options, parsed);
+    for (const Option &option : options)
+        check_applicability(option, !parsed.handler.function.empty());
     if (parsed.body == Body::celery && parsed.task.empty())
         throw OptionError("body \"celery\" needs option \"task\"",
                           "Add the task's name, such as \"task\": \"app.tasks.on_event\".");

@@ -19,7 +19,16 @@ enum class Body { envelope, payload, cloudevents, cloudevents_binary, batch, cel
 constexpr std::array<std::string_view, 6> body_names{"envelope",           "payload", "cloudevents",
                                                      "cloudevents-binary", "batch",   "celery"};
 
+// A SQL function that receives the events.
+struct HandlerOptions {
+    std::string function; // "": there is none
+    std::string role;
+    int timeout = 10'000; // milliseconds per call
+    bool operator==(const HandlerOptions &) const = default;
+};
+
 struct RelayOptions {
+    HandlerOptions handler;
     std::string server; // the foreign server that names the broker; "": outbox_relay.amqp_url does
     std::string exchange = "outbox";
     std::string exchange_type = "topic";
@@ -64,5 +73,8 @@ constexpr std::uint64_t longest_expiration = 4'294'967'295; // milliseconds
 
 // Throws OptionError for an unknown key, a value of the wrong type, or one that cannot work.
 RelayOptions parse_options(const std::vector<Option> &options);
+
+// Parses the options that inboxes and webhooks share with relays, one at a time.
+void set_relay_option(RelayOptions &options, const Option &option);
 
 } // namespace outbox::relay

@@ -1,0 +1,29 @@
+// Marks the events that a handler writes with their depth (log/causation.hpp). Server regime.
+#pragma once
+
+#include "log/causation.hpp"
+#include "pg/postgres.hpp"
+
+extern "C" {
+#include "utils/fmgrprotos.h"
+#include "utils/jsonb.h"
+}
+
+namespace outbox::capture {
+
+// `headers` may be null. Raises statement_too_complex beyond the limit.
+inline Jsonb *with_depth_header(Jsonb *headers)
+{
+    if (likely(log::current_depth == 0))
+        return headers;
+    if (log::current_depth > log::max_depth)
+        ereport(ERROR, errcode(ERRCODE_STATEMENT_TOO_COMPLEX),
+                errmsg("events caused by handlers are nested more than %d levels deep", log::max_depth),
+                errhint("Exclude the handler's own events with \"event_types\" or \"initiator_types\"."));
+    const Datum depth =
+        DirectFunctionCall1(jsonb_in, CStringGetDatum(psprintf("{\"%s\": %d}", log::depth_header, log::current_depth)));
+    return DatumGetJsonbP(headers == nullptr ? depth
+                                             : DirectFunctionCall2(jsonb_concat, JsonbPGetDatum(headers), depth));
+}
+
+} // namespace outbox::capture

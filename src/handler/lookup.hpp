@@ -1,0 +1,23 @@
+// Finds a handler's function and role, and decides who may register one. C++ regime, inside a transaction.
+#pragma once
+
+#include "pg/guard.hpp"
+#include "relay/message/options.hpp"
+
+namespace outbox::relay {
+
+struct Handler {
+    Oid function;
+    Oid role;
+    std::string name; // schema-qualified
+};
+
+// Handlers are stored by name, so that they survive dumps and DROP FUNCTION followed by CREATE FUNCTION. Throws
+// pg::Error unless the role exists and may call the function.
+Handler find_handler(const HandlerOptions &options);
+
+// Returns the options (JSON) with "handler" qualified and "role" filled in. The current user must be able to SET ROLE
+// to that role. Throws pg::Error.
+std::string register_handler(const std::string &json, HandlerOptions options);
+
+} // namespace outbox::relay

@@ -1,0 +1,12 @@
+// The depth of an event is the number of handler calls that led to it. Limiting it cuts endless loops.
+#pragma once
+
+namespace outbox::log {
+
+inline constexpr const char *depth_header = "outbox-depth";
+inline constexpr int max_depth = 10;
+
+// The depth of the events that this process writes now; 0 outside a handler.
+inline int current_depth = 0;
+
+} // namespace outbox::log

@@ -1,0 +1,141 @@
+#include "relay/lane/handler_session.hpp"
+
+#include "handler/runner.hpp"
+#include "log/causation.hpp"
+#include "relay/message/envelope.hpp"
+#include "relay/message/header_object.hpp"
+#include "relay/store/parked_table.hpp"
+#include "worker/worker.hpp"
+
+namespace outbox::relay {
+
+namespace {
+
+using Kind = transport::Outcome::Kind;
+
+constexpr std::chrono::milliseconds locked_interval{100};
+
+int depth_of(const transport::Message &message)
+{
+    for (const auto &[name, value] : message.headers)
+        if (const auto *depth = std::get_if<std::int64_t>(&value); depth != nullptr && name == log::depth_header)
+            return static_cast<int>(*depth);
+    return 0;
+}
+
+class HandlerSession final : Intake {
+  public:
+    explicit HandlerSession(LaneContext &lane) : lane_(lane) {}
+    SessionEnd run();
+
+  private:
+    Claim make_claim(const log::EventView &event, Time now) const override;
+    void add(Claim claim, WallTime now) override { ledger_.add(std::move(claim), now); }
+    std::vector<Seq> next_batch() const;
+    void handle(const std::vector<Seq> &batch);
+    void apply(const transport::Outcome &outcome, const Now &now);
+    void show(WaitReason reason);
+
+    LaneContext &lane_;
+    Ledger ledger_ = make_ledger(lane_);
+    Claims &claims_ = ledger_.claims();
+    Feed feed_{lane_, ledger_, *this};
+    HandlerRunner runner_{lane_.config.options.handler};
+    RateLimit rate_{lane_.config.max_rate};
+    bool locked_out_ = false;
+};
+
+SessionEnd HandlerSession::run()
+{
+    runner_.check();
+    feed_.start();
+    for (;;) {
+        if (const auto end = feed_.end_requested())
+            return *end;
+        feed_.refresh();
+        locked_out_ = false;
+        if (claims_.unsettled() == 0 && feed_.read())
+            show(WaitReason::events);
+        if (claims_.unsettled() > 0 && rate_.allows(transport::Clock::now()))
+            handle(next_batch());
+        const Now now = Now::read();
+        feed_.maintain(now);
+        const bool idle = claims_.unsettled() == 0;
+        show(idle || rate_.allows(now.steady) ? WaitReason::events : WaitReason::rate);
+        const Time resume = locked_out_ ? now.steady + locked_interval : rate_.next();
+        wait_for_latch(feed_.sleep_time(idle ? Time::max() : resume, idle, now), lane_.display.awaits());
+    }
+}
+
+Claim HandlerSession::make_claim(const log::EventView &event, Time now) const
+{
+    transport::Message message{.routing_key = lane_.config.options.handler.function,
+                               .message_id = std::string(event.event_id),
+                               .type = std::string(event.event_type)};
+    if (event.headers)
+        append_header_object(message.headers, *event.headers);
+    append_envelope(message.body, event);
+    return claim_of(event, std::move(message), now);
+}
+
+// Reading order is the order within each key. A failure ends the batch and parks the rest of its key.
+std::vector<Seq> HandlerSession::next_batch() const
+{
+    std::size_t room = runner_.batch_limit();
+    if (const double rate = lane_.config.max_rate; rate > 0)
+        room = std::min(room, 1 + static_cast<std::size_t>(rate * RateLimit::made_up_for / std::chrono::seconds(1)));
+    std::size_t found = 0;
+    return claims_.find_at_rest([&](const Claim &) { return found++ < room; });
+}
+
+void HandlerSession::handle(const std::vector<Seq> &batch)
+{
+    std::vector<HandlerCall> calls;
+    calls.reserve(batch.size());
+    for (const Seq seq : batch)
+        calls.push_back({claims_[seq].message.body, depth_of(claims_[seq].message)});
+    const auto failure = runner_.transaction([&] {
+        require_extension(lane_.identity);
+        // With this lock, the checkpoint cannot be turned away, and no user can skip an event that is being handled.
+        locked_out_ = !lock_parked(lane_.identity.relay_id);
+        if (locked_out_ || !feed_.is_current())
+            return;
+        const std::size_t handled = runner_.run(calls);
+        const Now now = Now::read();
+        lane_.place.uncommitted = true;
+        for (const Seq seq : std::span(batch).first(handled))
+            apply({Kind::confirmed, seq}, now);
+        feed_.checkpoint().join_transaction();
+    });
+    if (lane_.place.uncommitted)
+        feed_.checkpoint().committed();
+    if (failure)
+        apply({failure->permanent ? Kind::unfit : Kind::failed, batch.front(), failure->error, failure->hint.c_str()},
+              Now::read());
+}
+
+void HandlerSession::apply(const transport::Outcome &outcome, const Now &now)
+{
+    stats::LaneStats &counts = lane_.display.counts();
+    ++counts.published;
+    ++(outcome.kind == Kind::confirmed ? counts.confirmed : counts.refused);
+    counts.bytes += static_cast<std::int64_t>(claims_[outcome.token].bytes);
+    rate_.published(1, now.steady);
+    claims_.published(outcome.token);
+    ledger_.apply(outcome, {&outcome.token, 1}, now.wall);
+}
+
+void HandlerSession::show(WaitReason reason)
+{
+    lane_.display.moved(std::chrono::milliseconds(lane_.config.options.handler.timeout));
+    feed_.show({.publisher = {.detail = locked_out_ ? parked_are_locked : ""}, .reason = reason});
+}
+
+} // namespace
+
+SessionEnd run_handler_session(LaneContext &lane)
+{
+    return HandlerSession(lane).run();
+}
+
+} // namespace outbox::relay
