@@ -109,6 +109,23 @@ outbox_capture:
     - suppressed_total: {usage: "COUNTER", description: "Changes that outbox.capture_off() let go by."}
     - oversized_total: {usage: "COUNTER", description: "Events whose payload was left out for its size."}
 
+outbox_inbox:
+  query: |
+    SELECT current_database() AS database, inbox, received AS received_total, handled AS handled_total,
+           duplicates AS duplicates_total, filtered AS filtered_total, failed AS failed_total, parked, dead
+      FROM outbox.inbox_stats()
+  master: true
+  metrics:
+    - database: {usage: "LABEL", description: "Database"}
+    - inbox: {usage: "LABEL", description: "Inbox"}
+    - received_total: {usage: "COUNTER", description: "Messages taken from the queue."}
+    - handled_total: {usage: "COUNTER", description: "Events whose handler committed."}
+    - duplicates_total: {usage: "COUNTER", description: "Events skipped because their ID was known."}
+    - filtered_total: {usage: "COUNTER", description: "Events excluded by the filter."}
+    - failed_total: {usage: "COUNTER", description: "Failed handler calls and undecodable messages."}
+    - parked: {usage: "GAUGE", description: "Events that wait for a retry."}
+    - dead: {usage: "GAUGE", description: "Dead letters."}
+
 outbox_health:
   query: |
     SELECT current_database() AS database, severity, problem AS kind, coalesce(relay, '') AS relay,

@@ -1,15 +1,12 @@
 // RabbitMQ as a destination: hosts, credentials and the lease.
 //
-// It stays with a host while that works. After a failure it tries the others in order, and backs off when all have
-// failed.
-//
 // The lease is a queue that one connection at a time can hold. A physical copy of the server, or an old primary beside
 // a promoted one, has the same log, relays and positions, so it waits and publishes nothing.
 #include "base/backoff.hpp"
 #include "destination/amqp_connection.hpp"
 #include "destination/destination.hpp"
 #include "destination/foreign_server.hpp"
-#include "destination/relay_broker.hpp"
+#include "destination/amqp_hosts.hpp"
 #include "pg/guard.hpp"
 #include "pg/settings.hpp"
 #include "transport/amqp/lost_leases.hpp"
@@ -24,24 +21,19 @@ using transport::Clock;
 class AmqpDestination final : public Destination {
   public:
     std::optional<unsigned> configure(const RelayOptions &options, const Sender &sender) override;
-    std::string peer() const override { return endpoint().host + ":" + std::to_string(endpoint().port); }
+    std::string peer() const override { return hosts_.endpoint().host + ":" + std::to_string(hosts_.endpoint().port); }
     std::string prepare() override;
     std::unique_ptr<transport::Publisher> connect(const Warn &warn) override;
-    void succeeded() override { hosts_failed_ = 0; }
+    void succeeded() override { hosts_.succeeded(); }
     Retry failed(const std::exception &error, LeaseAge lease_age) override;
 
   private:
-    transport::Endpoint endpoint() const;
-    bool turn_to_next_host();
     Retry await_lease(const transport::LeaseHeld &held, LeaseAge lease_age);
 
-    RelayBroker broker_;
+    AmqpHosts hosts_;
     AmqpConnection::Limits limits_;
     unsigned version_ = 0;
     transport::Target prepared_; // with credentials
-    std::size_t host_ = 0;
-    std::size_t hosts_failed_ = 0; // in a row
-    std::size_t address_ = 0;      // where to begin, if a host has several
     LostLeases lost_leases_;
     Backoff lease_backoff_{100ms, 5s, static_cast<unsigned>(MyProcPid)};
     AmqpConnection::Suspects suspects_;
@@ -62,35 +54,26 @@ try {
         .depths = {.max = static_cast<std::uint32_t>(max_depth),
                    .resume = static_cast<std::uint32_t>(options.resume_depth.value_or(max_depth / 2))},
         .confirm_timeout = std::chrono::milliseconds(options.confirm_timeout.value_or(pg::settings::confirm_timeout))};
-    if (*broker == broker_ && limits == limits_)
+    if (*broker == hosts_.broker && limits == limits_)
         return version_;
-    broker_ = std::move(*broker);
+    hosts_.broker = std::move(*broker);
     limits_ = limits;
     return ++version_;
 } catch (const transport::UrlError &error) {
     throw OptionError(error.what(), error.hint());
 }
 
-transport::Endpoint AmqpDestination::endpoint() const
-{
-    const auto &endpoints = broker_.target.url.endpoints;
-    transport::Endpoint endpoint = endpoints[host_ % endpoints.size()];
-    endpoint.first_address = address_;
-    return endpoint;
-}
-
 std::string AmqpDestination::prepare()
 {
-    host_ %= broker_.target.url.endpoints.size();
-    prepared_ = broker_.target;
+    prepared_ = hosts_.prepare();
     prepared_.lost_leases = lost_leases_.lost();
-    read_credentials(broker_.credentials, Clock::now() + prepared_.connect_timeout, &prepared_.url);
-    return prepared_.url.redacted(endpoint());
+    return prepared_.url.redacted(hosts_.endpoint());
 }
 
 std::unique_ptr<transport::Publisher> AmqpDestination::connect(const Warn &warn)
 {
-    auto connection = std::make_unique<AmqpConnection>(std::exchange(prepared_, {}), endpoint(), limits_, suspects_);
+    auto connection =
+        std::make_unique<AmqpConnection>(std::exchange(prepared_, {}), hosts_.endpoint(), limits_, suspects_);
     lease_backoff_.reset();
     lost_leases_.rest();
     if (connection->lacks_lease())
@@ -109,29 +92,18 @@ Retry AmqpDestination::failed(const std::exception &error, LeaseAge lease_age)
         retry.hint = invalid->hint();
     else if (const auto *raised = dynamic_cast<const pg::Error *>(&error))
         retry.hint = raised->hint();
-    else if (dynamic_cast<const transport::Error *>(&error) != nullptr && turn_to_next_host())
+    else if (dynamic_cast<const transport::Error *>(&error) != nullptr && hosts_.next())
         retry.delay = 0ms;
     if (retry.delay != 0ms)
         lost_leases_.rest();
     return retry;
 }
 
-// False: all hosts have failed.
-bool AmqpDestination::turn_to_next_host()
-{
-    ++host_;
-    if (++hosts_failed_ < broker_.target.url.endpoints.size())
-        return true;
-    hosts_failed_ = 0;
-    ++address_;
-    return false;
-}
-
 // The broker does not name the holder. It drops a silent connection after two heartbeats, as does a client whose broker
 // node is gone. A lease that was lost with a node is taken under another name.
 Retry AmqpDestination::await_lease(const transport::LeaseHeld &held, LeaseAge lease_age)
 {
-    const Clock::duration patience = 3 * broker_.target.heartbeat;
+    const Clock::duration patience = 3 * hosts_.broker.target.heartbeat;
     const bool ours = lease_age && *lease_age < patience;
     Retry retry{.problem = held.what(), .delay = 0ms, .awaits_lease = true, .expected = ours || !held.answers()};
     if (held.answers())

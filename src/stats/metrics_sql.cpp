@@ -5,6 +5,8 @@
 #include "stats/lane_report.hpp"
 #include "stats/openmetrics.hpp"
 
+#include <span>
+
 extern "C" {
 #include "commands/dbcommands.h"
 #include "utils/builtins.h"
@@ -75,6 +77,30 @@ constexpr LaneMetric relay_metrics[] = {
      [](const LaneReport &lane) { return static_cast<double>(lane.dead); }},
 };
 
+// A column of a query, as a metric.
+struct ColumnMetric {
+    const char *column;
+    Type type;
+    const char *help;
+};
+
+constexpr ColumnMetric capture_metrics[] = {
+    {"events", Type::counter, "Events written."},
+    {"failures", Type::counter, "Changes that went on without their events."},
+    {"suppressed", Type::counter, "Changes that outbox.capture_off() let go by."},
+    {"oversized", Type::counter, "Events whose payload was left out for its size."},
+};
+
+constexpr ColumnMetric inbox_metrics[] = {
+    {"received", Type::counter, "Messages taken from the queue."},
+    {"handled", Type::counter, "Events whose handler committed."},
+    {"duplicates", Type::counter, "Events skipped because their ID was known."},
+    {"filtered", Type::counter, "Events excluded by the filter."},
+    {"failed", Type::counter, "Failed handler calls and undecodable messages."},
+    {"parked", Type::gauge, "Events that wait for a retry."},
+    {"dead", Type::gauge, "Dead letters."},
+};
+
 class Metrics {
   public:
     std::string write();
@@ -92,7 +118,8 @@ class Metrics {
 
     void add_lanes();
     void add_queues();
-    void add_captures();
+    void add_columns(const std::string &prefix, std::span<const ColumnMetric> metrics, const std::string &label,
+                     const std::string &source);
     void add_problems();
 
     std::string database_ = pg::call([] { return get_database_name(MyDatabaseId); });
@@ -137,20 +164,17 @@ void Metrics::add_queues()
         out_.add(labels({{"relay", *row[0]}, {"queue", *row[1]}}), std::stod(*row[2]));
 }
 
-void Metrics::add_captures()
+void Metrics::add_columns(const std::string &prefix, std::span<const ColumnMetric> metrics, const std::string &label,
+                          const std::string &source)
 {
-    constexpr std::pair<const char *, const char *> counts[] = {
-        {"outbox_capture_events", "Events written."},
-        {"outbox_capture_failures", "Changes that went on without their events."},
-        {"outbox_capture_suppressed", "Changes that outbox.capture_off() let go by."},
-        {"outbox_capture_oversized", "Events whose payload was left out for its size."},
-    };
-    const std::vector<pg::Row> rows = pg::query(
-        "SELECT coalesce(target::text, ''), events, failures, suppressed, oversized FROM outbox.capture_stats()");
-    for (std::size_t column = 0; column < std::size(counts); ++column) {
-        out_.begin(counts[column].first, Type::counter, "", counts[column].second);
+    std::string select = "SELECT \"" + label + "\"";
+    for (const ColumnMetric &metric : metrics)
+        select.append(", ").append(metric.column);
+    const std::vector<pg::Row> rows = pg::query(select + " FROM " + source);
+    for (std::size_t i = 0; i < metrics.size(); ++i) {
+        out_.begin(prefix + metrics[i].column, metrics[i].type, "", metrics[i].help);
         for (const pg::Row &row : rows)
-            out_.add(labels({{"table", *row[0]}}), std::stod(*row[column + 1]));
+            out_.add(labels({{label, row[0].value_or("")}}), std::stod(*row[i + 1]));
     }
 }
 
@@ -176,7 +200,9 @@ std::string Metrics::write()
     add_queues();
     out_.begin("outbox_log_bytes", Type::gauge, "bytes", "The log on disk, with indexes.");
     out_.add(labels(Labels{}), std::stod(*pg::query("SELECT outbox.log_size()").front().front()));
-    add_captures();
+    add_columns("outbox_capture_", capture_metrics, "table", "outbox.capture_stats() AS s (\"table\")");
+    if (pg::call([] { return pg::has_catalog_1_1(); }))
+        add_columns("outbox_inbox_", inbox_metrics, "inbox", "outbox.inbox_stats()");
     add_problems();
     return out_.finish();
 }

@@ -121,6 +121,7 @@ void Keeper::learn()
         for (const Relay &relay : relays_)
             dropped_.insert(relay.relay_id);
         relays_ = load_relays();
+        std::ranges::move(load_inboxes(), std::back_inserter(relays_));
         for (const Relay &relay : relays_)
             dropped_.erase(relay.relay_id);
     });
@@ -161,11 +162,13 @@ void Keeper::warn_of_foreign_relay(const Relay &relay)
         return;
     pg::call([&] {
         ereport(WARNING,
-                errmsg("outbox_relay: relay \"%s\" is paused because it was restored from a dump or copied from "
+                errmsg("outbox_relay: %s \"%s\" is paused because it was restored from a dump or copied from "
                        "another database",
-                       relay.name.c_str()),
-                errdetail("The original database may already have published its events."),
-                errhint("Use outbox.resume() to publish from this database."));
+                       relay.noun(), relay.name.c_str()),
+                errdetail("%s", relay.is_inbox ? "It would take messages away from the original database."
+                                               : "The original database may already have published its events."),
+                errhint("%s", relay.is_inbox ? "Use outbox.resume_inbox() to consume in this database."
+                                             : "Use outbox.resume() to publish from this database."));
     });
 }
 
@@ -191,14 +194,14 @@ void Keeper::note_pause(const Relay &relay)
     if (!relay.pause) {
         if (noted != paused_.end())
             pg::call([&] {
-                ereport(LOG, errmsg("outbox_relay: relay \"%s\" was resumed", relay.name.c_str()),
+                ereport(LOG, errmsg("outbox_relay: %s \"%s\" was resumed", relay.noun(), relay.name.c_str()),
                         errdetail("Resumed by %s.", relay.resumed_by.c_str()));
             });
         paused_.erase(relay.relay_id);
     } else if (noted == paused_.end() || noted->second != *relay.pause) {
         const Pause &pause = paused_[relay.relay_id] = *relay.pause;
         pg::call([&] {
-            ereport(LOG, errmsg("outbox_relay: relay \"%s\" is paused", relay.name.c_str()),
+            ereport(LOG, errmsg("outbox_relay: %s \"%s\" is paused", relay.noun(), relay.name.c_str()),
                     errdetail("By %s, since %s%s%s.", pause.by.c_str(), pause.since.c_str(),
                               pause.reason.empty() ? "" : ": ", pause.reason.c_str()));
         });
@@ -208,13 +211,13 @@ void Keeper::note_pause(const Relay &relay)
 // Returns false if the relay must be looked at again soon.
 bool Keeper::tend(const Relay &relay)
 {
-    const LogScope scope({.relay = relay.name});
+    const LogScope scope({.relay = relay.name, .noun = relay.noun()});
     note_pause(relay);
     if (relay.pause)
         forget_crashes_of(relay);
     if (!relay.at_home)
         warn_of_foreign_relay(relay);
-    if (!relay.at_home || relay.pause || !anything_to_relay_)
+    if (!relay.at_home || relay.pause || !(anything_to_relay_ || relay.is_inbox))
         return true; // its lanes, if it has any, see that for themselves, and end
     if (relay.lanes_change || relay.wanted_lanes != relay.lanes)
         return change_lanes(relay);

@@ -25,7 +25,9 @@ namespace {
 bool start_lane(int slot, const Relay &relay, int lane)
 {
     const std::string name = relay.name + "/" + std::to_string(lane);
-    BackgroundWorker worker = describe_worker("outbox_lane_main", "outbox_relay lane", "outbox_relay lane " + name);
+    BackgroundWorker worker =
+        relay.is_inbox ? describe_worker("outbox_inbox_main", "outbox_relay inbox", "outbox_relay inbox " + relay.name)
+                       : describe_worker("outbox_lane_main", "outbox_relay lane", "outbox_relay lane " + name);
     strlcpy(worker.bgw_extra, relay.name.c_str(), sizeof(worker.bgw_extra)); // for its log lines
     return start_worker(WorkerKind::lane, slot, worker);
 }
@@ -74,8 +76,8 @@ bool watch_lane(int slot, const Relay &relay)
     if (first_time) {
         pg::call([&] {
             ereport(WARNING,
-                    errmsg("outbox_relay: relay %s/%d has been stalled since %s", relay.name.c_str(), shown.lane,
-                           since.c_str()),
+                    errmsg("outbox_relay: %s %s/%d has been stalled since %s", relay.noun(), relay.name.c_str(),
+                           shown.lane, since.c_str()),
                     errdetail("Worker process %d will be terminated and replaced.", pid));
         });
         kill(pid, SIGTERM);
@@ -88,7 +90,8 @@ bool watch_lane(int slot, const Relay &relay)
     if (!told)
         pg::call([&] {
             ereport(WARNING,
-                    errmsg("outbox_relay: relay %s/%d is stalled and does not exit", relay.name.c_str(), shown.lane),
+                    errmsg("outbox_relay: %s %s/%d is stalled and does not exit", relay.noun(), relay.name.c_str(),
+                           shown.lane),
                     errdetail(
                         "Process %d did not exit on SIGTERM. No replacement is started because it might still publish.",
                         pid),
@@ -122,7 +125,8 @@ void show_crashes(int slot, const Relay &relay, int lane, const Crashes &crashes
         return;
     pg::call([&] {
         ereport(WARNING,
-                errmsg("outbox_relay: relay %s/%d has crashed %lld times in a row", relay.name.c_str(), lane, count),
+                errmsg("outbox_relay: %s %s/%d has crashed %lld times in a row", relay.noun(), relay.name.c_str(), lane,
+                       count),
                 errdetail("The next start is delayed until %s to avoid repeated server restarts.", next.c_str()),
                 errhint("See the server log for the cause. To retry immediately, call outbox.pause() and then "
                         "outbox.resume(). The threshold is outbox_relay.crash_limit."));
@@ -154,7 +158,7 @@ void clear_stats_without_relay(const std::vector<Relay> &relays)
 
 bool keep_lane(const Relay &relay, int lane)
 {
-    const LogScope scope({.relay = relay.name, .lane = lane});
+    const LogScope scope({.relay = relay.name, .lane = lane, .noun = relay.noun()});
     int slot = -1;
     bool runs = false;
     {
@@ -177,7 +181,7 @@ bool keep_lane(const Relay &relay, int lane)
         if (start_lane(slot, relay, lane))
             return true;
     }
-    warn_of_missing_slot("a lane");
+    warn_of_missing_slot(relay.is_inbox ? "an inbox" : "a lane");
     return false;
 }
 

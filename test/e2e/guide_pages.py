@@ -7,7 +7,7 @@ import pytest
 from harness.consumer import read_queue
 from harness.pages import DOCS, blocks
 
-QUEUES = ("events", "events.deletes", "search", "billing", "replay")
+QUEUES = ("events", "events.deletes", "search", "billing", "replay", "automations")
 
 
 def examples(page, wanted="sql"):
@@ -54,7 +54,7 @@ def test_the_tutorial_delivers_its_events_and_its_binding_matches_every_delete(p
 
 
 @pytest.mark.parametrize("page", ["how-to/relays.md", "how-to/dead-letters.md", "how-to/monitoring.md",
-                                  "how-to/operations.md", "reference/options.md"])
+                                  "how-to/operations.md", "reference/options.md", "how-to/consumers.md"])
 def test_the_examples_of_a_guide_run(pg, page):
     pg.execute("CREATE EXTENSION outbox_relay")
     run_page(pg, page)

@@ -6,7 +6,7 @@ from contextlib import contextmanager
 import psycopg
 import pytest
 
-from harness import processes
+from harness import handlers, processes
 from harness.consumer import read_queue
 from harness.pages import blocks, section
 from harness.waiting import wait_until
@@ -135,6 +135,30 @@ def events_soon_lost(stage):
     yield
 
 
+@contextmanager
+def handler_unavailable(stage):
+    stage.pg.execute(handlers.SCHEMA)
+    handlers.create_relay(stage.pg)
+    stage.pg.execute("ALTER FUNCTION app.on_event RENAME TO gone")
+    handlers.emit(stage.pg, 1)
+    yield
+    stage.pg.execute("ALTER FUNCTION app.gone RENAME TO on_event")
+
+
+def inbox_with(trap="SELECT", then="SELECT", **options):
+    @contextmanager
+    def provoke(stage):
+        stage.pg.execute(handlers.SCHEMA)
+        handlers.trap(stage.pg, 1, trap)
+        handlers.create_inbox(stage.pg, stage.queue, **options)
+        stage.pg.execute(then)
+        handlers.emit(stage.pg, 1, 100)
+        yield
+        stage.pg.execute("DELETE FROM app.trap")
+        stage.broker.declare(stage.queue)
+    return provoke
+
+
 ELSEWHERE = {"outbox_relay__databases": "elsewhere"}
 UNBOUND = {"bound": False, "outbox_relay__unroutable_ttl": 2}
 CASES = {
@@ -150,6 +174,11 @@ CASES = {
     "behind": (behind, {}),
     "parked events": (unroutable, {"bound": False}),
     "dead events": (unroutable, UNBOUND),
+    "handler unavailable": (handler_unavailable, {}),
+    "inbox stalled": (inbox_with(), {"bound": False}),
+    "inbox behind": (inbox_with("SELECT pg_sleep(0.3)"), {}),
+    "inbox failures": (inbox_with("SELECT 1 / 0", max_attempts=1), {}),
+    "inbox paused": (inbox_with(then="SELECT outbox.pause_inbox('in')"), {}),
     "paused": (paused, {}),
     "capture failures": (capture_failures, {}),
     "archive fails": (archive_fails, {"outbox_relay__retention": "1s"}),

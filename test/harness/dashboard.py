@@ -12,6 +12,7 @@ from harness.prometheus import FILES, hurry
 STYLE = {"font.size": 8, "axes.titlesize": 9, "axes.titleweight": "bold", "axes.titlelocation": "left", "lines.linewidth": 1.3}
 UNITS = {"short": "", "s": "s", "decbytes": "B"}    # Grafana's names for them
 SEVERITIES = {"degraded": "orange", "failing": "red"}
+RELAY_PANELS = 9    # the picture shows only these
 SHADES = ("tab:gray", "tab:cyan", "tab:purple")     # of the chapters
 
 
@@ -28,7 +29,7 @@ def draw(prometheus, began, ended, chapters, path):
     """chapters: [(from, to, title)], shaded in every panel."""
     matplotlib.rcParams.update(STYLE)
     figure = Figure(figsize=(12, 10))
-    for panel in panels():
+    for panel in panels()[:RELAY_PANELS]:
         series = [(labels, target["legendFormat"], [(moment - began, value) for moment, value in points])
                   for target in panel["targets"] for labels, points in prometheus.history(target["expr"], began, ended)]
         assert series, f"the panel {panel['title']} is empty"

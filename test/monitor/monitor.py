@@ -5,7 +5,7 @@ import time
 from prometheus_client.openmetrics.parser import text_string_to_metric_families as openmetrics
 from prometheus_client.parser import text_string_to_metric_families as classic
 
-from harness import processes
+from harness import handlers, processes
 from harness.dashboard import panels
 from harness.prometheus import FILES
 from harness.waiting import wait_until
@@ -28,6 +28,9 @@ def test_the_exporter_and_outbox_metrics_say_the_same(stage, prometheus):
     stage.wait_settled()
     stage.pg.execute("SELECT outbox.create_relay('paused'); SELECT outbox.pause('paused')")
     stage.wait_state("paused", relay="paused")
+    stage.pg.execute(handlers.SCHEMA)
+    handlers.create_inbox(stage.pg, "missing")
+    stage.pg.execute("SELECT outbox.pause_inbox('in')")
     exported = values(classic(prometheus.exported()))
     own = values(openmetrics(stage.pg.value("SELECT outbox.metrics()")))
     assert len(own) > 100
@@ -48,6 +51,12 @@ def test_alerts_fire_and_clear_again(stage, prometheus, note):
     stage.write(100)
     wait_firing(("OutboxFailing", None))
     stage.broker.start()
+    wait_firing()
+
+    stage.pg.execute(handlers.SCHEMA)
+    handlers.create_inbox(stage.pg, "late")
+    wait_firing(("OutboxFailing", None))
+    stage.broker.declare("late", exchange="")
     wait_firing()
 
     # Three at once.

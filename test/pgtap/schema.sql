@@ -4,7 +4,8 @@ CREATE EXTENSION pgtap;
 SELECT no_plan();
 
 SELECT has_extension('outbox_relay');
-SELECT tables_are('outbox', ARRAY['event', 'slice', 'capture_failure', 'emitted', 'installation', 'relay', 'dropped_default', 'progress', 'tally', 'parked', 'archive', 'archiving']
+SELECT tables_are('outbox', ARRAY['event', 'slice', 'capture_failure', 'emitted', 'installation', 'relay', 'dropped_default', 'progress', 'tally', 'parked', 'archive', 'archiving',
+                                  'inbox', 'inbox_parked', 'inbox_seen']
                             || ARRAY(SELECT t || '_' || i FROM unnest(ARRAY['event', 'progress', 'tally']) AS t, generate_series(0, 7) AS i));
 SELECT views_are('outbox', ARRAY['rules', 'stat_relay', 'blocked_keys', 'slices', 'stat_archive', 'outbox']);
 SELECT functions_are('outbox', ARRAY[
@@ -25,7 +26,9 @@ SELECT functions_are('outbox', ARRAY[
     'rule_of',
     'skip', 'skip_replicated_row', 'start_keeper', 'state_of', 'stats',
     'trace', 'track', 'turn_due',
-    'unsettled', 'unsettled_in', 'untrack', 'verify']);
+    'unsettled', 'unsettled_in', 'untrack', 'verify',
+    'alter_inbox', 'create_inbox', 'decode_message', 'discard_inbox', 'drop_inbox', 'guard_handler_role', 'inbox_stats',
+    'inbox_worker_stats', 'lock_inbox', 'pause_inbox', 'redrive_inbox', 'resume_inbox']);
 
 SELECT columns_are('outbox', 'event', ARRAY['id', 'xid', 'slice', 'event_id', 'event_type', 'entity_type', 'entity_id',
     'ordering_key', 'payload', 'workspace_id', 'project_id', 'initiator_id', 'initiator_type', 'schema_version',
@@ -63,7 +66,8 @@ SELECT is_empty($$
 SELECT is((SELECT extnamespace::regnamespace::text FROM pg_extension WHERE extname = 'outbox_relay'), 'pg_catalog',
     'the extension does not go when a schema of the application is dropped');
 SELECT results_eq($$SELECT unnest(extconfig)::regclass::text FROM pg_extension WHERE extname = 'outbox_relay'$$,
-    ARRAY['outbox.relay', 'outbox.dropped_default', 'outbox.parked', 'outbox.archive'],
+    ARRAY['outbox.relay', 'outbox.dropped_default', 'outbox.parked', 'outbox.archive',
+          'outbox.inbox', 'outbox.inbox_seen', 'outbox.inbox_parked'],
     'a dump carries relays, parked and dead events, and where to archive, and neither the log nor its positions');
 SELECT is((SELECT extrelocatable FROM pg_extension WHERE extname = 'outbox_relay'), false, 'the extension stays in its schema');
 SELECT sequences_are('outbox', ARRAY['relay_id'], 'no sequence but that of relays: lastval() belongs to the application');

@@ -1,7 +1,7 @@
 #include "relay/api/relay_change.hpp"
 
 #include "handler/lookup.hpp"
-#include "log/log_owner.hpp"
+#include "log/as_owner.hpp"
 #include "pg/extension.hpp"
 #include "pg/settings.hpp"
 #include "worker/commit_actions.hpp"
@@ -29,26 +29,43 @@ RelayOptions require_valid_options(const std::string &json)
     return options;
 }
 
-// Dumps carry the relays but not their sequence. Unlike setval(), nextval() cannot move it back in a race.
-void skip_restored_ids()
-{
-    const log::CallerIdentity caller = pg::call([] { return log::become_log_owner(); });
-    pg::query("SELECT nextval('outbox.relay_id') FROM outbox.relay_id,"
-              " generate_series(last_value + is_called::int, (SELECT max(r.relay_id) FROM outbox.relay AS r))");
-    pg::call([&] { log::become_caller(caller); });
-}
-
 void require_new_name(const std::string &name)
 {
-    if (name.empty() || name.size() > max_name)
-        throw pg::Error("invalid relay name \"" + name + "\"", ERRCODE_INVALID_NAME,
-                        "Use a name of 1 to " + std::to_string(max_name) + " bytes.");
+    require_valid_name("relay", name);
     if (!pg::query("SELECT 1 FROM outbox.relay WHERE name = $1", {name}).empty())
         throw pg::Error("relay \"" + name + "\" already exists", ERRCODE_DUPLICATE_OBJECT,
                         "Use outbox.alter_relay() to change its options.");
 }
 
 } // namespace
+
+Datum change_options(FunctionCallInfo fcinfo, std::string (*change)(const std::string &, const std::string &))
+{
+    pg::require_preload();
+    pg::require_arguments(fcinfo, {"name", "options"});
+    return pg::entry(
+        [&] { return pg::jsonb_result(change(pg::text_argument(fcinfo, 0), pg::jsonb_argument(fcinfo, 1))); });
+}
+
+void require_valid_name(const std::string &noun, const std::string &name)
+{
+    if (name.empty() || name.size() > max_name)
+        throw pg::Error("invalid " + noun + " name \"" + name + "\"", ERRCODE_INVALID_NAME,
+                        "Use a name of 1 to " + std::to_string(max_name) + " bytes.");
+}
+
+// Unlike setval(), nextval() cannot move the sequence back in a race.
+void skip_restored_ids()
+{
+    log::as_owner([] {
+        int highest_inbox = 0;
+        for (const Relay &inbox : load_inboxes())
+            highest_inbox = std::max(highest_inbox, inbox.relay_id);
+        pg::query("SELECT nextval('outbox.relay_id') FROM outbox.relay_id, generate_series(last_value + is_called::int,"
+                  " (SELECT greatest(max(r.relay_id), $1::int) FROM outbox.relay AS r))",
+                  {std::to_string(highest_inbox)});
+    });
+}
 
 void warn_of_unused_default()
 {

@@ -15,6 +15,12 @@ void drop_relay(const std::string &name);
 void pause_relay(const std::string &name, const pg::Value &reason);
 void resume_relay(const std::string &name);
 
+// The body of a SQL function (name text, options jsonb) that returns jsonb. Server regime.
+Datum change_options(FunctionCallInfo fcinfo, std::string (*change)(const std::string &, const std::string &));
+
+void require_valid_name(const std::string &noun, const std::string &name);
+// Advances outbox.relay_id past the relays and inboxes of a restored dump, which does not include the sequence.
+void skip_restored_ids();
 // Tells a user without a broker that the relay `default` would retain the log for ever.
 void warn_of_unused_default();
 // Options are a JSON object, or invalid_parameter_value is raised.

@@ -44,16 +44,6 @@ std::int64_t reclaim(int relay_id, TimestampTz limit)
     return events;
 }
 
-// name and options in, the options then set out.
-template <typename Change>
-Datum change_options(FunctionCallInfo fcinfo, Change change)
-{
-    pg::require_preload();
-    pg::require_arguments(fcinfo, {"name", "options"});
-    return pg::entry(
-        [&] { return pg::jsonb_result(change(pg::text_argument(fcinfo, 0), pg::jsonb_argument(fcinfo, 1))); });
-}
-
 } // namespace
 
 } // namespace outbox::relay

@@ -13,8 +13,6 @@ namespace outbox::relay {
 
 namespace settings = pg::settings;
 
-namespace {
-
 ParkingRules parking_rules(const RelayOptions &options)
 {
     return {.max_parked = static_cast<std::size_t>(options.max_parked.value_or(settings::max_parked)),
@@ -22,8 +20,6 @@ ParkingRules parking_rules(const RelayOptions &options)
             .unroutable_ttl = std::chrono::seconds(options.unroutable_ttl.value_or(settings::unroutable_ttl)),
             .dead_blocks = options.on_dead.value_or(static_cast<OnDead>(settings::on_dead)) == OnDead::block};
 }
-
-} // namespace
 
 void require_extension(const LaneIdentity &identity)
 {

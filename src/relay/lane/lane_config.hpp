@@ -42,6 +42,9 @@ struct LaneIdentity {
     const char *noun; // "relay" or "inbox"
 };
 
+// The options, completed by the settings.
+ParkingRules parking_rules(const RelayOptions &options);
+
 // Reads both, in a transaction of its own. Throws Gone, Dismissed, OptionError, pg::Error.
 LaneConfig load_config(const LaneIdentity &identity, Destination &destination);
 

@@ -1,6 +1,7 @@
 #include "relay/message/envelope.hpp"
 
 #include "base/json_text.hpp"
+#include "relay/message/ordering_key.hpp"
 
 namespace outbox::relay {
 
@@ -40,6 +41,8 @@ void append_envelope(std::string &json, const log::EventView &event)
 void append_envelope_with_headers(std::string &json, const log::EventView &event)
 {
     append_members(json, event);
+    if (event.ordering_key)
+        append_json_member(json, "key_hash", key_hash_text(ordering_key_of(event).value()));
     json += ",\"headers\":";
     json += event.headers.value_or("null");
     json += '}';

@@ -4,6 +4,7 @@
 #include "relay/message/cloud_event.hpp"
 #include "relay/message/envelope.hpp"
 #include "relay/message/header_object.hpp"
+#include "relay/message/ordering_key.hpp"
 
 #include <algorithm>
 #include <charconv>
@@ -63,6 +64,8 @@ void add_headers(transport::Message &message, const EventView &event, const LogI
     add("initiator-id", event.initiator_id);
     add("initiator-type", event.initiator_type);
     add("schema-version", event.schema_version);
+    if (event.ordering_key)
+        headers.emplace_back("outbox-key-hash", key_hash_text(ordering_key_of(event).value()));
     if (!event.headers)
         return;
     append_header_object(headers, *event.headers); // of other names: log/header_names.hpp

@@ -8,6 +8,7 @@
 
 #include <cstdint>
 #include <optional>
+#include <string>
 
 namespace outbox::relay {
 
@@ -15,6 +16,12 @@ namespace outbox::relay {
 // with one hash only wait for each other needlessly.
 using OrderingKey = std::optional<std::uint64_t>;
 OrderingKey ordering_key_of(const log::EventView &event);
+
+// The hash as a bigint literal.
+inline std::string key_hash_text(std::uint64_t key)
+{
+    return std::to_string(static_cast<std::int64_t>(key));
+}
 
 // Most lanes a relay can have.
 constexpr int max_lanes = 32;

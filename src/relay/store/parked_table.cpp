@@ -291,6 +291,11 @@ bool lock_parked(int relay_id)
            !pg::query("SELECT FROM outbox.relay WHERE relay_id = $1::integer", {std::to_string(relay_id)}).empty();
 }
 
+void wait_for_parked(int relay_id)
+{
+    pg::call([&] { (void)pg::lock_until_end(lock_of_parked(relay_id), ShareLock); });
+}
+
 void lock_parked_against_lanes(int relay_id)
 {
     pg::call([&] { (void)pg::lock_until_end(lock_of_parked(relay_id), ExclusiveLock); });

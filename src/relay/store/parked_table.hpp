@@ -49,6 +49,8 @@ void write_parked(int relay_id, const ParkedChanges &changes);
 // For a lane, until the end of its transaction. False: somebody is changing parked events of the relay in one that has
 // not ended, or the relay is gone.
 bool lock_parked(int relay_id);
+// The same lock for a worker that has nothing else to do. It waits up to lock_timeout.
+void wait_for_parked(int relay_id);
 // For whoever decides about them: no lane changes or sends them until the transaction ends.
 void lock_parked_against_lanes(int relay_id);
 

@@ -1,6 +1,7 @@
 #include "relay/store/relay_table.hpp"
 
 #include "pg/encoding.hpp"
+#include "pg/extension.hpp"
 #include "pg/query.hpp"
 #include "relay/store/installation.hpp"
 
@@ -81,6 +82,18 @@ int find_relay(const std::string &name)
 std::vector<Relay> load_relays()
 {
     return load_relays_where("true", {});
+}
+
+std::vector<Relay> load_inboxes()
+{
+    std::vector<Relay> inboxes;
+    if (!pg::call([] { return pg::has_catalog_1_1(); }))
+        return inboxes;
+    for (const pg::Row &row :
+         pg::query("SELECT inbox_id, name, log_id = (SELECT log_id FROM outbox.installation), 1, 1, NULL,"
+                   "       paused_at, paused_by, pause_reason, resumed_by, NULL, NULL FROM outbox.inbox"))
+        inboxes.emplace_back(relay_of(row)).is_inbox = true;
+    return inboxes;
 }
 
 std::optional<Relay> load_relay(int relay_id)

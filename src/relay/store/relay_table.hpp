@@ -28,6 +28,9 @@ struct Relay {
     std::optional<Pause> pause; // nullopt: it is not paused
     std::string resumed_by;     // who ended the last one
     log::Position start;        // it passes over what this has settled: events that were there before it
+    bool is_inbox = false;
+
+    const char *noun() const { return is_inbox ? "inbox" : "relay"; }
 };
 
 // The relay that needs no set-up: its row is written before the first event is published, unless it was dropped.
@@ -43,6 +46,8 @@ int find_relay(const std::string &name);
 int find_relay_by(const std::string &query, const std::string &name);
 
 std::vector<Relay> load_relays();
+// The keeper supervises an inbox as a relay with one lane. Both take their ids from one sequence.
+std::vector<Relay> load_inboxes();
 std::optional<Relay> load_relay(int relay_id);
 
 // The options as they were given: pairs of key and JSON value.

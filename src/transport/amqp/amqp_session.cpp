@@ -171,10 +171,8 @@ bool Opening::log_in(amqp_sasl_method_enum mechanism)
     const WaitingSocket waiting(amqp_get_sockfd(state()));
     // connection.blocked is sent only to clients that announce it; a refused login is told, not just hung up on.
     amqp_table_entry_t capabilities[] = {
-        capability("connection.blocked"),
-        capability("publisher_confirms"),
-        capability("basic.nack"),
-        capability("authentication_failure_close"),
+        capability("connection.blocked"),     capability("publisher_confirms"),           capability("basic.nack"),
+        capability("consumer_cancel_notify"), capability("authentication_failure_close"),
     };
     amqp_table_entry_t properties[] = {
         utf8_entry("product", "outbox_relay"),

@@ -1,0 +1,93 @@
+#include "inbox/decoder.hpp"
+
+#include "base/json_text.hpp"
+#include "log/causation.hpp"
+#include "log/utf8.hpp"
+#include "relay/store/parked_table.hpp"
+
+extern "C" {
+#include "utils/builtins.h"
+}
+
+namespace outbox::relay {
+
+namespace {
+
+enum Column { message_id, envelope, event_type, entity_type, ordering_key, initiator_type, key_hash, depth, error };
+
+std::string bytea_literal(std::string_view bytes)
+{
+    std::string literal = "\\x" + std::string(2 * bytes.size(), '\0');
+    hex_encode(bytes.data(), bytes.size(), &literal[2]);
+    return literal;
+}
+
+std::optional<std::string_view> in_utf8(const pg::Value &value)
+{
+    return value ? std::optional(pg::call([&] { return log::to_utf8(*value); })) : std::nullopt;
+}
+
+// Bytes that are not text in this database become hexadecimal, so that distinct IDs stay distinct.
+std::string storable(const std::string &bytes)
+{
+    if (std::ranges::all_of(bytes, [](unsigned char byte) { return byte > 0 && byte < 0x80; }))
+        return bytes;
+    const pg::Value text = in_database(bytes.substr(0, bytes.find('\0')));
+    return in_utf8(text) == bytes ? *text : bytea_literal(bytes);
+}
+
+InboxItem item_of(pg::Row &row, const Filter &filter)
+{
+    const log::EventView event{.event_type = in_utf8(row[event_type]).value_or(""),
+                               .entity_type = in_utf8(row[entity_type]),
+                               .ordering_key = in_utf8(row[ordering_key]),
+                               .initiator_type = in_utf8(row[initiator_type]).value_or("")};
+    if (!filter.passes(event))
+        return {.kind = InboxItem::Kind::filtered};
+    if (const OrderingKey key = ordering_key_of(event); key && !row[key_hash])
+        row[key_hash] = key_hash_text(*key);
+    return {.id = std::move(row[message_id]).value(),
+            .key_hash = std::move(row[key_hash]),
+            .envelope = std::move(row[envelope]).value(),
+            .depth = std::clamp(std::stoi(row[depth].value_or("0")), 0, log::max_depth)};
+}
+
+} // namespace
+
+RawMessage raw_message(const transport::Incoming &message)
+{
+    std::string json = "{\"size\":" + std::to_string(message.size);
+    if (message.timestamp != 0)
+        json += ",\"timestamp\":" + std::to_string(message.timestamp);
+    append_json_member(json, "routing_key", storable(message.routing_key));
+    if (!message.message_id.empty())
+        append_json_member(json, "message_id", storable(message.message_id));
+    if (!message.type.empty())
+        append_json_member(json, "type", storable(message.type));
+    json += ",\"headers\":{";
+    for (const auto &[name, value] : message.headers) {
+        append_json_string(json.append(json.back() == '{' ? "" : ","), storable(name));
+        append_json_string(json.append(":"), storable(value));
+    }
+    return {bytea_literal(message.body), json + "}}"};
+}
+
+std::vector<InboxItem> decode(RawMessage message, const InboxOptions &options)
+{
+    static pg::PreparedQuery select("SELECT message_id, event, event ->> 'event_type', event ->> 'entity_type', "
+                                    "ordering_key, event ->> 'initiator_type', key_hash, depth, error"
+                                    "  FROM outbox.decode_message($1::bytea, $2::jsonb, string_to_array(nullif($3, "
+                                    "''), '.'), string_to_array(nullif($4, ''), '.'))");
+    auto rows = select({message.body, message.properties, in_database(options.id_path), in_database(options.key_path)});
+    if (const auto problem = in_utf8(rows.at(rows.size() - 1)[error]))
+        return {{.kind = InboxItem::Kind::invalid,
+                 .failure = HandlerFailure{.error = std::string(*problem), .permanent = true},
+                 .raw = std::move(message)}};
+    std::vector<InboxItem> items;
+    items.reserve(rows.size());
+    for (pg::Row &row : rows)
+        items.push_back(item_of(row, options.shared.filter));
+    return items;
+}
+
+} // namespace outbox::relay

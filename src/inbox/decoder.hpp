@@ -1,0 +1,36 @@
+// Turns a received message into events. The formats are defined by the SQL function outbox.decode_message(). C++
+// regime, inside a transaction.
+#pragma once
+
+#include "handler/runner.hpp"
+#include "inbox/inbox_options.hpp"
+#include "pg/query.hpp"
+#include "transport/amqp/amqp_consumer.hpp"
+
+namespace outbox::relay {
+
+// A message as it is stored in a dead letter.
+struct RawMessage {
+    std::string body;       // a bytea literal
+    std::string properties; // JSON
+};
+
+// One event, or one message that could not be decoded. Text is in the database's encoding.
+struct InboxItem {
+    enum class Kind { event, filtered, invalid };
+    Kind kind = Kind::event;
+    std::string id; // for deduplication
+    pg::Value key_hash;
+    std::string envelope;
+    int depth = 0;
+    std::optional<HandlerFailure> failure;     // of the first attempt; or why it is invalid
+    RawMessage raw;                            // if it is invalid
+    std::optional<transport::Receipt> receipt; // on the last item of a message
+};
+
+RawMessage raw_message(const transport::Incoming &message);
+
+// Returns at least one item.
+std::vector<InboxItem> decode(RawMessage message, const InboxOptions &options);
+
+} // namespace outbox::relay

@@ -1,0 +1,64 @@
+#include "inbox/inbox_options.hpp"
+
+#include <climits>
+
+namespace outbox::relay {
+
+namespace {
+
+void set_shared(InboxOptions &options, const Option &option)
+{
+    set_relay_option(options.shared, option);
+}
+
+void set_queue(InboxOptions &options, const Option &option)
+{
+    check_length(option, option.text);
+    options.queue = option.text;
+}
+
+void set_dedup_retention(InboxOptions &options, const Option &option)
+{
+    options.dedup_retention = whole_number(option, "seconds", 1, INT_MAX);
+}
+
+template <std::string InboxOptions::*Path>
+void set_path(InboxOptions &options, const Option &option)
+{
+    const std::string path = option.text.substr(option.text.starts_with("$.") ? 2 : 0);
+    if (('.' + path + '.').find("..") != std::string::npos)
+        throw OptionError("invalid value for option \"" + option.key + "\": \"" + option.text + "\"",
+                          "Use field names separated by dots, such as order.id.");
+    options.*Path = path;
+}
+
+constexpr KnownOption<InboxOptions> known_options[] = {
+    {"dedup_retention", "number", set_dedup_retention},
+    {"entities", text_or_list, set_shared},
+    {"event_types", text_or_list, set_shared},
+    {"handler", "string", set_shared},
+    {"handler_timeout", "number", set_shared},
+    {"id_path", "string", set_path<&InboxOptions::id_path>},
+    {"initiator_types", text_or_list, set_shared},
+    {"key_path", "string", set_path<&InboxOptions::key_path>},
+    {"max_attempts", "number", set_shared},
+    {"max_parked", "number", set_shared},
+    {"on_dead", "string", set_shared},
+    {"queue", "string", set_queue},
+    {"role", "string", set_shared},
+    {"server", "string", set_shared},
+};
+
+} // namespace
+
+InboxOptions parse_inbox_options(const std::vector<Option> &options)
+{
+    InboxOptions parsed;
+    set_options(known_options, options, parsed);
+    if (parsed.queue.empty() || parsed.shared.handler.function.empty())
+        throw OptionError("an inbox needs the options \"queue\" and \"handler\"",
+                          "For example: {\"queue\": \"events\", \"handler\": \"app.on_event\"}.");
+    return parsed;
+}
+
+} // namespace outbox::relay

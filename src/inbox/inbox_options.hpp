@@ -1,0 +1,20 @@
+// The options of an inbox. Plain C++.
+#pragma once
+
+#include "relay/message/options.hpp"
+
+namespace outbox::relay {
+
+struct InboxOptions {
+    std::string queue;
+    std::string id_path; // these two: dotted paths into other producers' JSON
+    std::string key_path;
+    int dedup_retention = 7 * 24 * 3600; // seconds
+    RelayOptions shared;                 // handler, filters, server and retry limits
+    bool operator==(const InboxOptions &) const = default;
+};
+
+// Throws OptionError.
+InboxOptions parse_inbox_options(const std::vector<Option> &options);
+
+} // namespace outbox::relay

@@ -1,0 +1,127 @@
+// The C part of the inbox functions. The rest is in sql/updates/1.1/51_inbox_functions.sql.
+#include "destination/foreign_server.hpp"
+#include "handler/lookup.hpp"
+#include "inbox/inbox_options.hpp"
+#include "log/as_owner.hpp"
+#include "pg/compat.hpp"
+#include "pg/option_sql.hpp"
+#include "relay/api/relay_change.hpp"
+#include "relay/store/installation.hpp"
+#include "relay/store/parked_table.hpp"
+#include "relay/store/relay_table.hpp"
+#include "stats/lane_stats.hpp"
+#include "supervisor/lane_keeping.hpp"
+#include "worker/commit_actions.hpp"
+
+extern "C" {
+#include "utils/timestamp.h"
+}
+
+OUTBOX_SQL_FUNCTION(outbox_create_inbox)
+OUTBOX_SQL_FUNCTION(outbox_alter_inbox)
+OUTBOX_SQL_FUNCTION(outbox_lock_inbox)
+OUTBOX_SQL_FUNCTION(outbox_inbox_worker_stats)
+
+namespace outbox::relay {
+
+namespace {
+
+// Merges the changes into the options, and checks the result with the caller's rights.
+std::string checked_options(const std::string &options, const std::string &changes)
+{
+    require_object(changes);
+    const std::string json = pg::query_value("SELECT jsonb_strip_nulls($1::jsonb || $2::jsonb)", {options, changes});
+    const InboxOptions parsed =
+        with_sql_errors([&] { return parse_inbox_options(options_of("SELECT $1::jsonb AS options", json)); });
+    if (!parsed.shared.server.empty())
+        require_server(parsed.shared.server);
+    return register_handler(json, parsed.shared.handler);
+}
+
+int lock_inbox(const std::string &name)
+{
+    const auto rows = pg::query("SELECT inbox_id FROM outbox.inbox WHERE name = $1 FOR UPDATE", {name});
+    if (rows.empty())
+        throw pg::Error("inbox \"" + name + "\" does not exist", ERRCODE_UNDEFINED_OBJECT,
+                        "outbox.inbox_stats() lists the inboxes.");
+    const int inbox_id = std::stoi(*rows.front().front());
+    own_the_log();
+    lock_parked_against_lanes(inbox_id);
+    forget_crashes_of({.relay_id = inbox_id, .lanes = 1}); // the user may be fixing their cause
+    announce_relay_change_at_commit();
+    return inbox_id;
+}
+
+std::string create_inbox(const std::string &name, const std::string &given)
+{
+    require_valid_name("inbox", name);
+    std::string options = checked_options("{}", given);
+    skip_restored_ids();
+    log::as_owner([&] {
+        if (pg::change("INSERT INTO outbox.inbox (name, options, log_id) VALUES ($1, $2::jsonb, $3::uuid) ON CONFLICT "
+                       "(name) DO NOTHING",
+                       {name, options, own_the_log()}) == 0)
+            throw pg::Error("inbox \"" + name + "\" already exists", ERRCODE_DUPLICATE_OBJECT,
+                            "Use outbox.alter_inbox() to change its options.");
+    });
+    announce_relay_change_at_commit();
+    return options;
+}
+
+std::string alter_inbox(const std::string &name, const std::string &changes)
+{
+    std::string options;
+    log::as_owner([&] {
+        lock_inbox(name);
+        options = pg::query_value("SELECT options FROM outbox.inbox WHERE name = $1", {name});
+    });
+    options = checked_options(options, changes);
+    log::as_owner([&] { pg::query("UPDATE outbox.inbox SET options = $2::jsonb WHERE name = $1", {name, options}); });
+    return options;
+}
+
+// An inbox counts in a lane's entry: published is received, confirmed is handled, and republished is duplicates.
+pg::Row worker_stats(const stats::LaneStats &shown)
+{
+    const auto text = [](const char *value) { return *value == '\0' ? pg::Value{} : value; };
+    const auto time = [&](TimestampTz value) { return text(value == 0 ? "" : timestamptz_to_str(value)); };
+    using std::to_string;
+    return {stats::name_of(shown.state), time(shown.since),
+            text(shown.detail),          shown.pid == 0 ? pg::Value{} : to_string(shown.pid),
+            text(shown.broker),          to_string(shown.published),
+            to_string(shown.confirmed),  to_string(shown.republished),
+            to_string(shown.filtered),   to_string(shown.refused),
+            to_string(shown.memory),     text(shown.last_error),
+            time(shown.last_error_at)};
+}
+
+} // namespace
+
+} // namespace outbox::relay
+
+using namespace outbox;
+
+Datum outbox_create_inbox(PG_FUNCTION_ARGS)
+{
+    return relay::change_options(fcinfo, relay::create_inbox);
+}
+
+Datum outbox_alter_inbox(PG_FUNCTION_ARGS)
+{
+    return relay::change_options(fcinfo, relay::alter_inbox);
+}
+
+Datum outbox_lock_inbox(PG_FUNCTION_ARGS)
+{
+    pg::require_preload();
+    pg::require_arguments(fcinfo, {"name"});
+    PG_RETURN_INT32(pg::entry([&] { return relay::lock_inbox(pg::text_argument(fcinfo, 0)); }));
+}
+
+Datum outbox_inbox_worker_stats(PG_FUNCTION_ARGS)
+{
+    pg::require_preload();
+    pg::compat::init_materialized_srf(fcinfo);
+    pg::entry([&] { pg::store_row(fcinfo, relay::worker_stats(stats::shown_by(PG_GETARG_INT32(0), 0))); });
+    PG_RETURN_VOID();
+}

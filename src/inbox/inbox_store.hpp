@@ -1,0 +1,55 @@
+// An inbox's rows in outbox.inbox_seen and outbox.inbox_parked. C++ regime, inside a transaction.
+//
+// Of the parked events of a key, only the oldest has a next_attempt_at.
+#pragma once
+
+#include "inbox/decoder.hpp"
+#include "relay/flow/parking.hpp"
+
+namespace outbox::relay {
+
+class InboxStore {
+  public:
+    struct Known {
+        bool seen;
+        bool key_is_held; // by a parked event
+    };
+    struct Parked {
+        std::string row;
+        InboxItem item;
+    };
+
+    InboxStore(int inbox_id, const ParkingRules &rules)
+        : inbox_(std::to_string(inbox_id)), max_attempts_(std::to_string(rules.max_attempts)),
+          dead_blocks_(rules.dead_blocks ? "t" : "f")
+    {
+    }
+
+    std::vector<Known> look_up(std::span<const InboxItem> items) const;
+    void mark_seen(const std::vector<std::string_view> &ids) const;
+
+    // Stores the item behind the others of its key, and charges its failure if it has one.
+    void park(const InboxItem &item) const;
+    std::optional<Parked> next_due() const;
+    // nullopt: no attempt is scheduled.
+    std::optional<std::chrono::milliseconds> time_to_next_attempt() const;
+    void remove(const Parked &parked) const;
+    // Schedules the next attempt, or dead-letters the event.
+    void charge(const std::string &row, const pg::Value &key_hash, const HandlerFailure &failure) const;
+    // Restores the schedule after a user has redriven or discarded events.
+    void reschedule() const;
+    std::size_t count_parked() const;
+
+    // Deletes a page of expired IDs. True: there may be more.
+    bool expire_seen(int seconds) const;
+    void expire_dead(int seconds) const;
+
+  private:
+    void schedule_head(const pg::Value &key_hash) const;
+
+    std::string inbox_;
+    std::string max_attempts_;
+    std::string dead_blocks_;
+};
+
+} // namespace outbox::relay

@@ -1,0 +1,186 @@
+// The worker of an inbox. It runs in a lane slot, so the keeper supervises it like a lane.
+#include "inbox/processor.hpp"
+#include "inbox/subscription.hpp"
+#include "pg/encoding.hpp"
+#include "relay/lane/lane_process.hpp"
+#include "relay/store/relay_table.hpp"
+#include "worker/crash_mark.hpp"
+#include "worker/worker.hpp"
+
+extern "C" {
+PGDLLEXPORT void outbox_inbox_main(Datum argument);
+}
+
+namespace outbox::relay {
+
+namespace {
+
+using namespace std::chrono_literals;
+using stats::LaneState;
+using transport::Clock;
+
+constexpr std::chrono::milliseconds error_delay = 1s;
+
+struct InboxConfig {
+    InboxOptions options;
+    ParkingRules rules;
+    std::optional<RelayBroker> broker;
+    bool operator==(const InboxConfig &) const = default;
+};
+
+InboxConfig load_inbox_config(const LaneIdentity &identity)
+{
+    require_extension(identity);
+    const std::vector<Relay> inboxes = load_inboxes();
+    const auto inbox = std::ranges::find(inboxes, identity.relay_id, &Relay::relay_id);
+    if (inbox == inboxes.end() || !inbox->at_home)
+        throw Gone("the inbox was dropped");
+    if (inbox->pause)
+        throw Dismissed("the inbox is paused");
+    InboxConfig config;
+    config.options = parse_inbox_options(
+        options_of("SELECT options FROM outbox.inbox WHERE inbox_id = $1::int", std::to_string(identity.relay_id)));
+    config.rules = parking_rules(config.options.shared);
+    config.broker = load_broker(config.options.shared);
+    if (config.broker) {
+        transport::Target &target = config.broker->target;
+        target.exchange.clear();
+        target.connection_name = "outbox_relay inbox " + pg::utf8(identity.relay_name);
+        // No heartbeat is sent while the handler runs.
+        target.heartbeat =
+            std::max(target.heartbeat, std::chrono::seconds(config.options.shared.handler.timeout / 1000));
+    }
+    return config;
+}
+
+class InboxWorker {
+  public:
+    InboxWorker(int slot, const LaneIdentity &identity) : slot_(slot), identity_(identity) {}
+    void run();
+
+  private:
+    void configure();
+    Clock::time_point work();
+    Clock::time_point work_or_report();
+    void exchange();
+
+    int slot_;
+    const LaneIdentity &identity_;
+    LaneDisplay display_{slot_, identity_};
+    std::uint32_t changes_seen_ = 0;
+    bool stale_ = true; // the configuration and the parked events must be read again
+    InboxConfig config_;
+    std::optional<InboxProcessor> processor_;
+    std::optional<Subscription> subscription_;
+};
+
+void InboxWorker::run()
+{
+    while (!stop_requested()) {
+        outlive_crashes();
+        if (exceeds_memory_limit(slot_, display_))
+            return log_memory_restart(display_);
+        display_.moved(2 * std::chrono::milliseconds(config_.options.shared.handler.timeout));
+        display_.show();
+        const Clock::time_point deadline = work_or_report();
+        if (subscription_)
+            subscription_->wait(deadline);
+        else
+            wait_for_latch(deadline <= Clock::now() ? 0 : error_delay.count(), Wait::retry);
+    }
+}
+
+// A database error keeps the connection, because a queue may limit the number of redeliveries.
+Clock::time_point InboxWorker::work_or_report()
+{
+    Retry retry;
+    try {
+        return work();
+    } catch (const pg::Error &error) {
+        retry = {.problem = error.what(), .hint = error.hint()};
+    } catch (const OptionError &error) {
+        retry = {.problem = error.what(), .hint = error.hint()};
+    }
+    display_.error(retry.problem, retry.hint);
+    display_.enter(LaneState::backing_off, retry.problem);
+    exchange();
+    return Clock::now() + error_delay;
+}
+
+void InboxWorker::configure()
+{
+    stale_ |= attend_server();
+    hear_of_changes();
+    const std::uint32_t changes = config_changes();
+    stale_ |= std::exchange(changes_seen_, changes) != changes;
+    if (!stale_)
+        return;
+    InboxConfig config;
+    in_transaction("reading the inbox's options", [&] { config = load_inbox_config(identity_); });
+    if (config != config_ || (subscription_ && !subscription_->connected())) {
+        config_ = std::move(config);
+        processor_.emplace(identity_, config_.options, config_.rules, display_, changes_seen_);
+        subscription_.reset();
+        if (config_.broker)
+            subscription_.emplace(*config_.broker, config_.options.queue, display_);
+    }
+    processor_->reload();
+    stale_ = false;
+}
+
+void InboxWorker::exchange()
+{
+    if (!subscription_)
+        return;
+    subscription_->exchange();
+    if (!subscription_->connected())
+        processor_->discard();
+}
+
+// Returns when there is more to do.
+Clock::time_point InboxWorker::work()
+{
+    configure();
+    processor_->maintain();
+    if (!subscription_) {
+        display_.enter(LaneState::unconfigured, "no broker is set: set outbox_relay.amqp_url or the option \"server\"");
+        return processor_->next_deadline();
+    }
+    if (subscription_->connect_due()) {
+        processor_->check_handler();
+        subscription_->connect();
+    }
+    exchange();
+    std::vector<transport::Incoming> &received = subscription_->received();
+    const auto has_work = [&] {
+        return !processor_->full() && !subscription_->awaits_standby() && !(processor_->idle() && received.empty());
+    };
+    if (has_work()) {
+        if (processor_->idle()) {
+            processor_->accept(received);
+            received.clear();
+        }
+        subscription_->acknowledge(processor_->process());
+        exchange();
+    }
+    if (!subscription_->connected())
+        return subscription_->connect_due() ? Clock::now() : processor_->next_deadline();
+    if (processor_->full())
+        display_.enter(LaneState::holding, "too many events are parked (max_parked)");
+    else if (subscription_->awaits_standby())
+        display_.enter(LaneState::holding, "waiting for a synchronous standby (synchronous_standby_names)");
+    else
+        display_.enter(has_work() ? LaneState::relaying : LaneState::idle);
+    return has_work() ? Clock::now() : processor_->next_deadline();
+}
+
+} // namespace
+
+} // namespace outbox::relay
+
+void outbox_inbox_main(Datum argument)
+{
+    using namespace outbox::relay;
+    run_lane_process(argument, "inbox",
+                     [](int slot, const LaneIdentity &identity) { InboxWorker(slot, identity).run(); });
+}

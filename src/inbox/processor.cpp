@@ -1,0 +1,208 @@
+#include "inbox/processor.hpp"
+
+#include "log/utf8.hpp"
+#include "pg/settings.hpp"
+#include "relay/store/parked_table.hpp"
+#include "worker/worker.hpp"
+
+#include <unordered_set>
+
+extern "C" {
+#include "access/xact.h"
+}
+
+namespace outbox::relay {
+
+using namespace std::chrono_literals;
+using transport::Clock;
+using Kind = InboxItem::Kind;
+
+namespace {
+
+constexpr auto retry_time = 100ms; // then new messages get their turn
+constexpr auto expire_interval = 10s;
+
+HandlerCall call_of(const InboxItem &item)
+{
+    return {pg::call([&] { return log::to_utf8(item.envelope); }), item.depth};
+}
+
+} // namespace
+
+// Keeps users from changing the inbox during the transaction. False: one has just done so.
+bool InboxProcessor::lock() const
+{
+    require_extension(identity_);
+    wait_for_parked(identity_.relay_id);
+    return config_changes() == changes_seen_;
+}
+
+void InboxProcessor::reload()
+{
+    in_transaction("reading parked events", [&] {
+        (void)lock();
+        store_.reschedule();
+        parked_ = store_.count_parked();
+    });
+    retry_at_ = {};
+}
+
+void InboxProcessor::accept(std::span<const transport::Incoming> messages)
+{
+    std::vector<InboxItem> items;
+    in_transaction("decoding messages", [&] {
+        require_extension(identity_);
+        for (const transport::Incoming &message : messages) {
+            std::ranges::move(decode(raw_message(message), options_), std::back_inserter(items));
+            items.back().receipt = {message.tag, message.oversized()};
+        }
+    });
+    items_ = std::move(items);
+}
+
+std::vector<InboxProcessor::Action> InboxProcessor::plan(std::span<const InboxItem> items, bool may_handle) const
+{
+    const std::vector<InboxStore::Known> known = store_.look_up(items);
+    std::unordered_set<std::string_view> ids;
+    std::unordered_set<pg::Value> held_keys;
+    const auto decide = [&](const InboxItem &item, const InboxStore::Known &stored) {
+        if (item.kind != Kind::event)
+            return item.kind == Kind::filtered ? Action::filter : Action::park;
+        if (stored.seen || !ids.insert(item.id).second)
+            return Action::duplicate;
+        if (item.failure && item.key_hash)
+            held_keys.insert(item.key_hash);
+        return !may_handle || item.failure || stored.key_is_held || held_keys.contains(item.key_hash) ? Action::park
+                                                                                                      : Action::handle;
+    };
+    std::vector<Action> actions;
+    actions.reserve(items.size());
+    for (std::size_t i = 0; i < items.size(); ++i)
+        actions.push_back(decide(items[i], known[i]));
+    return actions;
+}
+
+void InboxProcessor::store(std::span<const InboxItem> items, std::span<const Action> actions)
+{
+    std::vector<std::string_view> new_ids;
+    for (std::size_t i = 0; i < actions.size(); ++i) {
+        if (items[i].kind == Kind::event && actions[i] != Action::duplicate)
+            new_ids.emplace_back(items[i].id);
+        if (actions[i] == Action::park) {
+            store_.park(items[i]);
+            ++parked_;
+            retry_at_ = {};
+        }
+    }
+    store_.mark_seen(new_ids);
+}
+
+std::vector<transport::Receipt> InboxProcessor::process()
+{
+    const std::span<InboxItem> batch = std::span(items_).first(std::min(items_.size(), runner_.batch_limit()));
+    std::vector<std::size_t> called; // positions in the batch
+    std::vector<Action> committed;
+    auto failure = runner_.transaction([&] {
+        if (!lock())
+            return;
+        std::vector<Action> actions = plan(batch, true);
+        std::vector<HandlerCall> calls;
+        for (std::size_t i = 0; i < batch.size(); ++i)
+            if (actions[i] == Action::handle) {
+                called.push_back(i);
+                calls.push_back(call_of(batch[i]));
+            }
+        if (const std::size_t handled = runner_.run(calls); handled < calls.size())
+            actions.resize(called[handled]);
+        store(batch, actions);
+        ForceSyncCommit(); // workers commit asynchronously, but an acknowledged message does not come back
+        committed = std::move(actions);
+    });
+    if (failure)
+        batch[called.front()].failure = std::move(failure); // the next batch parks it
+
+    std::vector<transport::Receipt> receipts;
+    for (std::size_t i = 0; i < committed.size(); ++i) {
+        count(committed[i], batch[i]);
+        if (batch[i].receipt)
+            receipts.push_back(*batch[i].receipt);
+    }
+    items_.erase(items_.begin(), items_.begin() + std::ssize(committed));
+    display_.counts().published += std::ssize(receipts);
+    return receipts;
+}
+
+void InboxProcessor::count(Action action, const InboxItem &item)
+{
+    stats::LaneStats &counts = display_.counts();
+    counts.confirmed += action == Action::handle ? 1 : 0;
+    counts.republished += action == Action::duplicate ? 1 : 0;
+    counts.filtered += action == Action::filter ? 1 : 0;
+    if (item.failure)
+        report(item, *item.failure);
+}
+
+void InboxProcessor::report(const InboxItem &item, const HandlerFailure &failure)
+{
+    ++display_.counts().refused;
+    if (item.kind == Kind::invalid)
+        display_.error("dead letter: " + failure.error, "See outbox.inbox_parked.", "invalid");
+    else
+        display_.error("event " + item.id + ": " + failure.error, failure.hint, "failed");
+}
+
+void InboxProcessor::retry_next()
+{
+    std::optional<InboxStore::Parked> due;
+    bool handled = false;
+    const auto failure = runner_.transaction([&] {
+        if (!lock())
+            return;
+        due = store_.next_due();
+        if (!due) {
+            const auto wait = store_.time_to_next_attempt();
+            retry_at_ = wait ? Clock::now() + *wait : Time::max();
+        } else if (due->item.kind == Kind::invalid) { // redriven: the options may fit now
+            const std::vector<InboxItem> items = decode(due->item.raw, options_);
+            if (items.front().failure)
+                return store_.charge(due->row, {}, *items.front().failure);
+            store(items, plan(items, false));
+            store_.remove(*due);
+        } else if (runner_.run(std::array{call_of(due->item)}) == 1) {
+            store_.remove(*due);
+            handled = true;
+        }
+    });
+    if (handled)
+        count(Action::handle, due->item);
+    if (!failure)
+        return;
+    report(due->item, *failure);
+    in_transaction("recording a failure", [&] {
+        (void)lock();
+        store_.charge(due->row, due->item.key_hash, *failure);
+    });
+}
+
+void InboxProcessor::maintain()
+{
+    const Time start = Clock::now();
+    if (start >= retry_at_) {
+        while (Clock::now() >= retry_at_ && Clock::now() < start + retry_time && config_changes() == changes_seen_)
+            retry_next();
+        if (full())
+            in_transaction("reading parked events", [&] { parked_ = store_.count_parked(); });
+    }
+    if (start < expire_at_)
+        return;
+    in_transaction("expiring message IDs", [&] {
+        if (!lock() || store_.expire_seen(options_.dedup_retention))
+            return;
+        if (pg::settings::dead_retention > 0)
+            store_.expire_dead(pg::settings::dead_retention);
+        retry_at_ = {};
+        expire_at_ = start + std::min(expire_interval, std::chrono::seconds(options_.dedup_retention));
+    });
+}
+
+} // namespace outbox::relay

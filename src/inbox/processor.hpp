@@ -1,0 +1,62 @@
+// The transactions of an inbox: it deduplicates, handles, parks and retries events. Every method may throw pg::Error
+// and can then be called again.
+#pragma once
+
+#include "inbox/inbox_store.hpp"
+#include "relay/lane/lane_display.hpp"
+
+namespace outbox::relay {
+
+class InboxProcessor {
+  public:
+    using Time = transport::Clock::time_point;
+
+    // `changes_seen`: config_changes() when the options were last found unchanged.
+    InboxProcessor(const LaneIdentity &identity, const InboxOptions &options, const ParkingRules &rules,
+                   LaneDisplay &display, const std::uint32_t &changes_seen)
+        : identity_(identity), options_(options), max_parked_(rules.max_parked), display_(display),
+          changes_seen_(changes_seen), store_(identity.relay_id, rules), runner_(options.shared.handler)
+    {
+    }
+
+    void check_handler() const { runner_.check(); }
+    // Call at the start, and when a user may have changed parked events.
+    void reload();
+
+    // Requires idle().
+    void accept(std::span<const transport::Incoming> messages);
+    // Drops the accepted messages, because the broker will redeliver them.
+    void discard() { items_.clear(); }
+    // Runs one batch. Returns the messages whose outcome is now flushed to disk.
+    std::vector<transport::Receipt> process();
+    // Retries parked events and expires old rows, for a short time, if that is due.
+    void maintain();
+
+    bool idle() const { return items_.empty(); }
+    bool full() const { return parked_ >= max_parked_; }
+    Time next_deadline() const { return std::min(retry_at_, expire_at_); }
+
+  private:
+    enum class Action { handle, park, duplicate, filter };
+
+    bool lock() const;
+    std::vector<Action> plan(std::span<const InboxItem> items, bool may_handle) const;
+    void store(std::span<const InboxItem> items, std::span<const Action> actions);
+    void count(Action action, const InboxItem &item);
+    void retry_next();
+    void report(const InboxItem &item, const HandlerFailure &failure);
+
+    const LaneIdentity &identity_;
+    const InboxOptions &options_;
+    std::size_t max_parked_;
+    LaneDisplay &display_;
+    const std::uint32_t &changes_seen_;
+    InboxStore store_;
+    HandlerRunner runner_;
+    std::vector<InboxItem> items_;
+    std::size_t parked_ = 0; // an upper bound, which is corrected when it reaches the limit
+    Time retry_at_{};
+    Time expire_at_{};
+};
+
+} // namespace outbox::relay

@@ -1,0 +1,101 @@
+#include "inbox/subscription.hpp"
+
+#include "pg/settings.hpp"
+#include "worker/worker.hpp"
+
+namespace outbox::relay {
+
+using namespace std::chrono_literals;
+using stats::LaneState;
+using transport::Clock;
+
+Subscription::Subscription(RelayBroker broker, std::string queue, LaneDisplay &display)
+    : queue_(std::move(queue)), display_(display), backoff_(250ms, 10s, static_cast<unsigned>(MyProcPid))
+{
+    hosts_.broker = std::move(broker);
+}
+
+void Subscription::guarded(const std::function<void()> &action)
+{
+    Retry retry;
+    try {
+        return action();
+    } catch (const transport::Error &error) {
+        retry = {.problem = error.what(), .awaits_lease = error.kind() == transport::Error::Kind::leased};
+        if (retry.awaits_lease)
+            retry.hint = "Stop the other consumer, or give the inbox a separate queue.";
+        else if (error.reply_code() == AMQP_NOT_FOUND)
+            retry.hint = "Create the queue, for example with outbox.declare_queue().";
+        else if (hosts_.next())
+            retry.delay = 0ms;
+    } catch (const OptionError &error) {
+        retry = {.problem = error.what(), .hint = error.hint()};
+    }
+    wait_set_.reset();
+    consumer_.reset();
+    received_.clear();
+    receipts_.clear();
+    standby_ = {};
+    connect_at_ = Clock::now() + (retry.delay ? *retry.delay : backoff_.next());
+    display_.error(retry.problem, retry.hint);
+    display_.enter(retry.awaits_lease ? LaneState::waiting_for_lease : LaneState::backing_off, retry.problem);
+}
+
+// It shows no state, so that `since` stays the start of an outage.
+void Subscription::connect()
+{
+    guarded([&] {
+        const ShownWait shown(Wait::connection);
+        const transport::Target target = hosts_.prepare();
+        display_.broker(target.url.redacted(hosts_.endpoint()));
+        consumer_.emplace(target, hosts_.endpoint(), queue_);
+        wait_set_.emplace(consumer_->socket());
+        hosts_.succeeded();
+    });
+}
+
+void Subscription::exchange()
+{
+    if (!connected())
+        return;
+    guarded([&] {
+        if (!receipts_.empty() && standby_.poll()) {
+            consumer_->acknowledge(std::exchange(receipts_, {}));
+            backoff_.reset();
+        }
+        const std::size_t limit = pg::settings::kilobytes(pg::settings::batch_bytes);
+        std::size_t bytes = 0;
+        for (const transport::Incoming &message : received_)
+            bytes += message.body.size();
+        while (auto message = bytes < limit ? consumer_->receive() : std::nullopt)
+            bytes += received_.emplace_back(std::move(*message)).body.size();
+        buffer_full_ = bytes >= limit;
+        if (buffer_full_ && Clock::now() >= heartbeat_at_) {
+            consumer_->send_heartbeat();
+            heartbeat_at_ = Clock::now() + 1s;
+        }
+    });
+}
+
+void Subscription::acknowledge(const std::vector<transport::Receipt> &receipts)
+{
+    if (receipts.empty())
+        return;
+    receipts_.insert(receipts_.end(), receipts.begin(), receipts.end());
+    standby_.close(Clock::now());
+}
+
+void Subscription::wait(Time deadline)
+{
+    const Time now = Clock::now();
+    deadline = std::clamp<Time>(std::min(deadline, standby_.next_poll(now)), now, now + 1s);
+    if (connect_at_ > now)
+        deadline = std::min(deadline, connect_at_);
+    const long milliseconds = std::chrono::ceil<std::chrono::milliseconds>(deadline - now).count();
+    if (connected() && !buffer_full_)
+        wait_set_->wait(false, milliseconds, Wait::events);
+    else
+        wait_for_latch(milliseconds, connected() ? Wait::room : Wait::retry);
+}
+
+} // namespace outbox::relay

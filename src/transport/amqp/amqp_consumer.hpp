@@ -1,0 +1,62 @@
+// The only consumer of a queue, with manual acknowledgements. Once connected it never waits for the broker. After it
+// has thrown Error it is unusable, and the broker redelivers the unacknowledged messages.
+#pragma once
+
+#include "transport/amqp/amqp_session.hpp"
+
+#include <optional>
+#include <span>
+
+namespace outbox::transport {
+
+struct Receipt {
+    std::uint64_t tag = 0;
+    bool rejected = false; // for the queue's dead-letter exchange
+};
+
+// All text is as the producer sent it, in any encoding.
+struct Incoming {
+    std::uint64_t tag = 0;
+    std::string routing_key;
+    std::string message_id;
+    std::string type;
+    std::uint64_t timestamp = 0;
+    std::vector<std::pair<std::string, std::string>> headers; // the strings and integers
+    std::uint64_t size = 0;
+    std::string body; // only its start if `size` exceeds the target's max_message_size
+
+    bool oversized() const { return body.size() < size; }
+};
+
+class AmqpConsumer {
+  public:
+    static constexpr std::uint16_t prefetch = 1000;
+
+    // Throws Error; of kind `leased` if the queue has another consumer.
+    AmqpConsumer(const Target &target, const Endpoint &endpoint, const std::string &queue);
+    ~AmqpConsumer();
+    AmqpConsumer(const AmqpConsumer &) = delete;
+    AmqpConsumer &operator=(const AmqpConsumer &) = delete;
+
+    // The next message, if all of it has arrived. Also exchanges heartbeats.
+    std::optional<Incoming> receive();
+    // Keeps the connection alive while the caller does not receive.
+    void send_heartbeat();
+    // Settles the oldest messages, in their order.
+    void acknowledge(std::span<const Receipt> receipts);
+    int socket() const { return amqp_get_sockfd(state()); }
+
+  private:
+    amqp_connection_state_t state() const { return connection_.get(); }
+    void require_reply() const;
+    void on_method(const amqp_method_t &method);
+    bool completes_message(const amqp_frame_t &frame);
+
+    Connection connection_;
+    std::string subject_; // for error messages
+    std::size_t max_size_;
+    Incoming partial_;
+    std::uint64_t missing_ = 0; // bytes of its body
+};
+
+} // namespace outbox::transport

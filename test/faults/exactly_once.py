@@ -1,0 +1,72 @@
+"""A counter that is not idempotent stays exact while the worker, the server and the broker are killed."""
+
+import pytest
+
+from harness import handlers
+from harness.handlers import wait_calls
+from harness.waiting import wait_until
+
+KEYS = 500
+FULL = pytest.param(50_000, marks=pytest.mark.long)
+
+
+def worker_faults(pg, backend_type):
+    def worker():
+        return wait_until(lambda: pg.pids(backend_type))[0]
+
+    return [lambda: pg.kill(worker()), lambda: pg.execute("SELECT pg_terminate_backend(%s)", (worker(),)),
+            lambda: (pg.crash(), pg.start()), lambda: pg.restart("immediate")]
+
+
+def run_through(pg, faults, events):
+    struck_at = []
+    for number, fault in enumerate(faults, 1):
+        wait_calls(pg, number * events // (len(faults) + 3))
+        struck_at.append(handlers.calls(pg))
+        fault()
+    assert struck_at[-1] < events
+    pg.execute("DELETE FROM app.trap")
+    return f"{events} events, killed at {struck_at}"
+
+
+def prepare(pg, events):
+    pg.execute(handlers.SCHEMA)
+    # The last event fails until the faults are over, and one key slows the handler down.
+    handlers.trap(pg, KEYS, f"SELECT 1 / (($1 #> '{{payload,n}}')::int - {events // KEYS})")
+    handlers.trap(pg, 1, "SELECT pg_sleep(0.1)")
+
+
+@pytest.mark.parametrize("events", [10_000, FULL])
+def test_a_handler_relay_takes_effect_exactly_once(make_server, note, events):
+    pg = make_server(wal_writer_delay="10ms").start()
+    pg.execute("CREATE EXTENSION outbox_relay; SELECT outbox.drop_relay('default')")
+    prepare(pg, events)
+    handlers.create_relay(pg, lanes=2, max_rate=5000)
+    handlers.emit(pg, KEYS, events // KEYS)
+    report = run_through(pg, worker_faults(pg, "outbox_relay lane"), events)
+    pg.execute("SELECT outbox.retry('audit')")
+    pg.execute("CALL outbox.drain('audit')")
+    handlers.assert_exact(pg, events)
+    note(f"{report}: counter {handlers.calls(pg)}, {handlers.out_of_order(pg)} out of order")
+
+
+@pytest.mark.server(bound=False)
+@pytest.mark.parametrize("events, queue_type", [
+    (8000, "quorum"), *(pytest.param(50_000, kind, marks=pytest.mark.long) for kind in ("classic", "quorum"))])
+def test_an_inbox_takes_effect_exactly_once(stage, note, events, queue_type):
+    pg, broker = stage.pg, stage.broker
+    broker.declare(stage.queue, **{"x-queue-type": queue_type})
+    prepare(pg, events)
+    pg.execute("SELECT outbox.create_relay('again')")
+    handlers.emit(pg, KEYS, events // KEYS)
+    wait_until(lambda: broker.depth(stage.queue) == 2 * events, 300, "every event is in the queue twice", interval=0.3)
+    for relay in "default", "again":
+        pg.execute(f"CALL outbox.drain('{relay}')")
+    pg.execute("SELECT outbox.drop_relay(name) FROM outbox.relay")
+    handlers.create_inbox(pg, stage.queue)
+    report = run_through(pg, [lambda: (broker.kill(), broker.start()), *worker_faults(pg, "outbox_relay inbox")], events)
+    pg.execute("SELECT outbox.redrive_inbox('in')")
+    wait_until(lambda: broker.depth(stage.queue) == 0, 300, interval=0.3)
+    handlers.wait_inbox(pg, "state = 'idle'")
+    handlers.assert_exact(pg, events)
+    note(f"{report}: counter {handlers.calls(pg)}, {handlers.out_of_order(pg)} out of order")
