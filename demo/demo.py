@@ -9,6 +9,7 @@ import tempfile
 import time
 from pathlib import Path
 
+import automations
 import story
 from harness import build, processes
 from harness.broker import Broker
@@ -56,6 +57,7 @@ class Demo:
         self.pg = None
         self.broker = None
         self.consumer = None
+        self.celery = None
 
     def prepare(self):
         began = time.monotonic()
@@ -63,14 +65,16 @@ class Demo:
         print("  building the extension ...", end="", flush=True)
         pg_config = build.build(progress=show_progress)
         print(f" {time.monotonic() - began:.0f} s")
-        print("  starting RabbitMQ and PostgreSQL ...", end="", flush=True)
+        print("  starting RabbitMQ, PostgreSQL and Celery ...", end="", flush=True)
         began = time.monotonic()
         self.broker = Broker(self.directory / "broker").create()
         self.broker.start()
+        self.celery = automations.start_worker(self.directory, self.broker)
         self.pg = Postgres(self.directory / "pg", pg_config, {"outbox_relay.amqp_url": self.broker.url()})
         self.pg.create().start()
+        self.celery.wait_ready()
         print(f" {time.monotonic() - began:.0f} s")
-        for script in ("tables.sql", "plane.sql"):
+        for script in ("tables.sql", "plane.sql", "automations.sql"):
             self.pg.execute((HERE / script).read_text(encoding="utf-8"))
         self.pg.execute("SELECT outbox.declare_queue('default', %s)", (QUEUE,))
         tracked = self.pg.value("SELECT count(*) FROM outbox.rules")
@@ -111,8 +115,9 @@ class Demo:
                 print_event(message, time.strftime("%H:%M:%S"))
 
     def end(self):
-        if self.consumer:
-            self.consumer.close()
+        for client in (self.consumer, self.celery):
+            if client:
+                client.close()
         for server in (self.pg, self.broker):
             if server:
                 server.remove()
@@ -170,8 +175,10 @@ def main():
     try:
         demo.prepare()
         right = demo.play()
+        print(f"\n{BOLD}Automations{PLAIN} (demo/automations.sql), with every work item event delivered twice")
+        right &= automations.show(demo.pg, demo.celery)
         print(f"\n{BOLD}SELECT * FROM outbox.stats(){PLAIN}")
-        print(demo.pg.psql("-x", "-c", "SELECT * FROM outbox.stats()").rstrip())
+        print(demo.pg.psql("-x", "-c", "SELECT * FROM outbox.stats() WHERE relay = 'default'").rstrip())
         if keep:
             demo.follow()
         print(BY_HAND.format(bold=BOLD, plain=PLAIN))
