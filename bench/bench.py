@@ -10,6 +10,7 @@ import tempfile
 from pathlib import Path
 
 import capture
+import consumers
 import drain
 import hot_key
 import latency
@@ -26,7 +27,7 @@ from methods import Rig
 SETTINGS = {"autovacuum": "off", "shared_buffers": "512MB", "max_wal_size": "8GB", "checkpoint_timeout": "1h",
             "log_min_messages": "warning", "outbox_relay.amqp_url": ""}
 
-DELIVERY = {"drain": drain, "hot_key": hot_key, "latency": latency, "scale": scale}
+DELIVERY = {"drain": drain, "hot_key": hot_key, "latency": latency, "scale": scale, "consumers": consumers}
 PARTS = [*DELIVERY, *live.PARTS, "capture", "plane"]
 PROGRAMS = ["bare_publisher", "bare_consumer"]
 
