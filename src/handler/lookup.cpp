@@ -27,6 +27,20 @@ void require_role(const std::string &role)
                         "Set the option \"role\" to a role that you can SET ROLE to.");
 }
 
+void warn_of_superuser(const Handler &handler)
+{
+    for (const pg::Row &owner : pg::query("SELECT rolname FROM pg_proc AS p JOIN pg_roles AS r ON r.oid = proowner "
+                                          "WHERE p.oid = $1::oid AND NOT rolsuper",
+                                          {std::to_string(handler.function)}))
+        pg::call([&] {
+            if (superuser_arg(handler.role))
+                ereport(WARNING,
+                        errmsg("handler %s will run as a superuser, but role \"%s\" can replace it",
+                               handler.name.c_str(), owner[0]->c_str()),
+                        errhint("Add the option \"role\": \"%s\".", owner[0]->c_str()));
+        });
+}
+
 } // namespace
 
 Handler find_handler(const HandlerOptions &options)
@@ -64,12 +78,16 @@ Handler find_handler(const HandlerOptions &options)
 
 std::string register_handler(const std::string &json, HandlerOptions options)
 {
-    if (options.role.empty())
+    const bool default_role = options.role.empty();
+    if (default_role)
         options.role = pg::utf8(pg::call([] { return GetUserNameFromId(GetUserId(), false); }));
     const std::string role = in_database(options.role);
     require_role(role);
+    const Handler handler = find_handler(options);
+    if (default_role)
+        warn_of_superuser(handler);
     return pg::query_value("SELECT $1::jsonb || jsonb_build_object('handler', $2, 'role', $3)",
-                           {json, find_handler(options).name, role});
+                           {json, handler.name, role});
 }
 
 } // namespace outbox::relay

@@ -6,6 +6,7 @@
 #include "worker/worker.hpp"
 
 extern "C" {
+#include "postmaster/interrupt.h"
 #include "storage/proc.h"
 #include "utils/guc.h"
 #include "utils/memutils.h"
@@ -53,6 +54,15 @@ struct UserCode {
     UserCode &operator=(const UserCode &) = delete;
 };
 
+// After a column has changed its type, PL/pgSQL can keep a plan that fails until the session ends.
+void restart_if_plans_are_stale(const pg::Error &error)
+{
+    constexpr int least_uptime = 5000; // milliseconds
+    if (error.sqlstate() == ERRCODE_DATATYPE_MISMATCH &&
+        TimestampDifferenceExceeds(MyStartTimestamp, GetCurrentTimestamp(), least_uptime))
+        ShutdownRequestPending = 1; // the keeper starts a new worker immediately
+}
+
 HandlerFailure failure_of(const pg::Error &error)
 {
     const bool timeout = error.sqlstate() == ERRCODE_QUERY_CANCELED;
@@ -90,6 +100,7 @@ std::optional<HandlerFailure> HandlerRunner::transaction(const std::function<voi
     limit_ = std::max<std::size_t>(*retry_with_, 1);
     if (*retry_with_ > 0 || stop_requested())
         return std::nullopt;
+    restart_if_plans_are_stale(*failed);
     return failure_of(*failed);
 }
 

@@ -156,6 +156,8 @@ Clock::time_point InboxWorker::work()
         return !processor_->full() && !subscription_->awaits_standby() && !(processor_->idle() && received.empty());
     };
     if (has_work()) {
+        if (display_.counts().state == LaneState::idle)
+            display_.enter(LaneState::relaying);
         if (processor_->idle()) {
             processor_->accept(received);
             received.clear();

@@ -20,7 +20,7 @@ def record(self, *args, **kwargs):
 for name in "app.paid", "app.shipped", "app.other":
     app.task(bind=True, name=name)(record)
 """
-OPTIONS = {"body": "celery", "task": "app.{event_type}", "exchange": "", "routing_key": "celery"}
+OPTIONS = {"body": "celery", "task": "app.{event_type}"}
 CELERY_HEADERS = {"task": "app.other", "id": "", "eta": "soon", "expires": 1, "timelimit": 1, "compression": "x", "retries": "x"}
 
 

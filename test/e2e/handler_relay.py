@@ -138,6 +138,18 @@ def test_a_batch_does_not_make_the_application_a_deadlock_victim(pg):
     assert_exact(pg, 4)
 
 
+def test_a_handler_recovers_from_a_changed_column_type(pg):
+    pg.execute("""SET ROLE app; CREATE TABLE item AS SELECT 1 AS id; CREATE FUNCTION next_id() RETURNS bigint LANGUAGE plpgsql
+                  AS 'DECLARE r record; BEGIN SELECT * INTO r FROM item; RETURN r.id + 1; END'""")
+    trap(pg, 1, "SELECT next_id()")
+    create_relay(pg)
+    emit(pg, 1)
+    wait_calls(pg, 1)
+    pg.execute("ALTER TABLE app.item ALTER id TYPE bigint")
+    emit(pg, 1, first=2)
+    wait_until(lambda: pg.execute("SELECT outbox.retry('audit')") and handlers.calls(pg) == 2, interval=0.3)
+
+
 def test_a_shutdown_cancels_the_handler_and_uses_no_attempt(pg):
     trap(pg, 1, "SELECT pg_sleep(600)")
     create_relay(pg, handler_timeout=600_000, max_attempts=1)
@@ -154,4 +166,5 @@ def test_a_handler_needs_the_update_and_a_user_without_a_broker_is_told_about_de
     with pytest.raises(psycopg.errors.ObjectNotInPrerequisiteState):
         create_relay(pg)
     pg.execute("ALTER EXTENSION outbox_relay UPDATE")
-    assert "outbox.drop_relay('default')" in pg.psql("-c", """SELECT outbox.create_relay('a', '{"handler": "app.on_event"}')""")
+    output = pg.psql("-c", """SELECT outbox.create_relay('a', '{"handler": "app.on_event"}')""")
+    assert "outbox.drop_relay('default')" in output and "will run as a superuser" in output

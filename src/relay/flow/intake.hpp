@@ -25,9 +25,10 @@ class Intake {
   protected:
     static Claim claim_of(const log::EventView &event, transport::Message message, Time now)
     {
+        const std::size_t bytes = message.body.size();
         return {.id = event.id,
                 .key = ordering_key_of(event),
-                .bytes = message.body.size(),
+                .bytes = bytes,
                 .created_at = event.created_at,
                 .committed_at = event.committed_at,
                 .claimed_at = now,

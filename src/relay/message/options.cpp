@@ -301,6 +301,11 @@ RelayOptions parse_options(const std::vector<Option> &options)
     set_options(known_options, options, parsed);
     for (const Option &option : options)
         check_applicability(option, !parsed.handler.function.empty());
+    if (parsed.body == Body::celery) {
+        parsed.exchange.clear(); // Celery's default queue, unless the options say otherwise
+        parsed.routing_key = EventTemplate::parse("celery", "routing_key");
+        set_options(known_options, options, parsed);
+    }
     if (parsed.body == Body::celery && parsed.task.empty())
         throw OptionError("body \"celery\" needs option \"task\"",
                           "Add the task's name, such as \"task\": \"app.tasks.on_event\".");
