@@ -42,7 +42,9 @@ list(APPEND PLAIN_SOURCES
     src/log/event_id.cpp
     src/log/position.cpp
     src/log/settled_times.cpp
-    src/stats/openmetrics.cpp)
+    src/stats/openmetrics.cpp
+    src/webhook/scheduler.cpp
+    src/webhook/signature.cpp)
 add_library(plain STATIC ${PLAIN_SOURCES})
 target_include_directories(plain PUBLIC src)
 target_precompile_headers(plain PRIVATE src/base/precompiled.hpp)
@@ -71,11 +73,13 @@ foreach(source ${BENCHMARKS})
     add_executable(${name} ${source})
     target_link_libraries(${name} PRIVATE plain warnings)
 endforeach()
+target_link_libraries(bare_http PRIVATE curl)
 
 if(BUILD_MODULE)
     execute_process(COMMAND ${PG_CONFIG} --includedir-server
         OUTPUT_VARIABLE PG_INCLUDE OUTPUT_STRIP_TRAILING_WHITESPACE COMMAND_ERROR_IS_FATAL ANY)
     file(GLOB_RECURSE MODULE_SOURCES CONFIGURE_DEPENDS src/*.cpp)
+    list(FILTER MODULE_SOURCES EXCLUDE REGEX "/src/modules/") # the Makefile builds these as separate libraries
     add_library(outbox_relay MODULE ${MODULE_SOURCES})
     set_target_properties(outbox_relay PROPERTIES PREFIX "" CXX_VISIBILITY_PRESET hidden)
     target_include_directories(outbox_relay PRIVATE src)

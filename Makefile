@@ -4,11 +4,18 @@ EXTENSION = outbox_relay
 MODULE_big = outbox_relay
 DATA = outbox_relay--1.0.sql
 DATA_built = outbox_relay--1.0--1.1.sql
-OBJS = $(patsubst %.cpp,%.o,$(sort $(wildcard src/*.cpp src/*/*.cpp src/*/*/*.cpp)))
+OBJS = $(patsubst %.cpp,%.o,$(filter-out src/modules/%,$(sort $(wildcard src/*.cpp src/*/*.cpp src/*/*/*.cpp))))
 REGRESS = $(patsubst sql/%.sql,%,$(sort $(wildcard sql/*.sql)))
 REGRESS_OPTS = --inputdir=.
 PCH = src/base/precompiled.hpp
-EXTRA_CLEAN = $(OBJS:.o=.d) $(PCH).gch $(PCH).d
+
+# Each src/modules/NAME.cpp is a library that only the workers that need it load. It is built if pkg-config finds its
+# packages. WITH="..." chooses the modules explicitly.
+PACKAGES_http = libcurl
+ALL_MODULES = $(basename $(notdir $(wildcard src/modules/*.cpp)))
+WITH := $(foreach name,$(ALL_MODULES),$(shell pkg-config --exists $(PACKAGES_$(name)) && echo $(name)))
+OPTIONAL_LIBS = $(WITH:%=outbox_relay_%.so)
+EXTRA_CLEAN = $(OBJS:.o=.d) $(PCH).gch $(PCH).d outbox_relay_*.so src/modules/*.[od]
 
 # The server must preload the library: CREATE EXTENSION says so if it does not. C++20 is not what the LLVM
 # bitcode rules of PGXS expect, and code that waits on a network gains nothing from inlining.
@@ -44,4 +51,21 @@ $(OBJS): %.o: %.cpp $(PCH).gch
 	@mkdir -p $(@D)
 	$(COMPILE_CXX) -include $(PCH) -c -o $@ $<
 
--include $(OBJS:.o=.d) $(PCH).d
+$(WITH:%=src/modules/%.o): src/modules/%.o: src/modules/%.cpp Makefile
+	@mkdir -p $(@D)
+	$(COMPILE_CXX) $(shell pkg-config --cflags $(PACKAGES_$*)) -c -o $@ $<
+
+$(OPTIONAL_LIBS): outbox_relay_%.so: src/modules/%.o
+	$(CXX) -shared $(LDFLAGS) -o $@ $^ $(shell pkg-config --libs $(PACKAGES_$*))
+
+.PHONY: install-modules uninstall-modules
+all: $(OPTIONAL_LIBS)
+install: install-modules
+uninstall: uninstall-modules
+install-modules: $(OPTIONAL_LIBS) installdirs-lib
+	$(if $(OPTIONAL_LIBS),$(INSTALL_SHLIB) $(OPTIONAL_LIBS) '$(DESTDIR)$(pkglibdir)/')
+	@$(foreach name,$(filter-out $(WITH),$(ALL_MODULES)),echo "Skipped the optional module $(name), which needs $(PACKAGES_$(name)).";)
+uninstall-modules:
+	rm -f $(ALL_MODULES:%='$(DESTDIR)$(pkglibdir)/outbox_relay_%.so')
+
+-include $(OBJS:.o=.d) $(PCH).d $(WITH:%=src/modules/%.d)

@@ -18,6 +18,7 @@ import live
 import plane
 import scale
 import unchanged
+import webhooks
 from harness import build, processes
 from harness.broker import Broker
 from harness.postgres import Postgres
@@ -28,8 +29,8 @@ SETTINGS = {"autovacuum": "off", "shared_buffers": "512MB", "max_wal_size": "8GB
             "log_min_messages": "warning", "outbox_relay.amqp_url": ""}
 
 DELIVERY = {"drain": drain, "hot_key": hot_key, "latency": latency, "scale": scale, "consumers": consumers}
-PARTS = [*DELIVERY, *live.PARTS, "capture", "plane"]
-PROGRAMS = ["bare_publisher", "bare_consumer"]
+PARTS = [*DELIVERY, *live.PARTS, "webhooks", "capture", "plane"]
+PROGRAMS = ["bare_publisher", "bare_consumer", "bare_http"]
 
 
 def build_programs():
@@ -85,6 +86,8 @@ def main():
                 part.run(pg, broker, programs, options.rounds)
             if traffic:
                 live.run(Rig(pg, broker, programs), traffic, options.rounds, options.plot)
+        if "webhooks" in parts:
+            webhooks.run(pg, build_programs(), options.rounds)
         if "capture" in parts:
             capture.run(pg, options.rounds)
             unchanged.run(pg, options.rounds)

@@ -11,6 +11,7 @@ from pathlib import Path
 
 import automations
 import story
+import webhook
 from harness import build, processes
 from harness.broker import Broker
 from harness.consumer import Consumer
@@ -58,6 +59,7 @@ class Demo:
         self.broker = None
         self.consumer = None
         self.celery = None
+        self.receiver = None
 
     def prepare(self):
         began = time.monotonic()
@@ -70,7 +72,8 @@ class Demo:
         self.broker = Broker(self.directory / "broker").create()
         self.broker.start()
         self.celery = automations.start_worker(self.directory, self.broker)
-        self.pg = Postgres(self.directory / "pg", pg_config, {"outbox_relay.amqp_url": self.broker.url()})
+        self.pg = Postgres(self.directory / "pg", pg_config, {"outbox_relay.amqp_url": self.broker.url(),
+                                                              "outbox_relay.webhook_allowed_networks": "127.0.0.1/32"})
         self.pg.create().start()
         self.celery.wait_ready()
         print(f" {time.monotonic() - began:.0f} s")
@@ -80,6 +83,7 @@ class Demo:
         tracked = self.pg.value("SELECT count(*) FROM outbox.rules")
         print(f"  tracked {tracked} tables (demo/plane.sql); the relay publishes to the fanout exchange {EXCHANGE}\n")
         self.consumer = Consumer(self.broker, QUEUE)
+        self.receiver = webhook.start(self.pg)
 
     def play(self):
         """Each step in a transaction; its events are printed with the time from the commit to the consumer.
@@ -115,7 +119,7 @@ class Demo:
                 print_event(message, time.strftime("%H:%M:%S"))
 
     def end(self):
-        for client in (self.consumer, self.celery):
+        for client in (self.consumer, self.celery, self.receiver):
             if client:
                 client.close()
         for server in (self.pg, self.broker):
@@ -177,6 +181,8 @@ def main():
         right = demo.play()
         print(f"\n{BOLD}Automations{PLAIN} (demo/automations.sql), with every work item event delivered twice")
         right &= automations.show(demo.pg, demo.celery)
+        print(f"\n{BOLD}Webhook{PLAIN} (demo/webhook.py)")
+        right &= webhook.show(demo.pg, demo.receiver)
         print(f"\n{BOLD}SELECT * FROM outbox.stats(){PLAIN}")
         print(demo.pg.psql("-x", "-c", "SELECT * FROM outbox.stats() WHERE relay = 'default'").rstrip())
         if keep:

@@ -126,6 +126,18 @@ outbox_inbox:
     - parked: {usage: "GAUGE", description: "Events that wait for a retry."}
     - dead: {usage: "GAUGE", description: "Dead letters."}
 
+outbox_webhook:
+  query: |
+    SELECT current_database() AS database, state, count(*) AS endpoints, sum(backlog) AS backlog, sum(dead) AS dead
+      FROM outbox.webhooks GROUP BY state
+  master: true
+  metrics:
+    - database: {usage: "LABEL", description: "Database"}
+    - state: {usage: "LABEL", description: "State"}
+    - endpoints: {usage: "GAUGE", description: "Webhooks in this state."}
+    - backlog: {usage: "GAUGE", description: "Their pending deliveries."}
+    - dead: {usage: "GAUGE", description: "Their dead deliveries."}
+
 outbox_health:
   query: |
     SELECT current_database() AS database, severity, problem AS kind, coalesce(relay, '') AS relay,

@@ -7,6 +7,7 @@
 #include "log/slice_writers.hpp"
 #include "log/truncate_guard.hpp"
 #include "pg/extension.hpp"
+#include "pg/guard.hpp"
 #include "pg/settings.hpp"
 #include "relay/store/claim_board.hpp"
 #include "supervisor/utility_hook.hpp"
@@ -16,6 +17,7 @@
 #include "stats/lane_stats.hpp"
 #include "stats/stats_file.hpp"
 #include "transport/amqp/amqp_url.hpp"
+#include "transport/http/address_policy.hpp"
 
 extern "C" {
 #include "storage/ipc.h"
@@ -88,7 +90,10 @@ void _PG_init()
     outbox::pg::mark_preloaded();
     outbox::pg::settings::define(
         find_url_problem, [](const char *text) { return outbox::capture::is_traceparent(text); },
-        [](const char *text) { return outbox::capture::is_tracestate(text); });
+        [](const char *text) { return outbox::capture::is_tracestate(text); },
+        [](const char *text) {
+            return outbox::pg::entry([&] { return outbox::transport::AddressPolicy::parse(text).has_value(); });
+        });
 
     previous_shmem_request = shmem_request_hook;
     shmem_request_hook = request_shmem;

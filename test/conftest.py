@@ -12,6 +12,7 @@ import pytest
 from harness import build, processes
 from harness.broker import Broker
 from harness.postgres import Postgres
+from harness.receiver import Receiver
 from harness.stage import Stage
 
 collect_ignore_glob = ["*/conftest.py"]     # python_files would take them for tests, and their names collide
@@ -104,6 +105,21 @@ def stage(request, broker, make_server):
             print(f"--- the end of the server's log\n{opened.pg.log_text()[-5000:]}")
             print(f"--- the end of the broker's log\n{broker.log_text()[-5000:]}")
         opened.close()
+
+
+@pytest.fixture
+def receiver():
+    server = Receiver()
+    yield server
+    server.close()
+
+
+@pytest.fixture
+def brokerless(make_server):
+    """A running server without the relay `default`, whose webhooks may reach loopback."""
+    server = make_server(outbox_relay__webhook_allowed_networks="127.0.0.1/32").start()
+    server.execute("CREATE EXTENSION outbox_relay; SELECT outbox.drop_relay('default')")
+    return server
 
 
 @pytest.fixture

@@ -10,6 +10,13 @@ constexpr std::size_t max_short_string = 255; // AMQP shortstr
 
 } // namespace
 
+std::string lowercase(std::string text)
+{
+    for (char &c : text)
+        c = c >= 'A' && c <= 'Z' ? static_cast<char>(c - 'A' + 'a') : c;
+    return text;
+}
+
 void refuse_unknown(const Option &option, const std::vector<std::string_view> &known)
 {
     std::string list;

@@ -21,7 +21,7 @@ struct Option {
     std::string key;
     std::string json_type;
     std::string text;
-    std::vector<Option> items; // of an array; they have no key
+    std::vector<Option> items; // of an array, without keys; or of an object
 };
 
 template <typename Options>
@@ -35,6 +35,8 @@ inline bool is_one_of(std::string_view text, std::initializer_list<std::string_v
 {
     return std::ranges::find(names, text) != names.end();
 }
+
+std::string lowercase(std::string text); // ASCII only
 
 // As text_list() takes it.
 constexpr std::string_view text_or_list = "string or array";

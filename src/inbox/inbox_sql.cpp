@@ -31,8 +31,7 @@ std::string checked_options(const std::string &options, const std::string &chang
 {
     require_object(changes);
     const std::string json = pg::query_value("SELECT jsonb_strip_nulls($1::jsonb || $2::jsonb)", {options, changes});
-    const InboxOptions parsed =
-        with_sql_errors([&] { return parse_inbox_options(options_of("SELECT $1::jsonb AS options", json)); });
+    const InboxOptions parsed = with_sql_errors([&] { return parse_inbox_options(options_of_json(json)); });
     if (!parsed.shared.server.empty())
         require_server(parsed.shared.server);
     return register_handler(json, parsed.shared.handler);

@@ -8,6 +8,7 @@ extern "C" {
 #include "utils/builtins.h"
 #include "utils/guc.h"
 #include "utils/jsonb.h"
+#include "utils/memutils.h"
 #include "utils/snapmgr.h"
 }
 
@@ -98,6 +99,19 @@ std::vector<Row> rows_of(const RawResult &raw)
     return rows;
 }
 
+// Frees what a statement has allocated, because a transaction may run thousands. After an error, the abort does that.
+template <typename F>
+auto in_temporary_memory(F &&body)
+{
+    MemoryContext memory =
+        call([] { return AllocSetContextCreate(CurrentMemoryContext, "outbox query", ALLOCSET_DEFAULT_SIZES); });
+    MemoryContext caller = MemoryContextSwitchTo(memory);
+    auto result = body();
+    MemoryContextSwitchTo(caller);
+    MemoryContextDelete(memory);
+    return result;
+}
+
 } // namespace
 
 int enter_own_statement()
@@ -128,7 +142,7 @@ std::string query_value(const std::string &statement, const std::vector<Value> &
 
 std::vector<Row> PreparedQuery::operator()(const std::vector<Value> &arguments)
 {
-    return rows_of(run(statement_, &plan_, arguments));
+    return in_temporary_memory([&] { return rows_of(run(statement_, &plan_, arguments)); });
 }
 
 std::int64_t change(const std::string &statement, const std::vector<Value> &arguments)

@@ -18,6 +18,8 @@ namespace outbox::pg::settings {
 char *traceparent;
 char *tracestate;
 char *databases;
+char *webhook_allowed_networks;
+char *webhook_ca_file;
 int heartbeat;
 int connect_timeout;
 char *credentials_file;
@@ -75,8 +77,11 @@ constexpr char hidden[] = "(hidden)";
 // The server's variables: always `hidden`.
 char *shown_amqp_url;
 char *shown_mask_salt;
+char *shown_webhook_proxy;
 const char *real_amqp_url = "";
 const char *real_mask_salt = "";
+const char *real_webhook_proxy = "";
+FormCheck is_network_list;
 UrlCheck find_url_problem;
 FormCheck has_traceparent_form;
 FormCheck has_tracestate_form;
@@ -211,6 +216,26 @@ void define_broker_settings()
                   tls_verifications);
 }
 
+bool check_networks(char **new_value, void **, GucSource)
+{
+    GUC_check_errhint("Use networks separated by commas, such as 10.1.0.0/16, 127.0.0.1/32.");
+    return is_network_list(*new_value);
+}
+
+void define_webhook_settings()
+{
+    DefineCustomStringVariable("outbox_relay.webhook_allowed_networks",
+                               "Sets the private networks that webhooks may reach.", nullptr, &webhook_allowed_networks,
+                               "", PGC_SIGHUP, 0, check_networks, nullptr, nullptr);
+    DefineCustomStringVariable(
+        "outbox_relay.webhook_proxy", "Sets the URL of the proxy for webhooks.", "The value is never shown.",
+        &shown_webhook_proxy, "", PGC_SIGHUP, GUC_SUPERUSER_ONLY,
+        [](char **value, void **extra, GucSource) { return hide(given_secret(*value), value, extra); },
+        [](const char *, void *extra) { real_webhook_proxy = static_cast<const char *>(extra); }, nullptr);
+    define_path("outbox_relay.webhook_ca_file", "Sets the CA file used to verify webhook endpoints.",
+                "An empty string uses the system's certificate authorities.", &webhook_ca_file);
+}
+
 void define_limits()
 {
     define_int("outbox_relay.max_in_flight", "Sets the maximum number of unconfirmed messages per lane.",
@@ -274,8 +299,14 @@ const char *mask_salt()
     return real_mask_salt;
 }
 
-void define(UrlCheck check, FormCheck traceparent_check, FormCheck tracestate_check)
+const char *webhook_proxy()
 {
+    return real_webhook_proxy;
+}
+
+void define(UrlCheck check, FormCheck traceparent_check, FormCheck tracestate_check, FormCheck networks_check)
+{
+    is_network_list = networks_check;
     find_url_problem = check;
     has_traceparent_form = traceparent_check;
     has_tracestate_form = tracestate_check;
@@ -324,6 +355,7 @@ void define(UrlCheck check, FormCheck traceparent_check, FormCheck tracestate_ch
                   log_formats);
 
     define_broker_settings();
+    define_webhook_settings();
     define_limits();
     define_refusal_settings();
     define_retention_settings();

@@ -12,7 +12,7 @@ using UrlCheck = bool (*)(const char *url, const char **problem, const char **hi
 using FormCheck = bool (*)(const char *text);
 
 // Registers the settings with the server. From _PG_init, in the postmaster.
-void define(UrlCheck check, FormCheck traceparent_check, FormCheck tracestate_check);
+void define(UrlCheck check, FormCheck traceparent_check, FormCheck tracestate_check, FormCheck networks_check);
 
 // The broker's URL with its password: never show it. Empty: no broker is set.
 // SHOW, pg_settings and the server's log see a constant in its place.
@@ -20,6 +20,11 @@ const char *amqp_url();
 
 // What hashes of masked values begin with: as secret as a password, and hidden like one. Empty: not set.
 const char *mask_salt();
+
+// May contain a password, and is hidden like one. Empty: no proxy.
+const char *webhook_proxy();
+extern char *webhook_allowed_networks;
+extern char *webhook_ca_file;
 
 // The trace that a session's events belong to, as it was set: of any form. Empty: none.
 extern char *traceparent;

@@ -101,6 +101,12 @@ constexpr ColumnMetric inbox_metrics[] = {
     {"dead", Type::gauge, "Dead letters."},
 };
 
+constexpr ColumnMetric webhook_metrics[] = {
+    {"endpoints", Type::gauge, "Webhooks in this state."},
+    {"backlog", Type::gauge, "Their pending deliveries."},
+    {"dead", Type::gauge, "Their dead deliveries."},
+};
+
 class Metrics {
   public:
     std::string write();
@@ -201,8 +207,12 @@ std::string Metrics::write()
     out_.begin("outbox_log_bytes", Type::gauge, "bytes", "The log on disk, with indexes.");
     out_.add(labels(Labels{}), std::stod(*pg::query("SELECT outbox.log_size()").front().front()));
     add_columns("outbox_capture_", capture_metrics, "table", "outbox.capture_stats() AS s (\"table\")");
-    if (pg::call([] { return pg::has_catalog_1_1(); }))
+    if (pg::call([] { return pg::has_catalog_1_1(); })) {
         add_columns("outbox_inbox_", inbox_metrics, "inbox", "outbox.inbox_stats()");
+        add_columns("outbox_webhook_", webhook_metrics, "state",
+                    "(SELECT state, count(*) AS endpoints, sum(backlog) AS backlog, sum(dead) AS dead"
+                    " FROM outbox.webhooks GROUP BY state) AS s");
+    }
     add_problems();
     return out_.finish();
 }

@@ -72,10 +72,10 @@ def test_every_entry_has_its_signature_columns_privileges_and_an_example(catalog
 
 
 @pytest.mark.server(bound=False)
-def test_the_examples_run_in_page_order(stage):
+def test_the_examples_run_in_page_order(stage, receiver):
     script = stage.pg.directory / "examples.sql"
     examples = [code for language, code in blocks((DOCS / PAGE).read_text(encoding="utf-8")) if language == "sql"]
-    script.write_text("".join(examples), encoding="utf-8")
+    script.write_text("".join(examples).replace("https://example.com", receiver.url), encoding="utf-8")
     try:
         stage.pg.psql("-f", str(script))
     finally:

@@ -14,10 +14,10 @@ def examples(page, wanted="sql"):
     return [code for language, code in blocks((DOCS / page).read_text(encoding="utf-8")) if language == wanted]
 
 
-def run_page(pg, page):
+def run_page(pg, page, receiver=None):
     script = pg.directory / "examples.sql"
     assert examples(page)
-    script.write_text("".join(examples(page)), encoding="utf-8")
+    script.write_text("".join(examples(page)).replace("https://example.com", receiver.url if receiver else ""), encoding="utf-8")
     pg.psql("-f", str(script))
 
 
@@ -29,19 +29,20 @@ def received(pg, broker, queue, event_types="%"):
 
 @pytest.fixture
 def pg(make_server, broker):
-    server = make_server(outbox_relay__amqp_url=broker.url()).start()
+    server = make_server(outbox_relay__amqp_url=broker.url(), outbox_relay__webhook_allowed_networks="127.0.0.1").start()
     yield server
     server.remove()
     broker.delete(queues=[queue + suffix for queue in QUEUES for suffix in ("", ".dlq")],
                   exchanges=["outbox", "plane.event_stream", "search", "replay", *(f"{queue}.dlx" for queue in QUEUES)])
 
 
-def test_the_readme_example_delivers_the_message_shown(pg, broker):
+def test_the_readme_example_delivers_the_message_shown(pg, broker, receiver):
     pg.execute("CREATE TABLE issues (id int PRIMARY KEY, name text); INSERT INTO issues VALUES (42, 'Login fails')")
-    run_page(pg, "../README.md")
+    run_page(pg, "../README.md", receiver)
     (shown,) = map(json.loads, examples("../README.md", "json"))
     (message,) = received(pg, broker, "events")
     assert {field: message.envelope[field] for field in shown} == shown
+    assert receiver.wait(1)[0].json == message.envelope
 
 
 def test_the_tutorial_delivers_its_events_and_its_binding_matches_every_delete(pg, broker):

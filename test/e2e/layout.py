@@ -7,8 +7,8 @@ SRC = Path(__file__).resolve().parents[2] / "src"
 
 # A folder may include only itself and the folders before it. Capture and delivery are independent of each other.
 SHARED = ["base", "pg", "log", "stats"]
-DELIVERY = ["transport", "transport/amqp", "relay/message", "relay/flow", "worker", "relay/store", "destination",
-            "handler", "relay/lane", "retention", "supervisor", "relay/api", "inbox"]
+DELIVERY = ["transport", "transport/amqp", "transport/http", "modules", "relay/message", "relay/flow", "worker", "relay/store",
+            "destination", "handler", "webhook", "relay/lane", "retention", "supervisor", "relay/api", "inbox"]
 CAPTURE = ["capture/json", "capture/rule", "capture/plan", "capture/write", "capture/reconcile", "capture/ddl"]
 ALLOWED = {folder: stack[:i + 1] for stack in (SHARED + DELIVERY, SHARED + CAPTURE) for i, folder in enumerate(stack)}
 

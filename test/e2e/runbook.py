@@ -9,6 +9,7 @@ import pytest
 from harness import handlers, processes
 from harness.consumer import read_queue
 from harness.pages import blocks, section
+from harness.receiver import create_webhook
 from harness.waiting import wait_until
 
 
@@ -159,6 +160,16 @@ def inbox_with(trap="SELECT", then="SELECT", **options):
     return provoke
 
 
+@contextmanager
+def webhook_gone(stage):
+    stage.receiver.answer = lambda request: 410
+    create_webhook(stage.pg, stage.receiver, "a", max_backlog=1, event_types="t")
+    handlers.emit(stage.pg, 2)
+    yield
+    stage.receiver.answer = lambda request: 200
+
+
+LOOPBACK = {"outbox_relay__webhook_allowed_networks": "127.0.0.1"}
 ELSEWHERE = {"outbox_relay__databases": "elsewhere"}
 UNBOUND = {"bound": False, "outbox_relay__unroutable_ttl": 2}
 CASES = {
@@ -179,6 +190,8 @@ CASES = {
     "inbox behind": (inbox_with("SELECT pg_sleep(0.3)"), {}),
     "inbox failures": (inbox_with("SELECT 1 / 0", max_attempts=1), {}),
     "inbox paused": (inbox_with(then="SELECT outbox.pause_inbox('in')"), {}),
+    "webhook failures": (webhook_gone, LOOPBACK),
+    "webhook overflow": (webhook_gone, LOOPBACK),
     "paused": (paused, {}),
     "capture failures": (capture_failures, {}),
     "archive fails": (archive_fails, {"outbox_relay__retention": "1s"}),
@@ -189,7 +202,8 @@ CASES = {
 
 @pytest.mark.parametrize("problem", [pytest.param(name, marks=pytest.mark.server(**settings))
                                      for name, (_, settings) in CASES.items()])
-def test_what_the_runbook_says_of_a_problem_ends_it(stage, problem):
+def test_what_the_runbook_says_of_a_problem_ends_it(stage, receiver, problem):
+    stage.receiver = receiver
     provoke, _ = CASES[problem]
     with provoke(stage):
         wait_until(lambda: problem in problems(stage), 30, f"health says {problem}")

@@ -8,6 +8,7 @@ from prometheus_client.parser import text_string_to_metric_families as classic
 from harness import handlers, processes
 from harness.dashboard import panels
 from harness.prometheus import FILES
+from harness.receiver import create_webhook
 from harness.waiting import wait_until
 
 # What differs from one moment to the next.
@@ -37,7 +38,7 @@ def test_the_exporter_and_outbox_metrics_say_the_same(stage, prometheus):
     assert exported == own
 
 
-def test_alerts_fire_and_clear_again(stage, prometheus, note):
+def test_alerts_fire_and_clear_again(stage, prometheus, receiver, note):
     def wait_firing(*alerts):
         wait_until(lambda: prometheus.firing() == set(alerts), 90, f"the alerts that fire are {alerts or 'none'}")
         note(f"{time.monotonic() - began:.0f} s: {', '.join(sorted(kind or alert for alert, kind in alerts)) or 'all is well'}")
@@ -57,6 +58,12 @@ def test_alerts_fire_and_clear_again(stage, prometheus, note):
     handlers.create_inbox(stage.pg, "late")
     wait_firing(("OutboxFailing", None))
     stage.broker.declare("late", exchange="")
+    wait_firing()
+
+    create_webhook(stage.pg, receiver, "a", event_types="none")     # loopback is not allowed
+    stage.pg.execute("SELECT outbox.ping_webhook('a')")
+    wait_firing(("OutboxDegraded", "webhook failures"))
+    stage.pg.execute("SELECT outbox.pause_webhook('a')")
     wait_firing()
 
     # Three at once.

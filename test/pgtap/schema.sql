@@ -5,9 +5,10 @@ SELECT no_plan();
 
 SELECT has_extension('outbox_relay');
 SELECT tables_are('outbox', ARRAY['event', 'slice', 'capture_failure', 'emitted', 'installation', 'relay', 'dropped_default', 'progress', 'tally', 'parked', 'archive', 'archiving',
-                                  'inbox', 'inbox_parked', 'inbox_seen']
+                                  'inbox', 'inbox_parked', 'inbox_seen',
+                                  'webhook', 'webhook_attempt', 'webhook_change', 'webhook_delivery', 'webhook_state']
                             || ARRAY(SELECT t || '_' || i FROM unnest(ARRAY['event', 'progress', 'tally']) AS t, generate_series(0, 7) AS i));
-SELECT views_are('outbox', ARRAY['rules', 'stat_relay', 'blocked_keys', 'slices', 'stat_archive', 'outbox']);
+SELECT views_are('outbox', ARRAY['rules', 'stat_relay', 'blocked_keys', 'slices', 'stat_archive', 'outbox', 'webhooks', 'webhook_attempts']);
 SELECT functions_are('outbox', ARRAY[
     'alter_relay', 'alter_rule', 'archive_to',
     'capture', 'capture_off', 'capture_stats', 'check_preload', 'check_server_options', 'claimed_at', 'claim_count',
@@ -28,7 +29,9 @@ SELECT functions_are('outbox', ARRAY[
     'trace', 'track', 'turn_due',
     'unsettled', 'unsettled_in', 'untrack', 'verify',
     'alter_inbox', 'create_inbox', 'decode_message', 'discard_inbox', 'drop_inbox', 'guard_handler_role', 'inbox_stats',
-    'inbox_worker_stats', 'lock_inbox', 'pause_inbox', 'redrive_inbox', 'resume_inbox']);
+    'inbox_worker_stats', 'lock_inbox', 'pause_inbox', 'redrive_inbox', 'resume_inbox',
+    'alter_webhook', 'check_webhook', 'create_webhook', 'discard_webhook', 'drop_webhook', 'lock_webhook', 'pause_webhook',
+    'ping_webhook', 'redrive_webhook', 'resume_webhook', 'rotate_webhook_secret', 'start_webhooks']);
 
 SELECT columns_are('outbox', 'event', ARRAY['id', 'xid', 'slice', 'event_id', 'event_type', 'entity_type', 'entity_id',
     'ordering_key', 'payload', 'workspace_id', 'project_id', 'initiator_id', 'initiator_type', 'schema_version',
@@ -67,7 +70,8 @@ SELECT is((SELECT extnamespace::regnamespace::text FROM pg_extension WHERE extna
     'the extension does not go when a schema of the application is dropped');
 SELECT results_eq($$SELECT unnest(extconfig)::regclass::text FROM pg_extension WHERE extname = 'outbox_relay'$$,
     ARRAY['outbox.relay', 'outbox.dropped_default', 'outbox.parked', 'outbox.archive',
-          'outbox.inbox', 'outbox.inbox_seen', 'outbox.inbox_parked'],
+          'outbox.inbox', 'outbox.inbox_seen', 'outbox.inbox_parked', 'outbox.webhook', 'outbox.webhook_change',
+          'outbox.webhook_state', 'outbox.webhook_attempt', 'outbox.webhook_delivery'],
     'a dump carries relays, parked and dead events, and where to archive, and neither the log nor its positions');
 SELECT is((SELECT extrelocatable FROM pg_extension WHERE extname = 'outbox_relay'), false, 'the extension stays in its schema');
 SELECT sequences_are('outbox', ARRAY['relay_id'], 'no sequence but that of relays: lastval() belongs to the application');

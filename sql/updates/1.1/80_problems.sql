@@ -12,7 +12,7 @@ CREATE OR REPLACE FUNCTION outbox.problems(
     WITH lanes AS MATERIALIZED (
         -- The delay does not count from before the relay was created or resumed.
         SELECT s.*, coalesce(greatest(s.oldest_pending, r.created_at, r.resumed_at) < clock_timestamp() - max_delay, false)
-                    AND s.oldest_pending IS NOT NULL AS late, r.options ? 'handler' AS has_handler
+                    AND s.oldest_pending IS NOT NULL AS late, r.options ?| '{handler, webhooks}' AS has_handler
           FROM outbox.stats() AS s LEFT JOIN outbox.relay AS r ON r.name = s.relay
          WHERE NOT pg_is_in_recovery()
     )
@@ -88,4 +88,12 @@ CREATE OR REPLACE FUNCTION outbox.problems(
                               format('%s dead and %s parked events: see outbox.inbox_parked', s.dead, s.parked))
            ) AS p (problem, present, failing, detail)
      WHERE p.present AND NOT pg_is_in_recovery()
+    UNION ALL
+    SELECT 'degraded', p.problem, NULL, NULL, format('%s in outbox.webhooks, such as "%s"', count(*), min(w.name))
+      FROM outbox.webhooks AS w
+     CROSS JOIN LATERAL (VALUES
+           ('webhook failures', w.state = 'disabled' OR w.dead > 0 OR w.state = 'failing' AND w.since < clock_timestamp() - max_delay),
+           ('webhook overflow', w.dropped_at IS NOT NULL)) AS p (problem, present)
+     WHERE p.present
+     GROUP BY p.problem
     $problems$;

@@ -19,11 +19,27 @@ namespace {
 
 constexpr std::size_t max_name = 63; // bytes: it becomes part of the names of workers and connections
 
+[[noreturn]] void refuse_webhook_relay()
+{
+    throw pg::Error("the relay for webhooks is managed automatically", ERRCODE_INVALID_PARAMETER_VALUE,
+                    "Use outbox.create_webhook(), outbox.alter_webhook() and outbox.drop_webhook().");
+}
+
+void require_own_relay(int relay_id)
+{
+    if (!pg::query("SELECT FROM outbox.relay WHERE relay_id = $1::int AND options ? 'webhooks'",
+                   {std::to_string(relay_id)})
+             .empty() &&
+        !pg::query("SELECT FROM outbox.webhook LIMIT 1").empty())
+        refuse_webhook_relay();
+}
+
 // json: an object without nulls. Before it is stored: what is, everybody reads.
 RelayOptions require_valid_options(const std::string &json)
 {
-    RelayOptions options =
-        with_sql_errors([&] { return parse_options(options_of("SELECT $1::jsonb AS options", json)); });
+    RelayOptions options = with_sql_errors([&] { return parse_options(options_of_json(json)); });
+    if (options.webhooks)
+        refuse_webhook_relay();
     if (!options.server.empty())
         require_server(options.server);
     return options;
@@ -81,9 +97,7 @@ void warn_of_unused_default()
 
 void require_object(const std::string &options)
 {
-    if (pg::query("SELECT 1 WHERE jsonb_typeof($1::jsonb) = 'object'", {options}).empty())
-        throw pg::Error("options must be a JSON object", ERRCODE_INVALID_PARAMETER_VALUE,
-                        "For example: '{\"name\": \"value\"}'.");
+    (void)options_of_json(options);
 }
 
 int lock_relay(const std::string &name)
@@ -131,6 +145,7 @@ std::string alter_relay(const std::string &name, const std::string &changes)
         throw pg::Error("option \"start\" cannot be changed", ERRCODE_INVALID_PARAMETER_VALUE,
                         "Specify \"start\" when calling outbox.create_relay().");
     const std::string relay_id = std::to_string(lock_relay(name));
+    require_own_relay(std::stoi(relay_id));
     std::string options = pg::query_value(
         "SELECT jsonb_strip_nulls(CASE $2::jsonb -> 'handler' WHEN 'null' THEN options - 'role' ELSE options END"
         " || $2::jsonb) FROM outbox.relay WHERE relay_id = $1::int",
@@ -145,6 +160,7 @@ std::string alter_relay(const std::string &name, const std::string &changes)
 void drop_relay(const std::string &name)
 {
     const int relay_id = lock_relay_and_parked(name);
+    require_own_relay(relay_id);
     // What was skipped before the relay came to it goes with the rest of the log that it has not settled.
     const auto parked =
         pg::query("SELECT count(*) FROM outbox.parked AS p WHERE relay_id = $1::int AND NOT " OUTBOX_AWAITED,

@@ -24,6 +24,7 @@
 #include <cstdint>
 #include <deque>
 #include <functional>
+#include <memory>
 #include <optional>
 #include <queue>
 #include <unordered_map>
@@ -53,6 +54,7 @@ struct Claim {
     std::int64_t committed_at = 0;
     std::chrono::steady_clock::time_point claimed_at;
     transport::Message message;
+    std::shared_ptr<const log::EventView> event; // only where the messages are made later
 };
 
 // It comes out of order, and its message says so.

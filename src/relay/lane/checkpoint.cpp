@@ -110,6 +110,8 @@ Checkpoint::~Checkpoint()
 
 void Checkpoint::write()
 {
+    if (writer_)
+        return writer_();
     ledger_.save_position(position_);
     written_at_ = transport::Clock::now();
     locked_out_ = !record(lane_.identity, lane_.place);

@@ -38,6 +38,8 @@ class Checkpoint {
     void join_transaction();
     // That transaction has committed.
     void committed();
+    // For a session whose place must never be stored alone. `writer` has to call the two functions above.
+    void replace_writer(std::function<void()> writer) { writer_ = std::move(writer); }
 
     bool locked_out() const { return locked_out_; }
     // So many changes of parked events are buffered that reading must pause.
@@ -49,6 +51,7 @@ class Checkpoint {
     LaneContext &lane_;
     Ledger &ledger_;
     const log::Position &position_;
+    std::function<void()> writer_;
     Time written_at_{};
     Time settled_at_{};
     std::int64_t settled_ = 0;

@@ -11,6 +11,7 @@
 #include "relay/lane/handler_session.hpp"
 #include "relay/lane/lane_process.hpp"
 #include "relay/lane/session.hpp"
+#include "relay/lane/webhook_session.hpp"
 #include "worker/worker.hpp"
 
 extern "C" {
@@ -97,10 +98,10 @@ SessionEnd Lane::run_session()
 {
     if (context_.config.destination)
         return connect_and_relay();
-    if (!context_.config.options.handler.function.empty()) {
+    if (!context_.config.options.uses_broker()) {
         context_.display.broker({});
         const Judgement judgement(*this);
-        return run_handler_session(context_);
+        return context_.config.options.webhooks ? run_webhook_session(context_) : run_handler_session(context_);
     }
     context_.display.enter(
         stats::LaneState::unconfigured,

@@ -1,6 +1,7 @@
 #include "relay/lane/log_source.hpp"
 
 #include "pg/settings.hpp"
+#include "relay/message/audience.hpp"
 #include "relay/store/claim_board.hpp"
 #include "relay/store/relay_table.hpp"
 #include "worker/registry.hpp"
@@ -49,7 +50,7 @@ bool LogSource::read(std::size_t room)
             if (lane_.config.lanes > 1 &&
                 lane_of(ordering_key_of(event), event.id, lane_.config.lanes) != lane_.identity.lane)
                 other_lanes = true;
-            else if (lane_.config.options.filter.passes(event))
+            else if (lane_.config.options.filter.passes(event) && is_for_relay(event, lane_.identity.relay_id))
                 chunk_.push_back(intake_.make_claim(event, now.steady));
             else
                 filtered.add(event.id, event.event_type);

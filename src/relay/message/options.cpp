@@ -298,6 +298,9 @@ void set_relay_option(RelayOptions &options, const Option &option)
 RelayOptions parse_options(const std::vector<Option> &options)
 {
     RelayOptions parsed;
+    parsed.webhooks = options.size() == 1 && options.front().key == "webhooks";
+    if (parsed.webhooks)
+        return parsed;
     set_options(known_options, options, parsed);
     for (const Option &option : options)
         check_applicability(option, !parsed.handler.function.empty());

@@ -29,7 +29,8 @@ struct HandlerOptions {
 
 struct RelayOptions {
     HandlerOptions handler;
-    std::string server; // the foreign server that names the broker; "": outbox_relay.amqp_url does
+    bool webhooks = false; // this is the relay that outbox.create_webhook() creates
+    std::string server;    // the foreign server that names the broker; "": outbox_relay.amqp_url does
     std::string exchange = "outbox";
     std::string exchange_type = "topic";
     bool declare = true; // declare the exchange if it does not exist
@@ -62,6 +63,8 @@ struct RelayOptions {
     std::optional<Ordering> ordering;
     std::optional<OnUnroutable> on_unroutable;
     std::optional<OnDead> on_dead;
+
+    bool uses_broker() const { return handler.function.empty() && !webhooks; }
     bool operator==(const RelayOptions &) const = default;
 };
 

@@ -1,6 +1,5 @@
 #include "relay/store/relay_table.hpp"
 
-#include "pg/encoding.hpp"
 #include "pg/extension.hpp"
 #include "pg/query.hpp"
 #include "relay/store/installation.hpp"
@@ -104,26 +103,8 @@ std::optional<Relay> load_relay(int relay_id)
 
 std::vector<Option> options_of(const std::string &source, const std::string &argument)
 {
-    std::vector<Option> options;
-    for (const pg::Row &row :
-         pg::query("SELECT o.key, jsonb_typeof(o.value), CASE WHEN coalesce(place, 1) = 1 THEN o.value #>> '{}' END,"
-                   "       jsonb_typeof(item), item #>> '{}'"
-                   "  FROM (" +
-                       source +
-                       ") AS source"
-                       " CROSS JOIN jsonb_each(options) AS o"
-                       "  LEFT JOIN jsonb_array_elements(CASE WHEN jsonb_typeof(o.value) = 'array' THEN o.value END)"
-                       "            WITH ORDINALITY AS i (item, place) ON true"
-                       " ORDER BY o.key, place",
-                   {argument})) {
-        if (options.empty() || options.back().key != *row[0])
-            options.push_back(
-                {.key = *row[0], .json_type = *row[1], .text = pg::utf8(row[2].value_or("")), .items = {}});
-        if (row[3])
-            options.back().items.push_back(
-                {.key = {}, .json_type = *row[3], .text = pg::utf8(row[4].value_or("")), .items = {}});
-    }
-    return options;
+    const auto rows = pg::query(source, {argument});
+    return options_of_json(rows.empty() ? "{}" : rows.front().front().value());
 }
 
 std::vector<Option> load_options(int relay_id)

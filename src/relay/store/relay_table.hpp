@@ -2,6 +2,7 @@
 #pragma once
 
 #include "log/position.hpp"
+#include "pg/json_options.hpp"
 #include "relay/message/options.hpp"
 
 #include <optional>

@@ -1,0 +1,113 @@
+"""Webhooks against a local nginx: the rate of one endpoint, and 10,000 endpoints of which 100 hang."""
+
+import itertools
+import socket
+import subprocess
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from statistics import median, quantiles
+
+from harness import processes
+from harness.memory import PeakMemory
+from harness.postgres import Postgres
+from harness.waiting import wait_until
+
+EVENTS = 50_000
+CONCURRENCY = 8
+ENDPOINTS = 10_000
+HANGING = 100
+RATE = 2000     # events per second, in transactions of
+BURST = 10
+PERIOD = 20     # seconds
+
+NGINX = """
+    daemon off; master_process off; pid nginx.pid; error_log error.log; worker_rlimit_nofile 4096;
+    events {{ worker_connections 4096; }}
+    http {{
+        client_body_temp_path .; proxy_temp_path .; fastcgi_temp_path .; uwsgi_temp_path .; scgi_temp_path .;
+        keepalive_requests 10000000;
+        log_format brief '$msec $http_webhook_id $content_length';
+        access_log access.log brief buffer=64k flush=100ms;
+        server {{ listen 127.0.0.1:{port}; return 204; }}
+    }}"""
+EMIT = ("SELECT count(outbox.emit('t', to_jsonb(repeat('x', 450)), 'thing', i::text, workspace_id => mod(i * 7919, %s)::text))"
+        " FROM generate_series(%s::int8, %s::int8 - 1) AS i")
+SIZE = "SELECT sum(pg_total_relation_size(oid)) / 2 ^ 20 FROM pg_class WHERE relname LIKE 'webhook%' AND relkind = 'r'"
+
+
+@contextmanager
+def nginx(directory: Path) -> Iterator[tuple[str, Path]]:
+    """Yields its URL and its access log."""
+    directory.mkdir()
+    processes.own(directory)
+    port = processes.free_port()
+    (directory / "nginx.conf").write_text(NGINX.format(port=port), encoding="ascii")
+    server = processes.start(["/usr/sbin/nginx", "-p", str(directory), "-c", "nginx.conf"], directory / "output", {})
+    try:
+        wait_until((directory / "nginx.pid").exists)
+        yield f"http://127.0.0.1:{port}/", directory / "access.log"
+    finally:
+        processes.end(server)
+
+
+def take(log: Path) -> list[list[str]]:
+    time.sleep(0.3)     # nginx buffers its log
+    lines = log.read_text(encoding="ascii").splitlines()
+    log.write_bytes(b"")
+    return [line.split() for line in lines]
+
+
+def throughput(pg: Postgres, url: str, log: Path, bare: Path, rounds: int) -> None:
+    pg.execute("SELECT outbox.create_webhook('one', %s, jsonb_build_object('max_in_flight', %s))", (url, CONCURRENCY))
+    ours, theirs = [], []
+    for number in range(1, rounds + 1):
+        pg.execute(EMIT, (1, 0, EVENTS))
+        began = time.time()
+        wait_until(lambda: pg.value("SELECT delivered FROM outbox.webhooks") == number * EVENTS, 300, interval=0.3)
+        ended, _, size = take(log)[-1]
+        ours.append(EVENTS / (float(ended) - began))
+        theirs.append(float(subprocess.check_output([bare, url, str(EVENTS), size, str(CONCURRENCY)])))
+        take(log)
+    print(f"One endpoint, {CONCURRENCY} connections, {size} bytes: {median(ours):,.0f} requests/s;"
+          f" bare libcurl {median(theirs):,.0f}; ratio {median(ours) / median(theirs):.2f}\n", flush=True)
+    pg.execute("SELECT outbox.drop_webhook('one')")
+
+
+def steady_load(pg: Postgres, log: Path, numbers: Iterator[int]) -> list[float]:
+    """Milliseconds from capture, which is in the UUIDv7, to nginx."""
+    with pg.connect() as session:
+        began = time.monotonic()
+        for burst, first in zip(range(PERIOD * RATE // BURST), numbers):
+            time.sleep(max(0.0, began + burst * BURST / RATE - time.monotonic()))
+            session.execute(EMIT, (ENDPOINTS, first, first + BURST))
+    return [1000 * float(at) - int(uuid[:8] + uuid[9:13], 16) for at, uuid, _ in take(log)]
+
+
+def tenants(pg: Postgres, url: str, log: Path) -> None:
+    # The small max_backlog lets the hanging endpoints reach their bound within the run.
+    pg.execute("SELECT count(outbox.create_webhook(i::text, %s || i, jsonb_build_object('workspace_id', i, 'max_backlog', 10)))"
+               " FROM generate_series(0, %s - 1) AS i", (url, ENDPOINTS))
+    wait_until(lambda: not pg.execute("TABLE outbox.webhook_change LIMIT 1"))
+    memory = PeakMemory(pg.value("SELECT pid FROM outbox.stats() WHERE relay = 'outbox.webhooks'"))
+    numbers = itertools.count(step=BURST)
+    print("| Seconds | Hanging | Delivered | Median | p99 | Peak memory | Tables |\n|---:|---:|---:|---:|---:|---:|---:|")
+    with socket.create_server(("127.0.0.1", 0), backlog=4096) as silent:
+        for period, hanging in enumerate([0] * 3 + [HANGING] * 4, 1):
+            if period == 4:
+                pg.execute("SELECT outbox.alter_webhook(i::text, jsonb_build_object('url', %s::text)) FROM generate_series(1, %s) i",
+                           (f"http://127.0.0.1:{silent.getsockname()[1]}/", hanging))
+            latencies = steady_load(pg, log, numbers)
+            print(f"| {period * PERIOD} | {hanging} | {len(latencies):,} | {median(latencies):.0f} ms |"
+                  f" {quantiles(latencies, n=100)[98]:.0f} ms | {memory.peak / 2**20:.0f} MB | {pg.value(SIZE):.1f} MB |", flush=True)
+        memory.finish()
+        pg.execute("SELECT outbox.drop_webhook(name) FROM outbox.webhook")
+
+
+def run(pg: Postgres, programs: dict[str, Path], rounds: int) -> None:
+    pg.set(outbox_relay__webhook_allowed_networks="127.0.0.1", outbox_relay__amqp_url="", autovacuum="on")
+    with nginx(pg.directory / "nginx") as (url, log):
+        throughput(pg, url, log, programs["bare_http"], rounds)
+        tenants(pg, url, log)
+    pg.set(autovacuum="off")

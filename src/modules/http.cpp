@@ -1,0 +1,258 @@
+// HttpClient on libcurl's multi interface. One epoll descriptor stands for all of its sockets.
+#include "base/descriptor.hpp"
+#include "transport/http/http_client.hpp"
+#include "transport/module.hpp"
+
+#include <array>
+#include <deque>
+#include <span>
+#include <stdexcept>
+
+#include <curl/curl.h>
+#include <netdb.h>
+#include <sys/epoll.h>
+
+namespace outbox::transport {
+
+namespace {
+
+constexpr std::size_t max_response = 65'536; // bytes of headers and body
+constexpr std::size_t excerpt_size = 256;
+constexpr long buffer_size = 16'384;
+
+template <auto Release>
+struct Deleter {
+    void operator()(auto *object) const { Release(object); }
+};
+
+// An easy handle and its current request. Handles are reused.
+struct Transfer {
+    const HttpClient::Config *config = nullptr;
+    std::unique_ptr<curl_slist, Deleter<curl_slist_free_all>> headers;
+    std::shared_ptr<const std::string> body;
+    HttpResponse response;
+    std::size_t received = 0;
+    bool truncated = false;
+    bool refused = false;   // an address, by the policy
+    bool permitted = false; // another one
+    std::array<char, CURL_ERROR_SIZE> error{};
+    std::unique_ptr<CURL, Deleter<curl_easy_cleanup>> easy{curl_easy_init()};
+
+    void set(CURLoption option, auto value) const
+    {
+        if (const CURLcode code = curl_easy_setopt(easy.get(), option, value); code != CURLE_OK)
+            throw std::runtime_error(std::string("could not configure libcurl: ") + curl_easy_strerror(code));
+    }
+};
+
+std::size_t on_header(char *, std::size_t, std::size_t size, Transfer *transfer) noexcept
+{
+    return (transfer->received += size) > max_response ? 0 : size;
+}
+
+std::size_t on_body(char *data, std::size_t, std::size_t size, Transfer *transfer) noexcept
+{
+    std::string &excerpt = transfer->response.excerpt; // has its capacity already
+    excerpt.append(data, std::min(size, excerpt_size - excerpt.size()));
+    transfer->truncated = (transfer->received += size) > max_response;
+    return transfer->truncated ? 0 : size;
+}
+
+// Checking the address that is about to be connected leaves no room for DNS rebinding.
+curl_socket_t open_socket(Transfer *transfer, curlsocktype, curl_sockaddr *address) noexcept
+try {
+    std::array<char, NI_MAXHOST> host{};
+    if (getnameinfo(&address->addr, address->addrlen, host.data(), host.size(), nullptr, 0, NI_NUMERICHOST) != 0 ||
+        !transfer->config->permits(host.data())) {
+        transfer->refused = true;
+        return CURL_SOCKET_BAD;
+    }
+    transfer->permitted = true;
+    return ::socket(address->family, address->socktype | SOCK_CLOEXEC, address->protocol);
+} catch (const std::bad_alloc &) {
+    return CURL_SOCKET_BAD;
+}
+
+// A proxy resolves names itself, so only literal addresses can be checked.
+bool permits_through_proxy(const HttpClient::Config &config, const std::string &text)
+{
+    const std::unique_ptr<CURLU, Deleter<curl_url_cleanup>> url(curl_url());
+    char *host = nullptr;
+    if (curl_url_set(url.get(), CURLUPART_URL, text.c_str(), 0) != CURLUE_OK ||
+        curl_url_get(url.get(), CURLUPART_HOST, &host, 0) != CURLUE_OK)
+        return false;
+    return config.permits(std::unique_ptr<char, Deleter<curl_free>>(host).get());
+}
+
+void configure(Transfer &transfer, const HttpClient::Config &config)
+{
+    transfer.config = &config;
+    transfer.set(CURLOPT_PRIVATE, &transfer);
+    transfer.set(CURLOPT_ERRORBUFFER, transfer.error.data());
+    transfer.set(CURLOPT_NOSIGNAL, 1L);
+#if CURL_AT_LEAST_VERSION(7, 87, 0)
+    transfer.set(CURLOPT_PROTOCOLS_STR, "http,https");
+    transfer.set(CURLOPT_QUICK_EXIT, 1L); // or a timeout would wait for a slow DNS lookup
+#else
+    transfer.set(CURLOPT_PROTOCOLS, long{CURLPROTO_HTTP | CURLPROTO_HTTPS});
+#endif
+    transfer.set(CURLOPT_HTTP_VERSION,
+                 long{CURL_HTTP_VERSION_1_1}); // endpoints on one host must not share a stalled stream
+    transfer.set(CURLOPT_USERAGENT, "outbox_relay");
+    transfer.set(CURLOPT_UPLOAD_BUFFERSIZE, buffer_size);
+    transfer.set(CURLOPT_PROXY, config.proxy.c_str()); // these two also override the environment
+    transfer.set(CURLOPT_NOPROXY, "");
+    transfer.set(CURLOPT_CAPATH, static_cast<char *>(nullptr)); // or each connection would parse the CA bundle again
+    if (!config.ca_file.empty())
+        transfer.set(CURLOPT_CAINFO, config.ca_file.c_str());
+    transfer.set(CURLOPT_HEADERFUNCTION, on_header);
+    transfer.set(CURLOPT_HEADERDATA, &transfer);
+    transfer.set(CURLOPT_WRITEFUNCTION, on_body);
+    transfer.set(CURLOPT_WRITEDATA, &transfer);
+    if (config.proxy.empty()) {
+        transfer.set(CURLOPT_OPENSOCKETFUNCTION, open_socket);
+        transfer.set(CURLOPT_OPENSOCKETDATA, &transfer);
+    }
+}
+
+class CurlClient final : public HttpClient {
+  public:
+    explicit CurlClient(Config config);
+    ~CurlClient() override
+    {
+        for (const Transfer &transfer : transfers_)
+            curl_multi_remove_handle(multi_.get(), transfer.easy.get());
+    }
+    CurlClient(const CurlClient &) = delete;
+    CurlClient &operator=(const CurlClient &) = delete;
+
+    void post(HttpRequest request, Token token) override;
+    std::vector<HttpResponse> advance() override;
+    int socket() const override { return epoll_.fd(); }
+    Clock::time_point next_deadline() const override;
+
+  private:
+    static constexpr const char *not_allowed =
+        "address is not public, and not in outbox_relay.webhook_allowed_networks";
+    static int watch(CURL *, curl_socket_t socket, int what, CurlClient *client, void *) noexcept;
+    void finish(CURL *easy, CURLcode result);
+
+    Config config_;
+    Descriptor epoll_{epoll_create1(EPOLL_CLOEXEC)};
+    std::unique_ptr<CURLM, Deleter<curl_multi_cleanup>> multi_{curl_multi_init()};
+    std::deque<Transfer> transfers_;
+    std::vector<Transfer *> idle_;
+    std::vector<HttpResponse> finished_;
+};
+
+CurlClient::CurlClient(Config config) : config_(std::move(config))
+{
+    if (epoll_.fd() < 0 || !multi_)
+        throw std::runtime_error("could not initialize libcurl");
+    curl_multi_setopt(multi_.get(), CURLMOPT_SOCKETFUNCTION, watch);
+    curl_multi_setopt(multi_.get(), CURLMOPT_SOCKETDATA, this);
+    curl_multi_setopt(multi_.get(), CURLMOPT_MAXCONNECTS, static_cast<long>(config_.max_connections));
+}
+
+// A socket that cannot be watched only times out.
+int CurlClient::watch(CURL *, curl_socket_t socket, int what, CurlClient *client, void *) noexcept
+{
+    epoll_event event{.events = ((what & CURL_POLL_IN) ? EPOLLIN : 0U) | ((what & CURL_POLL_OUT) ? EPOLLOUT : 0U),
+                      .data = {.fd = socket}};
+    if (epoll_ctl(client->socket(), what == CURL_POLL_REMOVE ? EPOLL_CTL_DEL : EPOLL_CTL_ADD, socket, &event) != 0 &&
+        errno == EEXIST)
+        epoll_ctl(client->socket(), EPOLL_CTL_MOD, socket, &event);
+    return 0;
+}
+
+void CurlClient::post(HttpRequest request, Token token)
+{
+    if (!config_.proxy.empty() && !permits_through_proxy(config_, request.url))
+        return finished_.push_back({.token = token, .error = not_allowed});
+    if (idle_.empty())
+        configure(*idle_.emplace_back(&transfers_.emplace_back()), config_);
+    Transfer &transfer = *idle_.back();
+    idle_.pop_back();
+    transfer.response = {.token = token};
+    transfer.response.excerpt.reserve(excerpt_size);
+    transfer.received = 0;
+    transfer.truncated = transfer.refused = transfer.permitted = false;
+    transfer.body = std::move(request.body);
+    transfer.headers.reset(curl_slist_append(nullptr, "Expect:"));
+    for (const std::string &header : request.headers)
+        if (!transfer.headers || curl_slist_append(transfer.headers.get(), header.c_str()) == nullptr)
+            throw std::bad_alloc();
+    transfer.set(CURLOPT_URL, request.url.c_str());
+    transfer.set(CURLOPT_HTTPHEADER, transfer.headers.get());
+    transfer.set(CURLOPT_POSTFIELDSIZE_LARGE, static_cast<curl_off_t>(transfer.body->size()));
+    transfer.set(CURLOPT_POSTFIELDS, transfer.body->data());
+    transfer.set(CURLOPT_TIMEOUT_MS, static_cast<long>(request.timeout.count()));
+    if (const CURLMcode code = curl_multi_add_handle(multi_.get(), transfer.easy.get()); code != CURLM_OK)
+        throw std::runtime_error(std::string("could not start a request: ") + curl_multi_strerror(code));
+}
+
+std::vector<HttpResponse> CurlClient::advance()
+{
+    const BlockedSignals blocked; // DNS lookups start threads
+    std::array<epoll_event, 256> events{};
+    const int ready = std::max(epoll_wait(socket(), events.data(), events.size(), 0), 0);
+    int count = 0;
+    for (const epoll_event &event : std::span(events).first(ready))
+        curl_multi_socket_action(multi_.get(), event.data.fd,
+                                 ((event.events & ~EPOLLOUT) ? CURL_CSELECT_IN : 0) |
+                                     ((event.events & EPOLLOUT) ? CURL_CSELECT_OUT : 0),
+                                 &count);
+    curl_multi_socket_action(multi_.get(), CURL_SOCKET_TIMEOUT, 0, &count);
+    while (const CURLMsg *message = curl_multi_info_read(multi_.get(), &count))
+        finish(message->easy_handle, message->data.result);
+    return std::exchange(finished_, {});
+}
+
+void CurlClient::finish(CURL *easy, CURLcode result)
+{
+    Transfer *transfer = nullptr;
+    long status = 0;
+    curl_off_t retry_after = 0;
+    curl_off_t duration = 0;
+    curl_easy_getinfo(easy, CURLINFO_PRIVATE, &transfer);
+    curl_easy_getinfo(easy, CURLINFO_RESPONSE_CODE, &status);
+    curl_easy_getinfo(easy, CURLINFO_RETRY_AFTER, &retry_after);
+    curl_easy_getinfo(easy, CURLINFO_TOTAL_TIME_T, &duration);
+    HttpResponse &response = finished_.emplace_back(std::move(transfer->response));
+    response.duration = std::chrono::microseconds(duration);
+    if (result == CURLE_OK || transfer->truncated) {
+        response.status = static_cast<int>(status);
+        response.retry_after = std::chrono::seconds(retry_after);
+    } else if (transfer->refused && !transfer->permitted) {
+        response.error = not_allowed;
+    } else if (transfer->received > max_response) {
+        response.error = "response headers are too large";
+    } else { // the details of a proxy error may quote its password
+        response.error =
+            transfer->error[0] != '\0' && config_.proxy.empty() ? transfer->error.data() : curl_easy_strerror(result);
+    }
+    curl_multi_remove_handle(multi_.get(), easy);
+    transfer->body.reset();
+    idle_.push_back(transfer);
+}
+
+Clock::time_point CurlClient::next_deadline() const
+{
+    long milliseconds = 0;
+    if (finished_.empty())
+        curl_multi_timeout(multi_.get(), &milliseconds);
+    if (milliseconds <= 0)
+        return milliseconds < 0 ? Clock::time_point::max() : Clock::time_point{};
+    return Clock::now() + std::chrono::milliseconds(milliseconds);
+}
+
+} // namespace
+
+OUTBOX_MODULE_EXPORT HttpClient *OUTBOX_MODULE_ENTRY(const HttpClient::Config &config)
+{
+    if (curl_global_init(CURL_GLOBAL_DEFAULT) != CURLE_OK)
+        throw std::runtime_error("could not initialize libcurl");
+    return new CurlClient(config);
+}
+
+} // namespace outbox::transport

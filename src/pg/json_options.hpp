@@ -1,0 +1,11 @@
+// JSON as the input of the option grammar. C++ regime, inside a transaction.
+#pragma once
+
+#include "base/option_grammar.hpp"
+
+namespace outbox::relay {
+
+// The members of a JSON object in key order, with their direct items. Values are in UTF-8. Throws pg::Error.
+std::vector<Option> options_of_json(const std::string &json);
+
+} // namespace outbox::relay

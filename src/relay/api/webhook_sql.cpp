@@ -1,0 +1,111 @@
+// The C part of the webhook functions. The rest is in sql/updates/1.1/61_webhook_functions.sql.
+#include "log/append.hpp"
+#include "pg/extension.hpp"
+#include "pg/option_sql.hpp"
+#include "pg/settings.hpp"
+#include "relay/api/relay_change.hpp"
+#include "relay/message/audience.hpp"
+#include "relay/store/installation.hpp"
+#include "relay/store/relay_table.hpp"
+#include "transport/http/address_policy.hpp"
+#include "webhook/router.hpp"
+#include "worker/modules.hpp"
+
+extern "C" {
+#include "utils/builtins.h"
+}
+
+OUTBOX_SQL_FUNCTION(outbox_check_webhook)
+OUTBOX_SQL_FUNCTION(outbox_start_webhooks)
+OUTBOX_SQL_FUNCTION(outbox_ping_webhook)
+
+namespace outbox::relay {
+
+namespace {
+
+constexpr const char *relay_name = "outbox.webhooks";
+
+void check_webhook(const std::string &url, const std::string &options)
+{
+    require_module("http");
+    webhook::parse_options(options_of_json(options));
+    const std::string host = webhook::host_of_url(url);
+    if (!transport::AddressPolicy::parse(pg::settings::webhook_allowed_networks)->permits(host))
+        pg::call([&] {
+            ereport(WARNING, errmsg("requests to %s will be refused, because the address is not public", host.c_str()),
+                    errhint("If you trust it, add it to outbox_relay.webhook_allowed_networks."));
+        });
+}
+
+// The lock conflicts with the one under which outbox.drop_webhook() removes the relay.
+void start_webhooks()
+{
+    const auto find = [] { return pg::query("SELECT log_id FROM outbox.relay WHERE options ? 'webhooks'"); };
+    pg::query("LOCK outbox.webhook IN ROW EXCLUSIVE MODE");
+    if (find().empty())
+        pg::query("LOCK outbox.webhook IN SHARE UPDATE EXCLUSIVE MODE"); // against a concurrent first webhook
+    if (const auto found = find(); found.empty()) {
+        create_relay(relay_name, "{}");
+        pg::query("UPDATE outbox.relay SET options = '{\"webhooks\": true}' WHERE name = $1", {relay_name});
+        warn_of_unused_default();
+    } else if (found.front().front() != own_the_log()) {
+        resume_relay(relay_name); // restored webhooks stay paused individually
+    }
+}
+
+pg_uuid_t *ping(const std::string &name)
+{
+    const pg::Row row = pg::query(R"sql(
+        SELECT jsonb_build_object($2, relay_id, $3, webhook_id), jsonb_build_object('name', w.name), workspace_id, project_id, state
+          FROM outbox.lock_webhook($1) AS id JOIN outbox.webhooks AS w ON webhook_id = id
+          JOIN outbox.relay AS r ON r.options ? 'webhooks')sql",
+                                  {name, std::string(to_relay_header), std::string(to_webhook_header)})
+                            .at(0);
+    if (row[4] == "paused" || row[4] == "disabled")
+        throw pg::Error("webhook \"" + name + "\" is " + *row[4], ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
+                        "Call outbox.resume_webhook() first.");
+    const Datum headers = pg::jsonb_result(*row[0]);
+    return pg::call([&] {
+        const auto column = [&](int number) { return row[number] ? cstring_to_text(row[number]->c_str()) : nullptr; };
+        auto *event_id = static_cast<pg_uuid_t *>(palloc(sizeof(pg_uuid_t)));
+        log::append({.event_type = cstring_to_text(webhook::ping_type),
+                     .payload = column(1),
+                     .workspace_id = column(2),
+                     .project_id = column(3),
+                     .headers = DatumGetJsonbP(headers)},
+                    event_id);
+        return event_id;
+    });
+}
+
+} // namespace
+
+} // namespace outbox::relay
+
+using namespace outbox;
+
+Datum outbox_check_webhook(PG_FUNCTION_ARGS)
+{
+    pg::require_preload();
+    pg::require_arguments(fcinfo, {"name", "url", "options"});
+    pg::entry([&] {
+        relay::require_valid_name("webhook", pg::text_argument(fcinfo, 0));
+        relay::with_sql_errors(
+            [&] { relay::check_webhook(pg::text_argument(fcinfo, 1), pg::jsonb_argument(fcinfo, 2)); });
+    });
+    PG_RETURN_VOID();
+}
+
+Datum outbox_start_webhooks(PG_FUNCTION_ARGS)
+{
+    pg::require_preload();
+    pg::entry(relay::start_webhooks);
+    PG_RETURN_INT64(log::take_id().value);
+}
+
+Datum outbox_ping_webhook(PG_FUNCTION_ARGS)
+{
+    pg::require_preload();
+    pg::require_arguments(fcinfo, {"name"});
+    PG_RETURN_UUID_P(pg::entry([&] { return relay::ping(pg::text_argument(fcinfo, 0)); }));
+}

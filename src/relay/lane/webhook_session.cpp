@@ -1,0 +1,230 @@
+#include "relay/lane/webhook_session.hpp"
+
+#include "log/owned_event.hpp"
+#include "log/standby_gate.hpp"
+#include "pg/settings.hpp"
+#include "relay/store/parked_table.hpp"
+#include "transport/http/address_policy.hpp"
+#include "webhook/delivery_table.hpp"
+#include "webhook/endpoint_table.hpp"
+#include "worker/modules.hpp"
+#include "worker/wait_set.hpp"
+#include "worker/worker.hpp"
+
+#include <sys/resource.h>
+
+extern "C" {
+#include "storage/fd.h"
+}
+
+namespace outbox::relay {
+
+namespace {
+
+using namespace std::chrono_literals;
+using transport::Clock;
+using transport::HttpClient;
+
+// Fan-out stays one round ahead of the requests, which spares fast endpoints the table. A slower round is stored.
+constexpr std::size_t round_size = 256;
+constexpr auto round_time = 40ms;
+constexpr auto load_interval = 5ms; // between loads from the table, and the most time that they take
+constexpr auto change_interval = 50ms;
+
+struct ClientSettings {
+    std::string proxy = pg::settings::webhook_proxy();
+    std::string ca_file = pg::settings::webhook_ca_file;
+    std::string networks = pg::settings::webhook_allowed_networks;
+    bool operator==(const ClientSettings &) const = default;
+};
+
+// PostgreSQL may use the usual 1024 descriptors itself, so the requests get theirs above that.
+std::size_t reserve_requests()
+{
+    constexpr long descriptors_each = 4; // a lookup or two connection attempts, and an idle connection
+    constexpr long most = 512;
+    rlimit limit{};
+    getrlimit(RLIMIT_NOFILE, &limit);
+    const rlim_t available = std::min<rlim_t>(max_files_per_process + most * descriptors_each, limit.rlim_max);
+    limit.rlim_cur = std::max(limit.rlim_cur, available);
+    setrlimit(RLIMIT_NOFILE, &limit);
+    return std::clamp((static_cast<long>(available) - max_files_per_process) / descriptors_each, 64L, most);
+}
+
+std::unique_ptr<HttpClient> make_client(const ClientSettings &settings, std::size_t connections)
+{
+    const auto permits = [policy = transport::AddressPolicy::parse(settings.networks).value()](const char *host) {
+        return policy.permits(host);
+    };
+    const auto create = reinterpret_cast<HttpClient::Factory>(load_module("http"));
+    return std::unique_ptr<HttpClient>(create({settings.proxy, settings.ca_file, permits, connections}));
+}
+
+class WebhookSession final : Intake {
+  public:
+    explicit WebhookSession(LaneContext &lane) : lane_(lane) {}
+    SessionEnd run();
+
+  private:
+    Claim make_claim(const log::EventView &event, Time now) const override;
+    void add(Claim claim, WallTime now) override { ledger_.add(std::move(claim), now); }
+    void step();
+    void read();
+    bool may_fan_out() const
+    {
+        return claims_.unsettled() > 0 && scheduler_.unstored() < round_size && !scheduler_.must_write();
+    }
+    void fan_out(const Now &now);
+    Time store_deadline() const;
+    void store(bool reload = false);
+    void finish();
+
+    LaneContext &lane_;
+    Ledger ledger_ = make_ledger(lane_);
+    Claims &claims_ = ledger_.claims();
+    Feed feed_{lane_, ledger_, *this};
+    log::StandbyGate standby_;
+    ClientSettings settings_;
+    std::size_t max_requests_ = reserve_requests();
+    std::unique_ptr<HttpClient> http_ = make_client(settings_, max_requests_);
+    WaitSet wait_set_{http_->socket()};
+    webhook::Scheduler scheduler_{*http_, max_requests_, lane_.display.counts()};
+    webhook::Router router_{scheduler_, lane_.config.log};
+    std::size_t in_round_ = 0;
+    Time round_began_{};
+    Time stored_at_{};
+    Time changes_checked_at_{};
+};
+
+SessionEnd WebhookSession::run()
+{
+    feed_.checkpoint().replace_writer([this] { store(); });
+    feed_.start();
+    in_transaction("reading the webhooks", [&] { webhook::load_all_endpoints(router_); });
+    std::optional<SessionEnd> end;
+    std::exception_ptr dismissed;
+    try {
+        while (!(end = feed_.end_requested()) && settings_ == ClientSettings())
+            step();
+    } catch (const Dismissed &) {
+        dismissed = std::current_exception();
+    }
+    finish();
+    if (dismissed)
+        std::rethrow_exception(dismissed);
+    return end.value_or(SessionEnd::reconfigured);
+}
+
+void WebhookSession::step()
+{
+    read();
+    const bool replicated = standby_.poll();
+    Now now = Now::read();
+    if (replicated)
+        fan_out(now);
+    scheduler_.dispatch(now);
+    scheduler_.take_responses(now.wall);
+    lane_.place.progress_recorded &= !scheduler_.has_changes();
+    if (now.steady >= store_deadline())
+        store();
+    feed_.maintain(now);
+    now = Now::read();
+    scheduler_.dispatch(now);
+
+    lane_.display.counts().in_flight = static_cast<std::int64_t>(scheduler_.in_flight());
+    lane_.display.moved();
+    feed_.show({.publisher = {}, .awaits_standby = !replicated && now.steady - *standby_.closed_since() > 1s});
+    const Time timer = now.steady + (std::min<WallTime>(scheduler_.next_deadline(), now.wall + 1s) - now.wall);
+    const Time deadline = std::min({timer, store_deadline(), http_->next_deadline(), standby_.next_poll(now.steady)});
+    wait_set_.wait(false, replicated && may_fan_out() ? 0 : feed_.sleep_time(deadline, claims_.unsettled() == 0, now),
+                   lane_.display.awaits());
+}
+
+// The endpoints are checked after the log, so that a webhook exists for the events of its own transaction.
+void WebhookSession::read()
+{
+    feed_.refresh();
+    if (claims_.unsettled() == 0 && feed_.read())
+        standby_.close(Clock::now());
+    else if (Clock::now() < changes_checked_at_ + change_interval)
+        return;
+    bool changed = false;
+    in_transaction("looking for changes", [&] { changed = webhook::endpoints_changed(); });
+    if (changed)
+        store(true);
+    changes_checked_at_ = Clock::now();
+}
+
+Claim WebhookSession::make_claim(const log::EventView &event, Time now) const
+{
+    Claim claim = claim_of(event, {.type = std::string(event.event_type)}, now);
+    claim.event = std::make_shared<log::OwnedEvent>(event);
+    return claim;
+}
+
+void WebhookSession::fan_out(const Now &now)
+{
+    while (may_fan_out()) {
+        const Seq seq = claims_.next_ready().value();
+        lane_.place.uncommitted = true;
+        in_round_ += router_.fan_out(*claims_[seq].event, now.wall);
+        claims_.published(seq);
+        ledger_.apply({transport::Outcome::Kind::confirmed, seq}, {&seq, 1}, now.wall);
+    }
+    if (in_round_ >= round_size) {
+        in_round_ = 0;
+        round_began_ = now.steady;
+    }
+}
+
+// When to store earlier than the regular checkpoint.
+Intake::Time WebhookSession::store_deadline() const
+{
+    if (scheduler_.must_write())
+        return {};
+    if (scheduler_.wants_load())
+        return stored_at_ + load_interval;
+    return claims_.unsettled() > 0 && scheduler_.unstored() > 0 ? std::max(round_began_, stored_at_) + round_time
+                                                                : Time::max();
+}
+
+void WebhookSession::store(bool reload)
+{
+    in_transaction("storing webhook deliveries", [&] {
+        require_extension(lane_.identity);
+        if (!lane_.place.changes.empty())
+            wait_for_parked(lane_.identity.relay_id);
+        webhook::Changes changes = scheduler_.take_changes();
+        webhook::write_deliveries(changes);
+        webhook::write_endpoints(changes, scheduler_.endpoints());
+        feed_.checkpoint().join_transaction();
+        if (reload)
+            webhook::load_changed_endpoints(router_);
+        for (const Time until = Clock::now() + load_interval; scheduler_.wants_load() && Clock::now() < until;)
+            webhook::load_deliveries(scheduler_);
+    });
+    feed_.checkpoint().committed();
+    stored_at_ = Clock::now();
+}
+
+// Waits briefly for the responses, so that a clean stop causes no duplicates.
+void WebhookSession::finish()
+{
+    lane_.display.enter(stats::LaneState::stopping);
+    const Time deadline = Clock::now() + std::chrono::milliseconds(pg::settings::stop_timeout);
+    while (scheduler_.in_flight() > 0 && Clock::now() < deadline) {
+        wait_set_.wait(false, 10, Wait::confirms);
+        attend_server();
+        scheduler_.take_responses(wall_now());
+    }
+    store();
+}
+
+} // namespace
+
+SessionEnd run_webhook_session(LaneContext &lane)
+{
+    return WebhookSession(lane).run();
+}
+
+} // namespace outbox::relay

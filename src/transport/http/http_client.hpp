@@ -1,0 +1,46 @@
+// Concurrent HTTP POST requests that never block. The module `http` implements it.
+#pragma once
+
+#include "transport/publisher.hpp"
+
+#include <memory>
+
+namespace outbox::transport {
+
+struct HttpRequest {
+    std::string url;
+    std::vector<std::string> headers; // "name: value"
+    std::shared_ptr<const std::string> body;
+    std::chrono::milliseconds timeout;
+};
+
+struct HttpResponse {
+    Token token = 0;
+    int status = 0; // 0: there was no complete response
+    std::string error;
+    std::string excerpt; // the start of the body, in any encoding
+    std::chrono::seconds retry_after{0};
+    std::chrono::microseconds duration{0};
+
+    bool succeeded() const { return status / 100 == 2; }
+};
+
+class HttpClient {
+  public:
+    struct Config {
+        std::string proxy;
+        std::string ca_file;
+        std::function<bool(const char *host)> permits;
+        std::size_t max_connections;
+    };
+    using Factory = HttpClient *(*)(const Config &);
+
+    virtual ~HttpClient() = default;
+    virtual void post(HttpRequest request, Token token) = 0;
+    // Does pending I/O and returns the finished requests. Call it when socket() is readable, and at next_deadline().
+    virtual std::vector<HttpResponse> advance() = 0;
+    virtual int socket() const = 0;
+    virtual Clock::time_point next_deadline() const = 0;
+};
+
+} // namespace outbox::transport

@@ -1,0 +1,31 @@
+// The URL and options of a webhook. Errors quote neither the URL nor header values, which may be secret. Plain C++.
+#pragma once
+
+#include "relay/message/options.hpp"
+
+namespace outbox::webhook {
+
+struct Options {
+    relay::Filter filter;
+    std::string workspace_id; // these two: "" matches every event
+    std::string project_id;
+    relay::Body body = relay::Body::envelope;
+    std::vector<std::string> headers; // "name: value"
+    int timeout = 15'000;             // milliseconds
+    int max_rate = 0;                 // requests per second; 0: no limit
+    int max_in_flight = 8;
+    int max_backlog = 100'000;
+    std::vector<int> retry_schedule{5, 300, 1800, 7200, 18'000, 36'000, 50'400, 72'000, 86'400}; // seconds
+
+    bool matches(const log::EventView &event) const
+    {
+        return (workspace_id.empty() || event.workspace_id == workspace_id) &&
+               (project_id.empty() || event.project_id == project_id) && filter.passes(event);
+    }
+};
+
+// Both throw OptionError.
+Options parse_options(const std::vector<relay::Option> &options);
+std::string host_of_url(const std::string &url);
+
+} // namespace outbox::webhook
