@@ -32,10 +32,14 @@ def compiler_flags() -> list[str]:
             "-isystem", build.ask(build.system_pg_config(), "includedir-server")]
 
 
+@cache
+def includes(file: str) -> list[str]:
+    return subprocess.check_output(["c++", "-MM", *compiler_flags(), file], text=True).replace("\\\n", " ").split()[1:]
+
+
 def tidy(file: str, header_filter: str) -> bool:
     """clang-tidy takes seconds per file, so a pass is remembered until the file, its headers or the checks change."""
-    includes = subprocess.check_output(["c++", "-MM", *compiler_flags(), file], text=True).replace("\\\n", " ").split()[1:]
-    inputs = b"".join(Path(path).read_bytes() for path in [".clang-tidy", __file__, *includes])
+    inputs = b"".join(Path(path).read_bytes() for path in [".clang-tidy", __file__, *includes(file)])
     stamp = build.directory().parent / "tidy" / hashlib.sha256(inputs).hexdigest()
     if not stamp.exists() and check(["clang-tidy", "--quiet", f"--header-filter={header_filter}", file, "--"], compiler_flags()):
         stamp.parent.mkdir(exist_ok=True)
@@ -50,7 +54,7 @@ def main() -> int:
     shell = [file for file in files if re.match(rb"#!.*\b(ba)?sh\b", Path(file).read_bytes())]
     headers = [file for file in files if file.endswith(".hpp")]
     sources = [file for file in files if file.endswith(".cpp")]
-    lone_headers = [header for header in headers if header.replace(".hpp", ".cpp") not in sources]
+    lone_headers = [header for header in headers if not any(header in includes(source) for source in sources)]
 
     results = [check([sys.executable, "-m", "flake8", "--max-line-length=132"], python), check(["shellcheck"], shell)]
     # Imported files of 1.0 have no annotations and are not checked.
