@@ -25,8 +25,11 @@ void refuse_unknown(const Option &option, const std::vector<std::string_view> &k
     throw OptionError("unknown option \"" + option.key + "\"", "Known options: " + list + ".");
 }
 
-void refuse_type(const Option &option, std::string_view json_types)
+void check_type(const Option &option, std::string_view json_types)
 {
+    if (json_types.find(option.json_type) != std::string_view::npos ||
+        (is_one_of(json_types, {"number", "boolean"}) && is_one_of(option.json_type, {"string", "number"})))
+        return;
     throw OptionError("option \"" + option.key + "\" must be of type " + std::string(json_types) + ", not " +
                           option.json_type,
                       "Use null to reset an option to its default.");
@@ -38,16 +41,27 @@ void check_length(const Option &option, std::string_view text)
         throw OptionError("value of option \"" + option.key + "\" is too long", "AMQP allows at most 255 bytes.");
 }
 
+std::int64_t large_number(const Option &option, std::string_view unit, std::int64_t lowest, std::int64_t highest)
+{
+    if (const auto number = parse_quantity(option.text, unit); number && *number >= lowest && *number <= highest)
+        return *number;
+    const std::string example(quantity_example(unit));
+    throw OptionError("invalid value for option \"" + option.key + "\": " + option.text,
+                      "Use a whole number" + std::string(unit.empty() ? "" : " of ").append(unit) + " from " +
+                          std::to_string(lowest) + " to " + std::to_string(highest) + "." +
+                          (example.empty() ? "" : " A unit is allowed, as in " + example + "."));
+}
+
 int whole_number(const Option &option, std::string_view unit, int lowest, int highest)
 {
-    const char *end = option.text.data() + option.text.size();
-    int number = 0;
-    const auto parsed = std::from_chars(option.text.data(), end, number);
-    if (parsed.ec != std::errc{} || parsed.ptr != end || number < lowest || number > highest)
-        throw OptionError("invalid value for option \"" + option.key + "\": " + option.text,
-                          "Use a whole number" + std::string(unit.empty() ? "" : " of ").append(unit) + " from " +
-                              std::to_string(lowest) + " to " + std::to_string(highest) + ".");
-    return number;
+    return static_cast<int>(large_number(option, unit, lowest, highest));
+}
+
+bool truth(const Option &option)
+{
+    if (const auto value = parse_boolean(option.text))
+        return *value;
+    throw OptionError("invalid value for option \"" + option.key + "\": \"" + option.text + "\"", "Use true or false.");
 }
 
 std::optional<std::uint64_t> whole_number_of(std::string_view text, std::uint64_t highest)
@@ -77,7 +91,7 @@ std::vector<std::string> text_list(const Option &option)
 std::size_t choice_of(const Option &option, const std::string_view *names, std::size_t count)
 {
     const std::string_view *end = names + count;
-    const std::string_view *name = std::find(names, end, option.text);
+    const std::string_view *name = std::find_if(names, end, [&](auto known) { return is_keyword(option.text, known); });
     if (name != end)
         return static_cast<std::size_t>(name - names);
     std::string list;

@@ -3,6 +3,7 @@
 #pragma once
 
 #include "base/option_error.hpp"
+#include "base/values.hpp"
 
 #include <algorithm>
 #include <array>
@@ -42,7 +43,8 @@ std::string lowercase(std::string text); // ASCII only
 constexpr std::string_view text_or_list = "string or array";
 
 [[noreturn]] void refuse_unknown(const Option &option, const std::vector<std::string_view> &known);
-[[noreturn]] void refuse_type(const Option &option, std::string_view json_types);
+// A string may stand for a number or a boolean, and a number for a boolean.
+void check_type(const Option &option, std::string_view json_types);
 
 // Puts what is given in its place. Throws OptionError for an unknown key, a value of the wrong type, or one that its
 // setter refuses.
@@ -58,8 +60,7 @@ void set_options(const KnownOption<Options> (&known)[N], const std::vector<Optio
                 names.push_back(each.name);
             refuse_unknown(option, names);
         }
-        if (found->json_types.find(option.json_type) == std::string_view::npos)
-            refuse_type(option, found->json_types);
+        check_type(option, found->json_types);
         found->set(options, option);
     }
 }
@@ -67,6 +68,8 @@ void set_options(const KnownOption<Options> (&known)[N], const std::vector<Optio
 // What setters make of a value. All throw OptionError.
 void check_length(const Option &option, std::string_view text); // of the AMQP shortstr that the option becomes
 int whole_number(const Option &option, std::string_view unit, int lowest, int highest); // unit "": none
+std::int64_t large_number(const Option &option, std::string_view unit, std::int64_t lowest, std::int64_t highest);
+bool truth(const Option &option);
 std::vector<std::string> text_list(const Option &option); // a list of texts, or one text alone
 std::size_t choice_of(const Option &option, const std::string_view *names, std::size_t count);
 

@@ -35,18 +35,12 @@ struct QueueOptions {
 
 std::int64_t milliseconds(const Option &option)
 {
-    const auto number = whole_number_of(option.text, longest_expiration);
-    if (!number)
-        throw OptionError("invalid value for option \"" + option.key + "\": " + option.text,
-                          "Use a whole number of milliseconds from 0 (none) to " + std::to_string(longest_expiration) +
-                              ".");
-    return static_cast<std::int64_t>(*number);
+    return large_number(option, "milliseconds", 0, longest_expiration);
 }
 
 void set_type(QueueOptions &options, const Option &option)
 {
-    choice<int>(option, type_names);
-    options.type = option.text;
+    options.type = type_names[choice<std::size_t>(option, type_names)];
 }
 
 void set_binding_keys(QueueOptions &options, const Option &option)
@@ -73,13 +67,12 @@ void set_max_length(QueueOptions &options, const Option &option)
 
 void set_overflow(QueueOptions &options, const Option &option)
 {
-    choice<int>(option, overflow_names);
-    options.overflow = option.text;
+    options.overflow = overflow_names[choice<std::size_t>(option, overflow_names)];
 }
 
 void set_dead_letters(QueueOptions &options, const Option &option)
 {
-    options.dead_letters = option.text == "true";
+    options.dead_letters = truth(option);
 }
 
 constexpr KnownOption<QueueOptions> queue_options[] = {

@@ -10,7 +10,6 @@ namespace outbox::relay {
 
 namespace {
 
-constexpr std::array<std::string_view, 2> switch_names{"off", "on"};
 constexpr std::array<std::string_view, 3> verify_names{"full", "ca", "off"}; // in the order of transport::Tls::Verify
 
 struct Server {
@@ -38,7 +37,7 @@ void set_vhost(Server &server, const Option &option)
 
 void set_tls(Server &server, const Option &option)
 {
-    server.options.url.tls = choice<int>(option, switch_names) == 1;
+    server.options.url.tls = truth(option);
 }
 
 void set_tls_ca_file(Server &server, const Option &option)

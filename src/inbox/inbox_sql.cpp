@@ -5,6 +5,7 @@
 #include "log/as_owner.hpp"
 #include "pg/compat.hpp"
 #include "pg/option_sql.hpp"
+#include "relay/api/option_advice.hpp"
 #include "relay/api/relay_change.hpp"
 #include "relay/store/installation.hpp"
 #include "relay/store/parked_table.hpp"
@@ -34,6 +35,7 @@ std::string checked_options(const std::string &options, const std::string &chang
     const InboxOptions parsed = with_sql_errors([&] { return parse_inbox_options(options_of_json(json)); });
     if (!parsed.shared.server.empty())
         require_server(parsed.shared.server);
+    warn_of_likely_mistakes(changes);
     return register_handler(json, parsed.shared.handler);
 }
 

@@ -112,10 +112,10 @@ TEST(OptionsTest, AValueOfTheWrongTypeIsRefused)
 {
     const std::pair<Option, const char *> cases[] = {
         {{"exchange", "number", "1"}, "option \"exchange\" must be of type string, not number"},
-        {{"declare", "string", "true"}, "option \"declare\" must be of type boolean, not string"},
+        {{"declare", "array", "[]"}, "option \"declare\" must be of type boolean, not array"},
         {{"routing_key", "array", "[]"}, "option \"routing_key\" must be of type string, not array"},
         {{"priority", "boolean", "true"}, "option \"priority\" must be of type number or string, not boolean"},
-        {{"max_in_flight", "string", "8"}, "option \"max_in_flight\" must be of type number, not string"},
+        {{"max_in_flight", "boolean", "true"}, "option \"max_in_flight\" must be of type number, not boolean"},
     };
     for (const auto &[option, message] : cases) {
         EXPECT_STREQ(error_of(option).what(), message);

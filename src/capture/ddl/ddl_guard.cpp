@@ -10,6 +10,7 @@
 // Server regime.
 #include "capture/ddl/ddl_report.hpp"
 #include "capture/ddl/deferred_renames.hpp"
+#include "capture/ddl/rule_advice.hpp"
 #include "capture/ddl/rule_dependency.hpp"
 #include "capture/ddl/rule_edit.hpp"
 #include "capture/ddl/schema_guard.hpp"
@@ -187,6 +188,8 @@ Datum outbox_guard_rules(PG_FUNCTION_ARGS)
     } else {
         guard(altered_objects(call->parsetree));
         guard_renamed_schema(call->parsetree);
+        if (IsA(call->parsetree, AlterTableStmt))
+            advise_on_alter(*castNode(AlterTableStmt, call->parsetree));
     }
     PG_RETURN_NULL();
 }

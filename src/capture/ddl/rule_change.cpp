@@ -17,24 +17,27 @@ constexpr const char *merge_query = R"sql(
 SELECT $1::jsonb || coalesce(jsonb_object_agg(key, CASE
            WHEN jsonb_typeof(value) <> 'object' THEN value
            WHEN key IN ('mask', 'enrich') THEN coalesce(nullif(jsonb_strip_nulls(current || value), '{}'), 'null')
-           WHEN key = 'verbs' THEN current || value
+           WHEN key = 'verbs' THEN current || (SELECT coalesce(jsonb_object_agg(lower(k), v), '{}') FROM jsonb_each(value) AS e (k, v))
            ELSE value END), '{}')
   FROM jsonb_each($2::jsonb), coalesce(nullif($1::jsonb -> key, 'null'), '{}') AS current
+)sql";
+
+constexpr const char *idle_null_masks = R"sql(
+SELECT key FROM jsonb_each(CASE jsonb_typeof($2::jsonb -> 'mask') WHEN 'object' THEN $2::jsonb -> 'mask' END)
+ WHERE value = 'null' AND $1::jsonb -> 'mask' -> key IS NULL
 )sql";
 
 Jsonb *merge(const char *rule, const char *changes)
 {
     return pg::entry([&] {
+        for (const pg::Row &row : pg::query(idle_null_masks, {rule, changes}))
+            pg::call([&] {
+                ereport(WARNING, errmsg("null removes a mask, but column \"%s\" has none", row[0]->c_str()),
+                        errhint("To hide its value, use the string \"null\"."));
+            });
         const std::string merged = pg::query(merge_query, {rule, changes}).front().front().value();
         return pg::call([&] { return DatumGetJsonbP(DirectFunctionCall1(jsonb_in, CStringGetDatum(merged.c_str()))); });
     });
-}
-
-bool publishes(const Rule &rule, const char *column)
-{
-    return rule.data_query.count == 0 && rule.captures(column) &&
-           std::none_of(rule.mask.names, rule.mask.names + rule.mask.count,
-                        [&](const char *masked) { return strcmp(masked, column) == 0; });
 }
 
 } // namespace
@@ -68,7 +71,7 @@ void warn_of_exposed_columns(Relation table, const Rule &rule)
     for (int i = 0; i < RelationGetNumberOfAttributes(table); i++) {
         Form_pg_attribute column = TupleDescAttr(RelationGetDescr(table), i);
         const char *name = NameStr(column->attname);
-        if (can_capture(column) && publishes(rule, name) && !publishes(current, name))
+        if (can_capture(column) && rule.publishes(name) && !current.publishes(name))
             appendStringInfo(&exposed, "%s%s", exposed.len > 0 ? ", " : "", quote_identifier(name));
     }
     if (exposed.len > 0)

@@ -6,7 +6,9 @@
 // server's business. What the commands need is read before the first one runs: they rebuild the relation's cache.
 //
 // Server regime.
+#include "capture/ddl/rule_advice.hpp"
 #include "capture/ddl/rule_change.hpp"
+#include "capture/rule/column_names.hpp"
 #include "capture/rule/target.hpp"
 #include "pg/attempt.hpp"
 #include "pg/compat.hpp"
@@ -148,6 +150,7 @@ struct Tracking {
     const char *table;
     Twin row;
     Twin truncate;
+    Rule given;
     Rule parsed;
     const CapturePlan *plan;
 
@@ -159,7 +162,8 @@ Tracking examine(Relation table, Jsonb *rule_json)
     refuse_tracked_partition(table);
     refuse_other_capture_triggers(table);
 
-    Rule rule = parse_rule(rule_json);
+    const Rule given = resolve_columns(parse_rule(rule_json), RelationGetDescr(table));
+    Rule rule = given;
     complete_rule(&rule, table, RelationGetRelationName(table));
     require_owner_of_sql(rule, table);
     const CapturePlan *plan = compile_plan(rule, table); // raises what would be wrong when a row changes
@@ -172,6 +176,7 @@ Tracking examine(Relation table, Jsonb *rule_json)
                     .table = qualified_name(table),
                     .row = examine_twin(table, row_trigger_name, true, row_events(rule), rule_text),
                     .truncate = examine_twin(table, truncate_trigger_name, false, truncate_events, rule_text),
+                    .given = given,
                     .parsed = rule,
                     .plan = plan};
 }
@@ -222,6 +227,7 @@ Jsonb *track(Oid table_oid, F &&rule_for, Disabled disabled = Disabled::enable)
     refuse_captured_partitions(table);
     warn_of_earlier_triggers(table);
     warn_of_exposed_columns(table, tracking.parsed);
+    advise_on_rule(table, tracking.given, tracking.parsed);
     recommend_commit(table, tracking.parsed, *tracking.plan);
     relation_close(table, AccessShareLock);
     establish_triggers(tracking);

@@ -32,8 +32,20 @@ void default_to_column(Value *value, TupleDesc columns, const char *name)
     value->given = true;
 }
 
+enum class KeyKind : std::uint8_t { primary, replica_identity, unique };
+
+bool is_key(HeapTuple tuple, TupleDesc columns, KeyKind kind)
+{
+    const auto *index = reinterpret_cast<Form_pg_index>(GETSTRUCT(tuple));
+    if (kind != KeyKind::unique)
+        return kind == KeyKind::primary ? index->indisprimary : index->indisreplident;
+    return index->indisunique && index->indisvalid && heap_attisnull(tuple, Anum_pg_index_indpred, nullptr) &&
+           std::all_of(index->indkey.values, index->indkey.values + index->indnkeyatts,
+                       [&](AttrNumber number) { return number > 0 && TupleDescAttr(columns, number - 1)->attnotnull; });
+}
+
 // The columns of an index, as names; none if it is not the kind of index that is looked for.
-Value index_columns(Oid index_oid, TupleDesc columns, bool replica_identity)
+Value index_columns(Oid index_oid, TupleDesc columns, KeyKind kind)
 {
     Value value{.given = true, .count = 0, .items = nullptr};
     HeapTuple tuple = SearchSysCache1(INDEXRELID, ObjectIdGetDatum(index_oid));
@@ -41,10 +53,10 @@ Value index_columns(Oid index_oid, TupleDesc columns, bool replica_identity)
         return value;
 
     auto *index = reinterpret_cast<Form_pg_index>(GETSTRUCT(tuple));
-    if (replica_identity ? index->indisreplident : index->indisprimary) {
+    if (is_key(tuple, columns, kind)) {
         value.items = static_cast<const char **>(palloc(sizeof(char *) * index->indnkeyatts));
         for (int i = 0; i < index->indnkeyatts; i++) {
-            // Neither kind of index can have expressions or system columns.
+            // A key has no expressions or system columns.
             Form_pg_attribute column = TupleDescAttr(columns, index->indkey.values[i] - 1);
             value.items[value.count++] = pstrdup(NameStr(column->attname));
         }
@@ -108,12 +120,12 @@ int find_column(TupleDesc columns, const char *name)
 Value key_columns(Relation table)
 {
     List *indexes = RelationGetIndexList(table);
-    for (const bool replica_identity : {false, true}) {
-        if (replica_identity && table->rd_rel->relreplident != REPLICA_IDENTITY_INDEX)
-            break;
+    for (const KeyKind kind : {KeyKind::primary, KeyKind::replica_identity, KeyKind::unique}) {
+        if (kind == KeyKind::replica_identity && table->rd_rel->relreplident != REPLICA_IDENTITY_INDEX)
+            continue;
         ListCell *cell = nullptr;
         foreach (cell, indexes) {
-            const Value value = index_columns(lfirst_oid(cell), RelationGetDescr(table), replica_identity);
+            const Value value = index_columns(lfirst_oid(cell), RelationGetDescr(table), kind);
             if (value.count > 0)
                 return value;
         }

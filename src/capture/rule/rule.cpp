@@ -1,6 +1,7 @@
 // The grammar of rules: the table of keys, and what follows from it (parsing, messages, the normal form).
 #include "capture/rule/rule.hpp"
 
+#include "base/values.hpp"
 #include "capture/json/jsonb_build.hpp"
 
 extern "C" {
@@ -19,9 +20,10 @@ enum Accepts : std::uint8_t {
     string = 1 << 1,
     array = 1 << 2, // of strings, at least one
     empty_array = 1 << 3,
-    object = 1 << 4, // of strings, at least one
+    object = 1 << 4, // of strings
     boolean = 1 << 5,
-    size = 1 << 6, // a positive integer
+    size = 1 << 6,   // a positive integer
+    number = 1 << 7, // taken as its text
 };
 
 // What the strings are; of an object, its keys may be columns, too.
@@ -36,6 +38,8 @@ struct Shape {
 
 constexpr Shape a_string{string, Holds::text, "It takes a string that is not empty.", {}};
 constexpr Shape string_or_null{string | null, Holds::text, "It takes a string that is not empty, or null.", {}};
+constexpr Shape version{
+    string | number | null, Holds::text, "It takes a string that is not empty, a number, or null.", {}};
 constexpr Shape sql_or_null{string | null, Holds::text, "It takes SQL as a string, or null.", {}};
 constexpr Shape sql_by_name{object | null,
                             Holds::text,
@@ -88,7 +92,7 @@ constexpr KeyDefinition key_definitions[] = {
     {"initiator_id", &Rule::initiator_id, &columns_or_null},
     {"initiator_id_setting", &Rule::initiator_id_setting, &string_or_null},
     {"initiator_type_setting", &Rule::initiator_type_setting, &string_or_null},
-    {"schema_version", &Rule::schema_version, &string_or_null},
+    {"schema_version", &Rule::schema_version, &version},
     {"enrich", &Rule::enrich, &sql_by_name},
     {"data_query", &Rule::data_query, &sql_or_null},
     {"previous_query", &Rule::previous_query, &sql_or_null},
@@ -142,19 +146,21 @@ Value room_for(int count, bool named)
     return value;
 }
 
-bool is_choice(const Shape &shape, const char *item)
+// The choice in its normal spelling; null: there is none.
+const char *find_choice(const Shape &shape, const char *item)
 {
-    return std::any_of(std::begin(shape.choices), std::end(shape.choices),
-                       [&](const char *choice) { return choice != nullptr && strcmp(choice, item) == 0; });
+    const auto *found = std::ranges::find_if(
+        shape.choices, [&](const char *choice) { return choice != nullptr && is_keyword(item, choice); });
+    return found == std::end(shape.choices) ? nullptr : *found;
 }
 
-// A non-empty JSON string, as the value's next item.
+// A non-empty JSON string, as the value's next item. JSON null stands for the choice "null".
 void add_item(Value *value, const JsonbValue &json, const char *key, const Shape &shape)
 {
-    if (json.type != jbvString || json.val.string.len == 0)
-        refuse_value(key, shape.expectation);
-    const char *item = copy_string(json);
-    if (has_choices(shape) && !is_choice(shape, item))
+    const char *item = json.type == jbvString ? copy_string(json) : "";
+    if (has_choices(shape))
+        item = find_choice(shape, json.type == jbvNull ? "null" : item);
+    if (item == nullptr || *item == '\0')
         refuse_value(key, shape.expectation);
     value->items[value->count++] = item;
 }
@@ -194,9 +200,6 @@ void for_each_member(JsonbContainer *object, F &&visit)
 Value parse_object(JsonbContainer *json, const char *key, const Shape &shape)
 {
     const int count = static_cast<int>(JsonContainerSize(json));
-    if (count == 0)
-        refuse_value(key, shape.expectation);
-
     Value value = room_for(count, true);
     for_each_member(json, [&](const char *name, const JsonbValue &item) {
         if (*name == '\0' || strlen(name) >= NAMEDATALEN)
@@ -207,26 +210,35 @@ Value parse_object(JsonbContainer *json, const char *key, const Shape &shape)
     return value;
 }
 
+const char *scalar_text(const JsonbValue &json)
+{
+    if (json.type == jbvNumeric)
+        return DatumGetCString(DirectFunctionCall1(numeric_out, NumericGetDatum(json.val.numeric)));
+    if (json.type == jbvBool)
+        return json.val.boolean ? "true" : "false";
+    return json.type == jbvString ? copy_string(json) : "";
+}
+
 Value parse_size(const JsonbValue &json, const char *key, const Shape &shape)
 {
     constexpr int largest = 1024 * 1024 * 1024 - 1; // of any value
-    const char *text = DatumGetCString(DirectFunctionCall1(numeric_out, NumericGetDatum(json.val.numeric)));
-    const std::size_t digits = strspn(text, "0123456789");
-    if (text[digits] != '\0' || digits == 0 || digits > 10 || strtoll(text, nullptr, 10) < 1 ||
-        strtoll(text, nullptr, 10) > largest)
+    const auto bytes = parse_quantity(scalar_text(json), "bytes");
+    if (bytes < 1 || bytes > largest)
         refuse_value(key, shape.expectation);
-    return single_value(text);
+    return single_value(psprintf("%d", static_cast<int>(*bytes)));
 }
 
 Value parse_value(const JsonbValue &json, const char *key, const Shape &shape)
 {
     if (json.type == jbvNull && takes(shape, null))
         return Value{.given = true};
-    if (json.type == jbvBool && takes(shape, boolean))
-        return single_value(json.val.boolean ? "true" : "false");
-    if (json.type == jbvNumeric && takes(shape, size))
+    if (const auto flag = parse_boolean(scalar_text(json)); flag && takes(shape, boolean))
+        return single_value(*flag ? "true" : "false");
+    if (takes(shape, size))
         return parse_size(json, key, shape);
-    if (json.type == jbvString && takes(shape, string)) {
+    if (json.type == jbvNumeric && takes(shape, number))
+        return single_value(scalar_text(json));
+    if (json.type == jbvString && (takes(shape, string) || takes(shape, array))) {
         Value value = room_for(1, false);
         add_item(&value, json, key, shape);
         return value;
@@ -245,7 +257,7 @@ void parse_verbs(const JsonbValue &json, Rule *rule)
 
     for_each_member(json.val.binary.data, [&](const char *name, const JsonbValue &verb) {
         const auto *known = std::find_if(std::begin(operation_names), std::end(operation_names),
-                                         [&](const char *operation) { return strcmp(operation, name) == 0; });
+                                         [&](const char *operation) { return is_keyword(name, operation); });
         if (known == std::end(operation_names))
             ereport(ERROR, errcode(ERRCODE_INVALID_PARAMETER_VALUE),
                     errmsg("rule key \"verbs\" has no operation \"%s\"", name),
@@ -308,7 +320,7 @@ void complete_choices(Rule *rule)
 void push_item(JsonbParseState **state, JsonbIteratorToken token, const Shape &shape, const char *item)
 {
     JsonbValue value;
-    if (takes(shape, boolean) && !is_choice(shape, item)) {
+    if (takes(shape, boolean) && find_choice(shape, item) == nullptr) {
         value.type = jbvBool;
         value.val.boolean = strcmp(item, "true") == 0;
         pushJsonbValue(state, token, &value);

@@ -75,6 +75,11 @@ struct Rule {
 
     // By columns or exclude.
     bool captures(const char *column) const { return columns.count > 0 ? columns.has(column) : !exclude.has(column); }
+    bool publishes(const char *column) const
+    {
+        return data_query.count == 0 && captures(column) &&
+               !Value{.count = mask.count, .items = mask.names}.has(column);
+    }
 
     // SQL that runs when an event is made; the condition, an expression over the row alone, is not meant.
     bool has_queries() const
@@ -114,8 +119,7 @@ struct ColumnKey {
 inline constexpr int column_key_count = 11;
 int column_keys(const Rule &rule, ColumnKey *keys);
 
-// The columns of the primary key, or of the index that the table's owner declared to be its replica identity; none: it
-// has neither.
+// The columns of the primary key, the replica identity, or the oldest unique index on NOT NULL columns; or none.
 Value key_columns(Relation table);
 
 // Where the names in the rule's SQL are looked up, if it does not say so: the schema of the table it was written for.

@@ -7,6 +7,7 @@
 #include "relay/store/parked_table.hpp"
 #include "destination/queue_options.hpp"
 #include "destination/relay_broker.hpp"
+#include "relay/api/option_advice.hpp"
 #include "relay/api/relay_change.hpp"
 #include "relay/store/relay_table.hpp"
 
@@ -90,6 +91,10 @@ std::string declare_queue(const std::string &relay, const std::string &queue, co
     const RelayOptions of_relay = parse_options(load_options(find_relay(relay)));
     transport::Declarations declarations = declare_options(
         pg::utf8(queue), of_relay, options_of("SELECT jsonb_strip_nulls($1::jsonb) AS options", options));
+    if (!of_relay.uses_broker())
+        throw OptionError("relay \"" + relay + "\" does not publish to a broker",
+                          "Name the relay whose events the queue should receive.");
+    warn_of_likely_mistakes(options, of_relay.exchange_type);
     std::optional<RelayBroker> broker = load_broker(of_relay);
     if (!broker)
         throw pg::Error("no broker is set", ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,

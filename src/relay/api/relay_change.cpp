@@ -4,6 +4,7 @@
 #include "log/as_owner.hpp"
 #include "pg/extension.hpp"
 #include "pg/settings.hpp"
+#include "relay/api/option_advice.hpp"
 #include "worker/commit_actions.hpp"
 #include "destination/foreign_server.hpp"
 #include "relay/store/installation.hpp"
@@ -43,6 +44,15 @@ RelayOptions require_valid_options(const std::string &json)
     if (!options.server.empty())
         require_server(options.server);
     return options;
+}
+
+// SQL reads "lanes" and "max_retained", so they are stored as plain numbers.
+std::string stored_form(const std::string &json, const RelayOptions &options)
+{
+    const std::string plain = pg::query_value(
+        "SELECT jsonb_set(jsonb_set($1::jsonb, '{lanes}', $2::jsonb, false), '{max_retained}', $3::jsonb, false)",
+        {json, std::to_string(options.lanes), std::to_string(options.max_retained.value_or(0))});
+    return options.handler.function.empty() ? plain : register_handler(plain, options.handler);
 }
 
 void require_new_name(const std::string &name)
@@ -124,10 +134,10 @@ std::string create_relay(const std::string &name, const std::string &options)
     std::string kept = *pg::query("SELECT jsonb_strip_nulls($1::jsonb - 'start')", {options}).front().front();
     const RelayOptions parsed = require_valid_options(kept);
     const int lanes = parsed.lanes;
-    if (!parsed.handler.function.empty()) {
-        kept = register_handler(kept, parsed.handler);
+    kept = stored_form(kept, parsed);
+    warn_of_likely_mistakes(kept);
+    if (!parsed.uses_broker())
         warn_of_unused_default();
-    }
     skip_restored_ids();
     const auto rows = pg::query("INSERT INTO outbox.relay (name, options, lanes, log_id)"
                                 " VALUES ($1, $2::jsonb, $3::smallint, $4::uuid) RETURNING relay_id",
@@ -150,8 +160,8 @@ std::string alter_relay(const std::string &name, const std::string &changes)
         "SELECT jsonb_strip_nulls(CASE $2::jsonb -> 'handler' WHEN 'null' THEN options - 'role' ELSE options END"
         " || $2::jsonb) FROM outbox.relay WHERE relay_id = $1::int",
         {relay_id, changes});
-    if (const HandlerOptions handler = require_valid_options(options).handler; !handler.function.empty())
-        options = register_handler(options, handler);
+    options = stored_form(options, require_valid_options(options));
+    warn_of_likely_mistakes(changes);
     pg::query("UPDATE outbox.relay SET options = $2::jsonb WHERE relay_id = $1::int", {relay_id, options});
     announce_relay_change_at_commit();
     return options;

@@ -3,6 +3,7 @@
 #include "pg/extension.hpp"
 #include "pg/option_sql.hpp"
 #include "pg/settings.hpp"
+#include "relay/api/option_advice.hpp"
 #include "relay/api/relay_change.hpp"
 #include "relay/message/audience.hpp"
 #include "relay/store/installation.hpp"
@@ -29,6 +30,7 @@ void check_webhook(const std::string &url, const std::string &options)
 {
     require_module("http");
     webhook::parse_options(options_of_json(options));
+    warn_of_likely_mistakes(options);
     const std::string host = webhook::host_of_url(url);
     if (!transport::AddressPolicy::parse(pg::settings::webhook_allowed_networks)->permits(host))
         pg::call([&] {

@@ -45,17 +45,18 @@ void set_exchange_type(RelayOptions &options, const Option &option)
     if (option.text.empty())
         throw OptionError("option \"exchange_type\" must not be empty",
                           "Use topic, fanout, direct, headers, or a type provided by a broker plugin.");
-    options.exchange_type = option.text;
+    const std::string type = lowercase(std::string(trimmed(option.text)));
+    options.exchange_type = is_standard_exchange_type(type) ? type : option.text;
 }
 
 void set_declare(RelayOptions &options, const Option &option)
 {
-    options.declare = option.text == "true";
+    options.declare = truth(option);
 }
 
 void set_lease(RelayOptions &options, const Option &option)
 {
-    options.lease = option.text == "true";
+    options.lease = truth(option);
 }
 
 void set_routing_key(RelayOptions &options, const Option &option)
@@ -76,10 +77,12 @@ void set_source(RelayOptions &options, const Option &option)
 EventTemplate number_template(const Option &option, const std::string &unit, std::uint64_t highest)
 {
     EventTemplate parsed = EventTemplate::parse(option.text, option.key);
-    if (parsed.constant() && !whole_number_of(parsed.expand({}), highest))
+    if (const auto number = parse_quantity(option.text, unit); number && std::cmp_less_equal(*number, highest))
+        return EventTemplate::parse(std::to_string(*number), option.key);
+    if (parsed.constant())
         throw OptionError("invalid value for option \"" + option.key + "\": " + option.text,
-                          "Use a whole number" + unit + " from 0 to " + std::to_string(highest) +
-                              ", or a template such as {headers." + option.key + "}.");
+                          "Use a whole number" + (unit.empty() ? unit : " of " + unit) + " from 0 to " +
+                              std::to_string(highest) + ", or a template such as {headers." + option.key + "}.");
     return parsed;
 }
 
@@ -91,7 +94,7 @@ void set_correlation_id(RelayOptions &options, const Option &option)
 
 void set_expiration(RelayOptions &options, const Option &option)
 {
-    options.expiration = number_template(option, " of milliseconds", longest_expiration);
+    options.expiration = number_template(option, "milliseconds", longest_expiration);
 }
 
 void set_priority(RelayOptions &options, const Option &option)
@@ -176,10 +179,9 @@ void set_max_parked(RelayOptions &options, const Option &option)
     options.max_parked = whole_number(option, "events", 1, 10'000'000);
 }
 
-// Only outbox.kept_by() asks for it, in SQL.
-void check_max_retained(RelayOptions &, const Option &option)
+void set_max_retained(RelayOptions &options, const Option &option)
 {
-    whole_number(option, "megabytes", 1, 1'000'000'000);
+    options.max_retained = whole_number(option, "megabytes", 1, 1'000'000'000);
 }
 
 void set_unroutable_ttl(RelayOptions &options, const Option &option)
@@ -261,7 +263,7 @@ constexpr KnownOption<RelayOptions> known_options[] = {
     {"max_in_flight", "number", set_max_in_flight},
     {"max_parked", "number", set_max_parked},
     {"max_rate", "number", set_max_rate},
-    {"max_retained", "number", check_max_retained},
+    {"max_retained", "number", set_max_retained},
     {"on_dead", "string", set_on_dead},
     {"on_unroutable", "string", set_on_unroutable},
     {"ordering", "string", set_ordering},

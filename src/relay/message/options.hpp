@@ -59,6 +59,7 @@ struct RelayOptions {
     std::optional<int> confirm_timeout; // milliseconds
     std::optional<int> max_attempts;
     std::optional<int> max_parked;
+    std::optional<int> max_retained;   // megabytes
     std::optional<int> unroutable_ttl; // seconds
     std::optional<Ordering> ordering;
     std::optional<OnUnroutable> on_unroutable;
@@ -67,6 +68,11 @@ struct RelayOptions {
     bool uses_broker() const { return handler.function.empty() && !webhooks; }
     bool operator==(const RelayOptions &) const = default;
 };
+
+inline bool is_standard_exchange_type(std::string_view type)
+{
+    return is_one_of(type, {"topic", "fanout", "direct", "headers"});
+}
 
 constexpr std::size_t max_watched_queues = 8;
 

@@ -7,6 +7,7 @@
 // Events of the transaction that creates the relay count as committed after that.
 #include "relay/store/relay_start.hpp"
 
+#include "base/values.hpp"
 #include "log/progress.hpp"
 #include "pg/query.hpp"
 #include "relay/store/tally_table.hpp"
@@ -17,7 +18,7 @@ namespace outbox::relay {
 
 namespace {
 
-constexpr const char *hint = "Use now, beginning, or a timestamp like 2026-01-31 12:00:00+00.";
+constexpr const char *hint = "Use now, beginning, \"2 days ago\", or a timestamp like 2026-01-31 12:00:00+00.";
 
 [[noreturn]] void refuse(const std::string &start, const std::string &why)
 {
@@ -28,10 +29,14 @@ constexpr const char *hint = "Use now, beginning, or a timestamp like 2026-01-31
 // The first id of that time. Raises what the server says of a text that is no timestamp.
 log::EventId first_id_of(const std::string &time)
 {
-    const auto rows = pg::query("SELECT isfinite(time), time > clock_timestamp(),"
-                                " CASE WHEN isfinite(time) THEN floor(extract(epoch FROM time) * 1000000)::bigint END"
-                                "  FROM CAST($1 AS timestamptz) AS time",
-                                {time});
+    if (!parse_quantity(time, "") && parse_quantity(time, "seconds"))
+        refuse(time, ": a duration needs \"ago\"");
+    const auto rows =
+        pg::query("SELECT isfinite(time), time > clock_timestamp(),"
+                  " CASE WHEN isfinite(time) THEN floor(extract(epoch FROM time) * 1000000)::bigint END"
+                  "  FROM (SELECT CASE WHEN $1 ~* '^ *-|ago *$' THEN clock_timestamp() + (SELECT $1)::interval"
+                  " ELSE (SELECT $1)::timestamptz END) AS given (time)",
+                  {time});
     const pg::Row &row = rows.front();
     if (row[0] != "t")
         refuse(time, ": timestamp must be finite");
@@ -70,19 +75,19 @@ void record_start(int relay_id, int lanes, const std::string &options)
     now.hide(std::stoull(row[1].value()));
     // What lies before the start counts as settled, and `highest` is the highest id of it.
     log::Progress progress;
-    if (start == "now") {
+    if (is_keyword(start, "now")) {
         progress.position.done = now;
         progress.highest = {std::stoll(row[2].value())};
     } else {
-        progress.highest = {start == "beginning" ? 0 : first_id_of(start).value - 1};
+        progress.highest = {is_keyword(start, "beginning") ? 0 : first_id_of(start).value - 1};
         progress.position.open = log::OpenWindow{now, progress.highest};
     }
     for (int lane = 0; lane < lanes; ++lane)
         log::record_progress(relay_id, lane, progress);
     tally_before(relay_id, progress.position);
-    pg::query(
-        "UPDATE outbox.relay SET start = $2::pg_snapshot, start_id = $3::bigint WHERE relay_id = $1::int",
-        {std::to_string(relay_id), now.text(), start == "now" ? pg::Value{} : std::to_string(progress.highest.value)});
+    pg::query("UPDATE outbox.relay SET start = $2::pg_snapshot, start_id = $3::bigint WHERE relay_id = $1::int",
+              {std::to_string(relay_id), now.text(),
+               is_keyword(start, "now") ? pg::Value{} : std::to_string(progress.highest.value)});
 }
 
 } // namespace outbox::relay

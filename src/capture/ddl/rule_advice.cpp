@@ -1,0 +1,128 @@
+#include "capture/ddl/rule_advice.hpp"
+
+#include "base/option_grammar.hpp"
+#include "capture/ddl/ddl_report.hpp"
+#include "capture/ddl/stored_rule.hpp"
+
+extern "C" {
+#include "access/relation.h"
+#include "utils/json.h"
+#include "utils/lsyscache.h"
+}
+
+namespace outbox::capture {
+
+namespace {
+
+// deletedAt and deleted_at both become deletedat.
+std::string_view letters_of(std::string_view name)
+{
+    auto *letters = static_cast<char *>(palloc0(name.size() + 1));
+    char *end = letters;
+    for (const char c : name)
+        if (c != '_')
+            *end++ = static_cast<char>(pg_ascii_tolower(c));
+    return letters;
+}
+
+bool looks_secret(const char *column)
+{
+    constexpr std::string_view endings[] = {"password", "passwd", "passwordhash", "passworddigest", "secret",
+                                            "token",    "apikey", "secretkey",    "privatekey"};
+    return std::ranges::any_of(endings,
+                               [letters = letters_of(column)](auto ending) { return letters.ends_with(ending); });
+}
+
+// The items, and `more` unless it is null, for a JSON array.
+const char *json_items(const Value &value, const char *more)
+{
+    StringInfo json = makeStringInfo();
+    for (int i = 0; i < value.count + (more != nullptr ? 1 : 0); i++) {
+        appendStringInfoString(json, i > 0 ? ", " : "");
+        escape_json(json, i < value.count ? value.items[i] : more);
+    }
+    return json->data;
+}
+
+void warn_of_published(const Rule &rule, const char *column)
+{
+    if (rule.publishes(column) && rule.columns.count == 0)
+        ereport(WARNING, errmsg("events of table \"%s\" will include column \"%s\"", get_rel_name(rule.table), column),
+                errhint("If it is confidential, set \"exclude\": [%s] or a \"mask\" with outbox.alter_rule().",
+                        json_items(rule.exclude, column)));
+}
+
+void warn_of_shared_entity(const Rule &rule)
+{
+    ListCell *cell = nullptr;
+    foreach (cell, stored_rules())
+        if (const Rule &other = static_cast<StoredRule *>(lfirst(cell))->rule;
+            other.table != rule.table && other.entity.is(rule.entity.text()) &&
+            get_rel_namespace(other.table) != get_rel_namespace(rule.table)) {
+            ereport(WARNING,
+                    errmsg("a table in schema \"%s\" also has the entity \"%s\"",
+                           get_namespace_name(get_rel_namespace(other.table)), rule.entity.text()),
+                    errdetail("Consumers cannot tell their events apart."),
+                    errhint("Track this table with \"entity\": \"%s.%s\".",
+                            get_namespace_name(get_rel_namespace(rule.table)), rule.entity.text()));
+            return;
+        }
+}
+
+void warn_of_wider_key(const Rule &rule)
+{
+    Relation table = relation_open(rule.table, AccessShareLock);
+    const Value key = key_columns(table);
+    if (rule.entity_id.given && rule.data_query.count == 0 &&
+        !std::all_of(key.items, key.items + key.count, [&](const char *name) { return rule.entity_id.has(name); }))
+        ereport(WARNING,
+                errmsg("events of table \"%s\" do not use its new primary key", RelationGetRelationName(table)),
+                errdetail("Different rows may get the same entity_id."),
+                errhint("Set \"entity_id\": [%s] with outbox.alter_rule().", json_items(key, nullptr)));
+    relation_close(table, AccessShareLock);
+}
+
+void advise_on_command(const Rule &rule, const AlterTableCmd &command)
+{
+    if (command.subtype == AT_AddConstraint && castNode(Constraint, command.def)->contype == CONSTR_PRIMARY)
+        warn_of_wider_key(rule);
+    if (command.subtype != AT_AddColumn)
+        return;
+    if (const char *column = castNode(ColumnDef, command.def)->colname; rule.mask.count > 0 || looks_secret(column))
+        warn_of_published(rule, column);
+}
+
+} // namespace
+
+void advise_on_rule(Relation table, const Rule &given, const Rule &rule)
+{
+    for (int i = 0; i < RelationGetNumberOfAttributes(table); i++) {
+        const char *column = pstrdup(NameStr(TupleDescAttr(RelationGetDescr(table), i)->attname));
+        if (looks_secret(column))
+            warn_of_published(rule, column);
+        if (!given.soft_delete.given && rule.soft_delete.count == 0 &&
+            relay::is_one_of(letters_of(column),
+                             {"deletedat", "deletedon", "deleted", "isdeleted", "isremoved", "discardedat"}))
+            ereport(NOTICE,
+                    errmsg("setting column \"%s\" of table \"%s\" will count as an update, not a delete", column,
+                           RelationGetRelationName(table)),
+                    errhint("If it marks deleted rows, add \"soft_delete\": \"%s\" to the rule.", column));
+    }
+    if (!given.entity.given)
+        warn_of_shared_entity(rule);
+}
+
+void advise_on_alter(const AlterTableStmt &alter)
+{
+    List *tables = reported("SELECT objid, NULL::text FROM pg_catalog.pg_event_trigger_ddl_commands()"
+                            " WHERE command_tag = 'ALTER TABLE' AND object_type = 'table' LIMIT 1");
+    ListCell *stored = nullptr;
+    ListCell *command = nullptr;
+    foreach (stored, tables != NIL ? stored_rules() : NIL)
+        if (const Rule &rule = static_cast<StoredRule *>(lfirst(stored))->rule;
+            rule.table == static_cast<Reported *>(linitial(tables))->object)
+            foreach (command, alter.cmds)
+                advise_on_command(rule, *lfirst_node(AlterTableCmd, command));
+}
+
+} // namespace outbox::capture

@@ -1,0 +1,18 @@
+// Notices about rules that work, but probably not as their author expects. Each names the key to set. Server regime.
+#pragma once
+
+#include "capture/rule/rule.hpp"
+
+extern "C" {
+#include "nodes/parsenodes.h"
+}
+
+namespace outbox::capture {
+
+// `given` is the rule before its defaults were filled in.
+void advise_on_rule(Relation table, const Rule &given, const Rule &rule);
+
+// In the event trigger, after the command.
+void advise_on_alter(const AlterTableStmt &alter);
+
+} // namespace outbox::capture
