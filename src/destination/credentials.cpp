@@ -69,12 +69,15 @@ const char *member(Jsonb *object, std::initializer_list<const char *> names)
     return nullptr;
 }
 
+Credentials from_text(std::string text);
+
 // jsonb_in and no query: what a statement is given, an extension that logs statements may show.
 Credentials from_json(const std::string &text)
 {
     struct Members {
         const char *user;
         const char *password;
+        const char *nested; // in a reply of AWS Secrets Manager
     };
     MemoryContext memory = pg::call(
         [] { return AllocSetContextCreate(CurrentMemoryContext, "outbox_relay credentials", ALLOCSET_SMALL_SIZES); });
@@ -90,7 +93,8 @@ Credentials from_json(const std::string &text)
             auto *object = DatumGetJsonbP(DirectFunctionCall1(jsonb_in, CStringGetDatum(input)));
             Members found{};
             if (JB_ROOT_IS_OBJECT(object))
-                found = {member(object, {"user", "username"}), member(object, {"password"})};
+                found = {member(object, {"user", "username"}), member(object, {"password"}),
+                         member(object, {"SecretString"})};
             MemoryContextSwitchTo(caller);
             return found;
         });
@@ -98,9 +102,25 @@ Credentials from_json(const std::string &text)
         // Its text might quote what was read.
         throw OptionError("the broker's credentials are not valid JSON", credentials_form);
     }
+    if (members.password == nullptr && members.nested != nullptr)
+        return from_text(members.nested);
     if (members.user == nullptr || members.password == nullptr)
         throw OptionError("the broker's credentials lack \"user\" or \"password\"", credentials_form);
     return {members.user, members.password};
+}
+
+Credentials from_text(std::string text)
+{
+    if (constexpr std::string_view byte_order_mark = "\xEF\xBB\xBF"; text.starts_with(byte_order_mark))
+        text.erase(0, byte_order_mark.size());
+    Credentials read;
+    if (!looks_like_json(text))
+        read = credentials_of_lines(text);
+    else if (IsTransactionState())
+        read = from_json(text);
+    else // its encoding may have to be converted, which needs the catalog
+        in_transaction("reading credentials", [&] { read = from_json(text); });
+    return read;
 }
 
 } // namespace
@@ -114,13 +134,8 @@ void read_credentials(const CredentialsSource &source, std::chrono::steady_clock
         throw OptionError("both outbox_relay.credentials_file and outbox_relay.credentials_command are set",
                           "Unset one of the two settings.");
     const std::string text = source.file.empty() ? printed_text(source.command, deadline) : file_text(source.file);
-    Credentials read;
-    if (!looks_like_json(text))
-        read = credentials_of_lines(text);
-    else if (IsTransactionState())
-        read = from_json(text);
-    else // its encoding may have to be converted, which needs the catalog
-        in_transaction("reading credentials", [&] { read = from_json(text); });
+    Credentials read = from_text(text);
+    url->user_is_secret = true;
     url->user = std::move(read.user);
     url->password = std::move(read.password);
 }

@@ -1,4 +1,4 @@
-// User and password as two lines of text. Plain C++.
+// User and password as two lines of text, or in .env form. Plain C++.
 #pragma once
 
 #include <string>
@@ -12,7 +12,8 @@ struct Credentials {
 };
 
 inline constexpr const char *credentials_form =
-    "Give two lines, user and password, or a JSON object: {\"user\": ..., \"password\": ...}.";
+    "Give two lines, user and password; RABBITMQ_USER= and RABBITMQ_PASSWORD= lines; or a JSON object: {\"user\": ..., "
+    "\"password\": ...}.";
 
 // Begins with a brace; a user's name does not.
 bool looks_like_json(std::string_view text);

@@ -25,11 +25,17 @@ std::optional<RelayBroker> load_broker(const RelayOptions &options)
     } else {
         return std::nullopt;
     }
+    const transport::UrlParameters &given = target.url.parameters;
+    target.tls.ca_file = given.ca_file.value_or(target.tls.ca_file);
+    target.tls.cert_file = given.cert_file.value_or(target.tls.cert_file);
+    target.tls.key_file = given.key_file.value_or(target.tls.key_file);
+    if (given.verify)
+        target.tls.verify = *given.verify ? transport::Tls::Verify::full : transport::Tls::Verify::off;
     target.exchange = options.exchange;
     target.exchange_type = options.exchange_type;
     target.declare = options.declare;
-    target.heartbeat = std::chrono::seconds(settings::heartbeat);
-    target.connect_timeout = std::chrono::milliseconds(settings::connect_timeout);
+    target.heartbeat = std::chrono::seconds(given.heartbeat.value_or(settings::heartbeat));
+    target.connect_timeout = std::chrono::milliseconds(given.connection_timeout.value_or(settings::connect_timeout));
     target.max_message_size = settings::kilobytes(settings::max_message_size);
     return broker;
 }

@@ -50,6 +50,7 @@ struct WorkerSlot {
     pid_t held_by = 0;                         // of a keeper: a backend whose DDL needs the database without workers
     std::atomic<bool> sleeping;                // wants to be woken by a commit that wrote events
     std::atomic<std::uint32_t> reclaim_requests;
+    std::size_t target = 0; // of a lane: a hash of where it publishes
 
     bool wanted() const { return OidIsValid(key.database) && pid == 0; }
     bool starting() const;

@@ -63,7 +63,7 @@ def test_a_password_that_was_rotated_heals_by_itself(stage, user, secret_file, f
 
     rotate(stage.broker)
     stage.write(100)
-    wait_until(lambda: 'refused the login of user "rotating"' in (stage.stats()["last_error"] or ""), 30,
+    wait_until(lambda: 'refused the login of user "hidden"' in (stage.stats()["last_error"] or ""), 30,
                "the login is refused")
     write(secret_file, form(NEW))
     stage.wait_settled(60)

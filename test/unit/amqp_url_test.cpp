@@ -72,9 +72,7 @@ INSTANTIATE_TEST_SUITE_P(
         Bad{"amqp:/host", "no scheme", "amqp://"}, Bad{"http://u:s3cret@host", "unknown scheme", "amqp://"},
         Bad{"u:s3cret@host/x://", "unknown scheme", "amqp://"}, Bad{"amqp://", "no host", "host"},
         Bad{"amqp://u:s3cret@", "no host", "host"}, Bad{"amqp://u:s3cret@:5672", "no host", "host"},
-        Bad{"amqp:///v", "no host", "host"}, Bad{"amqp://u:s3cret@host/", "empty name", "%2F"},
-        Bad{"amqp://u:s3cret@host/a/b", "more than one path segment", "%2F"},
-        Bad{"amqp://u:s3cret@host//", "more than one path segment", "%2F"},
+        Bad{"amqp:///v", "no host", "host"}, Bad{"amqp://u:s3cret@host/a/b", "more than one path segment", "%2F"},
         Bad{"amqp://u:s3/cret@host/v", "\"@\" behind its first \"/\"", "%2F"},
         Bad{"amqp://u:s3@cret@host/v", "more than one \"@\"", "%40"},
         Bad{"amqp://u:s3:cret@host/v", "more than one \":\"", "%3A"}, Bad{"amqp://u:s3#cret@host/v", "fragment", "%23"},
@@ -88,8 +86,6 @@ INSTANTIATE_TEST_SUITE_P(
         Bad{"amqp://u:s3cret%00@host/v", "control character in the password", "amqp://"},
         Bad{"amqp://u%0A:s3cret@host/v", "control character in the user", "amqp://"},
         Bad{"amqp://u:s3cret@host/v%7F", "control character in the virtual host", "amqp://"},
-        Bad{"amqp://u:s3cret@host/v\n", "space or control character", "%20"},
-        Bad{" amqp://u:s3cret@host/v", "space or control character", "%20"},
         Bad{"amqp://u:s3 cret@host/v", "space or control character", "%20"},
         Bad{"amqp://@host/v", "empty user", "user"}, Bad{"amqp://:s3cret@host/v", "empty user", "user"},
         Bad{"amqp://u@host/v", "no password", "password"}, Bad{"amqp://u:@host/v", "no password", "password"},
@@ -107,12 +103,20 @@ INSTANTIATE_TEST_SUITE_P(
         Bad{"amqp://u:s3cret@a,b:x/v", "invalid port", "5672"},
         Bad{"amqp://u:s3,cret@a@b/v", "more than one \"@\"", "%40"},
         Bad{"amqp://u:s3cret@[::1]5672", "between its IPv6 address and its port", "amqp://"},
-        Bad{"amqp://u:s3cret@h/v?heartbeat=5", "\"heartbeat\"", "outbox_relay.heartbeat"},
-        Bad{"amqp://u:s3cret@h?connection_timeout=5&x=y", "\"connection_timeout\"", "outbox_relay.connect_timeout"},
-        Bad{"amqp://u:s3cret@h/v?frame_max=5", "\"frame_max\"", "negotiated"},
-        Bad{"amqp://u:s3cret@h/v?channel_max=5", "\"channel_max\"", "negotiated"},
-        Bad{"amqp://u:s3cret@h/v?verify=verify_peer", "query parameters", "outbox_relay.*"},
-        Bad{"amqp://u:s3cret@h/v?", "query parameters", "outbox_relay.*"}));
+        Bad{"amqp://u:s3cret@h/v?heartbeat=soon", "\"heartbeat\"", "seconds"},
+        Bad{"amqp://u:p@h?password=s3cret", "\"password\"", "cacertfile"},
+        Bad{"amqp://u:s3cret@a;amqp://u:other@b", "differ", "credentials"}));
+
+TEST(AmqpUrl, TakesTheSpellingsOfOtherClients)
+{
+    for (const char *text : {"amqp://u:p;@a,b/", " pyamqp://u:p;@a,b//\n", "amqp://u:p;@a//; amqp://u:p;@b/",
+                             "amqp://u:p;@a,b?frame_max=0&heartbeat=0"})
+        EXPECT_EQ(parse_amqp_url(text), parse_amqp_url("amqp://u:p%3B@a,b/%2F")) << text;
+    EXPECT_EQ(parse_amqp_url("amqps://h/v?heartbeat=30&connection_timeout=500&cacertfile=/"
+                             "a%20b&certfile=c&keyfile=k&verify=verify_none&auth_mechanism=EXTERNAL")
+                  .parameters,
+              (UrlParameters{30, 500, "/a b", "c", "k", false, true}));
+}
 
 TEST(AmqpUrl, RefusesNamesThatTheProtocolCannotCarry)
 {

@@ -11,6 +11,7 @@
 #include "relay/lane/handler_session.hpp"
 #include "relay/lane/lane_process.hpp"
 #include "relay/lane/session.hpp"
+#include "relay/lane/shared_target.hpp"
 #include "relay/lane/webhook_session.hpp"
 #include "worker/worker.hpp"
 
@@ -81,6 +82,7 @@ SessionEnd Lane::connect_and_relay()
         const ShownWait shown(Wait::connection);
         context_.display.broker(destination.prepare());
     }
+    warn_of_shared_target(context_, context_.display.counts().broker);
     if (attend_server() || stop_requested())
         return SessionEnd::reconfigured; // or not at all
     auto publisher = [&] {

@@ -54,7 +54,8 @@ class Opening {
     {
         check_names();
         const bool has_certificate = target_.url.tls && !target_.tls.cert_file.empty();
-        if (!log_in(AMQP_SASL_METHOD_PLAIN) && !(has_certificate && log_in(AMQP_SASL_METHOD_EXTERNAL)))
+        if ((target_.url.parameters.external_login || !log_in(AMQP_SASL_METHOD_PLAIN)) &&
+            !(has_certificate && log_in(AMQP_SASL_METHOD_EXTERNAL)))
             throw Error(
                 Error::Kind::login,
                 "broker offers no usable login mechanism: enable PLAIN, or use EXTERNAL with a TLS client certificate");
@@ -199,7 +200,7 @@ bool Opening::log_in(amqp_sasl_method_enum mechanism)
         const Refusal refused = refusal(reply.reply);
         const bool login = refused.code == AMQP_ACCESS_REFUSED || refused.code == AMQP_NOT_ALLOWED ||
                            refused.code == AMQP_INVALID_PATH;
-        std::string text = "broker refused the login of user \"" + target_.url.user + "\" to virtual host \"" +
+        std::string text = "broker refused the login of user \"" + target_.url.shown_user() + "\" to virtual host \"" +
                            target_.url.vhost + "\": " + refused.text;
         if (refused.code == AMQP_ACCESS_REFUSED && target_.url.user == "guest")
             text += " (a wrong password, or \"guest\" from another machine, which RabbitMQ lets in over loopback only)";

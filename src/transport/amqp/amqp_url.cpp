@@ -2,9 +2,10 @@
 // quoted but what cannot be a part of it.
 #include "transport/amqp/amqp_url.hpp"
 
+#include "base/option_grammar.hpp"
+#include "transport/amqp/url_parameters.hpp"
+
 #include <algorithm>
-#include <array>
-#include <cctype>
 #include <charconv>
 #include <utility>
 
@@ -85,55 +86,29 @@ std::string encode(std::string_view text)
     return encoded;
 }
 
-std::string lower(std::string_view text)
-{
-    std::string lowered(text);
-    std::transform(lowered.begin(), lowered.end(), lowered.begin(),
-                   [](unsigned char c) { return static_cast<char>(std::tolower(c)); });
-    return lowered;
-}
-
 // Returns what follows "amqp://" or "amqps://".
 std::string_view after_scheme(std::string_view text, bool *tls)
 {
     const std::size_t end = text.find("://");
-    const std::string scheme = lower(text.substr(0, end == std::string_view::npos ? 0 : end));
+    const std::string scheme = relay::lowercase(std::string(text.substr(0, end == std::string_view::npos ? 0 : end)));
     if (scheme.empty())
         throw UrlError("broker URL has no scheme", form);
     *tls = scheme == "amqps";
-    if (scheme != "amqp" && !*tls)
+    if (!relay::is_one_of(scheme, {"amqp", "amqps", "pyamqp", "librabbitmq"}))
         throw UrlError("broker URL has an unknown scheme", form);
     return text.substr(end + 3);
 }
 
-void refuse_query_and_fragment(std::string_view rest)
+void parse_query(std::string_view query, AmqpUrl &url)
 {
-    struct Parameter {
-        std::string_view name;
-        std::string_view setting;
-    };
-    static constexpr std::array<Parameter, 4> known{{
-        {"heartbeat", "outbox_relay.heartbeat"},
-        {"connection_timeout", "outbox_relay.connect_timeout"},
-        {"frame_max", ""},
-        {"channel_max", ""},
-    }};
-    if (rest.find('#') != std::string_view::npos)
-        throw UrlError("broker URL has a fragment (\"#\")", "Write %23 for a \"#\" in the user, password or vhost.");
-    const std::size_t mark = rest.find('?');
-    if (mark == std::string_view::npos)
-        return;
-    const std::string_view query = rest.substr(mark + 1);
-    const std::string_view name = query.substr(0, query.find_first_of("=&"));
-    for (const Parameter &parameter : known) {
-        if (parameter.name != name)
-            continue;
-        throw UrlError("query parameter \"" + std::string(name) + "\" of the broker URL is not supported",
-                       parameter.setting.empty() ? "Remove the parameter. Its value is negotiated with the broker."
-                                                 : "Use the setting " + std::string(parameter.setting) + ".");
+    for (std::size_t begin = 0; begin < query.size();) {
+        const std::string_view pair = query.substr(begin, query.find('&', begin) - begin);
+        const std::size_t equals = pair.find('=');
+        if (equals == std::string_view::npos)
+            throw UrlError("broker URL has a query parameter without a value", "Write name=value, or %3F for a \"?\".");
+        set_url_parameter(url, std::string(pair.substr(0, equals)), decode(pair.substr(equals + 1), "query"));
+        begin += pair.size() + 1;
     }
-    throw UrlError("broker URL has query parameters, which are not supported",
-                   "Use the outbox_relay.* settings. Write %3F for a \"?\" in the user, password or vhost.");
 }
 
 void parse_userinfo(std::string_view text, AmqpUrl &url)
@@ -204,15 +179,45 @@ Endpoint parse_endpoint(std::string_view text, std::uint16_t default_port)
 std::string parse_vhost(std::string_view path)
 {
     if (path.empty())
-        throw UrlError("broker URL names the virtual host with the empty name",
-                       "Leave out the last \"/\" for the virtual host \"/\", or write it as %2F.");
-    if (path.find('/') != std::string_view::npos)
+        return "/";
+    if (path.find('/', 1) != std::string_view::npos)
         throw UrlError("broker URL has more than one path segment",
                        "The path is the virtual host: write %2F for a \"/\" in its name.");
     std::string vhost = decode(path, "virtual host");
     if (vhost.size() > short_string_max)
         throw UrlError("virtual host of the broker URL is longer than 255 bytes", form);
     return vhost;
+}
+
+AmqpUrl parse_one(std::string_view text)
+{
+    if (std::any_of(text.begin(), text.end(), [](char c) { return c == ' ' || is_control(c); }))
+        throw UrlError("broker URL has a space or control character", "Write %20 for a space.");
+    AmqpUrl url;
+    std::string_view rest = after_scheme(text, &url.tls);
+    if (rest.find('#') != std::string_view::npos)
+        throw UrlError("broker URL has a fragment (\"#\")", "Write %23 for a \"#\" in the user, password or vhost.");
+    const std::size_t mark = rest.find('?');
+    const std::string_view query = mark == std::string_view::npos ? "" : rest.substr(mark + 1);
+    if (query.find('@') != std::string_view::npos)
+        throw UrlError("broker URL has a \"@\" in its query parameters",
+                       "Write %3F for a \"?\" in the user or password.");
+    rest = rest.substr(0, mark);
+
+    const std::size_t slash = rest.find('/');
+    const std::string_view authority = rest.substr(0, slash);
+    if (slash != std::string_view::npos && rest.find('@', slash) != std::string_view::npos)
+        throw UrlError("broker URL has a \"@\" behind its first \"/\"",
+                       "Write %2F for a \"/\" in the user or password, %40 for a \"@\" in the virtual host.");
+    const std::size_t at = authority.rfind('@');
+    if (at != std::string_view::npos)
+        parse_userinfo(authority.substr(0, at), url);
+    url.endpoints =
+        parse_endpoints(authority.substr(at == std::string_view::npos ? 0 : at + 1), url.tls ? tls_port : plain_port);
+    if (slash != std::string_view::npos)
+        url.vhost = parse_vhost(rest.substr(slash + 1));
+    parse_query(query, url);
+    return url;
 }
 
 } // namespace
@@ -230,32 +235,27 @@ std::vector<Endpoint> parse_endpoints(std::string_view text, std::uint16_t defau
 
 AmqpUrl parse_amqp_url(std::string_view text)
 {
-    if (std::any_of(text.begin(), text.end(), [](char c) { return c == ' ' || is_control(c); }))
-        throw UrlError("broker URL has a space or control character", "Write %20 for a space.");
-    AmqpUrl url;
-    const std::string_view rest = after_scheme(text, &url.tls);
-    refuse_query_and_fragment(rest);
-
-    const std::size_t slash = rest.find('/');
-    const std::string_view authority = rest.substr(0, slash);
-    if (slash != std::string_view::npos && rest.find('@', slash) != std::string_view::npos)
-        throw UrlError("broker URL has a \"@\" behind its first \"/\"",
-                       "Write %2F for a \"/\" in the user or password, %40 for a \"@\" in the virtual host.");
-    const std::size_t at = authority.rfind('@');
-    if (at != std::string_view::npos)
-        parse_userinfo(authority.substr(0, at), url);
-    url.endpoints =
-        parse_endpoints(authority.substr(at == std::string_view::npos ? 0 : at + 1), url.tls ? tls_port : plain_port);
-    if (slash != std::string_view::npos)
-        url.vhost = parse_vhost(rest.substr(slash + 1));
+    // A semicolon is also legal in a password, but "://" is not.
+    const std::size_t next_scheme = text.find("://", text.find("://") + 1);
+    const std::size_t end = next_scheme == std::string_view::npos ? next_scheme : text.rfind(';', next_scheme);
+    AmqpUrl url = parse_one(trimmed(text.substr(0, end)));
+    if (end == std::string_view::npos)
+        return url;
+    AmqpUrl others = parse_amqp_url(text.substr(end + 1));
+    url.endpoints.insert(url.endpoints.end(), others.endpoints.begin(), others.endpoints.end());
+    others.endpoints = url.endpoints;
+    if (others != url)
+        throw UrlError("broker URLs differ in more than host and port",
+                       "Use the same scheme, credentials, virtual host and parameters in each.");
     return url;
 }
 
 std::string AmqpUrl::redacted(const Endpoint &endpoint) const
 {
     const bool literal = endpoint.host.find(':') != std::string::npos;
-    return (tls ? "amqps://" : "amqp://") + encode(user) + "@" + (literal ? "[" + endpoint.host + "]" : endpoint.host) +
-           ":" + std::to_string(endpoint.port) + "/" + encode(vhost);
+    return (tls ? "amqps://" : "amqp://") + encode(shown_user()) + "@" +
+           (literal ? "[" + endpoint.host + "]" : endpoint.host) + ":" + std::to_string(endpoint.port) + "/" +
+           encode(vhost);
 }
 
 } // namespace outbox::transport

@@ -5,6 +5,7 @@
 #include "transport/endpoint.hpp"
 
 #include <cstdint>
+#include <optional>
 #include <stdexcept>
 #include <string>
 #include <string_view>
@@ -13,12 +14,28 @@
 
 namespace outbox::transport {
 
+// The query parameters that override settings.
+struct UrlParameters {
+    std::optional<int> heartbeat;          // seconds
+    std::optional<int> connection_timeout; // milliseconds
+    std::optional<std::string> ca_file;
+    std::optional<std::string> cert_file;
+    std::optional<std::string> key_file;
+    std::optional<bool> verify;
+    bool external_login = false; // by the client certificate
+    bool operator==(const UrlParameters &) const = default;
+};
+
 struct AmqpUrl {
     std::string user = "guest";
     std::string password = "guest";
     std::vector<Endpoint> endpoints{{}}; // never empty; tried in this order
     std::string vhost = "/";
     bool tls = false; // amqps
+    UrlParameters parameters{};
+    bool user_is_secret = false; // it was read from a file, where it may be a misplaced password
+
+    std::string shown_user() const { return user_is_secret ? "hidden" : user; }
 
     // For log lines and statistics: amqp(s)://user@host:port/vhost, percent-encoded, without the password, with
     // one of the endpoints.
@@ -36,8 +53,8 @@ class UrlError : public std::invalid_argument {
     std::string hint_;
 };
 
-// Throws UrlError. No path: vhost "/". "amqp://h/" names the vhost with the empty name, as the specification
-// says: refused with a hint, as RabbitMQ has no such vhost by default.
+// Also takes Celery's spellings: pyamqp://, a path of "/" or "//" for the vhost "/", and several URLs joined by ";".
+// Throws UrlError.
 AmqpUrl parse_amqp_url(std::string_view text);
 
 // Hosts with or without a port, separated by commas, as they stand in a URL. Throws UrlError.

@@ -1,0 +1,41 @@
+#include "relay/lane/shared_target.hpp"
+
+#include "worker/registry.hpp"
+#include "worker/worker.hpp"
+
+extern "C" {
+#include "commands/dbcommands.h"
+}
+
+namespace outbox::relay {
+
+void warn_of_shared_target(const LaneContext &lane, const std::string &broker)
+{
+    const RelayOptions &options = lane.config.options;
+    const std::string queue = options.exchange.empty() ? options.routing_key.expand({}) : "";
+    const std::size_t target =
+        std::hash<std::string>()(broker.substr(broker.find('@') + 1) + '\n' + options.exchange + '\n' + queue);
+    Oid other = InvalidOid;
+    {
+        const RegistryLock lock;
+        if (std::exchange(lane_entry(lane.slot).target, target) == target)
+            return;
+        for (int slot = 0; slot < registry_capacity(); ++slot)
+            if (const WorkerSlot &entry = lane_entry(slot);
+                entry.pid != 0 && entry.target == target && entry.key.database != MyDatabaseId)
+                other = entry.key.database;
+    }
+    if (OidIsValid(other))
+        in_transaction("looking at the database", [&] {
+            pg::call([&] {
+                ereport(WARNING,
+                        errmsg("outbox_relay: databases \"%s\" and \"%s\" publish to the same exchange",
+                               get_database_name(MyDatabaseId), get_database_name(other)),
+                        errdetail("Consumers of relay \"%s\" receive the events of both.",
+                                  lane.identity.relay_name.c_str()),
+                        errhint("If one is a test database, list only the real ones in outbox_relay.databases."));
+            });
+        });
+}
+
+} // namespace outbox::relay
