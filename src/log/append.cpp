@@ -142,7 +142,7 @@ TupleTableSlot *form_row(const WriteTarget &target, const NewEvent &event, Event
             event.initiator_type != nullptr ? event.initiator_type : target.default_initiator_type);
     row.set(Column::schema_version, event.schema_version);
     row.set(Column::headers, event.headers);
-    row.set(Column::created_at, TimestampTzGetDatum(GetCurrentTimestamp()));
+    row.set(Column::created_at, TimestampTzGetDatum(event.created_at != 0 ? event.created_at : GetCurrentTimestamp()));
     return row.store();
 }
 

@@ -27,6 +27,7 @@ struct NewEvent {
     text *initiator_type; // null: 'USER'
     text *schema_version;
     Jsonb *headers;
+    std::int64_t created_at; // a TimestampTz; 0: now
 };
 
 // Called once after the commit of a transaction that wrote events: they are visible then. Must not raise an

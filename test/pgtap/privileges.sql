@@ -17,7 +17,7 @@ SELECT is_empty($$
 SELECT is_empty($$
     SELECT p.oid::regprocedure FROM pg_proc p
      WHERE p.pronamespace = 'outbox'::regnamespace AND p.prosqlbody IS NULL
-       AND p.proname NOT IN ('capture', 'commit_time', 'drain', 'lane_of', 'state_of', 'claimed_at', 'claim_count', 'processed_at')
+       AND p.proname NOT IN ('adopted_row', 'capture', 'commit_time', 'drain', 'lane_of', 'state_of', 'claimed_at', 'claim_count', 'processed_at')
        AND NOT coalesce(p.proconfig @> ARRAY['search_path=pg_catalog, pg_temp'], false)$$,
     'every function has a fixed search_path, but drain, which could not end its transaction, and those called for each row, which a SET would cost more than they do: they look no unqualified name up, or fix the path themselves');
 SELECT is(ARRAY(SELECT p.proname FROM pg_proc p WHERE p.pronamespace = 'outbox'::regnamespace AND p.prosecdef ORDER BY 1)::text,

@@ -10,7 +10,7 @@ SELECT tables_are('outbox', ARRAY['event', 'slice', 'capture_failure', 'emitted'
                             || ARRAY(SELECT t || '_' || i FROM unnest(ARRAY['event', 'progress', 'tally']) AS t, generate_series(0, 7) AS i));
 SELECT views_are('outbox', ARRAY['rules', 'stat_relay', 'blocked_keys', 'slices', 'stat_archive', 'outbox', 'webhooks', 'webhook_attempts']);
 SELECT functions_are('outbox', ARRAY[
-    'alter_relay', 'alter_rule', 'archive_to',
+    'adopt', 'adopted_row', 'alter_relay', 'alter_rule', 'archive_to',
     'capture', 'capture_off', 'capture_stats', 'check_preload', 'check_server_options', 'claimed_at', 'claim_count',
     'commit_time', 'create_relay',
     'declare_queue', 'delay_stats', 'discard', 'drain', 'drop_relay',
@@ -26,7 +26,7 @@ SELECT functions_are('outbox', ARRAY[
     'reclaim', 'reconcile', 'redrive', 'refuse_foreign_row', 'reset_stats', 'resume', 'retention_size', 'retry',
     'rule_of',
     'skip', 'skip_replicated_row', 'start_keeper', 'state_of', 'stats',
-    'trace', 'track', 'turn_due',
+    'trace', 'track', 'track_schema', 'turn_due',
     'unsettled', 'unsettled_in', 'untrack', 'verify',
     'alter_inbox', 'create_inbox', 'decode_message', 'discard_inbox', 'drop_inbox', 'guard_handler_role', 'inbox_stats',
     'inbox_worker_stats', 'lock_inbox', 'pause_inbox', 'redrive_inbox', 'resume_inbox',

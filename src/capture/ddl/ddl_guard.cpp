@@ -8,6 +8,7 @@
 // outbox.capture_failure in step with its tables.
 //
 // Server regime.
+#include "capture/adopt/adopt.hpp"
 #include "capture/ddl/ddl_report.hpp"
 #include "capture/ddl/deferred_renames.hpp"
 #include "capture/ddl/rule_advice.hpp"
@@ -130,8 +131,10 @@ void guard(List *changes)
         if (edited)
             store_rule(*stored);
     }
-    foreach (change, changes)
+    foreach (change, changes) {
         remember_rename(*static_cast<SchemaChange *>(lfirst(change)));
+        guard_adoption(static_cast<SchemaChange *>(lfirst(change))->object);
+    }
 }
 
 // In the event trigger on sql_drop: what is owed by the tables that were dropped goes with them, with a warning. A

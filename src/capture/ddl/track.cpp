@@ -6,6 +6,7 @@
 // server's business. What the commands need is read before the first one runs: they rebuild the relation's cache.
 //
 // Server regime.
+#include "capture/adopt/adopt.hpp"
 #include "capture/ddl/rule_advice.hpp"
 #include "capture/ddl/rule_change.hpp"
 #include "capture/rule/column_names.hpp"
@@ -256,6 +257,7 @@ Tracking find_triggers(Oid table_oid, bool if_exists)
 
 void untrack(Oid table_oid, bool if_exists)
 {
+    if_exists |= end_adoption(table_oid);
     const Tracking tracking = find_triggers(table_oid, if_exists);
     if (tracking.matches())
         return;

@@ -4,6 +4,8 @@
 // nothing, also when both run at once: the later one waits for the first one's transaction.
 //
 // Server regime.
+#include "capture/write/emit.hpp"
+
 #include "capture/json/json_writer.hpp"
 #include "capture/write/commit_queue.hpp"
 #include "capture/write/emitted_ids.hpp"
@@ -180,15 +182,33 @@ log::NewEvent event_of_arguments(FunctionCallInfo fcinfo)
     event.initiator_type = text_argument(fcinfo, initiator_type);
     event.schema_version = text_argument(fcinfo, schema_version);
 
-    check_event_type(event.event_type);
     check_payload(event.payload);
     check_entity(event);
-    event.headers = with_trace_headers(PG_ARGISNULL(headers) ? nullptr : take_headers(PG_GETARG_JSONB_P(headers)));
-    event.headers = with_depth_header(event.headers);
+    event.headers = PG_ARGISNULL(headers) ? nullptr : take_headers(PG_GETARG_JSONB_P(headers));
     return event;
 }
 
 } // namespace
+
+const pg_uuid_t *emit_event(log::NewEvent event)
+{
+    check_event_type(event.event_type);
+    event.headers = with_depth_header(with_trace_headers(event.headers));
+    if (event.event_id != nullptr) {
+        event.id = log::take_id();
+        if (!claim_event_id(event.event_id, event.id))
+            return event.event_id;
+    }
+    auto *written = static_cast<pg_uuid_t *>(palloc(sizeof(pg_uuid_t)));
+    if (has_pending_events()) {
+        *written = log::event_id_of(event, log::take_id());
+        event.event_id = written;
+        queue_event({.event = event});
+    } else {
+        log::append(event, written);
+    }
+    return written;
+}
 
 } // namespace outbox::capture
 
@@ -199,19 +219,5 @@ Datum outbox_emit(PG_FUNCTION_ARGS)
     using namespace outbox;
 
     pg::require_preload();
-    log::NewEvent event = capture::event_of_arguments(fcinfo);
-    if (event.event_id != nullptr) {
-        event.id = log::take_id();
-        if (!capture::claim_event_id(event.event_id, event.id))
-            PG_RETURN_UUID_P(event.event_id);
-    }
-    auto *written = static_cast<pg_uuid_t *>(palloc(sizeof(pg_uuid_t)));
-    if (capture::has_pending_events()) {
-        *written = log::event_id_of(event, log::take_id());
-        event.event_id = written;
-        capture::queue_event({.event = event});
-    } else {
-        log::append(event, written);
-    }
-    PG_RETURN_UUID_P(written);
+    PG_RETURN_UUID_P(capture::emit_event(capture::event_of_arguments(fcinfo)));
 }

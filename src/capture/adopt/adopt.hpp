@@ -1,0 +1,14 @@
+// outbox.adopt(): the rows inserted into an application's own outbox table become events. Server regime.
+#pragma once
+
+#include "pg/postgres.hpp"
+
+namespace outbox::capture {
+
+// Drops the triggers. False: the table was not adopted.
+bool end_adoption(Oid table);
+
+// After a column of the relation has changed: refuses the command if inserts would fail.
+void guard_adoption(Oid relation);
+
+} // namespace outbox::capture

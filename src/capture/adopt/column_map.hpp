@@ -1,0 +1,54 @@
+// Which column of an adopted outbox table holds which field of the event. The map is stored in the arguments of the
+// table's triggers, as field=column. Server regime.
+#pragma once
+
+#include "log/append.hpp"
+
+extern "C" {
+#include "utils/rel.h"
+}
+
+namespace outbox::capture {
+
+// The first runs AFTER INSERT, so that only rows that pass the constraints become events. The second runs BEFORE.
+inline constexpr const char *adopt_trigger_name = "!outbox_adopt";
+inline constexpr const char *mark_trigger_name = "~outbox_adopt_mark";
+
+struct ColumnMap {
+    enum Field : std::uint8_t {
+        event_id,
+        event_type,
+        payload,
+        created_at,
+        processed_at,
+        entity_type,
+        entity_id,
+        ordering_key,
+        workspace_id,
+        project_id,
+        initiator_id,
+        initiator_type,
+        schema_version,
+        field_count
+    };
+    std::array<const char *, field_count> columns{}; // null: the table has none
+    bool keep_rows = true;
+
+    // By the usual column names.
+    static ColumnMap guess(TupleDesc table);
+    static ColumnMap of_trigger(const Trigger &trigger);
+    static const char *name_of(int field);
+
+    // Raises invalid_parameter_value for an unknown field.
+    void set(const char *field, const char *column);
+    // Raises an error for a missing column or an unsuitable type.
+    void check(TupleDesc table) const;
+    const char *trigger_arguments() const;
+
+    log::NewEvent event_of(HeapTuple row, TupleDesc table) const;
+    // A copy of the row with processed_at set.
+    HeapTuple marked(HeapTuple row, TupleDesc table) const;
+    Oid type_of(Field field, TupleDesc table) const;
+};
+
+} // namespace outbox::capture
