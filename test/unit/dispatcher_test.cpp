@@ -13,7 +13,18 @@ using namespace std::chrono_literals;
 using transport::Message;
 using Kind = transport::Outcome::Kind;
 
-// Answers everything in flight when it is advanced. A body is an event id, or an array of them.
+// A body is an event id, or an array of them.
+std::vector<int> ids_in(const Message &message)
+{
+    std::vector<int> ids;
+    std::istringstream body(message.body.substr(message.body.starts_with('[') ? 1 : 0));
+    char separator = 0;
+    for (int id = 0; body >> id; body >> separator)
+        ids.push_back(id);
+    return ids;
+}
+
+// Answers everything in flight when it is advanced.
 struct FakePublisher : transport::Publisher {
     std::string unfit_reason(const Message &) const override { return {}; }
     bool suspects(const Message &, bool) const override { return false; }
@@ -28,10 +39,8 @@ struct FakePublisher : transport::Publisher {
     {
         for (const auto &[message, token] : std::exchange(in_flight, {})) {
             const Kind kind = answer(*message);
-            std::istringstream body(message->body.substr(message->body.starts_with('[') ? 1 : 0));
-            char separator = 0;
-            for (int id = 0; kind == Kind::confirmed && body >> id; body >> separator)
-                delivered.push_back(id);
+            if (kind == Kind::confirmed)
+                std::ranges::copy(ids_in(*message), std::back_inserter(delivered));
             sink({kind, token});
         }
     }
@@ -183,8 +192,7 @@ TEST_P(DispatcherTest, ASmallEventThatIsAlwaysRefusedDoesNotKeepTheCircuitOpen)
     emit("full", 100, {}, 50);
     run(3s);
     publisher_.answer = [](const Message &message) {
-        const bool first = std::stoi(message.body.substr(message.body.starts_with('[') ? 1 : 0)) == 1;
-        return first ? Kind::refused : Kind::confirmed;
+        return std::ranges::count(ids_in(message), 1) > 0 ? Kind::refused : Kind::confirmed;
     };
     for (int minute = 0; minute < 120; minute++) {
         emit("full", 1, {}, 50);
