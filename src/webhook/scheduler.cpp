@@ -29,7 +29,7 @@ transport::HttpRequest request_for(const Config &config, const std::shared_ptr<c
     const std::string timestamp = std::to_string(now.time_since_epoch() / std::chrono::seconds(1));
     std::string signatures = sign(config.key, content->message_id, timestamp, content->body);
     if (now < config.old_key_until)
-        signatures += " " + sign(config.old_key, content->message_id, timestamp, content->body);
+        signatures.append(" ").append(sign(config.old_key, content->message_id, timestamp, content->body));
     transport::HttpRequest request{config.url,
                                    config.options.headers,
                                    {content, &content->body},
