@@ -33,8 +33,9 @@ groups:
           description: 'More lanes, batches, or a faster broker. outbox.stats() says what its lanes wait for.'
 
       # All labels count: two servers may have a database of the same name.
+      # prometheus-sql-exporter keeps serving old samples when its query fails.
       - alert: OutboxUnwatched
-        expr: absent(outbox_health) or outbox_health offset 60m unless outbox_health
+        expr: absent(outbox_health) or outbox_health offset 60m unless outbox_health or time() - outbox_sampled_at > 120
         for: 5m
         labels: {severity: critical}
         annotations:

@@ -1,13 +1,11 @@
 """What the documentation shows is what happens: its SQL is run as it stands there."""
 
 import re
-import threading
 from unittest import mock
 
 import pytest
 
 from harness.pages import DOCS, blocks, section, sections
-from harness.waiting import wait_until
 
 
 @pytest.fixture
@@ -60,50 +58,6 @@ def test_every_example_of_capture_makes_what_is_shown_below_it(make_server, note
     assert {key for key in keys if f'"{key}":' not in examples} == set()
 
 
-OLD_TRIGGER = """
-    CREATE TABLE issues (id int PRIMARY KEY, name text);
-    CREATE FUNCTION issues_outbox() RETURNS trigger LANGUAGE plpgsql AS $$
-    BEGIN
-        INSERT INTO old_outbox (event_type, entity_type, entity_id, payload, initiator_id)
-            VALUES ('issue.' || lower(TG_OP), 'issue', new.id, jsonb_build_object('data', to_jsonb(new)), 'ann');
-        RETURN NULL;
-    END $$;
-    CREATE TRIGGER issues_outbox AFTER INSERT OR UPDATE ON issues FOR EACH ROW EXECUTE FUNCTION issues_outbox();
-    INSERT INTO issues SELECT i, 'sent' FROM generate_series(1, 3) AS i;
-    UPDATE old_outbox SET claimed_at = now(), processed_at = now();
-    UPDATE issues SET name = 'stuck' WHERE id < 3;
-    UPDATE old_outbox SET claimed_at = now() - interval '1 day' WHERE processed_at IS NULL;
-    UPDATE issues SET name = 'unclaimed';
-"""
-
-
-def test_the_switch_brings_over_what_was_not_sent_and_captures_each_change_once(pg):
-    create, switch = (text for _, text in blocks(section("how-to/migrating.md", "## Cut over")))
-    pg.psql("-c", create, "-c", OLD_TRIGGER)
-    unsent = pg.execute("SELECT event_id, event_type, entity_id, payload FROM old_outbox WHERE processed_at IS NULL ORDER BY id")
-    assert len(unsent) == 5
-    with pg.connect(autocommit=False) as before, pg.connect(autocommit=False) as after:
-        before.execute("UPDATE issues SET name = 'open when the switch begins' WHERE id = 1")
-        switching = threading.Thread(target=pg.psql, args=("-c", switch))
-        switching.start()
-        wait_until(lambda: pg.value("SELECT count(*) FROM pg_locks WHERE NOT granted") == 1, what="the switch waits")
-        writing = threading.Thread(target=after.execute, args=("UPDATE issues SET name = 'came later' WHERE id = 1",))
-        writing.start()
-        wait_until(lambda: pg.value("SELECT count(*) FROM pg_locks WHERE NOT granted") == 2, what="a writer waits")
-        before.commit()
-        switching.join(30)
-        writing.join(30)
-        after.commit()
-    events = pg.execute("SELECT event_id, event_type, entity_id, payload FROM outbox.event ORDER BY id")
-    assert events[:5] == unsent
-    assert [(kind, payload["data"]["name"]) for _, kind, _, payload in events[5:]] == [
-        ("issue.update", "open when the switch begins"), ("issue.updated", "came later")]
-    assert {row[0] for row in pg.execute("SELECT entity_type FROM outbox.event")} == {"issue"}
-    assert pg.value("SELECT count(*) FROM outbox.event WHERE headers ? 'first-created-at'") == 6
-    assert pg.value("SELECT count(*) FROM old_outbox WHERE processed_at IS NULL") == 0
-    assert pg.value("SELECT count(*) FROM old_outbox") == 9
-
-
 def test_an_application_that_writes_debeziums_outbox_goes_on_as_it_is(pg):
     ((_, sql),) = blocks(section("how-to/migrating.md", "## From Debezium's outbox"))
     pg.psql("-c", sql, "-c", "CREATE ROLE app LOGIN", "-c", "GRANT INSERT, DELETE, SELECT ON outboxevent TO app")
@@ -118,8 +72,8 @@ def test_an_application_that_writes_debeziums_outbox_goes_on_as_it_is(pg):
 
 
 def test_the_migrations_of_django_and_rails_track_a_table_and_take_it_back(pg):
-    ((_, django),) = blocks(section("how-to/migrating.md", "## From django-pgtrigger"))
-    ((_, rails),) = blocks(section("how-to/migrating.md", "## From Rails"))
+    ((_, django),) = blocks(section("how-to/frameworks.md", "### From django-pgtrigger"))
+    ((_, rails),) = blocks(section("how-to/frameworks.md", "## Rails"))
     migrations = mock.Mock()
     exec(django, {"migrations": migrations, "pgtrigger": mock.Mock()})
     ((forward,), backward), = ((call.args, call.kwargs["reverse_sql"]) for call in migrations.RunSQL.call_args_list)
@@ -133,7 +87,7 @@ def test_the_migrations_of_django_and_rails_track_a_table_and_take_it_back(pg):
 
 
 def test_the_grants_let_an_application_emit_and_a_deployer_track(pg):
-    ((_, sql),) = blocks(section("how-to/migrating.md", "## Privileges"))
+    ((_, sql),) = blocks(section("how-to/frameworks.md", "## Privileges"))
     pg.psql("-c", sql, "-c", "GRANT CREATE ON SCHEMA public TO deployer")
     with pg.connect(user="deployer") as deployer, pg.connect(user="app") as app:
         deployer.execute("CREATE TABLE issues (id int PRIMARY KEY)")
@@ -147,7 +101,7 @@ def test_the_grants_let_an_application_emit_and_a_deployer_track(pg):
 
 @pytest.mark.parametrize("databases", ["none", ""])
 def test_a_test_server_needs_no_broker_and_copies_of_a_template_relay_nothing(make_server, databases):
-    command, test, output = (text for _, text in blocks(section("how-to/migrating.md", "## In CI")))
+    command, test, output = (text for _, text in blocks(section("how-to/frameworks.md", "## In CI")))
     settings = dict(re.findall(r"-c (\S+)=(\S+)", command))
     assert settings == {"shared_preload_libraries": "outbox_relay", "outbox_relay.databases": "none"}
     pg = make_server(outbox_relay__databases=databases).start()

@@ -50,6 +50,9 @@ class Prometheus:
                                "--no-collector.database", "--no-collector.bgwriter",
                                f"--extend.query-path={self.directory}/queries.yaml",
                                f"--web.listen-address=127.0.0.1:{self.exporter_port}"], DATA_SOURCE_NAME=self.dsn)
+        return self._run_prometheus()
+
+    def _run_prometheus(self):
         self._run("prometheus", ["prometheus", f"--config.file={self.directory}/prometheus.yaml",
                                  f"--storage.tsdb.path={self.directory}/data", f"--web.listen-address=127.0.0.1:{self.port}"])
         wait_until(lambda: self.query("outbox_health"), 30, f"Prometheus has scraped the exporter (see {self.directory})")
@@ -96,3 +99,16 @@ class Prometheus:
         """{(alert, the kind of problem or None)}."""
         alerts = self._ask("alerts")["alerts"]
         return {(alert["labels"]["alertname"], alert["labels"].get("kind")) for alert in alerts if alert["state"] == "firing"}
+
+
+class PrometheusWithSqlExporter(Prometheus):
+    def start(self):
+        self.directory.mkdir()
+        processes.own(self.directory)
+        address = f"127.0.0.1:{self.exporter_port}"
+        jobs = re.sub("postgres://[^']*", self.dsn, (FILES / "sql_exporter.yaml").read_text(encoding="utf-8"))
+        (self.directory / "jobs.yaml").write_text(jobs.replace("15s", "1s"), encoding="utf-8")
+        scrape = (FILES / "sql_exporter_scrape.yaml").read_text(encoding="utf-8").replace("localhost:9237", address)
+        (self.directory / "prometheus.yaml").write_text(scrape + "global: {scrape_interval: 1s}", encoding="utf-8")
+        self._run("exporter", ["prometheus-sql-exporter", f"-config.file={self.directory}/jobs.yaml", f"-web.listen-address={address}"])
+        return self._run_prometheus()

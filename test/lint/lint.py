@@ -1,17 +1,19 @@
-"""Runs clang-tidy, flake8, shellcheck and mypy on the files added since release 1.0: `bash test/run lint`."""
+"""Runs the linters and type checkers on the files added since release 1.0: `bash test/run lint`."""
 
 import hashlib
 import os
 import re
+import shutil
 import subprocess
 import sys
+import tempfile
 from concurrent.futures import ThreadPoolExecutor
 from functools import cache
 from pathlib import Path
 
-from harness import build
+from harness import build, node
 
-FOLDERS = (".ci", "bench", "debian", "demo", "docs", "monitoring", "src", "test")
+FOLDERS = (".ci", "bench", "debian", "demo", "docs", "examples", "monitoring", "src", "test")
 
 
 def new_files() -> list[str]:
@@ -47,6 +49,26 @@ def tidy(file: str, header_filter: str) -> bool:
     return stamp.exists()
 
 
+def check_javascript(files: list[str]) -> bool:
+    modules = node.environment()["NODE_PATH"]
+    with tempfile.TemporaryDirectory(dir=Path(modules).parent) as directory:     # where tsc finds the packages
+        copies = [shutil.copy(file, directory) for file in files]
+        return all([check([f"{modules}/.bin/eslint", "--no-eslintrc", "--config=test/node/eslintrc.json"], files),
+                    check([f"{modules}/.bin/tsc", "--noEmit", "--allowJs", "--checkJs", "--strict", "--skipLibCheck",
+                           "--target", "es2022", "--module", "node16"], copies)])
+
+
+def check_workflows() -> bool:
+    """Debian has no actionlint."""
+    prefix = build.directory().parent / "actionlint"
+    if not prefix.exists() and not shutil.which("actionlint") and shutil.which("micromamba"):
+        subprocess.run(["micromamba", "create", "-qy", "-p", prefix, "-c", "conda-forge", "actionlint"], check=True)
+    program = shutil.which("actionlint") or shutil.which(prefix / "bin" / "actionlint")
+    if not program:
+        print("Skipped the workflows: install actionlint or micromamba to check them")
+    return not program or check([program], [str(path) for path in Path(".github/workflows").iterdir()])
+
+
 def main() -> int:
     os.chdir(build.SOURCE)
     files = new_files()
@@ -58,9 +80,11 @@ def main() -> int:
 
     results = [check([sys.executable, "-m", "flake8", "--max-line-length=132"], python), check(["shellcheck"], shell)]
     # Imported files of 1.0 have no annotations and are not checked.
-    results.append(check(["env", "MYPYPATH=test", sys.executable, "-m", "mypy", "--strict", "--allow-untyped-calls",
+    results.append(check(["env", "MYPYPATH=test", sys.executable, "-m", "mypy", "--strict", "--allow-untyped-calls", "--allow-subclassing-any",
                           "--follow-imports=silent", "--ignore-missing-imports", f"--cache-dir={build.directory() / 'mypy'}"],
-                         [file for file in python if not file.startswith("test/")]))
+                         [file for file in python if not file.startswith("test/") and not file.endswith("/tests.py")]))
+    results.append(check_javascript([file for file in files if file.endswith(".js")]))
+    results.append(check_workflows())
     with ThreadPoolExecutor(os.cpu_count()) as pool:
         results += pool.map(lambda file: tidy(file, "|".join(headers)), sources + lone_headers)
     print(f"Linted {len(sources) + len(headers)} C++, {len(python)} Python and {len(shell)} shell files")

@@ -7,7 +7,7 @@ from prometheus_client.parser import text_string_to_metric_families as classic
 
 from harness import handlers, processes
 from harness.dashboard import panels
-from harness.prometheus import FILES
+from harness.prometheus import FILES, PrometheusWithSqlExporter
 from harness.receiver import create_webhook
 from harness.waiting import wait_until
 
@@ -36,6 +36,22 @@ def test_the_exporter_and_outbox_metrics_say_the_same(stage, prometheus):
     own = values(openmetrics(stage.pg.value("SELECT outbox.metrics()")))
     assert len(own) > 100
     assert exported == own
+
+
+def test_the_sql_exporter_gives_prometheus_the_same_series(stage):
+    stage.pg.execute("""CREATE ROLE watcher LOGIN IN ROLE pg_monitor; SELECT outbox.create_relay('a "b"'), outbox.pause('a "b"')""")
+    stage.write(500)
+    stage.wait_settled()
+    prometheus = PrometheusWithSqlExporter(stage.pg.directory / "prometheus",
+                                           f"postgres://watcher@127.0.0.1:{stage.pg.port}/postgres?sslmode=disable")
+    try:
+        series = prometheus.start().query('{__name__=~"outbox_.*"}')
+    finally:
+        prometheus.stop()
+    added = ("__name__", "job", "instance", "sql_job", "driver", "host", "user", "col")
+    assert values(openmetrics(stage.pg.value("SELECT outbox.metrics()"))) == {
+        (labels["__name__"], frozenset(item for item in labels.items() if item[0] not in added)): value
+        for labels, value in series if not labels["__name__"].startswith((*SECONDS, "outbox_sampled_at"))}
 
 
 def test_alerts_fire_and_clear_again(stage, prometheus, receiver, note):

@@ -1,0 +1,16 @@
+-- Run once with psql, as a superuser.
+CREATE ROLE tracker LOGIN CREATEDB;
+CREATE DATABASE tracker_template OWNER tracker;
+
+\connect tracker_template
+CREATE EXTENSION outbox_relay;
+-- Without a relay, no copy of this database can publish.
+SELECT outbox.drop_relay('default');
+GRANT USAGE ON SCHEMA outbox TO tracker;
+GRANT EXECUTE ON FUNCTION outbox.track, outbox.alter_rule, outbox.untrack, outbox.emit, outbox.flush TO tracker;
+GRANT SELECT ON outbox.event TO tracker;
+
+CREATE DATABASE tracker OWNER tracker TEMPLATE tracker_template;
+\connect tracker
+-- Keep relays, inboxes and webhooks out of migrations, because tests run the migrations too.
+SELECT outbox.create_relay('tasks', '{"body": "celery", "task": "tracker.tasks.on_issue_event", "event_types": "issue.*"}');

@@ -1,0 +1,20 @@
+SECRET_KEY = "only for this example"
+ALLOWED_HOSTS = ["localhost"]
+USE_TZ = True
+DEFAULT_AUTO_FIELD = "django.db.models.BigAutoField"
+ROOT_URLCONF = "tracker.urls"
+INSTALLED_APPS = ["django.contrib.auth", "django.contrib.contenttypes", "django.contrib.sessions", "tracker"]
+MIDDLEWARE = [
+    "django.contrib.sessions.middleware.SessionMiddleware",
+    "django.middleware.csrf.CsrfViewMiddleware",
+    "django.contrib.auth.middleware.AuthenticationMiddleware",
+    "tracker.middleware.initiator",
+]
+DATABASES = {
+    "default": {    # the server is in PGHOST and PGPORT
+        "ENGINE": "django.db.backends.postgresql",
+        "NAME": "tracker",
+        "USER": "tracker",
+        "TEST": {"TEMPLATE": "tracker_template"},   # only a superuser could create the extension
+    },
+}
