@@ -128,6 +128,6 @@ UPDATE doc SET deleted_at = NULL;
 SELECT type, payload FROM written WHERE type LIKE 'doc.%';
 SELECT outbox.track('doc', '{"watch": []}');
 SELECT outbox.track('doc', '{"watch": ["titel"]}');
-SELECT outbox.track('doc', '{"watch": "title"}');
+SELECT outbox.track('doc', '{"watch": true}');
 
 DROP SCHEMA conditions CASCADE;

@@ -38,8 +38,8 @@ SELECT entity_type, '<' || entity_id || '>' AS entity_id FROM seen WHERE entity_
 
 -- The replica identity serves a table without primary key.
 CREATE TABLE identified (code text NOT NULL, n int);
-CREATE UNIQUE INDEX identified_code ON identified (code);
 SELECT outbox.track('identified');
+CREATE UNIQUE INDEX identified_code ON identified (code);
 ALTER TABLE identified REPLICA IDENTITY USING INDEX identified_code;
 SELECT outbox.track('identified') -> 'entity_id' AS entity_id;
 INSERT INTO identified VALUES ('k1', 1);

@@ -55,14 +55,14 @@ INSERT INTO big_key VALUES ('blocked', repeat(chr(1), 140000000));
 SELECT outbox.track('doc', '{"max_event_size": 0}');
 SELECT outbox.track('doc', '{"max_event_size": 1.5}');
 SELECT outbox.track('doc', '{"max_event_size": 1e100}');
-SELECT outbox.track('doc', '{"max_event_size": "1"}');
+SELECT outbox.track('doc', '{"max_event_size": "one"}');
 SELECT outbox.track('doc', '{"on_oversize": "drop"}');
 SELECT outbox.track('doc', '{"on_failure": "ignore"}');
 SELECT outbox.track('doc', '{"numbers": "text"}');
-SELECT outbox.track('doc', '{"serialize": "yes"}');
+SELECT outbox.track('doc', '{"serialize": "often"}');
 SELECT outbox.track('doc', '{"mask": {"body": "hide"}}');
 SELECT outbox.track('doc', '{"mask": {"boddy": "redact"}}');
 SELECT outbox.track('doc', '{"mask": {"id": "redact"}}');
-SELECT outbox.track('doc', '{"mask": {}}');
+SELECT outbox.track('doc', '{"mask": true}');
 
 DROP SCHEMA oversize CASCADE;

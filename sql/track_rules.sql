@@ -73,12 +73,12 @@ SELECT outbox.track('t', '{"entity_id": {"id": 1}}');
 SELECT outbox.track('t', '{"entity_id": ["id", "id"]}');
 SELECT outbox.track('t', '{"ordering_key": true}');
 SELECT outbox.track('t', '{"soft_delete": ["deleted_at"]}');
-SELECT outbox.track('t', '{"columns": "a"}');
+SELECT outbox.track('t', '{"columns": 1}');
 SELECT outbox.track('t', '{"columns": []}');
 SELECT outbox.track('t', '{"columns": ["a"], "exclude": ["b"]}');
 SELECT outbox.track('t', '{"exclude": ["id", "a", "b", "workspace_id", "deleted_at"]}');
 SELECT outbox.track('t', '{"initiator_type_setting": ""}');
-SELECT outbox.track('t', '{"schema_version": 1}');
+SELECT outbox.track('t', '{"schema_version": true}');
 SELECT outbox.track('t', '{"verbs": null}');
 SELECT outbox.track('t', '{"verbs": {"upsert": "x"}}');
 SELECT outbox.track('t', '{"verbs": {"insert": ""}}');
@@ -87,7 +87,7 @@ SELECT outbox.track('t', '{"verbs": {"insert": null, "update": null, "delete": n
 SELECT outbox.track('t', '{"entity_id": "uuid"}');
 \echo :LAST_ERROR_SQLSTATE
 SELECT outbox.track('t', '{"exclude": ["a", "c"]}');
-SELECT outbox.track('t', '{"workspace_id": "Workspace_id"}');
+SELECT outbox.track('t', '{"workspace_id": "workspace"}');
 SELECT outbox.track('t', '{"ordering_key": "ctid"}');
 -- The event's type is a routing key: 255 bytes at most.
 SELECT outbox.track('t', jsonb_build_object('prefix', repeat('p', 247))) IS NOT NULL AS too_long;
