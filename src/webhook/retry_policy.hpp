@@ -30,7 +30,12 @@ inline bool apply_failure(Endpoint &endpoint, Delivery &delivery, const transpor
     state.not_before = std::max(state.not_before, now + pause);
 
     delivery.next_attempt = now + pause;
-    if (response.status == gone || now - state.failing_since >= seconds(std::reduce(schedule.begin(), schedule.end())))
+    // One invalid event must not disable a quiet endpoint.
+    const bool invalid = response.status == 400 || response.status == 413 || response.status == 422;
+    if (invalid && endpoint.failures <= delivery.attempts + 1)
+        state.failing_since = delivery.attempts < std::ssize(schedule) ? now : WallTime{};
+    else if (response.status == gone ||
+             now - state.failing_since >= seconds(std::reduce(schedule.begin(), schedule.end())))
         return std::exchange(state.disabled_at, now) == WallTime{};
     if (throttled)
         return false;

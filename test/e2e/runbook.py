@@ -169,6 +169,15 @@ def webhook_gone(stage):
     stage.receiver.answer = lambda request: 200
 
 
+@contextmanager
+def webhooks_restored(stage):
+    create_webhook(stage.pg, stage.receiver, "a")
+    create_webhook(stage.pg, stage.receiver, "unpaid")
+    stage.pg.execute("SELECT outbox.pause_webhook('unpaid'); UPDATE outbox.webhook SET log_id = gen_random_uuid()")
+    assert stage.pg.execute("SELECT name FROM outbox.webhooks WHERE pause_reason IS NOT NULL") == [("a",)]
+    yield
+
+
 LOOPBACK = {"outbox_relay__webhook_allowed_networks": "127.0.0.1"}
 ELSEWHERE = {"outbox_relay__databases": "elsewhere"}
 UNBOUND = {"bound": False, "outbox_relay__unroutable_ttl": 2}
@@ -191,6 +200,7 @@ CASES = {
     "inbox failures": (inbox_with("SELECT 1 / 0", max_attempts=1), {}),
     "inbox paused": (inbox_with(then="SELECT outbox.pause_inbox('in')"), {}),
     "webhook failures": (webhook_gone, LOOPBACK),
+    "webhooks restored": (webhooks_restored, LOOPBACK),
     "webhook overflow": (webhook_gone, LOOPBACK),
     "paused": (paused, {}),
     "capture failures": (capture_failures, {}),

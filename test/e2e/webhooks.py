@@ -74,7 +74,7 @@ def test_redirects_fail_and_retry_after_and_the_rate_limit_are_honored(pg, recei
 @pytest.mark.parametrize("status", [410, 500])
 def test_gone_or_lasting_failure_disables_the_endpoint_and_loses_nothing(pg, receiver, status):
     receiver.answer = lambda request: status if request.path == "/a" else 200
-    create_webhook(pg, receiver, "a", retry_schedule=[1 if status == 500 else 600], event_types="t")
+    create_webhook(pg, receiver, "a", retry_schedule=[1 if status == 500 else 600])
     create_webhook(pg, receiver, "operator", event_types="outbox.webhook.disabled")
     emit(pg, 3, 5)
     assert receiver.wait(1)[0].json["payload"] == {"name": "a", "error": f"HTTP status {status}"}
@@ -93,6 +93,13 @@ def test_a_rejected_event_delays_only_its_key_and_can_be_redriven(pg, receiver):
     assert pg.value("SELECT outbox.redrive_webhook('a')") == 1
     assert first_arrivals(receiver.wait(50)) == in_order(5, 10) | {"1": [*range(2, 11), 1]}
     wait_until(lambda: pg.value("SELECT count(*) FROM outbox.webhook_delivery") == 0)
+
+
+def test_one_invalid_event_does_not_disable_a_quiet_endpoint(pg, receiver):
+    receiver.answer = lambda request: 400 if request.json["payload"] == {"n": 1} else 200
+    create_webhook(pg, receiver, "a", retry_schedule=[1])
+    emit(pg, 1, 2)
+    wait_webhook(pg, "a", "(state, delivered, dead) = ('active', 1, 1)")
 
 
 def test_a_hanging_endpoint_holds_back_neither_others_nor_the_log_and_its_backlog_is_bounded(pg, receiver):

@@ -79,20 +79,22 @@ CREATE VIEW outbox.webhooks AS
     SELECT w.webhook_id, w.name, substring(w.url FROM '://(?:[^/?#]*@)?([^/?#]*)') AS host,
            w.options ->> 'workspace_id' AS workspace_id, w.options ->> 'project_id' AS project_id,
            w.options - 'headers' AS options,
-           CASE WHEN w.paused_at IS NOT NULL OR w.log_id <> i.log_id THEN 'paused'
+           CASE WHEN w.paused_at IS NOT NULL OR restored THEN 'paused'
                 WHEN w.webhook_id IN (SELECT webhook_id FROM outbox.webhook_change WHERE retry) THEN 'active'
                 WHEN s.disabled_at IS NOT NULL THEN 'disabled'
                 WHEN s.failing_since IS NOT NULL THEN 'failing'
                 ELSE 'active' END AS state,
            coalesce(w.paused_at, s.disabled_at, s.failing_since) AS since,
-           CASE WHEN w.log_id <> i.log_id THEN 'restored or copied: run outbox.resume_webhook()' ELSE w.pause_reason END AS pause_reason,
+           CASE WHEN restored THEN 'restored or copied' ELSE w.pause_reason END AS pause_reason,
+           CASE WHEN s.not_before > clock_timestamp() THEN s.not_before END AS backoff_until,
            coalesce(s.backlog, 0) AS backlog, coalesce(s.dead, 0) AS dead, coalesce(s.delivered, 0) AS delivered,
            coalesce(s.failed, 0) AS failed, coalesce(s.dropped, 0) AS dropped, s.dropped_at,
            (SELECT error FROM outbox.webhook_attempt AS a
              WHERE a.webhook_id = w.webhook_id AND error IS NOT NULL ORDER BY finished_at DESC LIMIT 1) AS last_error
       FROM outbox.webhook AS w
      CROSS JOIN (SELECT log_id FROM outbox.installation LIMIT 1) AS i
-      LEFT JOIN outbox.webhook_state AS s USING (webhook_id);
+      LEFT JOIN outbox.webhook_state AS s USING (webhook_id)
+     CROSS JOIN LATERAL (SELECT w.log_id <> i.log_id AND w.paused_at IS NULL AND s.disabled_at IS NULL) AS r (restored);
 COMMENT ON VIEW outbox.webhooks IS 'The state and counters of each webhook, without secrets.';
 
 CREATE VIEW outbox.webhook_attempts AS

@@ -30,6 +30,9 @@ DECLARE
 BEGIN
     url := btrim(url, E' \t\r\n');
     PERFORM outbox.check_webhook(name, url, options);
+    IF concat(options -> 'workspace_id', options -> 'project_id') ~ '"(?=[^"]*[A-F])[0-9A-F-]{36}"' THEN
+        RAISE WARNING 'an uppercase workspace_id or project_id does not match a uuid column' USING HINT = 'Write the UUID in lowercase.';
+    END IF;
     new.webhook_id := outbox.start_webhooks();
     INSERT INTO outbox.webhook AS w (webhook_id, name, url, options, log_id)
     SELECT new.webhook_id, name, url, jsonb_strip_nulls(options), log_id FROM outbox.installation

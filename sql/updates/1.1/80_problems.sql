@@ -93,6 +93,7 @@ CREATE OR REPLACE FUNCTION outbox.problems(
       FROM outbox.webhooks AS w
      CROSS JOIN LATERAL (VALUES
            ('webhook failures', w.state = 'disabled' OR w.dead > 0 OR w.state = 'failing' AND w.since < clock_timestamp() - max_delay),
+           ('webhooks restored', w.pause_reason = 'restored or copied'),
            ('webhook overflow', w.dropped_at IS NOT NULL)) AS p (problem, present)
      WHERE p.present
      GROUP BY p.problem

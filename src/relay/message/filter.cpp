@@ -70,7 +70,8 @@ PatternList::PatternList(const std::string &option, const std::vector<std::strin
             included_.push_back(pattern);
     }
     if (empty())
-        throw OptionError("option \"" + option + "\" has no pattern", "Use null to reset an option to its default.");
+        throw OptionError("option \"" + option + "\" has no pattern",
+                          "Use null to match every event, or \"!*\" to match none.");
 }
 
 bool PatternList::passes(std::optional<std::string_view> text) const
