@@ -1,14 +1,18 @@
 #include "capture/reconcile/known_events.hpp"
 
-#include "log/log_owner.hpp"
+#include "log/as_owner.hpp"
+#include "log/position.hpp"
+#include "pg/array_literal.hpp"
+#include "pg/nested_settings.hpp"
+#include "pg/query.hpp"
 
 extern "C" {
+#include "access/xact.h"
 #include "catalog/pg_type.h"
 #include "common/hashfn.h"
 #include "executor/spi.h"
 #include "utils/builtins.h"
 #include "utils/timestamp.h"
-#include "utils/xid8.h"
 }
 
 namespace outbox::capture {
@@ -49,22 +53,33 @@ Datum value(HeapTuple row, int column)
     return SPI_getbinval(row, SPI_tuptable->tupdesc, column, &is_null);
 }
 
-// Before the events are read: what has not committed by now may be missing among them.
-FullTransactionId read_oldest_unseen()
+std::string current_snapshot()
 {
-    if (SPI_execute("SELECT pg_catalog.pg_snapshot_xmin(pg_catalog.pg_current_snapshot())", false, 1) !=
-            SPI_OK_SELECT ||
-        SPI_processed != 1)
-        elog(ERROR, "could not read the current snapshot");
-    return DatumGetFullTransactionId(value(SPI_tuptable->vals[0], 1));
+    static pg::PreparedQuery select("SELECT pg_catalog.pg_current_snapshot()");
+    return select({}).at(0).at(0).value();
 }
 
-void remember(HTAB *latest, HeapTuple row)
+// Naming the finished transactions keeps the index scan away from the events of this one and of other open ones.
+pg::ArrayLiteral finished_between(const log::Snapshot &before, const log::Snapshot &now)
 {
-    const EntityKey key = key_of(DatumGetTextPP(value(row, 1)));
-    auto *entry = static_cast<Latest *>(hash_search(latest, &key, HASH_ENTER, nullptr));
-    entry->id = DatumGetInt64(value(row, 2));
-    entry->created_at = DatumGetTimestampTz(value(row, 3));
+    pg::ArrayLiteral finished;
+    const auto add = [&](std::uint64_t xid) {
+        if (now.sees(xid) && xid != U64FromFullTransactionId(GetTopFullTransactionIdIfAny()))
+            finished.add(std::to_string(xid));
+    };
+    std::ranges::for_each(before.xip, add);
+    for (std::uint64_t xid = before.xmax; xid < now.xmax; xid++)
+        add(xid);
+    return finished;
+}
+
+void remember(HTAB *latest, const text *entity_id, std::int64_t id, TimestampTz created_at)
+{
+    const EntityKey key = key_of(entity_id);
+    bool found = false;
+    auto *entry = static_cast<Latest *>(hash_search(latest, &key, HASH_ENTER, &found));
+    entry->id = found ? std::max(entry->id, id) : id;
+    entry->created_at = found ? std::max(entry->created_at, created_at) : created_at;
 }
 
 // entity_ids null: of all.
@@ -77,10 +92,13 @@ KnownEvents read(const text *entity_type, log::EventId since, const Datum *entit
     KnownEvents known{.entity_type = entity_type,
                       .latest =
                           hash_create("outbox known events", 1024, &control, HASH_ELEM | HASH_BLOBS | HASH_CONTEXT),
-                      .oldest_unseen = InvalidFullTransactionId};
+                      .snapshot = makeStringInfo()};
 
     const log::CallerIdentity caller = log::become_log_owner();
-    known.oldest_unseen = read_oldest_unseen();
+    pg::entry([&] {
+        const std::string now = current_snapshot();
+        pg::call([&] { appendStringInfoString(known.snapshot, now.c_str()); });
+    });
     Oid types[] = {TEXTOID, INT8OID, TEXTARRAYOID};
     Datum values[] = {PointerGetDatum(entity_type), Int64GetDatum(since.value),
                       entity_ids != nullptr ? *entity_ids : Datum{0}};
@@ -90,6 +108,7 @@ KnownEvents read(const text *entity_type, log::EventId since, const Datum *entit
         "SELECT entity_id, pg_catalog.max(id), pg_catalog.max(created_at) FROM outbox.event"
         " WHERE entity_type OPERATOR(pg_catalog.=) $1 AND id OPERATOR(pg_catalog.>=) $2 AND entity_id IS NOT NULL"
         "   AND ($3 IS NULL OR entity_id OPERATOR(pg_catalog.=) ANY ($3))"
+        "   AND headers -> 'outbox-to-relay' IS NULL" // a backfill or replay reaches only one receiver
         " GROUP BY entity_id",
         3, types, values, nulls, false, 0);
     log::become_caller(caller);
@@ -97,8 +116,9 @@ KnownEvents read(const text *entity_type, log::EventId since, const Datum *entit
         SPI_cursor_fetch(events, true, rows_at_a_time);
         if (SPI_processed == 0)
             break;
-        for (std::uint64_t i = 0; i < SPI_processed; i++)
-            remember(known.latest, SPI_tuptable->vals[i]);
+        for (HeapTuple row : std::span(SPI_tuptable->vals, SPI_processed))
+            remember(known.latest, DatumGetTextPP(value(row, 1)), DatumGetInt64(value(row, 2)),
+                     DatumGetTimestampTz(value(row, 3)));
         SPI_freetuptable(SPI_tuptable);
     }
     SPI_cursor_close(events);
@@ -129,21 +149,36 @@ bool has_event_since(const KnownEvents &known, const text *entity_id, TimestampT
     return latest != nullptr && latest->created_at >= time;
 }
 
-bool has_new_event_since(const KnownEvents &known, const text *entity_id, TimestampTz time)
+void catch_up(const KnownEvents &known)
 {
-    Oid types[] = {TEXTOID, TEXTOID, TIMESTAMPTZOID, XID8OID};
-    Datum values[] = {PointerGetDatum(known.entity_type), PointerGetDatum(entity_id), TimestampTzGetDatum(time),
-                      FullTransactionIdGetDatum(known.oldest_unseen)};
-    const log::CallerIdentity caller = log::become_log_owner();
-    const int code = SPI_execute_with_args(
-        "SELECT FROM outbox.event WHERE xid OPERATOR(pg_catalog.>=) $4 AND entity_type OPERATOR(pg_catalog.=) $1"
-        " AND entity_id OPERATOR(pg_catalog.=) $2 AND created_at OPERATOR(pg_catalog.>=) $3",
-        4, types, values, nullptr, false, 1);
-    log::become_caller(caller);
-    if (code != SPI_OK_SELECT)
-        elog(ERROR, "could not read outbox.event: %s", SPI_result_code_string(code));
-    SPI_freetuptable(SPI_tuptable);
-    return SPI_processed > 0;
+    static pg::PreparedQuery select(R"sql(
+        SELECT entity_id, max(id), (extract(epoch FROM max(created_at) - '2000-01-01 00:00+00') * 1e6)::bigint FROM outbox.event
+         WHERE xid = ANY ($1::xid8[]) AND entity_type = $2 AND entity_id IS NOT NULL AND headers -> 'outbox-to-relay' IS NULL
+         GROUP BY entity_id)sql");
+    const char *entity_type = text_to_cstring(known.entity_type);
+    pg::entry([&] {
+        const std::string now = current_snapshot();
+        const auto finished = finished_between(log::Snapshot::parse(known.snapshot->data), log::Snapshot::parse(now));
+        if (finished.empty())
+            return;
+        log::as_owner([&] {
+            pg::call([] {
+                pg::set_nested({{"enable_seqscan", "off"}, {"jit", "off"}, {"plan_cache_mode", "force_generic_plan"}});
+            });
+            for (const pg::Row &row : select({finished.text(), entity_type})) {
+                const std::int64_t id = std::stoll(*row[1]);
+                const TimestampTz created_at = pg::time_of(row[2]);
+                pg::call([&] { remember(known.latest, cstring_to_text(row[0]->c_str()), id, created_at); });
+            }
+        });
+        resetStringInfo(known.snapshot);
+        pg::call([&] { appendStringInfoString(known.snapshot, now.c_str()); });
+    });
+}
+
+void add_own_event(const KnownEvents &known, const text *entity_id)
+{
+    remember(known.latest, entity_id, 0, GetCurrentTimestamp());
 }
 
 } // namespace outbox::capture

@@ -8,8 +8,8 @@
 #include "pg/postgres.hpp"
 
 extern "C" {
-#include "access/transam.h"
 #include "datatype/timestamp.h"
+#include "lib/stringinfo.h"
 #include "utils/hsearch.h"
 }
 
@@ -18,7 +18,7 @@ namespace outbox::capture {
 struct KnownEvents {
     const text *entity_type;
     HTAB *latest;
-    FullTransactionId oldest_unseen; // events of this transaction or later ones may have been missed
+    StringInfo snapshot; // as text; the events of the transactions that it sees have been read
 };
 
 // Reads the events from this id on.
@@ -33,7 +33,10 @@ log::EventId latest_event(const KnownEvents &known, const text *entity_id);
 // There is an event of the entity that was made at this time or later; only what was read counts.
 bool has_event_since(const KnownEvents &known, const text *entity_id, TimestampTz time);
 
-// The same, of the events that were committed after the others had been read.
-bool has_new_event_since(const KnownEvents &known, const text *entity_id, TimestampTz time);
+// Reads the events that other transactions have committed since the last call.
+void catch_up(const KnownEvents &known);
+
+// Adds an event of this transaction.
+void add_own_event(const KnownEvents &known, const text *entity_id);
 
 } // namespace outbox::capture

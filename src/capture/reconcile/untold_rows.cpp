@@ -192,11 +192,14 @@ void emit_if_untold(const Reconciliation &run, const KnownEvents &known, TupleTa
     if (has_event_since(known, entity_id, changed_at))
         return;
     TupleTableSlot *present = find_and_lock(run.lookup, image_of_row(run.table, row, run.lookup.identity));
+    catch_up(known);
     // Whoever has deleted it, or changed it in the meantime, has told so.
-    if (present == nullptr || has_new_event_since(known, entity_id, changed_at))
+    if (present == nullptr || has_event_since(known, entity_id, changed_at))
         return;
-    if (make_untold(run, latest_event(known, entity_id), present, is_new, emitted))
-        append(run, emitted);
+    if (!make_untold(run, latest_event(known, entity_id), present, is_new, emitted))
+        return;
+    append(run, emitted);
+    add_own_event(known, entity_id);
 }
 
 } // namespace
