@@ -103,10 +103,11 @@ bool seal(int slice)
 #define PAGE " FROM outbox.event WHERE slice = $1::smallint AND id > $2::bigint AND id <= $3::bigint"
 
 // A unique index on event_id lets repeats go by. Whatever else keeps an event out of the archive is a failure.
-void require_all(const Archive &archive, const std::vector<pg::Value> &page_of, std::int64_t events)
+void require_all(const Archive &archive, const std::vector<pg::Value> &page_of)
 {
     // As a literal, the ids take the type of the archive's column, and its index can be used.
     const std::string ids = pg::query("SELECT array_agg(event_id)" PAGE, page_of).front()[0].value();
+    const std::int64_t events = std::stoll(pg::query_value("SELECT count(DISTINCT event_id)" PAGE, page_of));
     const auto there =
         pg::query("SELECT count(DISTINCT event_id) FROM " + archive.table + " WHERE event_id = ANY ('" + ids + "')");
     if (const std::int64_t missing = events - std::stoll(there.front()[0].value()); missing > 0)
@@ -132,7 +133,7 @@ bool archive_page(const Archive &archive, ArchiveTask *task)
                                                   archive.columns + PAGE " ORDER BY id ON CONFLICT DO NOTHING",
                                               page_of);
         if (taken < events)
-            require_all(archive, page_of, events);
+            require_all(archive, page_of);
         task->last = {std::stoll(rows.front()[1].value())};
         task->events += events;
     }
@@ -337,16 +338,8 @@ pid_t archiver_pid()
 
 bool start_archiver()
 {
-    int slot = -1;
-    {
-        const RegistryLock lock;
-        slot = claim_slot({WorkerKind::archiver, MyDatabaseId});
-        if (slot >= 0 && !worker_slot(WorkerKind::archiver, slot).may_start())
-            return true;
-    }
-    return slot >= 0 &&
-           start_worker(WorkerKind::archiver, slot,
-                        describe_worker("outbox_archiver_main", "outbox_relay archiver", "outbox_relay archiver"));
+    return ensure_worker(WorkerKind::archiver,
+                         describe_worker("outbox_archiver_main", "outbox_relay archiver", "outbox_relay archiver"));
 }
 
 bool archiver_runs()

@@ -76,6 +76,7 @@ class Keeper {
     std::vector<Relay> relays_;
     bool log_is_used_ = false;
     bool anything_to_relay_ = false;
+    bool has_jobs_ = false;
     std::set<int> dropped_;        // relays whose lanes may still record progress
     std::map<int, Pause> paused_;  // what the log was told
     std::set<int> foreign_warned_; // relays
@@ -120,6 +121,8 @@ void Keeper::learn()
                                        " WHERE state = 'parked'"
                                        " UNION ALL SELECT FROM outbox.relay WHERE options ? 'webhooks' LIMIT 1")
                                  .empty();
+        has_jobs_ = pg::call([] { return pg::has_catalog_1_1(); }) &&
+                    !pg::query("SELECT FROM outbox.job WHERE state = 'running' LIMIT 1").empty();
         for (const Relay &relay : relays_)
             dropped_.insert(relay.relay_id);
         relays_ = load_relays();
@@ -294,6 +297,9 @@ End Keeper::run()
                 settled = false;
                 warn_of_lock(relay);
             }
+        if (has_jobs_ && !ensure_worker(WorkerKind::jobs,
+                                        describe_worker("outbox_jobs_main", "outbox_relay jobs", "outbox_relay jobs")))
+            warn_of_missing_slot("a backfill or replay");
         settled &= attempt([&] { housekeeping_.keep(); });
         set_resting_activity(anything_to_relay_ ? "looking after lanes and slices" : "waiting for the first event");
         wait_for_latch(std::min<long>(settled ? watch_interval() : retry_interval, housekeeping_.rest().count()),

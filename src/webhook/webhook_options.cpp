@@ -19,12 +19,6 @@ bool is_control(unsigned char c)
     return c < ' ' || c == 0x7F;
 }
 
-template <relay::PatternList relay::Filter::*List>
-void set_filter(Options &options, const Option &option)
-{
-    options.filter.*List = relay::PatternList(option.key, relay::text_list(option));
-}
-
 // A missing ID in the application must not subscribe one tenant to the events of all.
 template <std::string Options::*Id>
 void set_tenant(Options &options, const Option &option)
@@ -71,10 +65,10 @@ void set_retry_schedule(Options &options, const Option &option)
 
 constexpr relay::KnownOption<Options> known_options[] = {
     {"body", "string", [](Options &to, const Option &from) { to.body = relay::choice<relay::Body>(from, body_names); }},
-    {"entities", relay::text_or_list, set_filter<&relay::Filter::entities>},
-    {"event_types", relay::text_or_list, set_filter<&relay::Filter::event_types>},
+    {"entities", relay::text_or_list, relay::set_filter<&relay::Filter::entities>},
+    {"event_types", relay::text_or_list, relay::set_filter<&relay::Filter::event_types>},
     {"headers", "object", set_headers},
-    {"initiator_types", relay::text_or_list, set_filter<&relay::Filter::initiator_types>},
+    {"initiator_types", relay::text_or_list, relay::set_filter<&relay::Filter::initiator_types>},
     {"max_backlog", "number",
      [](Options &to, const Option &from) { to.max_backlog = whole_number(from, "events", 1, 10'000'000); }},
     {"max_in_flight", "number",

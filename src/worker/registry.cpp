@@ -262,6 +262,18 @@ bool start_worker(WorkerKind kind, int slot, BackgroundWorker worker)
     return false;
 }
 
+bool ensure_worker(WorkerKind kind, const BackgroundWorker &worker)
+{
+    int slot = -1;
+    {
+        const RegistryLock guard;
+        slot = claim_slot({kind, MyDatabaseId});
+        if (slot >= 0 && !worker_slot(kind, slot).may_start())
+            return true;
+    }
+    return slot >= 0 && start_worker(kind, slot, worker);
+}
+
 std::optional<WorkerKey> attach_worker(WorkerKind kind, int slot)
 {
     const RegistryLock guard;

@@ -18,8 +18,8 @@ namespace outbox::relay {
 // One for all processes, and nobody sets it back: for how long something lasts, and when it is due.
 using Clock = std::chrono::steady_clock;
 
-enum class WorkerKind : std::uint8_t { keeper, lane, archiver };
-constexpr int worker_kinds = 3;
+enum class WorkerKind : std::uint8_t { keeper, lane, archiver, jobs };
+constexpr int worker_kinds = 4;
 
 // How a worker ended.
 enum class End : std::uint8_t {
@@ -123,6 +123,8 @@ void request_keeper(Oid database);
 // Asks the postmaster for the slot's worker, which gets the slot's number as its argument. False: the server has no
 // room for it. Throws pg::Error.
 bool start_worker(WorkerKind kind, int slot, BackgroundWorker worker);
+// The same for a kind of which this database has one worker, unless that is running or not yet due.
+bool ensure_worker(WorkerKind kind, const BackgroundWorker &worker);
 // Called by the new worker. nullopt: it is no longer wanted.
 std::optional<WorkerKey> attach_worker(WorkerKind kind, int slot);
 // Called from its before_shmem_exit callback.

@@ -9,8 +9,10 @@ SRC = Path(__file__).resolve().parents[2] / "src"
 SHARED = ["base", "pg", "log", "stats"]
 DELIVERY = ["transport", "transport/amqp", "transport/http", "modules", "relay/message", "relay/flow", "worker", "relay/store",
             "destination", "handler", "webhook", "relay/lane", "retention", "supervisor", "relay/api", "inbox"]
-CAPTURE = ["capture/json", "capture/rule", "capture/plan", "capture/write", "capture/adopt", "capture/reconcile", "capture/ddl"]
+CAPTURE = ["capture/json", "capture/rule", "capture/plan", "capture/schema", "capture/write", "capture/adopt",
+           "capture/reconcile", "capture/backfill", "capture/ddl"]
 ALLOWED = {folder: stack[:i + 1] for stack in (SHARED + DELIVERY, SHARED + CAPTURE) for i, folder in enumerate(stack)}
+ALLOWED["jobs"] = SHARED + DELIVERY + CAPTURE + ["jobs"]
 
 FILES = [path.relative_to(SRC) for path in sorted(SRC.rglob("*.[ch]pp")) if path.name != "module.cpp"]
 

@@ -21,7 +21,7 @@ BEGIN
                   WHERE attribute IS NOT NULL) || jsonb_build_object('data', item);
     END IF;
     -- A relay's body "payload" may itself look like an event.
-    is_payload := headers ? 'outbox-id' AND properties -> 'message_id' IS DISTINCT FROM coalesce(item -> 'event_id', item -> 'id');
+    is_payload := headers ? 'outbox-id' AND headers ->> 'outbox-id' IS DISTINCT FROM coalesce(item ->> 'sequence', item ->> 'id');
     is_batch := NOT is_payload AND jsonb_typeof(item -> 0) = 'object' AND (item -> 0 ?& envelope_fields OR item -> 0 ? 'specversion');
     items := CASE WHEN is_batch THEN item ELSE jsonb_build_array(item) END;
 
@@ -30,12 +30,14 @@ BEGIN
         id_scope := NULL;
         key_hash := headers ->> 'outbox-key-hash';
         depth := headers ->> 'outbox-depth';
+        message_id := headers ->> 'outbox-message-id';
         ordering_key := item #>> key_path;
         IF NOT is_payload AND jsonb_typeof(item) = 'object' AND item ?& envelope_fields THEN
             event := item;
             IF headers ? 'outbox-batch' THEN
                 key_hash := item ->> 'key_hash';
                 depth := item #>> '{headers, outbox-depth}';
+                message_id := item #>> '{headers, outbox-message-id}';
                 event := item - '{key_hash, headers}'::text[];
             END IF;
         ELSIF NOT is_payload AND item -> 'specversion' IS NOT NULL THEN
@@ -64,7 +66,7 @@ BEGIN
         IF coalesce(event ->> 'event_id', '') = '' THEN
             RAISE 'message has no ID: set its message_id property, or the inbox option "id_path"';
         END IF;
-        message_id := concat_ws(' ', id_scope, event ->> 'event_id');
+        message_id := concat_ws(' ', id_scope, coalesce(message_id, event ->> 'event_id'));
         IF octet_length(message_id) > 1000 THEN
             RAISE 'message ID is longer than 1000 bytes';
         END IF;

@@ -42,7 +42,7 @@ Relation open_tracked(Oid table_oid)
     return table;
 }
 
-CapturePlan *plan_of_table(Relation table)
+CapturePlan *plan_of_table(Relation table, Rule *complete)
 {
     const Trigger *trigger = find_row_trigger(table);
     if (trigger == nullptr)
@@ -50,7 +50,10 @@ CapturePlan *plan_of_table(Relation table)
                 errmsg("table \"%s\" is not tracked", RelationGetRelationName(table)),
                 errhint("Track it with outbox.track(); the view outbox.rules lists the tracked tables."));
     Rule rule = parse_trigger_rule(*trigger);
-    return compile_trigger_rule(&rule, *trigger, table);
+    CapturePlan *plan = compile_trigger_rule(&rule, *trigger, table);
+    if (complete != nullptr)
+        *complete = rule;
+    return plan;
 }
 
 Datum row_of_json(Relation table, Datum base, bool no_base, Datum json)

@@ -10,8 +10,8 @@ namespace outbox::capture {
 Relation open_tracked(Oid table);
 
 // Compiled in the current memory context from the rule of the table's row trigger. Raises undefined_object if there is
-// none, and what is wrong with the rule.
-CapturePlan *plan_of_table(Relation table);
+// none, and what is wrong with the rule. `complete` receives the rule with its defaults.
+CapturePlan *plan_of_table(Relation table, Rule *complete = nullptr);
 
 // A row of the table, made of a JSON object: a value of its composite type. What the object leaves out is taken from
 // `base`, or null.

@@ -13,12 +13,6 @@ namespace outbox::capture {
 
 namespace {
 
-// Of a transaction: a share of the lock table that many of its kind leave room for.
-int single_key_limit()
-{
-    return max_locks_per_xact * (MaxBackends + max_prepared_xacts) / 32;
-}
-
 std::uint64_t hash(const text *string, std::uint64_t seed)
 {
     if (string == nullptr)
@@ -54,6 +48,12 @@ void lock_entity(const LOCKTAG &entity)
 
 } // namespace
 
+// Of a transaction: a share of the lock table that many of its kind leave room for.
+int single_key_limit()
+{
+    return max_locks_per_xact * (MaxBackends + max_prepared_xacts) / 32;
+}
+
 KeyHash key_of(const log::NewEvent &event)
 {
     const std::uint64_t entity = hash(event.entity_type, 0);
@@ -85,6 +85,14 @@ void lock_key(const KeyHash &key)
     }
     (void)LockAcquire(&single, ExclusiveLock, false, false);
     (void)LockRelease(&single, ExclusiveLock, false);
+}
+
+bool try_lock_key(const KeyHash &key)
+{
+    const LOCKTAG entity = tag_of(pg::LockClass::entity, key.entity);
+    const LOCKTAG single = tag_of(pg::LockClass::ordering_key, key.key);
+    return LockAcquire(&entity, RowExclusiveLock, false, true) != LOCKACQUIRE_NOT_AVAIL &&
+           LockAcquire(&single, ExclusiveLock, false, true) != LOCKACQUIRE_NOT_AVAIL;
 }
 
 void KeySet::add(const KeyHash &key)

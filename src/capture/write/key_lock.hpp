@@ -26,6 +26,10 @@ KeyHash key_of(const log::NewEvent &event);
 // Waits for other transactions that hold the lock.
 void lock_key(const KeyHash &key);
 
+// Does not wait. The transaction must lock at most single_key_limit() keys.
+bool try_lock_key(const KeyHash &key);
+int single_key_limit();
+
 // Keys to be locked together. Every transaction locks them in the same order, so these locks cannot deadlock. The set
 // lives in TopTransactionContext, and is bounded like the locks.
 class KeySet {

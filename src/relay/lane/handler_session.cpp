@@ -3,6 +3,7 @@
 #include "handler/runner.hpp"
 #include "log/causation.hpp"
 #include "relay/message/envelope.hpp"
+#include "relay/message/replayed.hpp"
 #include "relay/message/header_object.hpp"
 #include "relay/store/parked_table.hpp"
 #include "worker/worker.hpp"
@@ -74,7 +75,7 @@ Claim HandlerSession::make_claim(const log::EventView &event, Time now) const
                                .type = std::string(event.event_type)};
     if (event.headers)
         append_header_object(message.headers, *event.headers);
-    append_envelope(message.body, event);
+    append_envelope(message.body, as_original(event));
     return claim_of(event, std::move(message), now);
 }
 

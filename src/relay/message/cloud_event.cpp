@@ -72,7 +72,7 @@ void for_each_attribute(const log::EventView &event, string_view source, const H
             each(name, *value);
     };
     each("specversion", string_view("1.0"));
-    each("id", event.event_id);
+    each("id", text_header(headers, "outbox-message-id").value_or(event.event_id));
     each("source", source);
     each("type", string_view(without_control_characters(event.event_type)));
     if (has_rfc3339_text(event.created_at))

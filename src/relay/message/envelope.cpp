@@ -2,6 +2,7 @@
 
 #include "base/json_text.hpp"
 #include "relay/message/ordering_key.hpp"
+#include "relay/message/replayed.hpp"
 
 namespace outbox::relay {
 
@@ -28,6 +29,8 @@ void append_members(std::string &json, const log::EventView &event)
     append_json_member(json, "schema_version", event.schema_version);
     append_json_member(json, "transaction_id", std::to_string(event.xid));
     append_json_member(json, "created_at", timestamp_text(event.created_at));
+    if (const auto job = replay_of(event))
+        json.append(",\"replay\":").append(std::to_string(*job));
 }
 
 } // namespace

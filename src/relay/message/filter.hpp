@@ -5,6 +5,7 @@
 // one matches. It must pass all three.
 #pragma once
 
+#include "base/option_grammar.hpp"
 #include "log/event.hpp"
 
 #include <optional>
@@ -43,5 +44,12 @@ struct Filter {
     bool empty() const { return event_types.empty() && entities.empty() && initiator_types.empty(); }
     bool operator==(const Filter &) const = default;
 };
+
+// The setter of one list, for options that have a member `filter`.
+template <PatternList Filter::*List, typename Options>
+void set_filter(Options &options, const Option &option)
+{
+    options.filter.*List = PatternList(option.key, text_list(option));
+}
 
 } // namespace outbox::relay

@@ -5,6 +5,7 @@
 #include "relay/message/envelope.hpp"
 #include "relay/message/header_object.hpp"
 #include "relay/message/ordering_key.hpp"
+#include "relay/message/replayed.hpp"
 
 #include <algorithm>
 #include <charconv>
@@ -120,11 +121,12 @@ void set_body(transport::Message &message, const EventView &event, const RelayOp
 
 } // namespace
 
-transport::Message make_message(const EventView &event, const RelayOptions &options, const LogIdentity &log)
+transport::Message make_message(const EventView &logged, const RelayOptions &options, const LogIdentity &log)
 {
+    const EventView event = as_original(logged);
     transport::Message message;
     message.routing_key = options.routing_key.expand(event);
-    message.message_id = event.event_id;
+    message.message_id = message_id_of(event);
     message.type = event.event_type;
     message.app_id = options.app_id;
     message.timestamp = timestamp_property(event.created_at);

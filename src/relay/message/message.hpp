@@ -10,7 +10,7 @@
 
 namespace outbox::relay {
 
-transport::Message make_message(const log::EventView &event, const RelayOptions &options, const LogIdentity &log);
+transport::Message make_message(const log::EventView &logged, const RelayOptions &options, const LogIdentity &log);
 
 // One message of the bodies of several, which were made for that (body "batch"), in their order. At least one.
 transport::Message make_batch(const std::vector<const transport::Message *> &parts, const LogIdentity &log);

@@ -20,29 +20,10 @@ namespace {
 
 constexpr const char *hint = "Use now, beginning, \"2 days ago\", or a timestamp like 2026-01-31 12:00:00+00.";
 
-[[noreturn]] void refuse(const std::string &start, const std::string &why)
+[[noreturn]] void refuse(const std::string &option, const std::string &start, const std::string &why)
 {
-    throw pg::Error("invalid value for option \"start\": \"" + start + "\"" + why, ERRCODE_INVALID_PARAMETER_VALUE,
-                    hint);
-}
-
-// The first id of that time. Raises what the server says of a text that is no timestamp.
-log::EventId first_id_of(const std::string &time)
-{
-    if (!parse_quantity(time, "") && parse_quantity(time, "seconds"))
-        refuse(time, ": a duration needs \"ago\"");
-    const auto rows =
-        pg::query("SELECT isfinite(time), time > clock_timestamp(),"
-                  " CASE WHEN isfinite(time) THEN floor(extract(epoch FROM time) * 1000000)::bigint END"
-                  "  FROM (SELECT CASE WHEN $1 ~* '^ *-|ago *$' THEN clock_timestamp() + (SELECT $1)::interval"
-                  " ELSE (SELECT $1)::timestamptz END) AS given (time)",
-                  {time});
-    const pg::Row &row = rows.front();
-    if (row[0] != "t")
-        refuse(time, ": timestamp must be finite");
-    if (row[1] == "t")
-        refuse(time, ": timestamp is in the future");
-    return {std::stoll(row[2].value())};
+    throw pg::Error("invalid value for option \"" + option + "\": \"" + start + "\"" + why,
+                    ERRCODE_INVALID_PARAMETER_VALUE, hint);
 }
 
 // outbox.verify() looks at whole minutes: what was captured in this one, and lies before the start, counts as settled.
@@ -59,6 +40,24 @@ void tally_before(int relay_id, const log::Position &start)
 
 } // namespace
 
+log::EventId first_id_of(const std::string &option, const std::string &time, Future future)
+{
+    if (!parse_quantity(time, "") && parse_quantity(time, "seconds"))
+        refuse(option, time, ": a duration needs \"ago\"");
+    const auto rows =
+        pg::query("SELECT isfinite(time), time > clock_timestamp(),"
+                  " CASE WHEN isfinite(time) THEN floor(extract(epoch FROM time) * 1000000)::bigint END"
+                  "  FROM (SELECT CASE WHEN $1 ~* '^ *-|ago *$' THEN clock_timestamp() + (SELECT $1)::interval"
+                  " ELSE (SELECT $1)::timestamptz END) AS given (time)",
+                  {time});
+    const pg::Row &row = rows.front();
+    if (row[0] != "t")
+        refuse(option, time, ": timestamp must be finite");
+    if (row[1] == "t" && future == Future::refused)
+        refuse(option, time, ": timestamp is in the future");
+    return {std::stoll(row[2].value())};
+}
+
 void record_start(int relay_id, int lanes, const std::string &options)
 {
     const auto rows = pg::query("SELECT pg_current_snapshot(), pg_current_xact_id(),"
@@ -69,7 +68,7 @@ void record_start(int relay_id, int lanes, const std::string &options)
     const pg::Row &row = rows.front();
     const std::string start = row[3].value();
     if (row[4] != "t")
-        refuse(start, ": value must be a string");
+        refuse("start", start, ": value must be a string");
 
     log::Snapshot now = log::Snapshot::parse(row[0].value());
     now.hide(std::stoull(row[1].value()));
@@ -79,7 +78,7 @@ void record_start(int relay_id, int lanes, const std::string &options)
         progress.position.done = now;
         progress.highest = {std::stoll(row[2].value())};
     } else {
-        progress.highest = {is_keyword(start, "beginning") ? 0 : first_id_of(start).value - 1};
+        progress.highest = {is_keyword(start, "beginning") ? 0 : first_id_of("start", start).value - 1};
         progress.position.open = log::OpenWindow{now, progress.highest};
     }
     for (int lane = 0; lane < lanes; ++lane)

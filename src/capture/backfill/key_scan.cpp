@@ -1,0 +1,165 @@
+#include "capture/backfill/key_scan.hpp"
+
+#include "capture/rule/rule.hpp"
+#include "capture/rule/target.hpp"
+#include "pg/nested_settings.hpp"
+
+extern "C" {
+#include "access/htup_details.h"
+#include "access/table.h"
+#include "catalog/pg_inherits.h"
+#include "executor/spi.h"
+#include "optimizer/plancat.h"
+#include "parser/parser.h"
+#include "utils/builtins.h"
+#include "utils/lsyscache.h"
+}
+
+namespace outbox::capture {
+
+namespace {
+
+template <typename F>
+const char *comma_list(int count, F &&item)
+{
+    StringInfo list = makeStringInfo();
+    for (int i = 0; i < count; i++)
+        appendStringInfo(list, "%s%s", i > 0 ? ", " : "", item(i));
+    return list->data;
+}
+
+void select(const char *sql)
+{
+    if (SPI_execute(sql, false, 0) != SPI_OK_SELECT)
+        elog(ERROR, "could not run %s", sql);
+}
+
+class KeyScan {
+  public:
+    explicit KeyScan(Relation table) : table_(table), key_(key_columns(table))
+    {
+        if (key_.count == 0)
+            ereport(ERROR, errcode(ERRCODE_INVALID_TABLE_DEFINITION),
+                    errmsg("cannot backfill table \"%s\" without a primary key", RelationGetRelationName(table)),
+                    errhint("Add a primary key, or a unique index on NOT NULL columns."));
+    }
+
+    const char *describe_key() const
+    {
+        return comma_list(key_.count, [&](int i) {
+            const auto *column = TupleDescAttr(columns_, find_column(columns_, key_.items[i]));
+            return psprintf("%d:%u:%u", column->attnum, column->atttypid, column->attcollation);
+        });
+    }
+
+    const char *highest_key() const
+    {
+        select(psprintf("SELECT %s FROM %s ORDER BY %s LIMIT 1", key(), from(), key("", " USING >")));
+        return SPI_processed > 0 ? last_key(0) : nullptr;
+    }
+
+    // The keys are read separately, so that neither the filter nor a concurrently updated key can move the position.
+    void run(const char *filter, int size, const ScanPosition &position) const
+    {
+        const auto bound = [&](const char *comparison, const char *values, const char *otherwise) {
+            return values != nullptr ? psprintf("(%s) %s (%s)", key(), comparison, values) : otherwise;
+        };
+        const char *row = comma_list(columns_->natts, [&](int i) {
+            auto *column = TupleDescAttr(columns_, i);
+            return can_capture(column) ? quote_identifier(NameStr(column->attname)) : "NULL";
+        });
+        // Valid both with and without parentheses, the filter is a single expression.
+        (void)raw_parser(psprintf("SELECT WHERE %s", filter), RAW_PARSE_DEFAULT);
+        select(psprintf("SELECT locked.*, outbox_keys.*"
+                        " FROM (SELECT %s FROM %s WHERE %s AND %s ORDER BY %s LIMIT %d) AS outbox_keys"
+                        " LEFT JOIN LATERAL (SELECT %s, true FROM %s WHERE (%s) = (%s) AND (\n%s\n) FOR SHARE %s)"
+                        " AS locked ON true ORDER BY %s",
+                        key(), from(), bound(">", position.after, "true"), bound("<=", position.last, "false"),
+                        key("", " USING <"), size, row, from(), key(), key("outbox_keys."), filter,
+                        size > 1 ? "NOWAIT" : "", key("outbox_keys.", " USING <")));
+    }
+
+    List *locked_rows() const
+    {
+        TupleDesc result = SPI_tuptable->tupdesc;
+        auto *values = static_cast<Datum *>(palloc(sizeof(Datum) * result->natts));
+        auto *nulls = static_cast<bool *>(palloc(result->natts));
+        List *rows = NIL;
+        for (HeapTuple tuple : std::span(SPI_tuptable->vals, SPI_processed)) {
+            heap_deform_tuple(tuple, result, values, nulls);
+            if (nulls[columns_->natts])
+                continue;
+            TupleTableSlot *slot = MakeSingleTupleTableSlot(columns_, &TTSOpsVirtual);
+            std::copy_n(values, columns_->natts, slot->tts_values);
+            std::copy_n(nulls, columns_->natts, slot->tts_isnull);
+            rows = lappend(rows, ExecStoreVirtualTuple(slot));
+        }
+        return rows;
+    }
+
+    // The key follows `skipped` columns of the result.
+    const char *last_key(int skipped) const
+    {
+        return comma_list(key_.count, [&](int i) {
+            TupleDesc result = SPI_tuptable->tupdesc;
+            const char *value = SPI_getvalue(SPI_tuptable->vals[SPI_processed - 1], result, skipped + i + 1);
+            return psprintf("%s::%s", quote_literal_cstr(value),
+                            format_type_with_typemod(SPI_gettypeid(result, skipped + i + 1), -1));
+        });
+    }
+
+  private:
+    const char *key(const char *prefix = "", const char *suffix = "") const
+    {
+        return comma_list(key_.count,
+                          [&](int i) { return psprintf("%s%s%s", prefix, quote_identifier(key_.items[i]), suffix); });
+    }
+
+    const char *from() const
+    {
+        return psprintf("%s%s", table_->rd_rel->relkind == RELKIND_PARTITIONED_TABLE ? "" : "ONLY ",
+                        qualified_name(table_));
+    }
+
+    Relation table_;
+    Value key_;
+    TupleDesc columns_ = CreateTupleDescCopy(RelationGetDescr(table_));
+};
+
+} // namespace
+
+Chunk lock_next_chunk(Relation table, const char *filter, int size, ScanPosition *position)
+{
+    // With outdated statistics, the planner would sort the rest of the table for every chunk.
+    const int nest_level = NewGUCNestLevel();
+    pg::set_nested({{"enable_sort", "off"}, {"jit", "off"}});
+    const KeyScan scan(table);
+    if (position->key == nullptr || strcmp(position->key, scan.describe_key()) != 0)
+        *position = {.key = scan.describe_key(), .last = scan.highest_key()};
+    scan.run(filter, size, *position);
+    if (SPI_processed > 0)
+        position->after = scan.last_key(RelationGetNumberOfAttributes(table) + 1);
+    AtEOXact_GUC(false, nest_level);
+    return {static_cast<int>(SPI_processed), scan.locked_rows()};
+}
+
+std::int64_t estimated_rows(Oid table)
+{
+    const bool partitioned = get_rel_relkind(table) == RELKIND_PARTITIONED_TABLE;
+    List *tables = partitioned ? find_all_inheritors(table, AccessShareLock, nullptr) : list_make1_oid(table);
+    double total = 0;
+    ListCell *cell = nullptr;
+    foreach (cell, tables) {
+        Relation part = table_open(lfirst_oid(cell), AccessShareLock);
+        BlockNumber pages = 0;
+        double rows = 0;
+        double all_visible = 0;
+        if (part->rd_rel->relkind == RELKIND_RELATION)
+            estimate_rel_size(part, nullptr, &pages, &rows, &all_visible);
+        total += rows;
+        table_close(part, NoLock);
+    }
+    return static_cast<std::int64_t>(total);
+}
+
+} // namespace outbox::capture

@@ -1,0 +1,32 @@
+#include "capture/backfill/snapshot.hpp"
+#include "handler/sandbox.hpp"
+#include "jobs/job.hpp"
+#include "pg/nested_settings.hpp"
+
+namespace outbox::jobs {
+
+Progress backfill_chunk(Job &job, int size)
+{
+    const auto text = [](const pg::Value &value) { return value ? value->c_str() : nullptr; };
+    const auto value = [](const char *string) { return string != nullptr ? pg::Value(string) : std::nullopt; };
+    const Datum headers = pg::jsonb_result("{\"outbox-backfill\":" + job.id + "," + job.receiver.address() + "}");
+    capture::Backfill backfill{job.table,
+                               job.owner,
+                               job.filter.c_str(),
+                               DatumGetJsonbP(headers),
+                               {text(job.key), text(job.after), text(job.last)}};
+    const capture::Snapshots result = pg::call([&] {
+        const relay::Sandbox sandbox = relay::enter_sandbox(job.owner);
+        // In a conflict with a migration, the backfill yields before the migration checks for deadlocks.
+        pg::set_nested({{"lock_timeout", "100ms"}, {"deadlock_timeout", "10ms"}});
+        const capture::Snapshots snapshots = capture::emit_snapshots(&backfill, size);
+        relay::leave_sandbox(sandbox);
+        return snapshots;
+    });
+    job.key = value(backfill.position.key);
+    job.after = value(backfill.position.after);
+    job.last = value(backfill.position.last);
+    return {result.scanned, result.emitted, result.last_event, result.finished};
+}
+
+} // namespace outbox::jobs

@@ -1,0 +1,127 @@
+// outbox.backfill() and outbox.replay() check their arguments, and leave the work to the job worker.
+#include "capture/backfill/snapshot.hpp"
+#include "capture/plan/tracked_table.hpp"
+#include "jobs/job.hpp"
+#include "log/as_owner.hpp"
+#include "pg/encoding.hpp"
+#include "pg/json_options.hpp"
+#include "pg/option_sql.hpp"
+#include "relay/api/option_advice.hpp"
+#include "relay/store/relay_start.hpp"
+#include "worker/commit_actions.hpp"
+
+extern "C" {
+#include "access/table.h"
+}
+
+OUTBOX_SQL_FUNCTION(outbox_backfill)
+OUTBOX_SQL_FUNCTION(outbox_replay)
+
+namespace outbox::jobs {
+
+namespace {
+
+class GivenOptions {
+  public:
+    GivenOptions(std::string json, Options (*parse)(const std::vector<relay::Option> &)) : json_(std::move(json))
+    {
+        if (!json_.starts_with('{'))
+            throw pg::Error("options must be a JSON object", ERRCODE_INVALID_PARAMETER_VALUE,
+                            R"(For example: {"max_rate": 1000}.)");
+        relay::with_sql_errors([&] { parse(relay::options_of_json(json_)); });
+        relay::warn_of_likely_mistakes(json_);
+    }
+
+    const std::string &json() const { return json_; }
+    pg::Value operator[](const char *key) const { return pg::query("SELECT $1::jsonb ->> $2", {json_, key})[0][0]; }
+
+  private:
+    std::string json_;
+};
+
+std::int64_t insert_job(const Job &job, const GivenOptions &options, const std::string &total)
+{
+    pg::call([] { relay::announce_relay_change_at_commit(); });
+    return std::stoll(
+        pg::query_value(R"sql(
+        WITH old AS (DELETE FROM outbox.job
+                      WHERE job_id IN (SELECT job_id FROM outbox.job WHERE finished_at < now() - interval '30 days' FOR UPDATE SKIP LOCKED))
+        INSERT INTO outbox.job (options, relay_id, webhook_id, target, owner, scan_after, scan_last, total)
+        VALUES ($1::jsonb, $2::int, $3::int8, nullif($4::oid, 0), nullif($5::oid, 0), $6, $7, $8::int8) RETURNING job_id)sql",
+                        {options.json(), job.receiver.relay_id(), job.receiver.webhook_id(), std::to_string(job.table),
+                         std::to_string(job.owner), job.after, job.last, total}));
+}
+
+std::int64_t start_backfill(Oid table, Oid owner, const GivenOptions &options)
+{
+    const std::string where = options["where"].value_or("true");
+    capture::Backfill backfill{table, owner, where.c_str()};
+    const capture::Snapshots names = pg::call([&] { return capture::emit_snapshots(&backfill, 0); });
+    const std::int64_t total = pg::call([&] { return capture::estimated_rows(table); });
+    std::int64_t id = 0;
+    log::as_owner([&] {
+        const Job job{
+            .receiver = Receiver::named(options["relay"], options["webhook"]), .table = table, .owner = owner};
+        const relay::Filter &filter = job.receiver.filter();
+        if (!filter.entities.passes(pg::utf8(names.entity_type)) ||
+            (names.event_type != nullptr && !filter.event_types.passes(pg::utf8(names.event_type))))
+            throw pg::Error("the filter of the relay or webhook excludes the snapshot events",
+                            ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
+                            R"(Add "*.snapshot" to its "event_types", and check its "entities".)");
+        id = insert_job(job, options, std::to_string(total));
+    });
+    return id;
+}
+
+std::int64_t start_replay(const std::string &relay, const GivenOptions &options)
+{
+    const pg::Value from = options["from"];
+    if (!from)
+        throw pg::Error("option \"from\" is required", ERRCODE_INVALID_PARAMETER_VALUE,
+                        R"(Use a timestamp, "2 hours ago" or "beginning".)");
+    const std::int64_t first =
+        is_keyword(*from, "beginning")
+            ? std::stoll(pg::query_value("SELECT coalesce(max(highest_id), 0) + 1 FROM outbox.slice"))
+            : std::max<std::int64_t>(relay::first_id_of("from", *from).value, 1);
+    const pg::Value to = options["to"];
+    const std::int64_t end = to ? relay::first_id_of("to", *to, relay::Future::allowed).value : INT64_MAX;
+    if (end <= first)
+        throw pg::Error(R"(option "to" must be later than "from")", ERRCODE_INVALID_PARAMETER_VALUE,
+                        R"(Omit "to" to replay until now.)");
+    Job job{.receiver = Receiver::named(relay, options["webhook"]), .after = std::to_string(first - 1)};
+    const pg::Row range =
+        pg::query("SELECT coalesce(max(id), 0), count(*) FROM outbox.event WHERE id > $1::int8 AND id < $2::int8",
+                  {job.after, std::to_string(end)})[0];
+    require_retained(*job.after);
+    job.last = range[0];
+    return insert_job(job, options, *range[1]);
+}
+
+} // namespace
+
+} // namespace outbox::jobs
+
+using namespace outbox;
+
+Datum outbox_backfill(PG_FUNCTION_ARGS)
+{
+    pg::require_preload();
+    pg::require_arguments(fcinfo, {"target", "options"});
+    Relation table = capture::open_tracked(PG_GETARG_OID(0));
+    const Oid owner = table->rd_rel->relowner;
+    table_close(table, NoLock);
+    PG_RETURN_INT64(pg::entry([&] {
+        return jobs::start_backfill(PG_GETARG_OID(0), owner,
+                                    {pg::jsonb_argument(fcinfo, 1), jobs::parse_backfill_options});
+    }));
+}
+
+Datum outbox_replay(PG_FUNCTION_ARGS)
+{
+    pg::require_preload();
+    pg::require_arguments(fcinfo, {"relay", "options"});
+    PG_RETURN_INT64(pg::entry([&] {
+        return jobs::start_replay(pg::text_argument(fcinfo, 0),
+                                  {pg::jsonb_argument(fcinfo, 1), jobs::parse_replay_options});
+    }));
+}

@@ -1,0 +1,174 @@
+// The job worker runs the backfills and replays of a database in turn, one chunk at a time. It exits when none is left.
+#include "jobs/job.hpp"
+#include "jobs/send_window.hpp"
+#include "worker/registry.hpp"
+#include "worker/worker.hpp"
+
+#include <map>
+
+extern "C" {
+#include "access/xact.h"
+#include "storage/ipc.h"
+
+PGDLLEXPORT void outbox_jobs_main(Datum argument);
+}
+
+namespace outbox::jobs {
+
+namespace {
+
+using namespace std::chrono_literals;
+using relay::Clock;
+using relay::in_transaction;
+
+constexpr int min_chunk_size = 16; // unless a row is locked
+constexpr int max_chunk_size = 1000;
+constexpr auto chunk_time = 50ms; // how long the application should wait for a row at most
+constexpr auto chunk_timeout = 1min;
+
+bool is_temporary(const pg::Error &error)
+{
+    const int category = ERRCODE_TO_CATEGORY(error.sqlstate());
+    return error.sqlstate() == ERRCODE_LOCK_NOT_AVAILABLE || category == ERRCODE_TRANSACTION_ROLLBACK ||
+           category == ERRCODE_INSUFFICIENT_RESOURCES;
+}
+
+class JobRunner {
+  public:
+    explicit JobRunner(std::string id) : id_(std::move(id)) {}
+
+    // Returns when to call it again.
+    Clock::time_point step()
+    {
+        if (Clock::now() < due_)
+            return due_;
+        try {
+            run_chunk();
+        } catch (const pg::Error &error) {
+            if (!relay::stop_requested())
+                is_temporary(error) ? back_off(error) : fail(error);
+        } catch (const std::exception &error) {
+            fail(error);
+        }
+        return due_;
+    }
+
+  private:
+    void run_chunk()
+    {
+        const auto started = Clock::now();
+        SendWindow::Chunk chunk{.sent_at = started};
+        const relay::StatementLimit limit(chunk_timeout);
+        in_transaction("running a job", [&] {
+            Job job = load_job(id_);
+            const int size = next_size(job, started);
+            if (size == 0)
+                return;
+            const Progress progress = OidIsValid(job.table) ? backfill_chunk(job, size) : replay_chunk(job, size);
+            save_progress(job, progress);
+            chunk.last = progress.last_event;
+            chunk.xid = U64FromFullTransactionId(GetTopFullTransactionIdIfAny());
+            chunk.events = progress.emitted;
+            size_ = std::clamp<int>(static_cast<int>(size * chunk_time / (Clock::now() - started + 1us)),
+                                    std::min(2 * size_, min_chunk_size), std::min(2 * size_, max_chunk_size));
+            if (job.options.max_rate > 0)
+                due_ = started + Clock::duration(1s) * progress.emitted / job.options.max_rate;
+        });
+        if (chunk.events > 0)
+            window_.add(chunk);
+    }
+
+    // 0: the receiver is behind.
+    int next_size(const Job &job, Clock::time_point now)
+    {
+        window_.settle(now,
+                       [&](const SendWindow::Chunk &sent) { return job.receiver.has_settled(sent.xid, sent.last); });
+        const int room = job.receiver.room();
+        const int size = std::min(size_, window_.allowance(now, room));
+        const bool stalled = room <= 0 || window_.is_late(now);
+        if (stalled)
+            show("running", room <= 0 && !job.receiver.webhook_id()
+                                ? "waiting for parked or dead events: see outbox.parked"
+                                : "waiting for the receiver to catch up");
+        if (size == 0)
+            due_ = now + (stalled ? 250ms : 50ms);
+        return job.options.max_rate > 0 ? std::min(size, job.options.max_rate / 10 + 1) : size;
+    }
+
+    // Smaller chunks get past the rows before a locked one, and a chunk of one row waits for it.
+    void back_off(const pg::Error &error)
+    {
+        if (std::exchange(size_, (size_ + 3) / 4) > 1)
+            return;
+        due_ = Clock::now() + 100ms;
+        in_transaction("running a job", [&] {
+            show("running", error.sqlstate() == ERRCODE_LOCK_NOT_AVAILABLE ? "waiting for a lock" : error.what());
+        });
+    }
+
+    void fail(const std::exception &error)
+    {
+        due_ = Clock::now() + 1s;
+        in_transaction("running a job", [&] { show("failed", error.what()); });
+        pg::call([&] { ereport(WARNING, errmsg("outbox_relay: job %s failed: %s", id_.c_str(), error.what())); });
+    }
+
+    void show(const char *state, const char *detail) const
+    {
+        pg::query(R"sql(
+            UPDATE outbox.job SET state = $2, detail = $3, finished_at = CASE $2 WHEN 'failed' THEN clock_timestamp() END
+             WHERE job_id = (SELECT job_id FROM outbox.job WHERE job_id = $1::int8 AND state = 'running' AND detail IS DISTINCT FROM $3
+                                FOR UPDATE SKIP LOCKED))sql",
+                  {id_, state, detail});
+    }
+
+    std::string id_;
+    SendWindow window_;
+    int size_ = min_chunk_size;
+    Clock::time_point due_;
+};
+
+void run_jobs()
+{
+    std::map<std::string, JobRunner> runners;
+    do {
+        relay::attend_server();
+        std::vector<pg::Row> running;
+        in_transaction("looking for jobs", [&] {
+            running = pg::query("SELECT job_id FROM outbox.job WHERE state = 'running' ORDER BY 1 LIMIT 4");
+        });
+        std::erase_if(runners,
+                      [&](const auto &entry) { return std::ranges::count(running, pg::Row{entry.first}) == 0; });
+        auto due = Clock::now() + (running.empty() ? 0s : 1s);
+        for (const pg::Row &row : running)
+            if (!relay::stop_requested())
+                due = std::min(due, runners.try_emplace(*row[0], *row[0]).first->second.step());
+        relay::wait_for_latch(std::max(std::chrono::ceil<std::chrono::milliseconds>(due - Clock::now()), 0ms).count(),
+                              relay::Wait::room);
+    } while (!runners.empty() && !relay::stop_requested());
+}
+
+relay::End how_it_ends = relay::End::failed;
+
+} // namespace
+
+} // namespace outbox::jobs
+
+void outbox_jobs_main(Datum argument)
+{
+    using namespace outbox;
+    using relay::WorkerKind;
+    pg::entry([&] {
+        relay::begin_worker();
+        const auto key = relay::attach_worker(WorkerKind::jobs, DatumGetInt32(argument));
+        if (!key)
+            return;
+        before_shmem_exit(
+            [](int, Datum slot) { detach_worker(WorkerKind::jobs, DatumGetInt32(slot), jobs::how_it_ends); }, argument);
+        relay::connect_to_database(key->database);
+        relay::end_statements_on_stop();
+        jobs::run_jobs();
+        jobs::how_it_ends = relay::End::obsolete;
+    });
+    proc_exit(0);
+}

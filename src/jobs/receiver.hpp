@@ -1,0 +1,35 @@
+// The one relay or webhook that gets the events of a job. C++ regime, inside a transaction.
+#pragma once
+
+#include "pg/query.hpp"
+#include "webhook/webhook_options.hpp"
+
+namespace outbox::jobs {
+
+class Receiver {
+  public:
+    // Both throw pg::Error if it does not exist.
+    Receiver(int relay_id, pg::Value webhook_id);
+    static Receiver named(const pg::Value &relay, const pg::Value &webhook);
+
+    std::string relay_id() const { return std::to_string(relay_id_); }
+    const pg::Value &webhook_id() const { return webhook_id_; }
+    const relay::Filter &filter() const { return options_.filter; }
+    bool accepts(const log::EventView &event) const;
+
+    // The members of a JSON object of headers that direct an event here.
+    std::string address() const;
+
+    // Whether every lane has settled the transaction's events up to this id.
+    bool has_settled(std::uint64_t xid, log::EventId id) const;
+
+    // How many more events it can take. Parked events and a webhook's backlog are settled, but use up this room.
+    int room() const;
+
+  private:
+    int relay_id_;
+    pg::Value webhook_id_;
+    webhook::Options options_; // of a relay: only the filter
+};
+
+} // namespace outbox::jobs

@@ -1,0 +1,105 @@
+// A replay appends copies of events. They have new ids, so lanes, verify and retention treat them like any other event.
+#include "jobs/job.hpp"
+#include "log/append.hpp"
+#include "log/event_sink.hpp"
+#include "log/event_stream.hpp"
+#include "pg/array_literal.hpp"
+#include "relay/message/replayed.hpp"
+
+extern "C" {
+#include "catalog/pg_type.h"
+#include "utils/builtins.h"
+#include "utils/snapmgr.h"
+#include "utils/timestamp.h"
+}
+
+namespace outbox::jobs {
+
+namespace {
+
+constexpr std::size_t chunk_bytes = std::size_t{4} * 1024 * 1024;
+
+constexpr const char *copies_query = R"sql(
+SELECT event_id, event_type, entity_type, entity_id, ordering_key, payload, workspace_id, project_id, initiator_id, initiator_type,
+       schema_version,
+       coalesce(headers, '{}') || $2::jsonb || jsonb_strip_nulls(jsonb_build_object(
+           'outbox-original-id', id, 'outbox-original-xid', xid::text::int8, 'outbox-message-id', CASE WHEN $3 THEN gen_random_uuid() END)),
+       created_at
+  FROM outbox.event WHERE id = ANY ($1::int8[]) ORDER BY id)sql";
+
+// Server regime.
+void append_copies(const char *ids, const char *headers, bool fresh_ids, Progress *progress)
+{
+    Oid types[] = {TEXTOID, TEXTOID, BOOLOID};
+    Datum values[] = {CStringGetTextDatum(ids), CStringGetTextDatum(headers), BoolGetDatum(fresh_ids)};
+    SPI_connect();
+    PushActiveSnapshot(GetTransactionSnapshot());
+    if (SPI_execute_with_args(copies_query, std::size(types), types, values, nullptr, true, 0) != SPI_OK_SELECT)
+        elog(ERROR, "could not read the events to replay");
+    TupleDesc columns = SPI_tuptable->tupdesc;
+    for (HeapTuple row : std::span(SPI_tuptable->vals, SPI_processed)) {
+        int column = 0;
+        bool is_null = false;
+        const auto next = [&] { return SPI_getbinval(row, columns, ++column, &is_null); };
+        log::NewEvent event{.event_id = DatumGetUUIDP(next())};
+        for (text **field : {&event.event_type, &event.entity_type, &event.entity_id, &event.ordering_key,
+                             &event.payload, &event.workspace_id, &event.project_id, &event.initiator_id,
+                             &event.initiator_type, &event.schema_version})
+            *field = reinterpret_cast<text *>(DatumGetPointer(next()));
+        event.headers = DatumGetJsonbP(next());
+        event.created_at = DatumGetTimestampTz(next());
+        progress->last_event = log::append(event);
+        progress->emitted++;
+    }
+    PopActiveSnapshot();
+    SPI_finish();
+}
+
+log::StreamResult read_range(std::int64_t after, std::int64_t last, int size, const log::EventSink::Function &visit)
+{
+    static log::EventQuery query{
+        "SELECT * FROM outbox.event WHERE id > $1 AND id <= $2 ORDER BY id", 2, {INT8OID, INT8OID}};
+    log::EventSink sink(visit);
+    pg::query("SET LOCAL enable_sort = off");
+    const log::StreamResult result = pg::call([&] {
+        ParamListInfo range = makeParamList(2);
+        range->params[0] = {.value = Int64GetDatum(after), .ptype = INT8OID};
+        range->params[1] = {.value = Int64GetDatum(last), .ptype = INT8OID};
+        return log::run_event_query(&query, range, {size, chunk_bytes}, log::EventSink::show, &sink);
+    });
+    sink.rethrow();
+    return result;
+}
+
+} // namespace
+
+void require_retained(const std::string &after)
+{
+    const auto rows = pg::query(
+        "SELECT to_timestamp(max(highest_id) / 1000000 + 1) FROM outbox.slice HAVING max(highest_id) > $1::int8",
+        {after});
+    if (!rows.empty())
+        throw pg::Error("events before " + *rows[0][0] + " are no longer retained",
+                        ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
+                        R"(Use a later "from" or "beginning", or send the current rows with outbox.backfill().)");
+}
+
+Progress replay_chunk(Job &job, int size)
+{
+    pg::ArrayLiteral ids;
+    const auto read =
+        read_range(std::stoll(job.after.value()), std::stoll(job.last.value()), size, [&](const log::EventView &event) {
+            if (job.options.matches(event) && job.receiver.accepts(event) && !relay::replay_of(event))
+                ids.add(std::to_string(event.id.value));
+        });
+    require_retained(*job.after); // after the read, whose locks prevent truncation
+    if (read.shown > 0)
+        job.after = std::to_string(read.last.value);
+    const std::string array = ids.text();
+    const std::string headers = "{\"outbox-replay\":" + job.id + "," + job.receiver.address() + "}";
+    Progress progress{.scanned = static_cast<int>(read.shown), .finished = !read.limited};
+    pg::call([&] { append_copies(array.c_str(), headers.c_str(), job.options.fresh_ids, &progress); });
+    return progress;
+}
+
+} // namespace outbox::jobs

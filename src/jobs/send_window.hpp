@@ -1,0 +1,57 @@
+// Limits the unsettled events of a job to about one second of its receiver's work, because live events queue behind
+// them. The window grows while chunks settle within that second, and shrinks otherwise. Plain C++.
+#pragma once
+
+#include "log/event.hpp"
+
+#include <algorithm>
+#include <chrono>
+#include <deque>
+
+namespace outbox::jobs {
+
+class SendWindow {
+  public:
+    using Time = std::chrono::steady_clock::time_point;
+
+    struct Chunk {
+        std::uint64_t xid;
+        log::EventId last;
+        int events;
+        Time sent_at;
+    };
+
+    void add(const Chunk &chunk)
+    {
+        chunks_.push_back(chunk);
+        unsettled_ += chunk.events;
+    }
+
+    template <typename F>
+    void settle(Time now, F &&is_settled)
+    {
+        for (; !chunks_.empty() && is_settled(chunks_.front()); chunks_.pop_front()) {
+            const int events = chunks_.front().events;
+            unsettled_ -= events;
+            size_ = std::clamp(size_ + (is_late(now) ? -events / 2 : events), smallest, largest);
+        }
+    }
+
+    // How many events the next chunk may have, if the receiver has this much room.
+    int allowance(Time now, int room) const
+    {
+        return is_late(now) || unsettled_ >= size_ ? 0 : std::clamp(room - unsettled_, 0, size_ / 2);
+    }
+
+    bool is_late(Time now) const { return !chunks_.empty() && now - chunks_.front().sent_at > std::chrono::seconds(1); }
+
+  private:
+    static constexpr int smallest = 200;
+    static constexpr int largest = 20'000;
+
+    std::deque<Chunk> chunks_;
+    int unsettled_ = 0;
+    int size_ = smallest;
+};
+
+} // namespace outbox::jobs

@@ -1,0 +1,28 @@
+// A replayed event is a copy in the log. Its headers identify the original, which is what receivers see. Plain C++.
+#pragma once
+
+#include "relay/message/audience.hpp"
+
+namespace outbox::relay {
+
+// The job that made the copy.
+inline std::optional<std::int64_t> replay_of(const log::EventView &event)
+{
+    return integer_header(event, "outbox-replay");
+}
+
+inline log::EventView as_original(log::EventView event)
+{
+    if (const auto id = integer_header(event, "outbox-original-id")) {
+        event.id = {*id};
+        event.xid = static_cast<std::uint64_t>(integer_header(event, "outbox-original-xid").value_or(0));
+    }
+    return event;
+}
+
+inline std::string message_id_of(const log::EventView &event)
+{
+    return find_header<std::string>(event, "outbox-message-id").value_or(std::string(event.event_id));
+}
+
+} // namespace outbox::relay
