@@ -9,6 +9,7 @@ import sys
 import tempfile
 from pathlib import Path
 
+import backfill
 import capture
 import consumers
 import drain
@@ -29,7 +30,7 @@ SETTINGS = {"autovacuum": "off", "shared_buffers": "512MB", "max_wal_size": "8GB
             "log_min_messages": "warning", "outbox_relay.amqp_url": ""}
 
 DELIVERY = {"drain": drain, "hot_key": hot_key, "latency": latency, "scale": scale, "consumers": consumers}
-PARTS = [*DELIVERY, *live.PARTS, "webhooks", "capture", "plane"]
+PARTS = [*DELIVERY, *live.PARTS, "webhooks", "backfill", "capture", "plane"]
 PROGRAMS = ["bare_publisher", "bare_consumer", "bare_http"]
 
 
@@ -88,6 +89,8 @@ def main():
                 live.run(Rig(pg, broker, programs), traffic, options.rounds, options.plot)
         if "webhooks" in parts:
             webhooks.run(pg, build_programs(), options.rounds)
+        if "backfill" in parts:
+            backfill.run(pg, options.rounds)
         if "capture" in parts:
             capture.run(pg, options.rounds)
             unchanged.run(pg, options.rounds)

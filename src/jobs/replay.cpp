@@ -6,6 +6,8 @@
 #include "pg/array_literal.hpp"
 #include "relay/message/replayed.hpp"
 
+#include <span>
+
 extern "C" {
 #include "catalog/pg_type.h"
 #include "utils/builtins.h"

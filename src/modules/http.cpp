@@ -1,7 +1,7 @@
 // HttpClient on libcurl's multi interface. One epoll descriptor stands for all of its sockets.
 #include "base/descriptor.hpp"
 #include "transport/http/http_client.hpp"
-#include "transport/module.hpp"
+#include "base/module.hpp"
 
 #include <array>
 #include <deque>

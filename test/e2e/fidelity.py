@@ -8,7 +8,7 @@ import time
 
 import pytest
 
-from harness import processes, seeds, session_settings, typed_table
+from harness import processes, schemas, seeds, session_settings, typed_table
 
 BATCH = 25      # rows that are written under the same settings
 
@@ -139,3 +139,4 @@ def test_events_of_every_type_equal_to_json_of_the_row_whatever_the_session_has_
     note(f"seed {seed}: {rows} rows of {len(tables)} types, {events} events, {events * len(typed_table.SHAPES)} values, as text and"
          f" ({in_jsonb} events that jsonb can hold) as jsonb; {different} differ; {time.monotonic() - began:.0f} s")
     assert not differences, "\n".join(differences)
+    assert schemas.validate_log(server) == events

@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 from psycopg.types.json import Jsonb
 
+from harness import schemas
 from harness.postgres import Postgres
 from harness.stage import Stage
 from harness.waiting import wait_until
@@ -96,6 +97,7 @@ def opened(workdir, pg_config, template, session_broker):
     plane = Plane(Stage(pg.create(template), session_broker))
     try:
         yield plane.open()
+        assert schemas.validate_log(pg) > 0
     finally:
         plane.close()
 

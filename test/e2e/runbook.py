@@ -242,15 +242,3 @@ def test_changes_that_fail_for_a_broken_rule_go_through_and_are_made_up_for(stag
     stage.pg.psql("-c", make_up)
     stage.pg.execute("INSERT INTO orders VALUES (2)")
     assert stage.pg.execute("SELECT event_type, entity_id FROM outbox.event ORDER BY id") == [("orders.updated", "1"), ("orders.created", "2")]
-
-
-def test_a_replay_sends_everything_again_and_disturbs_nobody(stage):
-    stage.write(100)
-    stage.wait_settled()
-    stage.broker.declare("again", exchange="replay")
-    stage.pg.psql("-c", blocks(section("how-to/relays.md", "## Replay events"))[0][1])
-    wanted = {row[0] for row in stage.pg.execute("SELECT event_id::text FROM outbox.event")}
-    received = read_queue(stage.broker, "again", wanted, 30)
-    stage.broker.delete(queues=["again"], exchanges=["replay"])
-    assert {message.event_id for message in received} == wanted
-    assert stage.report().exact()

@@ -12,6 +12,7 @@ import queue as queues
 import signal
 import time
 from collections import deque
+from contextlib import closing, contextmanager
 from dataclasses import dataclass, field
 from functools import cached_property
 
@@ -104,6 +105,13 @@ class QueueReader:
     def close(self):
         if self.connection.is_open:
             self.connection.close()
+
+
+@contextmanager
+def messages(broker, queue):
+    """An iterator that waits up to a minute for each message."""
+    with closing(QueueReader(broker, queue)) as reader:
+        yield reader.read(60)
 
 
 def read_queue(broker, queue, expected, timeout=60, quiet=0.5, keep=True):

@@ -5,10 +5,10 @@ SELECT no_plan();
 
 SELECT has_extension('outbox_relay');
 SELECT tables_are('outbox', ARRAY['event', 'slice', 'capture_failure', 'emitted', 'installation', 'relay', 'dropped_default', 'progress', 'tally', 'parked', 'archive', 'archiving',
-                                  'inbox', 'inbox_parked', 'inbox_seen',
+                                  'inbox', 'inbox_parked', 'inbox_seen', 'job', 'schema_history',
                                   'webhook', 'webhook_attempt', 'webhook_change', 'webhook_delivery', 'webhook_state']
                             || ARRAY(SELECT t || '_' || i FROM unnest(ARRAY['event', 'progress', 'tally']) AS t, generate_series(0, 7) AS i));
-SELECT views_are('outbox', ARRAY['rules', 'stat_relay', 'blocked_keys', 'slices', 'stat_archive', 'outbox', 'webhooks', 'webhook_attempts']);
+SELECT views_are('outbox', ARRAY['rules', 'stat_relay', 'blocked_keys', 'slices', 'stat_archive', 'outbox', 'webhooks', 'webhook_attempts', 'jobs']);
 SELECT functions_are('outbox', ARRAY[
     'adopt', 'adopted_row', 'alter_relay', 'alter_rule', 'archive_to',
     'capture', 'capture_off', 'capture_stats', 'check_preload', 'check_server_options', 'claimed_at', 'claim_count',
@@ -31,7 +31,10 @@ SELECT functions_are('outbox', ARRAY[
     'alter_inbox', 'create_inbox', 'decode_message', 'discard_inbox', 'drop_inbox', 'guard_handler_role', 'inbox_stats',
     'inbox_worker_stats', 'lock_inbox', 'pause_inbox', 'redrive_inbox', 'resume_inbox',
     'alter_webhook', 'check_webhook', 'create_webhook', 'discard_webhook', 'drop_webhook', 'lock_webhook', 'pause_webhook',
-    'ping_webhook', 'redrive_webhook', 'resume_webhook', 'rotate_webhook_secret', 'start_webhooks']);
+    'ping_webhook', 'redrive_webhook', 'resume_webhook', 'rotate_webhook_secret', 'start_webhooks',
+    'backfill', 'cancel_job', 'replay', 'asyncapi', 'event_schema', 'register_schema',
+    'body_schema', 'breaking_changes', 'captured_types', 'check_schema', 'embed_schema',
+    'may_publish', 'payload_columns', 'payload_schema', 'record_contract', 'value_schema']);
 
 SELECT columns_are('outbox', 'event', ARRAY['id', 'xid', 'slice', 'event_id', 'event_type', 'entity_type', 'entity_id',
     'ordering_key', 'payload', 'workspace_id', 'project_id', 'initiator_id', 'initiator_type', 'schema_version',
@@ -71,7 +74,7 @@ SELECT is((SELECT extnamespace::regnamespace::text FROM pg_extension WHERE extna
 SELECT results_eq($$SELECT unnest(extconfig)::regclass::text FROM pg_extension WHERE extname = 'outbox_relay'$$,
     ARRAY['outbox.relay', 'outbox.dropped_default', 'outbox.parked', 'outbox.archive',
           'outbox.inbox', 'outbox.inbox_seen', 'outbox.inbox_parked', 'outbox.webhook', 'outbox.webhook_change',
-          'outbox.webhook_state', 'outbox.webhook_attempt', 'outbox.webhook_delivery'],
+          'outbox.webhook_state', 'outbox.webhook_attempt', 'outbox.webhook_delivery', 'outbox.schema_history'],
     'a dump carries relays, parked and dead events, and where to archive, and neither the log nor its positions');
 SELECT is((SELECT extrelocatable FROM pg_extension WHERE extname = 'outbox_relay'), false, 'the extension stays in its schema');
 SELECT sequences_are('outbox', ARRAY['relay_id'], 'no sequence but that of relays: lastval() belongs to the application');

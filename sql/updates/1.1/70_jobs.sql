@@ -1,7 +1,7 @@
 
 -- Like the log, jobs are not dumped. The worker runs a backfill's SQL as `owner`, so only that role may write the row.
 CREATE TABLE outbox.job (
-    job_id      bigint      PRIMARY KEY GENERATED ALWAYS AS IDENTITY,
+    job_id      bigint      PRIMARY KEY DEFAULT nextval('outbox.relay_id'),
     options     jsonb       NOT NULL,
     relay_id    integer     NOT NULL,
     webhook_id  bigint,

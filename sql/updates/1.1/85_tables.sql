@@ -5,7 +5,7 @@ DECLARE
     target regclass;
 BEGIN
     FOREACH target IN ARRAY '{outbox.inbox, outbox.inbox_seen, outbox.inbox_parked, outbox.webhook, outbox.webhook_change,
-                              outbox.webhook_state, outbox.webhook_attempt, outbox.webhook_delivery}'::regclass[] LOOP
+                              outbox.webhook_state, outbox.webhook_attempt, outbox.webhook_delivery, outbox.schema_history}'::regclass[] LOOP
         PERFORM pg_extension_config_dump(target, '');
         EXECUTE format('REVOKE ALL ON %s FROM PUBLIC', target);
         EXECUTE format('CREATE TRIGGER skip_replicated_row BEFORE INSERT OR UPDATE OR DELETE ON %s'

@@ -4,6 +4,8 @@
 #include "capture/rule/target.hpp"
 #include "pg/nested_settings.hpp"
 
+#include <span>
+
 extern "C" {
 #include "access/htup_details.h"
 #include "access/table.h"

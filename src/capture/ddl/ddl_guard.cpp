@@ -9,6 +9,7 @@
 //
 // Server regime.
 #include "capture/adopt/adopt.hpp"
+#include "capture/ddl/contract.hpp"
 #include "capture/ddl/ddl_report.hpp"
 #include "capture/ddl/deferred_renames.hpp"
 #include "capture/ddl/rule_advice.hpp"
@@ -182,7 +183,8 @@ Datum outbox_guard_rules(PG_FUNCTION_ARGS)
                 errdetail("CREATE EXTENSION makes the event triggers that call it."),
                 errhint("Do not call it or use it in your own event triggers."));
     const auto *call = reinterpret_cast<EventTriggerData *>(fcinfo->context);
-    if (strcmp(call->event, "sql_drop") == 0) {
+    const bool drops = strcmp(call->event, "sql_drop") == 0;
+    if (drops) {
         guard_dropped_schemas();
         guard(dropped_objects());
         forget_dropped_tables();
@@ -194,5 +196,6 @@ Datum outbox_guard_rules(PG_FUNCTION_ARGS)
         if (IsA(call->parsetree, AlterTableStmt))
             advise_on_alter(*castNode(AlterTableStmt, call->parsetree));
     }
+    guard_contracts(drops);
     PG_RETURN_NULL();
 }

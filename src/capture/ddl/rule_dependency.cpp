@@ -5,6 +5,7 @@
 #include "capture/rule/sql_tokens.hpp"
 
 extern "C" {
+#include "catalog/pg_inherits.h"
 #include "utils/lsyscache.h"
 #include "utils/syscache.h"
 }
@@ -102,6 +103,13 @@ Dependency sql_dependency(const Rule &rule, const SchemaChange &change)
     if (get_rel_relkind(change.object) == RELKIND_COMPOSITE_TYPE)
         return own_if(has_column_of(rule.table, change.object));
     return other_if(mentions_object(rule, change.schema, get_rel_name(change.object)) && is_named());
+}
+
+bool may_shape_payload(const Rule &rule, Oid object, const char *name)
+{
+    return mentions(rule, name) || has_column_of(rule.table, object) ||
+           (get_rel_name(object) != nullptr &&
+            list_member_oid(find_all_inheritors(object, NoLock, nullptr), rule.table));
 }
 
 } // namespace outbox::capture

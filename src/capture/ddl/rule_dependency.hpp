@@ -15,4 +15,7 @@ enum class Dependency : std::uint8_t {
 
 Dependency sql_dependency(const Rule &rule, const SchemaChange &change);
 
+// Whether a change to this relation or function can alter the shape of the rule's payloads.
+bool may_shape_payload(const Rule &rule, Oid object, const char *name);
+
 } // namespace outbox::capture

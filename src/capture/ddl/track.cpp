@@ -7,6 +7,7 @@
 //
 // Server regime.
 #include "capture/adopt/adopt.hpp"
+#include "capture/ddl/contract.hpp"
 #include "capture/ddl/rule_advice.hpp"
 #include "capture/ddl/rule_change.hpp"
 #include "capture/rule/column_names.hpp"
@@ -67,7 +68,8 @@ bool holds_rule(const Trigger &trigger, const char *rule)
     bool equal = false;
     (void)pg::attempt([&] {
         const Datum stored = DirectFunctionCall2(
-            jsonb_concat, json(R"({"ignore": null, "initiator_id_setting": null})"), json(trigger.tgargs[0]));
+            jsonb_concat, json(R"({"contract": null, "ignore": null, "initiator_id_setting": null})"),
+            json(trigger.tgargs[0]));
         equal = DatumGetBool(DirectFunctionCall2(jsonb_eq, stored, json(rule)));
     });
     return equal;
@@ -218,8 +220,10 @@ Jsonb *track(Oid table_oid, F &&rule_for, Disabled disabled = Disabled::enable)
     Relation table = open_target(table_oid);
     Tracking tracking = examine(table, rule_for(table));
     relation_close(table, AccessShareLock);
-    if (tracking.matches())
+    if (tracking.matches()) {
+        record_contract(tracking.parsed);
         return tracking.rule;
+    }
 
     // Until the lock is held, others may alter the table, and the rule would not fit it.
     lock_for(tracking, table_oid);
@@ -234,6 +238,7 @@ Jsonb *track(Oid table_oid, F &&rule_for, Disabled disabled = Disabled::enable)
     establish_triggers(tracking);
     if (disabled == Disabled::keep)
         disable_again(tracking);
+    record_contract(tracking.parsed);
     return tracking.rule;
 }
 

@@ -3,6 +3,7 @@
 #include "capture/rule/condition.hpp"
 #include "capture/json/mask.hpp"
 #include "capture/plan/queries.hpp"
+#include "capture/rule/schema_history.hpp"
 
 extern "C" {
 #include "mb/pg_wchar.h"
@@ -130,7 +131,8 @@ void compile_names(const Rule &rule, CapturePlan *plan)
         plan->event_types[i] = event_type_of(rule.prefix.text(), rule.verbs[i].text());
     }
     plan->entity_type = cstring_to_text(rule.entity.text());
-    plan->schema_version = optional_text(rule.schema_version);
+    plan->schema_version = rule.contract.count > 0 ? newest_version("rule", rule.prefix.text()).as_text()
+                                                   : optional_text(rule.schema_version);
     plan->initiator_type_setting = compile_setting(rule.initiator_type_setting, "initiator_type");
     plan->initiator_id_setting = compile_setting(rule.initiator_id_setting, "initiator_id");
 }

@@ -6,6 +6,8 @@
 #include "pg/nested_settings.hpp"
 #include "pg/query.hpp"
 
+#include <span>
+
 extern "C" {
 #include "access/xact.h"
 #include "catalog/pg_type.h"

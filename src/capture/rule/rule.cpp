@@ -62,6 +62,8 @@ constexpr Shape mask_by_column{
     "It takes an object such as {\"email\": \"sha256\"}, or null; the ways to mask a column are "
     "null, redact and sha256.",
     {"null", "redact", "sha256"}};
+constexpr Shape contract_level{
+    string | null, Holds::text, "It takes \"versioned\", \"compatible\" or null.", {"versioned", "compatible"}};
 constexpr Shape number_style{string, Holds::text, "It takes \"number\" or \"string\".", {"number", "string"}};
 constexpr Shape failure_policy{string, Holds::text, "It takes \"block\" or \"record\".", {"block", "record"}};
 constexpr Shape oversize_policy{string, Holds::text, "It takes \"truncate\" or \"block\".", {"truncate", "block"}};
@@ -93,6 +95,7 @@ constexpr KeyDefinition key_definitions[] = {
     {"initiator_id_setting", &Rule::initiator_id_setting, &string_or_null},
     {"initiator_type_setting", &Rule::initiator_type_setting, &string_or_null},
     {"schema_version", &Rule::schema_version, &version},
+    {"contract", &Rule::contract, &contract_level},
     {"enrich", &Rule::enrich, &sql_by_name},
     {"data_query", &Rule::data_query, &sql_or_null},
     {"previous_query", &Rule::previous_query, &sql_or_null},
@@ -288,6 +291,11 @@ void refuse_contradictions(const Rule &rule)
         ereport(ERROR, errcode(ERRCODE_INVALID_PARAMETER_VALUE),
                 errmsg("a rule takes \"columns\" or \"exclude\", not both"),
                 errhint("List either the columns to capture or the columns to omit, and set the other key to null."));
+
+    if (rule.contract.count > 0 && rule.schema_version.count > 0)
+        ereport(ERROR, errcode(ERRCODE_INVALID_PARAMETER_VALUE),
+                errmsg("a rule takes \"contract\" or \"schema_version\", not both"),
+                errhint("A contract numbers its versions automatically. Set \"schema_version\" to null."));
 
     for (int i = 0; i < rule.ignore.count; i++)
         if (rule.watch.has(rule.ignore.items[i]))

@@ -61,6 +61,7 @@ struct Rule {
     Value initiator_id_setting;
     Value initiator_type_setting;
     Value schema_version;
+    Value contract;
     Value variant;
     Value enrich; // name -> SQL
     Value data_query;

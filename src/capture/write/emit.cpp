@@ -7,6 +7,7 @@
 #include "capture/write/emit.hpp"
 
 #include "capture/json/json_writer.hpp"
+#include "capture/schema/registered.hpp"
 #include "capture/write/commit_queue.hpp"
 #include "capture/write/emitted_ids.hpp"
 #include "capture/write/depth_header.hpp"
@@ -184,6 +185,7 @@ log::NewEvent event_of_arguments(FunctionCallInfo fcinfo)
 
     check_payload(event.payload);
     check_entity(event);
+    apply_registered_schema(&event);
     event.headers = PG_ARGISNULL(headers) ? nullptr : take_headers(PG_GETARG_JSONB_P(headers));
     return event;
 }

@@ -4,6 +4,7 @@
 #include "pg/extension.hpp"
 #include "pg/guard.hpp"
 #include "relay/message/ordering_key.hpp"
+#include "relay/store/relay_table.hpp"
 #include "relay/store/relay_view.hpp"
 
 extern "C" {
@@ -12,6 +13,7 @@ extern "C" {
 
 OUTBOX_SQL_FUNCTION(outbox_lane_of)
 OUTBOX_SQL_FUNCTION(outbox_lane_of_key)
+OUTBOX_SQL_FUNCTION(outbox_may_publish)
 
 namespace outbox::relay {
 
@@ -85,4 +87,16 @@ Datum outbox_lane_of_key(PG_FUNCTION_ARGS)
     event.ordering_key = texts[2].view();
     PG_RETURN_INT16(
         static_cast<std::int16_t>(relay::lane_of(relay::ordering_key_of(event), event.id, PG_GETARG_INT32(0))));
+}
+
+Datum outbox_may_publish(PG_FUNCTION_ARGS)
+{
+    using namespace outbox;
+    pg::require_arguments(fcinfo, {"relay_id", "event_type"});
+    const auto event_type = relay::text_of(fcinfo, 1).view();
+    const auto entity_type = relay::text_of(fcinfo, 2).view();
+    PG_RETURN_BOOL(pg::entry([&] {
+        const relay::Filter filter = relay::parse_options(relay::load_options(PG_GETARG_INT32(0))).filter;
+        return filter.event_types.passes(event_type) && (!entity_type || filter.entities.passes(entity_type));
+    }));
 }

@@ -10,7 +10,7 @@
 #include "relay/store/relay_table.hpp"
 #include "transport/http/address_policy.hpp"
 #include "webhook/router.hpp"
-#include "worker/modules.hpp"
+#include "pg/modules.hpp"
 
 extern "C" {
 #include "utils/builtins.h"
@@ -28,7 +28,7 @@ constexpr const char *relay_name = "outbox.webhooks";
 
 void check_webhook(const std::string &url, const std::string &options)
 {
-    require_module("http");
+    pg::require_module("http");
     webhook::parse_options(options_of_json(options));
     warn_of_likely_mistakes(options);
     const std::string host = webhook::host_of_url(url);

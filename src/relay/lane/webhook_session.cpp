@@ -7,7 +7,7 @@
 #include "transport/http/address_policy.hpp"
 #include "webhook/delivery_table.hpp"
 #include "webhook/endpoint_table.hpp"
-#include "worker/modules.hpp"
+#include "pg/modules.hpp"
 #include "worker/wait_set.hpp"
 #include "worker/worker.hpp"
 
@@ -56,7 +56,7 @@ std::unique_ptr<HttpClient> make_client(const ClientSettings &settings, std::siz
     const auto permits = [policy = transport::AddressPolicy::parse(settings.networks).value()](const char *host) {
         return policy.permits(host);
     };
-    const auto create = reinterpret_cast<HttpClient::Factory>(load_module("http"));
+    const auto create = reinterpret_cast<HttpClient::Factory>(pg::load_module("http"));
     return std::unique_ptr<HttpClient>(create({settings.proxy, settings.ca_file, permits, connections}));
 }
 

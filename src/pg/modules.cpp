@@ -1,12 +1,12 @@
-#include "worker/modules.hpp"
+#include "pg/modules.hpp"
 
 #include "pg/guard.hpp"
-#include "transport/module.hpp"
+#include "base/module.hpp"
 
 #include <dlfcn.h>
 #include <unistd.h>
 
-namespace outbox::relay {
+namespace outbox::pg {
 
 namespace {
 
@@ -24,8 +24,8 @@ std::string path_of(const std::string &name)
 void require_module(const std::string &name)
 {
     if (access(path_of(name).c_str(), R_OK) != 0)
-        throw pg::Error("module \"" + name + "\" of outbox_relay is not installed", ERRCODE_UNDEFINED_FILE,
-                        "Run \"make install\", which names the library that the module needs.");
+        throw Error("module \"" + name + "\" of outbox_relay is not installed", ERRCODE_UNDEFINED_FILE,
+                    "Run \"make install\", which names the library that the module needs.");
 }
 
 void *load_module(const std::string &name)
@@ -34,9 +34,9 @@ void *load_module(const std::string &name)
     void *library = dlopen(path_of(name).c_str(), RTLD_NOW | RTLD_LOCAL);
     void *entry = library != nullptr ? dlsym(library, CppAsString2(OUTBOX_MODULE_ENTRY)) : nullptr;
     if (entry == nullptr)
-        throw pg::Error("could not load module \"" + name + "\": " + dlerror(), ERRCODE_UNDEFINED_FILE,
-                        "Install the missing library. After an upgrade, restart the server.");
+        throw Error("could not load module \"" + name + "\": " + dlerror(), ERRCODE_UNDEFINED_FILE,
+                    "Install the missing library. After an upgrade, restart the server.");
     return entry;
 }
 
-} // namespace outbox::relay
+} // namespace outbox::pg

@@ -7,7 +7,7 @@
 #define OUTBOX_MODULE_ENTRY outbox_module_entry_1
 #define OUTBOX_MODULE_EXPORT extern "C" __attribute__((visibility("default")))
 
-namespace outbox::transport {
+namespace outbox {
 
 // Threads that a library starts meanwhile inherit the mask, and so never run PostgreSQL's signal handlers.
 class BlockedSignals {
@@ -26,4 +26,4 @@ class BlockedSignals {
     sigset_t previous_{};
 };
 
-} // namespace outbox::transport
+} // namespace outbox

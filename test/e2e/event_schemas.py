@@ -1,0 +1,125 @@
+"""Derived and registered schemas, judged by python-jsonschema, Ajv and the AsyncAPI parser."""
+
+import json
+
+import psycopg
+import pytest
+from jsonschema import Draft7Validator
+
+from harness import node, processes, schemas, tracker
+from harness.consumer import messages
+
+ORDER = {"$defs": {"item": {"type": "object", "required": ["sku"], "properties": {"sku": {"type": "string"}}}},
+         "type": "object", "properties": {"items": {"type": "array", "items": {"$ref": "#/$defs/item"}}}}
+
+CHECK = """async ([document, channel, bodies]) => {
+    const { diagnostics, document: parsed } = await new (require("@asyncapi/parser").Parser)().parse(document)
+    const ajv = require("ajv-formats")(new (require("ajv"))({ strict: false }))
+    const payload = parsed?.channels().get(channel).messages()[0].payload().json()
+    return [diagnostics.filter(each => each.severity === 0), parsed && bodies.map(body => ajv.validate(payload, body))] }"""
+
+
+def register(pg, schema, event_type="t"):
+    return pg.value("SELECT outbox.register_schema(%s, %s)", (event_type, json.dumps(schema)))
+
+
+def accepts(session, payload):
+    try:
+        session.execute("SELECT outbox.emit('t', %s)", (json.dumps(payload),))
+    except psycopg.errors.CheckViolation:
+        return False
+    return True
+
+
+def test_a_wrong_type_or_a_missing_column_does_not_validate(make_server, note):
+    pg = tracker.install(make_server().start())
+    pg.execute("INSERT INTO issues (name) VALUES ('a'); INSERT INTO issue_labels (issue_id, label_id) SELECT id, id FROM issues")
+    damaged = 0
+    for event_type, payload in pg.execute("SELECT event_type, payload FROM outbox.event"):
+        checker, data = schemas.validator(pg, event_type), payload["data"]
+        checker.validate(payload)
+        for column in data:
+            assert not checker.is_valid(payload | {"data": data | {column: {}}}), column
+            assert not checker.is_valid(payload | {"data": {name: data[name] for name in data if name != column}}), column
+            damaged += 2
+    note(f"{damaged} damaged payloads rejected")
+    assert damaged > 40
+    assert node.call(CHECK, [pg.value("SELECT outbox.asyncapi()"), "epic.created", [{}]]) == [[], [False]]
+
+
+def test_masked_oversized_and_truncate_events_validate(brokerless):
+    brokerless.set(outbox_relay__mask_salt="salt")
+    brokerless.execute("""
+        CREATE TABLE t (id bigint PRIMARY KEY, a int NOT NULL, b int, c int, body text);
+        SELECT outbox.track('t', '{"mask": {"a": "null", "b": "redact", "c": "sha256"}, "numbers": "string",
+                                   "max_event_size": 500, "enrich": {"next": "$1.id + 1"}}');
+        INSERT INTO t VALUES (1, 1, 1, NULL, ''), (2, 1, 1, 1, repeat('x', 1000));
+        UPDATE t SET a = 2, b = 2, c = 2;
+        TRUNCATE t""")
+    assert schemas.validate_log(brokerless) == 5
+
+
+@pytest.mark.parametrize("options", [{}, {"body": "batch"}, {"body": "cloudevents"}, {"body": "celery", "task": "a"}], ids=str)
+def test_the_asyncapi_document_describes_what_the_queue_receives(stage, options):
+    pg = stage.pg
+    register(pg, ORDER, "order/paid é")
+    pg.execute("SELECT outbox.alter_relay('default', %s)", (json.dumps(options | {"event_types": "!*.deleted"}),))
+    pg.execute("CREATE TABLE t (id int PRIMARY KEY, at timestamptz, until timestamptz); SELECT outbox.track('t');"
+               " INSERT INTO t VALUES (1, now(), 'infinity')")
+    with messages(stage.broker, stage.queue) as reader:
+        body = next(reader).body
+    document = pg.value("SELECT outbox.asyncapi()")
+    assert len(document["channels"]) == 5 and "t.deleted" not in document["channels"]
+    bodies = [json.loads(body), json.loads(body.replace(b"infinity", b"never"))]
+    assert node.call(CHECK, [document, "t.created", bodies]) == [[], [True, False]]
+
+
+def test_emit_agrees_with_an_independent_validator(brokerless):
+    values = [None, True, 0, 1, 1.0, 2.5, 10, "", "5", "ab", "éé", "true", [], [1], [1, 1], [1, "a"], [1, "1"], {},
+              {"a": 1}, {"a": "x", "b": None}, {"pattern": 1}, {"items": [{"sku": "a"}]}, {"items": [{}]}]
+    cases = [{"type": name} for name in ("null", "boolean", "integer", "number", "string", "array", "object")] + [
+        ORDER, {"minimum": 6}, {"exclusiveMaximum": 1}, {"multipleOf": 2}, {"minLength": 2}, {"maxLength": 1},
+        {"pattern": r"^(?!a)\d|é{2}"}, {"enum": [1, "5", None]}, {"const": "true"}, {"const": []}, {"minItems": 1},
+        {"uniqueItems": True}, {"contains": {"type": "string"}}, {"items": [{"type": "integer"}], "additionalItems": False},
+        {"required": ["a"]}, {"minProperties": 1}, {"properties": {"pattern": False}}, {"propertyNames": {"pattern": "^a"}},
+        {"properties": {"a": True}, "additionalProperties": False}, {"dependencies": {"a": ["b"]}},
+        {"oneOf": [{"type": "integer"}, {"minimum": 2}]}, {"not": {"type": "string"}},
+        {"if": {"type": "string"}, "then": {"minLength": 1}, "else": {"allOf": [{"maximum": 1}], "minimum": 1}}]
+    differences = []
+    with brokerless.connect() as session:
+        for schema in cases:
+            register(brokerless, schema)
+            differences += [(schema, value) for value in values if accepts(session, value) != Draft7Validator(schema).is_valid(value)]
+    assert differences == []
+
+
+def test_limits_are_errors_and_validation_can_be_cancelled(brokerless):
+    doubling = {str(i): {"allOf": [{"$ref": f"#/{i + 1}"}] * 2} for i in range(28)} | {"28": {}, "$ref": "#/0"}
+    for schema, message in [({"$ref": "#"}, "recursive"), (doubling, "1 MB"), ({"$ref": "other.json"}, "same schema"),
+                            ({"title": "x" * 300_000}, "256 kB"), ({"pattern": "("}, "regular expression"),
+                            ({"type": "text"}, "invalid schema"), ({"prefixItems": []}, "not supported")]:
+        with pytest.raises(psycopg.DataError, match=message):
+            register(brokerless, schema)
+    register(brokerless, {"pattern": "^(a|b)*$", "items": {"allOf": [{"minimum": 0}] * 5000}})
+    with brokerless.connect() as session:
+        payloads = "a" * 1_000_000, "a" * 5_000_000, json.loads("[" * 100 + "]" * 100), 10 ** 400
+        assert [accepts(session, payload) for payload in payloads] == [True, False, False, False]
+        session.execute("SET statement_timeout = '500ms'")
+        with pytest.raises(psycopg.errors.QueryCanceled):
+            accepts(session, [0] * 100_000)
+
+
+def test_the_history_survives_a_parallel_restore(brokerless):
+    pg = brokerless
+    register(pg, ORDER)
+    pg.execute("""CREATE TABLE t (id int PRIMARY KEY); SELECT outbox.track('t', '{"contract": "compatible"}');
+                  ALTER TABLE t ADD a int""")
+    pg.execute("CREATE DATABASE copy")
+    dump = str(pg.directory / "dump")
+    processes.run([str(pg.bin / "pg_dump"), "-Fc", "-f", dump, pg.dsn()])
+    processes.run([str(pg.bin / "pg_restore"), "-j4", "-d", pg.dsn("copy"), dump])
+    assert pg.execute("TABLE outbox.schema_history", dbname="copy") == pg.execute("TABLE outbox.schema_history")
+    with pg.connect("copy") as session:
+        session.execute("INSERT INTO t VALUES (1); ALTER TABLE t ADD b int; INSERT INTO t VALUES (2)")
+        assert session.execute("SELECT schema_version FROM outbox.event ORDER BY id").fetchall() == [("2",), ("3",)]
+        assert not accepts(session, {"items": 1})
