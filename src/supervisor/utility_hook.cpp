@@ -128,7 +128,8 @@ Oid database_to_hold(Node *statement)
     if (name == nullptr || IsTransactionBlock())
         return InvalidOid;
     const Oid database = get_database_oid(name, true);
-    if (!OidIsValid(database) || database == MyDatabaseId || !may_need(statement, database))
+    if (!OidIsValid(database) || (database == MyDatabaseId && !IsA(statement, CreatedbStmt)) ||
+        !may_need(statement, database))
         return InvalidOid;
     return database;
 }
