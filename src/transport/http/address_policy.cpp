@@ -11,7 +11,7 @@ namespace outbox::transport {
 std::optional<AddressPolicy::Address> AddressPolicy::parse_address(const std::string &text)
 {
     Address address{};
-    const std::string mapped = text.find(':') == std::string::npos ? "::ffff:" + text : text;
+    const std::string mapped = text.find(':') == std::string::npos ? "0:0:0:0:0:ffff:" + text : text;
     return inet_pton(AF_INET6, mapped.c_str(), address.data()) == 1 ? std::optional(address) : std::nullopt;
 }
 
