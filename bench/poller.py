@@ -10,7 +10,7 @@ CLAIM = """
     UPDATE classic_outbox AS o SET claimed_at = now()
      WHERE id IN (SELECT id FROM classic_outbox WHERE processed_at IS NULL AND claimed_at IS NULL
                    ORDER BY id LIMIT 250 FOR UPDATE SKIP LOCKED)
-    RETURNING id, event_type, initiator_id, to_json(o)::text"""
+    RETURNING id, event_type, initiator_id::text, to_json(o)::text"""
 SHORTEST_PAUSE, LONGEST_PAUSE = 0.25, 2.0
 
 

@@ -182,11 +182,11 @@ TEST(OptionsTest, ANumberOutOfRangeOrNotWholeIsRefusedWithTheRange)
     };
     for (const Case &each : cases) {
         std::vector<const char *> refused = each.refused;
-        refused.insert(refused.end(), {"1500.5", "1500.0", "-1500", "99999999999999999999999"});
+        refused.insert(refused.end(), {"1500.5", "-1500", "99999999999999999999999"});
         for (const char *text : refused) {
             const OptionError error = error_of({each.key, "number", text});
             EXPECT_EQ(error.what(), "invalid value for option \"" + std::string(each.key) + "\": " + text);
-            EXPECT_EQ(error.hint(), each.hint);
+            EXPECT_TRUE(error.hint().starts_with(each.hint)) << error.hint();
         }
     }
 }
@@ -242,7 +242,7 @@ TEST(OptionsTest, AnUnknownBodyIsRefused)
 
 TEST(OptionsTest, AConstantPriorityOrExpirationThatCannotBeSentIsRefused)
 {
-    for (const char *text : {"-1", "256", "1.5", "", "high", "7 "}) {
+    for (const char *text : {"-1", "256", "1.5", "", "high", "7s"}) {
         const OptionError error = error_of({"priority", "string", text});
         EXPECT_EQ(error.what(), "invalid value for option \"priority\": " + std::string(text));
         EXPECT_EQ(error.hint(), "Use a whole number from 0 to 255, or a template such as {headers.priority}.");

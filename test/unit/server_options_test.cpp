@@ -85,7 +85,7 @@ TEST(ServerOptionsTest, WhatCannotWorkIsRefusedWithAHint)
         {{{"host", "a,,b"}}, "invalid value for option \"host\": \"a,,b\"", "mq2:5673"},
         {{{"host", "a:x"}}, "invalid value for option \"host\": \"a:x\"", "mq2:5673"},
         {{{"host", "a"}, {"port", "0"}}, "invalid value for option \"port\": 0", "Use a whole number from 1 to 65535."},
-        {{{"host", "a"}, {"tls", "yes"}}, "invalid value for option \"tls\": \"yes\"", "Use off or on."},
+        {{{"host", "a"}, {"tls", "maybe"}}, "invalid value for option \"tls\": \"maybe\"", "true or false"},
         {{{"host", "a"}, {"tls", "on"}, {"tls_verify", "peer"}},
          "invalid value for option \"tls_verify\": \"peer\"",
          "Use full, ca or off."},
