@@ -51,12 +51,22 @@ Validator::Violation first_violation(const valijson::ValidationResults &results)
     return {path.empty() ? "/" : path, results.begin()->description};
 }
 
-class Patterns : public valijson::constraints::PolyConstraint {
+class OwnChecks : public valijson::constraints::PolyConstraint {
   public:
-    Patterns(const Adapter &patterns, Validator::Host host) : host_(host)
+    OwnChecks(const Adapter &checks, Validator::Host host) : host_(host)
     {
-        patterns.applyToObject([&](const std::string &name, const Adapter &pattern) {
-            host_.matches(patterns_[name] = pattern.getString(), ""); // throws if it is invalid
+        checks.applyToObject([&](const std::string &description, const Adapter &value) {
+            if (value.isNumber()) {
+                checks_[description] = [divisor = value.getNumber()](const Adapter &target) {
+                    const double quotient = target.getNumber() / divisor; // with a tolerance, because 0.01 is not exact
+                    return std::abs(quotient - std::round(quotient)) <= std::abs(quotient) * 5e-16;
+                };
+                return true;
+            }
+            host.matches(value.getString(), ""); // throws if the pattern is invalid
+            checks_[description] = [host, pattern = value.getString()](const Adapter &target) {
+                return !target.isString() || host.matches(pattern, target.asString());
+            };
             return true;
         });
     }
@@ -67,28 +77,26 @@ class Patterns : public valijson::constraints::PolyConstraint {
         host_.check_interrupts();
         if (results != nullptr && results->numErrors() > 1000) // valijson would collect them all
             throw first_violation(*results);
-        const auto failed = std::ranges::find_if(patterns_, [&](const auto &pattern) {
-            return target.isString() && !host_.matches(pattern.second, target.asString());
-        });
-        if (failed != patterns_.end() && results != nullptr)
-            results->pushError(context, "String does not match " + failed->first + ".");
-        return failed == patterns_.end();
+        const auto failed = std::ranges::find_if(checks_, [&](const auto &check) { return !check.second(target); });
+        if (failed != checks_.end() && results != nullptr)
+            results->pushError(context, "Value does not match " + failed->first + ".");
+        return failed == checks_.end();
     }
 
   private:
-    Constraint *cloneInto(void *memory) const override { return new (memory) Patterns(*this); }
-    std::size_t sizeOf() const override { return sizeof(Patterns); }
+    Constraint *cloneInto(void *memory) const override { return new (memory) OwnChecks(*this); }
+    std::size_t sizeOf() const override { return sizeof(OwnChecks); }
 
     Validator::Host host_;
-    std::map<std::string, std::string> patterns_; // by description
+    std::map<std::string, std::function<bool(const Adapter &)>> checks_; // by description
 };
 
-class PatternsBuilder : public valijson::ConstraintBuilder {
+class OwnChecksBuilder : public valijson::ConstraintBuilder {
   public:
-    explicit PatternsBuilder(Validator::Host host) : host_(host) {}
-    valijson::constraints::Constraint *make(const Adapter &patterns) const override
+    explicit OwnChecksBuilder(Validator::Host host) : host_(host) {}
+    valijson::constraints::Constraint *make(const Adapter &checks) const override
     {
-        return new Patterns(patterns, host_);
+        return new OwnChecks(checks, host_);
     }
 
   private:
@@ -102,7 +110,7 @@ class ValijsonValidator : public Validator {
         const Json given = parse(text, 256);
         const Json safe = SchemaRewriter(given).rewrite(given);
         valijson::SchemaParser parser(valijson::SchemaParser::kDraft7);
-        parser.addConstraintBuilder(patterns_keyword, new PatternsBuilder(host));
+        parser.addConstraintBuilder(own_checks_keyword, new OwnChecksBuilder(host));
         parser.populateSchema(NlohmannJsonAdapter(safe), schema_);
     }
 

@@ -1,6 +1,7 @@
 // Rewrites a draft-07 schema into one that valijson can run safely inside the server:
 // - References are inlined within limits, so recursion and exponential growth are errors.
 // - "pattern" and "format" move to a custom keyword, because std::regex overflows the stack on long strings.
+// - So does "multipleOf", for which valijson truncates the value.
 // - Every subschema gets that keyword, whose check also makes validation interruptible.
 // - Keywords apply only to values of their type. valijson would read "5" as a number, and 5 as a string.
 #pragma once
@@ -14,7 +15,7 @@ namespace outbox {
 using Json = nlohmann::json;
 
 inline constexpr int max_json_depth = 64;
-inline constexpr const char *patterns_keyword = "x-patterns";
+inline constexpr const char *own_checks_keyword = "x-own-checks";
 
 class SchemaRewriter {
   public:
@@ -30,7 +31,7 @@ class SchemaRewriter {
             throw std::invalid_argument(schema.dump(-1, ' ', true).substr(0, 60) + " is not a schema");
         if (schema.contains("$ref"))
             return rewrite(resolve(schema["$ref"]), depth + 1);
-        Json result{{patterns_keyword, Json::object()}};
+        Json result{{own_checks_keyword, Json::object()}};
         std::map<std::string, Json> by_type;
         for (const auto &[keyword, value] : schema.items()) {
             const char *type = type_of(keyword);
@@ -104,12 +105,14 @@ class SchemaRewriter {
         } else if (is({"items", "contains", "propertyNames", "not", "if", "then", "else"})) {
             to[keyword] = rewrite(value, depth);
         } else if (is({"pattern", "format"})) {
-            to[patterns_keyword][keyword + " " + value.dump()] =
+            to[own_checks_keyword][keyword + " " + value.dump()] =
                 keyword == "format" ? pattern_of_format(value) : value.get<std::string>();
+        } else if (keyword == "multipleOf") {
+            require(value.is_number() && value > 0, "must be a positive number");
+            to[own_checks_keyword][keyword + " " + value.dump()] = value;
         } else if (keyword == "uniqueItems" && value == true) { // its check is quadratic
             to.update({{"if", {{"maxItems", 1000}}}, {"then", {{keyword, true}}}, {"else", {{"maxItems", 1000}}}});
         } else if (type_of(keyword) != nullptr || is({"type", "enum", "const", "minLength", "maxLength"})) {
-            require(keyword != "multipleOf" || (value.is_number() && value > 0), "must be a positive number");
             to[keyword] = value;
         }
     }

@@ -75,7 +75,7 @@ def test_a_copy_ends_equal_to_the_table_despite_writes_and_a_crash(stage, note, 
     pg.start()
     with writers(pg, write):
         jobs.wait(pg, job, timeout=600)
-    pg.execute("CALL outbox.drain()")
+    pg.execute("CALL outbox.drain('default')")
 
     copy, seen, deleted, stale = {}, set(), set(), 0
     total = pg.value("SELECT count(*) FROM outbox.event")

@@ -33,7 +33,8 @@ def accepts(session, payload):
 
 def test_a_wrong_type_or_a_missing_column_does_not_validate(make_server, note):
     pg = tracker.install(make_server().start())
-    pg.execute("INSERT INTO issues (name) VALUES ('a'); INSERT INTO issue_labels (issue_id, label_id) SELECT id, id FROM issues")
+    pg.execute("INSERT INTO issues (name) VALUES ('a');"
+               " INSERT INTO issue_assignees (issue_id, assignee_id) SELECT id, id FROM issues")
     damaged = 0
     for event_type, payload in pg.execute("SELECT event_type, payload FROM outbox.event"):
         checker, data = schemas.validator(pg, event_type), payload["data"]
@@ -63,7 +64,8 @@ def test_masked_oversized_and_truncate_events_validate(brokerless):
 def test_the_asyncapi_document_describes_what_the_queue_receives(stage, options):
     pg = stage.pg
     register(pg, ORDER, "order/paid é")
-    pg.execute("SELECT outbox.alter_relay('default', %s)", (json.dumps(options | {"event_types": "!*.deleted"}),))
+    pg.execute("SELECT outbox.alter_relay('default', %s)",
+               (json.dumps(options | {"event_types": "!*.deleted", "exchange": "outbox"}),))
     pg.execute("CREATE TABLE t (id int PRIMARY KEY, at timestamptz, until timestamptz); SELECT outbox.track('t');"
                " INSERT INTO t VALUES (1, now(), 'infinity')")
     with messages(stage.broker, stage.queue) as reader:
@@ -89,8 +91,11 @@ def test_emit_agrees_with_an_independent_validator(brokerless):
     with brokerless.connect() as session:
         for schema in cases:
             register(brokerless, schema)
-            differences += [(schema, value) for value in values if accepts(session, value) != Draft7Validator(schema).is_valid(value)]
+            differences += [(schema, value) for value in values
+                            if accepts(session, value) != Draft7Validator(schema).is_valid(value)]
     assert differences == []
+    register(brokerless, {"multipleOf": 0.01})
+    assert [accepts(brokerless, price) for price in (19.99, 1234567.07, 19.995)] == [True, True, False]
 
 
 def test_limits_are_errors_and_validation_can_be_cancelled(brokerless):
