@@ -11,6 +11,11 @@ struct Endpoint {
     std::string host = "localhost";
     std::uint16_t port = 5672;
     std::size_t first_address = 0; // of a host that has several: the one to begin with, counted round
+
+    std::string text() const
+    {
+        return (host.find(':') == std::string::npos ? host : "[" + host + "]") + ":" + std::to_string(port);
+    }
     bool operator==(const Endpoint &) const = default;
 };
 

@@ -24,6 +24,7 @@ struct Message {
     std::uint64_t timestamp = 0; // seconds since 1970
     std::vector<std::pair<std::string, HeaderValue>> headers;
     std::string body;
+    std::optional<std::string> key{}; // the ordering key
 };
 
 } // namespace outbox::transport

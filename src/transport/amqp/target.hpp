@@ -2,6 +2,7 @@
 #pragma once
 
 #include "transport/amqp/amqp_url.hpp"
+#include "transport/tls.hpp"
 
 #include <chrono>
 #include <cstddef>
@@ -11,20 +12,6 @@
 #include <vector>
 
 namespace outbox::transport {
-
-// How TLS is spoken where the URL asks for it (amqps).
-struct Tls {
-    enum class Verify : std::uint8_t {
-        full, // the certificate comes from the CA and carries the name of the host
-        ca,   // it comes from the CA
-        off,  // any
-    };
-    Verify verify = Verify::full;
-    std::string ca_file;   // PEM; empty: the authorities that the system trusts
-    std::string cert_file; // PEM, with its chain; empty: no client certificate
-    std::string key_file;  // PEM; empty: it is in cert_file
-    bool operator==(const Tls &) const = default;
-};
 
 struct Target {
     AmqpUrl url;

@@ -16,7 +16,4 @@ namespace outbox::transport {
 // Returns a connection whose TLS handshake is done. Throws Error::Kind::unreachable.
 Connection connect_tls(const Tls &tls, const Endpoint &endpoint, std::chrono::steady_clock::time_point deadline);
 
-// What OpenSSL says of the last call that failed: "tlsv13 alert certificate required". Takes it off its queue.
-std::string tls_problem();
-
 } // namespace outbox::transport

@@ -1,0 +1,111 @@
+#include "transport/byte_stream.hpp"
+
+#include "base/descriptor.hpp"
+#include "transport/addresses.hpp"
+#include "transport/error.hpp"
+#include "transport/tcp_connect.hpp"
+
+#include <system_error>
+
+#include <openssl/err.h>
+#include <openssl/ssl.h>
+#include <poll.h>
+
+namespace outbox::transport {
+namespace {
+
+[[noreturn]] void throw_lost(const std::string &reason)
+{
+    throw Error(Error::Kind::lost, "connection to the broker was lost: " + reason);
+}
+
+class PlainStream : public ByteStream {
+  public:
+    PlainStream(const Endpoint &endpoint, Deadline deadline) : socket_(connect_tcp(endpoint, deadline)) {}
+
+    std::size_t read(std::span<char> buffer) override
+    {
+        return checked(recv(socket(), buffer.data(), buffer.size(), 0));
+    }
+    std::size_t write(std::span<const char> bytes) override
+    {
+        return checked(send(socket(), bytes.data(), bytes.size(), MSG_NOSIGNAL));
+    }
+    int socket() const final { return socket_.fd(); }
+
+    void wait(bool for_write, Deadline deadline) const final
+    {
+        pollfd wanted{socket(), static_cast<short>(for_write ? POLLIN | POLLOUT : POLLIN), 0};
+        if (Deadline::clock::now() >= deadline || poll(&wanted, 1, static_cast<int>(time_left(deadline).count())) == 0)
+            throw Error(Error::Kind::unreachable, "the broker did not answer within connect_timeout");
+    }
+
+  private:
+    static std::size_t checked(ssize_t result)
+    {
+        if (result == 0)
+            throw_lost("the broker closed it");
+        if (result < 0 && errno != EAGAIN && errno != EINTR)
+            throw_lost(std::generic_category().message(errno));
+        return static_cast<std::size_t>(std::max<ssize_t>(result, 0));
+    }
+
+    Descriptor socket_;
+};
+
+class TlsStream final : public PlainStream {
+  public:
+    TlsStream(const Endpoint &endpoint, const Tls &tls, Deadline deadline) : PlainStream(endpoint, deadline)
+    {
+        ERR_clear_error();
+        const std::unique_ptr<SSL_CTX, decltype(&SSL_CTX_free)> context(SSL_CTX_new(TLS_client_method()), SSL_CTX_free);
+        if (!context)
+            throw std::bad_alloc();
+        configure_tls(context.get(), tls, endpoint.host);
+        ssl_.reset(SSL_new(context.get()));
+        if (!ssl_ || SSL_set_fd(ssl_.get(), socket()) != 1)
+            throw std::bad_alloc();
+        SSL_set_mode(ssl_.get(), SSL_MODE_ENABLE_PARTIAL_WRITE | SSL_MODE_ACCEPT_MOVING_WRITE_BUFFER);
+        if (!is_address(endpoint.host))
+            SSL_set_tlsext_host_name(ssl_.get(), endpoint.host.c_str());
+        while (checked(SSL_connect(ssl_.get())) == 0)
+            wait(SSL_want_write(ssl_.get()), deadline);
+    }
+
+    std::size_t read(std::span<char> buffer) override
+    {
+        return checked(SSL_read(ssl_.get(), buffer.data(), static_cast<int>(buffer.size())));
+    }
+    std::size_t write(std::span<const char> bytes) override
+    {
+        return checked(SSL_write(ssl_.get(), bytes.data(), static_cast<int>(bytes.size())));
+    }
+
+  private:
+    std::size_t checked(int result) const
+    {
+        if (result > 0)
+            return static_cast<std::size_t>(result);
+        if (const int error = SSL_get_error(ssl_.get(), result);
+            error == SSL_ERROR_WANT_READ || error == SSL_ERROR_WANT_WRITE)
+            return 0;
+        std::string problem = "TLS: " + tls_problem();
+        if (const long verdict = SSL_get_verify_result(ssl_.get());
+            verdict != X509_V_OK && SSL_get_verify_mode(ssl_.get()) != SSL_VERIFY_NONE)
+            problem.append(": ").append(X509_verify_cert_error_string(verdict));
+        throw_lost(problem);
+    }
+
+    std::unique_ptr<SSL, decltype(&SSL_free)> ssl_{nullptr, SSL_free};
+};
+
+} // namespace
+
+std::unique_ptr<ByteStream> open_stream(const Endpoint &endpoint, const std::optional<Tls> &tls,
+                                        ByteStream::Deadline deadline)
+{
+    return tls ? std::make_unique<TlsStream>(endpoint, *tls, deadline)
+               : std::make_unique<PlainStream>(endpoint, deadline);
+}
+
+} // namespace outbox::transport

@@ -1,0 +1,33 @@
+// TLS parameters, and how they apply to an OpenSSL context.
+#pragma once
+
+#include <cstdint>
+#include <string>
+
+struct ssl_ctx_st;
+
+namespace outbox::transport {
+
+// How TLS is spoken.
+struct Tls {
+    enum class Verify : std::uint8_t {
+        full, // the certificate comes from the CA and carries the name of the host
+        ca,   // it comes from the CA
+        off,  // any
+    };
+    Verify verify = Verify::full;
+    std::string ca_file;   // PEM; empty: the authorities that the system trusts
+    std::string cert_file; // PEM, with its chain; empty: no client certificate
+    std::string key_file;  // PEM; empty: it is in cert_file
+    bool operator==(const Tls &) const = default;
+};
+
+// Throws Error::Kind::unreachable if a file cannot be loaded.
+void configure_tls(ssl_ctx_st *context, const Tls &tls, const std::string &host);
+
+bool is_address(const std::string &host);
+
+// What OpenSSL says of the last call that failed: "tlsv13 alert certificate required". Takes it off its queue.
+std::string tls_problem();
+
+} // namespace outbox::transport
