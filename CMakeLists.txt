@@ -37,6 +37,7 @@ file(GLOB_RECURSE PLAIN_SOURCES CONFIGURE_DEPENDS
 list(APPEND PLAIN_SOURCES
     src/capture/write/trace_context.cpp
     src/destination/credentials_text.cpp
+    src/destination/protocols.cpp
     src/destination/queue_options.cpp
     src/destination/server_options.cpp
     src/log/event_id.cpp
@@ -74,6 +75,7 @@ foreach(source ${BENCHMARKS})
     target_link_libraries(${name} PRIVATE plain warnings)
 endforeach()
 target_link_libraries(bare_http PRIVATE curl)
+target_link_libraries(bare_destinations PRIVATE hiredis rdkafka)
 
 if(BUILD_MODULE)
     execute_process(COMMAND ${PG_CONFIG} --includedir-server

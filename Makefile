@@ -12,6 +12,8 @@ PCH = src/base/precompiled.hpp
 # Each src/modules/NAME.cpp is a library that only the processes that need it load. It is built if pkg-config finds
 # its packages, and the compiler its header. WITH="..." chooses the modules explicitly.
 PACKAGES_http = libcurl
+PACKAGES_kafka = rdkafka
+PACKAGES_redis = hiredis
 PACKAGES_schema = nlohmann_json
 HEADER_schema = valijson/constraint_builder.hpp
 ALL_MODULES = $(basename $(notdir $(wildcard src/modules/*.cpp)))

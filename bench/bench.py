@@ -12,6 +12,7 @@ from pathlib import Path
 import backfill
 import capture
 import consumers
+import destinations
 import drain
 import hot_key
 import latency
@@ -29,9 +30,10 @@ from methods import Rig
 SETTINGS = {"autovacuum": "off", "shared_buffers": "512MB", "max_wal_size": "8GB", "checkpoint_timeout": "1h",
             "log_min_messages": "warning", "outbox_relay.amqp_url": ""}
 
-DELIVERY = {"drain": drain, "hot_key": hot_key, "latency": latency, "scale": scale, "consumers": consumers}
+DELIVERY = {"drain": drain, "hot_key": hot_key, "latency": latency, "scale": scale, "consumers": consumers,
+            "destinations": destinations}
 PARTS = [*DELIVERY, *live.PARTS, "webhooks", "backfill", "capture", "plane"]
-PROGRAMS = ["bare_publisher", "bare_consumer", "bare_http"]
+PROGRAMS = ["bare_publisher", "bare_consumer", "bare_http", "bare_destinations"]
 
 
 def build_programs():

@@ -34,7 +34,8 @@ std::vector<Option> options_of(const std::vector<pg::Row> &rows)
 
 std::vector<pg::Row> find_server(const std::string &name)
 {
-    return pg::query("SELECT s.oid, has_server_privilege(s.oid, 'USAGE')"
+    return pg::query("SELECT s.oid, has_server_privilege(s.oid, 'USAGE'),"
+                     " (SELECT option_value FROM pg_options_to_table(srvoptions) WHERE option_name = 'protocol')"
                      "  FROM pg_foreign_server AS s JOIN pg_foreign_data_wrapper AS w ON w.oid = srvfdw"
                      " WHERE srvname = $1 AND fdwname = 'outbox_relay'",
                      {name});
@@ -103,16 +104,16 @@ ServerOptions load_server(const std::string &name, const transport::Tls &tls)
                                    " WHERE umserver = $1::oid AND extname = 'outbox_relay' AND umuser IN (extowner, 0)"
                                    " ORDER BY umuser DESC LIMIT 1) AS m, pg_options_to_table(umoptions) AS o",
                                    {server});
-    if (mapping.empty())
+    if (mapping.empty() && (loaded.protocol->is_amqp() || loaded.protocol_options.contains("sasl_mechanism")))
         throw OptionError("foreign server \"" + name + "\" has no user mapping for the extension's owner or PUBLIC",
                           "Use CREATE USER MAPPING FOR PUBLIC SERVER ... OPTIONS (user ..., password ...).");
-    Credentials credentials = parse_mapping_options(options_of(mapping));
+    Credentials credentials = mapping.empty() ? Credentials{} : parse_mapping_options(options_of(mapping));
     loaded.url.user = std::move(credentials.user);
     loaded.url.password = std::move(credentials.password);
     return loaded;
 }
 
-void require_server(const std::string &name)
+const Protocol &require_server(const std::string &name)
 {
     const auto found = find_server(name);
     if (found.empty())
@@ -120,6 +121,7 @@ void require_server(const std::string &name)
     if (found.front()[1] != "t")
         throw pg::Error("permission denied for foreign server " + name, ERRCODE_INSUFFICIENT_PRIVILEGE,
                         "Use GRANT USAGE ON FOREIGN SERVER to allow access.");
+    return protocol_named(found.front()[2].value_or("amqp"));
 }
 
 std::uint32_t server_changes()

@@ -13,7 +13,7 @@ namespace outbox::relay {
 ServerOptions load_server(const std::string &name, const transport::Tls &tls);
 
 // Whoever gives a relay a broker must have USAGE on the server. Throws pg::Error.
-void require_server(const std::string &name);
+const Protocol &require_server(const std::string &name);
 
 // Counts up when a foreign server or a user mapping of this database may have changed. This process learns of it at the
 // start of its next transaction.

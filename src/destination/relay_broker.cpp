@@ -19,6 +19,8 @@ std::optional<RelayBroker> load_broker(const RelayOptions &options)
         ServerOptions server = load_server(options.server, target.tls);
         target.url = std::move(server.url);
         target.tls = std::move(server.tls);
+        broker.protocol = server.protocol;
+        broker.protocol_options = std::move(server.protocol_options);
     } else if (*settings::amqp_url() != '\0') {
         target.url = transport::parse_amqp_url(settings::amqp_url());
         broker.credentials = {.file = settings::credentials_file, .command = settings::credentials_command};

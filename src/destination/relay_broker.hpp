@@ -2,9 +2,10 @@
 #pragma once
 
 #include "destination/credentials.hpp"
-#include "relay/message/options.hpp"
+#include "destination/protocols.hpp"
 #include "transport/amqp/target.hpp"
 
+#include <map>
 #include <optional>
 
 namespace outbox::relay {
@@ -12,6 +13,8 @@ namespace outbox::relay {
 struct RelayBroker {
     transport::Target target;      // without a lease
     CredentialsSource credentials; // for the default broker: others have theirs in a user mapping
+    const Protocol *protocol = &protocol_named("amqp");
+    std::map<std::string, std::string> protocol_options;
     bool operator==(const RelayBroker &) const = default;
 };
 

@@ -29,12 +29,6 @@ void set_port(Server &server, const Option &option)
     server.port = whole_number(option, "", 1, 65535);
 }
 
-void set_vhost(Server &server, const Option &option)
-{
-    check_length(option, option.text);
-    server.options.url.vhost = option.text;
-}
-
 void set_tls(Server &server, const Option &option)
 {
     server.options.url.tls = truth(option);
@@ -67,13 +61,36 @@ void set_tls_verify(Server &server, const Option &option)
 constexpr KnownOption<Server> server_options[] = {
     {"host", "string", set_host},
     {"port", "string", set_port},
+    {"protocol", "string", [](Server &, const Option &) {}}, // read before the others
     {"tls", "string", set_tls},
     {"tls_ca_file", "string", set_tls_ca_file},
     {"tls_cert_file", "string", set_tls_cert_file},
     {"tls_key_file", "string", set_tls_key_file},
     {"tls_verify", "string", set_tls_verify},
-    {"vhost", "string", set_vhost},
 };
+
+// Kafka's properties may be written with their dots.
+void set_server_option(Server &server, const Option &option)
+{
+    std::string key = option.key;
+    std::ranges::replace(key, '.', '_');
+    const Protocol &protocol = *server.options.protocol;
+    std::string known;
+    for (const auto &common : server_options) {
+        if (common.name == key)
+            return common.set(server, option);
+        known.append(known.empty() ? "" : ", ").append(common.name);
+    }
+    for (const ProtocolOption &own : protocol.server_options) {
+        if (own.name == key) {
+            server.options.protocol_options[key] = own.parse(option);
+            return;
+        }
+        known.append(", ").append(own.name);
+    }
+    throw OptionError("unknown option \"" + option.key + "\"",
+                      "Options of protocol " + std::string(protocol.name) + ": " + known + ".");
+}
 
 void set_user(Credentials &credentials, const Option &option)
 {
@@ -93,8 +110,8 @@ constexpr KnownOption<Credentials> mapping_options[] = {
 std::vector<transport::Endpoint> endpoints_of(const Server &server)
 {
     const int port = server.port != 0         ? server.port
-                     : server.options.url.tls ? transport::tls_port
-                                              : transport::plain_port;
+                     : server.options.url.tls ? server.options.protocol->tls_port
+                                              : server.options.protocol->port;
     try {
         return transport::parse_endpoints(server.hosts, static_cast<std::uint16_t>(port));
     } catch (const transport::UrlError &) {
@@ -107,8 +124,14 @@ std::vector<transport::Endpoint> endpoints_of(const Server &server)
 
 ServerOptions parse_server_options(const std::vector<Option> &options, const transport::Tls &tls)
 {
+    const auto protocol = std::ranges::find(options, "protocol", &Option::key);
     Server server{.options = {.url = {}, .tls = tls}};
-    set_options(server_options, options, server);
+    // Not in the initializer: if that throws, GCC 12 destroys the nested members twice.
+    server.options.protocol = &protocol_named(protocol != options.end() ? protocol->text : "amqp");
+    for (const Option &option : options)
+        set_server_option(server, option);
+    if (const auto vhost = server.options.protocol_options.extract("vhost"))
+        server.options.url.vhost = vhost.mapped();
     if (server.hosts.empty())
         throw OptionError("option \"host\" is required", "Specify the broker's hosts, for example host 'mq1,mq2'.");
     if (!server.options.url.tls && !server.tls_option.empty())
@@ -122,8 +145,9 @@ Credentials parse_mapping_options(const std::vector<Option> &options)
     Credentials credentials;
     set_options(mapping_options, options, credentials);
     if (credentials.user.empty() || credentials.password.empty())
-        throw OptionError("options \"user\" and \"password\" are required",
-                          "Specify the broker credentials in the user mapping.");
+        throw OptionError(
+            "options \"user\" and \"password\" are required",
+            "Specify the broker credentials in the user mapping. For Redis without ACLs, the user is 'default'.");
     return credentials;
 }
 

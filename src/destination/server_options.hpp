@@ -2,9 +2,10 @@
 #pragma once
 
 #include "destination/credentials_text.hpp"
-#include "base/option_grammar.hpp"
+#include "destination/protocols.hpp"
 #include "transport/amqp/target.hpp"
 
+#include <map>
 #include <vector>
 
 namespace outbox::relay {
@@ -12,6 +13,8 @@ namespace outbox::relay {
 struct ServerOptions {
     transport::AmqpUrl url; // user and password are those of a user mapping
     transport::Tls tls;
+    const Protocol *protocol = nullptr;
+    std::map<std::string, std::string> protocol_options{};
 };
 
 // tls: what holds where the server says nothing. Throws OptionError.

@@ -34,7 +34,7 @@ std::string checked_options(const std::string &options, const std::string &chang
     const std::string json = pg::query_value("SELECT jsonb_strip_nulls($1::jsonb || $2::jsonb)", {options, changes});
     const InboxOptions parsed = with_sql_errors([&] { return parse_inbox_options(options_of_json(json)); });
     if (!parsed.shared.server.empty())
-        require_server(parsed.shared.server);
+        with_sql_errors([&] { require_amqp(require_server(parsed.shared.server), "an inbox"); });
     warn_of_likely_mistakes(changes);
     return register_handler(json, parsed.shared.handler);
 }

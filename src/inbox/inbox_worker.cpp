@@ -42,6 +42,8 @@ InboxConfig load_inbox_config(const LaneIdentity &identity)
         options_of("SELECT options FROM outbox.inbox WHERE inbox_id = $1::int", std::to_string(identity.relay_id)));
     config.rules = parking_rules(config.options.shared);
     config.broker = load_broker(config.options.shared);
+    if (config.broker)
+        require_amqp(*config.broker->protocol, "an inbox");
     if (config.broker) {
         transport::Target &target = config.broker->target;
         target.exchange.clear();

@@ -2,7 +2,7 @@
 #pragma once
 
 #include "base/backoff.hpp"
-#include "destination/amqp_hosts.hpp"
+#include "destination/broker_hosts.hpp"
 #include "log/standby_gate.hpp"
 #include "relay/lane/lane_display.hpp"
 #include "transport/amqp/amqp_consumer.hpp"
@@ -34,7 +34,7 @@ class Subscription {
   private:
     void guarded(const std::function<void()> &action);
 
-    AmqpHosts hosts_;
+    BrokerHosts hosts_;
     std::string queue_;
     LaneDisplay &display_;
     Backoff backoff_;

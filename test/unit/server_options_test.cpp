@@ -92,7 +92,8 @@ TEST(ServerOptionsTest, WhatCannotWorkIsRefusedWithAHint)
         {{{"host", "a"}, {"tls_ca_file", "/ca"}}, "option \"tls_ca_file\" requires TLS", "tls 'on'"},
         {{{"hostname", "a"}},
          "unknown option \"hostname\"",
-         "Known options: host, port, tls, tls_ca_file, tls_cert_file, tls_key_file, tls_verify, vhost."},
+         "Options of protocol amqp: host, port, protocol, tls, tls_ca_file, tls_cert_file, tls_key_file, tls_verify, "
+         "vhost."},
     };
     for (const Case &each : cases) {
         const OptionError error = server_error(each.texts);

@@ -96,6 +96,8 @@ std::string declare_queue(const std::string &relay, const std::string &queue, co
                           "Name the relay whose events the queue should receive.");
     warn_of_likely_mistakes(options, of_relay.exchange_type);
     std::optional<RelayBroker> broker = load_broker(of_relay);
+    if (broker)
+        require_amqp(*broker->protocol, "outbox.declare_queue()");
     if (!broker)
         throw pg::Error("no broker is set", ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
                         "Set outbox_relay.amqp_url and reload, or give the relay a server.");

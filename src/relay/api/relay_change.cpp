@@ -3,6 +3,7 @@
 #include "handler/lookup.hpp"
 #include "log/as_owner.hpp"
 #include "pg/extension.hpp"
+#include "pg/modules.hpp"
 #include "pg/settings.hpp"
 #include "relay/api/option_advice.hpp"
 #include "worker/commit_actions.hpp"
@@ -35,6 +36,22 @@ void require_own_relay(int relay_id)
         refuse_webhook_relay();
 }
 
+void check_protocol(const Protocol &protocol, Body body, const std::vector<Option> &given)
+{
+    if (protocol.is_amqp())
+        return;
+    pg::require_module(std::string(protocol.name));
+    check_body(protocol, body);
+    for (const Option &option : given)
+        check_relay_option(protocol, option.key);
+    if (std::ranges::count(given, "routing_key", &Option::key) == 0)
+        pg::call([] {
+            ereport(NOTICE, errmsg("each event type goes to a separate topic or stream"),
+                    errhint("To let consumers read the events of a row in order, set \"routing_key\", such as "
+                            "\"app.{entity_type}\"."));
+        });
+}
+
 // json: an object without nulls. Before it is stored: what is, everybody reads.
 RelayOptions require_valid_options(const std::string &json)
 {
@@ -42,7 +59,7 @@ RelayOptions require_valid_options(const std::string &json)
     if (options.webhooks)
         refuse_webhook_relay();
     if (!options.server.empty())
-        require_server(options.server);
+        with_sql_errors([&] { check_protocol(require_server(options.server), options.body, options_of_json(json)); });
     return options;
 }
 

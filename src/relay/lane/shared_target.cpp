@@ -12,7 +12,8 @@ namespace outbox::relay {
 void warn_of_shared_target(const LaneContext &lane, const std::string &broker)
 {
     const RelayOptions &options = lane.config.options;
-    const std::string queue = options.exchange.empty() ? options.routing_key.expand({}) : "";
+    const bool has_exchange = broker.starts_with("amqp") && !options.exchange.empty();
+    const std::string queue = has_exchange ? "" : options.routing_key.expand({});
     const std::size_t target =
         std::hash<std::string>()(broker.substr(broker.find('@') + 1) + '\n' + options.exchange + '\n' + queue);
     Oid other = InvalidOid;
@@ -28,12 +29,13 @@ void warn_of_shared_target(const LaneContext &lane, const std::string &broker)
     if (OidIsValid(other))
         in_transaction("looking at the database", [&] {
             pg::call([&] {
-                ereport(WARNING,
-                        errmsg("outbox_relay: databases \"%s\" and \"%s\" publish to the same exchange",
-                               get_database_name(MyDatabaseId), get_database_name(other)),
-                        errdetail("Consumers of relay \"%s\" receive the events of both.",
-                                  lane.identity.relay_name.c_str()),
-                        errhint("If one is a test database, list only the real ones in outbox_relay.databases."));
+                ereport(
+                    WARNING,
+                    errmsg("outbox_relay: databases \"%s\" and \"%s\" publish to the same exchange, topic or stream",
+                           get_database_name(MyDatabaseId), get_database_name(other)),
+                    errdetail("Consumers of relay \"%s\" receive the events of both.",
+                              lane.identity.relay_name.c_str()),
+                    errhint("If one is a test database, list only the real ones in outbox_relay.databases."));
             });
         });
 }

@@ -127,6 +127,7 @@ transport::Message make_message(const EventView &logged, const RelayOptions &opt
     transport::Message message;
     message.routing_key = options.routing_key.expand(event);
     message.message_id = message_id_of(event);
+    message.key = event.ordering_key ? event.ordering_key : event.entity_id;
     message.type = event.event_type;
     message.app_id = options.app_id;
     message.timestamp = timestamp_property(event.created_at);

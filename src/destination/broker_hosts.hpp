@@ -6,7 +6,7 @@
 
 namespace outbox::relay {
 
-class AmqpHosts {
+class BrokerHosts {
   public:
     RelayBroker broker;
 

@@ -1,4 +1,4 @@
-// RabbitMQ as a destination: hosts, credentials and the lease.
+// A broker as a destination: hosts, credentials, the module of its protocol, and RabbitMQ's lease.
 //
 // The lease is a queue that one connection at a time can hold. A physical copy of the server, or an old primary beside
 // a promoted one, has the same log, relays and positions, so it waits and publishes nothing.
@@ -6,10 +6,12 @@
 #include "destination/amqp_connection.hpp"
 #include "destination/destination.hpp"
 #include "destination/foreign_server.hpp"
-#include "destination/amqp_hosts.hpp"
+#include "destination/broker_hosts.hpp"
 #include "pg/guard.hpp"
+#include "pg/modules.hpp"
 #include "pg/settings.hpp"
 #include "transport/amqp/lost_leases.hpp"
+#include "transport/module_target.hpp"
 
 namespace outbox::relay {
 
@@ -18,7 +20,7 @@ namespace {
 using namespace std::chrono_literals;
 using transport::Clock;
 
-class AmqpDestination final : public Destination {
+class BrokerDestination final : public Destination {
   public:
     std::optional<unsigned> configure(const RelayOptions &options, const Sender &sender) override;
     std::string peer() const override { return hosts_.endpoint().host + ":" + std::to_string(hosts_.endpoint().port); }
@@ -28,9 +30,10 @@ class AmqpDestination final : public Destination {
     Retry failed(const std::exception &error, LeaseAge lease_age) override;
 
   private:
+    std::unique_ptr<transport::Publisher> connect_module() const;
     Retry await_lease(const transport::LeaseHeld &held, LeaseAge lease_age);
 
-    AmqpHosts hosts_;
+    BrokerHosts hosts_;
     AmqpConnection::Limits limits_;
     unsigned version_ = 0;
     transport::Target prepared_; // with credentials
@@ -39,11 +42,12 @@ class AmqpDestination final : public Destination {
     AmqpConnection::Suspects suspects_;
 };
 
-std::optional<unsigned> AmqpDestination::configure(const RelayOptions &options, const Sender &sender)
+std::optional<unsigned> BrokerDestination::configure(const RelayOptions &options, const Sender &sender)
 try {
     std::optional<RelayBroker> broker = load_broker(options);
     if (!broker)
         return std::nullopt;
+    check_body(*broker->protocol, options.body);
     const std::string lane = std::to_string(sender.lane);
     broker->target.connection_name = "outbox_relay " + sender.relay + "/" + lane;
     broker->target.watched_queues = options.watch_queues;
@@ -63,15 +67,19 @@ try {
     throw OptionError(error.what(), error.hint());
 }
 
-std::string AmqpDestination::prepare()
+std::string BrokerDestination::prepare()
 {
+    if (const Protocol &protocol = *hosts_.broker.protocol; !protocol.is_amqp())
+        return std::string(protocol.name) + "://" + hosts_.endpoint().text();
     prepared_ = hosts_.prepare();
     prepared_.lost_leases = lost_leases_.lost();
     return prepared_.url.redacted(hosts_.endpoint());
 }
 
-std::unique_ptr<transport::Publisher> AmqpDestination::connect(const Warn &warn)
+std::unique_ptr<transport::Publisher> BrokerDestination::connect(const Warn &warn)
 {
+    if (!hosts_.broker.protocol->is_amqp())
+        return connect_module();
     auto connection =
         std::make_unique<AmqpConnection>(std::exchange(prepared_, {}), hosts_.endpoint(), limits_, suspects_);
     lease_backoff_.reset();
@@ -83,7 +91,26 @@ std::unique_ptr<transport::Publisher> AmqpDestination::connect(const Warn &warn)
     return connection;
 }
 
-Retry AmqpDestination::failed(const std::exception &error, LeaseAge lease_age)
+std::unique_ptr<transport::Publisher> BrokerDestination::connect_module() const
+{
+    const transport::Target &target = hosts_.broker.target;
+    const auto create =
+        reinterpret_cast<transport::PublisherFactory>(pg::load_module(std::string(hosts_.broker.protocol->name)));
+    const transport::ModuleTarget parameters{.endpoint = hosts_.endpoint(),
+                                             .endpoints = target.url.endpoints,
+                                             .tls = target.url.tls ? std::optional(target.tls) : std::nullopt,
+                                             .user = target.url.user,
+                                             .password = target.url.password,
+                                             .options = hosts_.broker.protocol_options,
+                                             .connect_timeout = target.connect_timeout,
+                                             .confirm_timeout = limits_.confirm_timeout,
+                                             .heartbeat = target.heartbeat,
+                                             .max_message_size = target.max_message_size,
+                                             .open = transport::open_stream};
+    return std::unique_ptr<transport::Publisher>(create(parameters));
+}
+
+Retry BrokerDestination::failed(const std::exception &error, LeaseAge lease_age)
 {
     Retry retry{.problem = error.what()};
     if (const auto *held = dynamic_cast<const transport::LeaseHeld *>(&error))
@@ -101,7 +128,7 @@ Retry AmqpDestination::failed(const std::exception &error, LeaseAge lease_age)
 
 // The broker does not name the holder. It drops a silent connection after two heartbeats, as does a client whose broker
 // node is gone. A lease that was lost with a node is taken under another name.
-Retry AmqpDestination::await_lease(const transport::LeaseHeld &held, LeaseAge lease_age)
+Retry BrokerDestination::await_lease(const transport::LeaseHeld &held, LeaseAge lease_age)
 {
     const Clock::duration patience = 3 * hosts_.broker.target.heartbeat;
     const bool ours = lease_age && *lease_age < patience;
@@ -127,7 +154,7 @@ Retry AmqpDestination::await_lease(const transport::LeaseHeld &held, LeaseAge le
 
 std::unique_ptr<Destination> make_destination()
 {
-    return std::make_unique<AmqpDestination>();
+    return std::make_unique<BrokerDestination>();
 }
 
 std::uint32_t destination_changes()

@@ -1,0 +1,62 @@
+"""Drains a backlog into Kafka's mock cluster and Redis, against bare clients that send the same messages, and RabbitMQ."""
+
+import subprocess
+import time
+from contextlib import closing
+from pathlib import Path
+from statistics import median
+
+from backlog import settled, write
+from harness.broker import Broker
+from harness.destinations import Amqp, Destination, MockKafka, Record, Redis, wait_relay
+from harness.memory import PeakMemory
+from harness.postgres import Postgres
+from harness.waiting import wait_until
+
+EVENTS = 100_000
+WINDOW = 4096
+RESET = "DROP TABLE IF EXISTS bench_event; DROP EXTENSION outbox_relay CASCADE; CREATE EXTENSION outbox_relay"
+
+
+def drain(pg: Postgres, destination: Destination, events: int) -> tuple[float, float]:
+    """Events per second over an open connection, and the lane's peak memory in MB."""
+    pg.execute(RESET + """; SELECT outbox.drop_relay('default');
+        CREATE TABLE bench_event (id bigint PRIMARY KEY, name text, body text); SELECT outbox.track('bench_event')""")
+    destination.attach(pg, {"max_length": 10_000} if isinstance(destination, Redis) else {}, routing_key=destination.route)
+    pg.execute("TRUNCATE bench_event")
+    wait_relay(pg, "confirmed = 1")
+    memory = PeakMemory(pg.value("SELECT pid FROM outbox.stats()"))
+    with pg.connect(autocommit=False) as session:
+        write(session, events)
+        session.execute("CHECKPOINT")
+        started = time.time()
+    wait_until(lambda: settled(pg)["r"] >= events + 2, 300, interval=0.25)
+    wait_relay(pg, "state = 'idle'")
+    return events / (pg.value("SELECT since FROM outbox.stats()").timestamp() - started), memory.finish() / 2 ** 20
+
+
+def bare(program: Path, destination: MockKafka | Redis, sample: Record) -> float:
+    fields = sample.fields | ({"key": sample.key} if isinstance(destination, Redis) else {})
+    arguments = [program, destination.protocol, destination.port, EVENTS, WINDOW, destination.route, sample.body.decode(),
+                 *(text for field in fields.items() for text in field)]
+    return EVENTS / float(subprocess.check_output([str(argument) for argument in arguments]))
+
+
+def run(pg: Postgres, broker: Broker, programs: dict[str, Path], rounds: int) -> None:
+    with closing(Amqp(broker)) as amqp:
+        reference = median(drain(pg, amqp, EVENTS)[0] for _ in range(rounds))
+    print("| Destination | Events/s | Bare client | Ratio | Times RabbitMQ | Memory, MB | At 10 times the backlog |")
+    print(f"|---|---|---|---|---|---|---|\n| amqp | {reference:,.0f} | | | | | |")
+    with closing(MockKafka()) as kafka, closing(Redis(pg.directory)) as redis:
+        kafka.port, kafka.needs_login = kafka.mock.port, False
+        redis.client.config_set("appendonly", "no")
+        destinations: list[MockKafka | Redis] = [kafka, redis]
+        for destination in destinations:
+            drain(pg, destination, 1000)
+            sample = next(record for record in destination.read(destination.route) if record.key)
+            results = [(*drain(pg, destination, EVENTS), bare(programs["bare_destinations"], destination, sample))
+                       for _ in range(rounds)]
+            rate, memory, floor = (median(column) for column in zip(*results))
+            print(f"| {destination.protocol} | {rate:,.0f} | {floor:,.0f} | {rate / floor:.2f} | {rate / reference:.1f} |"
+                  f" {memory:.0f} | {drain(pg, destination, 10 * EVENTS)[1]:.0f} |", flush=True)
+    pg.execute(RESET)

@@ -1,0 +1,31 @@
+// The values of the server option "protocol". AMQP is built in, and each other is the module of its name. Plain C++.
+#pragma once
+
+#include "relay/message/options.hpp"
+
+#include <span>
+
+namespace outbox::relay {
+
+struct ProtocolOption {
+    std::string_view name;
+    std::string (*parse)(const Option &); // returns the value in the module's spelling, or throws OptionError
+};
+
+struct Protocol {
+    std::string_view name;
+    std::uint16_t port;
+    std::uint16_t tls_port;
+    std::span<const ProtocolOption> server_options;
+    bool batches; // one message may hold the events of several keys
+
+    bool is_amqp() const { return name == "amqp"; }
+};
+
+// All throw OptionError.
+const Protocol &protocol_named(const std::string &name);
+void check_body(const Protocol &protocol, Body body);
+void check_relay_option(const Protocol &protocol, const std::string &key);
+void require_amqp(const Protocol &protocol, const std::string &feature);
+
+} // namespace outbox::relay

@@ -1,0 +1,50 @@
+// The configuration of librdkafka for a target.
+#pragma once
+
+#include "transport/module_target.hpp"
+
+#include <algorithm>
+
+namespace outbox::transport {
+
+inline std::map<std::string, std::string> kafka_properties(const ModuleTarget &target)
+{
+    const auto timeout = target.confirm_timeout.count();
+    std::map<std::string, std::string> properties{
+        {"enable.idempotence", "true"},
+        {"acks", "all"},
+        {"partitioner", "murmur2_random"}, // as in the Java client
+        {"client.id", "outbox_relay"},
+        {"linger.ms", "1"},
+        {"socket.nagle.disable", "true"},
+        {"socket.keepalive.enable", "true"},
+        {"message.timeout.ms", std::to_string(timeout)},
+        {"message.max.bytes", std::to_string(std::min<std::size_t>(target.max_message_size + 65536, 1'000'000'000))},
+        // Events of a missing topic are parked soon, and flow soon after it is created.
+        {"topic.metadata.propagation.max.ms", std::to_string(std::min<long>(timeout / 4, 5000))},
+        {"topic.metadata.refresh.interval.ms", "10000"},
+        {"security.protocol", std::string(target.user.empty() ? "" : "sasl_") + (target.tls ? "ssl" : "plaintext")},
+    };
+    std::string &servers = properties["bootstrap.servers"];
+    for (const Endpoint &endpoint : target.endpoints)
+        servers.append(servers.empty() ? "" : ",").append(endpoint.text());
+    if (!target.user.empty())
+        properties.insert(
+            {{"sasl.mechanism", "PLAIN"}, {"sasl.username", target.user}, {"sasl.password", target.password}});
+    if (const auto &tls = target.tls)
+        properties.insert(
+            {{"ssl.ca.location", tls->ca_file},
+             {"ssl.certificate.location", tls->cert_file},
+             {"ssl.key.location", tls->key_file.empty() || tls->cert_file.empty() ? tls->cert_file : tls->key_file},
+             {"enable.ssl.certificate.verification", tls->verify == Tls::Verify::off ? "false" : "true"},
+             {"ssl.endpoint.identification.algorithm", tls->verify == Tls::Verify::full ? "https" : "none"}});
+    for (const auto &[option, value] : target.options) {
+        std::string name = option;
+        std::ranges::replace(name, '_', '.');
+        properties[name] = value;
+    }
+    std::erase_if(properties, [](const auto &property) { return property.second.empty(); });
+    return properties;
+}
+
+} // namespace outbox::transport

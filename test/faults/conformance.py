@@ -1,0 +1,132 @@
+"""What a relay guarantees with every protocol. A new protocol adds itself to DESTINATIONS."""
+
+import json
+import time
+from contextlib import closing
+
+import pytest
+
+from harness import handlers
+from harness.destinations import PASSWORD, Amqp, MockKafka, RealKafka, Redis, wait_relay
+
+DESTINATIONS = {
+    "amqp": lambda fixture: Amqp(fixture("broker")),
+    "kafka": lambda fixture: MockKafka(),
+    "redis": lambda fixture: Redis(fixture("pg").directory),
+} | ({"real kafka": lambda fixture: RealKafka()} if RealKafka.address else {})
+
+
+@pytest.fixture
+def pg(brokerless):
+    yield brokerless
+    print(brokerless.log_text()[-4000:])
+
+
+@pytest.fixture(params=DESTINATIONS)
+def destination(request, pg):
+    with closing(DESTINATIONS[request.param](request.getfixturevalue)) as opened:
+        yield opened
+        pg.stop()
+
+
+@pytest.fixture
+def judge(pg, destination, note):
+    def compare_with_log(*other_routes):
+        """Returns the number of duplicates."""
+        wait_relay(pg, "(backlog, parked, dead) = (0, 0, 0)", 120)
+        events = [json.loads(record.body) for route in (destination.route, *other_routes) for record in destination.read(route)]
+        first_arrivals = {int(event["id"]): event["entity_id"] for event in events}
+        committed = {number for number, in pg.execute("SELECT id FROM outbox.event")}
+        newest, out_of_order = {}, 0
+        for number, key in first_arrivals.items():
+            out_of_order += number < newest.get(key, 0)
+            newest[key] = number
+        duplicates = len(events) - len(first_arrivals)
+        note(f"{len(committed)} events, {len(committed - set(first_arrivals))} lost, {out_of_order} out of order,"
+             f" {duplicates} duplicates")
+        assert committed and (set(first_arrivals), out_of_order) == (committed, 0)
+        return duplicates
+
+    return compare_with_log
+
+
+def start_draining(pg, destination, **options):
+    destination.attach(pg, max_rate=1000, **options)
+    handlers.emit(pg, 100, 30)
+    wait_relay(pg, "confirmed > 100")
+
+
+@pytest.mark.parametrize("options", [{"lanes": 2}, {"ordering": "pipelined"}], ids=["lanes", "pipelined"])
+def test_committed_events_arrive_once_and_in_order(pg, destination, judge, options):
+    destination.attach(pg, **options)
+    pg.execute("BEGIN; SELECT outbox.emit('t', '{}'); ROLLBACK")
+    with pg.connect(autocommit=False) as late:
+        late.execute("SELECT outbox.emit('t', '{}', 'thing', 'late')")
+        handlers.emit(pg, 100, 30)
+        wait_relay(pg, "confirmed > 0")
+    assert judge() == 0
+
+
+def test_an_outage_loses_nothing_and_uses_no_attempts(pg, destination, judge):
+    start_draining(pg, destination, max_attempts=1)
+    with destination.down():
+        handlers.emit(pg, 100)
+        wait_relay(pg, "state IN ('backing off', 'connecting')")
+    judge()
+
+
+def test_a_silent_broker_confirms_nothing(pg, destination, judge):
+    start_draining(pg, destination, confirm_timeout="2s", max_attempts=1)
+    with destination.frozen():
+        handlers.emit(pg, 100)
+        wait_relay(pg, "state IN ('backing off', 'connecting') AND backlog >= 100")
+    judge()
+
+
+def test_a_rejected_route_is_parked_while_others_flow(pg, destination, judge):
+    destination.attach(pg)
+    with destination.rejecting(destination.route + ".other"):
+        pg.execute("""SELECT outbox.emit('t', '{}', 'thing', 'k' || i % 5, headers => '{"suffix": ".other"}')
+                        FROM generate_series(1, 50) AS i""")
+        handlers.emit(pg, 50, 10)
+        wait_relay(pg, "(confirmed, parked) = (500, 50)")
+    assert judge(destination.route + ".other") == 0
+
+
+def test_an_oversized_message_is_dead_until_the_limit_is_raised(pg, destination, judge):
+    pg.execute("SELECT outbox.emit('t', to_jsonb(repeat('x', 200000)), 'thing', 'large')")
+    handlers.emit(pg, 10, 10)
+    pg.set(outbox_relay__max_message_size="100kB")
+    destination.attach(pg, start="beginning")
+    wait_relay(pg, "(confirmed, dead) = (100, 1)")
+    pg.set(outbox_relay__max_message_size="1MB")
+    pg.execute("SELECT outbox.redrive('r')")
+    assert judge() == 0
+
+
+def test_a_wrong_password_is_reported_but_not_shown(pg, destination, judge):
+    destination.attach(pg, password="hunter2")
+    handlers.emit(pg, 10, 10)
+    wait_relay(pg, f"last_error ~ '{destination.login_error}' AND backlog = 100")
+    assert "hunter2" not in pg.psql("-c", "SELECT outbox.stats(), outbox.health(), outbox.metrics()") + pg.log_text()
+    pg.execute(f"ALTER USER MAPPING FOR PUBLIC SERVER d OPTIONS (SET password '{PASSWORD}')")
+    assert judge() == 0
+
+
+def test_a_database_crash_loses_nothing(pg, destination, judge):
+    start_draining(pg, destination)
+    pg.crash()
+    pg.start()
+    judge()
+
+
+@pytest.mark.deadline
+def test_shutdown_does_not_wait_for_a_frozen_broker(pg, destination, judge, note):
+    start_draining(pg, destination)
+    with destination.frozen():
+        wait_relay(pg, "in_flight > 50")
+        started = time.monotonic()
+        pg.stop(timeout=5)
+        note(f"stopped in {time.monotonic() - started:.1f} s")
+    pg.start()
+    judge()
