@@ -96,11 +96,13 @@ def tenants(pg: Postgres, url: str, log: Path) -> None:
     with socket.create_server(("127.0.0.1", 0), backlog=4096) as silent:
         for period, hanging in enumerate([0] * 3 + [HANGING] * 4, 1):
             if period == 4:
-                pg.execute("SELECT outbox.alter_webhook(i::text, jsonb_build_object('url', %s::text)) FROM generate_series(1, %s) i",
+                pg.execute("SELECT outbox.alter_webhook(i::text, jsonb_build_object('url', %s::text))"
+                           " FROM generate_series(1, %s) i",
                            (f"http://127.0.0.1:{silent.getsockname()[1]}/", hanging))
             latencies = steady_load(pg, log, numbers)
             print(f"| {period * PERIOD} | {hanging} | {len(latencies):,} | {median(latencies):.0f} ms |"
-                  f" {quantiles(latencies, n=100)[98]:.0f} ms | {memory.peak / 2**20:.0f} MB | {pg.value(SIZE):.1f} MB |", flush=True)
+                  f" {quantiles(latencies, n=100)[98]:.0f} ms | {memory.peak / 2**20:.0f} MB | {pg.value(SIZE):.1f} MB |",
+                  flush=True)
         memory.finish()
         pg.execute("SELECT outbox.drop_webhook(name) FROM outbox.webhook")
 

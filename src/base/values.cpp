@@ -28,7 +28,7 @@ const Unit *find_unit(std::string_view word)
     if (word.size() > 2 && is_keyword(word.substr(word.size() - 1), "s"))
         word.remove_suffix(1);
     const auto *found = std::ranges::find_if(units, [&](const Unit &unit) {
-        return std::ranges::any_of(unit.names, [&](std::string_view name) { return is_keyword(word, name); });
+        return std::ranges::any_of(unit.names, [&](std::string_view keyword) { return is_keyword(word, keyword); });
     });
     return word.empty() || found == std::end(units) ? nullptr : found;
 }

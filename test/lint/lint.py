@@ -80,7 +80,8 @@ def main() -> int:
 
     results = [check([sys.executable, "-m", "flake8", "--max-line-length=132"], python), check(["shellcheck"], shell)]
     # Imported files of 1.0 have no annotations and are not checked.
-    results.append(check(["env", "MYPYPATH=test", sys.executable, "-m", "mypy", "--strict", "--allow-untyped-calls", "--allow-subclassing-any",
+    results.append(check(["env", "MYPYPATH=test", sys.executable, "-m", "mypy", "--strict",
+                          "--allow-untyped-calls", "--allow-subclassing-any",
                           "--follow-imports=silent", "--ignore-missing-imports", f"--cache-dir={build.directory() / 'mypy'}"],
                          [file for file in python if not file.startswith("test/") and not file.endswith("/tests.py")]))
     results.append(check_javascript([file for file in files if file.endswith(".js")]))
