@@ -24,6 +24,7 @@ SELECT r -> 'exclude', r -> 'mask', r -> 'watch', r -> 'soft_delete', r -> 'sche
 SELECT FROM outbox.track('people', '{"exclude": ["NAME"]}');
 SELECT FROM outbox.alter_rule('people', '{"mask": {"name": null}}');
 ALTER TABLE people ADD address text;
+ALTER TABLE people ADD project_id int;
 ALTER TABLE people DROP CONSTRAINT people_pkey, ADD PRIMARY KEY (id, name);
 CREATE TABLE public.people (id int PRIMARY KEY);
 SELECT FROM outbox.track('public.people');

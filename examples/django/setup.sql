@@ -7,8 +7,9 @@ CREATE EXTENSION outbox_relay;
 -- Without a relay, no copy of this database can publish.
 SELECT outbox.drop_relay('default');
 GRANT USAGE ON SCHEMA outbox TO tracker;
-GRANT EXECUTE ON FUNCTION outbox.track, outbox.alter_rule, outbox.untrack, outbox.emit, outbox.flush TO tracker;
-GRANT SELECT ON outbox.event TO tracker;
+GRANT EXECUTE ON FUNCTION outbox.track, outbox.track_schema, outbox.adopt, outbox.alter_rule, outbox.untrack,
+    outbox.emit, outbox.flush, outbox.rule_of TO tracker;
+GRANT SELECT ON outbox.event, outbox.rules TO tracker;
 
 CREATE DATABASE tracker OWNER tracker TEMPLATE tracker_template;
 \connect tracker

@@ -28,7 +28,7 @@ BEGIN
                     WHEN EXISTS (SELECT FROM pg_trigger WHERE tgrelid = c.oid AND tgfoid = 'outbox.adopted_row'::regproc) THEN 'already adopted'
                     WHEN relname ~ 'outbox' THEN 'looks like an outbox table: see outbox.adopt()'
                     WHEN EXISTS (SELECT FROM pg_depend WHERE (classid, objid, deptype) = (c.tableoid, c.oid, 'e')) THEN 'belongs to an extension'
-                    WHEN relname ~ '^(django_|celery_|alembic_version$|ar_internal_metadata$|flyway_schema_history$|(schema|_prisma|knex)_migrations)'
+                    WHEN relname ~ '^(django_|auth_(user|group|permission)|authtoken_|celery_|alembic_version$|ar_internal_metadata$|flyway_schema_history$|(schema|_prisma|knex)_migrations)'
                     THEN 'belongs to a framework' END
           FROM pg_class AS c WHERE relnamespace = schema AND relkind IN ('r', 'p', 'f') ORDER BY relname
     LOOP

@@ -42,6 +42,7 @@ struct Adoption {
     ColumnMap map;
     const char *serial; // an integer key, which gives the order of insertion; or null
     std::optional<bool> carry_over;
+    const char *pending_statuses = nullptr; // a list of SQL constants
 };
 
 void set_columns(Adoption &adoption, const Option &option)
@@ -55,10 +56,32 @@ void set_columns(Adoption &adoption, const Option &option)
         });
 }
 
+const char *in_server_encoding(const std::string &utf8)
+{
+    const std::string_view text = log::from_utf8(utf8);
+    return pnstrdup(text.data(), text.size());
+}
+
+void set_pending(Adoption &adoption, const Option &option)
+{
+    adoption.pending_statuses = "NULL";
+    for (const Option &item : option.json_type == "array" ? option.items : std::vector{option})
+        adoption.pending_statuses = pg::call([&] {
+            return psprintf("%s, %s", adoption.pending_statuses, quote_literal_cstr(in_server_encoding(item.text)));
+        });
+}
+
+void set_processed(Adoption &adoption, const Option &option)
+{
+    adoption.map.processed_status = pg::call([&] { return in_server_encoding(option.text); });
+}
+
 constexpr relay::KnownOption<Adoption> known_options[] = {
     {"carry_over", "boolean", [](Adoption &to, const Option &from) { to.carry_over = relay::truth(from); }},
     {"columns", "object", set_columns},
     {"keep_rows", "boolean", [](Adoption &to, const Option &from) { to.map.keep_rows = relay::truth(from); }},
+    {"pending_status", "string or number or array", set_pending},
+    {"processed_status", "string or number", set_processed},
 };
 
 void hand_over(const ColumnMap &map, HeapTuple row, TupleDesc columns, Oid table)
@@ -82,10 +105,11 @@ Adoption lock_and_examine(Oid oid)
                 errhint("Call outbox.untrack() first."));
     const Value key = key_columns(table);
     const Oid type = key.count > 0 ? get_atttype(oid, get_attnum(oid, key.text())) : InvalidOid;
-    const Adoption adoption{oid, qualified_name(table), CreateTupleDescCopy(RelationGetDescr(table)),
-                            ColumnMap::guess(RelationGetDescr(table)),
-                            (type == INT8OID || type == INT4OID) && (key.count == 1 || key.is("id")) ? key.text()
-                                                                                                     : nullptr};
+    Adoption adoption{oid, qualified_name(table), CreateTupleDescCopy(RelationGetDescr(table)),
+                      ColumnMap::guess(RelationGetDescr(table)),
+                      (type == INT8OID || type == INT4OID) && (key.count == 1 || key.is("id")) ? key.text() : nullptr};
+    if (find_trigger(table, adopt_trigger_name) != nullptr)
+        adoption.carry_over = false; // unmarked rows may have been sent under the previous map
     relation_close(table, NoLock);
     return adoption;
 }
@@ -94,9 +118,20 @@ Adoption lock_and_examine(Oid oid)
 std::int64_t carry_over(const Adoption &adoption)
 {
     const ColumnMap &map = adoption.map;
-    const Oid type = map.type_of(ColumnMap::processed_at, adoption.columns);
-    const char *marker = OidIsValid(type) ? quote_identifier(map.columns[ColumnMap::processed_at]) : "NULL";
-    const char *pending = psprintf(type == BOOLOID ? "%s IS NOT TRUE" : "%s IS NULL", marker);
+    const char *pending = "true";
+    const char *assignments = "";
+    const auto add = [&](ColumnMap::Field marker, const char *condition, const char *value) {
+        if (map.columns[marker] == nullptr)
+            return;
+        pending = psprintf("%s AND %s %s", pending, quote_identifier(map.columns[marker]), condition);
+        assignments = psprintf("%s, %s = %s", assignments, quote_identifier(map.columns[marker]), value);
+    };
+    const bool has_zone = map.type_of(ColumnMap::processed_at, adoption.columns) == TIMESTAMPTZOID;
+    add(ColumnMap::processed_at, "IS NULL", has_zone ? "now()" : "now() AT TIME ZONE 'UTC'");
+    add(ColumnMap::processed, "IS NOT TRUE", "true");
+    if (map.processed_status != nullptr)
+        add(ColumnMap::status, psprintf("IN (%s)", adoption.pending_statuses),
+            quote_literal_cstr(map.processed_status));
     const char *order = adoption.serial != nullptr ? adoption.serial : map.columns[ColumnMap::created_at];
     SPI_connect();
     Portal rows = SPI_cursor_open_with_args(nullptr,
@@ -114,20 +149,18 @@ std::int64_t carry_over(const Adoption &adoption)
         SPI_freetuptable(fetched);
     }
     SPI_cursor_close(rows);
-    const char *now = type == TIMESTAMPOID ? "now() AT TIME ZONE 'UTC'" : "now()";
-    if (OidIsValid(type))
-        (void)SPI_execute(
-            psprintf("UPDATE %s SET %s = %s WHERE %s", adoption.name, marker, type == BOOLOID ? "true" : now, pending),
-            false, 0);
+    if (map.has_marker())
+        (void)SPI_execute(psprintf("UPDATE %s SET %s WHERE %s", adoption.name, assignments + 1, pending), false, 0);
     SPI_finish();
     return count;
 }
 
 void advise(const Adoption &adoption)
 {
-    if (adoption.map.columns[ColumnMap::processed_at] == nullptr && !adoption.carry_over)
+    if (!adoption.map.has_marker() && !adoption.carry_over)
         ereport(NOTICE, errmsg("existing rows are not sent, because no column marks them as processed"),
-                errhint("Map \"processed_at\" in \"columns\", or send all rows with \"carry_over\": true."));
+                errhint("Map \"processed_at\", \"processed\" or \"status\" in \"columns\", or send all rows with "
+                        "\"carry_over\": true."));
     if (adoption.map.columns[ColumnMap::event_id] == nullptr)
         ereport(NOTICE, errmsg("events get new IDs, because no column of type uuid was found"),
                 errhint("If a column holds UUIDs, map \"event_id\" in \"columns\"."));
@@ -138,6 +171,12 @@ std::string adopt(Adoption adoption, const std::string &options)
 {
     relay::set_options(known_options, relay::options_of_json(options), adoption);
     const ColumnMap &map = adoption.map;
+    if ((adoption.pending_statuses != nullptr || map.processed_status != nullptr) &&
+        (adoption.pending_statuses == nullptr || map.processed_status == nullptr ||
+         map.columns[ColumnMap::status] == nullptr))
+        throw relay::OptionError(
+            R"(options "pending_status" and "processed_status" need each other and a status column)",
+            R"(If the column has another name, add "columns": {"status": "..."}.)");
     pg::call([&] {
         map.check(adoption.columns);
         advise(adoption);
@@ -150,7 +189,7 @@ std::string adopt(Adoption adoption, const std::string &options)
                     quote_identifier(trigger.first), trigger.second, adoption.name, map.trigger_arguments());
             }));
     });
-    const bool wanted = adoption.carry_over.value_or(map.columns[ColumnMap::processed_at] != nullptr);
+    const bool wanted = adoption.carry_over.value_or(map.has_marker());
     const std::int64_t rows = wanted ? pg::call([&] { return carry_over(adoption); }) : 0;
     std::string members;
     for (int field = 0; field < ColumnMap::field_count; field++)

@@ -1,6 +1,7 @@
 #include "capture/adopt/column_map.hpp"
 
-#include "capture/rule/rule.hpp"
+#include "capture/rule/column_names.hpp"
+#include "capture/write/emit.hpp"
 
 extern "C" {
 #include "access/htup_details.h"
@@ -16,9 +17,10 @@ namespace outbox::capture {
 namespace {
 
 constexpr const char *delete_argument = "delete";
+constexpr const char *status_argument = "processed_status";
 
 struct FieldDefinition {
-    const char *names[4]; // the field's, and other usual names of its column
+    const char *names[6]; // the field's, and other usual names of its column
     Oid types[4];         // none: any
     text *log::NewEvent::*member;
 };
@@ -29,9 +31,12 @@ constexpr FieldDefinition fields[ColumnMap::field_count] = {
     {{"event_type", "type"}, {}, &log::NewEvent::event_type},
     {{"payload"}, {JSONBOID, JSONOID, TEXTOID, VARCHAROID}, &log::NewEvent::payload},
     {{"created_at", "timestamp"}, {TIMESTAMPTZOID, TIMESTAMPOID}},
-    {{"processed_at", "published_at", "sent_at", "processed"}, {TIMESTAMPTZOID, TIMESTAMPOID, BOOLOID}},
-    {{"entity_type", "aggregatetype", "aggregate_type"}, {}, &log::NewEvent::entity_type},
-    {{"entity_id", "aggregateid", "aggregate_id"}, {}, &log::NewEvent::entity_id},
+    {{"processed_at", "published_at", "sent_at", "delivered_at", "dispatched_at"}, {TIMESTAMPTZOID, TIMESTAMPOID}},
+    {{"processed", "published", "sent", "is_processed", "is_published", "is_sent"}, {BOOLOID}},
+    {{"status", "state"}},
+    {{"headers"}, {JSONBOID, JSONOID}},
+    {{"entity_type", "aggregate_type"}, {}, &log::NewEvent::entity_type},
+    {{"entity_id", "aggregate_id"}, {}, &log::NewEvent::entity_id},
     {{"ordering_key"}, {}, &log::NewEvent::ordering_key},
     {{"workspace_id"}, {}, &log::NewEvent::workspace_id},
     {{"project_id"}, {}, &log::NewEvent::project_id},
@@ -52,6 +57,31 @@ bool suits(const FieldDefinition &field, Oid type)
     return OidIsValid(type) && (!OidIsValid(field.types[0]) || std::ranges::count(field.types, type) > 0);
 }
 
+const char *similar_column(TupleDesc table, const char *name)
+{
+    for (int i = 0; i < table->natts; i++)
+        if (const char *column = NameStr(TupleDescAttr(table, i)->attname); letters_of(column) == letters_of(name))
+            return pstrdup(column);
+    return nullptr;
+}
+
+const char *list_types(const FieldDefinition &field)
+{
+    const char *list = format_type_be(field.types[0]);
+    for (const Oid type : field.types)
+        if (OidIsValid(type) && type != field.types[0])
+            list = psprintf("%s, %s", list, format_type_be(type));
+    return list;
+}
+
+Datum parse_value(Form_pg_attribute column, const char *text)
+{
+    Oid input = InvalidOid;
+    Oid parameter = InvalidOid;
+    getTypeInputInfo(column->atttypid, &input, &parameter);
+    return OidInputFunctionCall(input, pstrdup(text), parameter, column->atttypmod);
+}
+
 } // namespace
 
 const char *ColumnMap::name_of(int field)
@@ -64,15 +94,18 @@ Oid ColumnMap::type_of(Field field, TupleDesc table) const
     return column_type(table, columns[field]);
 }
 
-// A text column may hold other IDs than UUIDs, which would make inserts fail.
+// Headers, and IDs in a text column, are not guessed: values that are invalid for us would make inserts fail.
 ColumnMap ColumnMap::guess(TupleDesc table)
 {
     ColumnMap map;
     for (int field = 0; field < field_count; field++)
-        for (const char *name : fields[field].names)
-            if (const Oid type = column_type(table, name);
-                map.columns[field] == nullptr && (field == event_id ? type == UUIDOID : suits(fields[field], type)))
-                map.columns[field] = name;
+        for (const char *name : fields[field].names) {
+            const char *column = name != nullptr && field != headers ? similar_column(table, name) : nullptr;
+            const Oid type = column_type(table, column);
+            if (map.columns[field] == nullptr &&
+                (field == event_id ? type == UUIDOID : field == payload || suits(fields[field], type)))
+                map.columns[field] = column;
+        }
     return map;
 }
 
@@ -83,6 +116,8 @@ ColumnMap ColumnMap::of_trigger(const Trigger &trigger)
         char *column = pstrdup(trigger.tgargs[i]);
         if (const char *field = strsep(&column, "="); strcmp(field, delete_argument) == 0)
             map.keep_rows = false;
+        else if (strcmp(field, status_argument) == 0)
+            map.processed_status = column;
         else
             map.set(field, column);
     }
@@ -96,7 +131,9 @@ const char *ColumnMap::trigger_arguments() const
         if (columns[field] != nullptr)
             list = psprintf("%s%s%s", list, *list != '\0' ? ", " : "",
                             quote_literal_cstr(psprintf("%s=%s", name_of(field), columns[field])));
-    return list;
+    return columns[status] != nullptr
+               ? psprintf("%s, %s", list, quote_literal_cstr(psprintf("%s=%s", status_argument, processed_status)))
+               : list;
 }
 
 void ColumnMap::set(const char *field, const char *column)
@@ -129,9 +166,17 @@ void ColumnMap::check(TupleDesc table) const
             ereport(ERROR, errcode(ERRCODE_DATATYPE_MISMATCH),
                     errmsg("column \"%s\" of type %s cannot be the %s", columns[field], format_type_be(type),
                            name_of(field)),
-                    errhint("Use a column of type %s or %s.", format_type_be(fields[field].types[0]),
-                            format_type_be(fields[field].types[1])));
+                    errhint("Possible types: %s.%s", list_types(fields[field]),
+                            field == processed_at ? " Map a boolean to \"processed\", and text to \"status\"." : ""));
     }
+    if (columns[status] == nullptr)
+        return;
+    if (processed_status == nullptr)
+        ereport(
+            ERROR, errcode(ERRCODE_INVALID_PARAMETER_VALUE),
+            errmsg("the values of column \"%s\" are unknown", columns[status]),
+            errhint(R"(Add "pending_status" and "processed_status", or ignore it with "columns": {"status": null}.)"));
+    (void)parse_value(TupleDescAttr(table, find_column(table, columns[status])), processed_status);
 }
 
 log::NewEvent ColumnMap::event_of(HeapTuple row, TupleDesc table) const
@@ -147,6 +192,8 @@ log::NewEvent ColumnMap::event_of(HeapTuple row, TupleDesc table) const
         (void)DirectFunctionCall1(json_in, CStringGetDatum(text_to_cstring(event.payload)));
     if (const char *id = value(event_id))
         event.event_id = DatumGetUUIDP(DirectFunctionCall1(uuid_in, CStringGetDatum(id)));
+    if (const char *json = value(headers); json != nullptr && strcmp(json, "null") != 0)
+        event.headers = take_headers(DatumGetJsonbP(DirectFunctionCall1(jsonb_in, CStringGetDatum(json))));
     bool is_null = columns[created_at] == nullptr;
     const TimestampTz time =
         is_null ? 0
@@ -157,13 +204,17 @@ log::NewEvent ColumnMap::event_of(HeapTuple row, TupleDesc table) const
 
 HeapTuple ColumnMap::marked(HeapTuple row, TupleDesc table) const
 {
-    if (columns[processed_at] == nullptr)
-        return row;
-    int number = find_column(table, columns[processed_at]) + 1;
-    Datum value =
-        type_of(processed_at, table) == BOOLOID ? BoolGetDatum(true) : TimestampTzGetDatum(GetCurrentTimestamp());
-    bool is_null = false;
-    return heap_modify_tuple_by_cols(row, table, 1, &number, &value, &is_null);
+    for (const Field field : markers) {
+        if (columns[field] == nullptr)
+            continue;
+        int number = find_column(table, columns[field]) + 1;
+        Datum value = field == processed_at
+                          ? TimestampTzGetDatum(GetCurrentTimestamp())
+                          : parse_value(TupleDescAttr(table, number - 1), field == status ? processed_status : "true");
+        bool is_null = false;
+        row = heap_modify_tuple_by_cols(row, table, 1, &number, &value, &is_null);
+    }
+    return row;
 }
 
 } // namespace outbox::capture

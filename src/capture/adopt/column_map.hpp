@@ -21,6 +21,9 @@ struct ColumnMap {
         payload,
         created_at,
         processed_at,
+        processed,
+        status,
+        headers,
         entity_type,
         entity_id,
         ordering_key,
@@ -33,6 +36,14 @@ struct ColumnMap {
     };
     std::array<const char *, field_count> columns{}; // null: the table has none
     bool keep_rows = true;
+    const char *processed_status = nullptr;
+
+    // These say whether a row has been sent.
+    static constexpr Field markers[] = {processed_at, processed, status};
+    bool has_marker() const
+    {
+        return std::ranges::any_of(markers, [&](Field field) { return columns[field] != nullptr; });
+    }
 
     // By the usual column names.
     static ColumnMap guess(TupleDesc table);
@@ -46,7 +57,7 @@ struct ColumnMap {
     const char *trigger_arguments() const;
 
     log::NewEvent event_of(HeapTuple row, TupleDesc table) const;
-    // A copy of the row with processed_at set.
+    // A copy of the row with its markers set.
     HeapTuple marked(HeapTuple row, TupleDesc table) const;
     Oid type_of(Field field, TupleDesc table) const;
 };

@@ -3,6 +3,7 @@
 #include "base/option_grammar.hpp"
 #include "capture/ddl/ddl_report.hpp"
 #include "capture/ddl/stored_rule.hpp"
+#include "capture/rule/column_names.hpp"
 
 extern "C" {
 #include "access/relation.h"
@@ -13,17 +14,6 @@ extern "C" {
 namespace outbox::capture {
 
 namespace {
-
-// deletedAt and deleted_at both become deletedat.
-std::string_view letters_of(std::string_view name)
-{
-    auto *letters = static_cast<char *>(palloc0(name.size() + 1));
-    char *end = letters;
-    for (const char c : name)
-        if (c != '_')
-            *end++ = static_cast<char>(pg_ascii_tolower(c));
-    return letters;
-}
 
 bool looks_secret(const char *column)
 {
@@ -88,8 +78,16 @@ void advise_on_command(const Rule &rule, const AlterTableCmd &command)
         warn_of_wider_key(rule);
     if (command.subtype != AT_AddColumn)
         return;
-    if (const char *column = castNode(ColumnDef, command.def)->colname; rule.mask.count > 0 || looks_secret(column))
+    const char *column = castNode(ColumnDef, command.def)->colname;
+    if (rule.mask.count > 0 || looks_secret(column))
         warn_of_published(rule, column);
+    for (const auto &[key, name] : column_defaults)
+        if (strcmp(column, name) == 0 && (rule.*key).given && (rule.*key).count == 0)
+            ereport(
+                NOTICE,
+                errmsg("rule of table \"%s\" treats \"%s\" as an ordinary column", get_rel_name(rule.table), column),
+                errhint("To use it, set \"%s\": \"%s\" with outbox.alter_rule().",
+                        key == &Rule::soft_delete ? "soft_delete" : column, column));
 }
 
 } // namespace

@@ -56,4 +56,14 @@ Rule resolve_columns(Rule rule, TupleDesc columns)
     return parse_rule(rule_to_jsonb(rule, true)); // the resolved names may contradict each other
 }
 
+std::string_view letters_of(std::string_view name)
+{
+    auto *letters = static_cast<char *>(palloc0(name.size() + 1));
+    char *end = letters;
+    for (const char c : name)
+        if (c != '_')
+            *end++ = static_cast<char>(pg_ascii_tolower(c));
+    return letters;
+}
+
 } // namespace outbox::capture

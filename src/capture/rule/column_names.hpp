@@ -12,4 +12,7 @@ const char *resolve_column(TupleDesc columns, const char *name);
 // Resolves every name in the rule. A string with commas that names no column is a list.
 Rule resolve_columns(Rule rule, TupleDesc columns);
 
+// deletedAt and deleted_at both become deletedat.
+std::string_view letters_of(std::string_view name);
+
 } // namespace outbox::capture

@@ -126,37 +126,6 @@ void check_header(const JsonbValue &name, const JsonbValue &value)
 
 constexpr Size max_headers_size = 4096;
 
-// Without those that messages have of their own.
-Jsonb *take_headers(Jsonb *given)
-{
-    if (!JB_ROOT_IS_OBJECT(given))
-        ereport(ERROR, errcode(ERRCODE_INVALID_PARAMETER_VALUE), errmsg("headers must be a JSON object"),
-                errhint("Leave headers out, or give an object such as {\"tenant\": \"blue\"}."));
-    JsonbParseState *state = nullptr;
-    pushJsonbValue(&state, WJB_BEGIN_OBJECT, nullptr);
-    JsonbValue name;
-    JsonbValue value;
-    JsonbIterator *iterator = JsonbIteratorInit(&given->root);
-    (void)JsonbIteratorNext(&iterator, &name, false);
-    while (JsonbIteratorNext(&iterator, &name, true) == WJB_KEY) {
-        (void)JsonbIteratorNext(&iterator, &value, true);
-        const std::string_view key(name.val.string.val, name.val.string.len);
-        if (log::is_own_header(key) || log::is_broker_header(key))
-            continue;
-        check_header(name, value);
-        pushJsonbValue(&state, WJB_KEY, &name);
-        pushJsonbValue(&state, WJB_VALUE, &value);
-    }
-    Jsonb *headers = JsonbValueToJsonb(pushJsonbValue(&state, WJB_END_OBJECT, nullptr));
-    if (VARSIZE(headers) > max_headers_size)
-        ereport(ERROR, errcode(ERRCODE_PROGRAM_LIMIT_EXCEEDED),
-                errmsg("headers of %u bytes are too large", static_cast<unsigned>(VARSIZE(headers))),
-                errdetail("They must fit into one frame of the broker; %u bytes are allowed.",
-                          static_cast<unsigned>(max_headers_size)),
-                errhint("Put large values into the payload."));
-    return headers;
-}
-
 text *json_text(Jsonb *json)
 {
     StringInfoData out;
@@ -191,6 +160,37 @@ log::NewEvent event_of_arguments(FunctionCallInfo fcinfo)
 }
 
 } // namespace
+
+// Without those that messages have of their own.
+Jsonb *take_headers(Jsonb *given)
+{
+    if (!JB_ROOT_IS_OBJECT(given))
+        ereport(ERROR, errcode(ERRCODE_INVALID_PARAMETER_VALUE), errmsg("headers must be a JSON object"),
+                errhint("Leave headers out, or give an object such as {\"tenant\": \"blue\"}."));
+    JsonbParseState *state = nullptr;
+    pushJsonbValue(&state, WJB_BEGIN_OBJECT, nullptr);
+    JsonbValue name;
+    JsonbValue value;
+    JsonbIterator *iterator = JsonbIteratorInit(&given->root);
+    (void)JsonbIteratorNext(&iterator, &name, false);
+    while (JsonbIteratorNext(&iterator, &name, true) == WJB_KEY) {
+        (void)JsonbIteratorNext(&iterator, &value, true);
+        const std::string_view key(name.val.string.val, name.val.string.len);
+        if (log::is_own_header(key) || log::is_broker_header(key))
+            continue;
+        check_header(name, value);
+        pushJsonbValue(&state, WJB_KEY, &name);
+        pushJsonbValue(&state, WJB_VALUE, &value);
+    }
+    Jsonb *headers = JsonbValueToJsonb(pushJsonbValue(&state, WJB_END_OBJECT, nullptr));
+    if (VARSIZE(headers) > max_headers_size)
+        ereport(ERROR, errcode(ERRCODE_PROGRAM_LIMIT_EXCEEDED),
+                errmsg("headers of %u bytes are too large", static_cast<unsigned>(VARSIZE(headers))),
+                errdetail("They must fit into one frame of the broker; %u bytes are allowed.",
+                          static_cast<unsigned>(max_headers_size)),
+                errhint("Put large values into the payload."));
+    return headers;
+}
 
 const pg_uuid_t *emit_event(log::NewEvent event)
 {

@@ -5,6 +5,9 @@
 
 namespace outbox::capture {
 
+// Checks custom headers, and removes the reserved ones.
+Jsonb *take_headers(Jsonb *given);
+
 // Returns the event_id. Does nothing if that was given and is already known. Needs the rights of the log's owner.
 const pg_uuid_t *emit_event(log::NewEvent event);
 

@@ -4,7 +4,7 @@ from django.db import migrations, models
 
 RULE = {
     "entity": "issue",
-    "exclude": ["notes", "draft"],
+    "columns": ["id", "name", "draft", "updated_at"],   # other fields, also future ones, stay private
     "ignore": ["updated_at"],   # save() changes it even if nothing else changed
     "initiator_id_setting": "tracker.user_id",
 }
@@ -15,11 +15,11 @@ class Migration(migrations.Migration):
     operations = [
         migrations.CreateModel("Issue", [
             ("id", models.BigAutoField(auto_created=True, primary_key=True, serialize=False, verbose_name="ID")),
-            ("title", models.TextField()),
-            ("notes", models.TextField(default="")),
+            ("name", models.TextField()),
+            ("private_notes", models.TextField(default="")),
             ("draft", models.TextField(default="")),
             ("updated_at", models.DateTimeField(auto_now=True)),
         ]),
         migrations.RunSQL([("SELECT outbox.track('tracker_issue', %s)", [json.dumps(RULE)])],
-                          reverse_sql="SELECT outbox.untrack('tracker_issue')"),
+                          reverse_sql="SELECT outbox.untrack('tracker_issue', if_exists => true)"),
     ]

@@ -2,10 +2,10 @@ from django.db import migrations
 
 
 class Migration(migrations.Migration):
-    """The rule follows both changes, so the notes stay excluded."""
+    """The rule follows both changes."""
 
     dependencies = [("tracker", "0001_initial")]
     operations = [
-        migrations.RenameField("Issue", "notes", "private_notes"),
+        migrations.RenameField("Issue", "name", "title"),
         migrations.RemoveField("Issue", "draft"),
     ]
