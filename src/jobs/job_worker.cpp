@@ -26,6 +26,11 @@ constexpr int max_chunk_size = 1000;
 constexpr auto chunk_time = 50ms; // how long the application should wait for a row at most
 constexpr auto chunk_timeout = 1min;
 
+// Concurrent jobs could overflow the backlog of a webhook.
+constexpr const char *runnable_jobs = R"sql(
+SELECT unnest((array_agg(job_id ORDER BY job_id))[:CASE WHEN webhook_id IS NULL THEN 4 ELSE 1 END])
+  FROM outbox.job WHERE state = 'running' GROUP BY relay_id, webhook_id)sql";
+
 bool is_temporary(const pg::Error &error)
 {
     const int category = ERRCODE_TO_CATEGORY(error.sqlstate());
@@ -69,6 +74,7 @@ class JobRunner {
             chunk.last = progress.last_event;
             chunk.xid = U64FromFullTransactionId(GetTopFullTransactionIdIfAny());
             chunk.events = progress.emitted;
+            filtered_ = progress.scanned - progress.emitted;
             size_ = std::clamp<int>(static_cast<int>(size * chunk_time / (Clock::now() - started + 1us)),
                                     std::min(2 * size_, min_chunk_size), std::min(2 * size_, max_chunk_size));
             if (job.options.max_rate > 0)
@@ -83,16 +89,19 @@ class JobRunner {
     {
         window_.settle(now,
                        [&](const SendWindow::Chunk &sent) { return job.receiver.has_settled(sent.xid, sent.last); });
-        const int room = job.receiver.room();
-        const int size = std::min(size_, window_.allowance(now, room));
+        const int room = job.receiver.room(id_);
+        const int allowed = window_.allowance(now, room);
+        const int size = allowed > 0 ? std::min({size_, allowed + filtered_, room}) : 0;
         const bool stalled = room <= 0 || window_.is_late(now);
         if (stalled)
             show("running", room <= 0 && !job.receiver.webhook_id()
                                 ? "waiting for parked or dead events: see outbox.parked"
-                                : "waiting for the receiver to catch up");
+                                : "waiting for the receiver to catch up: see outbox.health()");
         if (size == 0)
             due_ = now + (stalled ? 250ms : 50ms);
-        return job.options.max_rate > 0 ? std::min(size, job.options.max_rate / 10 + 1) : size;
+        return job.options.max_rate > 0
+                   ? std::min(size, job.options.max_rate / 10 + 1 + std::min(filtered_, job.options.max_rate))
+                   : size;
     }
 
     // Smaller chunks get past the rows before a locked one, and a chunk of one row waits for it.
@@ -125,6 +134,7 @@ class JobRunner {
     std::string id_;
     SendWindow window_;
     int size_ = min_chunk_size;
+    int filtered_ = 0; // rows of the last chunk that made no event
     Clock::time_point due_;
 };
 
@@ -134,9 +144,7 @@ void run_jobs()
     do {
         relay::attend_server();
         std::vector<pg::Row> running;
-        in_transaction("looking for jobs", [&] {
-            running = pg::query("SELECT job_id FROM outbox.job WHERE state = 'running' ORDER BY 1 LIMIT 4");
-        });
+        in_transaction("looking for jobs", [&] { running = pg::query(runnable_jobs); });
         std::erase_if(runners,
                       [&](const auto &entry) { return std::ranges::count(running, pg::Row{entry.first}) == 0; });
         auto due = Clock::now() + (running.empty() ? 0s : 1s);

@@ -27,7 +27,10 @@ Receiver Receiver::named(const pg::Value &relay, const pg::Value &webhook)
 {
     constexpr const char *webhook_relay = "outbox.webhooks";
     const std::string name = relay.value_or(webhook ? webhook_relay : relay::default_relay);
-    if (webhook.has_value() != (name == webhook_relay))
+    const bool names_webhook =
+        !pg::query("SELECT name FROM outbox.webhook WHERE name = $1 EXCEPT SELECT name FROM outbox.relay", {relay})
+             .empty();
+    if (names_webhook || webhook.has_value() != (name == webhook_relay))
         throw pg::Error("a job needs exactly one relay or one webhook", ERRCODE_INVALID_PARAMETER_VALUE,
                         R"(For a webhook, use the relay "outbox.webhooks" with the option "webhook".)");
     const auto rows = pg::query("SELECT webhook_id FROM outbox.webhook WHERE name = $1", {webhook});
@@ -59,11 +62,14 @@ bool Receiver::has_settled(std::uint64_t xid, log::EventId id) const
 {
     static pg::PreparedQuery unsettled(R"sql(
         SELECT FROM outbox.relay, generate_series(0, lanes - 1) AS lane
-         WHERE relay_id = $1::int AND outbox.state_of(relay_id, lane::int2, $2::int8, $3::xid8) <> 'processed')sql");
-    return unsettled({relay_id(), std::to_string(id.value), std::to_string(xid)}).empty();
+         WHERE relay_id = $1::int AND outbox.state_of(relay_id, lane::int2, $2::int8, $3::xid8) <> 'processed'
+         UNION ALL
+        SELECT FROM outbox.webhook_delivery WHERE webhook_id = $4::int8 AND next_attempt_at IS NOT NULL AND attempts = 0 AND id + 0 <= $2::int8
+         LIMIT 1)sql");
+    return unsettled({relay_id(), std::to_string(id.value), std::to_string(xid), webhook_id_}).empty();
 }
 
-int Receiver::room() const
+int Receiver::room(const std::string &job_id) const
 {
     if (webhook_id_)
         return std::clamp(options_.max_backlog / 2, 1, max_webhook_backlog) -
@@ -71,8 +77,9 @@ int Receiver::room() const
                    "SELECT coalesce(max(backlog), 0) FROM outbox.webhook_state WHERE webhook_id = $1::int8",
                    {webhook_id_}));
     static pg::PreparedQuery many_failed(
-        "SELECT FROM outbox.parked WHERE relay_id = $1::int AND headers ? 'outbox-to-relay' OFFSET 99 LIMIT 1");
-    return many_failed({relay_id()}).empty() ? INT_MAX : 0;
+        "SELECT FROM outbox.parked WHERE relay_id = $1::int AND"
+        " $2 IN (headers ->> 'outbox-backfill', headers ->> 'outbox-replay') OFFSET 24 LIMIT 1");
+    return many_failed({relay_id(), job_id}).empty() ? INT_MAX : 0;
 }
 
 } // namespace outbox::jobs

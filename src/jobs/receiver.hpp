@@ -20,11 +20,11 @@ class Receiver {
     // The members of a JSON object of headers that direct an event here.
     std::string address() const;
 
-    // Whether every lane has settled the transaction's events up to this id.
+    // Whether every lane has settled the transaction's events up to this id, and a webhook has attempted them.
     bool has_settled(std::uint64_t xid, log::EventId id) const;
 
-    // How many more events it can take. Parked events and a webhook's backlog are settled, but use up this room.
-    int room() const;
+    // How many more events it can take, given the job's parked events or the webhook's backlog.
+    int room(const std::string &job_id) const;
 
   private:
     int relay_id_;

@@ -33,7 +33,7 @@ class SendWindow {
         for (; !chunks_.empty() && is_settled(chunks_.front()); chunks_.pop_front()) {
             const int events = chunks_.front().events;
             unsettled_ -= events;
-            size_ = std::clamp(size_ + (is_late(now) ? -events / 2 : events), smallest, largest);
+            size_ = std::clamp(size_ + (is_late(now) ? -events / 2 : 2 * events), smallest, largest);
         }
     }
 
@@ -46,7 +46,7 @@ class SendWindow {
     bool is_late(Time now) const { return !chunks_.empty() && now - chunks_.front().sent_at > std::chrono::seconds(1); }
 
   private:
-    static constexpr int smallest = 200;
+    static constexpr int smallest = 32;
     static constexpr int largest = 20'000;
 
     std::deque<Chunk> chunks_;

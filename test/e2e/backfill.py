@@ -154,12 +154,24 @@ def test_a_job_stays_close_to_a_stalled_relay_and_can_be_cancelled(pg):
     assert len(handled(pg)) == 5000 + written
 
 
+@pytest.mark.server(bound=False)
+def test_cancelling_releases_live_events_behind_unroutable_snapshots(stage):
+    pg = stage.pg
+    stage.broker.declare(stage.queue, binding="*.updated")
+    fill(pg, 5000)
+    job = jobs.backfill(pg, "things")
+    jobs.wait(pg, job, "detail ~ 'parked' AND done < 200")
+    pg.execute("UPDATE things SET n = 1 WHERE id = 1; SELECT outbox.cancel_job(job_id) FROM outbox.jobs")
+    with messages(stage.broker, stage.queue) as reader:
+        assert next(reader).key == ("things", "1")
+
+
 def test_a_small_webhook_backlog_does_not_overflow_and_the_rate_holds(pg, receiver):
     fill(pg, 300)
     create_webhook(pg, receiver, "a", max_backlog=100)
     pg.execute("SELECT outbox.pause_webhook('a')")
     job = jobs.backfill(pg, "things", webhook="a")
-    jobs.wait(pg, job, "detail ~ 'catch up'")
+    jobs.wait(pg, job, "detail ~ 'catch up' AND done < 50")
     pg.execute("SELECT outbox.resume_webhook('a')")
     wait_webhook(pg, "a", "(delivered, dropped) = (300, 0)")
     assert handled(pg) == []

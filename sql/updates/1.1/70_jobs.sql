@@ -47,15 +47,21 @@ COMMENT ON FUNCTION outbox.replay IS 'Starts resending the retained events of a 
 
 CREATE FUNCTION outbox.cancel_job(job_id bigint) RETURNS boolean
     LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    was_running boolean;
 BEGIN
     IF NOT EXISTS (SELECT FROM outbox.job AS j WHERE j.job_id = $1) THEN
         RAISE undefined_object USING MESSAGE = format('job %s does not exist', $1), HINT = 'outbox.jobs lists the jobs.';
     END IF;
     UPDATE outbox.job AS j SET state = 'cancelled', detail = NULL, finished_at = clock_timestamp() WHERE j.job_id = $1 AND state = 'running';
-    RETURN FOUND;
+    was_running := FOUND;
+    -- Live events of the same keys wait behind these.
+    PERFORM outbox.discard(name, id, format('job %s was cancelled', $1)) FROM outbox.parked JOIN outbox.relay USING (relay_id)
+      WHERE $1::text IN (headers ->> 'outbox-backfill', headers ->> 'outbox-replay') AND reason <> 'skipped';
+    RETURN was_running;
 END
 $$;
-COMMENT ON FUNCTION outbox.cancel_job IS 'Stops a backfill or replay. Returns false if it had already finished.';
+COMMENT ON FUNCTION outbox.cancel_job IS 'Stops a backfill or replay, and discards its parked and dead events. Returns false if it had already finished.';
 REVOKE ALL ON FUNCTION outbox.backfill, outbox.replay, outbox.cancel_job FROM PUBLIC;
 
 CREATE OR REPLACE FUNCTION outbox.kept_by(slice smallint) RETURNS text[]
