@@ -51,6 +51,8 @@ INSERT INTO t VALUES (5);
 SELECT v, outbox.event_schema('t.created', v) #> '{else, properties, data, required}' FROM generate_series(1, 5) AS v;
 SELECT outbox.event_schema('t.created', 6);
 SELECT outbox.event_schema('t.craeted');
+SET client_min_messages = warning;
+SELECT FROM outbox.track('t', '{"data_query": "SELECT 1"}');
 
 \set VERBOSITY default
 SELECT outbox.register_schema('paid', '{"properties": {"items": {"items": {"required": ["id"], "properties": {"id": {"format": "uuid"}}}}}}')

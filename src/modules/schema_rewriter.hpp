@@ -8,6 +8,8 @@
 
 #include "base/option_grammar.hpp"
 
+#include <charconv>
+
 #include <nlohmann/json.hpp>
 
 namespace outbox {
@@ -68,9 +70,22 @@ class SchemaRewriter {
         return patterns.contains(format) ? "(?i)^" + patterns.at(format) + "$" : "";
     }
 
+    // Word boundaries are \y and \Y in PostgreSQL.
+    static std::string postgres_pattern(std::string pattern)
+    {
+        for (std::size_t i = 0; i + 1 < pattern.size(); ++i)
+            if (pattern[i] == '\\' && (pattern[++i] == 'b' || pattern[i] == 'B'))
+                pattern[i] = pattern[i] == 'b' ? 'y' : 'Y';
+        return pattern;
+    }
+
     const Json &resolve(const Json &reference)
     {
-        const std::string uri = reference;
+        std::string uri = reference;
+        for (std::size_t i = 0; i + 2 < uri.size(); ++i)
+            if (unsigned byte = 0;
+                uri[i] == '%' && std::from_chars(&uri[i + 1], &uri[i + 3], byte, 16).ptr == &uri[i + 3])
+                uri.replace(i, 3, 1, static_cast<char>(byte));
         if (uri != "#" && !uri.starts_with("#/"))
             throw std::invalid_argument("\"$ref\" must point into the same schema, such as \"#/definitions/item\"");
         const Json::json_pointer pointer(uri.substr(1));
@@ -106,7 +121,7 @@ class SchemaRewriter {
             to[keyword] = rewrite(value, depth);
         } else if (is({"pattern", "format"})) {
             to[own_checks_keyword][keyword + " " + value.dump()] =
-                keyword == "format" ? pattern_of_format(value) : value.get<std::string>();
+                keyword == "format" ? pattern_of_format(value) : postgres_pattern(value);
         } else if (keyword == "multipleOf") {
             require(value.is_number() && value > 0, "must be a positive number");
             to[own_checks_keyword][keyword + " " + value.dump()] = value;

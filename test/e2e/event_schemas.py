@@ -63,7 +63,7 @@ def test_masked_oversized_and_truncate_events_validate(brokerless):
 @pytest.mark.parametrize("options", [{}, {"body": "batch"}, {"body": "cloudevents"}, {"body": "celery", "task": "a"}], ids=str)
 def test_the_asyncapi_document_describes_what_the_queue_receives(stage, options):
     pg = stage.pg
-    register(pg, ORDER, "order/paid é")
+    register(pg, ORDER | {"discriminator": {"propertyName": "kind"}}, "order/paid é")
     pg.execute("SELECT outbox.alter_relay('default', %s)",
                (json.dumps(options | {"event_types": "!*.deleted", "exchange": "outbox"}),))
     pg.execute("CREATE TABLE t (id int PRIMARY KEY, at timestamptz, until timestamptz); SELECT outbox.track('t');"
@@ -85,7 +85,8 @@ def test_emit_agrees_with_an_independent_validator(brokerless):
         {"uniqueItems": True}, {"contains": {"type": "string"}}, {"items": [{"type": "integer"}], "additionalItems": False},
         {"required": ["a"]}, {"minProperties": 1}, {"properties": {"pattern": False}}, {"propertyNames": {"pattern": "^a"}},
         {"properties": {"a": True}, "additionalProperties": False}, {"dependencies": {"a": ["b"]}},
-        {"oneOf": [{"type": "integer"}, {"minimum": 2}]}, {"not": {"type": "string"}},
+        {"oneOf": [{"type": "integer"}, {"minimum": 2}]}, {"not": {"type": "string"}}, {"pattern": r"\bab\b|\\b"},
+        {"definitions": {"O<s>": {"type": "string"}}, "items": {"$ref": "#/definitions/O%3Cs%3E"}},
         {"if": {"type": "string"}, "then": {"minLength": 1}, "else": {"allOf": [{"maximum": 1}], "minimum": 1}}]
     differences = []
     with brokerless.connect() as session:

@@ -17,7 +17,7 @@ BEGIN
         WHEN style = 'null' THEN '{"type": "null", "description": "masked"}'
         WHEN style = 'redact' THEN '{"type": "string", "description": "redacted"}'
         WHEN style = 'sha256' THEN '{"type": "string", "description": "sha256"}'
-        WHEN style = 'string' THEN '{"type": "string", "description": "number"}'
+        WHEN style = 'string' THEN '{"type": "string", "description": "numeric string"}'
         WHEN type = 'bool'::regtype THEN '{"type": "boolean"}'
         WHEN type = ANY ('{int2, int4, int8}'::regtype[]) THEN '{"type": "integer"}'
         WHEN type = ANY ('{float4, float8, numeric}'::regtype[]) THEN '{"type": ["number", "string"], "pattern": "^(NaN|-?Infinity)$"}'

@@ -136,7 +136,9 @@ COMMENT ON FUNCTION outbox.event_schema IS 'Returns the JSON Schema (draft-07) o
 
 CREATE FUNCTION outbox.embed_schema(schema jsonb, pointer text) RETURNS jsonb
     LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
-    SELECT replace((schema - '{$schema, $id}'::text[])::text, '"$ref": "#', '"$ref": "#' || pointer)::jsonb
+    -- OpenAPI's discriminator is an object, which AsyncAPI refuses.
+    SELECT regexp_replace(replace((schema - '{$schema, $id}'::text[])::text, '"$ref": "#', '"$ref": "#' || pointer),
+                          '"discriminator(?=": [{]"(mapping|propertyName)")', '"x-discriminator', 'g')::jsonb
 $$;
 COMMENT ON FUNCTION outbox.embed_schema IS 'Adjusts the references of a schema to its place in a larger document.';
 

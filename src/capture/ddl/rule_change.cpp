@@ -60,12 +60,15 @@ Jsonb *merged_rule(Relation table, Jsonb *changes)
     return merge(trigger->tgargs[0], JsonbToCString(nullptr, &changes->root, 0));
 }
 
-void warn_of_exposed_columns(Relation table, const Rule &rule)
+void warn_of_lost_protection(Relation table, const Rule &rule)
 {
     Rule current{};
     if (find_trigger(table, row_trigger_name) == nullptr ||
         pg::attempt([&] { current = parse_trigger_rule(*find_trigger(table, row_trigger_name)); }) != nullptr)
         return;
+    if (current.contract.count > 0 && !rule.contract.given)
+        ereport(WARNING, errmsg("new rule of table \"%s\" removes its contract", RelationGetRelationName(table)),
+                errhint("Repeat the key \"contract\", or change single keys with outbox.alter_rule()."));
     StringInfoData exposed;
     initStringInfo(&exposed);
     for (int i = 0; i < RelationGetNumberOfAttributes(table); i++) {

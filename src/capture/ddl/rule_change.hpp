@@ -9,8 +9,8 @@ namespace outbox::capture {
 // removes a member of the last two. Raises undefined_object unless outbox.track() tracks the table.
 Jsonb *merged_rule(Relation table, Jsonb *changes);
 
-// Warns if the new rule publishes a column that the table's current rule hides.
-void warn_of_exposed_columns(Relation table, const Rule &rule);
+// Warns if the new rule publishes a column that the table's current rule hides, or omits its contract.
+void warn_of_lost_protection(Relation table, const Rule &rule);
 
 // Recommends "serialize": "commit" to a rule that reads tables and has made no choice.
 void recommend_commit(Relation table, const Rule &rule, const CapturePlan &plan);

@@ -231,7 +231,7 @@ Jsonb *track(Oid table_oid, F &&rule_for, Disabled disabled = Disabled::enable)
     tracking = examine(table, rule_for(table));
     refuse_captured_partitions(table);
     warn_of_earlier_triggers(table);
-    warn_of_exposed_columns(table, tracking.parsed);
+    warn_of_lost_protection(table, tracking.parsed);
     advise_on_rule(table, tracking.given, tracking.parsed);
     recommend_commit(table, tracking.parsed, *tracking.plan);
     relation_close(table, AccessShareLock);

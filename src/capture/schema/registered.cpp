@@ -28,7 +28,7 @@ const char *from_utf8(const std::string &text)
 
 // The server's regular expressions check their stack, and can be cancelled.
 bool matches(const std::string &pattern, const std::string &text)
-{
+try {
     return pg::call([&] {
         MemoryContext memory = AllocSetContextCreate(CurrentMemoryContext, "outbox pattern", ALLOCSET_SMALL_SIZES);
         MemoryContext caller = MemoryContextSwitchTo(memory);
@@ -38,6 +38,10 @@ bool matches(const std::string &pattern, const std::string &text)
         MemoryContextDelete(memory);
         return DatumGetBool(result);
     });
+} catch (const pg::Error &error) {
+    if (error.sqlstate() != ERRCODE_INVALID_REGULAR_EXPRESSION)
+        throw;
+    throw std::runtime_error("pattern " + pattern + ": " + error.what());
 }
 
 void check_interrupts()
