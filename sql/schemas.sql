@@ -52,7 +52,7 @@ SELECT v, outbox.event_schema('t.created', v) #> '{else, properties, data, requi
 SELECT outbox.event_schema('t.created', 6);
 SELECT outbox.event_schema('t.craeted');
 SET client_min_messages = warning;
-SELECT FROM outbox.track('t', '{"data_query": "SELECT 1"}');
+SELECT FROM outbox.track('t', '{"data_query": "SELECT 1 AS id"}');
 
 \set VERBOSITY default
 SELECT outbox.register_schema('paid', '{"properties": {"items": {"items": {"required": ["id"], "properties": {"id": {"format": "uuid"}}}}}}')
