@@ -59,7 +59,7 @@ def test_a_password_that_was_rotated_heals_by_itself(stage, user, secret_file, f
                  outbox_relay__amqp_url=f"amqp://127.0.0.1:{stage.broker.port}")
     stage.write(100)
     stage.wait_settled()
-    assert stage.stats()["broker"].startswith("amqp://rotating@")
+    assert stage.stats()["broker"].startswith("amqp://hidden@")
 
     rotate(stage.broker)
     stage.write(100)

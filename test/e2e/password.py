@@ -26,7 +26,7 @@ BAD_URLS = [
     "relay:S3cret@host",
     "amqp://relay:S3cret@host:99999",
     "amqp://relay:S3cret@host/a/b",
-    "amqp://relay:S3cret@host/",
+    "amqp://relay:S3cret@host/?heartbeat=x",
     "amqp:relay:S3cret",
 ]
 

@@ -32,7 +32,7 @@ def test_a_range_is_resent_unchanged_and_verify_adds_up(stage):
             assert copy.headers.items() >= (original.headers | {"outbox-replay": job}).items()
     jobs.wait(pg, jobs.replay(pg, "default"), "(state, emitted) = ('done', 606)")
     pg.execute("CALL outbox.drain('default')")
-    assert pg.execute("SELECT sum(captured), sum(settled), count(discrepancy) FROM outbox.verify()") == [(1513, 1513, 0)]
+    assert pg.execute("SELECT sum(captured), sum(settled), count(problem) FROM outbox.verify('default')") == [(1513, 1513, 0)]
 
 
 @pytest.mark.parametrize("body", ["envelope", "batch", "payload", "cloudevents"])
