@@ -137,6 +137,7 @@ void Lane::run()
             retry = context_.destination->failed(error, context_.display.lease_age());
         }
         record_place();
+        context_.display.show();
         if (oversized)
             log_memory_restart(context_.display);
         if (dismissed)
