@@ -47,7 +47,7 @@ try {
     std::optional<RelayBroker> broker = load_broker(options);
     if (!broker)
         return std::nullopt;
-    check_body(*broker->protocol, options.body);
+    check_messages(*broker->protocol, options);
     const std::string lane = std::to_string(sender.lane);
     broker->target.connection_name = "outbox_relay " + sender.relay + "/" + lane;
     broker->target.watched_queues = options.watch_queues;

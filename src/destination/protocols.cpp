@@ -1,6 +1,7 @@
 #include "destination/protocols.hpp"
 
 #include "transport/amqp/amqp_url.hpp"
+#include "transport/topic_name.hpp"
 
 #include <climits>
 
@@ -48,6 +49,16 @@ constexpr ProtocolOption kafka_options[] = {
      }},
 };
 
+void check_kafka(const RelayOptions &options)
+{
+    if (options.body == Body::batch) // a record has one key
+        throw OptionError("body \"batch\" does not apply to protocol kafka",
+                          "Use another body. The client batches records automatically.");
+    if (!transport::is_topic_name(options.routing_key.expand({}) + (options.routing_key.constant() ? "" : "x")))
+        throw OptionError("invalid value for option \"routing_key\"",
+                          std::string("Use ") + transport::topic_name_rule + ".");
+}
+
 constexpr ProtocolOption redis_options[] = {
     {"database", [](const Option &given) { return number(given, "", 0, INT_MAX); }},
     {"max_length", [](const Option &given) { return number(given, "entries", 1, INT_MAX); }},
@@ -58,9 +69,9 @@ constexpr Protocol protocols[] = {
      .port = transport::plain_port,
      .tls_port = transport::tls_port,
      .server_options = amqp_options,
-     .batches = true},
-    {.name = "kafka", .port = 9092, .tls_port = 9092, .server_options = kafka_options, .batches = false},
-    {.name = "redis", .port = 6379, .tls_port = 6379, .server_options = redis_options, .batches = true},
+     .check = nullptr},
+    {.name = "kafka", .port = 9092, .tls_port = 9092, .server_options = kafka_options, .check = check_kafka},
+    {.name = "redis", .port = 6379, .tls_port = 6379, .server_options = redis_options, .check = nullptr},
 };
 
 [[noreturn]] void refuse(const Protocol &protocol, const std::string &feature, const char *hint)
@@ -77,12 +88,12 @@ const Protocol &protocol_named(const std::string &name)
     return protocols[choice<std::size_t>({"protocol", "string", name, {}}, names)];
 }
 
-void check_body(const Protocol &protocol, Body body)
+void check_messages(const Protocol &protocol, const RelayOptions &options)
 {
-    if (body == Body::celery)
+    if (options.body == Body::celery)
         require_amqp(protocol, "body \"celery\"");
-    if (body == Body::batch && !protocol.batches)
-        refuse(protocol, "body \"batch\"", "Use another body. The client batches records automatically.");
+    if (protocol.check != nullptr)
+        protocol.check(options);
 }
 
 void check_relay_option(const Protocol &protocol, const std::string &key)

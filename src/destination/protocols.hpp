@@ -17,14 +17,14 @@ struct Protocol {
     std::uint16_t port;
     std::uint16_t tls_port;
     std::span<const ProtocolOption> server_options;
-    bool batches; // one message may hold the events of several keys
+    void (*check)(const RelayOptions &); // throws OptionError for what it cannot send; null: no limits
 
     bool is_amqp() const { return name == "amqp"; }
 };
 
 // All throw OptionError.
 const Protocol &protocol_named(const std::string &name);
-void check_body(const Protocol &protocol, Body body);
+void check_messages(const Protocol &protocol, const RelayOptions &options);
 void check_relay_option(const Protocol &protocol, const std::string &key);
 void require_amqp(const Protocol &protocol, const std::string &feature);
 

@@ -21,7 +21,12 @@ struct Server {
 
 void set_host(Server &server, const Option &option)
 {
+    if (option.text.find("://") != std::string::npos) // it may hold a password
+        throw OptionError("option \"host\" must not be a URL",
+                          R"(Give host:port, the options "protocol" and "tls", and a user mapping.)");
     server.hosts = option.text;
+    for (std::size_t comma = 0; (comma = server.hosts.find(", ")) != std::string::npos;)
+        server.hosts.erase(comma + 1, 1);
 }
 
 void set_port(Server &server, const Option &option)
@@ -74,6 +79,9 @@ void set_server_option(Server &server, const Option &option)
 {
     std::string key = option.key;
     std::ranges::replace(key, '.', '_');
+    if (key.ends_with("password") || key.ends_with("username") || key == "user")
+        throw OptionError("unknown option \"" + option.key + "\"",
+                          "Use CREATE USER MAPPING ... OPTIONS (user ..., password ...).");
     const Protocol &protocol = *server.options.protocol;
     std::string known;
     for (const auto &common : server_options) {

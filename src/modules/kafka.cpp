@@ -4,6 +4,7 @@
 #include "modules/fields.hpp"
 #include "modules/kafka_properties.hpp"
 #include "transport/error.hpp"
+#include "transport/topic_name.hpp"
 
 #include <deque>
 #include <unordered_map>
@@ -89,14 +90,8 @@ class KafkaPublisher final : public Publisher {
 
     std::string unfit_reason(const Message &message) const override
     {
-        const std::string &topic = message.routing_key;
-        const auto is_legal = [](char c) {
-            return (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z') || (c >= '0' && c <= '9') || c == '.' || c == '_' ||
-                   c == '-';
-        };
-        if (topic.empty() || topic.size() > 249 || !std::ranges::all_of(topic, is_legal))
-            return "its routing key is not a Kafka topic name of 1 to 249 letters, digits, dots, underscores or "
-                   "hyphens";
+        if (!is_topic_name(message.routing_key))
+            return std::string("its routing key is not ") + topic_name_rule;
         return target_.size_problem(message);
     }
 
@@ -135,6 +130,10 @@ class KafkaPublisher final : public Publisher {
             failure_ = "connection to Kafka was lost: " + last_error_;
         if (!failure_.empty())
             throw Error(Error::Kind::lost, failure_);
+        const bool stalled = !in_flight_.empty() && Clock::now() - silent_since_ > std::chrono::seconds(10);
+        status_.flow = stalled ? Status::Flow::blocked : Status::Flow::open;
+        status_.detail =
+            stalled ? "Kafka does not confirm writes to topic \"" + in_flight_.begin()->second->routing_key + "\"" : "";
         if (in_flight_.empty() && (isolating_ = !suspects_.empty())) {
             publish(*suspects_.front().second, suspects_.front().first);
             suspects_.pop_front();

@@ -133,7 +133,11 @@ class RedisPublisher final : public Publisher {
             throw Error(Error::Kind::closed, "Redis refused the connection: " + error);
     }
 
-    std::string unfit_reason(const Message &message) const override { return target_.size_problem(message); }
+    std::string unfit_reason(const Message &message) const override
+    {
+        return message.routing_key.empty() ? "its routing key, which names the stream, is empty"
+                                           : target_.size_problem(message);
+    }
     bool suspects(const Message &, bool) const override { return false; }
     bool ready() override { return pipeline_.unwritten() < burst_bytes; }
 

@@ -88,6 +88,19 @@ def test_kafka_logs_in_and_partitions_like_java_with_an_idempotent_producer(pg, 
         assert b"\xff\xff" in requests[0][:4] and requests[0][2] == 0xFF and b"\xff" * 14 not in requests[0]
 
 
+def test_a_denied_topic_parks_events_and_a_leaderless_one_is_reported(pg):
+    with start(pg, "kafka") as destination:
+        destination.mock.call("topic_create", "events", 0, 1)   # a broker lists no partitions of a denied topic
+        destination.mock.call("topic_set_error", "events", 29)
+        destination.mock.call("topic_create", "events2", 1, 1)
+        destination.mock.call("partition_set_leader", "events2", 0, -1)
+        destination.attach(pg)
+        pg.execute("""SELECT outbox.emit('t', '1'), outbox.emit('t', '2', headers => '{"suffix": 2}')""")
+        wait_relay(pg, "parked = 1 AND last_error ~ 'authorization' AND state = 'blocked' AND detail ~ 'events2'")
+        destination.mock.call("partition_set_leader", "events2", 0, 1)
+        wait_relay(pg, "confirmed = 1")
+
+
 def test_a_missing_topic_parks_events_and_an_invalid_name_is_dead(pg):
     with start(pg, "kafka") as destination:
         destination.mock.call("topic_set_error", "events", 3)
@@ -115,10 +128,10 @@ def test_redis_skips_a_replica_waits_for_memory_and_trims(pg):
         replica.client.execute_command("REPLICAOF", "127.0.0.1", primary.port)
         primary.client.config_set("maxmemory", 1)
         pg.execute(blocks(section(PAGE, "## Redis Streams"))[0][1].replace(
-            "'redis1'", f"'127.0.0.1:{replica.port},127.0.0.1:{primary.port}', database '3', max_length '100'").replace(
+            "'redis1'", f"'127.0.0.1:{replica.port}, 127.0.0.1:{primary.port}', database '3', max_length '100'").replace(
             "create_relay('redis'", "create_relay('r'"))
         handlers.emit(pg, 1000)
-        wait_relay(pg, "last_error ~ 'OOM' AND parked = 0")
+        wait_relay(pg, "detail ~ 'OOM' AND detail ~ 'READONLY' AND parked = 0")
         primary.client.config_set("maxmemory", 0)
         wait_relay(pg, "confirmed = 1000")
         assert 100 <= redis.Redis(primary.host, primary.port, db=3).xlen("app:thing") < 250
@@ -132,7 +145,8 @@ def test_options_of_another_protocol_are_refused_with_a_hint(pg):
             "vhost 'a'", "max_length '1'", "acks '0'",
             "\"plugin.library.paths\" 'a'", "sasl_mechanism 'GSSAPI'", "SET protocol 'a'")]
         statements += [f"SELECT outbox.alter_relay('r', '{json.dumps(options)}')" for options in (
-            {"exchange": "a"}, {"body": "batch"}, {"body": "celery", "task": "a"}, {"watch_queues": "a"})]
+            {"exchange": "a"}, {"body": "batch"}, {"body": "celery", "task": "a"}, {"watch_queues": "a"},
+            {"routing_key": "app:{entity_type}"}, {"topic": "a"})]
         statements += ["SELECT outbox.declare_queue('r', 'q')",
                        """SELECT outbox.create_inbox('i', '{"server": "d", "queue": "q", "handler": "app.on_event"}')"""]
         for statement in statements:

@@ -36,12 +36,12 @@ void require_own_relay(int relay_id)
         refuse_webhook_relay();
 }
 
-void check_protocol(const Protocol &protocol, Body body, const std::vector<Option> &given)
+void check_protocol(const Protocol &protocol, const RelayOptions &options, const std::vector<Option> &given)
 {
     if (protocol.is_amqp())
         return;
     pg::require_module(std::string(protocol.name));
-    check_body(protocol, body);
+    check_messages(protocol, options);
     for (const Option &option : given)
         check_relay_option(protocol, option.key);
     if (std::ranges::count(given, "routing_key", &Option::key) == 0)
@@ -59,7 +59,7 @@ RelayOptions require_valid_options(const std::string &json)
     if (options.webhooks)
         refuse_webhook_relay();
     if (!options.server.empty())
-        with_sql_errors([&] { check_protocol(require_server(options.server), options.body, options_of_json(json)); });
+        with_sql_errors([&] { check_protocol(require_server(options.server), options, options_of_json(json)); });
     return options;
 }
 

@@ -50,6 +50,8 @@ class Lane {
     LaneContext context_;
     Backoff backoff_{first_backoff, longest_backoff, static_cast<unsigned>(MyProcPid)};
     bool connected_before_ = false;
+    std::string problem_;       // of the last backoff
+    std::string host_problems_; // of the hosts tried since then
 };
 
 // When a connection is over: had it come to be of use? A broker that lets one in, and throws it out over the first
@@ -62,6 +64,8 @@ class Lane::Judgement {
         if (lane_.context_.outcomes() == outcomes_ && transport::Clock::now() - since_ < longest_backoff)
             return;
         lane_.backoff_.reset();
+        lane_.problem_.clear();
+        lane_.host_problems_.clear();
         lane_.context_.destination->succeeded();
     }
     Judgement(const Judgement &) = delete;
@@ -77,7 +81,8 @@ SessionEnd Lane::connect_and_relay()
 {
     Destination &destination = *context_.destination;
     context_.display.moved();
-    context_.display.enter(stats::LaneState::connecting, destination.peer());
+    context_.display.enter(stats::LaneState::connecting,
+                           destination.peer() + (problem_.empty() ? "" : ", after: " + problem_));
     {
         const ShownWait shown(Wait::connection);
         context_.display.broker(destination.prepare());
@@ -166,10 +171,14 @@ void Lane::back_off(const Retry &retry)
 {
     if (!retry.expected)
         context_.display.error(retry.problem, retry.hint);
-    if (retry.delay == 0ms)
+    if (retry.delay == 0ms) {
+        if (!retry.expected && host_problems_.find(retry.problem) == std::string::npos)
+            host_problems_.append("; ").append(retry.problem);
         return;
+    }
+    problem_ = retry.problem + std::exchange(host_problems_, {});
     context_.display.enter(retry.awaits_lease ? stats::LaneState::waiting_for_lease : stats::LaneState::backing_off,
-                           retry.problem);
+                           problem_);
     rest(retry.delay ? *retry.delay : backoff_.next());
 }
 

@@ -303,6 +303,10 @@ RelayOptions parse_options(const std::vector<Option> &options)
     parsed.webhooks = options.size() == 1 && options.front().key == "webhooks";
     if (parsed.webhooks)
         return parsed;
+    for (const Option &option : options)
+        if (is_one_of(option.key, {"queue", "stream", "topic"}))
+            throw OptionError("unknown option \"" + option.key + "\"",
+                              "Use \"routing_key\" for a topic, stream or Celery queue.");
     set_options(known_options, options, parsed);
     for (const Option &option : options)
         check_applicability(option, !parsed.handler.function.empty());
