@@ -83,9 +83,9 @@ TEST(QueueOptionsTest, TheExchangeDecidesHowAQueueIsBound)
 
 TEST(QueueOptionsTest, WhatTheBrokerCannotTakeIsRefused)
 {
-    EXPECT_EQ(error_of({{"message_ttl", "number", "4294967296", {}}}).hint(),
-              "Use a whole number of milliseconds from 0 (none) to 4294967295. A unit is allowed, as in \"5s\" or \"2 "
-              "days\".");
+    EXPECT_EQ(
+        error_of({{"message_ttl", "number", "4294967296", {}}}).hint(),
+        "Use a whole number of milliseconds from 0 to 4294967295. A unit is allowed, as in \"5s\" or \"2 days\".");
     EXPECT_EQ(error_of({{"type", "string", "stream", {}}}).hint(), "Use quorum or classic.");
     EXPECT_EQ(error_of({{"overflow", "string", "reject", {}}}).hint(), "Use reject-publish or drop-head.");
     EXPECT_EQ(error_of({{"ttl", "number", "1", {}}}).hint(),
