@@ -3,6 +3,8 @@
 #include "relay/message/audience.hpp"
 #include "relay/store/relay_table.hpp"
 
+#include <climits>
+
 namespace outbox::jobs {
 
 namespace {

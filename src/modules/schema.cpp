@@ -16,6 +16,11 @@ namespace {
 using valijson::adapters::Adapter;
 using valijson::adapters::NlohmannJsonAdapter;
 
+// The type of a path differs between versions of valijson.
+template <typename P>
+P path_parameter(void (valijson::ValidationResults::*)(const P &, const std::string &));
+using Path = decltype(path_parameter(&valijson::ValidationResults::pushError));
+
 // Checks the depth, and makes 1.0 an integer, as draft-07 requires.
 void normalize(Json &value, int depth)
 {
@@ -46,7 +51,9 @@ Validator::Violation first_violation(const valijson::ValidationResults &results)
         return {"/", "The schema does not allow this value."};
     std::string path;
     for (const std::string &step : results.begin()->context)
-        if (step.starts_with('['))
+        if (step.starts_with("[\"") && step.ends_with("\"]")) // newer versions quote names
+            path.append("/").append(step, 2, step.size() - 4);
+        else if (step.starts_with('['))
             path.append("/").append(step, 1, step.size() - 2);
     return {path.empty() ? "/" : path, results.begin()->description};
 }
@@ -71,8 +78,7 @@ class OwnChecks : public valijson::constraints::PolyConstraint {
         });
     }
 
-    bool validate(const Adapter &target, const std::vector<std::string> &context,
-                  valijson::ValidationResults *results) const override
+    bool validate(const Adapter &target, const Path &context, valijson::ValidationResults *results) const override
     {
         host_.check_interrupts();
         if (results != nullptr && results->numErrors() > 1000) // valijson would collect them all
