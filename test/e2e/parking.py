@@ -152,9 +152,13 @@ def test_words_of_the_broker_that_it_cut_within_a_character_are_kept_as_text(sta
             emit(stage, "плохо." + indent + "ё" * 110)
         wait_parked(stage, 2)
         errors = stage.pg.execute("SELECT convert_from(convert_to(last_error, 'UTF8'), 'UTF8') FROM outbox.parked")
-        assert all("access to topic 'плохо." in error for (error,) in errors)
+        # RabbitMQ 4.0 cannot encode this reply. It closes the connection instead, which makes the event a dead letter.
+        overflow = "method_field_shortstr_overflow" in stage.broker.log_text()
+        assert all(("541 INTERNAL_ERROR" if overflow else "access to topic 'плохо.") in error for (error,) in errors)
     finally:
         stage.broker.change_user("clear_topic_permissions", "guest", "/")
+    if overflow:
+        stage.pg.execute("SELECT outbox.redrive('default')")
     wait_parked(stage, 0)
 
 

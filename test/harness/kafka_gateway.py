@@ -84,7 +84,8 @@ class Gateway(ThreadingTCPServer):
         self.produce_error = lambda request: 0
         self.mechanisms = set()
         if certificate:
-            context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH, cafile=ca_file)
+            context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+            context.load_verify_locations(ca_file)
             context.verify_mode = ssl.CERT_REQUIRED
             context.load_cert_chain(certificate.cert_file, certificate.key_file)
             self.socket = context.wrap_socket(self.socket, server_side=True, do_handshake_on_connect=False)
