@@ -407,7 +407,9 @@ void walk(unsigned seed, bool dead_blocks)
 {
     SCOPED_TRACE("SEED=" + std::to_string(seed) + (dead_blocks ? ", the dead block" : ""));
     Walk walk(seed, dead_blocks);
-    for (int step = 0; step < 2'000; ++step) {
+    // Some seeds need more steps to reach the coverage that is asserted below.
+    const auto covered = [&] { return walk.deliveries() > 50 && walk.deaths() > 10 && walk.restarts() > 0; };
+    for (int step = 0; step < (covered() ? 2'000 : 20'000); ++step) {
         walk.step();
         walk.compare();
         if (step % 20 == 0)
