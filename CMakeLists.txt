@@ -34,18 +34,19 @@ target_compile_options(warnings INTERFACE -Wall -Wextra -Werror -Wno-missing-fie
 # What needs no server. Built without the server's headers, so that the compiler enforces it.
 file(GLOB_RECURSE PLAIN_SOURCES CONFIGURE_DEPENDS
     src/base/*.cpp src/transport/*.cpp src/relay/flow/*.cpp src/relay/message/*.cpp)
+list(FILTER PLAIN_SOURCES EXCLUDE REGEX "_module\\.cpp$")
 list(APPEND PLAIN_SOURCES
     src/capture/write/trace_context.cpp
-    src/destination/credentials_text.cpp
-    src/destination/protocols.cpp
-    src/destination/queue_options.cpp
-    src/destination/server_options.cpp
+    src/relay/broker/credentials_text.cpp
+    src/relay/broker/protocols.cpp
+    src/relay/broker/queue_options.cpp
+    src/relay/broker/server_options.cpp
     src/log/event_id.cpp
-    src/log/position.cpp
-    src/log/settled_times.cpp
+    src/log/read/position.cpp
+    src/log/read/settled_times.cpp
     src/stats/openmetrics.cpp
-    src/webhook/scheduler.cpp
-    src/webhook/signature.cpp)
+    src/relay/webhook/scheduler.cpp
+    src/relay/webhook/signature.cpp)
 add_library(plain STATIC ${PLAIN_SOURCES})
 target_include_directories(plain PUBLIC src)
 target_precompile_headers(plain PRIVATE src/base/precompiled.hpp)
@@ -81,7 +82,7 @@ if(BUILD_MODULE)
     execute_process(COMMAND ${PG_CONFIG} --includedir-server
         OUTPUT_VARIABLE PG_INCLUDE OUTPUT_STRIP_TRAILING_WHITESPACE COMMAND_ERROR_IS_FATAL ANY)
     file(GLOB_RECURSE MODULE_SOURCES CONFIGURE_DEPENDS src/*.cpp)
-    list(FILTER MODULE_SOURCES EXCLUDE REGEX "/src/modules/") # the Makefile builds these as separate libraries
+    list(FILTER MODULE_SOURCES EXCLUDE REGEX "_module\\.cpp$") # the Makefile builds these as separate libraries
     add_library(outbox_relay MODULE ${MODULE_SOURCES})
     set_target_properties(outbox_relay PROPERTIES PREFIX "" CXX_VISIBILITY_PRESET hidden)
     target_include_directories(outbox_relay PRIVATE src)

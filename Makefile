@@ -4,23 +4,25 @@ EXTENSION = outbox_relay
 MODULE_big = outbox_relay
 DATA = outbox_relay--1.0.sql
 DATA_built = outbox_relay--1.0--1.1.sql
-OBJS = $(patsubst %.cpp,%.o,$(filter-out src/modules/%,$(sort $(wildcard src/*.cpp src/*/*.cpp src/*/*/*.cpp))))
+SOURCES = $(sort $(wildcard src/*.cpp src/*/*.cpp src/*/*/*.cpp))
+OBJS = $(patsubst %.cpp,%.o,$(filter-out %_module.cpp,$(SOURCES)))
 REGRESS = $(patsubst sql/%.sql,%,$(sort $(wildcard sql/*.sql)))
 REGRESS_OPTS = --inputdir=.
 PCH = src/base/precompiled.hpp
 
-# Each src/modules/NAME.cpp is a library that only the processes that need it load. It is built if pkg-config finds
+# Each NAME_module.cpp is a library that only the processes that need it load. It is built if pkg-config finds
 # its packages, and the compiler its header. WITH="..." chooses the modules explicitly.
 PACKAGES_http = libcurl
 PACKAGES_kafka = rdkafka
 PACKAGES_redis = hiredis
 PACKAGES_schema = nlohmann_json
 HEADER_schema = valijson/constraint_builder.hpp
-ALL_MODULES = $(basename $(notdir $(wildcard src/modules/*.cpp)))
+MODULE_OBJS = $(patsubst %.cpp,%.o,$(filter %_module.cpp,$(SOURCES)))
+ALL_MODULES = $(patsubst %_module.o,%,$(notdir $(MODULE_OBJS)))
 WITH := $(foreach name,$(ALL_MODULES),$(shell pkg-config --exists $(PACKAGES_$(name)) \
 	&& $(CXX) $(CPPFLAGS) $(HEADER_$(name):%=-include %) -E -x c++ /dev/null > /dev/null 2>&1 && echo $(name)))
 OPTIONAL_LIBS = $(WITH:%=outbox_relay_%.so)
-EXTRA_CLEAN = $(OBJS:.o=.d) $(PCH).gch $(PCH).d outbox_relay_*.so src/modules/*.[od]
+EXTRA_CLEAN = $(SOURCES:.cpp=.d) $(MODULE_OBJS) $(PCH).gch $(PCH).d outbox_relay_*.so
 
 # The server must preload the library: CREATE EXTENSION says so if it does not. C++20 is not what the LLVM
 # bitcode rules of PGXS expect, and code that waits on a network gains nothing from inlining.
@@ -56,11 +58,12 @@ $(OBJS): %.o: %.cpp $(PCH).gch
 	@mkdir -p $(@D)
 	$(COMPILE_CXX) -include $(PCH) -c -o $@ $<
 
-$(WITH:%=src/modules/%.o): src/modules/%.o: src/modules/%.cpp Makefile
+$(MODULE_OBJS): %_module.o: %_module.cpp Makefile
 	@mkdir -p $(@D)
-	$(COMPILE_CXX) $(shell pkg-config --cflags $(PACKAGES_$*)) -c -o $@ $<
+	$(COMPILE_CXX) $(shell pkg-config --cflags $(PACKAGES_$(*F))) -c -o $@ $<
 
-$(OPTIONAL_LIBS): outbox_relay_%.so: src/modules/%.o
+$(foreach name,$(WITH),$(eval outbox_relay_$(name).so: $(filter %/$(name)_module.o,$(MODULE_OBJS))))
+$(OPTIONAL_LIBS): outbox_relay_%.so:
 	$(CXX) -shared $(LDFLAGS) -o $@ $^ $(shell pkg-config --libs $(PACKAGES_$*))
 
 .PHONY: install-modules uninstall-modules
@@ -73,4 +76,4 @@ install-modules: $(OPTIONAL_LIBS) installdirs-lib
 uninstall-modules:
 	rm -f $(ALL_MODULES:%='$(DESTDIR)$(pkglibdir)/outbox_relay_%.so')
 
--include $(OBJS:.o=.d) $(PCH).d $(WITH:%=src/modules/%.d)
+-include $(SOURCES:.cpp=.d) $(PCH).d

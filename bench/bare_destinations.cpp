@@ -1,6 +1,6 @@
 // Sends one message repeatedly with librdkafka or hiredis, and prints the seconds that this took.
 //   bare_destinations kafka|redis PORT COUNT WINDOW TOPIC BODY [NAME VALUE]...
-#include "modules/kafka_properties.hpp"
+#include "transport/kafka/kafka_properties.hpp"
 
 #include <iostream>
 

@@ -1,8 +1,8 @@
 // The front door: the server loads the library here, and the parts are hooked up.
 #include "capture/ddl/before_ddl.hpp"
 #include "capture/write/trace_context.hpp"
-#include "log/append.hpp"
-#include "log/clock.hpp"
+#include "log/write/append.hpp"
+#include "log/write/clock.hpp"
 #include "log/commit_time.hpp"
 #include "log/slice_writers.hpp"
 #include "log/truncate_guard.hpp"

@@ -1,4 +1,4 @@
-// What an optional module (src/modules) exports. It includes no server header, and never calls PostgreSQL.
+// What an optional module (NAME_module.cpp) exports. It includes no server header, and never calls PostgreSQL.
 #pragma once
 
 #include <csignal>

@@ -2,7 +2,7 @@
 // regime, inside a transaction.
 #pragma once
 
-#include "handler/runner.hpp"
+#include "relay/handler/runner.hpp"
 #include "inbox/inbox_options.hpp"
 #include "pg/query.hpp"
 #include "transport/amqp/amqp_consumer.hpp"

@@ -1,6 +1,6 @@
 // The C part of the inbox functions. The rest is in sql/updates/1.1/51_inbox_functions.sql.
-#include "destination/foreign_server.hpp"
-#include "handler/lookup.hpp"
+#include "relay/broker/foreign_server.hpp"
+#include "relay/handler/lookup.hpp"
 #include "inbox/inbox_options.hpp"
 #include "log/as_owner.hpp"
 #include "pg/compat.hpp"
@@ -11,7 +11,7 @@
 #include "relay/store/parked_table.hpp"
 #include "relay/store/relay_table.hpp"
 #include "stats/lane_stats.hpp"
-#include "supervisor/lane_keeping.hpp"
+#include "relay/lane/lane_keeping.hpp"
 #include "worker/commit_actions.hpp"
 
 extern "C" {

@@ -2,8 +2,8 @@
 #pragma once
 
 #include "base/backoff.hpp"
-#include "destination/broker_hosts.hpp"
-#include "log/standby_gate.hpp"
+#include "relay/broker/broker_hosts.hpp"
+#include "log/read/standby_gate.hpp"
 #include "relay/lane/lane_display.hpp"
 #include "transport/amqp/amqp_consumer.hpp"
 #include "worker/wait_set.hpp"

@@ -1,5 +1,5 @@
 #include "capture/backfill/snapshot.hpp"
-#include "handler/sandbox.hpp"
+#include "relay/handler/sandbox.hpp"
 #include "jobs/job.hpp"
 #include "pg/nested_settings.hpp"
 

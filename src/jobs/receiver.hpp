@@ -2,7 +2,7 @@
 #pragma once
 
 #include "pg/query.hpp"
-#include "webhook/webhook_options.hpp"
+#include "relay/webhook/webhook_options.hpp"
 
 namespace outbox::jobs {
 

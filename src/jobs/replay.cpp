@@ -1,8 +1,8 @@
 // A replay appends copies of events. They have new ids, so lanes, verify and retention treat them like any other event.
 #include "jobs/job.hpp"
-#include "log/append.hpp"
-#include "log/event_sink.hpp"
-#include "log/event_stream.hpp"
+#include "log/write/append.hpp"
+#include "log/read/event_sink.hpp"
+#include "log/read/event_stream.hpp"
 #include "pg/array_literal.hpp"
 #include "relay/message/replayed.hpp"
 

@@ -11,7 +11,7 @@
 // another archive is set (housekeeping.cpp), the archiver is ended in the middle of whatever it waits for.
 #include "retention/archiver.hpp"
 
-#include "log/slice_reader.hpp"
+#include "log/read/slice_reader.hpp"
 #include "pg/extension.hpp"
 #include "pg/query.hpp"
 #include "pg/settings.hpp"

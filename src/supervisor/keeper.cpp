@@ -11,7 +11,7 @@
 #include "pg/settings.hpp"
 #include "retention/housekeeping.hpp"
 #include "relay/store/installation.hpp"
-#include "supervisor/lane_keeping.hpp"
+#include "relay/lane/lane_keeping.hpp"
 #include "relay/store/lanes_change.hpp"
 #include "worker/registry.hpp"
 #include "relay/store/relay_table.hpp"

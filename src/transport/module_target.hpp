@@ -14,7 +14,7 @@ struct ModuleTarget {
     std::optional<Tls> tls;
     std::string user; // empty: no login
     std::string password;
-    std::map<std::string, std::string> options; // those of the protocol (destination/protocols.cpp)
+    std::map<std::string, std::string> options; // those of the protocol (relay/broker/protocols.cpp)
     std::chrono::milliseconds connect_timeout;
     std::chrono::milliseconds confirm_timeout;
     std::chrono::seconds heartbeat;

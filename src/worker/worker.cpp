@@ -85,7 +85,7 @@ constexpr PinnedSetting pinned_settings[] = {
     {"deadlock_timeout", "10"},
     // Progress is recorded without waiting for the flush.
     {"synchronous_commit", "off", true},
-    // The shape of the window queries (src/log/window_query.cpp) must not depend on statistics.
+    // The shape of the window queries (src/log/read/window_query.cpp) must not depend on statistics.
     {"plan_cache_mode", "force_generic_plan"},
     {"enable_seqscan", "off"},
     {"max_parallel_workers_per_gather", "0"},

@@ -1,24 +1,38 @@
 """Includes between source folders point one way."""
 
 import re
+from collections import Counter
 from pathlib import Path
 
 SRC = Path(__file__).resolve().parents[2] / "src"
 
-# A folder may include only itself and the folders before it. Capture and delivery are independent of each other.
-SHARED = ["base", "pg", "log", "stats"]
-DELIVERY = ["transport", "transport/amqp", "transport/http", "modules", "relay/message", "relay/flow", "worker", "relay/store",
-            "destination", "handler", "webhook", "relay/lane", "retention", "supervisor", "relay/api", "inbox"]
-CAPTURE = ["capture/json", "capture/rule", "capture/plan", "capture/schema", "capture/write", "capture/adopt",
-           "capture/reconcile", "capture/backfill", "capture/ddl"]
-ALLOWED = {folder: stack[:i + 1] for stack in (SHARED + DELIVERY, SHARED + CAPTURE) for i, folder in enumerate(stack)}
-ALLOWED["jobs"] = SHARED + DELIVERY + CAPTURE + ["jobs"]
+# From the bottom up. A folder may include lower layers, but not the other folders of its own. "." is the parent's own files.
+LAYERS = {
+    "src": ["base", "pg transport", "log stats worker", "capture relay", "inbox jobs retention", "supervisor"],
+    "transport": [".", "amqp http kafka redis"],
+    "log": [".", "write read"],
+    "relay": ["message", "flow", "store", "broker handler webhook", "lane", "api"],
+    "capture": ["json", "rule", "plan", "schema", "write", "adopt reconcile backfill", "ddl"],
+}
+LEVELS = {parent: {name: level for level, layer in enumerate(layers) for name in layer.split()} for parent, layers in LAYERS.items()}
 
 FILES = [path.relative_to(SRC) for path in sorted(SRC.rglob("*.[ch]pp")) if path.name != "module.cpp"]
 
 
 def test_every_folder_has_a_place_in_the_order():
-    assert {str(path.parent) for path in FILES} == set(ALLOWED)
+    placed = {Path(top, name) for top in LEVELS["src"] for name in LEVELS.get(top, ["."])}
+    assert {path.parent for path in FILES} == placed
+
+
+def test_no_folder_has_more_than_40_files():
+    assert [folder for folder, files in Counter(path.parent for path in FILES).items() if files > 40] == []
+
+
+def may_include(folder, other):
+    (top, sub), (other_top, other_sub) = ((*path.parts, ".")[:2] for path in (folder, other))
+    if top != other_top:
+        return LEVELS["src"][other_top] < LEVELS["src"][top]
+    return sub == other_sub or LEVELS[top][other_sub] < LEVELS[top][sub]
 
 
 def includes_of(path):
@@ -35,5 +49,9 @@ def test_lanes_include_no_amqp_header_even_indirectly():
 def test_no_file_includes_a_higher_folder():
     includes = [(path, header) for path in FILES for header in includes_of(path)]
     assert len(includes) > len(FILES)
-    assert [f"{path} includes {header}" for path, header in includes
-            if str(Path(header).parent) not in ALLOWED[str(path.parent)]] == []
+    assert [f"{path} includes {header}" for path, header in includes if not may_include(path.parent, Path(header).parent)] == []
+
+
+def test_the_code_that_runs_in_a_writer_includes_no_delivery_code():
+    assert [f"{path} includes {header}" for path in FILES if path.parts[0] in ("capture", "log", "stats")
+            for header in includes_of(path) if header.startswith(("transport/", "worker/"))] == []

@@ -1,5 +1,5 @@
 #include "base/command_output.hpp"
-#include "destination/credentials_text.hpp"
+#include "relay/broker/credentials_text.hpp"
 #include "base/option_error.hpp"
 
 #include <gtest/gtest.h>

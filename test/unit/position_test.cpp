@@ -1,4 +1,4 @@
-#include "log/position.hpp"
+#include "log/read/position.hpp"
 
 #include <gtest/gtest.h>
 

@@ -1,4 +1,4 @@
-#include "destination/queue_options.hpp"
+#include "relay/broker/queue_options.hpp"
 
 #include <gtest/gtest.h>
 

@@ -1,4 +1,4 @@
-#include "destination/server_options.hpp"
+#include "relay/broker/server_options.hpp"
 
 #include <gtest/gtest.h>
 

@@ -1,4 +1,4 @@
-#include "log/settled_times.hpp"
+#include "log/read/settled_times.hpp"
 
 #include <gtest/gtest.h>
 

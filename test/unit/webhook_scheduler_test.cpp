@@ -1,5 +1,5 @@
 // The webhook scheduler with a fake clock and a fake HTTP client.
-#include "webhook/scheduler.hpp"
+#include "relay/webhook/scheduler.hpp"
 
 #include <gtest/gtest.h>
 

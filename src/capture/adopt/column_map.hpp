@@ -2,7 +2,7 @@
 // table's triggers, as field=column. Server regime.
 #pragma once
 
-#include "log/append.hpp"
+#include "log/write/append.hpp"
 
 extern "C" {
 #include "utils/rel.h"

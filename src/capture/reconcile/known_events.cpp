@@ -1,7 +1,7 @@
 #include "capture/reconcile/known_events.hpp"
 
 #include "log/as_owner.hpp"
-#include "log/position.hpp"
+#include "log/read/position.hpp"
 #include "pg/array_literal.hpp"
 #include "pg/nested_settings.hpp"
 #include "pg/query.hpp"

@@ -1,6 +1,6 @@
 #include "capture/schema/registered.hpp"
 
-#include "base/validator.hpp"
+#include "capture/schema/validator.hpp"
 #include "capture/rule/schema_history.hpp"
 #include "log/utf8.hpp"
 #include "pg/guard.hpp"

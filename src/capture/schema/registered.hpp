@@ -1,7 +1,7 @@
 // The schemas of outbox.register_schema(). Server regime.
 #pragma once
 
-#include "log/append.hpp"
+#include "log/write/append.hpp"
 
 namespace outbox::capture {
 

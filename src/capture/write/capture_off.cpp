@@ -2,7 +2,7 @@
 
 #include "capture/json/json_writer.hpp"
 #include "capture/plan/trigger_rule.hpp"
-#include "log/append.hpp"
+#include "log/write/append.hpp"
 #include "pg/attempt.hpp"
 #include "pg/extension.hpp"
 

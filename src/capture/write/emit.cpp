@@ -12,7 +12,7 @@
 #include "capture/write/emitted_ids.hpp"
 #include "capture/write/depth_header.hpp"
 #include "capture/write/trace_headers.hpp"
-#include "log/append.hpp"
+#include "log/write/append.hpp"
 #include "log/header_names.hpp"
 #include "pg/extension.hpp"
 #include "pg/settings.hpp"

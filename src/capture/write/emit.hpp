@@ -1,7 +1,7 @@
 // Writes an event that no rule has made. Server regime.
 #pragma once
 
-#include "log/append.hpp"
+#include "log/write/append.hpp"
 
 namespace outbox::capture {
 

@@ -1,7 +1,7 @@
 // outbox.emitted: the event ids that are not derived from their event's id. Server regime.
 #pragma once
 
-#include "log/append.hpp"
+#include "log/write/append.hpp"
 
 namespace outbox::capture {
 

@@ -2,8 +2,8 @@
 
 #include "capture/write/row_image.hpp"
 #include "capture/plan/trigger_rule.hpp"
-#include "log/append.hpp"
-#include "log/insert.hpp"
+#include "log/write/append.hpp"
+#include "log/write/insert.hpp"
 #include "pg/attempt.hpp"
 #include "stats/capture_counts.hpp"
 

@@ -11,7 +11,7 @@
 // Server regime.
 #pragma once
 
-#include "log/append.hpp"
+#include "log/write/append.hpp"
 
 namespace outbox::capture {
 

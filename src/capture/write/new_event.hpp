@@ -2,7 +2,7 @@
 #pragma once
 
 #include "capture/plan/change.hpp"
-#include "log/append.hpp"
+#include "log/write/append.hpp"
 
 namespace outbox::capture {
 

@@ -3,7 +3,7 @@
 
 #include "capture/plan/plan.hpp"
 #include "capture/write/spool.hpp"
-#include "log/append.hpp"
+#include "log/write/append.hpp"
 
 namespace outbox::capture {
 

@@ -1,7 +1,7 @@
 // outbox.trace(): where one event is, for each relay, and what it waits for there. The answer puts together what the
 // views show apart: the event's state and its row in outbox.parked, its relay, and what the lane shows of itself.
 #include "log/event_id.hpp"
-#include "log/open_writer.hpp"
+#include "log/read/open_writer.hpp"
 #include "pg/compat.hpp"
 #include "pg/extension.hpp"
 #include "pg/query.hpp"

@@ -1,5 +1,5 @@
 // The C part of the webhook functions. The rest is in sql/updates/1.1/61_webhook_functions.sql.
-#include "log/append.hpp"
+#include "log/write/append.hpp"
 #include "pg/extension.hpp"
 #include "pg/option_sql.hpp"
 #include "pg/settings.hpp"
@@ -9,7 +9,7 @@
 #include "relay/store/installation.hpp"
 #include "relay/store/relay_table.hpp"
 #include "transport/http/address_policy.hpp"
-#include "webhook/router.hpp"
+#include "relay/webhook/router.hpp"
 #include "pg/modules.hpp"
 
 extern "C" {

@@ -14,7 +14,7 @@
 #pragma once
 
 #include "log/event.hpp"
-#include "log/position.hpp"
+#include "log/read/position.hpp"
 #include "relay/message/policies.hpp"
 #include "relay/message/ordering_key.hpp"
 #include "transport/message.hpp"

@@ -1,7 +1,7 @@
 // A lane's place in the log, and what it must remember from one connection to the next.
 #pragma once
 
-#include "log/progress.hpp"
+#include "log/read/progress.hpp"
 #include "relay/flow/parked_row.hpp"
 #include "relay/flow/tally.hpp"
 

@@ -6,7 +6,7 @@
 // When all places are taken, every two neighbours become one: what was read long ago is known less exactly.
 #pragma once
 
-#include "log/position.hpp"
+#include "log/read/position.hpp"
 
 #include <array>
 #include <cstdint>

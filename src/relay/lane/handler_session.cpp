@@ -1,6 +1,6 @@
 #include "relay/lane/handler_session.hpp"
 
-#include "handler/runner.hpp"
+#include "relay/handler/runner.hpp"
 #include "log/causation.hpp"
 #include "relay/message/envelope.hpp"
 #include "relay/message/replayed.hpp"

@@ -2,7 +2,7 @@
 #pragma once
 
 #include "pg/postgres.hpp"
-#include "destination/destination.hpp"
+#include "relay/broker/destination.hpp"
 #include "relay/flow/flow_config.hpp"
 
 #include <chrono>

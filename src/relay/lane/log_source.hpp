@@ -1,7 +1,7 @@
 // Reads the log into claims, one chunk per transaction.
 #pragma once
 
-#include "log/window.hpp"
+#include "log/read/window.hpp"
 #include "relay/flow/intake.hpp"
 #include "relay/flow/ledger.hpp"
 #include "relay/flow/poll_interval.hpp"

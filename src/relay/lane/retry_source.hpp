@@ -1,7 +1,7 @@
 // Reads outbox.parked: its entries into the ledger, and due events into claims.
 #pragma once
 
-#include "log/window.hpp"
+#include "log/read/window.hpp"
 #include "relay/flow/intake.hpp"
 #include "relay/flow/ledger.hpp"
 #include "relay/lane/lane_context.hpp"

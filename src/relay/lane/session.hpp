@@ -1,7 +1,7 @@
 // The event loop of one connection. Whatever ends it, the lane's place says where the next session goes on.
 #pragma once
 
-#include "log/standby_gate.hpp"
+#include "log/read/standby_gate.hpp"
 #include "relay/lane/feed.hpp"
 #include "worker/wait_set.hpp"
 

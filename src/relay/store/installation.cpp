@@ -1,6 +1,6 @@
 #include "relay/store/installation.hpp"
 
-#include "log/progress.hpp"
+#include "log/read/progress.hpp"
 #include "pg/query.hpp"
 
 namespace outbox::relay {

@@ -1,6 +1,6 @@
 #include "relay/store/lanes_change.hpp"
 
-#include "log/progress.hpp"
+#include "log/read/progress.hpp"
 #include "pg/query.hpp"
 #include "worker/commit_actions.hpp"
 

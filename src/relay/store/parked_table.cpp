@@ -1,7 +1,7 @@
 #include "relay/store/parked_table.hpp"
 
-#include "log/event_sink.hpp"
-#include "log/event_stream.hpp"
+#include "log/read/event_sink.hpp"
+#include "log/read/event_stream.hpp"
 #include "log/utf8.hpp"
 #include "pg/advisory_lock.hpp"
 #include "pg/encoding.hpp"

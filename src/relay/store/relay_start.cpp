@@ -8,7 +8,7 @@
 #include "relay/store/relay_start.hpp"
 
 #include "base/values.hpp"
-#include "log/progress.hpp"
+#include "log/read/progress.hpp"
 #include "pg/query.hpp"
 #include "relay/store/tally_table.hpp"
 

@@ -1,7 +1,7 @@
 // outbox.relay as the workers read it (C++ regime, inside a transaction).
 #pragma once
 
-#include "log/position.hpp"
+#include "log/read/position.hpp"
 #include "pg/json_options.hpp"
 #include "relay/message/options.hpp"
 

@@ -2,7 +2,7 @@
 // for the life of that query (C++ regime).
 #pragma once
 
-#include "log/settled_times.hpp"
+#include "log/read/settled_times.hpp"
 #include "pg/postgres.hpp"
 #include "relay/message/filter.hpp"
 #include "relay/flow/recent_reads.hpp"

@@ -1,8 +1,8 @@
 // SQL functions that drive the window reader, the progress table and the ring for the tests. They keep nothing between
 // calls: a position goes in, and the position behind what was read comes out, as a restarted lane would see it.
-#include "log/progress.hpp"
+#include "log/read/progress.hpp"
 #include "log/ring.hpp"
-#include "log/window.hpp"
+#include "log/read/window.hpp"
 #include "pg/guard.hpp"
 
 extern "C" {

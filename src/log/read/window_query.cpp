@@ -1,0 +1,207 @@
+// Plans. A lane reads with millions of settled events behind its position, with stale statistics or none; so the
+// shape of each plan is forced, not hoped for. OFFSET 0 fences a subquery: neither order nor limit reaches into it.
+//
+//   fresh    must go through the indexes on xid and sort few rows; a walk along the ids from the start of the
+//            retained log, the obvious plan for ORDER BY id LIMIT n, would read everything settled. The fence makes
+//            it impossible.
+//   resume   must walk along the ids from `last` and stop at the limit: sorting what is left of a large window for
+//            each of its chunks would be quadratic. Without sort and bitmap only the id indexes give the order. Few of
+//            many ids may be of the window, of a transaction that was open for long: the walk has a limit of its own.
+//   reread   is the same for each of the ranges, which unnest() gives in ascending order.
+//
+// Under live traffic, starting the executor costs more than reading. So `fresh` also has smaller forms for one slice.
+//
+// The plans are generic: they know no values, and so they never change while the lane runs.
+#include "log/read/window_query.hpp"
+
+#include "log/slice_writers.hpp"
+
+extern "C" {
+#include "access/xlog.h"
+#include "catalog/pg_type.h"
+#include "jit/jit.h"
+#include "optimizer/cost.h"
+#include "utils/memutils.h"
+#include "utils/builtins.h"
+#include "utils/fmgrprotos.h"
+#include "utils/guc.h"
+#include "utils/lsyscache.h"
+#include "utils/snapmgr.h"
+}
+
+namespace outbox::log {
+
+namespace {
+
+#define LONGEST_WALK "100000"
+
+#define FRESH(table, or_running)                                                                                       \
+    "SELECT * FROM (SELECT * FROM " table " WHERE (xid >= pg_snapshot_xmax($1)" or_running ")"                         \
+    " AND pg_visible_in_snapshot(xid, $2) OFFSET 0) AS event ORDER BY id LIMIT $5"
+#define OR_RUNNING " OR xid = ANY (ARRAY(SELECT pg_snapshot_xip($1)))"
+
+// $1 done, $2 upper, $3 last, $4 outstanding, $5 rows
+constexpr int parameter_count = 5;
+const Oid parameter_types[parameter_count] = {PG_SNAPSHOTOID, PG_SNAPSHOTOID, INT8OID, INT8MULTIRANGEOID, INT8OID};
+
+struct Statement {
+    Step step;
+    bool sorts;
+    const char *sql;
+    SPIPlanPtr plan;
+};
+
+Statement statements[] = {
+    {Step::reread, false,
+     "SELECT event.* FROM unnest($4) AS range,"
+     " LATERAL (SELECT * FROM outbox.event"
+     "  WHERE id >= lower(range) AND id < upper(range) ORDER BY id OFFSET 0) AS event"
+     " WHERE pg_visible_in_snapshot(xid, $1) OR (id <= $3 AND pg_visible_in_snapshot(xid, $2))"
+     " LIMIT $5",
+     nullptr},
+    {Step::resume, false,
+     "SELECT * FROM (SELECT * FROM outbox.event"
+     "  WHERE id > $3 ORDER BY id LIMIT " LONGEST_WALK ") AS event"
+     " WHERE NOT pg_visible_in_snapshot(xid, $1) AND pg_visible_in_snapshot(xid, $2)"
+     " LIMIT $5",
+     nullptr},
+    {Step::fresh, true, FRESH("outbox.event", OR_RUNNING), nullptr},
+};
+
+// Settings that the plans are made with: a plan is made again, by any run, when statistics or tables change. Those of
+// `fresh` normally hold in a worker already.
+void pin_planner(const Statement &statement)
+{
+    const auto pin = [](const char *setting, bool current, bool wanted) {
+        if (current != wanted)
+            set_config_option(setting, wanted ? "1" : "0", PGC_USERSET, PGC_S_SESSION, GUC_ACTION_SAVE, true, 0, false);
+    };
+    pin("enable_seqscan", enable_seqscan, false);
+    pin("enable_indexscan", enable_indexscan, true);
+    pin("enable_bitmapscan", enable_bitmapscan, statement.sorts);
+    pin("enable_sort", enable_sort, statement.sorts);
+    pin("jit", jit_enabled, false);
+    pin("max_parallel_workers_per_gather", max_parallel_workers_per_gather > 0, false);
+}
+
+SPIPlanPtr plan_of(Statement *statement)
+{
+    if (statement->plan == nullptr) {
+        SPIPlanPtr plan = SPI_prepare_cursor(statement->sql, parameter_count, const_cast<Oid *>(parameter_types),
+                                             CURSOR_OPT_GENERIC_PLAN);
+        if (plan == nullptr)
+            elog(ERROR, "SPI_prepare_cursor failed: %s", SPI_result_code_string(SPI_result));
+        SPI_keepplan(plan);
+        statement->plan = plan;
+    }
+    return statement->plan;
+}
+
+SPIPlanPtr plan_of_slice(int slice, bool has_running)
+{
+    static Statement of_slice[slice_count][2];
+    Statement *statement = &of_slice[slice][has_running];
+    if (statement->sql == nullptr)
+        statement->sql = MemoryContextStrdup(
+            TopMemoryContext, psprintf(FRESH("outbox.event_%d", "%s"), slice, has_running ? OR_RUNNING : ""));
+    return plan_of(statement);
+}
+
+// Returns the smallest plan that finds all events of the new snapshot.
+SPIPlanPtr push_snapshot_for(const ChunkQuery &query, Statement *statement)
+{
+    if (const auto slice = query.step == Step::fresh ? only_slice_since(query.done_xmin) : std::nullopt) {
+        SPIPlanPtr plan = plan_of_slice(*slice, query.done_has_running);
+        lock_and_push_snapshot(plan);
+        if (only_slice_since(query.done_xmin) == slice)
+            return plan;
+        PopActiveSnapshot();
+    }
+    lock_and_push_snapshot(plan_of(statement));
+    return plan_of(statement);
+}
+
+Datum from_text(Oid type, const char *value)
+{
+    Oid input = InvalidOid;
+    Oid parameter = InvalidOid;
+    getTypeInputInfo(type, &input, &parameter);
+    return OidInputFunctionCall(input, const_cast<char *>(value), parameter, -1);
+}
+
+ParamListInfo parameters_of(const ChunkQuery &query, Datum current)
+{
+    ParamListInfo list = makeParamList(parameter_count);
+    for (int i = 0; i < parameter_count; i++)
+        list->params[i] = {.value = 0, .isnull = true, .pflags = PARAM_FLAG_CONST, .ptype = parameter_types[i]};
+    auto set = [list](int number, Datum value) {
+        list->params[number - 1].value = value;
+        list->params[number - 1].isnull = false;
+    };
+
+    set(1, from_text(PG_SNAPSHOTOID, query.done));
+    if (query.step == Step::fresh)
+        set(2, current);
+    else if (query.upper != nullptr) {
+        set(2, from_text(PG_SNAPSHOTOID, query.upper));
+        set(3, Int64GetDatum(query.last.value));
+    }
+    if (query.step == Step::reread)
+        set(4, from_text(INT8MULTIRANGEOID, query.outstanding));
+    set(5, Int64GetDatum(query.rows));
+    return list;
+}
+
+// The last id that the walk of `resume` came to, if it did not come to the end of the log.
+std::optional<EventId> end_of_walk(EventId last)
+{
+    static SPIPlanPtr plan;
+    Oid types[] = {INT8OID};
+    if (plan == nullptr) {
+        plan = SPI_prepare_cursor("SELECT id FROM outbox.event WHERE id > $1"
+                                  " ORDER BY id OFFSET " LONGEST_WALK " - 1 LIMIT 1",
+                                  1, types, CURSOR_OPT_GENERIC_PLAN);
+        if (plan == nullptr || SPI_keepplan(plan) != 0)
+            elog(ERROR, "could not prepare a look at the log's ids");
+    }
+    Datum values[] = {Int64GetDatum(last.value)};
+    if (SPI_execute_plan(plan, values, nullptr, true, 1) != SPI_OK_SELECT)
+        elog(ERROR, "could not look at the log's ids");
+    if (SPI_processed == 0)
+        return std::nullopt;
+    bool is_null = false;
+    return EventId{DatumGetInt64(SPI_getbinval(SPI_tuptable->vals[0], SPI_tuptable->tupdesc, 1, &is_null))};
+}
+
+} // namespace
+
+ChunkResult read_chunk(const ChunkQuery &query, Show show, void *context)
+{
+    Statement *statement = std::find_if(std::begin(statements), std::end(statements),
+                                        [&](const Statement &candidate) { return candidate.step == query.step; });
+    MemoryContext caller = CurrentMemoryContext;
+    SPI_connect();
+    const int nest_level = NewGUCNestLevel();
+    pin_planner(*statement);
+    // The text of the snapshot that the query runs in: taken from the very same one, it becomes the position.
+    SPIPlanPtr plan = push_snapshot_for(query, statement);
+    const Datum current =
+        query.limit != nullptr ? from_text(PG_SNAPSHOTOID, query.limit) : DirectFunctionCall1(pg_current_snapshot, 0);
+    char *snapshot = MemoryContextStrdup(caller, DatumGetCString(DirectFunctionCall1(pg_snapshot_out, current)));
+
+    StreamResult result = stream_events(plan, parameters_of(query, current), {query.rows, query.bytes}, show, context);
+    if (query.step == Step::resume && !result.limited)
+        if (const auto last = end_of_walk(query.last)) {
+            result.limited = true;
+            result.last = *last;
+        }
+    AtEOXact_GUC(true, nest_level);
+    SPI_finish();
+    PopActiveSnapshot();
+
+    if (result.flush_to != InvalidXLogRecPtr)
+        XLogFlush(result.flush_to);
+    return {.limited = result.limited, .last = result.last, .snapshot = snapshot};
+}
+
+} // namespace outbox::log

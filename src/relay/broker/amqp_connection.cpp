@@ -1,0 +1,143 @@
+#include "relay/broker/amqp_connection.hpp"
+
+#include "transport/amqp/rabbitmq_c.hpp"
+
+#include <algorithm>
+
+namespace outbox::relay {
+
+using transport::AmqpOutcome;
+using transport::Error;
+using transport::Outcome;
+using transport::QueueDepth;
+using Flow = transport::Status::Flow;
+
+namespace {
+
+// A single internal error of the broker may have another cause.
+constexpr int failures_to_blame = 3;
+
+bool message_may_have_caused(const Error &error)
+{
+    const auto code = error.reply_code();
+    return code == AMQP_INTERNAL_ERROR || code == AMQP_FRAME_ERROR || code == AMQP_SYNTAX_ERROR;
+}
+
+std::string unknown_depths(const std::vector<QueueDepth> &depths)
+{
+    std::string text;
+    for (const QueueDepth &depth : depths) {
+        if (depth.problem.empty())
+            continue;
+        text.append(text.empty() ? "" : "; ").append("no depth of a watched queue: ").append(depth.problem);
+        if (depth.problem.starts_with(std::to_string(AMQP_ACCESS_REFUSED)))
+            text.append(" (grant the broker user a permission on the queue)");
+    }
+    return text;
+}
+
+} // namespace
+
+AmqpConnection::AmqpConnection(const transport::Target &target, const transport::Endpoint &endpoint,
+                               const Limits &limits, Suspects &suspects)
+    : client_(target, endpoint), exchange_(target.exchange), limits_(limits), suspects_(suspects)
+{
+    status_.holds_lease = client_.lease() == transport::Lease::held;
+}
+
+bool AmqpConnection::suspects(const transport::Message &message, bool in_doubt) const
+{
+    return (in_doubt && suspects_.in_doubt) || suspects_.routes.contains(message.routing_key);
+}
+
+void AmqpConnection::publish(const transport::Message &message, transport::Token token)
+{
+    alone_ = client_.in_flight() == 0 ? std::optional(Sent{&message, token}) : std::nullopt;
+    const SendWatch::Guard guard;
+    client_.publish(message, token);
+}
+
+void AmqpConnection::advance(const Sink &sink)
+{
+    try {
+        const SendWatch::Guard guard;
+        client_.advance([&](const AmqpOutcome &answer) {
+            alone_.reset();
+            sink(interpret(answer));
+        });
+        if (!client_.blocked() && client_.oldest_owed_for() > limits_.confirm_timeout)
+            throw Error(Error::Kind::lost, "a message was not confirmed within confirm_timeout");
+    } catch (const Error &error) {
+        assign_blame(error, sink);
+        throw;
+    }
+    update_status();
+}
+
+void AmqpConnection::close(std::chrono::milliseconds limit) noexcept
+{
+    const SendWatch::Guard guard;
+    client_.close(limit);
+}
+
+Outcome AmqpConnection::interpret(const AmqpOutcome &answer)
+{
+    const std::string &route = answer.message->routing_key;
+    if (answer.kind == AmqpOutcome::Kind::confirmed) {
+        suspects_.routes.erase(route);
+        suspects_.blamed = false;
+        return {Outcome::Kind::confirmed, answer.token};
+    }
+    const std::string reply = std::to_string(answer.reply_code) + " " + answer.reply_text;
+    const std::string where = "\"" + exchange_ + "\", routing key \"" + route + "\"";
+    if (answer.kind == AmqpOutcome::Kind::unfit)
+        return {Outcome::Kind::unfit, answer.token, "the broker does not take it: " + reply};
+    if (answer.kind == AmqpOutcome::Kind::refused)
+        return {
+            Outcome::Kind::refused, answer.token, "the broker refused it (basic.nack), exchange " + where,
+            "Check for a full queue with the overflow policy reject-publish. The message is retried automatically."};
+    const std::string error = "no queue takes it: " + reply + ", exchange " + where;
+    if (answer.reply_code != AMQP_ACCESS_REFUSED)
+        return {Outcome::Kind::unroutable, answer.token, error,
+                "Bind a queue for this routing key. Its events are parked until then."};
+    suspects_.routes.insert(route);
+    return {Outcome::Kind::denied, answer.token, error,
+            "Grant the broker user write permission on this topic. Its events are parked until then."};
+}
+
+void AmqpConnection::assign_blame(const Error &error, const Sink &sink)
+{
+    suspects_.in_doubt = error.kind() == Error::Kind::unfit || message_may_have_caused(error);
+    if (!alone_ || !message_may_have_caused(error))
+        return;
+    if (std::exchange(suspects_.message_id, alone_->message->message_id) != alone_->message->message_id)
+        suspects_.failures = 0;
+    if (++suspects_.failures < failures_to_blame)
+        return;
+    // A broker that fails on every message must not dead-letter the whole backlog.
+    const auto kind = std::exchange(suspects_.blamed, true) ? Outcome::Kind::refused : Outcome::Kind::unfit;
+    sink({kind, alone_->token, std::string("it repeatedly caused a broker error: ") + error.what()});
+}
+
+void AmqpConnection::update_status()
+{
+    status_.depths = client_.queue_depths();
+    gate_.look_at(status_.depths);
+    if (client_.blocked()) {
+        status_.flow = Flow::blocked;
+        status_.detail = client_.blocked_reason();
+    } else if (gate_.closed()) {
+        const auto fullest = std::ranges::max_element(status_.depths, {}, &QueueDepth::messages);
+        status_.flow = Flow::queue_full;
+        status_.detail = "queue \"" + fullest->queue + "\" holds " + std::to_string(fullest->messages.value_or(0)) +
+                         " messages: goes on at " + std::to_string(limits_.depths.resume) +
+                         " (resume_depth). If it is a stream, remove it from watch_queues";
+    } else {
+        status_.flow = Flow::open;
+        status_.detail = unknown_depths(status_.depths);
+        if (status_.detail.empty() && lacks_lease())
+            status_.detail = without_lease;
+    }
+}
+
+} // namespace outbox::relay

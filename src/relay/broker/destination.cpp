@@ -1,0 +1,165 @@
+// A broker as a destination: hosts, credentials, the module of its protocol, and RabbitMQ's lease.
+//
+// The lease is a queue that one connection at a time can hold. A physical copy of the server, or an old primary beside
+// a promoted one, has the same log, relays and positions, so it waits and publishes nothing.
+#include "base/backoff.hpp"
+#include "relay/broker/amqp_connection.hpp"
+#include "relay/broker/destination.hpp"
+#include "relay/broker/foreign_server.hpp"
+#include "relay/broker/broker_hosts.hpp"
+#include "pg/guard.hpp"
+#include "pg/modules.hpp"
+#include "pg/settings.hpp"
+#include "transport/amqp/lost_leases.hpp"
+#include "transport/module_target.hpp"
+
+namespace outbox::relay {
+
+namespace {
+
+using namespace std::chrono_literals;
+using transport::Clock;
+
+class BrokerDestination final : public Destination {
+  public:
+    std::optional<unsigned> configure(const RelayOptions &options, const Sender &sender) override;
+    std::string peer() const override { return hosts_.endpoint().host + ":" + std::to_string(hosts_.endpoint().port); }
+    std::string prepare() override;
+    std::unique_ptr<transport::Publisher> connect(const Warn &warn) override;
+    void succeeded() override { hosts_.succeeded(); }
+    Retry failed(const std::exception &error, LeaseAge lease_age) override;
+
+  private:
+    std::unique_ptr<transport::Publisher> connect_module() const;
+    Retry await_lease(const transport::LeaseHeld &held, LeaseAge lease_age);
+
+    BrokerHosts hosts_;
+    AmqpConnection::Limits limits_;
+    unsigned version_ = 0;
+    transport::Target prepared_; // with credentials
+    LostLeases lost_leases_;
+    Backoff lease_backoff_{100ms, 5s, static_cast<unsigned>(MyProcPid)};
+    AmqpConnection::Suspects suspects_;
+};
+
+std::optional<unsigned> BrokerDestination::configure(const RelayOptions &options, const Sender &sender)
+try {
+    std::optional<RelayBroker> broker = load_broker(options);
+    if (!broker)
+        return std::nullopt;
+    check_messages(*broker->protocol, options);
+    const std::string lane = std::to_string(sender.lane);
+    broker->target.connection_name = "outbox_relay " + sender.relay + "/" + lane;
+    broker->target.watched_queues = options.watch_queues;
+    if (options.lease)
+        broker->target.lease = "outbox_relay.lease." + sender.log_id + "." + sender.relay + "." + lane;
+    const int max_depth = options.max_depth.value_or(0);
+    const AmqpConnection::Limits limits{
+        .depths = {.max = static_cast<std::uint32_t>(max_depth),
+                   .resume = static_cast<std::uint32_t>(options.resume_depth.value_or(max_depth / 2))},
+        .confirm_timeout = std::chrono::milliseconds(options.confirm_timeout.value_or(pg::settings::confirm_timeout))};
+    if (*broker == hosts_.broker && limits == limits_)
+        return version_;
+    hosts_.broker = std::move(*broker);
+    limits_ = limits;
+    return ++version_;
+} catch (const transport::UrlError &error) {
+    throw OptionError(error.what(), error.hint());
+}
+
+std::string BrokerDestination::prepare()
+{
+    if (const Protocol &protocol = *hosts_.broker.protocol; !protocol.is_amqp())
+        return std::string(protocol.name) + "://" + hosts_.endpoint().text();
+    prepared_ = hosts_.prepare();
+    prepared_.lost_leases = lost_leases_.lost();
+    return prepared_.url.redacted(hosts_.endpoint());
+}
+
+std::unique_ptr<transport::Publisher> BrokerDestination::connect(const Warn &warn)
+{
+    if (!hosts_.broker.protocol->is_amqp())
+        return connect_module();
+    auto connection =
+        std::make_unique<AmqpConnection>(std::exchange(prepared_, {}), hosts_.endpoint(), limits_, suspects_);
+    lease_backoff_.reset();
+    lost_leases_.rest();
+    if (connection->lacks_lease())
+        warn(AmqpConnection::without_lease,
+             "To prevent a copy of this server from also publishing, grant the broker user configure permission on "
+             "outbox_relay\\.lease\\..*. Otherwise set the relay option \"lease\" to false.");
+    return connection;
+}
+
+std::unique_ptr<transport::Publisher> BrokerDestination::connect_module() const
+{
+    const transport::Target &target = hosts_.broker.target;
+    const auto create =
+        reinterpret_cast<transport::PublisherFactory>(pg::load_module(std::string(hosts_.broker.protocol->name)));
+    const transport::ModuleTarget parameters{.endpoint = hosts_.endpoint(),
+                                             .endpoints = target.url.endpoints,
+                                             .tls = target.url.tls ? std::optional(target.tls) : std::nullopt,
+                                             .user = target.url.user,
+                                             .password = target.url.password,
+                                             .options = hosts_.broker.protocol_options,
+                                             .connect_timeout = target.connect_timeout,
+                                             .confirm_timeout = limits_.confirm_timeout,
+                                             .heartbeat = target.heartbeat,
+                                             .max_message_size = target.max_message_size,
+                                             .open = transport::open_stream};
+    return std::unique_ptr<transport::Publisher>(create(parameters));
+}
+
+Retry BrokerDestination::failed(const std::exception &error, LeaseAge lease_age)
+{
+    Retry retry{.problem = error.what()};
+    if (const auto *held = dynamic_cast<const transport::LeaseHeld *>(&error))
+        retry = await_lease(*held, lease_age);
+    else if (const auto *invalid = dynamic_cast<const OptionError *>(&error))
+        retry.hint = invalid->hint();
+    else if (const auto *raised = dynamic_cast<const pg::Error *>(&error))
+        retry.hint = raised->hint();
+    else if (dynamic_cast<const transport::Error *>(&error) != nullptr && hosts_.next())
+        retry.delay = 0ms;
+    if (retry.delay != 0ms)
+        lost_leases_.rest();
+    return retry;
+}
+
+// The broker does not name the holder. It drops a silent connection after two heartbeats, as does a client whose broker
+// node is gone. A lease that was lost with a node is taken under another name.
+Retry BrokerDestination::await_lease(const transport::LeaseHeld &held, LeaseAge lease_age)
+{
+    const Clock::duration patience = 3 * hosts_.broker.target.heartbeat;
+    const bool ours = lease_age && *lease_age < patience;
+    Retry retry{.problem = held.what(), .delay = 0ms, .awaits_lease = true, .expected = ours || !held.answers()};
+    if (held.answers())
+        lost_leases_.answered(held.queue());
+    else if (lost_leases_.silent(held.queue(), ours ? 1s : patience, Clock::now()))
+        return retry;
+
+    retry.delay = lease_backoff_.next();
+    if (ours) {
+        retry.problem += ": the last one of this lane, which the broker has not given up yet";
+    } else if (!held.answers()) {
+        retry.problem += ", whose node of the broker does not answer";
+    } else {
+        retry.problem += ": another server, or a copy of this one, publishes for this relay";
+        retry.hint = "Stop the server that should not publish, or give it a separate virtual host.";
+    }
+    return retry;
+}
+
+} // namespace
+
+std::unique_ptr<Destination> make_destination()
+{
+    return std::make_unique<BrokerDestination>();
+}
+
+std::uint32_t destination_changes()
+{
+    return server_changes();
+}
+
+} // namespace outbox::relay

@@ -1,0 +1,145 @@
+#include "relay/broker/foreign_server.hpp"
+
+#include "pg/encoding.hpp"
+#include "pg/query.hpp"
+#include "pg/option_sql.hpp"
+
+extern "C" {
+#include "access/reloptions.h"
+#include "catalog/pg_foreign_data_wrapper.h"
+#include "catalog/pg_foreign_server.h"
+#include "catalog/pg_user_mapping.h"
+#include "commands/defrem.h"
+#include "utils/inval.h"
+#include "utils/syscache.h"
+}
+
+OUTBOX_SQL_FUNCTION(outbox_check_server_options)
+
+namespace outbox::relay {
+
+namespace {
+
+constexpr const char *create_hint =
+    "Use CREATE SERVER ... FOREIGN DATA WRAPPER outbox_relay, or change the relay option \"server\".";
+
+std::vector<Option> options_of(const std::vector<pg::Row> &rows)
+{
+    std::vector<Option> options;
+    options.reserve(rows.size());
+    for (const pg::Row &row : rows)
+        options.push_back({.key = *row[0], .json_type = "string", .text = pg::utf8(row[1].value_or("")), .items = {}});
+    return options;
+}
+
+std::vector<pg::Row> find_server(const std::string &name)
+{
+    return pg::query("SELECT s.oid, has_server_privilege(s.oid, 'USAGE'),"
+                     " (SELECT option_value FROM pg_options_to_table(srvoptions) WHERE option_name = 'protocol')"
+                     "  FROM pg_foreign_server AS s JOIN pg_foreign_data_wrapper AS w ON w.oid = srvfdw"
+                     " WHERE srvname = $1 AND fdwname = 'outbox_relay'",
+                     {name});
+}
+
+std::string unknown_server(const std::string &name)
+{
+    return "there is no foreign server \"" + name + "\" of outbox_relay";
+}
+
+std::uint32_t changes;
+
+void count_change(Datum, int, std::uint32_t)
+{
+    ++changes;
+}
+
+std::vector<Option> options_of(List *definitions)
+{
+    std::vector<Option> options;
+    ListCell *cell = nullptr;
+    foreach (cell, definitions) {
+        const auto *definition = lfirst_node(DefElem, cell);
+        options.push_back({.key = definition->defname,
+                           .json_type = "string",
+                           .text = definition->arg != nullptr ? strVal(definition->arg) : "",
+                           .items = {}});
+    }
+    return options;
+}
+
+void check(Oid catalog, const std::vector<Option> &options)
+{
+    switch (catalog) {
+    case ForeignServerRelationId:
+        parse_server_options(options, {});
+        break;
+    case UserMappingRelationId:
+        parse_mapping_options(options);
+        break;
+    case ForeignDataWrapperRelationId:
+        if (!options.empty())
+            throw OptionError("foreign-data wrapper outbox_relay does not accept options",
+                              "Set options on a server or user mapping instead.");
+        break;
+    default:
+        throw OptionError("foreign-data wrapper outbox_relay does not support foreign tables",
+                          "Use the server in the relay option \"server\" instead.");
+    }
+}
+
+} // namespace
+
+ServerOptions load_server(const std::string &name, const transport::Tls &tls)
+{
+    const auto found = find_server(name);
+    if (found.empty())
+        throw OptionError(unknown_server(name), create_hint);
+    const std::string &server = *found.front().front();
+    ServerOptions loaded = parse_server_options(
+        options_of(pg::query("SELECT o.* FROM pg_foreign_server, pg_options_to_table(srvoptions) AS o"
+                             " WHERE oid = $1::oid",
+                             {server})),
+        tls);
+    const auto mapping = pg::query("SELECT o.* FROM (SELECT umoptions FROM pg_user_mapping, pg_extension"
+                                   " WHERE umserver = $1::oid AND extname = 'outbox_relay' AND umuser IN (extowner, 0)"
+                                   " ORDER BY umuser DESC LIMIT 1) AS m, pg_options_to_table(umoptions) AS o",
+                                   {server});
+    if (mapping.empty() && (loaded.protocol->is_amqp() || loaded.protocol_options.contains("sasl_mechanism")))
+        throw OptionError("foreign server \"" + name + "\" has no user mapping for the extension's owner or PUBLIC",
+                          "Use CREATE USER MAPPING FOR PUBLIC SERVER ... OPTIONS (user ..., password ...).");
+    Credentials credentials = mapping.empty() ? Credentials{} : parse_mapping_options(options_of(mapping));
+    loaded.url.user = std::move(credentials.user);
+    loaded.url.password = std::move(credentials.password);
+    return loaded;
+}
+
+const Protocol &require_server(const std::string &name)
+{
+    const auto found = find_server(name);
+    if (found.empty())
+        throw pg::Error(unknown_server(name), ERRCODE_UNDEFINED_OBJECT, create_hint);
+    if (found.front()[1] != "t")
+        throw pg::Error("permission denied for foreign server " + name, ERRCODE_INSUFFICIENT_PRIVILEGE,
+                        "Use GRANT USAGE ON FOREIGN SERVER to allow access.");
+    return protocol_named(found.front()[2].value_or("amqp"));
+}
+
+std::uint32_t server_changes()
+{
+    static const bool registered = pg::call([] {
+        CacheRegisterSyscacheCallback(FOREIGNSERVEROID, count_change, 0);
+        CacheRegisterSyscacheCallback(USERMAPPINGOID, count_change, 0);
+        return true;
+    });
+    return registered ? changes : 0;
+}
+
+} // namespace outbox::relay
+
+Datum outbox_check_server_options(PG_FUNCTION_ARGS)
+{
+    using namespace outbox;
+    List *definitions = untransformRelOptions(PG_GETARG_DATUM(0));
+    pg::entry([&] { relay::with_sql_errors([&] { relay::check(PG_GETARG_OID(1), relay::options_of(definitions)); }); });
+    PG_RETURN_VOID();
+}

@@ -1,0 +1,113 @@
+#include "relay/broker/protocols.hpp"
+
+#include "transport/amqp/amqp_url.hpp"
+#include "transport/topic_name.hpp"
+
+#include <climits>
+
+namespace outbox::relay {
+
+namespace {
+
+std::string one_of(const Option &option, std::initializer_list<std::string_view> names)
+{
+    return std::string(names.begin()[choice_of(option, names.begin(), names.size())]);
+}
+
+std::string short_text(const Option &option)
+{
+    check_length(option, option.text);
+    return option.text;
+}
+
+std::string number(const Option &option, std::string_view unit, int lowest, int highest)
+{
+    return std::to_string(whole_number(option, unit, lowest, highest));
+}
+
+constexpr ProtocolOption amqp_options[] = {{"vhost", short_text}};
+
+// The allowed properties of librdkafka. Others could run code, or weaken the guarantees.
+constexpr ProtocolOption kafka_options[] = {
+    {"batch_size", [](const Option &given) { return number(given, "bytes", 1, INT_MAX); }},
+    {"broker_address_family",
+     [](const Option &given) {
+         return one_of(given, {"any", "v4", "v6"});
+     }},
+    {"client_id", short_text},
+    {"compression_type",
+     [](const Option &given) {
+         return one_of(given, {"none", "gzip", "snappy", "lz4", "zstd"});
+     }},
+    {"connections_max_idle_ms", [](const Option &given) { return number(given, "milliseconds", 0, INT_MAX); }},
+    {"linger_ms", [](const Option &given) { return number(given, "milliseconds", 0, 500); }},
+    {"message_max_bytes", [](const Option &given) { return number(given, "bytes", 1000, 1'000'000'000); }},
+    {"request_timeout_ms", [](const Option &given) { return number(given, "milliseconds", 1, 900'000); }},
+    {"sasl_mechanism",
+     [](const Option &given) {
+         return one_of(given, {"PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512"});
+     }},
+};
+
+void check_kafka(const RelayOptions &options)
+{
+    if (options.body == Body::batch) // a record has one key
+        throw OptionError("body \"batch\" does not apply to protocol kafka",
+                          "Use another body. The client batches records automatically.");
+    if (!transport::is_topic_name(options.routing_key.expand({}) + (options.routing_key.constant() ? "" : "x")))
+        throw OptionError("invalid value for option \"routing_key\"",
+                          std::string("Use ") + transport::topic_name_rule + ".");
+}
+
+constexpr ProtocolOption redis_options[] = {
+    {"database", [](const Option &given) { return number(given, "", 0, INT_MAX); }},
+    {"max_length", [](const Option &given) { return number(given, "entries", 1, INT_MAX); }},
+};
+
+constexpr Protocol protocols[] = {
+    {.name = "amqp",
+     .port = transport::plain_port,
+     .tls_port = transport::tls_port,
+     .server_options = amqp_options,
+     .check = nullptr},
+    {.name = "kafka", .port = 9092, .tls_port = 9092, .server_options = kafka_options, .check = check_kafka},
+    {.name = "redis", .port = 6379, .tls_port = 6379, .server_options = redis_options, .check = nullptr},
+};
+
+[[noreturn]] void refuse(const Protocol &protocol, const std::string &feature, const char *hint)
+{
+    throw OptionError(feature + " does not apply to protocol " + std::string(protocol.name), hint);
+}
+
+} // namespace
+
+const Protocol &protocol_named(const std::string &name)
+{
+    std::array<std::string_view, std::size(protocols)> names;
+    std::ranges::transform(protocols, names.begin(), &Protocol::name);
+    return protocols[choice<std::size_t>({"protocol", "string", name, {}}, names)];
+}
+
+void check_messages(const Protocol &protocol, const RelayOptions &options)
+{
+    if (options.body == Body::celery)
+        require_amqp(protocol, "body \"celery\"");
+    if (protocol.check != nullptr)
+        protocol.check(options);
+}
+
+void check_relay_option(const Protocol &protocol, const std::string &key)
+{
+    if (!protocol.is_amqp() && is_one_of(key, {"declare", "exchange", "exchange_type", "expiration", "lease",
+                                               "max_depth", "priority", "resume_depth", "watch_queues"}))
+        refuse(protocol, "option \"" + key + "\"",
+               "Omit it, or set it to null. \"routing_key\" names the topic or stream.");
+}
+
+void require_amqp(const Protocol &protocol, const std::string &feature)
+{
+    if (!protocol.is_amqp())
+        refuse(protocol, feature, "It needs a RabbitMQ server.");
+}
+
+} // namespace outbox::relay

@@ -1,0 +1,181 @@
+#include "relay/broker/queue_options.hpp"
+
+#include "base/json_text.hpp"
+
+#include <array>
+#include <climits>
+#include <cstdint>
+#include <optional>
+#include <string_view>
+#include <type_traits>
+#include <variant>
+
+namespace outbox::relay {
+
+namespace {
+
+constexpr std::size_t longest_name = 255 - std::string_view(".dlx").size(); // bytes
+constexpr std::int64_t hour = 3'600'000;                                    // milliseconds
+constexpr std::int64_t day = 24 * hour;
+
+constexpr const char *delivery_limit = "x-delivery-limit";
+
+constexpr std::array<std::string_view, 2> type_names{"quorum", "classic"};
+constexpr std::array<std::string_view, 2> overflow_names{"reject-publish", "drop-head"};
+
+struct QueueOptions {
+    std::string type = "quorum";
+    std::optional<std::vector<std::string>> binding_keys;
+    std::int64_t message_ttl = hour; // these three: 0, none
+    std::int64_t dead_letter_ttl = 7 * day;
+    int max_length = 0;
+    std::string overflow = "reject-publish";
+    bool dead_letters = true;
+};
+
+std::int64_t milliseconds(const Option &option)
+{
+    return large_number(option, "milliseconds", 0, longest_expiration);
+}
+
+void set_type(QueueOptions &options, const Option &option)
+{
+    options.type = type_names[choice<std::size_t>(option, type_names)];
+}
+
+void set_binding_keys(QueueOptions &options, const Option &option)
+{
+    options.binding_keys = text_list(option);
+    for (const std::string &key : *options.binding_keys)
+        check_length(option, key);
+}
+
+void set_message_ttl(QueueOptions &options, const Option &option)
+{
+    options.message_ttl = milliseconds(option);
+}
+
+void set_dead_letter_ttl(QueueOptions &options, const Option &option)
+{
+    options.dead_letter_ttl = milliseconds(option);
+}
+
+void set_max_length(QueueOptions &options, const Option &option)
+{
+    options.max_length = whole_number(option, "messages", 0, INT_MAX);
+}
+
+void set_overflow(QueueOptions &options, const Option &option)
+{
+    options.overflow = overflow_names[choice<std::size_t>(option, overflow_names)];
+}
+
+void set_dead_letters(QueueOptions &options, const Option &option)
+{
+    options.dead_letters = truth(option);
+}
+
+constexpr KnownOption<QueueOptions> queue_options[] = {
+    {"binding_keys", text_or_list, set_binding_keys},
+    {"dead_letter_ttl", "number", set_dead_letter_ttl},
+    {"dead_letters", "boolean", set_dead_letters},
+    {"max_length", "number", set_max_length},
+    {"message_ttl", "number", set_message_ttl},
+    {"overflow", "string", set_overflow},
+    {"type", "string", set_type},
+};
+
+// The default exchange routes to every queue by its name, and to none by a binding.
+std::vector<std::string> binding_keys(const QueueOptions &options, const RelayOptions &relay)
+{
+    if (relay.exchange.empty() && options.binding_keys)
+        throw OptionError("option \"binding_keys\" cannot be used with the default exchange",
+                          "Omit the option. The default exchange routes by queue name.");
+    if (relay.exchange.empty())
+        return {};
+    if (relay.exchange_type == "direct" && !options.binding_keys)
+        throw OptionError("option \"binding_keys\" is required because exchange \"" + relay.exchange +
+                              "\" is a direct exchange",
+                          "List each routing key. Direct exchanges do not support patterns.");
+    return options.binding_keys.value_or(std::vector<std::string>{"#"});
+}
+
+void append_json_value(std::string &json, const transport::HeaderValue &value)
+{
+    std::visit(
+        [&json](const auto &content) {
+            if constexpr (std::is_same_v<std::remove_cvref_t<decltype(content)>, std::string>)
+                append_json_string(json, content);
+            else
+                json.append(std::to_string(content));
+        },
+        value);
+}
+
+} // namespace
+
+transport::Declarations declare_options(const std::string &queue, const RelayOptions &relay,
+                                        const std::vector<Option> &options)
+{
+    if (queue.empty() || queue.size() > longest_name)
+        throw OptionError("invalid queue name \"" + queue + "\"",
+                          "Use a name of 1 to " + std::to_string(longest_name) + " bytes.");
+    QueueOptions parsed;
+    set_options(queue_options, options, parsed);
+    transport::QueueDeclaration main{.name = queue,
+                                     .arguments = {{"x-queue-type", parsed.type}, {"x-overflow", parsed.overflow}},
+                                     .exchange = relay.exchange,
+                                     .binding_keys = binding_keys(parsed, relay)};
+    if (parsed.message_ttl > 0)
+        main.arguments.emplace_back("x-message-ttl", parsed.message_ttl);
+    if (parsed.max_length > 0)
+        main.arguments.emplace_back("x-max-length", std::int64_t{parsed.max_length});
+    if (!parsed.dead_letters)
+        return {.exchanges = {}, .queues = {std::move(main)}};
+
+    const std::string exchange = queue + ".dlx";
+    transport::QueueDeclaration dead{.name = queue + ".dlq",
+                                     .arguments = {{"x-queue-type", parsed.type}},
+                                     .exchange = exchange,
+                                     .binding_keys = {""}};
+    if (parsed.dead_letter_ttl > 0)
+        dead.arguments.emplace_back("x-message-ttl", parsed.dead_letter_ttl);
+    // RabbitMQ 4 deletes a message after 20 requeues by default. -1 turns that off there, but means 0 in RabbitMQ 3.
+    if (parsed.type == "quorum")
+        dead.arguments.emplace_back(delivery_limit, std::int64_t{INT_MAX});
+    main.arguments.emplace_back("x-dead-letter-exchange", exchange);
+    // The broker keeps a dead letter until the other queue has confirmed it; it can do so only in this case.
+    if (parsed.type == "quorum" && parsed.overflow == "reject-publish")
+        main.arguments.emplace_back("x-dead-letter-strategy", "at-least-once");
+    return {.exchanges = {{exchange, "fanout"}}, .queues = {std::move(dead), std::move(main)}};
+}
+
+bool remove_delivery_limit(transport::Declarations &declarations)
+{
+    std::size_t removed = 0;
+    for (transport::QueueDeclaration &queue : declarations.queues)
+        removed +=
+            std::erase_if(queue.arguments, [](const auto &argument) { return argument.first == delivery_limit; });
+    return removed > 0;
+}
+
+std::string json_of(const transport::Declarations &declarations)
+{
+    std::string json;
+    for (const transport::QueueDeclaration &queue : declarations.queues) {
+        append_json_string(json.append(json.empty() ? "{" : ","), queue.name);
+        append_json_string(json.append(":{\"exchange\":"), queue.exchange);
+        json.append(",\"binding_keys\":[");
+        for (const std::string &key : queue.binding_keys)
+            append_json_string(json.append(&key == queue.binding_keys.data() ? "" : ","), key);
+        json.append("],\"arguments\":{");
+        for (const auto &argument : queue.arguments) {
+            append_json_string(json.append(&argument == queue.arguments.data() ? "" : ","), argument.first);
+            append_json_value(json.append(":"), argument.second);
+        }
+        json.append("}}");
+    }
+    return json.append("}");
+}
+
+} // namespace outbox::relay

@@ -1,0 +1,25 @@
+// Where a relay publishes: the broker of the foreign server that its options name, or else of outbox_relay.amqp_url.
+#pragma once
+
+#include "relay/broker/credentials.hpp"
+#include "relay/broker/protocols.hpp"
+#include "transport/amqp/target.hpp"
+
+#include <map>
+#include <optional>
+
+namespace outbox::relay {
+
+struct RelayBroker {
+    transport::Target target;      // without a lease
+    CredentialsSource credentials; // for the default broker: others have theirs in a user mapping
+    const Protocol *protocol = &protocol_named("amqp");
+    std::map<std::string, std::string> protocol_options;
+    bool operator==(const RelayBroker &) const = default;
+};
+
+// As options, settings, servers and user mappings are now; nullopt: no broker is set. Inside a transaction. Throws
+// OptionError, transport::UrlError, pg::Error.
+std::optional<RelayBroker> load_broker(const RelayOptions &options);
+
+} // namespace outbox::relay

@@ -1,0 +1,86 @@
+// A webhook and its deliveries, as the worker holds them in memory. Plain C++.
+#pragma once
+
+#include "relay/flow/intake.hpp"
+#include "relay/flow/rate_limit.hpp"
+#include "transport/http/http_client.hpp"
+#include "relay/webhook/webhook_options.hpp"
+
+#include <list>
+
+namespace outbox::webhook {
+
+using relay::Now;
+using relay::WallTime;
+using WebhookId = std::int64_t; // from the clock of event ids: the webhook receives later events
+
+// The deliveries of an event share one per body format.
+struct Content {
+    std::string message_id;
+    std::string event_type;
+    std::string content_type;
+    std::string body;
+};
+
+struct Delivery {
+    WebhookId webhook = 0;
+    std::int64_t id = 0;  // increases per webhook
+    std::int64_t key = 0; // an unordered event has a key to itself
+    std::shared_ptr<const Content> content;
+    int attempts = 0;
+    WallTime next_attempt{};
+    bool dead = false;
+    bool stored = false; // it has a row in outbox.webhook_delivery
+    bool in_flight = false;
+};
+
+// A row of outbox.webhook. Only users change it.
+struct Config {
+    WebhookId id = 0;
+    std::string url;
+    Options options;
+    std::string key;
+    std::string old_key; // also signs, until
+    WallTime old_key_until{};
+    bool paused = false;
+};
+
+// A row of outbox.webhook_state. Only the worker changes it. WallTime{} is null.
+struct State {
+    std::int64_t last_id = 0;
+    std::int64_t backlog = 0;
+    std::int64_t dead = 0;
+    std::int64_t delivered = 0;
+    std::int64_t failed = 0;
+    std::int64_t dropped = 0;
+    WallTime failing_since{};
+    WallTime disabled_at{};
+    WallTime not_before{};
+};
+
+struct Attempt {
+    std::string message_id;
+    std::string event_type;
+    WallTime at;
+    transport::HttpResponse response;
+};
+
+struct Endpoint {
+    Config config;
+    State state;
+    std::list<Delivery> queue;           // of each key, the oldest part of its backlog
+    std::vector<std::int64_t> busy_keys; // with a request in flight
+    int window = 1;                      // of concurrent requests
+    int failures = 0;                    // in a row
+    relay::RateLimit rate{0};
+    WallTime load_at{}; // when the table may have a due delivery
+    WallTime wake_at{}; // its timer, if it has one
+    bool ready = false; // these three: it is in the scheduler's list of that name
+    bool crowded = false;
+    bool hungry = false;
+
+    bool active() const { return !config.paused && state.disabled_at == WallTime{}; }
+    bool all_in_memory() const { return state.backlog == std::ssize(queue); }
+};
+
+} // namespace outbox::webhook

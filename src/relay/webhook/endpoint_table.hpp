@@ -1,0 +1,20 @@
+// The tables of endpoints: configuration, state and recent attempts. C++ regime, inside a transaction.
+//
+// Users and the worker never write the same row, so a user's open transaction cannot stall delivery. Users announce
+// their changes in outbox.webhook_change.
+#pragma once
+
+#include "relay/webhook/router.hpp"
+
+namespace outbox::webhook {
+
+void load_all_endpoints(Router &router);
+
+bool endpoints_changed();
+// Requires that the scheduler's changes are written.
+void load_changed_endpoints(Router &router);
+
+// Also emits an event for each endpoint that was disabled.
+void write_endpoints(const Changes &changes, const Scheduler::Endpoints &endpoints);
+
+} // namespace outbox::webhook

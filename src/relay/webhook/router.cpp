@@ -1,0 +1,83 @@
+#include "relay/webhook/router.hpp"
+
+#include "relay/message/audience.hpp"
+#include "relay/message/message.hpp"
+
+namespace outbox::webhook {
+
+namespace {
+
+std::string_view tenant_of(const Config &config)
+{
+    return config.options.workspace_id.empty() ? config.options.project_id : config.options.workspace_id;
+}
+
+} // namespace
+
+void Router::configure(Config config, const State &state)
+{
+    const WebhookId id = config.id;
+    unlist(id);
+    scheduler_.configure(std::move(config), state);
+    const Config &kept = scheduler_.endpoints().at(id).config;
+    by_tenant_.emplace(tenant_of(kept), &kept);
+}
+
+void Router::remove(WebhookId id)
+{
+    unlist(id);
+    scheduler_.remove(id);
+}
+
+void Router::unlist(WebhookId id)
+{
+    const auto found = scheduler_.endpoints().find(id);
+    if (found == scheduler_.endpoints().end())
+        return;
+    const auto [first, end] = by_tenant_.equal_range(tenant_of(found->second.config));
+    by_tenant_.erase(std::find_if(first, end, [&](const auto &entry) { return entry.second->id == id; }));
+}
+
+std::vector<const Config *> Router::receivers(const log::EventView &event) const
+{
+    std::vector<const Config *> found;
+    if (const auto only = relay::integer_header(event, relay::to_webhook_header)) {
+        const auto endpoint = scheduler_.endpoints().find(*only);
+        if (endpoint != scheduler_.endpoints().end() &&
+            (event.event_type == ping_type || endpoint->second.config.options.matches(event)))
+            found.push_back(&endpoint->second.config);
+        return found;
+    }
+    for (const std::string_view tenant :
+         std::set<std::string_view>{"", event.workspace_id.value_or(""), event.project_id.value_or("")})
+        for (auto [entry, end] = by_tenant_.equal_range(tenant); entry != end; ++entry)
+            if (event.id.value > entry->second->id && entry->second->options.matches(event))
+                found.push_back(entry->second);
+    return found;
+}
+
+std::shared_ptr<const Content> Router::encode(const log::EventView &event, relay::Body body)
+{
+    format_.body = body;
+    transport::Message message = relay::make_message(event, format_, log_);
+    return std::make_shared<Content>(Content{std::move(message.message_id), std::move(message.type),
+                                             std::move(message.content_type), std::move(message.body)});
+}
+
+std::size_t Router::fan_out(const log::EventView &event, WallTime now)
+{
+    const std::vector<const Config *> configs = receivers(event);
+    const auto key = static_cast<std::int64_t>(relay::ordering_key_of(event).value_or(event.id.value));
+    std::array<std::shared_ptr<const Content>, relay::body_names.size()> contents;
+    for (const Config *config : configs) {
+        if (event.event_type == "outbox.webhook.disabled" && !scheduler_.endpoints().at(config->id).active())
+            continue; // it would arrive when it is no longer true
+        auto &content = contents[static_cast<std::size_t>(config->options.body)];
+        if (!content)
+            content = encode(event, config->options.body);
+        scheduler_.add({.webhook = config->id, .id = event.id.value, .key = key, .content = content}, now);
+    }
+    return configs.size();
+}
+
+} // namespace outbox::webhook

@@ -1,0 +1,33 @@
+// Turns an event into one delivery per matching endpoint. Its cost does not grow with the number of tenants. Plain C++.
+#pragma once
+
+#include "relay/message/log_identity.hpp"
+#include "relay/webhook/scheduler.hpp"
+
+namespace outbox::webhook {
+
+inline constexpr const char *ping_type = "outbox.webhook.ping";
+
+class Router {
+  public:
+    Router(Scheduler &scheduler, const relay::LogIdentity &log) : scheduler_(scheduler), log_(log) {}
+
+    // These two also update the scheduler.
+    void configure(Config config, const State &state);
+    void remove(WebhookId id);
+
+    // Returns the number of deliveries.
+    std::size_t fan_out(const log::EventView &event, WallTime now);
+
+  private:
+    void unlist(WebhookId id);
+    std::vector<const Config *> receivers(const log::EventView &event) const;
+    std::shared_ptr<const Content> encode(const log::EventView &event, relay::Body body);
+
+    Scheduler &scheduler_;
+    const relay::LogIdentity &log_;
+    relay::RelayOptions format_;
+    std::multimap<std::string_view, const Config *> by_tenant_; // the workspace, or else the project, or else ""
+};
+
+} // namespace outbox::webhook

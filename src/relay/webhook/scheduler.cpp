@@ -1,0 +1,254 @@
+#include "relay/webhook/scheduler.hpp"
+
+#include "relay/webhook/retry_policy.hpp"
+#include "relay/webhook/signature.hpp"
+
+namespace outbox::webhook {
+
+namespace {
+
+constexpr std::size_t max_queue = 2000;
+// An endpoint's log has two rings, so that successes do not push out failures.
+constexpr int logged_successes = 10;
+constexpr int logged_failures = 20;
+
+std::size_t size_of(const Delivery &delivery)
+{
+    return sizeof(Delivery) + sizeof(Content) + delivery.content->body.capacity();
+}
+
+WebhookId pop(std::deque<WebhookId> &ids)
+{
+    const WebhookId id = ids.front();
+    ids.pop_front();
+    return id;
+}
+
+transport::HttpRequest request_for(const Config &config, const std::shared_ptr<const Content> &content, WallTime now)
+{
+    const std::string timestamp = std::to_string(now.time_since_epoch() / std::chrono::seconds(1));
+    std::string signatures = sign(config.key, content->message_id, timestamp, content->body);
+    if (now < config.old_key_until)
+        signatures.append(" ").append(sign(config.old_key, content->message_id, timestamp, content->body));
+    transport::HttpRequest request{config.url,
+                                   config.options.headers,
+                                   {content, &content->body},
+                                   std::chrono::milliseconds(config.options.timeout)};
+    request.headers.push_back("content-type: " + content->content_type);
+    request.headers.push_back("webhook-id: " + content->message_id);
+    request.headers.push_back("webhook-timestamp: " + timestamp);
+    request.headers.push_back("webhook-signature: " + signatures);
+    return request;
+}
+
+} // namespace
+
+void Scheduler::configure(Config config, const State &state)
+{
+    Endpoint &endpoint = endpoints_[config.id];
+    if (config.options.max_rate != endpoint.config.options.max_rate)
+        endpoint.rate = relay::RateLimit(config.options.max_rate);
+    endpoint.config = std::move(config);
+    endpoint.state = state;
+    endpoint.window = 1;
+    evict(endpoint, std::nullopt);
+    list(endpoint);
+}
+
+void Scheduler::remove(WebhookId id)
+{
+    auto node = endpoints_.extract(id);
+    if (!node)
+        return;
+    for (const Delivery &delivery : node.mapped().queue)
+        bytes_ -= size_of(delivery);
+    set_timer(node.mapped(), {});
+    for (auto *ids : {&ready_, &crowded_, &hungry_})
+        std::erase(*ids, id);
+}
+
+void Scheduler::loaded(WebhookId id, std::vector<Delivery> deliveries, WallTime next)
+{
+    Endpoint &endpoint = endpoints_.at(id);
+    for (Delivery &delivery : deliveries)
+        bytes_ += size_of(endpoint.queue.emplace_back(std::move(delivery)));
+    endpoint.load_at = next;
+    list(endpoint);
+}
+
+void Scheduler::add(Delivery delivery, WallTime now)
+{
+    Endpoint &endpoint = endpoints_.at(delivery.webhook);
+    State &state = endpoint.state;
+    changes_.touched.insert(delivery.webhook);
+    if (state.backlog >= endpoint.config.options.max_backlog) {
+        ++state.dropped;
+        ++counts_.discarded;
+        return;
+    }
+    delivery.id = state.last_id = std::max(state.last_id + 1, delivery.id);
+    delivery.next_attempt = now;
+    const bool has_room =
+        endpoint.queue.size() < max_queue && bytes_ < (endpoint.queue.empty() ? hard_memory_limit : soft_memory_limit);
+    if (has_room && endpoint.active() && endpoint.all_in_memory() && now >= state.not_before) {
+        bytes_ += size_of(endpoint.queue.emplace_back(std::move(delivery)));
+        ++unstored_;
+    } else {
+        spill(std::move(delivery));
+        endpoint.load_at = {};
+    }
+    ++state.backlog;
+    list(endpoint);
+}
+
+void Scheduler::list(Endpoint &endpoint)
+{
+    if (!std::exchange(endpoint.ready, true))
+        ready_.push_back(endpoint.config.id);
+}
+
+void Scheduler::set_timer(Endpoint &endpoint, WallTime at)
+{
+    timers_.erase({std::exchange(endpoint.wake_at, at), endpoint.config.id});
+    if (at != WallTime{} && at != WallTime::max())
+        timers_.emplace(at, endpoint.config.id);
+}
+
+void Scheduler::dispatch(const Now &now)
+{
+    while (next_deadline() <= now.wall)
+        list(endpoints_.at(timers_.extract(timers_.begin()).value().second));
+    while (!crowded_.empty() && in_flight() < max_requests_ / 2) {
+        Endpoint &endpoint = endpoints_.at(pop(crowded_));
+        endpoint.crowded = false;
+        serve(endpoint, now);
+    }
+    while (!ready_.empty() && in_flight() < max_requests_) {
+        Endpoint &endpoint = endpoints_.at(pop(ready_));
+        endpoint.ready = false;
+        serve(endpoint, now);
+    }
+}
+
+// Sends one request, or notes what the endpoint waits for.
+void Scheduler::serve(Endpoint &endpoint, const Now &now)
+{
+    std::vector<std::int64_t> &busy = endpoint.busy_keys;
+    if (!endpoint.active() || endpoint.state.backlog == 0 || std::ssize(busy) >= endpoint.window)
+        return;
+    const WallTime allowed = std::max(
+        endpoint.state.not_before, now.wall + std::chrono::ceil<WallTime::duration>(endpoint.rate.next() - now.steady));
+    if (allowed > now.wall)
+        return set_timer(endpoint, allowed);
+    const auto next = std::ranges::find_if(
+        endpoint.queue, [&](const Delivery &each) { return std::ranges::count(busy, each.key) == 0; });
+    if (next == endpoint.queue.end()) {
+        if (endpoint.all_in_memory())
+            return;
+        if (endpoint.load_at > now.wall)
+            return set_timer(endpoint, endpoint.load_at);
+        if (!std::exchange(endpoint.hungry, true))
+            hungry_.push_back(endpoint.config.id);
+        return;
+    }
+    // Half of the requests are reserved for the first request of healthy endpoints, so hanging ones cannot take all.
+    if (in_flight() >= max_requests_ / 2 && (!busy.empty() || endpoint.state.failing_since != WallTime{})) {
+        if (!std::exchange(endpoint.crowded, true))
+            crowded_.push_back(endpoint.config.id);
+        return;
+    }
+    http_.post(request_for(endpoint.config, next->content, now.wall), ++last_token_);
+    requests_[last_token_] = {endpoint.config.id, next};
+    next->in_flight = true;
+    busy.push_back(next->key);
+    endpoint.rate.published(1, now.steady);
+    ++counts_.published;
+    counts_.bytes += std::ssize(next->content->body);
+    list(endpoint);
+}
+
+void Scheduler::take_responses(WallTime now)
+{
+    for (transport::HttpResponse &response : http_.advance()) {
+        const auto request = requests_.extract(response.token);
+        if (const auto found = endpoints_.find(request.mapped().first); found != endpoints_.end())
+            finish(found->second, request.mapped().second, std::move(response), now);
+    }
+}
+
+void Scheduler::finish(Endpoint &endpoint, Position position, transport::HttpResponse response, WallTime now)
+{
+    State &state = endpoint.state;
+    Delivery delivery = take(endpoint, position);
+    std::erase(endpoint.busy_keys, delivery.key);
+    bool keep = !response.succeeded();
+    const std::int64_t slot =
+        keep ? logged_successes + state.failed++ % logged_failures : state.delivered++ % logged_successes;
+    ++(keep ? counts_.refused : counts_.confirmed);
+    if (keep) {
+        if (apply_failure(endpoint, delivery, response, now))
+            changes_.disabled.push_back(delivery.webhook);
+        evict(endpoint, endpoint.active() && state.not_before <= now ? std::optional(delivery.key) : std::nullopt);
+    } else {
+        state.failing_since = {};
+        endpoint.failures = 0;
+        endpoint.window = std::min(endpoint.window + 1, endpoint.config.options.max_in_flight);
+    }
+    state.backlog -= !keep || delivery.dead ? 1 : 0;
+    if (delivery.dead) {
+        keep = state.dead < endpoint.config.options.max_backlog;
+        ++(keep ? state.dead : state.dropped);
+    }
+    changes_.touched.insert(delivery.webhook);
+    changes_.attempts[{delivery.webhook, slot}] = {delivery.content->message_id, delivery.content->event_type, now,
+                                                   std::move(response)};
+    if (delivery.stored)
+        (keep ? changes_.updated : changes_.deleted).emplace_back(std::move(delivery)).content.reset();
+    else if (keep)
+        spill(std::move(delivery));
+    endpoint.load_at = {};
+    list(endpoint);
+}
+
+Delivery Scheduler::take(Endpoint &endpoint, Position position)
+{
+    Delivery delivery = std::move(*position);
+    endpoint.queue.erase(position);
+    bytes_ -= size_of(delivery);
+    unstored_ -= delivery.stored ? 0 : 1;
+    return delivery;
+}
+
+void Scheduler::spill(Delivery delivery)
+{
+    if (!delivery.stored)
+        spilled_bytes_ += size_of(changes_.inserted.emplace_back(std::move(delivery)));
+}
+
+// Moves the waiting deliveries of a key, or of all keys, to the table.
+void Scheduler::evict(Endpoint &endpoint, std::optional<std::int64_t> key)
+{
+    for (auto next = endpoint.queue.begin(); next != endpoint.queue.end();)
+        if (const auto position = next++; !position->in_flight && position->key == key.value_or(position->key))
+            spill(take(endpoint, position));
+    endpoint.load_at = {};
+}
+
+Changes Scheduler::take_changes()
+{
+    for (const WebhookId id : changes_.touched)
+        for (Delivery &delivery : endpoints_.at(id).queue)
+            if (!std::exchange(delivery.stored, true))
+                changes_.inserted.push_back(delivery);
+    unstored_ = spilled_bytes_ = 0;
+    return std::exchange(changes_, {});
+}
+
+const Endpoint &Scheduler::take_hungry()
+{
+    Endpoint &endpoint = endpoints_.at(pop(hungry_));
+    endpoint.hungry = false;
+    return endpoint;
+}
+
+} // namespace outbox::webhook

@@ -1,0 +1,88 @@
+// Decides which request goes out next. Endpoints take turns, and each key has one request in flight. Plain C++; it
+// reads no clock.
+//
+// The table is written behind: a delivery that succeeds before the next checkpoint never gets a row. One that fails, or
+// finds no room, leaves memory. While an endpoint has such deliveries, its new ones follow them through the table.
+#pragma once
+
+#include "stats/lane_counts.hpp"
+#include "relay/webhook/endpoint.hpp"
+
+#include <set>
+
+namespace outbox::webhook {
+
+// What the next checkpoint has to write.
+struct Changes {
+    std::vector<Delivery> inserted;
+    std::vector<Delivery> updated;
+    std::vector<Delivery> deleted;
+    std::set<WebhookId> touched;
+    std::map<std::pair<WebhookId, std::int64_t>, Attempt> attempts; // by their slot in the endpoint's log
+    std::vector<WebhookId> disabled;
+};
+
+class Scheduler {
+  public:
+    using Endpoints = std::unordered_map<WebhookId, Endpoint>;
+
+    Scheduler(transport::HttpClient &http, std::size_t max_requests, stats::LaneCounts &counts)
+        : http_(http), max_requests_(max_requests), counts_(counts)
+    {
+    }
+
+    const Endpoints &endpoints() const { return endpoints_; }
+    // These three require that all changes were taken and written.
+    void configure(Config config, const State &state);
+    void remove(WebhookId id);
+    // `next`: when to look into the table again.
+    void loaded(WebhookId id, std::vector<Delivery> deliveries, WallTime next);
+
+    void add(Delivery delivery, WallTime now);
+    void dispatch(const Now &now);
+    void take_responses(WallTime now);
+    // Every pending delivery counts as stored afterwards.
+    Changes take_changes();
+    // The next endpoint with room for deliveries from the table. Requires wants_load().
+    const Endpoint &take_hungry();
+
+    bool has_changes() const { return !changes_.touched.empty(); }
+    bool wants_load() const { return !hungry_.empty() && bytes_ < hard_memory_limit; }
+    bool memory_is_tight() const { return bytes_ >= soft_memory_limit; }
+    std::size_t unstored() const { return unstored_; } // in the queues
+    // So much waits only to be written that no more should be added.
+    bool must_write() const { return spilled_bytes_ > max_spilled_bytes; }
+    std::size_t in_flight() const { return requests_.size(); }
+    WallTime next_deadline() const { return timers_.empty() ? WallTime::max() : timers_.begin()->first; }
+
+  private:
+    using Position = std::list<Delivery>::iterator;
+    static constexpr std::size_t soft_memory_limit = 16 << 20; // above it, an endpoint gets one delivery at a time
+    static constexpr std::size_t hard_memory_limit = 48 << 20;
+    static constexpr std::size_t max_spilled_bytes = 1 << 20;
+
+    void list(Endpoint &endpoint);
+    void set_timer(Endpoint &endpoint, WallTime at);
+    void serve(Endpoint &endpoint, const Now &now);
+    void finish(Endpoint &endpoint, Position position, transport::HttpResponse response, WallTime now);
+    Delivery take(Endpoint &endpoint, Position position);
+    void spill(Delivery delivery);
+    void evict(Endpoint &endpoint, std::optional<std::int64_t> key);
+
+    transport::HttpClient &http_;
+    std::size_t max_requests_;
+    stats::LaneCounts &counts_;
+    Endpoints endpoints_;
+    std::deque<WebhookId> ready_;
+    std::deque<WebhookId> crowded_; // wait for the shared half of the requests
+    std::deque<WebhookId> hungry_;
+    std::set<std::pair<WallTime, WebhookId>> timers_;
+    std::unordered_map<transport::Token, std::pair<WebhookId, Position>> requests_;
+    transport::Token last_token_ = 0;
+    std::size_t bytes_ = 0;
+    std::size_t spilled_bytes_ = 0;
+    std::size_t unstored_ = 0;
+    Changes changes_;
+};
+
+} // namespace outbox::webhook

@@ -1,0 +1,123 @@
+#include "relay/webhook/webhook_options.hpp"
+
+namespace outbox::webhook {
+
+using relay::Option;
+using relay::OptionError;
+using relay::whole_number;
+
+namespace {
+
+constexpr std::size_t max_url = 2048;
+constexpr std::size_t max_header_bytes = 8192;
+constexpr std::size_t max_retries = 100;
+constexpr int max_retry_delay = 7 * 24 * 3600;
+constexpr std::array<std::string_view, 3> body_names{"envelope", "payload", "cloudevents"}; // the first of relay::Body
+
+bool is_control(unsigned char c)
+{
+    return c < ' ' || c == 0x7F;
+}
+
+// A missing ID in the application must not subscribe one tenant to the events of all.
+template <std::string Options::*Id>
+void set_tenant(Options &options, const Option &option)
+{
+    if (option.text.empty())
+        throw OptionError("option \"" + option.key + "\" must not be null or empty",
+                          "Omit the option to receive the events of all tenants.");
+    options.*Id = option.text;
+}
+
+void set_headers(Options &options, const Option &option)
+{
+    std::size_t bytes = 0;
+    for (const Option &header : option.items) {
+        const std::string name = relay::lowercase(header.key);
+        if (name.empty() ||
+            name.find_first_not_of("abcdefghijklmnopqrstuvwxyz0123456789!#$%&'*+-.^_`|~") != std::string::npos)
+            throw OptionError("invalid header name in option \"headers\"", "Use letters, digits and hyphens.");
+        if (name.starts_with("webhook-") || name.starts_with("content-") || name.starts_with("proxy-") ||
+            relay::is_one_of(
+                name, {"connection", "expect", "host", "keep-alive", "te", "trailer", "transfer-encoding", "upgrade"}))
+            throw OptionError("header \"" + header.key + "\" is reserved", "Remove it from the option \"headers\".");
+        if (!relay::is_one_of(header.json_type, {"string", "number", "boolean"}) || header.text.empty() ||
+            std::ranges::any_of(header.text, is_control))
+            throw OptionError("invalid value for header \"" + header.key + "\"",
+                              "Use a nonempty string without line breaks or other control characters.");
+        bytes += options.headers.emplace_back(header.key + ": " + header.text).size();
+    }
+    if (bytes > max_header_bytes)
+        throw OptionError("option \"headers\" is too large",
+                          "The limit is " + std::to_string(max_header_bytes) + " bytes.");
+}
+
+void set_retry_schedule(Options &options, const Option &option)
+{
+    if (option.items.empty() || option.items.size() > max_retries)
+        throw OptionError("option \"retry_schedule\" must have 1 to " + std::to_string(max_retries) + " delays",
+                          "For example: [5, 300, 3600].");
+    options.retry_schedule.clear();
+    for (const Option &item : option.items)
+        options.retry_schedule.push_back(
+            whole_number({option.key, item.json_type, item.text}, "seconds", 1, max_retry_delay));
+}
+
+constexpr relay::KnownOption<Options> known_options[] = {
+    {"body", "string", [](Options &to, const Option &from) { to.body = relay::choice<relay::Body>(from, body_names); }},
+    {"entities", relay::text_or_list, relay::set_filter<&relay::Filter::entities>},
+    {"event_types", relay::text_or_list, relay::set_filter<&relay::Filter::event_types>},
+    {"headers", "object", set_headers},
+    {"initiator_types", relay::text_or_list, relay::set_filter<&relay::Filter::initiator_types>},
+    {"max_backlog", "number",
+     [](Options &to, const Option &from) { to.max_backlog = whole_number(from, "events", 1, 10'000'000); }},
+    {"max_in_flight", "number",
+     [](Options &to, const Option &from) { to.max_in_flight = whole_number(from, "requests", 1, 64); }},
+    {"max_rate", "number",
+     [](Options &to, const Option &from) { to.max_rate = whole_number(from, "requests per second", 1, 1'000'000); }},
+    {"project_id", "string or number", set_tenant<&Options::project_id>},
+    {"retry_schedule", "array", set_retry_schedule},
+    {"timeout", "number",
+     [](Options &to, const Option &from) { to.timeout = whole_number(from, "milliseconds", 100, 60'000); }},
+    {"workspace_id", "string or number", set_tenant<&Options::workspace_id>},
+};
+
+} // namespace
+
+Options parse_options(const std::vector<Option> &options)
+{
+    Options parsed;
+    for (const Option &option : options)
+        if (option.json_type != "null")
+            relay::set_options(known_options, {option}, parsed);
+        else if (option.key.ends_with("_id"))
+            relay::set_options(known_options, {{option.key, "string"}}, parsed);
+    return parsed;
+}
+
+// Only for early errors. libcurl parses the URL again, and the address policy applies to its result.
+std::string host_of_url(const std::string &url)
+{
+    const auto require = [](bool condition, const std::string &problem) {
+        if (!condition)
+            throw OptionError("invalid webhook URL: " + problem, "Use a URL such as https://example.com/hooks.");
+    };
+    const std::size_t scheme = url.find("://");
+    require(scheme != std::string::npos && relay::is_one_of(relay::lowercase(url.substr(0, scheme)), {"http", "https"}),
+            "the scheme must be http or https");
+    require(url.size() <= max_url, "it is longer than " + std::to_string(max_url) + " bytes");
+    require(std::ranges::none_of(url, is_control) && url.find_first_of(" \\") == std::string::npos,
+            "spaces, backslashes and control characters must be percent-encoded");
+    std::string host = url.substr(scheme + 3);
+    host.erase(std::min(host.find_first_of("/?#"), host.size()));
+    host.erase(0, host.rfind('@') + 1);
+    if (const std::size_t colon = host.rfind(':'); colon != std::string::npos && !host.ends_with(']')) {
+        require(relay::whole_number_of(host.substr(colon + 1), 65'535) > 0U,
+                "the port must be a number from 1 to 65535");
+        host.erase(colon);
+    }
+    require(!host.empty(), "it has no host");
+    return host;
+}
+
+} // namespace outbox::webhook

@@ -1,0 +1,213 @@
+// Kafka with librdkafka. Its threads run none of our code: reports arrive on a queue, which signals an eventfd.
+#include "base/descriptor.hpp"
+#include "base/module.hpp"
+#include "transport/fields.hpp"
+#include "transport/kafka/kafka_properties.hpp"
+#include "transport/error.hpp"
+#include "transport/topic_name.hpp"
+
+#include <deque>
+#include <unordered_map>
+
+#include <librdkafka/rdkafka.h>
+#include <sys/eventfd.h>
+
+namespace outbox::transport {
+namespace {
+
+template <typename Object>
+using Owned = std::unique_ptr<Object, void (*)(Object *)>;
+
+Owned<rd_kafka_t> make_producer(const ModuleTarget &target)
+{
+    std::array<char, 512> error{};
+    Owned<rd_kafka_conf_t> config(rd_kafka_conf_new(), rd_kafka_conf_destroy);
+    rd_kafka_conf_set_events(config.get(), RD_KAFKA_EVENT_DR | RD_KAFKA_EVENT_ERROR);
+    rd_kafka_conf_set_log_cb(config.get(), [](const rd_kafka_t *, int, const char *, const char *) {});
+    const bool valid = std::ranges::all_of(kafka_properties(target), [&](const auto &property) {
+        return rd_kafka_conf_set(config.get(), property.first.c_str(), property.second.c_str(), error.data(),
+                                 error.size()) == RD_KAFKA_CONF_OK;
+    });
+    const BlockedSignals blocked;
+    rd_kafka_t *producer = valid ? rd_kafka_new(RD_KAFKA_PRODUCER, config.get(), error.data(), error.size()) : nullptr;
+    if (producer == nullptr)
+        throw Error(Error::Kind::unreachable, std::string("could not configure the Kafka client: ") + error.data());
+    std::ignore = config.release(); // the producer owns it now
+    return {producer, rd_kafka_destroy};
+}
+
+// nullopt: the error concerns the cluster. It ends the connection, and uses no attempt.
+std::optional<std::pair<Outcome::Kind, const char *>> classify(rd_kafka_resp_err_t code)
+{
+    switch (code) {
+    case RD_KAFKA_RESP_ERR__UNKNOWN_TOPIC:
+    case RD_KAFKA_RESP_ERR_UNKNOWN_TOPIC_OR_PART:
+        return {{Outcome::Kind::unroutable, "Create the topic. Its events are parked until then."}};
+    case RD_KAFKA_RESP_ERR__UNKNOWN_PARTITION:
+    case RD_KAFKA_RESP_ERR_TOPIC_EXCEPTION:
+    case RD_KAFKA_RESP_ERR_TOPIC_AUTHORIZATION_FAILED:
+        return {{Outcome::Kind::denied,
+                 "Check the topic, and that the Kafka user may write to it. Its events are parked."}};
+    case RD_KAFKA_RESP_ERR_MSG_SIZE_TOO_LARGE:
+    case RD_KAFKA_RESP_ERR_RECORD_LIST_TOO_LARGE:
+        return {{Outcome::Kind::unfit, "Raise max.message.bytes of the topic."}};
+    case RD_KAFKA_RESP_ERR_INVALID_MSG:
+    case RD_KAFKA_RESP_ERR_INVALID_RECORD:
+        return {{Outcome::Kind::unfit, "If the topic is compacted, the event needs an entity_id."}};
+    default:
+        return std::nullopt;
+    }
+}
+
+class KafkaPublisher final : public Publisher {
+  public:
+    explicit KafkaPublisher(const ModuleTarget &target) : target_(target), producer_(make_producer(target))
+    {
+        if (wakeup_.fd() < 0)
+            throw Error(Error::Kind::unreachable, "could not create an eventfd");
+        const eventfd_t one = 1;
+        rd_kafka_queue_io_event_enable(events_.get(), wakeup_.fd(), &one, sizeof(one));
+        const rd_kafka_metadata_t *metadata = nullptr;
+        const auto code =
+            rd_kafka_metadata(producer_.get(), 0, nullptr, &metadata, static_cast<int>(target.connect_timeout.count()));
+        if (code != RD_KAFKA_RESP_ERR_NO_ERROR) {
+            last_error_ = rd_kafka_err2str(code);
+            read_events();
+            throw Error(Error::Kind::unreachable, "could not connect to Kafka: " + last_error_);
+        }
+        rd_kafka_metadata_destroy(metadata);
+        // A FATAL error exits without unwinding. The threads must be gone before OpenSSL's exit handler frees its
+        // state.
+        [[maybe_unused]] static const int registered = std::atexit([] { delete current; });
+        current = this;
+    }
+
+    ~KafkaPublisher() override
+    {
+        current = nullptr;
+        rd_kafka_purge(producer_.get(), RD_KAFKA_PURGE_F_QUEUE | RD_KAFKA_PURGE_F_INFLIGHT);
+    }
+
+    std::string unfit_reason(const Message &message) const override
+    {
+        if (!is_topic_name(message.routing_key))
+            return std::string("its routing key is not ") + topic_name_rule;
+        return target_.size_problem(message);
+    }
+
+    bool suspects(const Message &, bool) const override { return false; }
+    bool ready() override { return suspects_.empty() && !isolating_; }
+
+    void publish(const Message &message, Token token) override
+    {
+        if (in_flight_.empty())
+            silent_since_ = Clock::now();
+        Sent &sent = *in_flight_.emplace(token, &message).first;
+        rd_kafka_headers_t *headers = rd_kafka_headers_new(message.headers.size() + 5);
+        for_each_field(message, [&](std::string_view name, std::string_view value) {
+            rd_kafka_header_add(headers, name.data(), std::ssize(name), value.data(), std::ssize(value));
+        });
+        const std::string_view key = message.key ? std::string_view(*message.key) : std::string_view();
+        const auto code = rd_kafka_producev(
+            producer_.get(), RD_KAFKA_V_TOPIC(message.routing_key.c_str()), RD_KAFKA_V_KEY(key.data(), key.size()),
+            RD_KAFKA_V_VALUE(const_cast<char *>(message.body.data()), message.body.size()),
+            RD_KAFKA_V_MSGFLAGS(RD_KAFKA_MSG_F_COPY), RD_KAFKA_V_HEADERS(headers), RD_KAFKA_V_OPAQUE(&sent),
+            RD_KAFKA_V_END);
+        if (code == RD_KAFKA_RESP_ERR_NO_ERROR)
+            return;
+        rd_kafka_headers_destroy(headers);
+        finish(sent, code);
+        eventfd_write(wakeup_.fd(), 1);
+    }
+
+    void advance(const Sink &sink) override
+    {
+        read_events();
+        std::ranges::for_each(outcomes_, std::cref(sink));
+        outcomes_.clear();
+        // After a short interruption the same producer continues, which creates no duplicates.
+        if (disconnected_ && !in_flight_.empty() && Clock::now() - silent_since_ > target_.connect_timeout)
+            failure_ = "connection to Kafka was lost: " + last_error_;
+        if (!failure_.empty())
+            throw Error(Error::Kind::lost, failure_);
+        const bool stalled = !in_flight_.empty() && Clock::now() - silent_since_ > std::chrono::seconds(10);
+        status_.flow = stalled ? Status::Flow::blocked : Status::Flow::open;
+        status_.detail =
+            stalled ? "Kafka does not confirm writes to topic \"" + in_flight_.begin()->second->routing_key + "\"" : "";
+        if (in_flight_.empty() && (isolating_ = !suspects_.empty())) {
+            publish(*suspects_.front().second, suspects_.front().first);
+            suspects_.pop_front();
+        }
+    }
+
+    void flush() override {}
+    void close(std::chrono::milliseconds) noexcept override {}
+    int socket() const override { return wakeup_.fd(); }
+    bool wants_write() const override { return false; }
+    const Status &status() const override { return status_; }
+
+  private:
+    using Sent = std::pair<const Token, const Message *>;
+
+    // The eventfd is signalled only when the queue stops being empty, so all of it is read.
+    void read_events()
+    {
+        eventfd_t count = 0;
+        eventfd_read(wakeup_.fd(), &count);
+        while (const Owned<rd_kafka_event_t> event{rd_kafka_queue_poll(events_.get(), 0), rd_kafka_event_destroy}) {
+            if (rd_kafka_event_type(event.get()) == RD_KAFKA_EVENT_DR) {
+                while (const rd_kafka_message_t *report = rd_kafka_event_message_next(event.get()))
+                    finish(*static_cast<Sent *>(report->_private), report->err);
+                silent_since_ = Clock::now();
+                disconnected_ = false;
+            } else if (rd_kafka_event_error(event.get()) == RD_KAFKA_RESP_ERR__ALL_BROKERS_DOWN) {
+                disconnected_ = true;
+            } else {
+                last_error_ = rd_kafka_event_error_string(event.get());
+                if (rd_kafka_event_error_is_fatal(event.get()) != 0)
+                    failure_ = "Kafka producer failed: " + last_error_;
+            }
+        }
+    }
+
+    void finish(Sent sent, rd_kafka_resp_err_t code)
+    {
+        in_flight_.erase(sent.first);
+        if (code == RD_KAFKA_RESP_ERR_NO_ERROR)
+            return outcomes_.push_back({Outcome::Kind::confirmed, sent.first});
+        const std::string problem =
+            "could not write to topic \"" + sent.second->routing_key + "\": " + rd_kafka_err2str(code);
+        const auto verdict = classify(code);
+        if (!verdict)
+            failure_ = last_error_.empty() ? problem : problem + " (last client error: " + last_error_ + ")";
+        else if (verdict->first == Outcome::Kind::unfit && !isolating_)
+            suspects_.push_back(sent);
+        else
+            outcomes_.push_back({verdict->first, sent.first, problem, verdict->second});
+    }
+
+    static inline KafkaPublisher *current = nullptr;
+
+    ModuleTarget target_;
+    Descriptor wakeup_{eventfd(0, EFD_NONBLOCK | EFD_CLOEXEC)};
+    Owned<rd_kafka_t> producer_;
+    Owned<rd_kafka_queue_t> events_{rd_kafka_queue_get_main(producer_.get()), rd_kafka_queue_destroy};
+    std::unordered_map<Token, const Message *> in_flight_;
+    std::vector<Outcome> outcomes_;
+    std::deque<Sent> suspects_; // Kafka rejects a whole batch for one record, so its records are resent one at a time
+    bool isolating_ = false;
+    bool disconnected_ = false;
+    Clock::time_point silent_since_;
+    std::string last_error_;
+    std::string failure_; // ends the connection after the outcomes are reported
+    Status status_;
+};
+
+} // namespace
+
+OUTBOX_MODULE_EXPORT Publisher *OUTBOX_MODULE_ENTRY(const ModuleTarget &target)
+{
+    return new KafkaPublisher(target);
+}
+
+} // namespace outbox::transport
