@@ -7,7 +7,7 @@ import pytest
 
 TESTS = Path(__file__).parents[1]
 DOCS = TESTS.parent / "docs"
-LINE = re.compile(r"^- `((?:e2e|faults|log)/\w+\.py)`: (.+)$", re.MULTILINE)
+LINE = re.compile(r"^- `((?:docs|e2e/\w+|faults|log)/\w+\.py)`: (.+)$", re.MULTILINE)
 LINK = re.compile(r"\]\((?!\w+:)([^)#]*)#?([^)]*)\)")
 
 
@@ -31,7 +31,7 @@ def test_every_file_exists_that_shows_a_way_in_which_rows_change():
     page = (DOCS / "reference/captured-changes.md").read_text(encoding="utf-8")
     rows = re.findall(r"^\| .* \| ([^|]+) \|$", page.split("## Statements\n")[1].split("\n## ")[0], re.MULTILINE)
     named = {name for row in rows[1:] for name in row.split(", ")}
-    files = {path.stem for folder in (TESTS.parent / "sql", TESTS / "e2e") for path in folder.iterdir()}
+    files = {path.stem for path in (*TESTS.parent.glob("sql/*.sql"), *TESTS.glob("e2e/*/*.py"))}
     assert len(rows) > 30
     assert named - files == set()
 

@@ -9,7 +9,7 @@ import re
 import jsonschema
 import pytest
 
-SCHEMA = json.loads((pathlib.Path(__file__).parent.parent / "third_party/cloudevents/cloudevents.json").read_text())
+SCHEMA = json.loads((pathlib.Path(__file__).parents[2] / "third_party/cloudevents/cloudevents.json").read_text())
 PREFIX = "cloudEvents_"
 TRACE = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"
 SAMPLES = """

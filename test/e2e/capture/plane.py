@@ -13,7 +13,7 @@ from harness.postgres import Postgres
 from harness.stage import Stage
 from harness.waiting import wait_until
 
-DEMO = Path(__file__).resolve().parents[2] / "demo"
+DEMO = Path(__file__).resolve().parents[3] / "demo"
 sys.path.insert(0, str(DEMO))
 import story  # noqa: E402
 from story import ADA, BEN, CLEO, PROJECT, WORKSPACE  # noqa: E402

@@ -4,7 +4,7 @@ import re
 from collections import Counter
 from pathlib import Path
 
-SRC = Path(__file__).resolve().parents[2] / "src"
+SRC = Path(__file__).resolve().parents[3] / "src"
 
 # From the bottom up. A folder may include lower layers, but not the other folders of its own. "." is the parent's own files.
 LAYERS = {

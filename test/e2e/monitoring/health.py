@@ -7,7 +7,7 @@ import pytest
 
 from harness.waiting import wait_until
 
-TOP = Path(__file__).resolve().parents[2]
+TOP = Path(__file__).resolve().parents[3]
 
 
 def health(pg, max_delay="1 hour"):

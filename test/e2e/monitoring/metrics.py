@@ -5,7 +5,7 @@ from pathlib import Path
 import yaml
 from prometheus_client.openmetrics.parser import text_string_to_metric_families
 
-EXPORTER = Path(__file__).resolve().parents[2] / "monitoring" / "postgres_exporter.yaml"
+EXPORTER = Path(__file__).resolve().parents[3] / "monitoring" / "postgres_exporter.yaml"
 ENDINGS = {"counter": "_total", "info": "_info"}
 
 

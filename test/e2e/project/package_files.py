@@ -4,7 +4,7 @@ import json
 import re
 from pathlib import Path
 
-TOP = Path(__file__).resolve().parents[2]
+TOP = Path(__file__).resolve().parents[3]
 
 
 def text(name):
