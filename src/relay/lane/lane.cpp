@@ -1,5 +1,5 @@
 // A lane: one worker's share of a relay. It owns its part of the log by a lock, and goes from connection to
-// connection (session.cpp) with its place in the log:
+// connection (broker_session.cpp) with its place in the log:
 //
 //   no broker set: unconfigured -> connecting -> a session -> lost or refused: backing off -> connecting ...
 //   somebody else holds its lease: waiting for lease -> connecting ...
@@ -10,7 +10,7 @@
 #include "worker/registry.hpp"
 #include "relay/lane/handler_session.hpp"
 #include "relay/lane/lane_process.hpp"
-#include "relay/lane/session.hpp"
+#include "relay/lane/broker_session.hpp"
 #include "relay/lane/shared_target.hpp"
 #include "relay/lane/webhook_session.hpp"
 #include "worker/worker.hpp"

@@ -1,4 +1,4 @@
-#include "relay/lane/session.hpp"
+#include "relay/lane/broker_session.hpp"
 
 #include "pg/settings.hpp"
 #include "transport/error.hpp"
