@@ -116,11 +116,11 @@ void Keeper::learn()
         own_the_log();
         log_is_used_ = log_is_used();
         // Parked events may have come with a dump. Their relay must have come, too: it may be in the middle of it.
-        anything_to_relay_ =
-            log_is_used_ || !pg::query("SELECT FROM outbox.parked JOIN outbox.relay USING (relay_id)"
-                                       " WHERE state = 'parked'"
-                                       " UNION ALL SELECT FROM outbox.relay WHERE options ? 'webhooks' LIMIT 1")
-                                 .empty();
+        anything_to_relay_ = log_is_used_ || !pg::query("SELECT FROM outbox.parked JOIN outbox.relay USING (relay_id)"
+                                                        " WHERE state = 'parked'"
+                                                        " UNION ALL SELECT FROM outbox.relay WHERE " +
+                                                        is_kind(RelayKind::webhooks) + " LIMIT 1")
+                                                  .empty();
         has_jobs_ = pg::call([] { return pg::has_catalog_1_1(); }) &&
                     !pg::query("SELECT FROM outbox.job WHERE state = 'running' LIMIT 1").empty();
         for (const Relay &relay : relays_)

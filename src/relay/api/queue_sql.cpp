@@ -91,7 +91,7 @@ std::string declare_queue(const std::string &relay, const std::string &queue, co
     const RelayOptions of_relay = parse_options(load_options(find_relay(relay)));
     transport::Declarations declarations = declare_options(
         pg::utf8(queue), of_relay, options_of("SELECT jsonb_strip_nulls($1::jsonb) AS options", options));
-    if (!of_relay.uses_broker())
+    if (of_relay.kind != RelayKind::broker)
         throw OptionError("relay \"" + relay + "\" does not publish to a broker",
                           "Name the relay whose events the queue should receive.");
     warn_of_likely_mistakes(options, of_relay.exchange_type);

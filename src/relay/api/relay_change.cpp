@@ -29,7 +29,7 @@ constexpr std::size_t max_name = 63; // bytes: it becomes part of the names of w
 
 void require_own_relay(int relay_id)
 {
-    if (!pg::query("SELECT FROM outbox.relay WHERE relay_id = $1::int AND options ? 'webhooks'",
+    if (!pg::query("SELECT FROM outbox.relay WHERE relay_id = $1::int AND " + is_kind(RelayKind::webhooks),
                    {std::to_string(relay_id)})
              .empty() &&
         !pg::query("SELECT FROM outbox.webhook LIMIT 1").empty())
@@ -56,7 +56,7 @@ void check_protocol(const Protocol &protocol, const RelayOptions &options, const
 RelayOptions require_valid_options(const std::string &json)
 {
     RelayOptions options = with_sql_errors([&] { return parse_options(options_of_json(json)); });
-    if (options.webhooks)
+    if (options.kind == RelayKind::webhooks)
         refuse_webhook_relay();
     if (!options.server.empty())
         with_sql_errors([&] { check_protocol(require_server(options.server), options, options_of_json(json)); });
@@ -69,7 +69,7 @@ std::string stored_form(const std::string &json, const RelayOptions &options)
     const std::string plain = pg::query_value(
         "SELECT jsonb_set(jsonb_set($1::jsonb, '{lanes}', $2::jsonb, false), '{max_retained}', $3::jsonb, false)",
         {json, std::to_string(options.lanes), std::to_string(options.max_retained.value_or(0))});
-    return options.handler.function.empty() ? plain : register_handler(plain, options.handler);
+    return options.kind == RelayKind::handler ? register_handler(plain, options.handler) : plain;
 }
 
 void require_new_name(const std::string &name)
@@ -113,7 +113,9 @@ void skip_restored_ids()
 void warn_of_unused_default()
 {
     if (*pg::settings::amqp_url() != '\0' ||
-        pg::query("SELECT FROM outbox.relay WHERE name = $1 AND NOT options ?| '{server, handler}'", {default_relay})
+        pg::query("SELECT FROM outbox.relay WHERE name = $1 AND NOT options ? 'server' AND " +
+                      is_kind(RelayKind::broker),
+                  {default_relay})
             .empty())
         return;
     pg::call([] {
@@ -153,7 +155,7 @@ std::string create_relay(const std::string &name, const std::string &options)
     const int lanes = parsed.lanes;
     kept = stored_form(kept, parsed);
     warn_of_likely_mistakes(kept);
-    if (!parsed.uses_broker())
+    if (parsed.kind != RelayKind::broker)
         warn_of_unused_default();
     skip_restored_ids();
     const auto rows = pg::query("INSERT INTO outbox.relay (name, options, lanes, log_id)"

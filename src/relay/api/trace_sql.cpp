@@ -113,7 +113,7 @@ std::string waiting_detail(const std::string &id, const Relay &relay, const pg::
     const RelayOptions options = parse_options(load_options(relay.relay_id));
     const Ordering ordering = options.ordering.value_or(static_cast<Ordering>(pg::settings::ordering));
     if (ordering == Ordering::pipelined || before.empty())
-        return options.handler.function.empty() ? "the broker's confirm" : "the handler";
+        return options.kind == RelayKind::handler ? "the handler" : "the broker's confirm";
     return "event " + *before.front().front() + ", which is before it in its key";
 }
 

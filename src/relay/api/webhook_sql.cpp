@@ -42,7 +42,7 @@ void check_webhook(const std::string &url, const std::string &options)
 // The lock conflicts with the one under which outbox.drop_webhook() removes the relay.
 void start_webhooks()
 {
-    const auto find = [] { return pg::query("SELECT log_id FROM outbox.relay WHERE options ? 'webhooks'"); };
+    const auto find = [] { return pg::query("SELECT log_id FROM outbox.relay WHERE " + is_kind(RelayKind::webhooks)); };
     pg::query("LOCK outbox.webhook IN ROW EXCLUSIVE MODE");
     if (find().empty())
         pg::query("LOCK outbox.webhook IN SHARE UPDATE EXCLUSIVE MODE"); // against a concurrent first webhook
@@ -60,7 +60,8 @@ pg_uuid_t *ping(const std::string &name)
     const pg::Row row = pg::query(R"sql(
         SELECT jsonb_build_object($2, relay_id, $3, webhook_id), jsonb_build_object('name', w.name), workspace_id, project_id, state
           FROM outbox.lock_webhook($1) AS id JOIN outbox.webhooks AS w ON webhook_id = id
-          JOIN outbox.relay AS r ON r.options ? 'webhooks')sql",
+          CROSS JOIN (SELECT relay_id FROM outbox.relay WHERE )sql" +
+                                      is_kind(RelayKind::webhooks) + ") AS r",
                                   {name, std::string(to_relay_header), std::string(to_webhook_header)})
                             .at(0);
     if (row[4] == "paused" || row[4] == "disabled")

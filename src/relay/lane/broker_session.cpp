@@ -1,93 +1,93 @@
 #include "relay/lane/broker_session.hpp"
 
+#include "log/read/standby_gate.hpp"
 #include "pg/settings.hpp"
 #include "transport/error.hpp"
-#include "worker/registry.hpp"
+#include "worker/wait_set.hpp"
 #include "worker/worker.hpp"
 
 namespace outbox::relay {
 
 namespace settings = pg::settings;
 using namespace std::chrono_literals;
+using transport::Clock;
 
 namespace {
 
 constexpr auto goodbye_limit = 200ms;
 constexpr auto standby_shown_after = 1s;
 
-} // namespace
-
-Session::Session(LaneContext &lane, std::unique_ptr<transport::Publisher> publisher)
-    : lane_(lane), dispatcher_(lane.config, ledger_, *publisher, lane.display.counts()),
-      publisher_(std::move(publisher))
-{
-    lane_.display.lease(publisher_->status().holds_lease);
-}
-
-Session::~Session()
-{
-    lane_.display.lease(false);
-}
-
-SessionEnd Session::run()
-{
-    std::exception_ptr failure;
-    try {
-        const SessionEnd end = relay();
-        if (end != SessionEnd::reclaimed)
-            finish();
-        return end;
-    } catch (const transport::Error &) {
-        throw; // the connection is of no more use
-    } catch (...) {
-        failure = std::current_exception();
+class BrokerSession final : public Session {
+  public:
+    BrokerSession(LaneContext &lane, std::unique_ptr<transport::Publisher> publisher)
+        : Session(lane), dispatcher_(lane.config, ledger_, *publisher, lane.display.counts()),
+          publisher_(std::move(publisher))
+    {
+        lane_.display.lease(publisher_->status().holds_lease);
     }
-    finish();
-    std::rethrow_exception(failure);
-}
+    ~BrokerSession() override { lane_.display.lease(false); }
 
-SessionEnd Session::relay()
+  private:
+    Claim make_claim(const log::EventView &event, Time now) const override
+    {
+        return dispatcher_.make_claim(event, now);
+    }
+    void add(Claim claim, WallTime now) override { dispatcher_.add(std::move(claim), now); }
+    void start(bool unfinished) override;
+    std::optional<SessionEnd> end_requested() override;
+    void collect() override;
+    void deliver() override;
+    void wait(const Now &now) override;
+    void finish(std::optional<SessionEnd> end) override;
+    // After a transport error, the connection is of no more use.
+    bool can_finish(const std::exception &error) const override
+    {
+        return !dynamic_cast<const transport::Error *>(&error);
+    }
+
+    Dispatcher dispatcher_;
+    log::StandbyGate standby_;
+    std::unique_ptr<transport::Publisher> publisher_; // destroyed before the messages it may refer to
+    WaitSet wait_set_{publisher_->socket()};
+    WaitReason reason_ = WaitReason::events;
+    bool skip_socket_ = false;
+    std::int64_t work_shown_ = 0;
+};
+
+void BrokerSession::start(bool unfinished)
 {
-    if (feed_.start())
+    if (unfinished)
         dispatcher_.slow_start();
-    for (bool skip_socket = false;;) {
-        if (publisher_->status().flow != transport::Status::Flow::open || ledger_.parking().full())
-            hear_of_changes();
-        if (const auto end = feed_.end_requested())
-            return *end;
-        if (!skip_socket)
-            dispatcher_.take_outcomes(wall_now());
-        feed_.refresh();
-        const WaitReason reason = publish();
-        const Now now = Now::read();
-        feed_.maintain(now);
-        show(reason);
-        const Time deadline = std::min(dispatcher_.next_deadline(reason), standby_.next_poll(now.steady));
-        const bool woken =
-            wait_set_.wait(publisher_->wants_write(), feed_.sleep_time(deadline, reason == WaitReason::events, now),
-                           lane_.display.awaits());
-        // A commit that wakes an idle lane goes out first. Never twice in a row, because of heartbeats.
-        skip_socket = woken && dispatcher_.in_flight() == 0 && !skip_socket;
-    }
+}
+
+std::optional<SessionEnd> BrokerSession::end_requested()
+{
+    if (publisher_->status().flow != transport::Status::Flow::open || ledger_.parking().full())
+        hear_of_changes();
+    return Session::end_requested();
+}
+
+void BrokerSession::collect()
+{
+    if (!skip_socket_)
+        dispatcher_.take_outcomes(wall_now());
 }
 
 // Reads at most one chunk from each source, so that the server and the broker are attended between chunks.
-WaitReason Session::publish()
+void BrokerSession::deliver()
 {
     const auto step = [this] { return standby_.poll() ? dispatcher_.step(Now::read()) : WaitReason::publisher; };
-    WaitReason reason = step();
-    if (reason == WaitReason::events) {
-        if (feed_.read())
+    reason_ = step();
+    if (reason_ == WaitReason::events) {
+        if (read())
             standby_.close(Clock::now());
-        reason = step();
+        reason_ = step();
     }
     publisher_->flush();
-    return reason;
 }
 
-void Session::show(WaitReason reason)
+void BrokerSession::wait(const Now &now)
 {
-    const Claims &claims = ledger_.claims();
     const transport::Status &status = publisher_->status();
     const auto standby = standby_.closed_since();
     stats::LaneStats &counts = lane_.display.counts();
@@ -95,20 +95,28 @@ void Session::show(WaitReason reason)
 
     // The keeper replaces a lane whose claims neither move nor have a reason to wait.
     const std::int64_t work = counts.published + lane_.outcomes();
-    if (std::exchange(work_shown_, work) != work || claims.unsettled() == 0 || standby ||
-        status.flow != transport::Status::Flow::open || dispatcher_.next_deadline(reason) != Time::max())
+    if (std::exchange(work_shown_, work) != work || claims_.unsettled() == 0 || standby ||
+        status.flow != transport::Status::Flow::open || dispatcher_.next_deadline(reason_) != Time::max())
         lane_.display.moved();
 
-    feed_.show({.publisher = status,
-                .reason = reason,
-                .probing = dispatcher_.probing(),
-                .awaits_standby = standby && Clock::now() - *standby > standby_shown_after});
+    show({.publisher = status,
+          .reason = reason_,
+          .probing = dispatcher_.probing(),
+          .awaits_standby = standby && Clock::now() - *standby > standby_shown_after});
+
+    const Time deadline = std::min(dispatcher_.next_deadline(reason_), standby_.next_poll(now.steady));
+    const bool woken = wait_set_.wait(publisher_->wants_write(),
+                                      sleep_time(deadline, reason_ == WaitReason::events, now), lane_.display.awaits());
+    // A commit that wakes an idle lane goes out first. Never twice in a row, because of heartbeats.
+    skip_socket_ = woken && dispatcher_.in_flight() == 0 && !skip_socket_;
 }
 
 // An orderly end: waits for the outcome of what is in flight, so that nothing of it is sent again. A broker that is
 // slow is waited for as long as it goes on, unless the worker is asked to stop: then it has to be gone in time.
-void Session::finish()
+void BrokerSession::finish(std::optional<SessionEnd> end)
 {
+    if (end == SessionEnd::reclaimed)
+        return;
     lane_.display.enter(stats::LaneState::stopping);
     publisher_->flush();
     const std::chrono::milliseconds patience(settings::stop_timeout);
@@ -126,6 +134,13 @@ void Session::finish()
         lane_.display.show();
     }
     publisher_->close(goodbye_limit);
+}
+
+} // namespace
+
+SessionEnd run_broker_session(LaneContext &lane, std::unique_ptr<transport::Publisher> publisher)
+{
+    return BrokerSession(lane, std::move(publisher)).run();
 }
 
 } // namespace outbox::relay

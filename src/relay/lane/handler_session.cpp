@@ -24,48 +24,39 @@ int depth_of(const transport::Message &message)
     return 0;
 }
 
-class HandlerSession final : Intake {
+class HandlerSession final : public Session {
   public:
-    explicit HandlerSession(LaneContext &lane) : lane_(lane) {}
-    SessionEnd run();
+    explicit HandlerSession(LaneContext &lane) : Session(lane) { runner_.check(); }
 
   private:
     Claim make_claim(const log::EventView &event, Time now) const override;
-    void add(Claim claim, WallTime now) override { ledger_.add(std::move(claim), now); }
+    void deliver() override;
+    void wait(const Now &now) override;
     std::vector<Seq> next_batch() const;
     void handle(const std::vector<Seq> &batch);
     void apply(const transport::Outcome &outcome, const Now &now);
-    void show(WaitReason reason);
+    void show_progress(WaitReason reason);
 
-    LaneContext &lane_;
-    Ledger ledger_ = make_ledger(lane_);
-    Claims &claims_ = ledger_.claims();
-    Feed feed_{lane_, ledger_, *this};
     HandlerRunner runner_{lane_.config.options.handler};
     RateLimit rate_{lane_.config.max_rate};
     bool locked_out_ = false;
 };
 
-SessionEnd HandlerSession::run()
+void HandlerSession::deliver()
 {
-    runner_.check();
-    feed_.start();
-    for (;;) {
-        if (const auto end = feed_.end_requested())
-            return *end;
-        feed_.refresh();
-        locked_out_ = false;
-        if (claims_.unsettled() == 0 && feed_.read())
-            show(WaitReason::events);
-        if (claims_.unsettled() > 0 && rate_.allows(transport::Clock::now()))
-            handle(next_batch());
-        const Now now = Now::read();
-        feed_.maintain(now);
-        const bool idle = claims_.unsettled() == 0;
-        show(idle || rate_.allows(now.steady) ? WaitReason::events : WaitReason::rate);
-        const Time resume = locked_out_ ? now.steady + locked_interval : rate_.next();
-        wait_for_latch(feed_.sleep_time(idle ? Time::max() : resume, idle, now), lane_.display.awaits());
-    }
+    locked_out_ = false;
+    if (claims_.unsettled() == 0 && read())
+        show_progress(WaitReason::events);
+    if (claims_.unsettled() > 0 && rate_.allows(transport::Clock::now()))
+        handle(next_batch());
+}
+
+void HandlerSession::wait(const Now &now)
+{
+    const bool idle = claims_.unsettled() == 0;
+    show_progress(idle || rate_.allows(now.steady) ? WaitReason::events : WaitReason::rate);
+    const Time resume = locked_out_ ? now.steady + locked_interval : rate_.next();
+    wait_for_latch(sleep_time(idle ? Time::max() : resume, idle, now), lane_.display.awaits());
 }
 
 Claim HandlerSession::make_claim(const log::EventView &event, Time now) const
@@ -99,17 +90,17 @@ void HandlerSession::handle(const std::vector<Seq> &batch)
         require_extension(lane_.identity);
         // With this lock, the checkpoint cannot be turned away, and no user can skip an event that is being handled.
         locked_out_ = !lock_parked(lane_.identity.relay_id);
-        if (locked_out_ || !feed_.is_current())
+        if (locked_out_ || !is_current())
             return;
         const std::size_t handled = runner_.run(calls);
         const Now now = Now::read();
         lane_.place.uncommitted = true;
         for (const Seq seq : std::span(batch).first(handled))
             apply({Kind::confirmed, seq}, now);
-        feed_.checkpoint().join_transaction();
+        checkpoint().join_transaction();
     });
     if (lane_.place.uncommitted)
-        feed_.checkpoint().committed();
+        checkpoint().committed();
     if (failure)
         apply({failure->permanent ? Kind::unfit : Kind::failed, batch.front(), failure->error, failure->hint.c_str()},
               Now::read());
@@ -126,10 +117,10 @@ void HandlerSession::apply(const transport::Outcome &outcome, const Now &now)
     ledger_.apply(outcome, {&outcome.token, 1}, now.wall);
 }
 
-void HandlerSession::show(WaitReason reason)
+void HandlerSession::show_progress(WaitReason reason)
 {
     lane_.display.moved(std::chrono::milliseconds(lane_.config.options.handler.timeout));
-    feed_.show({.publisher = {.detail = locked_out_ ? parked_are_locked : ""}, .reason = reason});
+    show({.publisher = {.detail = locked_out_ ? parked_are_locked : ""}, .reason = reason});
 }
 
 } // namespace

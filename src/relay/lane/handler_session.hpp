@@ -2,11 +2,10 @@
 // takes effect exactly once.
 #pragma once
 
-#include "relay/lane/feed.hpp"
+#include "relay/lane/session.hpp"
 
 namespace outbox::relay {
 
-// Throws pg::Error, Gone, Dismissed, Busy, OptionError.
 SessionEnd run_handler_session(LaneContext &lane);
 
 } // namespace outbox::relay

@@ -1,5 +1,5 @@
 // A lane: one worker's share of a relay. It owns its part of the log by a lock, and goes from connection to
-// connection (broker_session.cpp) with its place in the log:
+// connection (session.hpp) with its place in the log:
 //
 //   no broker set: unconfigured -> connecting -> a session -> lost or refused: backing off -> connecting ...
 //   somebody else holds its lease: waiting for lease -> connecting ...
@@ -98,17 +98,17 @@ SessionEnd Lane::connect_and_relay()
     if (std::exchange(connected_before_, true))
         ++context_.display.counts().reconnects;
     const Judgement judgement(*this);
-    return Session(context_, std::move(publisher)).run();
+    return run_broker_session(context_, std::move(publisher));
 }
 
 SessionEnd Lane::run_session()
 {
     if (context_.config.destination)
         return connect_and_relay();
-    if (!context_.config.options.uses_broker()) {
+    if (const RelayKind kind = context_.config.options.kind; kind != RelayKind::broker) {
         context_.display.broker({});
         const Judgement judgement(*this);
-        return context_.config.options.webhooks ? run_webhook_session(context_) : run_handler_session(context_);
+        return kind == RelayKind::webhooks ? run_webhook_session(context_) : run_handler_session(context_);
     }
     context_.display.enter(
         stats::LaneState::unconfigured,

@@ -59,7 +59,7 @@ LaneConfig load_config(const LaneIdentity &identity, Destination &destination)
         config.limit = relay->lanes_change;
         config.options = parse_options(load_options(identity.relay_id));
         config.log = load_log_identity();
-        if (config.options.uses_broker())
+        if (config.options.kind == RelayKind::broker)
             config.destination =
                 destination.configure(config.options, {config.log.id, pg::utf8(identity.relay_name), identity.lane});
     });

@@ -60,16 +60,26 @@ std::unique_ptr<HttpClient> make_client(const ClientSettings &settings, std::siz
     return std::unique_ptr<HttpClient>(create({settings.proxy, settings.ca_file, permits, connections}));
 }
 
-class WebhookSession final : Intake {
+class WebhookSession final : public Session {
   public:
-    explicit WebhookSession(LaneContext &lane) : lane_(lane) {}
-    SessionEnd run();
+    explicit WebhookSession(LaneContext &lane) : Session(lane)
+    {
+        checkpoint().replace_writer([this] { store(); });
+    }
 
   private:
     Claim make_claim(const log::EventView &event, Time now) const override;
-    void add(Claim claim, WallTime now) override { ledger_.add(std::move(claim), now); }
-    void step();
-    void read();
+    void start(bool unfinished) override;
+    std::optional<SessionEnd> end_requested() override;
+    void deliver() override;
+    void wait(const Now &before_checkpoint) override;
+    void finish(std::optional<SessionEnd> end) override;
+    // After other errors, changes that the scheduler has handed over may have been rolled back.
+    bool can_finish(const std::exception &error) const override
+    {
+        return dynamic_cast<const Dismissed *>(&error) != nullptr;
+    }
+    void read_events_and_endpoints();
     bool may_fan_out() const
     {
         return claims_.unsettled() > 0 && scheduler_.unstored() < round_size && !scheduler_.must_write();
@@ -77,12 +87,7 @@ class WebhookSession final : Intake {
     void fan_out(const Now &now);
     Time store_deadline() const;
     void store(bool reload = false);
-    void finish();
 
-    LaneContext &lane_;
-    Ledger ledger_ = make_ledger(lane_);
-    Claims &claims_ = ledger_.claims();
-    Feed feed_{lane_, ledger_, *this};
     log::StandbyGate standby_;
     ClientSettings settings_;
     std::size_t max_requests_ = reserve_requests();
@@ -90,61 +95,56 @@ class WebhookSession final : Intake {
     WaitSet wait_set_{http_->socket()};
     webhook::Scheduler scheduler_{*http_, max_requests_, lane_.display.counts()};
     webhook::Router router_{scheduler_, lane_.config.log};
+    bool replicated_ = false;
     std::size_t in_round_ = 0;
     Time round_began_{};
     Time stored_at_{};
     Time changes_checked_at_{};
 };
 
-SessionEnd WebhookSession::run()
+void WebhookSession::start(bool /*unfinished*/)
 {
-    feed_.checkpoint().replace_writer([this] { store(); });
-    feed_.start();
     in_transaction("reading the webhooks", [&] { webhook::load_all_endpoints(router_); });
-    std::optional<SessionEnd> end;
-    std::exception_ptr dismissed;
-    try {
-        while (!(end = feed_.end_requested()) && settings_ == ClientSettings())
-            step();
-    } catch (const Dismissed &) {
-        dismissed = std::current_exception();
-    }
-    finish();
-    if (dismissed)
-        std::rethrow_exception(dismissed);
-    return end.value_or(SessionEnd::reconfigured);
 }
 
-void WebhookSession::step()
+std::optional<SessionEnd> WebhookSession::end_requested()
 {
-    read();
-    const bool replicated = standby_.poll();
-    Now now = Now::read();
-    if (replicated)
+    const auto end = Session::end_requested();
+    return end || settings_ == ClientSettings() ? end : SessionEnd::reconfigured;
+}
+
+void WebhookSession::deliver()
+{
+    read_events_and_endpoints();
+    replicated_ = standby_.poll();
+    const Now now = Now::read();
+    if (replicated_)
         fan_out(now);
     scheduler_.dispatch(now);
     scheduler_.take_responses(now.wall);
     lane_.place.progress_recorded &= !scheduler_.has_changes();
     if (now.steady >= store_deadline())
         store();
-    feed_.maintain(now);
-    now = Now::read();
+}
+
+void WebhookSession::wait(const Now & /*before_checkpoint*/)
+{
+    const Now now = Now::read();
     scheduler_.dispatch(now);
 
     lane_.display.counts().in_flight = static_cast<std::int64_t>(scheduler_.in_flight());
     lane_.display.moved();
-    feed_.show({.publisher = {}, .awaits_standby = !replicated && now.steady - *standby_.closed_since() > 1s});
+    show({.publisher = {}, .awaits_standby = !replicated_ && now.steady - *standby_.closed_since() > 1s});
     const Time timer = now.steady + (std::min<WallTime>(scheduler_.next_deadline(), now.wall + 1s) - now.wall);
     const Time deadline = std::min({timer, store_deadline(), http_->next_deadline(), standby_.next_poll(now.steady)});
-    wait_set_.wait(false, replicated && may_fan_out() ? 0 : feed_.sleep_time(deadline, claims_.unsettled() == 0, now),
+    wait_set_.wait(false, replicated_ && may_fan_out() ? 0 : sleep_time(deadline, claims_.unsettled() == 0, now),
                    lane_.display.awaits());
 }
 
 // The endpoints are checked after the log, so that a webhook exists for the events of its own transaction.
-void WebhookSession::read()
+void WebhookSession::read_events_and_endpoints()
 {
-    feed_.refresh();
-    if (claims_.unsettled() == 0 && feed_.read())
+    if (claims_.unsettled() == 0 && read())
         standby_.close(Clock::now());
     else if (Clock::now() < changes_checked_at_ + change_interval)
         return;
@@ -197,18 +197,18 @@ void WebhookSession::store(bool reload)
         webhook::Changes changes = scheduler_.take_changes();
         webhook::write_deliveries(changes);
         webhook::write_endpoints(changes, scheduler_.endpoints());
-        feed_.checkpoint().join_transaction();
+        checkpoint().join_transaction();
         if (reload)
             webhook::load_changed_endpoints(router_);
         for (const Time until = Clock::now() + load_interval; scheduler_.wants_load() && Clock::now() < until;)
             webhook::load_deliveries(scheduler_);
     });
-    feed_.checkpoint().committed();
+    checkpoint().committed();
     stored_at_ = Clock::now();
 }
 
 // Waits briefly for the responses, so that a clean stop causes no duplicates.
-void WebhookSession::finish()
+void WebhookSession::finish(std::optional<SessionEnd> /*end*/)
 {
     lane_.display.enter(stats::LaneState::stopping);
     const Time deadline = Clock::now() + std::chrono::milliseconds(pg::settings::stop_timeout);

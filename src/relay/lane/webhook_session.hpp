@@ -3,11 +3,10 @@
 // log.
 #pragma once
 
-#include "relay/lane/feed.hpp"
+#include "relay/lane/session.hpp"
 
 namespace outbox::relay {
 
-// Throws pg::Error, Gone, Dismissed, Busy, OptionError, std::runtime_error.
 SessionEnd run_webhook_session(LaneContext &lane);
 
 } // namespace outbox::relay

@@ -15,6 +15,7 @@ void set_handler(RelayOptions &options, const Option &option)
 {
     if (option.text.empty())
         throw OptionError("option \"handler\" must not be empty", "Use a function name such as app.on_event.");
+    options.kind = RelayKind::handler;
     options.handler.function = option.text;
 }
 
@@ -299,17 +300,16 @@ void set_relay_option(RelayOptions &options, const Option &option)
 
 RelayOptions parse_options(const std::vector<Option> &options)
 {
+    if (options.size() == 1 && options.front().key == "webhooks")
+        return {.kind = RelayKind::webhooks};
     RelayOptions parsed;
-    parsed.webhooks = options.size() == 1 && options.front().key == "webhooks";
-    if (parsed.webhooks)
-        return parsed;
     for (const Option &option : options)
         if (is_one_of(option.key, {"queue", "stream", "topic"}))
             throw OptionError("unknown option \"" + option.key + "\"",
                               "Use \"routing_key\" for a topic, stream or Celery queue.");
     set_options(known_options, options, parsed);
     for (const Option &option : options)
-        check_applicability(option, !parsed.handler.function.empty());
+        check_applicability(option, parsed.kind == RelayKind::handler);
     if (parsed.body == Body::celery) {
         parsed.exchange.clear(); // Celery's default queue, unless the options say otherwise
         parsed.routing_key = EventTemplate::parse("celery", "routing_key");

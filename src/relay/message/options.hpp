@@ -19,6 +19,9 @@ enum class Body { envelope, payload, cloudevents, cloudevents_binary, batch, cel
 constexpr std::array<std::string_view, 6> body_names{"envelope",           "payload", "cloudevents",
                                                      "cloudevents-binary", "batch",   "celery"};
 
+// What a relay delivers to. outbox.create_webhook() creates the one relay of kind webhooks.
+enum class RelayKind { broker, handler, webhooks };
+
 // A SQL function that receives the events.
 struct HandlerOptions {
     std::string function; // "": there is none
@@ -28,9 +31,9 @@ struct HandlerOptions {
 };
 
 struct RelayOptions {
+    RelayKind kind = RelayKind::broker;
     HandlerOptions handler;
-    bool webhooks = false; // this is the relay that outbox.create_webhook() creates
-    std::string server;    // the foreign server that names the broker; "": outbox_relay.amqp_url does
+    std::string server; // the foreign server that names the broker; "": outbox_relay.amqp_url does
     std::string exchange = "outbox";
     std::string exchange_type = "topic";
     bool declare = true; // declare the exchange if it does not exist
@@ -65,7 +68,6 @@ struct RelayOptions {
     std::optional<OnUnroutable> on_unroutable;
     std::optional<OnDead> on_dead;
 
-    bool uses_broker() const { return handler.function.empty() && !webhooks; }
     bool operator==(const RelayOptions &) const = default;
 };
 

@@ -78,6 +78,13 @@ int find_relay(const std::string &name)
                          name);
 }
 
+std::string is_kind(RelayKind kind)
+{
+    constexpr std::array conditions{"NOT options ?| '{handler, webhooks}'", "options ? 'handler'",
+                                    "options ? 'webhooks'"};
+    return conditions.at(static_cast<std::size_t>(kind));
+}
+
 std::vector<Relay> load_relays()
 {
     return load_relays_where("true", {});

@@ -46,6 +46,9 @@ int find_relay(const std::string &name);
 // The only or the first row that the query finds for the name.
 int find_relay_by(const std::string &query, const std::string &name);
 
+// A SQL condition on the column `options` of outbox.relay. Catalogs before 1.2 lack outbox.relay_kind().
+std::string is_kind(RelayKind kind);
+
 std::vector<Relay> load_relays();
 // The keeper supervises an inbox as a relay with one lane. Both take their ids from one sequence.
 std::vector<Relay> load_inboxes();

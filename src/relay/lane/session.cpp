@@ -1,4 +1,4 @@
-#include "relay/lane/feed.hpp"
+#include "relay/lane/session.hpp"
 
 #include "pg/settings.hpp"
 #include "relay/lane/lane_process.hpp"
@@ -15,11 +15,10 @@ namespace settings = pg::settings;
 namespace {
 
 constexpr std::chrono::seconds longest_wait{1}; // the server must be attended at least this often
-// A settled claim is kept until all before it are. This limits their span, in multiples of max_claims.
+// A settled claim is kept until all before it are. This limits their span, in multiples of max_claims_.
 constexpr std::size_t span_limit = 4;
 
-} // namespace
-
+// A ledger that reports to the lane's statistics and the server log.
 Ledger make_ledger(LaneContext &lane)
 {
     return {lane.config, lane.place, lane.display.counts(), [&lane](const DeliveryProblem &problem) {
@@ -29,28 +28,62 @@ Ledger make_ledger(LaneContext &lane)
             }};
 }
 
-Feed::Feed(LaneContext &lane, Ledger &ledger, Intake &intake)
-    : lane_(lane), ledger_(ledger), log_(lane, ledger, intake), retries_(lane, ledger, intake, log_.reader()),
-      reclaims_seen_(lane_entry(lane.slot).reclaim_requests)
+} // namespace
+
+Session::Session(LaneContext &lane)
+    : lane_(lane), ledger_(make_ledger(lane)), reclaims_seen_(lane_entry(lane.slot).reclaim_requests)
 {
 }
 
-Feed::~Feed()
+Session::~Session()
 {
     show_no_claims(lane_.slot);
     stats::LaneStats &shown = lane_.display.counts();
     shown.in_flight = shown.claimed = shown.oldest_claim = 0;
 }
 
-bool Feed::start()
+SessionEnd Session::run()
+{
+    std::optional<SessionEnd> end;
+    std::exception_ptr failure;
+    try {
+        end = loop();
+    } catch (const std::exception &error) {
+        if (!can_finish(error))
+            throw;
+        failure = std::current_exception(); // the server must not be called inside a catch block
+    }
+    finish(end);
+    if (!end)
+        std::rethrow_exception(failure);
+    return *end;
+}
+
+SessionEnd Session::loop()
 {
     if (!checkpoint_.write_parked())
         throw Busy(parked_are_locked);
     retries_.reload(false);
-    return log_.reader().rereading() || !ledger_.parking().empty();
+    start(log_.reader().rereading() || !ledger_.parking().empty());
+    for (;;) {
+        if (const auto end = end_requested())
+            return *end;
+        collect();
+        if (parked_changed_ && checkpoint_.write_parked()) {
+            retries_.reload(true);
+            parked_changed_ = false;
+        }
+        deliver();
+        const Now now = Now::read();
+        retries_.expire(now);
+        checkpoint_.write_if_due(now.steady);
+        if (log_.reader().at_limit() && claims_.unsettled() == 0 && lane_.place.recorded())
+            throw Dismissed("everything up to the change of the number of lanes is settled");
+        wait(now);
+    }
 }
 
-std::optional<SessionEnd> Feed::end_requested()
+std::optional<SessionEnd> Session::end_requested()
 {
     const bool settings_read = attend_server();
     outlive_crashes();
@@ -68,15 +101,7 @@ std::optional<SessionEnd> Feed::end_requested()
     return std::nullopt;
 }
 
-void Feed::refresh()
-{
-    if (!parked_changed_ || !checkpoint_.write_parked())
-        return;
-    retries_.reload(true);
-    parked_changed_ = false;
-}
-
-bool Feed::read()
+bool Session::read()
 {
     const Now now = Now::read();
     const bool retries =
@@ -87,25 +112,16 @@ bool Feed::read()
 }
 
 // How many events the next read may claim.
-std::size_t Feed::room() const
+std::size_t Session::room() const
 {
-    const Claims &claims = ledger_.claims();
     const auto max_claims = static_cast<std::size_t>(settings::max_claims);
-    if (claims.unsettled() >= max_claims || claims.span() >= span_limit * max_claims ||
-        claims.bytes() >= settings::kilobytes(settings::max_claims_size))
+    if (claims_.unsettled() >= max_claims || claims_.span() >= span_limit * max_claims ||
+        claims_.bytes() >= settings::kilobytes(settings::max_claims_size))
         return 0;
-    return std::min(max_claims - claims.unsettled(), lane_.config.batch_size);
+    return std::min(max_claims - claims_.unsettled(), lane_.config.batch_size);
 }
 
-void Feed::maintain(const Now &now)
-{
-    retries_.expire(now);
-    checkpoint_.write_if_due(now.steady);
-    if (log_.reader().at_limit() && ledger_.claims().unsettled() == 0 && lane_.place.recorded())
-        throw Dismissed("everything up to the change of the number of lanes is settled");
-}
-
-long Feed::sleep_time(Time deadline, bool wants_events, const Now &now) const
+long Session::sleep_time(Time deadline, bool wants_events, const Now &now) const
 {
     Time due = std::min(deadline, checkpoint_.next_deadline());
     if (wants_events && room() > 0)
@@ -115,12 +131,11 @@ long Feed::sleep_time(Time deadline, bool wants_events, const Now &now) const
     return std::chrono::ceil<std::chrono::milliseconds>(due - now.steady).count();
 }
 
-void Feed::show(const DeliveryState &delivery)
+void Session::show(const DeliveryState &delivery)
 {
-    const Claims &claims = ledger_.claims();
     stats::LaneStats &counts = lane_.display.counts();
-    counts.claimed = static_cast<std::int64_t>(claims.unsettled());
-    counts.oldest_claim = claims.oldest() == nullptr ? 0 : timestamp_of(claims.oldest()->claimed_at);
+    counts.claimed = static_cast<std::int64_t>(claims_.unsettled());
+    counts.oldest_claim = claims_.oldest() == nullptr ? 0 : timestamp_of(claims_.oldest()->claimed_at);
     lane_.display.queues(delivery.publisher.depths);
     const auto [state, detail] = describe(
         {delivery, lane_.config, ledger_, log_.caught_up(), checkpoint_.locked_out() || retries_.locked_out()});

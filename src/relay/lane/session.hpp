@@ -1,0 +1,79 @@
+// The event loop of a lane, for as long as its configuration and connection stay the same. It reads events into the
+// ledger within the memory limits, stores progress, and notices when it has to end. Each kind of relay derives from it
+// and adds the delivery. Whatever ends a session, the lane's place says where the next one continues.
+#pragma once
+
+#include "relay/lane/checkpoint.hpp"
+#include "relay/lane/lane_state.hpp"
+#include "relay/lane/log_source.hpp"
+#include "relay/lane/retry_source.hpp"
+
+namespace outbox::relay {
+
+// A session cannot begin while a user's transaction is changing the relay's parked events.
+class Busy : public std::runtime_error {
+  public:
+    using std::runtime_error::runtime_error;
+};
+
+enum class SessionEnd {
+    stopped,      // the worker was asked to stop
+    reconfigured, // options or settings changed
+    reclaimed,    // outbox.reclaim() released the claims
+    oversized,    // over worker_memory_limit: the worker is to be replaced
+};
+
+class Session : protected Intake {
+  public:
+    ~Session() override;
+    Session(const Session &) = delete;
+    Session &operator=(const Session &) = delete;
+
+    // Throws transport::Error, pg::Error, Gone, Dismissed, Busy, OptionError, std::runtime_error.
+    SessionEnd run();
+
+  protected:
+    explicit Session(LaneContext &lane);
+
+    // The hooks, in the order of their calls. `unfinished`: an earlier session left work undone.
+    virtual void start(bool unfinished) {}
+    // Begins each turn, and handles signals. Throws Gone, Dismissed.
+    virtual std::optional<SessionEnd> end_requested();
+    // Takes the outcomes that arrived during the wait, before users' changes to parked events are applied.
+    virtual void collect() {}
+    // Reads events with read(), and delivers a bounded number of them.
+    virtual void deliver() = 0;
+    // Ends each turn: calls show(), and sleeps for at most sleep_time().
+    virtual void wait(const Now &now) = 0;
+    // Waits for what is in flight, so that it is not sent again. `end` is empty after an exception that can_finish()
+    // has accepted.
+    virtual void finish(std::optional<SessionEnd> end) {}
+    virtual bool can_finish(const std::exception & /*error*/) const { return false; }
+
+    void add(Claim claim, WallTime now) override { ledger_.add(std::move(claim), now); }
+    // Reads at most one chunk from each source. False: there was nothing to read.
+    bool read();
+    // The ledger reflects every change of the relay that has been committed.
+    bool is_current() const { return !parked_changed_ && config_changes() == lane_.changes_seen; }
+    void show(const DeliveryState &delivery);
+    // How many milliseconds the session may sleep, given the delivery's own deadline.
+    long sleep_time(Time deadline, bool wants_events, const Now &now) const;
+
+    Checkpoint &checkpoint() { return checkpoint_; }
+
+    LaneContext &lane_;
+    Ledger ledger_;
+    Claims &claims_ = ledger_.claims();
+
+  private:
+    SessionEnd loop();
+    std::size_t room() const;
+
+    LogSource log_{lane_, ledger_, *this};
+    RetrySource retries_{lane_, ledger_, *this, log_.reader()};
+    Checkpoint checkpoint_{lane_, ledger_, log_.reader().position()};
+    std::uint32_t reclaims_seen_;
+    bool parked_changed_ = false; // by a user
+};
+
+} // namespace outbox::relay
