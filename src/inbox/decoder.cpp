@@ -13,8 +13,6 @@ namespace outbox::relay {
 
 namespace {
 
-enum Column { message_id, envelope, event_type, entity_type, ordering_key, initiator_type, key_hash, depth, error };
-
 std::string bytea_literal(std::string_view bytes)
 {
     std::string literal = "\\x" + std::string(2 * bytes.size(), '\0');
@@ -34,22 +32,6 @@ std::string storable(const std::string &bytes)
         return bytes;
     const pg::Value text = in_database(bytes.substr(0, bytes.find('\0')));
     return in_utf8(text) == bytes ? *text : bytea_literal(bytes);
-}
-
-InboxItem item_of(pg::Row &row, const Filter &filter)
-{
-    const log::EventView event{.event_type = in_utf8(row[event_type]).value_or(""),
-                               .entity_type = in_utf8(row[entity_type]),
-                               .ordering_key = in_utf8(row[ordering_key]),
-                               .initiator_type = in_utf8(row[initiator_type]).value_or("")};
-    if (!filter.passes(event))
-        return {.kind = InboxItem::Kind::filtered};
-    if (const OrderingKey key = ordering_key_of(event); key && !row[key_hash])
-        row[key_hash] = key_hash_text(*key);
-    return {.id = std::move(row[message_id]).value(),
-            .key_hash = std::move(row[key_hash]),
-            .envelope = std::move(row[envelope]).value(),
-            .depth = std::clamp(std::stoi(row[depth].value_or("0")), 0, log::max_depth)};
 }
 
 } // namespace
@@ -74,19 +56,30 @@ RawMessage raw_message(const transport::Incoming &message)
 
 std::vector<InboxItem> decode(RawMessage message, const InboxOptions &options)
 {
-    static pg::PreparedQuery select("SELECT message_id, event, event ->> 'event_type', event ->> 'entity_type', "
-                                    "ordering_key, event ->> 'initiator_type', key_hash, depth, error"
-                                    "  FROM outbox.decode_message($1::bytea, $2::jsonb, string_to_array(nullif($3, "
-                                    "''), '.'), string_to_array(nullif($4, ''), '.'))");
-    auto rows = select({message.body, message.properties, in_database(options.id_path), in_database(options.key_path)});
-    if (const auto problem = in_utf8(rows.at(rows.size() - 1)[error]))
-        return {{.kind = InboxItem::Kind::invalid,
-                 .failure = HandlerFailure{.error = std::string(*problem), .permanent = true},
-                 .raw = std::move(message)}};
+    using pg::Value;
+    static pg::Query<Value, Value, Value, Value, Value, Value, KeyHash, std::optional<int>, Value> select(R"sql(
+        SELECT message_id, event, event ->> 'event_type', event ->> 'entity_type', ordering_key, event ->> 'initiator_type', key_hash, depth, error
+          FROM outbox.decode_message($1::bytea, $2::jsonb, string_to_array(nullif($3, ''), '.'), string_to_array(nullif($4, ''), '.')))sql");
     std::vector<InboxItem> items;
-    items.reserve(rows.size());
-    for (pg::Row &row : rows)
-        items.push_back(item_of(row, options.shared.filter));
+    for (auto &[id, envelope, event_type, entity_type, ordering_key, initiator_type, key_hash, depth, error] :
+         select({message.body, message.properties, in_database(options.id_path), in_database(options.key_path)})) {
+        if (const auto problem = in_utf8(error))
+            return {{.kind = InboxItem::Kind::invalid,
+                     .failure = HandlerFailure{.error = std::string(*problem), .permanent = true},
+                     .raw = std::move(message)}};
+        const log::EventView event{.event_type = in_utf8(event_type).value_or(""),
+                                   .entity_type = in_utf8(entity_type),
+                                   .ordering_key = in_utf8(ordering_key),
+                                   .initiator_type = in_utf8(initiator_type).value_or("")};
+        if (const OrderingKey key = ordering_key_of(event); key && !key_hash)
+            key_hash = static_cast<std::int64_t>(*key);
+        items.push_back(!options.shared.filter.passes(event)
+                            ? InboxItem{.kind = InboxItem::Kind::filtered}
+                            : InboxItem{.id = std::move(id).value(),
+                                        .key_hash = key_hash,
+                                        .envelope = std::move(envelope).value(),
+                                        .depth = std::clamp(depth.value_or(0), 0, log::max_depth)});
+    }
     return items;
 }
 

@@ -4,7 +4,7 @@
 
 #include "relay/handler/runner.hpp"
 #include "inbox/inbox_options.hpp"
-#include "pg/query.hpp"
+#include "pg/typed_query.hpp"
 #include "transport/amqp/amqp_consumer.hpp"
 
 namespace outbox::relay {
@@ -15,12 +15,14 @@ struct RawMessage {
     std::string properties; // JSON
 };
 
+using KeyHash = std::optional<std::int64_t>; // of an ordering key; empty: the event is unordered
+
 // One event, or one message that could not be decoded. Text is in the database's encoding.
 struct InboxItem {
     enum class Kind { event, filtered, invalid };
     Kind kind = Kind::event;
     std::string id; // for deduplication
-    pg::Value key_hash;
+    KeyHash key_hash;
     std::string envelope;
     int depth = 0;
     std::optional<HandlerFailure> failure;     // of the first attempt; or why it is invalid

@@ -5,6 +5,7 @@
 #include "log/as_owner.hpp"
 #include "pg/compat.hpp"
 #include "pg/option_sql.hpp"
+#include "pg/typed_query.hpp"
 #include "relay/api/option_advice.hpp"
 #include "relay/api/relay_change.hpp"
 #include "relay/store/installation.hpp"
@@ -41,11 +42,11 @@ std::string checked_options(const std::string &options, const std::string &chang
 
 int lock_inbox(const std::string &name)
 {
-    const auto rows = pg::query("SELECT inbox_id FROM outbox.inbox WHERE name = $1 FOR UPDATE", {name});
+    const auto rows = pg::select<int>("SELECT inbox_id FROM outbox.inbox WHERE name = $1 FOR UPDATE", {name});
     if (rows.empty())
         throw pg::Error("inbox \"" + name + "\" does not exist", ERRCODE_UNDEFINED_OBJECT,
                         "outbox.inbox_stats() lists the inboxes.");
-    const int inbox_id = std::stoi(*rows.front().front());
+    const int inbox_id = std::get<0>(rows.front());
     own_the_log();
     lock_parked_against_lanes(inbox_id);
     forget_crashes_of({.relay_id = inbox_id, .lanes = 1}); // the user may be fixing their cause

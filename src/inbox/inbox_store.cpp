@@ -1,6 +1,5 @@
 #include "inbox/inbox_store.hpp"
 
-#include "pg/array_literal.hpp"
 #include "relay/store/parked_table.hpp"
 
 namespace outbox::relay {
@@ -8,105 +7,101 @@ namespace outbox::relay {
 // Scalar subqueries probe the index for each row. EXISTS could be planned as a hash of the whole table.
 std::vector<InboxStore::Known> InboxStore::look_up(std::span<const InboxItem> items) const
 {
-    static pg::PreparedQuery select(R"sql(
-        SELECT (SELECT true FROM outbox.inbox_seen WHERE inbox_id = $1::int AND message_id = m.id),
+    static pg::Query<std::optional<bool>, std::optional<bool>> select(R"sql(
+        SELECT (SELECT true FROM outbox.inbox_seen WHERE inbox_id = $1 AND message_id = m.id),
                (SELECT true FROM outbox.inbox_parked
-                 WHERE inbox_id = $1::int AND key_hash = m.key AND (state = 'parked' OR $4::bool) LIMIT 1)
-          FROM unnest($2::text[], $3::bigint[]) WITH ORDINALITY AS m (id, key, place) ORDER BY place)sql");
-    pg::ArrayLiteral ids;
-    pg::ArrayLiteral keys;
+                 WHERE inbox_id = $1 AND key_hash = m.key AND (state = 'parked' OR $4) LIMIT 1)
+          FROM unnest($2, $3) WITH ORDINALITY AS m (id, key, place) ORDER BY place)sql");
+    std::vector<std::string_view> ids;
+    std::vector<KeyHash> keys;
     for (const InboxItem &item : items) {
-        ids.add(item.id);
-        keys.add(item.key_hash);
+        ids.emplace_back(item.id);
+        keys.push_back(item.key_hash);
     }
     std::vector<Known> known;
-    for (const pg::Row &row : select({inbox_, ids.text(), keys.text(), dead_blocks_}))
-        known.push_back({row[0].has_value(), row[1].has_value()});
+    for (const auto &[seen, key_is_held] : select({inbox_, ids, keys, dead_blocks_}))
+        known.push_back({seen.has_value(), key_is_held.has_value()});
     return known;
 }
 
 void InboxStore::mark_seen(const std::vector<std::string_view> &ids) const
 {
-    static pg::PreparedQuery insert(
-        "INSERT INTO outbox.inbox_seen (inbox_id, message_id) SELECT $1::int, unnest($2::text[])");
-    pg::ArrayLiteral array;
-    for (const std::string_view id : ids)
-        array.add(id);
-    if (!array.empty())
-        insert({inbox_, array.text()});
+    static pg::Query<> insert("INSERT INTO outbox.inbox_seen (inbox_id, message_id) SELECT $1, unnest($2)");
+    if (!ids.empty())
+        insert({inbox_, ids});
 }
 
 void InboxStore::park(const InboxItem &item) const
 {
-    static pg::PreparedQuery insert(R"sql(
+    static pg::Query<std::int64_t> insert(R"sql(
         INSERT INTO outbox.inbox_parked (id, inbox_id, message_id, event, key_hash, depth, body, properties, next_attempt_at)
-        SELECT greatest(max(id) + 1, (extract(epoch FROM clock_timestamp()) * 1000000)::bigint), $1::int,
-               coalesce(nullif($2, ''), nullif($7, '')::jsonb ->> 'message_id'), nullif($3, '')::jsonb, $4::bigint, $5::int,
+        SELECT greatest(max(id) + 1, (extract(epoch FROM clock_timestamp()) * 1000000)::bigint), $1,
+               coalesce(nullif($2, ''), nullif($7, '')::jsonb ->> 'message_id'), nullif($3, '')::jsonb, $4, $5,
                nullif($6, '')::bytea, nullif($7, '')::jsonb, CASE WHEN $4 IS NULL THEN now() END
           FROM outbox.inbox_parked RETURNING id)sql");
-    const auto rows = insert({inbox_, item.id, item.envelope, item.key_hash, std::to_string(item.depth), item.raw.body,
-                              item.raw.properties});
+    const auto [row] =
+        insert({inbox_, item.id, item.envelope, item.key_hash, item.depth, item.raw.body, item.raw.properties}).at(0);
     if (item.failure)
-        charge(rows.front().front().value(), item.key_hash, *item.failure);
+        charge(row, item.key_hash, *item.failure);
     else
         schedule_head(item.key_hash);
 }
 
 std::optional<InboxStore::Parked> InboxStore::next_due() const
 {
-    static pg::PreparedQuery select(R"sql(
+    static pg::Query<std::int64_t, pg::Value, KeyHash, pg::Value, int, pg::Value, pg::Value> select(R"sql(
         SELECT id, message_id, key_hash, event, depth, body, properties FROM outbox.inbox_parked
-         WHERE inbox_id = $1::int AND next_attempt_at <= now() ORDER BY next_attempt_at, id LIMIT 1)sql");
+         WHERE inbox_id = $1 AND next_attempt_at <= now() ORDER BY next_attempt_at, id LIMIT 1)sql");
     const auto rows = select({inbox_});
     if (rows.empty())
         return std::nullopt;
-    const pg::Row &row = rows.front();
-    return Parked{*row[0],
-                  {.kind = row[3] ? InboxItem::Kind::event : InboxItem::Kind::invalid,
-                   .id = row[1].value_or(""),
-                   .key_hash = row[2],
-                   .envelope = row[3].value_or(""),
-                   .depth = std::stoi(*row[4]),
-                   .raw = {row[5].value_or(""), row[6].value_or("{}")}}};
+    const auto &[row, id, key_hash, event, depth, body, properties] = rows.front();
+    return Parked{row,
+                  {.kind = event ? InboxItem::Kind::event : InboxItem::Kind::invalid,
+                   .id = id.value_or(""),
+                   .key_hash = key_hash,
+                   .envelope = event.value_or(""),
+                   .depth = depth,
+                   .raw = {body.value_or(""), properties.value_or("{}")}}};
 }
 
 std::optional<std::chrono::milliseconds> InboxStore::time_to_next_attempt() const
 {
-    static pg::PreparedQuery select(R"sql(
-        SELECT ceil(extract(epoch FROM min(next_attempt_at) - clock_timestamp()) * 1000)
-          FROM outbox.inbox_parked WHERE inbox_id = $1::int AND next_attempt_at IS NOT NULL)sql");
-    const pg::Value wait = select({inbox_}).front().front();
-    return wait ? std::optional(std::chrono::milliseconds(std::stoll(*wait))) : std::nullopt;
+    static pg::Query<std::optional<std::int64_t>> select(R"sql(
+        SELECT ceil(extract(epoch FROM min(next_attempt_at) - clock_timestamp()) * 1000)::bigint
+          FROM outbox.inbox_parked WHERE inbox_id = $1 AND next_attempt_at IS NOT NULL)sql");
+    const auto [wait] = select({inbox_}).at(0);
+    return wait ? std::optional(std::chrono::milliseconds(*wait)) : std::nullopt;
 }
 
 void InboxStore::remove(const Parked &parked) const
 {
-    static pg::PreparedQuery erase("DELETE FROM outbox.inbox_parked WHERE inbox_id = $1::int AND id = $2::bigint");
+    static pg::Query<> erase("DELETE FROM outbox.inbox_parked WHERE inbox_id = $1 AND id = $2");
     erase({inbox_, parked.row});
     schedule_head(parked.item.key_hash);
 }
 
-void InboxStore::charge(const std::string &row, const pg::Value &key_hash, const HandlerFailure &failure) const
+void InboxStore::charge(std::int64_t row, KeyHash key_hash, const HandlerFailure &failure) const
 {
-    static pg::PreparedQuery update(R"sql(
+    static pg::Query<> update(R"sql(
         UPDATE outbox.inbox_parked
            SET attempts = attempts + 1, last_error = $4, failed_at = clock_timestamp(),
-               state = CASE WHEN attempts + 1 < $3::int THEN 'parked' ELSE 'dead' END,
-               next_attempt_at = CASE WHEN attempts + 1 < $3::int
-                   THEN clock_timestamp() + least(2 ^ least(attempts, 30), $5::int) * interval '1 second' END
-         WHERE inbox_id = $1::int AND id = $2::bigint)sql");
-    update({inbox_, row, failure.permanent ? "1" : max_attempts_, in_database(failure.error),
-            std::to_string(Parking::longest_wait.count())});
+               state = CASE WHEN attempts + 1 < $3 THEN 'parked' ELSE 'dead' END,
+               next_attempt_at = CASE WHEN attempts + 1 < $3
+                   THEN clock_timestamp() + least(2 ^ least(attempts, 30), $5) * interval '1 second' END
+         WHERE inbox_id = $1 AND id = $2)sql");
+    update({inbox_, row, failure.permanent ? 1 : max_attempts_, in_database(failure.error),
+            Parking::longest_wait.count()});
     schedule_head(key_hash);
 }
 
-void InboxStore::schedule_head(const pg::Value &key_hash) const
+void InboxStore::schedule_head(KeyHash key_hash) const
 {
-    static pg::PreparedQuery update(R"sql(
+    static pg::Query<> update(R"sql(
         UPDATE outbox.inbox_parked SET next_attempt_at = now()
-         WHERE inbox_id = $1::int AND state = 'parked' AND next_attempt_at IS NULL
+         WHERE inbox_id = $1 AND state = 'parked' AND next_attempt_at IS NULL
            AND id = (SELECT id FROM outbox.inbox_parked
-                      WHERE inbox_id = $1::int AND key_hash = $2::bigint AND (state = 'parked' OR $3::bool)
+                      WHERE inbox_id = $1 AND key_hash = $2 AND (state = 'parked' OR $3)
                       ORDER BY id LIMIT 1))sql");
     if (key_hash)
         update({inbox_, key_hash, dead_blocks_});
@@ -114,20 +109,20 @@ void InboxStore::schedule_head(const pg::Value &key_hash) const
 
 void InboxStore::reschedule() const
 {
-    pg::query(R"sql(
+    pg::change(R"sql(
         UPDATE outbox.inbox_parked SET next_attempt_at = CASE WHEN next_attempt_at IS NULL THEN now() END
          WHERE ctid = ANY (ARRAY(
                SELECT ctid FROM (SELECT ctid, state, next_attempt_at IS NOT NULL AS scheduled,
                                         key_hash IS NULL OR id = min(id) OVER (PARTITION BY key_hash) AS is_head
-                                   FROM outbox.inbox_parked WHERE inbox_id = $1::int AND (state = 'parked' OR $2::bool)) AS p
+                                   FROM outbox.inbox_parked WHERE inbox_id = $1 AND (state = 'parked' OR $2)) AS p
                 WHERE state = 'parked' AND scheduled <> is_head)))sql",
-              {inbox_, dead_blocks_});
+               {inbox_, dead_blocks_});
 }
 
 std::size_t InboxStore::count_parked() const
 {
-    return std::stoull(pg::query_value(
-        "SELECT count(*) FROM outbox.inbox_parked WHERE inbox_id = $1::int AND state = 'parked'", {inbox_}));
+    return pg::select_value<std::int64_t>(
+        "SELECT count(*) FROM outbox.inbox_parked WHERE inbox_id = $1 AND state = 'parked'", {inbox_});
 }
 
 bool InboxStore::expire_seen(int seconds) const
@@ -135,17 +130,17 @@ bool InboxStore::expire_seen(int seconds) const
     constexpr int page = 5000; // more than a batch adds
     return page == pg::change(R"sql(
         DELETE FROM outbox.inbox_seen WHERE ctid = ANY (ARRAY(
-            SELECT ctid FROM outbox.inbox_seen WHERE inbox_id = $1::int AND seen_at < now() - $2::int * interval '1 second'
-             ORDER BY seen_at LIMIT $3::int)))sql",
-                              {inbox_, std::to_string(seconds), std::to_string(page)});
+            SELECT ctid FROM outbox.inbox_seen WHERE inbox_id = $1 AND seen_at < now() - $2 * interval '1 second'
+             ORDER BY seen_at LIMIT $3)))sql",
+                              {inbox_, seconds, page});
 }
 
 void InboxStore::expire_dead(int seconds) const
 {
     if (pg::change(R"sql(
         DELETE FROM outbox.inbox_parked
-         WHERE inbox_id = $1::int AND state = 'dead' AND failed_at < now() - $2::int * interval '1 second')sql",
-                   {inbox_, std::to_string(seconds)}) > 0)
+         WHERE inbox_id = $1 AND state = 'dead' AND failed_at < now() - $2 * interval '1 second')sql",
+                   {inbox_, seconds}) > 0)
         reschedule();
 }
 

@@ -15,13 +15,12 @@ class InboxStore {
         bool key_is_held; // by a parked event
     };
     struct Parked {
-        std::string row;
+        std::int64_t row;
         InboxItem item;
     };
 
     InboxStore(int inbox_id, const ParkingRules &rules)
-        : inbox_(std::to_string(inbox_id)), max_attempts_(std::to_string(rules.max_attempts)),
-          dead_blocks_(rules.dead_blocks ? "t" : "f")
+        : inbox_(inbox_id), max_attempts_(rules.max_attempts), dead_blocks_(rules.dead_blocks)
     {
     }
 
@@ -35,7 +34,7 @@ class InboxStore {
     std::optional<std::chrono::milliseconds> time_to_next_attempt() const;
     void remove(const Parked &parked) const;
     // Schedules the next attempt, or dead-letters the event.
-    void charge(const std::string &row, const pg::Value &key_hash, const HandlerFailure &failure) const;
+    void charge(std::int64_t row, KeyHash key_hash, const HandlerFailure &failure) const;
     // Restores the schedule after a user has redriven or discarded events.
     void reschedule() const;
     std::size_t count_parked() const;
@@ -45,11 +44,11 @@ class InboxStore {
     void expire_dead(int seconds) const;
 
   private:
-    void schedule_head(const pg::Value &key_hash) const;
+    void schedule_head(KeyHash key_hash) const;
 
-    std::string inbox_;
-    std::string max_attempts_;
-    std::string dead_blocks_;
+    int inbox_;
+    int max_attempts_;
+    bool dead_blocks_;
 };
 
 } // namespace outbox::relay

@@ -64,7 +64,7 @@ std::vector<InboxProcessor::Action> InboxProcessor::plan(std::span<const InboxIt
 {
     const std::vector<InboxStore::Known> known = store_.look_up(items);
     std::unordered_set<std::string_view> ids;
-    std::unordered_set<pg::Value> held_keys;
+    std::unordered_set<KeyHash> held_keys;
     const auto decide = [&](const InboxItem &item, const InboxStore::Known &stored) {
         if (item.kind != Kind::event)
             return item.kind == Kind::filtered ? Action::filter : Action::park;

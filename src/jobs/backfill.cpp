@@ -9,7 +9,8 @@ Progress backfill_chunk(Job &job, int size)
 {
     const auto text = [](const pg::Value &value) { return value ? value->c_str() : nullptr; };
     const auto value = [](const char *string) { return string != nullptr ? pg::Value(string) : std::nullopt; };
-    const Datum headers = pg::jsonb_result("{\"outbox-backfill\":" + job.id + "," + job.receiver.address() + "}");
+    const Datum headers =
+        pg::jsonb_result("{\"outbox-backfill\":" + std::to_string(job.id) + "," + job.receiver.address() + "}");
     capture::Backfill backfill{job.table,
                                job.owner,
                                job.filter.c_str(),

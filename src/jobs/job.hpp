@@ -9,7 +9,7 @@ namespace outbox::jobs {
 
 // A row of outbox.job.
 struct Job {
-    std::string id;
+    JobId id;
     Options options;
     Receiver receiver;
     Oid table; // InvalidOid: it is a replay
@@ -27,7 +27,7 @@ struct Progress {
     bool finished;
 };
 
-Job load_job(const std::string &id);
+Job load_job(JobId id);
 
 // Read at most `size` rows or events, and advance the position in `job`.
 Progress backfill_chunk(Job &job, int size);
@@ -37,6 +37,6 @@ Progress replay_chunk(Job &job, int size);
 void save_progress(const Job &job, const Progress &progress);
 
 // Throws pg::Error if events above this id have left the log.
-void require_retained(const std::string &after);
+void require_retained(std::int64_t after);
 
 } // namespace outbox::jobs

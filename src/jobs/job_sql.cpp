@@ -33,23 +33,25 @@ class GivenOptions {
     }
 
     const std::string &json() const { return json_; }
-    pg::Value operator[](const char *key) const { return pg::query("SELECT $1::jsonb ->> $2", {json_, key})[0][0]; }
+    pg::Value operator[](const char *key) const
+    {
+        return pg::select_value<pg::Value>("SELECT $1::jsonb ->> $2", {json_, key});
+    }
 
   private:
     std::string json_;
 };
 
-std::int64_t insert_job(const Job &job, const GivenOptions &options, const std::string &total)
+std::int64_t insert_job(const Job &job, const GivenOptions &options, std::int64_t total)
 {
     pg::call([] { relay::announce_relay_change_at_commit(); });
-    return std::stoll(
-        pg::query_value(R"sql(
+    return pg::select_value<JobId>(R"sql(
         WITH old AS (DELETE FROM outbox.job
                       WHERE job_id IN (SELECT job_id FROM outbox.job WHERE finished_at < now() - interval '30 days' FOR UPDATE SKIP LOCKED))
         INSERT INTO outbox.job (options, relay_id, webhook_id, target, owner, scan_after, scan_last, total)
-        VALUES ($1::jsonb, $2::int, $3::int8, nullif($4::oid, 0), nullif($5::oid, 0), $6, $7, $8::int8) RETURNING job_id)sql",
-                        {options.json(), job.receiver.relay_id(), job.receiver.webhook_id(), std::to_string(job.table),
-                         std::to_string(job.owner), job.after, job.last, total}));
+        VALUES ($1::jsonb, $2, $3, nullif($4, 0), nullif($5, 0), $6, $7, $8) RETURNING job_id)sql",
+                                   {options.json(), job.receiver.relay_id(), job.receiver.webhook_id(), job.table,
+                                    job.owner, job.after, job.last, total});
 }
 
 std::int64_t start_backfill(Oid table, Oid owner, const GivenOptions &options)
@@ -68,7 +70,7 @@ std::int64_t start_backfill(Oid table, Oid owner, const GivenOptions &options)
             throw pg::Error("the filter of the relay or webhook excludes the snapshot events",
                             ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
                             R"(Add "*.snapshot" to its "event_types", and check its "entities".)");
-        id = insert_job(job, options, std::to_string(total));
+        id = insert_job(job, options, total);
     });
     return id;
 }
@@ -81,7 +83,7 @@ std::int64_t start_replay(const std::string &relay, const GivenOptions &options)
                         R"(Use a timestamp, "2 hours ago" or "beginning".)");
     const std::int64_t first =
         is_keyword(*from, "beginning")
-            ? std::stoll(pg::query_value("SELECT coalesce(max(highest_id), 0) + 1 FROM outbox.slice"))
+            ? pg::select_value<std::int64_t>("SELECT coalesce(max(highest_id), 0) + 1 FROM outbox.slice")
             : std::max<std::int64_t>(relay::first_id_of("from", *from).value, 1);
     const pg::Value to = options["to"];
     const std::int64_t end = to ? relay::first_id_of("to", *to, relay::Future::allowed).value : INT64_MAX;
@@ -89,12 +91,13 @@ std::int64_t start_replay(const std::string &relay, const GivenOptions &options)
         throw pg::Error(R"(option "to" must be later than "from")", ERRCODE_INVALID_PARAMETER_VALUE,
                         R"(Omit "to" to replay until now.)");
     Job job{.receiver = Receiver::named(relay, options["webhook"]), .after = std::to_string(first - 1)};
-    const pg::Row range =
-        pg::query("SELECT coalesce(max(id), 0), count(*) FROM outbox.event WHERE id > $1::int8 AND id < $2::int8",
-                  {job.after, std::to_string(end)})[0];
-    require_retained(*job.after);
-    job.last = range[0];
-    return insert_job(job, options, *range[1]);
+    const auto [last, count] =
+        pg::select<std::string, std::int64_t>(
+            "SELECT coalesce(max(id), 0), count(*) FROM outbox.event WHERE id > $1 AND id < $2", {first - 1, end})
+            .at(0);
+    require_retained(first - 1);
+    job.last = last;
+    return insert_job(job, options, count);
 }
 
 } // namespace

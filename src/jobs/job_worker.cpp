@@ -40,7 +40,7 @@ bool is_temporary(const pg::Error &error)
 
 class JobRunner {
   public:
-    explicit JobRunner(std::string id) : id_(std::move(id)) {}
+    explicit JobRunner(JobId id) : id_(id) {}
 
     // Returns when to call it again.
     Clock::time_point step()
@@ -119,19 +119,19 @@ class JobRunner {
     {
         due_ = Clock::now() + 1s;
         in_transaction("running a job", [&] { show("failed", error.what()); });
-        pg::call([&] { ereport(WARNING, errmsg("outbox_relay: job %s failed: %s", id_.c_str(), error.what())); });
+        pg::warn("outbox_relay: job " + std::to_string(id_) + " failed: " + error.what());
     }
 
     void show(const char *state, const char *detail) const
     {
-        pg::query(R"sql(
+        pg::change(R"sql(
             UPDATE outbox.job SET state = $2, detail = $3, finished_at = CASE $2 WHEN 'failed' THEN clock_timestamp() END
-             WHERE job_id = (SELECT job_id FROM outbox.job WHERE job_id = $1::int8 AND state = 'running' AND detail IS DISTINCT FROM $3
+             WHERE job_id = (SELECT job_id FROM outbox.job WHERE job_id = $1 AND state = 'running' AND detail IS DISTINCT FROM $3
                                 FOR UPDATE SKIP LOCKED))sql",
-                  {id_, state, detail});
+                   {id_, state, detail});
     }
 
-    std::string id_;
+    JobId id_;
     SendWindow window_;
     int size_ = min_chunk_size;
     int filtered_ = 0; // rows of the last chunk that made no event
@@ -140,17 +140,17 @@ class JobRunner {
 
 void run_jobs()
 {
-    std::map<std::string, JobRunner> runners;
+    std::map<JobId, JobRunner> runners;
     do {
         relay::attend_server();
-        std::vector<pg::Row> running;
-        in_transaction("looking for jobs", [&] { running = pg::query(runnable_jobs); });
+        std::vector<std::tuple<JobId>> running;
+        in_transaction("looking for jobs", [&] { running = pg::select<JobId>(runnable_jobs); });
         std::erase_if(runners,
-                      [&](const auto &entry) { return std::ranges::count(running, pg::Row{entry.first}) == 0; });
+                      [&](const auto &entry) { return std::ranges::count(running, std::tuple(entry.first)) == 0; });
         auto due = Clock::now() + (running.empty() ? 0s : 1s);
-        for (const pg::Row &row : running)
+        for (const auto &[id] : running)
             if (!relay::stop_requested())
-                due = std::min(due, runners.try_emplace(*row[0], *row[0]).first->second.step());
+                due = std::min(due, runners.try_emplace(id, id).first->second.step());
         relay::wait_for_latch(std::max(std::chrono::ceil<std::chrono::milliseconds>(due - Clock::now()), 0ms).count(),
                               relay::Wait::room);
     } while (!runners.empty() && !relay::stop_requested());

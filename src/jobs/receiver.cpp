@@ -13,14 +13,14 @@ constexpr int max_webhook_backlog = 2000;
 
 } // namespace
 
-Receiver::Receiver(int relay_id, pg::Value webhook_id) : relay_id_(relay_id), webhook_id_(std::move(webhook_id))
+Receiver::Receiver(int relay_id, WebhookId webhook_id) : relay_id_(relay_id), webhook_id_(webhook_id)
 {
-    const auto rows = webhook_id_
-                          ? pg::query("SELECT options FROM outbox.webhook WHERE webhook_id = $1::int8", {webhook_id_})
-                          : pg::query("SELECT options FROM outbox.relay WHERE relay_id = $1::int", {this->relay_id()});
+    const auto rows =
+        webhook_id_ ? pg::select<std::string>("SELECT options FROM outbox.webhook WHERE webhook_id = $1", {webhook_id_})
+                    : pg::select<std::string>("SELECT options FROM outbox.relay WHERE relay_id = $1", {relay_id_});
     if (rows.empty())
         throw pg::Error(webhook_id_ ? "webhook was dropped" : "relay was dropped", ERRCODE_UNDEFINED_OBJECT);
-    const auto given = relay::options_of_json(rows[0][0].value());
+    const auto given = relay::options_of_json(std::get<0>(rows.front()));
     options_ =
         webhook_id_ ? webhook::parse_options(given) : webhook::Options{.filter = relay::parse_options(given).filter};
 }
@@ -35,53 +35,52 @@ Receiver Receiver::named(const pg::Value &relay, const pg::Value &webhook)
     if (names_webhook || webhook.has_value() != (name == webhook_relay))
         throw pg::Error("a job needs exactly one relay or one webhook", ERRCODE_INVALID_PARAMETER_VALUE,
                         R"(For a webhook, use the relay "outbox.webhooks" with the option "webhook".)");
-    const auto rows = pg::query("SELECT webhook_id FROM outbox.webhook WHERE name = $1", {webhook});
+    const auto rows = pg::select<WebhookId>("SELECT webhook_id FROM outbox.webhook WHERE name = $1", {webhook});
     if (webhook && rows.empty())
         throw pg::Error("webhook \"" + *webhook + "\" does not exist", ERRCODE_UNDEFINED_OBJECT,
                         "outbox.webhooks lists the webhooks.");
     if (name == relay::default_relay)
         relay::ensure_default_relay();
-    return {relay::find_relay(name), webhook ? rows[0][0] : std::nullopt};
+    return {relay::find_relay(name), webhook ? std::get<0>(rows.front()) : std::nullopt};
 }
 
 bool Receiver::accepts(const log::EventView &event) const
 {
     const auto webhook = relay::integer_header(event, relay::to_webhook_header);
-    return options_.matches(event) && relay::is_for_relay(event, relay_id_) &&
-           (!webhook || std::to_string(*webhook) == webhook_id_);
+    return options_.matches(event) && relay::is_for_relay(event, relay_id_) && (!webhook || webhook == webhook_id_);
 }
 
 std::string Receiver::address() const
 {
-    const auto member = [](std::string_view name, const std::string &id) {
-        return std::string("\"").append(name) + "\":" + id;
+    const auto member = [](std::string_view name, std::int64_t id) {
+        return std::string("\"").append(name) + "\":" + std::to_string(id);
     };
-    const std::string to_relay = member(relay::to_relay_header, relay_id());
+    const std::string to_relay = member(relay::to_relay_header, relay_id_);
     return webhook_id_ ? to_relay + "," + member(relay::to_webhook_header, *webhook_id_) : to_relay;
 }
 
 bool Receiver::has_settled(std::uint64_t xid, log::EventId id) const
 {
-    static pg::PreparedQuery unsettled(R"sql(
+    static pg::Query<> unsettled(R"sql(
         SELECT FROM outbox.relay, generate_series(0, lanes - 1) AS lane
-         WHERE relay_id = $1::int AND outbox.state_of(relay_id, lane::int2, $2::int8, $3::xid8) <> 'processed'
+         WHERE relay_id = $1 AND outbox.state_of(relay_id, lane::int2, $2, $3::xid8) <> 'processed'
          UNION ALL
-        SELECT FROM outbox.webhook_delivery WHERE webhook_id = $4::int8 AND next_attempt_at IS NOT NULL AND attempts = 0 AND id + 0 <= $2::int8
+        SELECT FROM outbox.webhook_delivery WHERE webhook_id = $4 AND next_attempt_at IS NOT NULL AND attempts = 0 AND id + 0 <= $2
          LIMIT 1)sql");
-    return unsettled({relay_id(), std::to_string(id.value), std::to_string(xid), webhook_id_}).empty();
+    return unsettled({relay_id_, id.value, std::to_string(xid), webhook_id_}).empty();
 }
 
-int Receiver::room(const std::string &job_id) const
+int Receiver::room(JobId job_id) const
 {
     if (webhook_id_)
         return std::clamp(options_.max_backlog / 2, 1, max_webhook_backlog) -
-               std::stoi(pg::query_value(
-                   "SELECT coalesce(max(backlog), 0) FROM outbox.webhook_state WHERE webhook_id = $1::int8",
-                   {webhook_id_}));
-    static pg::PreparedQuery many_failed(
-        "SELECT FROM outbox.parked WHERE relay_id = $1::int AND"
-        " $2 IN (headers ->> 'outbox-backfill', headers ->> 'outbox-replay') OFFSET 24 LIMIT 1");
-    return many_failed({relay_id(), job_id}).empty() ? INT_MAX : 0;
+               pg::select_value<int>(
+                   "SELECT coalesce(max(backlog), 0)::int FROM outbox.webhook_state WHERE webhook_id = $1",
+                   {webhook_id_});
+    static pg::Query<> many_failed(
+        "SELECT FROM outbox.parked WHERE relay_id = $1 AND"
+        " $2::text IN (headers ->> 'outbox-backfill', headers ->> 'outbox-replay') OFFSET 24 LIMIT 1");
+    return many_failed({relay_id_, job_id}).empty() ? INT_MAX : 0;
 }
 
 } // namespace outbox::jobs

@@ -1,19 +1,22 @@
 // The one relay or webhook that gets the events of a job. C++ regime, inside a transaction.
 #pragma once
 
-#include "pg/query.hpp"
+#include "pg/typed_query.hpp"
 #include "relay/webhook/webhook_options.hpp"
 
 namespace outbox::jobs {
 
+using JobId = std::int64_t;
+using WebhookId = std::optional<std::int64_t>; // empty: the receiver is a relay
+
 class Receiver {
   public:
     // Both throw pg::Error if it does not exist.
-    Receiver(int relay_id, pg::Value webhook_id);
+    Receiver(int relay_id, WebhookId webhook_id);
     static Receiver named(const pg::Value &relay, const pg::Value &webhook);
 
-    std::string relay_id() const { return std::to_string(relay_id_); }
-    const pg::Value &webhook_id() const { return webhook_id_; }
+    int relay_id() const { return relay_id_; }
+    WebhookId webhook_id() const { return webhook_id_; }
     const relay::Filter &filter() const { return options_.filter; }
     bool accepts(const log::EventView &event) const;
 
@@ -24,11 +27,11 @@ class Receiver {
     bool has_settled(std::uint64_t xid, log::EventId id) const;
 
     // How many more events it can take, given the job's parked events or the webhook's backlog.
-    int room(const std::string &job_id) const;
+    int room(JobId job_id) const;
 
   private:
     int relay_id_;
-    pg::Value webhook_id_;
+    WebhookId webhook_id_;
     webhook::Options options_; // of a relay: only the filter
 };
 

@@ -3,7 +3,6 @@
 #include "log/write/append.hpp"
 #include "log/read/event_sink.hpp"
 #include "log/read/event_stream.hpp"
-#include "pg/array_literal.hpp"
 #include "relay/message/replayed.hpp"
 
 #include <span>
@@ -75,32 +74,30 @@ log::StreamResult read_range(std::int64_t after, std::int64_t last, int size, co
 
 } // namespace
 
-void require_retained(const std::string &after)
+void require_retained(std::int64_t after)
 {
-    const auto rows = pg::query(
-        "SELECT to_timestamp(max(highest_id) / 1000000 + 1) FROM outbox.slice HAVING max(highest_id) > $1::int8",
-        {after});
+    const auto rows = pg::select<std::string>(
+        "SELECT to_timestamp(max(highest_id) / 1000000 + 1) FROM outbox.slice HAVING max(highest_id) > $1", {after});
     if (!rows.empty())
-        throw pg::Error("events before " + *rows[0][0] + " are no longer retained",
+        throw pg::Error("events before " + std::get<0>(rows.front()) + " are no longer retained",
                         ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
                         R"(Use a later "from" or "beginning", or send the current rows with outbox.backfill().)");
 }
 
 Progress replay_chunk(Job &job, int size)
 {
-    pg::ArrayLiteral ids;
-    const auto read =
-        read_range(std::stoll(job.after.value()), std::stoll(job.last.value()), size, [&](const log::EventView &event) {
-            if (job.options.matches(event) && job.receiver.accepts(event) && !relay::replay_of(event))
-                ids.add(std::to_string(event.id.value));
-        });
-    require_retained(*job.after); // after the read, whose locks prevent truncation
+    const std::int64_t after = std::stoll(job.after.value());
+    pg::Argument ids = std::vector<std::int64_t>();
+    const auto read = read_range(after, std::stoll(job.last.value()), size, [&](const log::EventView &event) {
+        if (job.options.matches(event) && job.receiver.accepts(event) && !relay::replay_of(event))
+            ids.append(event.id.value);
+    });
+    require_retained(after); // after the read, whose locks prevent truncation
     if (read.shown > 0)
         job.after = std::to_string(read.last.value);
-    const std::string array = ids.text();
-    const std::string headers = "{\"outbox-replay\":" + job.id + "," + job.receiver.address() + "}";
+    const std::string headers = "{\"outbox-replay\":" + std::to_string(job.id) + "," + job.receiver.address() + "}";
     Progress progress{.scanned = static_cast<int>(read.shown), .finished = !read.limited};
-    pg::call([&] { append_copies(array.c_str(), headers.c_str(), job.options.fresh_ids, &progress); });
+    pg::call([&] { append_copies(ids.text->c_str(), headers.c_str(), job.options.fresh_ids, &progress); });
     return progress;
 }
 

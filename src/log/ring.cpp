@@ -10,7 +10,7 @@
 
 #include "pg/compat.hpp"
 #include "pg/extension.hpp"
-#include "pg/query.hpp"
+#include "pg/typed_query.hpp"
 
 extern "C" {
 #include "access/table.h"

@@ -52,3 +52,8 @@ const char *keep_message(const char *what) noexcept
 }
 
 } // namespace outbox::pg::detail
+
+void outbox::pg::warn(const std::string &message, const std::string &hint)
+{
+    call([&] { ereport(WARNING, errmsg("%s", message.c_str()), hint.empty() ? 0 : errhint("%s", hint.c_str())); });
+}

@@ -93,4 +93,7 @@ auto entry(F &&body) -> std::invoke_result_t<F &>
     detail::raise(message, hint, sqlstate);
 }
 
+// Sends a WARNING from the C++ regime.
+void warn(const std::string &message, const std::string &hint = {});
+
 } // namespace outbox::pg

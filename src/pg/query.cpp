@@ -1,4 +1,4 @@
-#include "pg/query.hpp"
+#include "pg/typed_query.hpp"
 
 extern "C" {
 #include "catalog/pg_type.h"
@@ -8,8 +8,10 @@ extern "C" {
 #include "utils/builtins.h"
 #include "utils/guc.h"
 #include "utils/jsonb.h"
+#include "utils/lsyscache.h"
 #include "utils/memutils.h"
 #include "utils/snapmgr.h"
+#include "utils/timestamp.h"
 }
 
 namespace outbox::pg {
@@ -34,18 +36,42 @@ SPIPlanPtr prepare(const char *statement, int count, Oid *types)
     return plan;
 }
 
-// kept: where the plan is kept; null: it is not.
-RawResult run(const char *statement, SPIPlanPtr *kept, int count, const char *const *arguments,
+void check_columns(TupleDesc descriptor, std::span<const Oid> types)
+{
+    for (int i = 0; i < std::ssize(types); ++i)
+        if (descriptor->natts != std::ssize(types) ||
+            (types[i] != TEXTOID && types[i] != SPI_gettypeid(descriptor, i + 1)))
+            elog(ERROR, "query does not return the expected type in column %d", i + 1);
+}
+
+char *unix_microseconds(HeapTuple row, TupleDesc descriptor, int column)
+{
+    constexpr int64 epoch = int64{POSTGRES_EPOCH_JDATE - UNIX_EPOCH_JDATE} * USECS_PER_DAY;
+    bool is_null = false;
+    const Datum time = SPI_getbinval(row, descriptor, column, &is_null);
+    return is_null ? nullptr
+                   : psprintf(INT64_FORMAT, std::min(DatumGetTimestampTz(time), PG_INT64_MAX - epoch) + epoch);
+}
+
+// kept: where the plan is kept; null: it is not. columns: the expected types, if any.
+RawResult run(const char *statement, SPIPlanPtr *kept, const Arguments &arguments, std::span<const Oid> columns,
               MemoryContext result_context)
 {
+    const int count = static_cast<int>(arguments.size());
     auto *types = static_cast<Oid *>(palloc0(sizeof(Oid) * (count + 1)));
     auto *values = static_cast<Datum *>(palloc0(sizeof(Datum) * (count + 1)));
     auto *nulls = static_cast<char *>(palloc0(count + 1));
     for (int i = 0; i < count; ++i) {
-        types[i] = TEXTOID;
-        nulls[i] = arguments[i] == nullptr ? 'n' : ' ';
-        if (arguments[i] != nullptr)
-            values[i] = CStringGetTextDatum(arguments[i]);
+        const Argument &argument = arguments[i];
+        types[i] = argument.is_array ? get_array_type(argument.type) : argument.type;
+        if (kept != nullptr && *kept != nullptr && types[i] != SPI_getargtypeid(*kept, i))
+            elog(ERROR, "query was planned with another type of argument %d", i + 1);
+        Oid input = InvalidOid;
+        Oid parameter = InvalidOid;
+        getTypeInputInfo(types[i], &input, &parameter);
+        nulls[i] = argument.text ? ' ' : 'n';
+        if (argument.text)
+            values[i] = OidInputFunctionCall(input, const_cast<char *>(argument.text->c_str()), parameter, -1);
     }
 
     const int nest_level = enter_own_statement();
@@ -64,13 +90,15 @@ RawResult run(const char *statement, SPIPlanPtr *kept, int count, const char *co
     if (SPI_tuptable != nullptr) {
         MemoryContext spi_context = MemoryContextSwitchTo(result_context);
         TupleDesc descriptor = SPI_tuptable->tupdesc;
+        check_columns(descriptor, columns);
         result.rows = SPI_processed;
         result.columns = static_cast<std::size_t>(descriptor->natts);
         result.values = static_cast<char **>(palloc0(sizeof(char *) * (result.rows * result.columns + 1)));
         for (std::size_t row = 0; row < result.rows; ++row)
             for (std::size_t column = 0; column < result.columns; ++column)
                 result.values[row * result.columns + column] =
-                    SPI_getvalue(SPI_tuptable->vals[row], descriptor, static_cast<int>(column) + 1);
+                    (!columns.empty() && columns[column] == TIMESTAMPTZOID ? unix_microseconds : SPI_getvalue)(
+                        SPI_tuptable->vals[row], descriptor, static_cast<int>(column) + 1);
         MemoryContextSwitchTo(spi_context);
     }
     PopActiveSnapshot();
@@ -79,14 +107,10 @@ RawResult run(const char *statement, SPIPlanPtr *kept, int count, const char *co
     return result;
 }
 
-RawResult run(const char *statement, SPIPlanPtr *kept, const std::vector<Value> &arguments)
+RawResult run(const char *statement, SPIPlanPtr *kept, const Arguments &arguments, std::span<const Oid> columns = {})
 {
-    std::vector<const char *> texts;
-    texts.reserve(arguments.size());
-    for (const Value &argument : arguments)
-        texts.push_back(argument ? argument->c_str() : nullptr);
     MemoryContext context = CurrentMemoryContext;
-    return call([&] { return run(statement, kept, static_cast<int>(texts.size()), texts.data(), context); });
+    return call([&] { return run(statement, kept, arguments, columns, context); });
 }
 
 std::vector<Row> rows_of(const RawResult &raw)
@@ -132,7 +156,7 @@ void leave_own_statement(int nest_level)
 
 std::vector<Row> query(const std::string &statement, const std::vector<Value> &arguments)
 {
-    return rows_of(run(statement.c_str(), nullptr, arguments));
+    return rows_of(run(statement.c_str(), nullptr, Arguments(arguments.begin(), arguments.end())));
 }
 
 std::string query_value(const std::string &statement, const std::vector<Value> &arguments)
@@ -140,12 +164,25 @@ std::string query_value(const std::string &statement, const std::vector<Value> &
     return query(statement, arguments).at(0).at(0).value();
 }
 
-std::vector<Row> PreparedQuery::operator()(const std::vector<Value> &arguments)
+std::vector<Row> detail::run_typed(const char *statement, SPIPlanPtr *plan, const Arguments &arguments,
+                                   std::span<const Oid> columns)
 {
-    return in_temporary_memory([&] { return rows_of(run(statement_, &plan_, arguments)); });
+    return in_temporary_memory([&] { return rows_of(run(statement, plan, arguments, columns)); });
 }
 
-std::int64_t change(const std::string &statement, const std::vector<Value> &arguments)
+void Argument::append(const Argument &element)
+{
+    text->pop_back();
+    text->append(text->size() > 1 ? "," : "").append(element.text ? "\"" : "NULL");
+    for (const char c : element.text ? std::string_view(*element.text) : "") {
+        if (c == '"' || c == '\\')
+            *text += '\\';
+        *text += c;
+    }
+    text->append(element.text ? "\"}" : "}");
+}
+
+std::int64_t change(const std::string &statement, const Arguments &arguments)
 {
     return static_cast<std::int64_t>(run(statement.c_str(), nullptr, arguments).changed);
 }

@@ -1,4 +1,5 @@
 // SQL for code that is not in a hurry (C++ regime): one statement, text in, text out. Inside a transaction.
+// typed_query.hpp adds other types and kept plans.
 #pragma once
 
 #include "pg/guard.hpp"
@@ -6,8 +7,6 @@
 #include <optional>
 #include <string>
 #include <vector>
-
-struct _SPI_plan;
 
 namespace outbox::pg {
 
@@ -17,22 +16,9 @@ using Row = std::vector<Value>;
 // Runs the statement in a snapshot of its own. Arguments are $1, $2 ... of type text: cast them in the statement.
 // Returns the rows it produced (of SELECT or RETURNING), all values in their text form. Throws pg::Error.
 std::vector<Row> query(const std::string &statement, const std::vector<Value> &arguments = {});
-// The same of a statement without RETURNING: how many rows it has changed.
-std::int64_t change(const std::string &statement, const std::vector<Value> &arguments);
 
 // The result of a query that returns a single value, which is not null.
 std::string query_value(const std::string &statement, const std::vector<Value> &arguments = {});
-
-// Like query(), but planned once. Declare it static: the plan is never freed.
-class PreparedQuery {
-  public:
-    explicit constexpr PreparedQuery(const char *statement) : statement_(statement) {}
-    std::vector<Row> operator()(const std::vector<Value> &arguments);
-
-  private:
-    const char *statement_;
-    _SPI_plan *plan_ = nullptr;
-};
 
 // For a function that a user's query calls for its rows: while this lives, query() reads in the snapshot of that query,
 // so that what the function says fits what the query sees. It can only read.

@@ -13,7 +13,7 @@
 
 #include "log/read/slice_reader.hpp"
 #include "pg/extension.hpp"
-#include "pg/query.hpp"
+#include "pg/typed_query.hpp"
 #include "pg/settings.hpp"
 #include "retention/archive.hpp"
 #include "base/child_process.hpp"
@@ -131,7 +131,7 @@ bool archive_page(const Archive &archive, ArchiveTask *task)
         page_of.push_back(rows.front()[1]);
         const std::int64_t taken = pg::change("INSERT INTO " + archive.table + " (" + archive.columns + ") SELECT " +
                                                   archive.columns + PAGE " ORDER BY id ON CONFLICT DO NOTHING",
-                                              page_of);
+                                              pg::Arguments(page_of.begin(), page_of.end()));
         if (taken < events)
             require_all(archive, page_of);
         task->last = {std::stoll(rows.front()[1].value())};

@@ -3,7 +3,7 @@
 #include "capture/plan/trigger_rule.hpp"
 #include "capture/rule/target.hpp"
 #include "pg/attempt.hpp"
-#include "pg/query.hpp"
+#include "pg/typed_query.hpp"
 
 extern "C" {
 #include "utils/builtins.h"
@@ -30,12 +30,10 @@ SELECT key FROM jsonb_each(CASE jsonb_typeof($2::jsonb -> 'mask') WHEN 'object' 
 Jsonb *merge(const char *rule, const char *changes)
 {
     return pg::entry([&] {
-        for (const pg::Row &row : pg::query(idle_null_masks, {rule, changes}))
-            pg::call([&] {
-                ereport(WARNING, errmsg("null removes a mask, but column \"%s\" has none", row[0]->c_str()),
-                        errhint("To hide its value, use the string \"null\"."));
-            });
-        const std::string merged = pg::query(merge_query, {rule, changes}).front().front().value();
+        for (const auto &[column] : pg::select<std::string>(idle_null_masks, {rule, changes}))
+            pg::warn("null removes a mask, but column \"" + column + "\" has none",
+                     "To hide its value, use the string \"null\".");
+        const std::string merged = pg::query_value(merge_query, {rule, changes});
         return pg::call([&] { return DatumGetJsonbP(DirectFunctionCall1(jsonb_in, CStringGetDatum(merged.c_str()))); });
     });
 }

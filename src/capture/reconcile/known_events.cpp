@@ -2,9 +2,8 @@
 
 #include "log/as_owner.hpp"
 #include "log/read/position.hpp"
-#include "pg/array_literal.hpp"
 #include "pg/nested_settings.hpp"
-#include "pg/query.hpp"
+#include "pg/typed_query.hpp"
 
 #include <span>
 
@@ -57,17 +56,17 @@ Datum value(HeapTuple row, int column)
 
 std::string current_snapshot()
 {
-    static pg::PreparedQuery select("SELECT pg_catalog.pg_current_snapshot()");
-    return select({}).at(0).at(0).value();
+    static pg::Query<std::string> select("SELECT pg_catalog.pg_current_snapshot()");
+    return std::get<0>(select().at(0));
 }
 
 // Naming the finished transactions keeps the index scan away from the events of this one and of other open ones.
-pg::ArrayLiteral finished_between(const log::Snapshot &before, const log::Snapshot &now)
+std::vector<std::string> finished_between(const log::Snapshot &before, const log::Snapshot &now)
 {
-    pg::ArrayLiteral finished;
+    std::vector<std::string> finished;
     const auto add = [&](std::uint64_t xid) {
         if (now.sees(xid) && xid != U64FromFullTransactionId(GetTopFullTransactionIdIfAny()))
-            finished.add(std::to_string(xid));
+            finished.push_back(std::to_string(xid));
     };
     std::ranges::for_each(before.xip, add);
     for (std::uint64_t xid = before.xmax; xid < now.xmax; xid++)
@@ -153,7 +152,7 @@ bool has_event_since(const KnownEvents &known, const text *entity_id, TimestampT
 
 void catch_up(const KnownEvents &known)
 {
-    static pg::PreparedQuery select(R"sql(
+    static pg::Query<std::string, std::int64_t, TimestampTz> select(R"sql(
         SELECT entity_id, max(id), (extract(epoch FROM max(created_at) - '2000-01-01 00:00+00') * 1e6)::bigint FROM outbox.event
          WHERE xid = ANY ($1::xid8[]) AND entity_type = $2 AND entity_id IS NOT NULL AND headers -> 'outbox-to-relay' IS NULL
          GROUP BY entity_id)sql");
@@ -167,11 +166,11 @@ void catch_up(const KnownEvents &known)
             pg::call([] {
                 pg::set_nested({{"enable_seqscan", "off"}, {"jit", "off"}, {"plan_cache_mode", "force_generic_plan"}});
             });
-            for (const pg::Row &row : select({finished.text(), entity_type})) {
-                const std::int64_t id = std::stoll(*row[1]);
-                const TimestampTz created_at = pg::time_of(row[2]);
-                pg::call([&] { remember(known.latest, cstring_to_text(row[0]->c_str()), id, created_at); });
-            }
+            for (const auto &row : select({finished, entity_type}))
+                pg::call([&] {
+                    const auto &[entity_id, id, created_at] = row;
+                    remember(known.latest, cstring_to_text(entity_id.c_str()), id, created_at);
+                });
         });
         resetStringInfo(known.snapshot);
         pg::call([&] { appendStringInfoString(known.snapshot, now.c_str()); });

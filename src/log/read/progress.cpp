@@ -1,6 +1,6 @@
 #include "log/read/progress.hpp"
 
-#include "pg/query.hpp"
+#include "pg/typed_query.hpp"
 
 extern "C" {
 #include "access/xlog.h"
@@ -62,7 +62,7 @@ void record_progress(int relay_id, int lane, const Progress &progress)
         upper = position.open->upper.text();
         last = std::to_string(position.open->last.value);
     }
-    static pg::PreparedQuery insert(
+    static pg::Query<> insert(
         "INSERT INTO outbox.progress (slice, relay_id, lane, seq, done, upper, last_id, outstanding, settled,"
         " highest_id, timeline)"
         " VALUES ((SELECT slice FROM outbox.slice WHERE writing), $1::int, $2::smallint, $3::bigint,"

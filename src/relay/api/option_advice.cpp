@@ -12,8 +12,7 @@ namespace {
 
 void warn(const std::string &message, const std::string &hint)
 {
-    const std::array texts{in_database(message), in_database(hint)};
-    pg::call([&] { ereport(WARNING, errmsg("%s", texts[0].c_str()), errhint("%s", texts[1].c_str())); });
+    pg::warn(in_database(message), in_database(hint));
 }
 
 // Suggests an array for a list in one string, and * for the wildcards of other syntaxes.

@@ -3,6 +3,7 @@
 #include "pg/extension.hpp"
 #include "pg/option_sql.hpp"
 #include "pg/settings.hpp"
+#include "pg/typed_query.hpp"
 #include "relay/api/option_advice.hpp"
 #include "relay/api/relay_change.hpp"
 #include "relay/message/audience.hpp"
@@ -33,10 +34,8 @@ void check_webhook(const std::string &url, const std::string &options)
     warn_of_likely_mistakes(options);
     const std::string host = webhook::host_of_url(url);
     if (!transport::AddressPolicy::parse(pg::settings::webhook_allowed_networks)->permits(host))
-        pg::call([&] {
-            ereport(WARNING, errmsg("requests to %s will be refused, because the address is not public", host.c_str()),
-                    errhint("If you trust it, add it to outbox_relay.webhook_allowed_networks."));
-        });
+        pg::warn("requests to " + host + " will be refused, because the address is not public",
+                 "If you trust it, add it to outbox_relay.webhook_allowed_networks.");
 }
 
 // The lock conflicts with the one under which outbox.drop_webhook() removes the relay.
@@ -57,26 +56,30 @@ void start_webhooks()
 
 pg_uuid_t *ping(const std::string &name)
 {
-    const pg::Row row = pg::query(R"sql(
+    const auto [headers_json, payload, workspace_id, project_id, state] =
+        pg::select<std::string, pg::Value, pg::Value, pg::Value, std::string>(
+            R"sql(
         SELECT jsonb_build_object($2, relay_id, $3, webhook_id), jsonb_build_object('name', w.name), workspace_id, project_id, state
           FROM outbox.lock_webhook($1) AS id JOIN outbox.webhooks AS w ON webhook_id = id
           CROSS JOIN (SELECT relay_id FROM outbox.relay WHERE )sql" +
-                                      is_kind(RelayKind::webhooks) + ") AS r",
-                                  {name, std::string(to_relay_header), std::string(to_webhook_header)})
-                            .at(0);
-    if (row[4] == "paused" || row[4] == "disabled")
-        throw pg::Error("webhook \"" + name + "\" is " + *row[4], ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
+                is_kind(RelayKind::webhooks) + ") AS r",
+            {name, to_relay_header, to_webhook_header})
+            .at(0);
+    if (state == "paused" || state == "disabled")
+        throw pg::Error("webhook \"" + name + "\" is " + state, ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
                         "Call outbox.resume_webhook() first.");
-    const Datum headers = pg::jsonb_result(*row[0]);
+    const Datum headers = pg::jsonb_result(headers_json);
+    const auto as_text = [](const pg::Value &value) {
+        return value ? pg::call([&] { return cstring_to_text(value->c_str()); }) : nullptr;
+    };
+    log::NewEvent event{.event_type = as_text(webhook::ping_type),
+                        .payload = as_text(payload),
+                        .workspace_id = as_text(workspace_id),
+                        .project_id = as_text(project_id)};
     return pg::call([&] {
-        const auto column = [&](int number) { return row[number] ? cstring_to_text(row[number]->c_str()) : nullptr; };
         auto *event_id = static_cast<pg_uuid_t *>(palloc(sizeof(pg_uuid_t)));
-        log::append({.event_type = cstring_to_text(webhook::ping_type),
-                     .payload = column(1),
-                     .workspace_id = column(2),
-                     .project_id = column(3),
-                     .headers = DatumGetJsonbP(headers)},
-                    event_id);
+        event.headers = DatumGetJsonbP(headers);
+        log::append(event, event_id);
         return event_id;
     });
 }

@@ -3,7 +3,7 @@
 #include "pg/compat.hpp"
 #include "pg/encoding.hpp"
 #include "pg/extension.hpp"
-#include "pg/query.hpp"
+#include "pg/typed_query.hpp"
 #include "relay/store/parked_table.hpp"
 
 extern "C" {
@@ -29,16 +29,13 @@ void require_role(const std::string &role)
 
 void warn_of_superuser(const Handler &handler)
 {
-    for (const pg::Row &owner : pg::query("SELECT rolname FROM pg_proc AS p JOIN pg_roles AS r ON r.oid = proowner "
-                                          "WHERE p.oid = $1::oid AND NOT rolsuper",
-                                          {std::to_string(handler.function)}))
-        pg::call([&] {
-            if (superuser_arg(handler.role))
-                ereport(WARNING,
-                        errmsg("handler %s will run as a superuser, but role \"%s\" can replace it",
-                               handler.name.c_str(), owner[0]->c_str()),
-                        errhint("Add the option \"role\": \"%s\".", owner[0]->c_str()));
-        });
+    if (!pg::call([&] { return superuser_arg(handler.role); }))
+        return;
+    for (const auto &[owner] : pg::select<std::string>(
+             "SELECT rolname FROM pg_roles WHERE NOT rolsuper AND oid = (SELECT proowner FROM pg_proc WHERE oid = $1)",
+             {handler.function}))
+        pg::warn("handler " + handler.name + " will run as a superuser, but role \"" + owner + "\" can replace it",
+                 "Add the option \"role\": \"" + owner + "\".");
 }
 
 } // namespace
@@ -49,9 +46,9 @@ Handler find_handler(const HandlerOptions &options)
     if (!pg::call([] { return pg::has_catalog_1_1(); }))
         throw pg::Error("handlers need version 1.1 of the extension", ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
                         "Run ALTER EXTENSION outbox_relay UPDATE.");
-    static pg::PreparedQuery select(R"sql(
+    static pg::Query<Oid, std::string, bool, std::optional<bool>> select(R"sql(
         SELECT p.oid, format('%I.%I', nspname, proname), prokind = 'f' AND NOT proretset,
-               has_function_privilege($2::oid, p.oid, 'EXECUTE') AND has_schema_privilege($2::oid, n.oid, 'USAGE')
+               has_function_privilege($2, p.oid, 'EXECUTE') AND has_schema_privilege($2, n.oid, 'USAGE')
           FROM parse_ident(regexp_replace($1, '\(\s*jsonb\s*\)\s*$', '', 'i')) AS parts
           JOIN pg_proc AS p ON proname = parts[cardinality(parts)]::name AND pronargs = 1 AND proargtypes[0] = 'jsonb'::regtype
           JOIN pg_namespace AS n ON n.oid = pronamespace AND nspname NOT LIKE 'pg\_temp%'
@@ -59,21 +56,21 @@ Handler find_handler(const HandlerOptions &options)
     const std::string name = in_database(options.function);
     const std::string role_name = in_database(options.role);
     const Oid role = pg::call([&] { return get_role_oid(role_name.c_str(), false); });
-    const auto rows = select({name, std::to_string(role)});
+    const auto rows = select({name, role});
     if (rows.empty())
         throw pg::Error("handler function " + name + " does not exist", ERRCODE_UNDEFINED_FUNCTION,
                         "Create the function with a single argument of type jsonb.");
     if (rows.size() > 1)
         throw pg::Error("handler function " + name + " exists in several schemas", ERRCODE_AMBIGUOUS_FUNCTION,
                         "Qualify the name with its schema.");
-    const pg::Row &row = rows.front();
-    if (row[2] != "t")
+    const auto &[function, qualified_name, is_plain, may_execute] = rows.front();
+    if (!is_plain)
         throw pg::Error("handler " + name + " is not a plain function", ERRCODE_WRONG_OBJECT_TYPE,
                         "Wrap it in a function that returns void.");
-    if (row[3] != "t")
+    if (!may_execute.value_or(false))
         throw pg::Error("permission denied for handler function " + name, ERRCODE_INSUFFICIENT_PRIVILEGE,
                         "Grant role \"" + role_name + "\" EXECUTE on the function and USAGE on its schema.");
-    return {static_cast<Oid>(std::stoul(*row[0])), role, *row[1]};
+    return {function, role, qualified_name};
 }
 
 std::string register_handler(const std::string &json, HandlerOptions options)

@@ -1,7 +1,7 @@
 #include "relay/store/relay_table.hpp"
 
 #include "pg/extension.hpp"
-#include "pg/query.hpp"
+#include "pg/typed_query.hpp"
 #include "relay/store/installation.hpp"
 
 namespace outbox::relay {
@@ -121,9 +121,9 @@ std::vector<Option> load_options(int relay_id)
 
 std::string relay_version(int relay_id)
 {
-    static pg::PreparedQuery select("SELECT xmin FROM outbox.relay WHERE relay_id = $1::int");
-    const auto rows = select({std::to_string(relay_id)});
-    return rows.empty() ? "gone" : rows.front().front().value();
+    static pg::Query<std::string> select("SELECT xmin FROM outbox.relay WHERE relay_id = $1");
+    const auto rows = select({relay_id});
+    return rows.empty() ? "gone" : std::get<0>(rows.front());
 }
 
 } // namespace outbox::relay

@@ -1,6 +1,6 @@
 #include "relay/store/tally_table.hpp"
 
-#include "pg/query.hpp"
+#include "pg/typed_query.hpp"
 #include "base/json_text.hpp"
 #include "relay/store/parked_table.hpp"
 
@@ -17,7 +17,7 @@ void record_tally(int relay_id, int lane, const Tally &tally)
         append_json_string(json, in_database(std::get<1>(kind)));
         json += '}';
     }
-    static pg::PreparedQuery insert(
+    static pg::Query<> insert(
         "INSERT INTO outbox.tally (slice, relay_id, lane, minute, event_type, events)"
         " SELECT (SELECT slice FROM outbox.slice WHERE writing), $1::integer, $2::smallint,"
         "        timestamptz 'epoch' + minute * interval '1 minute', event_type, events"
