@@ -21,6 +21,8 @@
 
 extern "C" {
 #include "storage/ipc.h"
+#include "storage/lwlock.h"
+#include "storage/shmem.h"
 
 PG_MODULE_MAGIC;
 
@@ -32,30 +34,38 @@ namespace {
 shmem_request_hook_type previous_shmem_request;
 shmem_startup_hook_type previous_shmem_startup;
 
+auto shared_areas()
+{
+    return std::array{outbox::log::clock_area(),          outbox::log::commit_times_area(),
+                      outbox::log::slice_writers_area(),  outbox::relay::registry_area(),
+                      outbox::relay::claim_board_area(),  outbox::stats::lane_stats_area(),
+                      outbox::stats::capture_stats_area()};
+}
+
 void request_shmem()
 {
     if (previous_shmem_request != nullptr)
         previous_shmem_request();
-    outbox::log::request_clock_shmem();
-    outbox::log::request_commit_times_shmem();
-    outbox::log::request_slice_writers_shmem();
-    outbox::relay::request_registry_shmem();
-    outbox::relay::request_claim_board_shmem();
-    outbox::stats::request_lane_stats_shmem();
-    outbox::stats::request_capture_stats_shmem();
+    for (const auto &area : shared_areas()) {
+        RequestAddinShmemSpace(area.size);
+        if (area.locks > 0)
+            RequestNamedLWLockTranche(area.name, area.locks);
+    }
 }
 
 void attach_shmem()
 {
     if (previous_shmem_startup != nullptr)
         previous_shmem_startup();
-    outbox::log::attach_clock_shmem();
-    outbox::log::attach_commit_times_shmem();
-    outbox::log::attach_slice_writers_shmem();
-    outbox::relay::attach_registry_shmem();
-    outbox::relay::attach_claim_board_shmem();
-    outbox::stats::attach_lane_stats_shmem();
-    outbox::stats::attach_capture_stats_shmem();
+    LWLockAcquire(AddinShmemInitLock, LW_EXCLUSIVE);
+    for (const auto &area : shared_areas()) {
+        bool found = false;
+        void *memory = ShmemInitStruct(area.name, area.size, &found);
+        if (!found)
+            std::memset(memory, 0, area.size);
+        area.attach(memory, !found, area.locks > 0 ? GetNamedLWLockTranche(area.name) : nullptr);
+    }
+    LWLockRelease(AddinShmemInitLock);
     outbox::stats::keep_stats();
 }
 

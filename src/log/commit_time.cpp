@@ -5,9 +5,6 @@
 #include "pg/extension.hpp"
 
 extern "C" {
-#include "storage/ipc.h"
-#include "storage/lwlock.h"
-#include "storage/shmem.h"
 #include "utils/timestamp.h"
 #include "utils/xid8.h"
 }
@@ -35,18 +32,11 @@ Commit &place_of(FullTransactionId xid)
 
 } // namespace
 
-void request_commit_times_shmem()
+pg::SharedArea commit_times_area()
 {
-    RequestAddinShmemSpace(sizeof(Commit) * places);
-}
-
-void attach_commit_times_shmem()
-{
-    bool found = false;
-    LWLockAcquire(AddinShmemInitLock, LW_EXCLUSIVE);
-    void *memory = ShmemInitStruct("outbox_relay commit times", sizeof(Commit) * places, &found);
-    commits = found ? static_cast<Commit *>(memory) : new (memory) Commit[places]();
-    LWLockRelease(AddinShmemInitLock);
+    return {"outbox_relay commit times", sizeof(Commit) * places, [](void *memory, bool is_new, LWLockPadded *) {
+                commits = is_new ? new (memory) Commit[places]() : static_cast<Commit *>(memory);
+            }};
 }
 
 void note_commit(FullTransactionId xid)

@@ -5,7 +5,7 @@
 // Server regime.
 #pragma once
 
-#include "pg/postgres.hpp"
+#include "pg/shared_area.hpp"
 
 extern "C" {
 #include "access/transam.h"
@@ -14,9 +14,7 @@ extern "C" {
 
 namespace outbox::log {
 
-// From the server's shmem_request_hook and shmem_startup_hook.
-void request_commit_times_shmem();
-void attach_commit_times_shmem();
+pg::SharedArea commit_times_area();
 
 // The transaction commits now: it cannot fail but by the server's own doing.
 void note_commit(FullTransactionId xid);

@@ -4,9 +4,6 @@
 
 extern "C" {
 #include "access/transam.h"
-#include "storage/ipc.h"
-#include "storage/lwlock.h"
-#include "storage/shmem.h"
 }
 
 namespace outbox::log {
@@ -27,18 +24,11 @@ std::atomic<std::uint64_t> &newest_writer(int slice)
 
 } // namespace
 
-void request_slice_writers_shmem()
+pg::SharedArea slice_writers_area()
 {
-    RequestAddinShmemSpace(sizeof(Writers));
-}
-
-void attach_slice_writers_shmem()
-{
-    bool found = false;
-    LWLockAcquire(AddinShmemInitLock, LW_EXCLUSIVE);
-    void *memory = ShmemInitStruct("outbox_relay slice writers", sizeof(Writers), &found);
-    writers = found ? static_cast<Writers *>(memory) : new (memory) Writers();
-    LWLockRelease(AddinShmemInitLock);
+    return {"outbox_relay slice writers", sizeof(Writers), [](void *memory, bool is_new, LWLockPadded *) {
+                writers = is_new ? new (memory) Writers() : static_cast<Writers *>(memory);
+            }};
 }
 
 void note_slice_writer(int slice, std::uint64_t xid)

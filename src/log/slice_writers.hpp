@@ -2,6 +2,7 @@
 // instead of all. Databases may share entries, which only makes the answer more cautious.
 #pragma once
 
+#include "pg/shared_area.hpp"
 #include <cstdint>
 #include <optional>
 
@@ -9,8 +10,7 @@ namespace outbox::log {
 
 constexpr int slice_count = 8;
 
-void request_slice_writers_shmem();
-void attach_slice_writers_shmem();
+pg::SharedArea slice_writers_area();
 
 // Call before the transaction commits or is prepared.
 void note_slice_writer(int slice, std::uint64_t xid);

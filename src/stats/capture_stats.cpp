@@ -2,16 +2,12 @@
 
 extern "C" {
 #include "common/hashfn.h"
-#include "storage/ipc.h"
-#include "storage/lwlock.h"
-#include "storage/shmem.h"
 }
 
 namespace outbox::stats {
 
 namespace {
 
-constexpr char shmem_name[] = "outbox_relay capture stats";
 constexpr int shared_place = capture_stats_capacity - 1; // of tables that found no room
 
 using Word = std::atomic<std::int64_t>;
@@ -56,18 +52,12 @@ void raise_to(Word *word, std::int64_t value)
 
 } // namespace
 
-void request_capture_stats_shmem()
+pg::SharedArea capture_stats_area()
 {
-    RequestAddinShmemSpace(sizeof(Entry) * capture_stats_capacity);
-}
-
-void attach_capture_stats_shmem()
-{
-    LWLockAcquire(AddinShmemInitLock, LW_EXCLUSIVE);
-    bool found = false;
-    void *memory = ShmemInitStruct(shmem_name, sizeof(Entry) * capture_stats_capacity, &found);
-    entries = found ? static_cast<Entry *>(memory) : new (memory) Entry[capture_stats_capacity]();
-    LWLockRelease(AddinShmemInitLock);
+    return {"outbox_relay capture stats", sizeof(Entry) * capture_stats_capacity,
+            [](void *memory, bool is_new, LWLockPadded *) {
+                entries = is_new ? new (memory) Entry[capture_stats_capacity]() : static_cast<Entry *>(memory);
+            }};
 }
 
 void add_capture_stats(const CaptureStats &stats)

@@ -5,7 +5,7 @@
 // the server stops, so an entry is found and claimed without a lock. Tables that find no room share one more entry.
 #pragma once
 
-#include "pg/postgres.hpp"
+#include "pg/shared_area.hpp"
 
 namespace outbox::stats {
 
@@ -27,8 +27,7 @@ struct CaptureStats {
     std::int64_t count(CaptureCount kind) const { return counts[static_cast<int>(kind)]; }
 };
 
-void request_capture_stats_shmem();
-void attach_capture_stats_shmem();
+pg::SharedArea capture_stats_area();
 
 // Adds to the entry of the table; times do not go back. Cannot fail: it is called after a commit.
 void add_capture_stats(const CaptureStats &stats);

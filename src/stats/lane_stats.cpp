@@ -1,17 +1,13 @@
 #include "stats/lane_stats.hpp"
 
 extern "C" {
-#include "storage/ipc.h"
 #include "storage/lwlock.h"
-#include "storage/shmem.h"
 #include "utils/timestamp.h"
 }
 
 namespace outbox::stats {
 
 namespace {
-
-constexpr char shmem_name[] = "outbox_relay lane stats";
 
 LaneStats *entries;
 LWLockPadded *locks; // one per entry
@@ -75,21 +71,13 @@ const char *name_of(LaneState state)
     pg_unreachable();
 }
 
-void request_lane_stats_shmem()
+pg::SharedArea lane_stats_area()
 {
-    RequestAddinShmemSpace(shmem_size());
-    RequestNamedLWLockTranche(shmem_name, max_worker_processes);
-}
-
-void attach_lane_stats_shmem()
-{
-    LWLockAcquire(AddinShmemInitLock, LW_EXCLUSIVE);
-    bool found = false;
-    entries = static_cast<LaneStats *>(ShmemInitStruct(shmem_name, shmem_size(), &found));
-    if (!found)
-        std::memset(static_cast<void *>(entries), 0, shmem_size());
-    locks = GetNamedLWLockTranche(shmem_name);
-    LWLockRelease(AddinShmemInitLock);
+    const auto attach = [](void *memory, bool, LWLockPadded *given) {
+        entries = static_cast<LaneStats *>(memory);
+        locks = given;
+    };
+    return {"outbox_relay lane stats", shmem_size(), attach, max_worker_processes};
 }
 
 int lane_stats_capacity()

@@ -3,7 +3,7 @@
 // that counts go on.
 #pragma once
 
-#include "pg/postgres.hpp"
+#include "pg/shared_area.hpp"
 #include "stats/lane_counts.hpp"
 
 namespace outbox::stats {
@@ -57,8 +57,7 @@ struct LaneStats : LaneCounts {
 };
 static_assert(std::is_trivially_copyable_v<LaneStats>);
 
-void request_lane_stats_shmem();
-void attach_lane_stats_shmem();
+pg::SharedArea lane_stats_area();
 
 // As many entries as the server can have workers.
 int lane_stats_capacity();

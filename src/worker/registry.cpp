@@ -6,16 +6,13 @@
 #include <span>
 
 extern "C" {
-#include "storage/ipc.h"
 #include "storage/lwlock.h"
-#include "storage/shmem.h"
 }
 
 namespace outbox::relay {
 
 namespace {
 
-constexpr char shmem_name[] = "outbox_relay registry";
 constexpr std::chrono::seconds startup_limit{10}; // by then a worker is up, or has failed
 constexpr std::chrono::seconds no_room_delay{5};
 
@@ -77,25 +74,19 @@ void note_end(WorkerSlot &entry, End end)
 
 } // namespace
 
-void request_registry_shmem()
+pg::SharedArea registry_area()
 {
-    RequestAddinShmemSpace(shmem_size());
-    RequestNamedLWLockTranche(shmem_name, 1);
-}
-
-void attach_registry_shmem()
-{
-    LWLockAcquire(AddinShmemInitLock, LW_EXCLUSIVE);
-    bool found = false;
-    auto *memory = static_cast<char *>(ShmemInitStruct(shmem_name, shmem_size(), &found));
-    registry = reinterpret_cast<Registry *>(memory);
-    slots = {reinterpret_cast<WorkerSlot *>(memory + MAXALIGN(sizeof(Registry))), slot_count()};
-    if (!found) {
-        new (registry) Registry{.launcher = -1, .database_scan_requested = false, .relay_changes = 0};
-        std::uninitialized_value_construct(slots.begin(), slots.end());
-    }
-    lock = &GetNamedLWLockTranche(shmem_name)->lock;
-    LWLockRelease(AddinShmemInitLock);
+    const auto attach = [](void *memory, bool is_new, LWLockPadded *locks) {
+        registry = static_cast<Registry *>(memory);
+        slots = {reinterpret_cast<WorkerSlot *>(static_cast<char *>(memory) + MAXALIGN(sizeof(Registry))),
+                 slot_count()};
+        if (is_new) {
+            new (registry) Registry{.launcher = -1, .database_scan_requested = false, .relay_changes = 0};
+            std::uninitialized_value_construct(slots.begin(), slots.end());
+        }
+        lock = &locks->lock;
+    };
+    return {"outbox_relay registry", shmem_size(), attach, 1};
 }
 
 RegistryLock::RegistryLock()

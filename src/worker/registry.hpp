@@ -4,7 +4,7 @@
 // latch. Everything else is read and written under the registry's lock.
 #pragma once
 
-#include "pg/postgres.hpp"
+#include "pg/shared_area.hpp"
 
 #include <chrono>
 #include <optional>
@@ -57,8 +57,7 @@ struct WorkerSlot {
     bool may_start() const { return wanted() && !starting() && Clock::now() >= not_before; }
 };
 
-void request_registry_shmem();
-void attach_registry_shmem();
+pg::SharedArea registry_area();
 
 // Holds the registry's lock while it lives. Server regime code must not raise errors meanwhile: the lock would
 // be released by the transaction's abort, not by this object.

@@ -6,9 +6,6 @@
 extern "C" {
 #include "datatype/timestamp.h"
 #include "miscadmin.h"
-#include "storage/ipc.h"
-#include "storage/lwlock.h"
-#include "storage/shmem.h"
 #include "utils/timestamp.h"
 }
 
@@ -38,18 +35,11 @@ std::int64_t wall_clock()
 
 } // namespace
 
-void request_clock_shmem()
+pg::SharedArea clock_area()
 {
-    RequestAddinShmemSpace(sizeof(Clock));
-}
-
-void attach_clock_shmem()
-{
-    bool found = false;
-    LWLockAcquire(AddinShmemInitLock, LW_EXCLUSIVE);
-    void *memory = ShmemInitStruct("outbox_relay clock", sizeof(Clock), &found);
-    shared = found ? static_cast<Clock *>(memory) : new (memory) Clock{};
-    LWLockRelease(AddinShmemInitLock);
+    return {"outbox_relay clock", sizeof(Clock), [](void *memory, bool is_new, LWLockPadded *) {
+                shared = is_new ? new (memory) Clock{} : static_cast<Clock *>(memory);
+            }};
 }
 
 EventId tick()

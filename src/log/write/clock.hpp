@@ -7,13 +7,11 @@
 #pragma once
 
 #include "log/event.hpp"
-#include "pg/postgres.hpp"
+#include "pg/shared_area.hpp"
 
 namespace outbox::log {
 
-// From the server's shmem_request_hook and shmem_startup_hook.
-void request_clock_shmem();
-void attach_clock_shmem();
+pg::SharedArea clock_area();
 
 // The next id. Requires a preloaded library, and that the clock was raised (take_id in append.hpp does both).
 EventId tick();

@@ -3,17 +3,13 @@
 #include "worker/registry.hpp"
 
 extern "C" {
-#include "storage/ipc.h"
 #include "storage/lwlock.h"
-#include "storage/shmem.h"
 #include "utils/timestamp.h"
 }
 
 namespace outbox::relay {
 
 namespace {
-
-constexpr char shmem_name[] = "outbox_relay claims";
 
 RecentReads *board;
 LWLockPadded *locks; // one per slot
@@ -34,21 +30,13 @@ void change(int slot, Change &&change)
 
 } // namespace
 
-void request_claim_board_shmem()
+pg::SharedArea claim_board_area()
 {
-    RequestAddinShmemSpace(shmem_size());
-    RequestNamedLWLockTranche(shmem_name, registry_capacity());
-}
-
-void attach_claim_board_shmem()
-{
-    LWLockAcquire(AddinShmemInitLock, LW_EXCLUSIVE);
-    bool found = false;
-    board = static_cast<RecentReads *>(ShmemInitStruct(shmem_name, shmem_size(), &found));
-    if (!found)
-        std::memset(static_cast<void *>(board), 0, shmem_size());
-    locks = GetNamedLWLockTranche(shmem_name);
-    LWLockRelease(AddinShmemInitLock);
+    const auto attach = [](void *memory, bool, LWLockPadded *given) {
+        board = static_cast<RecentReads *>(memory);
+        locks = given;
+    };
+    return {"outbox_relay claims", shmem_size(), attach, registry_capacity()};
 }
 
 void show_claims(int slot, log::EventId first, log::EventId last, const log::Snapshot &visible, bool again)

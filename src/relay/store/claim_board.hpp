@@ -2,13 +2,12 @@
 // in the statistics. A lane writes once for each chunk that it reads.
 #pragma once
 
-#include "pg/postgres.hpp"
+#include "pg/shared_area.hpp"
 #include "relay/flow/recent_reads.hpp"
 
 namespace outbox::relay {
 
-void request_claim_board_shmem();
-void attach_claim_board_shmem();
+pg::SharedArea claim_board_area();
 
 // From the lane in that slot: the events that it has read. As RecentReads::add, now.
 void show_claims(int slot, log::EventId first, log::EventId last, const log::Snapshot &visible, bool again);
