@@ -28,14 +28,6 @@ struct RawResult {
     std::uint64_t changed;
 };
 
-SPIPlanPtr prepare(const char *statement, int count, Oid *types)
-{
-    SPIPlanPtr plan = SPI_prepare(statement, count, types);
-    if (plan == nullptr || SPI_keepplan(plan) != 0)
-        elog(ERROR, "SPI_prepare failed: %s", SPI_result_code_string(SPI_result));
-    return plan;
-}
-
 void check_columns(TupleDesc descriptor, std::span<const Oid> types)
 {
     for (int i = 0; i < std::ssize(types); ++i)
@@ -78,7 +70,7 @@ RawResult run(const char *statement, SPIPlanPtr *kept, const Arguments &argument
     SPI_connect();
     PushActiveSnapshot(in_callers_snapshot ? GetActiveSnapshot() : GetTransactionSnapshot());
     if (kept != nullptr && *kept == nullptr)
-        *kept = prepare(statement, count, types);
+        *kept = kept_plan(statement, count, types);
     const int code = kept != nullptr
                          ? SPI_execute_plan(*kept, values, nulls, in_callers_snapshot, 0)
                          : SPI_execute_with_args(statement, count, types, values, nulls, in_callers_snapshot, 0);
@@ -137,6 +129,14 @@ auto in_temporary_memory(F &&body)
 }
 
 } // namespace
+
+SPIPlanPtr kept_plan(const char *statement, int count, const Oid *types, int cursor_options)
+{
+    SPIPlanPtr plan = SPI_prepare_cursor(statement, count, const_cast<Oid *>(types), cursor_options);
+    if (plan == nullptr || SPI_keepplan(plan) != 0)
+        elog(ERROR, "SPI_prepare failed: %s", SPI_result_code_string(SPI_result));
+    return plan;
+}
 
 int enter_own_statement()
 {

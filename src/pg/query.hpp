@@ -8,6 +8,8 @@
 #include <string>
 #include <vector>
 
+struct _SPI_plan;
+
 namespace outbox::pg {
 
 using Value = std::optional<std::string>; // nullopt: SQL null
@@ -29,6 +31,9 @@ class CallersSnapshot {
     CallersSnapshot(const CallersSnapshot &) = delete;
     CallersSnapshot &operator=(const CallersSnapshot &) = delete;
 };
+
+// Prepares a statement for the life of the process (server regime, connected to SPI).
+_SPI_plan *kept_plan(const char *statement, int count, const Oid *types, int cursor_options = 0);
 
 // Around a statement that changes tables of the schema (server regime). In a session with the replication role
 // `replica` they take no rows (log/foreign_rows.cpp), for these might be another installation's. An error undoes it.

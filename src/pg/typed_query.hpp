@@ -18,8 +18,6 @@ extern "C" {
 #include "catalog/pg_type_d.h"
 }
 
-struct _SPI_plan; // NOLINT(bugprone-reserved-identifier): the server's name
-
 namespace outbox::pg {
 
 using Time = std::chrono::sys_time<std::chrono::microseconds>;

@@ -19,10 +19,8 @@ bool upsert(SPIPlanPtr *plan, const char *action, const pg_uuid_t *event_id, log
     SPI_connect();
     if (*plan == nullptr) {
         Oid types[] = {UUIDOID, INT8OID};
-        *plan = SPI_prepare(
+        *plan = pg::kept_plan(
             psprintf("INSERT INTO outbox.emitted (event_id, id) VALUES ($1, $2) ON CONFLICT %s", action), 2, types);
-        if (*plan == nullptr || SPI_keepplan(*plan) != 0)
-            elog(ERROR, "could not prepare the insert into outbox.emitted");
     }
     Datum values[] = {UUIDPGetDatum(event_id), Int64GetDatum(id.value)};
     if (SPI_execute_plan(*plan, values, nullptr, false, 0) != SPI_OK_INSERT)

@@ -1,5 +1,6 @@
 #include "log/read/event_stream.hpp"
 
+#include "pg/query.hpp"
 #include "log/read/commit_lsn.hpp"
 #include "log/commit_time.hpp"
 #include "log/read/event_row.hpp"
@@ -115,13 +116,8 @@ StreamResult run_event_query(EventQuery *query, ParamListInfo parameters, const 
                              void *context)
 {
     SPI_connect();
-    if (query->plan == nullptr) {
-        SPIPlanPtr plan = SPI_prepare(query->sql, query->parameter_count, query->parameter_types);
-        if (plan == nullptr)
-            elog(ERROR, "SPI_prepare failed: %s", SPI_result_code_string(SPI_result));
-        SPI_keepplan(plan);
-        query->plan = plan;
-    }
+    if (query->plan == nullptr)
+        query->plan = pg::kept_plan(query->sql, query->parameter_count, query->parameter_types);
     lock_and_push_snapshot(query->plan);
     const StreamResult result = stream_events(query->plan, parameters, limits, show, context);
     PopActiveSnapshot();

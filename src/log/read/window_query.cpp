@@ -14,6 +14,7 @@
 // The plans are generic: they know no values, and so they never change while the lane runs.
 #include "log/read/window_query.hpp"
 
+#include "pg/query.hpp"
 #include "log/slice_writers.hpp"
 
 extern "C" {
@@ -86,14 +87,8 @@ void pin_planner(const Statement &statement)
 
 SPIPlanPtr plan_of(Statement *statement)
 {
-    if (statement->plan == nullptr) {
-        SPIPlanPtr plan = SPI_prepare_cursor(statement->sql, parameter_count, const_cast<Oid *>(parameter_types),
-                                             CURSOR_OPT_GENERIC_PLAN);
-        if (plan == nullptr)
-            elog(ERROR, "SPI_prepare_cursor failed: %s", SPI_result_code_string(SPI_result));
-        SPI_keepplan(plan);
-        statement->plan = plan;
-    }
+    if (statement->plan == nullptr)
+        statement->plan = pg::kept_plan(statement->sql, parameter_count, parameter_types, CURSOR_OPT_GENERIC_PLAN);
     return statement->plan;
 }
 
@@ -157,13 +152,10 @@ std::optional<EventId> end_of_walk(EventId last)
 {
     static SPIPlanPtr plan;
     Oid types[] = {INT8OID};
-    if (plan == nullptr) {
-        plan = SPI_prepare_cursor("SELECT id FROM outbox.event WHERE id > $1"
-                                  " ORDER BY id OFFSET " LONGEST_WALK " - 1 LIMIT 1",
-                                  1, types, CURSOR_OPT_GENERIC_PLAN);
-        if (plan == nullptr || SPI_keepplan(plan) != 0)
-            elog(ERROR, "could not prepare a look at the log's ids");
-    }
+    if (plan == nullptr)
+        plan =
+            pg::kept_plan("SELECT id FROM outbox.event WHERE id > $1 ORDER BY id OFFSET " LONGEST_WALK " - 1 LIMIT 1",
+                          1, types, CURSOR_OPT_GENERIC_PLAN);
     Datum values[] = {Int64GetDatum(last.value)};
     if (SPI_execute_plan(plan, values, nullptr, true, 1) != SPI_OK_SELECT)
         elog(ERROR, "could not look at the log's ids");
