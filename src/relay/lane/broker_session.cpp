@@ -1,4 +1,6 @@
-#include "relay/lane/broker_session.hpp"
+// The session of one connection to a broker. Unless the connection is lost or the claims are given up, it ends by
+// waiting for the last confirms.
+#include "relay/lane/session.hpp"
 
 #include "log/read/standby_gate.hpp"
 #include "pg/settings.hpp"

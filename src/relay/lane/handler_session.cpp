@@ -1,4 +1,6 @@
-#include "relay/lane/handler_session.hpp"
+// The session of a relay with a handler. The handler's effects and the lane's progress commit together, so each event
+// takes effect exactly once.
+#include "relay/lane/session.hpp"
 
 #include "relay/handler/runner.hpp"
 #include "log/causation.hpp"

@@ -8,11 +8,9 @@
 #include "pg/guard.hpp"
 #include "base/backoff.hpp"
 #include "worker/registry.hpp"
-#include "relay/lane/handler_session.hpp"
 #include "relay/lane/lane_process.hpp"
-#include "relay/lane/broker_session.hpp"
+#include "relay/lane/session.hpp"
 #include "relay/lane/shared_target.hpp"
-#include "relay/lane/webhook_session.hpp"
 #include "worker/worker.hpp"
 
 extern "C" {

@@ -76,4 +76,8 @@ class Session : protected Intake {
     bool parked_changed_ = false; // by a user
 };
 
+SessionEnd run_broker_session(LaneContext &lane, std::unique_ptr<transport::Publisher> publisher);
+SessionEnd run_handler_session(LaneContext &lane);
+SessionEnd run_webhook_session(LaneContext &lane);
+
 } // namespace outbox::relay

@@ -1,4 +1,7 @@
-#include "relay/lane/webhook_session.hpp"
+// The session of the relay that sends all webhooks of a database. An event is settled once it is fanned out. Each
+// checkpoint stores the deliveries that are still pending together with the progress, so no endpoint holds back the
+// log.
+#include "relay/lane/session.hpp"
 
 #include "log/owned_event.hpp"
 #include "log/read/standby_gate.hpp"
