@@ -3,7 +3,7 @@
 EXTENSION = outbox_relay
 MODULE_big = outbox_relay
 DATA = outbox_relay--1.0.sql
-DATA_built = outbox_relay--1.0--1.1.sql
+DATA_built = outbox_relay--1.0--1.1.sql outbox_relay--1.1--1.2.sql
 SOURCES = $(sort $(wildcard src/*.cpp src/*/*.cpp src/*/*/*.cpp))
 OBJS = $(patsubst %.cpp,%.o,$(filter-out %_module.cpp,$(SOURCES)))
 REGRESS = $(patsubst sql/%.sql,%,$(sort $(wildcard sql/*.sql)))
@@ -37,8 +37,10 @@ PG_CONFIG ?= pg_config
 PGXS := $(shell $(PG_CONFIG) --pgxs)
 include $(PGXS)
 
-# The update script is the concatenation of one file per subject, in name order.
+# An update script is the concatenation of one file per subject, in name order.
 outbox_relay--1.0--1.1.sql: sql/updates/1.1 $(sort $(wildcard sql/updates/1.1/*.sql))
+outbox_relay--1.1--1.2.sql: sql/updates/1.2 $(sort $(wildcard sql/updates/1.2/*.sql))
+$(DATA_built):
 	cat $(filter %.sql,$^) > $@
 
 CCACHE ?= $(shell command -v ccache)

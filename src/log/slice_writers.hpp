@@ -3,6 +3,7 @@
 #pragma once
 
 #include "pg/shared_area.hpp"
+
 #include <cstdint>
 #include <optional>
 

@@ -1,15 +1,14 @@
-"""Programs and data of version 1.0 keep working: before ALTER EXTENSION UPDATE, during it and after it."""
+"""Programs and data of each release keep working: before ALTER EXTENSION UPDATE, during it and after it."""
 
-import subprocess
+import hashlib
 from pathlib import Path
 
 import pytest
 
 from harness import build, workload
 from harness.parked import emit, wait_parked
+from harness.releases import RELEASES, installed, programs, update
 from harness.stage import Stage
-
-RELEASE_COMMIT = "ad197a5"
 
 # One line for each thing that a program can depend on.
 INTERFACE = """
@@ -28,7 +27,6 @@ INTERFACE = """
 """
 
 APPLICATION = """
-    CREATE EXTENSION outbox_relay VERSION '1.0';
     CREATE TABLE account (id int PRIMARY KEY, name text, password text);
     SELECT outbox.track('account', '{"entity": "item.owner", "exclude": ["password"], "enrich": {"twice": "$1.id * 2"}}');
     CREATE ROLE app LOGIN IN ROLE pg_monitor;
@@ -48,14 +46,9 @@ def stored(pg):
     return [pg.execute(query) for query in STORED]
 
 
-def version(pg):
-    return pg.value("SELECT extversion FROM pg_extension WHERE extname = 'outbox_relay'")
-
-
-def update(pg):
-    assert version(pg) == "1.0"
-    pg.execute("ALTER EXTENSION outbox_relay UPDATE")
-    assert version(pg) == "1.1"
+@pytest.fixture(params=RELEASES)
+def release(request):
+    return request.param
 
 
 @pytest.fixture
@@ -66,10 +59,10 @@ def stage(make_server, broker):
     made.close()
 
 
-def leave_work(stage):
-    """Installs 1.0 and leaves 200 delivered events, a parked one, a dead one and a backlog of 300."""
+def leave_work(stage, release):
+    """Installs the release and leaves 200 delivered events, a parked one, a dead one and a backlog of 300."""
     stage.broker.declare(stage.queue, binding="item.#")
-    stage.pg.start().execute(APPLICATION)
+    stage.pg.start().execute(f"CREATE EXTENSION outbox_relay VERSION '{release}'; {APPLICATION}")
     stage.write(200)
     emit(stage, "unroutable", count=2)
     wait_parked(stage, 2)
@@ -95,19 +88,19 @@ def finish_work(stage):
     assert report.exact() and report.committed == 504, report
 
 
-def test_the_library_serves_a_1_0_catalog(stage):
-    leave_work(stage)
+def test_the_library_serves_a_released_catalog(stage, release):
+    leave_work(stage, release)
     finish_work(stage)
     stage.pg.execute("CALL outbox.drain('default')")
     wait_parked(stage, 0)
     assert stage.pg.execute("SELECT DISTINCT problem FROM outbox.verify('default')") == [(None,)]
     assert stage.pg.value("SELECT status FROM outbox.health()") == "ok"
     assert stage.pg.value("SELECT outbox.metrics()").endswith("# EOF\n")
-    assert version(stage.pg) == "1.0"
+    assert installed(stage.pg) == release
 
 
-def test_the_update_keeps_backlog_parked_events_rules_grants_and_views(stage):
-    leave_work(stage)
+def test_the_update_keeps_backlog_parked_events_rules_grants_and_views(stage, release):
+    leave_work(stage, release)
     before = stored(stage.pg)
     update(stage.pg)
     assert stored(stage.pg) == before
@@ -115,9 +108,9 @@ def test_the_update_keeps_backlog_parked_events_rules_grants_and_views(stage):
 
 
 @pytest.mark.filterwarnings("error::pytest.PytestUnhandledThreadExceptionWarning")
-def test_the_update_under_load_loses_and_duplicates_nothing(stage):
+def test_the_update_under_load_loses_and_duplicates_nothing(stage, release):
     stage.broker.declare(stage.queue)
-    stage.pg.start().execute(APPLICATION)
+    stage.pg.start().execute(f"CREATE EXTENSION outbox_relay VERSION '{release}'; {APPLICATION}")
     with stage.pg.connect() as session:
         workload.prepare(session)
     writers = workload.Writers(stage.pg, count=4, duration=60)
@@ -129,30 +122,30 @@ def test_the_update_under_load_loses_and_duplicates_nothing(stage):
     assert report.exact() and report.committed == workload.ROWS + written.events, report
 
 
-def test_every_function_column_grant_and_setting_of_1_0_still_exists(make_server):
+def test_every_function_column_grant_and_setting_of_a_release_still_exists(make_server, release):
     pg = make_server().start()
-    pg.execute("CREATE EXTENSION outbox_relay VERSION '1.0'")
+    pg.execute(f"CREATE EXTENSION outbox_relay VERSION '{release}'")
     released = set(pg.execute(INTERFACE))
     update(pg)
     assert len(released) > 500
     assert released - set(pg.execute(INTERFACE)) == set()
 
-    settings = Path(__file__).with_name("settings-1.0.txt").read_text(encoding="ascii").split()
+    settings = Path(__file__).with_name(f"settings-{release}.txt").read_text(encoding="ascii").split()
     assert len(settings) > 20
     assert pg.execute("SELECT name FROM unnest(%s::text[]) AS name WHERE current_setting(name, true) IS NULL", (settings,)) == []
 
 
+def test_the_released_script_is_unchanged(release):
+    files = sorted(build.SOURCE.glob(RELEASES[release].script))
+    assert hashlib.sha256(b"".join(path.read_bytes() for path in files)).hexdigest() == RELEASES[release].sha256
+
+
 @pytest.mark.long
 @pytest.mark.parametrize("updated", [False, True])
-def test_a_data_directory_written_by_the_1_0_build_opens_whole(stage, updated):
-    with build.locked(build.directory()) as directory:
-        source = directory / RELEASE_COMMIT
-        source.mkdir(exist_ok=True)
-        archive = subprocess.check_output(["git", "archive", RELEASE_COMMIT], cwd=build.SOURCE)
-        subprocess.run(["tar", "-x", "-C", source], input=archive, check=True)
-        current, stage.pg.bin = stage.pg.bin, build.build(source).parent
-    leave_work(stage)
-    assert stage.pg.value("SELECT default_version FROM pg_available_extensions WHERE name = 'outbox_relay'") == "1.0"
+def test_a_data_directory_written_by_a_released_build_opens_whole(stage, release, updated):
+    current, stage.pg.bin = stage.pg.bin, programs(release)
+    leave_work(stage, release)
+    assert stage.pg.value("SELECT default_version FROM pg_available_extensions WHERE name = 'outbox_relay'") == release
     before = stored(stage.pg)
     stage.pg.bin = current
     stage.pg.restart()

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from harness import build, workload
+from harness import build, releases, workload
 from harness.waiting import wait_until
 from harness.workload import Writers
 
@@ -21,7 +21,7 @@ CREATE OR REPLACE FUNCTION outbox.capture() RETURNS trigger LANGUAGE c AS 'MODUL
 @pytest.fixture
 def next_version(pg_config):
     """The name of a version that the server has an update script to: nobody else's CREATE EXTENSION sees it."""
-    script = Path(build.ask(pg_config, "sharedir"), "extension", "outbox_relay--1.1--next.sql")
+    script = Path(build.ask(pg_config, "sharedir"), "extension", f"outbox_relay--{releases.CURRENT}--next.sql")
     script.write_text(SCRIPT, encoding="ascii")
     yield "next"
     script.unlink()

@@ -1,0 +1,42 @@
+"""The released versions, and the one in development."""
+
+import re
+import subprocess
+from typing import NamedTuple
+
+from harness import build
+
+CURRENT = re.search(r"default_version = '(.+)'", (build.SOURCE / "outbox_relay.control").read_text(encoding="ascii")).group(1)
+
+
+class Release(NamedTuple):
+    commit: str
+    script: str     # a pattern for its files
+    sha256: str     # of their concatenation
+
+
+RELEASES = {
+    "1.0": Release("ad197a5", "outbox_relay--1.0.sql", "3cc30133cdb5a7249b229767a16d7e48939acb508acf8045b702f3291268715d"),
+    "1.1": Release("1470dd7", "sql/updates/1.1/*.sql", "42dca413a1a49bb5d33fa3d4b4cd2a31a9561bb38ee025c6e8786535739fe35a"),
+}
+
+
+def installed(pg):
+    return pg.value("SELECT extversion FROM pg_extension WHERE extname = 'outbox_relay'")
+
+
+def update(pg):
+    assert installed(pg) in RELEASES
+    pg.execute("ALTER EXTENSION outbox_relay UPDATE")
+    assert installed(pg) == CURRENT
+
+
+def programs(version):
+    """Builds a release from the git history, and returns the directory of a server that has it."""
+    commit = RELEASES[version].commit
+    with build.locked(build.directory()) as directory:
+        source = directory / commit
+        source.mkdir(exist_ok=True)
+        archive = subprocess.check_output(["git", "archive", commit], cwd=build.SOURCE)
+        subprocess.run(["tar", "-x", "-C", source], input=archive, check=True)
+        return build.build(source).parent
