@@ -2,7 +2,7 @@
 
     python3 platform_table.py OUTPUT RELEASE CELL...    OUTPUT: the file with what test/run printed
 
-Ends with 1 if a test failed, or none ran.
+Ends with 1 if a part of the run failed, the run did not finish, or no test ran.
 """
 
 import re
@@ -11,20 +11,10 @@ from pathlib import Path
 
 PAGE = Path(__file__).resolve().parents[2] / "docs" / "reference/platforms.md"
 
-# In the closing lines of pytest, GoogleTest, pg_regress and pg_prove: how many ran, and how many of them failed.
-RUNNERS = (
-    (r"(\d+) (?:passed|failed|errors?)\b(?=.* in [\d.]+s)", r"(\d+) (?:failed|errors?)\b(?=.* in [\d.]+s)"),
-    (r"\[  (?:PASSED|FAILED)  \] (\d+) tests?\b", r"\[  FAILED  \] (\d+) tests?\b"),
-    (r"(?:All|\d+ of) (\d+) tests (?:passed|failed)\.", r"(\d+) of \d+ tests failed\."),
-    (r"^Files=\d+, Tests=(\d+)", r"Failed (\d+)/\d+ subtests"),
-)
-
-
-def count(output):
-    """(passed, failed)"""
-    ran, failed = (sum(int(number) for runner in RUNNERS for number in re.findall(runner[i], output, re.MULTILINE))
-                   for i in (0, 1))
-    return ran - failed, failed
+# The closing line of test/run counts its parts, so it also covers a part that did not compile. An interrupted run has none.
+ALL_PARTS_PASSED = re.compile(r"^== \d+ passed, 0 failed in \d+ s ==$", re.MULTILINE)
+# The closing lines of pytest, GoogleTest, pg_regress and pg_prove.
+TESTS_RAN = re.compile(r"\d passed\b.* in [\d.]+s|\[  PASSED  \] [1-9]|All \d+ tests passed|Files=\d+, Tests=[1-9]")
 
 
 def write_row(page, release, cells):
@@ -39,9 +29,10 @@ def write_row(page, release, cells):
 
 
 def main(output, release, *cells):
-    passed, failed = count(Path(output).read_text(encoding="utf-8", errors="replace"))
-    print(write_row(PAGE, release, [*cells, "fail" if failed or not passed else "pass"]))
-    return 1 if failed or not passed else 0
+    text = Path(output).read_text(encoding="utf-8", errors="replace")
+    passed = ALL_PARTS_PASSED.search(text) and TESTS_RAN.search(text)
+    print(write_row(PAGE, release, [*cells, "pass" if passed else "fail"]))
+    return 0 if passed else 1
 
 
 if __name__ == "__main__":
