@@ -1,0 +1,21 @@
+
+CREATE OR REPLACE FUNCTION outbox.drop_webhook(name text) RETURNS void
+    LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    target bigint := outbox.lock_webhook(name);
+BEGIN
+    DELETE FROM outbox.webhook WHERE webhook_id = target;
+    IF EXISTS (SELECT FROM outbox.webhook) OR current_setting('transaction_isolation') <> 'read committed' THEN
+        RETURN;
+    END IF;
+    -- The last webhook takes the worker with it, unless another is being created.
+    LOCK outbox.webhook IN SHARE MODE;
+    IF NOT EXISTS (SELECT FROM outbox.webhook) THEN
+        PERFORM outbox.drop_relay(r.name) FROM outbox.relay AS r WHERE outbox.relay_kind(options) = 'webhooks';
+        DELETE FROM outbox.webhook_delivery;
+        DELETE FROM outbox.webhook_state;
+        DELETE FROM outbox.webhook_attempt;
+        DELETE FROM outbox.webhook_change;
+    END IF;
+END
+$$;
