@@ -6,7 +6,7 @@ DATA = outbox_relay--1.0.sql
 DATA_built = outbox_relay--1.0--1.1.sql outbox_relay--1.1--1.2.sql
 SOURCES = $(sort $(wildcard src/*.cpp src/*/*.cpp src/*/*/*.cpp))
 OBJS = $(patsubst %.cpp,%.o,$(filter-out %_module.cpp,$(SOURCES)))
-REGRESS = $(patsubst sql/%.sql,%,$(sort $(wildcard sql/*.sql)))
+REGRESS = $(patsubst sql/%.sql,%,$(filter-out sql/catalog.sql,$(sort $(wildcard sql/*.sql))))
 REGRESS_OPTS = --inputdir=.
 PCH = src/base/precompiled.hpp
 

@@ -108,9 +108,10 @@ def test_a_standby_is_not_blamed_for_relaying_nothing(stage, make_server):
 
 
 def test_every_problem_is_on_the_page_about_monitoring():
-    script = (TOP / "outbox_relay--1.0.sql").read_text(encoding="utf-8")
-    body = script.partition("$problems$")[2].partition("$problems$")[0]
-    problems = {"behind", *re.findall(r"'degraded', '([a-z ]+)'", body), *re.findall(r"\('[a-z ]+', +'([a-z ]+)'\)", body)}
+    script = (TOP / "sql" / "catalog.sql").read_text(encoding="utf-8")
+    body = "".join(re.findall(r"RETURNS SETOF outbox\.problem\n.*?^\$\$;", script, re.DOTALL | re.MULTILINE))
+    patterns = (r"'degraded', '([a-z ]+)'", r"\('[a-z ]+', +'([a-z ]+)'\)", r"\('((?:inbox|webhooks?) [a-z ]+)',")
+    problems = {"behind", *(problem for pattern in patterns for problem in re.findall(pattern, body))}
     page = (TOP / "docs" / "how-to/monitoring.md").read_text(encoding="utf-8")
-    assert len(problems) > 10
+    assert len(problems) > 20
     assert {problem for problem in problems if f"| `{problem}` |" not in page} == set()
