@@ -65,7 +65,7 @@ class Demo:
         began = time.monotonic()
         print(f"{BOLD}outbox_relay{PLAIN}: committed changes, on a RabbitMQ exchange, milliseconds later\n")
         print("  building the extension ...", end="", flush=True)
-        pg_config = build.build(progress=show_progress)
+        pg_config = build.build(progress=show_progress, modules="http")
         print(f" {time.monotonic() - began:.0f} s")
         print("  starting RabbitMQ, PostgreSQL and Celery ...", end="", flush=True)
         began = time.monotonic()

@@ -29,4 +29,4 @@ jobs:
           sudo apt-get update
           sudo apt-get install -y postgresql-common
           sudo /usr/share/postgresql-common/pgdg/apt.postgresql.org.sh -y
-      - run: bash test/run regress pgtap servers deadlines
+      - run: bash test/run regress pgtap servers deadlines extended

@@ -37,6 +37,7 @@ def test_while_the_broker_is_away_transactions_commit_as_fast_as_before_and_then
 
 
 @pytest.mark.server(bound=False)
+@pytest.mark.extended
 def test_with_no_queue_bound_everything_is_parked_and_once_one_is_bound_everything_arrives_in_order(stage, note):
     stage.write(4 * MAX_IN_FLIGHT, keys=MAX_IN_FLIGHT)
     wait_until(lambda: stage.stats()["parked"] == 4 * MAX_IN_FLIGHT, 30, "everything is parked")

@@ -22,7 +22,8 @@ def pg(brokerless):
     print(brokerless.log_text()[-4000:])
 
 
-@pytest.fixture(params=DESTINATIONS)
+# The other files of this folder test RabbitMQ more thoroughly.
+@pytest.fixture(params=[pytest.param(name, marks=[pytest.mark.extended] * (name == "amqp")) for name in DESTINATIONS])
 def destination(request, pg):
     with closing(DESTINATIONS[request.param](request.getfixturevalue)) as opened:
         yield opened

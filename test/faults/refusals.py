@@ -148,5 +148,6 @@ REFUSALS = {
 
 @pytest.mark.parametrize("name, fault", cases(REFUSALS, short=(
     "full queue that refuses, drained by fits, strict", "body, headers and routing key too large")))
+@pytest.mark.extended
 def test_a_refusal_in_the_middle_of_load(load, name, fault):
     load.through("refusals", name, fault)

@@ -109,11 +109,14 @@ def locked(path):
         yield path
 
 
-def build(source=SOURCE, progress=None):
-    """Copies sources and server into the build directory, builds and installs there; returns the path of pg_config."""
+def build(source=SOURCE, progress=None, modules=None):
+    """Copies sources and server into the build directory, builds and installs there; returns the path of pg_config.
+
+    modules: the optional modules to build, by default all whose libraries are installed.
+    """
     with locked(directory(source)) as below:
         pg_config = copy_server(below / "root", system_pg_config())
-        make(copy_source(source), pg_config, "install", progress=progress)
+        make(copy_source(source), pg_config, "install", *([f"WITH={modules}"] if modules else []), progress=progress)
     return pg_config
 
 

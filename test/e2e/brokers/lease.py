@@ -68,6 +68,7 @@ def test_a_lane_waits_until_the_broker_has_given_up_its_own_last_connection(stag
         proxy.close()
 
 
+@pytest.mark.extended
 def test_whoever_holds_the_lease_under_another_name_keeps_the_lane_out(stage):
     """As a copy does that went on when a node of a cluster died."""
     stage.write(20)

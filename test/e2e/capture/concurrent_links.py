@@ -172,6 +172,7 @@ class Rounds:
             session.execute(f"INSERT INTO {table} (issue_id, {column}) VALUES (%s, %s) ON CONFLICT DO NOTHING", link)
 
 
+@pytest.mark.extended
 def test_many_writers_at_random_leave_the_truth_in_the_last_event_of_each_issue(pg, note):
     rounds = Rounds(pg, count=6, commits=600, seed=1)
     events = pg.value("SELECT count(*) FROM outbox.event WHERE entity_type = 'workitem'")

@@ -31,6 +31,7 @@ def accepts(session, payload):
     return True
 
 
+@pytest.mark.extended
 def test_a_wrong_type_or_a_missing_column_does_not_validate(make_server, note):
     pg = tracker.install(make_server().start())
     pg.execute("INSERT INTO issues (name) VALUES ('a');"

@@ -111,6 +111,7 @@ def test_a_prepared_transaction_keeps_its_failures_until_it_commits(pg):
     assert pg.value("SELECT count(*) FROM outbox.capture_failure") == 2
 
 
+@pytest.mark.extended
 def test_tables_beyond_the_counted_ones_share_a_row(pg):
     pg.execute("""
         DO $$BEGIN

@@ -138,6 +138,7 @@ def test_a_batch_does_not_make_the_application_a_deadlock_victim(pg):
     assert_exact(pg, 4)
 
 
+@pytest.mark.extended
 def test_a_handler_recovers_from_a_changed_column_type(pg):
     pg.execute("""SET ROLE app; CREATE TABLE item AS SELECT 1 AS id; CREATE FUNCTION next_id() RETURNS bigint LANGUAGE plpgsql
                   AS 'DECLARE r record; BEGIN SELECT * INTO r FROM item; RETURN r.id + 1; END'""")

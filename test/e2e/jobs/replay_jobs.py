@@ -60,6 +60,7 @@ def test_a_webhook_gets_only_its_tenants_events_again(brokerless, receiver):
     assert all(request.headers["webhook-id"] != request.json["event_id"] for request in requests)
 
 
+@pytest.mark.extended
 def test_a_replay_keeps_its_range_in_the_log_and_a_truncated_range_is_an_error(brokerless):
     pg = brokerless
     pg.execute(handlers.SCHEMA)

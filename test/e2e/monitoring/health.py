@@ -46,6 +46,7 @@ def test_a_paused_relay_is_degraded_however_late_its_events_are(stage):
 
 
 @pytest.mark.server(connected=False)
+@pytest.mark.extended
 def test_an_event_is_late_from_its_commit_and_from_the_end_of_a_pause(stage):
     with stage.pg.connect(autocommit=False) as session:
         session.execute("SELECT outbox.emit('t', '1'), pg_sleep(3)")

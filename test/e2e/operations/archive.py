@@ -94,6 +94,7 @@ def test_a_partitioned_table_takes_each_event_where_it_belongs(stage):
     assert [event_id for (event_id,) in stage.pg.execute("SELECT event_id::text FROM kept_t ORDER BY id")] == written
 
 
+@pytest.mark.extended
 def test_a_full_disk_costs_nothing_and_the_archive_goes_on_when_there_is_room(stage):
     directory = stage.pg.directory / "archive"
     directory.mkdir()
@@ -109,6 +110,7 @@ def test_a_full_disk_costs_nothing_and_the_archive_goes_on_when_there_is_room(st
 
 
 @pytest.mark.server(outbox_relay__archive_timeout="1s")
+@pytest.mark.extended
 def test_an_archive_that_hangs_fails_gives_way_to_another_and_does_not_hold_the_server_up(stage, store):
     archive_to(stage, table="public.store_event")
     with store.connect(autocommit=False) as reader:
@@ -154,6 +156,7 @@ def test_a_command_gets_events_page_by_page_however_small_they_are(stage):
     wait_truncated(stage)
 
 
+@pytest.mark.extended
 def test_what_the_archive_leaves_out_is_a_failure_and_what_it_has_already_is_none(stage):
     stage.pg.execute("CREATE TABLE kept (LIKE outbox.event, UNIQUE (event_id), CONSTRAINT single UNIQUE (entity_type))")
     archive_to(stage, table="public.kept")
@@ -221,6 +224,7 @@ def test_a_slice_that_an_open_transaction_writes_to_holds_up_no_other(stage):
 
 
 @pytest.mark.server(outbox_relay__archive_timeout="3s")
+@pytest.mark.extended
 def test_a_slow_archive_that_goes_on_taking_events_is_none_that_hangs(stage):
     slowly = "import sys, time; [time.sleep(n % 1000 == 0 and 0.4) for n, _ in enumerate(sys.stdin)]"
     archive_to(stage, command=f"/usr/bin/python3 -c '{slowly}'")
@@ -232,6 +236,7 @@ def test_a_slow_archive_that_goes_on_taking_events_is_none_that_hangs(stage):
 
 
 @pytest.mark.server(max_worker_processes="4")
+@pytest.mark.extended
 def test_an_archive_without_a_worker_is_told(stage):
     archive_to(stage, command="cat > /dev/null")
     write(stage, 10)
@@ -248,6 +253,7 @@ def test_events_are_archived_as_the_owner_of_the_log(stage):
     assert stage.pg.execute("SELECT DISTINCT written_by FROM archive.event") == [("curator",)]
 
 
+@pytest.mark.extended
 def test_another_server_that_is_away_keeps_everything_until_it_is_back(stage, store):
     archive_to(stage, table="public.store_event")
     store.execute("ALTER TABLE event RENAME TO mislaid")

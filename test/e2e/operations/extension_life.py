@@ -183,6 +183,7 @@ def test_who_may_not_copy_a_database_does_not_stop_its_relay_by_trying(stage):
     assert stage.lane_pid() == pid
 
 
+@pytest.mark.extended
 def test_a_failed_drop_database_gives_the_workers_back(stage):
     stage.pg.execute("CREATE DATABASE app")
     stage.pg.execute("CREATE EXTENSION outbox_relay", dbname="app")

@@ -61,6 +61,7 @@ def wait_kept(stage, reason, timeout=30):
 
 
 @pytest.mark.server(outbox_relay__clock_offset="-86400000")
+@pytest.mark.extended
 def test_a_log_that_hardly_grows_fills_no_disk(stage):
     stage.pg.execute("SELECT outbox.emit('t', '1')")
     assert stage.pg.value("SELECT disk_full_at > now() + interval '99 years' FROM outbox.slices WHERE disk_full_at IS NOT NULL")
@@ -102,6 +103,7 @@ def test_events_that_a_relay_has_yet_to_settle_are_kept(stage, ledger):
 
 
 @pytest.mark.server(connected=False)
+@pytest.mark.extended
 def test_the_log_is_full_when_no_slice_is_free_and_the_present_one_has_had_its_share(stage, ledger):
     full = "SELECT EXISTS (SELECT FROM outbox.problems() WHERE problem = 'log full')"
     wait_until(lambda: ledger.write(1) or stage.pg.value(full), 30, "the log is full", interval=0.1)
@@ -132,6 +134,7 @@ def test_a_slice_that_an_open_transaction_writes_to_is_kept_and_truncated_afterw
     wait_truncated(stage)
 
 
+@pytest.mark.extended
 def test_who_changes_a_relay_and_does_not_end_is_named(stage, ledger):
     ledger.write(1)
     stage.wait_confirmed(1)     # The relay's row exists now. An uncommitted pause would create it, and no lane could start.
@@ -143,6 +146,7 @@ def test_who_changes_a_relay_and_does_not_end_is_named(stage, ledger):
     wait_truncated(stage)
 
 
+@pytest.mark.extended
 def test_a_relay_made_in_an_open_transaction_gets_what_is_committed_meanwhile(stage, ledger):
     ledger.write(1)
     stage.wait_settled()
@@ -206,6 +210,7 @@ def test_settled_events_go_earlier_when_the_log_is_large_and_none_is_lost(stage,
 
 
 @pytest.mark.server(outbox_relay__retention="1s", outbox_relay__retention_size="1MB", outbox_relay__max_retained="16MB", connected=False)
+@pytest.mark.extended
 def test_above_max_retained_a_relay_loses_little_at_a_time(stage, note):
     wait_until(lambda: write_half_a_megabyte(stage) or stage.pg.execute("SELECT 1 FROM outbox.relay WHERE discarded > 0"), 60, "the oldest are lost",
                interval=0.1)

@@ -103,6 +103,7 @@ def test_a_lane_that_gets_nothing_done_while_the_broker_answers_is_replaced(stag
 
 
 @pytest.mark.server(outbox_relay__claim_timeout="2s")
+@pytest.mark.extended
 def test_a_lane_that_has_nothing_to_do_or_has_to_wait_is_not_taken_for_one_that_stands_still(stage):
     stage.write(1)
     stage.wait_settled()

@@ -53,6 +53,7 @@ def test_order_per_key_holds_and_each_lane_has_its_share(stage, count, note):
 
 
 @pytest.mark.server(max_worker_processes="8")
+@pytest.mark.extended
 def test_more_lanes_than_the_server_has_workers_for_can_be_taken_back(stage):
     stage.write(500)
     set_lanes(stage, 16)

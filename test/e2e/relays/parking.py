@@ -52,6 +52,7 @@ def test_an_unroutable_event_is_parked_while_all_others_flow_and_follows_in_orde
     assert stage.stats()["order_breaks"] == 0
 
 
+@pytest.mark.extended
 def test_of_an_unroutable_routing_key_one_event_is_tried_and_one_warning_is_logged(stage, only):
     only("good.#")
     emit(stage, "bad.type", "1")
@@ -162,6 +163,7 @@ def test_words_of_the_broker_that_it_cut_within_a_character_are_kept_as_text(sta
     wait_parked(stage, 0)
 
 
+@pytest.mark.extended
 def test_events_of_a_topic_that_is_forbidden_for_a_while_wait_for_it_in_order(stage):
     stage.broker.change_user("set_topic_permissions", "guest", "/", "outbox", "^good", ".*")
     try:
@@ -215,6 +217,7 @@ def test_a_skipped_event_of_the_log_is_never_sent_and_its_key_goes_on(stage):
     wait_until(lambda: stage.pg.value("SELECT outbox.discard('default')") == 1, 10, "the lane has passed it")
 
 
+@pytest.mark.extended
 def test_a_transaction_that_decides_about_parked_events_and_stays_open_stops_nobody(stage, only):
     only("good.#")
     emit(stage, "bad.type", "1")

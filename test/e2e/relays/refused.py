@@ -111,6 +111,7 @@ def test_twenty_refusals_in_a_row_open_the_circuit_which_charges_no_attempt_from
 
 
 @pytest.mark.parametrize("body", ["envelope", "batch"])
+@pytest.mark.extended
 def test_a_lane_that_holds_and_has_nothing_to_try_rests(stage, body):
     alter(stage, json.dumps({"body": body}))
     fill(stage)
@@ -152,6 +153,7 @@ def test_a_lane_that_holds_finds_what_other_queues_take_behind_many_refusals(sta
 
 
 @pytest.mark.parametrize("body", ["envelope", "batch"])
+@pytest.mark.extended
 def test_a_lane_that_holds_for_what_fits_no_queue_goes_on_with_what_does(stage, body):
     """A queue with a limit in bytes, and a consumer that keeps it empty, refuses the large ones for ever."""
     alter(stage, json.dumps({"body": body, "max_in_flight": 30}))
@@ -174,6 +176,7 @@ def test_a_lane_that_holds_for_what_fits_no_queue_goes_on_with_what_does(stage, 
 
 
 @pytest.mark.server(connected=False)
+@pytest.mark.extended
 def test_one_in_a_thousand_refused_lets_all_others_through_at_full_speed(stage, broker, other, note):
     """The refused ones go to a full queue of their own."""
     fill(stage, "full.#")

@@ -37,6 +37,7 @@ def test_alter_relay_moves_a_running_relay_to_another_exchange_without_loss_repe
 
 
 @pytest.mark.server(outbox_relay__stop_timeout="3s")
+@pytest.mark.extended
 def test_however_slow_the_broker_is_a_changed_option_costs_no_repeat(stage):
     proxy = Proxy(stage.broker.port)
     try:
@@ -202,6 +203,7 @@ def test_reclaim_takes_claimed_events_up_again_and_loses_none(stage, note):
         stage.pg.execute("SELECT outbox.reclaim('0 seconds', 'nobody')")
 
 
+@pytest.mark.extended
 def test_a_reload_to_another_user_of_the_broker_keeps_order_and_loses_nothing(stage):
     stage.broker.add_user("second_user", "secret")
     with stage.pg.connect() as session:
