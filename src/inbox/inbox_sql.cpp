@@ -32,7 +32,7 @@ namespace {
 std::string checked_options(const std::string &options, const std::string &changes)
 {
     require_object(changes);
-    const std::string json = pg::query_value("SELECT jsonb_strip_nulls($1::jsonb || $2::jsonb)", {options, changes});
+    const std::string json = pg::select_value("SELECT jsonb_strip_nulls($1::jsonb || $2::jsonb)", {options, changes});
     const InboxOptions parsed = with_sql_errors([&] { return parse_inbox_options(options_of_json(json)); });
     if (!parsed.shared.server.empty())
         with_sql_errors([&] { require_amqp(require_server(parsed.shared.server), "an inbox"); });
@@ -75,7 +75,7 @@ std::string alter_inbox(const std::string &name, const std::string &changes)
     std::string options;
     log::as_owner([&] {
         lock_inbox(name);
-        options = pg::query_value("SELECT options FROM outbox.inbox WHERE name = $1", {name});
+        options = pg::select_value("SELECT options FROM outbox.inbox WHERE name = $1", {name});
     });
     options = checked_options(options, changes);
     log::as_owner([&] { pg::query("UPDATE outbox.inbox SET options = $2::jsonb WHERE name = $1", {name, options}); });

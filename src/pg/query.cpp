@@ -1,7 +1,6 @@
 #include "pg/typed_query.hpp"
 
 extern "C" {
-#include "catalog/pg_type.h"
 #include "commands/trigger.h"
 #include "executor/spi.h"
 #include "funcapi.h"
@@ -157,11 +156,6 @@ void leave_own_statement(int nest_level)
 std::vector<Row> query(const std::string &statement, const std::vector<Value> &arguments)
 {
     return rows_of(run(statement.c_str(), nullptr, Arguments(arguments.begin(), arguments.end())));
-}
-
-std::string query_value(const std::string &statement, const std::vector<Value> &arguments)
-{
-    return query(statement, arguments).at(0).at(0).value();
 }
 
 std::vector<Row> detail::run_typed(const char *statement, SPIPlanPtr *plan, const Arguments &arguments,

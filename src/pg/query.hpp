@@ -19,9 +19,6 @@ using Row = std::vector<Value>;
 // Returns the rows it produced (of SELECT or RETURNING), all values in their text form. Throws pg::Error.
 std::vector<Row> query(const std::string &statement, const std::vector<Value> &arguments = {});
 
-// The result of a query that returns a single value, which is not null.
-std::string query_value(const std::string &statement, const std::vector<Value> &arguments = {});
-
 // For a function that a user's query calls for its rows: while this lives, query() reads in the snapshot of that query,
 // so that what the function says fits what the query sees. It can only read.
 class CallersSnapshot {

@@ -106,7 +106,7 @@ std::vector<std::tuple<Columns...>> select(const std::string &statement, const A
 }
 
 // The same for exactly one row and column.
-template <typename T>
+template <typename T = std::string>
 T select_value(const std::string &statement, const Arguments &arguments = {})
 {
     return std::get<0>(select<T>(statement, arguments).at(0));

@@ -107,7 +107,7 @@ void require_all(const Archive &archive, const std::vector<pg::Value> &page_of)
 {
     // As a literal, the ids take the type of the archive's column, and its index can be used.
     const std::string ids = pg::query("SELECT array_agg(event_id)" PAGE, page_of).front()[0].value();
-    const std::int64_t events = std::stoll(pg::query_value("SELECT count(DISTINCT event_id)" PAGE, page_of));
+    const std::int64_t events = std::stoll(*pg::query("SELECT count(DISTINCT event_id)" PAGE, page_of).at(0).at(0));
     const auto there =
         pg::query("SELECT count(DISTINCT event_id) FROM " + archive.table + " WHERE event_id = ANY ('" + ids + "')");
     if (const std::int64_t missing = events - std::stoll(there.front()[0].value()); missing > 0)

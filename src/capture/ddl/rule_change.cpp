@@ -33,7 +33,7 @@ Jsonb *merge(const char *rule, const char *changes)
         for (const auto &[column] : pg::select<std::string>(idle_null_masks, {rule, changes}))
             pg::warn("null removes a mask, but column \"" + column + "\" has none",
                      "To hide its value, use the string \"null\".");
-        const std::string merged = pg::query_value(merge_query, {rule, changes});
+        const std::string merged = pg::select_value(merge_query, {rule, changes});
         return pg::call([&] { return DatumGetJsonbP(DirectFunctionCall1(jsonb_in, CStringGetDatum(merged.c_str()))); });
     });
 }

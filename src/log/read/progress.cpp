@@ -65,11 +65,10 @@ void record_progress(int relay_id, int lane, const Progress &progress)
     static pg::Query<> insert(
         "INSERT INTO outbox.progress (slice, relay_id, lane, seq, done, upper, last_id, outstanding, settled,"
         " highest_id, timeline)"
-        " VALUES ((SELECT slice FROM outbox.slice WHERE writing), $1::int, $2::smallint, $3::bigint,"
-        " $4::pg_snapshot, $5::pg_snapshot, $6::bigint, $7::int8multirange, $8::bigint, $9::bigint, $10::integer)");
-    insert({std::to_string(relay_id), std::to_string(lane), std::to_string(progress.seq), position.done.text(), upper,
-            last, position.outstanding.text(), std::to_string(progress.settled), std::to_string(progress.highest.value),
-            std::to_string(current_timeline())});
+        " VALUES ((SELECT slice FROM outbox.slice WHERE writing), $1, $2, $3,"
+        " $4::pg_snapshot, $5::pg_snapshot, $6::bigint, $7::int8multirange, $8, $9, $10)");
+    insert({relay_id, lane, progress.seq, position.done.text(), upper, last, position.outstanding.text(),
+            progress.settled, progress.highest.value, std::int64_t{current_timeline()}});
 }
 
 } // namespace outbox::log

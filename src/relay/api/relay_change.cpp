@@ -5,6 +5,7 @@
 #include "pg/extension.hpp"
 #include "pg/modules.hpp"
 #include "pg/settings.hpp"
+#include "pg/typed_query.hpp"
 #include "relay/api/option_advice.hpp"
 #include "worker/commit_actions.hpp"
 #include "relay/broker/foreign_server.hpp"
@@ -66,7 +67,7 @@ RelayOptions require_valid_options(const std::string &json)
 // SQL reads "lanes" and "max_retained", so they are stored as plain numbers.
 std::string stored_form(const std::string &json, const RelayOptions &options)
 {
-    const std::string plain = pg::query_value(
+    const std::string plain = pg::select_value(
         "SELECT jsonb_set(jsonb_set($1::jsonb, '{lanes}', $2::jsonb, false), '{max_retained}', $3::jsonb, false)",
         {json, std::to_string(options.lanes), std::to_string(options.max_retained.value_or(0))});
     return options.kind == RelayKind::handler ? register_handler(plain, options.handler) : plain;
@@ -175,7 +176,7 @@ std::string alter_relay(const std::string &name, const std::string &changes)
                         "Specify \"start\" when calling outbox.create_relay().");
     const std::string relay_id = std::to_string(lock_relay(name));
     require_own_relay(std::stoi(relay_id));
-    std::string options = pg::query_value(
+    std::string options = pg::select_value(
         "SELECT jsonb_strip_nulls(CASE $2::jsonb -> 'handler' WHEN 'null' THEN options - 'role' ELSE options END"
         " || $2::jsonb) FROM outbox.relay WHERE relay_id = $1::int",
         {relay_id, changes});

@@ -83,8 +83,8 @@ std::string register_handler(const std::string &json, HandlerOptions options)
     const Handler handler = find_handler(options);
     if (default_role)
         warn_of_superuser(handler);
-    return pg::query_value("SELECT $1::jsonb || jsonb_build_object('handler', $2, 'role', $3)",
-                           {json, handler.name, role});
+    return pg::select_value("SELECT $1::jsonb || jsonb_build_object('handler', $2, 'role', $3)",
+                            {json, handler.name, role});
 }
 
 } // namespace outbox::relay
@@ -102,7 +102,7 @@ Datum outbox_guard_handler_role(PG_FUNCTION_ARGS)
                                        columns, SPI_fnumber(columns, "options"));
     pg::entry([&] {
         relay::require_role(
-            pg::query_value("SELECT coalesce($1::jsonb ->> 'role', '')", {options != nullptr ? options : "{}"}));
+            pg::select_value("SELECT coalesce($1::jsonb ->> 'role', '')", {options != nullptr ? options : "{}"}));
     });
     return PointerGetDatum(nullptr);
 }
