@@ -13,6 +13,9 @@ inline std::map<std::string, std::string> kafka_properties(const ModuleTarget &t
     std::map<std::string, std::string> properties{
         {"enable.idempotence", "true"},
         {"acks", "all"},
+        // A partition accepts any sequence number from a new producer. If a first request failed while a second was in
+        // flight, the second would be written, and librdkafka would take that as a confirm of both.
+        {"max.in.flight.requests.per.connection", "1"},
         {"partitioner", "murmur2_random"}, // as in the Java client
         {"client.id", "outbox_relay"},
         {"linger.ms", "1"},
