@@ -66,6 +66,24 @@ Credentials broker_pair(const std::map<std::string, Credentials> &pairs)
     return pairs.begin()->second;
 }
 
+// Whether a line is a setting or a URL, and so may hold a secret. A user name such as CN=relay,O=acme is neither, and
+// nor is one in base64.
+bool is_setting(std::string_view line)
+{
+    line = trimmed(line);
+    if (line.starts_with("export ") ||
+        (line.find("://") != std::string_view::npos && line.find('@') != std::string_view::npos))
+        return true;
+    const std::size_t separator = line.find_first_of("=:");
+    if (separator == std::string_view::npos || line.find_first_not_of('=', separator + 1) == std::string_view::npos)
+        return false;
+    const std::string name = lowercase(std::string(trimmed(line.substr(0, separator))));
+    if (line[separator] == ':')
+        return std::ranges::any_of(std::array{"pass", "password", "secret", "token"},
+                                   [&](const char *ending) { return name.ends_with(ending); });
+    return !is_one_of(name, {"c", "cn", "dc", "emailaddress", "l", "o", "ou", "st", "uid"});
+}
+
 } // namespace
 
 bool looks_like_json(std::string_view text)
@@ -82,6 +100,8 @@ Credentials credentials_of_lines(std::string_view text)
     const std::string_view password = take_line(&text);
     if (user.empty() || password.empty() || text.find_first_not_of("\r\n") != std::string_view::npos)
         throw OptionError("the broker's credentials are not two lines", credentials_form);
+    if (is_setting(user)) // the broker logs the user name of a failed login
+        throw OptionError("the broker's credentials have settings, but no pair of user and password", credentials_form);
     return {std::string(user), std::string(password)};
 }
 
