@@ -16,7 +16,7 @@ namespace {
 
 [[noreturn]] void throw_lost(const std::string &reason)
 {
-    throw Error(Error::Kind::lost, "connection to the broker lost: " + reason);
+    throw Error(Error::Kind::hung_up, "connection to the broker lost: " + reason);
 }
 
 class PlainStream : public ByteStream {

@@ -16,6 +16,7 @@ class Error : public std::runtime_error {
         unfit,       // it closed the channel over a message: it takes it from nobody, or not from this user
         leased,      // somebody else holds the target's lease
         lost,        // the connection broke, or heartbeats stopped
+        hung_up,     // in a module: the broker closed or reset a working connection, without saying why
     };
     Error(Kind kind, const std::string &message, std::uint16_t reply_code = 0)
         : std::runtime_error(message), kind_(kind), reply_code_(reply_code)

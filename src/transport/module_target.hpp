@@ -20,6 +20,7 @@ struct ModuleTarget {
     std::chrono::seconds heartbeat;
     std::size_t max_message_size;
     decltype(&open_stream) open; // a module cannot link to the main library
+    bool (*stop_requested)();    // a long wait asks at least once a second
 
     std::string size_problem(const Message &message) const
     {

@@ -14,9 +14,6 @@ using Flow = transport::Status::Flow;
 
 namespace {
 
-// A single internal error of the broker may have another cause.
-constexpr int failures_to_blame = 3;
-
 bool message_may_have_caused(const Error &error)
 {
     const auto code = error.reply_code();
@@ -43,16 +40,17 @@ AmqpConnection::AmqpConnection(const transport::Target &target, const transport:
     : client_(target, endpoint), exchange_(target.exchange), limits_(limits), suspects_(suspects)
 {
     status_.holds_lease = client_.lease() == transport::Lease::held;
+    suspects_.blame.connected();
 }
 
 bool AmqpConnection::suspects(const transport::Message &message, bool in_doubt) const
 {
-    return (in_doubt && suspects_.in_doubt) || suspects_.routes.contains(message.routing_key);
+    return (in_doubt && suspects_.blame.in_doubt) || suspects_.routes.contains(message.routing_key);
 }
 
 void AmqpConnection::publish(const transport::Message &message, transport::Token token)
 {
-    alone_ = client_.in_flight() == 0 ? std::optional(Sent{&message, token}) : std::nullopt;
+    suspects_.blame.published(message, token, client_.in_flight() == 0);
     const SendWatch::Guard guard;
     client_.publish(message, token);
 }
@@ -62,8 +60,9 @@ void AmqpConnection::advance(const Sink &sink)
     try {
         const SendWatch::Guard guard;
         client_.advance([&](const AmqpOutcome &answer) {
-            alone_.reset();
-            sink(interpret(answer));
+            const Outcome outcome = interpret(answer);
+            suspects_.blame.answered(outcome);
+            sink(outcome);
         });
         if (!client_.blocked() && client_.oldest_owed_for() > limits_.confirm_timeout)
             throw Error(Error::Kind::lost, "a message was not confirmed within confirm_timeout");
@@ -85,7 +84,6 @@ Outcome AmqpConnection::interpret(const AmqpOutcome &answer)
     const std::string &route = answer.message->routing_key;
     if (answer.kind == AmqpOutcome::Kind::confirmed) {
         suspects_.routes.erase(route);
-        suspects_.blamed = false;
         return {Outcome::Kind::confirmed, answer.token};
     }
     const std::string reply = std::to_string(answer.reply_code) + " " + answer.reply_text;
@@ -107,16 +105,12 @@ Outcome AmqpConnection::interpret(const AmqpOutcome &answer)
 
 void AmqpConnection::assign_blame(const Error &error, const Sink &sink)
 {
-    suspects_.in_doubt = error.kind() == Error::Kind::unfit || message_may_have_caused(error);
-    if (!alone_ || !message_may_have_caused(error))
+    suspects_.blame.in_doubt = error.kind() == Error::Kind::unfit || message_may_have_caused(error);
+    if (!message_may_have_caused(error))
         return;
-    if (std::exchange(suspects_.message_id, alone_->message->message_id) != alone_->message->message_id)
-        suspects_.failures = 0;
-    if (++suspects_.failures < failures_to_blame)
-        return;
-    // A broker that fails on every message must not dead-letter the whole backlog.
-    const auto kind = std::exchange(suspects_.blamed, true) ? Outcome::Kind::refused : Outcome::Kind::unfit;
-    sink({kind, alone_->token, std::string("it repeatedly caused a broker error: ") + error.what()});
+    if (const auto outcome =
+            suspects_.blame.broken(std::string("it repeatedly caused a broker error: ") + error.what()))
+        sink(*outcome);
 }
 
 void AmqpConnection::update_status()

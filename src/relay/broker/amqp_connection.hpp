@@ -2,6 +2,7 @@
 // replies mean for a message.
 #pragma once
 
+#include "relay/broker/blame.hpp"
 #include "relay/broker/send_watch.hpp"
 #include "relay/flow/depth_gate.hpp"
 #include "transport/amqp/amqp_publisher.hpp"
@@ -17,13 +18,10 @@ class AmqpConnection final : public transport::Publisher {
         std::chrono::milliseconds confirm_timeout{0};
         bool operator==(const Limits &) const = default;
     };
-    // The broker does not say which message made it close a connection. The next connection finds out.
+    // What earlier connections have found out.
     struct Suspects {
-        bool in_doubt = false;        // it was one of the unanswered messages
+        Blame blame;
         std::set<std::string> routes; // denied by topic permissions
-        std::string message_id;       // was alone in flight when the broker failed,
-        int failures = 0;             // so many times in a row
-        bool blamed = false;          // a message was dead-lettered for that, and none was confirmed since
     };
     static constexpr const char *without_lease = "publishes without a lease: the broker's user may not declare queues";
 
@@ -43,10 +41,6 @@ class AmqpConnection final : public transport::Publisher {
     const transport::Status &status() const override { return status_; }
 
   private:
-    struct Sent {
-        const transport::Message *message;
-        transport::Token token;
-    };
     transport::Outcome interpret(const transport::AmqpOutcome &answer);
     void assign_blame(const transport::Error &error, const Sink &sink);
     void update_status();
@@ -57,7 +51,6 @@ class AmqpConnection final : public transport::Publisher {
     Limits limits_;
     DepthGate gate_{limits_.depths};
     Suspects &suspects_;
-    std::optional<Sent> alone_; // the message in flight, if it has always been the only one
     transport::Status status_;
 };
 

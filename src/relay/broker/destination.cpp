@@ -7,11 +7,13 @@
 #include "relay/broker/destination.hpp"
 #include "relay/broker/foreign_server.hpp"
 #include "relay/broker/broker_hosts.hpp"
+#include "relay/broker/module_connection.hpp"
 #include "pg/guard.hpp"
 #include "pg/modules.hpp"
 #include "pg/settings.hpp"
 #include "transport/amqp/lost_leases.hpp"
 #include "transport/module_target.hpp"
+#include "worker/worker.hpp"
 
 namespace outbox::relay {
 
@@ -30,7 +32,7 @@ class BrokerDestination final : public Destination {
     Retry failed(const std::exception &error, LeaseAge lease_age) override;
 
   private:
-    std::unique_ptr<transport::Publisher> connect_module() const;
+    std::unique_ptr<transport::Publisher> connect_module();
     Retry await_lease(const transport::LeaseHeld &held, LeaseAge lease_age);
 
     BrokerHosts hosts_;
@@ -91,7 +93,7 @@ std::unique_ptr<transport::Publisher> BrokerDestination::connect(const Warn &war
     return connection;
 }
 
-std::unique_ptr<transport::Publisher> BrokerDestination::connect_module() const
+std::unique_ptr<transport::Publisher> BrokerDestination::connect_module()
 {
     const transport::Target &target = hosts_.broker.target;
     const auto create =
@@ -106,8 +108,10 @@ std::unique_ptr<transport::Publisher> BrokerDestination::connect_module() const
                                              .confirm_timeout = limits_.confirm_timeout,
                                              .heartbeat = target.heartbeat,
                                              .max_message_size = target.max_message_size,
-                                             .open = transport::open_stream};
-    return std::unique_ptr<transport::Publisher>(create(parameters));
+                                             .open = transport::open_stream,
+                                             .stop_requested = stop_requested};
+    return std::make_unique<ModuleConnection>(std::unique_ptr<transport::Publisher>(create(parameters)),
+                                              suspects_.blame);
 }
 
 Retry BrokerDestination::failed(const std::exception &error, LeaseAge lease_age)

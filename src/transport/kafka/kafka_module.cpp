@@ -1,8 +1,10 @@
-// Kafka with librdkafka. Its threads run none of our code: reports arrive on a queue, which signals an eventfd.
+// Kafka with librdkafka. Its threads run none of our code but name lookups: reports arrive on a queue, which signals an
+// eventfd.
 #include "base/descriptor.hpp"
 #include "base/module.hpp"
 #include "transport/fields.hpp"
 #include "transport/kafka/kafka_properties.hpp"
+#include "transport/kafka/kafka_resolver.hpp"
 #include "transport/error.hpp"
 #include "transport/topic_name.hpp"
 
@@ -18,12 +20,16 @@ namespace {
 template <typename Object>
 using Owned = std::unique_ptr<Object, void (*)(Object *)>;
 
-Owned<rd_kafka_t> make_producer(const ModuleTarget &target)
+Owned<rd_kafka_t> make_producer(const ModuleTarget &target, KafkaResolver &resolver)
 {
     std::array<char, 512> error{};
     Owned<rd_kafka_conf_t> config(rd_kafka_conf_new(), rd_kafka_conf_destroy);
     rd_kafka_conf_set_events(config.get(), RD_KAFKA_EVENT_DR | RD_KAFKA_EVENT_ERROR);
     rd_kafka_conf_set_log_cb(config.get(), [](const rd_kafka_t *, int, const char *, const char *) {});
+#if RD_KAFKA_VERSION >= 0x02000000
+    rd_kafka_conf_set_opaque(config.get(), &resolver);
+    rd_kafka_conf_set_resolve_cb(config.get(), KafkaResolver::resolve);
+#endif
     const bool valid = std::ranges::all_of(kafka_properties(target), [&](const auto &property) {
         return rd_kafka_conf_set(config.get(), property.first.c_str(), property.second.c_str(), error.data(),
                                  error.size()) == RD_KAFKA_CONF_OK;
@@ -39,6 +45,10 @@ Owned<rd_kafka_t> make_producer(const ModuleTarget &target)
 // nullopt: the error concerns the cluster. It ends the connection, and uses no attempt.
 std::optional<std::pair<Outcome::Kind, const char *>> classify(rd_kafka_resp_err_t code)
 {
+    // From version 2.4, for the valid records of a batch that had an invalid one. Older headers lack the name.
+    constexpr int invalid_different_record = -138;
+    if (static_cast<int>(code) == invalid_different_record)
+        return {{Outcome::Kind::unfit, ""}};
     switch (code) {
     case RD_KAFKA_RESP_ERR__UNKNOWN_TOPIC:
     case RD_KAFKA_RESP_ERR_UNKNOWN_TOPIC_OR_PART:
@@ -59,23 +69,27 @@ std::optional<std::pair<Outcome::Kind, const char *>> classify(rd_kafka_resp_err
     }
 }
 
+// Kafka 4 reports the SCRAM login of an older library as a wrong password.
+std::string login_advice(const ModuleTarget &target, const std::string &error)
+{
+    constexpr int first_with_correct_scram = 0x02060100;
+    const auto mechanism = target.options.find("sasl_mechanism");
+    if (mechanism == target.options.end() || !mechanism->second.starts_with("SCRAM") ||
+        rd_kafka_version() >= first_with_correct_scram || error.find("SASL authentication error") == std::string::npos)
+        return "";
+    return std::string("with Kafka 4, SCRAM needs librdkafka 2.6.1 or later, and this is ") + rd_kafka_version_str() +
+           ". ";
+}
+
 class KafkaPublisher final : public Publisher {
   public:
-    explicit KafkaPublisher(const ModuleTarget &target) : target_(target), producer_(make_producer(target))
+    explicit KafkaPublisher(const ModuleTarget &target) : target_(target), producer_(make_producer(target, resolver_))
     {
         if (wakeup_.fd() < 0)
             throw Error(Error::Kind::unreachable, "could not create an eventfd");
         const eventfd_t one = 1;
         rd_kafka_queue_io_event_enable(events_.get(), wakeup_.fd(), &one, sizeof(one));
-        const rd_kafka_metadata_t *metadata = nullptr;
-        const auto code =
-            rd_kafka_metadata(producer_.get(), 0, nullptr, &metadata, static_cast<int>(target.connect_timeout.count()));
-        if (code != RD_KAFKA_RESP_ERR_NO_ERROR) {
-            last_error_ = rd_kafka_err2str(code);
-            read_events();
-            throw Error(Error::Kind::unreachable, "could not connect to Kafka: " + last_error_);
-        }
-        rd_kafka_metadata_destroy(metadata);
+        connect();
         // A FATAL error exits without unwinding. The threads must be gone before OpenSSL's exit handler frees its
         // state.
         [[maybe_unused]] static const int registered = std::atexit([] { delete current; });
@@ -85,6 +99,7 @@ class KafkaPublisher final : public Publisher {
     ~KafkaPublisher() override
     {
         current = nullptr;
+        resolver_.abandon();
         rd_kafka_purge(producer_.get(), RD_KAFKA_PURGE_F_QUEUE | RD_KAFKA_PURGE_F_INFLIGHT);
     }
 
@@ -126,14 +141,16 @@ class KafkaPublisher final : public Publisher {
         std::ranges::for_each(outcomes_, std::cref(sink));
         outcomes_.clear();
         // After a short interruption the same producer continues, which creates no duplicates.
-        if (disconnected_ && !in_flight_.empty() && Clock::now() - silent_since_ > target_.connect_timeout)
+        if ((disconnected_ || hung_up_) && !in_flight_.empty() &&
+            Clock::now() - silent_since_ > target_.connect_timeout)
             failure_ = "connection to Kafka was lost: " + last_error_;
         if (!failure_.empty())
-            throw Error(Error::Kind::lost, failure_);
+            throw Error(hung_up_ ? Error::Kind::hung_up : Error::Kind::lost, failure_);
         const bool stalled = !in_flight_.empty() && Clock::now() - silent_since_ > std::chrono::seconds(10);
         status_.flow = stalled ? Status::Flow::blocked : Status::Flow::open;
-        status_.detail =
-            stalled ? "Kafka does not confirm writes to topic \"" + in_flight_.begin()->second->routing_key + "\"" : "";
+        status_.detail = stalled ? with_last_error("Kafka does not confirm writes to topic \"" +
+                                                   in_flight_.begin()->second->routing_key + "\"")
+                                 : "";
         if (in_flight_.empty() && (isolating_ = !suspects_.empty())) {
             publish(*suspects_.front().second, suspects_.front().first);
             suspects_.pop_front();
@@ -149,6 +166,25 @@ class KafkaPublisher final : public Publisher {
   private:
     using Sent = std::pair<const Token, const Message *>;
 
+    void connect()
+    {
+        const auto deadline = Clock::now() + target_.connect_timeout;
+        do {
+            const auto left = std::chrono::ceil<std::chrono::milliseconds>(deadline - Clock::now());
+            const rd_kafka_metadata_t *metadata = nullptr;
+            const auto code = rd_kafka_metadata(producer_.get(), 0, nullptr, &metadata,
+                                                static_cast<int>(std::clamp<long>(left.count(), 1, 1000)));
+            if (code == RD_KAFKA_RESP_ERR_NO_ERROR)
+                return rd_kafka_metadata_destroy(metadata);
+            if (last_error_.empty())
+                last_error_ = rd_kafka_err2str(code);
+            read_events();
+        } while (Clock::now() < deadline && !target_.stop_requested());
+        resolver_.abandon(); // the destructor does not run
+        throw Error(Error::Kind::unreachable,
+                    "could not connect to Kafka: " + login_advice(target_, last_error_) + last_error_);
+    }
+
     // The eventfd is signalled only when the queue stops being empty, so all of it is read.
     void read_events()
     {
@@ -159,15 +195,24 @@ class KafkaPublisher final : public Publisher {
                 while (const rd_kafka_message_t *report = rd_kafka_event_message_next(event.get()))
                     finish(*static_cast<Sent *>(report->_private), report->err);
                 silent_since_ = Clock::now();
-                disconnected_ = false;
+                disconnected_ = hung_up_ = false;
+                last_error_.clear();
             } else if (rd_kafka_event_error(event.get()) == RD_KAFKA_RESP_ERR__ALL_BROKERS_DOWN) {
                 disconnected_ = true;
             } else {
                 last_error_ = rd_kafka_event_error_string(event.get());
+                hung_up_ = rd_kafka_event_error(event.get()) == RD_KAFKA_RESP_ERR__TRANSPORT &&
+                           last_error_.find("in state UP") != std::string::npos;
                 if (rd_kafka_event_error_is_fatal(event.get()) != 0)
                     failure_ = "Kafka producer failed: " + last_error_;
             }
         }
+    }
+
+    // It names the broker's address, which shows a wrong advertised listener.
+    std::string with_last_error(const std::string &problem) const
+    {
+        return last_error_.empty() ? problem : problem + " (last client error: " + last_error_ + ")";
     }
 
     void finish(Sent sent, rd_kafka_resp_err_t code)
@@ -179,7 +224,7 @@ class KafkaPublisher final : public Publisher {
             "could not write to topic \"" + sent.second->routing_key + "\": " + rd_kafka_err2str(code);
         const auto verdict = classify(code);
         if (!verdict)
-            failure_ = last_error_.empty() ? problem : problem + " (last client error: " + last_error_ + ")";
+            failure_ = with_last_error(problem);
         else if (verdict->first == Outcome::Kind::unfit && !isolating_)
             suspects_.push_back(sent);
         else
@@ -190,6 +235,7 @@ class KafkaPublisher final : public Publisher {
 
     ModuleTarget target_;
     Descriptor wakeup_{eventfd(0, EFD_NONBLOCK | EFD_CLOEXEC)};
+    KafkaResolver resolver_;
     Owned<rd_kafka_t> producer_;
     Owned<rd_kafka_queue_t> events_{rd_kafka_queue_get_main(producer_.get()), rd_kafka_queue_destroy};
     std::unordered_map<Token, const Message *> in_flight_;
@@ -197,6 +243,7 @@ class KafkaPublisher final : public Publisher {
     std::deque<Sent> suspects_; // Kafka rejects a whole batch for one record, so its records are resent one at a time
     bool isolating_ = false;
     bool disconnected_ = false;
+    bool hung_up_ = false; // the last error is that a broker closed a working connection
     Clock::time_point silent_since_;
     std::string last_error_;
     std::string failure_; // ends the connection after the outcomes are reported

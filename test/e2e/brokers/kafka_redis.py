@@ -1,6 +1,8 @@
 """What is particular to Kafka and Redis. faults/conformance.py tests the guarantees."""
 
 import json
+import os
+import time
 from contextlib import closing
 
 import psycopg
@@ -12,6 +14,7 @@ from harness import handlers, processes
 from harness.certificates import Authority
 from harness.destinations import MockKafka, Redis, wait_relay
 from harness.pages import blocks, section
+from harness.waiting import wait_until
 
 BOTH = pytest.mark.parametrize("protocol", ["kafka", "redis"])
 PAGE = "how-to/kafka-redis.md"
@@ -71,6 +74,52 @@ def test_the_brokers_size_limit_kills_only_the_large_event(pg, protocol, limit):
                    " FROM generate_series(1, 40) AS i")
         wait_relay(pg, "(backlog, parked, dead) = (0, 0, 1)")
         assert {int(record.key) for record in destination.read("events")} == set(range(1, 41)) - {20}
+
+
+def test_an_event_over_which_redis_hangs_up_is_dead_and_the_others_arrive(pg):
+    with start(pg, "redis") as destination:
+        destination.client.config_set("client-query-buffer-limit", "1mb")
+        destination.attach(pg)
+        pg.execute("SELECT outbox.emit('t', to_jsonb(repeat('x', CASE i WHEN 20 THEN 3000000 ELSE 40000 END)), 'thing', i::text)"
+                   " FROM generate_series(1, 40) AS i")
+        wait_relay(pg, "(backlog, parked, dead) = (0, 0, 1)", 30)
+        assert {int(record.key) for record in destination.read("events")} == set(range(1, 41)) - {20}
+
+
+def test_kafka_gets_no_second_request_before_the_first_is_answered(pg):
+    """A new producer's first request fails, and Kafka would accept the second despite the gap."""
+    def fail_first_late(request):
+        requests.append(request)
+        if len(requests) == 1:
+            wait_until(lambda: pg.value("SELECT published = 2 FROM outbox.stats()"))
+            time.sleep(0.2)     # for a second request to be sent
+        return 19 if len(requests) == 1 else 0      # NOT_ENOUGH_REPLICAS
+
+    with start(pg, "kafka") as destination:
+        requests, destination.gateway.produce_error = [], fail_first_late
+        destination.mock.call("topic_create", "events", 1, 1)
+        destination.attach(pg)
+        pg.execute("SELECT outbox.emit('t', '{}', 'thing', '1')")
+        wait_until(lambda: requests)
+        pg.execute("SELECT outbox.emit('t', '{}', 'thing', '2')")
+        wait_relay(pg, "confirmed = 2")
+        assert [record.key for record in destination.read("events")] == ["1", "2"]
+
+
+@pytest.mark.deadline
+def test_shutdown_does_not_wait_for_the_lookup_of_a_kafka_host(pg):
+    hosts = pg.directory / "hosts"
+    hosts.write_text("127.0.0.1 localhost\n127.0.0.1 kafka.test\n")
+    pg.environment = {"LD_PRELOAD": "libnss_wrapper.so", "NSS_WRAPPER_HOSTS": str(hosts)}
+    pg.set(outbox_relay__connect_timeout="30s")
+    pg.restart()
+    hosts.unlink()
+    os.mkfifo(hosts)    # a lookup hangs until the test's end of it is closed
+    with start(pg, "kafka") as destination, open(hosts, "r+b", buffering=0):
+        destination.attach(pg, {"host": "kafka.test"})
+        handlers.emit(pg, 1)
+        wait_relay(pg, "state = 'connecting' AND since < now() - interval '1 second'")
+        pg.stop(timeout=3)
 
 
 @pytest.mark.parametrize("mechanism", ["SCRAM-SHA-256", "SCRAM-SHA-512"])
