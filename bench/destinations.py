@@ -1,4 +1,4 @@
-"""Drains a backlog into Kafka's mock cluster and Redis, against bare clients that send the same messages, and RabbitMQ."""
+"""Drains a backlog into Apache Kafka and Redis, against bare clients that send the same messages, and RabbitMQ."""
 
 import subprocess
 import time
@@ -8,7 +8,8 @@ from statistics import median
 
 from backlog import settled, write
 from harness.broker import Broker
-from harness.destinations import Amqp, Destination, MockKafka, Record, Redis, wait_relay
+from harness.destinations import Amqp, Destination, RealKafka, Record, Redis, wait_relay
+from harness.kafka_cluster import KafkaCluster
 from harness.memory import PeakMemory
 from harness.postgres import Postgres
 from harness.waiting import wait_until
@@ -35,7 +36,7 @@ def drain(pg: Postgres, destination: Destination, events: int) -> tuple[float, f
     return events / (pg.value("SELECT since FROM outbox.stats()").timestamp() - started), memory.finish() / 2 ** 20
 
 
-def bare(program: Path, destination: MockKafka | Redis, sample: Record) -> float:
+def bare(program: Path, destination: RealKafka | Redis, sample: Record) -> float:
     fields = sample.fields | ({"key": sample.key} if isinstance(destination, Redis) else {})
     arguments = [program, destination.protocol, destination.port, EVENTS, WINDOW, destination.route, sample.body.decode(),
                  *(text for field in fields.items() for text in field)]
@@ -47,13 +48,16 @@ def run(pg: Postgres, broker: Broker, programs: dict[str, Path], rounds: int) ->
         reference = median(drain(pg, amqp, EVENTS)[0] for _ in range(rounds))
     print("| Destination | Events/s | Bare client | Ratio | Times RabbitMQ | Memory, MB | At 10 times the backlog |")
     print(f"|---|---|---|---|---|---|---|\n| amqp | {reference:,.0f} | | | | | |")
-    with closing(MockKafka()) as kafka, closing(Redis(pg.directory)) as redis:
-        kafka.port, kafka.needs_login = kafka.mock.port, False
+    with closing(KafkaCluster(pg.directory / "kafka", flags=[])) as cluster, closing(Redis(pg.directory)) as redis:
+        kafka = RealKafka(cluster.start())
+        kafka.host, kafka.port, kafka.needs_login = "127.0.0.1", cluster.nodes[0].ports["OPEN"], False
         redis.client.config_set("appendonly", "no")
-        destinations: list[MockKafka | Redis] = [kafka, redis]
+        destinations: list[RealKafka | Redis] = [kafka, redis]
         for destination in destinations:
             drain(pg, destination, 1000)
             sample = next(record for record in destination.read(destination.route) if record.key)
+            for _ in range(3):  # warms the JVM up
+                bare(programs["bare_destinations"], destination, sample)
             results = [(*drain(pg, destination, EVENTS), bare(programs["bare_destinations"], destination, sample))
                        for _ in range(rounds)]
             rate, memory, floor = (median(column) for column in zip(*results))

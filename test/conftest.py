@@ -1,16 +1,20 @@
 """Fixtures of e2e and faults. Run through test/run, or by pytest itself: then the extension is built first."""
 
+import json
 import os
 import shutil
 import signal
 import tempfile
 from collections import Counter
+from contextlib import closing
 from pathlib import Path
 
+import pika
 import pytest
 
 from harness import build, processes
 from harness.broker import Broker
+from harness.kafka_cluster import KafkaCluster
 from harness.postgres import Postgres
 from harness.receiver import Receiver
 from harness.stage import Stage
@@ -105,6 +109,24 @@ def stage(request, broker, make_server):
             print(f"--- the end of the server's log\n{opened.pg.log_text()[-5000:]}")
             print(f"--- the end of the broker's log\n{broker.log_text()[-5000:]}")
         opened.close()
+
+
+@pytest.fixture
+def publish(stage):
+    """publish(body, queue, **properties): sends bytes or JSON to a queue, as another producer would."""
+    def send(body, queue=stage.queue, **properties):
+        channel.basic_publish("", queue, body if isinstance(body, bytes) else json.dumps(body), pika.BasicProperties(**properties))
+
+    with stage.broker.connect() as connection:
+        channel = connection.channel()
+        channel.confirm_delivery()
+        yield send
+
+
+@pytest.fixture(scope="session")
+def real_kafka(workdir):
+    with closing(KafkaCluster(workdir / "kafka")) as cluster:
+        yield cluster.start()
 
 
 @pytest.fixture

@@ -1,19 +1,21 @@
 """What a relay guarantees with every protocol. A new protocol adds itself to DESTINATIONS."""
 
-import json
 import time
 from contextlib import closing
 
 import pytest
 
 from harness import handlers
-from harness.destinations import PASSWORD, Amqp, MockKafka, RealKafka, Redis, wait_relay
+from harness.destinations import PASSWORD, Amqp, MockKafka, RealKafka, Redis, compare_with_log, wait_relay
 
 DESTINATIONS = {
     "amqp": lambda fixture: Amqp(fixture("broker")),
     "kafka": lambda fixture: MockKafka(),
     "redis": lambda fixture: Redis(fixture("pg").directory),
-} | ({"real kafka": lambda fixture: RealKafka()} if RealKafka.address else {})
+    "real kafka": lambda fixture: RealKafka(fixture("real_kafka")),
+}
+MARKS = {"amqp": pytest.mark.extended,      # the other files of this folder test RabbitMQ more thoroughly
+         "real kafka": pytest.mark.kafka}
 
 
 @pytest.fixture
@@ -22,8 +24,7 @@ def pg(brokerless):
     print(brokerless.log_text()[-4000:])
 
 
-# The other files of this folder test RabbitMQ more thoroughly.
-@pytest.fixture(params=[pytest.param(name, marks=[pytest.mark.extended] * (name == "amqp")) for name in DESTINATIONS])
+@pytest.fixture(params=[pytest.param(name, marks=MARKS.get(name, ())) for name in DESTINATIONS])
 def destination(request, pg):
     with closing(DESTINATIONS[request.param](request.getfixturevalue)) as opened:
         yield opened
@@ -32,23 +33,12 @@ def destination(request, pg):
 
 @pytest.fixture
 def judge(pg, destination, note):
-    def compare_with_log(*other_routes):
-        """Returns the number of duplicates."""
-        wait_relay(pg, "(backlog, parked, dead) = (0, 0, 0)", 120)
-        events = [json.loads(record.body) for route in (destination.route, *other_routes) for record in destination.read(route)]
-        first_arrivals = {int(event["id"]): event["entity_id"] for event in events}
-        committed = {number for number, in pg.execute("SELECT id FROM outbox.event")}
-        newest, out_of_order = {}, 0
-        for number, key in first_arrivals.items():
-            out_of_order += number < newest.get(key, 0)
-            newest[key] = number
-        duplicates = len(events) - len(first_arrivals)
-        note(f"{len(committed)} events, {len(committed - set(first_arrivals))} lost, {out_of_order} out of order,"
-             f" {duplicates} duplicates")
-        assert committed and (set(first_arrivals), out_of_order) == (committed, 0)
-        return duplicates
+    def count_duplicates(*other_routes):
+        result = compare_with_log(pg, destination, *other_routes)
+        note(result)
+        return result.duplicates
 
-    return compare_with_log
+    return count_duplicates
 
 
 def start_draining(pg, destination, **options):

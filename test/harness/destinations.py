@@ -1,23 +1,21 @@
 """A broker of each protocol behind one interface, each read with an independent client."""
 
 import json
-import os
 import signal
 import uuid
 from collections import namedtuple
 from contextlib import closing, contextmanager
 
 import kafka
-import pytest
 import redis
 
 from harness import processes
 from harness.consumer import read_queue
+from harness.kafka_cluster import API_VERSION, PASSWORD, USER
 from harness.kafka_gateway import Gateway
 from harness.kafka_mock import MockCluster
 from harness.waiting import wait_until
 
-USER, PASSWORD = "conformance", "pass w,rd=1"
 Record = namedtuple("Record", "body fields key partition", defaults=[None, None])
 
 
@@ -28,13 +26,13 @@ class Destination:
     needs_login = True
     route = "events"
 
-    def attach(self, pg, server=None, password=PASSWORD, **options):
+    def attach(self, pg, server=None, user=USER, password=PASSWORD, **options):
         """Creates the foreign server `d` and the relay `r`."""
         server = {"protocol": self.protocol, "host": self.host, "port": self.port} | (server or {})
         listed = ", ".join(f""" "{name}" '{value}'""" for name, value in server.items())
         pg.execute(f"CREATE SERVER d FOREIGN DATA WRAPPER outbox_relay OPTIONS ({listed})")
         if self.needs_login:
-            pg.execute(f"CREATE USER MAPPING FOR PUBLIC SERVER d OPTIONS (user '{USER}', password '{password}')")
+            pg.execute(f"CREATE USER MAPPING FOR PUBLIC SERVER d OPTIONS (user '{user}', password '{password}')")
         options = {"server": "d", "routing_key": self.route + "{headers.suffix}"} | options
         pg.execute("SELECT outbox.create_relay('r', %s)", (json.dumps(options),))
 
@@ -175,30 +173,68 @@ class MockKafka(Destination):
 
 
 class RealKafka(Destination):
-    """The cluster in OUTBOX_TEST_KAFKA (host:port), without TLS or login. Tests that need to break it are skipped."""
+    """A topic of its own in a KafkaCluster, with SASL PLAIN."""
 
     protocol = "kafka"
-    needs_login = False
-    address = os.environ.get("OUTBOX_TEST_KAFKA")
+    login_error = "Authentication failed"
 
-    def __init__(self):
-        self.host, self.port = self.address.rsplit(":", 1)
-        self.route = f"outbox-test-{uuid.uuid4()}"
-        self.admin = kafka.KafkaAdminClient(bootstrap_servers=self.address)
-        self.admin.create_topics([kafka.admin.NewTopic(self.route, 4, 1)])
+    def __init__(self, cluster):
+        self.cluster, self.host = cluster, cluster.address("LOGIN")
+        self.port, self.route = 9092, f"events-{uuid.uuid4()}"     # each host has its own port
+        self.create_topic(self.route)
+
+    @property
+    def process(self):
+        return self.cluster.nodes[0].process
+
+    def create_topic(self, name, settings=None):
+        with self.cluster.admin() as admin:
+            admin.create_topics([kafka.admin.NewTopic(name, 4, len(self.cluster.nodes), topic_configs=settings)])
 
     def read(self, route):
-        return read_topic(self.address, route)
+        return read_topic(self.cluster.address(), route, api_version=API_VERSION)
 
-    def down(self, *_):
-        pytest.skip("needs control of the broker")
+    @contextmanager
+    def down(self):
+        self.cluster.close()
+        try:
+            yield
+        finally:
+            self.cluster.start()
 
-    frozen = rejecting = down
-    login_error = property(down)
+    @contextmanager
+    def rejecting(self, route):
+        self.create_topic(route)
+        rule = (f"User:{USER}", "*", kafka.admin.ACLOperation.WRITE, kafka.admin.ACLPermissionType.DENY,
+                kafka.admin.ResourcePattern(kafka.admin.ResourceType.TOPIC, route))
+        with self.cluster.admin() as admin:
+            assert not admin.create_acls([kafka.admin.ACL(*rule)])["failed"]
+            wait_until(lambda: admin.describe_acls(kafka.admin.ACLFilter(*rule))[0])
+            yield
+            admin.delete_acls([kafka.admin.ACLFilter(*rule)])
 
     def close(self):
-        self.admin.delete_topics([self.route])
-        self.admin.close()
+        """Its topics go with the cluster."""
+
+
+class Comparison(namedtuple("Comparison", "events lost out_of_order duplicates")):
+    def __str__(self):
+        return "{} events, {} lost, {} out of order, {} duplicates".format(*self)
+
+
+def compare_with_log(pg, destination, *other_routes):
+    """Waits for the relay, and asserts that every committed event has arrived, in order per key."""
+    wait_relay(pg, "(backlog, parked, dead) = (0, 0, 0)", 120)
+    events = [json.loads(record.body) for route in (destination.route, *other_routes) for record in destination.read(route)]
+    first_arrivals = {int(event["id"]): event["entity_id"] for event in events}
+    committed = {number for number, in pg.execute("SELECT id FROM outbox.event")}
+    newest, out_of_order = {}, 0
+    for number, key in first_arrivals.items():
+        out_of_order += number < newest.get(key, 0)
+        newest[key] = number
+    result = Comparison(len(committed), len(committed - set(first_arrivals)), out_of_order, len(events) - len(first_arrivals))
+    assert committed and set(first_arrivals) == committed and out_of_order == 0, str(result)
+    return result
 
 
 def wait_relay(pg, condition, timeout=60):

@@ -2,7 +2,6 @@
 
 import json
 
-import pika
 import psycopg
 import pytest
 
@@ -16,17 +15,6 @@ from harness.waiting import wait_until
 def pg(stage):
     stage.pg.execute(handlers.SCHEMA)
     return stage.pg
-
-
-@pytest.fixture
-def publish(stage):
-    def send(body, queue=stage.queue, **properties):
-        channel.basic_publish("", queue, body if isinstance(body, bytes) else json.dumps(body), pika.BasicProperties(**properties))
-
-    with stage.broker.connect() as connection:
-        channel = connection.channel()
-        channel.confirm_delivery()
-        yield send
 
 
 def events(pg):
