@@ -16,13 +16,18 @@ struct HttpRequest {
 
 struct HttpResponse {
     Token token = 0;
-    int status = 0; // 0: there was no complete response
+    int status = 0; // 0: no final status with all its headers arrived
     std::string error;
     std::string excerpt; // the start of the body, in any encoding
     std::chrono::seconds retry_after{0};
     std::chrono::microseconds duration{0};
 
     bool succeeded() const { return status / 100 == 2; }
+    // Empty if it has succeeded.
+    std::string problem() const
+    {
+        return succeeded() || !error.empty() ? error : "HTTP status " + std::to_string(status);
+    }
 };
 
 class HttpClient {

@@ -19,6 +19,8 @@ namespace {
 constexpr std::size_t max_response = 65'536; // bytes of headers and body
 constexpr std::size_t excerpt_size = 256;
 constexpr long buffer_size = 16'384;
+// The status decides. The body is read only for the excerpt and to reuse the connection, so a slow one is abandoned.
+constexpr std::chrono::seconds body_patience{1};
 
 template <auto Release>
 struct Deleter {
@@ -29,12 +31,14 @@ struct Deleter {
 struct Transfer {
     const HttpClient::Config *config = nullptr;
     std::unique_ptr<curl_slist, Deleter<curl_slist_free_all>> headers;
-    std::shared_ptr<const std::string> body;
+    HttpRequest request{};
+    Clock::time_point deadline;
+    bool asked_first = false; // with "Expect: 100-continue"
     HttpResponse response;
     std::size_t received = 0;
-    bool truncated = false;
-    bool refused = false;   // an address, by the policy
-    bool permitted = false; // another one
+    std::optional<Clock::time_point> answered_at; // when the headers of the final response were complete
+    bool refused = false;                         // an address, by the policy
+    bool permitted = false;                       // another one
     std::array<char, CURL_ERROR_SIZE> error{};
     std::unique_ptr<CURL, Deleter<curl_easy_cleanup>> easy{curl_easy_init()};
 
@@ -43,10 +47,21 @@ struct Transfer {
         if (const CURLcode code = curl_easy_setopt(easy.get(), option, value); code != CURLE_OK)
             throw std::runtime_error(std::string("could not configure libcurl: ") + curl_easy_strerror(code));
     }
+
+    long info(CURLINFO what) const
+    {
+        long value = 0;
+        curl_easy_getinfo(easy.get(), what, &value);
+        return value;
+    }
 };
 
-std::size_t on_header(char *, std::size_t, std::size_t size, Transfer *transfer) noexcept
+std::size_t on_header(char *data, std::size_t, std::size_t size, Transfer *transfer) noexcept
 {
+    constexpr long first_final_status = 200;
+    if (const std::string_view line(data, size);
+        (line == "\r\n" || line == "\n") && transfer->info(CURLINFO_RESPONSE_CODE) >= first_final_status)
+        transfer->answered_at = transfer->answered_at.value_or(Clock::now());
     return (transfer->received += size) > max_response ? 0 : size;
 }
 
@@ -54,8 +69,7 @@ std::size_t on_body(char *data, std::size_t, std::size_t size, Transfer *transfe
 {
     std::string &excerpt = transfer->response.excerpt; // has its capacity already
     excerpt.append(data, std::min(size, excerpt_size - excerpt.size()));
-    transfer->truncated = (transfer->received += size) > max_response;
-    return transfer->truncated ? 0 : size;
+    return (transfer->received += size) > max_response ? 0 : size;
 }
 
 // Checking the address that is about to be connected leaves no room for DNS rebinding.
@@ -105,6 +119,7 @@ void configure(Transfer &transfer, const HttpClient::Config &config)
     transfer.set(CURLOPT_CAPATH, static_cast<char *>(nullptr)); // or each connection would parse the CA bundle again
     if (!config.ca_file.empty())
         transfer.set(CURLOPT_CAINFO, config.ca_file.c_str());
+    transfer.set(CURLOPT_SUPPRESS_CONNECT_HEADERS, 1L);
     transfer.set(CURLOPT_HEADERFUNCTION, on_header);
     transfer.set(CURLOPT_HEADERDATA, &transfer);
     transfer.set(CURLOPT_WRITEFUNCTION, on_body);
@@ -135,7 +150,9 @@ class CurlClient final : public HttpClient {
     static constexpr const char *not_allowed =
         "address is not public, and not in outbox_relay.webhook_allowed_networks";
     static int watch(CURL *, curl_socket_t socket, int what, CurlClient *client, void *) noexcept;
+    void start(Transfer &transfer, Token token, bool ask_first);
     void finish(CURL *easy, CURLcode result);
+    void abandon_slow_bodies();
 
     Config config_;
     Descriptor epoll_{epoll_create1(EPOLL_CLOEXEC)};
@@ -143,6 +160,7 @@ class CurlClient final : public HttpClient {
     std::deque<Transfer> transfers_;
     std::vector<Transfer *> idle_;
     std::vector<HttpResponse> finished_;
+    Clock::time_point bodies_checked_at_;
 };
 
 CurlClient::CurlClient(Config config) : config_(std::move(config))
@@ -173,20 +191,30 @@ void CurlClient::post(HttpRequest request, Token token)
         configure(*idle_.emplace_back(&transfers_.emplace_back()), config_);
     Transfer &transfer = *idle_.back();
     idle_.pop_back();
+    transfer.request = std::move(request);
+    transfer.deadline = Clock::now() + transfer.request.timeout;
+    start(transfer, token, false);
+}
+
+void CurlClient::start(Transfer &transfer, Token token, bool ask_first)
+{
+    const HttpRequest &request = transfer.request;
     transfer.response = {.token = token};
     transfer.response.excerpt.reserve(excerpt_size);
     transfer.received = 0;
-    transfer.truncated = transfer.refused = transfer.permitted = false;
-    transfer.body = std::move(request.body);
-    transfer.headers.reset(curl_slist_append(nullptr, "Expect:"));
+    transfer.refused = transfer.permitted = false;
+    transfer.asked_first = ask_first;
+    transfer.headers.reset(curl_slist_append(nullptr, ask_first ? "Expect: 100-continue" : "Expect:"));
     for (const std::string &header : request.headers)
         if (!transfer.headers || curl_slist_append(transfer.headers.get(), header.c_str()) == nullptr)
             throw std::bad_alloc();
     transfer.set(CURLOPT_URL, request.url.c_str());
     transfer.set(CURLOPT_HTTPHEADER, transfer.headers.get());
-    transfer.set(CURLOPT_POSTFIELDSIZE_LARGE, static_cast<curl_off_t>(transfer.body->size()));
-    transfer.set(CURLOPT_POSTFIELDS, transfer.body->data());
-    transfer.set(CURLOPT_TIMEOUT_MS, static_cast<long>(request.timeout.count()));
+    transfer.set(CURLOPT_POSTFIELDSIZE_LARGE, static_cast<curl_off_t>(request.body->size()));
+    transfer.set(CURLOPT_POSTFIELDS, request.body->data());
+    transfer.set(
+        CURLOPT_TIMEOUT_MS,
+        std::max<long>(std::chrono::ceil<std::chrono::milliseconds>(transfer.deadline - Clock::now()).count(), 1));
     if (const CURLMcode code = curl_multi_add_handle(multi_.get(), transfer.easy.get()); code != CURLM_OK)
         throw std::runtime_error(std::string("could not start a request: ") + curl_multi_strerror(code));
 }
@@ -197,34 +225,55 @@ std::vector<HttpResponse> CurlClient::advance()
     std::array<epoll_event, 256> events{};
     const int ready = std::max(epoll_wait(socket(), events.data(), events.size(), 0), 0);
     int count = 0;
+    // Always read before writing: a server that refuses a large body may have answered and reset the connection since.
     for (const epoll_event &event : std::span(events).first(ready))
         curl_multi_socket_action(multi_.get(), event.data.fd,
-                                 ((event.events & ~EPOLLOUT) ? CURL_CSELECT_IN : 0) |
-                                     ((event.events & EPOLLOUT) ? CURL_CSELECT_OUT : 0),
-                                 &count);
+                                 CURL_CSELECT_IN | ((event.events & EPOLLOUT) ? CURL_CSELECT_OUT : 0), &count);
     curl_multi_socket_action(multi_.get(), CURL_SOCKET_TIMEOUT, 0, &count);
     while (const CURLMsg *message = curl_multi_info_read(multi_.get(), &count))
         finish(message->easy_handle, message->data.result);
+    abandon_slow_bodies();
     return std::exchange(finished_, {});
+}
+
+void CurlClient::abandon_slow_bodies()
+{
+    const auto now = Clock::now();
+    if (now - bodies_checked_at_ < std::chrono::milliseconds(body_patience) / 4)
+        return;
+    bodies_checked_at_ = now;
+    for (const Transfer &transfer : transfers_)
+        if (transfer.answered_at && now - *transfer.answered_at >= body_patience)
+            finish(transfer.easy.get(), CURLE_OPERATION_TIMEDOUT);
 }
 
 void CurlClient::finish(CURL *easy, CURLcode result)
 {
     Transfer *transfer = nullptr;
-    long status = 0;
     curl_off_t retry_after = 0;
     curl_off_t duration = 0;
     curl_easy_getinfo(easy, CURLINFO_PRIVATE, &transfer);
-    curl_easy_getinfo(easy, CURLINFO_RESPONSE_CODE, &status);
+    // A server that refuses a large body may answer and reset the connection between our read and write. libcurl then
+    // reports only the failed write. The request was incomplete, so repeating it creates no duplicate.
+    if (result == CURLE_SEND_ERROR && !transfer->answered_at && !transfer->asked_first &&
+        std::ssize(*transfer->request.body) > buffer_size) {
+        curl_multi_remove_handle(multi_.get(), easy);
+        return start(*transfer, transfer->response.token, true);
+    }
     curl_easy_getinfo(easy, CURLINFO_RETRY_AFTER, &retry_after);
     curl_easy_getinfo(easy, CURLINFO_TOTAL_TIME_T, &duration);
     HttpResponse &response = finished_.emplace_back(std::move(transfer->response));
     response.duration = std::chrono::microseconds(duration);
-    if (result == CURLE_OK || transfer->truncated) {
-        response.status = static_cast<int>(status);
+    const long proxy_status = transfer->info(CURLINFO_HTTP_CONNECTCODE);
+    if (std::exchange(transfer->answered_at, std::nullopt)) {
+        response.status = static_cast<int>(transfer->info(CURLINFO_RESPONSE_CODE));
         response.retry_after = std::chrono::seconds(retry_after);
     } else if (transfer->refused && !transfer->permitted) {
         response.error = not_allowed;
+    } else if (proxy_status != 0 && proxy_status / 100 != 2) {
+        response.error = "the proxy refused to connect, with HTTP status " + std::to_string(proxy_status);
+    } else if (result == CURLE_OK) {
+        response.error = "the response ended within its headers";
     } else if (transfer->received > max_response) {
         response.error = "response headers are too large";
     } else { // the details of a proxy error may quote its password
@@ -232,7 +281,7 @@ void CurlClient::finish(CURL *easy, CURLcode result)
             transfer->error[0] != '\0' && config_.proxy.empty() ? transfer->error.data() : curl_easy_strerror(result);
     }
     curl_multi_remove_handle(multi_.get(), easy);
-    transfer->body.reset();
+    transfer->request = {};
     idle_.push_back(transfer);
 }
 
