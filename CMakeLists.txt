@@ -45,6 +45,7 @@ list(APPEND PLAIN_SOURCES
     src/log/read/position.cpp
     src/log/read/settled_times.cpp
     src/stats/openmetrics.cpp
+    src/relay/webhook/retry_policy.cpp
     src/relay/webhook/scheduler.cpp
     src/relay/webhook/signature.cpp)
 add_library(plain STATIC ${PLAIN_SOURCES})
@@ -89,5 +90,5 @@ if(BUILD_MODULE)
     target_include_directories(outbox_relay SYSTEM PRIVATE ${PG_INCLUDE})
     target_compile_definitions(outbox_relay PRIVATE _GNU_SOURCE)
     target_compile_options(outbox_relay PRIVATE -Wno-register -Wno-unused-parameter)
-    target_link_libraries(outbox_relay PRIVATE warnings PkgConfig::RABBITMQ OpenSSL::SSL resolv)
+    target_link_libraries(outbox_relay PRIVATE warnings PkgConfig::RABBITMQ OpenSSL::SSL resolv z)
 endif()

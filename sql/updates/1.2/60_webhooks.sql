@@ -19,3 +19,6 @@ BEGIN
     END IF;
 END
 $$;
+
+ALTER TABLE outbox.webhook_state ADD outage_since timestamptz;
+COMMENT ON COLUMN outbox.webhook_state.outage_since IS 'When a second delivery failed, without a success since the first. Meaningless if failing_since is null.';

@@ -56,6 +56,7 @@ struct State {
     WallTime failing_since{};
     WallTime disabled_at{};
     WallTime not_before{};
+    WallTime outage_since{}; // when a second delivery failed, without a success since the first
 };
 
 struct Attempt {
@@ -68,10 +69,11 @@ struct Attempt {
 struct Endpoint {
     Config config;
     State state;
-    std::list<Delivery> queue;           // of each key, the oldest part of its backlog
-    std::vector<std::int64_t> busy_keys; // with a request in flight
-    int window = 1;                      // of concurrent requests
-    int failures = 0;                    // in a row
+    std::list<Delivery> queue;                 // of each key, the oldest part of its backlog
+    std::vector<std::int64_t> busy_keys;       // with a request in flight
+    int window = 1;                            // of concurrent requests
+    int failures = 0;                          // in a row
+    std::optional<std::int64_t> first_to_fail; // the id of a delivery, since the last success
     relay::RateLimit rate{0};
     WallTime load_at{}; // when the table may have a due delivery
     WallTime wake_at{}; // its timer, if it has one
