@@ -6,7 +6,7 @@ from contextlib import contextmanager
 import psycopg
 import pytest
 
-from harness import handlers, processes
+from harness import handlers, jobs, processes
 from harness.consumer import read_queue
 from harness.pages import blocks, section
 from harness.receiver import create_webhook
@@ -178,6 +178,21 @@ def webhooks_restored(stage):
     yield
 
 
+@contextmanager
+def webhook_paused(stage):
+    create_webhook(stage.pg, stage.receiver, "a", max_backlog=3, event_types="t")
+    stage.pg.execute("SELECT outbox.pause_webhook('a')")
+    handlers.emit(stage.pg, 2)
+    yield
+
+
+@contextmanager
+def job_failed(stage):
+    stage.pg.execute("CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (0); SELECT outbox.track('t')")
+    jobs.backfill(stage.pg, "t", where="1 / id > 0")
+    yield
+
+
 LOOPBACK = {"outbox_relay__webhook_allowed_networks": "127.0.0.1"}
 ELSEWHERE = {"outbox_relay__databases": "elsewhere"}
 UNBOUND = {"bound": False, "outbox_relay__unroutable_ttl": 2}
@@ -200,6 +215,9 @@ CASES = {
     "inbox failures": (inbox_with("SELECT 1 / 0", max_attempts=1), {}),
     "inbox paused": (inbox_with(then="SELECT outbox.pause_inbox('in')"), {}),
     "webhook failures": (webhook_gone, LOOPBACK),
+    "webhook behind": (webhook_paused, LOOPBACK),
+    "webhook backlog high": (webhook_paused, LOOPBACK),
+    "job failed": (job_failed, {}),
     "webhooks restored": (webhooks_restored, LOOPBACK),
     "webhook overflow": (webhook_gone, LOOPBACK),
     "paused": (paused, {}),

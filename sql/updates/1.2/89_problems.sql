@@ -13,4 +13,5 @@ CREATE OR REPLACE FUNCTION outbox.problems(
     UNION ALL SELECT * FROM outbox.database_problems()
     UNION ALL SELECT * FROM outbox.inbox_problems(max_delay)
     UNION ALL SELECT * FROM outbox.webhook_problems(max_delay)
+    UNION ALL SELECT * FROM outbox.job_problems()
     $$;

@@ -7,6 +7,7 @@
 #include "pg/query.hpp"
 #include "pg/settings.hpp"
 #include "relay/store/relay_table.hpp"
+#include "relay/webhook/delivery_trace.hpp"
 #include "stats/lane_stats.hpp"
 
 extern "C" {
@@ -139,8 +140,23 @@ Trace trace_for(const Relay &relay, const std::string &id)
         trace.detail = parked_detail(row);
     } else if (trace.state != "processed") {
         trace.detail = waiting_detail(id, relay, row);
+    } else {
+        trace.detail = webhook::possible_drop(relay.relay_id, std::stoll(id));
     }
     return trace;
+}
+
+// The relay for webhooks has processed an event once it has queued its deliveries.
+Trace trace_of(const webhook::PendingDelivery &delivery)
+{
+    return {.relay = delivery.relay,
+            .lane = "0",
+            .state = delivery.state,
+            .since = delivery.since,
+            .detail = delivery.detail,
+            .attempts = std::to_string(delivery.attempts),
+            .next_attempt_at = delivery.next_attempt_at,
+            .last_error = delivery.last_error};
 }
 
 // No relay has seen it, for nobody can.
@@ -183,15 +199,16 @@ void trace(FunctionCallInfo fcinfo, const pg_uuid_t &event_id, const std::string
         !id ? std::vector<pg::Row>{}
             : pg::query("SELECT xid = pg_current_xact_id_if_assigned() FROM " EVENT " WHERE event_id = $2::uuid",
                         {id, text});
+    const auto pending = webhook::pending_delivery(text, std::stoll(id.value_or("0")));
     if (found.empty())
-        return put(fcinfo, trace_absent(id));
+        return put(fcinfo, pending ? trace_of(*pending) : trace_absent(id));
     if (found.front().front() == "t")
         return put(fcinfo, {.state = "uncommitted", .detail = "the end of this transaction"});
     std::vector<Relay> relays = load_relays();
     if (awaits_default_relay())
         relays.push_back({.relay_id = default_relay_id, .name = default_relay, .at_home = true});
     for (const Relay &relay : relays)
-        put(fcinfo, trace_for(relay, *id));
+        put(fcinfo, pending && pending->relay == relay.name ? trace_of(*pending) : trace_for(relay, *id));
 }
 
 } // namespace

@@ -1,21 +1,15 @@
-// The C part of the webhook functions. The rest is in sql/updates/1.1/61_webhook_functions.sql.
+// The C part of the webhook functions. The rest is in SQL: see sql/catalog.sql.
 #include "log/write/append.hpp"
 #include "pg/extension.hpp"
 #include "pg/option_sql.hpp"
 #include "pg/settings.hpp"
-#include "pg/typed_query.hpp"
 #include "relay/api/option_advice.hpp"
 #include "relay/api/relay_change.hpp"
-#include "relay/message/audience.hpp"
 #include "relay/store/installation.hpp"
 #include "relay/store/relay_table.hpp"
 #include "transport/http/address_policy.hpp"
-#include "relay/webhook/router.hpp"
+#include "relay/webhook/announce.hpp"
 #include "pg/modules.hpp"
-
-extern "C" {
-#include "utils/builtins.h"
-}
 
 OUTBOX_SQL_FUNCTION(outbox_check_webhook)
 OUTBOX_SQL_FUNCTION(outbox_start_webhooks)
@@ -54,36 +48,6 @@ void start_webhooks()
     }
 }
 
-pg_uuid_t *ping(const std::string &name)
-{
-    const auto [headers_json, payload, workspace_id, project_id, state] =
-        pg::select<std::string, pg::Value, pg::Value, pg::Value, std::string>(
-            R"sql(
-        SELECT jsonb_build_object($2, relay_id, $3, webhook_id), jsonb_build_object('name', w.name), workspace_id, project_id, state
-          FROM outbox.lock_webhook($1) AS id JOIN outbox.webhooks AS w ON webhook_id = id
-          CROSS JOIN (SELECT relay_id FROM outbox.relay WHERE )sql" +
-                is_kind(RelayKind::webhooks) + ") AS r",
-            {name, to_relay_header, to_webhook_header})
-            .at(0);
-    if (state == "paused" || state == "disabled")
-        throw pg::Error("webhook \"" + name + "\" is " + state, ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
-                        "Call outbox.resume_webhook() first.");
-    const Datum headers = pg::jsonb_result(headers_json);
-    const auto as_text = [](const pg::Value &value) {
-        return value ? pg::call([&] { return cstring_to_text(value->c_str()); }) : nullptr;
-    };
-    log::NewEvent event{.event_type = as_text(webhook::ping_type),
-                        .payload = as_text(payload),
-                        .workspace_id = as_text(workspace_id),
-                        .project_id = as_text(project_id)};
-    return pg::call([&] {
-        auto *event_id = static_cast<pg_uuid_t *>(palloc(sizeof(pg_uuid_t)));
-        event.headers = DatumGetJsonbP(headers);
-        log::append(event, event_id);
-        return event_id;
-    });
-}
-
 } // namespace
 
 } // namespace outbox::relay
@@ -113,5 +77,7 @@ Datum outbox_ping_webhook(PG_FUNCTION_ARGS)
 {
     pg::require_preload();
     pg::require_arguments(fcinfo, {"name"});
-    PG_RETURN_UUID_P(pg::entry([&] { return relay::ping(pg::text_argument(fcinfo, 0)); }));
+    auto *event_id = static_cast<pg_uuid_t *>(palloc(sizeof(pg_uuid_t)));
+    *event_id = pg::entry([&] { return webhook::ping(pg::text_argument(fcinfo, 0)); });
+    PG_RETURN_UUID_P(event_id);
 }

@@ -8,6 +8,8 @@
 #include "pg/settings.hpp"
 #include "relay/store/parked_table.hpp"
 #include "transport/http/address_policy.hpp"
+#include "relay/store/relay_table.hpp"
+#include "relay/webhook/announce.hpp"
 #include "relay/webhook/delivery_table.hpp"
 #include "relay/webhook/endpoint_table.hpp"
 #include "pg/modules.hpp"
@@ -83,6 +85,7 @@ class WebhookSession final : public Session {
         return dynamic_cast<const Dismissed *>(&error) != nullptr;
     }
     void read_events_and_endpoints();
+    void require_relay() const;
     bool may_fan_out() const
     {
         return claims_.unsettled() > 0 && scheduler_.unstored() < round_size && !scheduler_.must_write();
@@ -152,10 +155,21 @@ void WebhookSession::read_events_and_endpoints()
     else if (Clock::now() < changes_checked_at_ + change_interval)
         return;
     bool changed = false;
-    in_transaction("looking for changes", [&] { changed = webhook::endpoints_changed(); });
+    in_transaction("looking for changes", [&] {
+        changed = webhook::endpoints_changed();
+        require_relay();
+    });
     if (changed)
         store(true);
     changes_checked_at_ = Clock::now();
+}
+
+// Dropping the last webhook drops the relay, and leaves no change for this worker to read. The endpoints in memory are
+// then stale, and the tables may already belong to a new worker.
+void WebhookSession::require_relay() const
+{
+    if (relay_version(lane_.identity.relay_id) == gone_relay_version)
+        throw Gone("the last webhook was dropped");
 }
 
 Claim WebhookSession::make_claim(const log::EventView &event, Time now) const
@@ -195,11 +209,12 @@ void WebhookSession::store(bool reload)
 {
     in_transaction("storing webhook deliveries", [&] {
         require_extension(lane_.identity);
-        if (!lane_.place.changes.empty())
-            wait_for_parked(lane_.identity.relay_id);
+        wait_for_parked(lane_.identity.relay_id); // outbox.drop_relay() holds this lock until it commits
+        require_relay();
         webhook::Changes changes = scheduler_.take_changes();
         webhook::write_deliveries(changes);
         webhook::write_endpoints(changes, scheduler_.endpoints());
+        webhook::announce(changes);
         checkpoint().join_transaction();
         if (reload)
             webhook::load_changed_endpoints(router_);

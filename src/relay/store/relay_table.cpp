@@ -123,7 +123,7 @@ std::string relay_version(int relay_id)
 {
     static pg::Query<std::string> select("SELECT xmin FROM outbox.relay WHERE relay_id = $1");
     const auto rows = select({relay_id});
-    return rows.empty() ? "gone" : std::get<0>(rows.front());
+    return rows.empty() ? gone_relay_version : std::get<0>(rows.front());
 }
 
 } // namespace outbox::relay

@@ -60,5 +60,6 @@ std::vector<Option> load_options(int relay_id);
 std::vector<Option> options_of(const std::string &source, const std::string &argument);
 // Changes whenever the relay's row does. Much cheaper than load_options().
 std::string relay_version(int relay_id);
+constexpr const char *gone_relay_version = "gone";
 
 } // namespace outbox::relay

@@ -1,6 +1,7 @@
 #include "relay/webhook/endpoint_table.hpp"
 
 #include "pg/encoding.hpp"
+#include "pg/extension.hpp"
 #include "pg/json_options.hpp"
 #include "pg/typed_query.hpp"
 #include "relay/store/parked_table.hpp"
@@ -31,12 +32,14 @@ std::string printable(std::string bytes)
 State load_state(WebhookId id)
 {
     using Count = std::int64_t;
-    static pg::Query<Count, Count, Count, Count, Count, Count, WallTime, WallTime, WallTime> select(R"sql(
-        SELECT last_id, backlog, dead, delivered, failed, dropped, failing_since, disabled_at, not_before
-          FROM outbox.webhook_state WHERE webhook_id = $1)sql");
-    for (const auto &[last_id, backlog, dead, delivered, failed, dropped, failing_since, disabled_at, not_before] :
-         select({id}))
-        return {last_id, backlog, dead, delivered, failed, dropped, failing_since, disabled_at, not_before};
+    static pg::Query<Count, Count, Count, Count, Count, Count, WallTime, WallTime, WallTime, WallTime> select(R"sql(
+        SELECT last_id, backlog, dead, delivered, failed, dropped, failing_since, disabled_at, not_before,
+               CASE WHEN failing_since IS NOT NULL THEN (to_jsonb(s) ->> 'outage_since')::timestamptz END
+          FROM outbox.webhook_state AS s WHERE webhook_id = $1)sql");
+    for (const auto &[last_id, backlog, dead, delivered, failed, dropped, failing_since, disabled_at, not_before,
+                      outage_since] : select({id}))
+        return {last_id, backlog,       dead,        delivered,  failed,
+                dropped, failing_since, disabled_at, not_before, outage_since};
     return {};
 }
 
@@ -75,25 +78,22 @@ void write_attempts(const Changes &changes)
     pg::Batch rows;
     for (const auto &[place, attempt] : changes.attempts) {
         const transport::HttpResponse &response = attempt.response;
-        const bool bad_status = response.error.empty() && !response.succeeded();
         rows.add(place.first, place.second, attempt.message_id, printable(attempt.event_type), attempt.at,
-                 response.status, response.duration.count(),
-                 bad_status ? "HTTP status " + std::to_string(response.status) : printable(response.error),
+                 response.status, response.duration.count(), printable(response.problem()),
                  printable(response.excerpt));
     }
     rows.run(upsert);
 }
 
-void announce_disabled(WebhookId id)
+// A catalog before 1.2 cannot store it. A reload then restarts the outage, which only delays disabling the endpoint.
+void write_outages(const Changes &changes, const Scheduler::Endpoints &endpoints)
 {
-    for (const auto &[name, error, event_id] : pg::select<std::string, pg::Value, pg::Value>(R"sql(
-            SELECT name, last_error,
-                   outbox.emit('outbox.webhook.disabled', jsonb_build_object('name', name, 'error', last_error), 'outbox.webhook', name,
-                               workspace_id => workspace_id, project_id => project_id, initiator_type => 'SYSTEM.OUTBOX')
-              FROM outbox.webhooks WHERE webhook_id = $1)sql",
-                                                                                             {id}))
-        pg::warn("outbox_relay: webhook \"" + name + "\" was disabled: " + error.value_or(""),
-                 "Fix the endpoint, and then call outbox.resume_webhook().");
+    static pg::Query<> update(R"sql(
+        UPDATE outbox.webhook_state SET outage_since = $2 WHERE webhook_id = $1 AND outage_since IS DISTINCT FROM $2)sql");
+    for (const WebhookId id : changes.touched)
+        if (const State &state = endpoints.at(id).state;
+            state.failing_since != WallTime{} && pg::call([] { return pg::has_catalog_1_2(); }))
+            update({id, state.outage_since});
 }
 
 } // namespace
@@ -154,8 +154,7 @@ void write_endpoints(const Changes &changes, const Scheduler::Endpoints &endpoin
     }
     rows.run(upsert);
     write_attempts(changes);
-    for (const WebhookId id : changes.disabled)
-        announce_disabled(id);
+    write_outages(changes, endpoints);
 }
 
 } // namespace outbox::webhook

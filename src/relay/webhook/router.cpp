@@ -70,7 +70,7 @@ std::size_t Router::fan_out(const log::EventView &event, WallTime now)
     const auto key = static_cast<std::int64_t>(relay::ordering_key_of(event).value_or(event.id.value));
     std::array<std::shared_ptr<const Content>, relay::body_names.size()> contents;
     for (const Config *config : configs) {
-        if (event.event_type == "outbox.webhook.disabled" && !scheduler_.endpoints().at(config->id).active())
+        if (event.event_type == disabled_type && !scheduler_.endpoints().at(config->id).active())
             continue; // it would arrive when it is no longer true
         auto &content = contents[static_cast<std::size_t>(config->options.body)];
         if (!content)

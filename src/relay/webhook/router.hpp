@@ -7,6 +7,7 @@
 namespace outbox::webhook {
 
 inline constexpr const char *ping_type = "outbox.webhook.ping";
+inline constexpr const char *disabled_type = "outbox.webhook.disabled";
 
 class Router {
   public:

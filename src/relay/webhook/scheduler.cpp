@@ -24,6 +24,19 @@ WebhookId pop(std::deque<WebhookId> &ids)
     return id;
 }
 
+// Percent-encodes what is not visible ASCII, so that an event type can neither inject a header nor be misread.
+std::string header_value(std::string_view text)
+{
+    constexpr std::string_view digits = "0123456789ABCDEF";
+    std::string value;
+    for (const unsigned char byte : text)
+        if (byte > ' ' && byte <= '~' && byte != '%')
+            value += static_cast<char>(byte);
+        else
+            value += {'%', digits[byte / 16], digits[byte % 16]};
+    return value;
+}
+
 transport::HttpRequest request_for(const Config &config, const std::shared_ptr<const Content> &content, WallTime now)
 {
     const std::string timestamp = std::to_string(now.time_since_epoch() / std::chrono::seconds(1));
@@ -36,6 +49,7 @@ transport::HttpRequest request_for(const Config &config, const std::shared_ptr<c
                                    std::chrono::milliseconds(config.options.timeout)};
     request.headers.push_back("content-type: " + content->content_type);
     request.headers.push_back("webhook-id: " + content->message_id);
+    request.headers.push_back("webhook-event-type: " + header_value(content->event_type));
     request.headers.push_back("webhook-timestamp: " + timestamp);
     request.headers.push_back("webhook-signature: " + signatures);
     return request;
@@ -50,6 +64,8 @@ void Scheduler::configure(Config config, const State &state)
         endpoint.rate = relay::RateLimit(config.options.max_rate);
     endpoint.config = std::move(config);
     endpoint.state = state;
+    if (state.failing_since == WallTime{})
+        endpoint.first_to_fail.reset();
     endpoint.window = 1;
     evict(endpoint, std::nullopt);
     list(endpoint);
@@ -84,7 +100,7 @@ void Scheduler::add(Delivery delivery, WallTime now)
     if (state.backlog >= endpoint.config.options.max_backlog) {
         ++state.dropped;
         ++counts_.discarded;
-        return;
+        return notify({Notice::Kind::dropping, delivery.webhook}, now);
     }
     delivery.id = state.last_id = std::max(state.last_id + 1, delivery.id);
     delivery.next_attempt = now;
@@ -186,13 +202,11 @@ void Scheduler::finish(Endpoint &endpoint, Position position, transport::HttpRes
         keep ? logged_successes + state.failed++ % logged_failures : state.delivered++ % logged_successes;
     ++(keep ? counts_.refused : counts_.confirmed);
     if (keep) {
-        if (apply_failure(endpoint, delivery, response, now))
-            changes_.disabled.push_back(delivery.webhook);
-        evict(endpoint, endpoint.active() && state.not_before <= now ? std::optional(delivery.key) : std::nullopt);
+        fail(endpoint, delivery, response, now);
     } else {
-        state.failing_since = {};
-        endpoint.failures = 0;
-        endpoint.window = std::min(endpoint.window + 1, endpoint.config.options.max_in_flight);
+        if (state.failing_since != WallTime{})
+            notify({Notice::Kind::recovered, delivery.webhook}, now);
+        apply_success(endpoint);
     }
     state.backlog -= !keep || delivery.dead ? 1 : 0;
     if (delivery.dead) {
@@ -208,6 +222,25 @@ void Scheduler::finish(Endpoint &endpoint, Position position, transport::HttpRes
         spill(std::move(delivery));
     endpoint.load_at = {};
     list(endpoint);
+}
+
+void Scheduler::fail(Endpoint &endpoint, Delivery &delivery, const transport::HttpResponse &response, WallTime now)
+{
+    if (endpoint.state.failing_since == WallTime{})
+        notify({Notice::Kind::failing, delivery.webhook, response.problem()}, now);
+    if (apply_failure(endpoint, delivery, response, now))
+        changes_.disabled.push_back(delivery.webhook);
+    if (delivery.dead)
+        notify(
+            {Notice::Kind::dead, delivery.webhook, "event " + delivery.content->message_id + ": " + response.problem()},
+            now);
+    evict(endpoint, endpoint.active() && endpoint.state.not_before <= now ? std::optional(delivery.key) : std::nullopt);
+}
+
+void Scheduler::notify(Notice notice, WallTime now)
+{
+    if (notice_limit_.admits(notice, now))
+        changes_.notices.push_back(std::move(notice));
 }
 
 Delivery Scheduler::take(Endpoint &endpoint, Position position)

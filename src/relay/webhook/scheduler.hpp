@@ -6,7 +6,7 @@
 #pragma once
 
 #include "stats/lane_counts.hpp"
-#include "relay/webhook/endpoint.hpp"
+#include "relay/webhook/notices.hpp"
 
 #include <set>
 
@@ -20,6 +20,7 @@ struct Changes {
     std::set<WebhookId> touched;
     std::map<std::pair<WebhookId, std::int64_t>, Attempt> attempts; // by their slot in the endpoint's log
     std::vector<WebhookId> disabled;
+    std::vector<Notice> notices;
 };
 
 class Scheduler {
@@ -65,6 +66,8 @@ class Scheduler {
     void set_timer(Endpoint &endpoint, WallTime at);
     void serve(Endpoint &endpoint, const Now &now);
     void finish(Endpoint &endpoint, Position position, transport::HttpResponse response, WallTime now);
+    void fail(Endpoint &endpoint, Delivery &delivery, const transport::HttpResponse &response, WallTime now);
+    void notify(Notice notice, WallTime now);
     Delivery take(Endpoint &endpoint, Position position);
     void spill(Delivery delivery);
     void evict(Endpoint &endpoint, std::optional<std::int64_t> key);
@@ -83,6 +86,7 @@ class Scheduler {
     std::size_t spilled_bytes_ = 0;
     std::size_t unstored_ = 0;
     Changes changes_;
+    NoticeLimit notice_limit_;
 };
 
 } // namespace outbox::webhook

@@ -65,6 +65,7 @@ void set_retry_schedule(Options &options, const Option &option)
 
 constexpr relay::KnownOption<Options> known_options[] = {
     {"body", "string", [](Options &to, const Option &from) { to.body = relay::choice<relay::Body>(from, body_names); }},
+    {"critical", "boolean", [](Options &, const Option &from) { relay::truth(from); }}, // only health reads it
     {"entities", relay::text_or_list, relay::set_filter<&relay::Filter::entities>},
     {"event_types", relay::text_or_list, relay::set_filter<&relay::Filter::event_types>},
     {"headers", "object", set_headers},

@@ -1,0 +1,216 @@
+"""Webhooks whose receivers fail, and what the operator learns of it."""
+
+import socket
+import struct
+from contextlib import closing
+
+import pytest
+
+from harness import jobs
+from harness.certificates import Authority
+from harness.handlers import emit
+from harness.receiver import Handler, Receiver, create_webhook, first_arrivals, hang, in_order, wait_webhook
+from harness.waiting import wait_until
+
+
+@pytest.fixture
+def pg(brokerless):
+    return brokerless
+
+
+def problems(pg, max_delay="1 hour"):
+    return dict(pg.execute("SELECT problem, severity FROM outbox.problems(%s)", (max_delay,)))
+
+
+def test_retry_after_does_not_use_up_the_schedule(pg, receiver):
+    receiver.answer = lambda request: (503, {"retry-after": 1}, b"") if len(receiver.requests) <= 4 else 200
+    create_webhook(pg, receiver, "a", retry_schedule=[600, 600])
+    emit(pg, 1, 3)
+    assert first_arrivals(receiver.wait(3, timeout=20)) == in_order(1, 3)
+    wait_webhook(pg, "a", "(delivered, failed, dead) = (3, 4, 0)")
+
+
+def test_one_failing_event_neither_disables_the_endpoint_nor_dies_until_another_succeeds(pg, receiver):
+    receiver.answer = lambda request: 500 if request.json["entity_id"] == "1" else 200
+    create_webhook(pg, receiver, "a", retry_schedule=[1])
+    emit(pg, 1)
+    wait_webhook(pg, "a", "failed >= 4", 20)
+    wait_webhook(pg, "a", "(state, backlog, dead) = ('failing', 1, 0)", 1)
+    pg.execute("SELECT outbox.emit('t', '{}', 'thing', '2')")
+    wait_webhook(pg, "a", "(state, delivered, dead) = ('active', 1, 1)", 20)
+
+
+def test_an_outage_is_remembered_through_a_restart(pg, receiver):
+    receiver.answer = lambda request: 500
+    create_webhook(pg, receiver, "a", retry_schedule=[1] * 100)
+    emit(pg, 2)
+    began = wait_until(lambda: pg.value("SELECT max(outage_since) FROM outbox.webhook_state"))
+    pg.restart()
+    wait_webhook(pg, "a", f"failed > {len(receiver.requests)}")
+    assert pg.value("SELECT outage_since FROM outbox.webhook_state") == began
+
+
+def test_a_webhook_that_is_replaced_in_one_transaction_gets_nothing_more(pg, receiver):
+    create_webhook(pg, receiver, "0")
+    emit(pg, 1)
+    for number in range(1, 6):
+        receiver.wait(1, f"/{number - 1}")
+        with pg.connect(autocommit=False) as session:
+            session.execute("SELECT outbox.drop_webhook(%s)", (str(number - 1),))
+            session.execute("SELECT outbox.create_webhook(%s, %s)", (str(number), f"{receiver.url}/{number}"))
+            session.execute("SELECT outbox.emit('t', to_jsonb(%s::int))", (number,))
+    receiver.wait(1, "/5")
+    assert {(request.path, request.json["payload"]) for request in receiver.requests[1:] if request.json["payload"] != {"n": 1}} == {
+        (f"/{number}", number) for number in range(1, 6)}
+
+
+def test_dropping_the_last_webhook_during_fan_out_leaves_nothing(pg, receiver):
+    receiver.answer = lambda request: hang
+    for _ in range(3):
+        create_webhook(pg, receiver, "a")
+        emit(pg, 100, 100)
+        wait_until(lambda: pg.value("SELECT backlog > 0 FROM outbox.webhooks"), interval=0.002)
+        pg.execute("SELECT outbox.drop_webhook('a')")
+        wait_until(lambda: not pg.pids("outbox_relay lane"))
+        assert pg.execute("SELECT (SELECT count(*) FROM outbox.webhook_delivery), count(*) FROM outbox.webhook_state") == [(0, 0)]
+
+
+REFUSALS = {
+    "schema": """SELECT outbox.register_schema('outbox.webhook.disabled', '{"required": ["other"]}')""",
+    "trigger": """CREATE FUNCTION refuse() RETURNS trigger LANGUAGE plpgsql AS $$BEGIN RAISE 'not this one'; END$$;
+                  CREATE TRIGGER refuse AFTER INSERT ON outbox.event FOR EACH ROW WHEN (new.event_type <> 't') EXECUTE FUNCTION refuse()""",
+}
+
+
+@pytest.mark.parametrize("refusal", REFUSALS)
+def test_an_error_in_announcing_a_disabled_endpoint_undoes_no_progress(pg, receiver, refusal):
+    receiver.answer = lambda request: 410 if request.path == "/gone" else 200
+    pg.execute(REFUSALS[refusal])
+    create_webhook(pg, receiver, "gone")
+    create_webhook(pg, receiver, "healthy")
+    emit(pg, 1)
+    wait_webhook(pg, "gone", "state = 'disabled'", 10)
+    pg.execute("SELECT outbox.emit('t', '{}')")
+    expected = ["outbox.webhook.disabled"] * (refusal == "schema") + ["t", "t"]
+    assert sorted(request.json["event_type"] for request in receiver.wait(len(expected), "/healthy")) == expected
+    assert ("not this one" in pg.log_text()) == (refusal == "trigger")
+
+
+def reset(connection):
+    connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+    socket.close(connection.detach())
+
+
+def ok_then(rest):
+    def answer(connection):
+        connection.sendall(b"HTTP/1.1 100 Continue\r\n\r\nHTTP/1.1 200 OK\r\nContent-Length: 1000\r\n\r\nx")
+        rest(connection)
+    return answer
+
+
+def test_a_status_counts_whatever_becomes_of_the_body(pg, receiver):
+    answers = {"endless": ok_then(hang), "cut": ok_then(lambda connection: None), "reset": ok_then(reset)}
+    receiver.answer = lambda request: answers[request.path[1:]]
+    for name in answers:
+        create_webhook(pg, receiver, name, timeout=60_000)
+    emit(pg, 1, 2)
+    for name in answers:
+        wait_webhook(pg, name, "(delivered, failed) = (2, 0)", 20)
+
+
+class EarlyRefusal(Handler):
+    def handle_expect_100(self):
+        return True     # like nginx, it refuses instead of inviting the body
+
+    def do_POST(self):
+        self.wfile.write(b"HTTP/1.1 413 Content Too Large\r\nContent-Length: 100\r\n\r\n")
+        self.close_connection = True
+
+
+def test_a_refusal_during_the_upload_is_read_as_its_status(pg):
+    authority = Authority(pg.directory / "ca")
+    pg.set(outbox_relay__webhook_ca_file=authority.ca_file)
+    pg.restart()
+    with closing(Receiver(authority.issue("receiver", "IP:127.0.0.1"))) as receiver:
+        receiver.RequestHandlerClass = EarlyRefusal
+        create_webhook(pg, receiver, "a", retry_schedule=[600])
+        pg.execute("SELECT outbox.emit('t', to_jsonb(repeat('x', 1000000))) FROM generate_series(1, 20)")
+        wait_webhook(pg, "a", "failed = 20", 20)
+    assert pg.execute("SELECT DISTINCT error FROM outbox.webhook_attempts") == [("HTTP status 413",)]
+
+
+class Proxy407(Handler):
+    def do_CONNECT(self):
+        self.send_error(407)
+
+
+def test_the_status_of_a_proxy_is_named(pg, receiver):
+    receiver.RequestHandlerClass = Proxy407
+    pg.set(outbox_relay__webhook_proxy=receiver.url)
+    pg.restart()
+    pg.execute("SELECT outbox.create_webhook('a', %s), outbox.emit('t', '{}')", (receiver.url.replace("http:", "https:"),))
+    wait_webhook(pg, "a", "last_error ~ 'proxy.*407'", 10)
+
+
+def test_a_header_has_the_event_type_as_text(pg, receiver):
+    create_webhook(pg, receiver, "a", body="payload")
+    pg.execute("SELECT outbox.emit(type, '{}', 'thing', '1') FROM unnest(%s::text[]) AS type", (["row.deleted", "é%\r\nX: y"],))
+    assert [request.headers["webhook-event-type"] for request in receiver.wait(2)] == ["row.deleted", "%C3%A9%25%0D%0AX:%20y"]
+
+
+@pytest.mark.parametrize("options, severity", [({}, "failing"), ({"critical": False}, "degraded"), ({"workspace_id": "w"}, "degraded"),
+                                               ({"workspace_id": "w", "critical": "yes"}, "failing")], ids=str)
+def test_health_reports_a_late_backlog(pg, receiver, options, severity):
+    receiver.answer = lambda request: hang
+    create_webhook(pg, receiver, "a", timeout=60_000, **options)
+    pg.execute("SELECT outbox.emit('t', '{}', workspace_id => 'w')")
+    wait_webhook(pg, "a", "backlog = 1")
+    assert (problems(pg), problems(pg, "0")) == ({}, {"webhook behind": severity})
+    pg.execute("SELECT outbox.pause_webhook('a')")
+    assert problems(pg, "0") == {"webhook behind": "degraded"}
+
+
+def test_health_trace_and_the_log_report_a_backlog_before_and_when_it_overflows(pg, receiver):
+    create_webhook(pg, receiver, "a", max_backlog="1e1")
+    pg.execute("SELECT outbox.pause_webhook('a')")
+    emit(pg, 6)
+    wait_until(lambda: problems(pg) == {"webhook backlog high": "degraded"}, 10)
+    emit(pg, 5)
+    wait_until(lambda: "webhook overflow" in problems(pg), 10)
+    assert "has dropped events" in pg.value("SELECT detail FROM outbox.trace((SELECT event_id FROM outbox.event ORDER BY id DESC LIMIT 1))")
+    assert 'webhook "a" drops events' in pg.log_text()
+
+
+def test_health_reports_a_failed_job_until_it_is_repeated_or_cancelled(pg, receiver):
+    create_webhook(pg, receiver, "a")
+    pg.execute("CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (0); SELECT outbox.track('t')")
+    for cure in (lambda job: pg.execute("SELECT outbox.cancel_job(%s)", (job,)), lambda job: jobs.backfill(pg, "t", webhook="a")):
+        job = jobs.backfill(pg, "t", webhook="a", where="1 / id > 0")
+        jobs.wait(pg, job, "state = 'failed'")
+        assert problems(pg) == {"job failed": "degraded"}
+        cure(job)
+        assert problems(pg) == {}
+
+
+def test_trace_and_the_log_follow_failing_queued_dead_and_delivered_events(pg, receiver):
+    def trace(event):
+        return pg.execute("SELECT state, attempts, last_error, detail FROM outbox.trace(%s)", (event,))
+
+    receiver.answer = lambda request: 400 if request.json["payload"] == 1 else 200
+    create_webhook(pg, receiver, "a", retry_schedule=[3])
+    first, second = (pg.value("SELECT outbox.emit('t', to_jsonb(%s::int), 'thing', '1')", (number,)) for number in (1, 2))
+    wait_webhook(pg, "a", "(failed, backlog) = (1, 2)")
+    assert trace(first) == [("parked", 1, "HTTP status 400", 'its next attempt (webhook "a")')]
+    assert trace(second) == [("parked", 0, "HTTP status 400", 'an earlier event of its key (webhook "a")')]
+    wait_webhook(pg, "a", "(dead, delivered) = (1, 1)")
+    assert [row[:3] for row in trace(first) + trace(second)] == [("dead", 2, "HTTP status 400"), ("processed", None, None)]
+    lines = ("is failing: HTTP status 400", f"has a dead delivery: event {first}", "has recovered")
+    assert [pg.log_text().count(f'webhook "a" {line}') for line in lines] == [1, 1, 1]
+
+
+def test_the_log_of_many_failing_endpoints_is_bounded(pg, receiver):
+    receiver.answer = lambda request: 500
+    pg.execute("SELECT outbox.create_webhook(i::text, %s) FROM generate_series(1, 100) AS i", (receiver.url,))
+    emit(pg, 1)
+    wait_until(lambda: pg.value("SELECT bool_and(failed > 0) FROM outbox.webhooks"))
+    assert pg.log_text().count("is failing") == 60
