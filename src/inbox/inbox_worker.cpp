@@ -48,11 +48,17 @@ InboxConfig load_inbox_config(const LaneIdentity &identity)
         transport::Target &target = config.broker->target;
         target.exchange.clear();
         target.connection_name = "outbox_relay inbox " + pg::utf8(identity.relay_name);
-        // No heartbeat is sent while the handler runs.
-        target.heartbeat =
-            std::max(target.heartbeat, std::chrono::seconds(config.options.shared.handler.timeout / 1000));
     }
     return config;
+}
+
+transport::AmqpConsumer::Options consumer_options(const InboxConfig &config)
+{
+    // What has been prefetched when the inbox becomes full is parked too.
+    constexpr std::size_t max_prefetch = 1000;
+    return {.queue = config.options.queue,
+            .prefetch = static_cast<std::uint16_t>(std::clamp<std::size_t>(config.rules.max_parked, 1, max_prefetch)),
+            .longest_silence = std::chrono::seconds(config.options.shared.handler.timeout / 1000)};
 }
 
 class InboxWorker {
@@ -65,6 +71,7 @@ class InboxWorker {
     Clock::time_point work();
     Clock::time_point work_or_report();
     void exchange();
+    void process(bool may_handle);
 
     int slot_;
     const LaneIdentity &identity_;
@@ -119,12 +126,13 @@ void InboxWorker::configure()
         return;
     InboxConfig config;
     in_transaction("reading the inbox's options", [&] { config = load_inbox_config(identity_); });
-    if (config != config_ || (subscription_ && !subscription_->connected())) {
+    if (config != config_ || (subscription_ && subscription_->failed() && !subscription_->holds_messages() &&
+                              !subscription_->awaits_standby())) {
         config_ = std::move(config);
         processor_.emplace(identity_, config_.options, config_.rules, display_, changes_seen_);
         subscription_.reset();
         if (config_.broker)
-            subscription_.emplace(*config_.broker, config_.options.queue, display_);
+            subscription_.emplace(*config_.broker, consumer_options(config_), display_);
     }
     processor_->reload();
     stale_ = false;
@@ -132,50 +140,54 @@ void InboxWorker::configure()
 
 void InboxWorker::exchange()
 {
-    if (!subscription_)
-        return;
-    subscription_->exchange();
-    if (!subscription_->connected())
-        processor_->discard();
+    if (subscription_)
+        subscription_->exchange(!processor_->full());
+}
+
+void InboxWorker::process(bool may_handle)
+{
+    if (processor_->idle())
+        processor_->accept(subscription_->received());
+    subscription_->acknowledge(processor_->process(may_handle));
+    exchange();
 }
 
 // Returns when there is more to do.
 Clock::time_point InboxWorker::work()
 {
     configure();
+    if (subscription_ && subscription_->overdue() && subscription_->holds_messages()) {
+        process(false); // first, because it works without the handler
+        return Clock::now();
+    }
     processor_->maintain();
     if (!subscription_) {
         display_.enter(LaneState::unconfigured, "no broker is set: set outbox_relay.amqp_url or the option \"server\"");
         return processor_->next_deadline();
     }
-    if (subscription_->connect_due()) {
+    const auto should_connect = [&] {
+        return subscription_->connect_due() && !processor_->full() && !processor_->catching_up();
+    };
+    const auto has_work = [&] {
+        return subscription_->holds_messages() && (!subscription_->awaits_standby() || subscription_->overdue());
+    };
+    if (should_connect()) {
         processor_->check_handler();
         subscription_->connect();
     }
     exchange();
-    std::vector<transport::Incoming> &received = subscription_->received();
-    const auto has_work = [&] {
-        return !processor_->full() && !subscription_->awaits_standby() && !(processor_->idle() && received.empty());
-    };
     if (has_work()) {
         if (display_.counts().state == LaneState::idle)
             display_.enter(LaneState::relaying);
-        if (processor_->idle()) {
-            processor_->accept(received);
-            received.clear();
-        }
-        subscription_->acknowledge(processor_->process());
-        exchange();
+        process(!subscription_->overdue());
     }
-    if (!subscription_->connected())
-        return subscription_->connect_due() ? Clock::now() : processor_->next_deadline();
     if (processor_->full())
         display_.enter(LaneState::holding, "too many events are parked (max_parked)");
     else if (subscription_->awaits_standby())
         display_.enter(LaneState::holding, "waiting for a synchronous standby (synchronous_standby_names)");
-    else
-        display_.enter(has_work() ? LaneState::relaying : LaneState::idle);
-    return has_work() ? Clock::now() : processor_->next_deadline();
+    else if (!subscription_->failed())
+        display_.enter(has_work() || !subscription_->connected() ? LaneState::relaying : LaneState::idle);
+    return has_work() || should_connect() ? Clock::now() : processor_->next_deadline();
 }
 
 } // namespace

@@ -21,6 +21,7 @@ namespace {
 
 constexpr auto retry_time = 100ms; // then new messages get their turn
 constexpr auto expire_interval = 10s;
+constexpr std::size_t parking_batch = 1000;
 
 HandlerCall call_of(const InboxItem &item)
 {
@@ -47,16 +48,21 @@ void InboxProcessor::reload()
     retry_at_ = {};
 }
 
-void InboxProcessor::accept(std::span<const transport::Incoming> messages)
+void InboxProcessor::accept(std::vector<transport::Incoming> &messages)
 {
     std::vector<InboxItem> items;
+    auto next = messages.begin();
     in_transaction("decoding messages", [&] {
         require_extension(identity_);
-        for (const transport::Incoming &message : messages) {
-            std::ranges::move(decode(raw_message(message), options_), std::back_inserter(items));
-            items.back().receipt = {message.tag, message.oversized()};
+        // An event can be far larger than its message.
+        const std::size_t limit = pg::settings::kilobytes(pg::settings::batch_bytes);
+        for (std::size_t bytes = 0; next != messages.end() && bytes < limit; ++next) {
+            for (InboxItem &item : decode(raw_message(*next), options_))
+                bytes += items.emplace_back(std::move(item)).envelope.size();
+            items.back().receipt = {next->tag, next->oversized()};
         }
     });
+    messages.erase(messages.begin(), next);
     items_ = std::move(items);
 }
 
@@ -97,22 +103,23 @@ void InboxProcessor::store(std::span<const InboxItem> items, std::span<const Act
     store_.mark_seen(new_ids);
 }
 
-std::vector<transport::Receipt> InboxProcessor::process()
+std::vector<transport::Receipt> InboxProcessor::process(bool may_handle)
 {
-    const std::span<InboxItem> batch = std::span(items_).first(std::min(items_.size(), runner_.batch_limit()));
+    const std::span<InboxItem> batch =
+        std::span(items_).first(std::min(items_.size(), may_handle ? runner_.batch_limit() : parking_batch));
     std::vector<std::size_t> called; // positions in the batch
     std::vector<Action> committed;
     auto failure = runner_.transaction([&] {
         if (!lock())
             return;
-        std::vector<Action> actions = plan(batch, true);
+        std::vector<Action> actions = plan(batch, may_handle);
         std::vector<HandlerCall> calls;
         for (std::size_t i = 0; i < batch.size(); ++i)
             if (actions[i] == Action::handle) {
                 called.push_back(i);
                 calls.push_back(call_of(batch[i]));
             }
-        if (const std::size_t handled = runner_.run(calls); handled < calls.size())
+        if (const std::size_t handled = may_handle ? runner_.run(calls) : 0; handled < calls.size())
             actions.resize(called[handled]);
         store(batch, actions);
         ForceSyncCommit(); // workers commit asynchronously, but an acknowledged message does not come back
@@ -121,6 +128,10 @@ std::vector<transport::Receipt> InboxProcessor::process()
     if (failure)
         batch[called.front()].failure = std::move(failure); // the next batch parks it
 
+    if (!may_handle) {
+        catching_up_ = true;
+        retry_at_ = {};
+    }
     std::vector<transport::Receipt> receipts;
     for (std::size_t i = 0; i < committed.size(); ++i) {
         count(committed[i], batch[i]);
@@ -160,6 +171,7 @@ void InboxProcessor::retry_next()
             return;
         due = store_.next_due();
         if (!due) {
+            catching_up_ = false;
             const auto wait = store_.time_to_next_attempt();
             retry_at_ = wait ? Clock::now() + *wait : Time::max();
         } else if (due->item.kind == Kind::invalid) { // redriven: the options may fit now

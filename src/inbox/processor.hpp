@@ -23,17 +23,18 @@ class InboxProcessor {
     // Call at the start, and when a user may have changed parked events.
     void reload();
 
-    // Requires idle().
-    void accept(std::span<const transport::Incoming> messages);
-    // Drops the accepted messages, because the broker will redeliver them.
-    void discard() { items_.clear(); }
-    // Runs one batch. Returns the messages whose outcome is now flushed to disk.
-    std::vector<transport::Receipt> process();
+    // Decodes the first messages, up to about outbox_relay.batch_bytes of events, and removes them. Requires idle().
+    void accept(std::vector<transport::Incoming> &messages);
+    // Runs one batch; without `may_handle`, it parks the events instead. Returns the messages whose outcome is now
+    // flushed to disk.
+    std::vector<transport::Receipt> process(bool may_handle);
     // Retries parked events and expires old rows, for a short time, if that is due.
     void maintain();
 
     bool idle() const { return items_.empty(); }
     bool full() const { return parked_ >= max_parked_; }
+    // Events that were parked without an attempt may still be due.
+    bool catching_up() const { return catching_up_; }
     Time next_deadline() const { return std::min(retry_at_, expire_at_); }
 
   private:
@@ -55,6 +56,7 @@ class InboxProcessor {
     HandlerRunner runner_;
     std::vector<InboxItem> items_;
     std::size_t parked_ = 0; // an upper bound, which is corrected when it reaches the limit
+    bool catching_up_ = false;
     Time retry_at_{};
     Time expire_at_{};
 };

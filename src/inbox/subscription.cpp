@@ -9,8 +9,15 @@ using namespace std::chrono_literals;
 using stats::LaneState;
 using transport::Clock;
 
-Subscription::Subscription(RelayBroker broker, std::string queue, LaneDisplay &display)
-    : queue_(std::move(queue)), display_(display), backoff_(250ms, 10s, static_cast<unsigned>(MyProcPid))
+namespace {
+
+// With the default handler_timeout, this stays below RabbitMQ's shortest supported consumer timeout of a minute.
+constexpr auto longest_hold = 10s;
+
+} // namespace
+
+Subscription::Subscription(RelayBroker broker, transport::AmqpConsumer::Options options, LaneDisplay &display)
+    : options_(std::move(options)), display_(display), backoff_(250ms, 10s, static_cast<unsigned>(MyProcPid))
 {
     hosts_.broker = std::move(broker);
 }
@@ -31,14 +38,19 @@ void Subscription::guarded(const std::function<void()> &action)
     } catch (const OptionError &error) {
         retry = {.problem = error.what(), .hint = error.hint()};
     }
-    wait_set_.reset();
-    consumer_.reset();
-    received_.clear();
-    receipts_.clear();
-    standby_ = {};
+    disconnect();
+    failed_ = true;
     connect_at_ = Clock::now() + (retry.delay ? *retry.delay : backoff_.next());
     display_.error(retry.problem, retry.hint);
     display_.enter(retry.awaits_lease ? LaneState::waiting_for_lease : LaneState::backing_off, retry.problem);
+}
+
+void Subscription::disconnect()
+{
+    wait_set_.reset();
+    consumer_.reset();
+    receipts_.clear();
+    buffer_full_ = false;
 }
 
 // It shows no state, so that `since` stays the start of an outage.
@@ -48,40 +60,69 @@ void Subscription::connect()
         const ShownWait shown(Wait::connection);
         const transport::Target target = hosts_.prepare();
         display_.broker(target.url.redacted(hosts_.endpoint()));
-        consumer_.emplace(target, hosts_.endpoint(), queue_);
+        consumer_.emplace(target, hosts_.endpoint(), options_);
         wait_set_.emplace(consumer_->socket());
         hosts_.succeeded();
+        overdue_ = failed_ = false;
     });
 }
 
-void Subscription::exchange()
+void Subscription::exchange(bool wants_more)
 {
+    const bool replicated = standby_.poll();
+    watch_held_messages();
     if (!connected())
         return;
     guarded([&] {
-        if (!receipts_.empty() && standby_.poll()) {
+        if (!wants_more || overdue_)
+            consumer_->cancel(); // before the acknowledgements, which would make room for more
+        if (!receipts_.empty() && replicated) {
             consumer_->acknowledge(std::exchange(receipts_, {}));
             backoff_.reset();
         }
-        const std::size_t limit = pg::settings::kilobytes(pg::settings::batch_bytes);
-        std::size_t bytes = 0;
-        for (const transport::Incoming &message : received_)
-            bytes += message.body.size();
-        while (auto message = bytes < limit ? consumer_->receive() : std::nullopt)
-            bytes += received_.emplace_back(std::move(*message)).body.size();
-        buffer_full_ = bytes >= limit;
-        if (buffer_full_ && Clock::now() >= heartbeat_at_) {
-            consumer_->send_heartbeat();
-            heartbeat_at_ = Clock::now() + 1s;
-        }
+        receive();
+        if (consumer_->cancelled() && !consumer_->has_partial_message() && held_ == 0 && receipts_.empty())
+            disconnect();
     });
+}
+
+void Subscription::receive()
+{
+    const std::size_t limit = pg::settings::kilobytes(pg::settings::batch_bytes);
+    std::size_t bytes = 0;
+    for (const transport::Incoming &message : received_)
+        bytes += message.body.size();
+    while (auto message = bytes < limit ? consumer_->receive() : std::nullopt) {
+        bytes += received_.emplace_back(std::move(*message)).body.size();
+        ++held_;
+        held_since_ = held_since_.value_or(Clock::now());
+    }
+    buffer_full_ = bytes >= limit;
+    if (buffer_full_ && Clock::now() >= heartbeat_at_) {
+        consumer_->send_heartbeat();
+        heartbeat_at_ = Clock::now() + 1s;
+    }
+}
+
+// Messages also wait unread in the socket, so their age is unknown. But the broker sends at most `prefetch` ahead.
+void Subscription::watch_held_messages()
+{
+    const bool caught_up = held_ == 0 && !buffer_full_ && !(connected() && consumer_->has_partial_message());
+    if (caught_up || committed_since_ >= options_.prefetch) {
+        held_since_ = caught_up ? std::nullopt : std::optional(Clock::now());
+        committed_since_ = 0;
+    }
+    overdue_ = overdue_ || (held_since_ && Clock::now() - *held_since_ > longest_hold);
 }
 
 void Subscription::acknowledge(const std::vector<transport::Receipt> &receipts)
 {
     if (receipts.empty())
         return;
-    receipts_.insert(receipts_.end(), receipts.begin(), receipts.end());
+    held_ -= receipts.size();
+    committed_since_ += receipts.size();
+    if (connected())
+        receipts_.insert(receipts_.end(), receipts.begin(), receipts.end());
     standby_.close(Clock::now());
 }
 

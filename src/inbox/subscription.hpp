@@ -1,4 +1,8 @@
 // An inbox's connection to its queue, which is reopened after failures.
+//
+// A broker takes back a message that stays unacknowledged for too long, and a quorum queue deletes it after a number
+// of such deliveries. So the inbox's own waiting must not cause redeliveries: it stops consuming, and stores the
+// messages that it holds. They are kept through a lost connection too, and the next one waits until they are stored.
 #pragma once
 
 #include "base/backoff.hpp"
@@ -14,28 +18,41 @@ class Subscription {
   public:
     using Time = transport::Clock::time_point;
 
-    Subscription(RelayBroker broker, std::string queue, LaneDisplay &display);
+    Subscription(RelayBroker broker, transport::AmqpConsumer::Options options, LaneDisplay &display);
 
     bool connected() const { return consumer_.has_value(); }
-    bool connect_due() const { return !connected() && transport::Clock::now() >= connect_at_; }
+    bool connect_due() const
+    {
+        return !connected() && held_ == 0 && !awaits_standby() && transport::Clock::now() >= connect_at_;
+    }
     // These two show a failure instead of throwing it, and leave the subscription disconnected.
     void connect();
-    // Sends acknowledgements, and receives up to outbox_relay.batch_bytes.
-    void exchange();
+    // Sends acknowledgements, and receives up to outbox_relay.batch_bytes. Without `wants_more`, or when overdue(), it
+    // stops consuming, and disconnects once all messages are acknowledged.
+    void exchange(bool wants_more);
 
     // Received messages. The caller removes those that it takes.
     std::vector<transport::Incoming> &received() { return received_; }
     // Acknowledges committed messages, once a synchronous standby has the commit.
     void acknowledge(const std::vector<transport::Receipt> &receipts);
-    bool awaits_standby() const { return !receipts_.empty(); }
+    bool awaits_standby() const { return standby_.closed_since().has_value(); }
+    // Some received messages are not yet committed.
+    bool holds_messages() const { return held_ > 0; }
+    // They have waited so long that they must be stored without running the handler.
+    bool overdue() const { return overdue_; }
+    // The last connection, or attempt, ended with an error.
+    bool failed() const { return failed_; }
 
     void wait(Time deadline);
 
   private:
     void guarded(const std::function<void()> &action);
+    void receive();
+    void watch_held_messages();
+    void disconnect();
 
     BrokerHosts hosts_;
-    std::string queue_;
+    transport::AmqpConsumer::Options options_;
     LaneDisplay &display_;
     Backoff backoff_;
     Time connect_at_{};
@@ -46,6 +63,11 @@ class Subscription {
     bool buffer_full_ = false;
     std::vector<transport::Receipt> receipts_;
     log::StandbyGate standby_;
+    std::size_t held_ = 0;
+    std::optional<Time> held_since_; // all that the broker had sent before then is committed
+    std::size_t committed_since_ = 0;
+    bool overdue_ = false;
+    bool failed_ = false;
 };
 
 } // namespace outbox::relay

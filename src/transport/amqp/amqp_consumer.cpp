@@ -1,13 +1,19 @@
 #include "transport/amqp/amqp_consumer.hpp"
 
 #include <algorithm>
+#include <array>
+#include <charconv>
 #include <utility>
+
+#include <netinet/in.h>
+#include <netinet/tcp.h>
 
 namespace outbox::transport {
 
 namespace {
 
 constexpr amqp_channel_t channel = publish_channel;
+constexpr std::string_view consumer_tag = "outbox_relay";
 constexpr std::size_t oversized_excerpt = 65'536;
 constexpr std::chrono::milliseconds goodbye_limit{200};
 
@@ -15,6 +21,12 @@ void require_ok(int status)
 {
     if (status != AMQP_STATUS_OK)
         throw_lost(status);
+}
+
+std::string text_of(std::floating_point auto number)
+{
+    std::array<char, 32> digits{};
+    return {digits.begin(), std::to_chars(digits.begin(), digits.end(), number).ptr};
 }
 
 std::optional<std::string> text_of(const amqp_field_value_t &field)
@@ -31,6 +43,20 @@ std::optional<std::string> text_of(const amqp_field_value_t &field)
         return std::to_string(field.value.i32);
     case AMQP_FIELD_KIND_I64:
         return std::to_string(field.value.i64);
+    case AMQP_FIELD_KIND_U8:
+        return std::to_string(field.value.u8);
+    case AMQP_FIELD_KIND_U16:
+        return std::to_string(field.value.u16);
+    case AMQP_FIELD_KIND_U32:
+        return std::to_string(field.value.u32);
+    case AMQP_FIELD_KIND_TIMESTAMP:
+        return std::to_string(field.value.u64);
+    case AMQP_FIELD_KIND_BOOLEAN:
+        return field.value.boolean != 0 ? "true" : "false";
+    case AMQP_FIELD_KIND_F32:
+        return text_of(field.value.f32);
+    case AMQP_FIELD_KIND_F64:
+        return text_of(field.value.f64);
     default:
         return std::nullopt;
     }
@@ -42,6 +68,10 @@ void copy_properties(const amqp_basic_properties_t &properties, Incoming &messag
         message.message_id = as_view(properties.message_id);
     if (properties._flags & AMQP_BASIC_TYPE_FLAG)
         message.type = as_view(properties.type);
+    if (properties._flags & AMQP_BASIC_CONTENT_TYPE_FLAG)
+        message.content_type = as_view(properties.content_type);
+    if (properties._flags & AMQP_BASIC_CONTENT_ENCODING_FLAG)
+        message.content_encoding = as_view(properties.content_encoding);
     if (properties._flags & AMQP_BASIC_TIMESTAMP_FLAG)
         message.timestamp = properties.timestamp;
     if (properties._flags & AMQP_BASIC_HEADERS_FLAG)
@@ -50,12 +80,31 @@ void copy_properties(const amqp_basic_properties_t &properties, Incoming &messag
                 message.headers.emplace_back(as_view(entry.key), std::move(*text));
 }
 
+// librabbitmq takes the broker's heartbeat if that is shorter than the requested one. The broker would then close the
+// connection during a long silence, so such a connection uses TCP keepalive instead of heartbeats.
+Connection connect(Target target, const Endpoint &endpoint, std::chrono::seconds longest_silence)
+{
+    const int keepalive_interval = static_cast<int>(target.heartbeat.count());
+    target.heartbeat = std::max(target.heartbeat, longest_silence);
+    Connection connection = open_session(target, endpoint).connection;
+    if (std::chrono::seconds(amqp_get_heartbeat(connection.get())) >= longest_silence)
+        return connection;
+    (void)amqp_connection_close(connection.get(), AMQP_REPLY_SUCCESS);
+    target.heartbeat = {};
+    connection = open_session(target, endpoint).connection;
+    for (const int option : {TCP_KEEPIDLE, TCP_KEEPINTVL})
+        (void)setsockopt(amqp_get_sockfd(connection.get()), IPPROTO_TCP, option, &keepalive_interval,
+                         sizeof keepalive_interval);
+    return connection;
+}
+
 } // namespace
 
-AmqpConsumer::AmqpConsumer(const Target &target, const Endpoint &endpoint, const std::string &queue)
-    : connection_(open_session(target, endpoint).connection), subject_("queue \"" + queue + "\""),
+AmqpConsumer::AmqpConsumer(const Target &target, const Endpoint &endpoint, const Options &options)
+    : connection_(connect(target, endpoint, options.longest_silence)), subject_("queue \"" + options.queue + "\""),
       max_size_(target.max_message_size)
 {
+    const std::string &queue = options.queue;
     limit_rpc(state(), std::chrono::steady_clock::now() + target.connect_timeout);
     const auto *found =
         amqp_queue_declare(state(), channel, as_bytes(queue), 1 /* passive */, 0, 0, 0, amqp_empty_table);
@@ -64,10 +113,19 @@ AmqpConsumer::AmqpConsumer(const Target &target, const Endpoint &endpoint, const
     // ignore the exclusive flag.
     if (found->consumer_count > 0)
         throw Error(Error::Kind::leased, subject_ + " has another consumer");
-    amqp_basic_qos(state(), channel, 0, prefetch, 0);
+    amqp_basic_qos(state(), channel, 0, options.prefetch, 0);
     require_reply();
-    amqp_basic_consume(state(), channel, as_bytes(queue), amqp_empty_bytes, 0, 0, 0, amqp_empty_table);
-    require_reply();
+    // This priority is the default, and only a stream refuses the argument. A stream would skip the messages that
+    // arrive while the inbox is not connected.
+    amqp_table_entry_t priority{.key = as_bytes("x-priority"), .value = {.kind = AMQP_FIELD_KIND_I32}};
+    amqp_basic_consume(state(), channel, as_bytes(queue), as_bytes(consumer_tag), 0, 0, 0, {1, &priority});
+    try {
+        require_reply();
+    } catch (const Error &error) {
+        if (std::string_view(error.what()).find("rabbit_stream_queue") == std::string_view::npos)
+            throw;
+        throw Error(Error::Kind::closed, subject_ + " is a stream, but an inbox needs a classic or quorum queue");
+    }
 }
 
 AmqpConsumer::~AmqpConsumer()
@@ -131,10 +189,18 @@ void AmqpConsumer::on_method(const amqp_method_t &method)
         throw Error(Error::Kind::closed, subject_ + " was deleted or is unavailable");
     if (method.id == AMQP_CHANNEL_CLOSE_METHOD || method.id == AMQP_CONNECTION_CLOSE_METHOD)
         throw_refused(subject_, method);
+    cancelled_ = cancelled_ || method.id == AMQP_BASIC_CANCEL_OK_METHOD;
     if (method.id != AMQP_BASIC_DELIVER_METHOD)
         return;
     const auto &deliver = *static_cast<const amqp_basic_deliver_t *>(method.decoded);
     partial_ = {.tag = deliver.delivery_tag, .routing_key = std::string(as_view(deliver.routing_key))};
+}
+
+void AmqpConsumer::cancel()
+{
+    amqp_basic_cancel_t request{.consumer_tag = as_bytes(consumer_tag)};
+    if (!std::exchange(cancel_sent_, true))
+        require_ok(amqp_send_method(state(), channel, AMQP_BASIC_CANCEL_METHOD, &request));
 }
 
 void AmqpConsumer::send_heartbeat()

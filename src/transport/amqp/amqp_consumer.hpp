@@ -20,8 +20,10 @@ struct Incoming {
     std::string routing_key;
     std::string message_id;
     std::string type;
+    std::string content_type;
+    std::string content_encoding;
     std::uint64_t timestamp = 0;
-    std::vector<std::pair<std::string, std::string>> headers; // the strings and integers
+    std::vector<std::pair<std::string, std::string>> headers; // those with scalar values
     std::uint64_t size = 0;
     std::string body; // only its start if `size` exceeds the target's max_message_size
 
@@ -30,10 +32,14 @@ struct Incoming {
 
 class AmqpConsumer {
   public:
-    static constexpr std::uint16_t prefetch = 1000;
+    struct Options {
+        std::string queue;
+        std::uint16_t prefetch;
+        std::chrono::seconds longest_silence; // for so long the caller may be unable to exchange heartbeats
+    };
 
     // Throws Error; of kind `leased` if the queue has another consumer.
-    AmqpConsumer(const Target &target, const Endpoint &endpoint, const std::string &queue);
+    AmqpConsumer(const Target &target, const Endpoint &endpoint, const Options &options);
     ~AmqpConsumer();
     AmqpConsumer(const AmqpConsumer &) = delete;
     AmqpConsumer &operator=(const AmqpConsumer &) = delete;
@@ -44,6 +50,11 @@ class AmqpConsumer {
     void send_heartbeat();
     // Settles the oldest messages, in their order.
     void acknowledge(std::span<const Receipt> receipts);
+    // Asks the broker to send no more. Messages that are on their way still arrive, and can be acknowledged.
+    void cancel();
+    // The broker has confirmed that.
+    bool cancelled() const { return cancelled_; }
+    bool has_partial_message() const { return partial_.tag != 0; }
     int socket() const { return amqp_get_sockfd(state()); }
 
   private:
@@ -57,6 +68,8 @@ class AmqpConsumer {
     std::size_t max_size_;
     Incoming partial_;
     std::uint64_t missing_ = 0; // bytes of its body
+    bool cancel_sent_ = false;
+    bool cancelled_ = false;
 };
 
 } // namespace outbox::transport

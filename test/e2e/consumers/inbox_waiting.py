@@ -1,0 +1,116 @@
+"""An inbox that has to wait uses up no deliveries. `bash test/run rabbitmq4` repeats these on RabbitMQ 4."""
+
+import time
+from contextlib import contextmanager
+
+import pytest
+
+from harness import handlers
+from harness.handlers import assert_exact, create_inbox, emit, trap, wait_inbox
+from harness.waiting import wait_until
+
+QUEUE = "limited"
+CONSUMER_TIMEOUT = 1     # seconds
+
+
+@contextmanager
+def broker_settings(broker, **settings):
+    """For the connections that are opened meanwhile."""
+    for name, value in settings.items():
+        broker.evaluate(f"persistent_term:put({name}, application:get_env(rabbit, {name})), application:set_env(rabbit, {name}, {value})")
+    try:
+        yield
+    finally:
+        for name in settings:
+            broker.evaluate(f"{{ok, Old}} = persistent_term:get({name}), application:set_env(rabbit, {name}, Old)")
+
+
+@pytest.fixture
+def pg(stage):
+    """Its events go to a queue that deletes a message at its third delivery."""
+    stage.broker.declare(QUEUE, **{"x-queue-type": "quorum", "x-delivery-limit": 1})
+    stage.pg.execute(handlers.SCHEMA)
+    yield stage.pg
+    stage.broker.delete(queues=[QUEUE])
+
+
+@pytest.fixture
+def impatient(broker):
+    with broker_settings(broker, consumer_timeout=CONSUMER_TIMEOUT * 1000, channel_tick_interval=200):
+        yield
+
+
+@pytest.mark.parametrize("timeouts", [5, pytest.param(25, marks=pytest.mark.long)])
+def test_an_inbox_at_max_parked_leaves_messages_in_the_queue(stage, pg, impatient, timeouts, note):
+    trap(pg, 1)
+    create_inbox(pg, QUEUE, max_parked=2, max_attempts=1000)
+    emit(pg, 1, 10)
+    wait_inbox(pg, "state = 'holding'")
+    time.sleep(timeouts * CONSUMER_TIMEOUT * 1.2)
+    parked, waiting = pg.value("SELECT parked FROM outbox.inbox_stats()"), stage.broker.depth(QUEUE)
+    note(f"after {timeouts} consumer timeouts: {parked} parked and {waiting} in the queue, of 10")
+    assert parked <= 4 and parked + waiting == 10
+    pg.execute("DELETE FROM app.trap; SELECT outbox.redrive_inbox('in')")
+    assert_exact(pg, 10)
+
+
+@pytest.mark.extended
+def test_a_handler_that_outlasts_the_brokers_heartbeat_keeps_the_connection(stage, pg):
+    trap(pg, 1, "SELECT pg_sleep(4)")
+    with broker_settings(stage.broker, heartbeat=1):
+        create_inbox(pg, QUEUE)
+        emit(pg, 5, 2)
+        assert_exact(pg, 10)
+    wait_inbox(pg, "(state, duplicates) = ('idle', 0) AND last_error IS NULL", 5)
+
+
+@pytest.mark.extended
+def test_messages_behind_a_slow_handler_are_stored_before_the_broker_takes_them_back(stage, pg):
+    trap(pg, 1, "SELECT pg_sleep(0.5)")
+    with broker_settings(stage.broker, consumer_timeout=15_000, channel_tick_interval=200):
+        create_inbox(pg, QUEUE)
+        emit(pg, 1, 40)
+        assert_exact(pg, 40)
+        emit(pg, 1, first=41)
+        assert_exact(pg, 41)
+    wait_inbox(pg, "(state, received, duplicates) = ('idle', 41, 0) AND last_error IS NULL", 5)
+
+
+OBSTACLES = {"lock": "BEGIN; LOCK outbox.inbox_seen", "missing handler": "ALTER FUNCTION app.on_event RENAME TO gone"}
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("obstacle", OBSTACLES)
+def test_an_inbox_that_cannot_work_does_not_subscribe_again(stage, pg, impatient, obstacle):
+    create_inbox(pg, QUEUE)
+    wait_inbox(pg, "state = 'idle'")
+    with pg.connect() as session:
+        session.execute(OBSTACLES[obstacle])
+        emit(pg, 5, 2)
+        time.sleep(12 * CONSUMER_TIMEOUT)
+        assert stage.broker.depth(QUEUE) == 10
+        session.execute("ROLLBACK" if obstacle == "lock" else "ALTER FUNCTION app.gone RENAME TO on_event")
+    assert_exact(pg, 10)
+    wait_until(lambda: stage.broker.depth(QUEUE) == 0)
+
+
+@pytest.mark.extended
+def test_an_inbox_that_waits_for_a_standby_does_not_subscribe_again(stage, pg, impatient):
+    emit(pg, 5, 2)
+    stage.wait_settled()
+    stage.pause()
+    pg.set(synchronous_standby_names="*", synchronous_commit="local")
+    pg.restart()
+    create_inbox(pg, QUEUE)
+    wait_inbox(pg, "detail ~ 'standby'")
+    time.sleep(8 * CONSUMER_TIMEOUT)
+    assert stage.broker.depth(QUEUE) == 10
+
+
+def test_a_stream_is_refused(stage, pg):
+    stage.broker.declare("stream", **{"x-queue-type": "stream"})
+    try:
+        create_inbox(pg, "stream")
+        wait_inbox(pg, "state = 'backing off' AND detail ~ 'is a stream'", 10)
+    finally:
+        stage.broker.delete(queues=["stream"])
