@@ -1182,6 +1182,7 @@ CREATE TABLE outbox.webhook_state (
     failing_since timestamp with time zone,
     disabled_at   timestamp with time zone,
     not_before    timestamp with time zone,
+    outage_since  timestamp with time zone,
     PRIMARY KEY (webhook_id)
 ) WITH (fillfactor=45);
 COMMENT ON TABLE outbox.webhook_state IS
@@ -1189,6 +1190,7 @@ COMMENT ON TABLE outbox.webhook_state IS
 CREATE TRIGGER skip_replicated_row BEFORE INSERT OR DELETE OR UPDATE ON outbox.webhook_state FOR EACH ROW EXECUTE FUNCTION outbox.skip_replicated_row('carried by dumps');
 ALTER TABLE outbox.webhook_state ENABLE REPLICA TRIGGER skip_replicated_row;
 SELECT pg_extension_config_dump('outbox.webhook_state', '');
+COMMENT ON COLUMN outbox.webhook_state.outage_since IS 'When a second delivery failed, without a success since the first. Meaningless if failing_since is null.';
 
 CREATE TABLE outbox.webhook_attempt (
     webhook_id  bigint NOT NULL,
@@ -1564,6 +1566,7 @@ $$;
 COMMENT ON FUNCTION outbox.discard_inbox IS
     'Deletes the dead letters of an inbox, or the event with that id. Returns their number.';
 
+-- The worker adds the inbox's options id_header and include_headers to `properties`.
 CREATE FUNCTION outbox.decode_message(body bytea, properties jsonb, id_path text[], key_path text[])
     RETURNS TABLE (message_id text, event jsonb, ordering_key text, key_hash bigint, depth integer, error text)
     LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
@@ -1575,11 +1578,27 @@ DECLARE
     is_payload boolean;
     is_batch boolean;
     id_scope text;
+    max_size bigint := pg_size_bytes(current_setting('outbox_relay.max_message_size'));
+    body_text text;
+    room bigint; -- for the text of all events
+    given_id text;
+    event_headers jsonb;
+    header_id text := nullif(headers ->> nullif(properties ->> 'id_header', ''), '');
 BEGIN
     IF (properties -> 'size')::bigint > length(body) THEN
         RAISE 'message of % bytes exceeds outbox_relay.max_message_size', properties -> 'size';
     END IF;
-    item := convert_from(body, 'UTF8')::jsonb;
+    body_text := outbox.message_text(body, properties, max_size);
+    -- jsonb prints 1e131071 with all its digits, so the exponents are added up before anything is printed.
+    IF body_text ~ '(^|[,:[])\s*-?[0-9.]+[eE][+-]?[0-9]{2,}\s*($|[]},])' THEN
+        IF (SELECT sum(exponent[1]::numeric)
+              FROM regexp_matches(regexp_replace(body_text, '"(?:[^"\\]|\\.)*"', '', 'g'), '[eE][+-]?([0-9]+)', 'g') AS exponent)
+           > 1000000 + least(100 * octet_length(body_text)::bigint, max_size) THEN
+            RAISE 'message has numbers with too many digits';
+        END IF;
+    END IF;
+    room := 4 * max_size + 1000000;
+    item := body_text::jsonb;
     IF headers ?| '{cloudEvents_specversion, cloudEvents:specversion, ce-specversion}' THEN
         item := (SELECT jsonb_object_agg(attribute, value)
                    FROM jsonb_each(headers), substring(key FROM '^(?:cloudEvents[_:]|ce-)(.+)') AS attribute
@@ -1597,12 +1616,16 @@ BEGIN
         depth := headers ->> 'outbox-depth';
         message_id := headers ->> 'outbox-message-id';
         ordering_key := item #>> key_path;
+        -- An ID that the options name beats that of any format. The events of a batch share the header.
+        given_id := coalesce(nullif(item #>> id_path, ''), header_id || CASE WHEN is_batch THEN '/' || place ELSE '' END);
+        event_headers := headers;
         IF NOT is_payload AND jsonb_typeof(item) = 'object' AND item ?& envelope_fields THEN
             event := item;
             IF headers ? 'outbox-batch' THEN
                 key_hash := item ->> 'key_hash';
                 depth := item #>> '{headers, outbox-depth}';
                 message_id := item #>> '{headers, outbox-message-id}';
+                event_headers := coalesce(nullif(item -> 'headers', 'null'), '{}');
                 event := item - '{key_hash, headers}'::text[];
             END IF;
         ELSIF NOT is_payload AND item -> 'specversion' IS NOT NULL THEN
@@ -1620,7 +1643,8 @@ BEGIN
         ELSE
             event := jsonb_build_object(
                 'version', '1.0', 'id', headers -> 'outbox-id',
-                'event_id', coalesce(item #>> id_path, properties ->> 'message_id', item ->> 'event_id'),
+                'event_id', coalesce(given_id, properties ->> 'message_id', item ->> 'event_id',
+                                     (SELECT value FROM jsonb_each_text(headers) WHERE key ~* '^(x[-_])?(message|event)[-_]?id$' ORDER BY key LIMIT 1)),
                 'event_type', coalesce(properties ->> 'type', item ->> 'event_type', properties ->> 'routing_key'),
                 'entity_type', headers -> 'entity-type', 'entity_id', coalesce(headers ->> 'entity-id', ordering_key), 'payload', item,
                 'workspace_id', headers -> 'workspace-id', 'project_id', headers -> 'project-id', 'initiator_id', headers -> 'initiator-id',
@@ -1629,50 +1653,90 @@ BEGIN
         END IF;
 
         IF coalesce(event ->> 'event_id', '') = '' THEN
-            RAISE 'message has no ID: set its message_id property, or the inbox option "id_path"';
+            event := event || jsonb_build_object('event_id', given_id);
         END IF;
-        message_id := concat_ws(' ', id_scope, coalesce(message_id, event ->> 'event_id'));
+        IF event ->> 'event_id' IS NULL THEN
+            RAISE 'message has no ID: set its message_id property, or the inbox option "id_path" or "id_header"';
+        END IF;
+        IF (properties -> 'include_headers')::boolean THEN
+            event := event || jsonb_build_object('headers', event_headers);
+        END IF;
+        message_id := concat_ws(' ', id_scope, coalesce(message_id, given_id, event ->> 'event_id'));
         IF octet_length(message_id) > 1000 THEN
             RAISE 'message ID is longer than 1000 bytes';
         END IF;
         key_hash := CASE WHEN ordering_key IS NULL THEN key_hash END;
         ordering_key := coalesce(ordering_key, event ->> 'entity_id');
         -- An event that cannot be written as text must fail here, not in the caller.
-        IF octet_length(event::text) > 100 * length(body)::bigint + 1000000 THEN
-            RAISE 'message has numbers with too many digits';
+        room := room - octet_length(event::text);
+        IF room < 0 THEN
+            RAISE 'events of the message exceed four times outbox_relay.max_message_size';
         END IF;
         RETURN NEXT;
     END LOOP;
 EXCEPTION WHEN OTHERS THEN
     event := NULL;
-    error := left(SQLERRM, 500);
+    error := concat(left(SQLERRM, 500),
+                    CASE WHEN item IS NULL THEN ' (content_encoding ' || (properties ->> 'content_encoding') || ')' END);
     RETURN NEXT;
 END
 $$;
 COMMENT ON FUNCTION outbox.decode_message IS
     'Converts a received message to envelopes. If the last row has an error, the whole message is a dead letter.';
 
+CREATE FUNCTION outbox.inflate(compressed bytea, max_size bigint) RETURNS bytea
+    LANGUAGE c IMMUTABLE STRICT SET search_path = pg_catalog, pg_temp
+    AS 'MODULE_PATHNAME', 'outbox_inflate';
+COMMENT ON FUNCTION outbox.inflate IS
+    'Decompresses gzip or zlib data. Raises program_limit_exceeded above max_size bytes.';
+
+-- Compression is recognized by its first bytes, with which no JSON begins, because producers label it in many ways.
+CREATE FUNCTION outbox.message_text(body bytea, properties jsonb, max_size bigint) RETURNS text
+    LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    label text := concat_ws(' ', properties ->> 'content_encoding', properties ->> 'content_type');
+BEGIN
+    IF substr(body, 1, 2) IN ('\x1f8b', '\x7801', '\x785e', '\x789c', '\x78da') THEN
+        body := outbox.inflate(body, max_size);
+    END IF;
+    IF substr(body, 1, 3) = '\xefbbbf' THEN -- a byte order mark
+        RETURN convert_from(substr(body, 4), 'UTF8');
+    END IF;
+    IF label !~* 'iso-?8859-1\M|latin-?1|(windows-|cp)1252' THEN
+        RETURN convert_from(body, 'UTF8');
+    END IF;
+    BEGIN -- Some clients send this label by default, also with UTF-8.
+        RETURN convert_from(body, 'UTF8');
+    EXCEPTION WHEN character_not_in_repertoire THEN
+        RETURN convert_from(convert(body, CASE WHEN label ~ '1252' THEN 'WIN1252' ELSE 'LATIN1' END, 'UTF8'), 'UTF8');
+    END;
+END
+$$;
+COMMENT ON FUNCTION outbox.message_text IS
+    'Returns the body of a received message as text, decompressed if necessary.';
+
 --
 -- Jobs
 --
 
 CREATE TABLE outbox.job (
-    job_id      bigint NOT NULL DEFAULT nextval('outbox.relay_id'::regclass),
-    options     jsonb NOT NULL,
-    relay_id    integer NOT NULL,
-    webhook_id  bigint,
-    target      oid,
-    owner       oid,
-    state       text NOT NULL DEFAULT 'running'::text,
-    detail      text,
-    scan_key    text,
-    scan_after  text,
-    scan_last   text,
-    done        bigint NOT NULL DEFAULT 0,
-    total       bigint NOT NULL,
-    emitted     bigint NOT NULL DEFAULT 0,
-    started_at  timestamp with time zone NOT NULL DEFAULT clock_timestamp(),
-    finished_at timestamp with time zone,
+    job_id       bigint NOT NULL DEFAULT nextval('outbox.relay_id'::regclass),
+    options      jsonb NOT NULL,
+    relay_id     integer NOT NULL,
+    webhook_id   bigint,
+    target       oid,
+    owner        oid,
+    state        text NOT NULL DEFAULT 'running'::text,
+    detail       text,
+    scan_key     text,
+    scan_after   text,
+    scan_last    text,
+    done         bigint NOT NULL DEFAULT 0,
+    total        bigint NOT NULL,
+    emitted      bigint NOT NULL DEFAULT 0,
+    started_at   timestamp with time zone NOT NULL DEFAULT clock_timestamp(),
+    finished_at  timestamp with time zone,
+    dismissed_at timestamp with time zone,
     CHECK (pg_has_role(owner, 'USAGE'::text)),
     CHECK (state = ANY (ARRAY['running'::text, 'done'::text, 'failed'::text, 'cancelled'::text])),
     PRIMARY KEY (job_id)
@@ -1681,6 +1745,7 @@ COMMENT ON TABLE outbox.job IS
     'Backfills and replays with their positions. A replay has no target. See the view outbox.jobs.';
 CREATE TRIGGER skip_replicated_row BEFORE INSERT OR DELETE OR UPDATE ON outbox.job FOR EACH ROW EXECUTE FUNCTION outbox.skip_replicated_row();
 ALTER TABLE outbox.job ENABLE REPLICA TRIGGER skip_replicated_row;
+COMMENT ON COLUMN outbox.job.dismissed_at IS 'When outbox.cancel_job() was called for this failed job. Health no longer reports it then.';
 
 CREATE VIEW outbox.jobs AS
     SELECT job_id, CASE WHEN target IS NULL THEN 'replay' ELSE 'backfill' END AS kind, target::regclass, r.name AS relay,
@@ -1717,6 +1782,7 @@ BEGIN
     END IF;
     UPDATE outbox.job AS j SET state = 'cancelled', detail = NULL, finished_at = clock_timestamp() WHERE j.job_id = $1 AND state = 'running';
     was_running := FOUND;
+    UPDATE outbox.job AS j SET dismissed_at = clock_timestamp() WHERE j.job_id = $1 AND state = 'failed';
     -- Live events of the same keys wait behind these.
     PERFORM outbox.discard(name, id, format('job %s was cancelled', $1)) FROM outbox.parked JOIN outbox.relay USING (relay_id)
       WHERE $1::text IN (headers ->> 'outbox-backfill', headers ->> 'outbox-replay') AND reason <> 'skipped';
@@ -2053,6 +2119,7 @@ CREATE FUNCTION outbox.problems(
     UNION ALL SELECT * FROM outbox.database_problems()
     UNION ALL SELECT * FROM outbox.inbox_problems(max_delay)
     UNION ALL SELECT * FROM outbox.webhook_problems(max_delay)
+    UNION ALL SELECT * FROM outbox.job_problems()
     $$;
 COMMENT ON FUNCTION outbox.problems IS
     'Returns the current problems, with severity failing or degraded. See docs/how-to/monitoring.md.';
@@ -2207,14 +2274,35 @@ COMMENT ON FUNCTION outbox.inbox_problems IS
 
 CREATE FUNCTION outbox.webhook_problems(max_delay interval) RETURNS SETOF outbox.problem
     LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
-    SELECT 'degraded', p.problem, NULL, NULL::smallint, format('%s in outbox.webhooks, such as "%s"', count(*), min(w.name))
+    -- One tenant's endpoint must not page the operator, unless its option "critical" says so.
+    SELECT CASE WHEN bool_or(p.failing) THEN 'failing' ELSE 'degraded' END, p.problem, NULL, NULL::smallint,
+           format('%s in outbox.webhooks, such as "%s"', count(*), coalesce(min(w.name) FILTER (WHERE p.failing), min(w.name)))
       FROM outbox.webhooks AS w
      CROSS JOIN LATERAL (VALUES
-           ('webhook failures', w.state = 'disabled' OR w.dead > 0 OR w.state = 'failing' AND w.since < clock_timestamp() - max_delay),
-           ('webhooks restored', w.pause_reason = 'restored or copied'),
-           ('webhook overflow', w.dropped_at IS NOT NULL)) AS p (problem, present)
-     WHERE p.present
+           ('webhook failures', w.state = 'disabled' OR w.dead > 0 OR w.state = 'failing' AND w.since < clock_timestamp() - max_delay, false),
+           ('webhook behind', w.backlog > 0 AND (SELECT true FROM outbox.webhook_delivery AS d
+                                                  WHERE d.webhook_id = w.webhook_id AND NOT d.dead
+                                                    AND d.queued_at < clock_timestamp() - max_delay LIMIT 1),
+                              w.state <> 'paused' AND coalesce((w.options ->> 'critical')::boolean, w.workspace_id IS NULL AND w.project_id IS NULL)),
+           ('webhook backlog high', w.backlog > coalesce((w.options ->> 'max_backlog')::numeric, 100000) / 2, false),
+           ('webhooks restored', w.pause_reason = 'restored or copied', false),
+           ('webhook overflow', w.dropped_at IS NOT NULL, false)) AS p (problem, present, failing)
+     WHERE p.present AND NOT (p.problem = 'webhook behind' AND pg_is_in_recovery())
      GROUP BY p.problem
 $$;
 COMMENT ON FUNCTION outbox.webhook_problems IS
     'The part of outbox.problems() that concerns webhooks.';
+
+-- A later job with the same table and receiver replaces a failed one.
+CREATE FUNCTION outbox.job_problems() RETURNS SETOF outbox.problem
+    LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
+    SELECT 'degraded', 'job failed', NULL, NULL::smallint, format('%s in outbox.jobs, such as job %s', count(*), min(job_id))
+      FROM outbox.job AS j
+     WHERE state = 'failed' AND dismissed_at IS NULL
+       AND NOT EXISTS (SELECT FROM outbox.job AS later
+                        WHERE later.job_id > j.job_id AND later.relay_id = j.relay_id
+                          AND (later.target, later.webhook_id) IS NOT DISTINCT FROM (j.target, j.webhook_id))
+    HAVING count(*) > 0
+$$;
+COMMENT ON FUNCTION outbox.job_problems IS
+    'The part of outbox.problems() that concerns backfills and replays.';

@@ -42,10 +42,11 @@ RawMessage raw_message(const transport::Incoming &message)
     if (message.timestamp != 0)
         json += ",\"timestamp\":" + std::to_string(message.timestamp);
     append_json_member(json, "routing_key", storable(message.routing_key));
-    if (!message.message_id.empty())
-        append_json_member(json, "message_id", storable(message.message_id));
-    if (!message.type.empty())
-        append_json_member(json, "type", storable(message.type));
+    for (const auto &[name, value] :
+         {std::pair("message_id", &message.message_id), std::pair("type", &message.type),
+          std::pair("content_type", &message.content_type), std::pair("content_encoding", &message.content_encoding)})
+        if (!value->empty())
+            append_json_member(json, name, storable(*value));
     json += ",\"headers\":{";
     for (const auto &[name, value] : message.headers) {
         append_json_string(json.append(json.back() == '{' ? "" : ","), storable(name));
@@ -59,10 +60,12 @@ std::vector<InboxItem> decode(RawMessage message, const InboxOptions &options)
     using pg::Value;
     static pg::Query<Value, Value, Value, Value, Value, Value, KeyHash, std::optional<int>, Value> select(R"sql(
         SELECT message_id, event, event ->> 'event_type', event ->> 'entity_type', ordering_key, event ->> 'initiator_type', key_hash, depth, error
-          FROM outbox.decode_message($1::bytea, $2::jsonb, string_to_array(nullif($3, ''), '.'), string_to_array(nullif($4, ''), '.')))sql");
+          FROM outbox.decode_message($1::bytea, $2::jsonb || jsonb_build_object('id_header', $5, 'include_headers', $6),
+                                     string_to_array(nullif($3, ''), '.'), string_to_array(nullif($4, ''), '.')))sql");
     std::vector<InboxItem> items;
     for (auto &[id, envelope, event_type, entity_type, ordering_key, initiator_type, key_hash, depth, error] :
-         select({message.body, message.properties, in_database(options.id_path), in_database(options.key_path)})) {
+         select({message.body, message.properties, in_database(options.id_path), in_database(options.key_path),
+                 in_database(options.id_header), options.include_headers})) {
         if (const auto problem = in_utf8(error))
             return {{.kind = InboxItem::Kind::invalid,
                      .failure = HandlerFailure{.error = std::string(*problem), .permanent = true},

@@ -17,6 +17,12 @@ void set_queue(InboxOptions &options, const Option &option)
     options.queue = option.text;
 }
 
+void set_id_header(InboxOptions &options, const Option &option)
+{
+    check_length(option, option.text);
+    options.id_header = option.text;
+}
+
 void set_dedup_retention(InboxOptions &options, const Option &option)
 {
     options.dedup_retention = whole_number(option, "seconds", 1, INT_MAX);
@@ -38,7 +44,9 @@ constexpr KnownOption<InboxOptions> known_options[] = {
     {"event_types", text_or_list, set_shared},
     {"handler", "string", set_shared},
     {"handler_timeout", "number", set_shared},
+    {"id_header", "string", set_id_header},
     {"id_path", "string", set_path<&InboxOptions::id_path>},
+    {"include_headers", "boolean", [](InboxOptions &to, const Option &from) { to.include_headers = truth(from); }},
     {"initiator_types", text_or_list, set_shared},
     {"key_path", "string", set_path<&InboxOptions::key_path>},
     {"max_attempts", "number", set_shared},

@@ -9,6 +9,8 @@ struct InboxOptions {
     std::string queue;
     std::string id_path; // these two: dotted paths into other producers' JSON
     std::string key_path;
+    std::string id_header;
+    bool include_headers = false;
     int dedup_retention = 7 * 24 * 3600; // seconds
     RelayOptions shared;                 // handler, filters, server and retry limits
     bool operator==(const InboxOptions &) const = default;

@@ -1,9 +1,10 @@
-// The C part of the inbox functions. The rest is in sql/updates/1.1/51_inbox_functions.sql.
+// The C part of the inbox functions. The rest is in SQL: see sql/catalog.sql.
 #include "relay/broker/foreign_server.hpp"
 #include "relay/handler/lookup.hpp"
 #include "inbox/inbox_options.hpp"
 #include "log/as_owner.hpp"
 #include "pg/compat.hpp"
+#include "pg/extension.hpp"
 #include "pg/option_sql.hpp"
 #include "pg/typed_query.hpp"
 #include "relay/api/option_advice.hpp"
@@ -34,6 +35,9 @@ std::string checked_options(const std::string &options, const std::string &chang
     require_object(changes);
     const std::string json = pg::select_value("SELECT jsonb_strip_nulls($1::jsonb || $2::jsonb)", {options, changes});
     const InboxOptions parsed = with_sql_errors([&] { return parse_inbox_options(options_of_json(json)); });
+    if ((!parsed.id_header.empty() || parsed.include_headers) && !pg::call([] { return pg::has_catalog_1_2(); }))
+        throw pg::Error(R"(options "id_header" and "include_headers" need version 1.2 of the extension)",
+                        ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE, "Run ALTER EXTENSION outbox_relay UPDATE.");
     if (!parsed.shared.server.empty())
         with_sql_errors([&] { require_amqp(require_server(parsed.shared.server), "an inbox"); });
     warn_of_likely_mistakes(changes);

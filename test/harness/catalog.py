@@ -23,7 +23,7 @@ SUBJECTS = {
     "Parked and dead events": "parked|blocked_keys|retry|redrive|discard|skip",
     "Event state": "outbox view|events|state_of|claimed_at|claim_count|processed_at|trace|verify",
     "Webhooks": ".*webhook.*",
-    "Inboxes": ".*inbox.*|decode_message",
+    "Inboxes": ".*inbox.*|decode_message|inflate|message_text",
     "Jobs": ".*jobs?|backfill|replay",
     "Retention": "archiv.*|slices|kept_by|turn_due|log_size|max_retained|retention_size|free_disk_space|unsettled_in",
     "Monitoring": ".*stats|stat_.*|.*problems?|health|metrics",

@@ -35,7 +35,7 @@ SELECT functions_are('outbox', ARRAY[
     'backfill', 'cancel_job', 'replay', 'asyncapi', 'event_schema', 'register_schema',
     'body_schema', 'breaking_changes', 'captured_types', 'check_schema', 'embed_schema',
     'may_publish', 'payload_columns', 'payload_schema', 'record_contract', 'value_schema',
-    'database_problems', 'inbox_problems', 'relay_kind', 'relay_problems', 'webhook_problems']);
+    'database_problems', 'inflate', 'inbox_problems', 'job_problems', 'message_text', 'relay_kind', 'relay_problems', 'webhook_problems']);
 
 SELECT columns_are('outbox', 'event', ARRAY['id', 'xid', 'slice', 'event_id', 'event_type', 'entity_type', 'entity_id',
     'ordering_key', 'payload', 'workspace_id', 'project_id', 'initiator_id', 'initiator_type', 'schema_version',
