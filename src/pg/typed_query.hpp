@@ -44,8 +44,8 @@ struct Argument {
         assign(value);
     }
     template <typename T>
-    Argument(const std::vector<T> &values)
-        : type(sql_type<T>), is_array(true), text("{}") // NOLINT(google-explicit-constructor)
+    Argument(const std::vector<T> &values) // NOLINT(google-explicit-constructor)
+        : type(sql_type<T>), is_array(true), text("{}")
     {
         for (const T &value : values)
             append(value);

@@ -7,7 +7,8 @@ from harness import catalog
 INSTALLED = """
     SELECT pg_get_functiondef(oid) FROM pg_proc WHERE pronamespace = 'outbox'::regnamespace
     UNION ALL
-    SELECT concat(relname, reloptions, pg_get_viewdef(oid)) FROM pg_class WHERE relnamespace = 'outbox'::regnamespace AND relkind = 'v'
+    SELECT concat(relname, reloptions, pg_get_viewdef(oid)) FROM pg_class
+     WHERE relnamespace = 'outbox'::regnamespace AND relkind = 'v'
     ORDER BY 1
 """
 

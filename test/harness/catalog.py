@@ -58,7 +58,8 @@ MEMBERS = """
 
 COLUMNS = """
     SELECT concat_ws(' ', rpad(attname, max(length(attname)) OVER ()), format_type(atttypid, atttypmod),
-                     (SELECT 'COLLATE ' || quote_ident(collname) FROM pg_collation WHERE oid = attcollation AND collname <> 'default'),
+                     (SELECT 'COLLATE ' || quote_ident(collname) FROM pg_collation
+                       WHERE oid = attcollation AND collname <> 'default'),
                      CASE WHEN attnotnull THEN 'NOT NULL' END,
                      CASE attgenerated WHEN 's' THEN 'GENERATED ALWAYS AS ' || pg_get_expr(adbin, adrelid) || ' STORED'
                                        ELSE 'DEFAULT ' || pg_get_expr(adbin, adrelid) END), attnum
@@ -82,14 +83,17 @@ DEPENDENTS = """
                || coalesce(' WITH (' || array_to_string(reloptions, ', ') || ')', '') WHERE relispartition
         UNION ALL SELECT 2, pg_get_indexdef(indexrelid) FROM pg_index
                    WHERE indrelid = c.oid AND indexrelid NOT IN (SELECT conindid FROM pg_constraint)
-        UNION ALL SELECT 3, pg_get_triggerdef(oid, true) FROM pg_trigger WHERE tgrelid = c.oid AND NOT tgisinternal AND tgparentid = 0
+        UNION ALL SELECT 3, pg_get_triggerdef(oid, true) FROM pg_trigger
+                   WHERE tgrelid = c.oid AND NOT tgisinternal AND tgparentid = 0
         UNION ALL SELECT 4, format('ALTER TABLE %%s %%s TRIGGER %%s', c.oid::regclass,
-                                   CASE tgenabled WHEN 'A' THEN 'ENABLE ALWAYS' WHEN 'R' THEN 'ENABLE REPLICA' ELSE 'DISABLE' END, tgname)
+                                   CASE tgenabled WHEN 'A' THEN 'ENABLE ALWAYS' WHEN 'R' THEN 'ENABLE REPLICA' ELSE 'DISABLE' END,
+                                   tgname)
                     FROM pg_trigger WHERE tgrelid = c.oid AND tgenabled <> 'O' AND tgparentid = 0
         UNION ALL SELECT 5, format('ALTER TABLE %%s REPLICA IDENTITY FULL', c.oid::regclass) WHERE relreplident = 'f'
         UNION ALL SELECT 6, format('SELECT pg_extension_config_dump(%%L, %%L)', c.oid::regclass, condition)
                     FROM pg_extension, unnest(extconfig, extcondition) AS e (id, condition) WHERE id = c.oid
-        UNION ALL SELECT 6 + objsubid, format('COMMENT ON COLUMN %%s IS %%L', (pg_identify_object(classoid, objoid, objsubid)).identity, description)
+        UNION ALL SELECT 6 + objsubid, format('COMMENT ON COLUMN %%s IS %%L',
+                                              (pg_identify_object(classoid, objoid, objsubid)).identity, description)
                     FROM pg_description WHERE classoid = 'pg_class'::regclass AND objoid = c.oid AND objsubid > 0
         ) AS s (place, statement)
      ORDER BY relispartition, relname, place, statement

@@ -39,8 +39,8 @@ def installed(name, command):
 
 def kafka_libraries(version="4.4.0"):
     return installed(f"kafka-{version}", lambda directory: [
-        "mvn", "-q", "-B", "-f", build.SOURCE / "test/kafka/pom.xml", f"-Dkafka.version={version}", f"-DoutputDirectory={directory}",
-        "org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies"])
+        "mvn", "-q", "-B", "-f", build.SOURCE / "test/kafka/pom.xml", f"-Dkafka.version={version}",
+        f"-DoutputDirectory={directory}", "org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies"])
 
 
 def current_librdkafka(version="2.14.0"):
@@ -109,7 +109,8 @@ class KafkaCluster:
             "listener.security.protocol.map": ",".join(f"{name}:{protocol}" for name, protocol in PROTOCOLS.items()),
             "controller.listener.names": "CONTROLLER", "inter.broker.listener.name": "OPEN",
             "sasl.enabled.mechanisms": ",".join(JAAS).upper(),
-            **{f"listener.name.{name}.{mechanism}.sasl.jaas.config": text for name in ("login", "tls") for mechanism, text in JAAS.items()},
+            **{f"listener.name.{name}.{mechanism}.sasl.jaas.config": text
+               for name in ("login", "tls") for mechanism, text in JAAS.items()},
             "ssl.keystore.type": "PEM", "ssl.truststore.type": "PEM", "ssl.truststore.location": self.authority.ca_file,
             "listener.name.tls.ssl.client.auth": "required",
             "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",

@@ -44,7 +44,8 @@ def writing(pg, suffix):
                 if done.wait(0.002):
                     return
                 session.execute("SELECT outbox.emit('t', '{}', 'thing', %(topic)s::text || ' ' || %(key)s::text,"
-                                " headers => jsonb_build_object('suffix', %(topic)s::text))", {"topic": suffix(), "key": number % 50})
+                                " headers => jsonb_build_object('suffix', %(topic)s::text))",
+                                {"topic": suffix(), "key": number % 50})
 
     done, writer = threading.Event(), threading.Thread(target=write)
     writer.start()
@@ -65,7 +66,8 @@ def test_records_are_partitioned_as_by_the_java_client_and_compressed(pg, kafka)
 
 def test_tls_checks_the_authority_and_presents_a_certificate(pg, kafka, real_kafka):
     client = real_kafka.authority.issue("client", "DNS:client")
-    kafka.attach(pg, {"host": real_kafka.address("TLS"), "tls": "on", "tls_cert_file": client.cert_file, "tls_key_file": client.key_file})
+    kafka.attach(pg, {"host": real_kafka.address("TLS"), "tls": "on",
+                      "tls_cert_file": client.cert_file, "tls_key_file": client.key_file})
     handlers.emit(pg, 10, 10)
     wait_relay(pg, "last_error ~ 'certificate verify failed' AND confirmed = 0")
     pg.execute(f"ALTER SERVER d OPTIONS (ADD tls_ca_file '{real_kafka.authority.ca_file}')")
@@ -97,7 +99,8 @@ def test_a_compacted_topic_kills_only_the_events_without_a_key(pg, kafka, librar
 @pytest.mark.parametrize("size, error", [(1_200_000, "too large"), (MAX_REQUEST, "repeatedly closed the connection")])
 def test_an_event_above_a_limit_of_the_broker_is_dead_and_the_others_arrive(pg, kafka, size, error):
     kafka.attach(pg)
-    pg.execute(f"SELECT outbox.emit('t', to_jsonb(repeat('x', (i = 20)::int * {size})), 'thing', i::text) FROM generate_series(1, 40) AS i")
+    pg.execute(f"SELECT outbox.emit('t', to_jsonb(repeat('x', (i = 20)::int * {size})), 'thing', i::text)"
+               " FROM generate_series(1, 40) AS i")
     wait_relay(pg, "(backlog, parked, dead) = (0, 0, 1)")
     assert error in pg.value("SELECT last_error FROM outbox.parked")
     assert {int(record.key) for record in kafka.read(kafka.route)} == set(range(1, 41)) - {20}
@@ -130,7 +133,8 @@ def fill_new_topics(pg, kafka, count, pause):
     current = [0]
     with writing(pg, lambda: f".{current[0]}"):
         for current[0] in range(count):
-            wait_until(lambda: pg.value("SELECT count(*) >= 10 FROM outbox.event WHERE headers ->> 'suffix' = %s", (f".{current[0]}",)))
+            wait_until(lambda: pg.value("SELECT count(*) >= 10 FROM outbox.event WHERE headers ->> 'suffix' = %s",
+                                        (f".{current[0]}",)))
             time.sleep(pause)
     return [f"{kafka.route}.{number}" for number in range(count)]
 
@@ -144,8 +148,8 @@ def test_topics_that_are_created_automatically_under_load_lose_nothing(pg, kafka
 
 @pytest.fixture
 def three_brokers(pg, workdir):
-    with closing(KafkaCluster(workdir / f"kafka.{pg.port}", size=3)) as cluster, closing(RealKafka(cluster.start())) as destination:
-        yield destination
+    with closing(KafkaCluster(workdir / f"kafka.{pg.port}", size=3)) as cluster:
+        yield RealKafka(cluster.start())
         pg.stop()
 
 

@@ -15,7 +15,7 @@ namespace settings = pg::settings;
 namespace {
 
 constexpr std::chrono::seconds longest_wait{1}; // the server must be attended at least this often
-// A settled claim is kept until all before it are. This limits their span, in multiples of max_claims_.
+// A settled claim is kept until all before it are. This limits their span, in multiples of max_claims.
 constexpr std::size_t span_limit = 4;
 
 // A ledger that reports to the lane's statistics and the server log.

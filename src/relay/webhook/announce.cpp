@@ -49,23 +49,23 @@ void write_to_log(const Notice &notice)
     if (notice.omitted > 0)
         pg::warn("outbox_relay: " + std::to_string(notice.omitted) + " messages about webhooks were omitted",
                  "outbox.webhooks shows the state of each.");
-    for (const auto &[name] :
-         pg::select<std::string>("SELECT name FROM outbox.webhook WHERE webhook_id = $1", {notice.webhook})) {
-        const std::string subject = "outbox_relay: webhook \"" + name + "\"";
-        const std::string detail = relay::in_database(notice.detail);
-        switch (notice.kind) {
-        case Notice::Kind::failing:
-            return pg::warn(subject + " is failing: " + detail,
-                            "Its requests are retried. See outbox.webhook_attempts.");
-        case Notice::Kind::dead:
-            return pg::warn(subject + " has a dead delivery: " + detail,
-                            "Use outbox.redrive_webhook() to resend it, or outbox.discard_webhook() to delete it.");
-        case Notice::Kind::dropping:
-            return pg::warn(subject + " drops events, because it has reached max_backlog",
-                            "Fix the endpoint, or raise the option.");
-        case Notice::Kind::recovered:
-            return pg::call([&] { ereport(LOG, errmsg("%s has recovered", subject.c_str())); });
-        }
+    const auto rows =
+        pg::select<std::string>("SELECT name FROM outbox.webhook WHERE webhook_id = $1", {notice.webhook});
+    if (rows.empty())
+        return;
+    const std::string subject = "outbox_relay: webhook \"" + std::get<0>(rows.front()) + "\"";
+    const std::string detail = relay::in_database(notice.detail);
+    switch (notice.kind) {
+    case Notice::Kind::failing:
+        return pg::warn(subject + " is failing: " + detail, "Its requests are retried. See outbox.webhook_attempts.");
+    case Notice::Kind::dead:
+        return pg::warn(subject + " has a dead delivery: " + detail,
+                        "Use outbox.redrive_webhook() to resend it, or outbox.discard_webhook() to delete it.");
+    case Notice::Kind::dropping:
+        return pg::warn(subject + " drops events, because it has reached max_backlog",
+                        "Fix the endpoint, or raise the option.");
+    case Notice::Kind::recovered:
+        return pg::call([&] { ereport(LOG, errmsg("%s has recovered", subject.c_str())); });
     }
 }
 

@@ -14,7 +14,8 @@ LAYERS = {
     "relay": ["message", "flow", "store", "broker handler webhook", "lane", "api"],
     "capture": ["json", "rule", "plan", "schema", "write", "adopt reconcile backfill", "ddl"],
 }
-LEVELS = {parent: {name: level for level, layer in enumerate(layers) for name in layer.split()} for parent, layers in LAYERS.items()}
+LEVELS = {parent: {name: level for level, layer in enumerate(layers) for name in layer.split()}
+          for parent, layers in LAYERS.items()}
 
 FILES = [path.relative_to(SRC) for path in sorted(SRC.rglob("*.[ch]pp")) if path.name != "module.cpp"]
 
