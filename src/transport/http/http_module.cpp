@@ -48,6 +48,19 @@ struct Transfer {
             throw std::runtime_error(std::string("could not configure libcurl: ") + curl_easy_strerror(code));
     }
 
+    // A receiver may send a success before it has read a large request, and closing the connection would cut that off.
+    bool may_be_reading() const
+    {
+        return info(CURLINFO_RESPONSE_CODE) / 100 == 2 && std::ssize(*request.body) > buffer_size;
+    }
+
+    bool uploaded() const
+    {
+        curl_off_t bytes = 0;
+        curl_easy_getinfo(easy.get(), CURLINFO_SIZE_UPLOAD_T, &bytes);
+        return bytes >= std::ssize(*request.body);
+    }
+
     long info(CURLINFO what) const
     {
         long value = 0;
@@ -243,7 +256,7 @@ void CurlClient::abandon_slow_bodies()
         return;
     bodies_checked_at_ = now;
     for (const Transfer &transfer : transfers_)
-        if (transfer.answered_at && now - *transfer.answered_at >= body_patience)
+        if (transfer.answered_at && now - *transfer.answered_at >= body_patience && !transfer.may_be_reading())
             finish(transfer.easy.get(), CURLE_OPERATION_TIMEDOUT);
 }
 
@@ -265,7 +278,8 @@ void CurlClient::finish(CURL *easy, CURLcode result)
     HttpResponse &response = finished_.emplace_back(std::move(transfer->response));
     response.duration = std::chrono::microseconds(duration);
     const long proxy_status = transfer->info(CURLINFO_HTTP_CONNECTCODE);
-    if (std::exchange(transfer->answered_at, std::nullopt)) {
+    const bool cut_off = result != CURLE_OK && transfer->may_be_reading() && !transfer->uploaded();
+    if (std::exchange(transfer->answered_at, std::nullopt) && !cut_off) {
         response.status = static_cast<int>(transfer->info(CURLINFO_RESPONSE_CODE));
         response.retry_after = std::chrono::seconds(retry_after);
     } else if (transfer->refused && !transfer->permitted) {
