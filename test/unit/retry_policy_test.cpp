@@ -74,15 +74,21 @@ struct Ends {
 void run_random_receiver(std::mt19937 &random, Ends &ends)
 {
     const auto pick = [&](std::initializer_list<int> values) { return values.begin()[random() % values.size()]; };
-    std::vector<int> schedule(1 + random() % 5);
-    std::ranges::generate(schedule, [&] { return pick({1, 5, 300, 7200}); });
-    const std::chrono::seconds total(std::reduce(schedule.begin(), schedule.end()));
+    std::chrono::seconds total{};
+    const auto new_schedule = [&] {
+        std::vector<int> schedule(1 + random() % 5);
+        std::ranges::generate(schedule, [&] { return pick({1, 5, 300, 7200}); });
+        total = std::chrono::seconds(std::reduce(schedule.begin(), schedule.end()));
+        return schedule;
+    };
     const unsigned success_percent = pick({0, 2, 30});
     const unsigned arrival_percent = pick({0, 5, 40});
-    Simulation simulation(schedule);
+    Simulation simulation(new_schedule());
     for (int step = 0; step < 200 && simulation.endpoint.active(); ++step) {
         if (simulation.pending.empty() || random() % 100 < arrival_percent)
             simulation.add();
+        if (random() % 50 == 0)
+            simulation.endpoint.config.options.retry_schedule = new_schedule();
         const HttpResponse response{.status = random() % 100 < success_percent
                                                   ? 200
                                                   : pick({0, 301, 400, 401, 404, 413, 422, 429, 500, 502, 503, 504}),

@@ -22,3 +22,6 @@ $$;
 
 ALTER TABLE outbox.webhook_state ADD outage_since timestamptz;
 COMMENT ON COLUMN outbox.webhook_state.outage_since IS 'When a second delivery failed, without a success since the first. Meaningless if failing_since is null.';
+
+ALTER TABLE outbox.webhook_delivery ADD first_failed_at timestamptz;
+COMMENT ON COLUMN outbox.webhook_delivery.first_failed_at IS 'The start of its retry schedule. Resuming the webhook clears it.';

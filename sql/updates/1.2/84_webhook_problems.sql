@@ -3,7 +3,7 @@ CREATE FUNCTION outbox.webhook_problems(max_delay interval) RETURNS SETOF outbox
     LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
     -- One tenant's endpoint must not page the operator, unless its option "critical" says so.
     SELECT CASE WHEN bool_or(p.failing) THEN 'failing' ELSE 'degraded' END, p.problem, NULL, NULL::smallint,
-           format('%s in outbox.webhooks, such as "%s"', count(*), coalesce(min(w.name) FILTER (WHERE p.failing), min(w.name)))
+           format('%s of the webhooks in outbox.webhooks, such as "%s"', count(*), coalesce(min(w.name) FILTER (WHERE p.failing), min(w.name)))
       FROM outbox.webhooks AS w
      CROSS JOIN LATERAL (VALUES
            ('webhook failures', w.state = 'disabled' OR w.dead > 0 OR w.state = 'failing' AND w.since < clock_timestamp() - max_delay, false),

@@ -3,6 +3,7 @@
 #include "relay/webhook/delivery_table.hpp"
 
 #include "log/utf8.hpp"
+#include "pg/extension.hpp"
 #include "pg/typed_query.hpp"
 #include "relay/store/parked_table.hpp"
 
@@ -45,6 +46,45 @@ void insert(std::vector<Delivery> &deliveries)
     rows.run(statement);
 }
 
+bool stores_first_failures()
+{
+    return pg::call([] { return pg::has_catalog_1_2(); });
+}
+
+void write_first_failures(const Changes &changes)
+{
+    static pg::Query<> update(R"sql(
+        UPDATE outbox.webhook_delivery AS d SET first_failed_at = c.at
+          FROM unnest($1, $2, $3) AS c (webhook, id, at),
+               LATERAL (SELECT ctid FROM outbox.webhook_delivery WHERE webhook_id = c.webhook AND id = c.id LIMIT 1) AS found
+         WHERE d.ctid = found.ctid AND d.first_failed_at IS DISTINCT FROM c.at)sql");
+    pg::Batch rows;
+    for (const auto *deliveries : {&changes.inserted, &changes.updated})
+        for (const Delivery &each : *deliveries)
+            if (each.first_failed_at != WallTime{})
+                rows.add(each.webhook, each.id, each.first_failed_at);
+    rows.run(update);
+}
+
+using DueQuery =
+    pg::Query<std::int64_t, std::int64_t, int, std::string, std::string, std::string, std::string, WallTime>;
+
+std::string due_deliveries(const char *first_failed_at)
+{
+    return std::string(R"sql(
+        WITH keys AS (SELECT key_hash FROM outbox.webhook_delivery
+                       WHERE webhook_id = $1 AND next_attempt_at <= now() AND key_hash <> ALL ($2)
+                       ORDER BY next_attempt_at LIMIT $3)
+        SELECT id, key_hash, attempts, message_id, event_type, content_type, body, )sql")
+        .append(first_failed_at)
+        .append(R"sql(
+          FROM (SELECT d.*, sum(octet_length(body)) OVER (ORDER BY id) - octet_length(body) AS bytes_before
+                  FROM keys, LATERAL (SELECT * FROM outbox.webhook_delivery
+                                       WHERE webhook_id = $1 AND key_hash = keys.key_hash AND NOT dead
+                                       ORDER BY id LIMIT (SELECT $3 / count(*) FROM keys)) AS d) AS due
+         WHERE bytes_before < 1000000 ORDER BY id)sql");
+}
+
 } // namespace
 
 void write_deliveries(Changes &changes)
@@ -79,20 +119,15 @@ void write_deliveries(Changes &changes)
     rows.run(update);
     keys.run(schedule);
     insert(changes.inserted);
+    if (stores_first_failures())
+        write_first_failures(changes);
 }
 
 void load_deliveries(Scheduler &scheduler)
 {
-    static pg::Query<std::int64_t, std::int64_t, int, std::string, std::string, std::string, std::string> select(R"sql(
-        WITH keys AS (SELECT key_hash FROM outbox.webhook_delivery
-                       WHERE webhook_id = $1 AND next_attempt_at <= now() AND key_hash <> ALL ($2)
-                       ORDER BY next_attempt_at LIMIT $3)
-        SELECT id, key_hash, attempts, message_id, event_type, content_type, body
-          FROM (SELECT d.*, sum(octet_length(body)) OVER (ORDER BY id) - octet_length(body) AS bytes_before
-                  FROM keys, LATERAL (SELECT * FROM outbox.webhook_delivery
-                                       WHERE webhook_id = $1 AND key_hash = keys.key_hash AND NOT dead
-                                       ORDER BY id LIMIT (SELECT $3 / count(*) FROM keys)) AS d) AS due
-         WHERE bytes_before < 1000000 ORDER BY id)sql");
+    static DueQuery select_1_1(due_deliveries("NULL::timestamptz"));
+    static DueQuery select_1_2(due_deliveries("first_failed_at"));
+    DueQuery &select = stores_first_failures() ? select_1_2 : select_1_1;
     static pg::Query<WallTime> next(R"sql(
         SELECT next_attempt_at FROM outbox.webhook_delivery
          WHERE webhook_id = $1 AND next_attempt_at IS NOT NULL AND key_hash <> ALL ($2)
@@ -107,7 +142,7 @@ void load_deliveries(Scheduler &scheduler)
     const int limit = endpoint.window * (scheduler.memory_is_tight() || endpoint.failures > 0 ? 1 : rows_per_request);
 
     std::vector<Delivery> deliveries;
-    for (const auto &[delivery_id, key, attempts, message_id, event_type, content_type, body] :
+    for (const auto &[delivery_id, key, attempts, message_id, event_type, content_type, body, first_failed_at] :
          select({id, in_memory, limit}))
         deliveries.push_back({.webhook = id,
                               .id = delivery_id,
@@ -115,6 +150,7 @@ void load_deliveries(Scheduler &scheduler)
                               .content = std::make_shared<Content>(
                                   Content{message_id, in_utf8(event_type), content_type, in_utf8(body)}),
                               .attempts = attempts,
+                              .first_failed_at = first_failed_at,
                               .stored = true});
     if (!deliveries.empty())
         return scheduler.loaded(id, std::move(deliveries), {});
@@ -129,7 +165,11 @@ void retry_deliveries(WebhookId id)
           FROM (SELECT ctid, attempts, next_attempt_at, id = min(id) OVER (PARTITION BY key_hash) AS is_head
                   FROM outbox.webhook_delivery WHERE webhook_id = $1 AND NOT dead) AS c
          WHERE d.ctid = c.ctid AND (c.attempts > 0 OR c.next_attempt_at > now() OR is_head = (c.next_attempt_at IS NULL)))sql");
+    static pg::Query<> forget(R"sql(
+        UPDATE outbox.webhook_delivery SET first_failed_at = NULL WHERE webhook_id = $1 AND NOT dead AND first_failed_at IS NOT NULL)sql");
     update({id});
+    if (stores_first_failures())
+        forget({id});
 }
 
 } // namespace outbox::webhook

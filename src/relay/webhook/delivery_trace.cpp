@@ -11,8 +11,8 @@ namespace {
 // A delivery's id is never below that of its event.
 constexpr const char *find_delivery = R"sql(
     SELECT r.name, CASE WHEN d.dead THEN 'dead' ELSE 'parked' END, d.queued_at,
-           concat(CASE WHEN d.dead THEN 'a decision: outbox.redrive_webhook() or outbox.discard_webhook()'
-                       WHEN w.state IN ('paused', 'disabled') THEN format('outbox.resume_webhook(): it is %s', w.state)
+           concat(CASE WHEN d.dead THEN 'a call of outbox.redrive_webhook() or outbox.discard_webhook()'
+                       WHEN w.state IN ('paused', 'disabled') THEN format('a call of outbox.resume_webhook(), because the webhook is %s', w.state)
                        WHEN d.next_attempt_at IS NULL THEN 'an earlier event of its key'
                        WHEN d.attempts > 0 OR w.backoff_until IS NOT NULL THEN 'its next attempt'
                        ELSE 'its turn' END,

@@ -14,6 +14,9 @@ using relay::Now;
 using relay::WallTime;
 using WebhookId = std::int64_t; // from the clock of event ids: the webhook receives later events
 
+inline constexpr const char *ping_type = "outbox.webhook.ping";
+inline constexpr const char *disabled_type = "outbox.webhook.disabled";
+
 // The deliveries of an event share one per body format.
 struct Content {
     std::string message_id;
@@ -29,6 +32,7 @@ struct Delivery {
     std::shared_ptr<const Content> content;
     int attempts = 0;
     WallTime next_attempt{};
+    WallTime first_failed_at{};
     bool dead = false;
     bool stored = false; // it has a row in outbox.webhook_delivery
     bool in_flight = false;

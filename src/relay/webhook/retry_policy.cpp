@@ -1,5 +1,6 @@
 #include "relay/webhook/retry_policy.hpp"
 
+#include <climits>
 #include <numeric>
 
 namespace outbox::webhook {
@@ -37,10 +38,11 @@ bool is_unavailable(int status)
     return status == no_response || (status >= bad_gateway && status <= gateway_timeout);
 }
 
-seconds total_time(const Endpoint &endpoint)
+// The sum of the first delays of the schedule, or of all.
+seconds scheduled_time(const Endpoint &endpoint, int retries = INT_MAX)
 {
     const std::vector<int> &schedule = endpoint.config.options.retry_schedule;
-    return seconds(std::reduce(schedule.begin(), schedule.end()));
+    return seconds(std::reduce(schedule.begin(), schedule.begin() + std::min<long>(retries, std::ssize(schedule))));
 }
 
 // A delivery that outlives its schedule repeats the last delay.
@@ -55,10 +57,13 @@ std::chrono::milliseconds with_jitter(seconds delay, WallTime now)
     return delay + std::chrono::milliseconds(delay.count() * (now.time_since_epoch().count() % max_jitter_permille));
 }
 
-void count_failure(Endpoint &endpoint, const Delivery &delivery, WallTime now)
+void count_failure(Endpoint &endpoint, Delivery &delivery, WallTime now)
 {
     State &state = endpoint.state;
     ++endpoint.failures;
+    // Catalogs before 1.2 store only the attempts, which have taken at least this long.
+    if (delivery.first_failed_at == WallTime{})
+        delivery.first_failed_at = now - scheduled_time(endpoint, delivery.attempts);
     if (state.failing_since == WallTime{})
         state.failing_since = now;
     if (!endpoint.first_to_fail)
@@ -83,22 +88,20 @@ seconds backoff(const Endpoint &endpoint, const HttpResponse &response, WallTime
 bool should_disable(const Endpoint &endpoint, int status, WallTime now)
 {
     const WallTime outage_since = endpoint.state.outage_since;
-    return status == gone || (outage_since != WallTime{} && now - outage_since >= total_time(endpoint));
+    return status == gone || (outage_since != WallTime{} && now - outage_since >= scheduled_time(endpoint));
 }
 
-// A receiver may ask for an earlier retry than the schedule's. That retry is extra, or it would shorten the schedule.
-bool uses_an_attempt(const HttpResponse &response, seconds delay)
+// An endpoint that is overloaded or unavailable says when to retry. Such a retry does not advance the schedule.
+bool is_extra_retry(const HttpResponse &response)
 {
-    return response.status != too_many_requests && (response.retry_after <= 0s || response.retry_after >= delay);
+    return response.status == too_many_requests || (is_unavailable(response.status) && response.retry_after > 0s);
 }
 
-// A delivery that has used up its schedule first failed at least total_time() ago. So if the endpoint has been failing
-// for less than that, it has accepted another request since.
 bool is_dead(const Endpoint &endpoint, const Delivery &delivery, int status, WallTime now)
 {
-    if (delivery.attempts <= std::ssize(endpoint.config.options.retry_schedule))
+    if (status == too_many_requests || now - delivery.first_failed_at < scheduled_time(endpoint))
         return false;
-    const bool another_succeeded = now - endpoint.state.failing_since < total_time(endpoint);
+    const bool another_succeeded = endpoint.state.failing_since > delivery.first_failed_at;
     const bool fails_alone = endpoint.state.outage_since == WallTime{};
     return another_succeeded || (is_permanent(status) && fails_alone);
 }
@@ -118,6 +121,15 @@ void apply_success(Endpoint &endpoint)
     endpoint.window = std::min(endpoint.window + 1, endpoint.config.options.max_in_flight);
 }
 
+void restart_retries(Endpoint &endpoint)
+{
+    forget_failures(endpoint);
+    for (Delivery &delivery : endpoint.queue) {
+        delivery.attempts = 0;
+        delivery.first_failed_at = {};
+    }
+}
+
 bool apply_failure(Endpoint &endpoint, Delivery &delivery, const HttpResponse &response, WallTime now)
 {
     State &state = endpoint.state;
@@ -129,11 +141,10 @@ bool apply_failure(Endpoint &endpoint, Delivery &delivery, const HttpResponse &r
     if (should_disable(endpoint, response.status, now))
         return std::exchange(state.disabled_at, now) == WallTime{};
 
-    const seconds delay = next_delay(endpoint, delivery);
-    if (!uses_an_attempt(response, delay))
-        return false;
-    ++delivery.attempts;
-    delivery.next_attempt = now + with_jitter(delay, now);
+    if (!is_extra_retry(response)) {
+        delivery.next_attempt = now + with_jitter(next_delay(endpoint, delivery), now);
+        ++delivery.attempts;
+    }
     delivery.dead = is_dead(endpoint, delivery, response.status, now);
     if (delivery.dead && state.backlog == 1)
         forget_failures(endpoint); // nothing is left that fails

@@ -13,6 +13,9 @@ namespace outbox::webhook {
 
 void apply_success(Endpoint &endpoint);
 
+// Forgets the failures of the endpoint and of its deliveries in memory. Either alone would look like a success since.
+void restart_retries(Endpoint &endpoint);
+
 // Returns whether this failure has disabled the endpoint. The delivery then stays pending.
 bool apply_failure(Endpoint &endpoint, Delivery &delivery, const transport::HttpResponse &response, WallTime now);
 

@@ -6,9 +6,6 @@
 
 namespace outbox::webhook {
 
-inline constexpr const char *ping_type = "outbox.webhook.ping";
-inline constexpr const char *disabled_type = "outbox.webhook.disabled";
-
 class Router {
   public:
     Router(Scheduler &scheduler, const relay::LogIdentity &log) : scheduler_(scheduler), log_(log) {}

@@ -8,6 +8,8 @@ namespace outbox::webhook {
 namespace {
 
 constexpr std::size_t max_queue = 2000;
+// Above max_backlog. A successful ping ends the retries of an event that blocks the whole backlog.
+constexpr int room_for_pings = 10;
 // An endpoint's log has two rings, so that successes do not push out failures.
 constexpr int logged_successes = 10;
 constexpr int logged_failures = 20;
@@ -63,9 +65,9 @@ void Scheduler::configure(Config config, const State &state)
     if (config.options.max_rate != endpoint.config.options.max_rate)
         endpoint.rate = relay::RateLimit(config.options.max_rate);
     endpoint.config = std::move(config);
+    if (endpoint.state.failing_since != WallTime{} && state.failing_since == WallTime{})
+        restart_retries(endpoint); // a user has resumed it
     endpoint.state = state;
-    if (state.failing_since == WallTime{})
-        endpoint.first_to_fail.reset();
     endpoint.window = 1;
     evict(endpoint, std::nullopt);
     list(endpoint);
@@ -97,7 +99,8 @@ void Scheduler::add(Delivery delivery, WallTime now)
     Endpoint &endpoint = endpoints_.at(delivery.webhook);
     State &state = endpoint.state;
     changes_.touched.insert(delivery.webhook);
-    if (state.backlog >= endpoint.config.options.max_backlog) {
+    const int extra_room = delivery.content->event_type == ping_type ? room_for_pings : 0;
+    if (state.backlog >= endpoint.config.options.max_backlog + extra_room) {
         ++state.dropped;
         ++counts_.discarded;
         return notify({Notice::Kind::dropping, delivery.webhook}, now);
@@ -226,10 +229,11 @@ void Scheduler::finish(Endpoint &endpoint, Position position, transport::HttpRes
 
 void Scheduler::fail(Endpoint &endpoint, Delivery &delivery, const transport::HttpResponse &response, WallTime now)
 {
-    if (endpoint.state.failing_since == WallTime{})
-        notify({Notice::Kind::failing, delivery.webhook, response.problem()}, now);
+    const bool is_first = endpoint.state.failing_since == WallTime{};
     if (apply_failure(endpoint, delivery, response, now))
         changes_.disabled.push_back(delivery.webhook);
+    else if (is_first)
+        notify({Notice::Kind::failing, delivery.webhook, response.problem()}, now);
     if (delivery.dead)
         notify(
             {Notice::Kind::dead, delivery.webhook, "event " + delivery.content->message_id + ": " + response.problem()},

@@ -2,6 +2,7 @@
 
 import socket
 import struct
+import time
 from contextlib import closing
 
 import pytest
@@ -30,6 +31,41 @@ def test_retry_after_does_not_use_up_the_schedule(pg, receiver):
     wait_webhook(pg, "a", "(delivered, failed, dead) = (3, 4, 0)")
 
 
+@pytest.mark.parametrize("status", [500, 503])
+def test_retry_after_does_not_keep_a_rejected_event_alive(pg, receiver, status):
+    receiver.answer = lambda request: (status, {"retry-after": 1}, b"") if request.json["entity_id"] == "1" else 200
+    create_webhook(pg, receiver, "a", retry_schedule=[2])
+    emit(pg, 2)
+    wait_webhook(pg, "a", "(delivered, dead) = (1, 1)", 20)
+    times = [request.at for request in receiver.requests if request.status == status]
+    assert times[-1] - times[0] >= 2
+
+
+@pytest.mark.parametrize("change", ["resume_webhook('a')", """alter_webhook('a', '{"retry_schedule": [3600]}')"""],
+                         ids=["resume", "longer schedule"])
+def test_a_change_during_an_outage_kills_no_event(pg, receiver, change):
+    def fail(request):
+        if len(receiver.requests) == 3:
+            pg.execute(f"SELECT outbox.{change}")
+            wait_until(lambda: pg.value("SELECT count(*) FROM outbox.webhook_change") == 0)
+        return 500
+
+    receiver.answer = fail
+    create_webhook(pg, receiver, "a", retry_schedule=[1])
+    emit(pg, 1)
+    wait_webhook(pg, "a", "failed >= 3", 20)
+    wait_webhook(pg, "a", "(backlog, dead) = (1, 0)", 1)
+
+
+def test_a_ping_frees_a_full_backlog_from_a_failing_event(pg, receiver):
+    receiver.answer = lambda request: 500 if request.json["payload"] == {"n": 1} else 200
+    create_webhook(pg, receiver, "a", retry_schedule=[1], max_backlog=2)
+    emit(pg, 1, 2)
+    wait_webhook(pg, "a", "failed >= 2")
+    pg.execute("SELECT outbox.ping_webhook('a')")
+    wait_webhook(pg, "a", "(delivered, dead, dropped) = (2, 1, 0)", 20)
+
+
 def test_one_failing_event_neither_disables_the_endpoint_nor_dies_until_another_succeeds(pg, receiver):
     receiver.answer = lambda request: 500 if request.json["entity_id"] == "1" else 200
     create_webhook(pg, receiver, "a", retry_schedule=[1])
@@ -51,17 +87,15 @@ def test_an_outage_is_remembered_through_a_restart(pg, receiver):
 
 
 def test_a_webhook_that_is_replaced_in_one_transaction_gets_nothing_more(pg, receiver):
+    """The commit wakes the old worker a moment before it announces that the worker's relay is gone."""
     create_webhook(pg, receiver, "0")
-    emit(pg, 1)
-    for number in range(1, 6):
-        receiver.wait(1, f"/{number - 1}")
-        with pg.connect(autocommit=False) as session:
-            session.execute("SELECT outbox.drop_webhook(%s)", (str(number - 1),))
-            session.execute("SELECT outbox.create_webhook(%s, %s)", (str(number), f"{receiver.url}/{number}"))
-            session.execute("SELECT outbox.emit('t', to_jsonb(%s::int))", (number,))
-    receiver.wait(1, "/5")
-    assert {(request.path, request.json["payload"]) for request in receiver.requests[1:] if request.json["payload"] != {"n": 1}} == {
-        (f"/{number}", number) for number in range(1, 6)}
+    pg.execute("SELECT outbox.emit('t', '0')")
+    for number in range(1, 21):
+        wait_webhook(pg, str(number - 1), "delivered = 1")
+        pg.execute(f"SELECT outbox.drop_webhook('{number - 1}'), outbox.create_webhook('{number}', '{receiver.url}/{number}'),"
+                   f" outbox.emit('t', '{number}')")
+    receiver.wait(1, "/20")
+    assert [(request.path, request.json["payload"]) for request in receiver.requests] == [(f"/{each}", each) for each in range(21)]
 
 
 def test_dropping_the_last_webhook_during_fan_out_leaves_nothing(pg, receiver):
@@ -78,7 +112,8 @@ def test_dropping_the_last_webhook_during_fan_out_leaves_nothing(pg, receiver):
 REFUSALS = {
     "schema": """SELECT outbox.register_schema('outbox.webhook.disabled', '{"required": ["other"]}')""",
     "trigger": """CREATE FUNCTION refuse() RETURNS trigger LANGUAGE plpgsql AS $$BEGIN RAISE 'not this one'; END$$;
-                  CREATE TRIGGER refuse AFTER INSERT ON outbox.event FOR EACH ROW WHEN (new.event_type <> 't') EXECUTE FUNCTION refuse()""",
+                  CREATE TRIGGER refuse AFTER INSERT ON outbox.event FOR EACH ROW WHEN (new.event_type <> 't')
+                      EXECUTE FUNCTION refuse()""",
 }
 
 
@@ -116,6 +151,22 @@ def test_a_status_counts_whatever_becomes_of_the_body(pg, receiver):
     emit(pg, 1, 2)
     for name in answers:
         wait_webhook(pg, name, "(delivered, failed) = (2, 0)", 20)
+
+
+class EarlySuccess(Handler):
+    def do_POST(self):
+        self.wfile.write(b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n")
+        time.sleep(2.5)
+        self.server.requests.append(len(self.rfile.read(int(self.headers["content-length"]))))
+        self.wfile.write(b"0\r\n\r\n")
+
+
+def test_an_early_success_does_not_cut_the_upload_off(pg, receiver):
+    receiver.RequestHandlerClass = EarlySuccess
+    create_webhook(pg, receiver, "a", body="payload")
+    pg.execute("SELECT outbox.emit('t', to_jsonb(repeat('x', 10000000)))")
+    wait_webhook(pg, "a", "(delivered, failed) = (1, 0)", 20)
+    assert receiver.requests == [10_000_002]
 
 
 class EarlyRefusal(Handler):
@@ -158,7 +209,8 @@ def test_a_header_has_the_event_type_as_text(pg, receiver):
     assert [request.headers["webhook-event-type"] for request in receiver.wait(2)] == ["row.deleted", "%C3%A9%25%0D%0AX:%20y"]
 
 
-@pytest.mark.parametrize("options, severity", [({}, "failing"), ({"critical": False}, "degraded"), ({"workspace_id": "w"}, "degraded"),
+@pytest.mark.parametrize("options, severity", [({}, "failing"), ({"critical": False}, "degraded"),
+                                               ({"workspace_id": "w"}, "degraded"),
                                                ({"workspace_id": "w", "critical": "yes"}, "failing")], ids=str)
 def test_health_reports_a_late_backlog(pg, receiver, options, severity):
     receiver.answer = lambda request: hang
@@ -177,7 +229,8 @@ def test_health_trace_and_the_log_report_a_backlog_before_and_when_it_overflows(
     wait_until(lambda: problems(pg) == {"webhook backlog high": "degraded"}, 10)
     emit(pg, 5)
     wait_until(lambda: "webhook overflow" in problems(pg), 10)
-    assert "has dropped events" in pg.value("SELECT detail FROM outbox.trace((SELECT event_id FROM outbox.event ORDER BY id DESC LIMIT 1))")
+    last = pg.value("SELECT event_id FROM outbox.event ORDER BY id DESC LIMIT 1")
+    assert "has dropped events" in pg.value("SELECT detail FROM outbox.trace(%s)", (last,))
     assert 'webhook "a" drops events' in pg.log_text()
 
 
