@@ -1222,6 +1222,7 @@ CREATE TABLE outbox.webhook_delivery (
     event_type      text NOT NULL,
     content_type    text NOT NULL,
     body            text NOT NULL,
+    first_failed_at timestamp with time zone,
     PRIMARY KEY (id, webhook_id)
 ) WITH (autovacuum_vacuum_scale_factor=0.02);
 COMMENT ON TABLE outbox.webhook_delivery IS
@@ -1233,6 +1234,7 @@ CREATE TRIGGER skip_replicated_row BEFORE INSERT OR DELETE OR UPDATE ON outbox.w
 ALTER TABLE outbox.webhook_delivery ENABLE REPLICA TRIGGER skip_replicated_row;
 SELECT pg_extension_config_dump('outbox.webhook_delivery', '');
 COMMENT ON COLUMN outbox.webhook_delivery.next_attempt_at IS 'Null if the delivery is dead, or waits behind another of its key.';
+COMMENT ON COLUMN outbox.webhook_delivery.first_failed_at IS 'The start of its retry schedule. Resuming the webhook clears it.';
 
 -- A URL can have secrets anywhere but in its host.
 CREATE VIEW outbox.webhooks AS
@@ -1583,8 +1585,12 @@ DECLARE
     room bigint; -- for the text of all events
     given_id text;
     event_headers jsonb;
-    header_id text := nullif(headers ->> nullif(properties ->> 'id_header', ''), '');
+    header_id text;
 BEGIN
+    IF properties ->> 'id_header' <> '' THEN
+        header_id := (SELECT nullif(value, '') FROM jsonb_each_text(headers) WHERE lower(key) = lower(properties ->> 'id_header')
+                       ORDER BY key <> (properties ->> 'id_header') LIMIT 1);
+    END IF;
     IF (properties -> 'size')::bigint > length(body) THEN
         RAISE 'message of % bytes exceeds outbox_relay.max_message_size', properties -> 'size';
     END IF;
@@ -1677,7 +1683,7 @@ BEGIN
 EXCEPTION WHEN OTHERS THEN
     event := NULL;
     error := concat(left(SQLERRM, 500),
-                    CASE WHEN item IS NULL THEN ' (content_encoding ' || (properties ->> 'content_encoding') || ')' END);
+                    CASE WHEN item IS NULL THEN ' (encoded as ' || coalesce(headers ->> 'compression', properties ->> 'content_encoding') || ')' END);
     RETURN NEXT;
 END
 $$;
@@ -1694,10 +1700,17 @@ COMMENT ON FUNCTION outbox.inflate IS
 CREATE FUNCTION outbox.message_text(body bytea, properties jsonb, max_size bigint) RETURNS text
     LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
+    max_values CONSTANT integer := 300000;
     label text := concat_ws(' ', properties ->> 'content_encoding', properties ->> 'content_type');
 BEGIN
     IF substr(body, 1, 2) IN ('\x1f8b', '\x7801', '\x785e', '\x789c', '\x78da') THEN
         body := outbox.inflate(body, max_size);
+        -- Parsing takes about 150 bytes per value, and a million values compress to a few kilobytes.
+        IF length(body) > max_values THEN
+            IF length(encode(body, 'escape')) - length(replace(encode(body, 'escape'), ',', '')) > max_values THEN
+                RAISE 'decompressed message has more than % values', max_values;
+            END IF;
+        END IF;
     END IF;
     IF substr(body, 1, 3) = '\xefbbbf' THEN -- a byte order mark
         RETURN convert_from(substr(body, 4), 'UTF8');
@@ -2276,7 +2289,7 @@ CREATE FUNCTION outbox.webhook_problems(max_delay interval) RETURNS SETOF outbox
     LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
     -- One tenant's endpoint must not page the operator, unless its option "critical" says so.
     SELECT CASE WHEN bool_or(p.failing) THEN 'failing' ELSE 'degraded' END, p.problem, NULL, NULL::smallint,
-           format('%s in outbox.webhooks, such as "%s"', count(*), coalesce(min(w.name) FILTER (WHERE p.failing), min(w.name)))
+           format('%s of the webhooks in outbox.webhooks, such as "%s"', count(*), coalesce(min(w.name) FILTER (WHERE p.failing), min(w.name)))
       FROM outbox.webhooks AS w
      CROSS JOIN LATERAL (VALUES
            ('webhook failures', w.state = 'disabled' OR w.dead > 0 OR w.state = 'failing' AND w.since < clock_timestamp() - max_delay, false),
@@ -2293,14 +2306,15 @@ $$;
 COMMENT ON FUNCTION outbox.webhook_problems IS
     'The part of outbox.problems() that concerns webhooks.';
 
--- A later job with the same table and receiver replaces a failed one.
+-- A later job with the same table and receiver replaces a failed one, whatever its filter, which may have been the fault.
 CREATE FUNCTION outbox.job_problems() RETURNS SETOF outbox.problem
     LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
-    SELECT 'degraded', 'job failed', NULL, NULL::smallint, format('%s in outbox.jobs, such as job %s', count(*), min(job_id))
+    SELECT 'degraded', 'job failed', NULL, NULL::smallint, format('%s of the jobs in outbox.jobs, such as job %s', count(*), min(job_id))
       FROM outbox.job AS j
      WHERE state = 'failed' AND dismissed_at IS NULL
        AND NOT EXISTS (SELECT FROM outbox.job AS later
                         WHERE later.job_id > j.job_id AND later.relay_id = j.relay_id
+                          AND later.state <> 'cancelled'
                           AND (later.target, later.webhook_id) IS NOT DISTINCT FROM (j.target, j.webhook_id))
     HAVING count(*) > 0
 $$;

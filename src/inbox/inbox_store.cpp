@@ -125,6 +125,13 @@ std::size_t InboxStore::count_parked() const
         "SELECT count(*) FROM outbox.inbox_parked WHERE inbox_id = $1 AND state = 'parked'", {inbox_});
 }
 
+bool InboxStore::awaits_first_attempt() const
+{
+    static pg::Query<> select(
+        "SELECT FROM outbox.inbox_parked WHERE inbox_id = $1 AND next_attempt_at IS NOT NULL AND attempts = 0 LIMIT 1");
+    return !select({inbox_}).empty();
+}
+
 bool InboxStore::expire_seen(int seconds) const
 {
     constexpr int page = 5000; // more than a batch adds

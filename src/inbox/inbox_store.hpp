@@ -38,6 +38,8 @@ class InboxStore {
     // Restores the schedule after a user has redriven or discarded events.
     void reschedule() const;
     std::size_t count_parked() const;
+    // Whether a scheduled event has not been attempted yet.
+    bool awaits_first_attempt() const;
 
     // Deletes a page of expired IDs. True: there may be more.
     bool expire_seen(int seconds) const;

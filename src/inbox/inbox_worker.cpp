@@ -2,6 +2,7 @@
 #include "inbox/processor.hpp"
 #include "inbox/subscription.hpp"
 #include "pg/encoding.hpp"
+#include "pg/settings.hpp"
 #include "relay/lane/lane_process.hpp"
 #include "relay/store/relay_table.hpp"
 #include "worker/crash_mark.hpp"
@@ -28,14 +29,19 @@ struct InboxConfig {
     bool operator==(const InboxConfig &) const = default;
 };
 
-InboxConfig load_inbox_config(const LaneIdentity &identity)
+Relay find_inbox(const LaneIdentity &identity)
 {
     require_extension(identity);
     const std::vector<Relay> inboxes = load_inboxes();
     const auto inbox = std::ranges::find(inboxes, identity.relay_id, &Relay::relay_id);
     if (inbox == inboxes.end() || !inbox->at_home)
         throw Gone("the inbox was dropped");
-    if (inbox->pause)
+    return *inbox;
+}
+
+InboxConfig load_inbox_config(const LaneIdentity &identity)
+{
+    if (find_inbox(identity).pause)
         throw Dismissed("the inbox is paused");
     InboxConfig config;
     config.options = parse_inbox_options(
@@ -67,6 +73,8 @@ class InboxWorker {
     void run();
 
   private:
+    void take_turn();
+    void release_messages();
     void configure();
     Clock::time_point work();
     Clock::time_point work_or_report();
@@ -85,18 +93,52 @@ class InboxWorker {
 
 void InboxWorker::run()
 {
-    while (!stop_requested()) {
-        outlive_crashes();
-        if (exceeds_memory_limit(slot_, display_))
-            return log_memory_restart(display_);
-        display_.moved(2 * std::chrono::milliseconds(config_.options.shared.handler.timeout));
-        display_.show();
-        const Clock::time_point deadline = work_or_report();
-        if (subscription_)
-            subscription_->wait(deadline);
-        else
-            wait_for_latch(deadline <= Clock::now() ? 0 : error_delay.count(), Wait::retry);
+    std::exception_ptr paused;
+    try {
+        while (!stop_requested() && !exceeds_memory_limit(slot_, display_))
+            take_turn();
+    } catch (const Dismissed &) {
+        paused = std::current_exception();
     }
+    release_messages();
+    if (paused)
+        std::rethrow_exception(paused);
+    if (!stop_requested())
+        log_memory_restart(display_);
+}
+
+void InboxWorker::take_turn()
+{
+    outlive_crashes();
+    display_.moved(2 * std::chrono::milliseconds(config_.options.shared.handler.timeout));
+    display_.show();
+    const Clock::time_point deadline = work_or_report();
+    if (subscription_)
+        subscription_->wait(deadline);
+    else
+        wait_for_latch(deadline <= Clock::now() ? 0 : error_delay.count(), Wait::retry);
+}
+
+// Before the worker closes its connection. Returning a message to the queue uses up one of its deliveries, so that
+// happens only once: messages that have been returned before are parked instead.
+void InboxWorker::release_messages()
+{
+    if (!subscription_ || !subscription_->holds_redelivered())
+        return;
+    const auto deadline = Clock::now() + std::chrono::milliseconds(pg::settings::stop_timeout);
+    std::string problem;
+    try {
+        changes_seen_ = config_changes();
+        in_transaction("looking for the inbox", [&] { find_inbox(identity_); });
+        while ((subscription_->holds_messages() || subscription_->consuming()) && Clock::now() < deadline) {
+            subscription_->exchange(false);
+            subscription_->holds_messages() ? process(false) : subscription_->wait(Clock::now() + 10ms);
+        }
+    } catch (const pg::Error &error) {
+        problem = error.what();
+    }
+    if (!problem.empty())
+        display_.error("received messages return to the queue: " + problem);
 }
 
 // A database error keeps the connection, because a queue may limit the number of redeliveries.
@@ -128,6 +170,7 @@ void InboxWorker::configure()
     in_transaction("reading the inbox's options", [&] { config = load_inbox_config(identity_); });
     if (config != config_ || (subscription_ && subscription_->failed() && !subscription_->holds_messages() &&
                               !subscription_->awaits_standby())) {
+        release_messages();
         config_ = std::move(config);
         processor_.emplace(identity_, config_.options, config_.rules, display_, changes_seen_);
         subscription_.reset();
@@ -135,7 +178,7 @@ void InboxWorker::configure()
             subscription_.emplace(*config_.broker, consumer_options(config_), display_);
     }
     processor_->reload();
-    stale_ = false;
+    stale_ = changes_seen_ != changes;
 }
 
 void InboxWorker::exchange()
@@ -185,6 +228,8 @@ Clock::time_point InboxWorker::work()
         display_.enter(LaneState::holding, "too many events are parked (max_parked)");
     else if (subscription_->awaits_standby())
         display_.enter(LaneState::holding, "waiting for a synchronous standby (synchronous_standby_names)");
+    else if (processor_->catching_up())
+        display_.enter(LaneState::relaying, "handling parked events before it takes more messages");
     else if (!subscription_->failed())
         display_.enter(has_work() || !subscription_->connected() ? LaneState::relaying : LaneState::idle);
     return has_work() || should_connect() ? Clock::now() : processor_->next_deadline();

@@ -171,7 +171,6 @@ void InboxProcessor::retry_next()
             return;
         due = store_.next_due();
         if (!due) {
-            catching_up_ = false;
             const auto wait = store_.time_to_next_attempt();
             retry_at_ = wait ? Clock::now() + *wait : Time::max();
         } else if (due->item.kind == Kind::invalid) { // redriven: the options may fit now
@@ -204,6 +203,8 @@ void InboxProcessor::maintain()
             retry_next();
         if (full())
             in_transaction("reading parked events", [&] { parked_ = store_.count_parked(); });
+        if (catching_up_)
+            in_transaction("reading parked events", [&] { catching_up_ = store_.awaits_first_attempt(); });
     }
     if (start < expire_at_)
         return;

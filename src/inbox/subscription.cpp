@@ -95,6 +95,7 @@ void Subscription::receive()
     while (auto message = bytes < limit ? consumer_->receive() : std::nullopt) {
         bytes += received_.emplace_back(std::move(*message)).body.size();
         ++held_;
+        redelivered_ = received_.back().redelivered ? held_ : redelivered_;
         held_since_ = held_since_.value_or(Clock::now());
     }
     buffer_full_ = bytes >= limit;
@@ -120,6 +121,7 @@ void Subscription::acknowledge(const std::vector<transport::Receipt> &receipts)
     if (receipts.empty())
         return;
     held_ -= receipts.size();
+    redelivered_ -= std::min(redelivered_, receipts.size());
     committed_since_ += receipts.size();
     if (connected())
         receipts_.insert(receipts_.end(), receipts.begin(), receipts.end());

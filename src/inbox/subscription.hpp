@@ -38,7 +38,11 @@ class Subscription {
     bool awaits_standby() const { return standby_.closed_since().has_value(); }
     // Some received messages are not yet committed.
     bool holds_messages() const { return held_ > 0; }
-    // They have waited so long that they must be stored without running the handler.
+    // Some of them have been returned to the queue before.
+    bool holds_redelivered() const { return redelivered_ > 0; }
+    // The broker may still send messages.
+    bool consuming() const { return connected() && !consumer_->cancelled(); }
+    // The held messages have waited so long that they must be stored without running the handler.
     bool overdue() const { return overdue_; }
     // The last connection, or attempt, ended with an error.
     bool failed() const { return failed_; }
@@ -64,6 +68,7 @@ class Subscription {
     std::vector<transport::Receipt> receipts_;
     log::StandbyGate standby_;
     std::size_t held_ = 0;
+    std::size_t redelivered_ = 0;    // how many of them, from the oldest, it takes to include all redelivered ones
     std::optional<Time> held_since_; // all that the broker had sent before then is committed
     std::size_t committed_since_ = 0;
     bool overdue_ = false;

@@ -8,10 +8,17 @@ COMMENT ON FUNCTION outbox.inflate IS 'Decompresses gzip or zlib data. Raises pr
 CREATE FUNCTION outbox.message_text(body bytea, properties jsonb, max_size bigint) RETURNS text
     LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
+    max_values CONSTANT integer := 300000;
     label text := concat_ws(' ', properties ->> 'content_encoding', properties ->> 'content_type');
 BEGIN
     IF substr(body, 1, 2) IN ('\x1f8b', '\x7801', '\x785e', '\x789c', '\x78da') THEN
         body := outbox.inflate(body, max_size);
+        -- Parsing takes about 150 bytes per value, and a million values compress to a few kilobytes.
+        IF length(body) > max_values THEN
+            IF length(encode(body, 'escape')) - length(replace(encode(body, 'escape'), ',', '')) > max_values THEN
+                RAISE 'decompressed message has more than % values', max_values;
+            END IF;
+        END IF;
     END IF;
     IF substr(body, 1, 3) = '\xefbbbf' THEN -- a byte order mark
         RETURN convert_from(substr(body, 4), 'UTF8');
@@ -46,8 +53,12 @@ DECLARE
     room bigint; -- for the text of all events
     given_id text;
     event_headers jsonb;
-    header_id text := nullif(headers ->> nullif(properties ->> 'id_header', ''), '');
+    header_id text;
 BEGIN
+    IF properties ->> 'id_header' <> '' THEN
+        header_id := (SELECT nullif(value, '') FROM jsonb_each_text(headers) WHERE lower(key) = lower(properties ->> 'id_header')
+                       ORDER BY key <> (properties ->> 'id_header') LIMIT 1);
+    END IF;
     IF (properties -> 'size')::bigint > length(body) THEN
         RAISE 'message of % bytes exceeds outbox_relay.max_message_size', properties -> 'size';
     END IF;
@@ -140,7 +151,7 @@ BEGIN
 EXCEPTION WHEN OTHERS THEN
     event := NULL;
     error := concat(left(SQLERRM, 500),
-                    CASE WHEN item IS NULL THEN ' (content_encoding ' || (properties ->> 'content_encoding') || ')' END);
+                    CASE WHEN item IS NULL THEN ' (encoded as ' || coalesce(headers ->> 'compression', properties ->> 'content_encoding') || ')' END);
     RETURN NEXT;
 END
 $$;

@@ -193,7 +193,9 @@ void AmqpConsumer::on_method(const amqp_method_t &method)
     if (method.id != AMQP_BASIC_DELIVER_METHOD)
         return;
     const auto &deliver = *static_cast<const amqp_basic_deliver_t *>(method.decoded);
-    partial_ = {.tag = deliver.delivery_tag, .routing_key = std::string(as_view(deliver.routing_key))};
+    partial_ = {.tag = deliver.delivery_tag,
+                .redelivered = deliver.redelivered != 0,
+                .routing_key = std::string(as_view(deliver.routing_key))};
 }
 
 void AmqpConsumer::cancel()

@@ -17,6 +17,7 @@ struct Receipt {
 // All text is as the producer sent it, in any encoding.
 struct Incoming {
     std::uint64_t tag = 0;
+    bool redelivered = false;
     std::string routing_key;
     std::string message_id;
     std::string type;

@@ -44,7 +44,7 @@ def test_an_id_in_a_header_is_found_and_a_handler_can_get_the_headers(stage, pg,
         publish({}, headers=each)
     create_inbox(pg, stage.queue, include_headers=True)
     wait_inbox(pg, "(handled, dead) = (2, 1)", 10)
-    pg.execute("""SELECT outbox.alter_inbox('in', '{"id_header": "id"}'), outbox.redrive_inbox('in')""")
+    pg.execute("""SELECT outbox.alter_inbox('in', '{"id_header": "ID"}'), outbox.redrive_inbox('in')""")
     wait_inbox(pg, "(handled, dead) = (3, 0)", 10)
     assert handled(pg, "event_id") == ["a", "b", "c"]
     assert handled(pg, "headers") == [{"X-Message-Id": "a", "retry": "true", "n": "7"}, *headers[1:]]
@@ -79,9 +79,11 @@ def test_a_message_that_would_expand_too_far_is_dead_in_little_memory(stage, pg,
     publish(gzip.compress(b" " * 200_000_000), message_id="2")
     publish(gzip.compress(b"{}")[:-4], message_id="3")
     publish(b"\x28\xb5\x2f\xfd", message_id="4", content_encoding="zstd")
+    publish(gzip.compress(b"[" + b"1," * 500_000 + b"1]"), message_id="5")
     for number in range(100):
         publish(b'["1e999999999", 1e131071, 1e131071, 1e131071, 1e131071, 1e131071]', message_id=f"allowed {number}")
-    wait_inbox(pg, "(dead, handled) = (6, 100)")
-    expected = ["too many digits", "too many digits", "exceed four times", "decompressed message exceeds", "incomplete", "zstd"]
-    assert [part in error for part, error in zip(expected, dead(pg))] == [True] * 6, dead(pg)
+    wait_inbox(pg, "(dead, handled) = (7, 100)")
+    expected = ["too many digits", "too many digits", "exceed four times", "decompressed message exceeds", "incomplete", "zstd",
+                "300000 values"]
+    assert [part in error for part, error in zip(expected, dead(pg))] == [True] * 7, dead(pg)
     assert memory.finish() < 60 << 20

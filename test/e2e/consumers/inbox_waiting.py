@@ -17,7 +17,8 @@ CONSUMER_TIMEOUT = 1     # seconds
 def broker_settings(broker, **settings):
     """For the connections that are opened meanwhile."""
     for name, value in settings.items():
-        broker.evaluate(f"persistent_term:put({name}, application:get_env(rabbit, {name})), application:set_env(rabbit, {name}, {value})")
+        broker.evaluate(f"persistent_term:put({name}, application:get_env(rabbit, {name})),"
+                        f" application:set_env(rabbit, {name}, {value})")
     try:
         yield
     finally:
@@ -76,6 +77,16 @@ def test_messages_behind_a_slow_handler_are_stored_before_the_broker_takes_them_
     wait_inbox(pg, "(state, received, duplicates) = ('idle', 41, 0) AND last_error IS NULL", 5)
 
 
+@pytest.mark.extended
+def test_keys_that_keep_timing_out_do_not_stop_the_inbox(stage, pg):
+    pg.execute("INSERT INTO app.trap SELECT i::text, 'SELECT pg_sleep(5)' FROM generate_series(1, 30) AS i")
+    create_inbox(pg, QUEUE, handler_timeout=500)
+    emit(pg, 30)
+    wait_inbox(pg, "detail ~ 'handling parked events'")
+    pg.execute("SELECT outbox.emit('t', '{}', 'thing', 'healthy')")
+    handlers.wait_calls(pg, 1, 40)
+
+
 OBSTACLES = {"lock": "BEGIN; LOCK outbox.inbox_seen", "missing handler": "ALTER FUNCTION app.on_event RENAME TO gone"}
 
 
@@ -105,6 +116,28 @@ def test_an_inbox_that_waits_for_a_standby_does_not_subscribe_again(stage, pg, i
     wait_inbox(pg, "detail ~ 'standby'")
     time.sleep(8 * CONSUMER_TIMEOUT)
     assert stage.broker.depth(QUEUE) == 10
+
+
+INTERRUPTIONS = {
+    "alter": lambda pg, turn: pg.execute("SELECT outbox.alter_inbox('in', %s)", (f'{{"max_attempts": {30 + turn}}}',)),
+    "pause": lambda pg, turn: (pg.execute("SELECT outbox.pause_inbox('in')"), wait_until(lambda: not pg.pids("outbox_relay inbox")),
+                               pg.execute("SELECT outbox.resume_inbox('in')")),
+    "restart": lambda pg, turn: pg.restart(),
+}
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("interruption", INTERRUPTIONS)
+def test_interruptions_return_a_message_to_the_queue_only_once(stage, pg, interruption):
+    trap(pg, 1, "SELECT pg_sleep(0.2)")
+    emit(pg, 1, 60)
+    stage.wait_settled()
+    create_inbox(pg, QUEUE)
+    for turn in range(4):
+        handlers.wait_calls(pg, handlers.calls(pg) + 2, 20)
+        INTERRUPTIONS[interruption](pg, turn)
+    pg.execute("DELETE FROM app.trap")
+    assert_exact(pg, 60)
 
 
 def test_a_stream_is_refused(stage, pg):
