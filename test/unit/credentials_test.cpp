@@ -37,7 +37,7 @@ TEST(CredentialsText, ASettingIsNeverTakenForTheUser)
 {
     for (const char *text :
          {"RABBITMQ_PASSWORD=s3cret\nDEBUG=1\n", "export SECRET_KEY='s3cret'\nx\n", "DEBUG=1\nRABBITMQ_PASS=s3cret\n",
-          "amqp://relay:s3cret@mq/\n# the broker\n", "password: s3cret\nuser: relay\n"})
+          "amqp://relay:s3cret@mq/\n# the broker\n", "api_key: s3cret\nx\n", "password: s3cret\nuser: relay\n"})
         EXPECT_THROW(credentials_of_lines(text), OptionError) << text;
     for (const std::string user :
          {"CN=relay,O=acme", "MjoxODgwNzc=", "MjoxODgwNw==", "tenant:relay", "relay@example.com"})

@@ -71,7 +71,7 @@ Credentials broker_pair(const std::map<std::string, Credentials> &pairs)
 bool is_setting(std::string_view line)
 {
     line = trimmed(line);
-    if (line.starts_with("export ") ||
+    if (line.starts_with("export ") || line.starts_with('"') || line.find(": ") != std::string_view::npos ||
         (line.find("://") != std::string_view::npos && line.find('@') != std::string_view::npos))
         return true;
     const std::size_t separator = line.find_first_of("=:");
@@ -79,7 +79,7 @@ bool is_setting(std::string_view line)
         return false;
     const std::string name = lowercase(std::string(trimmed(line.substr(0, separator))));
     if (line[separator] == ':')
-        return std::ranges::any_of(std::array{"pass", "password", "secret", "token"},
+        return std::ranges::any_of(std::array{"pass", "password", "pwd", "secret", "token"},
                                    [&](const char *ending) { return name.ends_with(ending); });
     return !is_one_of(name, {"c", "cn", "dc", "emailaddress", "l", "o", "ou", "st", "uid"});
 }

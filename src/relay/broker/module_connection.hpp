@@ -37,7 +37,8 @@ class ModuleConnection final : public transport::Publisher {
         });
     } catch (const transport::Error &error) {
         blame_.in_doubt = error.kind() == transport::Error::Kind::hung_up;
-        const std::string problem = std::string("the broker repeatedly closed the connection over it: ") + error.what();
+        constexpr const char *problem =
+            "the broker repeatedly closed the connection over it, probably because of its size";
         if (const auto outcome = blame_.in_doubt
                                      ? blame_.broken(problem, "Check the broker's limit on the size of a request.")
                                      : std::nullopt)

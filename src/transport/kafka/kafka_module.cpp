@@ -169,13 +169,16 @@ class KafkaPublisher final : public Publisher {
     void connect()
     {
         const auto deadline = Clock::now() + target_.connect_timeout;
+        long slice = 1000; // milliseconds, after which it looks for a stop request
         do {
             const auto left = std::chrono::ceil<std::chrono::milliseconds>(deadline - Clock::now());
             const rd_kafka_metadata_t *metadata = nullptr;
             const auto code = rd_kafka_metadata(producer_.get(), 0, nullptr, &metadata,
-                                                static_cast<int>(std::clamp<long>(left.count(), 1, 1000)));
+                                                static_cast<int>(std::clamp<long>(left.count(), 1, slice)));
             if (code == RD_KAFKA_RESP_ERR_NO_ERROR)
                 return rd_kafka_metadata_destroy(metadata);
+            if (code == RD_KAFKA_RESP_ERR__TIMED_OUT) // connected, but the reply takes longer
+                slice *= 2;
             if (last_error_.empty())
                 last_error_ = rd_kafka_err2str(code);
             read_events();

@@ -106,6 +106,17 @@ def test_kafka_gets_no_second_request_before_the_first_is_answered(pg):
         assert [record.key for record in destination.read("events")] == ["1", "2"]
 
 
+@pytest.mark.extended
+def test_a_slow_kafka_is_reached_within_connect_timeout(pg):
+    pg.set(outbox_relay__connect_timeout="30s")
+    with start(pg, "kafka") as destination:
+        destination.mock.call("broker_set_rtt", 1, 1100)
+        destination.port, destination.needs_login = destination.mock.port, False
+        destination.attach(pg)
+        handlers.emit(pg, 1)
+        wait_relay(pg, "confirmed = 1", 30)
+
+
 @pytest.mark.deadline
 def test_shutdown_does_not_wait_for_the_lookup_of_a_kafka_host(pg):
     hosts = pg.directory / "hosts"
