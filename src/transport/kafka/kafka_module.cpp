@@ -123,11 +123,11 @@ class KafkaPublisher final : public Publisher {
             rd_kafka_header_add(headers, name.data(), std::ssize(name), value.data(), std::ssize(value));
         });
         const std::string_view key = message.key ? std::string_view(*message.key) : std::string_view();
+        // The body is not copied: it stays valid until its outcome, or until the producer is destroyed.
         const auto code = rd_kafka_producev(
             producer_.get(), RD_KAFKA_V_TOPIC(message.routing_key.c_str()), RD_KAFKA_V_KEY(key.data(), key.size()),
-            RD_KAFKA_V_VALUE(const_cast<char *>(message.body.data()), message.body.size()),
-            RD_KAFKA_V_MSGFLAGS(RD_KAFKA_MSG_F_COPY), RD_KAFKA_V_HEADERS(headers), RD_KAFKA_V_OPAQUE(&sent),
-            RD_KAFKA_V_END);
+            RD_KAFKA_V_VALUE(const_cast<char *>(message.body.data()), message.body.size()), RD_KAFKA_V_HEADERS(headers),
+            RD_KAFKA_V_OPAQUE(&sent), RD_KAFKA_V_END);
         if (code == RD_KAFKA_RESP_ERR_NO_ERROR)
             return;
         rd_kafka_headers_destroy(headers);
