@@ -8,6 +8,7 @@
 #include "log/truncate_guard.hpp"
 #include "pg/extension.hpp"
 #include "pg/guard.hpp"
+#include "pg/own_rows.hpp"
 #include "pg/settings.hpp"
 #include "relay/store/claim_board.hpp"
 #include "supervisor/utility_hook.hpp"
@@ -112,6 +113,7 @@ void _PG_init()
 
     outbox::log::on_events_committed = outbox::relay::wake_lanes;
     outbox::log::install_truncate_guard();
+    outbox::pg::install_planner_hook();
     outbox::capture::install_ddl_hook();
     outbox::relay::install_utility_hook();
 

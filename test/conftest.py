@@ -12,7 +12,7 @@ from pathlib import Path
 import pika
 import pytest
 
-from harness import build, processes
+from harness import build, processes, roles
 from harness.broker import Broker
 from harness.kafka_cluster import KafkaCluster
 from harness.postgres import Postgres
@@ -142,6 +142,12 @@ def brokerless(make_server):
     server = make_server(outbox_relay__webhook_allowed_networks="127.0.0.1/32").start()
     server.execute("CREATE EXTENSION outbox_relay; SELECT outbox.drop_relay('default')")
     return server
+
+
+@pytest.fixture
+def with_roles(brokerless):
+    """The same, with the roles and the relay of harness/roles.py."""
+    return roles.install(brokerless)
 
 
 @pytest.fixture

@@ -17,11 +17,11 @@ Progress backfill_chunk(Job &job, int size)
                                DatumGetJsonbP(headers),
                                {text(job.key), text(job.after), text(job.last)}};
     const capture::Snapshots result = pg::call([&] {
-        const relay::Sandbox sandbox = relay::enter_sandbox(job.owner);
+        const pg::Caller worker = relay::enter_sandbox(job.owner);
         // In a conflict with a migration, the backfill yields before the migration checks for deadlocks.
         pg::set_nested({{"lock_timeout", "100ms"}, {"deadlock_timeout", "10ms"}});
         const capture::Snapshots snapshots = capture::emit_snapshots(&backfill, size);
-        relay::leave_sandbox(sandbox);
+        relay::leave_sandbox(worker);
         return snapshots;
     });
     job.key = value(backfill.position.key);

@@ -19,6 +19,7 @@ extern "C" {
 #if PG_VERSION_NUM >= 160000
 #include "catalog/pg_class.h"
 #include "catalog/pg_database.h"
+#include "parser/parse_relation.h"
 #endif
 #if PG_VERSION_NUM >= 180000
 #include "storage/waiteventset.h"
@@ -146,6 +147,17 @@ inline bool owns_table(Oid table, Oid role)
     return object_ownercheck(RelationRelationId, table, role);
 #else
     return pg_class_ownercheck(table, role);
+#endif
+}
+
+// The owner of the view through which the query reads the table; InvalidOid: the current user is checked.
+inline Oid checked_as(const Query &query, RangeTblEntry *table)
+{
+#if PG_VERSION_NUM >= 160000
+    return getRTEPermissionInfo(query.rteperminfos, table)->checkAsUser;
+#else
+    (void)query;
+    return table->checkAsUser;
 #endif
 }
 

@@ -83,7 +83,7 @@ Snapshots emit_snapshots(Backfill *backfill, int size)
     Snapshots result{.event_type = rule.variant.count == 0 ? text_to_cstring(plan->event_types[insert]) : nullptr,
                      .entity_type = rule.entity.text()};
     MemoryContext caller = CurrentMemoryContext;
-    const RuleContext context =
+    const pg::Caller context =
         enter_rule_context(backfill->owner, effective_search_path(rule, list_make1_oid(backfill->table)));
     SPI_connect();
     const Chunk chunk = lock_next_chunk(table, backfill->filter, size, &backfill->position);
@@ -93,7 +93,7 @@ Snapshots emit_snapshots(Backfill *backfill, int size)
     for (const char **text : {&backfill->position.key, &backfill->position.after, &backfill->position.last})
         *text = *text != nullptr ? MemoryContextStrdup(caller, *text) : nullptr;
     SPI_finish();
-    leave_rule_context(context);
+    pg::leave_user_code(context);
     PopActiveSnapshot();
     table_close(table, NoLock);
     return result;

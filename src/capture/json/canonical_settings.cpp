@@ -152,7 +152,7 @@ SettingsMask settings_of_type(Oid type, List **row_types)
     if (type_is_rowtype(base))
         return settings_of_row_type(base, row_types);
     if (const Oid cast = find_cast_to_json(base); OidIsValid(cast))
-        return is_written_in_c(cast) ? static_cast<SettingsMask>(unknown) : unknown | path;
+        return is_written_in_c(cast) ? static_cast<SettingsMask>(unknown) : unknown | path | has_user_cast;
     if (type_is_range(base))
         return settings_of_type(get_range_subtype(base), row_types);
     if (type_is_multirange(base))

@@ -19,6 +19,9 @@ using SettingsMask = std::uint32_t;
 
 extern const SettingsMask all_settings_but_search_path;
 
+// Not a setting: a cast to json runs a function that is not written in C. See plan/value_context.hpp.
+inline constexpr SettingsMask has_user_cast = 1U << 31;
+
 // The settings that the text of a type's values depends on, but for those of the composite types whose relations are in
 // *row_types. Appends the relations of the others: a change of one of them may change the answer.
 SettingsMask settings_of_type(Oid type, List **row_types);

@@ -62,6 +62,7 @@ struct CapturePlan {
     bool truncate_oversize;
     bool record_failures; // a change of a row goes on without its event if that cannot be made
 
+    Oid owner;             // of the rule
     SettingsMask settings; // what any value's text depends on
     List *relations;       // what was looked into beside the table itself: the rule's table, composite types
     int payload_size;      // of the largest payload up to now, within limits: the next buffer's size

@@ -6,6 +6,7 @@
 #include "capture/rule/search_path.hpp"
 #include "pg/attempt.hpp"
 #include "pg/compat.hpp"
+#include "pg/own_rows.hpp"
 
 extern "C" {
 #include "access/htup_details.h"
@@ -49,7 +50,7 @@ SPIPlanPtr prepare(const char *sql, Oid row_type, QueryGives gives)
 {
     Oid types[] = {row_type, row_type};
     // Always the same plan: planning anew for each row would cost more than the query.
-    SPIPlanPtr plan = SPI_prepare_cursor(sql, 2, types, CURSOR_OPT_GENERIC_PLAN);
+    SPIPlanPtr plan = SPI_prepare_cursor(sql, 2, types, CURSOR_OPT_GENERIC_PLAN | pg::always_exempt_plan);
     if (plan == nullptr)
         elog(ERROR, "SPI_prepare_cursor failed: %s", SPI_result_code_string(SPI_result));
     check_rule_query(plan, gives);
@@ -325,14 +326,14 @@ Queries *compile_in_path(const Rule &rule, Relation table, const char *search_pa
     const Oid row_type = get_rel_type_id(rule.table);
     if (rule.table != RelationGetRelid(table))
         prepare_conversion(RelationGetDescr(table), row_type, queries);
-    const RuleContext context = enter_rule_context(queries->owner, queries->search_path);
+    const pg::Caller context = enter_rule_context(queries->owner, queries->search_path);
     SPI_connect();
     if (queries->has_variant || rule.enrich.count > 0)
         compile_values(rule, row_type, queries);
     compile_object("data_query", rule.data_query, row_type, &queries->data, queries);
     compile_object("previous_query", rule.previous_query, row_type, &queries->previous, queries);
     SPI_finish();
-    leave_rule_context(context);
+    pg::leave_user_code(context);
     return queries;
 }
 

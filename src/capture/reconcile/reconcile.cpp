@@ -116,7 +116,7 @@ struct Arguments {
 
 void reconcile(Relation table, const Arguments &arguments, ReturnSetInfo *result)
 {
-    const RuleContext context = enter_rule_context(table->rd_rel->relowner, "pg_catalog");
+    const pg::Caller context = enter_rule_context(table->rd_rel->relowner, catalog_only);
     SPI_connect();
     Reconciliation run{
         .table = table,
@@ -132,7 +132,7 @@ void reconcile(Relation table, const Arguments &arguments, ReturnSetInfo *result
     const std::int64_t untold = arguments.since != nullptr ? reconcile_changed_rows(&run, rows) : 0;
     report(run, owed, untold);
     SPI_finish();
-    leave_rule_context(context);
+    pg::leave_user_code(context);
 }
 
 // Our own trigger would keep the failures that are dealt with.

@@ -1,5 +1,6 @@
 #include "capture/reconcile/reconciliation.hpp"
 
+#include "capture/plan/value_context.hpp"
 #include "stats/capture_counts.hpp"
 
 extern "C" {
@@ -38,9 +39,9 @@ void append(const Reconciliation &run, Emitted *emitted)
 
 text *entity_id_of(const Reconciliation &run, TupleTableSlot *row)
 {
-    const int nest_level = enter_canonical_settings(run.plan->settings);
+    const ValueContext values(*run.plan);
     text *id = entity_id_of(*run.plan, row_of(*run.plan, row), run.table);
-    leave_canonical_settings(nest_level);
+    values.leave();
     return id;
 }
 

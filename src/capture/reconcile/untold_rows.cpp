@@ -8,6 +8,7 @@
 #include "capture/write/row_image.hpp"
 #include "capture/reconcile/told_row.hpp"
 #include "capture/plan/tracked_table.hpp"
+#include "capture/plan/value_context.hpp"
 
 extern "C" {
 #include "catalog/pg_type.h"
@@ -124,9 +125,9 @@ bool take_as_it_is(const CapturePlan &plan, TupleTableSlot *present, bool is_new
 
 text *plain_payload(const Reconciliation &run, TupleTableSlot *row)
 {
-    const int nest_level = enter_canonical_settings(run.plan->settings);
+    const ValueContext values(*run.plan);
     text *payload = write_payload(run.plan, change_of_rows(*run.plan, nullptr, row), nullptr);
-    leave_canonical_settings(nest_level);
+    values.leave();
     return payload;
 }
 

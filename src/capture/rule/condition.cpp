@@ -137,7 +137,7 @@ Condition *compile_condition(const Rule &rule, Relation table)
     condition->owner = rule.owner;
     condition->search_path = effective_search_path(rule, list_make1_oid(RelationGetRelid(table)));
     // Constants are read now, by the settings that hold now; and functions of constants are called.
-    const RuleContext context = enter_rule_context(condition->owner, condition->search_path);
+    const pg::Caller context = enter_rule_context(condition->owner, condition->search_path);
     ErrorContextCallback description{
         .previous = error_context_stack, .callback = describe_error, .arg = const_cast<char *>(rule.condition.text())};
     error_context_stack = &description;
@@ -147,7 +147,7 @@ Condition *compile_condition(const Rule &rule, Relation table)
     if (!condition->needs_context)
         condition->evaluation = prepare(*condition);
     error_context_stack = description.previous;
-    leave_rule_context(context);
+    pg::leave_user_code(context);
     return condition;
 }
 
@@ -155,11 +155,11 @@ bool meets(const Condition &condition, TupleTableSlot *row)
 {
     if (likely(!condition.needs_context))
         return evaluate(condition.evaluation, row);
-    const RuleContext context = enter_rule_context(condition.owner, condition.search_path);
+    const pg::Caller context = enter_rule_context(condition.owner, condition.search_path);
     const Evaluation evaluation = prepare(condition);
     const bool met = evaluate(evaluation, row);
     FreeExprContext(evaluation.context, true);
-    leave_rule_context(context);
+    pg::leave_user_code(context);
     return met;
 }
 

@@ -7,7 +7,6 @@ extern "C" {
 #include "parser/parser.h"
 #include "utils/array.h"
 #include "utils/guc.h"
-#include "utils/rls.h"
 #include "utils/xml.h"
 }
 
@@ -27,19 +26,22 @@ constexpr FixedSetting sql_settings[] = {
     {"xmlbinary", "base64", [] { return xmlbinary == XMLBINARY_BASE64; }},
     {"lc_numeric", "C", [] { return is_set_to("lc_numeric", "C"); }},
     {"lc_time", "C", [] { return is_set_to("lc_time", "C"); }},
-    // Off, which pg_restore sets, makes an error of a policy that the owner is subject to.
-    {"row_security", "on", [] { return row_security; }},
 };
+
+void fix_settings(Oid)
+{
+    (void)enter_canonical_settings(all_settings_but_search_path);
+    for (const FixedSetting &setting : sql_settings)
+        if (!setting.holds())
+            fix_setting(setting);
+}
 
 } // namespace
 
 int enter_rule_settings(const char *search_path)
 {
     const int nest_level = NewGUCNestLevel();
-    (void)enter_canonical_settings(all_settings_but_search_path);
-    for (const FixedSetting &setting : sql_settings)
-        if (!setting.holds())
-            fix_setting(setting);
+    fix_settings(InvalidOid);
     // Temporary objects come last: nobody can put one in the way of what the rule means.
     fix_setting({.name = "search_path", .value = psprintf("%s, pg_temp", search_path), .holds = nullptr});
     return nest_level;
@@ -51,19 +53,10 @@ void leave_rule_settings(int nest_level)
     AtEOXact_GUC(false, nest_level);
 }
 
-RuleContext enter_rule_context(Oid owner, const char *search_path)
+pg::Caller enter_rule_context(Oid owner, const char *search_path)
 {
-    RuleContext context{};
-    GetUserIdAndSecContext(&context.user, &context.security);
-    SetUserIdAndSecContext(owner, context.security | SECURITY_RESTRICTED_OPERATION | SECURITY_NOFORCE_RLS);
-    context.nest_level = enter_rule_settings(search_path);
-    return context;
-}
-
-void leave_rule_context(const RuleContext &context)
-{
-    leave_rule_settings(context.nest_level);
-    SetUserIdAndSecContext(context.user, context.security);
+    return pg::enter_user_code(
+        {.role = owner, .apply_settings = fix_settings, .search_path = search_path, .sees_own_rows = true});
 }
 
 } // namespace outbox::capture

@@ -3,6 +3,7 @@
 #include "capture/write/key_lock.hpp"
 #include "capture/write/pending_writer.hpp"
 #include "pg/extension.hpp"
+#include "pg/user_code.hpp"
 
 extern "C" {
 #include "access/xact.h"
@@ -29,8 +30,12 @@ void on_portal_cleanup(Portal portal)
 {
     portal->cleanup = nullptr;
     queue.flush_scheduled = false;
-    if (IsTransactionState())
-        (void)flush_pending_events();
+    if (!IsTransactionState())
+        return;
+    const bool resumed = pg::resume_statement_timeout();
+    (void)flush_pending_events();
+    if (resumed)
+        pg::suspend_statement_timeout();
 }
 
 // Rule queries are user code, which must not run in a transaction callback: postgres_fdw, for one, may have committed

@@ -4,7 +4,7 @@
 #include "capture/plan/payload.hpp"
 #include "capture/plan/payload_limit.hpp"
 #include "capture/plan/queries.hpp"
-#include "capture/rule/rule_context.hpp"
+#include "capture/plan/value_context.hpp"
 #include "stats/capture_counts.hpp"
 
 extern "C" {
@@ -84,7 +84,7 @@ bool make_event(CapturePlan *plan, const Change &change, Relation table, Purpose
         return true;
     }
 
-    const int nest_level = enter_canonical_settings(plan->settings);
+    const ValueContext values(*plan);
     set_context(*plan, change, table, event);
     if (plan->serialize && purpose == Purpose::log)
         lock_key(key_of(*event));
@@ -95,13 +95,13 @@ bool make_event(CapturePlan *plan, const Change &change, Relation table, Purpose
         if (purpose != Purpose::preview)
             event->id = log::take_id(); // before it reads: what is committed meanwhile has a later one
         Answers answers{};
-        const RuleContext context = enter_rule_context(plan->queries->owner, plan->queries->search_path);
+        const pg::Caller context = enter_rule_context(plan->queries->owner, plan->queries->search_path);
         found = ask_queries(*plan, change, nullptr, event, &answers);
-        leave_rule_context(context);
+        pg::leave_user_code(context);
         if (found)
             set_payload(plan, change, &answers, table, purpose, event);
     }
-    leave_canonical_settings(nest_level);
+    values.leave();
     return found;
 }
 
@@ -110,9 +110,9 @@ bool complete_event(CapturePlan *plan, const Change &change, Relation table, Que
     Answers answers{};
     if (!ask_queries(*plan, change, batch, event, &answers))
         return false;
-    const int nest_level = enter_canonical_settings(plan->settings);
+    const ValueContext values(*plan);
     set_payload(plan, change, &answers, table, Purpose::commit, event);
-    leave_canonical_settings(nest_level);
+    values.leave();
     return true;
 }
 

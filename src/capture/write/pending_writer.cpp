@@ -82,7 +82,7 @@ class Writer {
             return;
         ExecDropSingleTupleTableSlot(old_row_);
         ExecDropSingleTupleTableSlot(new_row_);
-        leave_rule_context(context_);
+        pg::leave_user_code(context_);
         table_close(table_, NoLock);
     }
 
@@ -111,7 +111,7 @@ class Writer {
     MemoryContext memory_ = CurrentMemoryContext;
     CapturePlan *plan_ = nullptr;
     Relation table_ = nullptr;
-    RuleContext context_{};
+    pg::Caller context_{};
     TupleTableSlot *old_row_ = nullptr;
     TupleTableSlot *new_row_ = nullptr;
 };

@@ -157,10 +157,10 @@ Datum outbox_preview(PG_FUNCTION_ARGS)
 
     Relation table = open_tracked(PG_GETARG_OID(target));
     // What the owner has put into the rule and the types must not run as a superuser who looks at it.
-    const RuleContext context = enter_rule_context(table->rd_rel->relowner, "pg_catalog");
+    const outbox::pg::Caller context = enter_rule_context(table->rd_rel->relowner, catalog_only);
     preview(table, operation, PG_GETARG_DATUM(old_json), PG_GETARG_DATUM(new_json),
             reinterpret_cast<ReturnSetInfo *>(fcinfo->resultinfo));
-    leave_rule_context(context);
+    outbox::pg::leave_user_code(context);
     relation_close(table, AccessShareLock);
     return Datum{0};
 }

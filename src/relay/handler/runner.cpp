@@ -10,7 +10,6 @@ extern "C" {
 #include "storage/proc.h"
 #include "utils/guc.h"
 #include "utils/memutils.h"
-#include "utils/timeout.h"
 #include "utils/timestamp.h"
 }
 
@@ -21,37 +20,19 @@ namespace {
 constexpr std::chrono::milliseconds batch_time{50}; // no event starts later in its transaction
 constexpr int follower_timeout = 1000;              // milliseconds, for all events but the first together
 constexpr int follower_lock_timeout = 20;
-constexpr int cancel_interval = 100; // a function can catch the cancellation, so it is repeated
 constexpr std::size_t max_error_size = 2000;
 
-// STATEMENT_TIMEOUT cannot repeat: rearming it clears the indicator that the worker's SIGINT handler checks.
-TimeoutId cancel_timer()
-{
-    static const TimeoutId id = RegisterTimeout(USER_TIMEOUT, [] {
-        InterruptPending = 1;
-        QueryCancelPending = 1;
-    });
-    return id;
-}
-
-void cancel_after(int milliseconds)
-{
-    enable_timeout_every(cancel_timer(), TimestampTzPlusMilliseconds(GetCurrentTimestamp(), milliseconds),
-                         cancel_interval);
-}
-
 // While it lives, a stop request cancels user code. No cancellation outlives it.
-struct UserCode {
-    UserCode() { end_statements_on_stop(true); }
-    ~UserCode()
+struct Cancellable {
+    Cancellable() { end_statements_on_stop(true); }
+    ~Cancellable()
     {
         end_statements_on_stop(false);
-        disable_timeout(cancel_timer(), false);
-        QueryCancelPending = 0;
+        pg::end_user_code_timeout();
         log::current_depth = 0;
     }
-    UserCode(const UserCode &) = delete;
-    UserCode &operator=(const UserCode &) = delete;
+    Cancellable(const Cancellable &) = delete;
+    Cancellable &operator=(const Cancellable &) = delete;
 };
 
 // After a column has changed its type, PL/pgSQL can keep a plan that fails until the session ends.
@@ -109,12 +90,12 @@ std::size_t HandlerRunner::run(std::span<const HandlerCall> calls)
     handled_ = 0;
     if (!calls.empty()) {
         const Handler handler = find_handler(options_);
-        const UserCode user_code;
+        const Cancellable cancellable;
         pg::call([&] {
-            const Sandbox sandbox = enter_sandbox(handler.role);
+            const pg::Caller worker = enter_sandbox(handler.role);
             call_each(handler.function, calls);
             retry_with_ = handled_ / 2; // any of the events may be the cause
-            leave_sandbox(sandbox);
+            leave_sandbox(worker);
         });
         retry_with_.reset();
     }
@@ -130,13 +111,13 @@ void HandlerRunner::call_each(Oid function, std::span<const HandlerCall> calls)
     MemoryContext per_event =
         AllocSetContextCreate(CurrentMemoryContext, "outbox handler call", ALLOCSET_DEFAULT_SIZES);
     const auto deadline = std::chrono::steady_clock::now() + batch_time;
-    cancel_after(options_.timeout);
+    pg::cancel_user_code_after(options_.timeout);
     for (const HandlerCall &call : calls) {
         if (stop_requested() || (handled_ > 0 && std::chrono::steady_clock::now() > deadline))
             break;
         retry_with_ = handled_;
         if (handled_ == 1) {
-            cancel_after(std::min(options_.timeout, follower_timeout));
+            pg::cancel_user_code_after(std::min(options_.timeout, follower_timeout));
             SetConfigOption("lock_timeout", psprintf("%d", std::clamp(DeadlockTimeout / 4, 1, follower_lock_timeout)),
                             PGC_USERSET, PGC_S_SESSION);
         }

@@ -28,29 +28,30 @@ void apply_role_settings(Oid role)
     table_close(settings, AccessShareLock);
 }
 
-} // namespace
-
-Sandbox enter_sandbox(Oid role)
+void log_in(Oid role)
 {
-    Sandbox sandbox{.nest_level = NewGUCNestLevel()};
     unpin_settings();
     // Policies and SECURITY DEFINER functions may trust session_user.
     SetConfigOption("session_authorization", GetUserNameFromId(role, false), PGC_SUSET, PGC_S_SESSION);
     apply_role_settings(role);
-    GetUserIdAndSecContext(&sandbox.user, &sandbox.security);
-    SetUserIdAndSecContext(role, sandbox.security | SECURITY_RESTRICTED_OPERATION);
-    ConstraintsSetStmt all_immediate{.type = T_ConstraintsSetStmt, .constraints = NIL, .deferred = false};
-    AfterTriggerSetState(&all_immediate);
-    return sandbox;
 }
 
-void leave_sandbox(const Sandbox &sandbox)
+} // namespace
+
+pg::Caller enter_sandbox(Oid role)
+{
+    const pg::Caller worker = pg::enter_user_code({.role = role, .apply_settings = log_in});
+    ConstraintsSetStmt all_immediate{.type = T_ConstraintsSetStmt, .constraints = NIL, .deferred = false};
+    AfterTriggerSetState(&all_immediate);
+    return worker;
+}
+
+void leave_sandbox(const pg::Caller &worker)
 {
     // This closes open cursors, and runs the rules with "serialize": "commit".
     while (PreCommit_Portals(false))
         CHECK_FOR_INTERRUPTS();
-    SetUserIdAndSecContext(sandbox.user, sandbox.security);
-    AtEOXact_GUC(false, sandbox.nest_level);
+    pg::leave_user_code(worker);
 }
 
 void call_with_json(FmgrInfo *function, std::string_view json)

@@ -153,3 +153,18 @@ def test_a_large_transaction_commits_in_order_and_in_bounded_memory(pg, note, ro
     assert growth < 12e6
     assert pg.value("SELECT count(*) FROM (SELECT (payload #>> '{data,sequence_id}')::int AS sequence_id,"
                     " row_number() OVER (ORDER BY id) - 10 AS place FROM outbox.event) AS e WHERE sequence_id = place") == rows
+
+
+SLOW = """CREATE FUNCTION slow() RETURNS int STABLE LANGUAGE plpgsql AS 'BEGIN PERFORM pg_sleep(20); RETURN 1; END';
+          CREATE TABLE t (id int PRIMARY KEY);
+          SELECT outbox.track('t', '{"serialize": "commit", "enrich": {"n": "CASE $1.id WHEN 1 THEN slow() END"}}')"""
+
+
+def test_statement_timeout_applies_to_the_queries_of_a_commit(pg):
+    pg.execute(SLOW)
+    with pg.connect(options="-c statement_timeout=1s") as session:
+        for statement in ("INSERT INTO t VALUES (1)", "BEGIN; INSERT INTO t VALUES (1); COMMIT"):
+            with pytest.raises(psycopg.errors.QueryCanceled, match="statement timeout"):
+                session.execute(statement)
+        session.execute("INSERT INTO t VALUES (2)")
+        assert session.execute("SELECT entity_id FROM outbox.event").fetchall() == [("2",)]

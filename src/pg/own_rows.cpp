@@ -1,0 +1,187 @@
+#include "pg/own_rows.hpp"
+
+#include "pg/compat.hpp"
+
+extern "C" {
+#include "access/xact.h"
+#include "optimizer/clauses.h"
+#include "optimizer/optimizer.h"
+#include "optimizer/planner.h"
+#include "rewrite/rowsecurity.h"
+#include "tcop/tcopprot.h"
+#include "utils/inval.h"
+#include "utils/syscache.h"
+}
+
+namespace outbox::pg {
+
+namespace {
+
+struct Exemption {
+    Oid role;
+    SubTransactionId subtransaction;
+    Exemption *outer;
+};
+
+Exemption *innermost;
+planner_hook_type previous_planner;
+
+// A function keeps its plans for the session, and both a rule and the application may call it. The plan cache does not
+// know about the exemption, so such plans depend on this made-up type, which is invalidated when the exemption changes.
+constexpr uint32 exemption_hash = 0x6F757462;
+bool has_dependent_plans;
+
+Oid exempt_role()
+{
+    return innermost != nullptr ? innermost->role : InvalidOid;
+}
+
+void set_innermost(Exemption *exemption)
+{
+    const Oid before = exempt_role();
+    innermost = exemption;
+    if (exempt_role() != before && std::exchange(has_dependent_plans, false))
+        CallSyscacheCallbacks(TYPEOID, exemption_hash);
+}
+
+void pop_since(SubTransactionId subtransaction)
+{
+    while (innermost != nullptr && innermost->subtransaction >= subtransaction)
+        pop_exempt_role();
+}
+
+struct Walk {
+    bool exempt;
+    bool found;           // policies that the exemption removes, or would remove
+    List *function_items; // PlanInvalItems of the functions that were inlined
+};
+
+bool is_write_target(const Query &query, const RangeTblEntry *entry)
+{
+    return query.resultRelation > 0 && list_nth(query.rtable, query.resultRelation - 1) == entry;
+}
+
+bool is_restricted_for_owner(const Query &query, RangeTblEntry *table)
+{
+    if (table->securityQuals == NIL && !(is_write_target(query, table) && query.withCheckOptions != NIL))
+        return false;
+    const Oid view_owner = compat::checked_as(query, table);
+    return (!OidIsValid(view_owner) || view_owner == GetUserId()) && compat::owns_table(table->relid, GetUserId());
+}
+
+// The rewriter has put them in front of the conditions of security barrier views, which stay.
+void remove_policies(Query *query, RangeTblEntry *table, int index)
+{
+    List *conditions = NIL;
+    List *checks = NIL;
+    bool ignored = false;
+    get_row_security_policies(query, table, index, &conditions, &checks, &ignored, &ignored);
+    table->securityQuals = list_copy_tail(table->securityQuals, list_length(conditions));
+    query->withCheckOptions = list_copy_tail(query->withCheckOptions, list_length(checks));
+}
+
+bool visit(Node *node, void *context);
+
+// The planner inlines a set-returning SQL function without calling the hook for its body. So that is done here if the
+// body has policies to remove.
+void inline_if_restricted(RangeTblEntry *call, Walk *walk)
+{
+    check_stack_depth();
+    PlannerInfo *planner = makeNode(PlannerInfo);
+    planner->glob = makeNode(PlannerGlobal);
+    auto *copy = static_cast<RangeTblEntry *>(copyObjectImpl(call));
+    copy->functions = castNode(List, eval_const_expressions(nullptr, reinterpret_cast<Node *>(copy->functions)));
+    Query *body = inline_set_returning_function(planner, copy);
+    Walk inner{.exempt = true};
+    (void)visit(reinterpret_cast<Node *>(body), &inner);
+    if (!inner.found)
+        return;
+    call->rtekind = RTE_SUBQUERY;
+    call->subquery = body;
+    call->functions = NIL;
+    walk->found = true;
+    walk->function_items =
+        list_concat(list_concat(walk->function_items, planner->glob->invalItems), inner.function_items);
+}
+
+bool visit(Node *node, void *context)
+{
+    if (node == nullptr)
+        return false;
+    if (!IsA(node, Query))
+        return compat::walk_tree(node, visit, context);
+    auto *walk = static_cast<Walk *>(context);
+    Query *query = castNode(Query, node);
+    for (int i = 0; i < list_length(query->rtable); i++)
+        if (auto *entry = list_nth_node(RangeTblEntry, query->rtable, i);
+            entry->rtekind == RTE_RELATION && is_restricted_for_owner(*query, entry)) {
+            walk->found = true;
+            if (walk->exempt)
+                remove_policies(query, entry, i + 1);
+        }
+    (void)compat::walk_tree(node, visit, context);
+    for (int i = 0; walk->exempt && i < list_length(query->rtable); i++)
+        if (auto *entry = list_nth_node(RangeTblEntry, query->rtable, i); entry->rtekind == RTE_FUNCTION)
+            inline_if_restricted(entry, walk);
+    return false;
+}
+
+PlannedStmt *plan(Query *query, const char *text, int options, ParamListInfo parameters)
+{
+    Walk walk{.exempt = exempt_role() == GetUserId()};
+    // A client's own prepared statement never runs inside a rule.
+    if (walk.exempt || (query->hasRowSecurity && text != debug_query_string))
+        (void)visit(reinterpret_cast<Node *>(query), &walk);
+    PlannedStmt *planned =
+        (previous_planner != nullptr ? previous_planner : standard_planner)(query, text, options, parameters);
+    if (!walk.found)
+        return planned;
+    planned->dependsOnRole = true;
+    planned->invalItems = list_concat(planned->invalItems, walk.function_items);
+    if ((options & always_exempt_plan) == 0) {
+        PlanInvalItem *item = makeNode(PlanInvalItem);
+        item->cacheId = TYPEOID;
+        item->hashValue = exemption_hash;
+        planned->invalItems = lappend(planned->invalItems, item);
+        has_dependent_plans = true;
+    }
+    return planned;
+}
+
+} // namespace
+
+void install_planner_hook()
+{
+    previous_planner = planner_hook;
+    planner_hook = plan;
+}
+
+void push_exempt_role(Oid role)
+{
+    static bool registered = false;
+    if (!std::exchange(registered, true)) {
+        RegisterXactCallback(
+            [](XactEvent event, void *) {
+                if (event == XACT_EVENT_ABORT || event == XACT_EVENT_PARALLEL_ABORT)
+                    pop_since(InvalidSubTransactionId);
+            },
+            nullptr);
+        RegisterSubXactCallback(
+            [](SubXactEvent event, SubTransactionId id, SubTransactionId, void *) {
+                if (event == SUBXACT_EVENT_ABORT_SUB)
+                    pop_since(id);
+            },
+            nullptr);
+    }
+    set_innermost(new (MemoryContextAlloc(TopMemoryContext, sizeof(Exemption)))
+                      Exemption{.role = role, .subtransaction = GetCurrentSubTransactionId(), .outer = innermost});
+}
+
+void pop_exempt_role()
+{
+    Exemption *ended = innermost;
+    set_innermost(ended->outer);
+    pfree(ended);
+}
+
+} // namespace outbox::pg

@@ -1,0 +1,40 @@
+// The one way into and out of code that users wrote: rule SQL, casts, domain checks, backfill filters, the triggers of
+// an adopted table, and handlers. docs/internals/architecture.md has the role and settings of each.
+//
+// Server regime. After an error, the abort of the (sub)transaction restores the caller's identity and settings.
+#pragma once
+
+#include "pg/postgres.hpp"
+
+namespace outbox::pg {
+
+struct UserCode {
+    Oid role;
+    void (*apply_settings)(Oid role); // null: the session's settings stay
+    const char *search_path;          // null: the settings decide. Temporary objects come last.
+    bool sees_own_rows;               // FORCE ROW LEVEL SECURITY does not hide the role's own tables (own_rows.hpp)
+};
+
+struct Caller {
+    Oid user;
+    int security;
+    int nest_level;
+};
+
+// Begins a security-restricted operation. That forbids SET ROLE, and anything that would run later with the caller's
+// rights: temporary objects, prepared statements, held cursors and deferred triggers.
+Caller enter_user_code(const UserCode &code);
+// Also reverts the settings that the code has changed.
+void leave_user_code(const Caller &caller);
+
+// For a worker, which has no statement_timeout. The cancellation repeats, because a function can catch it.
+void cancel_user_code_after(int milliseconds);
+// Also withdraws a cancellation that is pending.
+void end_user_code_timeout();
+
+// For user code that runs during a commit, when the server has already stopped the statement's timer. Returns whether
+// the caller has to call suspend_statement_timeout().
+bool resume_statement_timeout();
+void suspend_statement_timeout();
+
+} // namespace outbox::pg

@@ -1,0 +1,59 @@
+"""Ordinary roles with the documented grants, for the tests of privileges."""
+
+import json
+
+from harness import jobs
+
+# `ann` and `bob` own a schema each. The relay `sink` accepts every event.
+SETUP = """
+    CREATE ROLE users;
+    CREATE ROLE ann LOGIN IN ROLE users;
+    CREATE ROLE bob LOGIN IN ROLE users;
+    CREATE ROLE monitor LOGIN IN ROLE pg_monitor;
+    CREATE SCHEMA ann AUTHORIZATION ann;
+    CREATE SCHEMA bob AUTHORIZATION bob;
+    GRANT USAGE ON SCHEMA outbox, ann, bob TO users;
+    GRANT EXECUTE ON FUNCTION outbox.track, outbox.alter_rule, outbox.untrack, outbox.track_schema, outbox.preview,
+        outbox.reconcile, outbox.backfill, outbox.adopt, outbox.create_inbox, outbox.alter_inbox TO users;
+    CREATE FUNCTION public.ignore(jsonb) RETURNS void LANGUAGE sql AS '';
+    SELECT outbox.create_relay('sink', '{"handler": "public.ignore"}');
+"""
+
+
+def install(pg):
+    pg.execute(SETUP)
+    return pg
+
+
+def run(pg, role, sql, parameters=None):
+    """Returns the rows of the first statement, if it has any."""
+    with pg.connect(user=role) as session:
+        cursor = session.execute(sql, parameters)
+        return cursor.fetchall() if cursor.description else None
+
+
+def warnings(pg, role, sql, parameters=None):
+    found = []
+    with pg.connect(user=role) as session:
+        session.add_notice_handler(lambda notice: notice.severity == "WARNING" and found.append(notice.message_primary))
+        session.execute(sql, parameters)
+    return found
+
+
+def track(pg, role, table, **rule):
+    run(pg, role, "SELECT outbox.track(%s, %s)", (table, json.dumps(rule)))
+
+
+def start_backfill(pg, role, table, **options):
+    return run(pg, role, "SELECT outbox.backfill(%s, %s)", (table, json.dumps({"relay": "sink"} | options)))[0][0]
+
+
+def backfill(pg, role, table, **options):
+    """Returns the data of the job's events."""
+    job = start_backfill(pg, role, table, **options)
+    jobs.wait(pg, job, timeout=30)
+    return data(pg, f"headers ->> 'outbox-backfill' = '{job}'")
+
+
+def data(pg, condition="true"):
+    return [row for row, in pg.execute(f"SELECT payload -> 'data' FROM outbox.event WHERE {condition} ORDER BY id")]
