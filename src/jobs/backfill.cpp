@@ -15,7 +15,8 @@ Progress backfill_chunk(Job &job, int size)
                                job.owner,
                                job.filter.c_str(),
                                DatumGetJsonbP(headers),
-                               {text(job.key), text(job.after), text(job.last)}};
+                               {text(job.key), text(job.after), text(job.last)},
+                               [&](const log::EventView &event) { return job.receiver.wants(event); }};
     const capture::Snapshots result = pg::call([&] {
         const pg::Caller worker = relay::enter_sandbox(job.owner);
         // In a conflict with a migration, the backfill yields before the migration checks for deadlocks.

@@ -65,7 +65,7 @@ std::int64_t start_backfill(Oid table, Oid owner, const GivenOptions &options)
         const Job job{
             .receiver = Receiver::named(options["relay"], options["webhook"]), .table = table, .owner = owner};
         const relay::Filter &filter = job.receiver.filter();
-        if (!filter.entities.passes(pg::utf8(names.entity_type)) ||
+        if ((names.entity_type != nullptr && !filter.entities.passes(pg::utf8(names.entity_type))) ||
             (names.event_type != nullptr && !filter.event_types.passes(pg::utf8(names.event_type))))
             throw pg::Error("the filter of the relay or webhook excludes the snapshot events",
                             ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
@@ -111,7 +111,7 @@ Datum outbox_backfill(PG_FUNCTION_ARGS)
     pg::require_preload();
     pg::require_arguments(fcinfo, {"target", "options"});
     Relation table = capture::open_tracked(PG_GETARG_OID(0));
-    const Oid owner = table->rd_rel->relowner;
+    const Oid owner = capture::owner_of_rule(capture::main_trigger(table), table);
     table_close(table, NoLock);
     PG_RETURN_INT64(pg::entry([&] {
         return jobs::start_backfill(PG_GETARG_OID(0), owner,

@@ -47,7 +47,7 @@ Receiver Receiver::named(const pg::Value &relay, const pg::Value &webhook)
 bool Receiver::accepts(const log::EventView &event) const
 {
     const auto webhook = relay::integer_header(event, relay::to_webhook_header);
-    return options_.matches(event) && relay::is_for_relay(event, relay_id_) && (!webhook || webhook == webhook_id_);
+    return wants(event) && relay::is_for_relay(event, relay_id_) && (!webhook || webhook == webhook_id_);
 }
 
 std::string Receiver::address() const

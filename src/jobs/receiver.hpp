@@ -18,6 +18,9 @@ class Receiver {
     int relay_id() const { return relay_id_; }
     WebhookId webhook_id() const { return webhook_id_; }
     const relay::Filter &filter() const { return options_.filter; }
+    // By its filter and tenant.
+    bool wants(const log::EventView &event) const { return options_.matches(event); }
+    // And the event is not addressed to another receiver.
     bool accepts(const log::EventView &event) const;
 
     // The members of a JSON object of headers that direct an event here.

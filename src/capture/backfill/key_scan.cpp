@@ -1,7 +1,9 @@
 #include "capture/backfill/key_scan.hpp"
 
+#include "capture/backfill/key_order.hpp"
+#include "capture/plan/table_source.hpp"
 #include "capture/rule/rule.hpp"
-#include "capture/rule/target.hpp"
+#include "capture/rule/sql_tokens.hpp"
 #include "pg/nested_settings.hpp"
 
 #include <span>
@@ -21,64 +23,61 @@ namespace outbox::capture {
 
 namespace {
 
-template <typename F>
-const char *comma_list(int count, F &&item)
-{
-    StringInfo list = makeStringInfo();
-    for (int i = 0; i < count; i++)
-        appendStringInfo(list, "%s%s", i > 0 ? ", " : "", item(i));
-    return list->data;
-}
-
 void select(const char *sql)
 {
     if (SPI_execute(sql, false, 0) != SPI_OK_SELECT)
         elog(ERROR, "could not run %s", sql);
 }
 
+// Splits a bound of ScanPosition.
+KeyOrder::Values constants_of(const char *list)
+{
+    auto **constants = static_cast<const char **>(palloc(sizeof(char *) * strlen(list)));
+    std::size_t count = 0;
+    for (const Token &token : tokens_of(list))
+        if (token.text == ",") {
+            constants[count++] = pnstrdup(list, token.text.data() - list);
+            list = token.text.data() + 1;
+        }
+    constants[count++] = list;
+    return {constants, count};
+}
+
 class KeyScan {
   public:
-    explicit KeyScan(Relation table) : table_(table), key_(key_columns(table))
-    {
-        if (key_.count == 0)
-            ereport(ERROR, errcode(ERRCODE_INVALID_TABLE_DEFINITION),
-                    errmsg("cannot backfill table \"%s\" without a primary key", RelationGetRelationName(table)),
-                    errhint("Add a primary key, or a unique index on NOT NULL columns."));
-    }
+    explicit KeyScan(Relation table) : table_(table), order_(table) {}
 
-    const char *describe_key() const
-    {
-        return comma_list(key_.count, [&](int i) {
-            const auto *column = TupleDescAttr(columns_, find_column(columns_, key_.items[i]));
-            return psprintf("%d:%u:%u", column->attnum, column->atttypid, column->attcollation);
-        });
-    }
+    const char *describe_key() const { return order_.describe(); }
 
     const char *highest_key() const
     {
-        select(psprintf("SELECT %s FROM %s ORDER BY %s LIMIT 1", key(), from(), key("", " USING >")));
+        select(psprintf("SELECT %s FROM %s ORDER BY %s LIMIT 1", key_list(), from_,
+                        order_.sort_list(key_, BTGreaterStrategyNumber)));
         return SPI_processed > 0 ? last_key(0) : nullptr;
     }
 
     // The keys are read separately, so that neither the filter nor a concurrently updated key can move the position.
     void run(const char *filter, int size, const ScanPosition &position) const
     {
-        const auto bound = [&](const char *comparison, const char *values, const char *otherwise) {
-            return values != nullptr ? psprintf("(%s) %s (%s)", key(), comparison, values) : otherwise;
-        };
+        const char *keys =
+            psprintf("SELECT %s FROM %s WHERE %s AND %s ORDER BY %s LIMIT %d", key_list(), from_,
+                     position.after != nullptr ? order_.greater(key_, constants_of(position.after)) : "true",
+                     position.last != nullptr ? order_.less_or_equal(key_, constants_of(position.last)) : "false",
+                     order_.sort_list(key_, BTLessStrategyNumber), size);
         const char *row = comma_list(columns_->natts, [&](int i) {
             auto *column = TupleDescAttr(columns_, i);
             return can_capture(column) ? quote_identifier(NameStr(column->attname)) : "NULL";
         });
+        // The table would hide an alias of its own name.
+        const char *alias = strcmp(RelationGetRelationName(table_), "outbox_keys") == 0 ? "next_keys" : "outbox_keys";
+        const KeyOrder::Values next_key = order_.columns(psprintf("%s.", alias));
         // Valid both with and without parentheses, the filter is a single expression.
         (void)raw_parser(psprintf("SELECT WHERE %s", filter), RAW_PARSE_DEFAULT);
-        select(psprintf("SELECT locked.*, outbox_keys.*"
-                        " FROM (SELECT %s FROM %s WHERE %s AND %s ORDER BY %s LIMIT %d) AS outbox_keys"
-                        " LEFT JOIN LATERAL (SELECT %s, true FROM %s WHERE (%s) = (%s) AND (\n%s\n) FOR SHARE %s)"
+        select(psprintf("SELECT locked.*, %s.* FROM (%s) AS %s"
+                        " LEFT JOIN LATERAL (SELECT %s, true FROM %s WHERE %s AND (\n%s\n) FOR SHARE %s)"
                         " AS locked ON true ORDER BY %s",
-                        key(), from(), bound(">", position.after, "true"), bound("<=", position.last, "false"),
-                        key("", " USING <"), size, row, from(), key(), key("outbox_keys."), filter,
-                        size > 1 ? "NOWAIT" : "", key("outbox_keys.", " USING <")));
+                        alias, keys, alias, row, from_, order_.equal(key_, next_key), filter, size > 1 ? "NOWAIT" : "",
+                        order_.sort_list(next_key, BTLessStrategyNumber)));
     }
 
     List *locked_rows() const
@@ -102,7 +101,7 @@ class KeyScan {
     // The key follows `skipped` columns of the result.
     const char *last_key(int skipped) const
     {
-        return comma_list(key_.count, [&](int i) {
+        return comma_list(static_cast<int>(key_.size()), [&](int i) {
             TupleDesc result = SPI_tuptable->tupdesc;
             const char *value = SPI_getvalue(SPI_tuptable->vals[SPI_processed - 1], result, skipped + i + 1);
             return psprintf("%s::%s", quote_literal_cstr(value),
@@ -111,20 +110,15 @@ class KeyScan {
     }
 
   private:
-    const char *key(const char *prefix = "", const char *suffix = "") const
+    const char *key_list() const
     {
-        return comma_list(key_.count,
-                          [&](int i) { return psprintf("%s%s%s", prefix, quote_identifier(key_.items[i]), suffix); });
-    }
-
-    const char *from() const
-    {
-        return psprintf("%s%s", table_->rd_rel->relkind == RELKIND_PARTITIONED_TABLE ? "" : "ONLY ",
-                        qualified_name(table_));
+        return comma_list(static_cast<int>(key_.size()), [&](int i) { return key_[i]; });
     }
 
     Relation table_;
-    Value key_;
+    KeyOrder order_;
+    KeyOrder::Values key_ = order_.columns();
+    const char *from_ = from_item(table_);
     TupleDesc columns_ = CreateTupleDescCopy(RelationGetDescr(table_));
 };
 

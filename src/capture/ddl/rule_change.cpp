@@ -38,6 +38,21 @@ Jsonb *merge(const char *rule, const char *changes)
     });
 }
 
+// A role with TRIGGER can store a rule without SQL. Its search_path must not decide what the owner's new SQL means.
+Jsonb *without_unvetted_path(Jsonb *merged, const Trigger &trigger, Jsonb *changes)
+{
+    const Datum key = CStringGetTextDatum("search_path");
+    Rule current{};
+    (void)pg::attempt([&] { current = parse_trigger_rule(trigger); });
+    const Rule rule = parse_rule(merged);
+    if (current.has_sql() || !rule.has_sql() || rule.search_path.count == 0 ||
+        DatumGetBool(DirectFunctionCall2(jsonb_exists, JsonbPGetDatum(changes), key)))
+        return merged;
+    ereport(WARNING, errmsg("rule key \"search_path\" is reset, because it was stored without SQL"),
+            errhint("To keep it, add \"search_path\": \"%s\" to the changes.", rule.search_path.text()));
+    return DatumGetJsonbP(DirectFunctionCall2(jsonb_delete, JsonbPGetDatum(merged), key));
+}
+
 } // namespace
 
 Jsonb *merged_rule(Relation table, Jsonb *changes)
@@ -55,7 +70,8 @@ Jsonb *merged_rule(Relation table, Jsonb *changes)
         ereport(ERROR, errcode(ERRCODE_WRONG_OBJECT_TYPE),
                 errmsg("partition \"%s\" uses the rule of its parent", RelationGetRelationName(table)),
                 errhint("Call outbox.alter_rule() on the partitioned table."));
-    return merge(trigger->tgargs[0], JsonbToCString(nullptr, &changes->root, 0));
+    return without_unvetted_path(merge(trigger->tgargs[0], JsonbToCString(nullptr, &changes->root, 0)), *trigger,
+                                 changes);
 }
 
 void warn_of_lost_protection(Relation table, const Rule &rule)

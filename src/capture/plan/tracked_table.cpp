@@ -3,31 +3,26 @@
 #include "capture/rule/target.hpp"
 #include "capture/plan/trigger_rule.hpp"
 #include "pg/compat.hpp"
-#include "pg/extension.hpp"
 
 extern "C" {
 #include "access/htup_details.h"
-#include "catalog/pg_trigger.h"
 #include "catalog/pg_type.h"
-#include "commands/trigger.h"
 #include "executor/executor.h"
 #include "executor/spi.h"
 #include "utils/datum.h"
+#include "utils/lsyscache.h"
 }
 
 namespace outbox::capture {
 
 namespace {
 
-const Trigger *find_row_trigger(Relation table)
+void require_owner(Oid table)
 {
-    const Oid capture = pg::function_oid("capture");
-    // A copy: the relation cache's own may go when others are opened.
-    const TriggerDesc *triggers = CopyTriggerDesc(table->trigdesc);
-    for (int i = 0; triggers != nullptr && i < triggers->numtriggers; i++)
-        if (triggers->triggers[i].tgfoid == capture && TRIGGER_FOR_ROW(triggers->triggers[i].tgtype))
-            return &triggers->triggers[i];
-    return nullptr;
+    if (!pg::compat::owns_table(table, GetUserId()))
+        ereport(ERROR, errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
+                errmsg("must be owner of table \"%s\"", get_rel_name(table)),
+                errhint("Events are made with the owner's privileges: call the function as the owner."));
 }
 
 } // namespace
@@ -35,22 +30,17 @@ const Trigger *find_row_trigger(Relation table)
 Relation open_tracked(Oid table_oid)
 {
     Relation table = open_target(table_oid);
-    if (!pg::compat::owns_table(table_oid, GetUserId()))
-        ereport(ERROR, errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
-                errmsg("must be owner of table \"%s\"", RelationGetRelationName(table)),
-                errhint("Events are made with the owner's privileges: call the function as the owner."));
+    require_owner(table_oid);
+    ListCell *cell = nullptr;
+    foreach (cell, capture_triggers(table))
+        require_owner(table_of_rule(*static_cast<Trigger *>(lfirst(cell)), table));
     return table;
 }
 
-CapturePlan *plan_of_table(Relation table, Rule *complete)
+CapturePlan *plan_of(const Trigger &trigger, Relation table, Rule *complete)
 {
-    const Trigger *trigger = find_row_trigger(table);
-    if (trigger == nullptr)
-        ereport(ERROR, errcode(ERRCODE_UNDEFINED_OBJECT),
-                errmsg("table \"%s\" is not tracked", RelationGetRelationName(table)),
-                errhint("Track it with outbox.track(); the view outbox.rules lists the tracked tables."));
-    Rule rule = parse_trigger_rule(*trigger);
-    CapturePlan *plan = compile_trigger_rule(&rule, *trigger, table);
+    Rule rule = parse_trigger_rule(trigger);
+    CapturePlan *plan = compile_trigger_rule(&rule, trigger, table);
     if (complete != nullptr)
         *complete = rule;
     return plan;

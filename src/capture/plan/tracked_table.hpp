@@ -2,16 +2,17 @@
 // the trigger would see them. Server regime.
 #pragma once
 
-#include "capture/plan/plan.hpp"
+#include "capture/plan/capture_triggers.hpp"
 
 namespace outbox::capture {
 
 // Opens it as open_target() does, and refuses who may not make events of its rows: the owner's SQL may be part of them.
+// For a partition, that includes the owner of the partitioned table.
 Relation open_tracked(Oid table);
 
-// Compiled in the current memory context from the rule of the table's row trigger. Raises undefined_object if there is
-// none, and what is wrong with the rule. `complete` receives the rule with its defaults.
-CapturePlan *plan_of_table(Relation table, Rule *complete = nullptr);
+// Compiled in the current memory context. Raises what is wrong with the rule. `complete` receives the rule with its
+// defaults.
+CapturePlan *plan_of(const Trigger &trigger, Relation table, Rule *complete = nullptr);
 
 // A row of the table, made of a JSON object: a value of its composite type. What the object leaves out is taken from
 // `base`, or null.

@@ -65,6 +65,9 @@ void emit_owed(const Reconciliation &run, const KnownEvents &known, const OwedEv
 {
     Jsonb *data = row_data_of(owed);
     TupleTableSlot *present = find_and_lock(run.lookup, data);
+    // The trigger fired for the recorded row, but would not have published what the row has become.
+    if (present != nullptr && !passes_when(*run.trigger, {.after = present}))
+        present = row_of_image(run.table, data);
     const Operation operation = owed.inserted ? Operation::insert : Operation::update;
     emitted->reason = "failed";
     if (is_there(run, present, data) ? make(run, change_of_present(*run.plan, present, operation), emitted)
@@ -116,11 +119,13 @@ struct Arguments {
 
 void reconcile(Relation table, const Arguments &arguments, ReturnSetInfo *result)
 {
-    const pg::Caller context = enter_rule_context(table->rd_rel->relowner, catalog_only);
+    const Trigger &trigger = main_trigger(table);
+    const pg::Caller context = enter_rule_context(owner_of_rule(trigger, table), catalog_only);
     SPI_connect();
     Reconciliation run{
         .table = table,
-        .plan = plan_of_table(table),
+        .trigger = &trigger,
+        .plan = plan_of(trigger, table),
         .headers = mark(),
         .result = result,
         .row_memory = AllocSetContextCreate(CurrentMemoryContext, "outbox reconciled row", ALLOCSET_DEFAULT_SIZES)};

@@ -8,6 +8,7 @@
 // Server regime; needs an SPI connection, and search_path pg_catalog.
 #pragma once
 
+#include "capture/plan/capture_triggers.hpp"
 #include "capture/write/new_event.hpp"
 #include "capture/reconcile/row_lookup.hpp"
 #include "pg/attempt.hpp"
@@ -22,6 +23,7 @@ namespace outbox::capture {
 
 struct Reconciliation {
     Relation table;
+    const Trigger *trigger;
     CapturePlan *plan;
     RowLookup lookup;
     bool knows_events; // what those of the log told may be compared with the rows

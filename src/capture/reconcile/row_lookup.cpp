@@ -2,10 +2,10 @@
 
 #include "capture/write/row_image.hpp"
 #include "capture/rule/target.hpp"
+#include "capture/plan/table_source.hpp"
 #include "capture/plan/tracked_table.hpp"
 
 extern "C" {
-#include "catalog/pg_class.h"
 #include "utils/builtins.h"
 #include "utils/lsyscache.h"
 #include "utils/typcache.h"
@@ -56,8 +56,7 @@ const char *whole_row(Relation table)
 
 const char *from_clause(Relation table)
 {
-    const bool partitioned = table->rd_rel->relkind == RELKIND_PARTITIONED_TABLE;
-    return psprintf("FROM %s%s AS t", partitioned ? "" : "ONLY ", qualified_name(table));
+    return psprintf("FROM %s", from_item(table, "t"));
 }
 
 RowLookup prepare_lookup(Relation table, const CapturePlan &plan)

@@ -197,7 +197,8 @@ void emit_if_untold(const Reconciliation &run, const KnownEvents &known, TupleTa
     // Whoever has deleted it, or changed it in the meantime, has told so.
     if (present == nullptr || has_event_since(known, entity_id, changed_at))
         return;
-    if (!make_untold(run, latest_event(known, entity_id), present, is_new, emitted))
+    if (!passes_when(*run.trigger, {.after = present}) ||
+        !make_untold(run, latest_event(known, entity_id), present, is_new, emitted))
         return;
     append(run, emitted);
     add_own_event(known, entity_id);
@@ -222,7 +223,7 @@ ChangedRows changed_rows(Relation table, TimestampTz since, const char *updated_
 std::int64_t reconcile_changed_rows(Reconciliation *run, const ChangedRows &rows)
 {
     const KnownEvents known = read_events_of(run->plan->entity_type, entities_of_rows(*run, rows));
-    run->knows_events = may_know_events(run->table->rd_rel->relowner, run->plan->entity_type);
+    run->knows_events = may_know_events(run->plan->owner, run->plan->entity_type);
     std::int64_t count = 0;
     for_each_row(*run, rows, [&](Datum row, TimestampTz changed_at, bool is_new) {
         (void)for_one_row(run, &count, [&](Emitted *emitted) {

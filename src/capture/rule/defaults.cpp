@@ -44,8 +44,18 @@ bool is_key(HeapTuple tuple, TupleDesc columns, KeyKind kind)
                        [&](AttrNumber number) { return number > 0 && TupleDescAttr(columns, number - 1)->attnotnull; });
 }
 
-// The columns of an index, as names; none if it is not the kind of index that is looked for.
-Value index_columns(Oid index_oid, TupleDesc columns, KeyKind kind)
+bool is_key(Oid index, TupleDesc columns, KeyKind kind)
+{
+    HeapTuple tuple = SearchSysCache1(INDEXRELID, ObjectIdGetDatum(index));
+    if (!HeapTupleIsValid(tuple))
+        return false;
+    const bool result = is_key(tuple, columns, kind);
+    ReleaseSysCache(tuple);
+    return result;
+}
+
+// The columns of an index, as names; none if there is no such index.
+Value index_columns(Oid index_oid, TupleDesc columns)
 {
     Value value{.given = true, .count = 0, .items = nullptr};
     HeapTuple tuple = SearchSysCache1(INDEXRELID, ObjectIdGetDatum(index_oid));
@@ -53,13 +63,11 @@ Value index_columns(Oid index_oid, TupleDesc columns, KeyKind kind)
         return value;
 
     auto *index = reinterpret_cast<Form_pg_index>(GETSTRUCT(tuple));
-    if (is_key(tuple, columns, kind)) {
-        value.items = static_cast<const char **>(palloc(sizeof(char *) * index->indnkeyatts));
-        for (int i = 0; i < index->indnkeyatts; i++) {
-            // A key has no expressions or system columns.
-            Form_pg_attribute column = TupleDescAttr(columns, index->indkey.values[i] - 1);
-            value.items[value.count++] = pstrdup(NameStr(column->attname));
-        }
+    value.items = static_cast<const char **>(palloc(sizeof(char *) * index->indnkeyatts));
+    for (int i = 0; i < index->indnkeyatts; i++) {
+        // A key has no expressions or system columns.
+        Form_pg_attribute column = TupleDescAttr(columns, index->indkey.values[i] - 1);
+        value.items[value.count++] = pstrdup(NameStr(column->attname));
     }
     ReleaseSysCache(tuple);
     return value;
@@ -117,20 +125,24 @@ int find_column(TupleDesc columns, const char *name)
     return -1;
 }
 
-Value key_columns(Relation table)
+Oid key_index(Relation table)
 {
     List *indexes = RelationGetIndexList(table);
     for (const KeyKind kind : {KeyKind::primary, KeyKind::replica_identity, KeyKind::unique}) {
         if (kind == KeyKind::replica_identity && table->rd_rel->relreplident != REPLICA_IDENTITY_INDEX)
             continue;
         ListCell *cell = nullptr;
-        foreach (cell, indexes) {
-            const Value value = index_columns(lfirst_oid(cell), RelationGetDescr(table), kind);
-            if (value.count > 0)
-                return value;
-        }
+        foreach (cell, indexes)
+            if (is_key(lfirst_oid(cell), RelationGetDescr(table), kind))
+                return lfirst_oid(cell);
     }
-    return Value{.given = true};
+    return InvalidOid;
+}
+
+Value key_columns(Relation table)
+{
+    const Oid index = key_index(table);
+    return index_columns(index, RelationGetDescr(table));
 }
 
 void complete_names(Rule *rule, const char *entity_name)

@@ -122,6 +122,8 @@ int column_keys(const Rule &rule, ColumnKey *keys);
 
 // The columns of the primary key, the replica identity, or the oldest unique index on NOT NULL columns; or none.
 Value key_columns(Relation table);
+// Their index, or InvalidOid.
+Oid key_index(Relation table);
 
 // Where the names in the rule's SQL are looked up, if it does not say so: the schema of the table it was written for.
 void complete_search_path(Rule *rule, Oid schema);

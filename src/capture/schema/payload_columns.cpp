@@ -74,7 +74,7 @@ Datum outbox_payload_columns(PG_FUNCTION_ARGS)
     outbox::pg::compat::init_materialized_srf(fcinfo);
     const auto &result = *reinterpret_cast<ReturnSetInfo *>(fcinfo->resultinfo);
     Relation table = open_tracked(PG_GETARG_OID(0));
-    const CapturePlan &plan = *plan_of_table(table);
+    const CapturePlan &plan = *plan_of(main_trigger(table), table);
     const Queries queries = plan.queries != nullptr ? *plan.queries : Queries{};
     const std::span own(plan.columns, plan.tells_of_another ? 0 : plan.column_count);
     add(result, "data", RelationGetDescr(table), own);

@@ -11,6 +11,7 @@
 
 extern "C" {
 #include "access/relation.h"
+#include "catalog/pg_trigger.h"
 #include "catalog/pg_type.h"
 #include "executor/executor.h"
 #include "executor/nodeModifyTable.h"
@@ -29,13 +30,14 @@ struct OperationName {
     Operation operation;
     bool old_row;
     bool new_row;
+    int trigger_type;
 };
 
 constexpr OperationName operations[] = {
-    {"insert", Operation::insert, false, true},
-    {"update", Operation::update, true, true},
-    {"delete", Operation::remove, true, false},
-    {"truncate", Operation::truncate, false, false},
+    {"insert", Operation::insert, false, true, TRIGGER_TYPE_INSERT},
+    {"update", Operation::update, true, true, TRIGGER_TYPE_UPDATE},
+    {"delete", Operation::remove, true, false, TRIGGER_TYPE_DELETE},
+    {"truncate", Operation::truncate, false, false, TRIGGER_TYPE_TRUNCATE},
 };
 
 const OperationName &parse_operation(const char *name)
@@ -121,22 +123,28 @@ void preview_change(CapturePlan *plan, Relation table, const Change &change, Ret
         put_event(result, event);
 }
 
-void preview(Relation table, const OperationName &operation, Datum old_json, Datum new_json, ReturnSetInfo *result)
+void preview_rows(const Trigger &trigger, Relation table, const RowVersions &rows, ReturnSetInfo *result)
 {
-    CapturePlan *plan = plan_of_table(table);
-    if (operation.operation == Operation::truncate)
-        return preview_change(plan, table, truncation(), result);
-    const Datum old_row = operation.old_row ? given_row(table, Datum{0}, true, old_json) : Datum{0};
-    const Datum new_row = operation.new_row ? given_row(table, old_row, !operation.old_row, new_json) : Datum{0};
+    CapturePlan *plan = plan_of(trigger, table);
     RowVersions parts[2];
-    const int count = split(*plan,
-                            {.before = operation.old_row ? stored_row(table, old_row) : nullptr,
-                             .after = operation.new_row ? stored_row(table, new_row) : nullptr},
-                            parts);
+    const int count = passes_when(trigger, rows) ? split(*plan, rows, parts) : 0;
     Change change;
     for (int i = 0; i < count; i++)
         if (find_change(*plan, parts[i], &change))
             preview_change(plan, table, change, result);
+}
+
+void preview(Relation table, const OperationName &operation, Datum old_json, Datum new_json, ReturnSetInfo *result)
+{
+    if (operation.operation == Operation::truncate)
+        return preview_change(plan_of(main_trigger(table), table), table, truncation(), result);
+    const Datum old_row = operation.old_row ? given_row(table, Datum{0}, true, old_json) : Datum{0};
+    const Datum new_row = operation.new_row ? given_row(table, old_row, !operation.old_row, new_json) : Datum{0};
+    const RowVersions rows{.before = operation.old_row ? stored_row(table, old_row) : nullptr,
+                           .after = operation.new_row ? stored_row(table, new_row) : nullptr};
+    ListCell *cell = nullptr;
+    foreach (cell, capture_triggers(table, operation.trigger_type))
+        preview_rows(*static_cast<Trigger *>(lfirst(cell)), table, rows, result);
 }
 
 } // namespace
@@ -157,7 +165,7 @@ Datum outbox_preview(PG_FUNCTION_ARGS)
 
     Relation table = open_tracked(PG_GETARG_OID(target));
     // What the owner has put into the rule and the types must not run as a superuser who looks at it.
-    const outbox::pg::Caller context = enter_rule_context(table->rd_rel->relowner, catalog_only);
+    const outbox::pg::Caller context = enter_rule_context(owner_of_rule(main_trigger(table), table), catalog_only);
     preview(table, operation, PG_GETARG_DATUM(old_json), PG_GETARG_DATUM(new_json),
             reinterpret_cast<ReturnSetInfo *>(fcinfo->resultinfo));
     outbox::pg::leave_user_code(context);

@@ -1,0 +1,74 @@
+#include "capture/plan/capture_triggers.hpp"
+
+#include "capture/plan/trigger_rule.hpp"
+#include "pg/extension.hpp"
+
+extern "C" {
+#include "catalog/pg_trigger.h"
+#include "commands/trigger.h"
+#include "executor/executor.h"
+#include "nodes/makefuncs.h"
+#include "rewrite/rewriteManip.h"
+#include "utils/syscache.h"
+}
+
+namespace outbox::capture {
+
+List *capture_triggers(Relation table, int operations)
+{
+    const Oid capture = pg::function_oid("capture");
+    // A copy: the relation cache's own may go when others are opened.
+    const TriggerDesc *triggers = CopyTriggerDesc(table->trigdesc);
+    List *found = NIL;
+    for (int i = 0; triggers != nullptr && i < triggers->numtriggers; i++)
+        if (Trigger *trigger = &triggers->triggers[i]; trigger->tgfoid == capture && TRIGGER_FOR_ROW(trigger->tgtype) &&
+                                                       (operations == 0 || (trigger->tgtype & operations) != 0))
+            found = lappend(found, trigger);
+    return found;
+}
+
+List *describing_triggers(Relation table)
+{
+    List *triggers = capture_triggers(table, TRIGGER_TYPE_INSERT);
+    if (triggers == NIL)
+        triggers = list_truncate(capture_triggers(table), 1);
+    if (triggers == NIL)
+        ereport(ERROR, errcode(ERRCODE_UNDEFINED_OBJECT),
+                errmsg("table \"%s\" is not tracked", RelationGetRelationName(table)),
+                errhint("Track it with outbox.track(); the view outbox.rules lists the tracked tables."));
+    return triggers;
+}
+
+const Trigger &main_trigger(Relation table)
+{
+    return *static_cast<Trigger *>(linitial(describing_triggers(table)));
+}
+
+Oid owner_of_rule(const Trigger &trigger, Relation table)
+{
+    return GetSysCacheOid1(RELOID, Anum_pg_class_relowner, ObjectIdGetDatum(table_of_rule(trigger, table)));
+}
+
+bool when_needs_old_row(const Trigger &trigger)
+{
+    return trigger.tgqual != nullptr &&
+           rangeTableEntry_used(static_cast<Node *>(stringToNode(trigger.tgqual)), PRS2_OLD_VARNO, 0);
+}
+
+bool passes_when(const Trigger &trigger, const RowVersions &rows)
+{
+    if (trigger.tgqual == nullptr || (rows.before == nullptr && when_needs_old_row(trigger)))
+        return true;
+    auto *when = static_cast<Node *>(stringToNode(trigger.tgqual));
+    ChangeVarNodes(when, PRS2_OLD_VARNO, INNER_VAR, 0);
+    ChangeVarNodes(when, PRS2_NEW_VARNO, OUTER_VAR, 0);
+    EState *state = CreateExecutorState();
+    ExprContext *context = GetPerTupleExprContext(state);
+    context->ecxt_innertuple = rows.before;
+    context->ecxt_outertuple = rows.after;
+    const bool passes = ExecQual(ExecPrepareQual(make_ands_implicit(reinterpret_cast<Expr *>(when)), state), context);
+    FreeExecutorState(state);
+    return passes;
+}
+
+} // namespace outbox::capture
