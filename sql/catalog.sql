@@ -1750,6 +1750,7 @@ CREATE TABLE outbox.job (
     started_at   timestamp with time zone NOT NULL DEFAULT clock_timestamp(),
     finished_at  timestamp with time zone,
     dismissed_at timestamp with time zone,
+    sqlstate     text,
     CHECK (pg_has_role(owner, 'USAGE'::text)),
     CHECK (state = ANY (ARRAY['running'::text, 'done'::text, 'failed'::text, 'cancelled'::text])),
     PRIMARY KEY (job_id)
@@ -1759,11 +1760,15 @@ COMMENT ON TABLE outbox.job IS
 CREATE TRIGGER skip_replicated_row BEFORE INSERT OR DELETE OR UPDATE ON outbox.job FOR EACH ROW EXECUTE FUNCTION outbox.skip_replicated_row();
 ALTER TABLE outbox.job ENABLE REPLICA TRIGGER skip_replicated_row;
 COMMENT ON COLUMN outbox.job.dismissed_at IS 'When outbox.cancel_job() was called for this failed job. Health no longer reports it then.';
+COMMENT ON COLUMN outbox.job.sqlstate IS 'Not null if detail is an error of the backfill''s filter, rule or casts, which may quote rows.';
 
 CREATE VIEW outbox.jobs AS
     SELECT job_id, CASE WHEN target IS NULL THEN 'replay' ELSE 'backfill' END AS kind, target::regclass, r.name AS relay,
            j.options ->> 'webhook' AS webhook, j.options, state,
-           CASE WHEN state = 'running' AND done = 0 THEN coalesce(detail, 'waiting to start') ELSE detail END AS detail,
+           CASE WHEN detail IS NULL AND state = 'running' AND done = 0 THEN 'waiting to start'
+                WHEN detail IS NULL OR sqlstate IS NULL OR pg_has_role(owner, 'USAGE') OR has_table_privilege('outbox.event'::regclass, 'SELECT')
+                THEN detail
+                ELSE format('backfill failed (SQLSTATE %s)', sqlstate) END AS detail,
            done, CASE state WHEN 'done' THEN done ELSE greatest(total, done) END AS total, emitted, round(rate, 1) AS rate,
            CASE WHEN state = 'running' AND done BETWEEN 1 AND total THEN ceil((total - done) / greatest(rate, 0.01)) * interval '1 second' END AS time_left,
            started_at, finished_at

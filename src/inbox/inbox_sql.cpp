@@ -13,6 +13,7 @@
 #include "relay/store/parked_table.hpp"
 #include "relay/store/relay_table.hpp"
 #include "stats/lane_stats.hpp"
+#include "stats/visible_error.hpp"
 #include "relay/lane/lane_keeping.hpp"
 #include "worker/commit_actions.hpp"
 
@@ -81,6 +82,7 @@ std::string alter_inbox(const std::string &name, const std::string &changes)
         lock_inbox(name);
         options = pg::select_value("SELECT options FROM outbox.inbox WHERE name = $1", {name});
     });
+    require_role_of(options);
     options = checked_options(options, changes);
     log::as_owner([&] { pg::query("UPDATE outbox.inbox SET options = $2::jsonb WHERE name = $1", {name, options}); });
     return options;
@@ -97,7 +99,7 @@ pg::Row worker_stats(const stats::LaneStats &shown)
             text(shown.broker),          to_string(shown.published),
             to_string(shown.confirmed),  to_string(shown.republished),
             to_string(shown.filtered),   to_string(shown.refused),
-            to_string(shown.memory),     text(shown.last_error),
+            to_string(shown.memory),     text(stats::visible_error(shown.last_error, "inbox_parked").c_str()),
             time(shown.last_error_at)};
 }
 

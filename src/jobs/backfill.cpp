@@ -5,6 +5,26 @@
 
 namespace outbox::jobs {
 
+namespace {
+
+capture::Snapshots emit_as_owner(capture::Backfill &backfill, int size)
+try {
+    return pg::call([&] {
+        const pg::Caller worker = relay::enter_sandbox(backfill.owner);
+        // In a conflict with a migration, the backfill yields before the migration checks for deadlocks.
+        pg::set_nested({{"lock_timeout", "100ms"}, {"deadlock_timeout", "10ms"}});
+        const capture::Snapshots snapshots = capture::emit_snapshots(&backfill, size);
+        relay::leave_sandbox(worker);
+        return snapshots;
+    });
+} catch (const pg::Error &error) {
+    if (backfill.reached_user_code)
+        throw UserCodeError(error);
+    throw;
+}
+
+} // namespace
+
 Progress backfill_chunk(Job &job, int size)
 {
     const auto text = [](const pg::Value &value) { return value ? value->c_str() : nullptr; };
@@ -17,14 +37,7 @@ Progress backfill_chunk(Job &job, int size)
                                DatumGetJsonbP(headers),
                                {text(job.key), text(job.after), text(job.last)},
                                [&](const log::EventView &event) { return job.receiver.wants(event); }};
-    const capture::Snapshots result = pg::call([&] {
-        const pg::Caller worker = relay::enter_sandbox(job.owner);
-        // In a conflict with a migration, the backfill yields before the migration checks for deadlocks.
-        pg::set_nested({{"lock_timeout", "100ms"}, {"deadlock_timeout", "10ms"}});
-        const capture::Snapshots snapshots = capture::emit_snapshots(&backfill, size);
-        relay::leave_sandbox(worker);
-        return snapshots;
-    });
+    const capture::Snapshots result = emit_as_owner(backfill, size);
     job.key = value(backfill.position.key);
     job.after = value(backfill.position.after);
     job.last = value(backfill.position.last);

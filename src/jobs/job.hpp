@@ -27,6 +27,11 @@ struct Progress {
     bool finished;
 };
 
+// An error of a backfill's filter, rule or casts. Its message may quote rows.
+struct UserCodeError : pg::Error {
+    explicit UserCodeError(const pg::Error &error) : pg::Error(error) {}
+};
+
 Job load_job(JobId id);
 
 // Read at most `size` rows or events, and advance the position in `job`.

@@ -1,6 +1,7 @@
 // The job worker runs the backfills and replays of a database in turn, one chunk at a time. It exits when none is left.
 #include "jobs/job.hpp"
 #include "jobs/send_window.hpp"
+#include "pg/extension.hpp"
 #include "worker/registry.hpp"
 #include "worker/worker.hpp"
 
@@ -111,24 +112,44 @@ class JobRunner {
             return;
         due_ = Clock::now() + 100ms;
         in_transaction("running a job", [&] {
-            show("running", error.sqlstate() == ERRCODE_LOCK_NOT_AVAILABLE ? "waiting for a lock" : error.what());
+            error.sqlstate() == ERRCODE_LOCK_NOT_AVAILABLE ? show("running", "waiting for a lock")
+                                                           : show_error("running", error);
         });
     }
 
     void fail(const std::exception &error)
     {
         due_ = Clock::now() + 1s;
-        in_transaction("running a job", [&] { show("failed", error.what()); });
+        in_transaction("running a job", [&] { show_error("failed", error); });
         pg::warn("outbox_relay: job " + std::to_string(id_) + " failed: " + error.what());
     }
 
-    void show(const char *state, const char *detail) const
+    // The view shows an error of user code to most roles as its SQLSTATE. An older view cannot hide the message, so
+    // only the server log has it then.
+    void show_error(const char *state, const std::exception &error) const
     {
-        pg::change(R"sql(
+        const auto *of_user = dynamic_cast<const UserCodeError *>(&error);
+        if (of_user == nullptr)
+            return show(state, error.what());
+        const std::string sqlstate = unpack_sql_state(of_user->sqlstate());
+        show(state, has_sqlstate() ? error.what() : "backfill failed (SQLSTATE " + sqlstate + ")", sqlstate);
+    }
+
+    static bool has_sqlstate()
+    {
+        return pg::call([] { return pg::has_catalog_1_2(); });
+    }
+
+    void show(const char *state, const std::string &detail, const pg::Value &sqlstate = {}) const
+    {
+        const std::int64_t changed = pg::change(R"sql(
             UPDATE outbox.job SET state = $2, detail = $3, finished_at = CASE $2 WHEN 'failed' THEN clock_timestamp() END
-             WHERE job_id = (SELECT job_id FROM outbox.job WHERE job_id = $1 AND state = 'running' AND detail IS DISTINCT FROM $3
+             WHERE job_id = (SELECT job_id FROM outbox.job
+                              WHERE job_id = $1 AND state = 'running' AND (state, detail) IS DISTINCT FROM ($2, $3)
                                 FOR UPDATE SKIP LOCKED))sql",
-                   {id_, state, detail});
+                                                {id_, state, detail});
+        if (changed > 0 && has_sqlstate())
+            pg::change("UPDATE outbox.job SET sqlstate = $2 WHERE job_id = $1", {id_, sqlstate});
     }
 
     JobId id_;

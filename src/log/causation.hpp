@@ -9,4 +9,7 @@ inline constexpr int max_depth = 10;
 // The depth of the events that this process writes now; 0 outside a handler.
 inline int current_depth = 0;
 
+// Set by whatever has to end with the current handler call. Server regime.
+inline void (*at_end_of_call)() = nullptr;
+
 } // namespace outbox::log

@@ -2,6 +2,7 @@
 #include "pg/compat.hpp"
 #include "pg/extension.hpp"
 #include "stats/lane_report.hpp"
+#include "stats/visible_error.hpp"
 
 #include <map>
 
@@ -52,7 +53,7 @@ class RowBuilder {
     int count_ = 0;
 };
 
-void store_row(ReturnSetInfo *result, const LaneReport &lane)
+void store_row(ReturnSetInfo *result, const LaneReport &lane, const std::string &last_error)
 {
     const LaneStats &shown = lane.shown;
     RowBuilder out;
@@ -75,7 +76,7 @@ void store_row(ReturnSetInfo *result, const LaneReport &lane)
         for (const double percentile : {0.50, 0.95, 0.99})
             out.interval(delays->percentile(percentile));
     out.int64_unless_zero(shown.memory);
-    out.text(shown.last_error);
+    out.text(last_error.c_str());
     out.time(shown.last_error_at);
     out.time(shown.counted_since);
     out.store(result);
@@ -118,8 +119,10 @@ Datum outbox_stats(PG_FUNCTION_ARGS)
     auto *result = reinterpret_cast<ReturnSetInfo *>(fcinfo->resultinfo);
     pg::compat::init_materialized_srf(fcinfo);
     pg::entry([&] {
-        for (const stats::LaneReport &lane : stats::report_lanes())
-            pg::call([&] { stats::store_row(result, lane); });
+        for (const stats::LaneReport &lane : stats::report_lanes()) {
+            const std::string last_error = stats::visible_error(lane.shown.last_error);
+            pg::call([&] { stats::store_row(result, lane, last_error); });
+        }
     });
     return Datum{0};
 }

@@ -25,9 +25,14 @@ namespace outbox::relay {
 
 namespace {
 
+std::optional<LOCKTAG> role_lock;
+
 bool lock_role(const LOCKTAG &role)
 {
-    return pg::call([&] { return LockAcquire(&role, ExclusiveLock, true, true) != LOCKACQUIRE_NOT_AVAIL; });
+    if (!pg::call([&] { return LockAcquire(&role, ExclusiveLock, true, true) != LOCKACQUIRE_NOT_AVAIL; }))
+        return false;
+    role_lock = role;
+    return true;
 }
 
 void end_statement()
@@ -265,6 +270,16 @@ bool passes_by_itself(const pg::Error &error)
     default:
         return false;
     }
+}
+
+// The transaction holds the worker's own lock meanwhile.
+void release_advisory_locks()
+{
+    if (role_lock && LockAcquire(&*role_lock, ExclusiveLock, false, true) == LOCKACQUIRE_NOT_AVAIL)
+        elog(FATAL, "another worker has taken over");
+    LockReleaseSession(USER_LOCKMETHOD);
+    if (role_lock)
+        (void)LockAcquire(&*role_lock, ExclusiveLock, true, true);
 }
 
 bool lock_keeper_role()

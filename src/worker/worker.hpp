@@ -82,4 +82,8 @@ bool passes_by_itself(const pg::Error &error);
 bool lock_keeper_role();
 bool lock_lane(int relay_id, int lane);
 
+// Releases the session locks of user code, and restores the worker's own, which pg_advisory_unlock_all() releases too.
+// Server regime, inside a transaction.
+void release_advisory_locks();
+
 } // namespace outbox::relay

@@ -2,6 +2,23 @@
 ALTER TABLE outbox.job ADD dismissed_at timestamptz;
 COMMENT ON COLUMN outbox.job.dismissed_at IS 'When outbox.cancel_job() was called for this failed job. Health no longer reports it then.';
 
+ALTER TABLE outbox.job ADD sqlstate text;
+COMMENT ON COLUMN outbox.job.sqlstate IS 'Not null if detail is an error of the backfill''s filter, rule or casts, which may quote rows.';
+UPDATE outbox.job SET sqlstate = 'unknown' WHERE target IS NOT NULL AND state = 'failed';
+
+CREATE OR REPLACE VIEW outbox.jobs AS
+    SELECT job_id, CASE WHEN target IS NULL THEN 'replay' ELSE 'backfill' END AS kind, target::regclass, r.name AS relay,
+           j.options ->> 'webhook' AS webhook, j.options, state,
+           CASE WHEN detail IS NULL AND state = 'running' AND done = 0 THEN 'waiting to start'
+                WHEN detail IS NULL OR sqlstate IS NULL OR pg_has_role(owner, 'USAGE') OR has_table_privilege('outbox.event'::regclass, 'SELECT')
+                THEN detail
+                ELSE format('backfill failed (SQLSTATE %s)', sqlstate) END AS detail,
+           done, CASE state WHEN 'done' THEN done ELSE greatest(total, done) END AS total, emitted, round(rate, 1) AS rate,
+           CASE WHEN state = 'running' AND done BETWEEN 1 AND total THEN ceil((total - done) / greatest(rate, 0.01)) * interval '1 second' END AS time_left,
+           started_at, finished_at
+      FROM outbox.job AS j LEFT JOIN outbox.relay AS r USING (relay_id)
+     CROSS JOIN LATERAL (SELECT nullif(done, 0) / greatest(extract(epoch FROM coalesce(finished_at, clock_timestamp()) - started_at), 0.001)) AS a (rate);
+
 CREATE OR REPLACE FUNCTION outbox.cancel_job(job_id bigint) RETURNS boolean
     LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE

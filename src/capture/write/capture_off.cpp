@@ -2,6 +2,7 @@
 
 #include "capture/json/json_writer.hpp"
 #include "capture/plan/trigger_rule.hpp"
+#include "capture/write/depth_header.hpp"
 #include "log/write/append.hpp"
 #include "pg/attempt.hpp"
 #include "pg/extension.hpp"
@@ -143,9 +144,18 @@ void write_events()
         event.entity_type = cstring_to_text(table->entity);
         event.initiator_id = cstring_to_text(off->user);
         event.payload = payload_of(*table);
+        event.headers = with_depth_header(nullptr);
         log::append(event);
     }
     PopActiveSnapshot();
+}
+
+// The other events of the handler's transaction are captured again.
+void end_with_call()
+{
+    if (off != nullptr)
+        write_events();
+    off = nullptr;
 }
 
 void on_transaction(XactEvent event, void *)
@@ -204,6 +214,8 @@ void turn_off(const char *reason)
         RegisterSubXactCallback(on_subtransaction, nullptr);
         registered = true;
     }
+    if (log::current_depth > 0)
+        log::at_end_of_call = end_with_call;
     if (off != nullptr)
         return;
     MemoryContext caller = MemoryContextSwitchTo(TopTransactionContext);

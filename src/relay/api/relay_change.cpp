@@ -176,6 +176,7 @@ std::string alter_relay(const std::string &name, const std::string &changes)
                         "Specify \"start\" when calling outbox.create_relay().");
     const std::string relay_id = std::to_string(lock_relay(name));
     require_own_relay(std::stoi(relay_id));
+    require_role_of(pg::select_value("SELECT options FROM outbox.relay WHERE relay_id = $1::int", {relay_id}));
     std::string options = pg::select_value(
         "SELECT jsonb_strip_nulls(CASE $2::jsonb -> 'handler' WHEN 'null' THEN options - 'role' ELSE options END"
         " || $2::jsonb) FROM outbox.relay WHERE relay_id = $1::int",

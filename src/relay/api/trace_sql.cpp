@@ -9,6 +9,7 @@
 #include "relay/store/relay_table.hpp"
 #include "relay/webhook/delivery_trace.hpp"
 #include "stats/lane_stats.hpp"
+#include "stats/visible_error.hpp"
 
 extern "C" {
 #include "utils/fmgrprotos.h"
@@ -130,7 +131,7 @@ Trace trace_for(const Relay &relay, const std::string &id)
                 .since = row[9],
                 .attempts = row[4],
                 .next_attempt_at = row[5],
-                .last_error = row[6],
+                .last_error = row[6] ? pg::Value(stats::visible_error(*row[6])) : std::nullopt,
                 .claimed_at = row[7],
                 .processed_at = row[8]};
     if (!trace.state) {

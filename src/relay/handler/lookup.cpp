@@ -87,6 +87,17 @@ std::string register_handler(const std::string &json, HandlerOptions options)
                             {json, handler.name, role});
 }
 
+void require_role_of(const std::string &options)
+{
+    const std::string role = pg::select_value("SELECT coalesce($1::jsonb ->> 'role', '')", {options});
+    if (!pg::call([&] {
+            const Oid oid = get_role_oid(role.c_str(), true);
+            return !OidIsValid(oid) || pg::compat::can_set_role(GetUserId(), oid);
+        }))
+        throw pg::Error("permission denied to change the handler of role \"" + role + "\"",
+                        ERRCODE_INSUFFICIENT_PRIVILEGE, "Connect as a role that can SET ROLE to it.");
+}
+
 } // namespace outbox::relay
 
 // Without this trigger, a role that may write to the table could run its function as a superuser.

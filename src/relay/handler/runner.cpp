@@ -1,6 +1,7 @@
 #include "relay/handler/runner.hpp"
 
 #include "relay/handler/sandbox.hpp"
+#include "base/handler_error.hpp"
 #include "log/causation.hpp"
 #include "log/utf8.hpp"
 #include "worker/worker.hpp"
@@ -53,8 +54,7 @@ HandlerFailure failure_of(const pg::Error &error)
     in_transaction("recording a failure", [&] {
         const std::string_view message =
             pg::call([&] { return log::to_utf8(timeout ? "canceled after handler_timeout" : error.what()); });
-        failure.error = "handler failed: " + std::string(message.substr(0, max_error_size)) + " (SQLSTATE " +
-                        unpack_sql_state(error.sqlstate()) + ")";
+        failure.error = handler_error_text(message.substr(0, max_error_size), unpack_sql_state(error.sqlstate()));
     });
     return failure;
 }
@@ -78,6 +78,8 @@ std::optional<HandlerFailure> HandlerRunner::transaction(const std::function<voi
             throw;
         failed = error;
     }
+    in_transaction("recording a failure",
+                   [] { pg::call([] { release_advisory_locks(); }); }); // they survive a rollback
     limit_ = std::max<std::size_t>(*retry_with_, 1);
     if (*retry_with_ > 0 || stop_requested())
         return std::nullopt;
@@ -124,6 +126,7 @@ void HandlerRunner::call_each(Oid function, std::span<const HandlerCall> calls)
         log::current_depth = call.depth + 1;
         MemoryContext caller = MemoryContextSwitchTo(per_event);
         call_with_json(info, call.envelope);
+        reset_session();
         MemoryContextSwitchTo(caller);
         MemoryContextReset(per_event);
         ++handled_;

@@ -1,15 +1,24 @@
 #include "relay/handler/sandbox.hpp"
 
+#include "log/causation.hpp"
 #include "worker/worker.hpp"
 
+#include <span>
+
 extern "C" {
+#include "access/genam.h"
 #include "access/table.h"
 #include "access/xact.h"
 #include "catalog/pg_db_role_setting.h"
+#include "catalog/pg_type.h"
+#include "commands/sequence.h"
 #include "commands/trigger.h"
+#include "executor/spi.h"
 #include "mb/pg_wchar.h"
 #include "pgstat.h"
-#include "utils/fmgrprotos.h"
+#include "utils/array.h"
+#include "utils/builtins.h"
+#include "utils/fmgroids.h"
 #include "utils/guc.h"
 #include "utils/portal.h"
 #include "utils/snapmgr.h"
@@ -19,13 +28,71 @@ namespace outbox::relay {
 
 namespace {
 
-// The settings of ALTER ROLE ... SET.
+// Each is a text, name=value.
+std::span<const Datum> settings_of(Relation catalog, Oid database, Oid role)
+{
+    std::array<ScanKeyData, 2> keys{};
+    ScanKeyInit(&keys[0], Anum_pg_db_role_setting_setdatabase, BTEqualStrategyNumber, F_OIDEQ,
+                ObjectIdGetDatum(database));
+    ScanKeyInit(&keys[1], Anum_pg_db_role_setting_setrole, BTEqualStrategyNumber, F_OIDEQ, ObjectIdGetDatum(role));
+    SysScanDesc scan =
+        systable_beginscan(catalog, DbRoleSettingDatidRolidIndexId, true, nullptr, keys.size(), keys.data());
+    Datum *settings = nullptr;
+    int count = 0;
+    if (HeapTuple row = systable_getnext(scan)) {
+        bool is_null = false;
+        const Datum array = heap_getattr(row, Anum_pg_db_role_setting_setconfig, RelationGetDescr(catalog), &is_null);
+        if (!is_null)
+            deconstruct_array(DatumGetArrayTypePCopy(array), TEXTOID, -1, false, TYPALIGN_INT, &settings, nullptr,
+                              &count);
+    }
+    systable_endscan(scan);
+    return {settings, static_cast<std::size_t>(count)};
+}
+
+// A login ignores these in ALTER ROLE ... SET, or its first transaction resets them. And a handler runs as the role
+// that its options name.
+bool is_ignored(const char *setting)
+{
+    return std::ranges::any_of(std::array{"session_authorization", "role", "transaction_read_only",
+                                          "transaction_isolation", "transaction_deferrable"},
+                               [&](const char *ignored) { return pg_strcasecmp(setting, ignored) == 0; });
+}
+
+// As at login, an invalid setting is skipped. Only the first transaction of the worker warns of it.
 void apply_role_settings(Oid role)
 {
-    Relation settings = table_open(DbRoleSettingRelationId, AccessShareLock);
+    static bool warned = false;
+    const int level = std::exchange(warned, true) ? DEBUG1 : WARNING;
+    Relation catalog = table_open(DbRoleSettingRelationId, AccessShareLock);
     for (const Oid database : {InvalidOid, MyDatabaseId})
-        ApplySetting(nullptr, database, role, settings, PGC_S_SESSION);
-    table_close(settings, AccessShareLock);
+        for (const Datum setting : settings_of(catalog, database, role)) {
+            char *value = TextDatumGetCString(setting);
+            if (const char *name = strsep(&value, "="); value != nullptr && !is_ignored(name))
+                (void)set_config_option(name, value, PGC_SUSET, PGC_S_SESSION, GUC_ACTION_SET, true, level, false);
+        }
+    table_close(catalog, AccessShareLock);
+}
+
+void check_constraints_immediately()
+{
+    ConstraintsSetStmt all_immediate{.type = T_ConstraintsSetStmt, .constraints = NIL, .deferred = false};
+    AfterTriggerSetState(&all_immediate);
+}
+
+// CLOSE ALL would also run the rules with "serialize": "commit", which wait in a portal that this view does not show.
+void close_cursors()
+{
+    PushActiveSnapshot(GetTransactionSnapshot());
+    SPI_connect();
+    if (SPI_execute("SELECT name FROM pg_catalog.pg_cursor()", false, 0) != SPI_OK_SELECT)
+        elog(ERROR, "could not list the open cursors");
+    SPITupleTable *names = SPI_tuptable;
+    for (HeapTuple name : std::span(names->vals, SPI_processed))
+        if (Portal cursor = GetPortalByName(SPI_getvalue(name, names->tupdesc, 1)))
+            PortalDrop(cursor, false);
+    SPI_finish();
+    PopActiveSnapshot();
 }
 
 void log_in(Oid role)
@@ -41,14 +108,24 @@ void log_in(Oid role)
 pg::Caller enter_sandbox(Oid role)
 {
     const pg::Caller worker = pg::enter_user_code({.role = role, .apply_settings = log_in});
-    ConstraintsSetStmt all_immediate{.type = T_ConstraintsSetStmt, .constraints = NIL, .deferred = false};
-    AfterTriggerSetState(&all_immediate);
+    check_constraints_immediately();
     return worker;
+}
+
+void reset_session()
+{
+    if (const auto end_call = std::exchange(log::at_end_of_call, nullptr))
+        end_call();
+    if (!ThereAreNoReadyPortals())
+        close_cursors();
+    release_advisory_locks();
+    ResetSequenceCaches();
+    check_constraints_immediately();
 }
 
 void leave_sandbox(const pg::Caller &worker)
 {
-    // This closes open cursors, and runs the rules with "serialize": "commit".
+    // This runs the rules with "serialize": "commit".
     while (PreCommit_Portals(false))
         CHECK_FOR_INTERRUPTS();
     pg::leave_user_code(worker);

@@ -8,6 +8,8 @@ namespace outbox::relay {
 
 // Takes on the role's identity and settings (pg/user_code.hpp).
 pg::Caller enter_sandbox(Oid role);
+// Between two calls: ends capture_off(), cursors, advisory locks, currval() and SET CONSTRAINTS.
+void reset_session();
 // Also runs the user code that would otherwise wait for COMMIT.
 void leave_sandbox(const pg::Caller &worker);
 

@@ -1,5 +1,6 @@
 #include "relay/lane/lane_display.hpp"
 
+#include "base/handler_error.hpp"
 #include "pg/encoding.hpp"
 #include "pg/guard.hpp"
 #include "worker/worker.hpp"
@@ -36,9 +37,10 @@ template <std::size_t N>
 void copy_text(char (&field)[N], const std::string &text)
 {
     // Cut between two characters, or SQL could not show it.
-    const int length = pg_mbcliplen(text.c_str(), static_cast<int>(text.size()), N - 1);
-    std::memcpy(field, text.data(), static_cast<std::size_t>(length));
-    field[length] = '\0';
+    const std::string suffix(text.size() < N ? "" : sqlstate_suffix(text));
+    const int length =
+        pg_mbcliplen(text.c_str(), static_cast<int>(text.size()), static_cast<int>(N - 1 - suffix.size()));
+    strlcpy(field, text.substr(0, length).append(suffix).c_str(), N);
 }
 
 // Bytes of memory that are this process's own: resident and not shared.
@@ -72,7 +74,7 @@ LaneDisplay::LaneDisplay(int slot, const LaneIdentity &identity)
 
 void LaneDisplay::enter(stats::LaneState state, const std::string &utf8_detail)
 {
-    const std::string detail = for_display(utf8_detail);
+    const std::string detail = for_display(without_handler_message(utf8_detail)); // pg_stat_activity shows it too
     const bool same_state = stats_.state == state && stats_.since != 0;
     if (same_state && detail == stats_.detail)
         return show();
