@@ -5,6 +5,7 @@ import os
 import shutil
 import signal
 import tempfile
+import threading
 from collections import Counter
 from contextlib import closing
 from pathlib import Path
@@ -29,7 +30,9 @@ def pytest_configure():
     def interrupt(*_):
         raise KeyboardInterrupt
 
-    signal.signal(signal.SIGTERM, interrupt)
+    # Now and then, pytest-xdist runs a worker in another thread, which cannot set a handler.
+    if threading.current_thread() is threading.main_thread():
+        signal.signal(signal.SIGTERM, interrupt)
 
 
 def pytest_collection_modifyitems(items):
