@@ -26,7 +26,7 @@ bool must_be_raised(const ErrorData &error)
 
 } // namespace
 
-ErrorData *attempt(void (*body)(void *), void *context)
+ErrorData *attempt(void (*body)(void *), void *context, OnSuccess on_success)
 {
     MemoryContext caller_context = CurrentMemoryContext;
     ResourceOwner caller_owner = CurrentResourceOwner;
@@ -37,7 +37,10 @@ ErrorData *attempt(void (*body)(void *), void *context)
     PG_TRY();
     {
         body(context);
-        ReleaseCurrentSubTransaction();
+        if (on_success == OnSuccess::keep)
+            ReleaseCurrentSubTransaction();
+        else
+            RollbackAndReleaseCurrentSubTransaction();
     }
     PG_CATCH();
     {

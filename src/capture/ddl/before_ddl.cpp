@@ -1,5 +1,6 @@
 #include "capture/ddl/before_ddl.hpp"
 
+#include "capture/ddl/meaning_guard.hpp"
 #include "capture/ddl/trigger_guard.hpp"
 #include "capture/write/commit_queue.hpp"
 
@@ -61,6 +62,8 @@ void on_utility(PlannedStmt *planned, const char *text, bool read_only_tree, Pro
 {
     if (has_pending_events() && needs_flush(planned->utilityStmt, context))
         (void)flush_pending_events();
+    if (context != PROCESS_UTILITY_SUBCOMMAND)
+        record_meanings(planned->utilityStmt);
     if (IsA(planned->utilityStmt, CreateTrigStmt))
         require_capture_privilege(*castNode(CreateTrigStmt, planned->utilityStmt));
     (previous_hook != nullptr ? previous_hook : standard_ProcessUtility)(planned, text, read_only_tree, context,

@@ -12,6 +12,7 @@
 #include "capture/ddl/contract.hpp"
 #include "capture/ddl/ddl_report.hpp"
 #include "capture/ddl/deferred_renames.hpp"
+#include "capture/ddl/meaning_guard.hpp"
 #include "capture/ddl/rule_advice.hpp"
 #include "capture/ddl/rule_dependency.hpp"
 #include "capture/ddl/rule_edit.hpp"
@@ -69,7 +70,7 @@ bool has_named_columns(const Rule &rule)
 }
 
 // Returns true if the rule changed. A column that is dropped and added in one command stays in the rule.
-bool follow(StoredRule *stored, const SchemaChange &change)
+bool follow(StoredRule *stored, const SchemaChange &change, const Meaning *meaning)
 {
     const bool own = change.object == stored->rule.table;
     if (change.kind == Kind::column_dropped)
@@ -82,17 +83,21 @@ bool follow(StoredRule *stored, const SchemaChange &change)
     if (own && stored->rule.on_failure.is("record"))
         rename_in_failures(change.object, change.name, change.new_name);
     const bool in_keys = own && rename_in_keys(&stored->rule, change.name, change.new_name);
-    return (sql_dependency(stored->rule, change) != Dependency::none && rename_in_sql(stored, change)) || in_keys;
+    const bool bound = meaning != nullptr && rename_bound_column(&stored->rule, meaning->bindings, change);
+    return (sql_dependency(stored->rule, change) != Dependency::none && rename_in_sql(stored, change)) || bound ||
+           in_keys;
 }
 
 // Dropping or moving another relation or a function only warns, because its replacement usually follows. So does any
 // change to another table if the rule records its failures. Returns false after a warning.
-bool check(StoredRule stored, const SchemaChange &change, bool command_alters_columns)
+bool check(StoredRule stored, const SchemaChange &change, bool command_alters_columns, Meaning *meaning)
 {
     Rule &rule = stored.rule;
     const Dependency dependency = sql_dependency(rule, change);
     if (dependency == Dependency::other && change.renames_relation()) {
         follow_at_commit(stored);
+        if (meaning != nullptr)
+            meaning->waits_for_commit = true;
         return true;
     }
     if (dependency == Dependency::none) {
@@ -118,17 +123,21 @@ void guard(List *changes)
 {
     if (changes == NIL)
         return;
-    const bool alters_columns = static_cast<SchemaChange *>(linitial(changes))->is_of_column(); // columns come first
+    const auto &first = *static_cast<SchemaChange *>(linitial(changes));
+    const bool alters_columns = first.is_of_column(); // columns come first
     ListCell *rule = nullptr;
     ListCell *change = nullptr;
-    foreach (rule, stored_rules()) {
+    foreach (rule, rules_near(changes)) {
         auto *stored = static_cast<StoredRule *>(lfirst(rule));
+        Meaning *meaning = recorded_meaning(*stored);
         bool edited = false;
         foreach (change, changes)
-            edited |= follow(stored, *static_cast<SchemaChange *>(lfirst(change)));
+            edited |= follow(stored, *static_cast<SchemaChange *>(lfirst(change)), meaning);
         foreach (change, changes)
-            if (!check(*stored, *static_cast<SchemaChange *>(lfirst(change)), alters_columns))
+            if (!check(*stored, *static_cast<SchemaChange *>(lfirst(change)), alters_columns, meaning))
                 break;
+        if (meaning != nullptr)
+            check_meaning(meaning, *stored, first.is_of_column() || first.renames_relation() ? ERROR : WARNING);
         if (edited)
             store_rule(*stored);
     }

@@ -1,5 +1,6 @@
 #include "capture/ddl/deferred_renames.hpp"
 
+#include "capture/ddl/meaning_guard.hpp"
 #include "capture/ddl/rule_edit.hpp"
 
 extern "C" {
@@ -35,6 +36,7 @@ void follow_all(StoredRule *stored)
 {
     // The parser reports one unknown name at a time, in its own order.
     constexpr int round_limit = 100;
+    Meaning *meaning = recorded_meaning(*stored);
     int rounds = 0;
     for (; rounds < round_limit; rounds++) {
         bool edited = false;
@@ -43,6 +45,10 @@ void follow_all(StoredRule *stored)
             edited |= follow(stored, *static_cast<Rename *>(lfirst(cell)));
         if (!edited)
             break;
+    }
+    if (meaning != nullptr) {
+        meaning->waits_for_commit = false;
+        check_meaning(meaning, *stored, ERROR);
     }
     if (const ErrorData *error = try_rule(*stored))
         ereport(WARNING, errmsg("this change breaks the rule of table \"%s\"", get_rel_name(stored->rule.table)),

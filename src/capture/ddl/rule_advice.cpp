@@ -45,7 +45,7 @@ void warn_of_published(const Rule &rule, const char *column)
 void warn_of_shared_entity(const Rule &rule)
 {
     ListCell *cell = nullptr;
-    foreach (cell, stored_rules())
+    foreach (cell, stored_rules(NIL, lappend(NIL, pstrdup(rule.entity.text()))))
         if (const Rule &other = static_cast<StoredRule *>(lfirst(cell))->rule;
             other.table != rule.table && other.entity.is(rule.entity.text()) &&
             get_rel_namespace(other.table) != get_rel_namespace(rule.table)) {
@@ -116,11 +116,11 @@ void advise_on_alter(const AlterTableStmt &alter)
                             " WHERE command_tag = 'ALTER TABLE' AND object_type = 'table' LIMIT 1");
     ListCell *stored = nullptr;
     ListCell *command = nullptr;
-    foreach (stored, tables != NIL ? stored_rules() : NIL)
-        if (const Rule &rule = static_cast<StoredRule *>(lfirst(stored))->rule;
-            rule.table == static_cast<Reported *>(linitial(tables))->object)
+    if (tables != NIL)
+        foreach (stored, stored_rules(lappend_oid(NIL, static_cast<Reported *>(linitial(tables))->object), NIL))
             foreach (command, alter.cmds)
-                advise_on_command(rule, *lfirst_node(AlterTableCmd, command));
+                advise_on_command(static_cast<StoredRule *>(lfirst(stored))->rule,
+                                  *lfirst_node(AlterTableCmd, command));
 }
 
 } // namespace outbox::capture

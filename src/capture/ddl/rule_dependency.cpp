@@ -1,5 +1,6 @@
 #include "capture/ddl/rule_dependency.hpp"
 
+#include "capture/ddl/stored_rule.hpp"
 #include "capture/json/canonical_settings.hpp"
 #include "capture/rule/search_path.hpp"
 #include "capture/rule/sql_tokens.hpp"
@@ -96,13 +97,40 @@ Dependency sql_dependency(const Rule &rule, const SchemaChange &change)
     if (change.kind == SchemaChange::Kind::object_gone)
         return change.object == rule.table ? own_if(mentions(rule, change.name))
                                            : other_if(mentions_object(rule, change.schema, change.name));
-    const auto is_named = [&] { return mentions(rule, change.name) || mentions(rule, change.new_name); };
+    const auto is_named = [&] {
+        return mentions(rule, change.name) || mentions(rule, change.new_name) || mentions(rule, "natural");
+    };
     if (change.object == rule.table)
         return own_if(may_use_column(rule, change.name) || is_named() || has_enrichment(rule, change.name) ||
                       has_enrichment(rule, change.new_name));
     if (get_rel_relkind(change.object) == RELKIND_COMPOSITE_TYPE)
         return own_if(has_column_of(rule.table, change.object));
     return other_if(mentions_object(rule, change.schema, get_rel_name(change.object)) && is_named());
+}
+
+bool may_depend_on_any(const Rule &rule, List *changes)
+{
+    ListCell *cell = nullptr;
+    foreach (cell, changes)
+        if (sql_dependency(rule, *static_cast<SchemaChange *>(lfirst(cell))) != Dependency::none)
+            return true;
+    return false;
+}
+
+List *rules_near(List *changes)
+{
+    List *tables = NIL;
+    List *names = NIL;
+    ListCell *cell = nullptr;
+    foreach (cell, changes) {
+        const auto &change = *static_cast<SchemaChange *>(lfirst(cell));
+        if (get_rel_relkind(change.object) == RELKIND_COMPOSITE_TYPE)
+            return stored_rules();
+        tables = lappend_oid(tables, change.object);
+        if (const char *name = change.is_of_column() ? get_rel_name(change.object) : change.name)
+            names = lappend(names, pstrdup(name));
+    }
+    return stored_rules(tables, names);
 }
 
 bool may_shape_payload(const Rule &rule, Oid object, const char *name)

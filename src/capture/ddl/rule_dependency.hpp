@@ -15,6 +15,10 @@ enum class Dependency : std::uint8_t {
 
 Dependency sql_dependency(const Rule &rule, const SchemaChange &change);
 
+// These two take a list of SchemaChange. The second returns the StoredRules that the changes can concern at all.
+bool may_depend_on_any(const Rule &rule, List *changes);
+List *rules_near(List *changes);
+
 // Whether a change to this relation or function can alter the shape of the rule's payloads.
 bool may_shape_payload(const Rule &rule, Oid object, const char *name);
 

@@ -1,9 +1,11 @@
 #include "capture/ddl/schema_change.hpp"
 
 #include "capture/ddl/ddl_report.hpp"
+#include "pg/compat.hpp"
 
 extern "C" {
 #include "access/htup_details.h"
+#include "catalog/namespace.h"
 #include "catalog/pg_inherits.h"
 #include "nodes/parsenodes.h"
 #include "utils/lsyscache.h"
@@ -45,20 +47,62 @@ List *with_descendants(Oid relation)
     return relations;
 }
 
-// Adds the change for each relation that the command reached.
-List *add_altered(List *changes, SchemaChange change)
+// Adds the change for the relation, and for each that the command reaches through it.
+List *add_with_descendants(List *changes, Oid named, SchemaChange change)
+{
+    ListCell *relation = nullptr;
+    foreach (relation, with_descendants(named)) {
+        change.object = lfirst_oid(relation);
+        if (change.is_of_column())
+            change.schema = get_namespace_name(get_rel_namespace(change.object));
+        changes = add(changes, change);
+    }
+    return changes;
+}
+
+List *add_altered(List *changes, const SchemaChange &change)
 {
     List *named = reported("SELECT DISTINCT objid, NULL::text FROM pg_catalog.pg_event_trigger_ddl_commands()"
                            " WHERE classid = 'pg_catalog.pg_class'::regclass");
     ListCell *cell = nullptr;
-    ListCell *relation = nullptr;
     foreach (cell, named)
-        foreach (relation, with_descendants(static_cast<Reported *>(lfirst(cell))->object)) {
-            change.object = lfirst_oid(relation);
-            if (change.is_of_column())
-                change.schema = get_namespace_name(get_rel_namespace(change.object));
-            changes = add(changes, change);
-        }
+        changes = add_with_descendants(changes, static_cast<Reported *>(lfirst(cell))->object, change);
+    return changes;
+}
+
+// A null column stands for the relation itself.
+List *add_intended(List *changes, const RangeVar *name, const char *column, const char *new_name = nullptr)
+{
+    const Oid relation = name != nullptr ? RangeVarGetRelid(name, NoLock, true) : InvalidOid;
+    if (!OidIsValid(relation) || get_rel_persistence(relation) == RELPERSISTENCE_TEMP ||
+        !pg::compat::owns_table(relation, GetUserId()))
+        return changes;
+    return add_with_descendants(changes, relation,
+                                {.kind = column != nullptr ? Kind::column_renamed : Kind::object_gone,
+                                 .name = column != nullptr ? column : name->relname,
+                                 .new_name = new_name,
+                                 .schema = get_namespace_name(get_rel_namespace(relation))});
+}
+
+List *intended_column_changes(const AlterTableStmt &alter)
+{
+    List *changes = NIL;
+    ListCell *cell = nullptr;
+    foreach (cell, alter.cmds)
+        if (const auto *part = lfirst_node(AlterTableCmd, cell); part->subtype == AT_DropColumn)
+            changes = add_intended(changes, alter.relation, part->name);
+        else if (part->subtype == AT_AddColumn)
+            changes = add_intended(changes, alter.relation, castNode(ColumnDef, part->def)->colname);
+    return changes;
+}
+
+List *intended_drops(const DropStmt &drop)
+{
+    constexpr std::array relations{OBJECT_TABLE, OBJECT_VIEW, OBJECT_MATVIEW, OBJECT_FOREIGN_TABLE};
+    List *changes = NIL;
+    ListCell *cell = nullptr;
+    foreach (cell, std::ranges::count(relations, drop.removeType) > 0 ? drop.objects : NIL)
+        changes = add_intended(changes, makeRangeVarFromNameList(lfirst_node(List, cell)), nullptr);
     return changes;
 }
 
@@ -101,6 +145,24 @@ List *dropped_objects()
                         "SELECT objid, address_names[2], schema_name FROM pg_catalog.pg_event_trigger_dropped_objects()"
                         " WHERE object_type IN ('table', 'view', 'materialized view', 'foreign table', 'function') AND "
                         "NOT is_temporary");
+}
+
+List *intended_changes(Node *command)
+{
+    switch (nodeTag(command)) {
+    case T_RenameStmt: {
+        const RenameStmt &rename = *castNode(RenameStmt, command);
+        return add_intended(NIL, rename.relation, rename.subname, rename.newname);
+    }
+    case T_AlterTableStmt:
+        return intended_column_changes(*castNode(AlterTableStmt, command));
+    case T_AlterObjectSchemaStmt:
+        return add_intended(NIL, castNode(AlterObjectSchemaStmt, command)->relation, nullptr);
+    case T_DropStmt:
+        return intended_drops(*castNode(DropStmt, command));
+    default:
+        return NIL;
+    }
 }
 
 List *altered_objects(Node *command)

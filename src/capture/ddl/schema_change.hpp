@@ -34,4 +34,8 @@ struct SchemaChange {
 List *dropped_objects();
 List *altered_objects(Node *command);
 
+// The names that a command is about to add, change or remove, outside an event trigger. Every change of a column counts
+// as a rename.
+List *intended_changes(Node *command);
+
 } // namespace outbox::capture

@@ -28,9 +28,11 @@ namespace {
 template <typename F>
 void for_each_trigger(LOCKMODE mode, F &&visit)
 {
+    const Oid capture = pg::function_oid("capture");
+    if (!OidIsValid(capture))
+        return;
     ScanKeyData key;
-    ScanKeyInit(&key, Anum_pg_trigger_tgfoid, BTEqualStrategyNumber, F_OIDEQ,
-                ObjectIdGetDatum(pg::function_oid("capture")));
+    ScanKeyInit(&key, Anum_pg_trigger_tgfoid, BTEqualStrategyNumber, F_OIDEQ, ObjectIdGetDatum(capture));
     Relation catalog = table_open(TriggerRelationId, mode);
     SysScanDesc scan = systable_beginscan(catalog, InvalidOid, false, nullptr, 1, &key);
     while (HeapTuple tuple = systable_getnext(scan)) {
@@ -45,13 +47,21 @@ void for_each_trigger(LOCKMODE mode, F &&visit)
     table_close(catalog, mode);
 }
 
-} // namespace
+// JSON or SQL may escape other characters.
+bool may_contain(const char *argument, const char *name)
+{
+    const std::string_view text = name;
+    return !std::ranges::all_of(text, [](char c) { return c >= ' ' && c <= '~' && strchr(R"("'\/)", c) == nullptr; }) ||
+           strcasestr(argument, name) != nullptr;
+}
 
-List *stored_rules()
+// is_wanted(table, argument) decides before the rule is parsed.
+template <typename F>
+List *rules_if(F &&is_wanted)
 {
     List *rules = NIL;
     for_each_trigger(AccessShareLock, [&](Relation, HeapTuple, const FormData_pg_trigger &form, const char *argument) {
-        if (OidIsValid(form.tgparentid) || !TRIGGER_FOR_ROW(form.tgtype))
+        if (OidIsValid(form.tgparentid) || !TRIGGER_FOR_ROW(form.tgtype) || !is_wanted(form.tgrelid, argument))
             return;
         auto *stored = static_cast<StoredRule *>(palloc(sizeof(StoredRule)));
         stored->trigger = {.tgoid = form.oid,
@@ -66,6 +76,26 @@ List *stored_rules()
         rules = lappend(rules, stored);
     });
     return rules;
+}
+
+} // namespace
+
+List *stored_rules()
+{
+    return rules_if([](Oid, const char *) { return true; });
+}
+
+List *stored_rules(List *tables, List *names)
+{
+    if (tables == NIL && names == NIL)
+        return NIL;
+    return rules_if([&](Oid table, const char *argument) {
+        ListCell *cell = nullptr;
+        foreach (cell, names)
+            if (may_contain(argument, static_cast<const char *>(lfirst(cell))))
+                return true;
+        return list_member_oid(tables, table);
+    });
 }
 
 void store_rule(const StoredRule &stored)
