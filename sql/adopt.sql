@@ -21,7 +21,7 @@ SELECT outbox.adopt('messages', '{"columns": {"event_id": "id"}}');
 SELECT outbox.adopt('messages', ('{' || :'columns' || '}')::jsonb);
 
 INSERT INTO messages VALUES (4, 'fourth', '4'), (1, 'conflict', '1') ON CONFLICT DO NOTHING RETURNING id, done;
-INSERT INTO messages VALUES (5, 'invalid', '{');
+INSERT INTO messages VALUES (8, 'not JSON', '{');
 ALTER TABLE messages RENAME kind TO sort;
 SELECT outbox.adopt('messages', ('{"keep_rows": false, ' || :'columns' || '}')::jsonb) -> 'carried_over';
 INSERT INTO messages VALUES (5, 'not kept', '5'), (6, 'not kept', '6') RETURNING id;

@@ -304,9 +304,9 @@ CREATE FUNCTION outbox.alter_rule(target regclass, changes jsonb) RETURNS jsonb
 COMMENT ON FUNCTION outbox.alter_rule IS
     'Changes the given keys of a table''s rule, keeps the others, and returns the new rule. verbs, mask and enrich are merged by member. Errors: undefined_object if the table is not tracked, and those of outbox.track().';
 
+-- The triggers of the table need the session's search_path. The function's own statements do not depend on it.
 CREATE FUNCTION outbox.adopt(target regclass, options jsonb DEFAULT '{}') RETURNS jsonb
-    LANGUAGE c SET search_path = pg_catalog, pg_temp
-    AS 'MODULE_PATHNAME', 'outbox_adopt';
+    LANGUAGE c AS 'MODULE_PATHNAME', 'outbox_adopt';
 COMMENT ON FUNCTION outbox.adopt IS
     'Turns each INSERT into an existing outbox table into an event, and carries over its unprocessed rows. outbox.untrack() undoes it.';
 
@@ -385,6 +385,13 @@ CREATE EVENT TRIGGER outbox_guard_contracts ON ddl_command_end
 ALTER EVENT TRIGGER outbox_guard_contracts ENABLE ALWAYS;
 COMMENT ON EVENT TRIGGER outbox_guard_contracts IS
     'Checks contracts when a view or function that a rule reads is replaced.';
+
+CREATE EVENT TRIGGER outbox_guard_new_objects ON ddl_command_end
+    WHEN TAG IN ('CREATE TABLE', 'CREATE TABLE AS', 'SELECT INTO', 'CREATE FOREIGN TABLE', 'IMPORT FOREIGN SCHEMA', 'CREATE SCHEMA', 'CREATE TYPE', 'CREATE DOMAIN', 'ALTER DOMAIN', 'CREATE CAST', 'ALTER FUNCTION', 'ALTER ROUTINE', 'CREATE AGGREGATE', 'ALTER AGGREGATE')
+    EXECUTE FUNCTION outbox.guard_rules();
+ALTER EVENT TRIGGER outbox_guard_new_objects ENABLE ALWAYS;
+COMMENT ON EVENT TRIGGER outbox_guard_new_objects IS
+    'Checks contracts when an object takes a name that a rule uses, and warns of inheritance children that make no events.';
 
 --
 -- Event schemas

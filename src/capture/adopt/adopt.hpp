@@ -8,7 +8,7 @@ namespace outbox::capture {
 // Drops the triggers. False: the table was not adopted.
 bool end_adoption(Oid table);
 
-// After a column of the relation has changed: refuses the command if inserts would fail.
+// After a column or constraint of the relation has changed: refuses the command if inserts would fail.
 void guard_adoption(Oid relation);
 
 } // namespace outbox::capture

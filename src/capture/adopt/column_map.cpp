@@ -2,12 +2,14 @@
 
 #include "capture/rule/column_names.hpp"
 #include "capture/write/emit.hpp"
+#include "pg/attempt.hpp"
 
 extern "C" {
 #include "access/htup_details.h"
 #include "catalog/pg_type.h"
 #include "executor/spi.h"
 #include "utils/builtins.h"
+#include "utils/json.h"
 #include "utils/lsyscache.h"
 #include "utils/timestamp.h"
 }
@@ -82,6 +84,22 @@ Datum parse_value(Form_pg_attribute column, const char *text)
     return OidInputFunctionCall(input, pstrdup(text), parameter, column->atttypmod);
 }
 
+// Text that is not JSON becomes a JSON string, because the application's INSERT must not fail.
+text *as_json(text *payload)
+{
+    const char *string = text_to_cstring(payload);
+    if (pg::attempt([&] { (void)DirectFunctionCall1(json_in, CStringGetDatum(string)); }) == nullptr)
+        return payload;
+    StringInfo json = makeStringInfo();
+    escape_json(json, string);
+    return cstring_to_text_with_len(json->data, json->len);
+}
+
+bool is_generated(TupleDesc table, const char *name)
+{
+    return TupleDescAttr(table, find_column(table, name))->attgenerated != '\0';
+}
+
 } // namespace
 
 const char *ColumnMap::name_of(int field)
@@ -102,6 +120,8 @@ ColumnMap ColumnMap::guess(TupleDesc table)
         for (const char *name : fields[field].names) {
             const char *column = name != nullptr && field != headers ? similar_column(table, name) : nullptr;
             const Oid type = column_type(table, column);
+            if (OidIsValid(type) && std::ranges::count(markers, field) > 0 && is_generated(table, column))
+                continue;
             if (map.columns[field] == nullptr &&
                 (field == event_id ? type == UUIDOID : field == payload || suits(fields[field], type)))
                 map.columns[field] = column;
@@ -169,14 +189,11 @@ void ColumnMap::check(TupleDesc table) const
                     errhint("Possible types: %s.%s", list_types(fields[field]),
                             field == processed_at ? " Map a boolean to \"processed\", and text to \"status\"." : ""));
     }
-    if (columns[status] == nullptr)
-        return;
-    if (processed_status == nullptr)
+    if (columns[status] != nullptr && processed_status == nullptr)
         ereport(
             ERROR, errcode(ERRCODE_INVALID_PARAMETER_VALUE),
             errmsg("the values of column \"%s\" are unknown", columns[status]),
             errhint(R"(Add "pending_status" and "processed_status", or ignore it with "columns": {"status": null}.)"));
-    (void)parse_value(TupleDescAttr(table, find_column(table, columns[status])), processed_status);
 }
 
 log::NewEvent ColumnMap::event_of(HeapTuple row, TupleDesc table) const
@@ -189,7 +206,7 @@ log::NewEvent ColumnMap::event_of(HeapTuple row, TupleDesc table) const
         if (const char *given = fields[field].member != nullptr ? value(field) : nullptr)
             event.*fields[field].member = cstring_to_text(given);
     if (const Oid type = type_of(payload, table); type != JSONBOID && type != JSONOID)
-        (void)DirectFunctionCall1(json_in, CStringGetDatum(text_to_cstring(event.payload)));
+        event.payload = as_json(event.payload);
     if (const char *id = value(event_id))
         event.event_id = DatumGetUUIDP(DirectFunctionCall1(uuid_in, CStringGetDatum(id)));
     if (const char *json = value(headers); json != nullptr && strcmp(json, "null") != 0)

@@ -147,6 +147,15 @@ void guard(List *changes)
     }
 }
 
+void guard_new_constraints(Node *command)
+{
+    if (!has_subcommand(command, AT_AddConstraint) && !has_subcommand(command, AT_AttachPartition))
+        return;
+    ListCell *cell = nullptr;
+    foreach (cell, reported_tables())
+        guard_adoption(lfirst_oid(cell));
+}
+
 // In the event trigger on sql_drop: what is owed by the tables that were dropped goes with them, with a warning. A
 // table's OID may be used again.
 void forget_dropped_tables()
@@ -202,8 +211,10 @@ Datum outbox_guard_rules(PG_FUNCTION_ARGS)
     } else {
         guard(altered_objects(call->parsetree));
         guard_renamed_schema(call->parsetree);
+        guard_new_constraints(call->parsetree);
         if (IsA(call->parsetree, AlterTableStmt))
             advise_on_alter(*castNode(AlterTableStmt, call->parsetree));
+        advise_on_inheritance(call->parsetree);
     }
     guard_contracts(drops);
     PG_RETURN_NULL();

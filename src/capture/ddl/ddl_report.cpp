@@ -31,6 +31,27 @@ List *reported(const char *query)
     return objects;
 }
 
+List *reported_tables()
+{
+    List *tables = NIL;
+    ListCell *cell = nullptr;
+    foreach (
+        cell,
+        reported(
+            "SELECT objid, NULL::text FROM pg_catalog.pg_event_trigger_ddl_commands() WHERE object_type = 'table'"))
+        tables = list_append_unique_oid(tables, static_cast<Reported *>(lfirst(cell))->object);
+    return tables;
+}
+
+bool has_subcommand(Node *command, AlterTableType type)
+{
+    ListCell *cell = nullptr;
+    foreach (cell, IsA(command, AlterTableStmt) ? castNode(AlterTableStmt, command)->cmds : NIL)
+        if (lfirst_node(AlterTableCmd, cell)->subtype == type)
+            return true;
+    return false;
+}
+
 List *scan_catalog(Oid catalog, AttrNumber column, Oid value, Oid (*oid_of)(HeapTuple))
 {
     List *oids = NIL;

@@ -8,6 +8,10 @@
 
 #include "capture/rule/rule.hpp"
 
+extern "C" {
+#include "nodes/parsenodes.h"
+}
+
 namespace outbox::capture {
 
 // An object, and a name: of a part of it, or its own.
@@ -19,6 +23,12 @@ struct Reported {
 
 // The rows (object, name) of a query over what the server tells: a list of Reported, in the caller's memory context.
 List *reported(const char *query);
+
+// The OIDs of the tables that the command has created or altered.
+List *reported_tables();
+
+// Whether the command is an ALTER TABLE with such a part.
+bool has_subcommand(Node *command, AlterTableType type);
 
 // What oid_of gives for each row of a catalog whose column (of type oid) has the value.
 List *scan_catalog(Oid catalog, AttrNumber column, Oid value, Oid (*oid_of)(HeapTuple));

@@ -4,9 +4,12 @@
 #include "capture/ddl/ddl_report.hpp"
 #include "capture/ddl/stored_rule.hpp"
 #include "capture/rule/column_names.hpp"
+#include "capture/rule/inheritance.hpp"
 
 extern "C" {
+#include "access/htup_details.h"
 #include "access/relation.h"
+#include "catalog/pg_inherits.h"
 #include "utils/json.h"
 #include "utils/lsyscache.h"
 }
@@ -90,6 +93,14 @@ void advise_on_command(const Rule &rule, const AlterTableCmd &command)
                         key == &Rule::soft_delete ? "soft_delete" : column, column));
 }
 
+bool adds_parent(Node *command)
+{
+    if (IsA(command, CreateStmt))
+        return castNode(CreateStmt, command)->inhRelations != NIL &&
+               castNode(CreateStmt, command)->partbound == nullptr;
+    return has_subcommand(command, AT_AddInherit);
+}
+
 } // namespace
 
 void advise_on_rule(Relation table, const Rule &given, const Rule &rule)
@@ -112,15 +123,26 @@ void advise_on_rule(Relation table, const Rule &given, const Rule &rule)
 
 void advise_on_alter(const AlterTableStmt &alter)
 {
-    List *tables = reported("SELECT objid, NULL::text FROM pg_catalog.pg_event_trigger_ddl_commands()"
-                            " WHERE command_tag = 'ALTER TABLE' AND object_type = 'table' LIMIT 1");
     ListCell *stored = nullptr;
     ListCell *command = nullptr;
-    if (tables != NIL)
-        foreach (stored, stored_rules(lappend_oid(NIL, static_cast<Reported *>(linitial(tables))->object), NIL))
-            foreach (command, alter.cmds)
-                advise_on_command(static_cast<StoredRule *>(lfirst(stored))->rule,
-                                  *lfirst_node(AlterTableCmd, command));
+    foreach (stored, stored_rules(list_truncate(reported_tables(), 1), NIL))
+        foreach (command, alter.cmds)
+            advise_on_command(static_cast<StoredRule *>(lfirst(stored))->rule, *lfirst_node(AlterTableCmd, command));
+}
+
+void advise_on_inheritance(Node *command)
+{
+    if (!adds_parent(command))
+        return;
+    ListCell *table = nullptr;
+    ListCell *parent = nullptr;
+    foreach (table, reported_tables()) {
+        const Oid child = lfirst_oid(table);
+        foreach (parent, scan_catalog(InheritsRelationId, Anum_pg_inherits_inhrelid, child, [](HeapTuple row) {
+                     return reinterpret_cast<Form_pg_inherits>(GETSTRUCT(row))->inhparent;
+                 }))
+            warn_if_silent_child(child, lfirst_oid(parent));
+    }
 }
 
 } // namespace outbox::capture

@@ -14,5 +14,6 @@ void advise_on_rule(Relation table, const Rule &given, const Rule &rule);
 
 // In the event trigger, after the command.
 void advise_on_alter(const AlterTableStmt &alter);
+void advise_on_inheritance(Node *command);
 
 } // namespace outbox::capture

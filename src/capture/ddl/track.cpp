@@ -11,7 +11,9 @@
 #include "capture/ddl/rule_advice.hpp"
 #include "capture/ddl/rule_change.hpp"
 #include "capture/rule/column_names.hpp"
+#include "capture/rule/inheritance.hpp"
 #include "capture/rule/target.hpp"
+#include "capture/rule/trigger_modes.hpp"
 #include "pg/attempt.hpp"
 #include "pg/compat.hpp"
 #include "pg/extension.hpp"
@@ -36,7 +38,6 @@ struct Twin {
     int events; // none: the rule does not need it
     bool present;
     bool matches;
-    char enabled;
 
     bool is_unwanted() const { return present && events == 0; }
 };
@@ -85,12 +86,11 @@ Twin examine_twin(Relation table, const char *name, bool row, int events, const 
 {
     const Trigger *trigger = find_trigger(table, name);
     const int type = events | TRIGGER_TYPE_AFTER | (row ? TRIGGER_TYPE_ROW : TRIGGER_TYPE_STATEMENT);
-    return Twin{.name = quote_identifier(name),
+    return Twin{.name = name,
                 .level = row ? "ROW" : "STATEMENT",
                 .events = events,
                 .present = trigger != nullptr,
-                .matches = trigger != nullptr ? trigger_matches(*trigger, type, rule) : events == 0,
-                .enabled = trigger != nullptr ? trigger->tgenabled : static_cast<char>(TRIGGER_FIRES_ON_ORIGIN)};
+                .matches = trigger != nullptr ? trigger_matches(*trigger, type, rule) : events == 0};
 }
 
 void run_command(const char *command)
@@ -116,22 +116,20 @@ const char *events_clause(int events)
 
 void drop_trigger(const char *table, const Twin &twin)
 {
-    run_command(psprintf("DROP TRIGGER %s ON %s", twin.name, table));
+    run_command(psprintf("DROP TRIGGER %s ON %s", quote_identifier(twin.name), table));
 }
 
-void establish_trigger(const char *table, const Twin &twin, const char *rule)
+void establish_trigger(Oid table_oid, const char *table, const Twin &twin, const char *rule, Disabled disabled)
 {
     if (twin.matches)
         return;
     if (twin.events == 0)
         return drop_trigger(table, twin);
 
-    run_command(psprintf("CREATE OR REPLACE TRIGGER %s AFTER %s ON %s FOR EACH %s EXECUTE FUNCTION outbox.capture(%s)",
-                         twin.name, events_clause(twin.events), table, twin.level, quote_literal_cstr(rule)));
-    // A replaced trigger fires on origin only, whatever its owner had set.
-    if (twin.enabled == TRIGGER_FIRES_ALWAYS || twin.enabled == TRIGGER_FIRES_ON_REPLICA)
-        run_command(psprintf("ALTER TABLE %s ENABLE %s TRIGGER %s", table,
-                             twin.enabled == TRIGGER_FIRES_ALWAYS ? "ALWAYS" : "REPLICA", twin.name));
+    replace_trigger(
+        psprintf("CREATE OR REPLACE TRIGGER %s AFTER %s ON %s FOR EACH %s EXECUTE FUNCTION outbox.capture(%s)",
+                 quote_identifier(twin.name), events_clause(twin.events), table, twin.level, quote_literal_cstr(rule)),
+        table_oid, twin.name, disabled);
 }
 
 // They run as the table's owner.
@@ -184,11 +182,11 @@ Tracking examine(Relation table, Jsonb *rule_json)
                     .plan = plan};
 }
 
-void establish_triggers(const Tracking &tracking)
+void establish_triggers(Oid table, const Tracking &tracking, Disabled disabled = Disabled::enable)
 {
     SPI_connect();
-    establish_trigger(tracking.table, tracking.row, tracking.rule_text);
-    establish_trigger(tracking.table, tracking.truncate, tracking.rule_text);
+    establish_trigger(table, tracking.table, tracking.row, tracking.rule_text, disabled);
+    establish_trigger(table, tracking.table, tracking.truncate, tracking.rule_text, disabled);
     SPI_finish();
 }
 
@@ -199,18 +197,6 @@ void lock_for(const Tracking &tracking, Oid table)
     const bool exclusive =
         (tracking.row.is_unwanted() || tracking.truncate.is_unwanted()) && pg::compat::owns_table(table, GetUserId());
     LockRelationOid(table, exclusive ? AccessExclusiveLock : ShareRowExclusiveLock);
-}
-
-// What happens to a trigger that the table's owner has disabled. Replacing it enables it.
-enum class Disabled : std::uint8_t { enable, keep };
-
-void disable_again(const Tracking &tracking)
-{
-    SPI_connect();
-    for (const Twin &twin : {tracking.row, tracking.truncate})
-        if (twin.enabled == TRIGGER_DISABLED && twin.events != 0)
-            run_command(psprintf("ALTER TABLE %s DISABLE TRIGGER %s", tracking.table, twin.name));
-    SPI_finish();
 }
 
 // rule_for(table) returns the rule. It is called again under the lock, so concurrent changes of single keys all count.
@@ -231,13 +217,12 @@ Jsonb *track(Oid table_oid, F &&rule_for, Disabled disabled = Disabled::enable)
     tracking = examine(table, rule_for(table));
     refuse_captured_partitions(table);
     warn_of_earlier_triggers(table);
+    warn_of_silent_children(table_oid);
     warn_of_lost_protection(table, tracking.parsed);
     advise_on_rule(table, tracking.given, tracking.parsed);
     recommend_commit(table, tracking.parsed, *tracking.plan);
     relation_close(table, AccessShareLock);
-    establish_triggers(tracking);
-    if (disabled == Disabled::keep)
-        disable_again(tracking);
+    establish_triggers(table_oid, tracking, disabled);
     record_contract(tracking.parsed);
     return tracking.rule;
 }
@@ -267,7 +252,7 @@ void untrack(Oid table_oid, bool if_exists)
     if (tracking.matches())
         return;
     lock_for(tracking, table_oid);
-    establish_triggers(find_triggers(table_oid, if_exists));
+    establish_triggers(table_oid, find_triggers(table_oid, if_exists));
 }
 
 } // namespace
