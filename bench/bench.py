@@ -19,6 +19,7 @@ import latency
 import live
 import plane
 import scale
+import schemas
 import unchanged
 import webhooks
 from harness import build, processes
@@ -32,7 +33,7 @@ SETTINGS = {"autovacuum": "off", "shared_buffers": "512MB", "max_wal_size": "8GB
 
 DELIVERY = {"drain": drain, "hot_key": hot_key, "latency": latency, "scale": scale, "consumers": consumers,
             "destinations": destinations}
-PARTS = [*DELIVERY, *live.PARTS, "webhooks", "backfill", "capture", "plane"]
+PARTS = [*DELIVERY, *live.PARTS, "webhooks", "backfill", "schemas", "capture", "plane"]
 PROGRAMS = ["bare_publisher", "bare_consumer", "bare_http", "bare_destinations"]
 
 
@@ -93,6 +94,8 @@ def main():
             webhooks.run(pg, build_programs(), options.rounds)
         if "backfill" in parts:
             backfill.run(pg, options.rounds)
+        if "schemas" in parts:
+            schemas.run(pg, options.rounds)
         if "capture" in parts:
             capture.run(pg, options.rounds)
             unchanged.run(pg, options.rounds)

@@ -478,21 +478,12 @@ $$;
 COMMENT ON FUNCTION outbox.payload_schema IS
     'Returns the JSON Schema of the row events of a tracked table.';
 
--- This compiles no rule, so it neither locks a table nor fails on a broken rule.
 CREATE FUNCTION outbox.captured_types() RETURNS TABLE (target regclass, entity text, prefix text, contract text, operation text, event_type text)
     LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
-    SELECT DISTINCT target, entity, prefix, lower(rule ->> 'contract'), operation, start || '.' || verb
-      FROM outbox.rules JOIN pg_class ON oid = target,
-           coalesce(rule ->> 'entity', relname) AS entity, coalesce(rule ->> 'prefix', entity) AS prefix,
-           jsonb_each_text('{"insert": "created", "update": "updated", "delete": "deleted", "truncate": "truncated", "snapshot": "snapshot"}'
-                           || CASE jsonb_typeof(rule -> 'verbs') WHEN 'object' THEN rule -> 'verbs' ELSE '{}' END) AS v (operation, verb),
-           LATERAL (SELECT prefix UNION
-                    SELECT m[1] FROM regexp_matches(rule ->> 'variant', $re$\m(?:select|then|else)\s+'([^']+)'$re$, 'gi') AS m
-                     WHERE operation <> 'truncate') AS p (start)
-     WHERE verb IS NOT NULL AND rule IS NOT NULL
+    SELECT * FROM (SELECT DISTINCT target FROM outbox.rules) AS tracked, outbox.captured_types_of(target)
 $$;
 COMMENT ON FUNCTION outbox.captured_types IS
-    'Returns the event types of the tracked tables, including the constant results of a variant.';
+    'The same for all tracked tables.';
 
 CREATE FUNCTION outbox.breaking_changes(old jsonb, new jsonb, path text DEFAULT NULL) RETURNS SETOF text
     LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
@@ -520,39 +511,46 @@ $$;
 COMMENT ON FUNCTION outbox.breaking_changes IS
     'Compares two results of outbox.payload_schema(), and describes what could break a consumer.';
 
+-- The library reads the error's CONSTRAINT: while a transaction has only dropped NOT NULL, rows without nulls can be captured.
 CREATE FUNCTION outbox.record_contract(tracked regclass) RETURNS void
     LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
+    table_name CONSTANT text := tracked;
     old outbox.schema_history;
     new outbox.schema_history;
     level text;
     problem text;
+    only_nullability boolean;
 BEGIN
     SELECT prefix, contract, jsonb_object_agg(event_type, operation ORDER BY operation = 'truncate', operation), outbox.payload_schema(tracked)
-      INTO new.name, level, new.event_types, new.schema FROM outbox.captured_types() WHERE target = tracked GROUP BY 1, 2;
-    SELECT target INTO problem FROM outbox.captured_types() WHERE prefix = new.name AND target <> tracked AND contract IS NOT NULL;
-    IF FOUND THEN
-        RAISE duplicate_object USING MESSAGE = format('table %s already has a contract for the prefix "%s"', problem, new.name),
-              HINT = 'Give each table with a contract its own "prefix".';
+      INTO new.name, level, new.event_types, new.schema FROM outbox.captured_types_of(tracked) GROUP BY 1, 2;
+    -- The other rules are read only if another table has had the prefix.
+    IF EXISTS (SELECT FROM outbox.schema_history WHERE source = 'rule' AND name = new.name AND target <> table_name) THEN
+        SELECT target INTO problem FROM outbox.captured_types() WHERE prefix = new.name AND target <> tracked AND contract IS NOT NULL;
+        IF FOUND THEN
+            RAISE duplicate_object USING MESSAGE = format('table %s already has a contract for the prefix "%s"', problem, new.name),
+                  HINT = 'Give each table with a contract its own "prefix".';
+        END IF;
     END IF;
-    SELECT * INTO old FROM outbox.schema_history WHERE source = 'rule' AND (name = new.name OR target = tracked::text)
+    SELECT * INTO old FROM outbox.schema_history WHERE source = 'rule' AND (name = new.name OR target = table_name)
      ORDER BY created_at DESC LIMIT 1;
     IF (old.schema, old.event_types) = (new.schema, new.event_types) THEN
-        UPDATE outbox.schema_history SET target = tracked WHERE source = 'rule' AND name = new.name AND target <> tracked::text;
+        UPDATE outbox.schema_history SET target = table_name WHERE source = 'rule' AND name = new.name AND target <> table_name;
         RETURN;
     END IF;
     IF level = 'compatible' AND FOUND THEN
         WITH changes AS (SELECT outbox.breaking_changes(old.schema, new.schema) AS change UNION ALL
                          SELECT format('event type %s is removed', type) FROM jsonb_object_keys(old.event_types) AS type WHERE NOT new.event_types ? type)
-        SELECT string_agg(change, '; ') INTO problem FROM changes
+        SELECT string_agg(change, '; '), bool_and(change LIKE '% becomes nullable') INTO problem, only_nullability FROM changes
          WHERE NOT EXISTS (SELECT FROM changes AS same WHERE same.change = 'data' || substring(changes.change FROM '^previous_attributes(.*)'));
     END IF;
     IF problem IS NOT NULL THEN
         RAISE dependent_objects_still_exist USING MESSAGE = format('this change would break consumers of table %s: %s', tracked, problem),
+              CONSTRAINT = CASE WHEN only_nullability THEN 'not null' ELSE 'contract' END,
               HINT = 'Once consumers are ready, set "contract" to "versioned" with outbox.alter_rule(), make the change, and set it back.';
     END IF;
     INSERT INTO outbox.schema_history
-    SELECT 'rule', new.name, coalesce(max(version), 0) + 1, tracked, new.event_types, new.schema, greatest(clock_timestamp(), old.created_at + '1 us')
+    SELECT 'rule', new.name, coalesce(max(version), 0) + 1, table_name, new.event_types, new.schema, greatest(clock_timestamp(), old.created_at + '1 us')
       FROM outbox.schema_history WHERE source = 'rule' AND name = new.name;
 END
 $$;
@@ -588,7 +586,7 @@ COMMENT ON FUNCTION outbox.register_schema IS
     'Makes outbox.emit() validate payloads of this type; null unregisters it. Returns the version.';
 
 CREATE FUNCTION outbox.event_schema(event_type text, version integer DEFAULT NULL) RETURNS jsonb
-    LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+    LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off AS $$
 DECLARE
     schemas jsonb;
 BEGIN
@@ -606,10 +604,7 @@ BEGIN
               HINT = CASE WHEN $2 IS NULL THEN 'Use the type of a captured event, such as orders.created, or call outbox.register_schema().'
                           ELSE 'outbox.schema_history lists the versions. A rule records them only if it has a "contract".' END;
     END IF;
-    RETURN CASE jsonb_array_length(schemas) WHEN 1 THEN schemas -> 0 ELSE (
-        SELECT jsonb_build_object('$schema', 'http://json-schema.org/draft-07/schema#',
-                                  'anyOf', jsonb_agg(outbox.embed_schema(value, '/anyOf/' || ordinality - 1) ORDER BY ordinality))
-          FROM jsonb_array_elements(schemas) WITH ORDINALITY) END;
+    RETURN outbox.any_schema_of(schemas);
 END
 $$;
 COMMENT ON FUNCTION outbox.event_schema IS
@@ -655,27 +650,44 @@ COMMENT ON FUNCTION outbox.may_publish IS
 
 CREATE FUNCTION outbox.asyncapi(relay text DEFAULT 'default') RETURNS jsonb
     LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off AS $$
-    WITH types AS (
-        SELECT event_type, entity FROM outbox.captured_types()
-         UNION
-        SELECT name, NULL FROM (SELECT DISTINCT ON (name) * FROM outbox.schema_history WHERE source = 'emit' ORDER BY name, version DESC) AS h
-         WHERE schema IS NOT NULL
-    ), messages AS (
-        SELECT DISTINCT ON (event_type) event_type, options,
+    WITH destination AS MATERIALIZED (
+        -- Only a broker has addresses. Each webhook chooses its own body.
+        SELECT id, CASE WHEN kind = 'broker' THEN coalesce(options ->> 'routing_key', '{event_type}') END AS template,
+               CASE kind WHEN 'webhooks' THEN ARRAY(SELECT DISTINCT jsonb_build_object('body', lower(btrim(w.options ->> 'body'))) FROM outbox.webhook AS w)
+                         ELSE ARRAY[coalesce(options, '{}')] END AS formats
+          FROM outbox.find_relay(asyncapi.relay) AS id LEFT JOIN outbox.relay ON relay_id = id, outbox.relay_kind(coalesce(options, '{}')) AS kind
+    ), captured AS MATERIALIZED (
+        SELECT c.* FROM outbox.captured_types() AS c, destination WHERE outbox.may_publish(id, event_type, entity)
+    ), tables AS MATERIALIZED (
+        SELECT target, outbox.schema_or_warning(target) AS schema FROM captured GROUP BY target
+    ), sources AS (
+        -- The event of a TRUNCATE has no row.
+        SELECT event_type, entity, CASE operation WHEN 'truncate' THEN schema - '{if, else}'::text[] ELSE schema END AS schema
+          FROM captured JOIN tables USING (target)
+         UNION ALL
+        SELECT name, NULL, schema
+          FROM (SELECT DISTINCT ON (name) * FROM outbox.schema_history WHERE source = 'emit' ORDER BY name, version DESC) AS newest, destination
+         WHERE schema IS NOT NULL AND outbox.may_publish(id, name, NULL)
+    ), types AS (
+        SELECT event_type, outbox.any_schema_of(jsonb_agg(DISTINCT schema)) AS schema,
                regexp_replace(event_type, '[^a-zA-Z0-9._-].*', '_' || left(encode(sha256(textsend(event_type)), 'hex'), 8)) AS key,
-               replace(replace(coalesce(options ->> 'routing_key', '{event_type}'), '{entity_type}', coalesce(entity, '{}')),
-                       '{event_type}', event_type) AS address
-          FROM types, outbox.find_relay(asyncapi.relay) AS id LEFT JOIN outbox.relay AS r ON relay_id = id
-         WHERE outbox.may_publish(id, event_type, entity)
-         ORDER BY event_type, entity
+               CASE WHEN min(address) = max(address) AND min(address) !~ '[{}?#]' THEN min(address) END AS address
+          FROM sources, destination,
+               replace(replace(template, '{entity_type}', coalesce(entity, '{}')), '{event_type}', event_type) AS address
+         GROUP BY event_type
+    ), messages AS (
+        SELECT types.*, jsonb_strip_nulls(jsonb_build_object('name', event_type, 'contentType', content_type))
+                        || jsonb_build_object('payload', CASE WHEN bodies -> 1 IS NULL THEN coalesce(bodies -> 0, '{}')
+                                                              ELSE jsonb_build_object('anyOf', bodies) END) AS message
+          FROM types, destination, LATERAL (
+               SELECT jsonb_agg(DISTINCT outbox.body_schema(options, event_type, jsonb_build_object('$ref', '#/components/schemas/' || key))),
+                      CASE WHEN every(lower(btrim(options ->> 'body')) IS NOT DISTINCT FROM 'cloudevents') THEN 'application/cloudevents+json' END
+                 FROM unnest(formats) AS options) AS b (bodies, content_type)
     ), parts AS (
-        SELECT coalesce(jsonb_object_agg(key, jsonb_build_object(
-                   'address', CASE WHEN address !~ '[{}?#]' THEN address END,
-                   'messages', jsonb_build_object(key, jsonb_build_object('name', event_type, 'payload',
-                       outbox.body_schema(options, event_type, jsonb_build_object('$ref', '#/components/schemas/' || key)))))), '{}') AS channels,
+        SELECT coalesce(jsonb_object_agg(key, jsonb_build_object('address', address, 'messages', jsonb_build_object(key, message))), '{}') AS channels,
                coalesce(jsonb_object_agg(key, jsonb_build_object('action', 'send', 'channel', jsonb_build_object('$ref', '#/channels/' || key))),
                         '{}') AS operations,
-               coalesce(jsonb_object_agg(key, outbox.embed_schema(outbox.event_schema(event_type), '/components/schemas/' || key)), '{}') AS schemas
+               coalesce(jsonb_object_agg(key, outbox.embed_schema(schema, '/components/schemas/' || key)), '{}') AS schemas
           FROM messages
     )
     SELECT jsonb_build_object(
@@ -687,6 +699,50 @@ CREATE FUNCTION outbox.asyncapi(relay text DEFAULT 'default') RETURNS jsonb
 $$;
 COMMENT ON FUNCTION outbox.asyncapi IS
     'Returns an AsyncAPI 3 document of the captured and registered event types that a relay publishes.';
+
+-- This compiles no rule, so it neither locks a table nor fails on a broken rule.
+CREATE FUNCTION outbox.captured_types_of(tracked regclass) RETURNS TABLE (entity text, prefix text, contract text, operation text, event_type text)
+    LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET jit = off AS $$
+#variable_conflict use_column
+BEGIN
+    RETURN QUERY
+    WITH rules AS MATERIALIZED (SELECT rule, relname::text FROM outbox.rules JOIN pg_class ON oid = target WHERE target = tracked)
+    SELECT DISTINCT entity COLLATE "default", prefix COLLATE "default", lower(rule ->> 'contract'), operation, start || '.' || verb COLLATE "default"
+      FROM rules, coalesce(rule ->> 'entity', relname) AS entity, coalesce(rule ->> 'prefix', entity) AS prefix,
+           jsonb_each_text('{"insert": "created", "update": "updated", "delete": "deleted", "truncate": "truncated", "snapshot": "snapshot"}'
+                           || CASE jsonb_typeof(rule -> 'verbs') WHEN 'object' THEN rule -> 'verbs' ELSE '{}' END) AS v (operation, verb),
+           LATERAL (SELECT prefix UNION
+                    SELECT m[1] FROM regexp_matches(rule ->> 'variant', $re$\m(?:select|then|else)\s+'([^']+)'$re$, 'gi') AS m
+                     WHERE operation <> 'truncate') AS p (start)
+     WHERE verb IS NOT NULL AND rule IS NOT NULL;
+END
+$$;
+COMMENT ON FUNCTION outbox.captured_types_of IS
+    'Returns the event types of a tracked table, including the constant results of a variant.';
+
+CREATE FUNCTION outbox.schema_or_warning(target regclass) RETURNS jsonb
+    LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    RETURN outbox.payload_schema(target);
+EXCEPTION WHEN syntax_error_or_access_rule_violation OR data_exception OR invalid_schema_name THEN
+    RAISE WARNING 'the events of table % are not described', target USING ERRCODE = SQLSTATE,
+          DETAIL = format('Its rule does not compile (SQLSTATE %s).', SQLSTATE),
+          HINT = 'outbox.alter_rule() shows the error to the table''s owner.';
+    RETURN '{"type": "object", "description": "The rule of this table is broken."}';
+END
+$$;
+COMMENT ON FUNCTION outbox.schema_or_warning IS
+    'Returns outbox.payload_schema(), or a schema of any object if the rule is broken.';
+
+CREATE FUNCTION outbox.any_schema_of(schemas jsonb) RETURNS jsonb
+    LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+    SELECT CASE jsonb_array_length(schemas) WHEN 1 THEN schemas -> 0 ELSE (
+        SELECT jsonb_build_object('$schema', 'http://json-schema.org/draft-07/schema#',
+                                  'anyOf', jsonb_agg(outbox.embed_schema(value, '/anyOf/' || ordinality - 1) ORDER BY ordinality))
+          FROM jsonb_array_elements(schemas) WITH ORDINALITY) END
+$$;
+COMMENT ON FUNCTION outbox.any_schema_of IS
+    'Combines an array of schemas into one.';
 
 --
 -- Relays

@@ -9,7 +9,7 @@
 //
 // Server regime.
 #include "capture/adopt/adopt.hpp"
-#include "capture/ddl/contract.hpp"
+#include "capture/ddl/contract_guard.hpp"
 #include "capture/ddl/ddl_report.hpp"
 #include "capture/ddl/deferred_renames.hpp"
 #include "capture/ddl/meaning_guard.hpp"

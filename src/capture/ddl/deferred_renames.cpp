@@ -2,6 +2,8 @@
 
 #include "capture/ddl/meaning_guard.hpp"
 #include "capture/ddl/rule_edit.hpp"
+#include "capture/schema/contract.hpp"
+#include "pg/read_only.hpp"
 
 extern "C" {
 #include "access/xact.h"
@@ -55,7 +57,10 @@ void follow_all(StoredRule *stored)
                 errdetail("Trigger \"%s\" would raise: %s.", stored->trigger.tgname, error->message),
                 errhint("Change the rule before the next write to the table."));
     else if (rounds > 0)
-        store_rule(*stored);
+        pg::despite_read_only([&] {
+            store_rule(*stored);
+            record_contract(stored->rule); // a renamed column can rename a member of the payload
+        });
 }
 
 void on_transaction(XactEvent event, void *)

@@ -6,7 +6,6 @@
 #include "capture/rule/sql_tokens.hpp"
 
 extern "C" {
-#include "catalog/pg_inherits.h"
 #include "utils/lsyscache.h"
 #include "utils/syscache.h"
 }
@@ -133,11 +132,15 @@ List *rules_near(List *changes)
     return stored_rules(tables, names);
 }
 
-bool may_shape_payload(const Rule &rule, Oid object, const char *name)
+bool mentions_any(const Rule &rule, List *names)
 {
-    return mentions(rule, name) || has_column_of(rule.table, object) ||
-           (get_rel_name(object) != nullptr &&
-            list_member_oid(find_all_inheritors(object, NoLock, nullptr), rule.table));
+    return any_token(rule, [&](const Token &token, const Token &) {
+        ListCell *cell = nullptr;
+        foreach (cell, names)
+            if (token.is_name(static_cast<const char *>(lfirst(cell))))
+                return true;
+        return false;
+    });
 }
 
 } // namespace outbox::capture

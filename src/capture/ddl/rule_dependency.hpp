@@ -19,7 +19,7 @@ Dependency sql_dependency(const Rule &rule, const SchemaChange &change);
 bool may_depend_on_any(const Rule &rule, List *changes);
 List *rules_near(List *changes);
 
-// Whether a change to this relation or function can alter the shape of the rule's payloads.
-bool may_shape_payload(const Rule &rule, Oid object, const char *name);
+// Whether the SQL has one of the names (strings) as an identifier.
+bool mentions_any(const Rule &rule, List *names);
 
 } // namespace outbox::capture

@@ -7,13 +7,13 @@
 //
 // Server regime.
 #include "capture/adopt/adopt.hpp"
-#include "capture/ddl/contract.hpp"
 #include "capture/ddl/rule_advice.hpp"
 #include "capture/ddl/rule_change.hpp"
 #include "capture/rule/column_names.hpp"
 #include "capture/rule/inheritance.hpp"
 #include "capture/rule/target.hpp"
 #include "capture/rule/trigger_modes.hpp"
+#include "capture/schema/contract.hpp"
 #include "pg/attempt.hpp"
 #include "pg/compat.hpp"
 #include "pg/extension.hpp"

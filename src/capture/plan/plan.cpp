@@ -131,6 +131,7 @@ void compile_names(const Rule &rule, CapturePlan *plan)
         plan->event_types[i] = event_type_of(rule.prefix.text(), rule.verbs[i].text());
     }
     plan->entity_type = cstring_to_text(rule.entity.text());
+    plan->prefix = pstrdup(rule.prefix.text());
     plan->schema_version = rule.contract.count > 0 ? newest_version("rule", rule.prefix.text()).as_text()
                                                    : optional_text(rule.schema_version);
     plan->initiator_type_setting = compile_setting(rule.initiator_type_setting, "initiator_type");

@@ -27,6 +27,7 @@ struct ColumnList {
     Column *columns;
 };
 
+struct Breach;
 struct Condition;
 struct Queries;
 
@@ -49,7 +50,9 @@ struct CapturePlan {
     text *event_types[operation_count]; // null: not captured
     const char *verbs[operation_count];
     text *entity_type;
+    const char *prefix;
     text *schema_version;
+    const Breach *breach; // of the contract (schema/contract.hpp); null: none
     const char *initiator_id_setting;
     const char *initiator_type_setting;
     Queries *queries;      // null: the event is made of the row alone

@@ -14,6 +14,7 @@
 #include "capture/rule/rule_context.hpp"
 #include "capture/plan/tracked_table.hpp"
 #include "capture/reconcile/untold_rows.hpp"
+#include "capture/schema/contract.hpp"
 #include "pg/compat.hpp"
 #include "pg/extension.hpp"
 
@@ -129,6 +130,8 @@ void reconcile(Relation table, const Arguments &arguments, ReturnSetInfo *result
         .headers = mark(),
         .result = result,
         .row_memory = AllocSetContextCreate(CurrentMemoryContext, "outbox reconciled row", ALLOCSET_DEFAULT_SIZES)};
+    if (const ErrorData *breach = current_breach(trigger, table))
+        attach_breach(run.plan, table, *breach);
     ChangedRows rows{};
     if (arguments.since != nullptr)
         rows = changed_rows(table, *arguments.since, arguments.updated_at, arguments.created_at);

@@ -5,6 +5,7 @@
 #include "capture/plan/payload_limit.hpp"
 #include "capture/plan/queries.hpp"
 #include "capture/plan/value_context.hpp"
+#include "capture/schema/contract.hpp"
 #include "stats/capture_counts.hpp"
 
 extern "C" {
@@ -84,6 +85,8 @@ bool make_event(CapturePlan *plan, const Change &change, Relation table, Purpose
         return true;
     }
 
+    if (unlikely(plan->breach != nullptr))
+        check_breach(*plan, change);
     const ValueContext values(*plan);
     set_context(*plan, change, table, event);
     if (plan->serialize && purpose == Purpose::log)

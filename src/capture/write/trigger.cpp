@@ -12,6 +12,7 @@
 #include "capture/write/depth_header.hpp"
 #include "capture/write/trace_headers.hpp"
 #include "capture/plan/trigger_rule.hpp"
+#include "capture/schema/contract.hpp"
 #include "pg/attempt.hpp"
 #include "pg/extension.hpp"
 #include "stats/capture_counts.hpp"
@@ -131,6 +132,16 @@ void describe_rule_error(void *arg)
                RelationGetRelationName(call->tg_relation));
 }
 
+CapturePlan *make_checked_plan(const TriggerData *call)
+{
+    const ErrorData *breach =
+        TRIGGER_FIRED_FOR_ROW(call->tg_event) ? current_breach(*call->tg_trigger, call->tg_relation) : nullptr;
+    CapturePlan *plan = make_plan(call);
+    if (breach != nullptr)
+        attach_breach(plan, call->tg_relation, *breach);
+    return plan;
+}
+
 // Returns why the rule cannot be compiled, if changes go on without their events. What on_failure says can be read from
 // it all the same. The rows of a statement are many: it is tried once.
 const ErrorData *try_plan(FunctionCallInfo fcinfo, const TriggerData *call, CapturePlan **plan)
@@ -139,11 +150,11 @@ const ErrorData *try_plan(FunctionCallInfo fcinfo, const TriggerData *call, Capt
     if (statement->broken_rule != nullptr)
         return statement->broken_rule;
     if (!may_record(call) || !parse_trigger_rule(*call->tg_trigger).on_failure.is("record")) {
-        *plan = make_plan(call);
+        *plan = make_checked_plan(call);
         return nullptr;
     }
     MemoryContext row = MemoryContextSwitchTo(fcinfo->flinfo->fn_mcxt);
-    statement->broken_rule = pg::attempt([&] { *plan = make_plan(call); });
+    statement->broken_rule = pg::attempt([&] { *plan = make_checked_plan(call); });
     MemoryContextSwitchTo(row);
     return statement->broken_rule;
 }

@@ -6,8 +6,9 @@ import psycopg
 import pytest
 from jsonschema import Draft7Validator
 
-from harness import node, processes, schemas, tracker
+from harness import handlers, node, processes, roles, schemas, tracker
 from harness.consumer import messages
+from harness.receiver import create_webhook
 
 ORDER = {"$defs": {"item": {"type": "object", "required": ["sku"], "properties": {"sku": {"type": "string"}}}},
          "type": "object", "properties": {"items": {"type": "array", "items": {"$ref": "#/$defs/item"}}}}
@@ -75,6 +76,31 @@ def test_the_asyncapi_document_describes_what_the_queue_receives(stage, options)
     assert len(document["channels"]) == 5 and "t.deleted" not in document["channels"]
     bodies = [json.loads(body), json.loads(body.replace(b"infinity", b"never"))]
     assert node.call(CHECK, [document, "t.created", bodies]) == [[], [True, False]]
+
+
+def test_the_asyncapi_document_describes_handlers_and_webhooks(brokerless, receiver):
+    pg = brokerless
+    pg.execute(handlers.SCHEMA + "CREATE TABLE t (id int PRIMARY KEY); SELECT outbox.track('t')")
+    handlers.create_relay(pg)
+    for body in ("payload", "cloudevents"):
+        create_webhook(pg, receiver, body, body=body)
+    pg.execute("INSERT INTO t VALUES (1)")
+    handlers.wait_calls(pg, 1)
+    bodies = [pg.value("SELECT event FROM app.handled"), *(json.loads(request.body) for request in receiver.wait(2))]
+    for relay, valid in (("audit", [True, False, False]), ("outbox.webhooks", [False, True, True])):
+        document = pg.value("SELECT outbox.asyncapi(%s)", (relay,))
+        assert document["channels"]["t.created"]["address"] is None
+        assert node.call(CHECK, [document, "t.created", bodies]) == [[], valid]
+
+
+def test_a_broken_rule_leaves_the_rest_of_the_asyncapi_document(with_roles):
+    pg = with_roles
+    pg.execute("""CREATE TABLE t (id int PRIMARY KEY); CREATE TABLE broken (id int PRIMARY KEY); CREATE TABLE gone ();
+                  SELECT outbox.track('t'), outbox.track('broken', '{"enrich": {"n": "SELECT count(*) FROM gone"}}');
+                  DROP TABLE gone""")
+    assert roles.warnings(pg, "postgres", "SELECT outbox.asyncapi('sink')") == ["the events of table public.broken are not described"]
+    found = pg.value("SELECT outbox.asyncapi('sink') #> '{components, schemas}'")
+    assert "id" in found["t.created"]["properties"]["data"]["properties"] and "properties" not in found["broken.created"]
 
 
 def test_emit_agrees_with_an_independent_validator(brokerless):

@@ -1,0 +1,97 @@
+
+CREATE FUNCTION outbox.schema_or_warning(target regclass) RETURNS jsonb
+    LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    RETURN outbox.payload_schema(target);
+EXCEPTION WHEN syntax_error_or_access_rule_violation OR data_exception OR invalid_schema_name THEN
+    RAISE WARNING 'the events of table % are not described', target USING ERRCODE = SQLSTATE,
+          DETAIL = format('Its rule does not compile (SQLSTATE %s).', SQLSTATE),
+          HINT = 'outbox.alter_rule() shows the error to the table''s owner.';
+    RETURN '{"type": "object", "description": "The rule of this table is broken."}';
+END
+$$;
+COMMENT ON FUNCTION outbox.schema_or_warning IS 'Returns outbox.payload_schema(), or a schema of any object if the rule is broken.';
+
+CREATE FUNCTION outbox.any_schema_of(schemas jsonb) RETURNS jsonb
+    LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+    SELECT CASE jsonb_array_length(schemas) WHEN 1 THEN schemas -> 0 ELSE (
+        SELECT jsonb_build_object('$schema', 'http://json-schema.org/draft-07/schema#',
+                                  'anyOf', jsonb_agg(outbox.embed_schema(value, '/anyOf/' || ordinality - 1) ORDER BY ordinality))
+          FROM jsonb_array_elements(schemas) WITH ORDINALITY) END
+$$;
+COMMENT ON FUNCTION outbox.any_schema_of IS 'Combines an array of schemas into one.';
+
+CREATE OR REPLACE FUNCTION outbox.event_schema(event_type text, version integer DEFAULT NULL) RETURNS jsonb
+    LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off AS $$
+DECLARE
+    schemas jsonb;
+BEGIN
+    -- The event of a TRUNCATE has no row.
+    SELECT jsonb_agg(DISTINCT CASE operation WHEN 'truncate' THEN schema - '{if, else}'::text[] ELSE schema END) INTO schemas
+      FROM (SELECT operation, outbox.payload_schema(target) FROM outbox.captured_types() AS c WHERE c.event_type = $1 AND $2 IS NULL
+            UNION ALL
+            SELECT event_types ->> $1, schema FROM outbox.schema_history AS h WHERE event_types ? $1 AND h.version = $2
+            UNION ALL
+            (SELECT source, schema FROM outbox.schema_history AS h WHERE source = 'emit' AND name = $1 AND $2 IS NULL ORDER BY h.version DESC LIMIT 1)
+           ) AS found (operation, schema)
+     WHERE schema IS NOT NULL;
+    IF schemas IS NULL THEN
+        RAISE undefined_object USING MESSAGE = format('event type "%s" has no schema%s', $1, ' of version ' || $2),
+              HINT = CASE WHEN $2 IS NULL THEN 'Use the type of a captured event, such as orders.created, or call outbox.register_schema().'
+                          ELSE 'outbox.schema_history lists the versions. A rule records them only if it has a "contract".' END;
+    END IF;
+    RETURN outbox.any_schema_of(schemas);
+END
+$$;
+
+CREATE OR REPLACE FUNCTION outbox.asyncapi(relay text DEFAULT 'default') RETURNS jsonb
+    LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off AS $$
+    WITH destination AS MATERIALIZED (
+        -- Only a broker has addresses. Each webhook chooses its own body.
+        SELECT id, CASE WHEN kind = 'broker' THEN coalesce(options ->> 'routing_key', '{event_type}') END AS template,
+               CASE kind WHEN 'webhooks' THEN ARRAY(SELECT DISTINCT jsonb_build_object('body', lower(btrim(w.options ->> 'body'))) FROM outbox.webhook AS w)
+                         ELSE ARRAY[coalesce(options, '{}')] END AS formats
+          FROM outbox.find_relay(asyncapi.relay) AS id LEFT JOIN outbox.relay ON relay_id = id, outbox.relay_kind(coalesce(options, '{}')) AS kind
+    ), captured AS MATERIALIZED (
+        SELECT c.* FROM outbox.captured_types() AS c, destination WHERE outbox.may_publish(id, event_type, entity)
+    ), tables AS MATERIALIZED (
+        SELECT target, outbox.schema_or_warning(target) AS schema FROM captured GROUP BY target
+    ), sources AS (
+        -- The event of a TRUNCATE has no row.
+        SELECT event_type, entity, CASE operation WHEN 'truncate' THEN schema - '{if, else}'::text[] ELSE schema END AS schema
+          FROM captured JOIN tables USING (target)
+         UNION ALL
+        SELECT name, NULL, schema
+          FROM (SELECT DISTINCT ON (name) * FROM outbox.schema_history WHERE source = 'emit' ORDER BY name, version DESC) AS newest, destination
+         WHERE schema IS NOT NULL AND outbox.may_publish(id, name, NULL)
+    ), types AS (
+        SELECT event_type, outbox.any_schema_of(jsonb_agg(DISTINCT schema)) AS schema,
+               regexp_replace(event_type, '[^a-zA-Z0-9._-].*', '_' || left(encode(sha256(textsend(event_type)), 'hex'), 8)) AS key,
+               CASE WHEN min(address) = max(address) AND min(address) !~ '[{}?#]' THEN min(address) END AS address
+          FROM sources, destination,
+               replace(replace(template, '{entity_type}', coalesce(entity, '{}')), '{event_type}', event_type) AS address
+         GROUP BY event_type
+    ), messages AS (
+        SELECT types.*, jsonb_strip_nulls(jsonb_build_object('name', event_type, 'contentType', content_type))
+                        || jsonb_build_object('payload', CASE WHEN bodies -> 1 IS NULL THEN coalesce(bodies -> 0, '{}')
+                                                              ELSE jsonb_build_object('anyOf', bodies) END) AS message
+          FROM types, destination, LATERAL (
+               SELECT jsonb_agg(DISTINCT outbox.body_schema(options, event_type, jsonb_build_object('$ref', '#/components/schemas/' || key))),
+                      CASE WHEN every(lower(btrim(options ->> 'body')) IS NOT DISTINCT FROM 'cloudevents') THEN 'application/cloudevents+json' END
+                 FROM unnest(formats) AS options) AS b (bodies, content_type)
+    ), parts AS (
+        SELECT coalesce(jsonb_object_agg(key, jsonb_build_object('address', address, 'messages', jsonb_build_object(key, message))), '{}') AS channels,
+               coalesce(jsonb_object_agg(key, jsonb_build_object('action', 'send', 'channel', jsonb_build_object('$ref', '#/channels/' || key))),
+                        '{}') AS operations,
+               coalesce(jsonb_object_agg(key, outbox.embed_schema(schema, '/components/schemas/' || key)), '{}') AS schemas
+          FROM messages
+    )
+    SELECT jsonb_build_object(
+               'asyncapi', '3.0.0', 'defaultContentType', 'application/json',
+               'info', jsonb_build_object('title', format('Events of relay %s', relay),
+                                          'version', left(encode(sha256(textsend(parts::text)), 'hex'), 12)),
+               'channels', channels, 'operations', operations, 'components', jsonb_build_object('schemas', schemas))
+      FROM parts WHERE outbox.find_relay(relay) IS NOT NULL
+$$;
+
+REVOKE ALL ON FUNCTION outbox.schema_or_warning, outbox.any_schema_of FROM PUBLIC;
