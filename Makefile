@@ -11,16 +11,14 @@ REGRESS_OPTS = --inputdir=.
 PCH = src/base/precompiled.hpp
 
 # Each NAME_module.cpp is a library that only the processes that need it load. It is built if pkg-config finds
-# its packages, and the compiler its header. WITH="..." chooses the modules explicitly.
+# its packages. WITH="..." chooses the modules explicitly.
 PACKAGES_http = libcurl
 PACKAGES_kafka = rdkafka
 PACKAGES_redis = hiredis
 PACKAGES_schema = nlohmann_json
-HEADER_schema = valijson/constraint_builder.hpp
 MODULE_OBJS = $(patsubst %.cpp,%.o,$(filter %_module.cpp,$(SOURCES)))
 ALL_MODULES = $(patsubst %_module.o,%,$(notdir $(MODULE_OBJS)))
-WITH := $(foreach name,$(ALL_MODULES),$(shell pkg-config --exists $(PACKAGES_$(name)) \
-	&& $(CXX) $(CPPFLAGS) $(HEADER_$(name):%=-include %) -E -x c++ /dev/null > /dev/null 2>&1 && echo $(name)))
+WITH := $(foreach name,$(ALL_MODULES),$(shell pkg-config --exists $(PACKAGES_$(name)) && echo $(name)))
 OPTIONAL_LIBS = $(WITH:%=outbox_relay_%.so)
 EXTRA_CLEAN = $(SOURCES:.cpp=.d) $(MODULE_OBJS) $(PCH).gch $(PCH).d outbox_relay_*.so
 
@@ -74,7 +72,7 @@ install: install-modules
 uninstall: uninstall-modules
 install-modules: $(OPTIONAL_LIBS) installdirs-lib
 	$(if $(OPTIONAL_LIBS),$(INSTALL_SHLIB) $(OPTIONAL_LIBS) '$(DESTDIR)$(pkglibdir)/')
-	@$(foreach name,$(filter-out $(WITH),$(ALL_MODULES)),echo "Skipped the optional module $(name), which needs $(strip $(PACKAGES_$(name)) $(HEADER_$(name))).";)
+	@$(foreach name,$(filter-out $(WITH),$(ALL_MODULES)),echo "Skipped the optional module $(name), which needs $(PACKAGES_$(name)).";)
 uninstall-modules:
 	rm -f $(ALL_MODULES:%='$(DESTDIR)$(pkglibdir)/outbox_relay_%.so')
 

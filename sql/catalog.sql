@@ -613,7 +613,8 @@ COMMENT ON FUNCTION outbox.event_schema IS
 CREATE FUNCTION outbox.embed_schema(schema jsonb, pointer text) RETURNS jsonb
     LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
     -- OpenAPI's discriminator is an object, which AsyncAPI refuses.
-    SELECT regexp_replace(replace((schema - '{$schema, $id}'::text[])::text, '"$ref": "#', '"$ref": "#' || pointer),
+    SELECT regexp_replace(regexp_replace((outbox.tuples_in_draft_07(schema) - '{$schema, $id}'::text[])::text,
+                                         '"[$]ref": "#(?=[/"])', '"$ref": "#' || pointer, 'g'),
                           '"discriminator(?=": [{]"(mapping|propertyName)")', '"x-discriminator', 'g')::jsonb
 $$;
 COMMENT ON FUNCTION outbox.embed_schema IS
@@ -733,6 +734,23 @@ END
 $$;
 COMMENT ON FUNCTION outbox.schema_or_warning IS
     'Returns outbox.payload_schema(), or a schema of any object if the rule is broken.';
+
+CREATE FUNCTION outbox.tuples_in_draft_07(schema jsonb) RETURNS jsonb
+    LANGUAGE plpgsql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    IF strpos(schema::text, '"prefixItems": [') = 0 THEN
+        RETURN schema;
+    ELSIF jsonb_typeof(schema) = 'array' THEN
+        RETURN (SELECT jsonb_agg(outbox.tuples_in_draft_07(value) ORDER BY ordinality) FROM jsonb_array_elements(schema) WITH ORDINALITY);
+    END IF;
+    RETURN (SELECT jsonb_object_agg(CASE WHEN jsonb_typeof(schema -> 'prefixItems') IS DISTINCT FROM 'array' THEN key
+                                         WHEN key = 'prefixItems' THEN 'items' WHEN key = 'items' THEN 'additionalItems' ELSE key END,
+                                    outbox.tuples_in_draft_07(value))
+              FROM jsonb_each(schema));
+END
+$$;
+COMMENT ON FUNCTION outbox.tuples_in_draft_07 IS
+    'Rewrites prefixItems, beside which draft-07 would apply "items" to every item.';
 
 CREATE FUNCTION outbox.any_schema_of(schemas jsonb) RETURNS jsonb
     LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$

@@ -12,6 +12,30 @@ END
 $$;
 COMMENT ON FUNCTION outbox.schema_or_warning IS 'Returns outbox.payload_schema(), or a schema of any object if the rule is broken.';
 
+CREATE FUNCTION outbox.tuples_in_draft_07(schema jsonb) RETURNS jsonb
+    LANGUAGE plpgsql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    IF strpos(schema::text, '"prefixItems": [') = 0 THEN
+        RETURN schema;
+    ELSIF jsonb_typeof(schema) = 'array' THEN
+        RETURN (SELECT jsonb_agg(outbox.tuples_in_draft_07(value) ORDER BY ordinality) FROM jsonb_array_elements(schema) WITH ORDINALITY);
+    END IF;
+    RETURN (SELECT jsonb_object_agg(CASE WHEN jsonb_typeof(schema -> 'prefixItems') IS DISTINCT FROM 'array' THEN key
+                                         WHEN key = 'prefixItems' THEN 'items' WHEN key = 'items' THEN 'additionalItems' ELSE key END,
+                                    outbox.tuples_in_draft_07(value))
+              FROM jsonb_each(schema));
+END
+$$;
+COMMENT ON FUNCTION outbox.tuples_in_draft_07 IS 'Rewrites prefixItems, beside which draft-07 would apply "items" to every item.';
+
+CREATE OR REPLACE FUNCTION outbox.embed_schema(schema jsonb, pointer text) RETURNS jsonb
+    LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+    -- OpenAPI's discriminator is an object, which AsyncAPI refuses.
+    SELECT regexp_replace(regexp_replace((outbox.tuples_in_draft_07(schema) - '{$schema, $id}'::text[])::text,
+                                         '"[$]ref": "#(?=[/"])', '"$ref": "#' || pointer, 'g'),
+                          '"discriminator(?=": [{]"(mapping|propertyName)")', '"x-discriminator', 'g')::jsonb
+$$;
+
 CREATE FUNCTION outbox.any_schema_of(schemas jsonb) RETURNS jsonb
     LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
     SELECT CASE jsonb_array_length(schemas) WHEN 1 THEN schemas -> 0 ELSE (
@@ -94,4 +118,4 @@ CREATE OR REPLACE FUNCTION outbox.asyncapi(relay text DEFAULT 'default') RETURNS
       FROM parts WHERE outbox.find_relay(relay) IS NOT NULL
 $$;
 
-REVOKE ALL ON FUNCTION outbox.schema_or_warning, outbox.any_schema_of FROM PUBLIC;
+REVOKE ALL ON FUNCTION outbox.schema_or_warning, outbox.tuples_in_draft_07, outbox.any_schema_of FROM PUBLIC;

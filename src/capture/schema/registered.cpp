@@ -3,6 +3,7 @@
 #include "capture/schema/validator.hpp"
 #include "capture/rule/schema_history.hpp"
 #include "log/utf8.hpp"
+#include "pg/attempt.hpp"
 #include "pg/guard.hpp"
 #include "pg/modules.hpp"
 
@@ -28,7 +29,7 @@ const char *from_utf8(const std::string &text)
 
 // The server's regular expressions check their stack, and can be cancelled.
 bool matches(const std::string &pattern, const std::string &text)
-try {
+{
     return pg::call([&] {
         MemoryContext memory = AllocSetContextCreate(CurrentMemoryContext, "outbox pattern", ALLOCSET_SMALL_SIZES);
         MemoryContext caller = MemoryContextSwitchTo(memory);
@@ -38,10 +39,17 @@ try {
         MemoryContextDelete(memory);
         return DatumGetBool(result);
     });
-} catch (const pg::Error &error) {
-    if (error.sqlstate() != ERRCODE_INVALID_REGULAR_EXPRESSION)
-        throw;
-    throw std::runtime_error("pattern " + pattern + ": " + error.what());
+}
+
+std::string pattern_problem(const std::string &pattern)
+{
+    const ErrorData *error = pg::call([&] {
+        return pg::attempt([&] {
+            (void)DirectFunctionCall2Coll(textregexeq, C_COLLATION_OID, CStringGetTextDatum(""),
+                                          CStringGetTextDatum(from_utf8(pattern)));
+        });
+    });
+    return error != nullptr ? error->message : "";
 }
 
 void check_interrupts()
@@ -50,19 +58,19 @@ void check_interrupts()
         pg::call([] { CHECK_FOR_INTERRUPTS(); });
 }
 
-std::unique_ptr<Validator> compile(Jsonb *schema)
+std::unique_ptr<Validator> compile(Jsonb *schema, bool is_registering)
 {
     const auto create = reinterpret_cast<Validator::Factory>(pg::load_module("schema"));
     const std::string_view json = pg::call([&] { return log::to_utf8(JsonbToCString(nullptr, &schema->root, 0)); });
     try {
-        return std::unique_ptr<Validator>(create(json, {matches, check_interrupts}));
+        return std::unique_ptr<Validator>(create(json, {matches, pattern_problem, check_interrupts, is_registering}));
     } catch (const pg::Error &) {
         throw;
     } catch (const std::exception &error) {
         const std::string reason = error.what();
         throw pg::Error(std::string("invalid schema: ") + pg::call([&] { return from_utf8(reason); }),
                         ERRCODE_INVALID_PARAMETER_VALUE,
-                        "Use JSON Schema draft-07. See docs/how-to/schemas.md for the limits.");
+                        "Use JSON Schema draft-07, 2019-09 or 2020-12. See docs/how-to/schemas.md for the limits.");
     }
 }
 
@@ -83,7 +91,7 @@ class SchemaCache {
             return nullptr;
         if (found->second.version == 0) {
             const SchemaVersion newest = pg::call([&] { return newest_version("emit", found->first.c_str()); });
-            found->second = {newest.version, newest.schema != nullptr ? compile(newest.schema) : nullptr};
+            found->second = {newest.version, newest.schema != nullptr ? compile(newest.schema, false) : nullptr};
         }
         return found->second.validator ? &found->second : nullptr;
     }
@@ -150,7 +158,11 @@ Datum outbox_check_schema(PG_FUNCTION_ARGS)
 {
     using namespace outbox;
     if (Jsonb *schema = PG_ARGISNULL(0) ? nullptr : PG_GETARG_JSONB_P(0))
-        pg::entry([&] { capture::compile(schema); });
+        pg::entry([&] {
+            if (capture::compile(schema, true)->ignores_keywords())
+                pg::warn(R"(draft-07 ignores the keywords beside "$ref")",
+                         R"(To enforce them, add "$schema": "https://json-schema.org/draft/2020-12/schema".)");
+        });
     CacheInvalidateRelcacheByRelid(pg::table_oid("schema_history"));
     PG_RETURN_VOID();
 }

@@ -12,7 +12,9 @@ class Validator {
     // What the module needs from the server. Exceptions pass through the module.
     struct Host {
         bool (*matches)(const std::string &pattern, const std::string &text);
+        std::string (*pattern_problem)(const std::string &pattern); // empty: it is valid
         void (*check_interrupts)();
+        bool is_registering; // otherwise the schema is stored, and has to load even if it is doubtful
     };
 
     struct Violation {
@@ -25,6 +27,8 @@ class Validator {
 
     virtual ~Validator() = default;
     virtual std::optional<Violation> validate(std::string_view document) const = 0;
+    // Whether the schema has constraints beside a "$ref", which draft-07 ignores.
+    virtual bool ignores_keywords() const = 0;
 };
 
 } // namespace outbox

@@ -4,7 +4,7 @@ import json
 
 import psycopg
 import pytest
-from jsonschema import Draft7Validator
+from jsonschema import Draft7Validator, Draft202012Validator
 
 from harness import handlers, node, processes, roles, schemas, tracker
 from harness.consumer import messages
@@ -12,6 +12,8 @@ from harness.receiver import create_webhook
 
 ORDER = {"$defs": {"item": {"type": "object", "required": ["sku"], "properties": {"sku": {"type": "string"}}}},
          "type": "object", "properties": {"items": {"type": "array", "items": {"$ref": "#/$defs/item"}}}}
+DRAFT_07 = "http://json-schema.org/draft-07/schema#"
+DRAFT_2020 = "https://json-schema.org/draft/2020-12/schema"
 
 CHECK = """async ([document, channel, bodies]) => {
     const { diagnostics, document: parsed } = await new (require("@asyncapi/parser").Parser)().parse(document)
@@ -126,11 +128,64 @@ def test_emit_agrees_with_an_independent_validator(brokerless):
     assert [accepts(brokerless, price) for price in (19.99, 1234567.07, 19.995)] == [True, True, False]
 
 
+def test_emit_enforces_what_zod_and_pydantic_write(brokerless):
+    name = {"$defs": {"name": {"type": "string"}}}
+    tree = {"$defs": {"Node": {"type": "object", "required": ["n"], "additionalProperties": False, "properties": {
+        "n": {"type": "integer"}, "children": {"type": "array", "items": {"$ref": "#/$defs/Node"}}}}}, "$ref": "#/$defs/Node"}
+    values = ["abc", "abcd", 1, [], ["a", 1], [1, "a"], ["a", 1, 2], ["a", 1, "b"], {"n": 1}, {"x_a": "s"}, {"x_a": 1, "n": 2},
+              {"n": 1, "children": [{"n": 2, "children": [{"n": 3}]}]}, {"n": 1, "children": [{"n": 2, "children": [{}]}]}]
+    cases = [name | {"$schema": DRAFT_2020, "$ref": "#/$defs/name", "maxLength": 3}, name | {"$ref": "#/$defs/name", "maxLength": 3},
+             {"type": "array", "prefixItems": [{"type": "string"}, {"type": "integer"}], "minItems": 2, "maxItems": 2},
+             {"$schema": DRAFT_2020, "prefixItems": [{"type": "string"}], "items": {"type": "integer"}},
+             {"patternProperties": {"^x_": {"type": "string"}}, "additionalProperties": False}, tree,
+             {"$schema": DRAFT_2020, "properties": {"children": {"items": {"$ref": "#"}}}, "required": ["n"]},
+             {"allOf": [{"properties": {"n": True}}], "unevaluatedProperties": False}, {"dependentRequired": {"x_a": ["n"]}},
+             {"contains": {"type": "string"}, "minContains": 2}]
+    with brokerless.connect() as session:
+        for schema in cases:
+            register(brokerless, schema)
+            expected = [Draft202012Validator(schema).is_valid(value) for value in values]
+            assert [accepts(session, value) for value in values] == expected, schema
+            document = brokerless.value("SELECT outbox.embed_schema(outbox.event_schema('t'), '')")
+            assert all(Draft7Validator(document).is_valid(value) for value, valid in zip(values, expected) if valid), schema
+    ignored = {"definitions": {"name": {}}, "$ref": "#/definitions/name", "maxLength": 3}
+    assert roles.warnings(brokerless, "postgres", "SELECT outbox.register_schema('t', %s)", (json.dumps(ignored),)) == [
+        'draft-07 ignores the keywords beside "$ref"']
+
+
+def test_patterns_mean_what_they_do_in_javascript(brokerless):
+    patterns = [r"^.$", r"^\s+$", r"^[^\s]\S$", r"^\x41B$", r"^(?<year>\d{2})-\1$", r"^[.\]]+$", r"(?<!a)b\b", r"^\w+$"]
+    texts = ["\n", "é", "\u00a0 ", "a\u00a0", "AB", "12-12", "].", "ab", "b!", "a\n"]
+    expected = node.call("([patterns, texts]) => patterns.map(p => texts.map(t => new RegExp(p, 'u').test(t)))", [patterns, texts])
+    with brokerless.connect() as session:
+        for pattern, matches in zip(patterns, expected):
+            register(brokerless, {"pattern": pattern})
+            assert [accepts(session, text) for text in texts] == matches, pattern
+
+
+def test_a_schema_that_an_earlier_version_accepted_still_loads(brokerless):
+    stored = {"$schema": DRAFT_2020, "$defs": {"name": {"type": "string"}}, "$ref": "#/$defs/name", "pattern": r"\p{L}"}
+    brokerless.execute("INSERT INTO outbox.schema_history VALUES ('emit', 't', 1, NULL, '{}', %s)", (json.dumps(stored),))
+    with brokerless.connect() as session:
+        assert [accepts(session, value) for value in ("a", 1)] == [True, False]
+
+
+def test_work_is_bounded(brokerless):
+    with brokerless.connect() as session:
+        register(brokerless, {"uniqueItems": True})
+        long_arrays = [[0] * 1000 + [i] for i in range(1000)]
+        assert [accepts(session, long_arrays), accepts(session, long_arrays + long_arrays[:1])] == [True, False]
+        register(brokerless, {"items": {"allOf": [{"$ref": "#"}] * 2}})
+        with pytest.raises(psycopg.errors.CheckViolation, match="50 million steps"):
+            session.execute("SELECT outbox.emit('t', %s)", ("[" * 40 + ",".join("0" * 1000) + "]" * 40,))
+
+
 def test_limits_are_errors_and_validation_can_be_cancelled(brokerless):
     doubling = {str(i): {"allOf": [{"$ref": f"#/{i + 1}"}] * 2} for i in range(28)} | {"28": {}, "$ref": "#/0"}
-    for schema, message in [({"$ref": "#"}, "recursive"), (doubling, "1 MB"), ({"$ref": "other.json"}, "same schema"),
+    for schema, message in [({"$ref": "#"}, "recursive"), (doubling, "a million"), ({"$ref": "other.json"}, "same schema"),
                             ({"title": "x" * 300_000}, "256 kB"), ({"pattern": "("}, "regular expression"),
-                            ({"type": "text"}, "invalid schema"), ({"prefixItems": []}, "not supported")]:
+                            ({"type": "text"}, "invalid schema"), ({"$dynamicRef": "#a"}, "not supported"),
+                            ({"$schema": DRAFT_07, "prefixItems": []}, "2020-12"), ({"$schema": "urn:own"}, "must name")]:
         with pytest.raises(psycopg.DataError, match=message):
             register(brokerless, schema)
     register(brokerless, {"pattern": "^(a|b)*$", "items": {"allOf": [{"minimum": 0}] * 5000}})

@@ -1,0 +1,70 @@
+// JSON Schema's patterns and formats as PostgreSQL's regular expressions, which check their stack and can be cancelled.
+// Plain C++.
+#pragma once
+
+#include <map>
+#include <string>
+#include <string_view>
+
+namespace outbox::schema {
+
+// Empty: the format is not checked.
+inline std::string pattern_of_format(const std::string &format)
+{
+    const std::string date = "[0-9]{4}-(0[1-9]|1[0-2])-(0[1-9]|[12][0-9]|3[01])";
+    const std::string time = "([01][0-9]|2[0-3]):[0-5][0-9]:([0-5][0-9]|60)([.][0-9]+)?(z|[+-][0-9]{2}:[0-9]{2})";
+    const std::map<std::string, std::string> patterns{{"date", date},
+                                                      {"time", time},
+                                                      {"date-time", date + "t" + time},
+                                                      {"email", ".+@[^@ ]+"},
+                                                      {"uuid", "[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}"}};
+    return patterns.contains(format) ? "(?i)^" + patterns.at(format) + "$" : "";
+}
+
+// The escape at the start of `rest`, which it removes.
+inline std::string translate_escape(std::string_view &rest, bool in_class)
+{
+    const std::string spaces = R"(\s\u00a0\u1680\u2000-\u200a\u2028\u2029\u202f\u205f\u3000\ufeff)";
+    const std::string_view escape = rest.substr(0, 2);
+    rest.remove_prefix(escape.size());
+    if (escape == "\\s")
+        return in_class ? spaces : "[" + spaces + "]";
+    if (escape == "\\x") // PostgreSQL would take more than two digits
+        return "\\u00";
+    if (in_class)
+        return std::string(escape);
+    if (escape == "\\S")
+        return "[^" + spaces + "]";
+    return escape == "\\b" ? "\\y" : escape == "\\B" ? "\\Y" : std::string(escape);
+}
+
+// Translates what means something else in ECMA-262. The server refuses what it does not know, such as \p{L}.
+inline std::string postgres_pattern(std::string_view rest)
+{
+    std::string pattern;
+    bool in_class = false;
+    while (!rest.empty()) {
+        const char c = rest.front();
+        if (c == '\\') {
+            pattern += translate_escape(rest, in_class);
+            continue;
+        }
+        const bool names_group = rest.starts_with("(?<") && !rest.starts_with("(?<=") && !rest.starts_with("(?<!");
+        const std::size_t posix_class = rest.starts_with("[:") ? rest.find(":]") : std::string_view::npos;
+        std::size_t length = 1;
+        if (in_class && posix_class != std::string_view::npos) {
+            length = posix_class + 2;
+            pattern += rest.substr(0, length);
+        } else if (!in_class && names_group && rest.find('>') != std::string_view::npos) {
+            length = rest.find('>') + 1;
+            pattern += '(';
+        } else {
+            pattern += c == '.' && !in_class ? R"([^\n\r\u2028\u2029])" : std::string(1, c);
+            in_class = c == '[' || (in_class && c != ']');
+        }
+        rest.remove_prefix(length);
+    }
+    return pattern;
+}
+
+} // namespace outbox::schema
