@@ -15,9 +15,14 @@ std::string text_of(JsonbValue &value)
 {
     if (value.type == jbvString)
         return {value.val.string.val, static_cast<std::size_t>(value.val.string.len)};
-    return value.type == jbvNull
-               ? ""
-               : pg::call([&] { return JsonbToCString(nullptr, &JsonbValueToJsonb(&value)->root, 0); });
+    if (value.type == jbvNull)
+        return "";
+    Jsonb *json = pg::call([&] { return JsonbValueToJsonb(&value); });
+    char *text = pg::call([&] { return JsonbToCString(nullptr, &json->root, 0); });
+    std::string copy = text;
+    pfree(text); // a kilobyte for each item of a list
+    pfree(json);
+    return copy;
 }
 
 std::vector<Option> members_of(JsonbContainer *container, bool with_items)

@@ -1,3 +1,4 @@
+#include "pg/option_limits.hpp"
 #include "pg/typed_query.hpp"
 
 extern "C" {
@@ -216,7 +217,7 @@ std::string text_argument(FunctionCallInfo fcinfo, int number)
 std::string jsonb_argument(FunctionCallInfo fcinfo, int number)
 {
     return call([&] {
-        Jsonb *value = PG_GETARG_JSONB_P(number);
+        Jsonb *value = limited_jsonb(fcinfo, number);
         return JsonbToCString(nullptr, &value->root, VARSIZE(value));
     });
 }

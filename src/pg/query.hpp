@@ -39,7 +39,7 @@ void leave_own_statement(int nest_level);
 
 // An argument of an SQL function that is a text, and not null.
 std::string text_argument(FunctionCallInfo fcinfo, int number);
-// One that is a jsonb, and not null, as JSON text.
+// One that is a jsonb, and not null, as JSON text. It must be within option_limits.hpp.
 std::string jsonb_argument(FunctionCallInfo fcinfo, int number);
 // One that is an interval, and not null, as SQL reads it.
 std::string interval_argument(FunctionCallInfo fcinfo, int number);

@@ -17,6 +17,7 @@
 #include "pg/attempt.hpp"
 #include "pg/compat.hpp"
 #include "pg/extension.hpp"
+#include "pg/option_limits.hpp"
 
 extern "C" {
 #include "access/relation.h"
@@ -266,14 +267,16 @@ OUTBOX_SQL_FUNCTION(outbox_untrack)
 Datum outbox_track(PG_FUNCTION_ARGS)
 {
     outbox::pg::require_arguments(fcinfo, {"target", "rule"});
-    PG_RETURN_JSONB_P(outbox::capture::track(PG_GETARG_OID(0), [&](Relation) { return PG_GETARG_JSONB_P(1); }));
+    Jsonb *rule = outbox::pg::limited_jsonb(fcinfo, 1);
+    PG_RETURN_JSONB_P(outbox::capture::track(PG_GETARG_OID(0), [&](Relation) { return rule; }));
 }
 
 Datum outbox_alter_rule(PG_FUNCTION_ARGS)
 {
     using namespace outbox::capture;
     outbox::pg::require_arguments(fcinfo, {"target", "changes"});
-    const auto merged = [&](Relation table) { return merged_rule(table, PG_GETARG_JSONB_P(1)); };
+    Jsonb *changes = outbox::pg::limited_jsonb(fcinfo, 1);
+    const auto merged = [&](Relation table) { return merged_rule(table, changes); };
     PG_RETURN_JSONB_P(track(PG_GETARG_OID(0), merged, Disabled::keep));
 }
 

@@ -1,0 +1,29 @@
+"""Every function that takes options or a rule refuses an oversized one quickly and in little memory."""
+
+import psycopg
+import pytest
+
+from harness.memory import PeakMemory
+
+CALLS = {
+    "create_relay('r', {})": "event_types", "alter_relay('sink', {})": "event_types", "create_inbox('i', {})": "event_types",
+    "create_webhook('w', 'http://127.0.0.1:1', {})": "retry_schedule", "alter_webhook('hook', {})": "retry_schedule",
+    "backfill('t', {})": "where", "replay('sink', {})": "entities", "declare_queue('sink', 'q', {})": "binding_keys",
+    "archive_to({})": "table", "adopt('old', {})": "pending_status", "track('t', {})": "exclude", "alter_rule('t', {})": "exclude",
+    "track_schema('public', {})": "exclude",
+}
+# In the last, 20 kB of jsonb stand for 130 MB of text.
+VALUES = ["(SELECT jsonb_agg(1) FROM generate_series(1, 300000))", "to_jsonb(repeat('x', 2000000))",
+          "(SELECT jsonb_agg(1e131000) FROM generate_series(1, 1000))"]
+
+
+def test_oversized_options_are_refused(with_roles):
+    with with_roles.connect() as session:
+        session.execute("""CREATE TABLE t (id int PRIMARY KEY); CREATE TABLE old (type text, payload json);
+                           SELECT outbox.track('t'), outbox.create_webhook('hook', 'http://127.0.0.1:1')""")
+        memory = PeakMemory(session.info.backend_pid)
+        for call, key in CALLS.items():
+            for value in VALUES:
+                with pytest.raises(psycopg.errors.InvalidParameterValue, match="more than"):
+                    session.execute("SELECT outbox." + call.format(f"jsonb_build_object('{key}', {value})"))
+        assert memory.finish() < 150 * 2 ** 20
