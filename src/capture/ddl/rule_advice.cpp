@@ -10,6 +10,7 @@ extern "C" {
 #include "access/htup_details.h"
 #include "access/relation.h"
 #include "catalog/pg_inherits.h"
+#include "parser/parse_coerce.h"
 #include "utils/json.h"
 #include "utils/lsyscache.h"
 }
@@ -18,12 +19,35 @@ namespace outbox::capture {
 
 namespace {
 
-bool looks_secret(const char *column)
+// In lowercase, with an underscore before and after each word: "apiKeyHash" becomes "_api_key_hash_".
+std::string_view words_of(std::string_view name)
+{
+    StringInfo words = makeStringInfo();
+    for (std::size_t i = 0; i < name.size(); i++) {
+        if (i == 0 || (isupper(static_cast<unsigned char>(name[i])) != 0 &&
+                       islower(static_cast<unsigned char>(name[i - 1])) != 0))
+            appendStringInfoChar(words, '_');
+        appendStringInfoChar(words, static_cast<char>(pg_ascii_tolower(name[i])));
+    }
+    appendStringInfoChar(words, '_');
+    return words->data;
+}
+
+// "token_identifier" is a secret, and "token_count" is not, so a word inside the name counts only for text and bytes.
+bool looks_secret(Oid table, const char *column)
 {
     constexpr std::string_view endings[] = {"password", "passwd", "passwordhash", "passworddigest", "secret",
                                             "token",    "apikey", "secretkey",    "privatekey"};
+    constexpr std::string_view words[] = {"_password_",    "_secret_",      "_token_",      "_cookie_",
+                                          "_credentials_", "_api_key_",     "_access_key_", "_private_key_",
+                                          "_session_key_", "_session_data_"};
+    const Oid type = get_atttype(table, get_attnum(table, column));
+    const bool is_text = OidIsValid(type) && (TypeCategory(type) == TYPCATEGORY_STRING || type == BYTEAOID ||
+                                              type == JSONBOID || type == JSONOID);
     return std::ranges::any_of(endings,
-                               [letters = letters_of(column)](auto ending) { return letters.ends_with(ending); });
+                               [letters = letters_of(column)](auto ending) { return letters.ends_with(ending); }) ||
+           (is_text &&
+            std::ranges::any_of(words, [name = words_of(column)](auto word) { return name.find(word) != name.npos; }));
 }
 
 // The items, and `more` unless it is null, for a JSON array.
@@ -43,6 +67,15 @@ void warn_of_published(const Rule &rule, const char *column)
         ereport(WARNING, errmsg("events of table \"%s\" will include column \"%s\"", get_rel_name(rule.table), column),
                 errhint("If it is confidential, set \"exclude\": [%s] or a \"mask\" with outbox.alter_rule().",
                         json_items(rule.exclude, column)));
+}
+
+void warn_of_secret_key(const Rule &given, const Rule &rule, const char *column)
+{
+    if (!given.entity_id.given && rule.entity_id.has(column))
+        ereport(WARNING,
+                errmsg("events of table \"%s\" will include column \"%s\" as their entity_id", get_rel_name(rule.table),
+                       column),
+                errhint("If it is confidential, name other columns in \"entity_id\", or call outbox.untrack()."));
 }
 
 void warn_of_shared_entity(const Rule &rule)
@@ -82,7 +115,7 @@ void advise_on_command(const Rule &rule, const AlterTableCmd &command)
     if (command.subtype != AT_AddColumn)
         return;
     const char *column = castNode(ColumnDef, command.def)->colname;
-    if (rule.mask.count > 0 || looks_secret(column))
+    if (rule.mask.count > 0 || looks_secret(rule.table, column))
         warn_of_published(rule, column);
     for (const auto &[key, name] : column_defaults)
         if (strcmp(column, name) == 0 && (rule.*key).given && (rule.*key).count == 0)
@@ -107,8 +140,16 @@ void advise_on_rule(Relation table, const Rule &given, const Rule &rule)
 {
     for (int i = 0; i < RelationGetNumberOfAttributes(table); i++) {
         const char *column = pstrdup(NameStr(TupleDescAttr(RelationGetDescr(table), i)->attname));
-        if (looks_secret(column))
+        if (looks_secret(rule.table, column)) {
             warn_of_published(rule, column);
+            warn_of_secret_key(given, rule, column);
+        }
+        for (const auto &[key, name] : column_defaults)
+            if (key != &Rule::soft_delete && !(given.*key).given && (rule.*key).count == 0 &&
+                letters_of(column) == letters_of(name))
+                ereport(
+                    NOTICE, errmsg("events of table \"%s\" will have no %s", RelationGetRelationName(table), name),
+                    errhint("To take it from column \"%s\", add \"%s\": \"%s\" to the rule.", column, name, column));
         if (!given.soft_delete.given && rule.soft_delete.count == 0 &&
             relay::is_one_of(letters_of(column),
                              {"deletedat", "deletedon", "deleted", "isdeleted", "isremoved", "discardedat"}))

@@ -81,7 +81,7 @@ void compile_captured_columns(const Rule &rule, Relation table, CapturePlan *pla
     if (plan->column_count == 0)
         ereport(ERROR, errcode(ERRCODE_INVALID_PARAMETER_VALUE),
                 errmsg("the rule leaves no column of table \"%s\" to capture", RelationGetRelationName(table)),
-                errhint("Exclude fewer columns."));
+                errhint("Exclude fewer columns."), errtable(table));
 }
 
 // Two members of one name would leave it to the reader which one counts.

@@ -85,7 +85,7 @@ Value require_key_columns(Relation table)
 }
 
 // These go into headers and routing as they are.
-void refuse_masked_identity(const Rule &rule)
+void refuse_masked_identity(const Rule &rule, Relation table)
 {
     for (const Value *value :
          {&rule.entity_id, &rule.ordering_key, &rule.workspace_id, &rule.project_id, &rule.initiator_id})
@@ -93,7 +93,7 @@ void refuse_masked_identity(const Rule &rule)
             if (const char *name = rule.mask.names[masked]; value->has(name))
                 ereport(ERROR, errcode(ERRCODE_INVALID_PARAMETER_VALUE), errmsg("column \"%s\" cannot be masked", name),
                         errdetail("It is part of the event's identity or context, which is sent as it is."),
-                        errhint("Mask other columns, or identify the row by another one."));
+                        errhint("Mask other columns, or identify the row by another one."), errtable(table));
 }
 
 } // namespace
@@ -177,7 +177,7 @@ void complete_rule(Rule *rule, Relation table, const char *entity_name)
     for (const ColumnDefault &key : column_defaults)
         default_to_column(&(rule->*key.value), columns, key.column);
     complete_search_path(rule, RelationGetNamespace(table));
-    refuse_masked_identity(*rule);
+    refuse_masked_identity(*rule, table);
     check_search_path(*rule);
 }
 

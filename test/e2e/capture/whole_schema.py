@@ -1,0 +1,45 @@
+"""outbox.track_schema() on the tables of a typical application."""
+
+import json
+
+import psycopg
+import pytest
+
+from harness import roles
+
+TABLES = """
+    CREATE TABLE sessions (session_key varchar(40) PRIMARY KEY, session_data text);
+    CREATE TABLE "Session" (id text PRIMARY KEY, "userId" int);
+    CREATE TABLE talk_sessions (session_id int PRIMARY KEY, title text);
+    CREATE TABLE api_access (id int PRIMARY KEY, token_identifier text, token_count int, "passwordHash" text);
+    CREATE TABLE "Task" (id int PRIMARY KEY, "workspaceId" int, "ProjectID" int, email text);
+    CREATE TABLE subscriber (email text PRIMARY KEY);
+"""
+
+
+def test_tables_are_skipped_mapped_or_warned_about(with_roles):
+    pg, found = with_roles, []
+    with pg.connect(user="bob") as session:
+        session.execute(TABLES)
+        session.add_notice_handler(lambda notice: notice.severity == "WARNING" and found.append(notice.message_primary))
+        rule = json.dumps({"mask": {"email": "redact"}, "exclude": "password_hash"})
+        skipped = dict(session.execute("SELECT target::text, reason FROM outbox.track_schema('bob', %s) WHERE NOT tracked", (rule,)))
+        session.execute("""INSERT INTO "Task" VALUES (1, 7, 8, 'a'); INSERT INTO api_access VALUES (1, 't', 2, 'hunter2')""")
+    assert skipped == {"sessions": 'its key "session_key" looks like a secret, which every event would carry',
+                       '"Session"': 'its key "id" looks like a secret, which every event would carry',
+                       "subscriber": 'column "email" cannot be masked'}
+    assert found == ['events of table "api_access" will include column "token_identifier"']
+    assert pg.execute("SELECT workspace_id, project_id FROM outbox.event ORDER BY id") == [("7", "8"), (None, None)]
+    assert roles.data(pg)[1] == {"id": 1, "token_identifier": "t", "token_count": 2}
+
+
+def test_a_rule_that_fits_no_table_fails_the_call(with_roles):
+    roles.run(with_roles, "bob", TABLES)
+    with pytest.raises(psycopg.errors.InvalidParameterValue, match="exclud"):
+        roles.run(with_roles, "bob", """SELECT outbox.track_schema('bob', '{"exclud": "email"}')""")
+
+
+def test_track_warns_of_a_secret_key_that_the_payload_excludes(with_roles):
+    roles.run(with_roles, "bob", TABLES)
+    assert roles.warnings(with_roles, "bob", """SELECT outbox.track('sessions', '{"exclude": "session_key", "mask": {"session_data": "null"}}')""") == [
+        'events of table "sessions" will include column "session_key" as their entity_id']
