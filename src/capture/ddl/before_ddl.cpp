@@ -43,6 +43,8 @@ bool needs_flush(Node *statement, ProcessUtilityContext context)
     case T_CreateTableAsStmt:
     case T_IndexStmt:
     case T_RefreshMatViewStmt:
+    case T_ExecuteStmt: // these two are DDL only with CREATE TABLE AS
+    case T_ExplainStmt:
         return false;
     case T_AlterTableStmt:
         return any_permanent(lappend(NIL, castNode(AlterTableStmt, statement)->relation));
@@ -60,14 +62,25 @@ void on_utility(PlannedStmt *planned, const char *text, bool read_only_tree, Pro
                 ParamListInfo parameters, QueryEnvironment *environment, DestReceiver *receiver,
                 QueryCompletion *completion)
 {
-    if (has_pending_events() && needs_flush(planned->utilityStmt, context))
+    const bool endangers_queue = needs_flush(planned->utilityStmt, context);
+    if (endangers_queue && has_pending_events())
         (void)flush_pending_events();
     if (context != PROCESS_UTILITY_SUBCOMMAND)
         record_meanings(planned->utilityStmt);
     if (IsA(planned->utilityStmt, CreateTrigStmt))
         require_capture_privilege(*castNode(CreateTrigStmt, planned->utilityStmt));
-    (previous_hook != nullptr ? previous_hook : standard_ProcessUtility)(planned, text, read_only_tree, context,
-                                                                         parameters, environment, receiver, completion);
+    const bool outer = writes_immediately;
+    writes_immediately = outer || endangers_queue;
+    PG_TRY();
+    {
+        (previous_hook != nullptr ? previous_hook : standard_ProcessUtility)(
+            planned, text, read_only_tree, context, parameters, environment, receiver, completion);
+    }
+    PG_FINALLY();
+    {
+        writes_immediately = outer;
+    }
+    PG_END_TRY();
 }
 
 } // namespace

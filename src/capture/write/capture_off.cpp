@@ -6,6 +6,7 @@
 #include "log/write/append.hpp"
 #include "pg/attempt.hpp"
 #include "pg/extension.hpp"
+#include "pg/read_only.hpp"
 
 extern "C" {
 #include "access/xact.h"
@@ -145,7 +146,7 @@ void write_events()
         event.initiator_id = cstring_to_text(off->user);
         event.payload = payload_of(*table);
         event.headers = with_depth_header(nullptr);
-        log::append(event);
+        pg::despite_read_only([&] { log::append(event); });
     }
     PopActiveSnapshot();
 }

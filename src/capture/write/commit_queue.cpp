@@ -3,6 +3,7 @@
 #include "capture/write/key_lock.hpp"
 #include "capture/write/pending_writer.hpp"
 #include "pg/extension.hpp"
+#include "pg/read_only.hpp"
 #include "pg/user_code.hpp"
 
 extern "C" {
@@ -104,6 +105,8 @@ void queue_event(const PendingEvent &pending)
     if (pending.plan != nullptr && pending.plan->at_commit)
         queue.keys.add(key_of(pending.event));
     push_event(&queue.spool, pending);
+    if (unlikely(writes_immediately) && queue.flushing_in == InvalidSubTransactionId)
+        (void)flush_pending_events();
 }
 
 std::int64_t flush_pending_events()
@@ -119,7 +122,7 @@ std::int64_t flush_pending_events()
             ereport(ERROR, errcode(ERRCODE_STATEMENT_TOO_COMPLEX),
                     errmsg("events caused by rules are nested more than %d levels deep", round_limit),
                     errhint("Do not change tracked tables in a function that a rule calls."));
-        written += write_round();
+        pg::despite_read_only([&] { written += write_round(); });
     }
     queue.flushing_in = InvalidSubTransactionId;
     return written;

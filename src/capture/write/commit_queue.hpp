@@ -12,6 +12,10 @@
 
 namespace outbox::capture {
 
+// True while a statement runs that could remove the rows of a queued event, such as a TRUNCATE whose BEFORE trigger
+// writes.
+inline bool writes_immediately = false;
+
 bool has_pending_events();
 
 void queue_event(const PendingEvent &pending);

@@ -168,3 +168,19 @@ def test_statement_timeout_applies_to_the_queries_of_a_commit(pg):
                 session.execute(statement)
         session.execute("INSERT INTO t VALUES (2)")
         assert session.execute("SELECT entity_id FROM outbox.event").fetchall() == [("2",)]
+
+
+@pytest.mark.parametrize("serialize", ["true", '"commit"'])
+def test_a_commit_time_rule_behaves_like_a_plain_one(pg, serialize):
+    pg.execute(f"""
+        CREATE TABLE t (id int PRIMARY KEY, n int, body text); ALTER TABLE t ALTER body SET STORAGE EXTERNAL;
+        INSERT INTO t VALUES (1, 0, repeat('x', 100000));
+        CREATE FUNCTION touch() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN UPDATE t SET n = 1; RETURN NULL; END';
+        CREATE TRIGGER touch BEFORE TRUNCATE ON t EXECUTE FUNCTION touch();
+        SELECT outbox.track('t', '{{"serialize": {serialize}, "enrich": {{"rows": "SELECT count(*) FROM t"}}}}')""")
+    pg.execute("TRUNCATE t")
+    pg.execute("INSERT INTO t VALUES (2, 0, ''); SELECT outbox.emit('after', '{}', event_id => gen_random_uuid());"
+               " SELECT outbox.capture_off(); INSERT INTO t VALUES (3); SET TRANSACTION READ ONLY")
+    events = pg.execute("SELECT event_type, length(payload #>> '{data, body}') FROM outbox.event ORDER BY id")
+    assert events == [("t.updated", 100000), ("t.truncated", None), ("t.created", 0), ("after", None), ("outbox.uncaptured", None)]
+    assert pg.value("SELECT payload #> '{data, rows}' FROM outbox.event WHERE event_type = 't.updated'") == 1
