@@ -19,6 +19,12 @@ CREATE OR REPLACE VIEW outbox.jobs AS
       FROM outbox.job AS j LEFT JOIN outbox.relay AS r USING (relay_id)
      CROSS JOIN LATERAL (SELECT nullif(done, 0) / greatest(extract(epoch FROM coalesce(finished_at, clock_timestamp()) - started_at), 0.001)) AS a (rate);
 
+ALTER TABLE outbox.webhook_delivery ADD job_id bigint;
+COMMENT ON COLUMN outbox.webhook_delivery.job_id IS 'The backfill or replay that wrote the event.';
+UPDATE outbox.webhook_delivery AS d
+   SET job_id = (SELECT coalesce(headers ->> 'outbox-replay', headers ->> 'outbox-backfill')::bigint FROM outbox.event AS e WHERE e.id = d.id LIMIT 1)
+ WHERE webhook_id IN (SELECT webhook_id FROM outbox.job);
+
 CREATE OR REPLACE FUNCTION outbox.cancel_job(job_id bigint) RETURNS boolean
     LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -33,6 +39,8 @@ BEGIN
     -- Live events of the same keys wait behind these.
     PERFORM outbox.discard(name, id, format('job %s was cancelled', $1)) FROM outbox.parked JOIN outbox.relay USING (relay_id)
       WHERE $1::text IN (headers ->> 'outbox-backfill', headers ->> 'outbox-replay') AND reason <> 'skipped';
+    PERFORM outbox.lock_webhook(w.name) FROM outbox.webhook AS w JOIN outbox.job AS j USING (webhook_id) WHERE j.job_id = $1;
+    DELETE FROM outbox.webhook_delivery AS d USING outbox.job AS j WHERE j.job_id = $1 AND (d.webhook_id, d.job_id) = (j.webhook_id, $1) AND dead;
     RETURN was_running;
 END
 $$;

@@ -18,16 +18,31 @@ std::string in_utf8(const std::string &text)
     return std::string(pg::call([&] { return log::to_utf8(text); }));
 }
 
-void insert(std::vector<Delivery> &deliveries)
+// Version 1.2 added first_failed_at and job_id.
+bool has_new_columns()
 {
-    static pg::Query<> statement(R"sql(
-        INSERT INTO outbox.webhook_delivery (webhook_id, id, key_hash, attempts, dead, message_id, event_type, content_type, body, next_attempt_at)
+    return pg::call([] { return pg::has_catalog_1_2(); });
+}
+
+std::string insert_statement(const std::string &new_columns)
+{
+    return R"sql(
+        INSERT INTO outbox.webhook_delivery (webhook_id, id, key_hash, attempts, dead, message_id, event_type, content_type, body, next_attempt_at)sql" +
+           new_columns + R"sql()
         SELECT webhook, id, key, attempts, dead, message_id, event_type, content_type, body,
                CASE WHEN due IS NOT NULL AND (SELECT id FROM outbox.webhook_delivery
                                                WHERE webhook_id = c.webhook AND key_hash = c.key AND NOT dead ORDER BY id LIMIT 1) IS NULL
-                    THEN due END
-          FROM unnest($1, $2, $3, $4, $5, $6::uuid[], $7, $8, $9, $10)
-               AS c (webhook, id, key, attempts, dead, message_id, event_type, content_type, body, due))sql");
+                    THEN due END)sql" +
+           new_columns + R"sql(
+          FROM unnest($1, $2, $3, $4, $5, $6::uuid[], $7, $8, $9, $10, $11, $12)
+               AS c (webhook, id, key, attempts, dead, message_id, event_type, content_type, body, due, first_failed_at, job_id))sql";
+}
+
+void insert(std::vector<Delivery> &deliveries)
+{
+    static pg::Query<> insert_1_1(insert_statement(""));
+    static pg::Query<> insert_1_2(insert_statement(", first_failed_at, job_id"));
+    pg::Query<> &statement = has_new_columns() ? insert_1_2 : insert_1_1;
     std::ranges::sort(deliveries, {}, &Delivery::id);
     std::set<std::pair<WebhookId, std::int64_t>> keys;
     pg::Batch rows;
@@ -37,7 +52,8 @@ void insert(std::vector<Delivery> &deliveries)
         const bool first = !each.dead && keys.emplace(each.webhook, each.key).second;
         rows.add(each.webhook, each.id, each.key, each.attempts, each.dead, content.message_id,
                  relay::in_database(content.event_type), content.content_type,
-                 pg::call([&] { return log::from_utf8(content.body); }), first ? each.next_attempt : WallTime{});
+                 pg::call([&] { return log::from_utf8(content.body); }), first ? each.next_attempt : WallTime{},
+                 each.first_failed_at, content.job);
         if ((bytes += content.body.size()) > statement_bytes) {
             rows.run(statement);
             bytes = 0;
@@ -46,12 +62,7 @@ void insert(std::vector<Delivery> &deliveries)
     rows.run(statement);
 }
 
-bool stores_first_failures()
-{
-    return pg::call([] { return pg::has_catalog_1_2(); });
-}
-
-void write_first_failures(const Changes &changes)
+void write_first_failures(const std::vector<Delivery> &deliveries)
 {
     static pg::Query<> update(R"sql(
         UPDATE outbox.webhook_delivery AS d SET first_failed_at = c.at
@@ -59,10 +70,9 @@ void write_first_failures(const Changes &changes)
                LATERAL (SELECT ctid FROM outbox.webhook_delivery WHERE webhook_id = c.webhook AND id = c.id LIMIT 1) AS found
          WHERE d.ctid = found.ctid AND d.first_failed_at IS DISTINCT FROM c.at)sql");
     pg::Batch rows;
-    for (const auto *deliveries : {&changes.inserted, &changes.updated})
-        for (const Delivery &each : *deliveries)
-            if (each.first_failed_at != WallTime{})
-                rows.add(each.webhook, each.id, each.first_failed_at);
+    for (const Delivery &each : deliveries)
+        if (each.first_failed_at != WallTime{})
+            rows.add(each.webhook, each.id, each.first_failed_at);
     rows.run(update);
 }
 
@@ -119,15 +129,15 @@ void write_deliveries(Changes &changes)
     rows.run(update);
     keys.run(schedule);
     insert(changes.inserted);
-    if (stores_first_failures())
-        write_first_failures(changes);
+    if (has_new_columns())
+        write_first_failures(changes.updated);
 }
 
 void load_deliveries(Scheduler &scheduler)
 {
     static DueQuery select_1_1(due_deliveries("NULL::timestamptz"));
     static DueQuery select_1_2(due_deliveries("first_failed_at"));
-    DueQuery &select = stores_first_failures() ? select_1_2 : select_1_1;
+    DueQuery &select = has_new_columns() ? select_1_2 : select_1_1;
     static pg::Query<WallTime> next(R"sql(
         SELECT next_attempt_at FROM outbox.webhook_delivery
          WHERE webhook_id = $1 AND next_attempt_at IS NOT NULL AND key_hash <> ALL ($2)
@@ -168,7 +178,7 @@ void retry_deliveries(WebhookId id)
     static pg::Query<> forget(R"sql(
         UPDATE outbox.webhook_delivery SET first_failed_at = NULL WHERE webhook_id = $1 AND NOT dead AND first_failed_at IS NOT NULL)sql");
     update({id});
-    if (stores_first_failures())
+    if (has_new_columns())
         forget({id});
 }
 

@@ -23,6 +23,7 @@ struct Content {
     std::string event_type;
     std::string content_type;
     std::string body;
+    std::optional<std::int64_t> job{}; // the backfill or replay; not loaded again once it is stored
 };
 
 struct Delivery {

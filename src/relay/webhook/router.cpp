@@ -59,9 +59,11 @@ std::vector<const Config *> Router::receivers(const log::EventView &event) const
 std::shared_ptr<const Content> Router::encode(const log::EventView &event, relay::Body body)
 {
     format_.body = body;
+    const auto replay = relay::integer_header(event, "outbox-replay");
+    const auto job = replay ? replay : relay::integer_header(event, "outbox-backfill");
     transport::Message message = relay::make_message(event, format_, log_);
     return std::make_shared<Content>(Content{std::move(message.message_id), std::move(message.type),
-                                             std::move(message.content_type), std::move(message.body)});
+                                             std::move(message.content_type), std::move(message.body), job});
 }
 
 std::size_t Router::fan_out(const log::EventView &event, WallTime now)

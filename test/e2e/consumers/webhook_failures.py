@@ -7,7 +7,7 @@ from contextlib import closing
 
 import pytest
 
-from harness import jobs
+from harness import jobs, releases
 from harness.certificates import Authority
 from harness.handlers import emit
 from harness.receiver import Handler, Receiver, create_webhook, first_arrivals, hang, in_order, wait_webhook
@@ -267,3 +267,19 @@ def test_the_log_of_many_failing_endpoints_is_bounded(pg, receiver):
     emit(pg, 1)
     wait_until(lambda: pg.value("SELECT bool_and(failed > 0) FROM outbox.webhooks"))
     assert pg.log_text().count("is failing") == 60
+
+
+@pytest.mark.parametrize("version", ["1.1", releases.CURRENT])
+def test_cancel_job_removes_its_dead_deliveries(pg, receiver, version):
+    pg.execute(f"""DROP EXTENSION outbox_relay; CREATE EXTENSION outbox_relay VERSION '{version}';
+                   CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (1), (2); SELECT outbox.track('t')""")
+    receiver.answer = lambda request: 400 if "data" in request.json else 200
+    create_webhook(pg, receiver, "a", retry_schedule=[1], body="payload")
+    pg.execute("INSERT INTO t VALUES (3)")
+    job = jobs.backfill(pg, "t", webhook="a")
+    # A delivery dies only while others succeed.
+    wait_until(lambda: pg.value("SELECT dead = 4, outbox.emit('accepted', '{}') FROM outbox.webhooks"), 30, interval=0.2)
+    pg.execute("ALTER EXTENSION outbox_relay UPDATE")
+    pg.execute("SELECT outbox.cancel_job(%s)", (job,))
+    wait_webhook(pg, "a", "dead = 1", 20)
+    assert pg.execute("SELECT event_type FROM outbox.webhook_delivery") == [("t.created",)]
