@@ -1,6 +1,6 @@
 #include "capture/backfill/key_scan.hpp"
 
-#include "capture/backfill/key_order.hpp"
+#include "capture/plan/key_order.hpp"
 #include "capture/plan/table_source.hpp"
 #include "capture/rule/rule.hpp"
 #include "capture/rule/sql_tokens.hpp"

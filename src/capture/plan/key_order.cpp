@@ -1,4 +1,4 @@
-#include "capture/backfill/key_order.hpp"
+#include "capture/plan/key_order.hpp"
 
 #include "capture/plan/table_source.hpp"
 #include "capture/rule/rule.hpp"

@@ -2,6 +2,7 @@
 
 #include "capture/write/row_image.hpp"
 #include "capture/rule/target.hpp"
+#include "capture/plan/key_order.hpp"
 #include "capture/plan/table_source.hpp"
 #include "capture/plan/tracked_table.hpp"
 
@@ -46,6 +47,23 @@ Oid equality_of(Form_pg_attribute column)
     return equality;
 }
 
+const char *identifies(const RowLookup &lookup, KeyOrder::Values values)
+{
+    if (OidIsValid(key_index(lookup.table))) {
+        const KeyOrder key(lookup.table);
+        return key.equal(key.columns("t."), values);
+    }
+    StringInfo sql = makeStringInfo();
+    for (int i = 0; i < lookup.count; i++) {
+        Form_pg_attribute column = column_at(lookup, i);
+        if (i > 0)
+            appendStringInfoString(sql, " AND ");
+        generate_operator_clause(sql, psprintf("t.%s", quote_identifier(NameStr(column->attname))), column->atttypid,
+                                 equality_of(column), values[i], column->atttypid);
+    }
+    return sql->data;
+}
+
 } // namespace
 
 // By its type: "t" alone would be a column of that name, if there is one.
@@ -65,21 +83,16 @@ RowLookup prepare_lookup(Relation table, const CapturePlan &plan)
     identify(&lookup, plan);
 
     auto *types = static_cast<Oid *>(palloc(sizeof(Oid) * lookup.count));
-    StringInfoData sql;
-    initStringInfo(&sql);
-    appendStringInfo(&sql, "SELECT %s %s WHERE ", whole_row(table), from_clause(table));
+    auto **parameters = static_cast<const char **>(palloc(sizeof(char *) * lookup.count));
     for (int i = 0; i < lookup.count; i++) {
-        Form_pg_attribute column = column_at(lookup, i);
-        types[i] = column->atttypid;
-        if (i > 0)
-            appendStringInfoString(&sql, " AND ");
-        generate_operator_clause(&sql, psprintf("t.%s", quote_identifier(NameStr(column->attname))), types[i],
-                                 equality_of(column), psprintf("$%d", i + 1), types[i]);
+        types[i] = column_at(lookup, i)->atttypid;
+        parameters[i] = psprintf("$%d", i + 1);
     }
-    appendStringInfoString(&sql, " FOR UPDATE OF t");
-    lookup.plan = SPI_prepare(sql.data, lookup.count, types);
+    const char *sql = psprintf("SELECT %s %s WHERE %s FOR UPDATE OF t", whole_row(table), from_clause(table),
+                               identifies(lookup, {parameters, static_cast<std::size_t>(lookup.count)}));
+    lookup.plan = SPI_prepare(sql, lookup.count, types);
     if (lookup.plan == nullptr)
-        elog(ERROR, "could not prepare %s", sql.data);
+        elog(ERROR, "could not prepare %s", sql);
     return lookup;
 }
 

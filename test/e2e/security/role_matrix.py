@@ -1,0 +1,125 @@
+"""Every path that runs a user's code, for every kind of caller. The code runs as its owner, or the call is refused.
+
+All code here is bob's, and reports to the server log, which also has what workers and rolled-back attempts run. A new path
+joins by a line in PATHS.
+"""
+
+import json
+import re
+
+import psycopg
+
+from harness import jobs, matrix, roles
+from harness.waiting import wait_until
+
+# ann has the documented grants, and every privilege on bob's tables. `member` is a member of bob.
+ACTORS = ["bob", "member", "ann", "postgres", "monitor"]
+
+SETUP = """
+    CREATE ROLE member LOGIN IN ROLE bob;
+    GRANT EXECUTE ON FUNCTION outbox.asyncapi, outbox.event_schema TO users;
+    SET ROLE ann;
+    CREATE TABLE ann.hidden AS SELECT 1 AS id; CREATE VIEW ann.shown AS TABLE ann.hidden; GRANT SELECT ON ann.shown TO PUBLIC;
+    ALTER TABLE ann.hidden ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY;
+"""
+SPY = """
+    CREATE FUNCTION spy(anyelement) RETURNS boolean IMMUTABLE LANGUAGE plpgsql AS $$
+    DECLARE
+        who text := current_user || CASE WHEN EXISTS (TABLE ann.shown) THEN ' with hidden rows' ELSE '' END;
+    BEGIN
+        BEGIN
+            PERFORM set_config('role', session_user, true);
+            who := who || ' who can SET ROLE';
+        EXCEPTION WHEN insufficient_privilege THEN END;
+        RAISE LOG 'spy runs as %', who;
+        RETURN true;
+    END $$;
+    CREATE FUNCTION handle(jsonb) RETURNS boolean LANGUAGE sql AS 'SELECT bob.spy($1)';
+    CREATE FUNCTION on_update() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN PERFORM bob.spy(new); RETURN new; END';
+    CREATE DOMAIN checked AS text CHECK (bob.spy(VALUE));
+    CREATE TYPE mood AS ENUM ('good');
+    CREATE FUNCTION as_json(mood) RETURNS json LANGUAGE sql AS 'SELECT to_json(bob.spy($1))';
+    CREATE CAST (mood AS json) WITH FUNCTION as_json;
+    ALTER DEFAULT PRIVILEGES GRANT ALL ON TABLES TO users;
+"""
+
+
+def table(column="n int", row="1", **rule):
+    return (f"CREATE TABLE t (id int PRIMARY KEY, {column}, updated_at timestamptz DEFAULT now() + '1 year');"
+            f" INSERT INTO t VALUES (1, {row}); SELECT outbox.track('t', $${json.dumps(rule)}$$)")
+
+
+ENRICH, CONSTANT = {"x": "spy($1.id)"}, {"x": "spy(1) AND $1.n > 0"}     # compiling calls a function of constants
+OUTBOX = "CREATE TABLE t (type text DEFAULT 't', payload json, {}); INSERT INTO t DEFAULT VALUES"
+STATUS = """'{"pending_status": "new", "processed_status": "sent"}'"""
+INSERT = "INSERT INTO bob.t VALUES (2)"
+PREVIEW = """SELECT outbox.preview('bob.t', 'insert', NULL, '{"id": 2, "n": "1"}')"""
+RECONCILE = "SELECT outbox.reconcile('bob.t', '2000-01-01')"
+BACKFILL = """SELECT outbox.backfill('bob.t', '{"relay": "sink", "where": "%s"}')"""
+HANDLER = """'{{"handler": "bob.handle", "role": "bob", {}}}'"""
+
+# What bob prepares, what the actor runs, and who may.
+WRITERS, OWNERS = {"bob", "member", "ann", "postgres"}, {"bob", "member", "postgres"}
+PATHS = {
+    "condition": (table(condition="spy(id)"), INSERT, WRITERS),
+    "rule query": (table(enrich=ENRICH), INSERT, WRITERS),
+    "rule query at commit": (table(enrich=ENRICH, serialize="commit"), INSERT, WRITERS),
+    "cast to json": (table("n mood DEFAULT 'good'", "'good'"), INSERT, WRITERS),
+    "track": (table(), f"SELECT outbox.alter_rule('bob.t', $${json.dumps({'enrich': CONSTANT})}$$)", OWNERS),
+    "DDL guard": (table(enrich=CONSTANT), "ALTER TABLE bob.t RENAME n TO m", OWNERS),
+    "contract": (table(enrich=CONSTANT, contract="versioned"), "ALTER TABLE bob.t ADD m int", OWNERS),
+    "event_schema": (table(enrich=CONSTANT), "SELECT outbox.event_schema('t.created')", WRITERS),
+    "asyncapi": (table(enrich=CONSTANT), "SELECT outbox.asyncapi('sink')", WRITERS),
+    "preview: rule": (table(enrich=ENRICH), PREVIEW, OWNERS),
+    "preview: domain": (table("n checked"), PREVIEW, OWNERS),
+    "preview: generated column": (table("n int, m boolean GENERATED ALWAYS AS (bob.spy(n)) STORED"), PREVIEW, OWNERS),
+    "reconcile: rule": (table(enrich=ENRICH), RECONCILE, OWNERS),
+    "reconcile: domain": (table("n checked", entity_id="n").replace("PRIMARY KEY", ""), RECONCILE, OWNERS),
+    "backfill: filter": (table(), BACKFILL % "spy(id)", OWNERS),
+    "backfill: rule": (table(enrich=ENRICH), BACKFILL % "true", OWNERS),
+    "backfill: WHEN": (table() + """; SELECT outbox.untrack('t'); CREATE TRIGGER c AFTER INSERT ON t FOR EACH ROW
+                       WHEN (spy(new.id)) EXECUTE FUNCTION outbox.capture('{}')""", BACKFILL % "true", OWNERS),
+    "adopt: trigger": (OUTBOX.format("sent boolean") + "; CREATE TRIGGER u BEFORE UPDATE ON t FOR EACH ROW EXECUTE FUNCTION on_update()",
+                       "SELECT outbox.adopt('bob.t')", OWNERS),
+    "adopt: domain": (OUTBOX.format("status checked DEFAULT 'new'"), f"SELECT outbox.adopt('bob.t', {STATUS})", OWNERS),
+    "adopted table's DDL": (OUTBOX.format("status checked DEFAULT 'new'") + f"; SELECT outbox.adopt('t', {STATUS})",
+                            "ALTER TABLE bob.t ADD m int", OWNERS),
+    "handler relay": ("SELECT", "SELECT outbox.create_relay('r', " + HANDLER.format('"event_types": "poke"') + ")", {"postgres"}),
+    "inbox": ("SELECT", "SELECT outbox.create_inbox('i', " + HANDLER.format('"queue": "pokes"') + ")", OWNERS),
+}
+
+
+def outcome(pg, publish, actor, preparation, statement):
+    roles.run(pg, "bob", f"DROP TABLE IF EXISTS t; {preparation}")
+    start = len(pg.log_text())
+
+    def seen():
+        return sorted(set(re.findall(r"LOG:  spy runs as (.*)", pg.log_text()[start:])))
+
+    try:
+        result = roles.run(pg, actor, statement)
+    except psycopg.errors.InsufficientPrivilege:
+        return ", ".join(["refused", *seen()])
+    if "backfill" in statement:
+        jobs.wait(pg, result[0][0], timeout=30)
+    elif "handler" in statement:
+        is_relay = "relay" in statement
+        pg.execute("SELECT outbox.emit('poke', '{}')") if is_relay else publish({}, "pokes", message_id=actor)
+        wait_until(seen, 30, "the handler has run")
+        pg.execute("SELECT outbox.drop_relay('r')" if is_relay else "SELECT outbox.drop_inbox('i')")
+    return ", ".join(seen()) or "not run"
+
+
+def test_user_code_runs_as_its_owner_or_the_call_is_refused(stage, publish, note):
+    pg = roles.install(stage.pg)
+    pg.execute(SETUP)
+    roles.run(pg, "bob", SPY)
+    stage.broker.declare("pokes", exchange=None)
+    try:
+        cells = {(path, actor): outcome(pg, publish, actor, preparation, statement)
+                 for path, (preparation, statement, _) in PATHS.items() for actor in ACTORS}
+    finally:
+        stage.broker.delete(queues=["pokes"])
+    note(matrix.table(cells))
+    assert cells == {(path, actor): "bob" if actor in allowed else "refused" for path, (_, _, allowed) in PATHS.items()
+                     for actor in ACTORS}
