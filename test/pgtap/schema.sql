@@ -34,6 +34,7 @@ SELECT functions_are('outbox', ARRAY[
     'ping_webhook', 'redrive_webhook', 'resume_webhook', 'rotate_webhook_secret', 'start_webhooks',
     'backfill', 'cancel_job', 'replay', 'asyncapi', 'event_schema', 'register_schema',
     'body_schema', 'breaking_changes', 'captured_types', 'check_schema', 'embed_schema',
+    'any_schema_of', 'captured_types_of', 'schema_or_warning', 'tuples_in_draft_07',
     'may_publish', 'payload_columns', 'payload_schema', 'record_contract', 'value_schema',
     'database_problems', 'inflate', 'inbox_problems', 'job_problems', 'message_text', 'relay_kind', 'relay_problems', 'webhook_problems']);
 
