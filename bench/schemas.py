@@ -6,7 +6,8 @@ from backfill import seconds
 from harness.postgres import Postgres
 
 SIZES = 20, 200
-TABLE = """CREATE TABLE many.t{0} (id bigint PRIMARY KEY, name text NOT NULL, owner uuid, amount numeric, tags text[], at timestamptz);
+TABLE = """CREATE TABLE many.t{0} (id bigint PRIMARY KEY, name text
+               NOT NULL, owner uuid, amount numeric, tags text[], at timestamptz);
            SELECT outbox.track('many.t{0}');"""
 STEPS = {
     "Setting all contracts": """SELECT outbox.alter_rule(target, '{"contract": "compatible"}') FROM outbox.rules""",

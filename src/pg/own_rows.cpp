@@ -1,6 +1,7 @@
 #include "pg/own_rows.hpp"
 
 #include "pg/compat.hpp"
+#include "pg/nested_settings.hpp"
 
 extern "C" {
 #include "access/xact.h"
@@ -10,6 +11,7 @@ extern "C" {
 #include "rewrite/rowsecurity.h"
 #include "tcop/tcopprot.h"
 #include "utils/inval.h"
+#include "utils/rls.h"
 #include "utils/syscache.h"
 }
 
@@ -25,6 +27,7 @@ struct Exemption {
 
 Exemption *innermost;
 planner_hook_type previous_planner;
+fmgr_hook_type previous_function_hook;
 
 // A function keeps its plans for the session, and both a rule and the application may call it. The plan cache does not
 // know about the exemption, so such plans depend on this made-up type, which is invalidated when the exemption changes.
@@ -134,7 +137,8 @@ PlannedStmt *plan(Query *query, const char *text, int options, ParamListInfo par
         (void)visit(reinterpret_cast<Node *>(query), &walk);
     PlannedStmt *planned =
         (previous_planner != nullptr ? previous_planner : standard_planner)(query, text, options, parameters);
-    if (!walk.found)
+    // The second: the planner has inlined a function whose body has policies.
+    if (!walk.found && !(planned->dependsOnRole && text != debug_query_string))
         return planned;
     planned->dependsOnRole = true;
     planned->invalItems = list_concat(planned->invalItems, walk.function_items);
@@ -148,10 +152,20 @@ PlannedStmt *plan(Query *query, const char *text, int options, ParamListInfo par
     return planned;
 }
 
+// With SET row_security = off, the rewriter would reject the policies before the planner hook can remove them.
+void on_function(FmgrHookEventType event, FmgrInfo *function, Datum *argument)
+{
+    if (event == FHET_START && !row_security && exempt_role() == GetUserId())
+        set_nested({{"row_security", "on"}});
+    if (previous_function_hook != nullptr)
+        previous_function_hook(event, function, argument);
+}
+
 } // namespace
 
 void install_planner_hook()
 {
+    previous_function_hook = std::exchange(fmgr_hook, on_function);
     previous_planner = planner_hook;
     planner_hook = plan;
 }

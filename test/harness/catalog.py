@@ -17,7 +17,8 @@ SUBJECTS = {
     "Setup": "outbox|installation|check_preload|start_keeper|skip_replicated_row",
     "The log": "event|slice|refuse_foreign_row|commit_time",
     "Capture": "capture.*|.*track.*|.*rules?|rule_of|preview|reconcile|emit.*|flush|adopt.*|outbox_guard_.*",
-    "Event schemas": "(?!track).*schema.*|asyncapi|breaking_changes|captured_types.*|tuples_in_draft_07|may_publish|payload_columns|record_contract",
+    "Event schemas": "(?!track).*schema.*|asyncapi|breaking_changes|captured_types.*|tuples_in_draft_07"
+                     "|may_publish|payload_columns|record_contract",
     "Relays": ".*relay.*|dropped_default|progress|tally|pause|resume|reclaim|drain|unsettled|lane_of.*|declare_queue"
               "|check_server_options|guard_handler_role",
     "Parked and dead events": "parked|blocked_keys|retry|redrive|discard|skip",

@@ -32,6 +32,9 @@ DECLARE
     table_name CONSTANT text := tracked;
     old outbox.schema_history;
     new outbox.schema_history;
+    baseline outbox.schema_history;
+    own_xid CONSTANT bigint := pg_current_xact_id()::text;
+    is_net_compatible boolean := false;
     level text;
     problem text;
     only_nullability boolean;
@@ -52,7 +55,19 @@ BEGIN
         UPDATE outbox.schema_history SET target = table_name WHERE source = 'rule' AND name = new.name AND target <> table_name;
         RETURN;
     END IF;
-    IF level = 'compatible' AND FOUND THEN
+    -- It is enough to be compatible with the newest version from before this transaction, so an added column can still be hidden.
+    FOR baseline IN
+        SELECT h.* FROM outbox.schema_history AS h,
+               LATERAL (SELECT (h.xmin::text::bigint - own_xid) & 4294967295) AS x (distance)
+         WHERE source = 'rule' AND (name = new.name OR target = table_name) AND level = 'compatible'
+           AND CASE WHEN created_at < transaction_timestamp() OR distance >= 2147483648 THEN true
+                    ELSE pg_xact_status((own_xid + distance)::text::xid8) <> 'in progress' END
+         ORDER BY created_at DESC LIMIT 1
+    LOOP
+        is_net_compatible := new.event_types ?& ARRAY(SELECT jsonb_object_keys(baseline.event_types))
+                             AND NOT EXISTS (SELECT FROM outbox.breaking_changes(baseline.schema, new.schema));
+    END LOOP;
+    IF level = 'compatible' AND old.version IS NOT NULL AND NOT is_net_compatible THEN
         WITH changes AS (SELECT outbox.breaking_changes(old.schema, new.schema) AS change UNION ALL
                          SELECT format('event type %s is removed', type) FROM jsonb_object_keys(old.event_types) AS type WHERE NOT new.event_types ? type)
         SELECT string_agg(change, '; '), bool_and(change LIKE '% becomes nullable') INTO problem, only_nullability FROM changes

@@ -62,7 +62,7 @@ const char *ordering_column(Relation table, const ColumnMap &map)
 }
 
 // These statements run with the caller's search_path, so they qualify every operator and function.
-const char *is_pending(const Backlog &backlog)
+const char *is_unmarked(const Backlog &backlog)
 {
     const auto &columns = backlog.map.columns;
     const char *condition = "true";
@@ -70,6 +70,13 @@ const char *is_pending(const Backlog &backlog)
         condition = psprintf("%s AND %s IS NULL", condition, quote_identifier(column));
     if (const char *column = columns[ColumnMap::processed])
         condition = psprintf("%s AND %s IS NOT TRUE", condition, quote_identifier(column));
+    return condition;
+}
+
+const char *is_pending(const Backlog &backlog)
+{
+    const auto &columns = backlog.map.columns;
+    const char *condition = is_unmarked(backlog);
     if (columns[ColumnMap::status] == nullptr)
         return condition;
     const char *any_status = "false";
@@ -95,6 +102,37 @@ const char *marker_assignments(const Backlog &backlog)
     if (map.processed_status != nullptr)
         assign(ColumnMap::status, quote_literal_cstr(map.processed_status));
     return list->data;
+}
+
+std::int64_t count_rows(const Backlog &backlog, const char *condition)
+{
+    const pg::Caller caller = enter_table_code(backlog.table);
+    SPI_connect();
+    (void)SPI_execute(psprintf("SELECT pg_catalog.count(*) FROM %s WHERE %s", backlog.name, condition), false, 0);
+    bool is_null = false;
+    const std::int64_t count = DatumGetInt64(SPI_getbinval(SPI_tuptable->vals[0], SPI_tuptable->tupdesc, 1, &is_null));
+    SPI_finish();
+    pg::leave_user_code(caller);
+    return count;
+}
+
+void warn_of_other_statuses(const Backlog &backlog)
+{
+    const char *status = backlog.map.columns[ColumnMap::status];
+    if (status == nullptr)
+        return;
+    if (const std::int64_t count =
+            count_rows(backlog, psprintf("%s AND (%s) IS NOT TRUE AND (%s OPERATOR(pg_catalog.=) %s) IS NOT TRUE",
+                                         is_unmarked(backlog), is_pending(backlog), quote_identifier(status),
+                                         quote_literal_cstr(backlog.map.processed_status))))
+        ereport(
+            WARNING,
+            errmsg_plural(INT64_FORMAT
+                          " row of table \"%s\" has a status that is neither pending nor processed, and is not sent",
+                          INT64_FORMAT
+                          " rows of table \"%s\" have a status that is neither pending nor processed, and are not sent",
+                          count, count, get_rel_name(backlog.table)),
+            errhint("To send such rows, add their status to \"pending_status\", and pass \"carry_over\": true."));
 }
 
 std::int64_t send_pending(const Backlog &backlog)
@@ -141,15 +179,7 @@ const char *insertion_order(Oid table, const ColumnMap &map)
 
 std::int64_t count_pending(const Backlog &backlog)
 {
-    const pg::Caller caller = enter_table_code(backlog.table);
-    SPI_connect();
-    (void)SPI_execute(psprintf("SELECT pg_catalog.count(*) FROM %s WHERE %s", backlog.name, is_pending(backlog)), false,
-                      0);
-    bool is_null = false;
-    const std::int64_t count = DatumGetInt64(SPI_getbinval(SPI_tuptable->vals[0], SPI_tuptable->tupdesc, 1, &is_null));
-    SPI_finish();
-    pg::leave_user_code(caller);
-    return count;
+    return count_rows(backlog, is_pending(backlog));
 }
 
 std::int64_t carry_over(const Backlog &backlog)
@@ -161,6 +191,7 @@ std::int64_t carry_over(const Backlog &backlog)
         mark_pending(backlog);
     SPI_finish();
     pg::leave_user_code(caller);
+    warn_of_other_statuses(backlog);
     if (backlog.order == nullptr && count > 1)
         ereport(WARNING, errmsg("existing rows were sent in no particular order"),
                 errdetail("No column was found that gives the order of insertion."),

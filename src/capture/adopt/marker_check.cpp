@@ -24,7 +24,7 @@ namespace outbox::capture {
 namespace {
 
 constexpr const char *unmap_hint =
-    R"(Unmap the marker, such as with "columns": {"status": null}, and stop the poller first.)";
+    R"(Unmap the marker, such as with "columns": {"status": null} or {"processed_at": null}, and stop the poller first.)";
 
 // Sets of columns are those of pull_varattnos().
 int member_of(int attribute_number)
@@ -39,8 +39,7 @@ Bitmapset *columns_in(Expr *expression)
     return columns;
 }
 
-// A new row, as far as it is known. The application is expected to set the event's fields and the required columns, and
-// to leave the poller's columns at their defaults.
+// A new row, as far as it is known: its markers, and the columns with a constant default that no event field uses.
 struct NewRow {
     TupleTableSlot *slot;
     Bitmapset *markers;
@@ -56,9 +55,7 @@ const Const *initial_value(Relation table, const ColumnMap &map, Form_pg_attribu
     if (column->attisdropped || std::ranges::any_of(map.columns, is_column))
         return nullptr;
     Node *initial = eval_const_expressions(nullptr, build_column_default(table, column->attnum));
-    if (initial == nullptr)
-        return column->attnotnull ? nullptr : makeNullConst(column->atttypid, -1, InvalidOid);
-    return IsA(initial, Const) ? castNode(Const, initial) : nullptr;
+    return initial != nullptr && IsA(initial, Const) ? castNode(Const, initial) : nullptr;
 }
 
 NewRow new_row(Relation table, const ColumnMap &map)
@@ -115,7 +112,7 @@ void check_constraint(const ConstrCheck &constraint, Relation table, const NewRo
             ereport(ERROR, errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
                     errmsg("check constraint \"%s\" of table \"%s\" rejects new rows that are marked as processed",
                            constraint.ccname, RelationGetRelationName(table)),
-                    errhint("Check \"processed_status\", or change the constraint. %s", unmap_hint));
+                    errhint("Change the constraint, or any \"processed_status\". %s", unmap_hint));
     }
     if (doubtful && warn)
         warn_of("check constraint", constraint.ccname, table);

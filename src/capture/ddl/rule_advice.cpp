@@ -46,8 +46,9 @@ bool looks_secret(Oid table, const char *column)
                                               type == JSONBOID || type == JSONOID);
     return std::ranges::any_of(endings,
                                [letters = letters_of(column)](auto ending) { return letters.ends_with(ending); }) ||
-           (is_text &&
-            std::ranges::any_of(words, [name = words_of(column)](auto word) { return name.find(word) != name.npos; }));
+           (is_text && std::ranges::any_of(words, [name = words_of(column)](auto word) {
+                return name.find(word) != std::string_view::npos;
+            }));
 }
 
 // The items, and `more` unless it is null, for a JSON array.

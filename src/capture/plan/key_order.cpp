@@ -65,7 +65,7 @@ const char *KeyOrder::describe() const
 // The cast makes the operator an exact match, which no other operator in its schema can beat.
 const char *KeyOrder::operand(int column, const char *value) const
 {
-    const auto &[attribute, family, type, collation] = columns_.at(column);
+    auto [attribute, family, type, collation] = columns_.at(column);
     const Oid target = get_typtype(type) == TYPTYPE_PSEUDO ? getBaseType(attribute->atttypid) : type;
     return psprintf(
         "(%s)::%s%s%s", value, format_type_extended(target, -1, FORMAT_TYPE_TYPEMOD_GIVEN | FORMAT_TYPE_FORCE_QUALIFY),

@@ -102,7 +102,7 @@ inline std::string checked(const std::string &pattern, const Validator::Host &ho
 {
     const std::string problem = host.pattern_problem(pattern);
     if (!problem.empty())
-        throw InvalidKeyword("has an " + problem);
+        throw InvalidKeyword("has " + excerpt(pattern) + ": " + problem);
     return pattern;
 }
 

@@ -46,7 +46,12 @@ inline std::string postgres_pattern(std::string_view rest)
     while (!rest.empty()) {
         const char c = rest.front();
         if (c == '\\') {
+            const bool is_set = rest.starts_with("\\w") || rest.starts_with("\\d") || rest.starts_with("\\s");
             pattern += translate_escape(rest, in_class);
+            if (in_class && is_set && rest.starts_with('-')) { // [\w-.] has a hyphen, and no range
+                pattern += "\\-";
+                rest.remove_prefix(1);
+            }
             continue;
         }
         const bool names_group = rest.starts_with("(?<") && !rest.starts_with("(?<=") && !rest.starts_with("(?<!");

@@ -32,9 +32,9 @@ namespace {
 std::span<const Datum> settings_of(Relation catalog, Oid database, Oid role)
 {
     std::array<ScanKeyData, 2> keys{};
-    ScanKeyInit(&keys[0], Anum_pg_db_role_setting_setdatabase, BTEqualStrategyNumber, F_OIDEQ,
+    ScanKeyInit(&keys.front(), Anum_pg_db_role_setting_setdatabase, BTEqualStrategyNumber, F_OIDEQ,
                 ObjectIdGetDatum(database));
-    ScanKeyInit(&keys[1], Anum_pg_db_role_setting_setrole, BTEqualStrategyNumber, F_OIDEQ, ObjectIdGetDatum(role));
+    ScanKeyInit(&keys.back(), Anum_pg_db_role_setting_setrole, BTEqualStrategyNumber, F_OIDEQ, ObjectIdGetDatum(role));
     SysScanDesc scan =
         systable_beginscan(catalog, DbRoleSettingDatidRolidIndexId, true, nullptr, keys.size(), keys.data());
     Datum *settings = nullptr;

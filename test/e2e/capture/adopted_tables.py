@@ -26,13 +26,13 @@ def sent(pg):
 
 
 def test_a_table_that_cannot_take_marked_rows_is_refused(pg):
-    marked = f"CREATE TABLE t ({COLUMNS}, status text DEFAULT 'new', attempts int DEFAULT 0, worker text"
+    marked = f"CREATE TABLE t ({COLUMNS}, status text DEFAULT 'new', attempts int DEFAULT 0"
     for definition, message in [
         (f"{marked}) PARTITION BY LIST (status); CREATE TABLE p PARTITION OF t DEFAULT", "partitioned by"),
-        (f"{marked}) PARTITION BY LIST (id); CREATE TABLE p PARTITION OF t DEFAULT PARTITION BY LIST ((status = 'new'))", "partitioned by"),
+        (f"{marked}) PARTITION BY LIST (id); CREATE TABLE p PARTITION OF t DEFAULT PARTITION BY LIST ((status = 'new'))",
+         "partitioned by"),
         (f"{marked}, CHECK (status IN ('new', 'done') AND event_type <> ''))", "check constraint"),
         (f"{marked}, CHECK (status = 'new' OR attempts > 0))", "check constraint"),
-        (f"{marked}, CHECK (status = 'new' OR worker IS NOT NULL))", "check constraint"),
         (f"{marked}) PARTITION BY LIST (id); CREATE TABLE p PARTITION OF t (CHECK (status = 'new')) DEFAULT", "check constraint"),
     ]:
         roles.run(pg, "bob", f"DROP TABLE IF EXISTS t; {definition}")
@@ -51,6 +51,12 @@ def test_constraints_that_may_reject_marked_rows_are_reported(pg):
     assert [warning.split('"')[1] for warning in adopt(pg, **STATUS)] == ["typed", "t_status_fkey", "only_new"]
     with pytest.raises(psycopg.errors.DependentObjectsStillExist, match="would break the adopted table"):
         roles.run(pg, "bob", "ALTER TABLE t ADD CHECK (status = 'new')")
+
+
+def test_rows_with_an_unlisted_status_are_reported(pg):
+    roles.run(pg, "bob", f"CREATE TABLE t ({COLUMNS}, status text);"
+                         " INSERT INTO t (status) VALUES ('new'), ('sent'), ('failed'), (NULL)")
+    assert adopt(pg, **STATUS) == ['2 rows of table "t" have a status that is neither pending nor processed, and are not sent']
 
 
 def test_text_that_is_not_json_is_sent_as_a_string(pg):
@@ -75,7 +81,8 @@ def test_the_tables_own_trigger_finds_its_names_and_runs_as_the_owner(pg):
 
 def test_forced_row_security_hides_no_pending_row(pg):
     roles.run(pg, "bob", f"""CREATE TABLE t ({COLUMNS}, sent boolean); INSERT INTO t (payload) VALUES ('1'), ('2');
-                             ALTER TABLE t ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY; CREATE POLICY p ON t USING (id = 1)""")
+                             ALTER TABLE t ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY; CREATE POLICY p ON t
+                                 USING (id = 1)""")
     adopt(pg)
     assert (sent(pg), pg.value("SELECT bool_and(sent) FROM bob.t")) == ([1, 2], True)
 
@@ -95,11 +102,13 @@ def test_inheritance_children_are_reported(pg):
     assert (adopt(pg, "late"), adopt(pg, "early"), adopt(pg)) == ([], [], [])
 
 
-@pytest.mark.parametrize("call", ["adopt('t', '{{\"keep_rows\": {}}}')", "track('t', '{{\"entity_id\": \"id\", \"serialize\": {}}}')"])
+@pytest.mark.parametrize("call", ["adopt('t', '{{\"keep_rows\": {}}}')",
+                                  "track('t', '{{\"entity_id\": \"id\", \"serialize\": {}}}')"])
 def test_a_second_call_keeps_trigger_modes(pg, call):
     roles.run(pg, "bob", f"""CREATE TABLE t ({COLUMNS}) PARTITION BY LIST (id); CREATE TABLE p PARTITION OF t DEFAULT;
                              CREATE TABLE q PARTITION OF t FOR VALUES IN (1); SELECT outbox.{call.format('true')}""")
-    modes = "SELECT tgrelid::regclass::text, tgname, tgenabled FROM pg_trigger WHERE tgname ~ '^.outbox' AND tgtype & 1 = 1 ORDER BY 1, 2"
+    modes = """SELECT tgrelid::regclass::text, tgname, tgenabled FROM pg_trigger
+                WHERE tgname ~ '^.outbox' AND tgtype & 1 = 1 ORDER BY 1, 2"""
     for _, name, _ in pg.execute(modes):
         pg.execute(f'ALTER TABLE bob.t ENABLE ALWAYS TRIGGER "{name}"; ALTER TABLE bob.q ENABLE REPLICA TRIGGER "{name}"')
     before = pg.execute(modes)
@@ -113,8 +122,10 @@ def test_a_second_call_keeps_trigger_modes(pg, call):
     ("due timestamp DEFAULT clock_timestamp()", {"order_by": ["type", "due"]}, True), ("due timestamp", {}, False)])
 def test_a_backlog_with_uuid_keys_keeps_its_order(pg, column, options, ordered):
     roles.run(pg, "bob", f"""
-        CREATE TABLE t (id uuid PRIMARY KEY DEFAULT gen_random_uuid(), type text DEFAULT 't', payload jsonb, sent boolean, {column});
+        CREATE TABLE t (id uuid PRIMARY KEY DEFAULT gen_random_uuid(), type text
+            DEFAULT 't', payload jsonb, sent boolean, {column});
         INSERT INTO t (payload) SELECT to_jsonb(i) FROM generate_series(1, 20) AS i WHERE pg_sleep(0.001 + i * 0) IS NOT NULL;
         CLUSTER t USING t_pkey""")
     warnings = adopt(pg, **options)
-    assert (sent(pg) == [*range(1, 21)], warnings) == (ordered, [] if ordered else ["existing rows were sent in no particular order"])
+    assert (sent(pg) == [*range(1, 21)]) == ordered
+    assert warnings == ([] if ordered else ["existing rows were sent in no particular order"])

@@ -39,7 +39,8 @@ def valid_versions(pg):
 
 def test_a_harmless_net_change_passes(pg):
     # What Knex runs for table.string('name', 50).notNullable().alter(), with a write in between.
-    pg.execute(f"""ALTER TABLE t ALTER name DROP DEFAULT; {LOOSEN}; ALTER TABLE t ALTER name TYPE varchar(50) USING (name::varchar(50));
+    pg.execute(f"""ALTER TABLE t ALTER name DROP DEFAULT; {LOOSEN}; ALTER TABLE t ALTER name TYPE varchar(50)
+                      USING (name::varchar(50));
                    INSERT INTO t VALUES (1, 'during'); {TIGHTEN}""")
     pg.execute("""ALTER TABLE t RENAME name TO title; ALTER TABLE t RENAME title TO name; INSERT INTO t VALUES (2, 'after');
                   SET TRANSACTION READ ONLY""")
@@ -47,6 +48,13 @@ def test_a_harmless_net_change_passes(pg):
     pg.execute(f"""SELECT outbox.alter_rule('t', '{{"contract": "versioned"}}'); {LOOSEN}; INSERT INTO t VALUES (4, NULL);
                    SELECT outbox.alter_rule('t', '{{"contract": "compatible"}}')""")
     assert valid_versions(pg) == [1, 1, 1, 2]
+
+
+def test_a_column_can_be_hidden_or_dropped_in_the_transaction_that_adds_it(pg):
+    pg.execute("""ALTER TABLE t ADD secret text; SELECT outbox.alter_rule('t', '{"exclude": "secret"}');
+                  ALTER TABLE t ADD passing int; ALTER TABLE t DROP passing; ALTER TABLE t ADD kept int""")
+    with pytest.raises(REFUSED, match="data.kept is removed"):
+        pg.execute("ALTER TABLE t DROP kept")
 
 
 def test_a_breaking_change_and_the_events_that_show_it_are_refused(pg):

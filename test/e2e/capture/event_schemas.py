@@ -100,7 +100,8 @@ def test_a_broken_rule_leaves_the_rest_of_the_asyncapi_document(with_roles):
     pg.execute("""CREATE TABLE t (id int PRIMARY KEY); CREATE TABLE broken (id int PRIMARY KEY); CREATE TABLE gone ();
                   SELECT outbox.track('t'), outbox.track('broken', '{"enrich": {"n": "SELECT count(*) FROM gone"}}');
                   DROP TABLE gone""")
-    assert roles.warnings(pg, "postgres", "SELECT outbox.asyncapi('sink')") == ["the events of table public.broken are not described"]
+    assert roles.warnings(pg, "postgres", "SELECT outbox.asyncapi('sink')") == [
+        "the events of table public.broken are not described"]
     found = pg.value("SELECT outbox.asyncapi('sink') #> '{components, schemas}'")
     assert "id" in found["t.created"]["properties"]["data"]["properties"] and "properties" not in found["broken.created"]
 
@@ -134,7 +135,8 @@ def test_emit_enforces_what_zod_and_pydantic_write(brokerless):
         "n": {"type": "integer"}, "children": {"type": "array", "items": {"$ref": "#/$defs/Node"}}}}}, "$ref": "#/$defs/Node"}
     values = ["abc", "abcd", 1, [], ["a", 1], [1, "a"], ["a", 1, 2], ["a", 1, "b"], {"n": 1}, {"x_a": "s"}, {"x_a": 1, "n": 2},
               {"n": 1, "children": [{"n": 2, "children": [{"n": 3}]}]}, {"n": 1, "children": [{"n": 2, "children": [{}]}]}]
-    cases = [name | {"$schema": DRAFT_2020, "$ref": "#/$defs/name", "maxLength": 3}, name | {"$ref": "#/$defs/name", "maxLength": 3},
+    cases = [name | {"$schema": DRAFT_2020, "$ref": "#/$defs/name", "maxLength": 3},
+             name | {"$ref": "#/$defs/name", "maxLength": 3},
              {"type": "array", "prefixItems": [{"type": "string"}, {"type": "integer"}], "minItems": 2, "maxItems": 2},
              {"$schema": DRAFT_2020, "prefixItems": [{"type": "string"}], "items": {"type": "integer"}},
              {"patternProperties": {"^x_": {"type": "string"}}, "additionalProperties": False}, tree,
@@ -154,9 +156,9 @@ def test_emit_enforces_what_zod_and_pydantic_write(brokerless):
 
 
 def test_patterns_mean_what_they_do_in_javascript(brokerless):
-    patterns = [r"^.$", r"^\s+$", r"^[^\s]\S$", r"^\x41B$", r"^(?<year>\d{2})-\1$", r"^[.\]]+$", r"(?<!a)b\b", r"^\w+$"]
+    patterns = [r"^.$", r"^\s+$", r"^[^\s]\S$", r"^\x41B$", r"^(?<year>\d{2})-\1$", r"^[.\]]+$", r"(?<!a)b\b", r"^[\w-.]+$"]
     texts = ["\n", "é", "\u00a0 ", "a\u00a0", "AB", "12-12", "].", "ab", "b!", "a\n"]
-    expected = node.call("([patterns, texts]) => patterns.map(p => texts.map(t => new RegExp(p, 'u').test(t)))", [patterns, texts])
+    expected = node.call("([patterns, texts]) => patterns.map(p => texts.map(t => new RegExp(p).test(t)))", [patterns, texts])
     with brokerless.connect() as session:
         for pattern, matches in zip(patterns, expected):
             register(brokerless, {"pattern": pattern})

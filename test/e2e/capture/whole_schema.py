@@ -23,7 +23,8 @@ def test_tables_are_skipped_mapped_or_warned_about(with_roles):
         session.execute(TABLES)
         session.add_notice_handler(lambda notice: notice.severity == "WARNING" and found.append(notice.message_primary))
         rule = json.dumps({"mask": {"email": "redact"}, "exclude": "password_hash"})
-        skipped = dict(session.execute("SELECT target::text, reason FROM outbox.track_schema('bob', %s) WHERE NOT tracked", (rule,)))
+        skipped = dict(session.execute("SELECT target::text, reason FROM outbox.track_schema('bob', %s) WHERE NOT tracked",
+                                       (rule,)))
         session.execute("""INSERT INTO "Task" VALUES (1, 7, 8, 'a'); INSERT INTO api_access VALUES (1, 't', 2, 'hunter2')""")
     assert skipped == {"sessions": 'its key "session_key" looks like a secret, which every event would carry',
                        '"Session"': 'its key "id" looks like a secret, which every event would carry',
@@ -41,5 +42,6 @@ def test_a_rule_that_fits_no_table_fails_the_call(with_roles):
 
 def test_track_warns_of_a_secret_key_that_the_payload_excludes(with_roles):
     roles.run(with_roles, "bob", TABLES)
-    assert roles.warnings(with_roles, "bob", """SELECT outbox.track('sessions', '{"exclude": "session_key", "mask": {"session_data": "null"}}')""") == [
+    rule = json.dumps({"exclude": "session_key", "mask": {"session_data": "null"}})
+    assert roles.warnings(with_roles, "bob", "SELECT outbox.track('sessions', %s)", (rule,)) == [
         'events of table "sessions" will include column "session_key" as their entity_id']

@@ -17,7 +17,8 @@ KEYS = {
     "as_text": """CREATE SCHEMA far; CREATE EXTENSION citext SCHEMA far; CREATE TABLE as_text (k far.citext NOT NULL, n int);
                   CREATE UNIQUE INDEX ON as_text (k text_ops)""",
     "mixed": """CREATE TYPE e AS ENUM ('it''s, here');
-                CREATE TABLE mixed (k far.citext, n int, e e DEFAULT 'it''s, here', c char(3) DEFAULT 'ab', PRIMARY KEY (e, c, k, n))""",
+                CREATE TABLE mixed (k far.citext, n int, e e DEFAULT 'it''s, here', c char(3) DEFAULT 'ab',
+                    PRIMARY KEY (e, c, k, n))""",
 }
 
 
@@ -38,10 +39,12 @@ def test_manual_triggers_keep_their_when_clauses(pg):
         CREATE TABLE t (id int PRIMARY KEY, kind text, updated_at timestamptz DEFAULT '2100-01-01');
         INSERT INTO t VALUES (1, 'open'), (2, 'private'), (3, 'paid'), (4, NULL);
         CREATE TRIGGER a AFTER UPDATE ON t FOR EACH ROW WHEN (old.kind <> new.kind) EXECUTE FUNCTION outbox.capture('{}');
-        CREATE TRIGGER b AFTER INSERT ON t FOR EACH ROW WHEN (new.kind = 'open') EXECUTE FUNCTION outbox.capture('{"columns": "id"}');
-        CREATE TRIGGER c AFTER INSERT ON t FOR EACH ROW WHEN (new.kind = 'paid') EXECUTE FUNCTION outbox.capture('{"columns": "kind"}')""")
+        CREATE TRIGGER b AFTER INSERT ON t FOR EACH ROW WHEN (new.kind = 'open')
+            EXECUTE FUNCTION outbox.capture('{"columns": "id"}');
+        CREATE TRIGGER c AFTER INSERT ON t FOR EACH ROW WHEN (new.kind = 'paid')
+            EXECUTE FUNCTION outbox.capture('{"columns": "kind"}')""")
     assert roles.backfill(pg, "postgres", "t") == [{"id": 1}, {"kind": "paid"}]
-    assert pg.execute("""SELECT kind FROM t, outbox.preview('t', 'insert', NULL, to_jsonb(t)) ORDER BY id""") == [("open",), ("paid",)]
+    assert pg.execute("SELECT kind FROM t, outbox.preview('t', 'insert', NULL, to_jsonb(t)) ORDER BY id") == [("open",), ("paid",)]
     assert pg.execute("SELECT entity_id FROM outbox.reconcile('t', '2000-01-01')") == [("1",)]
     pg.execute("DROP TRIGGER b ON t; DROP TRIGGER c ON t")
     assert roles.warnings(pg, "postgres", """SELECT outbox.backfill('t', '{"relay": "sink"}')""") == [

@@ -37,7 +37,8 @@ def test_a_partition_of_another_owner_has_the_role_and_path_of_live_capture(pg):
     assert ("2",) not in found
 
     pg.execute("ALTER TABLE ann.rest OWNER TO ann")
-    for call in ("backfill('rest', '{\"relay\": \"sink\"}')", "preview('rest', 'insert', NULL, '{\"id\": 10}')", "reconcile('rest')"):
+    for call in ("backfill('rest', '{\"relay\": \"sink\"}')", "preview('rest', 'insert', NULL, '{\"id\": 10}')",
+                 "reconcile('rest')"):
         with pytest.raises(psycopg.errors.InsufficientPrivilege, match="must be owner of table \"parted\""):
             roles.run(pg, "ann", f"SELECT outbox.{call}")
 
@@ -48,7 +49,8 @@ def test_a_search_path_from_a_role_with_trigger_lends_no_operator(pg):
     roles.run(pg, "ann", TRAP)
     roles.track(pg, "ann", "bob.item", search_path="ann, pg_catalog")
     assert len(roles.backfill(pg, "bob", "item", where="id <= 30")) == 30
-    assert "search_path" in roles.warnings(pg, "bob", """SELECT outbox.alter_rule('item', '{"enrich": {"low": "$1.id <= 5"}}')""")[0]
+    warning, = roles.warnings(pg, "bob", """SELECT outbox.alter_rule('item', '{"enrich": {"low": "$1.id <= 5"}}')""")
+    assert "search_path" in warning
     pg.execute("INSERT INTO bob.item VALUES (0)")
     assert roles.data(pg, "entity_id = '0'") == [{"id": 0, "low": True}]
 
@@ -66,7 +68,7 @@ def test_a_handler_has_the_settings_of_a_login_but_no_other_identity(pg):
         ALTER ROLE app SET default_text_search_config = 'gone';
         ALTER ROLE app SET transaction_read_only = on;
         ALTER ROLE app IN DATABASE postgres SET app.flavor = 'special'""")
-    handlers.trap(pg, 1, "INSERT INTO counter VALUES (concat_ws(' ', session_user, current_user, current_setting('app.flavor')), 0)")
+    handlers.trap(pg, 1, "INSERT INTO counter SELECT concat_ws(' ', session_user, current_user, current_setting('app.flavor')), 0")
     handlers.create_relay(pg)
     handlers.emit(pg, keys=1)
     handlers.wait_calls(pg, 1, timeout=10)

@@ -79,7 +79,8 @@ PATHS = {
     "backfill: rule": (table(enrich=ENRICH), BACKFILL % "true", OWNERS),
     "backfill: WHEN": (table() + """; SELECT outbox.untrack('t'); CREATE TRIGGER c AFTER INSERT ON t FOR EACH ROW
                        WHEN (spy(new.id)) EXECUTE FUNCTION outbox.capture('{}')""", BACKFILL % "true", OWNERS),
-    "adopt: trigger": (OUTBOX.format("sent boolean") + "; CREATE TRIGGER u BEFORE UPDATE ON t FOR EACH ROW EXECUTE FUNCTION on_update()",
+    "adopt: trigger": (OUTBOX.format("sent boolean")
+                       + "; CREATE TRIGGER u BEFORE UPDATE ON t FOR EACH ROW EXECUTE FUNCTION on_update()",
                        "SELECT outbox.adopt('bob.t')", OWNERS),
     "adopt: domain": (OUTBOX.format("status checked DEFAULT 'new'"), f"SELECT outbox.adopt('bob.t', {STATUS})", OWNERS),
     "adopted table's DDL": (OUTBOX.format("status checked DEFAULT 'new'") + f"; SELECT outbox.adopt('t', {STATUS})",

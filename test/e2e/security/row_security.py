@@ -1,5 +1,8 @@
 """FORCE ROW LEVEL SECURITY: a rule sees all rows of its owner's tables, and gains nothing anywhere else."""
 
+from contextlib import suppress
+
+import psycopg
 import pytest
 
 from harness import roles
@@ -68,3 +71,16 @@ def test_cached_plans_do_not_cross_between_the_application_and_the_rule(pg):
                 session.execute(statement)
                 assert session.execute("SELECT definer()").fetchone() == (1,), statement
     assert roles.data(pg) == [{"id": 1, "n": 2}, {"id": -1, "n": -2}]
+
+
+@pytest.mark.parametrize("definition", ["AS 'BEGIN RETURN count(*) FROM bob.inlined(); END'",
+                                        "SET row_security = off AS 'BEGIN RETURN count(*) FROM bob.secret; END'"])
+def test_the_owners_function_sees_all_rows_however_it_reads_them(pg, definition):
+    roles.run(pg, "bob", f"CREATE FUNCTION total() RETURNS bigint STABLE SET search_path = bob LANGUAGE plpgsql {definition}")
+    roles.track(pg, "bob", "item", enrich={"n": "total()"})
+    with pg.connect(user="bob", options="-c app.name=me") as session:
+        for number in (1, 2):
+            with suppress(psycopg.errors.InsufficientPrivilege):
+                assert session.execute("SELECT total()").fetchone() == (1,)
+            session.execute("INSERT INTO item VALUES (%s)", (number,))
+    assert [row["n"] for row in roles.data(pg)] == [2, 2]

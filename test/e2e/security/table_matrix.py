@@ -20,11 +20,13 @@ SHAPES = {
                        CREATE TABLE p0 PARTITION OF t FOR VALUES WITH (MODULUS 2, REMAINDER 0);
                        CREATE TABLE p1 PARTITION OF t FOR VALUES WITH (MODULUS 2, REMAINDER 1)""",
     "partition": f"CREATE TABLE parent ({SERIAL}) PARTITION BY LIST (id); CREATE TABLE t PARTITION OF parent DEFAULT",
-    "with children": f"CREATE TABLE t ({SERIAL}); CREATE TABLE child () INHERITS (t); INSERT INTO child (n, sent) VALUES (-1, true)",
+    "with children": f"""CREATE TABLE t ({SERIAL}); CREATE TABLE child () INHERITS (t);
+                         INSERT INTO child (n, sent) VALUES (-1, true)""",
     "child": f"CREATE TABLE parent ({SERIAL}); CREATE TABLE t (PRIMARY KEY (id)) INHERITS (parent)",
     "unlogged": f"CREATE UNLOGGED TABLE t ({SERIAL})",
     "own triggers": f"""CREATE TABLE t ({SERIAL}); CREATE TABLE audit (n int);
-                        CREATE FUNCTION audit() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN INSERT INTO audit VALUES (new.n); RETURN new; END';
+                        CREATE FUNCTION audit() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN
+                            INSERT INTO audit VALUES (new.n); RETURN new; END';
                         CREATE TRIGGER before BEFORE INSERT OR UPDATE ON t FOR EACH ROW EXECUTE FUNCTION audit();
                         CREATE TRIGGER after AFTER INSERT OR UPDATE ON t FOR EACH ROW EXECUTE FUNCTION audit()""",
     "checks": f"CREATE TABLE t ({SERIAL}, CHECK (n > 0 AND type <> ''), CHECK (sent IS NOT FALSE))",
@@ -37,7 +39,8 @@ SHAPES = {
     "text key": f"CREATE TABLE t ({COLUMNS}, id text PRIMARY KEY GENERATED ALWAYS AS ('it''s ' || n::text) STORED, seq serial)",
     "uuid key": f"CREATE TABLE t (id uuid PRIMARY KEY DEFAULT gen_random_uuid(), {COLUMNS}, seq serial)",
     "caseless collation": f"""CREATE COLLATION caseless (provider = icu, locale = 'und-u-ks-level2', deterministic = false);
-                              CREATE TABLE t ({COLUMNS}, id text COLLATE caseless NOT NULL GENERATED ALWAYS AS ({CASES}) STORED, seq serial);
+                              CREATE TABLE t ({COLUMNS}, id text COLLATE caseless NOT NULL GENERATED ALWAYS
+                                  AS ({CASES}) STORED, seq serial);
                               CREATE UNIQUE INDEX ON t (id COLLATE "C")""",
     "no key": f"CREATE TABLE t ({COLUMNS}, seq serial)",
     "view": f"CREATE TABLE base ({SERIAL}); CREATE VIEW t AS TABLE base",
@@ -57,7 +60,8 @@ class Cell:
         self.start = pg.value("SELECT coalesce(max(id), 0) FROM outbox.event")
 
     def insert(self, numbers):
-        self.session.execute(f"INSERT INTO {self.table} (n, payload) SELECT n, jsonb_build_object('data', jsonb_build_object('n', n))"
+        self.session.execute(f"INSERT INTO {self.table} (n, payload)"
+                             " SELECT n, jsonb_build_object('data', jsonb_build_object('n', n))"
                              " FROM unnest(%s::int[]) AS n", (numbers,))
 
     def call(self, function, *arguments):
