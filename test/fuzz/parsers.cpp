@@ -1,0 +1,59 @@
+// libFuzzer: the parsers of option values, broker URLs and credentials. Each accepts its input or throws the error that
+// carries a hint. The first byte chooses the parser.
+#include "inbox/inbox_options.hpp"
+#include "jobs/job_options.hpp"
+#include "relay/broker/queue_options.hpp"
+#include "relay/broker/server_options.hpp"
+#include "relay/webhook/webhook_options.hpp"
+#include "transport/amqp/amqp_url.hpp"
+
+#include <functional>
+#include <sstream>
+
+namespace {
+
+using namespace outbox;
+
+// A line per option: its name, "=", a byte for the JSON type, and its value. Commas separate the items of a list.
+std::vector<relay::Option> options_of(const std::string &text)
+{
+    constexpr std::array types{"string", "number", "boolean", "array", "object", "null"};
+    std::vector<relay::Option> options;
+    std::istringstream lines(text);
+    for (std::string name, value; std::getline(lines, name, '=') && std::getline(lines, value) && !value.empty();) {
+        const std::string type = types.at(static_cast<unsigned char>(value.front()) % types.size());
+        relay::Option option{name, type, value.substr(1)};
+        std::istringstream items(type == "array" || type == "object" ? option.text : "");
+        for (std::string item; std::getline(items, item, ',');)
+            option.items.push_back({type == "object" ? item : "", "string", item});
+        options.push_back(option);
+    }
+    return options;
+}
+
+const std::array<std::function<void(const std::string &)>, 10> parsers{
+    [](const std::string &text) { relay::parse_options(options_of(text)); },
+    [](const std::string &text) { relay::parse_inbox_options(options_of(text)); },
+    [](const std::string &text) { relay::parse_server_options(options_of(text), {}); },
+    [](const std::string &text) { relay::parse_mapping_options(options_of(text)); },
+    [](const std::string &text) { relay::declare_options("queue", {}, options_of(text)); },
+    [](const std::string &text) { webhook::parse_options(options_of(text)); },
+    [](const std::string &text) { jobs::parse_replay_options(options_of(text)); },
+    [](const std::string &text) { webhook::host_of_url(text); },
+    [](const std::string &text) { transport::parse_amqp_url(text); },
+    [](const std::string &text) { relay::credentials_of_lines(text); },
+};
+
+} // namespace
+
+// NOLINTNEXTLINE(readability-identifier-naming): libFuzzer looks for this name
+extern "C" int LLVMFuzzerTestOneInput(const std::uint8_t *data, std::size_t size)
+try {
+    if (size > 0)
+        parsers.at(data[0] % parsers.size())({reinterpret_cast<const char *>(data + 1), size - 1});
+    return 0;
+} catch (const relay::OptionError &) {
+    return 0;
+} catch (const transport::UrlError &) {
+    return 0;
+}
