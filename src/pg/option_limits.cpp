@@ -8,8 +8,7 @@ namespace outbox::pg {
 
 namespace {
 
-constexpr int max_values = 10'000;
-constexpr std::size_t max_text_size = std::size_t{1024} * 1024;
+constexpr std::size_t max_text_size = std::size_t{8} * 1024 * 1024;
 
 // A number such as 1e100000 is small only in jsonb.
 std::size_t text_size(const JsonbValue &value)
@@ -21,7 +20,7 @@ std::size_t text_size(const JsonbValue &value)
 
 } // namespace
 
-Jsonb *limited_jsonb(FunctionCallInfo fcinfo, int number)
+Jsonb *limited_jsonb(FunctionCallInfo fcinfo, int number, int max_values)
 {
     Jsonb *json = PG_GETARG_JSONB_P(number);
     int values = 0;
@@ -35,7 +34,7 @@ Jsonb *limited_jsonb(FunctionCallInfo fcinfo, int number)
         size += text_size(value);
         if (values > max_values || size > max_text_size)
             ereport(ERROR, errcode(ERRCODE_INVALID_PARAMETER_VALUE),
-                    errmsg("the JSON argument has more than %d values or 1 MB", max_values),
+                    errmsg("the JSON argument has more than %d values or 8 MB", max_values),
                     errhint("Shorten its lists. A filter can use a pattern, such as \"order.*\"."));
     }
     return json;

@@ -217,7 +217,7 @@ std::string text_argument(FunctionCallInfo fcinfo, int number)
 std::string jsonb_argument(FunctionCallInfo fcinfo, int number)
 {
     return call([&] {
-        Jsonb *value = limited_jsonb(fcinfo, number);
+        Jsonb *value = limited_jsonb(fcinfo, number, max_option_values);
         return JsonbToCString(nullptr, &value->root, VARSIZE(value));
     });
 }

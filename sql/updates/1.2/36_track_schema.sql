@@ -13,9 +13,9 @@ BEGIN
         RAISE invalid_parameter_value USING MESSAGE = 'outbox.track_schema() needs a schema and a rule without "entity" or "prefix"',
               HINT = 'Each table''s events are named after the table.';
     END IF;
-    IF (SELECT count(*) > 10000 OR sum(octet_length(value::text)) > 1048576
+    IF (SELECT count(*) > 10000 OR sum(octet_length(value::text)) > 8388608
           FROM (SELECT jsonb_path_query(rule, 'strict $.** ? (@.type() != "object" && @.type() != "array")') LIMIT 10001) AS scalars (value)) THEN
-        RAISE invalid_parameter_value USING MESSAGE = 'the rule has more than 10000 values or 1 MB', HINT = 'Track the tables one by one.';
+        RAISE invalid_parameter_value USING MESSAGE = 'the rule has more than 10000 values or 8 MB', HINT = 'Track the tables one by one.';
     END IF;
     -- The entries of these keys apply only to the tables that have their column.
     SELECT jsonb_agg(jsonb_build_object('key', key, 'letters', letters, 'way', way)),

@@ -39,7 +39,7 @@ Jsonb *merge(const char *rule, const char *changes)
 }
 
 // A role with TRIGGER can store a rule without SQL. Its search_path must not decide what the owner's new SQL means.
-Jsonb *without_unvetted_path(Jsonb *merged, const Trigger &trigger, Jsonb *changes)
+Jsonb *without_unvetted_path(Jsonb *merged, const Trigger &trigger, Jsonb *changes, bool warn)
 {
     const Datum key = CStringGetTextDatum("search_path");
     Rule current{};
@@ -48,14 +48,15 @@ Jsonb *without_unvetted_path(Jsonb *merged, const Trigger &trigger, Jsonb *chang
     if (current.has_sql() || !rule.has_sql() || rule.search_path.count == 0 ||
         DatumGetBool(DirectFunctionCall2(jsonb_exists, JsonbPGetDatum(changes), key)))
         return merged;
-    ereport(WARNING, errmsg("rule key \"search_path\" is reset, because it was stored without SQL"),
-            errhint("To keep it, add \"search_path\": \"%s\" to the changes.", rule.search_path.text()));
+    if (warn)
+        ereport(WARNING, errmsg("rule key \"search_path\" is reset, because it was stored without SQL"),
+                errhint("To keep it, add \"search_path\": \"%s\" to the changes.", rule.search_path.text()));
     return DatumGetJsonbP(DirectFunctionCall2(jsonb_delete, JsonbPGetDatum(merged), key));
 }
 
 } // namespace
 
-Jsonb *merged_rule(Relation table, Jsonb *changes)
+Jsonb *merged_rule(Relation table, Jsonb *changes, bool warn)
 {
     if (!JB_ROOT_IS_OBJECT(changes))
         ereport(ERROR, errcode(ERRCODE_INVALID_PARAMETER_VALUE), errmsg("changes must be a JSON object"),
@@ -71,7 +72,7 @@ Jsonb *merged_rule(Relation table, Jsonb *changes)
                 errmsg("partition \"%s\" uses the rule of its parent", RelationGetRelationName(table)),
                 errhint("Call outbox.alter_rule() on the partitioned table."));
     return without_unvetted_path(merge(trigger->tgargs[0], JsonbToCString(nullptr, &changes->root, 0)), *trigger,
-                                 changes);
+                                 changes, warn);
 }
 
 void warn_of_lost_protection(Relation table, const Rule &rule)

@@ -7,7 +7,8 @@ namespace outbox::capture {
 
 // The table's rule with the keys of `changes` replaced. "verbs", "mask" and "enrich" are merged by member, and null
 // removes a member of the last two. Raises undefined_object unless outbox.track() tracks the table.
-Jsonb *merged_rule(Relation table, Jsonb *changes);
+// With `warn`, it reports a search_path that it has reset.
+Jsonb *merged_rule(Relation table, Jsonb *changes, bool warn);
 
 // Warns if the new rule publishes a column that the table's current rule hides, or omits its contract.
 void warn_of_lost_protection(Relation table, const Rule &rule);

@@ -267,7 +267,7 @@ OUTBOX_SQL_FUNCTION(outbox_untrack)
 Datum outbox_track(PG_FUNCTION_ARGS)
 {
     outbox::pg::require_arguments(fcinfo, {"target", "rule"});
-    Jsonb *rule = outbox::pg::limited_jsonb(fcinfo, 1);
+    Jsonb *rule = outbox::pg::limited_jsonb(fcinfo, 1, outbox::pg::max_rule_values);
     PG_RETURN_JSONB_P(outbox::capture::track(PG_GETARG_OID(0), [&](Relation) { return rule; }));
 }
 
@@ -275,8 +275,9 @@ Datum outbox_alter_rule(PG_FUNCTION_ARGS)
 {
     using namespace outbox::capture;
     outbox::pg::require_arguments(fcinfo, {"target", "changes"});
-    Jsonb *changes = outbox::pg::limited_jsonb(fcinfo, 1);
-    const auto merged = [&](Relation table) { return merged_rule(table, changes); };
+    Jsonb *changes = outbox::pg::limited_jsonb(fcinfo, 1, outbox::pg::max_rule_values);
+    bool is_first = true;
+    const auto merged = [&](Relation table) { return merged_rule(table, changes, std::exchange(is_first, false)); };
     PG_RETURN_JSONB_P(track(PG_GETARG_OID(0), merged, Disabled::keep));
 }
 

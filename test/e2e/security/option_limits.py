@@ -13,7 +13,7 @@ CALLS = {
     "track_schema('public', {})": "exclude",
 }
 # In the last, 20 kB of jsonb stand for 130 MB of text.
-VALUES = ["(SELECT jsonb_agg(1) FROM generate_series(1, 300000))", "to_jsonb(repeat('x', 2000000))",
+VALUES = ["(SELECT jsonb_agg(1) FROM generate_series(1, 300000))", "to_jsonb(repeat('x', 9000000))",
           "(SELECT jsonb_agg(1e131000) FROM generate_series(1, 1000))"]
 
 

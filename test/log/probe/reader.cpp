@@ -13,4 +13,5 @@
 #include "log/read/window_query.cpp"
 #include "pg/extension.cpp"
 #include "pg/guard.cpp"
+#include "pg/option_limits.cpp"
 #include "pg/query.cpp"
