@@ -50,7 +50,7 @@ void Subscription::disconnect()
     wait_set_.reset();
     consumer_.reset();
     receipts_.clear();
-    buffer_full_ = false;
+    buffer_full_ = stopping_ = false;
 }
 
 // It shows no state, so that `since` stays the start of an outage.
@@ -73,15 +73,27 @@ void Subscription::exchange(bool wants_more)
     watch_held_messages();
     if (!connected())
         return;
+    stopping_ = stopping_ || !wants_more || overdue_;
     guarded([&] {
-        if (!wants_more || overdue_)
-            consumer_->cancel(); // before the acknowledgements, which would make room for more
-        if (!receipts_.empty() && replicated) {
+        const auto send_receipts = [&] {
+            if (receipts_.empty() || !replicated)
+                return;
             consumer_->acknowledge(std::exchange(receipts_, {}));
             backoff_.reset();
-        }
+        };
+        if (!stopping_)
+            send_receipts();
         receive();
-        if (consumer_->cancelled() && !consumer_->has_partial_message() && held_ == 0 && receipts_.empty())
+        if (!stopping_)
+            return;
+        // Acknowledgements would make room for more. They wait until the window is full or the queue is empty.
+        if (consumer_->window_full())
+            consumer_->cancel();
+        const bool all_stored = held_ == 0 && !consumer_->has_partial_message();
+        const bool ended = all_stored && (consumer_->cancel_sent() ? consumer_->cancelled() : consumer_->is_drained());
+        if (ended || consumer_->cancel_sent())
+            send_receipts();
+        if (ended && receipts_.empty())
             disconnect();
     });
 }

@@ -72,6 +72,7 @@ class Subscription {
     std::optional<Time> held_since_; // all that the broker had sent before then is committed
     std::size_t committed_since_ = 0;
     bool overdue_ = false;
+    bool stopping_ = false; // until the connection ends
     bool failed_ = false;
 };
 

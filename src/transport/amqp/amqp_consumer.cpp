@@ -16,6 +16,7 @@ constexpr amqp_channel_t channel = publish_channel;
 constexpr std::string_view consumer_tag = "outbox_relay";
 constexpr std::size_t oversized_excerpt = 65'536;
 constexpr std::chrono::milliseconds goodbye_limit{200};
+constexpr std::chrono::seconds drain_limit{2}; // a queue that is not empty may be serving another consumer
 
 void require_ok(int status)
 {
@@ -101,8 +102,8 @@ Connection connect(Target target, const Endpoint &endpoint, std::chrono::seconds
 } // namespace
 
 AmqpConsumer::AmqpConsumer(const Target &target, const Endpoint &endpoint, const Options &options)
-    : connection_(connect(target, endpoint, options.longest_silence)), subject_("queue \"" + options.queue + "\""),
-      max_size_(target.max_message_size)
+    : connection_(connect(target, endpoint, options.longest_silence)), queue_(options.queue),
+      subject_("queue \"" + options.queue + "\""), prefetch_(options.prefetch), max_size_(target.max_message_size)
 {
     const std::string &queue = options.queue;
     limit_rpc(state(), std::chrono::steady_clock::now() + target.connect_timeout);
@@ -154,8 +155,12 @@ std::optional<Incoming> AmqpConsumer::receive()
         if (status == AMQP_STATUS_TIMEOUT)
             return std::nullopt;
         require_ok(status);
-        if (completes_message(frame))
+        if (completes_message(frame)) {
+            ++unacknowledged_;
+            queue_empty_ = false;
+            first_asked_at_.reset();
             return std::exchange(partial_, {});
+        }
     }
 }
 
@@ -190,6 +195,10 @@ void AmqpConsumer::on_method(const amqp_method_t &method)
     if (method.id == AMQP_CHANNEL_CLOSE_METHOD || method.id == AMQP_CONNECTION_CLOSE_METHOD)
         throw_refused(subject_, method);
     cancelled_ = cancelled_ || method.id == AMQP_BASIC_CANCEL_OK_METHOD;
+    if (method.id == AMQP_QUEUE_DECLARE_OK_METHOD) {
+        awaits_depth_ = false;
+        queue_empty_ = static_cast<const amqp_queue_declare_ok_t *>(method.decoded)->message_count == 0;
+    }
     if (method.id != AMQP_BASIC_DELIVER_METHOD)
         return;
     const auto &deliver = *static_cast<const amqp_basic_deliver_t *>(method.decoded);
@@ -205,6 +214,18 @@ void AmqpConsumer::cancel()
         require_ok(amqp_send_method(state(), channel, AMQP_BASIC_CANCEL_METHOD, &request));
 }
 
+bool AmqpConsumer::is_drained()
+{
+    const auto now = std::chrono::steady_clock::now();
+    first_asked_at_ = first_asked_at_.value_or(now);
+    if (queue_empty_ || now - *first_asked_at_ > drain_limit)
+        return true;
+    amqp_queue_declare_t request{.queue = as_bytes(queue_), .passive = 1};
+    if (!std::exchange(awaits_depth_, true))
+        require_ok(amqp_send_method(state(), channel, AMQP_QUEUE_DECLARE_METHOD, &request));
+    return false;
+}
+
 void AmqpConsumer::send_heartbeat()
 {
     const amqp_frame_t heartbeat{.frame_type = AMQP_FRAME_HEARTBEAT};
@@ -213,6 +234,7 @@ void AmqpConsumer::send_heartbeat()
 
 void AmqpConsumer::acknowledge(std::span<const Receipt> receipts)
 {
+    unacknowledged_ -= receipts.size();
     std::uint64_t newest = 0;
     for (const Receipt &receipt : receipts)
         if (receipt.rejected)

@@ -51,10 +51,17 @@ class AmqpConsumer {
     void send_heartbeat();
     // Settles the oldest messages, in their order.
     void acknowledge(std::span<const Receipt> receipts);
-    // Asks the broker to send no more. Messages that are on their way still arrive, and can be acknowledged.
+    // `prefetch` messages are unacknowledged, so no other is on its way.
+    bool window_full() const { return unacknowledged_ >= prefetch_; }
+    // Asks the broker to send no more. Requires window_full(): a quorum queue moves the deliveries that a cancellation
+    // overtakes to its end, whereas closing the channel returns them in order.
     void cancel();
+    bool cancel_sent() const { return cancel_sent_; }
     // The broker has confirmed that.
     bool cancelled() const { return cancelled_; }
+    // Since the last delivery, the broker has reported an empty queue, or has sent nothing for a while. Asks it if
+    // necessary, so call this repeatedly, along with receive().
+    bool is_drained();
     bool has_partial_message() const { return partial_.tag != 0; }
     int socket() const { return amqp_get_sockfd(state()); }
 
@@ -65,12 +72,18 @@ class AmqpConsumer {
     bool completes_message(const amqp_frame_t &frame);
 
     Connection connection_;
+    std::string queue_;
     std::string subject_; // for error messages
+    std::size_t prefetch_;
+    std::size_t unacknowledged_ = 0;
     std::size_t max_size_;
     Incoming partial_;
     std::uint64_t missing_ = 0; // bytes of its body
     bool cancel_sent_ = false;
     bool cancelled_ = false;
+    bool awaits_depth_ = false;
+    bool queue_empty_ = false;
+    std::optional<std::chrono::steady_clock::time_point> first_asked_at_; // for the depth, since the last delivery
 };
 
 } // namespace outbox::transport

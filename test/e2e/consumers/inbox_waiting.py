@@ -1,12 +1,13 @@
 """An inbox that has to wait uses up no deliveries. `bash test/run rabbitmq4` repeats these on RabbitMQ 4."""
 
 import time
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 
 import pytest
 
 from harness import handlers
 from harness.handlers import assert_exact, create_inbox, emit, trap, wait_inbox
+from harness.proxy import Proxy
 from harness.waiting import wait_until
 
 QUEUE = "limited"
@@ -53,6 +54,24 @@ def test_an_inbox_at_max_parked_leaves_messages_in_the_queue(stage, pg, impatien
     assert parked <= 4 and parked + waiting == 10
     pg.execute("DELETE FROM app.trap; SELECT outbox.redrive_inbox('in')")
     assert_exact(pg, 10)
+
+
+def test_an_inbox_that_stops_consuming_right_after_acknowledging_keeps_the_order(stage, pg):
+    """Without a delivery limit, a quorum queue moves the deliveries that a cancellation overtakes to its end."""
+    stage.broker.delete(queues=[QUEUE])
+    stage.broker.declare(QUEUE, **{"x-queue-type": "quorum"})
+    trap(pg, 1)
+    emit(pg, 1, 1000)
+    stage.wait_settled()
+    with closing(Proxy(stage.broker.port)) as proxy:
+        proxy.chunk, proxy.pause = 1 << 20, 0.15      # the acknowledgements and the cancellation arrive together
+        pg.set(outbox_relay__amqp_url=f"amqp://guest:guest@127.0.0.1:{proxy.port}/%2f", outbox_relay__connect_timeout="20s")
+        create_inbox(pg, QUEUE, max_parked=50, max_attempts=1000)
+        wait_inbox(pg, "state = 'holding'")
+        wait_until(lambda: pg.value("SELECT parked FROM outbox.inbox_stats()") + stage.broker.depth(QUEUE) == 1000)
+        proxy.pause = 0
+        pg.execute("DELETE FROM app.trap; SELECT outbox.redrive_inbox('in')")
+        assert_exact(pg, 1000)
 
 
 @pytest.mark.extended
