@@ -74,6 +74,15 @@ PatternList::PatternList(const std::string &option, const std::vector<std::strin
                           "Use null to match every event, or \"!*\" to match none.");
 }
 
+std::size_t PatternList::hash() const
+{
+    std::size_t hash = included_.size();
+    for (const auto *patterns : {&included_, &excluded_})
+        for (const std::string &pattern : *patterns)
+            hash = hash * 31 + std::hash<std::string>()(pattern);
+    return hash;
+}
+
 bool PatternList::passes(std::optional<std::string_view> text) const
 {
     if (!text)

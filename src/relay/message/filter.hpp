@@ -25,6 +25,7 @@ class PatternList {
     bool passes(std::optional<std::string_view> text) const;
     bool empty() const { return included_.empty() && excluded_.empty(); }
     bool operator==(const PatternList &) const = default;
+    std::size_t hash() const;
 
   private:
     std::vector<std::string> included_;
@@ -42,6 +43,7 @@ struct Filter {
                initiator_types.passes(event.initiator_type);
     }
     bool empty() const { return event_types.empty() && entities.empty() && initiator_types.empty(); }
+    std::size_t hash() const { return (event_types.hash() * 31 + entities.hash()) * 31 + initiator_types.hash(); }
     bool operator==(const Filter &) const = default;
 };
 
