@@ -13,6 +13,8 @@
 #include "relay/store/claim_board.hpp"
 #include "supervisor/utility_hook.hpp"
 #include "supervisor/launcher.hpp"
+#include "worker/commit_wakeup.hpp"
+#include "worker/crash_mark.hpp"
 #include "worker/registry.hpp"
 #include "stats/capture_stats.hpp"
 #include "stats/lane_stats.hpp"
@@ -37,10 +39,10 @@ shmem_startup_hook_type previous_shmem_startup;
 
 auto shared_areas()
 {
-    return std::array{outbox::log::clock_area(),          outbox::log::commit_times_area(),
-                      outbox::log::slice_writers_area(),  outbox::relay::registry_area(),
-                      outbox::relay::claim_board_area(),  outbox::stats::lane_stats_area(),
-                      outbox::stats::capture_stats_area()};
+    return std::array{outbox::log::clock_area(),           outbox::log::commit_times_area(),
+                      outbox::log::slice_writers_area(),   outbox::relay::registry_area(),
+                      outbox::relay::claim_board_area(),   outbox::stats::lane_stats_area(),
+                      outbox::stats::capture_stats_area(), outbox::relay::ignored_kinds_area()};
 }
 
 void request_shmem()
@@ -68,6 +70,7 @@ void attach_shmem()
     }
     LWLockRelease(AddinShmemInitLock);
     outbox::stats::keep_stats();
+    outbox::relay::count_crashes_at_exit();
 }
 
 bool find_url_problem(const char *url, const char **problem, const char **hint)

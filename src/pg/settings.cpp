@@ -81,6 +81,8 @@ char *shown_webhook_proxy;
 const char *real_amqp_url = "";
 const char *real_mask_salt = "";
 const char *real_webhook_proxy = "";
+bool was_amqp_url_given;
+int given_max_lanes;
 FormCheck is_network_list;
 UrlCheck find_url_problem;
 FormCheck has_traceparent_form;
@@ -122,6 +124,7 @@ bool check_amqp_url(char **new_value, void **extra, GucSource)
     const char *url = given_secret(*new_value);
     const char *problem = nullptr;
     const char *hint = nullptr;
+    was_amqp_url_given |= *url != '\0';
     if (*url != '\0' && find_url_problem(url, &problem, &hint)) {
         // Without a message of ours the server would print the value, password and all.
         GUC_check_errmsg("invalid value for parameter \"outbox_relay.amqp_url\": %s", problem);
@@ -294,6 +297,27 @@ const char *amqp_url()
     return real_amqp_url;
 }
 
+bool amqp_url_was_given()
+{
+    return was_amqp_url_given;
+}
+
+bool selects_database(const char *name)
+{
+    List *names = NIL;
+    (void)SplitIdentifierString(pstrdup(databases), ',', &names); // the check hook has accepted it
+    bool selected = names == NIL;
+    ListCell *cell = nullptr;
+    foreach (cell, names)
+        selected |= std::strcmp(static_cast<char *>(lfirst(cell)), name) == 0;
+    return selected;
+}
+
+int max_lanes()
+{
+    return std::max(given_max_lanes, max_worker_processes);
+}
+
 const char *mask_salt()
 {
     return real_mask_salt;
@@ -329,6 +353,9 @@ void define(UrlCheck check, FormCheck traceparent_check, FormCheck tracestate_ch
                                "An empty string selects every database that has the extension.", &databases, "",
                                PGC_SIGHUP, 0, check_databases, nullptr, nullptr);
 
+    DefineCustomIntVariable("outbox_relay.max_lanes", "Sets the maximum number of lanes, and of databases, per server.",
+                            "An inbox counts as a lane.", &given_max_lanes, 500, 1, 100000, PGC_POSTMASTER, 0, nullptr,
+                            nullptr, nullptr);
     define_int("outbox_relay.heartbeat", "Sets the heartbeat interval requested from the broker.", &heartbeat, 10, 1,
                3600, GUC_UNIT_S);
     define_int("outbox_relay.connect_timeout", "Sets the maximum time to establish a broker connection.",

@@ -21,6 +21,15 @@ const char *amqp_url();
 // What hashes of masked values begin with: as secret as a password, and hidden like one. Empty: not set.
 const char *mask_salt();
 
+// Whether outbox_relay.amqp_url has had a value since the server started, even an invalid one.
+bool amqp_url_was_given();
+
+// Whether outbox_relay.databases allows workers in this database. Server regime.
+bool selects_database(const char *name);
+
+// How many lanes the server has room for in shared memory, and how many databases.
+int max_lanes();
+
 // May contain a password, and is hidden like one. Empty: no proxy.
 const char *webhook_proxy();
 extern char *webhook_allowed_networks;

@@ -1,5 +1,7 @@
 #include "stats/lane_stats.hpp"
 
+#include "pg/settings.hpp"
+
 extern "C" {
 #include "storage/lwlock.h"
 #include "utils/timestamp.h"
@@ -14,7 +16,7 @@ LWLockPadded *locks; // one per entry
 
 Size shmem_size()
 {
-    return mul_size(sizeof(LaneStats), static_cast<Size>(max_worker_processes));
+    return mul_size(sizeof(LaneStats), static_cast<Size>(lane_stats_capacity()));
 }
 
 void replace_entry(int slot, const LaneStats &by)
@@ -77,12 +79,12 @@ pg::SharedArea lane_stats_area()
         entries = static_cast<LaneStats *>(memory);
         locks = given;
     };
-    return {"outbox_relay lane stats", shmem_size(), attach, max_worker_processes};
+    return {"outbox_relay lane stats", shmem_size(), attach, lane_stats_capacity()};
 }
 
 int lane_stats_capacity()
 {
-    return max_worker_processes;
+    return pg::settings::max_lanes();
 }
 
 void read_entry(int slot, LaneStats *into)
@@ -90,6 +92,11 @@ void read_entry(int slot, LaneStats *into)
     LWLockAcquire(&locks[slot].lock, LW_SHARED);
     *into = entries[slot];
     LWLockRelease(&locks[slot].lock);
+}
+
+Oid database_of(int slot)
+{
+    return entries[slot].database;
 }
 
 void write_entry(int slot, LaneStats *own)
@@ -103,7 +110,7 @@ void write_entry(int slot, LaneStats *own)
 
 int find_entry(Oid database, int relay_id, int lane)
 {
-    for (int slot = 0; slot < max_worker_processes; ++slot)
+    for (int slot = 0; slot < lane_stats_capacity(); ++slot)
         if (entries[slot].database == database && entries[slot].relay_id == relay_id && entries[slot].lane == lane)
             return slot;
     return -1;
@@ -145,7 +152,7 @@ void clear_entry(int slot)
 
 void reset_entries(Oid database, int relay_id)
 {
-    for (int slot = 0; slot < max_worker_processes; ++slot) {
+    for (int slot = 0; slot < lane_stats_capacity(); ++slot) {
         LWLockAcquire(&locks[slot].lock, LW_EXCLUSIVE);
         if (entries[slot].database == database && (relay_id == 0 || entries[slot].relay_id == relay_id))
             reset(&entries[slot], GetCurrentTimestamp());
@@ -164,16 +171,18 @@ void show_failing(int slot, const char *detail)
     LWLockRelease(&locks[slot].lock);
 }
 
-void show_stopped(int slot)
+void show_stopped(int slot, bool keeps_state)
 {
     LWLockAcquire(&locks[slot].lock, LW_EXCLUSIVE);
     LaneStats &entry = entries[slot];
     entry.pid = 0;
     entry.in_flight = entry.claimed = entry.oldest_claim = entry.memory = 0;
     entry.delivered = {};
-    entry.state = LaneState::stopped;
-    entry.since = GetCurrentTimestamp();
-    entry.detail[0] = '\0';
+    if (!keeps_state) {
+        entry.state = LaneState::stopped;
+        entry.since = GetCurrentTimestamp();
+        entry.detail[0] = '\0';
+    }
     LWLockRelease(&locks[slot].lock);
 }
 

@@ -59,11 +59,12 @@ static_assert(std::is_trivially_copyable_v<LaneStats>);
 
 pg::SharedArea lane_stats_area();
 
-// As many entries as the server can have workers.
 int lane_stats_capacity();
 
 // Copies an entry out of shared memory.
 void read_entry(int slot, LaneStats *into);
+// Much cheaper. InvalidOid: the entry is unused.
+Oid database_of(int slot);
 // Copies the lane's own one into it. If it was reset meanwhile, so is the lane's own.
 void write_entry(int slot, LaneStats *own);
 
@@ -82,8 +83,8 @@ void reset_entries(Oid database, int relay_id);
 // Its keeper shows what is wrong with a lane that cannot do so itself.
 void show_failing(int slot, const char *detail);
 
-// However a lane ended: its entry keeps its counts, and shows no worker.
-void show_stopped(int slot);
+// However a lane ended: its entry keeps its counts, and shows no worker. A lane that has yielded keeps its state too.
+void show_stopped(int slot, bool keeps_state = false);
 
 // The entry itself, while the server has no process but the postmaster.
 LaneStats &entry_at_rest(int slot);

@@ -13,6 +13,7 @@ namespace {
 struct Wishes {
     bool relays_changed;
     bool keeper_wanted;
+    bool wakes_webhooks_and_jobs;
     bool databases_changed;
     Oid held;
 };
@@ -36,6 +37,11 @@ void grant(bool committed)
         request_keeper(MyDatabaseId);
     if (committed && wishes.relays_changed)
         announce_relay_change();
+    if (committed && wishes.wakes_webhooks_and_jobs)
+        for_each_worker(MyDatabaseId, [](WorkerSlot &entry, int) {
+            if (entry.key.kind == WorkerKind::jobs || std::strcmp(entry.name, "outbox.webhooks") == 0)
+                request_worker(entry);
+        });
     if ((committed && wishes.databases_changed) || OidIsValid(wishes.held))
         request_database_scan();
     wishes = {};
@@ -75,6 +81,11 @@ void announce_relay_change_at_commit()
 void request_keeper_at_commit()
 {
     wish().keeper_wanted = true;
+}
+
+void wake_webhooks_and_jobs_at_commit()
+{
+    wish().wakes_webhooks_and_jobs = true;
 }
 
 void request_database_scan_at_commit()

@@ -12,6 +12,9 @@ void announce_relay_change_at_commit();
 // This database needs its keeper. Cannot be prepared either.
 void request_keeper_at_commit();
 
+// A webhook or job was changed. Such a transaction can be prepared, because COMMIT PREPARED wakes every lane.
+void wake_webhooks_and_jobs_at_commit();
+
 // Databases were created, dropped or renamed: the launcher looks at the list again.
 void request_database_scan_at_commit();
 

@@ -1,5 +1,7 @@
 #include "worker/crash_mark.hpp"
 
+#include "worker/registry.hpp"
+
 #include <csignal>
 #include <fcntl.h>
 #include <unistd.h>
@@ -7,6 +9,7 @@
 extern "C" {
 #include "pgstat.h"
 #include "postmaster/interrupt.h"
+#include "storage/ipc.h"
 #include "utils/timestamp.h"
 }
 
@@ -17,7 +20,6 @@ namespace {
 // In the directory that the server has for statistics that survive it: it looks at its own file there only.
 struct MarkPath {
     char text[MAXPGPATH];
-    MarkPath() : text{} {}
     MarkPath(Oid database, int relay_id, int lane)
     {
         snprintf(text, sizeof(text), "%s/outbox_relay.%u.%d.%d", PGSTAT_STAT_PERMANENT_DIRECTORY, database, relay_id,
@@ -25,27 +27,40 @@ struct MarkPath {
     }
 };
 
-MarkPath own_path;
-Crashes earlier; // those before this lane
-std::chrono::steady_clock::time_point started_at;
-volatile std::sig_atomic_t marked = 0;
-
-// Called in a signal handler, too: system calls only.
-bool write_mark(const MarkPath &path, const Crashes &crashes)
-{
-    const int file = open(path.text, O_WRONLY | O_CREAT | O_CLOEXEC, S_IRUSR | S_IWUSR);
-    if (file < 0)
-        return false;
-    const bool written = write(file, &crashes, sizeof(crashes)) == static_cast<ssize_t>(sizeof(crashes));
-    close(file);
-    return written;
-}
+std::atomic<bool> *own_flag;
 
 // The server sends it to all when one process has crashed, and when it is shut down at once.
 void on_quit(int signal)
 {
-    take_crash_mark_back();
+    *own_flag = false;
     SignalHandlerForCrashExit(signal);
+}
+
+void count_crash(const WorkerKey &lane)
+{
+    const TimestampTz now = GetCurrentTimestamp();
+    const Crashes earlier = read_crashes(lane.database, lane.id, lane.shard);
+    // A lane that takes turns never runs for well_after, so the time between its crashes counts too.
+    const bool is_recent = now - earlier.last_at < std::chrono::microseconds(2 * well_after).count();
+    const Crashes crashes{now, is_recent ? earlier.in_a_row + 1 : 1};
+    const MarkPath path(lane.database, lane.id, lane.shard);
+    const int file = open(path.text, O_WRONLY | O_CREAT | O_CLOEXEC, S_IRUSR | S_IWUSR);
+    if (file < 0 || write(file, &crashes, sizeof(crashes)) != static_cast<ssize_t>(sizeof(crashes)))
+        ereport(LOG, errcode_for_file_access(), errmsg("outbox_relay: could not write file \"%s\": %m", path.text),
+                errdetail("The crash of a lane is not counted."));
+    if (file >= 0)
+        close(file);
+}
+
+// In the postmaster, after all its children have ended. If the launcher was killed too, the cause is not a lane.
+void count_crashes(int, Datum)
+{
+    if (launcher_counts_crash())
+        return;
+    for_each_slot(WorkerKind::lane, InvalidOid, [](const WorkerSlot &entry, int) {
+        if (entry.counts_crash)
+            count_crash(entry.key);
+    });
 }
 
 } // namespace
@@ -67,35 +82,28 @@ void forget_crashes(Oid database, int relay_id, int lane)
     unlink(MarkPath(database, relay_id, lane).text);
 }
 
-void leave_crash_mark(Oid database, int relay_id, int lane)
+void count_crashes_at_exit()
 {
-    own_path = MarkPath(database, relay_id, lane);
-    earlier = read_crashes(database, relay_id, lane);
-    started_at = std::chrono::steady_clock::now();
-    if (!write_mark(own_path, {GetCurrentTimestamp(), earlier.in_a_row + 1}))
-        ereport(LOG, errcode_for_file_access(), errmsg("outbox_relay: could not write file \"%s\": %m", own_path.text),
-                errdetail("Should this lane crash, the crash will not be counted."));
-    marked = 1;
+    if (!IsUnderPostmaster)
+        on_shmem_exit(count_crashes, 0);
+}
+
+void watch_for_crash(std::atomic<bool> &flag)
+{
+    own_flag = &flag;
     pqsignal(SIGQUIT, on_quit);
+    before_shmem_exit([](int, Datum) { *own_flag = false; }, 0);
+    flag = true;
 }
 
 void outlive_crashes()
 {
-    if (marked == 0 || earlier.in_a_row == 0 || std::chrono::steady_clock::now() - started_at < well_after)
+    static bool forgotten = false;
+    const WorkerSlot &own = own_slot();
+    if (forgotten || Clock::now() - own.attached_at < well_after)
         return;
-    earlier = Crashes{0, 0};
-    write_mark(own_path, {GetCurrentTimestamp(), 1});
-}
-
-void take_crash_mark_back()
-{
-    if (marked == 0)
-        return;
-    marked = 0;
-    if (earlier.in_a_row == 0)
-        unlink(own_path.text);
-    else
-        write_mark(own_path, earlier);
+    forgotten = true;
+    forget_crashes(own.key.database, own.key.id, own.key.shard);
 }
 
 } // namespace outbox::relay

@@ -2,14 +2,17 @@
 // all others and clears shared memory, so a lane that crashes again and again would take the database with it: the
 // keeper must know, and only a file survives.
 //
-// A lane leaves the mark when it starts, and takes it back whenever it ends with a word: as asked, on an error, because
-// another process crashed or the server is shut down at once. Only a lane that was itself killed leaves it. After ten
-// minutes a lane counts as well: crashes before are forgotten.
+// A lane sets a flag in shared memory when it starts, and clears it whenever it ends with a word: as asked, on an
+// error, because another process crashed or the server is shut down at once. The postmaster writes the mark of a lane
+// whose flag is still set. So a healthy lane has no mark that a base backup could copy, or that a kill of the whole
+// server could leave. After ten minutes a lane counts as well: crashes before are forgotten.
 //
 // The mark is not flushed: that of a machine that failed may be lost, and no lane makes machines fail.
 #pragma once
 
 #include "pg/postgres.hpp"
+
+#include <atomic>
 
 extern "C" {
 #include "datatype/timestamp.h"
@@ -20,7 +23,7 @@ namespace outbox::relay {
 constexpr std::chrono::minutes well_after{10};
 
 struct Crashes {
-    TimestampTz last_start; // of the last lane that crashed
+    TimestampTz last_at;
     std::int64_t in_a_row;
 };
 
@@ -28,10 +31,12 @@ struct Crashes {
 Crashes read_crashes(Oid database, int relay_id, int lane);
 void forget_crashes(Oid database, int relay_id, int lane);
 
-// In the lane itself. The mark is taken back at the latest by a before_shmem_exit callback of the caller.
-void leave_crash_mark(Oid database, int relay_id, int lane);
+// Whenever shared memory has been created.
+void count_crashes_at_exit();
+
+// In a lane or the launcher, after registering the callback that detaches it. Server regime.
+void watch_for_crash(std::atomic<bool> &flag);
 // To be called again and again: once the lane has run for well_after, crashes before it are forgotten.
 void outlive_crashes();
-void take_crash_mark_back();
 
 } // namespace outbox::relay

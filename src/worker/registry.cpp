@@ -1,11 +1,10 @@
 #include "worker/registry.hpp"
 
 #include "pg/compat.hpp"
-#include "pg/guard.hpp"
-
-#include <span>
+#include "pg/settings.hpp"
 
 extern "C" {
+#include "postmaster/bgworker.h"
 #include "storage/lwlock.h"
 }
 
@@ -14,26 +13,35 @@ namespace outbox::relay {
 namespace {
 
 constexpr std::chrono::seconds startup_limit{10}; // by then a worker is up, or has failed
-constexpr std::chrono::seconds no_room_delay{5};
 
 struct Registry {
-    int launcher;
+    int launcher = -1;
+    std::atomic<bool> launcher_counts_crash;
     std::atomic<bool> database_scan_requested;
     std::atomic<std::uint32_t> relay_changes;
+    std::atomic<Clock::time_point> last_detached_at;
+    std::array<std::atomic<int>, worker_kinds.size()> ever_used; // slots of each kind
 };
 
 Registry *registry;
 std::span<WorkerSlot> slots;
+std::span<Oid> databases; // of the slots
 LWLock *lock;
+WorkerSlot *attached;
 
 Size slot_count()
 {
-    return mul_size(worker_kinds, static_cast<Size>(max_worker_processes));
+    return mul_size(worker_kinds.size(), static_cast<Size>(registry_capacity()));
 }
 
 Size shmem_size()
 {
-    return add_size(MAXALIGN(sizeof(Registry)), mul_size(slot_count(), sizeof(WorkerSlot)));
+    return add_size(MAXALIGN(sizeof(Registry)), mul_size(slot_count(), sizeof(WorkerSlot) + sizeof(Oid)));
+}
+
+std::size_t first_slot(WorkerKind kind)
+{
+    return static_cast<std::size_t>(kind) * registry_capacity();
 }
 
 WorkerSlot *keeper_of(Oid database)
@@ -44,9 +52,7 @@ WorkerSlot *keeper_of(Oid database)
 
 void release_slots(Oid database)
 {
-    for (WorkerSlot &slot : slots)
-        if (slot.key.database == database)
-            release_slot(slot);
+    for_each_worker(database, [](WorkerSlot &entry, int) { release_slot(entry); });
 }
 
 // A worker that failed before is started again after 1, 2, 4 ... 60 seconds.
@@ -70,6 +76,8 @@ void note_end(WorkerSlot &entry, End end)
     entry.proc_number = -1;
     entry.failures = end == End::failed ? entry.failures + 1 : 0;
     entry.not_before = end == End::failed ? next_start(entry.failures) : Clock::time_point{};
+    entry.enabled = entry.key.kind == WorkerKind::keeper || (entry.enabled && end == End::yielded);
+    entry.turn.yielded_at = end == End::yielded ? std::optional(Clock::now()) : std::nullopt;
 }
 
 } // namespace
@@ -80,8 +88,9 @@ pg::SharedArea registry_area()
         registry = static_cast<Registry *>(memory);
         slots = {reinterpret_cast<WorkerSlot *>(static_cast<char *>(memory) + MAXALIGN(sizeof(Registry))),
                  slot_count()};
+        databases = {reinterpret_cast<Oid *>(slots.data() + slots.size()), slot_count()};
         if (is_new) {
-            new (registry) Registry{.launcher = -1, .database_scan_requested = false, .relay_changes = 0};
+            std::construct_at(registry);
             std::uninitialized_value_construct(slots.begin(), slots.end());
         }
         lock = &locks->lock;
@@ -100,12 +109,17 @@ RegistryLock::~RegistryLock()
 
 int registry_capacity()
 {
-    return max_worker_processes;
+    return pg::settings::max_lanes();
 }
 
 WorkerSlot &worker_slot(WorkerKind kind, int slot)
 {
-    return slots[static_cast<int>(kind) * max_worker_processes + slot];
+    return slots[first_slot(kind) + slot];
+}
+
+std::span<const Oid> slot_databases(WorkerKind kind)
+{
+    return databases.subspan(first_slot(kind), registry->ever_used[static_cast<std::size_t>(kind)]);
 }
 
 bool WorkerSlot::starting() const
@@ -115,38 +129,46 @@ bool WorkerSlot::starting() const
 
 int find_slot(const WorkerKey &key)
 {
-    for (int slot = 0; slot < max_worker_processes; ++slot)
-        if (worker_slot(key.kind, slot).key == key)
-            return slot;
-    return -1;
+    int found = -1;
+    for_each_slot(key.kind, key.database,
+                  [&](const WorkerSlot &entry, int slot) { found = entry.key == key ? slot : found; });
+    return found;
 }
 
 int claim_slot(const WorkerKey &key)
 {
     if (const int known = find_slot(key); known >= 0)
         return known;
-    for (int slot = 0; slot < max_worker_processes; ++slot)
-        if (WorkerSlot &entry = worker_slot(key.kind, slot); !OidIsValid(entry.key.database)) {
-            std::construct_at(&entry)->key = key;
-            return slot;
-        }
-    return -1;
+    const std::span<const Oid> used = slot_databases(key.kind);
+    const auto slot = static_cast<int>(std::ranges::find(used, InvalidOid) - used.begin());
+    if (slot == registry_capacity())
+        return -1;
+    WorkerSlot *entry = std::construct_at(&worker_slot(key.kind, slot));
+    entry->key = key;
+    entry->enabled = key.kind == WorkerKind::keeper;
+    databases[first_slot(key.kind) + slot] = key.database;
+    if (slot == std::ssize(used))
+        ++registry->ever_used[static_cast<std::size_t>(key.kind)];
+    return slot;
 }
 
 void release_slot(WorkerSlot &slot)
 {
-    if (slot.pid == 0)
-        slot.key = {};
+    if (slot.pid != 0)
+        return;
+    slot.key = {};
+    databases[&slot - slots.data()] = InvalidOid;
 }
 
 bool stop_workers(Oid database)
 {
     bool any = false;
-    for (const WorkerSlot &slot : slots)
-        if (slot.key.database == database && slot.pid != 0 && slot.pid != MyProcPid) {
-            kill(slot.pid, SIGTERM);
+    for_each_worker(database, [&](const WorkerSlot &entry, int) {
+        if (entry.pid != 0 && entry.pid != MyProcPid) {
+            kill(entry.pid, SIGTERM);
             any = true;
         }
+    });
     return any;
 }
 
@@ -182,15 +204,34 @@ void set_launcher(int proc_number)
 {
     registry->launcher = proc_number;
 }
+
+std::atomic<bool> &launcher_counts_crash()
+{
+    return registry->launcher_counts_crash;
+}
+
 void wake_launcher()
 {
     wake_process(registry->launcher);
 }
 
+// A worker that is just exiting wakes the launcher itself.
+void wake_worker(const WorkerSlot &entry)
+{
+    const int proc_number = entry.proc_number;
+    wake_process(proc_number >= 0 ? proc_number : registry->launcher);
+}
+
+void request_worker(WorkerSlot &entry)
+{
+    entry.requested = true;
+    wake_worker(entry);
+}
+
 void wake_keeper(Oid database)
 {
-    if (const WorkerSlot *keeper = keeper_of(database))
-        wake_process(keeper->proc_number);
+    if (WorkerSlot *keeper = keeper_of(database))
+        request_worker(*keeper);
 }
 
 void request_database_scan()
@@ -204,19 +245,10 @@ bool take_database_scan_request()
     return registry->database_scan_requested.exchange(false);
 }
 
-void wake_lanes()
-{
-    for (WorkerSlot &slot : slots)
-        if (slot.key.database == MyDatabaseId && slot.sleeping.exchange(false))
-            wake_process(slot.proc_number);
-}
-
 void announce_relay_change()
 {
     registry->relay_changes.fetch_add(1);
-    for (const WorkerSlot &slot : slots)
-        if (slot.key.database == MyDatabaseId)
-            wake_process(slot.proc_number);
+    for_each_worker(MyDatabaseId, [](WorkerSlot &entry, int) { request_worker(entry); });
 }
 
 std::uint32_t relay_changes()
@@ -226,60 +258,55 @@ std::uint32_t relay_changes()
 
 void request_keeper(Oid database)
 {
-    {
-        const RegistryLock guard;
-        const int slot = claim_slot({WorkerKind::keeper, database});
-        if (slot >= 0)
-            keeper_entry(slot).requested = true;
-    }
-    wake_launcher();
-    wake_keeper(database);
-}
-
-bool start_worker(WorkerKind kind, int slot, BackgroundWorker worker)
-{
-    WorkerSlot &entry = worker_slot(kind, slot);
-    {
-        const RegistryLock guard;
-        entry.started_at = Clock::now();
-    }
-    worker.bgw_main_arg = Int32GetDatum(slot);
-    worker.bgw_notify_pid = MyProcPid;
-    if (pg::call([&] { return RegisterDynamicBackgroundWorker(&worker, nullptr); }))
-        return true;
     const RegistryLock guard;
-    entry.started_at = {};
-    entry.not_before = Clock::now() + no_room_delay;
-    return false;
+    if (const int slot = claim_slot({WorkerKind::keeper, database}); slot >= 0)
+        request_worker(keeper_entry(slot));
 }
 
-bool ensure_worker(WorkerKind kind, const BackgroundWorker &worker)
+void enable_worker(WorkerSlot &entry)
 {
-    int slot = -1;
-    {
-        const RegistryLock guard;
-        slot = claim_slot({kind, MyDatabaseId});
-        if (slot >= 0 && !worker_slot(kind, slot).may_start())
-            return true;
+    if (!std::exchange(entry.enabled, true)) {
+        entry.turn.yielded_at.reset();
+        entry.turn.waiting_since.reset();
+        wake_launcher();
     }
-    return slot >= 0 && start_worker(kind, slot, worker);
+}
+
+WorkerSlot *ensure_worker(WorkerKind kind)
+{
+    const int slot = claim_slot({kind, MyDatabaseId});
+    if (slot < 0)
+        return nullptr;
+    enable_worker(worker_slot(kind, slot));
+    return &worker_slot(kind, slot);
 }
 
 std::optional<WorkerKey> attach_worker(WorkerKind kind, int slot)
 {
+    WorkerKey expected;
+    std::memcpy(&expected, MyBgworkerEntry->bgw_extra, sizeof(expected));
     const RegistryLock guard;
     WorkerSlot &entry = worker_slot(kind, slot);
-    if (!std::exchange(entry.started_at, {}) || !entry.wanted())
+    if (entry.key != expected || !std::exchange(entry.started_at, {}) || !entry.enabled || entry.pid != 0)
         return std::nullopt;
     const WorkerSlot *keeper = keeper_of(entry.key.database);
-    if (keeper == nullptr || keeper->held_by != 0 || (keeper != &entry && keeper->pid == 0))
+    if (keeper == nullptr || keeper->held_by != 0)
         return std::nullopt;
+    attached = &entry;
     entry.pid = MyProcPid;
     entry.proc_number = pg::compat::my_proc_number();
     entry.attached_at = Clock::now();
     entry.asked_at = {};
-    entry.sleeping = false;
+    entry.sleeping = entry.has_events = entry.missed_events = false;
+    entry.requested = entry.requested && kind == WorkerKind::keeper; // which clears it when it reads the catalog
+    Turn &turn = entry.turn;
+    turn.ready_at = turn.next_work = turn.idle_since = turn.asked_to_yield_at = Clock::time_point{};
     return entry.key;
+}
+
+WorkerSlot &own_slot()
+{
+    return *attached;
 }
 
 void detach_worker(WorkerKind kind, int slot, End end)
@@ -290,10 +317,20 @@ void detach_worker(WorkerKind kind, int slot, End end)
     {
         const RegistryLock guard;
         note_end(entry, end);
-        if (end == End::obsolete && !entry.requested)
-            is_keeper ? release_slots(database) : release_slot(entry);
+        registry->last_detached_at = Clock::now();
+        if (is_keeper && end == End::obsolete && !entry.requested)
+            release_slots(database);
+        else if (!is_keeper && (end == End::obsolete || keeper_of(database) == nullptr))
+            release_slot(entry);
     }
-    is_keeper ? wake_launcher() : wake_keeper(database);
+    if (!is_keeper && end != End::yielded)
+        wake_keeper(database);
+    wake_launcher();
+}
+
+Clock::time_point last_detached_at()
+{
+    return registry->last_detached_at;
 }
 
 } // namespace outbox::relay

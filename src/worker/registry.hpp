@@ -1,17 +1,18 @@
 // Who works where: the launcher, the keeper of each database, and the lanes, in shared memory.
 //
+// A worker keeps its slot here while it has no process. Its keeper enables it, and the launcher starts it whenever the
+// server has room (supervisor/worker_starter.hpp).
+//
 // Backends read it without a lock to wake a worker: the worst a stale entry does is to set another process's
-// latch. Everything else is read and written under the registry's lock.
+// latch. Everything else is read and written under the registry's lock, unless it is atomic.
 #pragma once
 
 #include "pg/shared_area.hpp"
 
 #include <chrono>
 #include <optional>
-
-extern "C" {
-#include "postmaster/bgworker.h"
-}
+#include <span>
+#include <vector>
 
 namespace outbox::relay {
 
@@ -19,13 +20,14 @@ namespace outbox::relay {
 using Clock = std::chrono::steady_clock;
 
 enum class WorkerKind : std::uint8_t { keeper, lane, archiver, jobs };
-constexpr int worker_kinds = 4;
+constexpr std::array worker_kinds{WorkerKind::keeper, WorkerKind::lane, WorkerKind::archiver, WorkerKind::jobs};
 
 // How a worker ended.
 enum class End : std::uint8_t {
     failed,   // on an error, or without a word: it is started again after a while
     in_order, // as asked: it may be started again at once
     obsolete, // there is nothing left for it to do: its entry is given back
+    yielded,  // to make room for another worker: it is started again when it has work (turns.hpp)
 };
 
 struct WorkerKey {
@@ -36,25 +38,51 @@ struct WorkerKey {
     bool operator==(const WorkerKey &) const = default;
 };
 
+// What decides when a worker runs, if the server has too few worker processes for all.
+struct Turn {
+    // Reported by the running worker. Time{}: not yet.
+    std::atomic<Clock::time_point> ready_at;
+    std::atomic<Clock::time_point> next_work;
+    std::atomic<Clock::time_point> idle_since;
+    // Set by the launcher.
+    std::atomic<Clock::time_point> asked_to_yield_at;
+    std::optional<Clock::time_point> waiting_since;
+    std::optional<Clock::time_point> yielded_at; // when its last process ended, if it yielded
+    // What a worker needs to know of its earlier turns: a lane's failed attempts, or the size of the jobs' send window.
+    int carried = 0;
+};
+
 // A worker that is running or wanted. All kinds share one life cycle and one restart policy.
 struct WorkerSlot {
     WorkerKey key;
     pid_t pid = 0; // 0: not running
     int proc_number = -1;
+    std::atomic<bool> sleeping;      // wants to be woken by a commit that wrote events
+    std::atomic<bool> has_events;    // such a commit has come since it last read the log
+    std::atomic<bool> missed_events; // so has a commit that did not wake it
+    std::atomic<bool> requested;     // something has changed. A keeper comes back even if it exits as obsolete
+    bool enabled = false;            // the launcher may start it
     std::optional<Clock::time_point> started_at; // when it was handed to the postmaster; none: not expected
     Clock::time_point attached_at;
     std::optional<Clock::time_point> asked_at; // when it was asked to stop because it was stalled
     int failures = 0;                          // consecutive
     Clock::time_point not_before;              // the earliest restart
-    bool requested = false;                    // wanted again, even if it is about to exit as obsolete
-    pid_t held_by = 0;                         // of a keeper: a backend whose DDL needs the database without workers
-    std::atomic<bool> sleeping;                // wants to be woken by a commit that wrote events
-    std::atomic<std::uint32_t> reclaim_requests;
-    std::size_t target = 0; // of a lane: a hash of where it publishes
+    Turn turn;
+    std::size_t target = 0; // a hash of where a lane publishes, or of the archiver's setting
 
-    bool wanted() const { return OidIsValid(key.database) && pid == 0; }
+    // Of a keeper.
+    pid_t held_by = 0;            // a backend whose DDL needs the database without workers
+    int workers_needed = 0;       // by its database, including itself. 0: it has not found the extension
+    bool prefers_to_stay = false; // catalogs before 1.2 report a keeper without a process as a problem
+
+    // Of a lane.
+    char name[NAMEDATALEN] = {}; // its relay's
+    bool is_inbox = false;
+    std::atomic<bool> counts_crash; // crash_mark.hpp
+    std::atomic<std::uint32_t> reclaim_requests;
+
     bool starting() const;
-    bool may_start() const { return wanted() && !starting() && Clock::now() >= not_before; }
+    bool occupies_process() const { return pid != 0 || starting(); }
 };
 
 pg::SharedArea registry_area();
@@ -69,7 +97,7 @@ class RegistryLock {
     RegistryLock &operator=(const RegistryLock &) = delete;
 };
 
-// Each kind has as many slots as the server can have workers, numbered from 0.
+// Each kind has this many slots, numbered from 0.
 int registry_capacity();
 WorkerSlot &worker_slot(WorkerKind kind, int slot);
 inline WorkerSlot &keeper_entry(int slot)
@@ -79,6 +107,25 @@ inline WorkerSlot &keeper_entry(int slot)
 inline WorkerSlot &lane_entry(int slot)
 {
     return worker_slot(WorkerKind::lane, slot);
+}
+
+// The database of each slot, up to the last that was ever used. It is compact, because every commit searches it.
+std::span<const Oid> slot_databases(WorkerKind kind);
+
+// Calls visit(entry, slot) for the used slots of a database; InvalidOid: of all databases.
+template <typename F>
+void for_each_slot(WorkerKind kind, Oid database, F &&visit)
+{
+    const std::span<const Oid> databases = slot_databases(kind);
+    for (int slot = 0; slot < std::ssize(databases); ++slot)
+        if (OidIsValid(database) ? databases[slot] == database : OidIsValid(databases[slot]))
+            visit(worker_slot(kind, slot), slot);
+}
+template <typename F>
+void for_each_worker(Oid database, F &&visit)
+{
+    for (const WorkerKind kind : worker_kinds)
+        for_each_slot(kind, database, visit);
 }
 
 // Under the lock. -1: none.
@@ -102,15 +149,18 @@ bool hold_database(Oid database);
 void release_held_database(Oid database);
 
 void set_launcher(int proc_number); // -1: none
+// The launcher's counterpart of WorkerSlot::counts_crash.
+std::atomic<bool> &launcher_counts_crash();
 void wake_launcher();
+// Wakes the worker's process, or else the launcher.
+void wake_worker(const WorkerSlot &entry);
+// The same, and a worker that has yielded is started again.
+void request_worker(WorkerSlot &entry);
 void wake_keeper(Oid database);
 
 // The launcher must look at the list of databases again.
 void request_database_scan();
 bool take_database_scan_request();
-
-// After a commit that wrote events: wakes the sleeping lanes of this database, and its keeper if that awaits the first.
-void wake_lanes();
 
 // After a commit that changed relays of this database: its workers read them again.
 void announce_relay_change();
@@ -119,14 +169,17 @@ std::uint32_t relay_changes();
 // Asks for the keeper of this database, and wakes the launcher. A keeper on its way out comes back.
 void request_keeper(Oid database);
 
-// Asks the postmaster for the slot's worker, which gets the slot's number as its argument. False: the server has no
-// room for it. Throws pg::Error.
-bool start_worker(WorkerKind kind, int slot, BackgroundWorker worker);
-// The same for a kind of which this database has one worker, unless that is running or not yet due.
-bool ensure_worker(WorkerKind kind, const BackgroundWorker &worker);
-// Called by the new worker. nullopt: it is no longer wanted.
+// Under the lock. Has the launcher start the worker. It stays enabled until it ends other than by yielding.
+void enable_worker(WorkerSlot &entry);
+// The same for a kind of which this database has one worker. Null: all slots are in use.
+WorkerSlot *ensure_worker(WorkerKind kind);
+// Called by the new worker, which has its WorkerKey in bgw_extra. nullopt: it is no longer wanted.
 std::optional<WorkerKey> attach_worker(WorkerKind kind, int slot);
+// The slot of this process, once it is attached.
+WorkerSlot &own_slot();
 // Called from its before_shmem_exit callback.
 void detach_worker(WorkerKind kind, int slot, End end);
+// When the last worker did so. Its process takes a moment longer to end.
+Clock::time_point last_detached_at();
 
 } // namespace outbox::relay

@@ -240,7 +240,7 @@ StatementLimit::~StatementLimit()
     disable_timeout(STATEMENT_TIMEOUT, false);
 }
 
-void warn_of_missing_slot(const char *wanted)
+void warn_of_max_lanes(const char *what)
 {
     using Clock = std::chrono::steady_clock;
     static std::optional<Clock::time_point> warned_at;
@@ -250,10 +250,8 @@ void warn_of_missing_slot(const char *wanted)
     warned_at = now;
     pg::call([&] {
         ereport(WARNING, errcode(ERRCODE_CONFIGURATION_LIMIT_EXCEEDED),
-                errmsg("outbox_relay: no background worker slot is free for %s", wanted),
-                errdetail("Events wait in the log until a slot is available."),
-                errhint("Increase max_worker_processes. One slot is needed for the launcher, and one for each database "
-                        "with the extension, each lane, each inbox and each archiver."));
+                errmsg("outbox_relay: outbox_relay.max_lanes leaves no room for %s", what),
+                errdetail("Events wait in the log."), errhint("Increase the setting, and restart the server."));
     });
 }
 

@@ -71,9 +71,8 @@ class StatementLimit {
     StatementLimit &operator=(const StatementLimit &) = delete;
 };
 
-// Warns, at most once a minute, that no background worker slot is free for what this process wanted to start ("a
-// lane").
-void warn_of_missing_slot(const char *wanted);
+// Warns, at most once a minute, that outbox_relay.max_lanes leaves no room for `what`.
+void warn_of_max_lanes(const char *what);
 
 // Somebody holds a lock on our tables for longer than lock_timeout, or is dropping the extension: the next look tells.
 bool passes_by_itself(const pg::Error &error);

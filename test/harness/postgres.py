@@ -5,7 +5,7 @@ import select
 import shutil
 import signal
 import subprocess
-from contextlib import nullcontext
+from contextlib import nullcontext, suppress
 from pathlib import Path
 
 import psycopg
@@ -116,7 +116,8 @@ class Postgres:
         family = [self.process.pid, *processes.children(self.process.pid)]
         self.process.kill()
         for pid in frozen:
-            os.kill(pid, signal.SIGKILL)
+            with suppress(ProcessLookupError):
+                os.kill(pid, signal.SIGKILL)
         self.process.wait(10)
         processes.wait_ended(family)
 

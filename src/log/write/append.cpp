@@ -6,6 +6,7 @@
 #include "log/write/clock.hpp"
 #include "log/commit_time.hpp"
 #include "log/event_id.hpp"
+#include "log/event_kind.hpp"
 #include "log/write/insert.hpp"
 #include "log/write/write_target.hpp"
 #include "pg/extension.hpp"
@@ -24,42 +25,49 @@ extern "C" {
 
 namespace outbox::log {
 
-void (*on_events_committed)();
+void (*on_events_committed)(std::span<const std::uint32_t>);
 
 namespace {
 
-bool wrote_events; // in the current transaction
+KindSet written; // in the current transaction
 
 // An error after the commit would come too late.
 void on_transaction_end(XactEvent event, void *)
 {
     switch (event) {
     case XACT_EVENT_PRE_COMMIT:
-        if (wrote_events)
+        if (!written.empty())
             note_commit(GetTopFullTransactionId());
         break;
     case XACT_EVENT_COMMIT:
-        if (wrote_events && on_events_committed != nullptr)
-            on_events_committed();
-        wrote_events = false;
+        if (!written.empty() && on_events_committed != nullptr)
+            on_events_committed(written.kinds());
+        written = {};
         break;
     case XACT_EVENT_ABORT:
     case XACT_EVENT_PREPARE:
-        wrote_events = false;
+        written = {};
         break;
     default:
         break;
     }
 }
 
-void note_events_written()
+// The header of a value that is stored out of line gives a kind that no lane ignores.
+std::string_view view_of(const text *value)
+{
+    return value == nullptr ? std::string_view() : std::string_view(VARDATA_ANY(value), VARSIZE_ANY_EXHDR(value));
+}
+
+void note_event_written(const NewEvent &event)
 {
     static bool registered = false;
     if (!registered) {
         RegisterXactCallback(on_transaction_end, nullptr);
         registered = true;
     }
-    wrote_events = true;
+    written.add(kind_of(view_of(event.event_type), view_of(event.entity_type),
+                        event.initiator_type != nullptr ? view_of(event.initiator_type) : "USER"));
 }
 
 void require_writable()
@@ -197,7 +205,7 @@ EventId append(const NewEvent &event, pg_uuid_t *event_id_out)
     fire_after_insert(slice, stored);
     table_close(slice, NoLock);
 
-    note_events_written();
+    note_event_written(event);
     if (event_id_out != nullptr)
         *event_id_out = event_id;
     return id;

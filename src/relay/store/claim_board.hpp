@@ -14,6 +14,7 @@ void show_claims(int slot, log::EventId first, log::EventId last, const log::Sna
 void show_no_claims(int slot);
 
 // Another lane has the slot from now on.
+// Under the registry's lock.
 void clear_claims(int slot);
 
 // Of a lane of this database, which need not run.

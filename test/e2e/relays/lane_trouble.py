@@ -6,6 +6,7 @@ import time
 
 import pytest
 
+from harness import processes
 from harness.waiting import wait_until
 
 
@@ -45,7 +46,7 @@ def test_ends_of_a_lane_that_are_not_its_own_crashes_do_not_count(stage):
     stage.pg.set(outbox_relay__crash_limit=1)
     stage.write(1)
     stage.wait_settled()
-    assert len(marks(stage)) == 1
+    assert not marks(stage), "a base backup would copy it"
     with stage.pg.connect() as victim:
         stage.pg.kill(victim.info.backend_pid)
     stage.lane_pid()
@@ -57,10 +58,22 @@ def test_ends_of_a_lane_that_are_not_its_own_crashes_do_not_count(stage):
     assert not marks(stage)
     stage.pg.start()
     stage.lane_pid()
+    stage.pg.crash(frozen=processes.children(stage.pg.process.pid))      # as when a container is killed
+    stage.pg.start()
+    stage.lane_pid()
     stage.pg.restart()
     stage.write(1)
     stage.wait_settled()
     kill_lane(stage)
+    stage.wait_state("failing")
+
+
+@pytest.mark.server(outbox_relay__crash_limit=1, restart_after_crash="off")
+def test_a_crash_counts_even_if_the_postmaster_exits(stage):
+    stage.write(1)
+    os.kill(stage.lane_pid(), signal.SIGKILL)
+    stage.pg.process.wait(30)
+    stage.pg.start()
     stage.wait_state("failing")
 
 

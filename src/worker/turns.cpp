@@ -1,0 +1,84 @@
+#include "worker/turns.hpp"
+
+extern "C" {
+#include "postmaster/bgworker.h"
+#include "replication/logicallauncher.h"
+#include "storage/proc.h"
+}
+
+namespace outbox::relay {
+
+namespace {
+
+constexpr std::chrono::seconds shortest_idle_time{1};
+
+// Parallel workers come and go, and a query does without them.
+int processes_of_others()
+{
+    int count = 0;
+    for (uint32 proc = 0; proc < ProcGlobal->allProcCount; ++proc) {
+        const pid_t pid = ProcGlobal->allProcs[proc].pid;
+        const char *found = pid == 0 ? nullptr : GetBackgroundWorkerTypeByPid(pid);
+        const std::string_view type = found == nullptr ? "" : found;
+        if (!type.empty() && !type.starts_with("outbox_relay ") && type != "parallel worker" &&
+            type != "logical replication launcher")
+            ++count;
+    }
+    return count;
+}
+
+// The server registers its launcher under the same condition, but may not have started it yet.
+int logical_replication_processes()
+{
+    return max_logical_replication_workers > 0 ? 1 : 0;
+}
+
+} // namespace
+
+void report_next_work(Clock::time_point time)
+{
+    Turn &turn = own_slot().turn;
+    const auto now = Clock::now();
+    turn.next_work = time;
+    if (time <= now + shortest_idle_time)
+        turn.idle_since = Clock::time_point{};
+    else if (!is_idle())
+        turn.idle_since = now;
+    if (turn.ready_at.load() == Clock::time_point{})
+        turn.ready_at = now;
+}
+
+bool is_idle()
+{
+    return own_slot().turn.idle_since.load() != Clock::time_point{};
+}
+
+bool yield_requested()
+{
+    return own_slot().turn.asked_to_yield_at.load() != Clock::time_point{};
+}
+
+// The process for a new subscription is not kept free if it is the only one.
+int available_processes()
+{
+    const int left = max_worker_processes - processes_for(0);
+    return left == 0 ? logical_replication_processes() : std::max(left, 0);
+}
+
+int workers_needed_except(Oid database)
+{
+    int needed = 0;
+    for_each_slot(WorkerKind::keeper, InvalidOid, [&](const WorkerSlot &keeper, int) {
+        needed += keeper.key.database == database ? 0 : keeper.workers_needed;
+    });
+    return needed;
+}
+
+int processes_for(int workers)
+{
+    constexpr int own_launcher = 1;
+    const int launcher_and_spare = 2 * logical_replication_processes();
+    return workers + own_launcher + launcher_and_spare + processes_of_others();
+}
+
+} // namespace outbox::relay

@@ -1,0 +1,27 @@
+// Workers take turns when max_worker_processes is too low for all of them.
+//
+// Each worker reports when it next has work. While another one waits for a process, the launcher asks workers to yield
+// (supervisor/turn_policy.hpp). A yielding worker takes no new work, finishes what it holds under the normal timeouts,
+// and ends with End::yielded. It is started again at the time that it reported last, or when a commit wakes it.
+#pragma once
+
+#include "worker/registry.hpp"
+
+namespace outbox::relay {
+
+// In a worker, once per round of its loop. It is not asked to yield before the first call.
+void report_next_work(Clock::time_point time);
+// It has reported no work for the next second.
+bool is_idle();
+bool yield_requested();
+
+// How many worker processes the extension may use besides the launcher. This leaves out those of other extensions and
+// of logical replication, and one more for a new subscription.
+int available_processes();
+
+// Under the registry's lock. How many workers the other databases need; InvalidOid: all of them.
+int workers_needed_except(Oid database);
+// The value of max_worker_processes at which so many workers need not take turns.
+int processes_for(int workers);
+
+} // namespace outbox::relay
