@@ -20,7 +20,7 @@
 #include "relay/message/envelope.hpp"
 #include "base/json_text.hpp"
 #include "base/option_error.hpp"
-#include "worker/registry.hpp"
+#include "worker/turns.hpp"
 #include "worker/wait_set.hpp"
 #include "worker/worker.hpp"
 
@@ -327,32 +327,35 @@ void detach(int, Datum slot)
     detach_worker(WorkerKind::archiver, DatumGetInt32(slot), End::obsolete); // its retries are scheduled per slice
 }
 
-// Under the registry's lock. 0: not running.
-pid_t archiver_pid()
+// Under the registry's lock. Null: it is not running.
+const WorkerSlot *running_archiver()
 {
     const int slot = find_slot({WorkerKind::archiver, MyDatabaseId});
-    return slot < 0 ? 0 : worker_slot(WorkerKind::archiver, slot).pid;
+    return slot < 0 || worker_slot(WorkerKind::archiver, slot).pid == 0 ? nullptr
+                                                                        : &worker_slot(WorkerKind::archiver, slot);
 }
 
 } // namespace
 
-bool start_archiver()
+void start_archiver(const std::string &setting)
 {
-    return ensure_worker(WorkerKind::archiver,
-                         describe_worker("outbox_archiver_main", "outbox_relay archiver", "outbox_relay archiver"));
+    const RegistryLock lock;
+    if (WorkerSlot *entry = ensure_worker(WorkerKind::archiver))
+        entry->target = std::hash<std::string>()(setting);
 }
 
 bool archiver_runs()
 {
     const RegistryLock lock;
-    return archiver_pid() != 0;
+    return running_archiver() != nullptr;
 }
 
-void end_archiver()
+void end_archiver_unless(const std::string &setting)
 {
     const RegistryLock lock;
-    if (const pid_t pid = archiver_pid(); pid != 0)
-        kill(pid, SIGTERM);
+    if (const WorkerSlot *entry = running_archiver();
+        entry != nullptr && entry->target != std::hash<std::string>()(setting))
+        kill(entry->pid, SIGTERM);
 }
 
 } // namespace outbox::relay
@@ -371,7 +374,8 @@ void outbox_archiver_main(Datum argument)
         relay::end_statements_on_stop();
         relay::act_as_log_owner();
         std::vector<int> busy;
-        while (!relay::stop_requested() && relay::archive_next(busy)) {
+        relay::report_next_work(relay::Clock::now());
+        while (!relay::stop_requested() && !relay::yield_requested() && relay::archive_next(busy)) {
             // The keeper truncates what is archived while the next slice is on its way.
             relay::wake_keeper(database);
         }

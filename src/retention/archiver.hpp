@@ -1,10 +1,13 @@
 #pragma once
 
+#include <string>
+
 namespace outbox::relay {
 
-// Starts the archiver of this database (archiver.cpp). False: no worker slot is free.
-bool start_archiver();
+// Has the archiver of this database (archiver.cpp) started. `setting` is archive_setting().
+void start_archiver(const std::string &setting);
 bool archiver_runs();
-void end_archiver(); // asks it to, if it runs
+// Asks it to end if it was started for another setting.
+void end_archiver_unless(const std::string &setting);
 
 } // namespace outbox::relay

@@ -5,7 +5,7 @@
 #include "pg/settings.hpp"
 #include "retention/archive.hpp"
 #include "retention/archiver.hpp"
-#include "worker/registry.hpp"
+#include "worker/disk_reserve.hpp"
 #include "worker/server_log.hpp"
 #include "relay/store/unsettled.hpp"
 #include "worker/worker.hpp"
@@ -70,13 +70,20 @@ std::chrono::milliseconds Housekeeping::rest() const
     return std::max<std::chrono::milliseconds>(left, 0ms);
 }
 
+std::chrono::milliseconds Housekeeping::rest_between_turns() const
+{
+    constexpr int looks_skipped = 30;
+    return emitted_due_ ? rest() : looks_skipped * interval();
+}
+
 void Housekeeping::keep()
 {
     if (rest() > 0ms)
         return;
     next_ = Clock::now() + interval();
     truncate();
-    turn();
+    with_disk_reserve(DiskNeed::truncation, [&] { turn(); });
+    refill_disk_reserve();
     archive();
     forget_emitted();
     if (pg::settings::dead_retention > 0)
@@ -108,7 +115,7 @@ void Housekeeping::truncate()
         if (Clock::now() < locked_[slice])
             continue;
         try {
-            truncate(slice);
+            with_disk_reserve(DiskNeed::truncation, [&] { truncate(slice); });
         } catch (const pg::Error &error) {
             if (!passes_by_itself(error))
                 throw;
@@ -154,17 +161,10 @@ void Housekeeping::archive()
         if (!running)
             due = next_archive_task();
     });
-    if (running && setting != archived_to_)
-        end_archiver(); // it may be waiting for the one that was set before
-    if (!due)
-        return;
-    archived_to_ = setting;
-    if (start_archiver())
-        return;
-    warn_of_missing_slot("the archiver");
-    in_transaction("noting a failure", [&] {
-        record_archive_failure(due->slice, "no background worker slot is free for the archiver: max_worker_processes");
-    });
+    if (running)
+        end_archiver_unless(setting); // it may be waiting for the one that was set before
+    if (due)
+        start_archiver(setting);
 }
 
 // The ids that callers of outbox.emit() chose are known as long as their events, in the log or parked.

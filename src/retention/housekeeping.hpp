@@ -4,7 +4,6 @@
 
 #include <chrono>
 #include <map>
-#include <string>
 
 namespace outbox::relay {
 
@@ -14,6 +13,8 @@ class Housekeeping {
     void keep();
     // Until something may be due again.
     std::chrono::milliseconds rest() const;
+    // The same for a keeper that yields its process. Commits bring it back sooner.
+    std::chrono::milliseconds rest_between_turns() const;
 
   private:
     using Clock = std::chrono::steady_clock;
@@ -25,7 +26,6 @@ class Housekeeping {
     void forget_emitted();
     static void discard_dead();
 
-    std::string archived_to_; // what was set when the archiver was started
     Clock::time_point next_{};
     Clock::time_point warn_after_{};          // of a ring without a free slice
     std::map<int, Clock::time_point> locked_; // slices that somebody holds a lock on: when they are tried again

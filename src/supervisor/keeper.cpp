@@ -13,13 +13,15 @@
 #include "relay/store/installation.hpp"
 #include "relay/lane/lane_keeping.hpp"
 #include "relay/store/lanes_change.hpp"
-#include "worker/registry.hpp"
+#include "relay/store/worker_demand.hpp"
+#include "worker/commit_wakeup.hpp"
+#include "worker/disk_reserve.hpp"
+#include "worker/turns.hpp"
 #include "relay/store/relay_table.hpp"
 #include "worker/server_log.hpp"
 #include "worker/worker.hpp"
 
 #include <algorithm>
-#include <iterator>
 #include <map>
 #include <set>
 
@@ -51,9 +53,17 @@ void detach(int, Datum slot)
     detach_worker(WorkerKind::keeper, DatumGetInt32(slot), how_it_ends);
 }
 
+void warn_of_full_disk()
+{
+    static Clock::time_point next_warning;
+    if (Clock::now() < next_warning)
+        return;
+    next_warning = Clock::now() + std::chrono::minutes(1);
+    pg::warn("outbox_relay: cannot clean up the log because the disk is full", "Free a few megabytes on the disk.");
+}
+
 class Keeper {
   public:
-    explicit Keeper(int slot) : slot_(slot) {}
     // Returns how it ended.
     End run();
 
@@ -69,7 +79,6 @@ class Keeper {
     void warn_of_foreign_relay(const Relay &relay);
     void warn_of_lock(const Relay &relay);
 
-    int slot_;
     Oid extension_ = InvalidOid;
     bool gone_ = false;     // the extension, or the one it began with
     bool replaced_ = false; // by another one, which wants another keeper
@@ -77,6 +86,8 @@ class Keeper {
     bool log_is_used_ = false;
     bool anything_to_relay_ = false;
     bool has_jobs_ = false;
+    // It has only yielded its process in between, so the log knows about pauses already.
+    bool is_returning_ = own_slot().turn.yielded_at.has_value() && !own_slot().requested;
     std::set<int> dropped_;        // relays whose lanes may still record progress
     std::map<int, Pause> paused_;  // what the log was told
     std::set<int> foreign_warned_; // relays
@@ -88,23 +99,25 @@ class Keeper {
 template <typename F>
 bool Keeper::attempt(F &&body)
 {
+    bool disk_full = false;
     try {
         body();
         return true;
     } catch (const pg::Error &error) {
-        if (!passes_by_itself(error))
+        disk_full = is_disk_full(error);
+        if (!passes_by_itself(error) && !disk_full)
             throw;
     }
+    if (disk_full)
+        warn_of_full_disk();
     return false;
 }
 
 // Is the extension still there, which relays are there, is there anything to relay?
 void Keeper::learn()
 {
-    {
-        const RegistryLock lock;
-        keeper_entry(slot_).requested = false;
-    }
+    own_slot().requested = false;
+    ignore_commits();
     in_transaction("looking at the relays", [&] {
         const Oid extension = pg::call([] { return pg::extension_oid(); });
         if (!OidIsValid(extension_))
@@ -114,6 +127,8 @@ void Keeper::learn()
         if (gone_)
             return;
         own_the_log();
+        if (pg::settings::amqp_url_was_given())
+            mark_default_relay_used();
         log_is_used_ = log_is_used();
         // Parked events may have come with a dump. Their relay must have come, too: it may be in the middle of it.
         anything_to_relay_ = log_is_used_ || !pg::query("SELECT FROM outbox.parked JOIN outbox.relay USING (relay_id)"
@@ -121,14 +136,17 @@ void Keeper::learn()
                                                         " UNION ALL SELECT FROM outbox.relay WHERE " +
                                                         is_kind(RelayKind::webhooks) + " LIMIT 1")
                                                   .empty();
-        has_jobs_ = pg::call([] { return pg::has_catalog_1_1(); }) &&
-                    !pg::query("SELECT FROM outbox.job WHERE state = 'running' LIMIT 1").empty();
+        has_jobs_ = has_running_jobs();
         for (const Relay &relay : relays_)
             dropped_.insert(relay.relay_id);
-        relays_ = load_relays();
-        std::ranges::move(load_inboxes(), std::back_inserter(relays_));
+        relays_ = load_relays_and_inboxes();
         for (const Relay &relay : relays_)
             dropped_.erase(relay.relay_id);
+        const int workers = workers_needed(relays_);
+        const bool is_old = !pg::call([] { return pg::has_catalog_1_2(); });
+        const RegistryLock lock;
+        own_slot().workers_needed = workers;
+        own_slot().prefers_to_stay = is_old;
     });
 }
 
@@ -136,10 +154,10 @@ bool Keeper::log_is_used() const
 {
     if (log_is_used_ && !awaits_default_relay())
         return true;
-    keeper_entry(slot_).sleeping = true;
+    await_commits();
     if (pg::query("SELECT FROM outbox.event LIMIT 1").empty())
         return false;
-    keeper_entry(slot_).sleeping = false;
+    ignore_commits();
     ensure_default_relay();
     return true;
 }
@@ -163,7 +181,7 @@ void Keeper::tidy()
 
 void Keeper::warn_of_foreign_relay(const Relay &relay)
 {
-    if (!foreign_warned_.insert(relay.relay_id).second)
+    if (!foreign_warned_.insert(relay.relay_id).second || is_returning_)
         return;
     pg::call([&] {
         ereport(WARNING,
@@ -205,6 +223,8 @@ void Keeper::note_pause(const Relay &relay)
         paused_.erase(relay.relay_id);
     } else if (noted == paused_.end() || noted->second != *relay.pause) {
         const Pause &pause = paused_[relay.relay_id] = *relay.pause;
+        if (is_returning_)
+            return;
         pg::call([&] {
             ereport(LOG, errmsg("outbox_relay: %s \"%s\" is paused", relay.noun(), relay.name.c_str()),
                     errdetail("By %s, since %s%s%s.", pause.by.c_str(), pause.since.c_str(),
@@ -220,9 +240,9 @@ bool Keeper::tend(const Relay &relay)
     note_pause(relay);
     if (relay.pause)
         forget_crashes_of(relay);
-    if (!relay.at_home)
+    if (!relay.at_home && !relay.is_dormant)
         warn_of_foreign_relay(relay);
-    if (!relay.at_home || relay.pause || !(anything_to_relay_ || relay.is_inbox))
+    if (!relay.is_active() || !(anything_to_relay_ || relay.is_inbox))
         return true; // its lanes, if it has any, see that for themselves, and end
     if (relay.lanes_change || relay.wanted_lanes != relay.lanes)
         return change_lanes(relay);
@@ -297,13 +317,21 @@ End Keeper::run()
                 settled = false;
                 warn_of_lock(relay);
             }
-        if (has_jobs_ && !ensure_worker(WorkerKind::jobs,
-                                        describe_worker("outbox_jobs_main", "outbox_relay jobs", "outbox_relay jobs")))
-            warn_of_missing_slot("a backfill or replay");
+        is_returning_ = false;
+        if (has_jobs_) {
+            const RegistryLock lock;
+            ensure_worker(WorkerKind::jobs);
+        }
         settled &= attempt([&] { housekeeping_.keep(); });
         set_resting_activity(anything_to_relay_ ? "looking after lanes and slices" : "waiting for the first event");
+        // A keeper is always idle: what it waits for needs another process.
+        constexpr std::chrono::milliseconds shortest_rest{2 * retry_interval};
+        report_next_work(Clock::now() +
+                         (settled ? std::max(housekeeping_.rest_between_turns(), shortest_rest) : shortest_rest));
         wait_for_latch(std::min<long>(settled ? watch_interval() : retry_interval, housekeeping_.rest().count()),
                        Wait::lanes);
+        if (yield_requested() && !stop_requested())
+            return End::yielded;
     }
     stop_workers();
     return End::in_order;
@@ -325,7 +353,7 @@ void outbox_keeper_main(Datum argument)
         relay::connect_to_database(key->database);
         relay::end_statements_on_stop();
         if (relay::lock_keeper_role())
-            relay::how_it_ends = relay::Keeper(DatumGetInt32(argument)).run();
+            relay::how_it_ends = relay::Keeper().run();
     });
     proc_exit(0);
 }

@@ -1,6 +1,7 @@
 // The launcher: one per server, started and restarted by the postmaster. It starts a keeper in every database
 // that has the extension. It cannot look into a database from outside, so it finds out by starting a keeper
-// there, which ends at once where there is nothing to keep.
+// there, which ends at once where there is nothing to keep. It also starts the workers that the keepers enable
+// (worker_starter.hpp).
 //
 // Every case in which a keeper starts or ends:
 //   server start, crash of any backend   shared memory is new: all databases are looked at
@@ -13,7 +14,7 @@
 //   SET TABLESPACE, use as TEMPLATE      until the command ends; if it failed, or the database is still there, the
 //                                        keeper comes back
 //   a keeper ends on an error            it is started again after a second, doubling up to a minute
-//   out of worker slots                  said in the log, tried again every minute
+//   out of worker slots                  it yields like any other worker, and comes back when it has work
 //   the holder of a database is gone     the hold ends with it
 //   standby                              the launcher starts when recovery has finished: promotion starts all
 //   pg_upgrade                           the launcher is not registered
@@ -22,6 +23,8 @@
 #include "pg/compat.hpp"
 #include "pg/guard.hpp"
 #include "pg/settings.hpp"
+#include "supervisor/worker_starter.hpp"
+#include "worker/crash_mark.hpp"
 #include "worker/registry.hpp"
 #include "worker/worker.hpp"
 #include "stats/lane_stats.hpp"
@@ -42,7 +45,6 @@ extern "C" {
 #include "utils/snapmgr.h"
 #include "utils/syscache.h"
 #include "utils/timestamp.h"
-#include "utils/varlena.h"
 
 PGDLLEXPORT void outbox_launcher_main(Datum argument);
 }
@@ -51,8 +53,8 @@ namespace outbox::relay {
 
 namespace {
 
-constexpr long scan_interval = 60'000; // milliseconds
-constexpr long retry_interval = 1'000;
+constexpr std::chrono::minutes scan_interval{1};
+constexpr std::chrono::seconds retry_interval{1};
 
 void forget_launcher(int, Datum)
 {
@@ -67,19 +69,13 @@ struct OidList {
 OidList read_databases()
 {
     PushActiveSnapshot(GetTransactionSnapshot());
-    List *names = NIL;
-    (void)SplitIdentifierString(pstrdup(pg::settings::databases), ',', &names); // the setting's check hook split it
-
     OidList found{static_cast<Oid *>(palloc(sizeof(Oid))), 0};
     Relation catalog = table_open(DatabaseRelationId, AccessShareLock);
     TableScanDesc scan = table_beginscan_catalog(catalog, 0, nullptr);
     HeapTuple tuple = nullptr;
     while (HeapTupleIsValid(tuple = heap_getnext(scan, ForwardScanDirection))) {
         auto *database = reinterpret_cast<Form_pg_database>(GETSTRUCT(tuple));
-        bool chosen = names == NIL;
-        ListCell *cell = nullptr;
-        foreach (cell, names)
-            chosen |= std::strcmp(static_cast<char *>(lfirst(cell)), NameStr(database->datname)) == 0;
+        const bool chosen = pg::settings::selects_database(NameStr(database->datname));
         const bool half_dropped = database->datconnlimit < -1;
         if (!chosen || !database->datallowconn || half_dropped)
             continue;
@@ -97,10 +93,9 @@ void clear_stats_of_dropped_databases()
 {
     in_transaction("looking for dropped databases", [] {
         for (int slot = 0; slot < stats::lane_stats_capacity(); ++slot) {
-            stats::LaneStats shown;
-            stats::read_entry(slot, &shown);
-            if (OidIsValid(shown.database) &&
-                !pg::call([&] { return SearchSysCacheExists1(DATABASEOID, ObjectIdGetDatum(shown.database)); }))
+            const Oid database = stats::database_of(slot);
+            if (OidIsValid(database) &&
+                !pg::call([&] { return SearchSysCacheExists1(DATABASEOID, ObjectIdGetDatum(database)); }))
                 stats::clear_entry(slot);
         }
     });
@@ -112,17 +107,12 @@ class Launcher {
 
   private:
     static std::set<Oid> list_databases();
-    struct Next {
-        int slot;  // -1: none
-        bool more; // one will be due soon
-    };
-
     void scan();
     static void release_holds();
-    bool start_keepers();
-    Next take_next();
+    bool release_unknown_databases();
     bool wants_unknown_database();
 
+    WorkerStarter starter_;
     std::set<Oid> databases_; // as the last scan found them
     std::set<Oid> looked_at_; // databases whose keeper was wanted once; what became of it is the keeper's business
     Clock::time_point next_scan_{};
@@ -143,92 +133,81 @@ void Launcher::scan()
 {
     databases_ = list_databases();
     clear_stats_of_dropped_databases();
-    next_scan_ = Clock::now() + std::chrono::milliseconds(scan_interval);
+    next_scan_ = Clock::now() + scan_interval;
     std::erase_if(looked_at_, [&](Oid database) { return !databases_.contains(database); });
 
-    const RegistryLock lock;
-    for (int slot = 0; slot < registry_capacity(); ++slot) {
-        const WorkerSlot &entry = keeper_entry(slot);
-        if (entry.pid != 0 && !databases_.contains(entry.key.database))
-            kill(entry.pid, SIGTERM); // no longer chosen
-    }
-    for (const Oid database : databases_) {
-        if (looked_at_.contains(database))
-            continue;
-        if (claim_slot({WorkerKind::keeper, database}) < 0) {
-            next_scan_ = {}; // as many keepers as the server has workers: goes on when one of them ends
-            break;
+    bool is_full = false;
+    {
+        const RegistryLock lock;
+        for (const Oid database : databases_) {
+            if (looked_at_.contains(database))
+                continue;
+            if (claim_slot({WorkerKind::keeper, database}) < 0) {
+                // Keepers of databases without the extension will soon make room.
+                is_full = true;
+                for_each_slot(WorkerKind::keeper, InvalidOid,
+                              [&](const WorkerSlot &keeper, int) { is_full &= keeper.workers_needed > 0; });
+                next_scan_ = is_full ? next_scan_ : Clock::now() + retry_interval;
+                break;
+            }
+            looked_at_.insert(database);
         }
-        looked_at_.insert(database);
     }
+    if (is_full)
+        warn_of_max_lanes("some databases");
 }
 
 // A hold ends with its holder, even if the holder ended without a word.
 void Launcher::release_holds()
 {
     const RegistryLock lock;
-    for (int slot = 0; slot < registry_capacity(); ++slot) {
-        WorkerSlot &entry = keeper_entry(slot);
+    for_each_slot(WorkerKind::keeper, InvalidOid, [](WorkerSlot &entry, int) {
         if (entry.held_by != 0 && kill(entry.held_by, 0) != 0 && errno == ESRCH)
             entry.held_by = 0;
-    }
+    });
 }
 
-// Finds the next keeper to be started, if its time has come.
-Launcher::Next Launcher::take_next()
+// Ends the workers of databases that were dropped, or are no longer chosen. False: some are still running.
+bool Launcher::release_unknown_databases()
 {
     const RegistryLock lock;
-    Next next{-1, false};
-    for (int slot = 0; slot < registry_capacity(); ++slot) {
-        const WorkerSlot &entry = keeper_entry(slot);
-        if (entry.starting())
-            return {-1, true}; // one at a time
-        if (!entry.wanted() || entry.held_by != 0)
-            continue;
-        if (!databases_.contains(entry.key.database))
-            next.more = !release_database(entry.key.database) || next.more;
-        else if (!entry.may_start())
-            next.more = true;
-        else if (next.slot < 0)
-            next.slot = slot;
-    }
-    return next;
-}
-
-// Starts what may be started, one keeper at a time: a server with many databases that do not have the extension
-// must not spend all its worker slots on looking at them. Returns true if one is left to be started soon.
-bool Launcher::start_keepers()
-{
-    if (wants_unknown_database())
-        scan();
-    const Next next = take_next();
-    if (next.slot < 0)
-        return next.more;
-    if (!start_worker(WorkerKind::keeper, next.slot,
-                      describe_worker("outbox_keeper_main", "outbox_relay keeper", "outbox_relay keeper")))
-        warn_of_missing_slot("a keeper");
-    return true;
+    bool released = true;
+    for_each_slot(WorkerKind::keeper, InvalidOid, [&](WorkerSlot &keeper, int) {
+        const Oid database = keeper.key.database;
+        if (keeper.held_by != 0 || databases_.contains(database))
+            return;
+        for_each_worker(database, [](WorkerSlot &entry, int) { entry.enabled = entry.key.kind == WorkerKind::keeper; });
+        keeper.not_before = Clock::now() + retry_interval;
+        released &= release_database(database);
+    });
+    return released;
 }
 
 // A keeper is wanted in a database made since the last scan.
 bool Launcher::wants_unknown_database()
 {
     const RegistryLock lock;
-    for (int slot = 0; slot < registry_capacity(); ++slot)
-        if (keeper_entry(slot).wanted() && !databases_.contains(keeper_entry(slot).key.database))
-            return true;
-    return false;
+    bool wanted = false;
+    for_each_slot(WorkerKind::keeper, InvalidOid,
+                  [&](const WorkerSlot &keeper, int) { wanted |= !databases_.contains(keeper.key.database); });
+    return wanted;
 }
 
 void Launcher::run()
 {
     set_resting_activity("waiting for databases to look after");
     while (!stop_requested()) {
-        if (attend_server() || take_database_scan_request() || Clock::now() >= next_scan_)
-            scan();
+        const bool settings_read = attend_server();
+        if (settings_read)
+            for_each_worker(InvalidOid, [](WorkerSlot &entry, int) { entry.requested = true; });
         release_holds();
-        const bool soon = start_keepers();
-        wait_for_latch(soon ? retry_interval : scan_interval, Wait::databases);
+        if (take_database_scan_request() || settings_read || Clock::now() >= next_scan_ || wants_unknown_database()) {
+            scan();
+            if (!release_unknown_databases())
+                next_scan_ = Clock::now() + retry_interval;
+        }
+        const auto left = std::min(starter_.run(), next_scan_) - Clock::now();
+        wait_for_latch(std::max<long>(std::chrono::ceil<std::chrono::milliseconds>(left).count(), 0), Wait::databases);
     }
 }
 
@@ -251,6 +230,7 @@ void outbox_launcher_main(Datum)
         relay::connect_to_database(InvalidOid);
         before_shmem_exit(relay::forget_launcher, 0);
         relay::set_launcher(pg::compat::my_proc_number());
+        pg::call([] { relay::watch_for_crash(relay::launcher_counts_crash()); });
         relay::Launcher().run();
     });
     // Stopped by request: exit code 1, so that the postmaster starts it again unless it is going down itself.

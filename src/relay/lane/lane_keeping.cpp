@@ -22,24 +22,17 @@ namespace outbox::relay {
 
 namespace {
 
-bool start_lane(int slot, const Relay &relay, int lane)
-{
-    const std::string name = relay.name + "/" + std::to_string(lane);
-    BackgroundWorker worker =
-        relay.is_inbox ? describe_worker("outbox_inbox_main", "outbox_relay inbox", "outbox_relay inbox " + relay.name)
-                       : describe_worker("outbox_lane_main", "outbox_relay lane", "outbox_relay lane " + name);
-    strlcpy(worker.bgw_extra, relay.name.c_str(), sizeof(worker.bgw_extra)); // for its log lines
-    return start_worker(WorkerKind::lane, slot, worker);
-}
-
 // The lane's place, taken if it has none; -1: all are in use. Under the registry's lock.
-int take_place(int relay_id, int lane)
+int take_place(const Relay &relay, int lane)
 {
+    const int relay_id = relay.relay_id;
     const bool known = find_lane(MyDatabaseId, relay_id, lane) >= 0;
     const int slot = claim_slot({WorkerKind::lane, MyDatabaseId, relay_id, lane});
     if (slot >= 0 && !known) {
         stats::take_entry(slot, MyDatabaseId, relay_id, lane);
         clear_claims(slot);
+        strlcpy(lane_entry(slot).name, relay.name.c_str(), NAMEDATALEN);
+        lane_entry(slot).is_inbox = relay.is_inbox;
     }
     return slot;
 }
@@ -105,9 +98,9 @@ bool watch_lane(int slot, const Relay &relay)
 std::optional<TimestampTz> next_start(const Crashes &crashes)
 {
     const TimestampTz now = GetCurrentTimestamp();
-    const TimestampTz rested = crashes.last_start + std::chrono::microseconds(well_after).count();
+    const TimestampTz rested = crashes.last_at + std::chrono::microseconds(well_after).count();
     const int limit = pg::settings::crash_limit;
-    if (limit == 0 || crashes.in_a_row < limit || now < crashes.last_start || now >= rested)
+    if (limit == 0 || crashes.in_a_row < limit || now < crashes.last_at || now >= rested)
         return std::nullopt;
     return rested;
 }
@@ -121,7 +114,7 @@ void show_crashes(int slot, const Relay &relay, int lane, const Crashes &crashes
     stats::show_failing(slot, ("crashed " + std::to_string(count) + " times in a row: is started again at " + next +
                                ", or when the relay is paused and resumed")
                                   .c_str());
-    if (std::exchange(told[{relay.relay_id, lane}], crashes.last_start) == crashes.last_start)
+    if (std::exchange(told[{relay.relay_id, lane}], crashes.last_at) == crashes.last_at)
         return;
     pg::call([&] {
         ereport(WARNING,
@@ -146,9 +139,11 @@ const Relay *relay_of(const std::vector<Relay> &relays, int relay_id, int lane)
 void clear_stats_without_relay(const std::vector<Relay> &relays)
 {
     for (int slot = 0; slot < stats::lane_stats_capacity(); ++slot) {
+        if (stats::database_of(slot) != MyDatabaseId)
+            continue;
         stats::LaneStats shown;
         stats::read_entry(slot, &shown);
-        if (shown.database == MyDatabaseId && find_lane(MyDatabaseId, shown.relay_id, shown.lane) < 0 &&
+        if (find_lane(MyDatabaseId, shown.relay_id, shown.lane) < 0 &&
             relay_of(relays, shown.relay_id, shown.lane) == nullptr)
             stats::clear_entry(slot);
     }
@@ -163,26 +158,29 @@ bool keep_lane(const Relay &relay, int lane)
     bool runs = false;
     {
         const RegistryLock lock;
-        slot = take_place(relay.relay_id, lane);
+        slot = take_place(relay, lane);
         if (slot >= 0) {
             runs = lane_entry(slot).pid != 0;
-            if (!runs && !lane_entry(slot).may_start())
-                return false;
+            if (!runs && lane_entry(slot).enabled)
+                return true;
         }
     }
-    if (runs)
-        return watch_lane(slot, relay);
-    if (slot >= 0) {
+    if (slot < 0) {
+        warn_of_max_lanes(relay.is_inbox ? "an inbox" : "a lane");
+        return true;
+    }
+    if (!runs) {
         const Crashes crashes = read_crashes(MyDatabaseId, relay.relay_id, lane);
         if (const auto next = next_start(crashes)) {
             show_crashes(slot, relay, lane, crashes, *next);
             return true;
         }
-        if (start_lane(slot, relay, lane))
-            return true;
     }
-    warn_of_missing_slot(relay.is_inbox ? "an inbox" : "a lane");
-    return false;
+    {
+        const RegistryLock lock;
+        enable_worker(lane_entry(slot));
+    }
+    return !runs || watch_lane(slot, relay);
 }
 
 void watch_lanes(const Relay &relay)
@@ -209,17 +207,18 @@ void forget_crashes_of(const Relay &relay)
 void release_places(const std::vector<Relay> &relays)
 {
     const RegistryLock lock;
-    for (int slot = 0; slot < registry_capacity(); ++slot) {
-        const WorkerSlot &entry = lane_entry(slot);
+    for_each_slot(WorkerKind::lane, MyDatabaseId, [&](WorkerSlot &entry, int slot) {
         const Relay *relay = relay_of(relays, entry.key.id, entry.key.shard);
-        if (entry.key.database != MyDatabaseId || entry.pid != 0 || (relay != nullptr && !relay->pause))
-            continue;
+        if (entry.pid != 0 || (relay != nullptr && relay->is_active()))
+            return;
         if (relay == nullptr) {
             forget_crashes(MyDatabaseId, entry.key.id, entry.key.shard);
             stats::clear_entry(slot);
+        } else if (entry.turn.yielded_at) {
+            stats::show_stopped(slot);
         }
-        release_slot(lane_entry(slot));
-    }
+        release_slot(entry);
+    });
     clear_stats_without_relay(relays);
 }
 
@@ -236,23 +235,22 @@ void release_place(int relay_id, int lane)
 bool has_place(int relay_id)
 {
     const RegistryLock lock;
-    for (int slot = 0; slot < registry_capacity(); ++slot)
-        if (lane_entry(slot).key.database == MyDatabaseId && lane_entry(slot).key.id == relay_id)
-            return true;
-    return false;
+    bool found = false;
+    for_each_slot(WorkerKind::lane, MyDatabaseId,
+                  [&](const WorkerSlot &entry, int) { found |= entry.key.id == relay_id; });
+    return found;
 }
 
 bool has_running_lane(int relay_id)
 {
     const RegistryLock lock;
     bool running = false;
-    for (int slot = 0; slot < registry_capacity(); ++slot) {
-        WorkerSlot &entry = lane_entry(slot);
-        if (entry.key.database != MyDatabaseId || entry.key.id != relay_id)
-            continue;
+    for_each_slot(WorkerKind::lane, MyDatabaseId, [&](WorkerSlot &entry, int) {
+        if (entry.key.id != relay_id)
+            return;
         running |= entry.pid != 0;
-        entry.started_at = {}; // one that the postmaster has yet to start finds itself not expected
-    }
+        entry.enabled = false; // one that the postmaster has yet to start finds itself not expected
+    });
     return running;
 }
 

@@ -1,4 +1,4 @@
-// What the keeper does with single lanes: it starts them, and gives their places back (C++ regime).
+// What the keeper does with single lanes: it enables them, and gives their places back (C++ regime).
 #pragma once
 
 #include "relay/store/relay_table.hpp"
@@ -14,7 +14,7 @@ void watch_lanes(const Relay &relay);
 void forget_crashes_of(const Relay &relay);
 
 // Gives back the places of lanes whose workers have ended and are not to be started: their relay is gone, or paused.
-// There are only as many as the server may have workers. What a paused one has counted is kept.
+// There are only outbox_relay.max_lanes of them. What a paused one has counted is kept.
 void release_places(const std::vector<Relay> &relays);
 // That of one lane, unless its worker runs.
 void release_place(int relay_id, int lane);

@@ -23,24 +23,22 @@ End how_it_ends = End::failed;
 
 void detach(int, Datum slot)
 {
-    take_crash_mark_back();
     show_no_claims(DatumGetInt32(slot));
     if (how_it_ends == End::obsolete)
         stats::clear_entry(DatumGetInt32(slot));
     else
-        stats::show_stopped(DatumGetInt32(slot));
+        stats::show_stopped(DatumGetInt32(slot), how_it_ends == End::yielded);
     detach_worker(WorkerKind::lane, DatumGetInt32(slot), how_it_ends);
 }
 
-End run(int slot, LaneIdentity identity, void (*work)(int, const LaneIdentity &))
+End run(int slot, LaneIdentity identity, End (*work)(int, const LaneIdentity &))
 try {
     if (!lock_lane(identity.relay_id, identity.lane))
         return End::failed; // an earlier worker still has the lock
     in_transaction("reading the extension", [&] { identity.extension = pg::call([] { return pg::extension_oid(); }); });
     if (!OidIsValid(identity.extension))
         return End::obsolete;
-    work(slot, identity);
-    return End::in_order;
+    return work(slot, identity);
 } catch (const Gone &) {
     return End::obsolete;
 } catch (const Dismissed &) {
@@ -53,7 +51,7 @@ try {
 
 } // namespace
 
-void run_lane_process(Datum argument, const char *noun, void (*work)(int slot, const LaneIdentity &))
+void run_lane_process(Datum argument, const char *noun, End (*work)(int slot, const LaneIdentity &))
 {
     pg::entry([&] {
         begin_worker();
@@ -61,12 +59,12 @@ void run_lane_process(Datum argument, const char *noun, void (*work)(int slot, c
         if (!key)
             return;
         // Static, because the error that ends the worker is logged after all other objects are gone.
-        static const LogScope scope({.relay = MyBgworkerEntry->bgw_extra, .lane = key->shard, .noun = noun});
+        static const std::string name = own_slot().name;
+        static const LogScope scope({.relay = name, .lane = key->shard, .noun = noun});
         before_shmem_exit(detach, argument);
-        pg::call([&] { leave_crash_mark(key->database, key->id, key->shard); });
+        pg::call([] { watch_for_crash(own_slot().counts_crash); });
         connect_to_database(key->database);
-        how_it_ends =
-            run(DatumGetInt32(argument), {InvalidOid, key->id, MyBgworkerEntry->bgw_extra, key->shard, noun}, work);
+        how_it_ends = run(DatumGetInt32(argument), {InvalidOid, key->id, name, key->shard, noun}, work);
     });
     proc_exit(0);
 }

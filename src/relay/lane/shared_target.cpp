@@ -21,10 +21,10 @@ void warn_of_shared_target(const LaneContext &lane, const std::string &broker)
         const RegistryLock lock;
         if (std::exchange(lane_entry(lane.slot).target, target) == target)
             return;
-        for (int slot = 0; slot < registry_capacity(); ++slot)
-            if (const WorkerSlot &entry = lane_entry(slot);
-                entry.pid != 0 && entry.target == target && entry.key.database != MyDatabaseId)
+        for_each_slot(WorkerKind::lane, InvalidOid, [&](const WorkerSlot &entry, int) {
+            if (entry.enabled && entry.target == target && entry.key.database != MyDatabaseId)
                 other = entry.key.database;
+        });
     }
     if (OidIsValid(other))
         in_transaction("looking at the database", [&] {
