@@ -6,6 +6,7 @@
 #include "relay/lane/lane_process.hpp"
 #include "relay/store/relay_table.hpp"
 #include "worker/crash_mark.hpp"
+#include "worker/turns.hpp"
 #include "worker/worker.hpp"
 
 extern "C" {
@@ -21,6 +22,9 @@ using stats::LaneState;
 using transport::Clock;
 
 constexpr std::chrono::milliseconds error_delay = 1s;
+// No commit announces a message, so an inbox that has yielded returns to look at its queue.
+constexpr auto idle_rest = 2s;
+constexpr auto failed_rest = 10s;
 
 struct InboxConfig {
     InboxOptions options;
@@ -70,10 +74,11 @@ transport::AmqpConsumer::Options consumer_options(const InboxConfig &config)
 class InboxWorker {
   public:
     InboxWorker(int slot, const LaneIdentity &identity) : slot_(slot), identity_(identity) {}
-    void run();
+    End run();
 
   private:
     void take_turn();
+    Clock::time_point next_work() const;
     void release_messages();
     void configure();
     Clock::time_point work();
@@ -86,16 +91,18 @@ class InboxWorker {
     LaneDisplay display_{slot_, identity_};
     std::uint32_t changes_seen_ = 0;
     bool stale_ = true; // the configuration and the parked events must be read again
+    bool yielding_ = false;
+    bool yielded_ = false;
     InboxConfig config_;
     std::optional<InboxProcessor> processor_;
     std::optional<Subscription> subscription_;
 };
 
-void InboxWorker::run()
+End InboxWorker::run()
 {
     std::exception_ptr paused;
     try {
-        while (!stop_requested() && !exceeds_memory_limit(slot_, display_))
+        while (!stop_requested() && !yielded_ && !exceeds_memory_limit(slot_, display_))
             take_turn();
     } catch (const Dismissed &) {
         paused = std::current_exception();
@@ -103,8 +110,9 @@ void InboxWorker::run()
     release_messages();
     if (paused)
         std::rethrow_exception(paused);
-    if (!stop_requested())
+    if (!stop_requested() && !yielded_)
         log_memory_restart(display_);
+    return yielded_ ? End::yielded : End::in_order;
 }
 
 void InboxWorker::take_turn()
@@ -112,11 +120,26 @@ void InboxWorker::take_turn()
     outlive_crashes();
     display_.moved(2 * std::chrono::milliseconds(config_.options.shared.handler.timeout));
     display_.show();
+    yielding_ = yield_requested();
     const Clock::time_point deadline = work_or_report();
+    report_next_work(next_work());
+    yielded_ = yielding_ && !(subscription_ && (subscription_->connected() || subscription_->holds_messages()));
+    if (yielded_)
+        return;
     if (subscription_)
         subscription_->wait(deadline);
     else
         wait_for_latch(deadline <= Clock::now() ? 0 : error_delay.count(), Wait::retry);
+}
+
+Clock::time_point InboxWorker::next_work() const
+{
+    const auto now = Clock::now();
+    if (!subscription_ || subscription_->failed() || processor_->full())
+        return std::min(now + failed_rest, processor_ ? processor_->next_retry() : Clock::time_point::max());
+    if (subscription_->is_busy() || processor_->catching_up())
+        return now;
+    return std::min(now + idle_rest, processor_->next_retry());
 }
 
 // Before the worker closes its connection. Returning a message to the queue uses up one of its deliveries, so that
@@ -184,7 +207,7 @@ void InboxWorker::configure()
 void InboxWorker::exchange()
 {
     if (subscription_)
-        subscription_->exchange(!processor_->full());
+        subscription_->exchange(!processor_->full() && !yielding_);
 }
 
 void InboxWorker::process(bool may_handle)
@@ -209,7 +232,7 @@ Clock::time_point InboxWorker::work()
         return processor_->next_deadline();
     }
     const auto should_connect = [&] {
-        return subscription_->connect_due() && !processor_->full() && !processor_->catching_up();
+        return subscription_->connect_due() && !yielding_ && !processor_->full() && !processor_->catching_up();
     };
     const auto has_work = [&] {
         return subscription_->holds_messages() && (!subscription_->awaits_standby() || subscription_->overdue());
@@ -231,7 +254,9 @@ Clock::time_point InboxWorker::work()
     else if (processor_->catching_up())
         display_.enter(LaneState::relaying, "handling parked events before it takes more messages");
     else if (!subscription_->failed())
-        display_.enter(has_work() || !subscription_->connected() ? LaneState::relaying : LaneState::idle);
+        display_.enter(has_work() || (yielding_ ? subscription_->is_busy() : !subscription_->connected())
+                           ? LaneState::relaying
+                           : LaneState::idle);
     return has_work() || should_connect() ? Clock::now() : processor_->next_deadline();
 }
 
@@ -243,5 +268,5 @@ void outbox_inbox_main(Datum argument)
 {
     using namespace outbox::relay;
     run_lane_process(argument, "inbox",
-                     [](int slot, const LaneIdentity &identity) { InboxWorker(slot, identity).run(); });
+                     [](int slot, const LaneIdentity &identity) { return InboxWorker(slot, identity).run(); });
 }

@@ -35,6 +35,7 @@ class InboxProcessor {
     bool full() const { return parked_ >= max_parked_; }
     // Events that were parked without an attempt may still be due.
     bool catching_up() const { return catching_up_; }
+    Time next_retry() const { return retry_at_; }
     Time next_deadline() const { return std::min(retry_at_, expire_at_); }
 
   private:

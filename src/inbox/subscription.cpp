@@ -63,7 +63,7 @@ void Subscription::connect()
         consumer_.emplace(target, hosts_.endpoint(), options_);
         wait_set_.emplace(consumer_->socket());
         hosts_.succeeded();
-        overdue_ = failed_ = false;
+        overdue_ = failed_ = left_backlog_ = false;
     });
 }
 
@@ -87,8 +87,10 @@ void Subscription::exchange(bool wants_more)
         if (!stopping_)
             return;
         // Acknowledgements would make room for more. They wait until the window is full or the queue is empty.
-        if (consumer_->window_full())
+        if (consumer_->window_full()) {
             consumer_->cancel();
+            left_backlog_ = true;
+        }
         const bool all_stored = held_ == 0 && !consumer_->has_partial_message();
         const bool ended = all_stored && (consumer_->cancel_sent() ? consumer_->cancelled() : consumer_->is_drained());
         if (ended || consumer_->cancel_sent())

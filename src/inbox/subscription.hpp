@@ -44,6 +44,8 @@ class Subscription {
     bool consuming() const { return connected() && !consumer_->cancelled(); }
     // The held messages have waited so long that they must be stored without running the handler.
     bool overdue() const { return overdue_; }
+    // It holds messages, or has stopped consuming with more to come.
+    bool is_busy() const { return held_ > 0 || left_backlog_; }
     // The last connection, or attempt, ended with an error.
     bool failed() const { return failed_; }
 
@@ -72,6 +74,7 @@ class Subscription {
     std::optional<Time> held_since_; // all that the broker had sent before then is committed
     std::size_t committed_since_ = 0;
     bool overdue_ = false;
+    bool left_backlog_ = false;
     bool stopping_ = false; // until the connection ends
     bool failed_ = false;
 };

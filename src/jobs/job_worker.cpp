@@ -2,7 +2,7 @@
 #include "jobs/job.hpp"
 #include "jobs/send_window.hpp"
 #include "pg/extension.hpp"
-#include "worker/registry.hpp"
+#include "worker/turns.hpp"
 #include "worker/worker.hpp"
 
 #include <map>
@@ -26,6 +26,7 @@ constexpr int min_chunk_size = 16; // unless a row is locked
 constexpr int max_chunk_size = 1000;
 constexpr auto chunk_time = 50ms; // how long the application should wait for a row at most
 constexpr auto chunk_timeout = 1min;
+constexpr auto paused_interval = 1min; // resuming the receiver wakes the worker
 
 // Concurrent jobs could overflow the backlog of a webhook.
 constexpr const char *runnable_jobs = R"sql(
@@ -39,9 +40,23 @@ bool is_temporary(const pg::Error &error)
            category == ERRCODE_INSUFFICIENT_RESOURCES;
 }
 
+// Calls visit(entry) for each lane of the relay that has yielded its process.
+template <typename F>
+void for_each_absent_lane(int relay_id, F &&visit)
+{
+    relay::for_each_slot(relay::WorkerKind::lane, MyDatabaseId, [&](relay::WorkerSlot &entry, int) {
+        if (entry.key.id == relay_id && entry.enabled && entry.pid == 0)
+            visit(entry);
+    });
+}
+
 class JobRunner {
   public:
     explicit JobRunner(JobId id) : id_(id) {}
+
+    int window_size() const { return window_.size(); }
+    // Something has changed, so waiting for the receiver may be over.
+    void wake() { due_ = is_stalled_ ? Clock::time_point{} : due_; }
 
     // Returns when to call it again.
     Clock::time_point step()
@@ -85,21 +100,45 @@ class JobRunner {
             window_.add(chunk);
     }
 
+    // An earlier worker may have left events unsettled. Without this, every turn would add more.
+    void resume_window(const Job &job, Clock::time_point now)
+    {
+        const auto newest = pg::select<std::string, std::int64_t>(
+            "SELECT xid, id FROM outbox.event WHERE (SELECT emitted > 0 FROM outbox.job WHERE job_id = $1)"
+            " ORDER BY id DESC LIMIT 1",
+            {id_});
+        for (const auto &[xid, id] : newest) {
+            window_.resume(relay::own_slot().turn.carried, std::stoull(xid), {id}, now);
+            for_each_absent_lane(job.receiver.relay_id(), relay::request_worker);
+        }
+    }
+
     // 0: the receiver is behind.
     int next_size(const Job &job, Clock::time_point now)
     {
+        if (!std::exchange(has_begun_, true))
+            resume_window(job, now);
+        for_each_absent_lane(job.receiver.relay_id(), [&](const relay::WorkerSlot &entry) {
+            if (entry.turn.waiting_since)
+                window_.restart_clock(now);
+        });
         window_.settle(now,
                        [&](const SendWindow::Chunk &sent) { return job.receiver.has_settled(sent.xid, sent.last); });
         const int room = job.receiver.room(id_);
         const int allowed = window_.allowance(now, room);
         const int size = allowed > 0 ? std::min({size_, allowed + filtered_, room}) : 0;
-        const bool stalled = room <= 0 || window_.is_late(now);
-        if (stalled)
+        const bool was_stalled = std::exchange(is_stalled_, room <= 0 || window_.is_late(now));
+        if (is_stalled_) {
+            stalled_since_ = was_stalled ? stalled_since_ : now;
             show("running", room <= 0 && !job.receiver.webhook_id()
                                 ? "waiting for parked or dead events: see outbox.parked"
                                 : "waiting for the receiver to catch up: see outbox.health()");
-        if (size == 0)
-            due_ = now + (stalled ? 250ms : 50ms);
+            due_ =
+                now + (job.receiver.is_paused() ? paused_interval
+                                                : std::clamp<Clock::duration>((now - stalled_since_) / 4, 250ms, 5s));
+        } else if (size == 0) {
+            due_ = now + 50ms;
+        }
         return job.options.max_rate > 0
                    ? std::min(size, job.options.max_rate / 10 + 1 + std::min(filtered_, job.options.max_rate))
                    : size;
@@ -157,24 +196,44 @@ class JobRunner {
     int size_ = min_chunk_size;
     int filtered_ = 0; // rows of the last chunk that made no event
     Clock::time_point due_;
+    bool has_begun_ = false;
+    bool is_stalled_ = false;
+    Clock::time_point stalled_since_;
 };
 
-void run_jobs()
+relay::End run_jobs()
 {
     std::map<JobId, JobRunner> runners;
-    do {
+    while (!relay::stop_requested()) {
         relay::attend_server();
+        const bool woken = relay::own_slot().requested.exchange(false);
         std::vector<std::tuple<JobId>> running;
         in_transaction("looking for jobs", [&] { running = pg::select<JobId>(runnable_jobs); });
+        if (running.empty())
+            break;
         std::erase_if(runners,
                       [&](const auto &entry) { return std::ranges::count(running, std::tuple(entry.first)) == 0; });
-        auto due = Clock::now() + (running.empty() ? 0s : 1s);
-        for (const auto &[id] : running)
+        auto due = Clock::time_point::max();
+        int window_size = INT_MAX;
+        for (const auto &[id] : running) {
+            JobRunner &runner = runners.try_emplace(id, id).first->second;
+            if (woken)
+                runner.wake();
             if (!relay::stop_requested())
-                due = std::min(due, runners.try_emplace(id, id).first->second.step());
-        relay::wait_for_latch(std::max(std::chrono::ceil<std::chrono::milliseconds>(due - Clock::now()), 0ms).count(),
-                              relay::Wait::room);
-    } while (!runners.empty() && !relay::stop_requested());
+                due = std::min(due, runner.step());
+            window_size = std::min(window_size, runner.window_size());
+        }
+        relay::report_next_work(due);
+        if (relay::yield_requested()) {
+            relay::own_slot().turn.carried = window_size;
+            return relay::End::yielded;
+        }
+        if (!relay::stop_requested())
+            relay::wait_for_latch(
+                std::max(std::chrono::ceil<std::chrono::milliseconds>(due - Clock::now()), 0ms).count(),
+                relay::Wait::room);
+    }
+    return relay::End::obsolete;
 }
 
 relay::End how_it_ends = relay::End::failed;
@@ -196,8 +255,7 @@ void outbox_jobs_main(Datum argument)
             [](int, Datum slot) { detach_worker(WorkerKind::jobs, DatumGetInt32(slot), jobs::how_it_ends); }, argument);
         relay::connect_to_database(key->database);
         relay::end_statements_on_stop();
-        jobs::run_jobs();
-        jobs::how_it_ends = relay::End::obsolete;
+        jobs::how_it_ends = jobs::run_jobs();
     });
     proc_exit(0);
 }

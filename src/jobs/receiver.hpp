@@ -11,7 +11,8 @@ using WebhookId = std::optional<std::int64_t>; // empty: the receiver is a relay
 
 class Receiver {
   public:
-    // Both throw pg::Error if it does not exist.
+    // Both throw pg::Error if it does not exist. Without a name, it is `default`, or the only destination if that is
+    // unused.
     Receiver(int relay_id, WebhookId webhook_id);
     static Receiver named(const pg::Value &relay, const pg::Value &webhook);
 
@@ -28,6 +29,8 @@ class Receiver {
 
     // Whether every lane has settled the transaction's events up to this id, and a webhook has attempted them.
     bool has_settled(std::uint64_t xid, log::EventId id) const;
+
+    bool is_paused() const;
 
     // How many more events it can take, given the job's parked events or the webhook's backlog.
     int room(JobId job_id) const;

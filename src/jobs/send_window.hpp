@@ -21,6 +21,22 @@ class SendWindow {
         Time sent_at;
     };
 
+    // Continues the window of an earlier worker: nothing is allowed until the newest event in the log is settled.
+    void resume(int size, std::uint64_t xid, log::EventId newest, Time now)
+    {
+        size_ = std::clamp(size, smallest, largest);
+        add({xid, newest, size_ / 2, now});
+        is_resuming_ = true;
+    }
+    int size() const { return size_; }
+
+    // The receiver is waiting for a worker slot, which says nothing about its speed.
+    void restart_clock(Time now)
+    {
+        for (Chunk &chunk : chunks_)
+            chunk.sent_at = now;
+    }
+
     void add(const Chunk &chunk)
     {
         chunks_.push_back(chunk);
@@ -33,6 +49,7 @@ class SendWindow {
         for (; !chunks_.empty() && is_settled(chunks_.front()); chunks_.pop_front()) {
             const int events = chunks_.front().events;
             unsettled_ -= events;
+            is_resuming_ = false;
             size_ = std::clamp(size_ + (is_late(now) ? -events / 2 : 2 * events), smallest, largest);
         }
     }
@@ -40,7 +57,7 @@ class SendWindow {
     // How many events the next chunk may have, if the receiver has this much room.
     int allowance(Time now, int room) const
     {
-        return is_late(now) || unsettled_ >= size_ ? 0 : std::clamp(room - unsettled_, 0, size_ / 2);
+        return is_resuming_ || is_late(now) || unsettled_ >= size_ ? 0 : std::clamp(room - unsettled_, 0, size_ / 2);
     }
 
     bool is_late(Time now) const { return !chunks_.empty() && now - chunks_.front().sent_at > std::chrono::seconds(1); }
@@ -52,6 +69,7 @@ class SendWindow {
     std::deque<Chunk> chunks_;
     int unsettled_ = 0;
     int size_ = smallest;
+    bool is_resuming_ = false;
 };
 
 } // namespace outbox::jobs

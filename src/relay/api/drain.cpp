@@ -3,6 +3,7 @@
 // repeats its reads would never see the lanes' progress.
 #include "pg/extension.hpp"
 #include "pg/query.hpp"
+#include "worker/registry.hpp"
 #include "worker/worker.hpp"
 
 extern "C" {
@@ -45,12 +46,23 @@ Left describe_left(const std::string &relay, const std::string &snapshot)
     return pg::call([&] { return Left{events, pstrdup(types.c_str())}; });
 }
 
+// A lane that has yielded may otherwise rest until its next attempt.
+void request_lanes(const std::string &relay)
+{
+    for_each_slot(WorkerKind::lane, MyDatabaseId, [&](WorkerSlot &entry, int) {
+        if (!entry.is_inbox && entry.name == relay)
+            request_worker(entry);
+    });
+}
+
 Left wait_until_settled(const std::string &relay, TimestampTz deadline)
 {
     const std::string snapshot = *pg::query("SELECT pg_catalog.pg_current_snapshot()").front().front();
     for (long wait = first_wait; !is_settled(relay, snapshot); wait = std::min(2 * wait, longest_wait)) {
         if (GetCurrentTimestamp() >= deadline)
             return describe_left(relay, snapshot);
+        if (wait == first_wait)
+            request_lanes(relay);
         pg::call([&] {
             SPI_commit(); // and with it ends the snapshot
             MemoryContextReset(CurrentMemoryContext);

@@ -20,7 +20,7 @@ Handler find_handler(const HandlerOptions &options);
 // to that role. Throws pg::Error.
 std::string register_handler(const std::string &json, HandlerOptions options);
 
-// Before stored options (JSON) change: whoever changes them can take the events that wait for the handler. Throws
+// Before stored options (JSON) change: a role that changes them can take the events that wait for the handler. Throws
 // pg::Error unless the current user can SET ROLE to their role, or that role no longer exists.
 void require_role_of(const std::string &options);
 

@@ -4,6 +4,7 @@
 #include "base/handler_error.hpp"
 #include "log/causation.hpp"
 #include "log/utf8.hpp"
+#include "worker/disk_reserve.hpp"
 #include "worker/worker.hpp"
 
 extern "C" {
@@ -80,6 +81,8 @@ std::optional<HandlerFailure> HandlerRunner::transaction(const std::function<voi
     }
     in_transaction("recording a failure",
                    [] { pg::call([] { release_advisory_locks(); }); }); // they survive a rollback
+    if (is_disk_full(*failed)) // not the event's fault, so it must not use up its attempts
+        throw pg::Error(*failed);
     limit_ = std::max<std::size_t>(*retry_with_, 1);
     if (*retry_with_ > 0 || stop_requested())
         return std::nullopt;

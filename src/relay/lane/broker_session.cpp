@@ -39,6 +39,7 @@ class BrokerSession final : public Session {
     std::optional<SessionEnd> end_requested() override;
     void collect() override;
     void deliver() override;
+    bool in_flight() const override { return dispatcher_.in_flight() > 0; }
     void wait(const Now &now) override;
     void finish(std::optional<SessionEnd> end) override;
     // After a transport error, the connection is of no more use.
@@ -78,7 +79,9 @@ void BrokerSession::collect()
 // Reads at most one chunk from each source, so that the server and the broker are attended between chunks.
 void BrokerSession::deliver()
 {
-    const auto step = [this] { return standby_.poll() ? dispatcher_.step(Now::read()) : WaitReason::publisher; };
+    const auto step = [this] {
+        return !yielding() && standby_.poll() ? dispatcher_.step(Now::read()) : WaitReason::publisher;
+    };
     reason_ = step();
     if (reason_ == WaitReason::events) {
         if (read())
@@ -119,6 +122,8 @@ void BrokerSession::finish(std::optional<SessionEnd> end)
 {
     if (end == SessionEnd::reclaimed)
         return;
+    if (end == SessionEnd::yielded)
+        return publisher_->close(goodbye_limit);
     lane_.display.enter(stats::LaneState::stopping);
     publisher_->flush();
     const std::chrono::milliseconds patience(settings::stop_timeout);

@@ -69,17 +69,18 @@ LanePlace load_place(const LaneIdentity &identity)
     return place;
 }
 
-bool record(const LaneIdentity &identity, LanePlace &place)
+bool record(const LaneIdentity &identity, LanePlace &place, DiskNeed need)
 {
     bool all = false;
     bool some = false;
-    in_transaction("recording progress", [&] {
+    const auto write = [&] {
         require_extension(identity);
         all = place.changes.empty() || lock_parked(identity.relay_id);
         some = all || (!place.progress_recorded && place.changes.only_park());
         if (some)
             write_place(identity, place, all);
-    });
+    };
+    with_disk_reserve(need, [&] { in_transaction("recording progress", write); });
     if (some)
         mark_recorded(place, all);
     return all;
@@ -94,7 +95,7 @@ void Checkpoint::join_transaction()
 void Checkpoint::committed()
 {
     mark_recorded(lane_.place, true);
-    lane_.place.uncommitted = locked_out_ = false;
+    lane_.place.uncommitted = locked_out_ = disk_full_ = false;
     written_at_ = transport::Clock::now();
 }
 
@@ -114,7 +115,15 @@ void Checkpoint::write()
         return writer_();
     ledger_.save_position(position_);
     written_at_ = transport::Clock::now();
-    locked_out_ = !record(lane_.identity, lane_.place);
+    const bool is_last = ledger_.claims().unsettled() == 0 && !position_.open;
+    try {
+        locked_out_ = !record(lane_.identity, lane_.place, is_last ? DiskNeed::last_record : DiskNeed::delivery);
+        disk_full_ = false;
+    } catch (const pg::Error &error) {
+        if (!is_disk_full(error))
+            throw;
+        locked_out_ = disk_full_ = true;
+    }
 }
 
 void Checkpoint::write_if_due(Time now)
@@ -128,6 +137,13 @@ void Checkpoint::write_if_due(Time now)
 bool Checkpoint::write_parked()
 {
     if (!lane_.place.changes.empty() && !locked_out_) // while locked out, write_if_due() keeps trying
+        write();
+    return !locked_out_;
+}
+
+bool Checkpoint::write_all()
+{
+    if (!lane_.place.recorded() && !locked_out_)
         write();
     return !locked_out_;
 }

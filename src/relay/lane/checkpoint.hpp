@@ -3,6 +3,7 @@
 
 #include "relay/flow/ledger.hpp"
 #include "relay/lane/lane_context.hpp"
+#include "worker/disk_reserve.hpp"
 
 namespace outbox::relay {
 
@@ -13,7 +14,7 @@ LanePlace load_place(const LaneIdentity &identity);
 // Records the progress and the changes of parked events, in one transaction that does not wait for the flush: so an
 // event is passed only where it is stored as parked. False: somebody is changing the parked events, so their changes
 // are yet to be recorded. Throws pg::Error, Gone.
-bool record(const LaneIdentity &identity, LanePlace &place);
+bool record(const LaneIdentity &identity, LanePlace &place, DiskNeed need);
 
 class Checkpoint {
   public:
@@ -32,6 +33,8 @@ class Checkpoint {
     void write_if_due(Time now);
     // Brings outbox.parked up to date. False: a user's transaction has locked it.
     bool write_parked();
+    // The same for the whole place.
+    bool write_all();
     Time next_deadline() const;
 
     // Stores the place in the caller's transaction, which holds lock_parked() if there are parked events.
@@ -41,7 +44,9 @@ class Checkpoint {
     // For a session whose place must never be stored alone. `writer` has to call the two functions above.
     void replace_writer(std::function<void()> writer) { writer_ = std::move(writer); }
 
+    // The last write failed on a user's lock, or on a full disk. The lane keeps delivering, and tries again.
     bool locked_out() const { return locked_out_; }
+    bool disk_full() const { return disk_full_; }
     // So many changes of parked events are buffered that reading must pause.
     bool buffer_full() const;
 
@@ -56,6 +61,7 @@ class Checkpoint {
     Time settled_at_{};
     std::int64_t settled_ = 0;
     bool locked_out_ = false;
+    bool disk_full_ = false;
 };
 
 } // namespace outbox::relay

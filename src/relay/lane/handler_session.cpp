@@ -49,7 +49,7 @@ void HandlerSession::deliver()
     locked_out_ = false;
     if (claims_.unsettled() == 0 && read())
         show_progress(WaitReason::events);
-    if (claims_.unsettled() > 0 && rate_.allows(transport::Clock::now()))
+    if (claims_.unsettled() > 0 && !yielding() && rate_.allows(transport::Clock::now()))
         handle(next_batch());
 }
 

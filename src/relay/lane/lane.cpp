@@ -11,6 +11,8 @@
 #include "relay/lane/lane_process.hpp"
 #include "relay/lane/session.hpp"
 #include "relay/lane/shared_target.hpp"
+#include "worker/commit_wakeup.hpp"
+#include "worker/turns.hpp"
 #include "worker/worker.hpp"
 
 extern "C" {
@@ -34,8 +36,9 @@ class Lane {
         context_.place = load_place(context_.identity);
     }
 
-    // Returns when the worker is asked to stop, or has become too large. Throws Gone, Dismissed, pg::Error.
-    void run();
+    // Returns when the worker is asked to stop, has yielded, or has become too large. Throws Gone, Dismissed,
+    // pg::Error.
+    End run();
 
   private:
     class Judgement;
@@ -43,11 +46,12 @@ class Lane {
     SessionEnd connect_and_relay();
     void record_place();
     void back_off(const Retry &retry);
-    void rest(Backoff::Duration duration);
+    void rest(Backoff::Duration duration, Clock::time_point next_turn);
 
     LaneContext context_;
     Backoff backoff_{first_backoff, longest_backoff, static_cast<unsigned>(MyProcPid)};
     bool connected_before_ = false;
+    bool yielded_ = false;
     std::string problem_;       // of the last backoff
     std::string host_problems_; // of the hosts tried since then
 };
@@ -62,6 +66,7 @@ class Lane::Judgement {
         if (lane_.context_.outcomes() == outcomes_ && transport::Clock::now() - since_ < longest_backoff)
             return;
         lane_.backoff_.reset();
+        own_slot().turn.carried = 0;
         lane_.problem_.clear();
         lane_.host_problems_.clear();
         lane_.context_.destination->succeeded();
@@ -112,14 +117,14 @@ SessionEnd Lane::run_session()
         stats::LaneState::unconfigured,
         "no broker is set: outbox_relay.amqp_url is empty, or was refused (the server's log says why). "
         "If you need no broker, release the log with outbox.drop_relay()");
-    rest(longest_backoff);
+    rest(longest_backoff, Clock::time_point::max());
     return SessionEnd::reconfigured;
 }
 
-void Lane::run()
+End Lane::run()
 {
     bool oversized = false;
-    while (!stop_requested() && !oversized) {
+    while (!stop_requested() && !oversized && !yielded_) {
         // The texts are kept, and the catch blocks closed, before the server is called again.
         std::optional<Retry> retry;
         std::exception_ptr dismissed;
@@ -129,7 +134,9 @@ void Lane::run()
             context_.config = load_config(context_.identity, *context_.destination);
             if (context_.place.uncommitted)
                 context_.place = load_place(context_.identity);
-            oversized = run_session() == SessionEnd::oversized;
+            const SessionEnd end = run_session();
+            oversized = end == SessionEnd::oversized;
+            yielded_ |= end == SessionEnd::yielded;
         } catch (const Gone &) {
             throw;
         } catch (const Dismissed &) {
@@ -137,7 +144,10 @@ void Lane::run()
         } catch (const Busy &error) {
             retry = {.problem = error.what(), .delay = first_backoff}; // nothing announces the end of that transaction
         } catch (const std::exception &error) {
-            retry = context_.destination->failed(error, context_.display.lease_age());
+            if (!is_disk_full(error))
+                retry = context_.destination->failed(error, context_.display.lease_age());
+            else if (!spend_disk_reserve(DiskNeed::delivery))
+                retry = {.problem = error.what()};
         }
         record_place();
         context_.display.show();
@@ -148,6 +158,7 @@ void Lane::run()
         if (retry)
             back_off(*retry);
     }
+    return yielded_ ? End::yielded : End::in_order;
 }
 
 // A failure here costs repeats at worst: the place is kept in memory, and the next session records it.
@@ -157,7 +168,7 @@ void Lane::record_place()
         return;
     std::string problem;
     try {
-        record(context_.identity, context_.place);
+        record(context_.identity, context_.place, DiskNeed::last_record);
     } catch (const pg::Error &error) {
         problem = error.what();
     }
@@ -177,16 +188,25 @@ void Lane::back_off(const Retry &retry)
     problem_ = retry.problem + std::exchange(host_problems_, {});
     context_.display.enter(retry.awaits_lease ? stats::LaneState::waiting_for_lease : stats::LaneState::backing_off,
                            problem_);
-    rest(retry.delay ? *retry.delay : backoff_.next());
+    // A new process starts a new backoff, so the pause between turns has to grow as well.
+    int &failed_turns = own_slot().turn.carried;
+    const auto between_turns = std::min(2s * (1 << std::min(failed_turns, 4)), longest_backoff);
+    rest(retry.delay ? *retry.delay : backoff_.next(), Clock::now() + between_turns);
+    failed_turns += yielded_ ? 1 : 0;
 }
 
 // Waits, unless something happens that is worth another try: new settings, a changed relay, a reclaim, a stop.
-void Lane::rest(Backoff::Duration duration)
+// If it yields instead, it is started again at `next_turn`.
+void Lane::rest(Backoff::Duration duration, Clock::time_point next_turn)
 {
     const auto until = Clock::now() + duration;
     const std::uint32_t reclaims = lane_entry(context_.slot).reclaim_requests;
-    lane_entry(context_.slot).sleeping = false; // a commit changes nothing here
+    ignore_commits();
+    report_next_work(next_turn);
     while (!stop_requested() && Clock::now() < until) {
+        yielded_ = yield_requested() && (context_.place.recorded() || context_.place.uncommitted);
+        if (yielded_)
+            return;
         const auto left = std::chrono::ceil<std::chrono::milliseconds>(until - Clock::now());
         context_.display.moved();
         context_.display.show();
@@ -205,5 +225,6 @@ void Lane::rest(Backoff::Duration duration)
 void outbox_lane_main(Datum argument)
 {
     using namespace outbox::relay;
-    run_lane_process(argument, "relay", [](int slot, const LaneIdentity &identity) { Lane(slot, identity).run(); });
+    run_lane_process(argument, "relay",
+                     [](int slot, const LaneIdentity &identity) { return Lane(slot, identity).run(); });
 }

@@ -23,7 +23,9 @@ std::string warnings(const LaneSituation &lane)
         routes.append(routes.empty() ? "no queue takes routing key \"" : "\", \"").append(name);
     if (!routes.empty())
         add(routes + "\"");
-    if (lane.locked_out)
+    if (lane.disk_full)
+        add("progress is not recorded because the disk is full");
+    else if (lane.locked_out)
         add(parked_are_locked);
     if (!lane.publisher.detail.empty())
         add(lane.publisher.detail);

@@ -22,6 +22,7 @@ struct LaneSituation : DeliveryState {
     const Ledger &ledger;
     bool caught_up;
     bool locked_out;
+    bool disk_full;
 };
 
 std::pair<stats::LaneState, std::string> describe(const LaneSituation &lane);

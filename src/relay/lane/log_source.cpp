@@ -1,9 +1,11 @@
 #include "relay/lane/log_source.hpp"
 
+#include "log/event_kind.hpp"
 #include "pg/settings.hpp"
 #include "relay/message/audience.hpp"
 #include "relay/store/claim_board.hpp"
 #include "relay/store/relay_table.hpp"
+#include "worker/commit_wakeup.hpp"
 #include "worker/registry.hpp"
 #include "worker/worker.hpp"
 
@@ -11,12 +13,28 @@ namespace outbox::relay {
 
 namespace settings = pg::settings;
 
+LogSource::LogSource(LaneContext &lane, Ledger &ledger, Intake &intake)
+    : lane_(lane), ledger_(ledger), intake_(intake), reader_(lane.place.progress.position, lane.config.limit)
+{
+    use_filter(lane.slot, lane.config.options.filter.hash());
+}
+
+// Outstanding events are reread in any case, because no parked event is retried before them.
+bool LogSource::may_read() const
+{
+    return !reader_.at_limit() && (!ledger_.parking().full() || reader_.rereading());
+}
+
+bool LogSource::has_unread() const
+{
+    return may_read() && (!caught_up_ || !lane_entry(lane_.slot).sleeping);
+}
+
 LogSource::Time LogSource::next_deadline() const
 {
-    // Outstanding events are reread in any case, because no parked event is retried before them.
-    if (reader_.at_limit() || (ledger_.parking().full() && !reader_.rereading()))
+    if (!may_read())
         return Time::max();
-    if (!caught_up_ || !lane_entry(lane_.slot).sleeping)
+    if (has_unread())
         return read_at_;
     return read_at_ + poll_.current(std::chrono::milliseconds(settings::poll_interval_min),
                                     std::chrono::milliseconds(settings::poll_interval_max));
@@ -34,7 +52,7 @@ bool LogSource::filter_is_current()
 
 bool LogSource::read(std::size_t room)
 {
-    lane_entry(lane_.slot).sleeping = true; // before the snapshot, so that any later commit wakes the lane
+    await_commits();
     const Now now = Now::read();
     const log::WindowReader::Limits limits{static_cast<std::int64_t>(room), settings::kilobytes(settings::batch_bytes)};
     // The reader advances only after its claims are added: an error in between would skip a chunk.
@@ -48,12 +66,18 @@ bool LogSource::read(std::size_t room)
         require_extension(lane_.identity);
         end = reader.read(limits, [&](const log::EventView &event) {
             if (lane_.config.lanes > 1 &&
-                lane_of(ordering_key_of(event), event.id, lane_.config.lanes) != lane_.identity.lane)
+                lane_of(ordering_key_of(event), event.id, lane_.config.lanes) != lane_.identity.lane) {
                 other_lanes = true;
-            else if (lane_.config.options.filter.passes(event) && is_for_relay(event, lane_.identity.relay_id))
+                return;
+            }
+            const bool passes = lane_.config.options.filter.passes(event);
+            if (passes && is_for_relay(event, lane_.identity.relay_id))
                 chunk_.push_back(intake_.make_claim(event, now.steady));
             else
                 filtered.add(event.id, event.event_type);
+            if (!passes)
+                ignore_kind(lane_.slot,
+                            log::kind_of(event.event_type, event.entity_type.value_or(""), event.initiator_type));
         });
         if (filtered.total() > 0 && !filter_is_current())
             lane_.changes_seen = config_changes() - 1; // a direct UPDATE announces nothing

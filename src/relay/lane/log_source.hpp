@@ -13,19 +13,19 @@ class LogSource {
   public:
     using Time = transport::Clock::time_point;
 
-    LogSource(LaneContext &lane, Ledger &ledger, Intake &intake)
-        : lane_(lane), ledger_(ledger), intake_(intake), reader_(lane.place.progress.position, lane.config.limit)
-    {
-    }
+    LogSource(LaneContext &lane, Ledger &ledger, Intake &intake);
 
     // Reads at most `room` events. False: there were none for this lane.
     bool read(std::size_t room);
     // When the next read is due.
     Time next_deadline() const;
+    // There may be events that it can read now.
+    bool has_unread() const;
     bool caught_up() const { return caught_up_; }
     const log::WindowReader &reader() const { return reader_; }
 
   private:
+    bool may_read() const;
     bool filter_is_current();
 
     LaneContext &lane_;

@@ -6,6 +6,7 @@
 #include "worker/crash_mark.hpp"
 #include "worker/registry.hpp"
 #include "worker/server_log.hpp"
+#include "worker/turns.hpp"
 #include "worker/worker.hpp"
 
 namespace outbox::relay {
@@ -79,8 +80,22 @@ SessionEnd Session::loop()
         checkpoint_.write_if_due(now.steady);
         if (log_.reader().at_limit() && claims_.unsettled() == 0 && lane_.place.recorded())
             throw Dismissed("everything up to the change of the number of lanes is settled");
+        report_next_work(next_work(now));
+        if (yielding_ && !in_flight() && checkpoint_.write_all()) {
+            if (is_idle() && lane_.display.counts().state == stats::LaneState::relaying)
+                lane_.display.enter(stats::LaneState::idle);
+            return SessionEnd::yielded;
+        }
         wait(now);
+        yielding_ = yield_requested() && !checkpoint_.locked_out(); // an unrecorded place would cause duplicates
     }
+}
+
+Intake::Time Session::next_work(const Now &now) const
+{
+    if (claims_.unsettled() > 0 || log_.has_unread() || parked_changed_)
+        return now.steady;
+    return std::min(retries_.next_deadline(now), next_delivery(now));
 }
 
 std::optional<SessionEnd> Session::end_requested()
@@ -114,6 +129,8 @@ bool Session::read()
 // How many events the next read may claim.
 std::size_t Session::room() const
 {
+    if (yielding_)
+        return 0;
     const auto max_claims = static_cast<std::size_t>(settings::max_claims);
     if (claims_.unsettled() >= max_claims || claims_.span() >= span_limit * max_claims ||
         claims_.bytes() >= settings::kilobytes(settings::max_claims_size))
@@ -137,8 +154,8 @@ void Session::show(const DeliveryState &delivery)
     counts.claimed = static_cast<std::int64_t>(claims_.unsettled());
     counts.oldest_claim = claims_.oldest() == nullptr ? 0 : timestamp_of(claims_.oldest()->claimed_at);
     lane_.display.queues(delivery.publisher.depths);
-    const auto [state, detail] = describe(
-        {delivery, lane_.config, ledger_, log_.caught_up(), checkpoint_.locked_out() || retries_.locked_out()});
+    const auto [state, detail] = describe({delivery, lane_.config, ledger_, log_.caught_up(),
+                                           checkpoint_.locked_out() || retries_.locked_out(), checkpoint_.disk_full()});
     lane_.display.enter(state, detail);
 }
 

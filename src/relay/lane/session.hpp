@@ -21,6 +21,7 @@ enum class SessionEnd {
     reconfigured, // options or settings changed
     reclaimed,    // outbox.reclaim() released the claims
     oversized,    // over worker_memory_limit: the worker is to be replaced
+    yielded,      // to another worker: nothing is in flight, and the place is recorded
 };
 
 class Session : protected Intake {
@@ -43,6 +44,10 @@ class Session : protected Intake {
     virtual void collect() {}
     // Reads events with read(), and delivers a bounded number of them.
     virtual void deliver() = 0;
+    // Something was sent, and its outcome is not known yet.
+    virtual bool in_flight() const { return false; }
+    // When the delivery has work of its own, besides claims.
+    virtual Time next_delivery(const Now & /*now*/) const { return Time::max(); }
     // Ends each turn: calls show(), and sleeps for at most sleep_time().
     virtual void wait(const Now &now) = 0;
     // Waits for what is in flight, so that it is not sent again. `end` is empty after an exception that can_finish()
@@ -53,6 +58,8 @@ class Session : protected Intake {
     void add(Claim claim, WallTime now) override { ledger_.add(std::move(claim), now); }
     // Reads at most one chunk from each source. False: there was nothing to read.
     bool read();
+    // The session only waits for what is in flight: deliver() must send nothing new.
+    bool yielding() const { return yielding_; }
     // The ledger reflects every change of the relay that has been committed.
     bool is_current() const { return !parked_changed_ && config_changes() == lane_.changes_seen; }
     void show(const DeliveryState &delivery);
@@ -68,12 +75,14 @@ class Session : protected Intake {
   private:
     SessionEnd loop();
     std::size_t room() const;
+    Time next_work(const Now &now) const;
 
     LogSource log_{lane_, ledger_, *this};
     RetrySource retries_{lane_, ledger_, *this, log_.reader()};
     Checkpoint checkpoint_{lane_, ledger_, log_.reader().position()};
     std::uint32_t reclaims_seen_;
     bool parked_changed_ = false; // by a user
+    bool yielding_ = false;
 };
 
 SessionEnd run_broker_session(LaneContext &lane, std::unique_ptr<transport::Publisher> publisher);

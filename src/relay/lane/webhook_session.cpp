@@ -5,6 +5,7 @@
 
 #include "log/owned_event.hpp"
 #include "log/read/standby_gate.hpp"
+#include "pg/extension.hpp"
 #include "pg/settings.hpp"
 #include "relay/store/parked_table.hpp"
 #include "transport/http/address_policy.hpp"
@@ -77,6 +78,8 @@ class WebhookSession final : public Session {
     void start(bool unfinished) override;
     std::optional<SessionEnd> end_requested() override;
     void deliver() override;
+    bool in_flight() const override { return scheduler_.in_flight() > 0; }
+    Time next_delivery(const Now &now) const override;
     void wait(const Now &before_checkpoint) override;
     void finish(std::optional<SessionEnd> end) override;
     // After other errors, changes that the scheduler has handed over may have been rolled back.
@@ -88,7 +91,7 @@ class WebhookSession final : public Session {
     void require_relay() const;
     bool may_fan_out() const
     {
-        return claims_.unsettled() > 0 && scheduler_.unstored() < round_size && !scheduler_.must_write();
+        return claims_.unsettled() > 0 && !yielding() && scheduler_.unstored() < round_size && !scheduler_.must_write();
     }
     void fan_out(const Now &now);
     Time store_deadline() const;
@@ -102,6 +105,7 @@ class WebhookSession final : public Session {
     webhook::Scheduler scheduler_{*http_, max_requests_, lane_.display.counts()};
     webhook::Router router_{scheduler_, lane_.config.log};
     bool replicated_ = false;
+    bool hears_of_changes_ = false;
     std::size_t in_round_ = 0;
     Time round_began_{};
     Time stored_at_{};
@@ -110,7 +114,10 @@ class WebhookSession final : public Session {
 
 void WebhookSession::start(bool /*unfinished*/)
 {
-    in_transaction("reading the webhooks", [&] { webhook::load_all_endpoints(router_); });
+    in_transaction("reading the webhooks", [&] {
+        webhook::load_all_endpoints(router_);
+        hears_of_changes_ = pg::call([] { return pg::has_catalog_1_2(); });
+    });
 }
 
 std::optional<SessionEnd> WebhookSession::end_requested()
@@ -126,22 +133,34 @@ void WebhookSession::deliver()
     const Now now = Now::read();
     if (replicated_)
         fan_out(now);
-    scheduler_.dispatch(now);
+    if (!yielding())
+        scheduler_.dispatch(now);
     scheduler_.take_responses(now.wall);
     lane_.place.progress_recorded &= !scheduler_.has_changes();
     if (now.steady >= store_deadline())
         store();
 }
 
+Intake::Time WebhookSession::next_delivery(const Now &now) const
+{
+    if (scheduler_.is_busy())
+        return now.steady;
+    // Catalogs before 1.2 do not announce changes of webhooks.
+    const WallTime latest = now.wall + (hears_of_changes_ ? 1h : 10s);
+    return now.steady + (std::min(scheduler_.next_deadline(), latest) - now.wall);
+}
+
 void WebhookSession::wait(const Now & /*before_checkpoint*/)
 {
     const Now now = Now::read();
-    scheduler_.dispatch(now);
+    if (!yielding())
+        scheduler_.dispatch(now);
 
     lane_.display.counts().in_flight = static_cast<std::int64_t>(scheduler_.in_flight());
     lane_.display.moved();
     show({.publisher = {}, .awaits_standby = !replicated_ && now.steady - *standby_.closed_since() > 1s});
-    const Time timer = now.steady + (std::min<WallTime>(scheduler_.next_deadline(), now.wall + 1s) - now.wall);
+    const WallTime next_request = yielding() ? WallTime::max() : scheduler_.next_deadline();
+    const Time timer = now.steady + (std::min<WallTime>(next_request, now.wall + 1s) - now.wall);
     const Time deadline = std::min({timer, store_deadline(), http_->next_deadline(), standby_.next_poll(now.steady)});
     wait_set_.wait(false, replicated_ && may_fan_out() ? 0 : sleep_time(deadline, claims_.unsettled() == 0, now),
                    lane_.display.awaits());
@@ -226,8 +245,10 @@ void WebhookSession::store(bool reload)
 }
 
 // Waits briefly for the responses, so that a clean stop causes no duplicates.
-void WebhookSession::finish(std::optional<SessionEnd> /*end*/)
+void WebhookSession::finish(std::optional<SessionEnd> end)
 {
+    if (end == SessionEnd::yielded)
+        return store();
     lane_.display.enter(stats::LaneState::stopping);
     const Time deadline = Clock::now() + std::chrono::milliseconds(pg::settings::stop_timeout);
     while (scheduler_.in_flight() > 0 && Clock::now() < deadline) {

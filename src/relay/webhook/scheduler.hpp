@@ -54,6 +54,8 @@ class Scheduler {
     // So much waits only to be written that no more should be added.
     bool must_write() const { return spilled_bytes_ > max_spilled_bytes; }
     std::size_t in_flight() const { return requests_.size(); }
+    // It has work that waits for no timer.
+    bool is_busy() const { return in_flight() > 0 || !ready_.empty() || !crowded_.empty() || !hungry_.empty(); }
     WallTime next_deadline() const { return timers_.empty() ? WallTime::max() : timers_.begin()->first; }
 
   private:
