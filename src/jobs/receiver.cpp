@@ -41,7 +41,19 @@ Receiver Receiver::named(const pg::Value &relay, const pg::Value &webhook)
                         "outbox.webhooks lists the webhooks.");
     if (name == relay::default_relay)
         relay::ensure_default_relay();
-    return {relay::find_relay(name), webhook ? std::get<0>(rows.front()) : std::nullopt};
+    const int relay_id = relay::find_relay(name);
+    if (const auto found = relay::load_relay(relay_id); !found || !found->is_dormant)
+        return {relay_id, webhook ? std::get<0>(rows.front()) : std::nullopt};
+    const auto others =
+        pg::select<int, WebhookId>("SELECT relay_id, webhook_id FROM outbox.relay"
+                                   "  LEFT JOIN outbox.webhook ON outbox.relay_kind(relay.options) = 'webhooks'"
+                                   " WHERE relay_id <> $1 LIMIT 2",
+                                   {relay_id});
+    if (relay || others.size() != 1)
+        throw pg::Error("relay \"default\" is unused, so it would not deliver the job's events",
+                        ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
+                        R"(Name a receiver with the option "relay" or "webhook".)");
+    return {std::get<0>(others.front()), std::get<1>(others.front())};
 }
 
 bool Receiver::accepts(const log::EventView &event) const
@@ -68,6 +80,14 @@ bool Receiver::has_settled(std::uint64_t xid, log::EventId id) const
         SELECT FROM outbox.webhook_delivery WHERE webhook_id = $4 AND next_attempt_at IS NOT NULL AND attempts = 0 AND id + 0 <= $2
          LIMIT 1)sql");
     return unsettled({relay_id_, id.value, std::to_string(xid), webhook_id_}).empty();
+}
+
+bool Receiver::is_paused() const
+{
+    return pg::select_value<bool>(
+        "SELECT EXISTS (SELECT FROM outbox.relay WHERE relay_id = $1 AND paused)"
+        "    OR EXISTS (SELECT FROM outbox.webhook WHERE webhook_id = $2 AND paused_at IS NOT NULL)",
+        {relay_id_, webhook_id_});
 }
 
 int Receiver::room(JobId job_id) const

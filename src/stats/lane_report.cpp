@@ -1,5 +1,8 @@
 #include "stats/lane_report.hpp"
 
+#include "pg/extension.hpp"
+#include "pg/typed_query.hpp"
+
 namespace outbox::stats {
 
 namespace {
@@ -44,7 +47,7 @@ void add_held_events(const std::string &relay_id, Backlog &backlog)
         backlog.oldest = oldest;
 }
 
-LaneReport report_of(const pg::Row &row)
+LaneReport report_of(const pg::Row &row, bool is_dormant)
 {
     const LanePosition position{.relay_id = *row[1],
                                 .lane = *row[2],
@@ -56,12 +59,16 @@ LaneReport report_of(const pg::Row &row)
                                 .outstanding = *row[11]};
     LaneReport report{.relay = *row[0],
                       .lane = std::stoi(*row[2]),
-                      .backlog = count_backlog(position),
+                      .backlog = is_dormant ? Backlog{} : count_backlog(position),
                       .parked = std::stoll(*row[12]),
                       .dead = std::stoll(*row[13]),
                       .discarded = std::stoll(*row[14]),
                       .shown = shown_by(std::stoi(*row[1]), std::stoi(*row[2]))};
     const LaneStats &shown = report.shown;
+    if (is_dormant) {
+        report.state = "unused";
+        return report;
+    }
     if (row[5] && shown.pid == 0) {
         report.state = *row[5];
         report.since = pg::time_of(row[7]);
@@ -73,6 +80,11 @@ LaneReport report_of(const pg::Row &row)
     report.detail = shown.detail;
     if (shown.state == LaneState::holding || shown.state == LaneState::probing)
         add_held_events(position.relay_id, report.backlog);
+    if (shown.pid == 0 && report.backlog.events > 0 &&
+        (shown.state == LaneState::idle || shown.state == LaneState::relaying)) {
+        report.state = name_of(LaneState::relaying);
+        report.detail = "waiting for a worker slot (max_worker_processes)";
+    }
     if (shown.state == LaneState::stopped) // what it waits for
         report.detail = report.backlog.events > 0
                             ? "see outbox_relay.databases, max_worker_processes and the server's log"
@@ -84,9 +96,11 @@ LaneReport report_of(const pg::Row &row)
 
 std::vector<LaneReport> report_lanes()
 {
+    const bool default_is_dormant =
+        pg::call([] { return pg::has_catalog_1_2(); }) && pg::select_value<bool>("SELECT outbox.is_dormant(1)");
     std::vector<LaneReport> reports;
     for (const pg::Row &row : pg::query(lanes_query))
-        reports.push_back(report_of(row));
+        reports.push_back(report_of(row, default_is_dormant && row[1] == "1"));
     return reports;
 }
 

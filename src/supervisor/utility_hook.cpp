@@ -4,12 +4,17 @@
 //
 // COMMIT PREPARED wakes the lanes, as other commits do.
 //
+// A restore and a subscription are reported to relay/store/migration_guard.hpp.
+//
 // DROP EXTENSION needs no hold, as workers keep no lock between their transactions: they are only told at commit.
 // DROP OWNED, which can drop it too, is noticed when the keeper looks next.
 #include "supervisor/utility_hook.hpp"
 
 #include "pg/compat.hpp"
+#include "pg/guard.hpp"
+#include "relay/store/migration_guard.hpp"
 #include "worker/commit_actions.hpp"
+#include "worker/commit_wakeup.hpp"
 #include "worker/registry.hpp"
 
 extern "C" {
@@ -23,6 +28,8 @@ extern "C" {
 #include "pgstat.h"
 #include "storage/latch.h"
 #include "tcop/utility.h"
+#include "utils/guc.h"
+#include "utils/rls.h"
 #include "utils/syscache.h"
 #include "utils/timestamp.h"
 }
@@ -83,6 +90,25 @@ bool drops_extension(Node *statement)
         if (std::strcmp(strVal(lfirst(cell)), "outbox_relay") == 0)
             return true;
     return false;
+}
+
+// pg_dump and pg_restore begin with both settings.
+bool is_restoring()
+{
+    return !check_function_bodies && !row_security;
+}
+
+bool restores_extension(Node *statement)
+{
+    return IsA(statement, CreateExtensionStmt) && is_restoring() &&
+           std::strcmp(castNode(CreateExtensionStmt, statement)->extname, "outbox_relay") == 0;
+}
+
+// A dump's subscriptions are disabled, and it may still be loading the relays.
+bool subscribes(Node *statement)
+{
+    return (IsA(statement, CreateSubscriptionStmt) || IsA(statement, AlterSubscriptionStmt)) && !is_restoring() &&
+           !XactReadOnly;
 }
 
 // Asks the database's workers to end. Returns whether there are any left.
@@ -148,12 +174,17 @@ void on_utility(PlannedStmt *planned, const char *text, bool read_only_tree, Pro
         request_database_scan_at_commit();
     if (drops_extension(statement))
         announce_relay_change_at_commit();
+    if (subscribes(statement))
+        pg::entry(note_subscription);
+    const bool restores = restores_extension(statement);
 
     (previous_hook != nullptr ? previous_hook : standard_ProcessUtility)(planned, text, read_only_tree, context,
                                                                          parameters, environment, receiver, completion);
 
     if (wakes_lanes)
-        wake_lanes();
+        wake_lanes({});
+    if (restores)
+        pg::entry(note_restore);
 }
 
 } // namespace

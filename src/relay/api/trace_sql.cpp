@@ -93,6 +93,8 @@ std::string parked_detail(const pg::Row &row)
 // Of a lane that does not relay: why not. Empty: it does.
 std::string lane_detail(const Relay &relay, int lane)
 {
+    if (relay.is_dormant)
+        return "a broker: the relay is unused, and does not hold the event in the log";
     if (!relay.at_home)
         return "outbox.resume(): the relay came with a dump or a copied database";
     if (relay.pause)

@@ -1,12 +1,18 @@
 #include "relay/store/relay_table.hpp"
 
 #include "pg/extension.hpp"
+#include "pg/settings.hpp"
 #include "pg/typed_query.hpp"
 #include "relay/store/installation.hpp"
 
 namespace outbox::relay {
 
 namespace {
+
+bool has_unused_flag()
+{
+    return pg::call([] { return pg::has_catalog_1_2(); });
+}
 
 Relay relay_of(const pg::Row &row)
 {
@@ -18,7 +24,8 @@ Relay relay_of(const pg::Row &row)
                 .lanes_change = std::nullopt,
                 .pause = std::nullopt,
                 .resumed_by = row[9].value_or(""),
-                .start = {}};
+                .start = {},
+                .is_dormant = row[12] == "t"};
     if (row[5])
         relay.lanes_change = log::Snapshot::parse(*row[5]);
     if (row[6])
@@ -36,9 +43,8 @@ std::vector<Relay> load_relays_where(const std::string &condition, const std::ve
     for (const pg::Row &row : pg::query(
              "SELECT relay_id, name, log_id = (SELECT log_id FROM outbox.installation),"
              "       lanes, coalesce(options ->> 'lanes', '1'), lanes_change, CASE WHEN paused THEN paused_at END,"
-             "       paused_by, pause_reason, resumed_by, start, start_id"
-             "  FROM outbox.relay WHERE " +
-                 condition + " ORDER BY relay_id",
+             "       paused_by, pause_reason, resumed_by, start, start_id, " +
+                 is_dormant() + "  FROM outbox.relay WHERE " + condition + " ORDER BY relay_id",
              arguments))
         relays.push_back(relay_of(row));
     return relays;
@@ -48,9 +54,26 @@ std::vector<Relay> load_relays_where(const std::string &condition, const std::ve
 
 void ensure_default_relay()
 {
-    pg::query("INSERT INTO outbox.relay (relay_id, name, log_id)"
-              " SELECT 1, $1, $2::uuid WHERE NOT EXISTS (SELECT FROM outbox.dropped_default) ON CONFLICT DO NOTHING",
+    const bool unused = !pg::settings::amqp_url_was_given() && has_unused_flag();
+    pg::query(std::string("INSERT INTO outbox.relay (relay_id, name, log_id") +
+                  (unused ? ", unused) SELECT 1, $1, $2::uuid, true" : ") SELECT 1, $1, $2::uuid") +
+                  " WHERE NOT EXISTS (SELECT FROM outbox.dropped_default) ON CONFLICT DO NOTHING",
               {default_relay, own_the_log()});
+}
+
+void mark_default_relay_used()
+{
+    if (has_unused_flag() && !pg::query("SELECT FROM outbox.relay WHERE unused").empty())
+        pg::query("UPDATE outbox.relay SET unused = false WHERE unused");
+}
+
+// The same as outbox.is_dormant(), which a caller may have no right to execute.
+std::string is_dormant()
+{
+    if (!has_unused_flag())
+        return "false";
+    return "(unused AND options = '{}' AND NOT paused"
+           " AND EXISTS (SELECT FROM outbox.relay AS other WHERE other.options ?| '{handler, webhooks, server}'))";
 }
 
 bool awaits_default_relay()
@@ -97,9 +120,22 @@ std::vector<Relay> load_inboxes()
         return inboxes;
     for (const pg::Row &row :
          pg::query("SELECT inbox_id, name, log_id = (SELECT log_id FROM outbox.installation), 1, 1, NULL,"
-                   "       paused_at, paused_by, pause_reason, resumed_by, NULL, NULL FROM outbox.inbox"))
+                   "       paused_at, paused_by, pause_reason, resumed_by, NULL, NULL, false FROM outbox.inbox"))
         inboxes.emplace_back(relay_of(row)).is_inbox = true;
     return inboxes;
+}
+
+std::vector<Relay> load_relays_and_inboxes()
+{
+    std::vector<Relay> relays = load_relays();
+    std::ranges::move(load_inboxes(), std::back_inserter(relays));
+    return relays;
+}
+
+bool has_running_jobs()
+{
+    return pg::call([] { return pg::has_catalog_1_1(); }) &&
+           !pg::query("SELECT FROM outbox.job WHERE state = 'running' LIMIT 1").empty();
 }
 
 std::optional<Relay> load_relay(int relay_id)

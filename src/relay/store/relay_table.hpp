@@ -30,7 +30,10 @@ struct Relay {
     std::string resumed_by;     // who ended the last one
     log::Position start;        // it passes over what this has settled: events that were there before it
     bool is_inbox = false;
+    bool is_dormant = false; // an unused `default` beside another destination: see outbox.is_dormant()
 
+    // Its lanes are to run.
+    bool is_active() const { return at_home && !pause && !is_dormant; }
     const char *noun() const { return is_inbox ? "inbox" : "relay"; }
 };
 
@@ -40,6 +43,10 @@ constexpr int default_relay_id = 1;
 void ensure_default_relay();
 // Whether that row is yet to be written.
 bool awaits_default_relay();
+// From now on it holds its events in the log, even without a broker.
+void mark_default_relay_used();
+// A SQL condition on a row of outbox.relay. Catalogs before 1.2 have no dormant relay.
+std::string is_dormant();
 
 // The relay's id. Raises undefined_object. The relay `default` has one before its first event, when it has no row yet.
 int find_relay(const std::string &name);
@@ -52,6 +59,8 @@ std::string is_kind(RelayKind kind);
 std::vector<Relay> load_relays();
 // The keeper supervises an inbox as a relay with one lane. Both take their ids from one sequence.
 std::vector<Relay> load_inboxes();
+std::vector<Relay> load_relays_and_inboxes();
+bool has_running_jobs();
 std::optional<Relay> load_relay(int relay_id);
 
 // The options as they were given: pairs of key and JSON value.

@@ -53,7 +53,10 @@ Datum outbox_unsettled(PG_FUNCTION_ARGS)
     pg::require_arguments(fcinfo, {"relay", "committed_in", "most"});
     pg::compat::init_materialized_srf(fcinfo);
     pg::entry([&] {
-        const std::string relay_id = std::to_string(relay::find_relay(pg::text_argument(fcinfo, 0)));
+        const int id = relay::find_relay(pg::text_argument(fcinfo, 0));
+        if (const auto found = relay::load_relay(id); found && found->is_dormant)
+            return;
+        const std::string relay_id = std::to_string(id);
         const std::string snapshot =
             pg::call([&] { return DatumGetCString(DirectFunctionCall1(pg_snapshot_out, PG_GETARG_DATUM(1))); });
         const std::string most = std::to_string(PG_GETARG_INT32(2));

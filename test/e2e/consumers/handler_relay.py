@@ -167,5 +167,6 @@ def test_a_handler_needs_the_update_and_a_user_without_a_broker_is_told_about_de
     with pytest.raises(psycopg.errors.ObjectNotInPrerequisiteState):
         create_relay(pg)
     pg.execute("ALTER EXTENSION outbox_relay UPDATE")
+    pg.execute("SELECT outbox.alter_relay('default', '{}')")
     output = pg.psql("-c", """SELECT outbox.create_relay('a', '{"handler": "app.on_event"}')""")
     assert "outbox.drop_relay('default')" in output and "will run as a superuser" in output
