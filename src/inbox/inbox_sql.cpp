@@ -12,6 +12,7 @@
 #include "relay/store/installation.hpp"
 #include "relay/store/parked_table.hpp"
 #include "relay/store/relay_table.hpp"
+#include "relay/store/worker_demand.hpp"
 #include "stats/lane_stats.hpp"
 #include "stats/visible_error.hpp"
 #include "relay/lane/lane_keeping.hpp"
@@ -72,6 +73,7 @@ std::string create_inbox(const std::string &name, const std::string &given)
                             "Use outbox.alter_inbox() to change its options.");
     });
     announce_relay_change_at_commit();
+    warn_if_slots_are_short();
     return options;
 }
 

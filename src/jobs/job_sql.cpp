@@ -8,6 +8,7 @@
 #include "pg/option_sql.hpp"
 #include "relay/api/option_advice.hpp"
 #include "relay/store/relay_start.hpp"
+#include "relay/store/worker_demand.hpp"
 #include "worker/commit_actions.hpp"
 
 extern "C" {
@@ -45,13 +46,16 @@ class GivenOptions {
 std::int64_t insert_job(const Job &job, const GivenOptions &options, std::int64_t total)
 {
     pg::call([] { relay::announce_relay_change_at_commit(); });
-    return pg::select_value<JobId>(R"sql(
+    const auto id = pg::select_value<JobId>(R"sql(
         WITH old AS (DELETE FROM outbox.job
                       WHERE job_id IN (SELECT job_id FROM outbox.job WHERE finished_at < now() - interval '30 days' FOR UPDATE SKIP LOCKED))
         INSERT INTO outbox.job (options, relay_id, webhook_id, target, owner, scan_after, scan_last, total)
-        VALUES ($1::jsonb, $2, $3, nullif($4, 0), nullif($5, 0), $6, $7, $8) RETURNING job_id)sql",
-                                   {options.json(), job.receiver.relay_id(), job.receiver.webhook_id(), job.table,
-                                    job.owner, job.after, job.last, total});
+        VALUES ($1::jsonb || coalesce((SELECT jsonb_build_object('webhook', name) FROM outbox.webhook WHERE webhook_id = $3), '{}'),
+                $2, $3, nullif($4, 0), nullif($5, 0), $6, $7, $8) RETURNING job_id)sql",
+                                            {options.json(), job.receiver.relay_id(), job.receiver.webhook_id(),
+                                             job.table, job.owner, job.after, job.last, total});
+    relay::warn_if_slots_are_short();
+    return id;
 }
 
 std::int64_t start_backfill(Oid table, Oid owner, const GivenOptions &options)

@@ -1,5 +1,6 @@
 #include "retention/archive.hpp"
 
+#include "relay/store/worker_demand.hpp"
 #include "pg/extension.hpp"
 #include "pg/query.hpp"
 #include "pg/option_sql.hpp"
@@ -156,6 +157,7 @@ Datum outbox_archive_to(PG_FUNCTION_ARGS)
         if (PG_ARGISNULL(0))
             return;
         relay::with_sql_errors([&] { relay::set_archive(pg::jsonb_argument(fcinfo, 0)); });
+        relay::warn_if_slots_are_short();
     });
     PG_RETURN_VOID();
 }

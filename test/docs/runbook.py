@@ -84,6 +84,32 @@ def no_worker(stage):
 
 
 @contextmanager
+def no_worker_slot(stage):
+    stage.write(1)
+    yield
+    assert stage.pg.value("SELECT detail FROM outbox.problems('1 second') WHERE problem = 'no worker slot'").endswith("at least 4")
+    stage.pg.set(max_worker_processes=5)
+    stage.pg.restart()
+
+
+@contextmanager
+def capture_disabled(stage):
+    stage.pg.execute("CREATE TABLE t (id int PRIMARY KEY) PARTITION BY LIST (id); CREATE TABLE part PARTITION OF t DEFAULT;"
+                     " SELECT outbox.track('t'); ALTER TABLE part DISABLE TRIGGER ALL; ALTER EVENT TRIGGER outbox_guard_drops DISABLE")
+    yield
+
+
+@contextmanager
+def subscription_not_captured(stage):
+    table = "CREATE TABLE t (id int PRIMARY KEY);"
+    publisher = stage.make_server(wal_level="logical").start()
+    publisher.execute(table + "CREATE PUBLICATION p FOR TABLE t")
+    stage.pg.execute(table + "SELECT outbox.track('t')")
+    stage.pg.execute(f"CREATE SUBSCRIPTION s CONNECTION '{publisher.dsn()}' PUBLICATION p")
+    yield
+
+
+@contextmanager
 def behind(stage):
     stage.pg.execute("""SELECT outbox.alter_relay('default', '{"max_rate": 10}')""")
     stage.write(1000)
@@ -206,6 +232,9 @@ CASES = {
     "lane fails": (lane_fails, {"outbox_relay__crash_limit": 1}),
     "no worker": (no_worker, ELSEWHERE),
     "no keeper": (no_worker, ELSEWHERE),
+    "no worker slot": (no_worker_slot, {"max_worker_processes": 2}),
+    "capture disabled": (capture_disabled, {}),
+    "subscription not captured": (subscription_not_captured, {}),
     "behind": (behind, {}),
     "parked events": (unroutable, {"bound": False}),
     "dead events": (unroutable, UNBOUND),
@@ -230,8 +259,8 @@ CASES = {
 
 @pytest.mark.parametrize("problem", [pytest.param(name, marks=pytest.mark.server(**settings))
                                      for name, (_, settings) in CASES.items()])
-def test_what_the_runbook_says_of_a_problem_ends_it(stage, receiver, problem):
-    stage.receiver = receiver
+def test_what_the_runbook_says_of_a_problem_ends_it(stage, receiver, make_server, problem):
+    stage.receiver, stage.make_server = receiver, make_server
     provoke, _ = CASES[problem]
     with provoke(stage):
         wait_until(lambda: problem in problems(stage), 30, f"health says {problem}")
@@ -244,7 +273,36 @@ def test_what_the_runbook_says_of_a_problem_ends_it(stage, receiver, problem):
 
 def test_every_problem_has_a_section():
     _, *listed = re.findall(r"^\| `([a-z ]+)` \|", section("how-to/monitoring.md", "## Health"), re.MULTILINE)    # below the heading
-    assert set(listed) == set(CASES)
+    assert set(listed) == {*CASES, "disk full"}      # that one is in e2e/operations/full_disk.py
+
+
+def test_the_application_can_continue_without_the_library_and_get_its_events_back(stage):
+    def run(heading):
+        ((_, sql),) = blocks(section("how-to/troubleshooting.md", heading))
+        (pg.directory / "cure.sql").write_text(sql, encoding="utf-8")
+        pg.psql("-f", str(pg.directory / "cure.sql"))
+
+    def use_library(old, new, preload):
+        pg.execute("UPDATE pg_proc SET probin = %s WHERE probin = %s", (f"$libdir/{new}", f"$libdir/{old}"))
+        pg.set(shared_preload_libraries=preload)
+        pg.restart()
+
+    pg = stage.pg
+    pg.execute("CREATE TABLE t (id int PRIMARY KEY) PARTITION BY LIST (id); CREATE TABLE part PARTITION OF t DEFAULT;"
+               " CREATE TABLE own (id serial PRIMARY KEY, event_type text, payload jsonb); SELECT outbox.track('t'), outbox.adopt('own')")
+    work = "INSERT INTO t VALUES ({0}); INSERT INTO own VALUES ({0}, 'own', '1'); CREATE TABLE other (); DROP TABLE other"
+    use_library("outbox_relay", "missing", "")
+    for statement in (*work.format(1).split(";")[:3], 'ALTER TABLE t DISABLE TRIGGER "!outbox_capture"'):
+        with pytest.raises(psycopg.errors.UndefinedFile):
+            pg.execute(statement)
+    run("## The library is missing")
+    pg.execute(work.format(1) + "; TRUNCATE t")
+    use_library("missing", "outbox_relay", "outbox_relay")
+    assert "capture disabled" in problems(stage)
+    run("## capture disabled")
+    pg.execute(work.format(2))
+    assert pg.execute("SELECT event_type FROM outbox.event ORDER BY id") == [("t.created",), ("own",)]
+    assert stage.report().exact() and not problems(stage)
 
 
 def test_changes_that_fail_for_a_broken_rule_go_through_and_are_made_up_for(stage):

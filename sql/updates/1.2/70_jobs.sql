@@ -41,6 +41,7 @@ BEGIN
       WHERE $1::text IN (headers ->> 'outbox-backfill', headers ->> 'outbox-replay') AND reason <> 'skipped';
     PERFORM outbox.lock_webhook(w.name) FROM outbox.webhook AS w JOIN outbox.job AS j USING (webhook_id) WHERE j.job_id = $1;
     DELETE FROM outbox.webhook_delivery AS d USING outbox.job AS j WHERE j.job_id = $1 AND (d.webhook_id, d.job_id) = (j.webhook_id, $1) AND dead;
+    PERFORM outbox.wake_workers();
     RETURN was_running;
 END
 $$;

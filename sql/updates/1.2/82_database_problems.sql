@@ -22,10 +22,9 @@ CREATE FUNCTION outbox.database_problems() RETURNS SETOF outbox.problem
        AND EXISTS (SELECT FROM outbox.slice AS s CROSS JOIN LATERAL outbox.unsettled_in(s.slice) AS u
                     WHERE s.until IS NOT NULL AND u.relay_id = r.relay_id)
     UNION ALL
-    SELECT 'degraded', 'no keeper', NULL, NULL, 'no lane is started in this database: see outbox_relay.databases, max_worker_processes and the server''s log'
-     WHERE NOT pg_is_in_recovery()
-       AND NOT EXISTS (SELECT FROM pg_stat_activity
-                        WHERE datname = current_database() AND backend_type = 'outbox_relay keeper')
+    SELECT 'failing', 'disk full', NULL, NULL, format('%s are free on the disk of the log, which has %s', pg_size_pretty(free), pg_size_pretty(outbox.log_size()))
+      FROM outbox.free_disk_space('outbox.event_0') AS free
+     WHERE free < 4 * 1024 * 1024
 $$;
-COMMENT ON FUNCTION outbox.database_problems IS 'The part of outbox.problems() that concerns capture, retention and the keeper.';
+COMMENT ON FUNCTION outbox.database_problems IS 'The part of outbox.problems() that concerns capture and retention.';
 REVOKE ALL ON FUNCTION outbox.database_problems FROM PUBLIC;

@@ -15,6 +15,7 @@
 #include "relay/store/parked_table.hpp"
 #include "relay/store/relay_start.hpp"
 #include "relay/store/relay_table.hpp"
+#include "relay/store/worker_demand.hpp"
 
 namespace outbox::relay {
 
@@ -114,8 +115,8 @@ void skip_restored_ids()
 void warn_of_unused_default()
 {
     if (*pg::settings::amqp_url() != '\0' ||
-        pg::query("SELECT FROM outbox.relay WHERE name = $1 AND NOT options ? 'server' AND " +
-                      is_kind(RelayKind::broker),
+        pg::query("SELECT FROM outbox.relay WHERE name = $1 AND NOT options ? 'server' AND NOT " + is_dormant() +
+                      " AND " + is_kind(RelayKind::broker),
                   {default_relay})
             .empty())
         return;
@@ -156,14 +157,14 @@ std::string create_relay(const std::string &name, const std::string &options)
     const int lanes = parsed.lanes;
     kept = stored_form(kept, parsed);
     warn_of_likely_mistakes(kept);
-    if (parsed.kind != RelayKind::broker)
-        warn_of_unused_default();
     skip_restored_ids();
     const auto rows = pg::query("INSERT INTO outbox.relay (name, options, lanes, log_id)"
                                 " VALUES ($1, $2::jsonb, $3::smallint, $4::uuid) RETURNING relay_id",
                                 {name, kept, std::to_string(lanes), own_the_log()});
     const int relay_id = std::stoi(*rows.front().front());
     record_start(relay_id, lanes, options);
+    if (parsed.kind != RelayKind::broker)
+        warn_of_unused_default();
     announce_relay_change_at_commit();
     return kept;
 }
@@ -184,6 +185,10 @@ std::string alter_relay(const std::string &name, const std::string &changes)
     options = stored_form(options, require_valid_options(options));
     warn_of_likely_mistakes(changes);
     pg::query("UPDATE outbox.relay SET options = $2::jsonb WHERE relay_id = $1::int", {relay_id, options});
+    if (name == default_relay)
+        mark_default_relay_used();
+    if (pg::select_value<bool>("SELECT $1::jsonb ? 'lanes'", {changes}))
+        warn_if_slots_are_short();
     announce_relay_change_at_commit();
     return options;
 }
@@ -229,6 +234,7 @@ void resume_relay(const std::string &name)
               {std::to_string(relay_id), own_the_log()});
     if (const auto relay = load_relay(relay_id))
         forget_crashes_of(*relay); // the keeper may not have seen the pause
+    warn_if_slots_are_short();
     announce_relay_change_at_commit();
 }
 

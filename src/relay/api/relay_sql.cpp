@@ -4,6 +4,7 @@
 #include "worker/registry.hpp"
 #include "relay/api/relay_change.hpp"
 #include "relay/store/relay_table.hpp"
+#include "relay/store/worker_demand.hpp"
 #include "stats/capture_stats.hpp"
 #include "stats/lane_stats.hpp"
 
@@ -29,16 +30,14 @@ namespace {
 std::int64_t reclaim(int relay_id, TimestampTz limit)
 {
     std::int64_t events = 0;
-    for (int slot = 0; slot < registry_capacity(); ++slot) {
-        WorkerSlot &entry = lane_entry(slot);
+    for_each_slot(WorkerKind::lane, MyDatabaseId, [&](WorkerSlot &entry, int slot) {
         stats::LaneStats stats;
         stats::read_entry(slot, &stats);
-        if (entry.key.database != MyDatabaseId || (relay_id != 0 && entry.key.id != relay_id) || stats.claimed == 0 ||
-            stats.oldest_claim > limit)
-            continue;
+        if ((relay_id != 0 && entry.key.id != relay_id) || stats.claimed == 0 || stats.oldest_claim > limit)
+            return;
         events += stats.claimed;
         ++entry.reclaim_requests;
-    }
+    });
     if (events > 0)
         announce_relay_change(); // wakes them
     return events;
@@ -52,12 +51,15 @@ Datum outbox_start_keeper(PG_FUNCTION_ARGS)
 {
     outbox::pg::require_preload();
     outbox::relay::request_keeper_at_commit();
+    outbox::pg::entry([] { outbox::relay::warn_if_slots_are_short(outbox::relay::workers_of_new_database); });
     PG_RETURN_VOID();
 }
 
 Datum outbox_create_relay(PG_FUNCTION_ARGS)
 {
-    return outbox::relay::change_options(fcinfo, outbox::relay::create_relay);
+    const Datum options = outbox::relay::change_options(fcinfo, outbox::relay::create_relay);
+    outbox::pg::entry([] { outbox::relay::warn_if_slots_are_short(); });
+    return options;
 }
 
 Datum outbox_alter_relay(PG_FUNCTION_ARGS)

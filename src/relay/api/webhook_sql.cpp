@@ -7,6 +7,7 @@
 #include "relay/api/relay_change.hpp"
 #include "relay/store/installation.hpp"
 #include "relay/store/relay_table.hpp"
+#include "relay/store/worker_demand.hpp"
 #include "transport/http/address_policy.hpp"
 #include "relay/webhook/announce.hpp"
 #include "pg/modules.hpp"
@@ -43,6 +44,7 @@ void start_webhooks()
         create_relay(relay_name, "{}");
         pg::query("UPDATE outbox.relay SET options = '{\"webhooks\": true}' WHERE name = $1", {relay_name});
         warn_of_unused_default();
+        warn_if_slots_are_short();
     } else if (found.front().front() != own_the_log()) {
         resume_relay(relay_name); // restored webhooks stay paused individually
     }

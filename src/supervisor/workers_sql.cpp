@@ -1,0 +1,64 @@
+// The SQL functions that show workers to outbox.problems(), and wake them.
+#include "pg/compat.hpp"
+#include "pg/extension.hpp"
+#include "pg/query.hpp"
+#include "worker/commit_actions.hpp"
+#include "worker/turns.hpp"
+
+OUTBOX_SQL_FUNCTION(outbox_workers)
+OUTBOX_SQL_FUNCTION(outbox_wake_workers)
+
+namespace outbox::relay {
+
+namespace {
+
+pg::Row describe(const WorkerSlot &entry, int processes)
+{
+    constexpr std::array kinds{"keeper", "lane", "archiver", "jobs"};
+    const bool is_lane = entry.key.kind == WorkerKind::lane;
+    pg::Value waited;
+    if (const auto since = entry.turn.waiting_since; since && !entry.occupies_process())
+        waited = std::to_string((Clock::now() - *since) / std::chrono::milliseconds(1)) + " ms";
+    return {entry.is_inbox ? "inbox" : kinds.at(static_cast<std::size_t>(entry.key.kind)),
+            is_lane ? pg::Value(entry.name) : std::nullopt,
+            is_lane && !entry.is_inbox ? pg::Value(std::to_string(entry.key.shard)) : std::nullopt,
+            entry.pid == 0 && entry.failures > 0 ? "true" : "false",
+            waited,
+            std::to_string(processes)};
+}
+
+std::vector<pg::Row> list_workers()
+{
+    const int overhead = processes_for(0);
+    std::vector<pg::Row> rows;
+    const RegistryLock lock;
+    const int processes = overhead + std::max(workers_needed_except(InvalidOid), 1);
+    for_each_worker(MyDatabaseId, [&](const WorkerSlot &entry, int) {
+        if (entry.enabled)
+            rows.push_back(describe(entry, processes));
+    });
+    return rows;
+}
+
+} // namespace
+
+} // namespace outbox::relay
+
+Datum outbox_workers(PG_FUNCTION_ARGS)
+{
+    using namespace outbox;
+    pg::require_preload();
+    pg::compat::init_materialized_srf(fcinfo);
+    pg::entry([&] {
+        for (const pg::Row &row : relay::list_workers())
+            pg::store_row(fcinfo, row);
+    });
+    PG_RETURN_VOID();
+}
+
+Datum outbox_wake_workers(PG_FUNCTION_ARGS)
+{
+    outbox::pg::require_preload();
+    outbox::relay::wake_webhooks_and_jobs_at_commit();
+    PG_RETURN_VOID();
+}
