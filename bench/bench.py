@@ -20,6 +20,7 @@ import live
 import plane
 import scale
 import schemas
+import slots
 import unchanged
 import webhooks
 from harness import build, processes
@@ -32,7 +33,7 @@ SETTINGS = {"autovacuum": "off", "shared_buffers": "512MB", "max_wal_size": "8GB
             "log_min_messages": "warning", "outbox_relay.amqp_url": ""}
 
 DELIVERY = {"drain": drain, "hot_key": hot_key, "latency": latency, "scale": scale, "consumers": consumers,
-            "destinations": destinations}
+            "destinations": destinations, "slots": slots}
 PARTS = [*DELIVERY, *live.PARTS, "webhooks", "backfill", "schemas", "capture", "plane"]
 PROGRAMS = ["bare_publisher", "bare_consumer", "bare_http", "bare_destinations"]
 

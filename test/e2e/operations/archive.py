@@ -237,11 +237,10 @@ def test_a_slow_archive_that_goes_on_taking_events_is_none_that_hangs(stage):
 
 @pytest.mark.server(max_worker_processes="4")
 @pytest.mark.extended
-def test_an_archive_without_a_worker_is_told(stage):
-    archive_to(stage, command="cat > /dev/null")
+def test_the_archiver_takes_turns_with_the_keeper_and_the_lane(stage):
+    archive_to(stage, command="sleep 1; cat > /dev/null")
     write(stage, 10)
-    wait_failing(stage, "no background worker slot is free")
-    assert "archive fails" in stage.pg.value("SELECT reasons::text FROM outbox.health()")
+    wait_truncated(stage)
 
 
 def test_events_are_archived_as_the_owner_of_the_log(stage):

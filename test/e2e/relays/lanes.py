@@ -57,7 +57,7 @@ def test_order_per_key_holds_and_each_lane_has_its_share(stage, count, note):
 def test_more_lanes_than_the_server_has_workers_for_can_be_taken_back(stage):
     stage.write(500)
     set_lanes(stage, 16)
-    wait_until(lambda: "no background worker slot is free for a lane" in stage.pg.log_text(), 30, "the log warns")
+    wait_until(lambda: "no background worker slot is free" in stage.pg.log_text(), 30, "the log warns")
     set_lanes(stage, 2)
     wait_lanes(stage, 2)
     stage.write(500)
