@@ -14,19 +14,20 @@ FILE = build.SOURCE / "sql" / "catalog.sql"
 
 # An object belongs to the last subject that matches its whole name.
 SUBJECTS = {
-    "Setup": "outbox|installation|check_preload|start_keeper|skip_replicated_row",
+    "Setup": "outbox|installation|check_preload|start_keeper|skip_replicated_row|workers|wake_workers",
     "The log": "event|slice|refuse_foreign_row|commit_time",
     "Capture": "capture.*|.*track.*|.*rules?|rule_of|preview|reconcile|emit.*|flush|adopt.*|outbox_guard_.*",
     "Event schemas": "(?!track).*schema.*|asyncapi|breaking_changes|captured_types.*|tuples_in_draft_07"
                      "|may_publish|payload_columns|record_contract",
     "Relays": ".*relay.*|dropped_default|progress|tally|pause|resume|reclaim|drain|unsettled|lane_of.*|declare_queue"
-              "|check_server_options|guard_handler_role",
+              "|check_server_options|guard_handler_role|is_dormant",
     "Parked and dead events": "parked|blocked_keys|retry|redrive|discard|skip",
     "Event state": "outbox view|events|state_of|claimed_at|claim_count|processed_at|trace|verify",
     "Webhooks": ".*webhook.*",
     "Inboxes": ".*inbox.*|decode_message|inflate|message_text",
     "Jobs": ".*jobs?|backfill|replay",
     "Retention": "archiv.*|slices|kept_by|turn_due|log_size|max_retained|retention_size|free_disk_space|unsettled_in",
+    "Configuration as data": ".*config.*|apply_webhook_secrets",
     "Monitoring": ".*stats|stat_.*|.*problems?|health|metrics",
 }
 

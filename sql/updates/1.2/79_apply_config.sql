@@ -1,0 +1,167 @@
+
+CREATE FUNCTION outbox.apply_webhook_secrets(name text, entry jsonb) RETURNS void
+    LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    IF EXISTS (SELECT FROM jsonb_each_text(entry)
+                WHERE key IN ('secret', 'old_secret')
+                  AND (value ~ '^whsec_([A-Za-z0-9+/]{4}){7,21}([A-Za-z0-9+/]{4}|[A-Za-z0-9+/]{3}=|[A-Za-z0-9+/]{2}==)$') IS NOT TRUE)
+       OR entry ? 'old_secret' AND NOT (entry ? 'secret' AND entry ->> 'old_secret_until' IS NOT NULL) THEN
+        RAISE invalid_parameter_value USING MESSAGE = 'invalid secret',
+              HINT = 'A secret is "whsec_" and 24 to 64 bytes in base64. "old_secret" needs "secret" and "old_secret_until".';
+    END IF;
+    IF entry ? 'secret' THEN
+        PERFORM outbox.lock_webhook(name);
+        UPDATE outbox.webhook AS w
+           SET secret = decode(substr(entry ->> 'secret', 7), 'base64'), old_secret = decode(substr(entry ->> 'old_secret', 7), 'base64'),
+               old_secret_until = CASE WHEN entry ? 'old_secret' THEN (entry ->> 'old_secret_until')::timestamptz END
+         WHERE w.name = $1;
+    END IF;
+END
+$$;
+COMMENT ON FUNCTION outbox.apply_webhook_secrets IS 'Sets the signing secrets that an entry of outbox.apply_config() has.';
+REVOKE ALL ON FUNCTION outbox.apply_webhook_secrets FROM PUBLIC;
+
+-- Only the public functions change anything here, so an entry gets the same checks as a call. `old` and `new` are null
+-- for an entry that is to be created or dropped.
+CREATE FUNCTION outbox.apply_config_entry(section text, name text, old jsonb, new jsonb) RETURNS void
+    LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    no_options CONSTANT text[] := CASE section WHEN 'webhooks' THEN '{paused, secret, old_secret, old_secret_until}' ELSE '{paused}' END;
+    options CONSTANT jsonb := new - no_options;
+    -- An option that the entry lacks returns to its default.
+    changes CONSTANT jsonb := (SELECT coalesce(jsonb_object_agg(key, NULL), '{}') FROM jsonb_object_keys(old - no_options) AS key) || options;
+    starts_paused CONSTANT boolean := old IS NULL AND new -> 'paused' NOT IN ('null', 'false');
+    pause_reason CONSTANT text := CASE jsonb_typeof(new -> 'paused') WHEN 'string' THEN nullif(new ->> 'paused', '') END;
+BEGIN
+    CASE section
+    WHEN 'schemas' THEN
+        PERFORM outbox.register_schema(name, new);
+    WHEN 'archive' THEN
+        IF new = '{}' THEN
+            RAISE invalid_parameter_value USING MESSAGE = 'the archive has no "table" or "command"',
+                  HINT = 'outbox.export_config(secrets => true) includes the command.';
+        END IF;
+        PERFORM outbox.archive_to(new);
+    WHEN 'relays' THEN
+        PERFORM outbox.drop_relay(name) WHERE new IS NULL;
+        PERFORM outbox.create_relay(name, options) WHERE old IS NULL;
+        PERFORM outbox.alter_relay(name, changes) WHERE options <> old - no_options;
+        PERFORM outbox.pause(name, pause_reason) WHERE starts_paused;
+    WHEN 'inboxes' THEN
+        PERFORM outbox.drop_inbox(name) WHERE new IS NULL;
+        PERFORM outbox.create_inbox(name, options) WHERE old IS NULL;
+        PERFORM outbox.alter_inbox(name, changes) WHERE options <> old - no_options;
+        PERFORM outbox.pause_inbox(name, pause_reason) WHERE starts_paused;
+    WHEN 'webhooks' THEN
+        IF new IS NOT NULL AND new ->> 'url' IS NULL THEN
+            RAISE invalid_parameter_value USING MESSAGE = 'the webhook has no "url"', HINT = 'outbox.export_config(secrets => true) includes it.';
+        END IF;
+        PERFORM outbox.drop_webhook(name) WHERE new IS NULL;
+        PERFORM outbox.create_webhook(name, options ->> 'url', options - 'url') WHERE old IS NULL;
+        -- A URL among the changes also retries the backlog, and enables a disabled webhook.
+        PERFORM outbox.alter_webhook(name, CASE WHEN new -> 'url' = old -> 'url' THEN changes - 'url' ELSE changes END)
+          WHERE options <> old - no_options;
+        PERFORM outbox.apply_webhook_secrets(name, new);
+        PERFORM outbox.pause_webhook(name, pause_reason) WHERE starts_paused;
+    END CASE;
+END
+$$;
+COMMENT ON FUNCTION outbox.apply_config_entry IS 'Creates, alters or drops one entry for outbox.apply_config().';
+REVOKE ALL ON FUNCTION outbox.apply_config_entry FROM PUBLIC;
+
+-- What the document asks for, beside what exists, in the order in which to apply it.
+CREATE FUNCTION outbox.config_differences(config jsonb, prune boolean) RETURNS TABLE (section text, name text, old jsonb, new jsonb)
+    LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+    WITH given AS (
+        SELECT s.key AS section, e.key AS name, e.value AS entry
+          FROM jsonb_each(jsonb_strip_nulls(jsonb_build_object('archive', jsonb_build_object('', config -> 'archive'))) || config - 'archive') AS s,
+               jsonb_each(s.value) AS e
+    )
+    SELECT section, name, old, new
+      FROM given FULL JOIN outbox.config_entries() AS present USING (section, name),
+           -- Secrets that the entry lacks are kept. An old secret belongs to its successor.
+           LATERAL (SELECT present.entry || present.secrets,
+                           CASE WHEN present.entry IS NULL THEN given.entry
+                                WHEN section = 'archive' AND given.entry <> '{}' THEN given.entry
+                                WHEN section = 'relays' THEN given.entry - 'start'
+                                WHEN given.entry -> 'secret' <> present.secrets -> 'secret'
+                                THEN present.secrets - '{old_secret, old_secret_until}'::text[] || given.entry
+                                ELSE present.secrets || given.entry END) AS e (old, new)
+     WHERE (given.entry IS NOT NULL OR prune AND config ? section)
+       AND CASE section WHEN 'schemas' THEN old IS DISTINCT FROM new ELSE old - 'paused' IS DISTINCT FROM new - 'paused' END
+     ORDER BY new IS NULL, array_position('{schemas, relays, webhooks, inboxes, archive}', section), name
+$$;
+COMMENT ON FUNCTION outbox.config_differences IS 'Lists the entries that outbox.apply_config() has to look at.';
+REVOKE ALL ON FUNCTION outbox.config_differences FROM PUBLIC;
+
+CREATE FUNCTION outbox.apply_config(config jsonb, dry_run boolean DEFAULT false, prune boolean DEFAULT false)
+    RETURNS TABLE (section text, name text, action text, changed text[])
+    LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET jit = off AS $$
+#variable_conflict use_column
+DECLARE
+    max_entries CONSTANT integer := 20000;
+    before jsonb;
+    item record;
+    current_entry text;
+    wrong text;
+    error_detail text;
+    error_hint text;
+    is_rolling_back boolean := false;
+BEGIN
+    IF jsonb_typeof(config) IS DISTINCT FROM 'object' OR dry_run IS NULL OR prune IS NULL THEN
+        RAISE invalid_parameter_value USING MESSAGE = 'outbox.apply_config() needs a JSON object, and no null argument',
+              HINT = 'outbox.export_config() shows the format.';
+    END IF;
+    wrong := (SELECT min(key) FROM jsonb_each(config)
+               WHERE key <> ALL ('{relays, webhooks, inboxes, schemas, archive}')
+                  OR CASE WHEN key = 'archive' THEN jsonb_typeof(value) NOT IN ('object', 'null')
+                          ELSE jsonb_typeof(value) <> 'object' OR value @? 'strict $.* ? (@.type() != "object")' END);
+    IF wrong IS NOT NULL THEN
+        RAISE invalid_parameter_value USING MESSAGE = format('invalid section "%s" in the configuration', left(wrong, 100)),
+              HINT = '"relays", "webhooks", "inboxes" and "schemas" map names to objects. "archive" is an object or null.';
+    END IF;
+    IF (SELECT count(*) FROM jsonb_each(config - 'archive'), jsonb_object_keys(value)) > max_entries THEN
+        RAISE program_limit_exceeded USING MESSAGE = format('the configuration has more than %s entries', max_entries), HINT = 'Apply it in parts.';
+    END IF;
+    LOCK outbox.installation IN SHARE UPDATE EXCLUSIVE MODE; -- one call at a time
+    before := outbox.export_config(true);
+
+    -- A dry run makes the same changes, and rolls them back.
+    BEGIN
+        FOR item IN SELECT * FROM outbox.config_differences(config, prune) LOOP
+            current_entry := concat(item.section, '."' || nullif(left(item.name, 100), '') || '"');
+            PERFORM outbox.apply_config_entry(item.section, item.name, item.old, item.new);
+        END LOOP;
+        current_entry := NULL;
+        -- The result compares stored forms, because different spellings can mean the same.
+        RETURN QUERY
+        SELECT section, nullif(name, ''), CASE WHEN was IS NULL THEN 'created' WHEN now IS NULL THEN 'dropped' ELSE 'altered' END, keys
+          FROM outbox.config_differences(before, true) AS undo (section, name, now, was),
+               LATERAL (SELECT array_agg(key ORDER BY key) FROM jsonb_object_keys(was || now) AS key
+                         WHERE was -> key IS DISTINCT FROM now -> key) AS k (keys);
+        IF config -> 'relays' ? 'default' THEN
+            UPDATE outbox.installation SET restored = false WHERE restored;
+            IF EXISTS (SELECT FROM outbox.relay WHERE name = 'default' AND paused AND paused_by = 'the migration guard') THEN
+                PERFORM outbox.resume('default');
+                RETURN QUERY VALUES ('relays', 'default', 'resumed', NULL::text[]);
+            END IF;
+        END IF;
+        IF dry_run THEN
+            is_rolling_back := true;
+            RAISE transaction_rollback;
+        END IF;
+    EXCEPTION WHEN OTHERS THEN
+        IF is_rolling_back THEN
+            RETURN;
+        ELSIF current_entry IS NULL THEN
+            RAISE;
+        END IF;
+        GET STACKED DIAGNOSTICS error_detail = PG_EXCEPTION_DETAIL, error_hint = PG_EXCEPTION_HINT;
+        RAISE '%: %', current_entry, SQLERRM
+              USING ERRCODE = SQLSTATE, DETAIL = concat_ws(' ', nullif(error_detail, ''), 'Nothing was changed.'),
+                    HINT = coalesce(nullif(error_hint, ''), 'Correct the entry, and apply the configuration again.');
+    END;
+END
+$$;
+COMMENT ON FUNCTION outbox.apply_config IS 'Makes the configuration match a document of outbox.export_config(), and returns the changes. It drops entries only with prune.';
+REVOKE ALL ON FUNCTION outbox.apply_config FROM PUBLIC;
