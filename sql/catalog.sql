@@ -12,6 +12,7 @@ GRANT USAGE ON SCHEMA outbox TO pg_monitor;
 CREATE TABLE outbox.installation (
     log_id       uuid NOT NULL DEFAULT gen_random_uuid(),
     database_oid oid NOT NULL,
+    restored     boolean NOT NULL DEFAULT false,
     PRIMARY KEY (log_id)
 );
 COMMENT ON TABLE outbox.installation IS
@@ -21,6 +22,7 @@ CREATE TRIGGER skip_replicated_row BEFORE INSERT OR DELETE OR UPDATE ON outbox.i
 ALTER TABLE outbox.installation ENABLE REPLICA TRIGGER skip_replicated_row;
 COMMENT ON COLUMN outbox.installation.log_id IS 'UUID of the log, first part of the header outbox-epoch. A physical copy of the server keeps it; a database copied from a template gets its own.';
 COMMENT ON COLUMN outbox.installation.database_oid IS 'The database whose log has that UUID: a copy of it makes a new one.';
+COMMENT ON COLUMN outbox.installation.restored IS 'The database was restored from a dump, and has had no subscription or configuration since.';
 
 -- Refuses to go on in a server that has not preloaded the library, with the line to add to postgresql.conf.
 CREATE FUNCTION outbox.check_preload() RETURNS void
@@ -40,6 +42,19 @@ CREATE FUNCTION outbox.start_keeper() RETURNS void
     AS 'MODULE_PATHNAME', 'outbox_start_keeper';
 COMMENT ON FUNCTION outbox.start_keeper IS
     'Asks the launcher, at commit, to start this database''s keeper if it is not running. CREATE EXTENSION does this by itself.';
+
+CREATE FUNCTION outbox.workers()
+    RETURNS TABLE (kind text, name text, lane smallint, failed boolean, waited interval, processes_needed integer)
+    LANGUAGE c SET search_path = pg_catalog, pg_temp
+    AS 'MODULE_PATHNAME', 'outbox_workers';
+COMMENT ON FUNCTION outbox.workers IS
+    'Lists the workers of this database for outbox.problems(), with the time that each has waited for a worker slot.';
+
+CREATE FUNCTION outbox.wake_workers() RETURNS void
+    LANGUAGE c SET search_path = pg_catalog, pg_temp
+    AS 'MODULE_PATHNAME', 'outbox_wake_workers';
+COMMENT ON FUNCTION outbox.wake_workers IS
+    'Wakes the workers of webhooks and jobs when the transaction commits.';
 
 --
 -- The log
@@ -833,6 +848,7 @@ CREATE TABLE outbox.relay (
     resumed_at   timestamp with time zone,
     resumed_by   text,
     paused       boolean NOT NULL GENERATED ALWAYS AS ((paused_at IS NOT NULL) AND (resumed_at IS NULL)) STORED,
+    unused       boolean NOT NULL DEFAULT false,
     CHECK (((options ->> 'lanes'::text)::integer) >= 1 AND ((options ->> 'lanes'::text)::integer) <= 32 AND ((options ->> 'max_retained'::text)::bigint) > 0),
     CHECK (name <> ''::text AND octet_length(name) <= 63),
     PRIMARY KEY (relay_id),
@@ -853,6 +869,7 @@ COMMENT ON COLUMN outbox.relay.discarded IS 'Events removed by outbox.discard(),
 COMMENT ON COLUMN outbox.relay.paused_at IS 'Of the last pause, which may have ended; so are paused_by and pause_reason. Null: there was none.';
 COMMENT ON COLUMN outbox.relay.resumed_at IS 'When, by resumed_by, the relay was resumed since then. Null: it was not.';
 COMMENT ON COLUMN outbox.relay.paused IS 'The last pause has not ended.';
+COMMENT ON COLUMN outbox.relay.unused IS 'This is the automatic relay "default", and it was never altered or given a URL.';
 
 CREATE TABLE outbox.dropped_default (
     dropped_at timestamp with time zone NOT NULL DEFAULT clock_timestamp()
@@ -1029,6 +1046,15 @@ CREATE FUNCTION outbox.relay_kind(options jsonb) RETURNS text
     RETURN CASE WHEN options ? 'handler' THEN 'handler' WHEN options ? 'webhooks' THEN 'webhooks' ELSE 'broker' END;
 COMMENT ON FUNCTION outbox.relay_kind IS
     'Returns the kind of the relay that has these options: broker, handler or webhooks.';
+
+-- A relay that needs outbox_relay.amqp_url does not count as another destination: it shows that a URL is still to come.
+CREATE FUNCTION outbox.is_dormant(relay_id integer) RETURNS boolean
+    LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+    SELECT EXISTS (SELECT FROM outbox.relay AS r WHERE r.relay_id = $1 AND unused AND options = '{}' AND NOT paused)
+       AND EXISTS (SELECT FROM outbox.relay WHERE options ?| '{handler, webhooks, server}')
+$$;
+COMMENT ON FUNCTION outbox.is_dormant IS
+    'Whether the relay is an unused "default" beside another destination. It then has no worker and holds no events in the log.';
 
 -- Without a SET clause: a procedure that has one cannot end its transactions.
 CREATE PROCEDURE outbox.drain(relay text, timeout interval DEFAULT '1 minute')
@@ -1417,6 +1443,7 @@ BEGIN
         RAISE undefined_object USING MESSAGE = format('webhook "%s" does not exist', name), HINT = 'outbox.webhooks lists the webhooks.';
     END IF;
     INSERT INTO outbox.webhook_change VALUES (target, retry);
+    PERFORM outbox.wake_workers();
     RETURN target;
 END
 $$;
@@ -1935,6 +1962,7 @@ BEGIN
       WHERE $1::text IN (headers ->> 'outbox-backfill', headers ->> 'outbox-replay') AND reason <> 'skipped';
     PERFORM outbox.lock_webhook(w.name) FROM outbox.webhook AS w JOIN outbox.job AS j USING (webhook_id) WHERE j.job_id = $1;
     DELETE FROM outbox.webhook_delivery AS d USING outbox.job AS j WHERE j.job_id = $1 AND (d.webhook_id, d.job_id) = (j.webhook_id, $1) AND dead;
+    PERFORM outbox.wake_workers();
     RETURN was_running;
 END
 $$;
@@ -2027,7 +2055,7 @@ CREATE FUNCTION outbox.unsettled_in(slice smallint, OUT relay_id integer, OUT re
     AS $$
     SELECT r.relay_id, r.name
       FROM outbox.relay AS r
-     WHERE EXISTS (
+     WHERE NOT (r.unused AND outbox.is_dormant(r.relay_id)) AND EXISTS (
            SELECT
              FROM generate_series(0, r.lanes - 1) AS l (lane)
              LEFT JOIN LATERAL (SELECT * FROM outbox.progress
@@ -2122,6 +2150,217 @@ CREATE FUNCTION outbox.free_disk_space(target regclass) RETURNS bigint
 COMMENT ON FUNCTION outbox.free_disk_space IS
     'Bytes that the server may still write to the file system of the table''s tablespace.';
 GRANT EXECUTE ON FUNCTION outbox.free_disk_space TO pg_monitor;
+
+--
+-- Configuration as data
+--
+
+-- One row per entry of the document. A webhook's URL can have secrets anywhere, and so can a command.
+CREATE FUNCTION outbox.config_entries() RETURNS TABLE (section text, name text, entry jsonb, secrets jsonb)
+    LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET timezone = 'UTC' AS $$
+    SELECT 'relays', name, options || CASE WHEN paused THEN jsonb_build_object('paused', coalesce(pause_reason, '')) ELSE '{}' END, '{}'::jsonb
+      FROM outbox.relay WHERE outbox.relay_kind(options) <> 'webhooks'
+    UNION ALL
+    SELECT 'relays', 'default', '{}', '{}'
+     WHERE NOT EXISTS (SELECT FROM outbox.dropped_default) AND NOT EXISTS (SELECT FROM outbox.relay WHERE name = 'default')
+    UNION ALL
+    SELECT 'webhooks', name,
+           options - 'headers' || CASE WHEN paused_at IS NOT NULL THEN jsonb_build_object('paused', coalesce(pause_reason, ''))
+                                       WHEN disabled_at IS NOT NULL THEN '{"paused": "disabled after failures"}' ELSE '{}' END,
+           jsonb_build_object('url', url, 'headers', options -> 'headers', 'secret', 'whsec_' || replace(encode(secret, 'base64'), E'\n', ''))
+           || CASE WHEN old_secret_until > now()
+                   THEN jsonb_build_object('old_secret', 'whsec_' || replace(encode(old_secret, 'base64'), E'\n', ''), 'old_secret_until', old_secret_until)
+                   ELSE '{}' END
+      FROM outbox.webhook LEFT JOIN outbox.webhook_state USING (webhook_id)
+    UNION ALL
+    SELECT 'inboxes', name, options || CASE WHEN paused_at IS NOT NULL THEN jsonb_build_object('paused', coalesce(pause_reason, '')) ELSE '{}' END, '{}'
+      FROM outbox.inbox
+    UNION ALL
+    SELECT 'schemas', name, schema, '{}'
+      FROM (SELECT DISTINCT ON (name) * FROM outbox.schema_history WHERE source = 'emit' ORDER BY name, version DESC) AS newest
+     WHERE schema IS NOT NULL
+    UNION ALL
+    SELECT 'archive', '', options - 'command', options - 'table' FROM outbox.archive
+$$;
+COMMENT ON FUNCTION outbox.config_entries IS
+    'Lists the entries of the configuration, each with its secrets apart.';
+
+CREATE FUNCTION outbox.export_config(secrets boolean DEFAULT false) RETURNS jsonb
+    LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+    SELECT '{"relays": {}, "webhooks": {}, "inboxes": {}, "schemas": {}, "archive": null}'
+           || coalesce(jsonb_object_agg(section, CASE section WHEN 'archive' THEN entries -> '' ELSE entries END), '{}')
+      FROM (SELECT section, jsonb_object_agg(name, CASE WHEN $1 THEN entry || e.secrets ELSE entry END) AS entries
+              FROM outbox.config_entries() AS e GROUP BY section) AS sections
+$$;
+COMMENT ON FUNCTION outbox.export_config IS
+    'Returns the relays, webhooks, inboxes, registered schemas and archive setting as one document for outbox.apply_config().';
+
+CREATE FUNCTION outbox.apply_webhook_secrets(name text, entry jsonb) RETURNS void
+    LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    IF EXISTS (SELECT FROM jsonb_each_text(entry)
+                WHERE key IN ('secret', 'old_secret')
+                  AND (value ~ '^whsec_([A-Za-z0-9+/]{4}){7,21}([A-Za-z0-9+/]{4}|[A-Za-z0-9+/]{3}=|[A-Za-z0-9+/]{2}==)$') IS NOT TRUE)
+       OR entry ? 'old_secret' AND NOT (entry ? 'secret' AND entry ->> 'old_secret_until' IS NOT NULL) THEN
+        RAISE invalid_parameter_value USING MESSAGE = 'invalid secret',
+              HINT = 'A secret is "whsec_" and 24 to 64 bytes in base64. "old_secret" needs "secret" and "old_secret_until".';
+    END IF;
+    IF entry ? 'secret' THEN
+        PERFORM outbox.lock_webhook(name);
+        UPDATE outbox.webhook AS w
+           SET secret = decode(substr(entry ->> 'secret', 7), 'base64'), old_secret = decode(substr(entry ->> 'old_secret', 7), 'base64'),
+               old_secret_until = CASE WHEN entry ? 'old_secret' THEN (entry ->> 'old_secret_until')::timestamptz END
+         WHERE w.name = $1;
+    END IF;
+END
+$$;
+COMMENT ON FUNCTION outbox.apply_webhook_secrets IS
+    'Sets the signing secrets that an entry of outbox.apply_config() has.';
+
+-- Only the public functions change anything here, so an entry gets the same checks as a call. `old` and `new` are null
+-- for an entry that is to be created or dropped.
+CREATE FUNCTION outbox.apply_config_entry(section text, name text, old jsonb, new jsonb) RETURNS void
+    LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    no_options CONSTANT text[] := CASE section WHEN 'webhooks' THEN '{paused, secret, old_secret, old_secret_until}' ELSE '{paused}' END;
+    options CONSTANT jsonb := new - no_options;
+    -- An option that the entry lacks returns to its default.
+    changes CONSTANT jsonb := (SELECT coalesce(jsonb_object_agg(key, NULL), '{}') FROM jsonb_object_keys(old - no_options) AS key) || options;
+    starts_paused CONSTANT boolean := old IS NULL AND new -> 'paused' NOT IN ('null', 'false');
+    pause_reason CONSTANT text := CASE jsonb_typeof(new -> 'paused') WHEN 'string' THEN nullif(new ->> 'paused', '') END;
+BEGIN
+    CASE section
+    WHEN 'schemas' THEN
+        PERFORM outbox.register_schema(name, new);
+    WHEN 'archive' THEN
+        IF new = '{}' THEN
+            RAISE invalid_parameter_value USING MESSAGE = 'the archive has no "table" or "command"',
+                  HINT = 'outbox.export_config(secrets => true) includes the command.';
+        END IF;
+        PERFORM outbox.archive_to(new);
+    WHEN 'relays' THEN
+        PERFORM outbox.drop_relay(name) WHERE new IS NULL;
+        PERFORM outbox.create_relay(name, options) WHERE old IS NULL;
+        PERFORM outbox.alter_relay(name, changes) WHERE options <> old - no_options;
+        PERFORM outbox.pause(name, pause_reason) WHERE starts_paused;
+    WHEN 'inboxes' THEN
+        PERFORM outbox.drop_inbox(name) WHERE new IS NULL;
+        PERFORM outbox.create_inbox(name, options) WHERE old IS NULL;
+        PERFORM outbox.alter_inbox(name, changes) WHERE options <> old - no_options;
+        PERFORM outbox.pause_inbox(name, pause_reason) WHERE starts_paused;
+    WHEN 'webhooks' THEN
+        IF new IS NOT NULL AND new ->> 'url' IS NULL THEN
+            RAISE invalid_parameter_value USING MESSAGE = 'the webhook has no "url"', HINT = 'outbox.export_config(secrets => true) includes it.';
+        END IF;
+        PERFORM outbox.drop_webhook(name) WHERE new IS NULL;
+        PERFORM outbox.create_webhook(name, options ->> 'url', options - 'url') WHERE old IS NULL;
+        -- A URL among the changes also retries the backlog, and enables a disabled webhook.
+        PERFORM outbox.alter_webhook(name, CASE WHEN new -> 'url' = old -> 'url' THEN changes - 'url' ELSE changes END)
+          WHERE options <> old - no_options;
+        PERFORM outbox.apply_webhook_secrets(name, new);
+        PERFORM outbox.pause_webhook(name, pause_reason) WHERE starts_paused;
+    END CASE;
+END
+$$;
+COMMENT ON FUNCTION outbox.apply_config_entry IS
+    'Creates, alters or drops one entry for outbox.apply_config().';
+
+-- What the document asks for, beside what exists, in the order in which to apply it.
+CREATE FUNCTION outbox.config_differences(config jsonb, prune boolean) RETURNS TABLE (section text, name text, old jsonb, new jsonb)
+    LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+    WITH given AS (
+        SELECT s.key AS section, e.key AS name, e.value AS entry
+          FROM jsonb_each(jsonb_strip_nulls(jsonb_build_object('archive', jsonb_build_object('', config -> 'archive'))) || config - 'archive') AS s,
+               jsonb_each(s.value) AS e
+    )
+    SELECT section, name, old, new
+      FROM given FULL JOIN outbox.config_entries() AS present USING (section, name),
+           -- Secrets that the entry lacks are kept. An old secret belongs to its successor.
+           LATERAL (SELECT present.entry || present.secrets,
+                           CASE WHEN present.entry IS NULL THEN given.entry
+                                WHEN section = 'archive' AND given.entry <> '{}' THEN given.entry
+                                WHEN section = 'relays' THEN given.entry - 'start'
+                                WHEN given.entry -> 'secret' <> present.secrets -> 'secret'
+                                THEN present.secrets - '{old_secret, old_secret_until}'::text[] || given.entry
+                                ELSE present.secrets || given.entry END) AS e (old, new)
+     WHERE (given.entry IS NOT NULL OR prune AND config ? section)
+       AND CASE section WHEN 'schemas' THEN old IS DISTINCT FROM new ELSE old - 'paused' IS DISTINCT FROM new - 'paused' END
+     ORDER BY new IS NULL, array_position('{schemas, relays, webhooks, inboxes, archive}', section), name
+$$;
+COMMENT ON FUNCTION outbox.config_differences IS
+    'Lists the entries that outbox.apply_config() has to look at.';
+
+CREATE FUNCTION outbox.apply_config(config jsonb, dry_run boolean DEFAULT false, prune boolean DEFAULT false)
+    RETURNS TABLE (section text, name text, action text, changed text[])
+    LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET jit = off AS $$
+#variable_conflict use_column
+DECLARE
+    max_entries CONSTANT integer := 20000;
+    before jsonb;
+    item record;
+    current_entry text;
+    wrong text;
+    error_detail text;
+    error_hint text;
+    is_rolling_back boolean := false;
+BEGIN
+    IF jsonb_typeof(config) IS DISTINCT FROM 'object' OR dry_run IS NULL OR prune IS NULL THEN
+        RAISE invalid_parameter_value USING MESSAGE = 'outbox.apply_config() needs a JSON object, and no null argument',
+              HINT = 'outbox.export_config() shows the format.';
+    END IF;
+    wrong := (SELECT min(key) FROM jsonb_each(config)
+               WHERE key <> ALL ('{relays, webhooks, inboxes, schemas, archive}')
+                  OR CASE WHEN key = 'archive' THEN jsonb_typeof(value) NOT IN ('object', 'null')
+                          ELSE jsonb_typeof(value) <> 'object' OR value @? 'strict $.* ? (@.type() != "object")' END);
+    IF wrong IS NOT NULL THEN
+        RAISE invalid_parameter_value USING MESSAGE = format('invalid section "%s" in the configuration', left(wrong, 100)),
+              HINT = '"relays", "webhooks", "inboxes" and "schemas" map names to objects. "archive" is an object or null.';
+    END IF;
+    IF (SELECT count(*) FROM jsonb_each(config - 'archive'), jsonb_object_keys(value)) > max_entries THEN
+        RAISE program_limit_exceeded USING MESSAGE = format('the configuration has more than %s entries', max_entries), HINT = 'Apply it in parts.';
+    END IF;
+    LOCK outbox.installation IN SHARE UPDATE EXCLUSIVE MODE; -- one call at a time
+    before := outbox.export_config(true);
+
+    -- A dry run makes the same changes, and rolls them back.
+    BEGIN
+        FOR item IN SELECT * FROM outbox.config_differences(config, prune) LOOP
+            current_entry := concat(item.section, '."' || nullif(left(item.name, 100), '') || '"');
+            PERFORM outbox.apply_config_entry(item.section, item.name, item.old, item.new);
+        END LOOP;
+        current_entry := NULL;
+        -- The result compares stored forms, because different spellings can mean the same.
+        RETURN QUERY
+        SELECT section, nullif(name, ''), CASE WHEN was IS NULL THEN 'created' WHEN now IS NULL THEN 'dropped' ELSE 'altered' END, keys
+          FROM outbox.config_differences(before, true) AS undo (section, name, now, was),
+               LATERAL (SELECT array_agg(key ORDER BY key) FROM jsonb_object_keys(was || now) AS key
+                         WHERE was -> key IS DISTINCT FROM now -> key) AS k (keys);
+        IF config -> 'relays' ? 'default' THEN
+            UPDATE outbox.installation SET restored = false WHERE restored;
+            IF EXISTS (SELECT FROM outbox.relay WHERE name = 'default' AND paused AND paused_by = 'the migration guard') THEN
+                PERFORM outbox.resume('default');
+                RETURN QUERY VALUES ('relays', 'default', 'resumed', NULL::text[]);
+            END IF;
+        END IF;
+        IF dry_run THEN
+            is_rolling_back := true;
+            RAISE transaction_rollback;
+        END IF;
+    EXCEPTION WHEN OTHERS THEN
+        IF is_rolling_back THEN
+            RETURN;
+        ELSIF current_entry IS NULL THEN
+            RAISE;
+        END IF;
+        GET STACKED DIAGNOSTICS error_detail = PG_EXCEPTION_DETAIL, error_hint = PG_EXCEPTION_HINT;
+        RAISE '%: %', current_entry, SQLERRM
+              USING ERRCODE = SQLSTATE, DETAIL = concat_ws(' ', nullif(error_detail, ''), 'Nothing was changed.'),
+                    HINT = coalesce(nullif(error_hint, ''), 'Correct the entry, and apply the configuration again.');
+    END;
+END
+$$;
+COMMENT ON FUNCTION outbox.apply_config IS
+    'Makes the configuration match a document of outbox.export_config(), and returns the changes. It drops entries only with prune.';
 
 --
 -- Monitoring
@@ -2269,6 +2508,8 @@ CREATE FUNCTION outbox.problems(
     UNION ALL SELECT * FROM outbox.inbox_problems(max_delay)
     UNION ALL SELECT * FROM outbox.webhook_problems(max_delay)
     UNION ALL SELECT * FROM outbox.job_problems()
+    UNION ALL SELECT * FROM outbox.trigger_problems()
+    UNION ALL SELECT * FROM outbox.worker_problems(max_delay)
     $$;
 COMMENT ON FUNCTION outbox.problems IS
     'Returns the current problems, with severity failing or degraded. See docs/how-to/monitoring.md.';
@@ -2394,13 +2635,12 @@ CREATE FUNCTION outbox.database_problems() RETURNS SETOF outbox.problem
        AND EXISTS (SELECT FROM outbox.slice AS s CROSS JOIN LATERAL outbox.unsettled_in(s.slice) AS u
                     WHERE s.until IS NOT NULL AND u.relay_id = r.relay_id)
     UNION ALL
-    SELECT 'degraded', 'no keeper', NULL, NULL, 'no lane is started in this database: see outbox_relay.databases, max_worker_processes and the server''s log'
-     WHERE NOT pg_is_in_recovery()
-       AND NOT EXISTS (SELECT FROM pg_stat_activity
-                        WHERE datname = current_database() AND backend_type = 'outbox_relay keeper')
+    SELECT 'failing', 'disk full', NULL, NULL, format('%s are free on the disk of the log, which has %s', pg_size_pretty(free), pg_size_pretty(outbox.log_size()))
+      FROM outbox.free_disk_space('outbox.event_0') AS free
+     WHERE free < 4 * 1024 * 1024
 $$;
 COMMENT ON FUNCTION outbox.database_problems IS
-    'The part of outbox.problems() that concerns capture, retention and the keeper.';
+    'The part of outbox.problems() that concerns capture and retention.';
 
 CREATE FUNCTION outbox.inbox_problems(max_delay interval) RETURNS SETOF outbox.problem
     LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
@@ -2456,3 +2696,49 @@ CREATE FUNCTION outbox.job_problems() RETURNS SETOF outbox.problem
 $$;
 COMMENT ON FUNCTION outbox.job_problems IS
     'The part of outbox.problems() that concerns backfills and replays.';
+
+CREATE FUNCTION outbox.trigger_problems() RETURNS SETOF outbox.problem
+    LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
+    WITH triggers AS (
+        -- Rows lie in the partitions, which have their own copies of a trigger.
+        SELECT tgrelid::regclass AS target, tgenabled
+          FROM pg_trigger JOIN pg_class AS c ON c.oid = tgrelid
+         WHERE tgfoid IN ('outbox.capture'::regproc, 'outbox.adopted_row'::regproc) AND tgtype & 1 = 1 AND relkind <> 'p'
+    ), subscribed AS (
+        SELECT srrelid FROM pg_subscription_rel JOIN pg_subscription AS s ON s.oid = srsubid WHERE subenabled
+    )
+    SELECT 'degraded', 'capture disabled', NULL, NULL::smallint,
+           format('%s of the tracked or adopted tables, such as %s', count(DISTINCT target), min(target::text))
+      FROM triggers WHERE tgenabled = 'D'
+    HAVING count(*) > 0
+    UNION ALL
+    SELECT 'degraded', 'capture disabled', NULL, NULL, format('DDL is not checked against the rules: event trigger %s is disabled', min(evtname::text))
+      FROM pg_event_trigger WHERE evtfoid = 'outbox.guard_rules'::regproc AND evtenabled = 'D'
+    HAVING count(*) > 0
+    UNION ALL
+    SELECT 'degraded', 'subscription not captured', NULL, NULL,
+           format('replicated changes make no events in %s of the tracked or adopted tables, such as %s', count(DISTINCT target), min(target::text))
+      FROM triggers
+     WHERE tgenabled = 'O' AND EXISTS (SELECT FROM subscribed)
+       AND (target IN (TABLE subscribed) OR EXISTS (SELECT FROM pg_partition_ancestors(target) WHERE relid IN (TABLE subscribed)))
+    HAVING count(*) > 0
+$$;
+COMMENT ON FUNCTION outbox.trigger_problems IS
+    'The part of outbox.problems() that concerns triggers that do not fire.';
+
+CREATE FUNCTION outbox.worker_problems(max_delay interval) RETURNS SETOF outbox.problem
+    LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
+    SELECT 'degraded', 'no keeper', NULL, NULL::smallint,
+           'no lane is started in this database: see outbox_relay.databases, outbox_relay.max_lanes and the server''s log'
+     WHERE NOT pg_is_in_recovery() AND NOT EXISTS (SELECT FROM outbox.workers() WHERE kind = 'keeper' AND NOT failed)
+    UNION ALL
+    -- Short waits are normal while workers take turns.
+    SELECT CASE WHEN max(waited) > max_delay THEN 'failing' ELSE 'degraded' END, 'no worker slot', NULL, NULL,
+           format('%s of the workers have waited for up to %s, such as %s: set max_worker_processes to at least %s',
+                  count(*), date_trunc('second', max(waited)), min(concat(kind, ' ' || name, '/' || lane)), max(processes_needed))
+      FROM outbox.workers()
+     WHERE waited > least(max_delay, '30 seconds')
+    HAVING count(*) > 0
+$$;
+COMMENT ON FUNCTION outbox.worker_problems IS
+    'The part of outbox.problems() that concerns the keeper and worker slots.';
