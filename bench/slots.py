@@ -34,7 +34,7 @@ def cpu_per_event(pg: Postgres, relays: int) -> float:
             sleep_until(start + number / RATE)
             session.execute("SELECT outbox.emit(%s, '{}')", (f"e{number % TYPES}",))
         wait_until(lambda: pg.value("SELECT count(*) FROM sunk", dbname="fanout") == events)
-        return sum(map(time_on_cpu, pg.pids("outbox_relay %")))
+        return float(sum(map(time_on_cpu, pg.pids("outbox_relay %"))))
 
     pg.execute("CREATE DATABASE fanout")
     with pg.connect("fanout") as session:
@@ -94,6 +94,7 @@ def run(pg: Postgres, broker: Broker, programs: dict[str, Path], rounds: int) ->
     seconds = delays(pg, broker)
     print(f"{DATABASES} databases with max_worker_processes = 8, one event per second each for {SECONDS} s\n")
     print("| Delivered | Median delay | p99 | Longest |\n|---:|---:|---:|---:|")
-    print(f"| {len(seconds):,} | {median(seconds):.2f} s | {quantiles(seconds, n=100)[-1]:.2f} s | {max(seconds):.2f} s |\n", flush=True)
+    p99 = quantiles(seconds, n=100)[-1]
+    print(f"| {len(seconds):,} | {median(seconds):.2f} s | {p99:.2f} s | {max(seconds):.2f} s |\n", flush=True)
     pg.settings = settings
     pg.restart()

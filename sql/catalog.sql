@@ -1047,7 +1047,7 @@ CREATE FUNCTION outbox.relay_kind(options jsonb) RETURNS text
 COMMENT ON FUNCTION outbox.relay_kind IS
     'Returns the kind of the relay that has these options: broker, handler or webhooks.';
 
--- A relay that needs outbox_relay.amqp_url does not count as another destination: it shows that a URL is still to come.
+-- A relay that needs outbox_relay.amqp_url does not count as another destination, because it cannot deliver either.
 CREATE FUNCTION outbox.is_dormant(relay_id integer) RETURNS boolean
     LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
     SELECT EXISTS (SELECT FROM outbox.relay AS r WHERE r.relay_id = $1 AND unused AND options = '{}' AND NOT paused)
@@ -2227,8 +2227,16 @@ DECLARE
     -- An option that the entry lacks returns to its default.
     changes CONSTANT jsonb := (SELECT coalesce(jsonb_object_agg(key, NULL), '{}') FROM jsonb_object_keys(old - no_options) AS key) || options;
     starts_paused CONSTANT boolean := old IS NULL AND new -> 'paused' NOT IN ('null', 'false');
-    pause_reason CONSTANT text := CASE jsonb_typeof(new -> 'paused') WHEN 'string' THEN nullif(new ->> 'paused', '') END;
+    pause_reason CONSTANT text := nullif(nullif(new -> 'paused', 'true') #>> '{}', '');
+    undelivered bigint;
 BEGIN
+    IF new IS NULL THEN
+        undelivered := CASE section WHEN 'relays' THEN (SELECT sum(backlog) FROM outbox.stats() WHERE relay = name)
+                                    WHEN 'webhooks' THEN (SELECT backlog + dead FROM outbox.webhooks AS w WHERE w.name = $2) END;
+        IF undelivered > 0 THEN
+            RAISE WARNING 'dropping %."%" discards % of its events', section, name, undelivered;
+        END IF;
+    END IF;
     CASE section
     WHEN 'schemas' THEN
         PERFORM outbox.register_schema(name, new);
@@ -2239,6 +2247,12 @@ BEGIN
         END IF;
         PERFORM outbox.archive_to(new);
     WHEN 'relays' THEN
+        IF name = 'outbox.webhooks' THEN
+            RAISE reserved_name USING MESSAGE = 'the name is reserved', HINT = 'Put webhooks into the section "webhooks".';
+        ELSIF old ? 'handler' AND new IS NOT NULL AND new ->> 'handler' IS NULL THEN
+            RAISE invalid_parameter_value USING MESSAGE = 'the entry has no "handler", so the relay would publish to a broker instead',
+                  HINT = 'An entry lists all options. To remove the handler, use outbox.alter_relay().';
+        END IF;
         PERFORM outbox.drop_relay(name) WHERE new IS NULL;
         PERFORM outbox.create_relay(name, options) WHERE old IS NULL;
         PERFORM outbox.alter_relay(name, changes) WHERE options <> old - no_options;
@@ -2275,11 +2289,14 @@ CREATE FUNCTION outbox.config_differences(config jsonb, prune boolean) RETURNS T
     )
     SELECT section, name, old, new
       FROM given FULL JOIN outbox.config_entries() AS present USING (section, name),
+           -- A handler keeps its role, which would otherwise default to the superuser who calls this.
+           LATERAL (SELECT CASE WHEN section <> 'schemas' AND present.entry ? 'role' AND given.entry ->> 'role' IS NULL
+                                THEN jsonb_build_object('role', present.entry -> 'role') ELSE '{}' END) AS r (kept_role),
            -- Secrets that the entry lacks are kept. An old secret belongs to its successor.
            LATERAL (SELECT present.entry || present.secrets,
                            CASE WHEN present.entry IS NULL THEN given.entry
                                 WHEN section = 'archive' AND given.entry <> '{}' THEN given.entry
-                                WHEN section = 'relays' THEN given.entry - 'start'
+                                WHEN section IN ('relays', 'inboxes') THEN given.entry - 'start' || kept_role
                                 WHEN given.entry -> 'secret' <> present.secrets -> 'secret'
                                 THEN present.secrets - '{old_secret, old_secret_until}'::text[] || given.entry
                                 ELSE present.secrets || given.entry END) AS e (old, new)
@@ -2289,6 +2306,31 @@ CREATE FUNCTION outbox.config_differences(config jsonb, prune boolean) RETURNS T
 $$;
 COMMENT ON FUNCTION outbox.config_differences IS
     'Lists the entries that outbox.apply_config() has to look at.';
+
+-- The relay `default` always exists, so its entry decides whether it is paused only while nobody has decided that yet.
+-- Returns the action, if any.
+CREATE FUNCTION outbox.apply_config_to_default(paused jsonb) RETURNS text
+    LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    relay CONSTANT outbox.relay := (SELECT r FROM outbox.relay AS r WHERE name = 'default');
+    is_guarded CONSTANT boolean := relay.paused AND relay.paused_by = 'the migration guard';
+    is_untouched CONSTANT boolean := CASE WHEN relay.relay_id IS NULL THEN NOT EXISTS (SELECT FROM outbox.dropped_default)
+                                          ELSE relay.options = '{}' AND relay.paused_at IS NULL AND relay.resumed_at IS NULL
+                                               AND NOT EXISTS (SELECT FROM outbox.progress WHERE relay_id = relay.relay_id) END;
+BEGIN
+    UPDATE outbox.installation SET restored = false WHERE restored;
+    IF paused NOT IN ('null', 'false') AND (is_guarded OR is_untouched) THEN
+        PERFORM outbox.pause('default', nullif(nullif(paused, 'true') #>> '{}', ''));
+        RETURN 'paused';
+    ELSIF is_guarded THEN
+        PERFORM outbox.resume('default');
+        RETURN 'resumed';
+    END IF;
+    RETURN NULL;
+END
+$$;
+COMMENT ON FUNCTION outbox.apply_config_to_default IS
+    'Pauses or resumes a new relay "default" for outbox.apply_config().';
 
 CREATE FUNCTION outbox.apply_config(config jsonb, dry_run boolean DEFAULT false, prune boolean DEFAULT false)
     RETURNS TABLE (section text, name text, action text, changed text[])
@@ -2310,10 +2352,11 @@ BEGIN
     END IF;
     wrong := (SELECT min(key) FROM jsonb_each(config)
                WHERE key <> ALL ('{relays, webhooks, inboxes, schemas, archive}')
-                  OR CASE WHEN key = 'archive' THEN jsonb_typeof(value) NOT IN ('object', 'null')
-                          ELSE jsonb_typeof(value) <> 'object' OR value @? 'strict $.* ? (@.type() != "object")' END);
+                  OR jsonb_typeof(value) <> 'object' AND (key, value) <> ('archive', 'null'));
+    wrong := coalesce(wrong, (SELECT min(s.key || '"."' || e.key) FROM jsonb_each(config - 'archive') AS s, jsonb_each(s.value) AS e
+                               WHERE wrong IS NULL AND jsonb_typeof(e.value) <> 'object'));
     IF wrong IS NOT NULL THEN
-        RAISE invalid_parameter_value USING MESSAGE = format('invalid section "%s" in the configuration', left(wrong, 100)),
+        RAISE invalid_parameter_value USING MESSAGE = format('"%s" is invalid in the configuration', left(wrong, 200)),
               HINT = '"relays", "webhooks", "inboxes" and "schemas" map names to objects. "archive" is an object or null.';
     END IF;
     IF (SELECT count(*) FROM jsonb_each(config - 'archive'), jsonb_object_keys(value)) > max_entries THEN
@@ -2324,6 +2367,11 @@ BEGIN
 
     -- A dry run makes the same changes, and rolls them back.
     BEGIN
+        IF config -> 'relays' ? 'default' THEN
+            RETURN QUERY
+            SELECT 'relays', 'default', done, NULL::text[] FROM outbox.apply_config_to_default(config #> '{relays, default, paused}') AS done
+             WHERE done IS NOT NULL;
+        END IF;
         FOR item IN SELECT * FROM outbox.config_differences(config, prune) LOOP
             current_entry := concat(item.section, '."' || nullif(left(item.name, 100), '') || '"');
             PERFORM outbox.apply_config_entry(item.section, item.name, item.old, item.new);
@@ -2334,14 +2382,7 @@ BEGIN
         SELECT section, nullif(name, ''), CASE WHEN was IS NULL THEN 'created' WHEN now IS NULL THEN 'dropped' ELSE 'altered' END, keys
           FROM outbox.config_differences(before, true) AS undo (section, name, now, was),
                LATERAL (SELECT array_agg(key ORDER BY key) FROM jsonb_object_keys(was || now) AS key
-                         WHERE was -> key IS DISTINCT FROM now -> key) AS k (keys);
-        IF config -> 'relays' ? 'default' THEN
-            UPDATE outbox.installation SET restored = false WHERE restored;
-            IF EXISTS (SELECT FROM outbox.relay WHERE name = 'default' AND paused AND paused_by = 'the migration guard') THEN
-                PERFORM outbox.resume('default');
-                RETURN QUERY VALUES ('relays', 'default', 'resumed', NULL::text[]);
-            END IF;
-        END IF;
+                         WHERE was -> key IS DISTINCT FROM now -> key AND (key <> 'paused' OR section = 'schemas')) AS k (keys);
         IF dry_run THEN
             is_rolling_back := true;
             RAISE transaction_rollback;
@@ -2734,8 +2775,8 @@ CREATE FUNCTION outbox.worker_problems(max_delay interval) RETURNS SETOF outbox.
     UNION ALL
     -- Short waits are normal while workers take turns.
     SELECT CASE WHEN max(waited) > max_delay THEN 'failing' ELSE 'degraded' END, 'no worker slot', NULL, NULL,
-           format('%s of the workers have waited for up to %s, such as %s: set max_worker_processes to at least %s',
-                  count(*), date_trunc('second', max(waited)), min(concat(kind, ' ' || name, '/' || lane)), max(processes_needed))
+           format('%s of the workers, such as %s, waited for up to %s: set max_worker_processes to at least %s',
+                  count(*), min(concat(kind, ' ' || name, '/' || lane)), date_trunc('second', max(waited)), max(processes_needed))
       FROM outbox.workers()
      WHERE waited > least(max_delay, '30 seconds')
     HAVING count(*) > 0

@@ -38,7 +38,7 @@ Relay find_inbox(const LaneIdentity &identity)
     require_extension(identity);
     const std::vector<Relay> inboxes = load_inboxes();
     const auto inbox = std::ranges::find(inboxes, identity.relay_id, &Relay::relay_id);
-    if (inbox == inboxes.end() || !inbox->at_home)
+    if (inbox == inboxes.end() || inbox->name != identity.relay_name || !inbox->at_home)
         throw Gone("the inbox was dropped");
     return *inbox;
 }
@@ -77,7 +77,7 @@ class InboxWorker {
     End run();
 
   private:
-    void take_turn();
+    void run_round();
     Clock::time_point next_work() const;
     void release_messages();
     void configure();
@@ -103,7 +103,7 @@ End InboxWorker::run()
     std::exception_ptr paused;
     try {
         while (!stop_requested() && !yielded_ && !exceeds_memory_limit(slot_, display_))
-            take_turn();
+            run_round();
     } catch (const Dismissed &) {
         paused = std::current_exception();
     }
@@ -115,7 +115,7 @@ End InboxWorker::run()
     return yielded_ ? End::yielded : End::in_order;
 }
 
-void InboxWorker::take_turn()
+void InboxWorker::run_round()
 {
     outlive_crashes();
     display_.moved(2 * std::chrono::milliseconds(config_.options.shared.handler.timeout));

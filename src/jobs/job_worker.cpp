@@ -26,7 +26,7 @@ constexpr int min_chunk_size = 16; // unless a row is locked
 constexpr int max_chunk_size = 1000;
 constexpr auto chunk_time = 50ms; // how long the application should wait for a row at most
 constexpr auto chunk_timeout = 1min;
-constexpr auto paused_interval = 1min; // resuming the receiver wakes the worker
+constexpr auto paused_interval = 1min; // with the catalog of 1.2, resuming the receiver wakes the worker
 
 // Concurrent jobs could overflow the backlog of a webhook.
 constexpr const char *runnable_jobs = R"sql(
@@ -96,21 +96,21 @@ class JobRunner {
             if (job.options.max_rate > 0)
                 due_ = started + Clock::duration(1s) * progress.emitted / job.options.max_rate;
         });
-        if (chunk.events > 0)
-            window_.add(chunk);
+        if (chunk.events == 0)
+            return;
+        window_.add(chunk);
+        relay::own_slot().turn.last_chunk.xid = chunk.xid;
+        relay::own_slot().turn.last_chunk.last_id = chunk.last.value;
     }
 
     // An earlier worker may have left events unsettled. Without this, every turn would add more.
     void resume_window(const Job &job, Clock::time_point now)
     {
-        const auto newest = pg::select<std::string, std::int64_t>(
-            "SELECT xid, id FROM outbox.event WHERE (SELECT emitted > 0 FROM outbox.job WHERE job_id = $1)"
-            " ORDER BY id DESC LIMIT 1",
-            {id_});
-        for (const auto &[xid, id] : newest) {
-            window_.resume(relay::own_slot().turn.carried, std::stoull(xid), {id}, now);
-            for_each_absent_lane(job.receiver.relay_id(), relay::request_worker);
-        }
+        const auto &chunk = relay::own_slot().turn.last_chunk;
+        if (chunk.xid == 0 || !pg::select_value<bool>("SELECT emitted > 0 FROM outbox.job WHERE job_id = $1", {id_}))
+            return;
+        window_.resume(chunk.window_size, chunk.xid, {chunk.last_id}, now);
+        for_each_absent_lane(job.receiver.relay_id(), relay::request_worker); // the chunk may be another job's
     }
 
     // 0: the receiver is behind.
@@ -133,9 +133,9 @@ class JobRunner {
             show("running", room <= 0 && !job.receiver.webhook_id()
                                 ? "waiting for parked or dead events: see outbox.parked"
                                 : "waiting for the receiver to catch up: see outbox.health()");
-            due_ =
-                now + (job.receiver.is_paused() ? paused_interval
-                                                : std::clamp<Clock::duration>((now - stalled_since_) / 4, 250ms, 5s));
+            due_ = now + (job.receiver.is_paused() && has_catalog_1_2()
+                              ? paused_interval
+                              : std::clamp<Clock::duration>((now - stalled_since_) / 4, 250ms, 5s));
         } else if (size == 0) {
             due_ = now + 50ms;
         }
@@ -171,10 +171,10 @@ class JobRunner {
         if (of_user == nullptr)
             return show(state, error.what());
         const std::string sqlstate = unpack_sql_state(of_user->sqlstate());
-        show(state, has_sqlstate() ? error.what() : "backfill failed (SQLSTATE " + sqlstate + ")", sqlstate);
+        show(state, has_catalog_1_2() ? error.what() : "backfill failed (SQLSTATE " + sqlstate + ")", sqlstate);
     }
 
-    static bool has_sqlstate()
+    static bool has_catalog_1_2()
     {
         return pg::call([] { return pg::has_catalog_1_2(); });
     }
@@ -187,7 +187,7 @@ class JobRunner {
                               WHERE job_id = $1 AND state = 'running' AND (state, detail) IS DISTINCT FROM ($2, $3)
                                 FOR UPDATE SKIP LOCKED))sql",
                                                 {id_, state, detail});
-        if (changed > 0 && has_sqlstate())
+        if (changed > 0 && has_catalog_1_2())
             pg::change("UPDATE outbox.job SET sqlstate = $2 WHERE job_id = $1", {id_, sqlstate});
     }
 
@@ -225,7 +225,7 @@ relay::End run_jobs()
         }
         relay::report_next_work(due);
         if (relay::yield_requested()) {
-            relay::own_slot().turn.carried = window_size;
+            relay::own_slot().turn.last_chunk.window_size = window_size;
             return relay::End::yielded;
         }
         if (!relay::stop_requested())

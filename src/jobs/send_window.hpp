@@ -21,11 +21,11 @@ class SendWindow {
         Time sent_at;
     };
 
-    // Continues the window of an earlier worker: nothing is allowed until the newest event in the log is settled.
-    void resume(int size, std::uint64_t xid, log::EventId newest, Time now)
+    // Continues the window of an earlier worker: nothing is allowed until the last event that it wrote is settled.
+    void resume(int size, std::uint64_t xid, log::EventId last, Time now)
     {
         size_ = std::clamp(size, smallest, largest);
-        add({xid, newest, size_ / 2, now});
+        add({xid, last, size_ / 2, now});
         is_resuming_ = true;
     }
     int size() const { return size_; }

@@ -79,7 +79,6 @@ class Keeper {
     void warn_of_foreign_relay(const Relay &relay);
     void warn_of_lock(const Relay &relay);
 
-    Oid extension_ = InvalidOid;
     bool gone_ = false;     // the extension, or the one it began with
     bool replaced_ = false; // by another one, which wants another keeper
     std::vector<Relay> relays_;
@@ -120,9 +119,8 @@ void Keeper::learn()
     ignore_commits();
     in_transaction("looking at the relays", [&] {
         const Oid extension = pg::call([] { return pg::extension_oid(); });
-        if (!OidIsValid(extension_))
-            extension_ = extension;
-        gone_ = !OidIsValid(extension) || extension != extension_;
+        const Oid known = std::exchange(own_slot().extension, extension);
+        gone_ = !OidIsValid(extension) || (OidIsValid(known) && extension != known);
         replaced_ = gone_ && OidIsValid(extension);
         if (gone_)
             return;

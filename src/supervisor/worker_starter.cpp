@@ -19,6 +19,7 @@ constexpr auto longest_rest = 5min;
 constexpr auto limit_lifetime = 1s;
 constexpr auto exit_time = 200ms; // from detaching until the postmaster can reuse the process's slot
 constexpr auto yield_time = 1s;   // a worker that takes longer to yield is not counted on
+constexpr auto keeper_patience = 5s;
 constexpr auto check_interval = 20ms;
 
 struct Worker {
@@ -32,7 +33,8 @@ Time due_at(const WorkerSlot &entry)
     const Turn &turn = entry.turn;
     if (!turn.yielded_at || entry.requested || entry.has_events)
         return entry.not_before;
-    return std::min(turn.next_work.load(), *turn.yielded_at + (entry.missed_events ? rest_with_events : longest_rest));
+    const Time latest = *turn.yielded_at + (entry.missed_events ? rest_with_events : longest_rest);
+    return std::max(entry.not_before, std::min(turn.next_work.load(), latest));
 }
 
 BackgroundWorker describe(const WorkerSlot &entry)
@@ -67,6 +69,22 @@ bool start(const Worker &worker)
     worker.entry->started_at = Clock::now();
     worker.entry->turn.waiting_since.reset();
     return true;
+}
+
+// Lanes that are stalled, or cannot record their progress on a full disk, do not yield. Only their keeper can help.
+bool needs_spare_process(const Worker &worker, Time now)
+{
+    const WorkerSlot &entry = *worker.entry;
+    return entry.key.kind == WorkerKind::keeper && now - entry.turn.waiting_since.value_or(now) > keeper_patience;
+}
+
+// Catalogs before 1.2 keep their keepers running, so a server that had just enough processes for them still has.
+bool serves_older_catalog()
+{
+    bool found = false;
+    for_each_slot(WorkerKind::keeper, InvalidOid,
+                  [&](const WorkerSlot &keeper, int) { found |= keeper.prefers_to_stay; });
+    return found;
 }
 
 RunningWorker::Role role_of(const WorkerSlot &entry)
@@ -142,7 +160,7 @@ Time WorkerStarter::run()
 {
     const Time now = Clock::now();
     if (now >= limit_expires_at_) {
-        limit_ = available_processes();
+        limit_ = available_processes() + (serves_older_catalog() ? spare_processes() : 0);
         limit_expires_at_ = now + limit_lifetime;
     }
     {
@@ -159,6 +177,10 @@ Time WorkerStarter::run()
         if (used < limit_ && now - last_detached_at() > exit_time)
             limit_ = used; // parallel queries have taken the rest
         ask_to_yield(census, left + used - limit_, now);
+        const auto keeper = std::find_if(waiting, census.waiting.end(),
+                                         [&](const Worker &worker) { return needs_spare_process(worker, now); });
+        if (keeper != census.waiting.end() && used == limit_)
+            (void)start(*keeper);
     }
     warn_of_shortage(now);
     return now + (limit_ > 0 ? check_interval : limit_lifetime);

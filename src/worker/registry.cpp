@@ -75,7 +75,8 @@ void note_end(WorkerSlot &entry, End end)
     entry.pid = 0;
     entry.proc_number = -1;
     entry.failures = end == End::failed ? entry.failures + 1 : 0;
-    entry.not_before = end == End::failed ? next_start(entry.failures) : Clock::time_point{};
+    if (end != End::yielded)
+        entry.not_before = end == End::failed ? next_start(entry.failures) : Clock::time_point{};
     entry.enabled = entry.key.kind == WorkerKind::keeper || (entry.enabled && end == End::yielded);
     entry.turn.yielded_at = end == End::yielded ? std::optional(Clock::now()) : std::nullopt;
 }

@@ -48,8 +48,14 @@ struct Turn {
     std::atomic<Clock::time_point> asked_to_yield_at;
     std::optional<Clock::time_point> waiting_since;
     std::optional<Clock::time_point> yielded_at; // when its last process ended, if it yielded
-    // What a worker needs to know of its earlier turns: a lane's failed attempts, or the size of the jobs' send window.
-    int carried = 0;
+
+    // What a worker needs to know of its earlier turns.
+    int failed_turns = 0; // of a lane, in a row
+    struct {
+        std::uint64_t xid = 0; // 0: none
+        std::int64_t last_id = 0;
+        int window_size = 0;
+    } last_chunk; // of the jobs
 };
 
 // A worker that is running or wanted. All kinds share one life cycle and one restart policy.
@@ -59,7 +65,7 @@ struct WorkerSlot {
     int proc_number = -1;
     std::atomic<bool> sleeping;      // wants to be woken by a commit that wrote events
     std::atomic<bool> has_events;    // such a commit has come since it last read the log
-    std::atomic<bool> missed_events; // so has a commit that did not wake it
+    std::atomic<bool> missed_events; // a commit has written events since then without waking it
     std::atomic<bool> requested;     // something has changed. A keeper comes back even if it exits as obsolete
     bool enabled = false;            // the launcher may start it
     std::optional<Clock::time_point> started_at; // when it was handed to the postmaster; none: not expected
@@ -72,6 +78,7 @@ struct WorkerSlot {
 
     // Of a keeper.
     pid_t held_by = 0;            // a backend whose DDL needs the database without workers
+    Oid extension = InvalidOid;   // the one that its database's slots belong to
     int workers_needed = 0;       // by its database, including itself. 0: it has not found the extension
     bool prefers_to_stay = false; // catalogs before 1.2 report a keeper without a process as a problem
 

@@ -27,12 +27,6 @@ int processes_of_others()
     return count;
 }
 
-// The server registers its launcher under the same condition, but may not have started it yet.
-int logical_replication_processes()
-{
-    return max_logical_replication_workers > 0 ? 1 : 0;
-}
-
 } // namespace
 
 void report_next_work(Clock::time_point time)
@@ -58,11 +52,22 @@ bool yield_requested()
     return own_slot().turn.asked_to_yield_at.load() != Clock::time_point{};
 }
 
-// The process for a new subscription is not kept free if it is the only one.
+void forbid_turn_before(Clock::time_point time)
+{
+    const RegistryLock lock;
+    own_slot().not_before = time;
+}
+
+int spare_processes()
+{
+    return max_logical_replication_workers > 0 ? 1 : 0;
+}
+
+// The spare process is not kept free if it is the only one.
 int available_processes()
 {
     const int left = max_worker_processes - processes_for(0);
-    return left == 0 ? logical_replication_processes() : std::max(left, 0);
+    return left == 0 ? spare_processes() : std::max(left, 0);
 }
 
 int workers_needed_except(Oid database)
@@ -77,8 +82,8 @@ int workers_needed_except(Oid database)
 int processes_for(int workers)
 {
     constexpr int own_launcher = 1;
-    const int launcher_and_spare = 2 * logical_replication_processes();
-    return workers + own_launcher + launcher_and_spare + processes_of_others();
+    const int logical_launcher = max_logical_replication_workers > 0 ? 1 : 0; // which may not have started yet
+    return workers + own_launcher + logical_launcher + spare_processes() + processes_of_others();
 }
 
 } // namespace outbox::relay

@@ -14,10 +14,14 @@ void report_next_work(Clock::time_point time);
 // It has reported no work for the next second.
 bool is_idle();
 bool yield_requested();
+// Before it yields. A rate limit lives in the process, so a new one would start with a fresh allowance.
+void forbid_turn_before(Clock::time_point time);
 
 // How many worker processes the extension may use besides the launcher. This leaves out those of other extensions and
-// of logical replication, and one more for a new subscription.
+// of logical replication, and the spare one.
 int available_processes();
+// How many more stay free for a new subscription: 0 or 1.
+int spare_processes();
 
 // Under the registry's lock. How many workers the other databases need; InvalidOid: all of them.
 int workers_needed_except(Oid database);

@@ -103,7 +103,7 @@ def test_six_failovers_lose_nothing_and_delivery_resumes_within_5_seconds(workdi
         committed = checker.committed_events(pg)
         expected = {key: list(range(1, n + 1)) for key, n in pg.execute("TABLE source")}
         report = checker.check(committed, read_queue(broker, "patroni.all", {row[0] for row in committed}, 60))
-        rewinds = sum(member.pg.log_text().count("running pg_rewind") for member in cluster.members)
+        rewinds = sum(member.pg.log_text().count("pg_rewind exit code=0") for member in cluster.members)
         note(f"{elapsed:.0f} s, {rewinds} rewinds; seconds until all four destinations deliver: {delays}; {report}")
         assert acknowledged <= {row[0] for row in committed} and report.nothing_wrong()
         handlers.assert_exact(pg, len(committed))

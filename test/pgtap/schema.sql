@@ -36,7 +36,7 @@ SELECT functions_are('outbox', ARRAY[
     'body_schema', 'breaking_changes', 'captured_types', 'check_schema', 'embed_schema',
     'any_schema_of', 'captured_types_of', 'schema_or_warning', 'tuples_in_draft_07',
     'may_publish', 'payload_columns', 'payload_schema', 'record_contract', 'value_schema',
-    'apply_config', 'apply_config_entry', 'apply_webhook_secrets', 'config_differences', 'config_entries', 'export_config',
+    'apply_config', 'apply_config_entry', 'apply_config_to_default', 'apply_webhook_secrets', 'config_differences', 'config_entries', 'export_config',
     'is_dormant', 'trigger_problems', 'wake_workers', 'worker_problems', 'workers',
     'database_problems', 'inflate', 'inbox_problems', 'job_problems', 'message_text', 'relay_kind', 'relay_problems', 'webhook_problems']);
 

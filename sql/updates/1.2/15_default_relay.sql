@@ -5,7 +5,7 @@ COMMENT ON COLUMN outbox.installation.restored IS 'The database was restored fro
 ALTER TABLE outbox.relay ADD unused boolean NOT NULL DEFAULT false;
 COMMENT ON COLUMN outbox.relay.unused IS 'This is the automatic relay "default", and it was never altered or given a URL.';
 
--- A relay that needs outbox_relay.amqp_url does not count as another destination: it shows that a URL is still to come.
+-- A relay that needs outbox_relay.amqp_url does not count as another destination, because it cannot deliver either.
 CREATE FUNCTION outbox.is_dormant(relay_id integer) RETURNS boolean
     LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
     SELECT EXISTS (SELECT FROM outbox.relay AS r WHERE r.relay_id = $1 AND unused AND options = '{}' AND NOT paused)

@@ -7,8 +7,8 @@ CREATE FUNCTION outbox.worker_problems(max_delay interval) RETURNS SETOF outbox.
     UNION ALL
     -- Short waits are normal while workers take turns.
     SELECT CASE WHEN max(waited) > max_delay THEN 'failing' ELSE 'degraded' END, 'no worker slot', NULL, NULL,
-           format('%s of the workers have waited for up to %s, such as %s: set max_worker_processes to at least %s',
-                  count(*), date_trunc('second', max(waited)), min(concat(kind, ' ' || name, '/' || lane)), max(processes_needed))
+           format('%s of the workers, such as %s, waited for up to %s: set max_worker_processes to at least %s',
+                  count(*), min(concat(kind, ' ' || name, '/' || lane)), date_trunc('second', max(waited)), max(processes_needed))
       FROM outbox.workers()
      WHERE waited > least(max_delay, '30 seconds')
     HAVING count(*) > 0

@@ -115,7 +115,7 @@ void skip_restored_ids()
 void warn_of_unused_default()
 {
     if (*pg::settings::amqp_url() != '\0' ||
-        pg::query("SELECT FROM outbox.relay WHERE name = $1 AND NOT options ? 'server' AND NOT " + is_dormant() +
+        pg::query("SELECT FROM outbox.relay WHERE name = $1 AND NOT options ? 'server' AND NOT " + dormant_condition() +
                       " AND " + is_kind(RelayKind::broker),
                   {default_relay})
             .empty())

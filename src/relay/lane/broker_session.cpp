@@ -40,6 +40,7 @@ class BrokerSession final : public Session {
     void collect() override;
     void deliver() override;
     bool in_flight() const override { return dispatcher_.in_flight() > 0; }
+    Time rate_limited_until() const override { return dispatcher_.next_deadline(WaitReason::rate); }
     void wait(const Now &now) override;
     void finish(std::optional<SessionEnd> end) override;
     // After a transport error, the connection is of no more use.

@@ -33,6 +33,7 @@ class HandlerSession final : public Session {
   private:
     Claim make_claim(const log::EventView &event, Time now) const override;
     void deliver() override;
+    Time rate_limited_until() const override { return rate_.next(); }
     void wait(const Now &now) override;
     std::vector<Seq> next_batch() const;
     void handle(const std::vector<Seq> &batch);

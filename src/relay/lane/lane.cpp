@@ -66,7 +66,7 @@ class Lane::Judgement {
         if (lane_.context_.outcomes() == outcomes_ && transport::Clock::now() - since_ < longest_backoff)
             return;
         lane_.backoff_.reset();
-        own_slot().turn.carried = 0;
+        own_slot().turn.failed_turns = 0;
         lane_.problem_.clear();
         lane_.host_problems_.clear();
         lane_.context_.destination->succeeded();
@@ -189,7 +189,7 @@ void Lane::back_off(const Retry &retry)
     context_.display.enter(retry.awaits_lease ? stats::LaneState::waiting_for_lease : stats::LaneState::backing_off,
                            problem_);
     // A new process starts a new backoff, so the pause between turns has to grow as well.
-    int &failed_turns = own_slot().turn.carried;
+    int &failed_turns = own_slot().turn.failed_turns;
     const auto between_turns = std::min(2s * (1 << std::min(failed_turns, 4)), longest_backoff);
     rest(retry.delay ? *retry.delay : backoff_.next(), Clock::now() + between_turns);
     failed_turns += yielded_ ? 1 : 0;

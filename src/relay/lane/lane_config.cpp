@@ -49,7 +49,7 @@ LaneConfig load_config(const LaneIdentity &identity, Destination &destination)
     in_transaction("reading the relay's options", [&] {
         require_extension(identity);
         const std::optional<Relay> relay = load_relay(identity.relay_id);
-        if (!relay || !relay->at_home || identity.lane >= relay->lanes)
+        if (!relay || relay->name != identity.relay_name || !relay->at_home || identity.lane >= relay->lanes)
             throw Gone("relay \"" + identity.relay_name + "\" is no more");
         if (relay->pause)
             throw Dismissed("relay \"" + identity.relay_name + "\" is paused");

@@ -26,6 +26,12 @@ namespace {
 int take_place(const Relay &relay, int lane)
 {
     const int relay_id = relay.relay_id;
+    // An extension that was created again uses the same IDs for other relays.
+    if (const int old = find_lane(MyDatabaseId, relay_id, lane);
+        old >= 0 && lane_entry(old).pid == 0 && lane_entry(old).name != relay.name) {
+        stats::clear_entry(old);
+        release_slot(lane_entry(old));
+    }
     const bool known = find_lane(MyDatabaseId, relay_id, lane) >= 0;
     const int slot = claim_slot({WorkerKind::lane, MyDatabaseId, relay_id, lane});
     if (slot >= 0 && !known) {

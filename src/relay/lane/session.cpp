@@ -84,6 +84,7 @@ SessionEnd Session::loop()
         if (yielding_ && !in_flight() && checkpoint_.write_all()) {
             if (is_idle() && lane_.display.counts().state == stats::LaneState::relaying)
                 lane_.display.enter(stats::LaneState::idle);
+            forbid_turn_before(rate_limited_until());
             return SessionEnd::yielded;
         }
         wait(now);

@@ -48,6 +48,8 @@ class Session : protected Intake {
     virtual bool in_flight() const { return false; }
     // When the delivery has work of its own, besides claims.
     virtual Time next_delivery(const Now & /*now*/) const { return Time::max(); }
+    // When max_rate next allows it to send.
+    virtual Time rate_limited_until() const = 0;
     // Ends each turn: calls show(), and sleeps for at most sleep_time().
     virtual void wait(const Now &now) = 0;
     // Waits for what is in flight, so that it is not sent again. `end` is empty after an exception that can_finish()

@@ -80,6 +80,7 @@ class WebhookSession final : public Session {
     void deliver() override;
     bool in_flight() const override { return scheduler_.in_flight() > 0; }
     Time next_delivery(const Now &now) const override;
+    Time rate_limited_until() const override;
     void wait(const Now &before_checkpoint) override;
     void finish(std::optional<SessionEnd> end) override;
     // After other errors, changes that the scheduler has handed over may have been rolled back.
@@ -148,6 +149,14 @@ Intake::Time WebhookSession::next_delivery(const Now &now) const
     // Catalogs before 1.2 do not announce changes of webhooks.
     const WallTime latest = now.wall + (hears_of_changes_ ? 1h : 10s);
     return now.steady + (std::min(scheduler_.next_deadline(), latest) - now.wall);
+}
+
+Intake::Time WebhookSession::rate_limited_until() const
+{
+    Time latest{};
+    for (const auto &[id, endpoint] : scheduler_.endpoints())
+        latest = std::max(latest, endpoint.rate.next());
+    return latest;
 }
 
 void WebhookSession::wait(const Now & /*before_checkpoint*/)

@@ -44,7 +44,7 @@ std::vector<Relay> load_relays_where(const std::string &condition, const std::ve
              "SELECT relay_id, name, log_id = (SELECT log_id FROM outbox.installation),"
              "       lanes, coalesce(options ->> 'lanes', '1'), lanes_change, CASE WHEN paused THEN paused_at END,"
              "       paused_by, pause_reason, resumed_by, start, start_id, " +
-                 is_dormant() + "  FROM outbox.relay WHERE " + condition + " ORDER BY relay_id",
+                 dormant_condition() + "  FROM outbox.relay WHERE " + condition + " ORDER BY relay_id",
              arguments))
         relays.push_back(relay_of(row));
     return relays;
@@ -68,7 +68,7 @@ void mark_default_relay_used()
 }
 
 // The same as outbox.is_dormant(), which a caller may have no right to execute.
-std::string is_dormant()
+std::string dormant_condition()
 {
     if (!has_unused_flag())
         return "false";

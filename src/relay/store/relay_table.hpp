@@ -46,7 +46,7 @@ bool awaits_default_relay();
 // From now on it holds its events in the log, even without a broker.
 void mark_default_relay_used();
 // A SQL condition on a row of outbox.relay. Catalogs before 1.2 have no dormant relay.
-std::string is_dormant();
+std::string dormant_condition();
 
 // The relay's id. Raises undefined_object. The relay `default` has one before its first event, when it has no row yet.
 int find_relay(const std::string &name);

@@ -51,7 +51,7 @@ void warn_if_slots_are_short(int workers)
             ereport(WARNING, errcode(ERRCODE_CONFIGURATION_LIMIT_EXCEEDED),
                     errmsg("the workers of outbox_relay will take turns, because max_worker_processes is %d",
                            max_worker_processes),
-                    errdetail("Events may wait a few seconds for a worker."),
+                    errdetail("Events wait for their worker's turn, usually for a few seconds."),
                     errhint("To avoid that, set max_worker_processes to at least %d, and restart the server.", needed));
     });
 }

@@ -91,14 +91,33 @@ def test_another_spelling_and_a_start_or_pause_are_no_change(pg):
     assert not pg.value("SELECT paused FROM outbox.relay WHERE name = 'new'")
 
 
+def test_a_handler_keeps_its_role(pg):
+    config = {"relays": {"audit": {"handler": "app.on_event"}}, "inboxes": {"in": {"queue": "work", "handler": "app.on_event"}}}
+    assert apply(pg, config) == [("relays", "audit", "altered", ["lanes"])]
+
+
+def test_a_paused_default_is_copied_paused_but_only_once(pg):
+    config = {"relays": {"default": {"paused": "hold", "exchange": "x"}}}
+    assert [row[2:] for row in apply(pg, config, "empty")] == [("paused", None), ("altered", ["exchange"])]
+    assert export(pg, dbname="empty")["relays"] == config["relays"]
+    pg.execute("SELECT outbox.resume('default')", dbname="empty")
+    assert apply(pg, config, "empty") == []
+
+
+def test_a_dry_run_warns_of_the_events_that_pruning_would_discard(pg):
+    pg.execute("SELECT outbox.emit('other', '{}') FROM generate_series(1, 3)")
+    assert 'dropping relays."audit" discards 3 of its events' in pg.psql(
+        "-c", """SELECT outbox.apply_config('{"relays": {"default": {}}}', dry_run => true, prune => true)""")
+
+
 def test_bad_input_names_its_entry_shows_no_secret_and_changes_nothing(pg):
     url = "http://127.0.0.1:1/hidden-path"
     before = export(pg)
     for config, message in [
-            ([], "needs a JSON object"), ({"relay": {}}, 'section "relay"'), ({"relays": []}, 'section "relays"'),
-            ({"webhooks": {"b": url}}, 'section "webhooks"'), ({"archive": "x"}, 'section "archive"'),
+            ([], "needs a JSON object"), ({"relay": {}}, '"relay" is invalid'), ({"relays": []}, '"relays" is invalid'),
+            ({"webhooks": {"b": url}}, '"webhooks"."b" is invalid'), ({"archive": "x"}, '"archive" is invalid'),
             ({"relays": {"good": {}, "later": {"lanes": 0}}}, 'relays."later": '),
-            ({"relays": {"outbox.webhooks": {"webhooks": True}}}, 'relays."outbox.webhooks": '),
+            ({"relays": {"outbox.webhooks": {}}}, "is reserved"), ({"relays": {"audit": {"lanes": 3}}}, 'has no "handler"'),
             ({"webhooks": {"b": {"url": url, "secret": "whsec_hidden-header"}}}, 'webhooks."b": invalid secret'),
             ({"webhooks": {"b": {"url": "ftp://hidden-path"}}}, 'webhooks."b": '),
             ({"inboxes": {"b": {"queue": "q", "handler": "missing"}}}, 'inboxes."b": '),

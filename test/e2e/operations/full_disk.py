@@ -14,7 +14,8 @@ from harness.consumer import read_queue
 from harness.pages import blocks, section
 from harness.waiting import wait_until
 
-EMIT = "SELECT outbox.emit('t', to_jsonb(repeat(md5(random()::text), 30)), 'thing', mod(i, 100)::text) FROM generate_series(1, %s) AS i"
+EMIT = """SELECT outbox.emit('t', to_jsonb(repeat(md5(random()::text), 30)), 'thing', mod(i, 100)::text)
+            FROM generate_series(1, %s) AS i"""
 
 pytestmark = pytest.mark.server(connected=False, autovacuum="off")
 

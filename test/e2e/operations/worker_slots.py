@@ -1,6 +1,8 @@
 """With too few worker slots, workers take turns. With enough, they all run."""
 
 import json
+import os
+import signal
 import time
 
 import pytest
@@ -13,6 +15,7 @@ from harness.waiting import wait_until
 DEFAULT = pytest.mark.server(max_worker_processes=8, outbox_relay__webhook_allowed_networks="127.0.0.1")
 ONE_SLOT = pytest.mark.server(max_worker_processes=4, outbox_relay__webhook_allowed_networks="127.0.0.1")
 WORKERS = "SELECT count(*) FROM pg_stat_activity WHERE backend_type ~ '^outbox_relay (?!launcher)'"
+OLD_ROWS = "CREATE TABLE old (id int PRIMARY KEY); INSERT INTO old SELECT generate_series(1, {}); SELECT outbox.track('old')"
 SINK = """
     CREATE TABLE sunk (place bigserial, event_type text, n int);
     CREATE FUNCTION sink(event jsonb) RETURNS void LANGUAGE sql
@@ -70,8 +73,7 @@ def test_twenty_handlers_a_webhook_an_inbox_and_a_backfill_all_progress_without_
     create_webhook(pg, receiver, "a", event_types="t")
     handlers.create_inbox(pg, stage.queue)
     handlers.trap(pg, 1, "SELECT pg_sleep(0.05)")
-    pg.execute(f"CREATE TABLE old (id int PRIMARY KEY); INSERT INTO old SELECT generate_series(1, {rows});"
-               " SELECT outbox.track('old')")
+    pg.execute(OLD_ROWS.format(rows))
     pg.execute("SELECT outbox.alter_relay('r19', '{\"event_types\": [\"e19\", \"old.*\"]}')")
     began = time.monotonic()
     job = jobs.backfill(pg, "old", relay="r19")
@@ -151,7 +153,7 @@ def test_a_lane_without_a_broker_keeps_its_problem_and_lets_the_others_run(stage
 @pytest.mark.extended
 def test_a_backfill_that_takes_turns_with_its_receiver_finishes_and_adds_nothing_while_that_is_paused(stage):
     pg = stage.pg
-    pg.execute("CREATE TABLE old (id int PRIMARY KEY); INSERT INTO old SELECT generate_series(1, 1000); SELECT outbox.track('old')")
+    pg.execute(OLD_ROWS.format(1000))
     create_sinks(pg, 1)
     stage.pause()
     job = jobs.backfill(pg, "old")
@@ -163,8 +165,49 @@ def test_a_backfill_that_takes_turns_with_its_receiver_finishes_and_adds_nothing
         time.sleep(1)
     assert jobs.show(pg, job, "emitted") == emitted
     pg.execute("SELECT outbox.resume('default')")
-    jobs.wait(pg, job)
+    wait_until(lambda: handlers.emit(pg, 1) or jobs.show(pg, job, "state = 'done'"), 120)       # beside live events
     assert stage.report().exact()
+
+
+@ONE_SLOT
+@pytest.mark.extended
+def test_max_rate_holds_across_turns(stage, receiver):
+    pg = stage.pg
+    create_sinks(pg, 1)
+    create_webhook(pg, receiver, "a", event_types="e0", max_rate=1)
+    for count in range(1, 6):
+        pg.execute("SELECT outbox.emit('e0', '{}')")
+        times = [request.at for request in receiver.wait(count)]
+    assert times[-1] - times[0] > 3.5
+
+
+@ONE_SLOT
+@pytest.mark.extended
+def test_lanes_of_a_recreated_extension_inherit_nothing(stage):
+    pg = stage.pg
+    create_sinks(pg, 2)
+    evict(pg, "r1")
+    wait_until(lambda: stage.stats("r0")["confirmed"])
+    pg.execute("DROP EXTENSION outbox_relay; CREATE EXTENSION outbox_relay;"
+               " SELECT outbox.create_relay('new', '{\"handler\": \"public.sink\"}'); SELECT outbox.emit('t', '{}')")
+    pg.execute("CALL outbox.drain('new')")
+    wait_until(lambda: pg.execute("SELECT name FROM outbox.workers() WHERE kind = 'lane' ORDER BY 1") == [("default",), ("new",)])
+    assert stage.stats("new")["confirmed"] <= 1
+
+
+@ONE_SLOT
+@pytest.mark.extended
+def test_a_keeper_gets_the_spare_slot_if_no_lane_yields(stage):
+    pg = stage.pg
+    pg.set(outbox_relay__claim_timeout="2s")
+    stage.write(1)
+    lane = wait_until(lambda: stage.stats()["confirmed"] and stage.stats()["pid"])
+    os.kill(lane, signal.SIGSTOP)
+    try:
+        pg.set()
+        wait_until(lambda: "has been stalled since" in pg.log_text())
+    finally:
+        os.kill(lane, signal.SIGCONT)
 
 
 @DEFAULT
@@ -248,9 +291,22 @@ def test_a_commit_wakes_only_the_lanes_that_can_want_its_events(make_server):
     emit("e0", 11)
 
 
+@pytest.mark.extended
+@pytest.mark.parametrize("version", ["1.1", "1.2"])
+def test_a_backfill_continues_when_its_webhook_is_resumed(make_server, receiver, version):
+    pg = make_server(outbox_relay__webhook_allowed_networks="127.0.0.1").start()
+    pg.execute(f"CREATE EXTENSION outbox_relay VERSION '{version}';" + OLD_ROWS.format(200))
+    create_webhook(pg, receiver, "a")
+    pg.execute("SELECT outbox.pause_webhook('a')")
+    job = jobs.backfill(pg, "old", webhook="a")
+    jobs.wait(pg, job, "detail ~ 'catch up'")
+    pg.execute("SELECT outbox.resume_webhook('a')")
+    jobs.wait(pg, job, timeout=30)
+
+
 def test_a_backfill_that_waits_for_a_paused_relay_sleeps(stage):
     pg = stage.pg
-    pg.execute("CREATE TABLE old (id int PRIMARY KEY); INSERT INTO old SELECT generate_series(1, 1000); SELECT outbox.track('old')")
+    pg.execute(OLD_ROWS.format(1000))
     stage.pause()
     job = jobs.backfill(pg, "old")
     jobs.wait(pg, job, "detail ~ 'catch up'")
