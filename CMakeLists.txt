@@ -36,7 +36,7 @@ file(GLOB_RECURSE PLAIN_SOURCES CONFIGURE_DEPENDS
     src/base/*.cpp src/transport/*.cpp src/relay/flow/*.cpp src/relay/message/*.cpp)
 list(FILTER PLAIN_SOURCES EXCLUDE REGEX "_module\\.cpp$")
 list(APPEND PLAIN_SOURCES
-    src/capture/write/trace_context.cpp
+    src/capture/event/trace_context.cpp
     src/relay/broker/credentials_text.cpp
     src/relay/broker/protocols.cpp
     src/relay/broker/queue_options.cpp

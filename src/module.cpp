@@ -1,6 +1,6 @@
 // The front door: the server loads the library here, and the parts are hooked up.
 #include "capture/ddl/before_ddl.hpp"
-#include "capture/write/trace_context.hpp"
+#include "capture/event/trace_context.hpp"
 #include "log/write/append.hpp"
 #include "log/write/clock.hpp"
 #include "log/commit_time.hpp"

@@ -1,4 +1,4 @@
-#include "capture/write/trace_context.hpp"
+#include "capture/event/trace_context.hpp"
 
 #include <gtest/gtest.h>
 

@@ -4,8 +4,8 @@
 #include "capture/plan/tracked_table.hpp"
 #include "capture/rule/rule_context.hpp"
 #include "capture/rule/search_path.hpp"
-#include "capture/write/key_lock.hpp"
-#include "capture/write/new_event.hpp"
+#include "capture/event/key_lock.hpp"
+#include "capture/event/new_event.hpp"
 #include "log/utf8.hpp"
 
 #include <span>

@@ -2,7 +2,7 @@
 
 #include "capture/ddl/meaning_guard.hpp"
 #include "capture/ddl/trigger_guard.hpp"
-#include "capture/write/commit_queue.hpp"
+#include "capture/queue/commit_queue.hpp"
 
 extern "C" {
 #include "catalog/namespace.h"

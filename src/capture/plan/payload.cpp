@@ -13,14 +13,6 @@ namespace {
 // Buffers start with the size of the largest payload so far, so that they rarely grow; a giant is soon forgotten.
 constexpr int largest_first_size = 32 * 1024;
 
-void write_value(StringInfo out, const Column &column, const Row &row)
-{
-    if (row.is_null(column))
-        append_bytes(out, "null", 4);
-    else
-        write_json(out, column.format, row.value(column));
-}
-
 template <std::size_t Size>
 void write_literal(StringInfo out, const char (&literal)[Size])
 {
@@ -57,20 +49,6 @@ void write_previous(StringInfo out, const CapturePlan &plan, const Change &chang
 }
 
 } // namespace
-
-void write_member(StringInfo out, const Column &column, const Row &row, bool first)
-{
-    append_bytes(out, column.key + first, column.key_size - first);
-    write_value(out, column, row);
-}
-
-void write_object(StringInfo out, const ColumnList &columns, const Row &row)
-{
-    write_literal(out, "{");
-    for (int i = 0; i < columns.count; i++)
-        write_member(out, columns.columns[i], row, i == 0);
-    write_literal(out, "}");
-}
 
 text *write_payload(CapturePlan *plan, const Change &change, const Answers *answers)
 {
@@ -109,29 +87,6 @@ text *truncated_payload(const ColumnList &identity, const Row &row, std::size_t 
 text *empty_payload()
 {
     return cstring_to_text("{\"data\":{},\"previous_attributes\":{}}");
-}
-
-text *key_text(const ColumnList &key, const Row &row)
-{
-    if (key.count <= 1)
-        return first_text(key, row);
-
-    StringInfoData out;
-    start_text(&out, 0);
-    for (int i = 0; i < key.count; i++) {
-        append_bytes(&out, i == 0 ? "[" : ",", 1);
-        write_value(&out, key.columns[i], row);
-    }
-    append_bytes(&out, "]", 1);
-    return finish_text(&out);
-}
-
-text *first_text(const ColumnList &columns, const Row &row)
-{
-    for (int i = 0; i < columns.count; i++)
-        if (!row.is_null(columns.columns[i]))
-            return value_to_text(columns.columns[i].format, row.value(columns.columns[i]));
-    return nullptr;
 }
 
 } // namespace outbox::capture

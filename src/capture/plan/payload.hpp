@@ -20,16 +20,4 @@ text *truncated_payload(const ColumnList &identity, const Row &row, std::size_t 
 // Of an event that is about no row.
 text *empty_payload();
 
-// A JSON object of the columns.
-void write_object(StringInfo out, const ColumnList &columns, const Row &row);
-
-// `"name":value`. `first`: the object has no member yet, so the key's comma is left out.
-void write_member(StringInfo out, const Column &column, const Row &row, bool first);
-
-// One column: its text, null if it is null. Several: a JSON array.
-text *key_text(const ColumnList &key, const Row &row);
-
-// The text of the first column that is not null.
-text *first_text(const ColumnList &columns, const Row &row);
-
 } // namespace outbox::capture

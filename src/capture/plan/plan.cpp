@@ -18,22 +18,6 @@ namespace {
 constexpr int event_type_limit = 255; // bytes: an AMQP routing key
 constexpr int first_payload_size = 1024;
 
-Column describe_column(TupleDesc columns, int index)
-{
-    Form_pg_attribute attribute = TupleDescAttr(columns, index);
-    StringInfoData key;
-    initStringInfo(&key);
-    append_bytes(&key, ",", 1);
-    write_json_string(&key, NameStr(attribute->attname), strlen(NameStr(attribute->attname)));
-    append_bytes(&key, ":", 1);
-    return Column{.index = static_cast<std::int16_t>(index),
-                  .length = attribute->attlen,
-                  .by_value = attribute->attbyval,
-                  .format = format_of_type(attribute->atttypid),
-                  .key = key.data,
-                  .key_size = key.len};
-}
-
 Column compile_column(TupleDesc columns, int index, CapturePlan *plan)
 {
     const Column column = describe_column(columns, index);
@@ -168,20 +152,6 @@ CapturePlan *empty_plan(const Rule &rule)
 }
 
 } // namespace
-
-ColumnList describe_columns(TupleDesc columns)
-{
-    ColumnList list{.count = 0, .columns = static_cast<Column *>(palloc(sizeof(Column) * std::max(columns->natts, 1)))};
-    for (int i = 0; i < columns->natts; i++)
-        list.columns[list.count++] = describe_column(columns, i);
-    return list;
-}
-
-void write_numbers_as_strings(const ColumnList &list)
-{
-    for (int i = 0; i < list.count; i++)
-        list.columns[i].format = number_as_string(list.columns[i].format);
-}
 
 text *event_type_of(const char *prefix, const char *verb)
 {

@@ -2,7 +2,7 @@
 #pragma once
 
 #include "capture/json/canonical_settings.hpp"
-#include "capture/json/json_writer.hpp"
+#include "capture/json/columns.hpp"
 #include "capture/plan/soft_delete.hpp"
 #include "capture/rule/rule.hpp"
 
@@ -11,21 +11,6 @@ extern "C" {
 }
 
 namespace outbox::capture {
-
-struct Column {
-    std::int16_t index; // attribute number - 1
-    std::int16_t length;
-    bool by_value;
-    bool ignored; // a change to it alone makes no event
-    ValueFormat format;
-    const char *key; // `,"name":` escaped; the first of an object leaves out the comma
-    int key_size;
-};
-
-struct ColumnList {
-    int count;
-    Column *columns;
-};
 
 struct Breach;
 struct Condition;
@@ -71,23 +56,8 @@ struct CapturePlan {
     int payload_size;      // of the largest payload up to now, within limits: the next buffer's size
 };
 
-// A row as a trigger's slot holds it.
-struct Row {
-    const Datum *values;
-    const bool *nulls;
-
-    bool is_null(const Column &column) const { return nulls[column.index]; }
-    Datum value(const Column &column) const { return values[column.index]; }
-};
-
 // Takes apart as much of the slot's row as the plan needs. The row stays valid as long as the slot holds it.
 Row row_of(const CapturePlan &plan, TupleTableSlot *slot);
-
-// Describes all columns of a query's result. Allocates in the current memory context.
-ColumnList describe_columns(TupleDesc columns);
-
-// Makes the columns' int8 and numeric values JSON strings.
-void write_numbers_as_strings(const ColumnList &list);
 
 // The type of an event: raises invalid_parameter_value if it is too long to be a routing key.
 text *event_type_of(const char *prefix, const char *verb);

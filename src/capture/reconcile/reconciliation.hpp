@@ -9,7 +9,7 @@
 #pragma once
 
 #include "capture/plan/capture_triggers.hpp"
-#include "capture/write/new_event.hpp"
+#include "capture/event/new_event.hpp"
 #include "capture/reconcile/row_lookup.hpp"
 #include "pg/attempt.hpp"
 

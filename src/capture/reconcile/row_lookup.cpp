@@ -1,6 +1,6 @@
 #include "capture/reconcile/row_lookup.hpp"
 
-#include "capture/write/row_image.hpp"
+#include "capture/event/row_image.hpp"
 #include "capture/rule/target.hpp"
 #include "capture/plan/key_order.hpp"
 #include "capture/plan/table_source.hpp"

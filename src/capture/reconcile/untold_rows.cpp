@@ -5,7 +5,7 @@
 
 #include "capture/reconcile/known_events.hpp"
 #include "capture/plan/payload.hpp"
-#include "capture/write/row_image.hpp"
+#include "capture/event/row_image.hpp"
 #include "capture/reconcile/told_row.hpp"
 #include "capture/plan/tracked_table.hpp"
 #include "capture/plan/value_context.hpp"

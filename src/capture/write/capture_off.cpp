@@ -2,7 +2,7 @@
 
 #include "capture/json/json_writer.hpp"
 #include "capture/plan/trigger_rule.hpp"
-#include "capture/write/depth_header.hpp"
+#include "capture/event/depth_header.hpp"
 #include "log/write/append.hpp"
 #include "pg/attempt.hpp"
 #include "pg/extension.hpp"

@@ -5,12 +5,12 @@
 //
 // Server regime.
 #include "capture/write/capture_off.hpp"
-#include "capture/write/commit_queue.hpp"
-#include "capture/write/failure.hpp"
-#include "capture/write/new_event.hpp"
+#include "capture/queue/commit_queue.hpp"
+#include "capture/event/failure.hpp"
+#include "capture/event/new_event.hpp"
 #include "capture/plan/plan_cache.hpp"
-#include "capture/write/depth_header.hpp"
-#include "capture/write/trace_headers.hpp"
+#include "capture/event/depth_header.hpp"
+#include "capture/event/trace_headers.hpp"
 #include "capture/plan/trigger_rule.hpp"
 #include "capture/schema/contract.hpp"
 #include "pg/attempt.hpp"

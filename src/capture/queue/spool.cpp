@@ -1,4 +1,4 @@
-#include "capture/write/spool.hpp"
+#include "capture/queue/spool.hpp"
 
 extern "C" {
 #include "access/xact.h"

@@ -2,7 +2,7 @@
 // taken, no key is locked, nothing is written.
 //
 // Server regime.
-#include "capture/write/new_event.hpp"
+#include "capture/event/new_event.hpp"
 #include "capture/rule/rule_context.hpp"
 #include "capture/rule/target.hpp"
 #include "capture/plan/tracked_table.hpp"

@@ -1,7 +1,7 @@
 // Completes pending events and appends them to the log. Server regime.
 #pragma once
 
-#include "capture/write/spool.hpp"
+#include "capture/queue/spool.hpp"
 
 namespace outbox::capture {
 

@@ -1,5 +1,5 @@
 // A record is the struct itself, followed by the target of each pointer that is not null.
-#include "capture/write/pending_event.hpp"
+#include "capture/queue/pending_event.hpp"
 
 namespace outbox::capture {
 

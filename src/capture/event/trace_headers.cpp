@@ -1,7 +1,7 @@
-#include "capture/write/trace_headers.hpp"
+#include "capture/event/trace_headers.hpp"
 
 #include "capture/json/jsonb_build.hpp"
-#include "capture/write/trace_context.hpp"
+#include "capture/event/trace_context.hpp"
 #include "pg/settings.hpp"
 
 extern "C" {

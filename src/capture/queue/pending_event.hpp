@@ -2,7 +2,7 @@
 #pragma once
 
 #include "capture/plan/plan.hpp"
-#include "capture/write/spool.hpp"
+#include "capture/queue/spool.hpp"
 #include "log/write/append.hpp"
 
 namespace outbox::capture {

@@ -1,4 +1,4 @@
-#include "capture/write/row_image.hpp"
+#include "capture/event/row_image.hpp"
 
 #include "capture/json/jsonb_build.hpp"
 #include "capture/rule/rule.hpp"

@@ -1,4 +1,4 @@
-#include "capture/write/key_lock.hpp"
+#include "capture/event/key_lock.hpp"
 
 #include "pg/advisory_lock.hpp"
 #include "pg/compat.hpp"

@@ -1,7 +1,7 @@
-#include "capture/write/commit_queue.hpp"
+#include "capture/queue/commit_queue.hpp"
 
-#include "capture/write/key_lock.hpp"
-#include "capture/write/pending_writer.hpp"
+#include "capture/event/key_lock.hpp"
+#include "capture/queue/pending_writer.hpp"
 #include "pg/extension.hpp"
 #include "pg/read_only.hpp"
 #include "pg/user_code.hpp"

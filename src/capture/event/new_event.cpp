@@ -1,6 +1,6 @@
-#include "capture/write/new_event.hpp"
+#include "capture/event/new_event.hpp"
 
-#include "capture/write/key_lock.hpp"
+#include "capture/event/key_lock.hpp"
 #include "capture/plan/payload.hpp"
 #include "capture/plan/payload_limit.hpp"
 #include "capture/plan/queries.hpp"

@@ -1,6 +1,6 @@
-#include "capture/write/failure.hpp"
+#include "capture/event/failure.hpp"
 
-#include "capture/write/row_image.hpp"
+#include "capture/event/row_image.hpp"
 #include "capture/plan/trigger_rule.hpp"
 #include "log/write/append.hpp"
 #include "log/write/insert.hpp"

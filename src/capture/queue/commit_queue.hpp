@@ -8,7 +8,7 @@
 // Server regime.
 #pragma once
 
-#include "capture/write/pending_event.hpp"
+#include "capture/queue/pending_event.hpp"
 
 namespace outbox::capture {
 

@@ -1,4 +1,4 @@
-#include "capture/write/emitted_ids.hpp"
+#include "capture/event/emitted_ids.hpp"
 
 #include "log/log_owner.hpp"
 #include "pg/query.hpp"
