@@ -15,6 +15,7 @@ extern "C" {
 #include "utils/acl.h"
 #include "utils/guc.h"
 #include "utils/memutils.h"
+#include "utils/tuplesort.h"
 #include "utils/wait_event.h"
 #if PG_VERSION_NUM >= 160000
 #include "catalog/pg_class.h"
@@ -171,13 +172,24 @@ inline AttrMap *map_columns(TupleDesc from, TupleDesc to)
 #endif
 }
 
-// An index scan without keys (18 added instrumentation).
-inline IndexScanDesc index_beginscan(Relation table, Relation index, Snapshot snapshot)
+// 18 added instrumentation.
+inline IndexScanDesc index_beginscan(Relation table, Relation index, Snapshot snapshot, int keys = 0)
 {
 #if PG_VERSION_NUM >= 180000
-    return ::index_beginscan(table, index, snapshot, nullptr, 0, 0);
+    return ::index_beginscan(table, index, snapshot, nullptr, keys, 0);
 #else
-    return ::index_beginscan(table, index, snapshot, 0, 0);
+    return ::index_beginscan(table, index, snapshot, keys, 0);
+#endif
+}
+
+// Returns a copy in the current memory context, or false at the end.
+inline bool next_sorted_datum(Tuplesortstate *sort, Datum *value)
+{
+    bool is_null = false;
+#if PG_VERSION_NUM >= 160000
+    return tuplesort_getdatum(sort, true, true, value, &is_null, nullptr);
+#else
+    return tuplesort_getdatum(sort, true, value, &is_null, nullptr);
 #endif
 }
 

@@ -8,7 +8,7 @@ std::string_view member_key(const char *name)
     initStringInfo(&key);
     append_bytes(&key, ",", 1);
     write_json_string(&key, name, strlen(name));
-    append_bytes(&key, ":", 1);
+    appendStringInfoChar(&key, ':');
     return {key.data, static_cast<std::size_t>(key.len)};
 }
 

@@ -33,7 +33,7 @@ struct Row {
     Datum value(const Column &column) const { return values[column.index]; }
 };
 
-// `,"name":`, escaped.
+// `,"name":`, escaped and null-terminated.
 std::string_view member_key(const char *name);
 
 Column describe_column(TupleDesc columns, int index);

@@ -36,23 +36,26 @@ const char *resolve_column(TupleDesc columns, const char *name)
     return found != nullptr ? found : name;
 }
 
+void resolve_names(Value *value, const char *key, TupleDesc columns)
+{
+    if (value->count == 1 && value->names == nullptr && find_column(columns, value->text()) < 0)
+        split_list(value);
+    const char **names = value->names != nullptr ? value->names : value->items;
+    for (int i = 0; i < value->count; i++) {
+        names[i] = resolve_column(columns, names[i]);
+        if (Value{.count = i, .items = names}.has(names[i]))
+            ereport(ERROR, errcode(ERRCODE_INVALID_PARAMETER_VALUE),
+                    errmsg("rule key \"%s\" names column \"%s\" twice", key, names[i]),
+                    errhint("Spell the name as the table does."));
+    }
+}
+
 Rule resolve_columns(Rule rule, TupleDesc columns)
 {
     ColumnKey keys[column_key_count];
     (void)column_keys(rule, keys);
-    for (const ColumnKey &key : keys) {
-        Value &value = rule.*key.value;
-        if (value.count == 1 && value.names == nullptr && find_column(columns, value.text()) < 0)
-            split_list(&value);
-        const char **names = value.names != nullptr ? value.names : value.items;
-        for (int i = 0; i < value.count; i++) {
-            names[i] = resolve_column(columns, names[i]);
-            if (Value{.count = i, .items = names}.has(names[i]))
-                ereport(ERROR, errcode(ERRCODE_INVALID_PARAMETER_VALUE),
-                        errmsg("rule key \"%s\" names column \"%s\" twice", key.name, names[i]),
-                        errhint("Spell the name as the table does."));
-        }
-    }
+    for (const ColumnKey &key : keys)
+        resolve_names(&(rule.*key.value), key.name, columns);
     return parse_rule(rule_to_jsonb(rule, true)); // the resolved names may contradict each other
 }
 

@@ -9,7 +9,10 @@ namespace outbox::capture {
 // Returns `name` if there is none. Raises ambiguous_column.
 const char *resolve_column(TupleDesc columns, const char *name);
 
-// Resolves every name in the rule. A string with commas that names no column is a list.
+// Resolves the names in the value of one key. A string with commas that names no column is a list.
+void resolve_names(Value *value, const char *key, TupleDesc columns);
+
+// The same for all keys that name columns of the rule's own table.
 Rule resolve_columns(Rule rule, TupleDesc columns);
 
 // deletedAt and deleted_at both become deletedat.

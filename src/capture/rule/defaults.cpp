@@ -5,6 +5,8 @@
 
 extern "C" {
 #include "access/htup_details.h"
+#include "access/sysattr.h"
+#include "catalog/partition.h"
 #include "catalog/pg_class.h"
 #include "catalog/pg_index.h"
 #include "lib/stringinfo.h"
@@ -143,6 +145,28 @@ Value key_columns(Relation table)
 {
     const Oid index = key_index(table);
     return index_columns(index, RelationGetDescr(table));
+}
+
+void require_unique_entities(Relation table, const Rule &rule)
+{
+    TupleDesc columns = RelationGetDescr(table);
+    const auto is_covered = [&](const char *name) {
+        const int number = find_column(columns, name) + 1;
+        return rule.entity_id.has(name) ||
+               has_partition_attrs(table, bms_make_singleton(number - FirstLowInvalidHeapAttributeNumber), nullptr);
+    };
+    ListCell *cell = nullptr;
+    foreach (cell, RelationGetIndexList(table))
+        if (is_key(lfirst_oid(cell), columns, KeyKind::unique))
+            if (const Value key = index_columns(lfirst_oid(cell), columns);
+                std::all_of(key.items, key.items + key.count, is_covered))
+                return;
+    ereport(ERROR, errcode(ERRCODE_INVALID_TABLE_DEFINITION),
+            errmsg("\"entity_id\" of a coalescing rule must be a unique key of table \"%s\"",
+                   RelationGetRelationName(table)),
+            errdetail("Changes of different rows would be merged into one event."),
+            errhint("Use the primary key, or a unique index on NOT NULL columns. To report rows as part of another "
+                    "entity, give that entity's rule \"lists\"."));
 }
 
 void complete_names(Rule *rule, const char *entity_name)

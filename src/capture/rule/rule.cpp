@@ -55,6 +55,7 @@ constexpr Shape column_list_or_empty{
     array | empty_array | null, Holds::columns, "It takes an array of names of columns, or null.", {}};
 constexpr Shape lock_timing{
     boolean | string | null, Holds::text, "It takes \"commit\", true, false or null.", {"commit"}};
+constexpr Shape flag{boolean | null, Holds::text, "It takes true or false.", {}};
 constexpr Shape size_or_null{size | null, Holds::text, "It takes a number of bytes from 1 to 1073741823, or null.", {}};
 constexpr Shape mask_by_column{
     object | null,
@@ -74,7 +75,7 @@ struct KeyDefinition {
     const Shape *shape;
 };
 
-// "verbs", an object of its own, is the one key beside these.
+// The keys "verbs", "coalesce" and "lists" are handled separately.
 constexpr KeyDefinition key_definitions[] = {
     {"entity", &Rule::entity, &a_string},
     {"prefix", &Rule::prefix, &a_string},
@@ -106,6 +107,26 @@ constexpr KeyDefinition key_definitions[] = {
     {"on_failure", &Rule::on_failure, &failure_policy},
 };
 
+struct ListKeyDefinition {
+    const char *name;
+    Value ListRule::*value;
+    const Shape *shape;
+    bool is_required;
+};
+
+constexpr ListKeyDefinition list_key_definitions[] = {
+    {"table", &ListRule::table, &a_string, true},      {"key", &ListRule::key, &columns, true},
+    {"value", &ListRule::value, &columns, true},       {"condition", &ListRule::condition, &sql_or_null, false},
+    {"mask", &ListRule::mask, &mask_by_column, false},
+};
+
+constexpr const char *list_form =
+    R"(A list is an object such as {"table": "order_lines", "key": "order_id", "value": ["sku", "quantity"]}. )"
+    R"(It may also have a "condition" and a "mask".)";
+constexpr std::size_t max_lists = 32;
+
+constexpr const char *coalesce_key = "coalesce";
+constexpr const char *lists_key = "lists";
 constexpr const char *verbs_key = "verbs";
 constexpr const char *operation_names[operation_count] = {"insert", "update", "delete", "truncate"};
 
@@ -125,7 +146,7 @@ const char *known_keys()
     initStringInfo(&list);
     for (const KeyDefinition &key : key_definitions)
         appendStringInfo(&list, "%s, ", key.name);
-    return psprintf("Known keys: %s%s.", list.data, verbs_key);
+    return psprintf("Known keys: %s%s, %s, %s.", list.data, coalesce_key, lists_key, verbs_key);
 }
 
 const char *copy_string(const JsonbValue &value)
@@ -200,13 +221,23 @@ void for_each_member(JsonbContainer *object, F &&visit)
     }
 }
 
+bool is_object(const JsonbValue &json)
+{
+    return json.type == jbvBinary && JsonContainerIsObject(json.val.binary.data);
+}
+
+void check_member_name(const char *key, const char *name)
+{
+    if (*name == '\0' || strlen(name) >= NAMEDATALEN)
+        refuse_value(key, "Its names have 1 to 63 bytes.");
+}
+
 Value parse_object(JsonbContainer *json, const char *key, const Shape &shape)
 {
     const int count = static_cast<int>(JsonContainerSize(json));
     Value value = room_for(count, true);
     for_each_member(json, [&](const char *name, const JsonbValue &item) {
-        if (*name == '\0' || strlen(name) >= NAMEDATALEN)
-            refuse_value(key, "Its names have 1 to 63 bytes.");
+        check_member_name(key, name);
         value.names[value.count] = name;
         add_item(&value, item, psprintf("%s.%s", key, name), shape);
     });
@@ -235,8 +266,8 @@ Value parse_value(const JsonbValue &json, const char *key, const Shape &shape)
 {
     if (json.type == jbvNull && takes(shape, null))
         return Value{.given = true};
-    if (const auto flag = parse_boolean(scalar_text(json)); flag && takes(shape, boolean))
-        return single_value(*flag ? "true" : "false");
+    if (const auto truth = parse_boolean(scalar_text(json)); truth && takes(shape, boolean))
+        return single_value(*truth ? "true" : "false");
     if (takes(shape, size))
         return parse_size(json, key, shape);
     if (json.type == jbvNumeric && takes(shape, number))
@@ -246,7 +277,7 @@ Value parse_value(const JsonbValue &json, const char *key, const Shape &shape)
         add_item(&value, json, key, shape);
         return value;
     }
-    if (json.type == jbvBinary && JsonContainerIsObject(json.val.binary.data) && takes(shape, object))
+    if (is_object(json) && takes(shape, object))
         return parse_object(json.val.binary.data, key, shape);
     if (json.type == jbvBinary && JsonContainerIsArray(json.val.binary.data) && takes(shape, array))
         return parse_array(json.val.binary.data, key, shape);
@@ -255,7 +286,7 @@ Value parse_value(const JsonbValue &json, const char *key, const Shape &shape)
 
 void parse_verbs(const JsonbValue &json, Rule *rule)
 {
-    if (json.type != jbvBinary || !JsonContainerIsObject(json.val.binary.data))
+    if (!is_object(json))
         refuse_value(verbs_key, "It takes an object, such as {\"insert\": \"added\", \"update\": null}.");
 
     for_each_member(json.val.binary.data, [&](const char *name, const JsonbValue &verb) {
@@ -269,8 +300,51 @@ void parse_verbs(const JsonbValue &json, Rule *rule)
     });
 }
 
+ListRule parse_list(const char *name, const JsonbValue &json)
+{
+    check_member_name(lists_key, name);
+    const char *path = psprintf("%s.%s", lists_key, name);
+    if (!is_object(json))
+        refuse_value(path, list_form);
+    ListRule list{.name = name};
+    for_each_member(json.val.binary.data, [&](const char *key, const JsonbValue &value) {
+        const auto *known = std::ranges::find(list_key_definitions, std::string_view(key), &ListKeyDefinition::name);
+        if (known == std::end(list_key_definitions))
+            ereport(ERROR, errcode(ERRCODE_INVALID_PARAMETER_VALUE), errmsg("unknown rule key \"%s.%s\"", path, key),
+                    errhint("%s", list_form));
+        list.*known->value = parse_value(value, psprintf("%s.%s", path, key), *known->shape);
+        list.has_objects |= known->value == &ListRule::value && value.type == jbvBinary;
+    });
+    for (const ListKeyDefinition &key : list_key_definitions)
+        if (key.is_required && !(list.*key.value).given)
+            ereport(ERROR, errcode(ERRCODE_INVALID_PARAMETER_VALUE),
+                    errmsg("list \"%s\" needs the key \"%s\"", name, key.name), errhint("%s", list_form));
+    return list;
+}
+
+std::span<ListRule> parse_lists(const JsonbValue &json)
+{
+    if (json.type == jbvNull)
+        return {};
+    if (!is_object(json) || JsonContainerSize(json.val.binary.data) > max_lists)
+        refuse_value(lists_key, psprintf("It takes an object of at most %zu lists by name. %s", max_lists, list_form));
+    auto *lists = static_cast<ListRule *>(palloc(sizeof(ListRule) * JsonContainerSize(json.val.binary.data)));
+    std::size_t count = 0;
+    for_each_member(json.val.binary.data,
+                    [&](const char *name, const JsonbValue &list) { lists[count++] = parse_list(name, list); });
+    return {lists, count};
+}
+
 void parse_key(const char *name, const JsonbValue &json, Rule *rule)
 {
+    if (strcmp(name, coalesce_key) == 0) {
+        rule->coalesce = parse_value(json, name, flag);
+        return;
+    }
+    if (strcmp(name, lists_key) == 0) {
+        rule->lists = parse_lists(json);
+        return;
+    }
     if (strcmp(name, verbs_key) == 0) {
         parse_verbs(json, rule);
         return;
@@ -315,6 +389,22 @@ void refuse_contradictions(const Rule &rule)
         ereport(ERROR, errcode(ERRCODE_INVALID_PARAMETER_VALUE),
                 errmsg("a rule takes \"data_query\" or \"%s\", not both", rule.enrich.count > 0 ? "enrich" : "mask"),
                 errhint("Add or mask the fields in the query."));
+}
+
+void refuse_unfit_for_coalescing(const Rule &rule)
+{
+    if (rule.coalesce.is("false"))
+        ereport(ERROR, errcode(ERRCODE_INVALID_PARAMETER_VALUE), errmsg("a rule with \"lists\" always coalesces"),
+                errhint("Leave \"coalesce\" out, or set \"lists\" to null."));
+    if (rule.serialize.count > 0 && !rule.serialize.is("commit"))
+        ereport(ERROR, errcode(ERRCODE_INVALID_PARAMETER_VALUE),
+                errmsg("a coalescing rule cannot take \"serialize\": %s", rule.serialize.text()),
+                errdetail("It builds its events at commit."), errhint("Set \"serialize\" to null."));
+    if (!rule.lists.empty() && (rule.data_query.count > 0 || rule.previous_query.count > 0))
+        ereport(ERROR, errcode(ERRCODE_INVALID_PARAMETER_VALUE),
+                errmsg("a rule takes \"lists\" or \"%s\", not both",
+                       rule.data_query.count > 0 ? "data_query" : "previous_query"),
+                errhint("Add further fields with \"enrich\"."));
 }
 
 // What does not depend on the table.
@@ -363,6 +453,24 @@ void push_value(JsonbParseState **state, const Shape &shape, const Value &value)
     }
 }
 
+void push_lists(JsonbParseState **state, std::span<const ListRule> lists)
+{
+    pushJsonbValue(state, WJB_BEGIN_OBJECT, nullptr);
+    for (const ListRule &list : lists) {
+        push_string(state, WJB_KEY, list.name);
+        pushJsonbValue(state, WJB_BEGIN_OBJECT, nullptr);
+        for (const ListKeyDefinition &key : list_key_definitions) {
+            if ((list.*key.value).count == 0)
+                continue;
+            push_string(state, WJB_KEY, key.name);
+            push_value(state, key.value == &ListRule::value && list.has_objects ? column_list : *key.shape,
+                       list.*key.value);
+        }
+        pushJsonbValue(state, WJB_END_OBJECT, nullptr);
+    }
+    pushJsonbValue(state, WJB_END_OBJECT, nullptr);
+}
+
 } // namespace
 
 Value single_value(const char *item)
@@ -382,6 +490,8 @@ Rule parse_rule(Jsonb *json)
     for_each_member(&json->root, [&](const char *name, const JsonbValue &value) { parse_key(name, value, &rule); });
     complete_choices(&rule);
     refuse_contradictions(rule);
+    if (rule.coalesces())
+        refuse_unfit_for_coalescing(rule);
     return rule;
 }
 
@@ -394,6 +504,14 @@ Jsonb *rule_to_jsonb(const Rule &rule, bool only_given)
             continue;
         push_string(&state, WJB_KEY, key.name);
         push_value(&state, *key.shape, rule.*key.value);
+    }
+    if (rule.coalesces()) {
+        push_string(&state, WJB_KEY, coalesce_key);
+        push_value(&state, flag, single_value("true"));
+    }
+    if (!rule.lists.empty()) {
+        push_string(&state, WJB_KEY, lists_key);
+        push_lists(&state, rule.lists);
     }
     push_string(&state, WJB_KEY, verbs_key);
     pushJsonbValue(&state, WJB_BEGIN_OBJECT, nullptr);

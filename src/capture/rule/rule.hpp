@@ -11,6 +11,8 @@
 
 #include "pg/postgres.hpp"
 
+#include <span>
+
 extern "C" {
 #include "utils/jsonb.h"
 #include "utils/rel.h"
@@ -34,11 +36,23 @@ struct Value {
     {
         return std::any_of(items, items + count, [&](const char *known) { return strcmp(known, item) == 0; });
     }
+    bool has_name(const char *name) const { return Value{.count = count, .items = names}.has(name); }
     bool is(const char *choice) const { return count > 0 && strcmp(items[0], choice) == 0; }
 };
 
 // In the current memory context; the item itself is not copied.
 Value single_value(const char *item);
+
+// A member of the key "lists": the rows of another table that refer to the entity.
+struct ListRule {
+    const char *name;
+    Value table;
+    Value key; // the table's columns that hold entity_id
+    Value value;
+    Value condition;
+    Value mask;
+    bool has_objects; // "value" is an array
+};
 
 struct Rule {
     Oid table; // that the rule was written for: of a partition's trigger, the partitioned table
@@ -73,13 +87,16 @@ struct Rule {
     Value on_failure;
     Value max_event_size; // bytes; none: the setting counts
     Value on_oversize;
+    Value coalesce;
+    std::span<ListRule> lists;
+
+    bool coalesces() const { return coalesce.is("true") || !lists.empty(); }
 
     // By columns or exclude.
     bool captures(const char *column) const { return columns.count > 0 ? columns.has(column) : !exclude.has(column); }
     bool publishes(const char *column) const
     {
-        return data_query.count == 0 && captures(column) &&
-               !Value{.count = mask.count, .items = mask.names}.has(column);
+        return data_query.count == 0 && captures(column) && !mask.has_name(column);
     }
 
     // SQL that runs when an event is made; the condition, an expression over the row alone, is not meant.
@@ -87,7 +104,8 @@ struct Rule {
     {
         return variant.count > 0 || enrich.count > 0 || data_query.count > 0 || previous_query.count > 0;
     }
-    bool has_sql() const { return has_queries() || condition.count > 0; }
+    // A list counts as SQL: it reads a table as the owner, and finds that table by the search_path.
+    bool has_sql() const { return has_queries() || condition.count > 0 || !lists.empty(); }
     std::array<Value, 5> sql() const { return {condition, variant, enrich, data_query, previous_query}; }
     const Value &verb(Operation operation) const { return verbs[static_cast<int>(operation)]; }
 };
@@ -106,6 +124,7 @@ inline constexpr ColumnDefault column_defaults[] = {{&Rule::soft_delete, "delete
 Rule parse_rule(Jsonb *json);
 
 // only_given: leaves out the keys that the rule leaves out, so that their defaults still apply.
+// "coalesce" and "lists" appear only if they are in use, so an older library can read every other rule.
 Jsonb *rule_to_jsonb(const Rule &rule, bool only_given = false);
 
 // A key that names columns.
@@ -124,6 +143,10 @@ int column_keys(const Rule &rule, ColumnKey *keys);
 Value key_columns(Relation table);
 // Their index, or InvalidOid.
 Oid key_index(Relation table);
+
+// Raises invalid_table_definition unless entity_id includes a unique key. The columns that partition the table need
+// not be in it.
+void require_unique_entities(Relation table, const Rule &rule);
 
 // Where the names in the rule's SQL are looked up, if it does not say so: the schema of the table it was written for.
 void complete_search_path(Rule *rule, Oid schema);

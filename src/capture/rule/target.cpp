@@ -35,7 +35,28 @@ namespace {
     pg_unreachable();
 }
 
-void check_kind(Relation relation)
+List *find_partitions(Relation table)
+{
+    if (table->rd_rel->relkind != RELKIND_PARTITIONED_TABLE)
+        return NIL;
+    return list_delete_oid(find_all_inheritors(RelationGetRelid(table), AccessShareLock, nullptr),
+                           RelationGetRelid(table));
+}
+
+// The name of a trigger that is no copy of a partitioned table's; null: there is none.
+const char *find_own_capture(Relation partition)
+{
+    const Oid capture = pg::function_oid("capture");
+    const TriggerDesc *triggers = partition->trigdesc;
+    for (int i = 0; triggers != nullptr && i < triggers->numtriggers; i++)
+        if (triggers->triggers[i].tgfoid == capture && !triggers->triggers[i].tgisclone)
+            return triggers->triggers[i].tgname;
+    return nullptr;
+}
+
+} // namespace
+
+void check_capturable(Relation relation)
 {
     switch (relation->rd_rel->relkind) {
     case RELKIND_RELATION:
@@ -58,27 +79,6 @@ void check_kind(Relation relation)
         refuse_table(relation, "It is a table of outbox_relay itself.", "Track a table of your own.");
 }
 
-List *find_partitions(Relation table)
-{
-    if (table->rd_rel->relkind != RELKIND_PARTITIONED_TABLE)
-        return NIL;
-    return list_delete_oid(find_all_inheritors(RelationGetRelid(table), AccessShareLock, nullptr),
-                           RelationGetRelid(table));
-}
-
-// The name of a trigger that is no copy of a partitioned table's; null: there is none.
-const char *find_own_capture(Relation partition)
-{
-    const Oid capture = pg::function_oid("capture");
-    const TriggerDesc *triggers = partition->trigdesc;
-    for (int i = 0; triggers != nullptr && i < triggers->numtriggers; i++)
-        if (triggers->triggers[i].tgfoid == capture && !triggers->triggers[i].tgisclone)
-            return triggers->triggers[i].tgname;
-    return nullptr;
-}
-
-} // namespace
-
 Relation open_target(Oid table)
 {
     pg::require_preload();
@@ -86,7 +86,7 @@ Relation open_target(Oid table)
     if (relation == nullptr)
         ereport(ERROR, errcode(ERRCODE_UNDEFINED_TABLE), errmsg("there is no table with OID %u", table),
                 errhint("Give the table's name: it is looked up when the function is called."));
-    check_kind(relation);
+    check_capturable(relation);
     // CREATE TRIGGER asks the same, but only if there is something to change.
     const AclResult allowed = pg_class_aclcheck(table, GetUserId(), ACL_TRIGGER);
     if (allowed != ACLCHECK_OK)

@@ -15,6 +15,9 @@ namespace outbox::capture {
 inline constexpr const char *row_trigger_name = "!outbox_capture";
 inline constexpr const char *truncate_trigger_name = "!outbox_capture_truncate";
 
+// Raises wrong_object_type unless it is a table whose changes can be captured.
+void check_capturable(Relation relation);
+
 // Opens it with AccessShareLock, and refuses what is no table whose changes can be captured, or is not the
 // caller's to track.
 Relation open_target(Oid table);

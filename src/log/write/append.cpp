@@ -10,6 +10,7 @@
 #include "log/write/insert.hpp"
 #include "log/write/write_target.hpp"
 #include "pg/extension.hpp"
+#include "pg/text_view.hpp"
 
 extern "C" {
 #include "access/genam.h"
@@ -54,11 +55,6 @@ void on_transaction_end(XactEvent event, void *)
 }
 
 // The header of a value that is stored out of line gives a kind that no lane ignores.
-std::string_view view_of(const text *value)
-{
-    return value == nullptr ? std::string_view() : std::string_view(VARDATA_ANY(value), VARSIZE_ANY_EXHDR(value));
-}
-
 void note_event_written(const NewEvent &event)
 {
     static bool registered = false;
@@ -66,8 +62,8 @@ void note_event_written(const NewEvent &event)
         RegisterXactCallback(on_transaction_end, nullptr);
         registered = true;
     }
-    written.add(kind_of(view_of(event.event_type), view_of(event.entity_type),
-                        event.initiator_type != nullptr ? view_of(event.initiator_type) : "USER"));
+    written.add(kind_of(pg::view_of(event.event_type), pg::view_of(event.entity_type),
+                        event.initiator_type != nullptr ? pg::view_of(event.initiator_type) : "USER"));
 }
 
 void require_writable()

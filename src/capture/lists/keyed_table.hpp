@@ -1,0 +1,65 @@
+// Finds the rows of one table or partition by an entity's key, without the executor, whose start would cost several
+// times as much as the index scan. It checks neither privileges nor row security. Server regime.
+#pragma once
+
+#include "capture/lists/entity_key.hpp"
+#include "capture/rule/condition.hpp"
+
+extern "C" {
+#include "access/genam.h"
+#include "access/skey.h"
+#include "access/tableam.h"
+}
+
+namespace outbox::capture {
+
+class KeyedTable {
+  public:
+    // `names` are the table's columns that hold the key. With a condition, a partial index that covers it can be used.
+    // The key must outlive this object.
+    KeyedTable(Relation table, const EntityKey &key, const Value &names, const Condition *condition);
+
+    Oid oid() const { return table_; }
+    bool has_index() const { return OidIsValid(index_); }
+
+    // Returns false if the row refers to no entity, as with a null.
+    bool read_key(TupleTableSlot *row, KeyValues *key) const;
+
+    // Calls visit(row) for the rows with this key that the active snapshot sees, until it returns false. The caller has
+    // locked the table.
+    template <typename F>
+    void for_each_row(const KeyValues &key, F &&visit) const
+    {
+        Scan scan = begin_scan(key);
+        while (next_row(scan, key) && visit(scan.row)) {
+        }
+        end_scan(scan);
+    }
+
+  private:
+    struct Part {
+        AttrNumber number;
+        Oid type;
+    };
+    struct Scan {
+        Relation table;
+        TupleTableSlot *row;
+        IndexScanDesc by_index; // with both null, no row can match
+        TableScanDesc sequential;
+    };
+
+    int part_of(Relation index, int position) const;
+    void consider_index(Relation index, const Condition *condition);
+    Scan begin_scan(const KeyValues &key) const;
+    bool has_key(TupleTableSlot *row, const KeyValues &key) const;
+    bool next_row(const Scan &scan, const KeyValues &key) const;
+    static void end_scan(const Scan &scan);
+
+    Oid table_;
+    std::span<KeyColumn> key_;
+    std::span<Part> parts_;
+    Oid index_ = InvalidOid;
+    std::span<ScanKeyData> scan_keys_; // each argument is the number of its key column
+};
+
+} // namespace outbox::capture

@@ -1,0 +1,77 @@
+#include "capture/lists/list_table.hpp"
+
+#include "capture/rule/rule_context.hpp"
+#include "capture/rule/target.hpp"
+#include "pg/extension.hpp"
+
+extern "C" {
+#include "access/relation.h"
+#include "catalog/namespace.h"
+#include "catalog/pg_trigger.h"
+#include "commands/trigger.h"
+#include "nodes/makefuncs.h"
+#include "utils/builtins.h"
+#include "utils/lsyscache.h"
+#include "utils/varlena.h"
+}
+
+namespace outbox::capture {
+
+RangeVar *name_of_list_table(const ListRule &list)
+{
+    const char *name = list.table.text();
+    return strpbrk(name, ".\"") == nullptr ? makeRangeVar(nullptr, pstrdup(name), -1)
+                                           : makeRangeVarFromNameList(textToQualifiedNameList(cstring_to_text(name)));
+}
+
+Oid find_list_table(const Rule &rule, const ListRule &list, LOCKMODE mode)
+{
+    const RangeVar *name = name_of_list_table(list);
+    const pg::Caller context = enter_rule_context(
+        rule.owner, rule.search_path.count > 0 ? rule.search_path.text()
+                                               : quote_identifier(get_namespace_name(get_rel_namespace(rule.table))));
+    const Oid table = RangeVarGetRelid(name, mode, true);
+    pg::leave_user_code(context);
+    return table;
+}
+
+Relation open_list_table(const Rule &rule, const ListRule &list)
+{
+    const Oid oid = find_list_table(rule, list, AccessShareLock);
+    if (!OidIsValid(oid))
+        ereport(ERROR, errcode(ERRCODE_UNDEFINED_TABLE),
+                errmsg("table \"%s\" of list \"%s\" does not exist", list.table.text(), list.name),
+                errhint("Spell the name as it is stored, in upper and lower case. Add its schema if the rule's "
+                        "\"search_path\" lacks it."));
+    Relation table = relation_open(oid, NoLock);
+    check_capturable(table);
+    return table;
+}
+
+Rule condition_rule(const Rule &rule, const ListRule &list, Oid table)
+{
+    return {.table = table, .owner = rule.owner, .condition = list.condition, .search_path = rule.search_path};
+}
+
+List *list_triggers(Relation table)
+{
+    const Oid function = pg::function_oid(list_trigger_function);
+    const TriggerDesc *triggers = CopyTriggerDesc(table->trigdesc);
+    List *found = NIL;
+    for (int i = 0; triggers != nullptr && i < triggers->numtriggers; i++)
+        if (Trigger *trigger = &triggers->triggers[i];
+            trigger->tgfoid == function && OidIsValid(trigger->tgconstrrelid))
+            found = lappend(found, trigger);
+    return found;
+}
+
+const Trigger *find_list_trigger(Relation table, Oid parent)
+{
+    ListCell *cell = nullptr;
+    foreach (cell, list_triggers(table))
+        if (const auto *trigger = static_cast<Trigger *>(lfirst(cell)); trigger->tgconstrrelid == parent)
+            return trigger;
+    return nullptr;
+}
+
+} // namespace outbox::capture
