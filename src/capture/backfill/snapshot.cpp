@@ -95,8 +95,8 @@ void emit_rows(const Backfill &backfill, const Source &source, Relation table, L
         enter_rule_context(plan->owner, plan->queries != nullptr ? plan->queries->search_path : catalog_only);
     // The batch reads in one snapshot, so all keys are locked first.
     if (plan->serialize)
-        for_each_event(backfill, source, table, rows, [](const Change &, const log::NewEvent &event) {
-            if (!try_lock_key(key_of(event)))
+        for_each_event(backfill, source, table, rows, [&](const Change &change, const log::NewEvent &event) {
+            if (!try_lock_key(key_to_lock(*plan, change.row, event)))
                 ereport(ERROR, errcode(ERRCODE_LOCK_NOT_AVAILABLE), errmsg("could not obtain lock on an ordering key"));
         });
     QueryBatch batch;

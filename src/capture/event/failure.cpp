@@ -2,9 +2,11 @@
 
 #include "capture/event/row_image.hpp"
 #include "capture/plan/trigger_rule.hpp"
+#include "log/as_owner.hpp"
 #include "log/write/append.hpp"
 #include "log/write/insert.hpp"
 #include "pg/attempt.hpp"
+#include "pg/typed_query.hpp"
 #include "stats/capture_counts.hpp"
 
 extern "C" {
@@ -119,7 +121,8 @@ text *optional_text(const char *string)
 
 } // namespace
 
-void record_failure(const TriggerData &call, const CapturePlan *plan, const RowVersions &rows, const ErrorData &error)
+log::EventId record_failure(const TriggerData &call, const CapturePlan *plan, const RowVersions &rows,
+                            const ErrorData &error)
 {
     Relation table = call.tg_relation;
     const Rule rule = parse_trigger_rule(*call.tg_trigger);
@@ -147,6 +150,14 @@ void record_failure(const TriggerData &call, const CapturePlan *plan, const RowV
     };
     log::insert_row("capture_failure", values, std::size(values));
     stats::count_capture(RelationGetRelid(table), stats::CaptureCount::failures);
+    return id;
+}
+
+void move_failure(log::EventId id)
+{
+    static pg::Query<> update("UPDATE outbox.capture_failure SET id = $2 WHERE id = $1");
+    const log::EventId now = log::take_id();
+    pg::entry([&] { log::as_owner([&] { (void)update({id.value, now.value}); }); });
 }
 
 void warn_once(Oid table, const ErrorData &error)

@@ -5,6 +5,7 @@
 #pragma once
 
 #include "capture/plan/change.hpp"
+#include "log/event.hpp"
 
 extern "C" {
 #include "commands/trigger.h"
@@ -13,7 +14,11 @@ extern "C" {
 namespace outbox::capture {
 
 // Written in the current transaction, whatever the user's privileges are. plan null: it could not be made.
-void record_failure(const TriggerData &call, const CapturePlan *plan, const RowVersions &rows, const ErrorData &error);
+log::EventId record_failure(const TriggerData &call, const CapturePlan *plan, const RowVersions &rows,
+                            const ErrorData &error);
+
+// A failure's id orders it among the events. This gives it a new one, after the pending events before it are written.
+void move_failure(log::EventId id);
 
 // Warns of the tracked table's first failure in each command of the client, however many partitions and statements of
 // functions there are in it.

@@ -2,6 +2,7 @@
 
 #include "pg/advisory_lock.hpp"
 #include "pg/compat.hpp"
+#include "pg/text_view.hpp"
 #include "pg/transaction_lock.hpp"
 
 extern "C" {
@@ -13,12 +14,12 @@ namespace outbox::capture {
 
 namespace {
 
-std::uint64_t hash(const text *string, std::uint64_t seed)
+std::uint64_t hash(std::string_view string, std::uint64_t seed)
 {
-    if (string == nullptr)
+    if (string.data() == nullptr)
         return seed;
-    return hash_bytes_extended(reinterpret_cast<const unsigned char *>(VARDATA_ANY(string)),
-                               static_cast<int>(VARSIZE_ANY_EXHDR(string)), seed);
+    return hash_bytes_extended(reinterpret_cast<const unsigned char *>(string.data()), static_cast<int>(string.size()),
+                               seed);
 }
 
 LOCKTAG tag_of(pg::LockClass lock_class, std::uint64_t id)
@@ -54,11 +55,15 @@ int single_key_limit()
     return max_locks_per_xact * (MaxBackends + max_prepared_xacts) / 32;
 }
 
+KeyHash key_of(const text *entity_type, std::string_view key)
+{
+    const std::uint64_t entity = hash(pg::view_of(entity_type), 0);
+    return {.entity = entity, .key = hash(key, entity)};
+}
+
 KeyHash key_of(const log::NewEvent &event)
 {
-    const std::uint64_t entity = hash(event.entity_type, 0);
-    return {.entity = entity,
-            .key = hash(event.ordering_key != nullptr ? event.ordering_key : event.entity_id, entity)};
+    return key_of(event.entity_type, pg::view_of(event.ordering_key != nullptr ? event.ordering_key : event.entity_id));
 }
 
 void lock_key(const KeyHash &key)

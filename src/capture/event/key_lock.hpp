@@ -21,6 +21,7 @@ struct KeyHash {
     auto operator<=>(const KeyHash &) const = default;
 };
 
+KeyHash key_of(const text *entity_type, std::string_view key);
 KeyHash key_of(const log::NewEvent &event);
 
 // Waits for other transactions that hold the lock.

@@ -1,11 +1,11 @@
 #include "capture/event/new_event.hpp"
 
-#include "capture/event/key_lock.hpp"
 #include "capture/plan/payload.hpp"
 #include "capture/plan/payload_limit.hpp"
 #include "capture/plan/queries.hpp"
 #include "capture/plan/value_context.hpp"
 #include "capture/schema/contract.hpp"
+#include "pg/text_view.hpp"
 #include "stats/capture_counts.hpp"
 
 extern "C" {
@@ -24,14 +24,19 @@ text *value_of_setting(const char *name)
     return value != nullptr && *value != '\0' ? cstring_to_text(value) : nullptr;
 }
 
+void set_initiator(const Initiator &initiator, log::NewEvent *event)
+{
+    event->initiator_id = initiator.id;
+    event->initiator_type = initiator.type;
+}
+
 void set_context(const CapturePlan &plan, const Change &change, Relation table, log::NewEvent *event)
 {
     event->entity_id = entity_id_of(plan, change.row, table);
     event->ordering_key = key_text(plan.ordering_key, change.row);
     event->workspace_id = first_text(plan.workspace_id, change.row);
     event->project_id = first_text(plan.project_id, change.row);
-    if (event->initiator_id == nullptr)
-        event->initiator_id = first_text(plan.initiator_id, change.latest);
+    set_initiator(initiator_of(plan, plan.initiator_id, change.latest), event);
 }
 
 bool ask_queries(const CapturePlan &plan, const Change &change, QueryBatch *batch, log::NewEvent *event,
@@ -45,9 +50,11 @@ bool ask_queries(const CapturePlan &plan, const Change &change, QueryBatch *batc
     return true;
 }
 
-void set_payload(CapturePlan *plan, const Change &change, const Answers *answers, Relation table, Purpose purpose,
+void set_payload(CapturePlan *plan, const Change &change, Answers *answers, Relation table, Purpose purpose,
                  log::NewEvent *event)
 {
+    if (plan->has_lists)
+        answers->lists = lists_of(*plan, change, purpose);
     const Payload payload = limited_payload(plan, change, answers, table);
     event->payload = payload.json;
     if (unlikely(payload.truncated) && purpose != Purpose::preview)
@@ -70,6 +77,45 @@ text *entity_id_of(const CapturePlan &plan, const Row &row, Relation table)
     return key_text(plan.entity_id, row);
 }
 
+KeyValues key_values_of(const CapturePlan &plan, const Row &row)
+{
+    KeyValues key{};
+    for (int i = 0; i < plan.entity_id.count; i++)
+        key[i] = row.value(plan.entity_id.columns[i]);
+    return key;
+}
+
+KeyHash key_to_lock(const CapturePlan &plan, const Row &row, const log::NewEvent &event)
+{
+    if (!plan.coalesces)
+        return key_of(event);
+    const ValueContext values(plan);
+    const text *identity = identity_of(plan.entity->key, key_values_of(plan, row));
+    values.leave();
+    return key_of(plan.entity_type, pg::view_of(identity));
+}
+
+Initiator initiator_of(const CapturePlan &plan, const ColumnList &columns, const Row &row)
+{
+    text *id = value_of_setting(plan.initiator_id_setting);
+    return {.id = id != nullptr ? id : first_text(columns, row), .type = value_of_setting(plan.initiator_type_setting)};
+}
+
+const ListMembers *lists_of(const CapturePlan &plan, const Change &change, Purpose purpose)
+{
+    using Shown = ListRequest::Shown;
+    const Shown if_present = change.old_row == nullptr ? Shown::current : Shown::both;
+    const ListRequest request{.shown = change.new_row == nullptr ? Shown::previous : if_present,
+                              .edits = change.list_edits,
+                              .edits_are_stored = purpose != Purpose::preview,
+                              .payload_limit = payload_limit(plan)};
+    auto *lists = new (palloc(sizeof(ListMembers)))
+        ListMembers(read_lists(*plan.entity, key_values_of(plan, change.row), request));
+    if (change.previous_lists != nullptr)
+        appendStringInfoString(&lists->previous, change.previous_lists);
+    return lists;
+}
+
 bool make_event(CapturePlan *plan, const Change &change, Relation table, Purpose purpose, log::NewEvent *event)
 {
     *event = {};
@@ -78,9 +124,8 @@ bool make_event(CapturePlan *plan, const Change &change, Relation table, Purpose
         return false;
     event->entity_type = plan->entity_type;
     event->schema_version = plan->schema_version;
-    event->initiator_type = value_of_setting(plan->initiator_type_setting);
-    event->initiator_id = value_of_setting(plan->initiator_id_setting);
     if (change.operation == Operation::truncate) {
+        set_initiator(initiator_of(*plan, {}, {}), event);
         event->payload = empty_payload();
         return true;
     }
@@ -90,17 +135,19 @@ bool make_event(CapturePlan *plan, const Change &change, Relation table, Purpose
     const ValueContext values(*plan);
     set_context(*plan, change, table, event);
     if (plan->serialize && purpose == Purpose::log)
-        lock_key(key_of(*event));
+        lock_key(key_to_lock(*plan, change.row, *event));
     bool found = true;
-    if (plan->queries == nullptr) {
+    if (plan->queries == nullptr && !plan->has_lists) {
         set_payload(plan, change, nullptr, table, purpose, event);
     } else if (purpose != Purpose::commit) {
         if (purpose != Purpose::preview)
             event->id = log::take_id(); // before it reads: what is committed meanwhile has a later one
         Answers answers{};
-        const pg::Caller context = enter_rule_context(plan->queries->owner, plan->queries->search_path);
-        found = ask_queries(*plan, change, nullptr, event, &answers);
-        pg::leave_user_code(context);
+        if (plan->queries != nullptr) {
+            const pg::Caller context = enter_rule_context(plan->queries->owner, plan->queries->search_path);
+            found = ask_queries(*plan, change, nullptr, event, &answers);
+            pg::leave_user_code(context);
+        }
         if (found)
             set_payload(plan, change, &answers, table, purpose, event);
     }
@@ -111,7 +158,7 @@ bool make_event(CapturePlan *plan, const Change &change, Relation table, Purpose
 bool complete_event(CapturePlan *plan, const Change &change, Relation table, QueryBatch *batch, log::NewEvent *event)
 {
     Answers answers{};
-    if (!ask_queries(*plan, change, batch, event, &answers))
+    if (plan->queries != nullptr && !ask_queries(*plan, change, batch, event, &answers))
         return false;
     const ValueContext values(*plan);
     set_payload(plan, change, &answers, table, Purpose::commit, event);

@@ -66,7 +66,7 @@ Change change_of_rows(const CapturePlan &plan, TupleTableSlot *old_row, TupleTab
 int split(const CapturePlan &plan, const RowVersions &versions, RowVersions (&parts)[2])
 {
     const auto [before, after, latest] = versions;
-    if (likely(!plan.tells_of_another) || before == nullptr || after == nullptr ||
+    if (likely(!plan.tells_of_another && !plan.coalesces) || before == nullptr || after == nullptr ||
         !any_changed(plan.entity_id, row_of(plan, before), row_of(plan, after))) {
         parts[0] = versions;
         return 1;
@@ -107,6 +107,19 @@ bool find_change(const CapturePlan &plan, const RowVersions &versions, Change *c
         return !is_soft_deleted(plan, change->row);
     }
     return find_update(plan, change);
+}
+
+bool find_net_change(const CapturePlan &plan, const RowVersions &versions, bool lists_changed, Change *change)
+{
+    if (find_change(plan, versions, change))
+        return change->operation != Operation::insert || !is_soft_deleted(plan, change->row);
+    if (!lists_changed || versions.before == nullptr || versions.after == nullptr ||
+        !meets_condition(plan, versions.after))
+        return false;
+    set_rows(plan, versions.before, versions.after, change);
+    change->operation = Operation::update;
+    change->changed_count = find_changes(plan, change->before, change->row, change->changed);
+    return !is_soft_deleted(plan, change->row);
 }
 
 } // namespace outbox::capture

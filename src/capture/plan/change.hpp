@@ -1,6 +1,7 @@
 // What happened to a row, in the rule's terms. Server regime.
 #pragma once
 
+#include "capture/lists/list_items.hpp"
 #include "capture/plan/plan.hpp"
 
 namespace outbox::capture {
@@ -22,6 +23,9 @@ struct Change {
     std::int16_t changed[MaxHeapAttributeNumber]; // places in plan.columns
     int changed_count;
     bool before_unknown; // nothing is said about what the row was
+
+    std::span<const ListEdit> list_edits; // one for each list of the rule, or none
+    const char *previous_lists = nullptr; // members of previous_attributes, if they are known instead of the edits
 };
 
 bool is_soft_deleted(const CapturePlan &plan, const Row &row);
@@ -31,6 +35,10 @@ bool meets_condition(const CapturePlan &plan, TupleTableSlot *row);
 
 // Returns false if there is no event to write. The slots are used as long as the change is.
 bool find_change(const CapturePlan &plan, const RowVersions &versions, Change *change);
+
+// The same for the first and the last version of an entity under a coalescing rule. An entity that is soft-deleted
+// in the end is not created, and a change of its lists alone is no event.
+bool find_net_change(const CapturePlan &plan, const RowVersions &versions, bool lists_changed, Change *change);
 
 // What has to be told of by events of their own; returns how many. An update may take the row from one entity to
 // another, by a rule that makes its changes news of the entity: that is a delete to the one, and an insert to the

@@ -31,7 +31,9 @@ void write_data(StringInfo out, const CapturePlan &plan, const Change &change, c
     write_literal(out, "{");
     for (int i = 0; i < plan.column_count; i++)
         write_member(out, plan.columns[i], change.row, i == 0);
-    if (answers != nullptr)
+    if (answers != nullptr && answers->lists != nullptr)
+        append_bytes(out, answers->lists->data.data, answers->lists->data.len);
+    if (answers != nullptr && answers->members.len > 0)
         append_bytes(out, answers->members.data, answers->members.len);
     write_literal(out, "}");
 }
@@ -45,6 +47,10 @@ void write_previous(StringInfo out, const CapturePlan &plan, const Change &chang
     if (answers == nullptr || answers->data == nullptr)
         for (int i = 0; i < change.changed_count; i++)
             write_member(out, plan.columns[change.changed[i]], change.before, i == 0);
+    if (answers != nullptr && answers->lists != nullptr && answers->lists->previous.len > 0) {
+        const int comma = change.changed_count == 0 ? 1 : 0;
+        append_bytes(out, answers->lists->previous.data + comma, answers->lists->previous.len - comma);
+    }
     write_literal(out, "}");
 }
 

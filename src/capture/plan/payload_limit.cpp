@@ -23,12 +23,6 @@ constexpr std::size_t giant_size = std::size_t{128} * 1024 * 1024;
 // A jsonb, or an array, of very short elements is larger than its text, by less than this.
 constexpr std::size_t densest_text = 8;
 
-std::size_t limit_of(const CapturePlan &plan)
-{
-    return plan.max_payload_size > 0 ? static_cast<std::size_t>(plan.max_payload_size)
-                                     : static_cast<std::size_t>(pg::settings::max_event_size) * 1024;
-}
-
 // Without fetching what is stored outside of the row. Values of fixed size and short ones do not matter.
 std::size_t stored_size(const Column &column, const Row &row)
 {
@@ -63,7 +57,7 @@ std::size_t stored_size(const CapturePlan &plan, const Change &change, const Ans
         return VARSIZE_ANY(answers->data) + (answers->previous != nullptr ? VARSIZE_ANY(answers->previous) : 0);
     std::size_t size = stored_size({.count = plan.column_count, .columns = plan.columns}, change.row);
     if (answers != nullptr)
-        size += answers->members.len;
+        size += answers->members.len + (answers->lists != nullptr ? answers->lists->size : 0);
     if (answers != nullptr && answers->previous != nullptr)
         return size + VARSIZE_ANY(answers->previous);
     for (int i = 0; i < change.changed_count; i++)
@@ -85,7 +79,7 @@ text *try_giant(CapturePlan *plan, const Change &change, const Answers *answers)
 
 Payload truncate(const CapturePlan &plan, const Change &change, Relation table, std::size_t size)
 {
-    const std::size_t limit = limit_of(plan);
+    const std::size_t limit = payload_limit(plan);
     if (!plan.truncate_oversize)
         ereport(ERROR, errcode(ERRCODE_PROGRAM_LIMIT_EXCEEDED),
                 errmsg("event of table \"%s\" is too large", RelationGetRelationName(table)),
@@ -99,11 +93,30 @@ Payload truncate(const CapturePlan &plan, const Change &change, Relation table, 
     return {.json = json, .truncated = true};
 }
 
+Payload truncate_for_list(const CapturePlan &plan, const Change &change, Relation table, const ListMembers &lists)
+{
+    if (!plan.truncate_oversize && lists.size <= payload_limit(plan))
+        ereport(
+            ERROR, errcode(ERRCODE_PROGRAM_LIMIT_EXCEEDED),
+            errmsg("list \"%s\" of table \"%s\" is too large", lists.too_large->name, RelationGetRelationName(table)),
+            errdetail("A list may have %d items.", max_list_items),
+            errhint("Track the list's table with a rule of its own, or set \"on_oversize\" to \"truncate\"."));
+    return truncate(plan, change, table, lists.size);
+}
+
 } // namespace
+
+std::size_t payload_limit(const CapturePlan &plan)
+{
+    return plan.max_payload_size > 0 ? static_cast<std::size_t>(plan.max_payload_size)
+                                     : static_cast<std::size_t>(pg::settings::max_event_size) * 1024;
+}
 
 Payload limited_payload(CapturePlan *plan, const Change &change, const Answers *answers, Relation table)
 {
-    const std::size_t limit = limit_of(*plan);
+    if (answers != nullptr && answers->lists != nullptr && answers->lists->too_large != nullptr)
+        return truncate_for_list(*plan, change, table, *answers->lists);
+    const std::size_t limit = payload_limit(*plan);
     const std::size_t stored = stored_size(*plan, change, answers);
     text *json = nullptr;
     if (likely(stored < giant_size))

@@ -10,6 +10,9 @@ namespace outbox::capture {
 
 struct Answers;
 
+// In bytes.
+std::size_t payload_limit(const CapturePlan &plan);
+
 // The payload of the change, or what stands in its place if that is too large. Raises program_limit_exceeded if the
 // rule says "block". answers: null if the rule has no queries.
 struct Payload {

@@ -1,14 +1,18 @@
 #include "capture/plan/plan.hpp"
 
 #include "capture/rule/condition.hpp"
-#include "capture/json/mask.hpp"
+#include "capture/lists/entity_plan.hpp"
 #include "capture/plan/queries.hpp"
 #include "capture/rule/schema_history.hpp"
+#include "capture/rule/shown_format.hpp"
+#include "pg/compat.hpp"
 
 extern "C" {
 #include "mb/pg_wchar.h"
 #include "utils/builtins.h"
 #include "utils/guc.h"
+#include "utils/lsyscache.h"
+#include "utils/typcache.h"
 }
 
 namespace outbox::capture {
@@ -38,15 +42,6 @@ ColumnList compile_list(const Value &names, TupleDesc columns, CapturePlan *plan
     return list;
 }
 
-// How data and previous_attributes show the column.
-ValueFormat shown_format(const Rule &rule, const char *name, const ValueFormat &plain)
-{
-    for (int i = 0; i < rule.mask.count; i++)
-        if (strcmp(rule.mask.names[i], name) == 0)
-            return mask_format(plain, rule.mask.items[i]);
-    return rule.numbers.is("string") ? number_as_string(plain) : plain;
-}
-
 void compile_captured_columns(const Rule &rule, Relation table, CapturePlan *plan)
 {
     TupleDesc columns = RelationGetDescr(table);
@@ -59,7 +54,7 @@ void compile_captured_columns(const Rule &rule, Relation table, CapturePlan *pla
             continue;
         Column *column = &plan->columns[plan->column_count++];
         *column = compile_column(columns, i, plan);
-        column->format = shown_format(rule, name, column->format);
+        column->format = shown_format(rule.numbers, rule.mask, name, column->format);
         column->ignored = rule.ignore.has(name);
     }
     if (plan->column_count == 0)
@@ -142,6 +137,18 @@ bool owns_key(const Rule &rule, Relation table)
     return true;
 }
 
+// The queue locks the entity, and builds its event, in place of what "serialize" does for other rules.
+void compile_coalescing(const Rule &rule, Relation table, CapturePlan *plan)
+{
+    plan->coalesces = true;
+    plan->has_lists = !rule.lists.empty();
+    plan->serialize |= plan->has_lists;
+    plan->at_commit = false;
+    plan->entity = compile_entity(rule, table);
+    plan->settings |= plan->entity->settings;
+    plan->relations = list_concat(list_concat(plan->relations, plan->entity->tables), plan->entity->row_types);
+}
+
 CapturePlan *empty_plan(const Rule &rule)
 {
     auto *plan = static_cast<CapturePlan *>(palloc0(sizeof(CapturePlan)));
@@ -201,6 +208,18 @@ CapturePlan *compile_plan(const Rule &rule, Relation table)
     plan->serialize = plan->at_commit || rule.serialize.is("true") || (reads_tables && !rule.serialize.is("false"));
     plan->tells_of_another = rule.data_query.count > 0;
     plan->owns_key = plan->serialize && !plan->tells_of_another && owns_key(rule, table);
+    if (rule.coalesces())
+        compile_coalescing(rule, table, plan);
+    return plan;
+}
+
+CapturePlan *compile_partition_plan(const Rule &rule, Relation partition)
+{
+    CapturePlan *plan = empty_plan(rule);
+    plan->coalesces = true;
+    plan->record_failures = rule.on_failure.is("record");
+    plan->places = pg::compat::map_columns(RelationGetDescr(partition),
+                                           lookup_rowtype_tupdesc_copy(get_rel_type_id(rule.table), -1));
     return plan;
 }
 

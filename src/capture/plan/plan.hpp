@@ -7,6 +7,7 @@
 #include "capture/rule/rule.hpp"
 
 extern "C" {
+#include "access/attmap.h"
 #include "executor/tuptable.h"
 }
 
@@ -14,6 +15,7 @@ namespace outbox::capture {
 
 struct Breach;
 struct Condition;
+struct EntityPlan;
 struct Queries;
 
 struct CapturePlan {
@@ -46,6 +48,14 @@ struct CapturePlan {
     bool owns_key;         // the ordering key begins and ends with the row
     bool tells_of_another; // data_query puts another row in the place of the one that changed
 
+    bool coalesces;
+    bool has_lists;
+    // Of a coalescing rule. The trigger of a partition has none, and uses the plan of the partitioned table.
+    EntityPlan *entity;
+    AttrMap *places; // for such a trigger: where the partition has the table's columns
+    // Why the queries of a coalescing rule cannot be compiled, if its events are recorded as failures instead.
+    ErrorData *broken_queries;
+
     int max_payload_size; // bytes; 0: the setting counts
     bool truncate_oversize;
     bool record_failures; // a change of a row goes on without its event if that cannot be made
@@ -67,5 +77,8 @@ CapturePlan *compile_plan(const Rule &rule, Relation table);
 
 // The same for events of the table as a whole, of a rule whose names are complete.
 CapturePlan *compile_table_plan(const Rule &rule);
+
+// For the trigger of a partition whose rule coalesces. The rule needs only its table.
+CapturePlan *compile_partition_plan(const Rule &rule, Relation partition);
 
 } // namespace outbox::capture

@@ -1,8 +1,13 @@
 #include "capture/plan/plan_cache.hpp"
 
+#include "capture/lists/entity_plan.hpp"
+#include "capture/lists/list_table.hpp"
 #include "capture/plan/trigger_rule.hpp"
+#include "capture/rule/target.hpp"
+#include "pg/attempt.hpp"
 
 extern "C" {
+#include "catalog/pg_trigger.h"
 #include "utils/hsearch.h"
 #include "utils/inval.h"
 #include "utils/memutils.h"
@@ -37,7 +42,7 @@ void mark_stale(F &&is_affected)
     HASH_SEQ_STATUS scan;
     hash_seq_init(&scan, cached_plans);
     while (auto *cached = static_cast<CachedPlan *>(hash_seq_search(&scan)))
-        if (is_affected(*cached))
+        if (is_affected(*cached) || cached->plan->broken_queries != nullptr) // anything may be the fix
             cached->stale = true;
 }
 
@@ -49,14 +54,15 @@ void relation_changed(Datum, Oid relation)
 // A condition holds functions, and bodies of functions, as they were when it was compiled.
 void function_changed(Datum, int, uint32)
 {
-    mark_stale([](const CachedPlan &cached) { return cached.plan->condition != nullptr; });
+    mark_stale([](const CachedPlan &cached) { return cached.plan->condition != nullptr || cached.plan->has_lists; });
 }
 
 // The rule's SQL finds names by the names of schemas.
 void schema_changed(Datum, int, uint32)
 {
-    mark_stale(
-        [](const CachedPlan &cached) { return cached.plan->condition != nullptr || cached.plan->queries != nullptr; });
+    mark_stale([](const CachedPlan &cached) {
+        return cached.plan->condition != nullptr || cached.plan->queries != nullptr || cached.plan->has_lists;
+    });
 }
 
 // Which settings a type is written by depends on whether it has a cast to json.
@@ -100,11 +106,64 @@ CachedPlan *find(Oid trigger)
     return static_cast<CachedPlan *>(hash_search(cached_plans, &trigger, HASH_FIND, nullptr));
 }
 
+// Merging needs every change of a row, and the triggers of lists find the rule by this name.
+void require_tracking_trigger(const Trigger &trigger)
+{
+    if (strcmp(trigger.tgname, row_trigger_name) != 0 || !TRIGGER_FOR_INSERT(trigger.tgtype) ||
+        !TRIGGER_FOR_UPDATE(trigger.tgtype) || !TRIGGER_FOR_DELETE(trigger.tgtype) || trigger.tgqual != nullptr ||
+        trigger.tgnattr > 0)
+        ereport(ERROR, errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
+                errmsg("a coalescing rule needs the triggers that outbox.track() creates"),
+                errhint("Drop trigger \"%s\", and pass its rule to outbox.track().", trigger.tgname));
+}
+
+// A migration that holds the table of a list edits the rule without waiting for the writers of this table. So the rule
+// is read again until all the tables that it names are locked.
+Rule rule_under_locks(Rule rule, const Trigger &trigger, Relation table)
+{
+    for (const char *argument = trigger.tgargs[0];;) {
+        rule.table = RelationGetRelid(table);
+        rule.owner = table->rd_rel->relowner;
+        for (const ListRule &list : rule.lists)
+            (void)find_list_table(rule, list, AccessShareLock);
+        const Trigger *now = find_trigger(table, row_trigger_name);
+        if (now == nullptr || now->tgnargs != 1 || strcmp(now->tgargs[0], argument) == 0)
+            return rule;
+        argument = pstrdup(now->tgargs[0]);
+        rule = parse_trigger_rule(*now);
+    }
+}
+
+CapturePlan *compile_coalescing(Rule rule, const Trigger &trigger, Relation table)
+{
+    require_tracking_trigger(trigger);
+    if (trigger.tgisclone) {
+        rule.table = table_of_rule(trigger, table);
+        return compile_partition_plan(rule, table);
+    }
+    rule = rule_under_locks(rule, trigger, table);
+    CapturePlan *plan = nullptr;
+    auto compile = [&] { plan = compile_trigger_rule(&rule, trigger, table); };
+    // A failure is recorded for an entity, which takes the rest of the plan to find.
+    ErrorData *error = rule.has_queries() && rule.on_failure.is("record") ? pg::attempt(compile) : nullptr;
+    if (error != nullptr)
+        rule.variant = rule.enrich = rule.data_query = rule.previous_query = {};
+    if (plan == nullptr)
+        compile();
+    plan->broken_queries = error;
+    if (plan->has_lists)
+        require_list_triggers(*plan->entity, RelationGetRelid(table));
+    return plan;
+}
+
 CapturePlan *compile_for(const TriggerData *call, MemoryContext context)
 {
     Rule rule = parse_trigger_rule(*call->tg_trigger);
     MemoryContext caller = MemoryContextSwitchTo(context);
-    CapturePlan *plan = compile_trigger_rule(&rule, *call->tg_trigger, call->tg_relation);
+    const Trigger &trigger = *call->tg_trigger;
+    CapturePlan *plan = rule.coalesces() && TRIGGER_FOR_ROW(trigger.tgtype)
+                            ? compile_coalescing(rule, trigger, call->tg_relation)
+                            : compile_trigger_rule(&rule, trigger, call->tg_relation);
     MemoryContextSwitchTo(caller);
     return plan;
 }

@@ -46,10 +46,11 @@ Queries *compile_queries(const Rule &rule, Relation table);
 
 // What the queries say about one change.
 struct Answers {
-    text *variant;          // null: none
-    StringInfoData members; // `,"name":value` for each enrichment
-    text *data;             // a JSON object; null: the rule has no data_query
-    text *previous;         // the same for previous_query; {} if that has nothing to tell
+    text *variant;            // null: none
+    StringInfoData members;   // `,"name":value` for each enrichment
+    text *data;               // a JSON object; null: the rule has no data_query
+    text *previous;           // the same for previous_query; {} if that has nothing to tell
+    const ListMembers *lists; // null: the rule has none
 };
 
 // Returns false if data_query found no row: there is nothing to tell about. The caller has entered the rule's
