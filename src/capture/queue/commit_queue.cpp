@@ -18,10 +18,14 @@ namespace outbox::capture {
 namespace {
 
 struct Queue {
-    Spool spool;
+    Spool events;
+    Spool changes;
+    std::int64_t last_position = 0;
     KeySet keys; // may include keys of events that were rolled back
     bool flush_scheduled = false;
     SubTransactionId flushing_in = InvalidSubTransactionId;
+
+    bool empty() const { return events.count() == 0 && changes.count() == 0; }
 };
 
 Queue queue;
@@ -58,7 +62,8 @@ void on_transaction(XactEvent event, void *)
 {
     if (event == XACT_EVENT_PRE_COMMIT || event == XACT_EVENT_PRE_PREPARE) {
         (void)flush_pending_events(); // there are some only if CLOSE ALL closed the portal and was rolled back
-        queue.spool.close();
+        queue.events.close();
+        queue.changes.close();
     }
     queue = {};
 }
@@ -66,9 +71,11 @@ void on_transaction(XactEvent event, void *)
 void on_subtransaction(SubXactEvent event, SubTransactionId id, SubTransactionId parent, void *)
 {
     if (event == SUBXACT_EVENT_COMMIT_SUB) {
-        queue.spool.commit_subtransaction(id, parent);
+        queue.events.commit_subtransaction(id, parent);
+        queue.changes.commit_subtransaction(id, parent);
     } else if (event == SUBXACT_EVENT_ABORT_SUB) {
-        queue.spool.abort_subtransaction(id);
+        queue.events.abort_subtransaction(id);
+        queue.changes.abort_subtransaction(id);
         if (queue.flushing_in == id)
             queue.flushing_in = InvalidSubTransactionId;
     }
@@ -77,34 +84,69 @@ void on_subtransaction(SubXactEvent event, SubTransactionId id, SubTransactionId
 // Writes the events that are pending now. User code that runs meanwhile may queue more.
 std::int64_t write_round()
 {
-    queue.keys.lock();
+    MemoryContext memory = AllocSetContextCreate(CurrentMemoryContext, "outbox pending events", ALLOCSET_DEFAULT_SIZES);
+    MemoryContext caller = MemoryContextSwitchTo(memory);
     CommandCounterIncrement();
+    // Tables come before keys: a migration that holds a table may need a key to commit.
+    MergedEvents merged(&queue.changes);
+    queue.keys.lock();
     PushActiveSnapshot(GetTransactionSnapshot());
-    const std::int64_t written = write_pending(&queue.spool);
+    merged.build();
+    const std::int64_t written = write_pending(&queue.events, &merged);
     PopActiveSnapshot();
     CommandCounterIncrement();
+    MemoryContextSwitchTo(caller);
+    MemoryContextDelete(memory);
     return written;
+}
+
+void register_callbacks()
+{
+    static bool registered = false;
+    if (std::exchange(registered, true))
+        return;
+    RegisterXactCallback(on_transaction, nullptr);
+    RegisterSubXactCallback(on_subtransaction, nullptr);
+}
+
+template <typename T>
+void push(Spool *spool, T *item, void (*encode)(StringInfo, const T &))
+{
+    register_callbacks();
+    schedule_flush();
+    item->position = ++queue.last_position;
+    StringInfoData record;
+    initStringInfo(&record);
+    encode(&record, *item);
+    spool->push(record.data, record.len);
+    pfree(record.data);
 }
 
 } // namespace
 
 bool has_pending_events()
 {
-    return queue.spool.count() > 0 || queue.flushing_in != InvalidSubTransactionId;
+    return !queue.empty() || queue.flushing_in != InvalidSubTransactionId;
 }
 
-void queue_event(const PendingEvent &pending)
+void queue_event(PendingEvent pending)
 {
-    static bool registered = false;
-    if (!registered) {
-        RegisterXactCallback(on_transaction, nullptr);
-        RegisterSubXactCallback(on_subtransaction, nullptr);
-        registered = true;
-    }
-    schedule_flush();
+    push(&queue.events, &pending, encode_event);
     if (pending.plan != nullptr && pending.plan->at_commit)
         queue.keys.add(key_of(pending.event));
-    push_event(&queue.spool, pending);
+    flush_if_immediate();
+}
+
+void queue_change(const CapturePlan &plan, EntityChange change)
+{
+    change.table = linitial_oid(plan.relations);
+    push(&queue.changes, &change, encode_change);
+    if (plan.serialize)
+        queue.keys.add(key_of(plan.entity_type, change.identity));
+}
+
+void flush_if_immediate()
+{
     if (unlikely(writes_immediately) && queue.flushing_in == InvalidSubTransactionId)
         (void)flush_pending_events();
 }
@@ -117,7 +159,7 @@ std::int64_t flush_pending_events()
     constexpr int round_limit = 100;
     std::int64_t written = 0;
     queue.flushing_in = GetCurrentSubTransactionId();
-    for (int round = 0; queue.spool.count() > 0; round++) {
+    for (int round = 0; !queue.empty(); round++) {
         if (round == round_limit)
             ereport(ERROR, errcode(ERRCODE_STATEMENT_TOO_COMPLEX),
                     errmsg("events caused by rules are nested more than %d levels deep", round_limit),

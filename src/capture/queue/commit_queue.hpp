@@ -1,5 +1,6 @@
 // The events that wait for the end of the transaction: those of rules with "serialize": "commit", and all events after
-// the first of them, so that the transaction's events keep their order.
+// the first of them, so that the transaction's events keep their order. The changes of coalescing rules wait here too,
+// and become events only then (merged_events.hpp).
 //
 // At commit the application has taken all its row locks. The queue then locks the ordering keys in sorted order, runs
 // the rules' queries and writes the events. A transaction that holds these locks waits for no row, so they add no
@@ -8,6 +9,7 @@
 // Server regime.
 #pragma once
 
+#include "capture/queue/entity_change.hpp"
 #include "capture/queue/pending_event.hpp"
 
 namespace outbox::capture {
@@ -18,7 +20,11 @@ inline bool writes_immediately = false;
 
 bool has_pending_events();
 
-void queue_event(const PendingEvent &pending);
+void queue_event(PendingEvent pending);
+
+// Does not flush, because a change of a row may take several calls. Call flush_if_immediate() after the last.
+void queue_change(const CapturePlan &plan, EntityChange change);
+void flush_if_immediate();
 
 // Writes the pending events now and returns their number. The keys stay locked until the transaction ends, so the
 // statements that follow can deadlock on them. Rolling back to an earlier savepoint makes the events pending again.

@@ -26,13 +26,11 @@ void for_each_pointer(PendingEvent *pending, F &&visit)
 
 } // namespace
 
-void push_event(Spool *spool, const PendingEvent &pending)
+void encode_event(StringInfo record, const PendingEvent &pending)
 {
-    StringInfoData record;
-    initStringInfo(&record);
     const auto append = [&](const void *bytes, Size size) {
-        appendBinaryStringInfo(&record, static_cast<const char *>(bytes), static_cast<int>(size));
-        appendStringInfoSpaces(&record, static_cast<int>(MAXALIGN(size) - size));
+        appendBinaryStringInfo(record, static_cast<const char *>(bytes), static_cast<int>(size));
+        appendStringInfoSpaces(record, static_cast<int>(MAXALIGN(size) - size));
     };
     PendingEvent header = pending;
     append(&header, sizeof(header));
@@ -40,13 +38,11 @@ void push_event(Spool *spool, const PendingEvent &pending)
         if (pointer != nullptr)
             append(pointer, size_of(pointer));
     });
-    spool->push(record.data, record.len);
-    pfree(record.data);
 }
 
-PendingEvent pop_event(Spool *spool)
+PendingEvent decode_event(char *record)
 {
-    char *next = spool->pop();
+    char *next = record;
     PendingEvent pending = *reinterpret_cast<PendingEvent *>(next);
     next += MAXALIGN(sizeof(pending));
     for_each_pointer(&pending, [&]<typename T>(T *&pointer, auto size_of) {

@@ -2,7 +2,6 @@
 #pragma once
 
 #include "capture/plan/plan.hpp"
-#include "capture/queue/spool.hpp"
 #include "log/write/append.hpp"
 
 namespace outbox::capture {
@@ -12,6 +11,8 @@ struct PendingEvent {
     CapturePlan *plan;   // null: from outbox.emit(). A plan outlives the transaction that used it (plan_cache.hpp).
     Oid table;
     Oid trigger;
+    std::int64_t position; // among the events and changes of the transaction
+    bool is_failure;       // it only holds the place of the recorded failure whose id is event.id
 
     // Only for an event without a payload. TOAST pointers stay valid: DDL flushes the pending events first.
     Operation operation;
@@ -19,9 +20,10 @@ struct PendingEvent {
     HeapTuple new_row;
 };
 
-void push_event(Spool *spool, const PendingEvent &pending);
+// Appends to a record whose length is aligned.
+void encode_event(StringInfo record, const PendingEvent &pending);
 
-// The result points into the current memory context.
-PendingEvent pop_event(Spool *spool);
+// The record is aligned, and the result points into it.
+PendingEvent decode_event(char *record);
 
 } // namespace outbox::capture

@@ -29,7 +29,7 @@ void record_late_failure(const PendingEvent &pending, Relation table, const Chan
     for (int i = 0; triggers != nullptr && i < triggers->numtriggers; i++)
         if (triggers->triggers[i].tgoid == pending.trigger) {
             const TriggerData call{.tg_relation = table, .tg_trigger = &triggers->triggers[i]};
-            record_failure(call, pending.plan, {.before = change.old_row, .after = change.new_row}, error);
+            (void)record_failure(call, pending.plan, {.before = change.old_row, .after = change.new_row}, error);
             return warn_once(linitial_oid(pending.plan->relations), error);
         }
     elog(ERROR, "could not find trigger %u of a pending event", pending.trigger);
@@ -38,9 +38,32 @@ void record_late_failure(const PendingEvent &pending, Relation table, const Chan
 // Keeps the table open and the rule's context entered for consecutive events of one plan.
 class Writer {
   public:
-    explicit Writer(bool batched) : batched_(batched) {}
+    explicit Writer(bool batched) : batched_(batched)
+    {
+        row_memory_ = AllocSetContextCreate(memory_, "outbox pending event", ALLOCSET_DEFAULT_SIZES);
+    }
 
-    bool write(PendingEvent pending)
+    // Returns true if it wrote an event.
+    bool write(const PendingEvent &pending)
+    {
+        CHECK_FOR_INTERRUPTS();
+        MemoryContextReset(row_memory_);
+        MemoryContext caller = MemoryContextSwitchTo(row_memory_);
+        if (pending.is_failure)
+            move_failure(pending.event.id);
+        const bool written = !pending.is_failure && append(pending);
+        MemoryContextSwitchTo(caller);
+        return written;
+    }
+
+    void end()
+    {
+        batch_.end();
+        leave();
+    }
+
+  private:
+    bool append(PendingEvent pending)
     {
         if (pending.plan != nullptr && pending.plan->at_commit)
             lock_key(key_of(pending.event));
@@ -55,13 +78,6 @@ class Writer {
         return true;
     }
 
-    void end()
-    {
-        batch_.end();
-        leave();
-    }
-
-  private:
     void enter(const PendingEvent &pending)
     {
         if (pending.plan == plan_)
@@ -109,6 +125,7 @@ class Writer {
     bool batched_;
     QueryBatch batch_;
     MemoryContext memory_ = CurrentMemoryContext;
+    MemoryContext row_memory_;
     CapturePlan *plan_ = nullptr;
     Relation table_ = nullptr;
     pg::Caller context_{};
@@ -118,20 +135,23 @@ class Writer {
 
 } // namespace
 
-std::int64_t write_pending(Spool *spool)
+std::int64_t write_pending(Spool *spool, MergedEvents *merged)
 {
     Writer writer(spool->count() >= smallest_batch);
-    MemoryContext row = AllocSetContextCreate(CurrentMemoryContext, "outbox pending event", ALLOCSET_DEFAULT_SIZES);
-    MemoryContext caller = MemoryContextSwitchTo(row);
     std::int64_t written = 0;
+    const auto write_merged_before = [&](std::int64_t position) {
+        while (const auto event = merged->pop_before(position))
+            written += writer.write(*event);
+    };
     for (std::int64_t left = spool->count(); left > 0; left--) {
-        CHECK_FOR_INTERRUPTS();
-        MemoryContextReset(row);
-        written += writer.write(pop_event(spool));
+        char *record = spool->pop().data();
+        const PendingEvent pending = decode_event(record);
+        write_merged_before(pending.position);
+        written += writer.write(pending);
+        pfree(record);
     }
+    write_merged_before(PG_INT64_MAX);
     writer.end();
-    MemoryContextSwitchTo(caller);
-    MemoryContextDelete(row);
     return written;
 }
 

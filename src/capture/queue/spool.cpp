@@ -34,7 +34,7 @@ void Spool::push(const char *record, int size)
     now_.count++;
 }
 
-char *Spool::pop()
+std::span<char> Spool::pop()
 {
     save();
     int size = 0;
@@ -42,7 +42,7 @@ char *Spool::pop()
     auto *record = static_cast<char *>(palloc(size));
     read(record, size);
     now_.count--;
-    return record;
+    return {record, static_cast<std::size_t>(size)};
 }
 
 // The bytes of one write are never split between file and buffer.

@@ -6,6 +6,8 @@
 
 #include "pg/postgres.hpp"
 
+#include <span>
+
 extern "C" {
 #include "lib/stringinfo.h"
 #include "storage/fd.h"
@@ -18,7 +20,7 @@ class Spool {
     std::int64_t count() const { return now_.count; }
     void push(const char *record, int size);
     // Returns the oldest record, aligned, in the current memory context.
-    char *pop();
+    std::span<char> pop();
 
     void commit_subtransaction(SubTransactionId id, SubTransactionId parent);
     void abort_subtransaction(SubTransactionId id);

@@ -1,5 +1,6 @@
 #include "capture/schema/contract.hpp"
 
+#include "capture/plan/plan_cache.hpp"
 #include "capture/plan/trigger_rule.hpp"
 #include "capture/rule/schema_history.hpp"
 #include "log/log_owner.hpp"
@@ -126,6 +127,16 @@ void attach_breach(CapturePlan *plan, Relation table, const ErrorData &breach)
         if (!allows_null(schema, NameStr(TupleDescAttr(RelationGetDescr(table), column.index)->attname)))
             attached->required.columns[attached->required.count++] = column;
     attached->affects_all = false;
+}
+
+CapturePlan *make_checked_plan(const TriggerData *call)
+{
+    const ErrorData *breach =
+        TRIGGER_FIRED_FOR_ROW(call->tg_event) ? current_breach(*call->tg_trigger, call->tg_relation) : nullptr;
+    CapturePlan *plan = make_plan(call);
+    if (breach != nullptr)
+        attach_breach(plan, call->tg_relation, *breach);
+    return plan;
 }
 
 void check_breach(const CapturePlan &plan, const Change &change)

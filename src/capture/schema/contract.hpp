@@ -7,6 +7,10 @@
 
 #include "capture/plan/change.hpp"
 
+extern "C" {
+#include "commands/trigger.h"
+}
+
 namespace outbox::capture {
 
 // Does nothing if the rule has no contract. Raises an error if the change violates it.
@@ -24,5 +28,8 @@ const ErrorData *current_breach(const Trigger &trigger, Relation table);
 // Makes the plan refuse the events that the breach affects, through check_breach().
 void attach_breach(CapturePlan *plan, Relation table, const ErrorData &breach);
 void check_breach(const CapturePlan &plan, const Change &change);
+
+// make_plan(), with the current breach attached.
+CapturePlan *make_checked_plan(const TriggerData *call);
 
 } // namespace outbox::capture

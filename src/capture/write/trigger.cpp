@@ -5,6 +5,8 @@
 //
 // Server regime.
 #include "capture/write/capture_off.hpp"
+#include "capture/write/row_changes.hpp"
+#include "capture/write/trigger_rows.hpp"
 #include "capture/queue/commit_queue.hpp"
 #include "capture/event/failure.hpp"
 #include "capture/event/new_event.hpp"
@@ -37,15 +39,6 @@ void check_call(const TriggerData *call)
                    call->tg_trigger->tgname, RelationGetRelationName(call->tg_relation)),
             errdetail("It is the trigger of outbox.capture(), which needs the rows as they were stored."),
             errhint("Let outbox.track() create the trigger, or create it again."));
-}
-
-RowVersions rows_of(const TriggerData *call)
-{
-    if (TRIGGER_FIRED_BY_UPDATE(call->tg_event))
-        return {.before = call->tg_trigslot, .after = call->tg_newslot};
-    if (TRIGGER_FIRED_BY_INSERT(call->tg_event))
-        return {.before = nullptr, .after = call->tg_trigslot};
-    return {.before = call->tg_trigslot, .after = nullptr};
 }
 
 Operation fired_operation(const TriggerData *call)
@@ -114,8 +107,9 @@ Statement *statement_of(FunctionCallInfo fcinfo, const TriggerData *call)
 void go_on_without_event(FunctionCallInfo fcinfo, const TriggerData *call, const CapturePlan *plan,
                          const RowVersions &rows, const ErrorData &error)
 {
-    (void)flush_pending_events(); // a failure's id orders it among the events
-    record_failure(*call, plan, rows, error);
+    const log::EventId id = record_failure(*call, plan, rows, error);
+    if (has_pending_events())
+        queue_event({.event = {.id = id}, .is_failure = true});
     warn_once(statement_of(fcinfo, call)->tracked_table, error);
 }
 
@@ -130,16 +124,6 @@ void describe_rule_error(void *arg)
     const auto *call = static_cast<const TriggerData *>(arg);
     errcontext("rule of trigger \"%s\" of table \"%s\"", call->tg_trigger->tgname,
                RelationGetRelationName(call->tg_relation));
-}
-
-CapturePlan *make_checked_plan(const TriggerData *call)
-{
-    const ErrorData *breach =
-        TRIGGER_FIRED_FOR_ROW(call->tg_event) ? current_breach(*call->tg_trigger, call->tg_relation) : nullptr;
-    CapturePlan *plan = make_plan(call);
-    if (breach != nullptr)
-        attach_breach(plan, call->tg_relation, *breach);
-    return plan;
 }
 
 // Returns why the rule cannot be compiled, if changes go on without their events. What on_failure says can be read from
@@ -204,11 +188,23 @@ void capture_rows(FunctionCallInfo fcinfo, const TriggerData *call, CapturePlan 
     stats::count_capture(RelationGetRelid(call->tg_relation), stats::CaptureCount::events);
 }
 
+void capture_for_merging(FunctionCallInfo fcinfo, const TriggerData *call, const CapturePlan *plan)
+{
+    auto queue = [&] { queue_own_row(*plan, rows_of(call)); };
+    if (likely(!plan->record_failures))
+        queue();
+    else if (const ErrorData *error = pg::attempt(queue))
+        go_on_without_event(fcinfo, call, nullptr, rows_of(call), *error);
+    flush_if_immediate();
+}
+
 void capture(FunctionCallInfo fcinfo, const TriggerData *call)
 {
     CapturePlan *plan = plan_of_trigger(fcinfo, call);
     if (plan == nullptr)
         return;
+    if (plan->coalesces)
+        return capture_for_merging(fcinfo, call, plan);
     RowVersions parts[2];
     const int count = split(*plan, rows_of(call), parts);
     for (int i = 0; i < count; i++)

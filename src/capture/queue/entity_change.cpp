@@ -1,0 +1,154 @@
+#include "capture/queue/entity_change.hpp"
+
+#include "capture/lists/list_items.hpp"
+#include "capture/plan/capture_triggers.hpp"
+#include "capture/plan/plan_cache.hpp"
+#include "capture/rule/target.hpp"
+#include "capture/schema/contract.hpp"
+
+extern "C" {
+#include "access/htup_details.h"
+#include "common/hashfn.h"
+#include "utils/lsyscache.h"
+#include "utils/snapmgr.h"
+}
+
+namespace outbox::capture {
+
+namespace {
+
+// The hash makes the first bytes of the records differ, which is all that most comparisons of a sort look at.
+template <typename Change, typename Number, typename Bytes>
+void for_each_field(Change &change, std::uint32_t &hash, Number &&number, Bytes &&bytes)
+{
+    number(change.table);
+    number(hash);
+    bytes(change.identity);
+    bytes(change.list);
+    bytes(change.content);
+    number(change.sign);
+    number(change.position);
+    for (auto *field : {&change.key, &change.initiator_id, &change.initiator_type, &change.headers})
+        bytes(*field);
+}
+
+} // namespace
+
+void encode_change(StringInfo record, const EntityChange &change)
+{
+    std::uint32_t hash = hash_bytes(reinterpret_cast<const unsigned char *>(change.identity.data()),
+                                    static_cast<int>(change.identity.size()));
+    const auto number = [&](const auto &value) {
+        append_bytes(record, reinterpret_cast<const char *>(&value), sizeof(value));
+    };
+    for_each_field(change, hash, number, [&](std::string_view bytes) {
+        const int size = bytes.data() != nullptr ? static_cast<int>(bytes.size()) : -1;
+        number(size);
+        if (size > 0)
+            append_bytes(record, bytes.data(), size);
+    });
+}
+
+EntityChange decode_change(std::string_view record)
+{
+    EntityChange change{};
+    std::uint32_t hash = 0;
+    const char *next = record.data();
+    const auto number = [&](auto &value) {
+        std::memcpy(&value, next, sizeof(value));
+        next += sizeof(value);
+    };
+    for_each_field(change, hash, number, [&](std::string_view &bytes) {
+        int size = 0;
+        number(size);
+        if (size >= 0)
+            bytes = {std::exchange(next, next + size), static_cast<std::size_t>(size)};
+    });
+    return change;
+}
+
+Row table_row_of(const CapturePlan &plan, const AttrMap *places, TupleTableSlot *row)
+{
+    if (places == nullptr)
+        return row_of(plan, row);
+    slot_getallattrs(row);
+    const auto values = pg::make_array<Datum>(places->maplen);
+    const auto nulls = pg::make_array<bool>(places->maplen);
+    for (int i = 0; i < places->maplen; i++) {
+        const AttrNumber number = places->attnums[i]; // 0: a dropped column
+        nulls[i] = number == 0 || row->tts_isnull[number - 1];
+        values[i] = nulls[i] ? Datum{0} : row->tts_values[number - 1];
+    }
+    return {.values = values.data(), .nulls = nulls.data()};
+}
+
+std::string_view content_of_row(const CapturePlan &plan, const AttrMap *places, TupleTableSlot *row)
+{
+    HeapTuple tuple = nullptr;
+    if (places == nullptr) {
+        tuple = ExecCopySlotHeapTuple(row);
+    } else {
+        const Row mapped = table_row_of(plan, places, row);
+        tuple =
+            heap_form_tuple(plan.entity->columns, const_cast<Datum *>(mapped.values), const_cast<bool *>(mapped.nulls));
+    }
+    // Who wrote, locked or deleted this version is no part of its content.
+    HeapTupleHeader header = tuple->t_data;
+    std::memset(static_cast<void *>(header), 0, offsetof(HeapTupleHeaderData, t_infomask2));
+    header->t_infomask2 &= HEAP_NATTS_MASK;
+    header->t_infomask &= HEAP_HASNULL | HEAP_HASVARWIDTH | HEAP_HASEXTERNAL;
+    return {reinterpret_cast<const char *>(header), tuple->t_len};
+}
+
+TupleTableSlot *store_content(std::string_view content, TupleTableSlot *slot)
+{
+    auto *tuple = static_cast<HeapTuple>(palloc0(HEAPTUPLESIZE + content.size()));
+    tuple->t_len = content.size();
+    tuple->t_data = reinterpret_cast<HeapTupleHeader>(reinterpret_cast<char *>(tuple) + HEAPTUPLESIZE);
+    std::memcpy(static_cast<void *>(tuple->t_data), content.data(), content.size());
+    return ExecStoreHeapTuple(tuple, slot, false);
+}
+
+TupleTableSlot *find_entity_row(const CapturePlan &plan, std::string_view key, TupleTableSlot *slot)
+{
+    KeyValues values{};
+    std::array<bool, INDEX_MAX_KEYS> nulls{};
+    restore_values(key, plan.entity_id.count, values.data(), nulls.data());
+    TupleTableSlot *found = nullptr;
+    PushActiveSnapshot(GetLatestSnapshot());
+    for (const OwnPartition &partition : plan.entity->partitions)
+        if (found == nullptr)
+            partition.rows.for_each_row(values, [&](TupleTableSlot *row) {
+                found = store_content(content_of_row(plan, partition.places, row), slot);
+                return false;
+            });
+    PopActiveSnapshot();
+    return found;
+}
+
+CapturePlan *coalescing_plan(Relation table)
+{
+    const Trigger *named = find_trigger(table, row_trigger_name);
+    if (named == nullptr)
+        return nullptr;
+    TriggerData call{.tg_event = TRIGGER_EVENT_ROW, .tg_relation = table, .tg_trigger = const_cast<Trigger *>(named)};
+    CapturePlan *plan = find_plan(&call);
+    const Oid oid = named->tgoid;
+    ListCell *cell = nullptr;
+    foreach (cell, plan == nullptr ? capture_triggers(table) : NIL) { // copies, which outlast an invalidation
+        call.tg_trigger = static_cast<Trigger *>(lfirst(cell));
+        if (call.tg_trigger->tgoid == oid)
+            plan = make_checked_plan(&call);
+    }
+    return plan != nullptr && plan->entity != nullptr ? plan : nullptr;
+}
+
+void raise_rule_was_replaced(Oid table)
+{
+    ereport(ERROR, errcode(ERRCODE_T_R_SERIALIZATION_FAILURE),
+            errmsg("the rule of table \"%s\" was replaced during this transaction", get_rel_name(table)),
+            errhint("Retry the transaction."));
+    pg_unreachable();
+}
+
+} // namespace outbox::capture

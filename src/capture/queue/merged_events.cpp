@@ -1,0 +1,220 @@
+#include "capture/queue/merged_events.hpp"
+
+#include "capture/event/failure.hpp"
+#include "capture/event/new_event.hpp"
+#include "capture/plan/capture_triggers.hpp"
+#include "capture/plan/queries.hpp"
+#include "capture/queue/net_change.hpp"
+#include "capture/rule/rule_context.hpp"
+#include "pg/attempt.hpp"
+
+extern "C" {
+#include "access/table.h"
+#include "port/pg_bswap.h"
+#include "storage/lmgr.h"
+#include "utils/builtins.h"
+#include "utils/memutils.h"
+}
+
+namespace outbox::capture {
+
+namespace {
+
+// The larger plans of a batch pay off only for more events.
+constexpr int events_before_batch = 3;
+
+// Waiting for a lock may reveal that the plan is outdated. A new one locks its tables while it is compiled.
+CapturePlan *locked_plan(Oid oid)
+{
+    Relation table = table_open(oid, AccessShareLock);
+    CapturePlan *plan = coalescing_plan(table);
+    if (plan != nullptr && plan->has_lists) {
+        ListCell *cell = nullptr;
+        foreach (cell, plan->entity->tables)
+            LockRelationOid(lfirst_oid(cell), AccessShareLock);
+        plan = coalescing_plan(table);
+    }
+    if (plan == nullptr)
+        raise_rule_was_replaced(oid);
+    table_close(table, NoLock);
+    return plan;
+}
+
+text *text_of(std::string_view bytes)
+{
+    return bytes.data() != nullptr ? cstring_to_text_with_len(bytes.data(), static_cast<int>(bytes.size())) : nullptr;
+}
+
+// The rows of a list say who added them, not who created or deleted the entity.
+void set_context(const NetChange &net, Operation operation, log::NewEvent *event)
+{
+    const bool by_row = operation != Operation::update && net.last_of_row.has_value();
+    const KeptChange &last = by_row ? net.last_of_row : net.last;
+    event->initiator_id = text_of((by_row ? net.last_of_row : net.last_with_initiator)->initiator_id);
+    event->initiator_type = text_of(last->initiator_type);
+    if (!last->headers.empty())
+        event->headers = reinterpret_cast<Jsonb *>(const_cast<char *>(pg::copy_of(last->headers).data()));
+}
+
+// Builds the events of one table.
+class Builder {
+  public:
+    Builder(Oid table, CapturePlan *plan, RecordSort *events)
+        : table_(table_open(table, NoLock)), plan_(plan), events_(events),
+          before_(MakeSingleTupleTableSlot(RelationGetDescr(table_), &TTSOpsHeapTuple)),
+          after_(MakeSingleTupleTableSlot(RelationGetDescr(table_), &TTSOpsHeapTuple))
+    {
+        if (plan_->queries != nullptr)
+            context_ = enter_rule_context(plan_->queries->owner, plan_->queries->search_path);
+    }
+
+    void build(const NetChange &net)
+    {
+        if (!net.before.has_value() && !net.after.has_value() && net.key.empty())
+            return;
+        if (plan_->serialize)
+            lock_key(key_of(plan_->entity_type, net.last->identity));
+        const RowVersions rows = rows_of(net);
+        if (rows.before == nullptr && rows.after == nullptr)
+            return;
+        PendingEvent pending{.plan = plan_, .table = RelationGetRelid(table_), .position = net.first_position};
+        bool made = false;
+        if (!plan_->record_failures)
+            made = make(net, rows, ++count_ > events_before_batch ? &batch_ : nullptr, &pending.event);
+        else if (const ErrorData *error = pg::attempt([&] { made = make(net, rows, nullptr, &pending.event); }))
+            record(rows, *error);
+        if (made)
+            add_to_sort(pending);
+    }
+
+    void end()
+    {
+        batch_.end();
+        if (plan_->queries != nullptr)
+            pg::leave_user_code(context_);
+        ExecDropSingleTupleTableSlot(before_);
+        ExecDropSingleTupleTableSlot(after_);
+        table_close(table_, NoLock);
+    }
+
+  private:
+    RowVersions rows_of(const NetChange &net)
+    {
+        if (net.before.has_value() || net.after.has_value())
+            return {.before = net.before.has_value() ? store_content(net.before->content, before_) : nullptr,
+                    .after = net.after.has_value() ? store_content(net.after->content, after_) : nullptr};
+        TupleTableSlot *unchanged = find_entity_row(*plan_, net.key, after_);
+        return {.before = unchanged, .after = unchanged};
+    }
+
+    bool make(const NetChange &net, const RowVersions &rows, QueryBatch *batch, log::NewEvent *event)
+    {
+        Change change;
+        change.list_edits = net.list_edits;
+        if (!find_net_change(*plan_, rows, !net.key.empty(), &change) ||
+            !make_event(plan_, change, table_, Purpose::commit, event))
+            return false;
+        if (plan_->broken_queries != nullptr)
+            ReThrowError(plan_->broken_queries);
+        set_context(net, change.operation, event);
+        return event->payload != nullptr || complete_event(plan_, change, table_, batch, event);
+    }
+
+    void record(const RowVersions &rows, const ErrorData &error)
+    {
+        const TriggerData call{.tg_relation = table_, .tg_trigger = const_cast<Trigger *>(&main_trigger(table_))};
+        (void)record_failure(call, plan_, rows, error);
+        warn_once(RelationGetRelid(table_), error);
+    }
+
+    void add_to_sort(const PendingEvent &pending)
+    {
+        StringInfoData record;
+        initStringInfo(&record);
+        const std::uint64_t sort_key = pg_hton64(pending.position);
+        append_bytes(&record, reinterpret_cast<const char *>(&sort_key), sizeof(sort_key));
+        encode_event(&record, pending);
+        events_->add({record.data, static_cast<std::size_t>(record.len)});
+    }
+
+    Relation table_;
+    CapturePlan *plan_;
+    RecordSort *events_;
+    TupleTableSlot *before_;
+    TupleTableSlot *after_;
+    pg::Caller context_{};
+    QueryBatch batch_;
+    std::int64_t count_ = 0;
+};
+
+// The sorted changes, with a look at the next one.
+struct Cursor {
+    RecordSort *sort;
+    std::string_view record; // empty at the end
+    EntityChange change;     // at the end, its table is InvalidOid
+
+    void advance()
+    {
+        CHECK_FOR_INTERRUPTS();
+        const std::span<char> next = sort->next();
+        record = {next.data(), next.size()};
+        change = record.empty() ? EntityChange{} : decode_change(record);
+    }
+};
+
+void build_table(Cursor *cursor, CapturePlan *plan, RecordSort *events)
+{
+    const Oid table = cursor->change.table;
+    Builder builder(table, plan, events);
+    MemoryContext memory = AllocSetContextCreate(CurrentMemoryContext, "outbox merged event", ALLOCSET_DEFAULT_SIZES);
+    MemoryContext caller = MemoryContextSwitchTo(memory);
+    while (cursor->change.table == table) {
+        MemoryContextReset(memory);
+        NetChange net(*plan);
+        do {
+            net.add(cursor->record, cursor->change);
+            cursor->advance();
+        } while (cursor->change.table == table && cursor->change.identity == net.last->identity);
+        net.end();
+        builder.build(net);
+    }
+    MemoryContextSwitchTo(caller);
+    builder.end();
+    MemoryContextDelete(memory);
+}
+
+} // namespace
+
+MergedEvents::MergedEvents(Spool *changes)
+{
+    while (changes->count() > 0) {
+        CHECK_FOR_INTERRUPTS();
+        const std::span<char> record = changes->pop();
+        const Oid table = decode_change({record.data(), record.size()}).table;
+        if (std::ranges::find(sources_, table, &Source::table) == sources_.end())
+            sources_.push_back({.table = table});
+        changes_.add({record.data(), record.size()});
+        pfree(record.data());
+    }
+    changes_.sort();
+    for (Source &source : sources_)
+        source.plan = locked_plan(source.table);
+}
+
+void MergedEvents::build()
+{
+    Cursor cursor{.sort = &changes_};
+    for (cursor.advance(); !cursor.record.empty();)
+        build_table(&cursor, std::ranges::find(sources_, cursor.change.table, &Source::table)->plan, &events_);
+    events_.sort();
+}
+
+std::optional<PendingEvent> MergedEvents::pop_before(std::int64_t position)
+{
+    if (!next_)
+        if (const std::span<char> record = events_.next(); !record.empty())
+            next_ = decode_event(record.data() + sizeof(std::uint64_t));
+    return next_ && next_->position < position ? std::exchange(next_, std::nullopt) : std::nullopt;
+}
+
+} // namespace outbox::capture
