@@ -366,6 +366,7 @@ BEGIN
                CASE WHEN relispartition THEN 'a partition uses the rule of its parent'
                     WHEN EXISTS (SELECT FROM pg_trigger WHERE tgrelid = c.oid AND tgfoid = 'outbox.capture'::regproc) THEN 'already tracked'
                     WHEN EXISTS (SELECT FROM pg_trigger WHERE tgrelid = c.oid AND tgfoid = 'outbox.adopted_row'::regproc) THEN 'already adopted'
+                    WHEN EXISTS (SELECT FROM pg_trigger WHERE tgrelid = c.oid AND tgfoid = 'outbox.capture_list'::regproc) THEN 'already in a list'
                     WHEN relname ~* 'outbox' THEN 'looks like an outbox table: see outbox.adopt()'
                     WHEN EXISTS (SELECT FROM pg_depend WHERE (classid, objid, deptype) = (c.tableoid, c.oid, 'e')) THEN 'belongs to an extension'
                     WHEN relname ~ '^(django_|auth_(user|group|permission)|authtoken_|celery_|alembic_version$|ar_internal_metadata$|flyway_schema_history$|(schema|_prisma|knex)_migrations)'
@@ -411,6 +412,12 @@ END
 $$;
 COMMENT ON FUNCTION outbox.track_schema IS
     'Tracks every suitable table of a schema. Returns a row per table, with the reason if it was skipped.';
+
+CREATE FUNCTION outbox.capture_list() RETURNS trigger
+    LANGUAGE c AS 'MODULE_PATHNAME', 'outbox_capture_list';
+COMMENT ON FUNCTION outbox.capture_list IS
+    'Trigger function that outbox.track() puts on the table of a list. Reports a changed row as a change of its entity.';
+GRANT EXECUTE ON FUNCTION outbox.capture_list TO PUBLIC;
 
 CREATE EVENT TRIGGER outbox_guard_rules ON ddl_command_end
     WHEN TAG IN ('CREATE TRIGGER', 'ALTER SCHEMA', 'ALTER TABLE', 'ALTER TYPE', 'ALTER VIEW', 'ALTER MATERIALIZED VIEW', 'ALTER FOREIGN TABLE')
@@ -510,6 +517,20 @@ COMMENT ON FUNCTION outbox.value_schema IS
 
 CREATE FUNCTION outbox.payload_schema(target regclass) RETURNS jsonb
     LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
+    WITH columns AS (
+        SELECT part, name, outbox.value_schema(type, nullable, style) AS schema FROM outbox.payload_columns(target)
+    ), lists AS (
+        SELECT substring(part FROM ' of (.*)') AS name,
+               CASE WHEN part LIKE 'item%' THEN jsonb_agg(schema) -> 0
+                    ELSE jsonb_build_object('type', 'object', 'required', jsonb_agg(name ORDER BY name COLLATE "C"),
+                                            'properties', jsonb_object_agg(name, schema)) END AS item
+          FROM columns WHERE part NOT IN ('data', 'previous_attributes') GROUP BY part
+    ), members AS (
+        SELECT * FROM columns WHERE part IN ('data', 'previous_attributes')
+        UNION ALL
+        SELECT part, name, jsonb_build_object('type', 'array', 'items', jsonb_build_object('anyOf', jsonb_build_array(item)))
+          FROM lists, unnest('{data, previous_attributes}'::text[]) AS part
+    )
     SELECT jsonb_build_object(
                '$schema', 'http://json-schema.org/draft-07/schema#', 'type', 'object', 'required', '["data", "previous_attributes"]'::jsonb,
                'properties', '{"truncated": {"const": true}, "size": {"type": "integer"}}' || jsonb_build_object(
@@ -519,7 +540,7 @@ CREATE FUNCTION outbox.payload_schema(target regclass) RETURNS jsonb
                'else', jsonb_set('{"properties": {"data": {"type": "object"}}}', '{properties, data, required}', coalesce(names, '[]')))
       FROM (SELECT jsonb_object_agg(name, schema) FILTER (WHERE part = 'data'), jsonb_object_agg(name, schema) FILTER (WHERE part <> 'data'),
                    jsonb_agg(name ORDER BY name COLLATE "C") FILTER (WHERE part = 'data')
-              FROM outbox.payload_columns(target), outbox.value_schema(type, nullable, style) AS schema) AS members (data, previous, names)
+              FROM members) AS parts (data, previous, names)
 $$;
 COMMENT ON FUNCTION outbox.payload_schema IS
     'Returns the JSON Schema of the row events of a tracked table.';
@@ -2744,7 +2765,8 @@ CREATE FUNCTION outbox.trigger_problems() RETURNS SETOF outbox.problem
         -- Rows lie in the partitions, which have their own copies of a trigger.
         SELECT tgrelid::regclass AS target, tgenabled
           FROM pg_trigger JOIN pg_class AS c ON c.oid = tgrelid
-         WHERE tgfoid IN ('outbox.capture'::regproc, 'outbox.adopted_row'::regproc) AND tgtype & 1 = 1 AND relkind <> 'p'
+         WHERE tgfoid IN ('outbox.capture'::regproc, 'outbox.capture_list'::regproc, 'outbox.adopted_row'::regproc)
+           AND tgtype & 1 = 1 AND relkind <> 'p'
     ), subscribed AS (
         SELECT srrelid FROM pg_subscription_rel JOIN pg_subscription AS s ON s.oid = srsubid WHERE subenabled
     )

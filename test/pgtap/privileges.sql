@@ -5,7 +5,7 @@ SELECT no_plan();
 
 SELECT results_eq($$
     SELECT p.oid::regprocedure::text FROM pg_proc p, aclexplode(coalesce(p.proacl, acldefault('f', p.proowner))) AS a
-     WHERE p.pronamespace = 'outbox'::regnamespace AND a.grantee = 0$$, ARRAY['outbox.capture()'],
+     WHERE p.pronamespace = 'outbox'::regnamespace AND a.grantee = 0$$, ARRAY['outbox.capture()', 'outbox.capture_list()'],
     'PUBLIC can execute only the trigger function, which new partitions need');
 SELECT is_empty($$
     SELECT c.relname, a.privilege_type FROM pg_class c, aclexplode(c.relacl) AS a
@@ -17,7 +17,7 @@ SELECT is_empty($$
 SELECT is_empty($$
     SELECT p.oid::regprocedure FROM pg_proc p
      WHERE p.pronamespace = 'outbox'::regnamespace AND p.prosqlbody IS NULL
-       AND p.proname NOT IN ('adopt', 'adopted_row', 'capture', 'commit_time', 'drain', 'lane_of', 'state_of', 'claimed_at', 'claim_count', 'processed_at')
+       AND p.proname NOT IN ('adopt', 'adopted_row', 'capture', 'capture_list', 'commit_time', 'drain', 'lane_of', 'state_of', 'claimed_at', 'claim_count', 'processed_at')
        AND NOT coalesce(p.proconfig @> ARRAY['search_path=pg_catalog, pg_temp'], false)$$,
     'every function has a fixed search_path, but adopt, which passes the session''s on to the table''s triggers, drain, which could not end its transaction, and those called for each row, which a SET would cost more than they do: they look no unqualified name up, or fix the path themselves');
 SELECT is(ARRAY(SELECT p.proname FROM pg_proc p WHERE p.pronamespace = 'outbox'::regnamespace AND p.prosecdef ORDER BY 1)::text,

@@ -11,7 +11,7 @@ SELECT tables_are('outbox', ARRAY['event', 'slice', 'capture_failure', 'emitted'
 SELECT views_are('outbox', ARRAY['rules', 'stat_relay', 'blocked_keys', 'slices', 'stat_archive', 'outbox', 'webhooks', 'webhook_attempts', 'jobs']);
 SELECT functions_are('outbox', ARRAY[
     'adopt', 'adopted_row', 'alter_relay', 'alter_rule', 'archive_to',
-    'capture', 'capture_off', 'capture_stats', 'check_preload', 'check_server_options', 'claimed_at', 'claim_count',
+    'capture', 'capture_list', 'capture_off', 'capture_stats', 'check_preload', 'check_server_options', 'claimed_at', 'claim_count',
     'commit_time', 'create_relay',
     'declare_queue', 'delay_stats', 'discard', 'drain', 'drop_relay',
     'emit', 'events',

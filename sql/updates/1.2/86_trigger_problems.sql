@@ -5,7 +5,8 @@ CREATE FUNCTION outbox.trigger_problems() RETURNS SETOF outbox.problem
         -- Rows lie in the partitions, which have their own copies of a trigger.
         SELECT tgrelid::regclass AS target, tgenabled
           FROM pg_trigger JOIN pg_class AS c ON c.oid = tgrelid
-         WHERE tgfoid IN ('outbox.capture'::regproc, 'outbox.adopted_row'::regproc) AND tgtype & 1 = 1 AND relkind <> 'p'
+         WHERE tgfoid IN ('outbox.capture'::regproc, 'outbox.capture_list'::regproc, 'outbox.adopted_row'::regproc)
+           AND tgtype & 1 = 1 AND relkind <> 'p'
     ), subscribed AS (
         SELECT srrelid FROM pg_subscription_rel JOIN pg_subscription AS s ON s.oid = srsubid WHERE subenabled
     )

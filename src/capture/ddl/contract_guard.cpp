@@ -96,6 +96,12 @@ void refuse_at_commit()
 
 } // namespace
 
+void guard_contract(const StoredRule &stored)
+{
+    if (has_working_contract(stored) && !try_record_contract(stored.rule))
+        refuse_at_commit();
+}
+
 void guard_contracts(bool drops)
 {
     // A restore sets these two. It brings its own history, which a parallel restore may load after the triggers.
@@ -110,8 +116,8 @@ void guard_contracts(bool drops)
         const auto &stored = *static_cast<StoredRule *>(lfirst(cell));
         const bool is_affected =
             list_member_oid(reach.tables, stored.rule.table) || mentions_any(stored.rule, reach.names);
-        if (is_affected && has_working_contract(stored) && !try_record_contract(stored.rule))
-            refuse_at_commit();
+        if (is_affected)
+            guard_contract(stored);
     }
 }
 

@@ -12,6 +12,8 @@
 #include "capture/ddl/contract_guard.hpp"
 #include "capture/ddl/ddl_report.hpp"
 #include "capture/ddl/deferred_renames.hpp"
+#include "capture/ddl/list_edit.hpp"
+#include "capture/ddl/list_triggers.hpp"
 #include "capture/ddl/meaning_guard.hpp"
 #include "capture/ddl/rule_advice.hpp"
 #include "capture/ddl/rule_dependency.hpp"
@@ -89,11 +91,15 @@ bool follow(StoredRule *stored, const SchemaChange &change, const Meaning *meani
 }
 
 // Dropping or moving another relation or a function only warns, because its replacement usually follows. So does any
-// change to another table if the rule records its failures. Returns false after a warning.
+// change to another table if the rule records its failures, and a key that has its new type on only one side of a list.
+// Returns false after a warning.
 bool check(StoredRule stored, const SchemaChange &change, bool command_alters_columns, Meaning *meaning)
 {
     Rule &rule = stored.rule;
-    const Dependency dependency = sql_dependency(rule, change);
+    const bool of_list = concerns_lists(rule, change);
+    Dependency dependency = sql_dependency(rule, change);
+    if (of_list && !change.renames_relation())
+        dependency = change.kind == Kind::object_gone ? Dependency::other : Dependency::own;
     if (dependency == Dependency::other && change.renames_relation()) {
         follow_at_commit(stored);
         if (meaning != nullptr)
@@ -104,13 +110,16 @@ bool check(StoredRule stored, const SchemaChange &change, bool command_alters_co
         if (change.kind != Kind::column_dropped || change.object != rule.table)
             return true;
         rule.variant = rule.enrich = rule.data_query = rule.previous_query = {};
+        rule.lists = {};
     }
     const ErrorData *error = has_named_columns(rule) ? try_rule(stored) : nullptr;
     if (error == nullptr || !can_cause(change, *error))
         return true;
     const char *table = get_rel_name(rule.table);
     const char *detail = psprintf("Trigger \"%s\" would raise: %s.", stored.trigger.tgname, error->message);
-    if (dependency != Dependency::other || (command_alters_columns && rule.on_failure.is("block")))
+    const bool awaits_other_side = of_list && error->sqlerrcode == ERRCODE_DATATYPE_MISMATCH;
+    if (!awaits_other_side &&
+        (dependency != Dependency::other || (command_alters_columns && rule.on_failure.is("block"))))
         ereport(ERROR, errcode(ERRCODE_DEPENDENT_OBJECTS_STILL_EXIST),
                 errmsg("this change would break the rule of table \"%s\"", table), errdetail("%s", detail),
                 errhint("%s", hint_for(stored)));
@@ -130,7 +139,10 @@ void guard(List *changes)
     foreach (rule, rules_near(changes)) {
         auto *stored = static_cast<StoredRule *>(lfirst(rule));
         Meaning *meaning = recorded_meaning(*stored);
+        const std::size_t list_count = stored->rule.lists.size();
         bool edited = false;
+        foreach (change, changes)
+            edited |= follow_in_lists(&stored->rule, *static_cast<SchemaChange *>(lfirst(change)));
         foreach (change, changes)
             edited |= follow(stored, *static_cast<SchemaChange *>(lfirst(change)), meaning);
         foreach (change, changes)
@@ -140,6 +152,8 @@ void guard(List *changes)
             check_meaning(meaning, *stored, first.is_of_column() || first.renames_relation() ? ERROR : WARNING);
         if (edited)
             store_rule(*stored);
+        if (stored->rule.lists.size() < list_count) // the rule no longer names the table that was dropped
+            guard_contract(*stored);
     }
     foreach (change, changes) {
         remember_rename(*static_cast<SchemaChange *>(lfirst(change)));
@@ -206,6 +220,7 @@ Datum outbox_guard_rules(PG_FUNCTION_ARGS)
         guard_dropped_schemas();
         guard(dropped_objects());
         forget_dropped_tables();
+        drop_orphaned_list_triggers();
     } else if (IsA(call->parsetree, CreateTrigStmt)) {
         guard_new_triggers();
     } else {

@@ -1,7 +1,7 @@
 // Notices about rules that work, but probably not as their author expects. Each names the key to set. Server regime.
 #pragma once
 
-#include "capture/rule/rule.hpp"
+#include "capture/plan/plan.hpp"
 
 extern "C" {
 #include "nodes/parsenodes.h"
@@ -11,6 +11,9 @@ namespace outbox::capture {
 
 // `given` is the rule before its defaults were filled in.
 void advise_on_rule(Relation table, const Rule &given, const Rule &rule);
+
+// Warns of lists without an index, and of their columns that look confidential.
+void advise_on_lists(const Rule &rule, const CapturePlan &plan);
 
 // In the event trigger, after the command.
 void advise_on_alter(const AlterTableStmt &alter);

@@ -17,6 +17,7 @@ constexpr const char *merge_query = R"sql(
 SELECT $1::jsonb || coalesce(jsonb_object_agg(key, CASE
            WHEN jsonb_typeof(value) <> 'object' THEN value
            WHEN key IN ('mask', 'enrich') THEN coalesce(nullif(jsonb_strip_nulls(current || value), '{}'), 'null')
+           WHEN key = 'lists' THEN coalesce((SELECT jsonb_object_agg(k, v) FROM jsonb_each(current || value) AS e (k, v) WHERE v <> 'null'), 'null')
            WHEN key = 'verbs' THEN current || (SELECT coalesce(jsonb_object_agg(lower(k), v), '{}') FROM jsonb_each(value) AS e (k, v))
            ELSE value END), '{}')
   FROM jsonb_each($2::jsonb), coalesce(nullif($1::jsonb -> key, 'null'), '{}') AS current
@@ -84,6 +85,9 @@ void warn_of_lost_protection(Relation table, const Rule &rule)
     if (current.contract.count > 0 && !rule.contract.given)
         ereport(WARNING, errmsg("new rule of table \"%s\" removes its contract", RelationGetRelationName(table)),
                 errhint("Repeat the key \"contract\", or change single keys with outbox.alter_rule()."));
+    if (!current.lists.empty() && !rule.coalesce.given && rule.lists.empty())
+        ereport(WARNING, errmsg("new rule of table \"%s\" removes its lists", RelationGetRelationName(table)),
+                errhint("Repeat the key \"lists\", or change single keys with outbox.alter_rule()."));
     StringInfoData exposed;
     initStringInfo(&exposed);
     for (int i = 0; i < RelationGetNumberOfAttributes(table); i++) {
@@ -102,7 +106,7 @@ void warn_of_lost_protection(Relation table, const Rule &rule)
 
 void recommend_commit(Relation table, const Rule &rule, const CapturePlan &plan)
 {
-    if (plan.serialize && rule.serialize.count == 0)
+    if (plan.serialize && rule.serialize.count == 0 && !plan.coalesces)
         ereport(NOTICE,
                 errmsg("rule of table \"%s\" reads tables and can cause deadlocks", RelationGetRelationName(table)),
                 errdetail("It locks the ordering key from the row change until commit."),

@@ -5,12 +5,12 @@
 
 namespace outbox::capture {
 
-// The table's rule with the keys of `changes` replaced. "verbs", "mask" and "enrich" are merged by member, and null
-// removes a member of the last two. Raises undefined_object unless outbox.track() tracks the table.
+// The table's rule with the keys of `changes` replaced. "verbs", "mask", "enrich" and "lists" are merged by member, and
+// null removes a member of the last three. Raises undefined_object unless outbox.track() tracks the table.
 // With `warn`, it reports a search_path that it has reset.
 Jsonb *merged_rule(Relation table, Jsonb *changes, bool warn);
 
-// Warns if the new rule publishes a column that the table's current rule hides, or omits its contract.
+// Warns if the new rule publishes a column that the table's current rule hides, or omits its contract or lists.
 void warn_of_lost_protection(Relation table, const Rule &rule);
 
 // Recommends "serialize": "commit" to a rule that reads tables and has made no choice.

@@ -134,6 +134,11 @@ List *rules_near(List *changes)
 
 bool mentions_any(const Rule &rule, List *names)
 {
+    ListCell *name = nullptr;
+    foreach (name, names)
+        for (const ListRule &list : rule.lists)
+            if (may_contain(list.table.text(), static_cast<const char *>(lfirst(name))))
+                return true;
     return any_token(rule, [&](const Token &token, const Token &) {
         ListCell *cell = nullptr;
         foreach (cell, names)

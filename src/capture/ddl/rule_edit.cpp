@@ -29,14 +29,6 @@ bool for_each_use(const Rule &rule, const char *column, F &&visit)
     return found;
 }
 
-void remove_item(Value *value, int position)
-{
-    for (const char **list : {value->items, value->names})
-        if (list != nullptr)
-            std::copy(list + position + 1, list + value->count, list + position);
-    value->count--;
-}
-
 // The error's position in the SQL; null if the error is about other SQL. Expressions are compiled as "SELECT (sql)".
 const char *position_in(const char *sql, const ErrorData &error)
 {
@@ -58,6 +50,16 @@ bool has_word(const char *message, const char *word)
     return false;
 }
 
+} // namespace
+
+void remove_item(Value *value, int position)
+{
+    for (const char **list : {value->items, value->names})
+        if (list != nullptr)
+            std::copy(list + position + 1, list + value->count, list + position);
+    value->count--;
+}
+
 // The error points to the start of the reference, such as the "t" of t.name.
 bool rename_at_error(Rule *rule, const ErrorData *error, const SchemaChange &change)
 {
@@ -75,8 +77,6 @@ bool rename_at_error(Rule *rule, const ErrorData *error, const SchemaChange &cha
                     }
     return false;
 }
-
-} // namespace
 
 bool rename_in_keys(Rule *rule, const char *column, const char *new_name)
 {

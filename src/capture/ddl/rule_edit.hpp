@@ -17,4 +17,9 @@ bool drop_from_keys(StoredRule *stored, const char *column);
 // resolve any more.
 bool rename_in_sql(StoredRule *stored, const SchemaChange &change);
 
+// One step of that, for an error that compiling the rule has raised (null: none).
+bool rename_at_error(Rule *rule, const ErrorData *error, const SchemaChange &change);
+
+void remove_item(Value *value, int position);
+
 } // namespace outbox::capture

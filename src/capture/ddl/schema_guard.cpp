@@ -1,6 +1,7 @@
 #include "capture/ddl/schema_guard.hpp"
 
 #include "capture/ddl/ddl_report.hpp"
+#include "capture/ddl/list_edit.hpp"
 #include "capture/ddl/stored_rule.hpp"
 #include "capture/rule/search_path.hpp"
 
@@ -18,13 +19,14 @@ void check_schema(const char *verb, const char *schema)
     ListCell *cell = nullptr;
     foreach (cell, stored_rules()) {
         const auto &stored = *static_cast<StoredRule *>(lfirst(cell));
-        if (stored.rule.has_sql() && names_schema(stored.rule, schema))
-            ereport(
-                ERROR, errcode(ERRCODE_DEPENDENT_OBJECTS_STILL_EXIST),
-                errmsg("cannot %s schema \"%s\" because the rule of table \"%s\" depends on it", verb, schema,
-                       get_rel_name(stored.rule.table)),
-                errdetail("The schema is in the \"search_path\" of the rule of trigger \"%s\".", stored.trigger.tgname),
-                errhint("%s", hint_for(stored)));
+        const bool has_list = has_list_in_schema(stored.rule, schema);
+        if (has_list || (stored.rule.has_sql() && names_schema(stored.rule, schema)))
+            ereport(ERROR, errcode(ERRCODE_DEPENDENT_OBJECTS_STILL_EXIST),
+                    errmsg("cannot %s schema \"%s\" because the rule of table \"%s\" depends on it", verb, schema,
+                           get_rel_name(stored.rule.table)),
+                    errdetail("The schema is in the \"%s\" of the rule of trigger \"%s\".",
+                              has_list ? "lists" : "search_path", stored.trigger.tgname),
+                    errhint("%s", hint_for(stored)));
     }
 }
 

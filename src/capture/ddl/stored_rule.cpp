@@ -47,14 +47,6 @@ void for_each_trigger(LOCKMODE mode, F &&visit)
     table_close(catalog, mode);
 }
 
-// JSON or SQL may escape other characters.
-bool may_contain(const char *argument, const char *name)
-{
-    const std::string_view text = name;
-    return !std::ranges::all_of(text, [](char c) { return c >= ' ' && c <= '~' && strchr(R"("'\/)", c) == nullptr; }) ||
-           strcasestr(argument, name) != nullptr;
-}
-
 // is_wanted(table, argument) decides before the rule is parsed.
 template <typename F>
 List *rules_if(F &&is_wanted)
@@ -79,6 +71,13 @@ List *rules_if(F &&is_wanted)
 }
 
 } // namespace
+
+bool may_contain(const char *argument, const char *name)
+{
+    const std::string_view text = name;
+    return !std::ranges::all_of(text, [](char c) { return c >= ' ' && c <= '~' && strchr(R"("'\/)", c) == nullptr; }) ||
+           strcasestr(argument, name) != nullptr;
+}
 
 List *stored_rules()
 {

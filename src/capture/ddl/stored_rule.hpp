@@ -15,6 +15,9 @@ struct StoredRule {
     Rule rule;       // with table and owner, but without the defaults that come from the table
 };
 
+// False only if the text certainly lacks the name. JSON or SQL may escape some of its characters.
+bool may_contain(const char *argument, const char *name);
+
 // A list of StoredRule: the row triggers with a readable rule, without the copies on partitions.
 List *stored_rules();
 // Only those of the tables (OIDs), and those whose text may contain one of the names (strings). This skips the parsing

@@ -1,12 +1,13 @@
 // outbox.track(), alter_rule() and untrack(): the capture triggers of a table. The rule lives in the triggers'
 // argument, in its normal form with all defaults filled in, so that it keeps its meaning when the table is renamed;
-// nothing else is stored.
+// nothing else is stored. The tables of its lists get triggers without a rule (list_triggers.hpp).
 //
 // The triggers are made by SQL commands, so that locks, privileges, partitions and event triggers are the
 // server's business. What the commands need is read before the first one runs: they rebuild the relation's cache.
 //
 // Server regime.
 #include "capture/adopt/adopt.hpp"
+#include "capture/ddl/list_triggers.hpp"
 #include "capture/ddl/rule_advice.hpp"
 #include "capture/ddl/rule_change.hpp"
 #include "capture/rule/column_names.hpp"
@@ -50,6 +51,8 @@ bool is_captured(const Rule &rule, Operation operation)
 
 int row_events(const Rule &rule)
 {
+    if (rule.coalesces())
+        return TRIGGER_TYPE_INSERT | TRIGGER_TYPE_UPDATE | TRIGGER_TYPE_DELETE;
     // A soft delete arrives as an update, and so does what enters or leaves the condition, or goes to another entity.
     const bool soft_deletes = is_captured(rule, Operation::remove) && rule.soft_delete.count > 0;
     const bool crossings = rule.condition.count > 0 || rule.data_query.count > 0;
@@ -141,8 +144,8 @@ void require_owner_of_sql(const Rule &rule, Relation table)
             ERROR, errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
             errmsg("only the owner of table \"%s\" can track it by a rule with SQL", RelationGetRelationName(table)),
             errdetail("The SQL would run with the owner's privileges."),
-            errhint("Let the owner call outbox.track(), or leave out condition, variant, enrich, data_query and "
-                    "previous_query."));
+            errhint("Let the owner call outbox.track(), or leave out condition, variant, enrich, data_query, "
+                    "previous_query and lists."));
 }
 
 // A rule that fits its table, and the triggers that hold it.
@@ -152,14 +155,15 @@ struct Tracking {
     const char *table;
     Twin row;
     Twin truncate;
+    ListTriggers lists;
     Rule given;
     Rule parsed;
     const CapturePlan *plan;
 
-    bool matches() const { return row.matches && truncate.matches; }
+    bool matches() const { return row.matches && truncate.matches && lists.match(); }
 };
 
-Tracking examine(Relation table, Jsonb *rule_json)
+Tracking examine(Relation table, Jsonb *rule_json, Disabled disabled)
 {
     refuse_tracked_partition(table);
     refuse_other_capture_triggers(table);
@@ -168,7 +172,10 @@ Tracking examine(Relation table, Jsonb *rule_json)
     Rule rule = given;
     complete_rule(&rule, table, RelationGetRelationName(table));
     require_owner_of_sql(rule, table);
+    resolve_lists(rule);
     const CapturePlan *plan = compile_plan(rule, table); // raises what would be wrong when a row changes
+    if (rule.coalesces())
+        require_unique_entities(table, rule);
 
     Jsonb *complete = rule_to_jsonb(rule);
     const char *rule_text = JsonbToCString(nullptr, &complete->root, VARSIZE(complete));
@@ -178,6 +185,7 @@ Tracking examine(Relation table, Jsonb *rule_json)
                     .table = qualified_name(table),
                     .row = examine_twin(table, row_trigger_name, true, row_events(rule), rule_text),
                     .truncate = examine_twin(table, truncate_trigger_name, false, truncate_events, rule_text),
+                    .lists = ListTriggers(RelationGetRelid(table), plan->entity, disabled),
                     .given = given,
                     .parsed = rule,
                     .plan = plan};
@@ -188,6 +196,7 @@ void establish_triggers(Oid table, const Tracking &tracking, Disabled disabled =
     SPI_connect();
     establish_trigger(table, tracking.table, tracking.row, tracking.rule_text, disabled);
     establish_trigger(table, tracking.table, tracking.truncate, tracking.rule_text, disabled);
+    tracking.lists.establish();
     SPI_finish();
 }
 
@@ -197,6 +206,11 @@ void lock_for(const Tracking &tracking, Oid table)
 {
     const bool exclusive =
         (tracking.row.is_unwanted() || tracking.truncate.is_unwanted()) && pg::compat::owns_table(table, GetUserId());
+    // A writer of a list reads this table, so it must be able to finish before the exclusive lock.
+    if (!tracking.lists.empty()) {
+        LockRelationOid(table, ShareRowExclusiveLock);
+        tracking.lists.lock();
+    }
     LockRelationOid(table, exclusive ? AccessExclusiveLock : ShareRowExclusiveLock);
 }
 
@@ -205,7 +219,7 @@ template <typename F>
 Jsonb *track(Oid table_oid, F &&rule_for, Disabled disabled = Disabled::enable)
 {
     Relation table = open_target(table_oid);
-    Tracking tracking = examine(table, rule_for(table));
+    Tracking tracking = examine(table, rule_for(table), disabled);
     relation_close(table, AccessShareLock);
     if (tracking.matches()) {
         record_contract(tracking.parsed);
@@ -215,12 +229,13 @@ Jsonb *track(Oid table_oid, F &&rule_for, Disabled disabled = Disabled::enable)
     // Until the lock is held, others may alter the table, and the rule would not fit it.
     lock_for(tracking, table_oid);
     table = open_target(table_oid);
-    tracking = examine(table, rule_for(table));
+    tracking = examine(table, rule_for(table), disabled);
     refuse_captured_partitions(table);
     warn_of_earlier_triggers(table);
     warn_of_silent_children(table_oid);
     warn_of_lost_protection(table, tracking.parsed);
     advise_on_rule(table, tracking.given, tracking.parsed);
+    advise_on_lists(tracking.parsed, *tracking.plan);
     recommend_commit(table, tracking.parsed, *tracking.plan);
     relation_close(table, AccessShareLock);
     establish_triggers(table_oid, tracking, disabled);
@@ -237,7 +252,8 @@ Tracking find_triggers(Oid table_oid, bool if_exists)
                             .rule_text = "",
                             .table = qualified_name(table),
                             .row = examine_twin(table, row_trigger_name, true, 0, ""),
-                            .truncate = examine_twin(table, truncate_trigger_name, false, 0, "")};
+                            .truncate = examine_twin(table, truncate_trigger_name, false, 0, ""),
+                            .lists = ListTriggers(table_oid, nullptr, Disabled::keep)};
     if (tracking.matches() && !if_exists)
         ereport(ERROR, errcode(ERRCODE_UNDEFINED_OBJECT),
                 errmsg("table \"%s\" is not tracked", RelationGetRelationName(table)),
