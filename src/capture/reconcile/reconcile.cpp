@@ -123,10 +123,11 @@ void reconcile(Relation table, const Arguments &arguments, ReturnSetInfo *result
     const Trigger &trigger = main_trigger(table);
     const pg::Caller context = enter_rule_context(owner_of_rule(trigger, table), catalog_only);
     SPI_connect();
+    Rule rule{};
     Reconciliation run{
         .table = table,
         .trigger = &trigger,
-        .plan = plan_of(trigger, table),
+        .plan = plan_of(trigger, table, &rule),
         .headers = mark(),
         .result = result,
         .row_memory = AllocSetContextCreate(CurrentMemoryContext, "outbox reconciled row", ALLOCSET_DEFAULT_SIZES)};
@@ -135,6 +136,8 @@ void reconcile(Relation table, const Arguments &arguments, ReturnSetInfo *result
     ChangedRows rows{};
     if (arguments.since != nullptr)
         rows = changed_rows(table, *arguments.since, arguments.updated_at, arguments.created_at);
+    if (arguments.since != nullptr && run.plan->has_lists)
+        add_list_changes(&rows, rule, *run.plan->entity, arguments.updated_at);
     run.lookup = prepare_lookup(table, *run.plan);
     const std::int64_t owed = reconcile_failures(&run);
     const std::int64_t untold = arguments.since != nullptr ? reconcile_changed_rows(&run, rows) : 0;

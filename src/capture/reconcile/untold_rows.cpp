@@ -4,18 +4,23 @@
 #include "capture/reconcile/untold_rows.hpp"
 
 #include "capture/reconcile/known_events.hpp"
+#include "capture/plan/key_order.hpp"
 #include "capture/plan/payload.hpp"
+#include "capture/plan/queries.hpp"
+#include "capture/plan/table_source.hpp"
 #include "capture/event/row_image.hpp"
 #include "capture/reconcile/told_row.hpp"
 #include "capture/plan/tracked_table.hpp"
 #include "capture/plan/value_context.hpp"
 
 extern "C" {
+#include "access/table.h"
 #include "catalog/pg_type.h"
 #include "utils/array.h"
 #include "utils/builtins.h"
 #include "utils/lsyscache.h"
 #include "utils/timestamp.h"
+#include "utils/typcache.h"
 }
 
 namespace outbox::capture {
@@ -52,13 +57,33 @@ const char *time_expression(Relation table, const char *column, const char *hint
     return psprintf("t.%s::timestamptz", quote_identifier(column));
 }
 
+// LEFT JOIN (...) AS list_N, with the time of the latest change of each entity's list.
+const char *join_of_list(const Rule &rule, const EntityPlan &entity, int number, Relation table, const char *updated_at)
+{
+    const Value &key = rule.lists[number].key;
+    const char *columns = comma_list(key.count, [&](int i) { return quote_identifier(key.items[i]); });
+    const char *aliases = comma_list(key.count, [](int i) { return psprintf("key_%d", i); });
+    StringInfo sql = makeStringInfo();
+    appendStringInfo(
+        sql,
+        "LEFT JOIN (SELECT max(%1$s::timestamptz), %2$s FROM %3$s WHERE %1$s::timestamptz >= $1 GROUP BY %2$s)"
+        " AS list_%4$d (changed_at, %5$s) ON true",
+        quote_identifier(updated_at), columns, from_item(table), number, aliases);
+    for (int i = 0; i < key.count; i++) {
+        const Oid type = entity.key.columns[i].type;
+        appendStringInfo(sql, " AND t.%s %s list_%d.key_%d", quote_identifier(rule.entity_id.items[i]),
+                         qualified_operator(lookup_type_cache(type, TYPECACHE_EQ_OPR)->eq_opr), number, i);
+    }
+    return sql->data;
+}
+
 Portal open_rows(Relation table, const ChangedRows &rows)
 {
     Oid types[] = {TIMESTAMPTZOID};
     Datum values[] = {TimestampTzGetDatum(rows.since)};
     const char *is_new = rows.created_at != nullptr ? psprintf("coalesce(%s >= $1, false)", rows.created_at) : "false";
-    const char *sql = psprintf("SELECT %s, %s, %s %s WHERE %s >= $1", whole_row(table), rows.updated_at, is_new,
-                               from_clause(table), rows.updated_at);
+    const char *sql = psprintf("SELECT %s, %s, %s %s %s WHERE %s >= $1", whole_row(table), rows.updated_at, is_new,
+                               from_clause(table), rows.joins, rows.updated_at);
     return SPI_cursor_open_with_args(nullptr, sql, 1, types, values, nullptr, true, 0);
 }
 
@@ -126,7 +151,11 @@ bool take_as_it_is(const CapturePlan &plan, TupleTableSlot *present, bool is_new
 text *plain_payload(const Reconciliation &run, TupleTableSlot *row)
 {
     const ValueContext values(*run.plan);
-    text *payload = write_payload(run.plan, change_of_rows(*run.plan, nullptr, row), nullptr);
+    const Change change = change_of_rows(*run.plan, nullptr, row);
+    Answers answers{};
+    if (run.plan->has_lists)
+        answers.lists = lists_of(*run.plan, change, Purpose::log);
+    text *payload = write_payload(run.plan, change, &answers);
     values.leave();
     return payload;
 }
@@ -134,6 +163,20 @@ text *plain_payload(const Reconciliation &run, TupleTableSlot *row)
 Told told_by(const Reconciliation &run, log::EventId event, const text *now)
 {
     return run.knows_events ? compare_with_event(event, now) : Told{};
+}
+
+// The lists among the members that differ from the last event, as that had them. Null: none.
+const char *previous_lists(const CapturePlan &plan, Jsonb *changed)
+{
+    const char *members = nullptr;
+    for (const ListPlan &list : plan.entity->lists) {
+        JsonbValue items;
+        if (changed != nullptr && getKeyJsonValueFromContainer(&changed->root, list.name,
+                                                               static_cast<int>(strlen(list.name)), &items) != nullptr)
+            members = psprintf("%s%s%s", members != nullptr ? members : "", list.member.data(),
+                               JsonbToCString(nullptr, &JsonbValueToJsonb(&items)->root, 0));
+    }
+    return members;
 }
 
 // Returns false if the event, or the rule, has nothing to add to what the event told.
@@ -153,7 +196,13 @@ bool find_change_since(const Reconciliation &run, log::EventId event, TupleTable
         if (!is_soft_deleted(plan, row_of(plan, before)))
             before = nullptr;
     }
-    return find_change(plan, {.before = before, .after = present}, change);
+    if (!plan.has_lists)
+        return find_change(plan, {.before = before, .after = present}, change);
+    const char *lists = previous_lists(plan, told.changed);
+    if (!find_net_change(plan, {.before = before, .after = present}, lists != nullptr, change))
+        return false;
+    change->previous_lists = change->old_row != nullptr && change->new_row != nullptr ? lists : nullptr;
+    return true;
 }
 
 // By a rule that tells of another row, in whose place this one stands. That row's last event may have told it all.
@@ -193,6 +242,9 @@ void emit_if_untold(const Reconciliation &run, const KnownEvents &known, TupleTa
     if (has_event_since(known, entity_id, changed_at))
         return;
     TupleTableSlot *present = find_and_lock(run.lookup, image_of_row(run.table, row, run.lookup.identity));
+    // The lock of the row does not stop the writers of its lists.
+    if (present != nullptr && run.plan->has_lists)
+        lock_key(key_to_lock(*run.plan, row_of(*run.plan, present), {}));
     catch_up(known);
     // Whoever has deleted it, or changed it in the meantime, has told so.
     if (present == nullptr || has_event_since(known, entity_id, changed_at))
@@ -217,7 +269,21 @@ ChangedRows changed_rows(Relation table, TimestampTz since, const char *updated_
                                           "failures are reconciled then."),
             .created_at = created_at != nullptr ? time_expression(table, created_at,
                                                                   "Name another column in created_at, or leave it out.")
-                                                : nullptr};
+                                                : nullptr,
+            .joins = ""};
+}
+
+void add_list_changes(ChangedRows *rows, const Rule &rule, const EntityPlan &entity, const char *updated_at)
+{
+    for (int number = 0; number < static_cast<int>(rule.lists.size()); number++) {
+        Relation table = table_open(entity.lists[number].table, AccessShareLock);
+        const int place = find_column(RelationGetDescr(table), updated_at);
+        if (place >= 0 && is_time(table, place)) {
+            rows->joins = psprintf("%s %s", rows->joins, join_of_list(rule, entity, number, table, updated_at));
+            rows->updated_at = psprintf("greatest(%s, list_%d.changed_at)", rows->updated_at, number);
+        }
+        table_close(table, NoLock);
+    }
 }
 
 std::int64_t reconcile_changed_rows(Reconciliation *run, const ChangedRows &rows)

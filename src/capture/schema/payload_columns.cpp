@@ -48,6 +48,14 @@ void add(const ReturnSetInfo &result, const char *part, TupleDesc attributes, st
     }
 }
 
+// The part of an item is "item of NAME" if it is a value, and "member of NAME" if it is an object.
+void add_lists(const ReturnSetInfo &result, const EntityPlan &entity)
+{
+    for (const ListPlan &list : entity.lists)
+        add(result, psprintf("%s of %s", list.has_objects ? "member" : "item", list.name), list.attributes,
+            std::span(list.columns.columns, list.columns.count));
+}
+
 // A query that returns one JSON object has no known members.
 void add_query(const ReturnSetInfo &result, const char *part, const Queries &queries, const Query &query)
 {
@@ -78,6 +86,8 @@ Datum outbox_payload_columns(PG_FUNCTION_ARGS)
     const Queries queries = plan.queries != nullptr ? *plan.queries : Queries{};
     const std::span own(plan.columns, plan.tells_of_another ? 0 : plan.column_count);
     add(result, "data", RelationGetDescr(table), own);
+    if (plan.has_lists)
+        add_lists(result, *plan.entity);
     add_query(result, "data", queries, queries.values);
     add_query(result, "data", queries, queries.data);
     if (queries.previous.plan == nullptr)

@@ -6,6 +6,8 @@
 #include "capture/rule/rule_context.hpp"
 #include "capture/rule/target.hpp"
 #include "capture/plan/tracked_table.hpp"
+#include "capture/lists/list_table.hpp"
+#include "capture/write/list_preview.hpp"
 #include "pg/compat.hpp"
 #include "pg/extension.hpp"
 
@@ -130,21 +132,48 @@ void preview_rows(const Trigger &trigger, Relation table, const RowVersions &row
     const int count = passes_when(trigger, rows) ? split(*plan, rows, parts) : 0;
     Change change;
     for (int i = 0; i < count; i++)
-        if (find_change(*plan, parts[i], &change))
+        if (plan->coalesces ? find_net_change(*plan, parts[i], false, &change) : find_change(*plan, parts[i], &change))
             preview_change(plan, table, change, result);
+}
+
+RowVersions given_rows(Relation table, const OperationName &operation, Datum old_json, Datum new_json)
+{
+    const Datum old_row = operation.old_row ? given_row(table, Datum{0}, true, old_json) : Datum{0};
+    const Datum new_row = operation.new_row ? given_row(table, old_row, !operation.old_row, new_json) : Datum{0};
+    return {.before = operation.old_row ? stored_row(table, old_row) : nullptr,
+            .after = operation.new_row ? stored_row(table, new_row) : nullptr};
+}
+
+// The OIDs of the caller's tables that have a list in this one.
+List *parents_of(Relation table)
+{
+    List *parents = NIL;
+    ListCell *cell = nullptr;
+    foreach (cell, list_triggers(table))
+        if (const Oid parent = static_cast<Trigger *>(lfirst(cell))->tgconstrrelid;
+            pg::compat::owns_table(parent, GetUserId()))
+            parents = list_append_unique_oid(parents, parent);
+    return parents;
 }
 
 void preview(Relation table, const OperationName &operation, Datum old_json, Datum new_json, ReturnSetInfo *result)
 {
-    if (operation.operation == Operation::truncate)
-        return preview_change(plan_of(main_trigger(table), table), table, truncation(), result);
-    const Datum old_row = operation.old_row ? given_row(table, Datum{0}, true, old_json) : Datum{0};
-    const Datum new_row = operation.new_row ? given_row(table, old_row, !operation.old_row, new_json) : Datum{0};
-    const RowVersions rows{.before = operation.old_row ? stored_row(table, old_row) : nullptr,
-                           .after = operation.new_row ? stored_row(table, new_row) : nullptr};
+    List *parents = operation.operation != Operation::truncate ? parents_of(table) : NIL;
+    const bool only_in_lists = parents != NIL && capture_triggers(table) == NIL;
+    // What the owner has put into the rule and the types must not run as a superuser who looks at it.
+    const pg::Caller context = enter_rule_context(
+        only_in_lists ? table->rd_rel->relowner : owner_of_rule(main_trigger(table), table), catalog_only);
+    const RowVersions rows = given_rows(table, operation, old_json, new_json);
     ListCell *cell = nullptr;
-    foreach (cell, capture_triggers(table, operation.trigger_type))
-        preview_rows(*static_cast<Trigger *>(lfirst(cell)), table, rows, result);
+    if (operation.operation == Operation::truncate)
+        preview_change(plan_of(main_trigger(table), table), table, truncation(), result);
+    else
+        foreach (cell, capture_triggers(table, operation.trigger_type))
+            preview_rows(*static_cast<Trigger *>(lfirst(cell)), table, rows, result);
+    pg::leave_user_code(context);
+    foreach (cell, parents)
+        for (const log::NewEvent &event : preview_list_change(lfirst_oid(cell), table, rows))
+            put_event(result, event);
 }
 
 } // namespace
@@ -164,11 +193,8 @@ Datum outbox_preview(PG_FUNCTION_ARGS)
     outbox::pg::compat::init_materialized_srf(fcinfo);
 
     Relation table = open_tracked(PG_GETARG_OID(target));
-    // What the owner has put into the rule and the types must not run as a superuser who looks at it.
-    const outbox::pg::Caller context = enter_rule_context(owner_of_rule(main_trigger(table), table), catalog_only);
     preview(table, operation, PG_GETARG_DATUM(old_json), PG_GETARG_DATUM(new_json),
             reinterpret_cast<ReturnSetInfo *>(fcinfo->resultinfo));
-    outbox::pg::leave_user_code(context);
     relation_close(table, AccessShareLock);
     return Datum{0};
 }
