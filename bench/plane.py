@@ -6,6 +6,7 @@ from pathlib import Path
 from statistics import median
 
 import cost
+from harness import tracker
 from harness.postgres import Postgres
 
 HERE = Path(__file__).parent
@@ -38,9 +39,8 @@ def in_transactions(statement: str, rows: range) -> str:
 
 def create(pg: Postgres, side: str) -> None:
     pg.execute(f"CREATE DATABASE {side}")
+    tracker.install(pg, dbname=side)
     with pg.connect(side) as session:
-        for script in ("tables.sql", "plane.sql"):
-            session.execute((HERE.parent / "demo" / script).read_text(encoding="utf-8"))
         if side != "relay":
             session.execute("DROP EXTENSION outbox_relay CASCADE")
         for script in SIDES[side]:

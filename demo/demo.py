@@ -12,7 +12,7 @@ from pathlib import Path
 import automations
 import story
 import webhook
-from harness import build, processes
+from harness import build, processes, tracker
 from harness.broker import Broker
 from harness.consumer import Consumer
 from harness.postgres import Postgres
@@ -77,8 +77,8 @@ class Demo:
         self.pg.create().start()
         self.celery.wait_ready()
         print(f" {time.monotonic() - began:.0f} s")
-        for script in ("tables.sql", "plane.sql", "automations.sql"):
-            self.pg.execute((HERE / script).read_text(encoding="utf-8"))
+        tracker.install(self.pg)
+        self.pg.execute((HERE / "automations.sql").read_text(encoding="utf-8"))
         self.pg.execute("SELECT outbox.declare_queue('default', %s)", (QUEUE,))
         tracked = self.pg.value("SELECT count(*) FROM outbox.rules")
         print(f"  tracked {tracked} tables (demo/plane.sql); the relay publishes to the fanout exchange {EXCHANGE}\n")
@@ -86,10 +86,10 @@ class Demo:
         self.receiver = webhook.start(self.pg)
 
     def play(self):
-        """Each step in a transaction; its events are printed with the time from the commit to the consumer.
+        """Each step's events are printed with the time from its last commit to the consumer.
         False if an event did not arrive, or one that should not exist did."""
         right = True
-        with self.pg.connect(autocommit=False) as session:
+        with self.pg.connect(user=tracker.OWNER, autocommit=False) as session:
             for sentence, sql, types in story.STEPS:
                 session.execute(sql)
                 session.commit()

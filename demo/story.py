@@ -1,4 +1,6 @@
-"""What people do in the tracker, one transaction a step: (sentence, SQL, the types of its events)."""
+"""What people do in the tracker, written as Plane writes it: (sentence, SQL, the types of its events).
+
+Plane's requests are not atomic, so a step may have several transactions, which COMMIT separates."""
 
 WORKSPACE = "11111111-0000-4000-8000-000000000001"
 PROJECT = "22222222-0000-4000-8000-000000000001"
@@ -15,9 +17,29 @@ COMMENT = "66666666-0000-4000-8000-000000000001"
 SPRINT_1 = "77777777-0000-4000-8000-000000000001"
 SPRINT_2 = "78787878-0000-4000-8000-000000000002"
 MODULE = "88888888-0000-4000-8000-000000000001"
+SCREENSHOT = "99999999-0000-4000-8000-000000000001"
 PLACE = f"'{WORKSPACE}', '{PROJECT}'"
 
+# A background task does this after almost every action.
+TOUCH = f"UPDATE issues SET updated_at = clock_timestamp() WHERE id = '{ISSUE}'"
+
+
+def save_list(table: str, column: str, values: list[str], atomic: bool = False) -> str:
+    """Soft-deletes all links, and inserts the new list in bulk. Neither sets updated_by_id."""
+    rows = ", ".join(f"({PLACE}, '{ISSUE}', '{value}', '{ADA}')" for value in values)
+    return f"""
+        UPDATE {table} SET deleted_at = now() WHERE issue_id = '{ISSUE}' AND deleted_at IS NULL;
+        {"" if atomic else "COMMIT;"}
+        INSERT INTO {table} (workspace_id, project_id, issue_id, {column}, created_by_id) VALUES {rows};
+        COMMIT;
+        {TOUCH}"""
+
+
 STEPS = [
+    ("Ada creates a project", f"""
+        INSERT INTO projects (id, workspace_id, name, identifier, created_by_id)
+            VALUES ('{PROJECT}', '{WORKSPACE}', 'Web app', 'WEB', '{ADA}')""",
+     ["project.created"]),
     ("Ada sets up the board: two states, a label, and a type for epics (types make no events)", f"""
         INSERT INTO states (id, workspace_id, project_id, name, "group", created_by_id) VALUES
             ('{TODO}', {PLACE}, 'Todo', 'unstarted', '{ADA}'), ('{DOING}', {PLACE}, 'In progress', 'started', '{ADA}');
@@ -30,30 +52,47 @@ STEPS = [
         INSERT INTO issues (id, workspace_id, project_id, state_id, name, priority, sequence_id, created_by_id)
             VALUES ('{ISSUE}', {PLACE}, '{TODO}', 'Login fails on Safari', 'high', 1, '{ADA}')""",
      ["workitem.created"]),
-    ("Ada gives it to Ben, then to Cleo, too, and labels it: news of the issue, with the lists as they were", f"""
-        INSERT INTO issue_assignees (workspace_id, project_id, issue_id, assignee_id, created_by_id)
-            VALUES ({PLACE}, '{ISSUE}', '{BEN}', '{ADA}');
-        INSERT INTO issue_assignees (workspace_id, project_id, issue_id, assignee_id, created_by_id)
-            VALUES ({PLACE}, '{ISSUE}', '{CLEO}', '{ADA}');
-        INSERT INTO issue_labels (workspace_id, project_id, issue_id, label_id, created_by_id)
-            VALUES ({PLACE}, '{ISSUE}', '{BUG}', '{ADA}')""",
-     ["workitem.updated", "workitem.updated", "workitem.updated"]),
-    ("Ben comments on it, with a screenshot and a link; his new portrait is a file, too, but no attachment", f"""
+    ("Ada assigns Ben and Cleo with one INSERT: one event, with the list as it was",
+     save_list("issue_assignees", "assignee_id", [BEN, CLEO]),
+     ["workitem.updated"]),
+    ("Ada labels it",
+     save_list("issue_labels", "label_id", [BUG]),
+     ["workitem.updated"]),
+    ("Ada adds herself. Plane empties the list and fills it again, in two transactions: one event each",
+     save_list("issue_assignees", "assignee_id", [ADA, BEN, CLEO]),
+     ["workitem.updated", "workitem.updated"]),
+    ("In an atomic request, saving the same list makes no event",
+     save_list("issue_assignees", "assignee_id", [ADA, BEN, CLEO], atomic=True),
+     []),
+    ("Ben comments and adds a link. The background task that sets updated_at makes no event", f"""
         INSERT INTO issue_comments (id, workspace_id, project_id, issue_id, actor_id, comment_stripped, created_by_id)
             VALUES ('{COMMENT}', {PLACE}, '{ISSUE}', '{BEN}', 'It is the cookie banner.', '{BEN}');
-        INSERT INTO file_assets (workspace_id, issue_id, asset, entity_type, created_by_id)
-            VALUES ('{WORKSPACE}', '{ISSUE}', 'banner.png', 'ISSUE_ATTACHMENT', '{BEN}');
-        INSERT INTO file_assets (workspace_id, user_id, asset, entity_type, created_by_id)
-            VALUES ('{WORKSPACE}', '{BEN}', 'ben.jpg', 'USER_AVATAR', '{BEN}');
+        COMMIT;
         INSERT INTO issue_links (workspace_id, project_id, issue_id, url, created_by_id)
-            VALUES ({PLACE}, '{ISSUE}', 'https://example.org/cookies', '{BEN}')""",
-     ["workitem.comment.created", "workitem.attachment.created", "workitem.link.created"]),
+            VALUES ({PLACE}, '{ISSUE}', 'https://example.org/cookies', '{BEN}');
+        COMMIT;
+        {TOUCH}""",
+     ["workitem.comment.created", "workitem.link.created"]),
+    ("Ben starts to upload a screenshot, and has a new portrait, which is no attachment: no event", f"""
+        INSERT INTO file_assets (id, workspace_id, issue_id, asset, entity_type, created_by_id)
+            VALUES ('{SCREENSHOT}', '{WORKSPACE}', '{ISSUE}', 'banner.png', 'ISSUE_ATTACHMENT', '{BEN}');
+        COMMIT;
+        INSERT INTO file_assets (workspace_id, user_id, asset, entity_type, is_uploaded, created_by_id)
+            VALUES ('{WORKSPACE}', '{BEN}', 'ben.jpg', 'USER_AVATAR', true, '{BEN}')""",
+     []),
+    ("The upload ends", f"""
+        UPDATE file_assets SET is_uploaded = true, updated_at = now() WHERE id = '{SCREENSHOT}'""",
+     ["workitem.attachment.created"]),
+    ("Ben edits the description, which events leave out", f"""
+        UPDATE issues SET description_html = '<p>Only with the banner.</p>', updated_by_id = '{BEN}', updated_at = now()
+         WHERE id = '{ISSUE}'""",
+     ["workitem.updated"]),
     ("Ben starts on it: state and date change at once", f"""
         UPDATE issues SET state_id = '{DOING}', start_date = '2025-01-15', updated_by_id = '{BEN}', updated_at = now()
          WHERE id = '{ISSUE}'""",
      ["workitem.updated"]),
     ("Ada saves it again, with nothing changed: no event", f"""
-        UPDATE issues SET name = name WHERE id = '{ISSUE}'""",
+        UPDATE issues SET name = name, updated_by_id = '{ADA}', updated_at = now() WHERE id = '{ISSUE}'""",
      []),
     ("Ada plans an epic, which the issue relates to", f"""
         INSERT INTO issues (id, workspace_id, project_id, state_id, type_id, name, sequence_id, created_by_id)
@@ -61,16 +100,26 @@ STEPS = [
         INSERT INTO issue_relations (workspace_id, project_id, issue_id, related_issue_id, relation_type, created_by_id)
             VALUES ({PLACE}, '{ISSUE}', '{EPIC}', 'relates_to', '{ADA}')""",
      ["epic.created", "workitem.relation.created"]),
-    ("Ada puts it into a module and into sprint 1, then moves it to sprint 2", f"""
+    ("Ada plans two sprints and a module, whose member is Ben", f"""
+        INSERT INTO cycles (id, workspace_id, project_id, name, created_by_id)
+            VALUES ('{SPRINT_1}', {PLACE}, 'Sprint 1', '{ADA}'), ('{SPRINT_2}', {PLACE}, 'Sprint 2', '{ADA}');
+        COMMIT;
+        INSERT INTO modules (id, workspace_id, project_id, name, created_by_id) VALUES ('{MODULE}', {PLACE}, 'Login', '{ADA}');
+        COMMIT;
+        INSERT INTO module_members (workspace_id, project_id, module_id, member_id, created_by_id)
+            VALUES ({PLACE}, '{MODULE}', '{BEN}', '{ADA}')""",
+     ["cycle.created", "cycle.created", "module.created", "module.updated"]),
+    ("Ada puts the issue into the module and into sprint 1, then moves it to sprint 2", f"""
         INSERT INTO module_issues (workspace_id, project_id, issue_id, module_id, created_by_id)
             VALUES ({PLACE}, '{ISSUE}', '{MODULE}', '{ADA}');
+        COMMIT;
         INSERT INTO cycle_issues (workspace_id, project_id, issue_id, cycle_id, created_by_id)
             VALUES ({PLACE}, '{ISSUE}', '{SPRINT_1}', '{ADA}');
-        UPDATE cycle_issues SET cycle_id = '{SPRINT_2}', updated_by_id = '{ADA}' WHERE issue_id = '{ISSUE}'""",
+        COMMIT;
+        UPDATE cycle_issues SET cycle_id = '{SPRINT_2}' WHERE issue_id = '{ISSUE}'""",
      ["workitem.module.added", "workitem.cycle.added", "workitem.cycle.moved"]),
-    ("Cleo is off it: the row of the link is soft-deleted", f"""
-        UPDATE issue_assignees SET deleted_at = now(), updated_by_id = '{CLEO}'
-         WHERE issue_id = '{ISSUE}' AND assignee_id = '{CLEO}'""",
+    ("In an atomic request, Ada takes Cleo off the issue: one event",
+     save_list("issue_assignees", "assignee_id", [ADA, BEN], atomic=True),
      ["workitem.updated"]),
     ("The issue turns out to be an epic itself", f"""
         UPDATE issues SET type_id = '{EPIC_TYPE}', updated_by_id = '{ADA}' WHERE id = '{ISSUE}'""",

@@ -1,5 +1,86 @@
 -- The part of the project tracker Plane's schema that other systems hear of.
 
+CREATE TABLE projects (
+    id               uuid PRIMARY KEY DEFAULT gen_random_uuid(),
+    workspace_id     uuid,
+    name             varchar(255) NOT NULL,
+    identifier       varchar(12),
+    description      text,
+    description_text jsonb,
+    description_html jsonb,
+    network          smallint NOT NULL DEFAULT 2,
+    project_lead_id  uuid,
+    default_state_id uuid,
+    archived_at      timestamptz,
+    external_source  varchar(255),
+    external_id      varchar(255),
+    created_at       timestamptz NOT NULL DEFAULT now(),
+    updated_at       timestamptz NOT NULL DEFAULT now(),
+    deleted_at       timestamptz,
+    created_by_id    uuid,
+    updated_by_id    uuid
+);
+
+CREATE TABLE cycles (
+    id                uuid PRIMARY KEY DEFAULT gen_random_uuid(),
+    workspace_id      uuid,
+    project_id        uuid,
+    name              varchar(255) NOT NULL,
+    description       text,
+    start_date        timestamptz,
+    end_date          timestamptz,
+    owned_by_id       uuid,
+    sort_order        float8,
+    view_props        jsonb NOT NULL DEFAULT '{}',
+    progress_snapshot jsonb NOT NULL DEFAULT '{}',
+    archived_at       timestamptz,
+    external_source   varchar(255),
+    external_id       varchar(255),
+    created_at        timestamptz NOT NULL DEFAULT now(),
+    updated_at        timestamptz NOT NULL DEFAULT now(),
+    deleted_at        timestamptz,
+    created_by_id     uuid,
+    updated_by_id     uuid
+);
+
+CREATE TABLE modules (
+    id               uuid PRIMARY KEY DEFAULT gen_random_uuid(),
+    workspace_id     uuid,
+    project_id       uuid,
+    name             varchar(255) NOT NULL,
+    description      text,
+    description_text jsonb,
+    description_html jsonb,
+    start_date       date,
+    target_date      date,
+    status           varchar(20) NOT NULL DEFAULT 'planned',
+    lead_id          uuid,
+    sort_order       float8,
+    view_props       jsonb NOT NULL DEFAULT '{}',
+    archived_at      timestamptz,
+    external_source  varchar(255),
+    external_id      varchar(255),
+    created_at       timestamptz NOT NULL DEFAULT now(),
+    updated_at       timestamptz NOT NULL DEFAULT now(),
+    deleted_at       timestamptz,
+    created_by_id    uuid,
+    updated_by_id    uuid
+);
+
+CREATE TABLE module_members (
+    id            uuid PRIMARY KEY DEFAULT gen_random_uuid(),
+    workspace_id  uuid,
+    project_id    uuid,
+    module_id     uuid NOT NULL REFERENCES modules ON DELETE CASCADE,
+    member_id     uuid NOT NULL,
+    created_at    timestamptz NOT NULL DEFAULT now(),
+    updated_at    timestamptz NOT NULL DEFAULT now(),
+    deleted_at    timestamptz,
+    created_by_id uuid,
+    updated_by_id uuid
+);
+CREATE UNIQUE INDEX ON module_members (module_id, member_id) WHERE deleted_at IS NULL;
+
 CREATE TABLE issue_types (
     id            uuid PRIMARY KEY DEFAULT gen_random_uuid(),
     workspace_id  uuid,

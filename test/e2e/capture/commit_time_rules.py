@@ -1,4 +1,4 @@
-"""Plane's rules with "serialize": "commit": no added deadlocks, and each issue's newest event matches the tables."""
+"""Plane's commit-time rules, by lists or by queries: no added deadlocks, and each issue's newest event matches the tables."""
 
 import random
 import time
@@ -17,10 +17,17 @@ RENAME = "UPDATE issues SET name = md5(random()::text) WHERE id = %s"
 LOAD = "INSERT INTO issues (name) SELECT 'issue ' || i FROM generate_series(1, %s) AS i RETURNING id"
 EVENTS = "SELECT count(*) FROM outbox.event"
 
+both_ways = pytest.mark.parametrize("queries", [False, True], ids=["lists", "queries"])
+
 
 @pytest.fixture
-def pg(make_server):
-    return tracker.install(make_server(outbox_relay__databases="none").start())
+def queries():
+    return False
+
+
+@pytest.fixture
+def pg(make_server, queries):
+    return tracker.install(make_server(outbox_relay__databases="none").start(), queries)
 
 
 def assign_then_rename(chance, issues):
@@ -60,6 +67,7 @@ def deadlocks_in(pg, workload, connections, transactions):
         return sum(pool.map(write, range(connections)))
 
 
+@both_ways
 @pytest.mark.parametrize("workload, connections, transactions", [
     (assign_then_rename, 8, 400), (assign_to_three, 8, 400), (load_new_issues, 2, 10), (mixed, 8, 40)])
 def test_ordinary_transactions_do_not_deadlock(pg, note, workload, connections, transactions):
@@ -67,9 +75,11 @@ def test_ordinary_transactions_do_not_deadlock(pg, note, workload, connections, 
     stale = pg.value(STALE_ISSUES)
     note(f"{deadlocks} deadlocks in {transactions} transactions, {pg.value(EVENTS)} events, {stale} stale issues")
     assert (deadlocks, stale) == (0, 0)
-    assert pg.value(EVENTS) >= pg.value("SELECT (SELECT count(*) FROM issues) + count(*) FROM issue_assignees")
+    assert pg.value(EVENTS) >= pg.value("SELECT (SELECT count(*) FROM issues) + count(DISTINCT (issue_id, xmin::text))"
+                                        " FROM issue_assignees")
 
 
+@pytest.mark.parametrize("queries", [True])
 def test_the_workload_deadlocks_with_immediate_locks(pg):
     tracker.set_serialize(pg, "true")
     assert any(deadlocks_in(pg, assign_to_three, 8, 80) for _ in range(20))
@@ -80,6 +90,7 @@ def wait_blocked(pg, session):
     wait_until(lambda: pg.value("SELECT pg_blocking_pids(%s)", (pid,)), what="the commit waits")
 
 
+@both_ways
 @pytest.mark.parametrize("end, lists", [("COMMIT", [0, 1, 2]), ("ROLLBACK", [0, 1])])
 def test_a_prepared_transaction_keeps_its_events_and_keys_over_a_restart(pg, end, lists):
     (issue,) = pg.execute(LOAD, (1,))
@@ -99,6 +110,7 @@ def test_a_prepared_transaction_keeps_its_events_and_keys_over_a_restart(pg, end
                     " FROM outbox.event") == lists
 
 
+@both_ways
 def test_a_deferred_foreign_key_takes_its_row_lock_before_any_key_is_locked(pg):
     pg.execute("ALTER TABLE issue_assignees ALTER CONSTRAINT issue_assignees_issue_id_fkey DEFERRABLE INITIALLY DEFERRED")
     (issue,) = pg.execute(LOAD, (1,))
@@ -120,6 +132,7 @@ def test_a_rule_reads_a_foreign_table_at_commit(pg):
         CREATE USER MAPPING FOR postgres SERVER self;
         CREATE FOREIGN TABLE remote (name text) SERVER self OPTIONS (table_name 'issue_types');
         INSERT INTO issue_types (name) VALUES ('issue 2');
+        ALTER TABLE issues OWNER TO postgres;
         SELECT outbox.alter_rule('issues', '{{"enrich": {{"n": "SELECT count(*) FROM remote WHERE name = $1.name"}}}}')""")
     pg.execute(LOAD, (5,))
     assert pg.value("SELECT string_agg(payload #>> '{data,n}', '' ORDER BY id) FROM outbox.event") == "01000"
@@ -138,8 +151,9 @@ def test_queued_events_are_delivered_in_order_and_can_be_traced(stage):
     assert stage.pg.value("SELECT state FROM outbox.trace(%s)", (emitted,)) == "processed"
 
 
+@both_ways
 @pytest.mark.parametrize("rows", [30_000, pytest.param(1_000_000, marks=pytest.mark.long)])
-def test_a_large_transaction_commits_in_order_and_in_bounded_memory(pg, note, rows):
+def test_a_large_transaction_commits_in_order_and_in_bounded_memory(pg, note, queries, rows):
     with pg.connect() as session:
         session.execute(LOAD, (10,))
         before = processes.anonymous_memory(session.info.backend_pid)
@@ -150,7 +164,7 @@ def test_a_large_transaction_commits_in_order_and_in_bounded_memory(pg, note, ro
                                 " FROM generate_series(1, 10000) AS i", (first,))
         growth = memory.finish() - before
     note(f"{rows} rows: the backend grew by {growth / 1e6:.1f} MB")
-    assert growth < 12e6
+    assert growth < (12e6 if queries else 24e6)
     assert pg.value("SELECT count(*) FROM (SELECT (payload #>> '{data,sequence_id}')::int AS sequence_id,"
                     " row_number() OVER (ORDER BY id) - 10 AS place FROM outbox.event) AS e WHERE sequence_id = place") == rows
 

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from psycopg.types.json import Jsonb
 
-from harness import schemas
+from harness import schemas, tracker
 from harness.postgres import Postgres
 from harness.stage import Stage
 from harness.waiting import wait_until
@@ -34,8 +34,7 @@ class Plane:
         """Installs what the team does. The exchange is the relay's own declaration: RabbitMQ refuses to declare it
         again as any other than it is."""
         self.pg.start()
-        for part in ("tables.sql", "plane.sql"):
-            self.pg.execute((DEMO / part).read_text(encoding="utf-8"))
+        tracker.install(self.pg)
         self.do("INSERT INTO states (name) VALUES ('first')")
         wait_until(lambda: self.stage.stats()["parked"] == 1, 30, "the relay has declared its exchange")
         self.stage.broker.declare(self.stage.queue, EXCHANGE, exchange_type="fanout", binding="")
@@ -157,7 +156,6 @@ def test_an_issue_is_a_workitem_without_its_descriptions(plane):
                          description_json={"a": 1}, description_html="<p>", description_stripped="text",
                          description_binary=b"\x00\x01", completed_at="2025-01-15 12:00:00+01")
     created = shown(plane, issue)
-    plane.update("issues", issue, description_html="<b>", description_json=None)
     plane.update("issues", issue, name="Login fails on Safari", priority="urgent", description_stripped=None)
     updated = shown(plane, issue)
     plane.soft_delete("issues", issue)
@@ -189,7 +187,7 @@ def test_an_issue_whose_type_is_an_epic_makes_the_events_of_an_epic(plane):
     plane.soft_delete("issues", always)
     hard = plane.insert("issues", name="Another", type_id=epic)
     plane.delete("issues", hard)
-    assert types(plane.events()) == ["epic.created", "epic.updated", "workitem.updated", "epic.deleted", "epic.created",
+    assert types(plane.events()) == ["epic.created", "epic.updated", "epic.updated", "epic.deleted", "epic.created",
                                      "epic.deleted"]
 
     issue = plane.insert("issues", name="Login fails", type_id=task)
@@ -231,12 +229,53 @@ def test_links_are_news_of_the_issue_with_the_list_as_it_was(plane, table, colum
     assert {**data(linked), "name": "renamed"} == data(renamed)
 
 
-def test_rows_of_one_statement_see_each_other_in_the_lists(plane):
+def test_one_insert_of_two_assignees_is_one_event(plane):
     issue = plane.issue()
     plane.do("INSERT INTO issue_assignees (issue_id, assignee_id) VALUES (%s, %s), (%s, %s)", (issue, BEN, issue, CLEO))
-    first, second = plane.events()
-    assert data(first) == data(second) == shown(plane, issue, assignees=[BEN, CLEO])
-    assert (previous(first), previous(second)) == ({"assignee_ids": [CLEO]}, {"assignee_ids": [BEN]})
+    (event,) = plane.events()
+    assert (data(event), previous(event)) == (shown(plane, issue, assignees=[BEN, CLEO]), {"assignee_ids": []})
+
+
+@pytest.mark.parametrize("atomic, saved, changes", [
+    (True, [ADA, BEN, CLEO], [([ADA, BEN], [ADA, BEN, CLEO])]),
+    (True, [BEN, ADA], []),
+    (False, [ADA, BEN, CLEO], [([ADA, BEN], []), ([], [ADA, BEN, CLEO])])])
+def test_saving_a_whole_list_makes_at_most_one_event_per_transaction(plane, atomic, saved, changes):
+    assign = "INSERT INTO issue_assignees (issue_id, assignee_id) SELECT %s, unnest(%s::uuid[])"
+    issue = plane.issue()
+    plane.do(assign, (issue, [ADA, BEN]))
+    plane.news()
+    with plane.pg.connect(autocommit=not atomic) as session:
+        session.execute("UPDATE issue_assignees SET deleted_at = now() WHERE issue_id = %s", (issue,))
+        session.execute(assign, (issue, saved))
+    assert [(previous(event)["assignee_ids"], data(event)["assignee_ids"]) for event in plane.events()] == changes
+
+
+def test_setting_updated_at_makes_no_event_but_editing_the_description_does(plane):
+    issue = plane.issue()
+    comment = plane.insert("issue_comments", issue_id=issue)
+    plane.news()
+    plane.update("issues", issue, updated_at="2030-01-01")
+    plane.update("issue_comments", comment, updated_at="2030-01-01", updated_by_id=BEN)
+    assert plane.events() == []
+    plane.update("issues", issue, description_html="<b>")
+    (event,) = plane.events()
+    assert (event["event_type"], data(event), previous(event)) == ("workitem.updated", shown(plane, issue), {})
+
+
+def test_projects_cycles_and_modules_make_events_in_their_project(plane):
+    project = str(plane.do("INSERT INTO projects (name, workspace_id) VALUES ('Web', %s) RETURNING id", (WORKSPACE,))[0][0])
+    cycle, module = (plane.insert(table, name="first", project_id=project) for table in ("cycles", "modules"))
+    plane.insert("module_members", module_id=module, member_id=BEN)
+    plane.update("cycles", cycle, progress_snapshot=Jsonb({"total_issues": 3}))
+    for table, row in (("cycles", cycle), ("modules", module), ("projects", project)):
+        plane.update(table, row, name="second")
+        plane.soft_delete(table, row)
+    events = plane.events()
+    assert types(events) == ["project.created", "cycle.created", "module.created", "module.updated"] + [
+        f"{entity}.{verb}" for entity in ("cycle", "module", "project") for verb in ("updated", "deleted")]
+    assert (data(events[3])["member_ids"], previous(events[3])) == ([BEN], {"member_ids": []})
+    assert {(event["workspace_id"], event["project_id"]) for event in events} == {(WORKSPACE, project)}
 
 
 def test_links_of_a_deleted_issue_make_no_event(plane):
@@ -315,14 +354,15 @@ def test_files_are_attachments_only_if_they_are_of_an_issue(plane):
                         asset="a.png", attributes={"name": "a.png"})
     other = plane.insert("file_assets", user_id=ADA, entity_type="USER_AVATAR", asset="b.png")
     unnamed = plane.insert("file_assets", asset="c.png")
-    created = plane.row("file_assets", file)
+    assert plane.events() == [], "the files are not uploaded yet"
     for row in (file, other, unnamed):
         plane.update("file_assets", row, is_uploaded=True)
+    created = plane.row("file_assets", file)
     for row in (file, other, unnamed):
         plane.soft_delete("file_assets", row)
     for row in (file, other, unnamed):
         plane.delete("file_assets", row)
-    hard = plane.insert("file_assets", issue_id=issue, entity_type="ISSUE_ATTACHMENT", asset="d.png")
+    hard = plane.insert("file_assets", issue_id=issue, entity_type="ISSUE_ATTACHMENT", asset="d.png", is_uploaded=True)
     plane.delete("file_assets", hard)
     events = plane.events()
     assert types(events) == [f"workitem.attachment.{verb}" for verb in ("created", "deleted", "created", "deleted")]
@@ -332,7 +372,8 @@ def test_files_are_attachments_only_if_they_are_of_an_issue(plane):
 
 @pytest.mark.parametrize("table, created, deleted, columns", [
     ("issue_relations", "workitem.relation.created", "workitem.relation.deleted", {"relation_type": "relates_to"}),
-    ("file_assets", "workitem.attachment.created", "workitem.attachment.deleted", {"entity_type": "ISSUE_ATTACHMENT"}),
+    ("file_assets", "workitem.attachment.created", "workitem.attachment.deleted", {"entity_type": "ISSUE_ATTACHMENT",
+                                                                                   "is_uploaded": True}),
     ("cycle_issues", "workitem.cycle.added", "workitem.cycle.removed", {"cycle_id": ADA}),
     ("module_issues", "workitem.module.added", "workitem.module.removed", {"module_id": ADA})])
 def test_what_was_told_as_gone_and_is_back_is_told_as_new(plane, table, created, deleted, columns):
@@ -398,13 +439,13 @@ def test_imports_and_automations_say_so_and_all_else_is_done_by_users(plane):
             issue = session.execute("INSERT INTO issues (name) VALUES ('an issue') RETURNING id").fetchone()[0]
             session.execute("INSERT INTO issue_assignees (issue_id, assignee_id) VALUES (%s, %s)", (issue, ADA))
             session.commit()
-    assert [event["initiator_type"] for event in plane.events()] == [
-        "SYSTEM.IMPORT", "SYSTEM.IMPORT", "SYSTEM.AUTOMATION", "SYSTEM.AUTOMATION", "USER", "USER", "USER", "USER"]
+    assert [event["initiator_type"] for event in plane.events()] == ["SYSTEM.IMPORT", "SYSTEM.AUTOMATION", "USER", "USER"]
 
 
-def test_all_tables_but_the_types_of_issues_are_tracked_and_truncation_makes_no_event(plane):
+def test_all_tables_but_types_and_lists_are_tracked_and_truncation_makes_no_event(plane):
     tables = {row[0] for row in plane.do("SELECT relname FROM pg_class WHERE relkind = 'r' AND relnamespace ="
                                          " 'public'::regnamespace")}
-    assert {row[0] for row in plane.do("SELECT target::text FROM outbox.rules")} == tables - {"issue_types"}
+    assert {row[0] for row in plane.do("SELECT target::text FROM outbox.rules")} == tables - {
+        "issue_types", "issue_assignees", "issue_labels", "module_members"}
     plane.do("TRUNCATE issue_relations")
     assert plane.events() == []

@@ -51,20 +51,33 @@ def test_a_rule_follows_django_migrations(pg):
     assert pg.value("SELECT count(*) FROM outbox.event") == 3
 
 
-def test_planes_rules_follow_renames_in_an_open_session(pg):
+@pytest.mark.parametrize("queries", [False, True], ids=["lists", "queries"])
+def test_planes_rules_follow_renames_in_an_open_session(make_server, queries):
+    pg = tracker.install(make_server(outbox_relay__databases="none").start(), queries)
     with pg.connect() as app:
         app.execute("INSERT INTO issues (name) VALUES ('one')")
-        app.execute("INSERT INTO issue_assignees (issue_id, assignee_id) SELECT id, id FROM issues")
+        (who,) = app.execute("INSERT INTO issue_assignees (issue_id, assignee_id) SELECT id, id FROM issues"
+                             " RETURNING assignee_id::text").fetchone()
         for table in ("issues", "issue_assignees", "issue_types"):
             pg.execute(f"ALTER TABLE {table} RENAME id TO key; ALTER TABLE {table} RENAME deleted_at TO removed_at")
         pg.execute("ALTER TABLE issue_assignees RENAME issue_id TO item; ALTER TABLE issue_assignees RENAME assignee_id TO who")
-        for statement in ("UPDATE issues SET name = 'two'", "UPDATE issue_assignees SET removed_at = now()",
-                          "UPDATE issues SET name = 'three'"):
+        for statement, name, assignees in [("UPDATE issues SET name = 'two'", "two", [who]),
+                                           ("UPDATE issue_assignees SET removed_at = now()", "two", []),
+                                           ("UPDATE issues SET name = 'three'", "three", [])]:
             app.execute(statement)
-            assert pg.value(tracker.STALE_ISSUES) == 0
-    for statement in ("ALTER TABLE issue_types DROP is_epic", "ALTER TABLE issues DROP priority CASCADE"):
+            data = pg.execute(NEWEST)[0][3]
+            assert (data["name"], data["assignee_ids"]) == (name, assignees)
+    for statement in ["ALTER TABLE issue_types DROP is_epic"] + ["ALTER TABLE issues DROP priority CASCADE"] * queries:
         with pytest.raises(psycopg.errors.DependentObjectsStillExist, match="would break the rule"):
             pg.execute(statement)
+
+
+def test_the_owner_of_planes_tables_widens_and_drops_columns_of_issues(pg):
+    with pg.connect(user=tracker.OWNER) as owner:
+        owner.execute("ALTER TABLE issues ALTER name TYPE varchar(500); ALTER TABLE issues DROP point")
+        owner.execute("INSERT INTO issues (name) VALUES (repeat('n', 500))")
+    data = pg.execute(NEWEST)[0][3]
+    assert (len(data["name"]), "point" in data, data["label_ids"]) == (500, False, [])
 
 
 def test_unrelated_ddl_does_not_wait_for_locked_tables(pg):

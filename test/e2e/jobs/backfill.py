@@ -129,8 +129,9 @@ def test_a_job_waits_for_a_locked_row_without_holding_others(pg):
     assert sorted(row["id"] for row in handled(pg)) == [*range(1, 101), 1000]
 
 
-def test_a_snapshot_waits_for_the_ordering_key_of_a_rule_with_queries(make_server):
-    pg = tracker.install(make_server().start())
+@pytest.mark.parametrize("queries", [False, True], ids=["lists", "queries"])
+def test_a_snapshot_waits_for_the_key_of_a_rule_that_reads_tables(make_server, queries):
+    pg = tracker.install(make_server().start(), queries)
     pg.execute(handlers.SCHEMA + "INSERT INTO issues (name) SELECT i FROM generate_series(1, 600) AS i")
     handlers.create_relay(pg)
     with pg.connect(autocommit=False) as application:

@@ -1,0 +1,14 @@
+-- The superuser's part, once per database: after Plane's tables exist (tables.sql), and before its rules (plane.sql).
+CREATE EXTENSION outbox_relay;
+
+SELECT outbox.alter_relay('default', '{"exchange": "plane.event_stream", "exchange_type": "fanout"}');
+
+-- The role that runs Plane's migrations manages the rules.
+DO $$
+DECLARE
+    owner CONSTANT regrole := (SELECT relowner FROM pg_class WHERE oid = 'issues'::regclass);
+BEGIN
+    EXECUTE format('GRANT USAGE ON SCHEMA outbox TO %s', owner);
+    EXECUTE format('GRANT EXECUTE ON FUNCTION outbox.track, outbox.alter_rule, outbox.untrack, outbox.preview TO %s', owner);
+END
+$$;
