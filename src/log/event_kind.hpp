@@ -21,7 +21,7 @@ class KindSet {
   public:
     void add(std::uint32_t kind)
     {
-        if (count_ > kinds_.size() || std::ranges::count(kinds(), kind) > 0)
+        if (is_full() || std::ranges::count(kinds(), kind) > 0)
             return;
         if (count_ < kinds_.size())
             kinds_[count_] = kind;
@@ -29,8 +29,9 @@ class KindSet {
     }
 
     bool empty() const { return count_ == 0; }
+    bool is_full() const { return count_ > kinds_.size(); }
     // Empty if there are too many.
-    std::span<const std::uint32_t> kinds() const { return {kinds_.data(), count_ > kinds_.size() ? 0 : count_}; }
+    std::span<const std::uint32_t> kinds() const { return {kinds_.data(), is_full() ? 0 : count_}; }
 
   private:
     std::array<std::uint32_t, 16> kinds_{};

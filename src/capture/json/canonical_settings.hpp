@@ -38,9 +38,11 @@ struct FixedSetting {
 
 // By its name, for a locale: the header that declares its variable needs those of ICU, which a server's package does
 // not bring.
-inline bool is_set_to(const char *setting, const char *value)
+inline bool is_c_locale(const char *setting)
 {
-    return strcmp(GetConfigOption(setting, true, false), value) == 0;
+    // C.UTF-8 writes numbers, money and times as C does, and changing a locale is slow.
+    const std::string_view locale = GetConfigOption(setting, true, false);
+    return locale == "C" || locale.starts_with("C.");
 }
 
 // Until the current nest level of settings ends.

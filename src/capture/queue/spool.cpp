@@ -13,6 +13,7 @@ namespace outbox::capture {
 namespace {
 
 constexpr int memory_limit = 4 * 1024 * 1024 - 1; // a StringInfo adds a terminator
+constexpr int window_size = 64 * 1024;
 
 File open_file()
 {
@@ -72,12 +73,29 @@ void Spool::spill(const char *bytes, int size)
     spilled_ += size;
 }
 
+void Spool::read_file(char *bytes, int size) const
+{
+    if (FileRead(file_, bytes, size, now_.head, WAIT_EVENT_BUFFILE_READ) != size)
+        ereport(ERROR, errcode_for_file_access(), errmsg("could not read pending events from a temporary file: %m"));
+}
+
 void Spool::read(char *bytes, int size)
 {
-    if (now_.head >= spilled_)
+    if (now_.head >= spilled_) {
         std::memcpy(bytes, buffer_.data + (now_.head - spilled_), size);
-    else if (FileRead(file_, bytes, size, now_.head, WAIT_EVENT_BUFFILE_READ) != size)
-        ereport(ERROR, errcode_for_file_access(), errmsg("could not read pending events from a temporary file: %m"));
+    } else if (size > window_size) {
+        read_file(bytes, size);
+    } else {
+        if (now_.head < window_start_ || now_.head + size > window_end_) {
+            if (window_ == nullptr)
+                window_ = static_cast<char *>(MemoryContextAlloc(TopTransactionContext, window_size));
+            const std::int64_t end = std::min(now_.head + window_size, spilled_);
+            read_file(window_, static_cast<int>(end - now_.head));
+            window_start_ = now_.head;
+            window_end_ = end;
+        }
+        std::memcpy(bytes, window_ + (now_.head - window_start_), size);
+    }
     now_.head += size;
 }
 
@@ -110,6 +128,7 @@ void Spool::abort_subtransaction(SubTransactionId id)
         return;
     now_ = savepoint_->extent;
     spilled_ = std::min(spilled_, now_.tail);
+    window_start_ = window_end_ = 0;
     buffer_.len = static_cast<int>(now_.tail - spilled_);
     drop_savepoint();
 }

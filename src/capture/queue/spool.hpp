@@ -44,12 +44,16 @@ class Spool {
     void write(const char *bytes, int size);
     void spill(const char *bytes, int size);
     void read(char *bytes, int size);
+    void read_file(char *bytes, int size) const;
 
     Extent now_{};
     Savepoint *savepoint_ = nullptr;
     File file_ = -1;
     std::int64_t spilled_ = 0; // bytes in the file; the rest is in the buffer
     StringInfoData buffer_{};
+    char *window_ = nullptr; // a copy of the file from window_start_ to window_end_, so that few reads are system calls
+    std::int64_t window_start_ = 0;
+    std::int64_t window_end_ = 0;
 };
 
 } // namespace outbox::capture

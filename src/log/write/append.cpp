@@ -62,6 +62,8 @@ void note_event_written(const NewEvent &event)
         RegisterXactCallback(on_transaction_end, nullptr);
         registered = true;
     }
+    if (written.is_full())
+        return;
     written.add(kind_of(pg::view_of(event.event_type), pg::view_of(event.entity_type),
                         event.initiator_type != nullptr ? pg::view_of(event.initiator_type) : "USER"));
 }
@@ -86,7 +88,7 @@ void require_writable()
 // Reading the server's source of randomness costs as much as the rest of an event: it is read ahead.
 std::uint64_t random_bits()
 {
-    static std::array<std::uint64_t, 64> ahead;
+    static std::array<std::uint64_t, 512> ahead;
     static std::size_t left = 0;
     if (left == 0) {
         if (!pg_strong_random(ahead.data(), sizeof(ahead)))
