@@ -17,6 +17,7 @@ import drain
 import hot_key
 import latency
 import live
+import pgbench
 import plane
 import scale
 import schemas
@@ -34,7 +35,7 @@ SETTINGS = {"autovacuum": "off", "shared_buffers": "512MB", "max_wal_size": "8GB
 
 DELIVERY = {"drain": drain, "hot_key": hot_key, "latency": latency, "scale": scale, "consumers": consumers,
             "destinations": destinations, "slots": slots}
-PARTS = [*DELIVERY, *live.PARTS, "webhooks", "backfill", "schemas", "capture", "plane"]
+PARTS = [*DELIVERY, *live.PARTS, "webhooks", "backfill", "schemas", "capture", "plane", "pgbench"]
 PROGRAMS = ["bare_publisher", "bare_consumer", "bare_http", "bare_destinations"]
 
 
@@ -103,6 +104,9 @@ def main():
         if "plane" in parts:
             pg.set(outbox_relay__amqp_url="")
             plane.run(pg, options.rounds)
+        if "pgbench" in parts:
+            pg.set(outbox_relay__amqp_url="")
+            pgbench.run(pg, options.rounds)
     finally:
         if pg:
             pg.remove()
