@@ -50,11 +50,12 @@ def test_every_example_of_capture_makes_what_is_shown_below_it(make_server, note
 
     # Each key of a rule is in the table, and in an example.
     pg.execute("CREATE TABLE plain (id int PRIMARY KEY)", dbname="model")
-    keys = set(pg.value("SELECT outbox.track('plain')", dbname="model"))
+    keys = set(pg.value("""SELECT outbox.track('plain', '{"lists": {"ids": {"table": "plain", "key": "id", "value": "id"}}}')""",
+                        dbname="model"))
     examples = "".join(block for language, block in blocks((DOCS / "reference/rules.md").read_text(encoding="utf-8"))
                        if language == "sql")
-    assert set(re.findall(r"`(\w+)`", "".join(re.findall(r"^\|([^|]*)\|", section("reference/rules.md", "## Rule keys"),
-                                                         re.MULTILINE)))) == keys
+    table = section("reference/rules.md", "## Rule keys").split("###")[0]
+    assert set(re.findall(r"`(\w+)`", "".join(re.findall(r"^\|([^|]*)\|", table, re.MULTILINE)))) == keys
     assert {key for key in keys if f'"{key}":' not in examples} == set()
 
 

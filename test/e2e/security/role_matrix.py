@@ -50,6 +50,8 @@ def table(column="n int", row="1", **rule):
 
 
 ENRICH, CONSTANT = {"x": "spy($1.id)"}, {"x": "spy(1) AND $1.n > 0"}     # compiling calls a function of constants
+LIST = table("n int DEFAULT 1, m mood DEFAULT 'good'",
+             lists={"children": {"table": "t", "key": "n", "value": "m", "condition": "spy(id)"}})
 OUTBOX = "CREATE TABLE t (type text DEFAULT 't', payload json, {}); INSERT INTO t DEFAULT VALUES"
 STATUS = """'{"pending_status": "new", "processed_status": "sent"}'"""
 INSERT = "INSERT INTO bob.t VALUES (2)"
@@ -64,6 +66,10 @@ PATHS = {
     "condition": (table(condition="spy(id)"), INSERT, WRITERS),
     "rule query": (table(enrich=ENRICH), INSERT, WRITERS),
     "rule query at commit": (table(enrich=ENRICH, serialize="commit"), INSERT, WRITERS),
+    "coalescing rule": (table(enrich=ENRICH, condition="spy(id)", coalesce=True), INSERT, WRITERS),
+    "list": (LIST, INSERT, WRITERS),
+    "list: TRUNCATE": (LIST, "TRUNCATE bob.t", WRITERS),
+    "list: preview": (LIST, PREVIEW, OWNERS),
     "cast to json": (table("n mood DEFAULT 'good'", "'good'"), INSERT, WRITERS),
     "track": (table(), f"SELECT outbox.alter_rule('bob.t', $${json.dumps({'enrich': CONSTANT})}$$)", OWNERS),
     "DDL guard": (table(enrich=CONSTANT), "ALTER TABLE bob.t RENAME n TO m", OWNERS),
