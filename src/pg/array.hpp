@@ -24,7 +24,8 @@ inline std::string_view copy_of(std::string_view bytes)
 template <typename T>
 class Vector {
   public:
-    void push_back(const T &item)
+    // Returns the copy, which the next call may move.
+    T *push_back(const T &item)
     {
         constexpr std::size_t first_capacity = 8;
         if (size_ == capacity_) {
@@ -32,7 +33,8 @@ class Vector {
             items_ = static_cast<T *>(items_ == nullptr ? palloc(sizeof(T) * capacity_)
                                                         : repalloc(items_, sizeof(T) * capacity_));
         }
-        items_[size_++] = item;
+        items_[size_] = item;
+        return &items_[size_++];
     }
 
     T *begin() const { return items_; }

@@ -19,6 +19,17 @@ CREATE FUNCTION outbox.trigger_problems() RETURNS SETOF outbox.problem
       FROM pg_event_trigger WHERE evtfoid = 'outbox.guard_rules'::regproc AND evtenabled = 'D'
     HAVING count(*) > 0
     UNION ALL
+    -- Several lists may share a table, and so a trigger.
+    SELECT 'degraded', 'capture disabled', NULL, NULL, format('the lists of table %s do not match the triggers on their tables', min(parent::text))
+      FROM (SELECT tgconstrrelid::regclass, count(*),
+                   bool_and(EXISTS (SELECT FROM pg_trigger AS twin WHERE (twin.tgrelid, twin.tgfoid, twin.tgconstrrelid) = (t.tgrelid, t.tgfoid, 0)))
+              FROM pg_trigger AS t WHERE tgfoid = 'outbox.capture_list'::regproc AND tgconstrrelid <> 0 AND tgparentid = 0
+             GROUP BY 1) AS found (parent, triggers, sees_truncate)
+      FULL JOIN (SELECT target, count(*), count(DISTINCT translate(regexp_replace(name #>> '{}', '.*[.]', ''), '"', ''))
+                   FROM outbox.rules, jsonb_path_query(rule, '$.lists.*.table') AS name GROUP BY 1) AS wanted (parent, lists, tables) USING (parent)
+     WHERE (sees_truncate AND triggers BETWEEN tables AND lists) IS NOT TRUE
+    HAVING count(*) > 0
+    UNION ALL
     SELECT 'degraded', 'subscription not captured', NULL, NULL,
            format('replicated changes make no events in %s of the tracked or adopted tables, such as %s', count(DISTINCT target), min(target::text))
       FROM triggers

@@ -11,6 +11,7 @@
 #include "capture/adopt/adopt.hpp"
 #include "capture/ddl/contract_guard.hpp"
 #include "capture/ddl/ddl_report.hpp"
+#include "capture/ddl/deferred_list_checks.hpp"
 #include "capture/ddl/deferred_renames.hpp"
 #include "capture/ddl/list_edit.hpp"
 #include "capture/ddl/list_triggers.hpp"
@@ -91,14 +92,13 @@ bool follow(StoredRule *stored, const SchemaChange &change, const Meaning *meani
 }
 
 // Dropping or moving another relation or a function only warns, because its replacement usually follows. So does any
-// change to another table if the rule records its failures, and a key that has its new type on only one side of a list.
-// Returns false after a warning.
+// change to another table if the rule records its failures. Returns false after a warning.
 bool check(StoredRule stored, const SchemaChange &change, bool command_alters_columns, Meaning *meaning)
 {
     Rule &rule = stored.rule;
-    const bool of_list = concerns_lists(rule, change);
+    const ListRule *list = find_affected_list(rule, change);
     Dependency dependency = sql_dependency(rule, change);
-    if (of_list && !change.renames_relation())
+    if (list != nullptr && !change.renames_relation())
         dependency = change.kind == Kind::object_gone ? Dependency::other : Dependency::own;
     if (dependency == Dependency::other && change.renames_relation()) {
         follow_at_commit(stored);
@@ -109,7 +109,7 @@ bool check(StoredRule stored, const SchemaChange &change, bool command_alters_co
     if (dependency == Dependency::none) {
         if (change.kind != Kind::column_dropped || change.object != rule.table)
             return true;
-        rule.variant = rule.enrich = rule.data_query = rule.previous_query = {};
+        rule.remove_queries();
         rule.lists = {};
     }
     const ErrorData *error = has_named_columns(rule) ? try_rule(stored) : nullptr;
@@ -117,9 +117,14 @@ bool check(StoredRule stored, const SchemaChange &change, bool command_alters_co
         return true;
     const char *table = get_rel_name(rule.table);
     const char *detail = psprintf("Trigger \"%s\" would raise: %s.", stored.trigger.tgname, error->message);
-    const bool awaits_other_side = of_list && error->sqlerrcode == ERRCODE_DATATYPE_MISMATCH;
-    if (!awaits_other_side &&
-        (dependency != Dependency::other || (command_alters_columns && rule.on_failure.is("block"))))
+    if (list != nullptr && error->sqlerrcode == ERRCODE_DATATYPE_MISMATCH) {
+        check_key_types_at_commit(rule);
+        return true;
+    }
+    if (list != nullptr)
+        detail = psprintf("%s The change affects list \"%s\", which reads table \"%s\".", detail, list->name,
+                          list->table.text());
+    if (dependency != Dependency::other || (command_alters_columns && rule.on_failure.is("block")))
         ereport(ERROR, errcode(ERRCODE_DEPENDENT_OBJECTS_STILL_EXIST),
                 errmsg("this change would break the rule of table \"%s\"", table), errdetail("%s", detail),
                 errhint("%s", hint_for(stored)));

@@ -1,5 +1,6 @@
 #include "capture/ddl/list_edit.hpp"
 
+#include "capture/ddl/deferred_list_checks.hpp"
 #include "capture/ddl/list_triggers.hpp"
 #include "capture/ddl/rule_dependency.hpp"
 #include "capture/ddl/rule_edit.hpp"
@@ -116,6 +117,7 @@ bool follow_in_list(Rule *rule, std::size_t place, const SchemaChange &change)
         return get_attnum(change.object, change.name) == InvalidAttrNumber && drop_column(*rule, list, change.name);
     if (!has_lost_table(*rule, *list, change))
         return false;
+    check_replacement_at_commit(*rule, *list);
     if (get_rel_name(change.object) == nullptr)
         remove_list(rule, place);
     else if (list_member_oid(tables_reporting_to(rule->table), change.object))
@@ -133,9 +135,9 @@ bool follow_in_lists(Rule *rule, const SchemaChange &change)
     return changed;
 }
 
-bool concerns_lists(const Rule &rule, const SchemaChange &change)
+const ListRule *find_affected_list(const Rule &rule, const SchemaChange &change)
 {
-    return std::ranges::any_of(rule.lists, [&](const ListRule &list) {
+    const auto found = std::ranges::find_if(rule.lists, [&](const ListRule &list) {
         if (change.is_of_column() && change.object == rule.table)
             return rule.entity_id.has(change.name) ||
                    strcmp(list.name, change.new_name != nullptr ? change.new_name : change.name) == 0 ||
@@ -144,14 +146,18 @@ bool concerns_lists(const Rule &rule, const SchemaChange &change)
             return is_column_of(rule, list, change);
         return sql_dependency(condition_rule(rule, list, InvalidOid), change) != Dependency::none;
     });
+    return found != rule.lists.end() ? &*found : nullptr;
 }
 
-bool has_list_in_schema(const Rule &rule, const char *schema)
+bool rename_schema_in_lists(Rule *rule, const char *schema, const char *new_name)
 {
-    return std::ranges::any_of(rule.lists, [&](const ListRule &list) {
-        const char *named = name_of(list).schemaname;
-        return named != nullptr && strcmp(named, schema) == 0;
-    });
+    bool changed = false;
+    for (ListRule &list : rule->lists)
+        if (const RangeVar name = name_of(list); name.schemaname != nullptr && strcmp(name.schemaname, schema) == 0) {
+            list.table = single_value(quote_qualified_identifier(new_name, name.relname));
+            changed = true;
+        }
+    return changed;
 }
 
 } // namespace outbox::capture

@@ -6,13 +6,12 @@
 
 namespace outbox::capture {
 
-// Edits the rule in memory and returns true if it changed. A list whose table is dropped is removed, with a warning.
+// These two edit the rule in memory and return true if it changed. A list whose table is dropped is removed, with a
+// warning.
 bool follow_in_lists(Rule *rule, const SchemaChange &change);
+bool rename_schema_in_lists(Rule *rule, const char *schema, const char *new_name);
 
-// Whether the change may have broken a list.
-bool concerns_lists(const Rule &rule, const SchemaChange &change);
-
-// Whether a list names its table with this schema.
-bool has_list_in_schema(const Rule &rule, const char *schema);
+// A list that the change may have broken; null: none.
+const ListRule *find_affected_list(const Rule &rule, const SchemaChange &change);
 
 } // namespace outbox::capture

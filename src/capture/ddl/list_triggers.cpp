@@ -2,14 +2,17 @@
 
 #include "capture/ddl/ddl_report.hpp"
 #include "capture/lists/list_table.hpp"
+#include "capture/plan/trigger_rule.hpp"
 #include "capture/rule/column_names.hpp"
 #include "capture/rule/target.hpp"
+#include "pg/attempt.hpp"
 #include "pg/compat.hpp"
 #include "pg/extension.hpp"
 
 extern "C" {
 #include "access/htup_details.h"
 #include "access/relation.h"
+#include "access/xact.h"
 #include "catalog/dependency.h"
 #include "catalog/namespace.h"
 #include "catalog/pg_trigger.h"
@@ -25,15 +28,16 @@ namespace outbox::capture {
 
 namespace {
 
+constexpr const char *list_trigger_prefix = "!outbox_list";
 // All rules with a list in the table share this one.
 constexpr const char *list_truncate_name = "!outbox_lists_truncate";
 
 // The server forbids two constraint triggers of one name, so it has the name of the rule's table.
 const char *choose_name(Relation table, Oid parent)
 {
-    const char *name = makeObjectName("!outbox_list", get_rel_name(parent), nullptr);
+    const char *name = makeObjectName(list_trigger_prefix, get_rel_name(parent), nullptr);
     for (int number = 2; find_trigger(table, name) != nullptr; number++)
-        name = makeObjectName("!outbox_list", get_rel_name(parent), psprintf("%d", number));
+        name = makeObjectName(list_trigger_prefix, get_rel_name(parent), psprintf("%d", number));
     return name;
 }
 
@@ -42,6 +46,26 @@ const Trigger *find_truncate_trigger(Relation table)
     const Oid function = pg::function_oid(list_trigger_function);
     const Trigger *trigger = find_trigger(table, list_truncate_name);
     return trigger != nullptr && trigger->tgfoid == function ? trigger : nullptr;
+}
+
+// As when the rule's table is dropped, this needs no privilege on the list's table, which may have a new owner.
+void drop_list_triggers(Oid oid, Oid parent)
+{
+    Relation table = try_relation_open(oid, AccessShareLock);
+    if (table == nullptr)
+        return;
+    const Trigger *for_rows = find_list_trigger(table, parent);
+    const bool is_last = list_length(list_triggers(table)) == (for_rows != nullptr ? 1 : 0);
+    ObjectAddresses *triggers = new_object_addresses();
+    for (const Trigger *trigger : {for_rows, is_last ? find_truncate_trigger(table) : nullptr}) {
+        const ObjectAddress address{.classId = TriggerRelationId,
+                                    .objectId = trigger != nullptr ? trigger->tgoid : InvalidOid};
+        if (trigger != nullptr)
+            add_exact_object_address(&address, triggers);
+    }
+    relation_close(table, NoLock);
+    performMultipleDeletions(triggers, DROP_RESTRICT, PERFORM_DELETION_INTERNAL);
+    CommandCounterIncrement();
 }
 
 } // namespace
@@ -64,7 +88,8 @@ void resolve_lists(const Rule &rule)
                 errmsg("rule key \"lists\" needs version 1.2"), errhint("Run ALTER EXTENSION outbox_relay UPDATE."));
     for (ListRule &list : rule.lists) {
         Relation table = open_list_table(rule, list);
-        if (!pg::compat::owns_table(RelationGetRelid(table), GetUserId()))
+        if (find_list_trigger(table, rule.table) == nullptr &&
+            !pg::compat::owns_table(RelationGetRelid(table), GetUserId()))
             ereport(ERROR, errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
                     errmsg("must be owner of table \"%s\" to publish it as list \"%s\"", RelationGetRelationName(table),
                            list.name),
@@ -76,25 +101,39 @@ void resolve_lists(const Rule &rule)
     }
 }
 
-ListTriggers::ListTriggers(Oid parent, const EntityPlan *entity, Disabled disabled)
+bool has_same_lists(Relation table, Jsonb *rule)
 {
-    for (const ListPlan &list : entity != nullptr ? entity->lists : std::span<ListPlan>())
-        wanted_ = list_append_unique_oid(wanted_, list.table);
-    unwanted_ = list_difference_oid(tables_reporting_to(parent), wanted_);
-    ListCell *cell = nullptr;
-    foreach (cell, list_concat_copy(wanted_, unwanted_)) {
-        Relation table = try_relation_open(lfirst_oid(cell), AccessShareLock);
-        if (table == nullptr)
-            continue;
-        if (list_member_oid(wanted_, lfirst_oid(cell)))
-            require(table, parent, disabled);
-        else
-            remove(table, parent);
-        relation_close(table, AccessShareLock);
-    }
+    const auto lists_of = [](Jsonb *json) {
+        JsonbValue lists;
+        return getKeyJsonValueFromContainer(&json->root, "lists", strlen("lists"), &lists) != nullptr
+                   ? JsonbToCString(nullptr, &JsonbValueToJsonb(&lists)->root, 0)
+                   : "";
+    };
+    const Trigger *trigger = find_trigger(table, row_trigger_name);
+    const char *current = "";
+    if (trigger != nullptr)
+        (void)pg::attempt([&] { current = lists_of(rule_to_jsonb(parse_trigger_rule(*trigger))); });
+    return strcmp(current, lists_of(rule)) == 0;
 }
 
-void ListTriggers::require(Relation table, Oid parent, Disabled disabled)
+ListTriggers::ListTriggers(Oid parent, const EntityPlan *entity, bool lists_change, Disabled disabled)
+    : parent_(parent), unwanted_(tables_reporting_to(parent))
+{
+    List *wanted = NIL;
+    for (const ListPlan &list : entity != nullptr ? entity->lists : std::span<ListPlan>())
+        wanted = list_append_unique_oid(wanted, list.table);
+    unwanted_ = list_difference_oid(unwanted_, wanted);
+    ListCell *cell = nullptr;
+    foreach (cell, wanted) {
+        Relation table = relation_open(lfirst_oid(cell), NoLock);
+        require(table, disabled);
+        relation_close(table, NoLock);
+    }
+    if (lists_change || commands_ != NIL)
+        to_lock_ = wanted;
+}
+
+void ListTriggers::require(Relation table, Disabled disabled)
 {
     const char *name = qualified_name(table);
     const auto ensure = [&](const Trigger *trigger, char *create) {
@@ -107,37 +146,26 @@ void ListTriggers::require(Relation table, Oid parent, Disabled disabled)
     char *for_rows =
         psprintf("CREATE CONSTRAINT TRIGGER %s AFTER INSERT OR UPDATE OR DELETE ON %s FROM %s"
                  " FOR EACH ROW EXECUTE FUNCTION outbox.%s()",
-                 quote_identifier(choose_name(table, parent)), name,
-                 quote_qualified_identifier(get_namespace_name(get_rel_namespace(parent)), get_rel_name(parent)),
+                 quote_identifier(choose_name(table, parent_)), name,
+                 quote_qualified_identifier(get_namespace_name(get_rel_namespace(parent_)), get_rel_name(parent_)),
                  list_trigger_function);
-    ensure(find_list_trigger(table, parent), for_rows);
+    ensure(find_list_trigger(table, parent_), for_rows);
     char *for_truncate = psprintf("CREATE TRIGGER %s BEFORE TRUNCATE ON %s EXECUTE FUNCTION outbox.%s()",
                                   quote_identifier(list_truncate_name), name, list_trigger_function);
     ensure(find_truncate_trigger(table), for_truncate);
 }
 
-void ListTriggers::remove(Relation table, Oid parent)
-{
-    const auto drop = [&](const char *trigger) {
-        commands_ =
-            lappend(commands_, psprintf("DROP TRIGGER %s ON %s", quote_identifier(trigger), qualified_name(table)));
-    };
-    const Trigger *trigger = find_list_trigger(table, parent);
-    if (trigger == nullptr)
-        return;
-    drop(trigger->tgname);
-    if (list_length(list_triggers(table)) == 1 && find_truncate_trigger(table) != nullptr)
-        drop(list_truncate_name);
-}
-
 void ListTriggers::lock() const
 {
+    if (unwanted_ != NIL && !pg::compat::owns_table(parent_, GetUserId()))
+        ereport(ERROR, errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
+                errmsg("must be owner of table \"%s\" to remove its lists", get_rel_name(parent_)),
+                errhint("Let the owner change the rule."));
     ListCell *cell = nullptr;
-    foreach (cell, wanted_)
+    foreach (cell, to_lock_)
         LockRelationOid(lfirst_oid(cell), ShareRowExclusiveLock);
     foreach (cell, unwanted_)
-        if (pg::compat::owns_table(lfirst_oid(cell), GetUserId())) // or DROP TRIGGER is refused
-            LockRelationOid(lfirst_oid(cell), AccessExclusiveLock);
+        LockRelationOid(lfirst_oid(cell), AccessExclusiveLock);
 }
 
 void ListTriggers::establish() const
@@ -147,26 +175,22 @@ void ListTriggers::establish() const
         if (const auto *command = static_cast<const char *>(lfirst(cell));
             SPI_execute(command, false, 0) != SPI_OK_UTILITY)
             elog(ERROR, "could not run: %s", command);
+    foreach (cell, unwanted_)
+        drop_list_triggers(lfirst_oid(cell), parent_);
 }
 
 void drop_orphaned_list_triggers()
 {
     ListCell *cell = nullptr;
-    foreach (
-        cell,
-        reported("SELECT objid, address_names[2], address_names[1] FROM pg_catalog.pg_event_trigger_dropped_objects()"
-                 " WHERE object_type = 'trigger' AND NOT original AND address_names[3] ~ '^!outbox_list_'")) {
+    foreach (cell,
+             reported(psprintf(
+                 "SELECT objid, address_names[2], address_names[1] FROM pg_catalog.pg_event_trigger_dropped_objects()"
+                 " WHERE object_type = 'trigger' AND NOT original AND pg_catalog.starts_with(address_names[3], '%s')",
+                 list_trigger_prefix))) {
         const auto *dropped = static_cast<Reported *>(lfirst(cell));
-        const Oid oid = get_relname_relid(dropped->name, get_namespace_oid(dropped->schema, true));
-        Relation table = OidIsValid(oid) ? try_relation_open(oid, AccessShareLock) : nullptr;
-        if (table == nullptr)
-            continue;
-        const Trigger *orphan = list_triggers(table) == NIL ? find_truncate_trigger(table) : nullptr;
-        const ObjectAddress address{.classId = TriggerRelationId,
-                                    .objectId = orphan != nullptr ? orphan->tgoid : InvalidOid};
-        relation_close(table, NoLock);
-        if (orphan != nullptr)
-            performDeletion(&address, DROP_RESTRICT, PERFORM_DELETION_INTERNAL);
+        if (const Oid table = get_relname_relid(dropped->name, get_namespace_oid(dropped->schema, true));
+            OidIsValid(table))
+            drop_list_triggers(table, InvalidOid);
     }
 }
 

@@ -9,28 +9,31 @@ namespace outbox::capture {
 // The OIDs of the tables that have a trigger for the lists of `parent`. Locks none of them.
 List *tables_reporting_to(Oid parent);
 
-// Checks that the caller may track the tables of the lists, and spells their columns as the tables do.
+// Checks that the caller owns the tables that become lists, and spells their columns as the tables do.
 void resolve_lists(const Rule &rule);
+
+// Whether the rule, in its normal form, has the lists that the table's current rule has.
+bool has_same_lists(Relation table, Jsonb *rule);
 
 // The difference between the triggers that exist and those that a rule needs.
 class ListTriggers {
   public:
     ListTriggers() = default;
     // `entity` is null if the table has no coalescing rule from now on.
-    ListTriggers(Oid parent, const EntityPlan *entity, Disabled disabled);
+    ListTriggers(Oid parent, const EntityPlan *entity, bool lists_change, Disabled disabled);
 
-    bool empty() const { return wanted_ == NIL && unwanted_ == NIL; }
-    bool match() const { return commands_ == NIL; }
-    // Waits for the writers of all these tables, so that none of them sees two versions of the rule.
+    bool empty() const { return to_lock_ == NIL && unwanted_ == NIL; }
+    bool match() const { return commands_ == NIL && unwanted_ == NIL; }
+    // Waits for the writers of the tables whose triggers or lists change, so that none sees two versions of a list.
     void lock() const;
     // Needs an SPI connection.
     void establish() const;
 
   private:
-    void require(Relation table, Oid parent, Disabled disabled);
-    void remove(Relation table, Oid parent);
+    void require(Relation table, Disabled disabled);
 
-    List *wanted_ = NIL;
+    Oid parent_ = InvalidOid;
+    List *to_lock_ = NIL;
     List *unwanted_ = NIL;
     List *commands_ = NIL;
 };

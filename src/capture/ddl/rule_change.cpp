@@ -1,5 +1,6 @@
 #include "capture/ddl/rule_change.hpp"
 
+#include "capture/lists/list_table.hpp"
 #include "capture/plan/trigger_rule.hpp"
 #include "capture/rule/target.hpp"
 #include "pg/attempt.hpp"
@@ -67,7 +68,11 @@ Jsonb *merged_rule(Relation table, Jsonb *changes, bool warn)
         ereport(
             ERROR, errcode(ERRCODE_UNDEFINED_OBJECT),
             errmsg("table \"%s\" is not tracked", RelationGetRelationName(table)),
-            errhint("Call outbox.track() first. Change a manually created trigger with CREATE OR REPLACE TRIGGER."));
+            errhint(
+                "%s",
+                hint_for_untracked(
+                    table,
+                    "Call outbox.track() first. Change a manually created trigger with CREATE OR REPLACE TRIGGER.")));
     if (trigger->tgisclone)
         ereport(ERROR, errcode(ERRCODE_WRONG_OBJECT_TYPE),
                 errmsg("partition \"%s\" uses the rule of its parent", RelationGetRelationName(table)),

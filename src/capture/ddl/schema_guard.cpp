@@ -19,14 +19,13 @@ void check_schema(const char *verb, const char *schema)
     ListCell *cell = nullptr;
     foreach (cell, stored_rules()) {
         const auto &stored = *static_cast<StoredRule *>(lfirst(cell));
-        const bool has_list = has_list_in_schema(stored.rule, schema);
-        if (has_list || (stored.rule.has_sql() && names_schema(stored.rule, schema)))
-            ereport(ERROR, errcode(ERRCODE_DEPENDENT_OBJECTS_STILL_EXIST),
-                    errmsg("cannot %s schema \"%s\" because the rule of table \"%s\" depends on it", verb, schema,
-                           get_rel_name(stored.rule.table)),
-                    errdetail("The schema is in the \"%s\" of the rule of trigger \"%s\".",
-                              has_list ? "lists" : "search_path", stored.trigger.tgname),
-                    errhint("%s", hint_for(stored)));
+        if (stored.rule.has_sql() && names_schema(stored.rule, schema))
+            ereport(
+                ERROR, errcode(ERRCODE_DEPENDENT_OBJECTS_STILL_EXIST),
+                errmsg("cannot %s schema \"%s\" because the rule of table \"%s\" depends on it", verb, schema,
+                       get_rel_name(stored.rule.table)),
+                errdetail("The schema is in the \"search_path\" of the rule of trigger \"%s\".", stored.trigger.tgname),
+                errhint("%s", hint_for(stored)));
     }
 }
 
@@ -34,8 +33,15 @@ void check_schema(const char *verb, const char *schema)
 
 void guard_renamed_schema(Node *command)
 {
-    if (IsA(command, RenameStmt) && castNode(RenameStmt, command)->renameType == OBJECT_SCHEMA)
-        check_schema("rename", castNode(RenameStmt, command)->subname);
+    if (!IsA(command, RenameStmt) || castNode(RenameStmt, command)->renameType != OBJECT_SCHEMA)
+        return;
+    const RenameStmt &rename = *castNode(RenameStmt, command);
+    check_schema("rename", rename.subname);
+    ListCell *cell = nullptr;
+    foreach (cell, stored_rules())
+        if (auto *stored = static_cast<StoredRule *>(lfirst(cell));
+            rename_schema_in_lists(&stored->rule, rename.subname, rename.newname))
+            store_rule(*stored);
 }
 
 void guard_dropped_schemas()

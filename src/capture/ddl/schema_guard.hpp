@@ -12,7 +12,7 @@ extern "C" {
 
 namespace outbox::capture {
 
-// Of ddl_command_end. Raises dependent_objects_still_exist.
+// Of ddl_command_end. Raises dependent_objects_still_exist. Lists that name the schema follow it.
 void guard_renamed_schema(Node *command);
 
 // Of sql_drop. Rules of tables that were dropped with the schema are in nobody's way.

@@ -10,6 +10,7 @@
 #include "capture/ddl/list_triggers.hpp"
 #include "capture/ddl/rule_advice.hpp"
 #include "capture/ddl/rule_change.hpp"
+#include "capture/lists/list_table.hpp"
 #include "capture/rule/column_names.hpp"
 #include "capture/rule/inheritance.hpp"
 #include "capture/rule/target.hpp"
@@ -185,7 +186,8 @@ Tracking examine(Relation table, Jsonb *rule_json, Disabled disabled)
                     .table = qualified_name(table),
                     .row = examine_twin(table, row_trigger_name, true, row_events(rule), rule_text),
                     .truncate = examine_twin(table, truncate_trigger_name, false, truncate_events, rule_text),
-                    .lists = ListTriggers(RelationGetRelid(table), plan->entity, disabled),
+                    .lists =
+                        ListTriggers(RelationGetRelid(table), plan->entity, !has_same_lists(table, complete), disabled),
                     .given = given,
                     .parsed = rule,
                     .plan = plan};
@@ -253,11 +255,12 @@ Tracking find_triggers(Oid table_oid, bool if_exists)
                             .table = qualified_name(table),
                             .row = examine_twin(table, row_trigger_name, true, 0, ""),
                             .truncate = examine_twin(table, truncate_trigger_name, false, 0, ""),
-                            .lists = ListTriggers(table_oid, nullptr, Disabled::keep)};
+                            .lists = ListTriggers(table_oid, nullptr, true, Disabled::keep)};
     if (tracking.matches() && !if_exists)
         ereport(ERROR, errcode(ERRCODE_UNDEFINED_OBJECT),
                 errmsg("table \"%s\" is not tracked", RelationGetRelationName(table)),
-                errhint("The view outbox.rules lists the tracked tables and their triggers."));
+                errhint("%s", hint_for_untracked(
+                                  table, "The view outbox.rules lists the tracked tables and their triggers.")));
     relation_close(table, AccessShareLock);
     return tracking;
 }

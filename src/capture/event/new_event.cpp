@@ -85,14 +85,17 @@ KeyValues key_values_of(const CapturePlan &plan, const Row &row)
     return key;
 }
 
-KeyHash key_to_lock(const CapturePlan &plan, const Row &row, const log::NewEvent &event)
+KeyHash entity_key_of(const CapturePlan &plan, const Row &row)
 {
-    if (!plan.coalesces)
-        return key_of(event);
     const ValueContext values(plan);
     const text *identity = identity_of(plan.entity->key, key_values_of(plan, row));
     values.leave();
     return key_of(plan.entity_type, pg::view_of(identity));
+}
+
+KeyHash key_to_lock(const CapturePlan &plan, const Row &row, const log::NewEvent &event)
+{
+    return plan.coalesces ? entity_key_of(plan, row) : key_of(event);
 }
 
 Initiator initiator_of(const CapturePlan &plan, const ColumnList &columns, const Row &row)

@@ -22,6 +22,7 @@ text *entity_id_of(const CapturePlan &plan, const Row &row, Relation table);
 KeyValues key_values_of(const CapturePlan &plan, const Row &row);
 
 // A coalescing rule locks the entity instead of its ordering key, which the rows of its lists do not know.
+KeyHash entity_key_of(const CapturePlan &plan, const Row &row);
 KeyHash key_to_lock(const CapturePlan &plan, const Row &row, const log::NewEvent &event);
 
 struct Initiator {

@@ -93,7 +93,6 @@ EntityKey compile_entity_key(const Rule &rule, TupleDesc table)
 
 text *identity_of(const EntityKey &key, const KeyValues &values)
 {
-    constexpr std::array<bool, INDEX_MAX_KEYS> no_nulls{};
     KeyValues parts = values;
     for (std::size_t i = 0; i < key.columns.size(); i++) {
         if (key.columns[i].spelling == Spelling::numeric)
@@ -101,7 +100,7 @@ text *identity_of(const EntityKey &key, const KeyValues &values)
         else if (key.columns[i].spelling == Spelling::hashed)
             parts[i] = CStringGetTextDatum(hash_text(&key.columns[i], values[i]));
     }
-    return key_text(key.formats, {.values = parts.data(), .nulls = no_nulls.data()});
+    return key_text(key.formats, row_of_key(parts));
 }
 
 bool are_comparable_keys(Oid type, Oid other)

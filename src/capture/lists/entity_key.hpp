@@ -10,6 +10,12 @@ namespace outbox::capture {
 // A value for each key column, in the types of the entity's own table.
 using KeyValues = std::array<Datum, INDEX_MAX_KEYS>;
 
+inline Row row_of_key(const KeyValues &values)
+{
+    static constexpr std::array<bool, INDEX_MAX_KEYS> no_nulls{};
+    return {.values = values.data(), .nulls = no_nulls.data()};
+}
+
 struct KeyColumn {
     enum class Spelling : std::uint8_t { unique, numeric, hashed };
 

@@ -212,7 +212,7 @@ void require_list_triggers(const EntityPlan &entity, Oid parent)
             ereport(ERROR, errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
                     errmsg("table \"%s\" of list \"%s\" has no capture trigger", get_rel_name(list.table), list.name),
                     errdetail("Its changes would make no events."),
-                    errhint("Create the trigger with SELECT outbox.alter_rule(%s, '{}').",
+                    errhint("If it is the right table, create the trigger with SELECT outbox.alter_rule(%s, '{}').",
                             quote_literal_cstr(DatumGetCString(DirectFunctionCall1(regclassout, parent)))));
         relation_close(table, NoLock);
     }

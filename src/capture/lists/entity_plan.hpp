@@ -30,7 +30,7 @@ struct ItemOrder {
 struct ListPlan {
     const char *name;
     std::string_view member; // `,"name":`
-    // The name, and the types of the key and the values. Another session may remove another list while changes wait for
+    // The name, and the types of the key and the values. Another session may edit the rule while changes wait for
     // the commit, so they name their list by this.
     std::string_view signature;
     Oid table;
@@ -55,9 +55,10 @@ struct EntityPlan {
     TupleDesc columns;                   // of the table that the plan was compiled for
     pg::Vector<OwnPartition> partitions; // only if the rule has lists
     std::span<ListPlan> lists;
-    List *tables;          // the OIDs of all tables and partitions above
-    List *row_types;       // the relations of composite types in the lists
-    SettingsMask settings; // that the JSON of the lists depends on
+    List *tables;                                              // the OIDs of all tables and partitions above
+    List *row_types;                                           // the relations of composite types in the lists
+    std::pair<LocalTransactionId, SubTransactionId> locked_in; // where the tables were locked last
+    SettingsMask settings;                                     // that the JSON of the lists depends on
 };
 
 // Compiles in the current memory context, and keeps the tables locked. The rule is complete.

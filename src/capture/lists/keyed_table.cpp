@@ -25,6 +25,12 @@ bool agree_on_equality(Oid collation, Oid other)
     return collation == other || (is_deterministic(collation) && is_deterministic(other));
 }
 
+RegProcedure equality_of(Relation index, int position)
+{
+    const Oid type = index->rd_opcintype[position];
+    return get_opcode(get_opfamily_member(index->rd_opfamily[position], type, type, BTEqualStrategyNumber));
+}
+
 bool covers(Relation index, const Condition *condition)
 {
     List *predicate = RelationGetIndexPredicate(index);
@@ -43,7 +49,8 @@ bool is_visible(Relation table, TupleTableSlot *row)
 {
     if (!IsolationIsSerializable())
         return true;
-    const Buffer page = TTS_IS_BUFFERTUPLE(row) ? reinterpret_cast<BufferHeapTupleTableSlot *>(row)->buffer : 0;
+    const Buffer page =
+        TTS_IS_BUFFERTUPLE(row) ? reinterpret_cast<BufferHeapTupleTableSlot *>(row)->buffer : InvalidBuffer;
     if (BufferIsValid(page))
         LockBuffer(page, BUFFER_LOCK_SHARE);
     const bool visible = table_tuple_satisfies_snapshot(table, row, GetActiveSnapshot());
@@ -77,9 +84,8 @@ int KeyedTable::part_of(Relation index, int position) const
     if (part == parts_.end())
         return -1;
     const int number = static_cast<int>(part - parts_.begin());
-    const Oid type = index->rd_opcintype[position];
-    const Oid equality = get_opfamily_member(index->rd_opfamily[position], type, type, BTEqualStrategyNumber);
-    const bool compares_alike = part->type != key_[number].type || get_opcode(equality) == key_[number].equal.fn_oid;
+    const bool compares_alike =
+        part->type != key_[number].type || equality_of(index, position) == key_[number].equal.fn_oid;
     return compares_alike && agree_on_equality(index->rd_indcollation[position], key_[number].collation) ? number : -1;
 }
 
@@ -96,12 +102,9 @@ void KeyedTable::consider_index(Relation index, const Condition *condition)
         return;
     index_ = RelationGetRelid(index);
     scan_keys_ = pg::make_array<ScanKeyData>(count);
-    for (int i = 0; i < count; i++) {
-        const Oid type = index->rd_opcintype[i];
-        const Oid equality = get_opfamily_member(index->rd_opfamily[i], type, type, BTEqualStrategyNumber);
+    for (int i = 0; i < count; i++)
         ScanKeyEntryInitialize(&scan_keys_[i], 0, static_cast<AttrNumber>(i + 1), BTEqualStrategyNumber, InvalidOid,
-                               index->rd_indcollation[i], get_opcode(equality), Int32GetDatum(part_of(index, i)));
-    }
+                               index->rd_indcollation[i], equality_of(index, i), Int32GetDatum(part_of(index, i)));
 }
 
 bool KeyedTable::read_key(TupleTableSlot *row, KeyValues *key) const

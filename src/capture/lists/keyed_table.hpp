@@ -59,7 +59,8 @@ class KeyedTable {
     std::span<KeyColumn> key_;
     std::span<Part> parts_;
     Oid index_ = InvalidOid;
-    std::span<ScanKeyData> scan_keys_; // each argument is the number of its key column
+    std::span<ScanKeyData>
+        scan_keys_; // templates: begin_scan() replaces each argument, a key column's number, with its value
 };
 
 } // namespace outbox::capture

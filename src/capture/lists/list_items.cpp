@@ -158,13 +158,15 @@ void read_list(const ListPlan &list, const KeyValues &key, const ListEdit &edit,
     ListReader reader(list, request.payload_limit, members);
     Items current = reader.read(key);
     Items previous = current;
-    if (edit.is_too_large)
+    if (edit.is_too_large) {
         members->too_large = &list;
+        members->size = std::max(members->size, edit.bytes);
+    }
     if (members->too_large != nullptr)
         return;
     if (!request.edits_are_stored)
-        current = reader.apply(previous, edit.removed, edit.added);
-    else if (request.shown != Shown::current && !edit.empty())
+        current = reader.apply(current, edit.removed, edit.added);
+    if (request.shown != Shown::current && !edit.empty())
         previous = reader.apply(current, edit.added, edit.removed);
     reader.write(&members->data, request.shown == Shown::previous ? previous : current);
     if (request.shown == Shown::both && !edit.empty())
@@ -208,7 +210,7 @@ void ListEdit::add(std::string_view item, std::int64_t count, std::size_t payloa
     pg::Vector<std::string_view> &items = count > 0 ? added : removed;
     bytes += item.size();
     is_too_large |= items.size() + std::abs(count) > max_list_items || bytes / densest_json > payload_limit;
-    if (is_too_large)
+    if (is_too_large || item.empty())
         return;
     const std::string_view copy = pg::copy_of(item);
     for (std::int64_t left = std::abs(count); left > 0; left--)

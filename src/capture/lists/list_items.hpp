@@ -25,7 +25,7 @@ struct ListEdit {
     bool is_too_large; // the items are incomplete
 
     bool empty() const { return added.empty() && removed.empty() && !is_too_large; }
-    // Copies the item. A negative count removes it.
+    // Copies the item. A negative count removes it, and an empty one is ignored.
     void add(std::string_view item, std::int64_t count, std::size_t payload_limit);
 };
 

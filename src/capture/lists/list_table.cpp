@@ -41,8 +41,8 @@ Relation open_list_table(const Rule &rule, const ListRule &list)
     if (!OidIsValid(oid))
         ereport(ERROR, errcode(ERRCODE_UNDEFINED_TABLE),
                 errmsg("table \"%s\" of list \"%s\" does not exist", list.table.text(), list.name),
-                errhint("Spell the name as it is stored, in upper and lower case. Add its schema if the rule's "
-                        "\"search_path\" lacks it."));
+                errhint("Names are case-sensitive, and need a schema unless the rule's \"search_path\" has it. If the "
+                        "table is gone, remove the list with outbox.alter_rule()."));
     Relation table = relation_open(oid, NoLock);
     check_capturable(table);
     return table;
@@ -72,6 +72,14 @@ const Trigger *find_list_trigger(Relation table, Oid parent)
         if (const auto *trigger = static_cast<Trigger *>(lfirst(cell)); trigger->tgconstrrelid == parent)
             return trigger;
     return nullptr;
+}
+
+const char *hint_for_untracked(Relation table, const char *usual)
+{
+    const List *triggers = list_triggers(table);
+    return triggers == NIL ? usual
+                           : psprintf("It holds a list of table \"%s\". Call the function for that table.",
+                                      get_rel_name(static_cast<Trigger *>(linitial(triggers))->tgconstrrelid));
 }
 
 } // namespace outbox::capture

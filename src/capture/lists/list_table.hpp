@@ -32,4 +32,7 @@ List *list_triggers(Relation table);
 // The one that reports to `parent`; null: none.
 const Trigger *find_list_trigger(Relation table, Oid parent);
 
+// The hint for a table without a rule of its own: `usual`, unless it holds a list.
+const char *hint_for_untracked(Relation table, const char *usual);
+
 } // namespace outbox::capture

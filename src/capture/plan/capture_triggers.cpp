@@ -1,5 +1,6 @@
 #include "capture/plan/capture_triggers.hpp"
 
+#include "capture/lists/list_table.hpp"
 #include "capture/plan/trigger_rule.hpp"
 #include "pg/extension.hpp"
 
@@ -33,9 +34,11 @@ List *describing_triggers(Relation table)
     if (triggers == NIL)
         triggers = list_truncate(capture_triggers(table), 1);
     if (triggers == NIL)
-        ereport(ERROR, errcode(ERRCODE_UNDEFINED_OBJECT),
-                errmsg("table \"%s\" is not tracked", RelationGetRelationName(table)),
-                errhint("Track it with outbox.track(); the view outbox.rules lists the tracked tables."));
+        ereport(
+            ERROR, errcode(ERRCODE_UNDEFINED_OBJECT),
+            errmsg("table \"%s\" is not tracked", RelationGetRelationName(table)),
+            errhint("%s", hint_for_untracked(
+                              table, "Track it with outbox.track(); the view outbox.rules lists the tracked tables.")));
     return triggers;
 }
 

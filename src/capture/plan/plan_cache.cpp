@@ -147,7 +147,7 @@ CapturePlan *compile_coalescing(Rule rule, const Trigger &trigger, Relation tabl
     // A failure is recorded for an entity, which takes the rest of the plan to find.
     ErrorData *error = rule.has_queries() && rule.on_failure.is("record") ? pg::attempt(compile) : nullptr;
     if (error != nullptr)
-        rule.variant = rule.enrich = rule.data_query = rule.previous_query = {};
+        rule.remove_queries();
     if (plan == nullptr)
         compile();
     plan->broken_queries = error;

@@ -1,6 +1,7 @@
 #include "capture/queue/commit_queue.hpp"
 
 #include "capture/event/key_lock.hpp"
+#include "capture/queue/change_queue.hpp"
 #include "capture/queue/pending_writer.hpp"
 #include "pg/extension.hpp"
 #include "pg/read_only.hpp"
@@ -19,13 +20,13 @@ namespace {
 
 struct Queue {
     Spool events;
-    Spool changes;
+    ChangeQueue changes;
     std::int64_t last_position = 0;
     KeySet keys; // may include keys of events that were rolled back
     bool flush_scheduled = false;
     SubTransactionId flushing_in = InvalidSubTransactionId;
 
-    bool empty() const { return events.count() == 0 && changes.count() == 0; }
+    std::array<Spool *, 3> spools() { return {&events, &changes.fresh, &changes.postponed}; }
 };
 
 Queue queue;
@@ -62,8 +63,8 @@ void on_transaction(XactEvent event, void *)
 {
     if (event == XACT_EVENT_PRE_COMMIT || event == XACT_EVENT_PRE_PREPARE) {
         (void)flush_pending_events(); // there are some only if CLOSE ALL closed the portal and was rolled back
-        queue.events.close();
-        queue.changes.close();
+        for (Spool *spool : queue.spools())
+            spool->close();
     }
     queue = {};
 }
@@ -71,11 +72,11 @@ void on_transaction(XactEvent event, void *)
 void on_subtransaction(SubXactEvent event, SubTransactionId id, SubTransactionId parent, void *)
 {
     if (event == SUBXACT_EVENT_COMMIT_SUB) {
-        queue.events.commit_subtransaction(id, parent);
-        queue.changes.commit_subtransaction(id, parent);
+        for (Spool *spool : queue.spools())
+            spool->commit_subtransaction(id, parent);
     } else if (event == SUBXACT_EVENT_ABORT_SUB) {
-        queue.events.abort_subtransaction(id);
-        queue.changes.abort_subtransaction(id);
+        for (Spool *spool : queue.spools())
+            spool->abort_subtransaction(id);
         if (queue.flushing_in == id)
             queue.flushing_in = InvalidSubTransactionId;
     }
@@ -87,11 +88,11 @@ std::int64_t write_round()
     MemoryContext memory = AllocSetContextCreate(CurrentMemoryContext, "outbox pending events", ALLOCSET_DEFAULT_SIZES);
     MemoryContext caller = MemoryContextSwitchTo(memory);
     CommandCounterIncrement();
-    // Tables come before keys: a migration that holds a table may need a key to commit.
-    MergedEvents merged(&queue.changes);
+    RecordSort changes = queue.changes.take();
     queue.keys.lock();
     PushActiveSnapshot(GetTransactionSnapshot());
-    merged.build();
+    MergedEvents merged;
+    merged.build(&changes);
     const std::int64_t written = write_pending(&queue.events, &merged);
     PopActiveSnapshot();
     CommandCounterIncrement();
@@ -124,9 +125,14 @@ void push(Spool *spool, T *item, void (*encode)(StringInfo, const T &))
 
 } // namespace
 
+bool has_pending_changes()
+{
+    return !queue.changes.empty();
+}
+
 bool has_pending_events()
 {
-    return !queue.empty() || queue.flushing_in != InvalidSubTransactionId;
+    return queue.events.count() > 0 || has_pending_changes() || queue.flushing_in != InvalidSubTransactionId;
 }
 
 void queue_event(PendingEvent pending)
@@ -140,7 +146,7 @@ void queue_event(PendingEvent pending)
 void queue_change(const CapturePlan &plan, EntityChange change)
 {
     change.table = linitial_oid(plan.relations);
-    push(&queue.changes, &change, encode_change);
+    push(&queue.changes.fresh, &change, encode_change);
     if (plan.serialize)
         queue.keys.add(key_of(plan.entity_type, change.identity));
 }
@@ -159,7 +165,7 @@ std::int64_t flush_pending_events()
     constexpr int round_limit = 100;
     std::int64_t written = 0;
     queue.flushing_in = GetCurrentSubTransactionId();
-    for (int round = 0; !queue.empty(); round++) {
+    for (int round = 0; queue.events.count() > 0 || queue.changes.has_work(); round++) {
         if (round == round_limit)
             ereport(ERROR, errcode(ERRCODE_STATEMENT_TOO_COMPLEX),
                     errmsg("events caused by rules are nested more than %d levels deep", round_limit),

@@ -18,7 +18,8 @@ namespace outbox::capture {
 // writes.
 inline bool writes_immediately = false;
 
-bool has_pending_events();
+bool has_pending_events(); // including changes
+bool has_pending_changes();
 
 void queue_event(PendingEvent pending);
 
@@ -28,6 +29,7 @@ void flush_if_immediate();
 
 // Writes the pending events now and returns their number. The keys stay locked until the transaction ends, so the
 // statements that follow can deadlock on them. Rolling back to an earlier savepoint makes the events pending again.
+// In a trigger, it may leave the changes of lists for later (change_queue.hpp).
 std::int64_t flush_pending_events();
 
 } // namespace outbox::capture

@@ -5,9 +5,12 @@
 #include "capture/plan/plan_cache.hpp"
 #include "capture/rule/target.hpp"
 #include "capture/schema/contract.hpp"
+#include "pg/compat.hpp"
+#include "pg/transaction_lock.hpp"
 
 extern "C" {
 #include "access/htup_details.h"
+#include "access/xact.h"
 #include "common/hashfn.h"
 #include "utils/lsyscache.h"
 #include "utils/snapmgr.h"
@@ -30,6 +33,36 @@ void for_each_field(Change &change, std::uint32_t &hash, Number &&number, Bytes 
     number(change.position);
     for (auto *field : {&change.key, &change.initiator_id, &change.initiator_type, &change.headers})
         bytes(*field);
+}
+
+CapturePlan *cached_plan(Relation table)
+{
+    const Trigger *named = find_trigger(table, row_trigger_name);
+    if (named == nullptr)
+        return nullptr;
+    TriggerData call{.tg_event = TRIGGER_EVENT_ROW, .tg_relation = table, .tg_trigger = const_cast<Trigger *>(named)};
+    CapturePlan *plan = find_plan(&call);
+    const Oid oid = named->tgoid;
+    ListCell *cell = nullptr;
+    foreach (cell, plan == nullptr ? capture_triggers(table) : NIL) { // copies, which outlast an invalidation
+        call.tg_trigger = static_cast<Trigger *>(lfirst(cell));
+        if (call.tg_trigger->tgoid == oid)
+            plan = make_checked_plan(&call);
+    }
+    return plan != nullptr && plan->entity != nullptr ? plan : nullptr;
+}
+
+// Returns false if this subtransaction has locked them before.
+bool lock_tables(EntityPlan *entity)
+{
+    const std::pair now(pg::compat::my_local_transaction_id(), GetCurrentSubTransactionId());
+    if (entity->tables == NIL || entity->locked_in == now)
+        return false;
+    ListCell *cell = nullptr;
+    foreach (cell, entity->tables)
+        pg::lock_until_end(lfirst_oid(cell), AccessShareLock);
+    entity->locked_in = now;
+    return true;
 }
 
 } // namespace
@@ -126,27 +159,25 @@ TupleTableSlot *find_entity_row(const CapturePlan &plan, std::string_view key, T
     return found;
 }
 
+// Waiting for a lock may reveal that the plan is outdated. A new one locks its tables while it is compiled.
 CapturePlan *coalescing_plan(Relation table)
 {
-    const Trigger *named = find_trigger(table, row_trigger_name);
-    if (named == nullptr)
-        return nullptr;
-    TriggerData call{.tg_event = TRIGGER_EVENT_ROW, .tg_relation = table, .tg_trigger = const_cast<Trigger *>(named)};
-    CapturePlan *plan = find_plan(&call);
-    const Oid oid = named->tgoid;
-    ListCell *cell = nullptr;
-    foreach (cell, plan == nullptr ? capture_triggers(table) : NIL) { // copies, which outlast an invalidation
-        call.tg_trigger = static_cast<Trigger *>(lfirst(cell));
-        if (call.tg_trigger->tgoid == oid)
-            plan = make_checked_plan(&call);
-    }
-    return plan != nullptr && plan->entity != nullptr ? plan : nullptr;
+    CapturePlan *plan = cached_plan(table);
+    return plan != nullptr && lock_tables(plan->entity) ? cached_plan(table) : plan;
+}
+
+CapturePlan *require_coalescing_plan(Relation table)
+{
+    CapturePlan *plan = coalescing_plan(table);
+    if (plan == nullptr)
+        raise_rule_was_replaced(RelationGetRelid(table));
+    return plan;
 }
 
 void raise_rule_was_replaced(Oid table)
 {
     ereport(ERROR, errcode(ERRCODE_T_R_SERIALIZATION_FAILURE),
-            errmsg("the rule of table \"%s\" was replaced during this transaction", get_rel_name(table)),
+            errmsg("the rule or a column of table \"%s\" was replaced during this transaction", get_rel_name(table)),
             errhint("Retry the transaction."));
     pg_unreachable();
 }

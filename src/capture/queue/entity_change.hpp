@@ -39,11 +39,14 @@ TupleTableSlot *store_content(std::string_view content, TupleTableSlot *slot);
 // event. Null: there is none. The caller has locked the plan's tables.
 TupleTableSlot *find_entity_row(const CapturePlan &plan, std::string_view key, TupleTableSlot *slot);
 
-// The cached plan of the table's coalescing rule; null: it has no such rule.
+// The cached plan of the table's coalescing rule; null: it has no such rule. It locks all the tables that the rule
+// reads. A transaction that took these locks only at commit would deadlock with DDL that it had made wait.
 CapturePlan *coalescing_plan(Relation table);
+// The same for a table that had such a rule earlier in the transaction.
+CapturePlan *require_coalescing_plan(Relation table);
 
-// For changes that do not fit the rule at commit. outbox.track() waits for their transaction, but CREATE OR REPLACE
-// TRIGGER does not wait for one that has only written a list.
+// For changes that no longer fit their rule: after CREATE OR REPLACE TRIGGER, which does not wait for the writers of a
+// list, or after DDL while they were postponed.
 [[noreturn]] void raise_rule_was_replaced(Oid table);
 
 } // namespace outbox::capture

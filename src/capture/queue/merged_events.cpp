@@ -11,8 +11,8 @@
 extern "C" {
 #include "access/table.h"
 #include "port/pg_bswap.h"
-#include "storage/lmgr.h"
 #include "utils/builtins.h"
+#include "utils/inval.h"
 #include "utils/memutils.h"
 }
 
@@ -22,23 +22,6 @@ namespace {
 
 // The larger plans of a batch pay off only for more events.
 constexpr int events_before_batch = 3;
-
-// Waiting for a lock may reveal that the plan is outdated. A new one locks its tables while it is compiled.
-CapturePlan *locked_plan(Oid oid)
-{
-    Relation table = table_open(oid, AccessShareLock);
-    CapturePlan *plan = coalescing_plan(table);
-    if (plan != nullptr && plan->has_lists) {
-        ListCell *cell = nullptr;
-        foreach (cell, plan->entity->tables)
-            LockRelationOid(lfirst_oid(cell), AccessShareLock);
-        plan = coalescing_plan(table);
-    }
-    if (plan == nullptr)
-        raise_rule_was_replaced(oid);
-    table_close(table, NoLock);
-    return plan;
-}
 
 text *text_of(std::string_view bytes)
 {
@@ -56,17 +39,29 @@ void set_context(const NetChange &net, Operation operation, log::NewEvent *event
         event->headers = reinterpret_cast<Jsonb *>(const_cast<char *>(pg::copy_of(last->headers).data()));
 }
 
+[[noreturn]] void refuse_several_rows(Relation table)
+{
+    ereport(ERROR, errcode(ERRCODE_CARDINALITY_VIOLATION),
+            errmsg("several changed rows of table \"%s\" have the same entity_id", RelationGetRelationName(table)),
+            errdetail("A coalescing rule cannot merge them into one event."),
+            errhint("Make the columns of \"entity_id\" unique. This also happens if capture is bypassed between two "
+                    "changes of one row."));
+    pg_unreachable();
+}
+
 // Builds the events of one table.
 class Builder {
   public:
-    Builder(Oid table, CapturePlan *plan, RecordSort *events)
-        : table_(table_open(table, NoLock)), plan_(plan), events_(events),
+    Builder(Oid table, RecordSort *events)
+        : table_(table_open(table, NoLock)), plan_(require_coalescing_plan(table_)), events_(events),
           before_(MakeSingleTupleTableSlot(RelationGetDescr(table_), &TTSOpsHeapTuple)),
           after_(MakeSingleTupleTableSlot(RelationGetDescr(table_), &TTSOpsHeapTuple))
     {
         if (plan_->queries != nullptr)
             context_ = enter_rule_context(plan_->queries->owner, plan_->queries->search_path);
     }
+
+    const CapturePlan &plan() const { return *plan_; }
 
     void build(const NetChange &net)
     {
@@ -109,6 +104,8 @@ class Builder {
 
     bool make(const NetChange &net, const RowVersions &rows, QueryBatch *batch, log::NewEvent *event)
     {
+        if (net.has_several_rows)
+            refuse_several_rows(table_);
         Change change;
         change.list_edits = net.list_edits;
         if (!find_net_change(*plan_, rows, !net.key.empty(), &change) ||
@@ -162,15 +159,15 @@ struct Cursor {
     }
 };
 
-void build_table(Cursor *cursor, CapturePlan *plan, RecordSort *events)
+void build_table(Cursor *cursor, RecordSort *events)
 {
     const Oid table = cursor->change.table;
-    Builder builder(table, plan, events);
+    Builder builder(table, events);
     MemoryContext memory = AllocSetContextCreate(CurrentMemoryContext, "outbox merged event", ALLOCSET_DEFAULT_SIZES);
     MemoryContext caller = MemoryContextSwitchTo(memory);
     while (cursor->change.table == table) {
         MemoryContextReset(memory);
-        NetChange net(*plan);
+        NetChange net(builder.plan());
         do {
             net.add(cursor->record, cursor->change);
             cursor->advance();
@@ -185,27 +182,13 @@ void build_table(Cursor *cursor, CapturePlan *plan, RecordSort *events)
 
 } // namespace
 
-MergedEvents::MergedEvents(Spool *changes)
+void MergedEvents::build(RecordSort *changes)
 {
-    while (changes->count() > 0) {
-        CHECK_FOR_INTERRUPTS();
-        const std::span<char> record = changes->pop();
-        const Oid table = decode_change({record.data(), record.size()}).table;
-        if (std::ranges::find(sources_, table, &Source::table) == sources_.end())
-            sources_.push_back({.table = table});
-        changes_.add({record.data(), record.size()});
-        pfree(record.data());
-    }
-    changes_.sort();
-    for (Source &source : sources_)
-        source.plan = locked_plan(source.table);
-}
-
-void MergedEvents::build()
-{
-    Cursor cursor{.sort = &changes_};
+    // ATTACH PARTITION waits for none of our locks, and the entity's last event may have shown the new rows.
+    AcceptInvalidationMessages();
+    Cursor cursor{.sort = changes};
     for (cursor.advance(); !cursor.record.empty();)
-        build_table(&cursor, std::ranges::find(sources_, cursor.change.table, &Source::table)->plan, &events_);
+        build_table(&cursor, &events_);
     events_.sort();
 }
 

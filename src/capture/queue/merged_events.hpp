@@ -4,29 +4,18 @@
 
 #include "capture/queue/pending_event.hpp"
 #include "capture/queue/record_sort.hpp"
-#include "capture/queue/spool.hpp"
 
 namespace outbox::capture {
 
 class MergedEvents {
   public:
-    // Takes the changes that are in the spool, and locks the tables that their rules read.
-    explicit MergedEvents(Spool *changes);
-
     // The entities are locked, and a snapshot is active.
-    void build();
+    void build(RecordSort *changes);
 
     // The next event, if its position is lower. It is valid until the next call.
     std::optional<PendingEvent> pop_before(std::int64_t position);
 
   private:
-    struct Source {
-        Oid table;
-        CapturePlan *plan;
-    };
-
-    pg::Vector<Source> sources_;
-    RecordSort changes_;
     RecordSort events_;
     std::optional<PendingEvent> next_;
 };

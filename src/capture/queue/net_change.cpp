@@ -30,12 +30,11 @@ NetChange::NetChange(const CapturePlan &plan)
 void NetChange::add(std::string_view record, const EntityChange &change)
 {
     if (!run_.has_value() || run_->list != change.list || run_->content != change.content) {
-        end();
+        end_run();
         run_.assign(record);
     }
     run_sum_ += change.sign;
     first_position = std::min(first_position, change.position);
-    keep_if_later(&run_, record, change.position);
     keep_if_later(&last, record, change.position);
     if (change.initiator_id.data() != nullptr)
         keep_if_later(&last_with_initiator, record, change.position);
@@ -43,7 +42,7 @@ void NetChange::add(std::string_view record, const EntityChange &change)
         keep_if_later(&last_of_row, record, change.position);
 }
 
-void NetChange::end()
+void NetChange::end_run()
 {
     if (run_sum_ != 0 && run_->list.empty())
         end_row_version();
@@ -52,13 +51,11 @@ void NetChange::end()
     run_sum_ = 0;
 }
 
-// Several versions remain only if some changes were not captured. The outermost two are then the best account.
 void NetChange::end_row_version()
 {
-    if (run_sum_ > 0)
-        keep_if_later(&after, run_.record(), run_->position);
-    else if (!before.has_value() || run_->position < before->position)
-        before.assign(run_.record());
+    KeptChange &side = run_sum_ > 0 ? after : before;
+    has_several_rows |= side.has_value() || std::abs(run_sum_) > 1;
+    side.assign(run_.record());
 }
 
 void NetChange::end_list_item()

@@ -26,11 +26,12 @@ class NetChange {
 
     // Takes the records of one entity, in sorted order. end() follows the last.
     void add(std::string_view record, const EntityChange &change);
-    void end();
+    void end() { end_run(); }
 
     std::int64_t first_position = PG_INT64_MAX;
     KeptChange before; // these two: the entity's row, if it has a net change
     KeptChange after;
+    bool has_several_rows = false; // on one of these sides
     std::span<ListEdit> list_edits;
     std::string_view key; // empty unless a list has a net change
 
@@ -39,11 +40,12 @@ class NetChange {
     KeptChange last_of_row;
 
   private:
+    void end_run();
     void end_row_version();
     void end_list_item();
 
     const CapturePlan &plan_;
-    KeptChange run_; // the latest of the consecutive records with one content
+    KeptChange run_; // the first of the consecutive records with one content
     std::int64_t run_sum_ = 0;
 };
 

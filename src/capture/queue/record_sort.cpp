@@ -13,7 +13,7 @@ namespace outbox::capture {
 namespace {
 
 constexpr std::size_t array_limit = std::size_t{256} * 1024; // bytes
-constexpr int sort_memory = 16384;                           // kB
+constexpr int sort_memory = 8192;                            // kB
 
 } // namespace
 

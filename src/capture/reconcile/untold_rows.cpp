@@ -244,7 +244,7 @@ void emit_if_untold(const Reconciliation &run, const KnownEvents &known, TupleTa
     TupleTableSlot *present = find_and_lock(run.lookup, image_of_row(run.table, row, run.lookup.identity));
     // The lock of the row does not stop the writers of its lists.
     if (present != nullptr && run.plan->has_lists)
-        lock_key(key_to_lock(*run.plan, row_of(*run.plan, present), {}));
+        lock_key(entity_key_of(*run.plan, row_of(*run.plan, present)));
     catch_up(known);
     // Whoever has deleted it, or changed it in the meantime, has told so.
     if (present == nullptr || has_event_since(known, entity_id, changed_at))

@@ -104,6 +104,7 @@ struct Rule {
     {
         return variant.count > 0 || enrich.count > 0 || data_query.count > 0 || previous_query.count > 0;
     }
+    void remove_queries() { variant = enrich = data_query = previous_query = {}; }
     // A list counts as SQL: it reads a table as the owner, and finds that table by the search_path.
     bool has_sql() const { return has_queries() || condition.count > 0 || !lists.empty(); }
     std::array<Value, 5> sql() const { return {condition, variant, enrich, data_query, previous_query}; }

@@ -3,6 +3,7 @@
 #include "capture/json/json_writer.hpp"
 #include "capture/plan/trigger_rule.hpp"
 #include "capture/event/depth_header.hpp"
+#include "capture/queue/commit_queue.hpp"
 #include "log/write/append.hpp"
 #include "pg/attempt.hpp"
 #include "pg/extension.hpp"
@@ -250,6 +251,9 @@ OUTBOX_SQL_FUNCTION(outbox_capture_off)
 Datum outbox_capture_off(PG_FUNCTION_ARGS)
 {
     outbox::pg::require_preload();
+    // At commit, the previous state of a list would include the rows that are not captured.
+    if (outbox::capture::has_pending_changes())
+        (void)outbox::capture::flush_pending_events();
     outbox::capture::turn_off(PG_ARGISNULL(0) ? nullptr : text_to_cstring(PG_GETARG_TEXT_PP(0)));
     PG_RETURN_VOID();
 }

@@ -30,11 +30,11 @@ pg::Vector<Entity> changed_entities(const CapturePlan &plan, Oid table, const Ro
         const ListPartition *partition = find_partition(lists[i], table);
         const RowChange change = partition != nullptr ? list_change(plan, lists[i], *partition, rows) : RowChange{};
         change.for_each_side([&](const RowChange::Side &side, int sign) {
-            if (std::ranges::find(entities, side.identity, &Entity::identity) == entities.end())
-                entities.push_back({side.identity, side.key, change.initiator, pg::make_array<ListEdit>(lists.size())});
-            std::ranges::find(entities, side.identity, &Entity::identity)
-                ->edits[i]
-                .add(side.content, sign, payload_limit(plan));
+            Entity *entity = std::ranges::find(entities, side.identity, &Entity::identity);
+            if (entity == entities.end())
+                entity = entities.push_back(
+                    {side.identity, side.key, change.initiator, pg::make_array<ListEdit>(lists.size())});
+            entity->edits[i].add(side.content, sign, payload_limit(plan));
         });
     }
     return entities;

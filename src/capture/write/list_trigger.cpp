@@ -5,7 +5,7 @@
 //
 // Server regime.
 #include "capture/lists/list_table.hpp"
-#include "capture/queue/commit_queue.hpp"
+#include "capture/queue/entity_change.hpp"
 #include "capture/rule/target.hpp"
 #include "capture/write/capture_off.hpp"
 #include "capture/write/row_changes.hpp"
@@ -55,7 +55,6 @@ void capture_row(const TriggerData *call)
         if (const ListPartition *partition = find_partition(list, table);
             partition != nullptr && call->tg_trigger->tgisclone == (list.table != table))
             queue_row_change(*plan, list_change(*plan, list, *partition, rows_of(call)));
-    flush_if_immediate();
 }
 
 void remove_all(const CapturePlan &plan, const ListPlan &list, const ListPartition &partition)
@@ -80,7 +79,6 @@ void remove_all(const CapturePlan &plan, const ListPlan &list, const ListPartiti
     table_close(table, NoLock);
 }
 
-// It must not flush: the rows are still there. Items need nothing of them, so they can wait.
 void capture_truncation(const TriggerData *call)
 {
     CommandCounterIncrement();

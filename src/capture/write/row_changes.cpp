@@ -42,38 +42,47 @@ Side own_side(const CapturePlan &plan, const AttrMap *places, TupleTableSlot *sl
     return {};
 }
 
-// If the condition fails and failures are recorded, the row counts. Reading the list then fails in the same way, and
-// that is recorded for the entity.
-bool is_in_list(const CapturePlan &plan, const ListPartition &partition, TupleTableSlot *row)
+enum class Membership : std::uint8_t { outside, inside, unknown };
+
+Membership membership_of(const CapturePlan &plan, const ListPartition &partition, TupleTableSlot *row)
 {
     if (partition.condition == nullptr)
-        return true;
+        return Membership::inside;
+    Membership membership = Membership::unknown;
+    auto evaluate = [&] { membership = meets(*partition.condition, row) ? Membership::inside : Membership::outside; };
     if (likely(!plan.record_failures))
-        return meets(*partition.condition, row);
-    bool met = true;
-    (void)pg::attempt([&] { met = meets(*partition.condition, row); });
-    return met;
+        evaluate();
+    else
+        (void)pg::attempt(evaluate);
+    return membership;
 }
 
-Side list_side(const CapturePlan &plan, const ListPlan &list, const ListPartition &partition, TupleTableSlot *row)
+// A row whose condition fails is never an item. If it is new, it still counts as a change without content: reading the
+// list then fails in the same way, and that is recorded for the entity.
+Side list_side(const CapturePlan &plan, const ListPlan &list, const ListPartition &partition, TupleTableSlot *row,
+               bool is_new)
 {
-    constexpr std::array<bool, INDEX_MAX_KEYS> no_nulls{};
     KeyValues key{};
-    if (row == nullptr || !partition.rows.read_key(row, &key) || !is_in_list(plan, partition, row))
+    if (row == nullptr || !partition.rows.read_key(row, &key))
+        return {};
+    const Membership membership = membership_of(plan, partition, row);
+    if (membership == Membership::outside || (membership == Membership::unknown && !is_new))
         return {};
     return {.identity = pg::view_of(identity_of(plan.entity->key, key)),
-            .content = item_of(list, partition, row),
-            .key = serialize_values(plan.entity->key.formats, {.values = key.data(), .nulls = no_nulls.data()})};
+            .content = membership == Membership::inside ? item_of(list, partition, row) : "",
+            .key = serialize_values(plan.entity->key.formats, row_of_key(key))};
 }
 
-const CapturePlan &plan_of_partitioned_table(const CapturePlan &partition)
+// The trigger of a partition has no plan for entities, and that of a rule with lists has not locked their tables.
+const CapturePlan &entity_plan_of(const CapturePlan &trigger_plan)
 {
-    const Oid oid = linitial_oid(partition.relations);
-    pg::lock_until_end(oid, AccessShareLock);
+    if (trigger_plan.entity != nullptr && !trigger_plan.has_lists)
+        return trigger_plan;
+    const Oid oid = linitial_oid(trigger_plan.relations);
+    if (trigger_plan.entity == nullptr)
+        pg::lock_until_end(oid, AccessShareLock);
     Relation table = table_open(oid, NoLock);
-    const CapturePlan *plan = coalescing_plan(table);
-    if (plan == nullptr)
-        elog(ERROR, "table %u has lost the rule of its partition", oid);
+    const CapturePlan *plan = require_coalescing_plan(table);
     table_close(table, NoLock);
     return *plan;
 }
@@ -87,8 +96,8 @@ RowChange list_change(const CapturePlan &plan, const ListPlan &list, const ListP
     slot_getsomeattrs(latest, partition.attributes);
     const ValueContext values(plan);
     const RowChange change{.list = list.signature,
-                           .before = list_side(plan, list, partition, rows.before),
-                           .after = list_side(plan, list, partition, rows.after),
+                           .before = list_side(plan, list, partition, rows.before, false),
+                           .after = list_side(plan, list, partition, rows.after, true),
                            .initiator = initiator_of(plan, partition.initiator_id,
                                                      {.values = latest->tts_values, .nulls = latest->tts_isnull})};
     values.leave();
@@ -116,7 +125,7 @@ void queue_own_row(const CapturePlan &trigger_plan, const RowVersions &rows)
     if (rows.before != nullptr && rows.after != nullptr && stored_alike(rows.before, rows.after))
         return;
     const AttrMap *places = trigger_plan.places;
-    const CapturePlan &plan = places == nullptr ? trigger_plan : plan_of_partitioned_table(trigger_plan);
+    const CapturePlan &plan = entity_plan_of(trigger_plan);
     const Row latest = table_row_of(plan, places, rows.after != nullptr ? rows.after : rows.before);
     const ValueContext values(plan);
     const RowChange change{.before = own_side(plan, places, rows.before),
