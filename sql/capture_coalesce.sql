@@ -104,6 +104,9 @@ UPDATE west SET n = 1;
 COMMIT;
 SELECT news();
 
+-- No index keeps such an ID unique.
+INSERT INTO parts VALUES (2, 'east', 0), (2, 'west', 0);
+
 -- A recorded failure neither splits an entity's event nor overtakes it.
 CREATE TABLE fragile (id int PRIMARY KEY);
 SELECT outbox.track('fragile', '{"on_failure": "record", "enrich": {"x": "1 / $1.id"}}') -> 'on_failure';

@@ -90,6 +90,32 @@ INSERT INTO lines (order_id, qty) VALUES (2, 3);
 COMMIT;
 SELECT split_part(news, ' ', 1), substring(news FROM '"table":"[^"]*"'), substring(news FROM '"updated":\d+') FROM news();
 
+-- A change before capture_off() does not show the ones after it.
+BEGIN;
+DELETE FROM lines WHERE order_id = 2 AND qty < 3;
+SELECT outbox.capture_off();
+INSERT INTO lines (order_id, qty) VALUES (2, 4);
+COMMIT;
+SELECT news FROM news() LIMIT 1;
+
+-- A trigger flushes the queue while its statement has rows that are not reported yet, or not truncated yet.
+CREATE TABLE posts (id int PRIMARY KEY);
+CREATE TABLE votes (post int, n int, PRIMARY KEY (post, n));
+CREATE TABLE audit (id serial PRIMARY KEY);
+CREATE TABLE scratch ();
+INSERT INTO posts VALUES (1);
+SELECT outbox.track('audit') -> 'entity', outbox.track('posts', '{"lists": {"votes": {"table": "votes", "key": "post", "value": "n"}}}') -> 'entity';
+CREATE FUNCTION run() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN EXECUTE TG_ARGV[0]; RETURN NULL; END';
+CREATE TRIGGER run AFTER INSERT ON votes FOR EACH ROW EXECUTE FUNCTION run('TRUNCATE scratch');
+CREATE TRIGGER before BEFORE TRUNCATE ON votes EXECUTE FUNCTION run('INSERT INTO audit DEFAULT VALUES');
+CREATE TRIGGER after AFTER TRUNCATE ON votes EXECUTE FUNCTION run('INSERT INTO votes VALUES (1, 3), (1, 4)');
+INSERT INTO votes VALUES (1, 1), (1, 2);
+TRUNCATE votes;
+SELECT news();
+CREATE OR REPLACE TRIGGER run AFTER INSERT ON votes FOR EACH ROW EXECUTE FUNCTION run('ALTER TABLE posts ALTER id TYPE bigint');
+INSERT INTO votes VALUES (1, 5);
+SELECT outbox.reconcile('votes');
+
 -- The limit of a list, in both states.
 CREATE TABLE groups (id int PRIMARY KEY);
 CREATE TABLE members (id int, group_id int, PRIMARY KEY (group_id, id));
@@ -100,6 +126,9 @@ SELECT left(news, 70), right(news, 60) FROM news();
 INSERT INTO members VALUES (0, 1);
 DELETE FROM members WHERE id > 2;
 DELETE FROM members WHERE id = 0;
+INSERT INTO members SELECT i, 1 FROM generate_series(3, 10001) AS i;
+DELETE FROM members;
+INSERT INTO members VALUES (1, 1), (2, 1);
 SELECT news();
 SELECT outbox.alter_rule('groups', '{"on_oversize": "block"}') -> 'on_oversize';
 INSERT INTO members SELECT i, 1 FROM generate_series(3, 10001) AS i;

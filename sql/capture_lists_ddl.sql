@@ -41,15 +41,29 @@ ALTER TABLE tags SET SCHEMA capture_lists_other;
 INSERT INTO capture_lists_other.tags VALUES (1, 'x');
 TABLE rule;
 SELECT news();
-ALTER SCHEMA capture_lists_other RENAME TO other;
-ALTER TABLE capture_lists_other.tags SET SCHEMA capture_lists_ddl;
-DROP SCHEMA capture_lists_other;
+ALTER SCHEMA capture_lists_other RENAME TO "Capture lists";
+SELECT (TABLE rule) #> '{tags, table}';
+ALTER TABLE "Capture lists".tags SET SCHEMA capture_lists_ddl;
+DROP SCHEMA "Capture lists";
 
--- Types. A key may change on one side first.
+-- A migration that swaps the table must define the list again.
+\set swap 'CREATE TABLE new_tags (LIKE tags INCLUDING ALL); INSERT INTO new_tags TABLE tags; ALTER TABLE tags RENAME TO old_tags; ALTER TABLE new_tags RENAME TO tags'
+BEGIN;
+:swap;
+COMMIT;
+BEGIN;
+:swap;
+SELECT outbox.alter_rule('purchases', '{"lists": {"tags": {"table": "tags", "key": "order_id", "value": "tag", "condition": "gone IS NULL"}}}') -> 'coalesce';
+DROP TABLE old_tags;
+COMMIT;
+ALTER TABLE tags DROP gone;
+
+-- Types. A key must fit again by the end of the transaction.
 \set VERBOSITY terse
 ALTER TABLE purchases ALTER number TYPE bigint;
 ALTER TABLE "Order lines" ALTER qty TYPE numeric(3, 1);
 INSERT INTO tags VALUES (1, 'y');
+ALTER TABLE tags ALTER order_id TYPE text;
 BEGIN;
 ALTER TABLE purchases ALTER number TYPE text;
 ALTER TABLE "Order lines" ALTER purchase_id TYPE text;
@@ -61,7 +75,6 @@ SELECT news();
 -- Refused, because the list cannot follow.
 ALTER TABLE tags DROP tag;
 ALTER TABLE tags DROP order_id;
-ALTER TABLE tags DROP gone;
 ALTER TABLE purchases ADD tags int;
 
 -- A contract covers the lists.
@@ -80,6 +93,10 @@ SELECT news();
 -- Without its trigger, a list would go stale.
 DROP TRIGGER "!outbox_list_orders" ON "Order lines";
 INSERT INTO purchases VALUES (2);
+SELECT detail FROM outbox.trigger_problems();
+SELECT outbox.alter_rule('purchases', '{}') -> 'coalesce';
+DROP TRIGGER "!outbox_lists_truncate" ON "Order lines";
+SELECT detail FROM outbox.trigger_problems();
 SELECT outbox.alter_rule('purchases', '{}') -> 'coalesce';
 ALTER TABLE "Order lines" DISABLE TRIGGER USER;
 SELECT detail FROM outbox.trigger_problems();
@@ -103,7 +120,7 @@ TABLE triggers;
 CREATE ROLE regress_list_owner;
 CREATE ROLE regress_list_writer;
 GRANT USAGE ON SCHEMA capture_lists_ddl, outbox TO regress_list_owner, regress_list_writer;
-GRANT EXECUTE ON FUNCTION outbox.track TO regress_list_owner, regress_list_writer;
+GRANT EXECUTE ON FUNCTION outbox.track, outbox.untrack TO regress_list_owner, regress_list_writer;
 CREATE TABLE docs (id int PRIMARY KEY);
 CREATE TABLE readers (doc int, name text, PRIMARY KEY (doc, name));
 INSERT INTO docs VALUES (1);
@@ -135,6 +152,10 @@ ALTER TABLE readers DISABLE ROW LEVEL SECURITY;
 INSERT INTO docs VALUES (2);
 REVOKE ALL ON readers FROM regress_list_owner;
 INSERT INTO docs VALUES (3);
+SET ROLE regress_list_owner;
+SELECT outbox.untrack('docs');
+RESET ROLE;
+TABLE triggers;
 SELECT news();
 
 SET client_min_messages = error;

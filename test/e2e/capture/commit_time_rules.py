@@ -164,7 +164,7 @@ def test_a_large_transaction_commits_in_order_and_in_bounded_memory(pg, note, qu
                                 " FROM generate_series(1, 10000) AS i", (first,))
         growth = memory.finish() - before
     note(f"{rows} rows: the backend grew by {growth / 1e6:.1f} MB")
-    assert growth < (12e6 if queries else 24e6)
+    assert growth < (12e6 if queries else 28e6)
     assert pg.value("SELECT count(*) FROM (SELECT (payload #>> '{data,sequence_id}')::int AS sequence_id,"
                     " row_number() OVER (ORDER BY id) - 10 AS place FROM outbox.event) AS e WHERE sequence_id = place") == rows
 

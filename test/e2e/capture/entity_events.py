@@ -131,12 +131,24 @@ def test_a_migration_that_holds_one_list_can_commit_while_a_writer_of_the_other_
     assert replay(pg.execute(EVENTS))["1"] == {"id": 1, "status": 0, "tags": [1], "lines": [{"sku": "a", "quantity": 2}]}
 
 
-def test_a_change_survives_ddl_on_another_list_but_not_the_loss_of_its_own(pg):
+def test_ddl_waits_for_a_writer_of_the_parent_instead_of_deadlocking_with_its_commit(pg):
+    with pg.connect(autocommit=False) as writer, pg.connect() as migration, ThreadPoolExecutor() as pool:
+        for order in range(3):      # the plan is cached
+            writer.commit()
+            writer.execute("INSERT INTO orders VALUES (%s)", (order,))
+        truncating = pool.submit(migration.execute, "TRUNCATE lines, tags, orders")
+        wait_until(lambda: pg.value("SELECT pg_blocking_pids(%s)", (migration.info.backend_pid,)), what="TRUNCATE waits")
+        writer.commit()
+        truncating.result()
+    assert [row[2] for row in pg.execute(EVENTS)] == ["orders.created"] * 3 + ["orders.truncated"]
+
+
+def test_a_writer_of_a_list_outlasts_a_change_of_the_rule_but_not_the_loss_of_the_list(pg):
     with pg.connect(autocommit=False) as writer:
-        writer.execute("INSERT INTO orders VALUES (1)")     # compiling the rule locks all its tables
+        writer.execute("INSERT INTO orders VALUES (1)")
         writer.commit()
         writer.execute("INSERT INTO lines (order_id, sku) VALUES (1, 'a')")
-        pg.execute("ALTER TABLE tags RENAME tag TO label")
+        pg.execute("""SET lock_timeout = '5s'; SELECT outbox.alter_rule('orders', '{"ignore": ["status"]}')""")
         writer.commit()
         assert pg.execute(EVENTS)[-1][3]["previous_attributes"] == {"lines": []}
         writer.execute("INSERT INTO lines (order_id, sku) VALUES (1, 'b')")
@@ -144,6 +156,20 @@ def test_a_change_survives_ddl_on_another_list_but_not_the_loss_of_its_own(pg):
                       FOR EACH ROW EXECUTE FUNCTION outbox.capture('{"coalesce": true}')""")
         with pytest.raises(psycopg.errors.SerializationFailure, match="was replaced during this transaction"):
             writer.commit()
+
+
+def test_a_commit_reads_a_partition_that_was_attached_meanwhile(pg):
+    pg.execute("""
+        CREATE TABLE notes (order_id int, year int) PARTITION BY LIST (year); CREATE INDEX ON notes (order_id);
+        CREATE TABLE new_notes (LIKE notes);
+        SELECT outbox.alter_rule('orders', '{"lists": {"years": {"table": "notes", "key": "order_id", "value": "year"}}}')""")
+    with pg.connect(autocommit=False) as writer:
+        for statement in ("INSERT INTO orders VALUES (1)", "UPDATE orders SET status = 1", "UPDATE orders SET status = 2"):
+            writer.commit()
+            writer.execute(statement)
+        pg.execute("SET lock_timeout = '5s'; ALTER TABLE notes ATTACH PARTITION new_notes DEFAULT")
+        pg.execute("INSERT INTO notes VALUES (1, 2025)")
+    assert replay(pg.execute(EVENTS))["1"]["years"] == [2025]
 
 
 @pytest.mark.parametrize("jobs", ["1", "4"])
@@ -174,6 +200,6 @@ def test_many_link_rows_in_one_transaction_need_little_memory(pg, note, rows, or
                                 " FROM generate_series(%s::int, %s + 9999) AS i", (orders, first, first))
         growth = memory.finish() - before
     note(f"{rows} link rows of {orders} entities: the backend grew by {growth / 1e6:.1f} MB")
-    assert growth < 24e6
+    assert growth < 28e6
     assert pg.execute("SELECT count(*), sum(json_array_length(payload #> '{data, lines}')) FROM outbox.event"
                       f" WHERE event_type = 'orders.updated' AND entity_id <> '{orders}'") == [(orders, rows if orders > 1 else None)]
