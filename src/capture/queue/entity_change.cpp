@@ -11,7 +11,6 @@
 extern "C" {
 #include "access/htup_details.h"
 #include "access/xact.h"
-#include "common/hashfn.h"
 #include "utils/lsyscache.h"
 #include "utils/snapmgr.h"
 }
@@ -20,13 +19,10 @@ namespace outbox::capture {
 
 namespace {
 
-// The hash makes the first bytes of the records differ, which is all that most comparisons of a sort look at.
+// The fields after the table and the identity.
 template <typename Change, typename Number, typename Bytes>
-void for_each_field(Change &change, std::uint32_t &hash, Number &&number, Bytes &&bytes)
+void for_each_field(Change &change, Number &&number, Bytes &&bytes)
 {
-    number(change.table);
-    number(hash);
-    bytes(change.identity);
     bytes(change.list);
     bytes(change.content);
     number(change.sign);
@@ -69,12 +65,14 @@ bool lock_tables(EntityPlan *entity)
 
 void encode_change(StringInfo record, const EntityChange &change)
 {
-    std::uint32_t hash = hash_bytes(reinterpret_cast<const unsigned char *>(change.identity.data()),
-                                    static_cast<int>(change.identity.size()));
     const auto number = [&](const auto &value) {
         append_bytes(record, reinterpret_cast<const char *>(&value), sizeof(value));
     };
-    for_each_field(change, hash, number, [&](std::string_view bytes) {
+    number(change.table);
+    // With a terminator in place of a length, entities sort much as their indexes do, so lookups hit the same pages.
+    append_bytes(record, change.identity.data(), static_cast<int>(change.identity.size()));
+    number('\0');
+    for_each_field(change, number, [&](std::string_view bytes) {
         const int size = bytes.data() != nullptr ? static_cast<int>(bytes.size()) : -1;
         number(size);
         if (size > 0)
@@ -85,13 +83,15 @@ void encode_change(StringInfo record, const EntityChange &change)
 EntityChange decode_change(std::string_view record)
 {
     EntityChange change{};
-    std::uint32_t hash = 0;
     const char *next = record.data();
     const auto number = [&](auto &value) {
         std::memcpy(&value, next, sizeof(value));
         next += sizeof(value);
     };
-    for_each_field(change, hash, number, [&](std::string_view &bytes) {
+    number(change.table);
+    change.identity = next;
+    next += change.identity.size() + 1;
+    for_each_field(change, number, [&](std::string_view &bytes) {
         int size = 0;
         number(size);
         if (size >= 0)
