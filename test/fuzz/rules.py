@@ -32,6 +32,10 @@ CHANGES = [
     """INSERT INTO sample (id, "an ""odd"" name", amount, initiator_id, many) VALUES (1, E'a\\x01"', 1.5, 'me', '{1}'), (2, NULL, NULL, NULL, NULL)""",
     """UPDATE sample SET amount = coalesce(amount, 0) + 1, "Ünïcode" = '{"a": [1]}'""",
     "UPDATE sample SET deleted_at = now() WHERE id = 1",
+    "INSERT INTO link VALUES (1, 5), (1, NULL), (2, 5), (NULL, 6)",
+    "UPDATE link SET sample_id = 3 - sample_id",
+    "SELECT outbox.flush()",
+    "TRUNCATE link",
     "DELETE FROM sample",
     "TRUNCATE sample",
 ]
@@ -56,6 +60,14 @@ def random_value(rng, depth=0):
     return rng.choice(LEAVES)
 
 
+def random_list(rng):
+    definition = dict(rng.choice([{"table": "link", "key": "sample_id", "value": "other_id"},
+                                  {"table": "sample", "key": "id", "value": rng.sample(COLUMNS[:9], rng.randint(1, 4))}]))
+    if rng.random() < 0.5:
+        definition[rng.choice(["table", "key", "value", "condition", "mask"])] = random_value(rng)
+    return definition
+
+
 def random_rule(rng, rules, keys):
     rule = dict(rng.choice(rules)) if rng.random() < 0.7 else {}
     for _ in range(rng.randrange(5)):
@@ -68,6 +80,8 @@ def random_rule(rng, rules, keys):
             rule[key] = {rng.choice(COLUMNS): rng.choice(("null", "redact", "sha256"))}
         elif key == "enrich" and rng.random() < 0.7:
             rule[key] = {rng.choice(STRINGS): rng.choice(SQL)}
+        elif key == "lists" and rng.random() < 0.9:
+            rule[key] = {rng.choice(STRINGS): random_list(rng) for _ in range(rng.randint(1, 2))}
         elif rng.random() < 0.4:
             rule[key] = rng.sample(COLUMNS, rng.randrange(4))
         else:
