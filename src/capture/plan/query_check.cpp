@@ -132,7 +132,7 @@ void check_rule_query(SPIPlanPtr plan, QueryGives gives)
 {
     const CachedPlanSource &statement = only_statement(plan);
     check_reads(linitial_node(Query, statement.query_list));
-    (void)check_columns(linitial_node(Node, statement.query_list), nullptr);
+    (void)check_columns(static_cast<Node *>(linitial(statement.query_list)), nullptr);
     if (gives == QueryGives::one_value)
         check_one_value(statement);
     else if (gives == QueryGives::members)
