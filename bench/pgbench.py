@@ -46,7 +46,8 @@ EVENTS = {"outbox_relay": "outbox.event", "plpgsql": "classic_outbox"}
 
 
 def pgbench(pg: Postgres, side: str, *options: str) -> str:
-    return subprocess.run([str(pg.bin / "pgbench"), *options, pg.dsn(f"tpcb_{side}")], check=True, capture_output=True, text=True).stdout
+    command = [str(pg.bin / "pgbench"), *options, pg.dsn(f"tpcb_{side}")]
+    return subprocess.run(command, check=True, capture_output=True, text=True).stdout
 
 
 def rate(pg: Postgres, side: str, protocol: str) -> float:

@@ -1,11 +1,11 @@
 #include "capture/backfill/snapshot.hpp"
 
+#include "capture/event/key_lock.hpp"
+#include "capture/event/new_event.hpp"
 #include "capture/plan/queries.hpp"
 #include "capture/plan/tracked_table.hpp"
 #include "capture/rule/rule_context.hpp"
 #include "capture/rule/search_path.hpp"
-#include "capture/event/key_lock.hpp"
-#include "capture/event/new_event.hpp"
 #include "log/utf8.hpp"
 
 #include <span>

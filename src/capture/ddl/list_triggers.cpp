@@ -105,7 +105,7 @@ bool has_same_lists(Relation table, Jsonb *rule)
 {
     const auto lists_of = [](Jsonb *json) {
         JsonbValue lists;
-        return getKeyJsonValueFromContainer(&json->root, "lists", strlen("lists"), &lists) != nullptr
+        return getKeyJsonValueFromContainer(&json->root, "lists", static_cast<int>(strlen("lists")), &lists) != nullptr
                    ? JsonbToCString(nullptr, &JsonbValueToJsonb(&lists)->root, 0)
                    : "";
     };

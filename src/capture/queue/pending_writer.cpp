@@ -1,13 +1,13 @@
 #include "capture/queue/pending_writer.hpp"
 
-#include "capture/plan/diff.hpp"
-#include "capture/plan/queries.hpp"
-#include "capture/rule/rule_context.hpp"
 #include "capture/event/emitted_ids.hpp"
 #include "capture/event/failure.hpp"
 #include "capture/event/key_lock.hpp"
 #include "capture/event/new_event.hpp"
+#include "capture/plan/diff.hpp"
+#include "capture/plan/queries.hpp"
 #include "capture/queue/pending_event.hpp"
+#include "capture/rule/rule_context.hpp"
 #include "pg/attempt.hpp"
 #include "stats/capture_counts.hpp"
 

@@ -6,6 +6,7 @@
 #include "pg/attempt.hpp"
 #include "pg/guard.hpp"
 #include "pg/modules.hpp"
+#include "pg/text_view.hpp"
 
 #include <map>
 
@@ -128,12 +129,11 @@ void apply_registered_schema(log::NewEvent *event)
 {
     static SchemaCache cache;
     const Oid history = pg::table_oid("schema_history");
-    const auto view = [](const text *value) { return std::string_view(VARDATA_ANY(value), VARSIZE_ANY_EXHDR(value)); };
     const auto *entry =
-        OidIsValid(history) ? pg::entry([&] { return cache.find(history, view(event->event_type)); }) : nullptr;
+        OidIsValid(history) ? pg::entry([&] { return cache.find(history, pg::view_of(event->event_type)); }) : nullptr;
     if (entry == nullptr)
         return;
-    const std::string_view payload = log::to_utf8(view(event->payload));
+    const std::string_view payload = log::to_utf8(pg::view_of(event->payload));
     const char *path = nullptr;
     const char *reason = nullptr;
     pg::entry([&] {

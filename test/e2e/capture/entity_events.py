@@ -177,13 +177,27 @@ def test_lists_survive_a_dump_and_restore(pg, jobs):
     pg.execute("INSERT INTO orders VALUES (1); INSERT INTO tags (order_id, tag) VALUES (1, 1)")
     pg.execute("CREATE DATABASE copy")
     dump = pg.directory / "dump"
-    for command in (["pg_dump", "-Fc", "-f", dump, pg.dsn()], ["pg_restore", "--exit-on-error", "-j", jobs, "-d", pg.dsn("copy"), dump]):
-        subprocess.run([pg.bin / command[0], *command[1:]], check=True)
+    subprocess.run([pg.bin / "pg_dump", "-Fc", "-f", dump, pg.dsn()], check=True)
+    subprocess.run([pg.bin / "pg_restore", "--exit-on-error", "-j", jobs, "-d", pg.dsn("copy"), dump], check=True)
     pg.execute("INSERT INTO tags (order_id, tag) VALUES (1, 2); TRUNCATE lines", dbname="copy")
     assert pg.execute(EVENTS, dbname="copy")[-1][3] == {
         "data": {"id": 1, "status": 0, "tags": [1, 2], "lines": []}, "previous_attributes": {"tags": [1]}}
     pg.execute("SELECT outbox.untrack('orders')", dbname="copy")
     assert pg.execute("SELECT tgname FROM pg_trigger WHERE tgname LIKE '!outbox%'", dbname="copy") == []
+
+
+@pytest.mark.parametrize("version", ["1.0", "1.1"])
+def test_an_older_catalog_coalesces_and_gets_lists_with_its_update(make_server, version):
+    pg = make_server(outbox_relay__databases="none").start()
+    tables, lists = SCHEMA.replace("outbox_relay;", f"outbox_relay VERSION '{version}';").split("SELECT outbox.track")
+    pg.execute(tables + """SELECT outbox.track('orders', '{"coalesce": true}')""")
+    pg.execute("INSERT INTO orders VALUES (1); UPDATE orders SET status = 1")
+    with pytest.raises(psycopg.errors.ObjectNotInPrerequisiteState, match="needs version 1.2"):
+        pg.execute("SELECT outbox.track" + lists)
+    pg.execute("ALTER EXTENSION outbox_relay UPDATE; SELECT outbox.track" + lists)
+    pg.execute("INSERT INTO tags (order_id, tag) VALUES (1, 7)")
+    assert [row[3]["data"] for row in pg.execute(EVENTS)] == [
+        {"id": 1, "status": 1}, {"id": 1, "status": 1, "tags": [7], "lines": []}]
 
 
 @pytest.mark.parametrize("rows, orders", [
@@ -201,5 +215,6 @@ def test_many_link_rows_in_one_transaction_need_little_memory(pg, note, rows, or
         growth = memory.finish() - before
     note(f"{rows} link rows of {orders} entities: the backend grew by {growth / 1e6:.1f} MB")
     assert growth < 28e6
-    assert pg.execute("SELECT count(*), sum(json_array_length(payload #> '{data, lines}')) FROM outbox.event"
-                      f" WHERE event_type = 'orders.updated' AND entity_id <> '{orders}'") == [(orders, rows if orders > 1 else None)]
+    ((events, items),) = pg.execute("SELECT count(*), sum(json_array_length(payload #> '{data, lines}')) FROM outbox.event"
+                                    " WHERE event_type = 'orders.updated' AND entity_id <> %s", (str(orders),))
+    assert (events, items) == (orders, rows if orders > 1 else None)    # one entity's list is too long
