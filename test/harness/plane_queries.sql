@@ -24,7 +24,7 @@ SELECT outbox.track(target, common || rule)
             "exclude": ["description_json", "description_html", "description_stripped", "description_binary"],
             "enrich": {"assignee_ids": "ARRAY(SELECT l.assignee_id FROM issue_assignees l WHERE l.issue_id = coalesce($1.id, $2.id) AND l.deleted_at IS NULL ORDER BY 1)",
                        "label_ids": "ARRAY(SELECT l.label_id FROM issue_labels l WHERE l.issue_id = coalesce($1.id, $2.id) AND l.deleted_at IS NULL ORDER BY 1)"}}'::jsonb),
-        -- Who works on an issue, and its labels, are news of the issue. None are told of one that is deleted.
+        -- A change of assignees or labels is an update of the issue, unless the issue is deleted.
         ('issue_assignees', '{
             "entity": "workitem",
             "serialize": "commit",

@@ -138,13 +138,11 @@ bool follow_in_lists(Rule *rule, const SchemaChange &change)
 const ListRule *find_affected_list(const Rule &rule, const SchemaChange &change)
 {
     const auto found = std::ranges::find_if(rule.lists, [&](const ListRule &list) {
-        if (change.is_of_column() && change.object == rule.table)
-            return rule.entity_id.has(change.name) ||
-                   strcmp(list.name, change.new_name != nullptr ? change.new_name : change.name) == 0 ||
-                   is_column_of(rule, list, change);
-        if (change.is_of_column())
-            return is_column_of(rule, list, change);
-        return sql_dependency(condition_rule(rule, list, InvalidOid), change) != Dependency::none;
+        if (!change.is_of_column())
+            return sql_dependency(condition_rule(rule, list, InvalidOid), change) != Dependency::none;
+        const char *name = change.new_name != nullptr ? change.new_name : change.name;
+        return (change.object == rule.table && (rule.entity_id.has(change.name) || strcmp(list.name, name) == 0)) ||
+               is_column_of(rule, list, change);
     });
     return found != rule.lists.end() ? &*found : nullptr;
 }

@@ -128,6 +128,18 @@ void advise_on_command(const Rule &rule, const AlterTableCmd &command)
                         key == &Rule::soft_delete ? "soft_delete" : column, column));
 }
 
+// Names the first partition without one.
+template <typename Partition>
+void warn_of_missing_index(const pg::Vector<Partition> &partitions, const Value &key, const char *list)
+{
+    const Partition *found =
+        std::ranges::find_if(partitions, [](const Partition &partition) { return !partition.rows.has_index(); });
+    if (found != partitions.end())
+        ereport(WARNING, errmsg("table \"%s\" has no index for list \"%s\"", get_rel_name(found->rows.oid()), list),
+                errdetail("Each event reads the whole table."),
+                errhint("Create a B-tree index that starts with column \"%s\".", key.text()));
+}
+
 bool adds_parent(Node *command)
 {
     if (IsA(command, CreateStmt))
@@ -166,28 +178,17 @@ void advise_on_rule(Relation table, const Rule &given, const Rule &rule)
 
 void advise_on_lists(const Rule &rule, const CapturePlan &plan)
 {
-    const auto warn_of_scans = [](const KeyedTable &rows, const Value &key, const char *name) {
-        if (!rows.has_index())
-            ereport(WARNING, errmsg("table \"%s\" has no index for list \"%s\"", get_rel_name(rows.oid()), name),
-                    errdetail("Each event reads the whole table."),
-                    errhint("Create a B-tree index that starts with column \"%s\".", key.text()));
-        return !rows.has_index();
-    };
     for (std::size_t i = 0; i < rule.lists.size(); i++) {
         const ListRule &list = rule.lists[i];
         const ListPlan &compiled = plan.entity->lists[i];
-        (void)std::ranges::any_of(compiled.partitions, [&](const ListPartition &partition) {
-            return warn_of_scans(partition.rows, list.key, list.name);
-        });
+        warn_of_missing_index(compiled.partitions, list.key, list.name);
         for (const char *column : std::span(list.value.items, list.value.count))
             if (looks_secret(compiled.table, column) && !list.mask.has_name(column))
                 ereport(WARNING, errmsg("list \"%s\" will include column \"%s\"", list.name, column),
                         errhint("If it is confidential, leave it out, or give the list a \"mask\"."));
     }
     if (plan.has_lists)
-        (void)std::ranges::any_of(plan.entity->partitions, [&](const OwnPartition &partition) {
-            return warn_of_scans(partition.rows, rule.entity_id, rule.lists.front().name);
-        });
+        warn_of_missing_index(plan.entity->partitions, rule.entity_id, rule.lists.front().name);
 }
 
 void advise_on_alter(const AlterTableStmt &alter)

@@ -61,8 +61,7 @@ bool may_use_column(const Rule &rule, const char *column)
 
 bool has_enrichment(const Rule &rule, const char *name)
 {
-    return name != nullptr && std::any_of(rule.enrich.names, rule.enrich.names + rule.enrich.count,
-                                          [&](const char *known) { return strcmp(known, name) == 0; });
+    return name != nullptr && rule.enrich.has_name(name);
 }
 
 bool has_column_of(Oid table, Oid composite)
