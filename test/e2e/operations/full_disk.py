@@ -86,12 +86,16 @@ def test_after_a_broker_outage_everything_is_delivered_once_and_the_log_is_trunc
 
 @pytest.mark.extended
 def test_a_full_disk_uses_up_no_attempts_of_a_handler(pg):
+    """This handler needs several times the reserve, so it must stall until space is added."""
     pg.execute(handlers.SCHEMA + "CREATE OR REPLACE FUNCTION app.on_event(event jsonb) RETURNS void LANGUAGE sql"
-               " AS $$ INSERT INTO app.handled (n) VALUES (1) $$")
+               " AS $$ INSERT INTO app.handled (event) VALUES (event) $$")
     handlers.create_relay(pg, max_attempts=1)
     pg.execute("SELECT outbox.pause('audit')")
     with filled_by_an_application(pg) as committed:
         pg.execute("SELECT outbox.resume('audit')")
-        follow_the_runbook(pg)
+        wait_until(lambda: pg.execute("SELECT 1 FROM outbox.stats() WHERE relay = 'audit' AND state = 'backing off'"
+                                      " AND detail LIKE '%No space left on device%'"))
+        assert (pg.data / "base/pgsql_tmp_outbox_relay_reserve").stat().st_size <= 2**22
+    subprocess.run(["mount", "-o", "remount,size=160m", pg.data / "base"], check=True)
     wait_until(lambda: pg.value("SELECT count(*) FROM app.handled") == len(committed))
     assert pg.execute("SELECT refused, dead FROM outbox.stats() WHERE relay = 'audit'") == [(0, 0)]
