@@ -66,7 +66,7 @@ void tell_of(const Loss &loss)
 
 std::chrono::milliseconds Housekeeping::rest() const
 {
-    const auto left = std::chrono::ceil<std::chrono::milliseconds>(next_ - Clock::now());
+    const auto left = std::chrono::ceil<std::chrono::milliseconds>(kept_at_ + interval() - Clock::now());
     return std::max<std::chrono::milliseconds>(left, 0ms);
 }
 
@@ -80,7 +80,7 @@ void Housekeeping::keep()
 {
     if (rest() > 0ms)
         return;
-    next_ = Clock::now() + interval();
+    kept_at_ = Clock::now();
     truncate();
     with_disk_reserve(DiskNeed::truncation, [&] { turn(); });
     refill_disk_reserve();

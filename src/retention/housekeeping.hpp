@@ -26,7 +26,7 @@ class Housekeeping {
     void forget_emitted();
     static void discard_dead();
 
-    Clock::time_point next_{};
+    Clock::time_point kept_at_{};
     Clock::time_point warn_after_{};          // of a ring without a free slice
     std::map<int, Clock::time_point> locked_; // slices that somebody holds a lock on: when they are tried again
     bool emitted_due_ = false;                // event ids of truncated events are still known
