@@ -221,15 +221,15 @@ void define_broker_settings()
 
 bool check_networks(char **new_value, void **, GucSource)
 {
-    GUC_check_errhint("Use networks separated by commas, such as 10.1.0.0/16, 127.0.0.1/32.");
+    GUC_check_errhint("Use networks or host names separated by commas, such as 10.1.0.0/16, hooks.internal.");
     return is_network_list(*new_value);
 }
 
 void define_webhook_settings()
 {
     DefineCustomStringVariable("outbox_relay.webhook_allowed_networks",
-                               "Sets the private networks that webhooks may reach.", nullptr, &webhook_allowed_networks,
-                               "", PGC_SIGHUP, 0, check_networks, nullptr, nullptr);
+                               "Sets the private networks and hosts that webhooks may reach.", nullptr,
+                               &webhook_allowed_networks, "", PGC_SIGHUP, 0, check_networks, nullptr, nullptr);
     DefineCustomStringVariable(
         "outbox_relay.webhook_proxy", "Sets the URL of the proxy for webhooks.", "The value is never shown.",
         &shown_webhook_proxy, "", PGC_SIGHUP, GUC_SUPERUSER_ONLY,

@@ -42,8 +42,18 @@ TEST(AddressPolicy, AllowedNetworksEndAtTheirBounds)
         EXPECT_TRUE(policy.permits(host)) << host;
     for (const char *host : {"10.1.1.255", "10.1.4.0", "fc00::1", "127.0.0.2", "::1"})
         EXPECT_FALSE(policy.permits(host)) << host;
-    for (const char *list : {"10.0.0.0/33", "10.0.0.0/", "10/8", "localhost", "::/129"})
+    for (const char *list : {"10.0.0.0/33", "10.0.0.0/", "10/8", "::/129", "10.0.0", "10.0.0.256", "0x7f000001",
+                             "*.internal", "a..b", ".internal", ".", "hooks:80", "http://hooks", "hooks/24"})
         EXPECT_FALSE(AddressPolicy::parse(list)) << list;
+}
+
+TEST(AddressPolicy, AnAllowedNameMayHaveAnyAddress)
+{
+    const AddressPolicy policy = *AddressPolicy::parse("Hooks.Internal, my_service, localhost");
+    for (const char *host : {"hooks.internal", "HOOKS.internal.", "my_service", "localhost"})
+        EXPECT_TRUE(policy.permits(host) && policy.permits(host, "10.0.0.1")) << host;
+    for (const char *host : {"a.hooks.internal", "hooks.internal.example.com", "hooks", "a.localhost", "127.0.0.1"})
+        EXPECT_FALSE(policy.permits(host, "127.0.0.1")) << host;
 }
 
 } // namespace

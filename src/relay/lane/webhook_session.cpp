@@ -59,9 +59,8 @@ std::size_t reserve_requests()
 
 std::unique_ptr<HttpClient> make_client(const ClientSettings &settings, std::size_t connections)
 {
-    const auto permits = [policy = transport::AddressPolicy::parse(settings.networks).value()](const char *host) {
-        return policy.permits(host);
-    };
+    const auto permits =
+        std::bind_front(&transport::AddressPolicy::permits, transport::AddressPolicy::parse(settings.networks).value());
     const auto create = reinterpret_cast<HttpClient::Factory>(pg::load_module("http"));
     return std::unique_ptr<HttpClient>(create({settings.proxy, settings.ca_file, permits, connections}));
 }

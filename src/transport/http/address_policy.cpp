@@ -8,6 +8,25 @@
 
 namespace outbox::transport {
 
+namespace {
+
+std::string normalized(std::string host)
+{
+    std::erase_if(host, [](char c) { return c == '[' || c == ']'; });
+    return relay::lowercase(host.substr(0, host.find_last_not_of('.') + 1));
+}
+
+// The last label begins with a letter, so a mistyped address does not pass as a name.
+bool is_host_name(const std::string &text)
+{
+    const std::string name = normalized(text);
+    const char initial = name[name.rfind('.') + 1];
+    return relay::lowercase(text).find_first_not_of("abcdefghijklmnopqrstuvwxyz0123456789-_.") == std::string::npos &&
+           ("." + name).find("..") == std::string::npos && initial >= 'a' && initial <= 'z';
+}
+
+} // namespace
+
 std::optional<AddressPolicy::Address> AddressPolicy::parse_address(const std::string &text)
 {
     Address address{};
@@ -21,6 +40,10 @@ std::optional<AddressPolicy> AddressPolicy::parse(std::string allowed)
     std::istringstream list(allowed);
     AddressPolicy policy;
     for (std::string item; list >> item;) {
+        if (is_host_name(item)) {
+            policy.names_.push_back(normalized(item));
+            continue;
+        }
         const std::size_t slash = item.find('/');
         const std::uint64_t width = item.find(':') == std::string::npos ? 32 : 128;
         const auto address = parse_address(item.substr(0, slash));
@@ -42,7 +65,7 @@ bool AddressPolicy::contains(const Address &address) const
     });
 }
 
-bool AddressPolicy::permits(std::string host) const
+bool AddressPolicy::permits(std::string host, const std::string &resolved) const
 {
     static const AddressPolicy unicast = *parse("0.0.0.0/0, 2000::/3");
     static const AddressPolicy nat64 = *parse("64:ff9b::/96");
@@ -53,8 +76,11 @@ bool AddressPolicy::permits(std::string host) const
         "192.0.2.0/24, 192.88.99.0/24, 192.168.0.0/16, 198.18.0.0/15, 198.51.100.0/24, 203.0.113.0/24, 224.0.0.0/3, "
         "2001::/23, 2001:db8::/32, 2002::/16, 3fff::/20");
 
-    std::erase_if(host, [](char c) { return c == '[' || c == ']'; });
-    host = relay::lowercase(host.substr(0, host.find_last_not_of('.') + 1));
+    host = normalized(std::move(host));
+    if (std::ranges::count(names_, host) > 0)
+        return true;
+    if (!resolved.empty())
+        host = resolved;
     auto address = parse_address(("." + host).ends_with(".localhost") ? "127.0.0.1" : host);
     if (!address)
         return host.find(':') == std::string::npos;

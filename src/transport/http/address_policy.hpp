@@ -1,4 +1,5 @@
-// Which IP addresses an untrusted URL may reach: public ones, and those of the allowed networks.
+// Which IP addresses an untrusted URL may reach: public ones, those of the allowed networks, and any address of an
+// allowed host name.
 #pragma once
 
 #include <array>
@@ -11,11 +12,12 @@ namespace outbox::transport {
 
 class AddressPolicy {
   public:
-    // `allowed`: CIDR networks or addresses, separated by commas. nullopt: the list is invalid.
+    // `allowed`: CIDR networks, addresses or host names, separated by commas. nullopt: the list is invalid.
     static std::optional<AddressPolicy> parse(std::string allowed);
 
-    // `host` is an address, or a host of a URL. Names other than localhost pass, so check their addresses too.
-    bool permits(std::string host) const;
+    // `host` is the host of a URL, and `resolved` one of its addresses. Without that, all names other than
+    // localhost pass.
+    bool permits(std::string host, const std::string &resolved = {}) const;
 
   private:
     using Address = std::array<std::uint8_t, 16>; // IPv4 is mapped into ::ffff:0:0/96
@@ -27,6 +29,7 @@ class AddressPolicy {
     bool contains(const Address &address) const;
 
     std::vector<Network> networks_;
+    std::vector<std::string> names_;
 };
 
 } // namespace outbox::transport

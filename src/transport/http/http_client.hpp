@@ -35,7 +35,7 @@ class HttpClient {
     struct Config {
         std::string proxy;
         std::string ca_file;
-        std::function<bool(const char *host)> permits;
+        std::function<bool(const std::string &host, const std::string &address)> permits; // address_policy.hpp
         std::size_t max_connections;
     };
     using Factory = HttpClient *(*)(const Config &);

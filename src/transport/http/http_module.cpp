@@ -85,12 +85,23 @@ std::size_t on_body(char *data, std::size_t, std::size_t size, Transfer *transfe
     return (transfer->received += size) > max_response ? 0 : size;
 }
 
+// The host is the one that libcurl parses, whatever another parser would make of the URL.
+bool permits(const HttpClient::Config &config, const std::string &text, const std::string &address)
+{
+    const std::unique_ptr<CURLU, Deleter<curl_url_cleanup>> url(curl_url());
+    char *host = nullptr;
+    if (curl_url_set(url.get(), CURLUPART_URL, text.c_str(), 0) != CURLUE_OK ||
+        curl_url_get(url.get(), CURLUPART_HOST, &host, 0) != CURLUE_OK)
+        return false;
+    return config.permits(std::unique_ptr<char, Deleter<curl_free>>(host).get(), address);
+}
+
 // Checking the address that is about to be connected leaves no room for DNS rebinding.
 curl_socket_t open_socket(Transfer *transfer, curlsocktype, curl_sockaddr *address) noexcept
 try {
     std::array<char, NI_MAXHOST> host{};
     if (getnameinfo(&address->addr, address->addrlen, host.data(), host.size(), nullptr, 0, NI_NUMERICHOST) != 0 ||
-        !transfer->config->permits(host.data())) {
+        !permits(*transfer->config, transfer->request.url, host.data())) {
         transfer->refused = true;
         return CURL_SOCKET_BAD;
     }
@@ -98,17 +109,6 @@ try {
     return ::socket(address->family, address->socktype | SOCK_CLOEXEC, address->protocol);
 } catch (const std::bad_alloc &) {
     return CURL_SOCKET_BAD;
-}
-
-// A proxy resolves names itself, so only literal addresses can be checked.
-bool permits_through_proxy(const HttpClient::Config &config, const std::string &text)
-{
-    const std::unique_ptr<CURLU, Deleter<curl_url_cleanup>> url(curl_url());
-    char *host = nullptr;
-    if (curl_url_set(url.get(), CURLUPART_URL, text.c_str(), 0) != CURLUE_OK ||
-        curl_url_get(url.get(), CURLUPART_HOST, &host, 0) != CURLUE_OK)
-        return false;
-    return config.permits(std::unique_ptr<char, Deleter<curl_free>>(host).get());
 }
 
 void configure(Transfer &transfer, const HttpClient::Config &config)
@@ -198,7 +198,8 @@ int CurlClient::watch(CURL *, curl_socket_t socket, int what, CurlClient *client
 
 void CurlClient::post(HttpRequest request, Token token)
 {
-    if (!config_.proxy.empty() && !permits_through_proxy(config_, request.url))
+    // A proxy resolves names itself, so only literal addresses can be checked.
+    if (!config_.proxy.empty() && !permits(config_, request.url, {}))
         return finished_.push_back({.token = token, .error = not_allowed});
     if (idle_.empty())
         configure(*idle_.emplace_back(&transfers_.emplace_back()), config_);

@@ -127,6 +127,16 @@ def test_a_private_address_is_refused_when_connecting(pg, receiver):
     wait_until(lambda: pg.execute("SELECT outbox.resume_webhook('localhost')") and receiver.requests, interval=0.3)
 
 
+def test_an_allowed_host_name_does_not_allow_its_address_for_others(pg, receiver):
+    pg.set(outbox_relay__webhook_allowed_networks="LocalHost")
+    pg.restart()
+    for name, host in ("named", "localhost"), ("address", "127.0.0.1"), ("user", "localhost@127.0.0.1"):
+        pg.execute("SELECT outbox.create_webhook(%s, %s)", (name, f"http://{host}:{receiver.server_port}/{name}"))
+    emit(pg, 1)
+    wait_until(lambda: pg.value("SELECT count(*) FROM outbox.webhooks WHERE last_error ~ 'webhook_allowed_networks'") == 2)
+    assert [request.path for request in receiver.wait(1)] == ["/named"]
+
+
 def test_tls_is_verified_and_a_proxy_is_used(pg, receiver):
     authority = Authority(pg.directory / "ca")
     with closing(Receiver(authority.issue("right", "IP:127.0.0.1"))) as right, \
