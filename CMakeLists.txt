@@ -45,6 +45,8 @@ list(APPEND PLAIN_SOURCES
     src/log/read/position.cpp
     src/log/read/settled_times.cpp
     src/stats/openmetrics.cpp
+    src/relay/webhook/header_options.cpp
+    src/relay/webhook/request.cpp
     src/relay/webhook/retry_policy.cpp
     src/relay/webhook/scheduler.cpp
     src/relay/webhook/signature.cpp)

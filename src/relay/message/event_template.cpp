@@ -31,11 +31,13 @@ constexpr std::array<std::pair<std::string_view, FieldOf>, 8> known_fields{{
 
 constexpr std::string_view header_prefix = "headers.";
 
-[[noreturn]] void refuse_field(std::string_view name, std::string_view option)
+[[noreturn]] void refuse_field(std::string_view name, std::string_view option, std::string_view placeholder)
 {
     std::string list;
     for (const auto &field : known_fields)
         list.append(field.first).append(", ");
+    if (!placeholder.empty())
+        list.append(placeholder).append(", ");
     throw OptionError("unknown field \"" + std::string(name) + "\" in option \"" + std::string(option) + "\"",
                       "Known fields: " + list + "and headers.NAME for a custom header.");
 }
@@ -73,18 +75,20 @@ std::string header_text(const Headers &headers, const std::string &name)
 
 } // namespace
 
-EventTemplate::Part EventTemplate::parse_field(std::string_view name, std::string_view option)
+EventTemplate::Part EventTemplate::parse_field(std::string_view name, std::string_view option, Placeholder placeholder)
 {
+    if (!name.empty() && name == placeholder.name)
+        return {Part::Kind::literal, {placeholder.mark}, nullptr};
     if (name.starts_with(header_prefix) && name.size() > header_prefix.size())
         return {Part::Kind::header, std::string(name.substr(header_prefix.size())), nullptr};
     const auto *known =
         std::find_if(known_fields.begin(), known_fields.end(), [&](const auto &field) { return field.first == name; });
     if (known == known_fields.end())
-        refuse_field(name, option);
+        refuse_field(name, option, placeholder.name);
     return {Part::Kind::field, {}, known->second};
 }
 
-EventTemplate EventTemplate::parse(std::string_view text, std::string_view option)
+EventTemplate EventTemplate::parse(std::string_view text, std::string_view option, Placeholder placeholder)
 {
     EventTemplate parsed;
     parsed.text_ = text;
@@ -103,7 +107,7 @@ EventTemplate EventTemplate::parse(std::string_view text, std::string_view optio
             if (end == std::string_view::npos)
                 refuse_brace(option);
             end_literal();
-            parsed.parts_.push_back(parse_field(text.substr(1, end - 1), option));
+            parsed.parts_.push_back(parse_field(text.substr(1, end - 1), option, placeholder));
             text.remove_prefix(end + 1);
         } else if (c == '}') {
             refuse_brace(option);
@@ -126,9 +130,10 @@ bool EventTemplate::uses_headers() const
     return std::ranges::any_of(parts_, [](const Part &part) { return part.kind == Part::Kind::header; });
 }
 
-std::string EventTemplate::expand(const EventView &event) const
+std::string EventTemplate::expand(const EventView &event, std::string (*escape)(std::string_view)) const
 {
     std::string expanded;
+    const auto append = [&](std::string_view text) { escape != nullptr ? expanded += escape(text) : expanded += text; };
     std::optional<Headers> headers; // read only if a part asks for one
     for (const Part &part : parts_) {
         switch (part.kind) {
@@ -136,12 +141,12 @@ std::string EventTemplate::expand(const EventView &event) const
             expanded += part.text;
             break;
         case Part::Kind::field:
-            expanded += part.field(event);
+            append(part.field(event));
             break;
         case Part::Kind::header:
             if (!headers)
                 append_header_object(headers.emplace(), event.headers.value_or("{}"));
-            expanded += header_text(*headers, part.text);
+            append(header_text(*headers, part.text));
             break;
         }
     }

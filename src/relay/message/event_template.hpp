@@ -15,10 +15,17 @@ class EventTemplate {
   public:
     EventTemplate() = default; // the empty text
 
-    // Throws OptionError, which names the option, for an unknown field or an unpaired brace.
-    static EventTemplate parse(std::string_view text, std::string_view option);
+    // A further field, which expands to a mark for the caller to replace.
+    struct Placeholder {
+        std::string_view name;
+        char mark;
+    };
 
-    std::string expand(const log::EventView &event) const;
+    // Throws OptionError, which names the option, for an unknown field or an unpaired brace.
+    static EventTemplate parse(std::string_view text, std::string_view option, Placeholder placeholder = {});
+
+    // `escape` is applied to all text that comes from the event.
+    std::string expand(const log::EventView &event, std::string (*escape)(std::string_view) = nullptr) const;
     bool empty() const { return parts_.empty(); }
     bool constant() const; // the same for every event
     bool uses_headers() const;
@@ -32,7 +39,7 @@ class EventTemplate {
         std::string text; // the literal, or the header's name
         Field field = nullptr;
     };
-    static Part parse_field(std::string_view name, std::string_view option);
+    static Part parse_field(std::string_view name, std::string_view option, Placeholder placeholder);
 
     std::string text_;
     std::vector<Part> parts_;

@@ -18,7 +18,12 @@ std::string in_utf8(const std::string &text)
     return std::string(pg::call([&] { return log::to_utf8(text); }));
 }
 
-// Version 1.2 added first_failed_at and job_id.
+std::string_view from_utf8(std::string_view text)
+{
+    return pg::call([&] { return log::from_utf8(text); });
+}
+
+// Version 1.2 added first_failed_at, job_id and headers.
 bool has_new_columns()
 {
     return pg::call([] { return pg::has_catalog_1_2(); });
@@ -34,14 +39,14 @@ std::string insert_statement(const std::string &new_columns)
                                                WHERE webhook_id = c.webhook AND key_hash = c.key AND NOT dead ORDER BY id LIMIT 1) IS NULL
                     THEN due END)sql" +
            new_columns + R"sql(
-          FROM unnest($1, $2, $3, $4, $5, $6::uuid[], $7, $8, $9, $10, $11, $12)
-               AS c (webhook, id, key, attempts, dead, message_id, event_type, content_type, body, due, first_failed_at, job_id))sql";
+          FROM unnest($1, $2, $3, $4, $5, $6::uuid[], $7, $8, $9, $10, $11, $12, $13)
+               AS c (webhook, id, key, attempts, dead, message_id, event_type, content_type, body, due, first_failed_at, job_id, headers))sql";
 }
 
 void insert(std::vector<Delivery> &deliveries)
 {
     static pg::Query<> insert_1_1(insert_statement(""));
-    static pg::Query<> insert_1_2(insert_statement(", first_failed_at, job_id"));
+    static pg::Query<> insert_1_2(insert_statement(", first_failed_at, job_id, headers"));
     pg::Query<> &statement = has_new_columns() ? insert_1_2 : insert_1_1;
     std::ranges::sort(deliveries, {}, &Delivery::id);
     std::set<std::pair<WebhookId, std::int64_t>> keys;
@@ -51,9 +56,9 @@ void insert(std::vector<Delivery> &deliveries)
         const Content &content = *each.content;
         const bool first = !each.dead && keys.emplace(each.webhook, each.key).second;
         rows.add(each.webhook, each.id, each.key, each.attempts, each.dead, content.message_id,
-                 relay::in_database(content.event_type), content.content_type,
-                 pg::call([&] { return log::from_utf8(content.body); }), first ? each.next_attempt : WallTime{},
-                 each.first_failed_at, content.job);
+                 relay::in_database(content.event_type), content.content_type, from_utf8(content.body),
+                 first ? each.next_attempt : WallTime{}, each.first_failed_at, content.job,
+                 each.headers.empty() ? std::nullopt : std::optional(from_utf8(each.headers)));
         if ((bytes += content.body.size()) > statement_bytes) {
             rows.run(statement);
             bytes = 0;
@@ -76,17 +81,17 @@ void write_first_failures(const std::vector<Delivery> &deliveries)
     rows.run(update);
 }
 
-using DueQuery =
-    pg::Query<std::int64_t, std::int64_t, int, std::string, std::string, std::string, std::string, WallTime>;
+using DueQuery = pg::Query<std::int64_t, std::int64_t, int, std::string, std::string, std::string, std::string,
+                           WallTime, std::string>;
 
-std::string due_deliveries(const char *first_failed_at)
+std::string due_deliveries(const char *new_columns)
 {
     return std::string(R"sql(
         WITH keys AS (SELECT key_hash FROM outbox.webhook_delivery
                        WHERE webhook_id = $1 AND next_attempt_at <= now() AND key_hash <> ALL ($2)
                        ORDER BY next_attempt_at LIMIT $3)
         SELECT id, key_hash, attempts, message_id, event_type, content_type, body, )sql")
-        .append(first_failed_at)
+        .append(new_columns)
         .append(R"sql(
           FROM (SELECT d.*, sum(octet_length(body)) OVER (ORDER BY id) - octet_length(body) AS bytes_before
                   FROM keys, LATERAL (SELECT * FROM outbox.webhook_delivery
@@ -135,8 +140,8 @@ void write_deliveries(Changes &changes)
 
 void load_deliveries(Scheduler &scheduler)
 {
-    static DueQuery select_1_1(due_deliveries("NULL::timestamptz"));
-    static DueQuery select_1_2(due_deliveries("first_failed_at"));
+    static DueQuery select_1_1(due_deliveries("NULL::timestamptz, ''"));
+    static DueQuery select_1_2(due_deliveries("first_failed_at, coalesce(headers, '')"));
     DueQuery &select = has_new_columns() ? select_1_2 : select_1_1;
     static pg::Query<WallTime> next(R"sql(
         SELECT next_attempt_at FROM outbox.webhook_delivery
@@ -152,13 +157,14 @@ void load_deliveries(Scheduler &scheduler)
     const int limit = endpoint.window * (scheduler.memory_is_tight() || endpoint.failures > 0 ? 1 : rows_per_request);
 
     std::vector<Delivery> deliveries;
-    for (const auto &[delivery_id, key, attempts, message_id, event_type, content_type, body, first_failed_at] :
-         select({id, in_memory, limit}))
+    for (const auto &[delivery_id, key, attempts, message_id, event_type, content_type, body, first_failed_at,
+                      headers] : select({id, in_memory, limit}))
         deliveries.push_back({.webhook = id,
                               .id = delivery_id,
                               .key = key,
                               .content = std::make_shared<Content>(
                                   Content{message_id, in_utf8(event_type), content_type, in_utf8(body)}),
+                              .headers = in_utf8(headers),
                               .attempts = attempts,
                               .first_failed_at = first_failed_at,
                               .stored = true});

@@ -31,6 +31,7 @@ struct Delivery {
     std::int64_t id = 0;  // increases per webhook
     std::int64_t key = 0; // an unordered event has a key to itself
     std::shared_ptr<const Content> content;
+    std::string headers{}; // the expanded header templates, as lines
     int attempts = 0;
     WallTime next_attempt{};
     WallTime first_failed_at{};
@@ -44,7 +45,8 @@ struct Config {
     WebhookId id = 0;
     std::string url;
     Options options;
-    std::string key;
+    std::string secret;  // as the receiver knows it
+    std::string key;     // of Standard Webhooks
     std::string old_key; // also signs, until
     WallTime old_key_until{};
     bool paused = false;
@@ -64,11 +66,18 @@ struct State {
     WallTime outage_since{}; // when a second delivery failed, without a success since the first
 };
 
+// What the option log_requests keeps.
+struct LoggedRequest {
+    std::string headers; // a JSON object
+    std::string body;    // its start
+};
+
 struct Attempt {
     std::string message_id;
     std::string event_type;
     WallTime at;
     transport::HttpResponse response;
+    std::optional<LoggedRequest> request;
 };
 
 struct Endpoint {

@@ -15,6 +15,11 @@ namespace outbox::webhook {
 
 namespace {
 
+bool has_new_columns()
+{
+    return pg::call([] { return pg::has_catalog_1_2(); });
+}
+
 std::string from_hex(const pg::Value &hex)
 {
     std::string bytes(hex ? hex->size() / 2 : 0, '\0');
@@ -45,44 +50,64 @@ State load_state(WebhookId id)
 
 void load_endpoint(Router &router, WebhookId id)
 {
-    static pg::Query<std::string, std::string, pg::Value, pg::Value, WallTime, std::optional<bool>> select(R"sql(
-        SELECT url, options, encode(secret, 'hex'), encode(old_secret, 'hex'), old_secret_until,
+    using Text = std::string;
+    static pg::Query<Text, Text, Text, pg::Value, pg::Value, WallTime, std::optional<bool>> select(R"sql(
+        SELECT url, options, coalesce(to_jsonb(w) ->> 'secret_text', 'whsec_' || encode(secret, 'base64')),
+               encode(secret, 'hex'), encode(old_secret, 'hex'), old_secret_until,
                paused_at IS NOT NULL OR log_id <> (SELECT log_id FROM outbox.installation)
-          FROM outbox.webhook WHERE webhook_id = $1)sql");
+          FROM outbox.webhook AS w WHERE webhook_id = $1)sql");
     static pg::Query<> erase(R"sql(
         DELETE FROM outbox.webhook_delivery WHERE webhook_id = $1 AND dead;
         DELETE FROM outbox.webhook_delivery WHERE webhook_id = $1 AND NOT dead;
         DELETE FROM outbox.webhook_attempt WHERE webhook_id = $1;
         DELETE FROM outbox.webhook_state WHERE webhook_id = $1)sql");
+    static pg::Query<> forget_requests(R"sql(
+        UPDATE outbox.webhook_attempt SET request_headers = NULL, request_body = NULL WHERE webhook_id = $1 AND request_body IS NOT NULL)sql");
     const auto rows = select({id});
     if (rows.empty()) {
         erase({id});
         return router.remove(id);
     }
-    const auto &[url, options, secret, old_secret, old_secret_until, paused] = rows.front();
-    router.configure({id, pg::utf8(url), webhook::parse_options(relay::options_of_json(options)), from_hex(secret),
-                      from_hex(old_secret), old_secret_until, paused.value_or(false)},
+    const auto &[url, json, secret, key, old_key, old_key_until, paused] = rows.front();
+    Options options = options_of(json);
+    if (!options.log_requests && has_new_columns())
+        forget_requests({id});
+    router.configure({id, pg::utf8(url), std::move(options), pg::utf8(secret), from_hex(key), from_hex(old_key),
+                      old_key_until, paused.value_or(false)},
                      load_state(id));
+}
+
+std::string upsert_attempts(const std::string &new_columns, const std::string &new_assignments)
+{
+    return R"sql(
+        INSERT INTO outbox.webhook_attempt (webhook_id, slot, message_id, event_type, finished_at, status, duration, error, response)sql" +
+           new_columns + R"sql()
+        SELECT webhook, slot, message_id, event_type, at, nullif(status, 0), duration * interval '1 microsecond', nullif(error, ''), response)sql" +
+           new_columns + R"sql(
+          FROM unnest($1, $2, $3::uuid[], $4, $5, $6, $7, $8, $9, $10::jsonb[], $11)
+               AS c (webhook, slot, message_id, event_type, at, status, duration, error, response, request_headers, request_body)
+            ON CONFLICT (webhook_id, slot) DO UPDATE
+           SET message_id = excluded.message_id, event_type = excluded.event_type, finished_at = excluded.finished_at,
+               status = excluded.status, duration = excluded.duration, error = excluded.error, response = excluded.response)sql" +
+           new_assignments;
 }
 
 void write_attempts(const Changes &changes)
 {
-    static pg::Query<> upsert(R"sql(
-        INSERT INTO outbox.webhook_attempt (webhook_id, slot, message_id, event_type, finished_at, status, duration, error, response)
-        SELECT webhook, slot, message_id, event_type, at, nullif(status, 0), duration * interval '1 microsecond', nullif(error, ''), response
-          FROM unnest($1, $2, $3::uuid[], $4, $5, $6, $7, $8, $9)
-               AS c (webhook, slot, message_id, event_type, at, status, duration, error, response)
-            ON CONFLICT (webhook_id, slot) DO UPDATE
-           SET message_id = excluded.message_id, event_type = excluded.event_type, finished_at = excluded.finished_at,
-               status = excluded.status, duration = excluded.duration, error = excluded.error, response = excluded.response)sql");
+    static pg::Query<> upsert_1_1(upsert_attempts("", ""));
+    static pg::Query<> upsert_1_2(
+        upsert_attempts(", request_headers, request_body",
+                        ", request_headers = excluded.request_headers, request_body = excluded.request_body"));
     pg::Batch rows;
     for (const auto &[place, attempt] : changes.attempts) {
         const transport::HttpResponse &response = attempt.response;
+        const std::optional<LoggedRequest> &request = attempt.request;
         rows.add(place.first, place.second, attempt.message_id, printable(attempt.event_type), attempt.at,
-                 response.status, response.duration.count(), printable(response.problem()),
-                 printable(response.excerpt));
+                 response.status, response.duration.count(), printable(response.problem()), printable(response.excerpt),
+                 request ? pg::Value(request->headers) : std::nullopt,
+                 request ? pg::Value(printable(request->body)) : std::nullopt);
     }
-    rows.run(upsert);
+    rows.run(has_new_columns() ? upsert_1_2 : upsert_1_1);
 }
 
 // A catalog before 1.2 cannot store it. A reload then restarts the outage, which only delays disabling the endpoint.
@@ -91,12 +116,20 @@ void write_outages(const Changes &changes, const Scheduler::Endpoints &endpoints
     static pg::Query<> update(R"sql(
         UPDATE outbox.webhook_state SET outage_since = $2 WHERE webhook_id = $1 AND outage_since IS DISTINCT FROM $2)sql");
     for (const WebhookId id : changes.touched)
-        if (const State &state = endpoints.at(id).state;
-            state.failing_since != WallTime{} && pg::call([] { return pg::has_catalog_1_2(); }))
+        if (const State &state = endpoints.at(id).state; state.failing_since != WallTime{} && has_new_columns())
             update({id, state.outage_since});
 }
 
 } // namespace
+
+Options options_of(const std::string &json)
+{
+    Options options = webhook::parse_options(relay::options_of_json(json));
+    if (options.needs_catalog_1_2() && !has_new_columns())
+        throw pg::Error("these webhook options need version 1.2 of the extension",
+                        ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE, "Run ALTER EXTENSION outbox_relay UPDATE.");
+    return options;
+}
 
 void load_all_endpoints(Router &router)
 {

@@ -8,6 +8,9 @@
 
 namespace outbox::webhook {
 
+// Throws OptionError, or pg::Error if the catalog is too old for an option.
+Options options_of(const std::string &json);
+
 void load_all_endpoints(Router &router);
 
 bool endpoints_changed();

@@ -2,6 +2,7 @@
 
 #include "relay/message/audience.hpp"
 #include "relay/message/message.hpp"
+#include "relay/webhook/request.hpp"
 
 namespace outbox::webhook {
 
@@ -77,7 +78,12 @@ std::size_t Router::fan_out(const log::EventView &event, WallTime now)
         auto &content = contents[static_cast<std::size_t>(config->options.body)];
         if (!content)
             content = encode(event, config->options.body);
-        scheduler_.add({.webhook = config->id, .id = event.id.value, .key = key, .content = content}, now);
+        scheduler_.add({.webhook = config->id,
+                        .id = event.id.value,
+                        .key = key,
+                        .content = content,
+                        .headers = expand_header_templates(config->options.headers, event)},
+                       now);
     }
     return configs.size();
 }

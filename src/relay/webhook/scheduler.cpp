@@ -1,7 +1,7 @@
 #include "relay/webhook/scheduler.hpp"
 
+#include "relay/webhook/request.hpp"
 #include "relay/webhook/retry_policy.hpp"
-#include "relay/webhook/signature.hpp"
 
 namespace outbox::webhook {
 
@@ -16,7 +16,7 @@ constexpr int logged_failures = 20;
 
 std::size_t size_of(const Delivery &delivery)
 {
-    return sizeof(Delivery) + sizeof(Content) + delivery.content->body.capacity();
+    return sizeof(Delivery) + sizeof(Content) + delivery.content->body.capacity() + delivery.headers.size();
 }
 
 WebhookId pop(std::deque<WebhookId> &ids)
@@ -24,37 +24,6 @@ WebhookId pop(std::deque<WebhookId> &ids)
     const WebhookId id = ids.front();
     ids.pop_front();
     return id;
-}
-
-// Percent-encodes what is not visible ASCII, so that an event type can neither inject a header nor be misread.
-std::string header_value(std::string_view text)
-{
-    constexpr std::string_view digits = "0123456789ABCDEF";
-    std::string value;
-    for (const unsigned char byte : text)
-        if (byte > ' ' && byte <= '~' && byte != '%')
-            value += static_cast<char>(byte);
-        else
-            value += {'%', digits[byte / 16], digits[byte % 16]};
-    return value;
-}
-
-transport::HttpRequest request_for(const Config &config, const std::shared_ptr<const Content> &content, WallTime now)
-{
-    const std::string timestamp = std::to_string(now.time_since_epoch() / std::chrono::seconds(1));
-    std::string signatures = sign(config.key, content->message_id, timestamp, content->body);
-    if (now < config.old_key_until)
-        signatures.append(" ").append(sign(config.old_key, content->message_id, timestamp, content->body));
-    transport::HttpRequest request{config.url,
-                                   config.options.headers,
-                                   {content, &content->body},
-                                   std::chrono::milliseconds(config.options.timeout)};
-    request.headers.push_back("content-type: " + content->content_type);
-    request.headers.push_back("webhook-id: " + content->message_id);
-    request.headers.push_back("webhook-event-type: " + header_value(content->event_type));
-    request.headers.push_back("webhook-timestamp: " + timestamp);
-    request.headers.push_back("webhook-signature: " + signatures);
-    return request;
 }
 
 } // namespace
@@ -176,8 +145,11 @@ void Scheduler::serve(Endpoint &endpoint, const Now &now)
             crowded_.push_back(endpoint.config.id);
         return;
     }
-    http_.post(request_for(endpoint.config, next->content, now.wall), ++last_token_);
-    requests_[last_token_] = {endpoint.config.id, next};
+    transport::HttpRequest request = make_request(endpoint.config, *next, now.wall);
+    requests_[++last_token_] = {endpoint.config.id, next,
+                                endpoint.config.options.log_requests ? std::optional(log_request(request))
+                                                                     : std::nullopt};
+    http_.post(std::move(request), last_token_);
     next->in_flight = true;
     busy.push_back(next->key);
     endpoint.rate.published(1, now.steady);
@@ -189,23 +161,25 @@ void Scheduler::serve(Endpoint &endpoint, const Now &now)
 void Scheduler::take_responses(WallTime now)
 {
     for (transport::HttpResponse &response : http_.advance()) {
-        const auto request = requests_.extract(response.token);
-        if (const auto found = endpoints_.find(request.mapped().first); found != endpoints_.end())
-            finish(found->second, request.mapped().second, std::move(response), now);
+        Request request = std::move(requests_.extract(response.token).mapped());
+        if (const auto found = endpoints_.find(request.webhook); found != endpoints_.end())
+            finish(found->second, request.position,
+                   {.at = now, .response = std::move(response), .request = std::move(request.logged)});
     }
 }
 
-void Scheduler::finish(Endpoint &endpoint, Position position, transport::HttpResponse response, WallTime now)
+void Scheduler::finish(Endpoint &endpoint, Position position, Attempt attempt)
 {
+    const WallTime now = attempt.at;
     State &state = endpoint.state;
     Delivery delivery = take(endpoint, position);
     std::erase(endpoint.busy_keys, delivery.key);
-    bool keep = !response.succeeded();
+    bool keep = !attempt.response.succeeded();
     const std::int64_t slot =
         keep ? logged_successes + state.failed++ % logged_failures : state.delivered++ % logged_successes;
     ++(keep ? counts_.refused : counts_.confirmed);
     if (keep) {
-        fail(endpoint, delivery, response, now);
+        fail(endpoint, delivery, attempt.response, now);
     } else {
         if (state.failing_since != WallTime{})
             notify({Notice::Kind::recovered, delivery.webhook}, now);
@@ -217,14 +191,24 @@ void Scheduler::finish(Endpoint &endpoint, Position position, transport::HttpRes
         ++(keep ? state.dead : state.dropped);
     }
     changes_.touched.insert(delivery.webhook);
-    changes_.attempts[{delivery.webhook, slot}] = {delivery.content->message_id, delivery.content->event_type, now,
-                                                   std::move(response)};
+    log_attempt(delivery, slot, std::move(attempt));
     if (delivery.stored)
         (keep ? changes_.updated : changes_.deleted).emplace_back(std::move(delivery)).content.reset();
     else if (keep)
         spill(std::move(delivery));
     endpoint.load_at = {};
     list(endpoint);
+}
+
+void Scheduler::log_attempt(const Delivery &delivery, std::int64_t slot, Attempt attempt)
+{
+    if (!endpoints_.at(delivery.webhook).config.options.log_requests)
+        attempt.request.reset(); // it was turned off during the request
+    attempt.message_id = delivery.content->message_id;
+    attempt.event_type = delivery.content->event_type;
+    const std::size_t bytes = attempt.request ? attempt.request->headers.size() + attempt.request->body.size() : 0;
+    if (changes_.attempts.insert_or_assign({delivery.webhook, slot}, std::move(attempt)).second)
+        spilled_bytes_ += bytes;
 }
 
 void Scheduler::fail(Endpoint &endpoint, Delivery &delivery, const transport::HttpResponse &response, WallTime now)

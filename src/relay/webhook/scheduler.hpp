@@ -60,6 +60,11 @@ class Scheduler {
 
   private:
     using Position = std::list<Delivery>::iterator;
+    struct Request {
+        WebhookId webhook = 0;
+        Position position;
+        std::optional<LoggedRequest> logged;
+    };
     static constexpr std::size_t soft_memory_limit = 16 << 20; // above it, an endpoint gets one delivery at a time
     static constexpr std::size_t hard_memory_limit = 48 << 20;
     static constexpr std::size_t max_spilled_bytes = 1 << 20;
@@ -67,7 +72,8 @@ class Scheduler {
     void list(Endpoint &endpoint);
     void set_timer(Endpoint &endpoint, WallTime at);
     void serve(Endpoint &endpoint, const Now &now);
-    void finish(Endpoint &endpoint, Position position, transport::HttpResponse response, WallTime now);
+    void finish(Endpoint &endpoint, Position position, Attempt attempt);
+    void log_attempt(const Delivery &delivery, std::int64_t slot, Attempt attempt);
     void fail(Endpoint &endpoint, Delivery &delivery, const transport::HttpResponse &response, WallTime now);
     void notify(Notice notice, WallTime now);
     Delivery take(Endpoint &endpoint, Position position);
@@ -82,7 +88,7 @@ class Scheduler {
     std::deque<WebhookId> crowded_; // wait for the shared half of the requests
     std::deque<WebhookId> hungry_;
     std::set<std::pair<WallTime, WebhookId>> timers_;
-    std::unordered_map<transport::Token, std::pair<WebhookId, Position>> requests_;
+    std::unordered_map<transport::Token, Request> requests_;
     transport::Token last_token_ = 0;
     std::size_t bytes_ = 0;
     std::size_t spilled_bytes_ = 0;

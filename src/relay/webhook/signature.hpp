@@ -1,12 +1,14 @@
-// Signatures of the Standard Webhooks specification. Plain C++.
+// The signatures of a request. Plain C++.
 #pragma once
 
-#include <string>
-#include <string_view>
+#include "relay/webhook/header_options.hpp"
 
 namespace outbox::webhook {
 
-// "v1," and the base64 HMAC-SHA256 of id.timestamp.body. `key` is the decoded secret.
+// Standard Webhooks: "v1," and the base64 HMAC-SHA256 of id.timestamp.body. `key` is the decoded secret.
 std::string sign(std::string_view key, std::string_view id, std::string_view timestamp, std::string_view body);
+
+// The value of the header: its prefix and the HMAC-SHA256 of the body. `secret` is not decoded.
+std::string sign_body(const SignatureHeader &header, std::string_view secret, std::string_view body);
 
 } // namespace outbox::webhook

@@ -9,15 +9,9 @@ using relay::whole_number;
 namespace {
 
 constexpr std::size_t max_url = 2048;
-constexpr std::size_t max_header_bytes = 8192;
 constexpr std::size_t max_retries = 100;
 constexpr int max_retry_delay = 7 * 24 * 3600;
 constexpr std::array<std::string_view, 3> body_names{"envelope", "payload", "cloudevents"}; // the first of relay::Body
-
-bool is_control(unsigned char c)
-{
-    return c < ' ' || c == 0x7F;
-}
 
 // A missing ID in the application must not subscribe one tenant to the events of all.
 template <std::string Options::*Id>
@@ -29,27 +23,11 @@ void set_tenant(Options &options, const Option &option)
     options.*Id = option.text;
 }
 
-void set_headers(Options &options, const Option &option)
+// create_webhook() and alter_webhook() take it out first.
+[[noreturn]] void refuse_secret(Options & /*options*/, const Option & /*option*/)
 {
-    std::size_t bytes = 0;
-    for (const Option &header : option.items) {
-        const std::string name = relay::lowercase(header.key);
-        if (name.empty() ||
-            name.find_first_not_of("abcdefghijklmnopqrstuvwxyz0123456789!#$%&'*+-.^_`|~") != std::string::npos)
-            throw OptionError("invalid header name in option \"headers\"", "Use letters, digits and hyphens.");
-        if (name.starts_with("webhook-") || name.starts_with("content-") || name.starts_with("proxy-") ||
-            relay::is_one_of(
-                name, {"connection", "expect", "host", "keep-alive", "te", "trailer", "transfer-encoding", "upgrade"}))
-            throw OptionError("header \"" + header.key + "\" is reserved", "Remove it from the option \"headers\".");
-        if (!relay::is_one_of(header.json_type, {"string", "number", "boolean"}) || header.text.empty() ||
-            std::ranges::any_of(header.text, is_control))
-            throw OptionError("invalid value for header \"" + header.key + "\"",
-                              "Use a nonempty string without line breaks or other control characters.");
-        bytes += options.headers.emplace_back(header.key + ": " + header.text).size();
-    }
-    if (bytes > max_header_bytes)
-        throw OptionError("option \"headers\" is too large",
-                          "The limit is " + std::to_string(max_header_bytes) + " bytes.");
+    throw OptionError("option \"secret\" cannot be stored among the options",
+                      "Run ALTER EXTENSION outbox_relay UPDATE, and use outbox.alter_webhook().");
 }
 
 void set_retry_schedule(Options &options, const Option &option)
@@ -68,8 +46,11 @@ constexpr relay::KnownOption<Options> known_options[] = {
     {"critical", "boolean", [](Options &, const Option &from) { relay::truth(from); }}, // only health reads it
     {"entities", relay::text_or_list, relay::set_filter<&relay::Filter::entities>},
     {"event_types", relay::text_or_list, relay::set_filter<&relay::Filter::event_types>},
-    {"headers", "object", set_headers},
+    {"header_templates", "object",
+     [](Options &to, const Option &from) { to.headers.templates = parse_header_templates(from); }},
+    {"headers", "object", [](Options &to, const Option &from) { to.headers.literal = parse_literal_headers(from); }},
     {"initiator_types", relay::text_or_list, relay::set_filter<&relay::Filter::initiator_types>},
+    {"log_requests", "boolean", [](Options &to, const Option &from) { to.log_requests = relay::truth(from); }},
     {"max_backlog", "number",
      [](Options &to, const Option &from) { to.max_backlog = whole_number(from, "events", 1, 10'000'000); }},
     {"max_in_flight", "number",
@@ -78,6 +59,9 @@ constexpr relay::KnownOption<Options> known_options[] = {
      [](Options &to, const Option &from) { to.max_rate = whole_number(from, "requests per second", 1, 1'000'000); }},
     {"project_id", "string or number", set_tenant<&Options::project_id>},
     {"retry_schedule", "array", set_retry_schedule},
+    {"secret", "string", refuse_secret},
+    {"signature_header", "string or object",
+     [](Options &to, const Option &from) { to.headers.signature = parse_signature_header(from); }},
     {"timeout", "number",
      [](Options &to, const Option &from) { to.timeout = whole_number(from, "milliseconds", 100, 60'000); }},
     {"workspace_id", "string or number", set_tenant<&Options::workspace_id>},
@@ -93,6 +77,7 @@ Options parse_options(const std::vector<Option> &options)
             relay::set_options(known_options, {option}, parsed);
         else if (option.key.ends_with("_id"))
             relay::set_options(known_options, {{option.key, "string"}}, parsed);
+    require_distinct_names(parsed.headers);
     return parsed;
 }
 
@@ -107,7 +92,7 @@ std::string host_of_url(const std::string &url)
     require(scheme != std::string::npos && relay::is_one_of(relay::lowercase(url.substr(0, scheme)), {"http", "https"}),
             "the scheme must be http or https");
     require(url.size() <= max_url, "it is longer than " + std::to_string(max_url) + " bytes");
-    require(std::ranges::none_of(url, is_control) && url.find_first_of(" \\") == std::string::npos,
+    require(!has_control_character(url) && url.find_first_of(" \\") == std::string::npos,
             "spaces, backslashes and control characters must be percent-encoded");
     std::string host = url.substr(scheme + 3);
     host.erase(std::min(host.find_first_of("/?#"), host.size()));

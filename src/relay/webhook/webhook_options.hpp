@@ -2,6 +2,7 @@
 #pragma once
 
 #include "relay/message/options.hpp"
+#include "relay/webhook/header_options.hpp"
 
 namespace outbox::webhook {
 
@@ -10,12 +11,18 @@ struct Options {
     std::string workspace_id; // these two: "" matches every event
     std::string project_id;
     relay::Body body = relay::Body::envelope;
-    std::vector<std::string> headers; // "name: value"
-    int timeout = 15'000;             // milliseconds
-    int max_rate = 0;                 // requests per second; 0: no limit
+    HeaderOptions headers;
+    bool log_requests = false;
+    int timeout = 15'000; // milliseconds
+    int max_rate = 0;     // requests per second; 0: no limit
     int max_in_flight = 8;
     int max_backlog = 100'000;
     std::vector<int> retry_schedule{5, 300, 1800, 7200, 18'000, 36'000, 50'400, 72'000, 86'400}; // seconds
+
+    bool needs_catalog_1_2() const
+    {
+        return !headers.templates.empty() || !headers.signature.name.empty() || log_requests;
+    }
 
     bool matches(const log::EventView &event) const
     {

@@ -1,0 +1,35 @@
+// The options of a webhook that add headers to its requests. Errors quote no value, which may be secret. Plain C++.
+#pragma once
+
+#include "base/option_grammar.hpp"
+#include "relay/message/event_template.hpp"
+
+namespace outbox::webhook {
+
+// In an expanded template, this stands for the delivery's ID, which is not known until a transform has run. Neither a
+// template nor an event can supply a control character.
+inline constexpr char delivery_id_mark = '\x01';
+
+// The header that carries an HMAC-SHA256 of the body.
+struct SignatureHeader {
+    enum class Encoding { hex, base64 };
+    std::string name; // "": there is none
+    std::string prefix;
+    Encoding encoding = Encoding::hex;
+};
+
+struct HeaderOptions {
+    std::vector<std::string> literal; // "name: value"
+    std::vector<std::pair<std::string, relay::EventTemplate>> templates;
+    SignatureHeader signature;
+};
+
+// All throw OptionError.
+std::vector<std::string> parse_literal_headers(const relay::Option &option);
+std::vector<std::pair<std::string, relay::EventTemplate>> parse_header_templates(const relay::Option &option);
+SignatureHeader parse_signature_header(const relay::Option &option);
+void require_distinct_names(const HeaderOptions &headers);
+
+bool has_control_character(std::string_view text);
+
+} // namespace outbox::webhook
