@@ -1322,6 +1322,7 @@ CREATE TABLE outbox.webhook (
     log_id           uuid NOT NULL,
     paused_at        timestamp with time zone,
     pause_reason     text,
+    secret_text      text,
     PRIMARY KEY (webhook_id),
     UNIQUE (name)
 );
@@ -1332,6 +1333,7 @@ ALTER TABLE outbox.webhook ENABLE REPLICA TRIGGER skip_replicated_row;
 SELECT pg_extension_config_dump('outbox.webhook', '');
 COMMENT ON COLUMN outbox.webhook.webhook_id IS 'From the clock of event ids. The webhook receives events with higher ids.';
 COMMENT ON COLUMN outbox.webhook.log_id IS 'If it differs from outbox.installation, the webhook was restored or copied, and is paused.';
+COMMENT ON COLUMN outbox.webhook.secret_text IS 'An imported secret as it was given. Null stands for "whsec_" and the column secret in base64.';
 
 CREATE TABLE outbox.webhook_change (
     webhook_id bigint NOT NULL,
@@ -1367,15 +1369,17 @@ SELECT pg_extension_config_dump('outbox.webhook_state', '');
 COMMENT ON COLUMN outbox.webhook_state.outage_since IS 'When a second delivery failed, without a success since the first. Meaningless if failing_since is null.';
 
 CREATE TABLE outbox.webhook_attempt (
-    webhook_id  bigint NOT NULL,
-    finished_at timestamp with time zone NOT NULL,
-    duration    interval NOT NULL,
-    message_id  uuid NOT NULL,
-    slot        integer NOT NULL,
-    status      integer,
-    event_type  text NOT NULL,
-    error       text,
-    response    text NOT NULL,
+    webhook_id      bigint NOT NULL,
+    finished_at     timestamp with time zone NOT NULL,
+    duration        interval NOT NULL,
+    message_id      uuid NOT NULL,
+    slot            integer NOT NULL,
+    status          integer,
+    event_type      text NOT NULL,
+    error           text,
+    response        text NOT NULL,
+    request_headers jsonb,
+    request_body    text,
     PRIMARY KEY (webhook_id, slot)
 ) WITH (fillfactor=70);
 COMMENT ON TABLE outbox.webhook_attempt IS
@@ -1397,6 +1401,7 @@ CREATE TABLE outbox.webhook_delivery (
     content_type    text NOT NULL,
     body            text NOT NULL,
     first_failed_at timestamp with time zone,
+    headers         text,
     job_id          bigint,
     PRIMARY KEY (id, webhook_id)
 ) WITH (autovacuum_vacuum_scale_factor=0.02);
@@ -1410,6 +1415,7 @@ ALTER TABLE outbox.webhook_delivery ENABLE REPLICA TRIGGER skip_replicated_row;
 SELECT pg_extension_config_dump('outbox.webhook_delivery', '');
 COMMENT ON COLUMN outbox.webhook_delivery.next_attempt_at IS 'Null if the delivery is dead, or waits behind another of its key.';
 COMMENT ON COLUMN outbox.webhook_delivery.first_failed_at IS 'The start of its retry schedule. Resuming the webhook clears it.';
+COMMENT ON COLUMN outbox.webhook_delivery.headers IS 'The expanded header templates, one per line. The character U+0001 stands for message_id.';
 COMMENT ON COLUMN outbox.webhook_delivery.job_id IS 'The backfill or replay that wrote the event.';
 
 -- A URL can have secrets anywhere but in its host.
@@ -1438,7 +1444,7 @@ COMMENT ON VIEW outbox.webhooks IS
 GRANT SELECT ON TABLE outbox.webhooks TO pg_monitor;
 
 CREATE VIEW outbox.webhook_attempts AS
-    SELECT name, message_id, event_type, finished_at, duration, status, error, response
+    SELECT name, message_id, event_type, finished_at, duration, status, error, response, request_headers, request_body
       FROM outbox.webhook_attempt JOIN outbox.webhook USING (webhook_id);
 COMMENT ON VIEW outbox.webhook_attempts IS
     'The last 10 successful and 20 failed requests of each webhook.';
@@ -1471,50 +1477,18 @@ $$;
 COMMENT ON FUNCTION outbox.lock_webhook IS
     'Returns the webhook_id, and makes the worker reload the webhook after the commit.';
 
+-- These two must know their caller, so they are not SECURITY DEFINER. They become the owner to write the tables.
 CREATE FUNCTION outbox.create_webhook(name text, url text, options jsonb DEFAULT '{}') RETURNS jsonb
-    LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-DECLARE
-    new outbox.webhook;
-BEGIN
-    url := btrim(url, E' \t\r\n');
-    PERFORM outbox.check_webhook(name, url, options);
-    IF concat(options -> 'workspace_id', options -> 'project_id') ~ '"(?=[^"]*[A-F])[0-9A-F-]{36}"' THEN
-        RAISE WARNING 'an uppercase workspace_id or project_id does not match a uuid column' USING HINT = 'Write the UUID in lowercase.';
-    END IF;
-    new.webhook_id := outbox.start_webhooks();
-    INSERT INTO outbox.webhook AS w (webhook_id, name, url, options, log_id)
-    SELECT new.webhook_id, name, url, jsonb_strip_nulls(options), log_id FROM outbox.installation
-        ON CONFLICT DO NOTHING RETURNING w.* INTO new;
-    IF NOT FOUND THEN
-        RAISE duplicate_object USING MESSAGE = format('webhook "%s" already exists', name), HINT = 'Use outbox.alter_webhook() to change it.';
-    END IF;
-    INSERT INTO outbox.webhook_change VALUES (new.webhook_id, false);
-    RETURN jsonb_build_object('name', name, 'secret', 'whsec_' || encode(new.secret, 'base64'));
-END
-$$;
+    LANGUAGE c SET search_path = pg_catalog, pg_temp
+    AS 'MODULE_PATHNAME', 'outbox_create_webhook';
 COMMENT ON FUNCTION outbox.create_webhook IS
     'Sends new events to the URL. Returns the name and the signing secret. Errors: duplicate_object, invalid_parameter_value.';
 
 CREATE FUNCTION outbox.alter_webhook(name text, options jsonb) RETURNS jsonb
-    LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-DECLARE
-    target bigint := outbox.lock_webhook(name, retry => coalesce(options ? 'url', false));
-    old outbox.webhook := (SELECT w FROM outbox.webhook AS w WHERE webhook_id = target);
-    new outbox.webhook;
-BEGIN
-    new.url := coalesce(btrim(options ->> 'url', E' \t\r\n'), old.url);
-    new.options := jsonb_strip_nulls(old.options || options) - 'url';
-    PERFORM outbox.check_webhook(name, new.url, new.options);
-    IF (new.options ->> 'workspace_id', new.options ->> 'project_id') IS DISTINCT FROM (old.options ->> 'workspace_id', old.options ->> 'project_id') THEN
-        RAISE invalid_parameter_value USING MESSAGE = 'the workspace and project of a webhook cannot be changed',
-              DETAIL = 'Its backlog belongs to the current tenant.', HINT = 'Create a new webhook.';
-    END IF;
-    UPDATE outbox.webhook SET url = new.url, options = new.options WHERE webhook_id = target;
-    RETURN new.options - 'headers';
-END
-$$;
+    LANGUAGE c SET search_path = pg_catalog, pg_temp
+    AS 'MODULE_PATHNAME', 'outbox_alter_webhook';
 COMMENT ON FUNCTION outbox.alter_webhook IS
-    'Changes the given options, or "url"; null resets an option. Returns the options without headers.';
+    'Changes the given options, "url" or "secret"; null resets an option. Returns the options without headers.';
 
 CREATE FUNCTION outbox.drop_webhook(name text) RETURNS void
     LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
@@ -1558,7 +1532,8 @@ COMMENT ON FUNCTION outbox.resume_webhook IS
 CREATE FUNCTION outbox.rotate_webhook_secret(name text, overlap interval DEFAULT '1 day') RETURNS jsonb
     LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     SELECT outbox.lock_webhook($1);
-    UPDATE outbox.webhook SET secret = DEFAULT, old_secret = secret, old_secret_until = clock_timestamp() + least(greatest($2, '0'), '1 year')
+    UPDATE outbox.webhook
+       SET secret = DEFAULT, secret_text = NULL, old_secret = secret, old_secret_until = clock_timestamp() + least(greatest($2, '0'), '1 year')
      WHERE name = $1
     RETURNING jsonb_build_object('name', name, 'secret', 'whsec_' || encode(secret, 'base64'));
 $$;
@@ -1590,6 +1565,25 @@ CREATE FUNCTION outbox.discard_webhook(name text) RETURNS bigint
 $$;
 COMMENT ON FUNCTION outbox.discard_webhook IS
     'Deletes the dead deliveries of a webhook. Returns their number.';
+
+-- Standard Webhooks libraries decode a secret that starts with "whsec_". Any other secret is its own key.
+CREATE FUNCTION outbox.webhook_key(secret jsonb) RETURNS bytea
+    LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    given CONSTANT text := secret #>> '{}';
+    digits CONSTANT text := substring(given FROM '^whsec_([A-Za-z0-9+/]+)={0,2}$');
+    key CONSTANT bytea := CASE WHEN length(digits) % 4 <> 1 THEN decode(rpad(digits, (length(digits) + 3) / 4 * 4, '='), 'base64')
+                               ELSE convert_to(given, 'UTF8') END;
+BEGIN
+    IF jsonb_typeof(secret) <> 'string' OR length(key) NOT BETWEEN 1 AND 1024 OR given ~ '[\x01-\x1f\x7f]' THEN
+        RAISE invalid_parameter_value USING MESSAGE = 'invalid secret',
+              HINT = 'Use a string of 1 to 1024 bytes without line breaks. outbox.rotate_webhook_secret() generates one.';
+    END IF;
+    RETURN key;
+END
+$$;
+COMMENT ON FUNCTION outbox.webhook_key IS
+    'Checks an imported secret, and returns its key for Standard Webhooks.';
 
 --
 -- Inboxes
@@ -2188,7 +2182,7 @@ CREATE FUNCTION outbox.config_entries() RETURNS TABLE (section text, name text, 
     SELECT 'webhooks', name,
            options - 'headers' || CASE WHEN paused_at IS NOT NULL THEN jsonb_build_object('paused', coalesce(pause_reason, ''))
                                        WHEN disabled_at IS NOT NULL THEN '{"paused": "disabled after failures"}' ELSE '{}' END,
-           jsonb_build_object('url', url, 'headers', options -> 'headers', 'secret', 'whsec_' || replace(encode(secret, 'base64'), E'\n', ''))
+           jsonb_build_object('url', url, 'headers', options -> 'headers', 'secret', coalesce(secret_text, 'whsec_' || encode(secret, 'base64')))
            || CASE WHEN old_secret_until > now()
                    THEN jsonb_build_object('old_secret', 'whsec_' || replace(encode(old_secret, 'base64'), E'\n', ''), 'old_secret_until', old_secret_until)
                    ELSE '{}' END
@@ -2219,17 +2213,13 @@ COMMENT ON FUNCTION outbox.export_config IS
 CREATE FUNCTION outbox.apply_webhook_secrets(name text, entry jsonb) RETURNS void
     LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
-    IF EXISTS (SELECT FROM jsonb_each_text(entry)
-                WHERE key IN ('secret', 'old_secret')
-                  AND (value ~ '^whsec_([A-Za-z0-9+/]{4}){7,21}([A-Za-z0-9+/]{4}|[A-Za-z0-9+/]{3}=|[A-Za-z0-9+/]{2}==)$') IS NOT TRUE)
-       OR entry ? 'old_secret' AND NOT (entry ? 'secret' AND entry ->> 'old_secret_until' IS NOT NULL) THEN
-        RAISE invalid_parameter_value USING MESSAGE = 'invalid secret',
-              HINT = 'A secret is "whsec_" and 24 to 64 bytes in base64. "old_secret" needs "secret" and "old_secret_until".';
+    IF entry ? 'old_secret' AND NOT (entry ? 'secret' AND entry ->> 'old_secret_until' IS NOT NULL) THEN
+        RAISE invalid_parameter_value USING MESSAGE = 'invalid secret', HINT = '"old_secret" needs "secret" and "old_secret_until".';
     END IF;
     IF entry ? 'secret' THEN
         PERFORM outbox.lock_webhook(name);
         UPDATE outbox.webhook AS w
-           SET secret = decode(substr(entry ->> 'secret', 7), 'base64'), old_secret = decode(substr(entry ->> 'old_secret', 7), 'base64'),
+           SET secret = outbox.webhook_key(entry -> 'secret'), secret_text = entry ->> 'secret', old_secret = outbox.webhook_key(entry -> 'old_secret'),
                old_secret_until = CASE WHEN entry ? 'old_secret' THEN (entry ->> 'old_secret_until')::timestamptz END
          WHERE w.name = $1;
     END IF;

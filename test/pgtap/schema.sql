@@ -31,7 +31,7 @@ SELECT functions_are('outbox', ARRAY[
     'alter_inbox', 'create_inbox', 'decode_message', 'discard_inbox', 'drop_inbox', 'guard_handler_role', 'inbox_stats',
     'inbox_worker_stats', 'lock_inbox', 'pause_inbox', 'redrive_inbox', 'resume_inbox',
     'alter_webhook', 'check_webhook', 'create_webhook', 'discard_webhook', 'drop_webhook', 'lock_webhook', 'pause_webhook',
-    'ping_webhook', 'redrive_webhook', 'resume_webhook', 'rotate_webhook_secret', 'start_webhooks',
+    'ping_webhook', 'redrive_webhook', 'resume_webhook', 'rotate_webhook_secret', 'start_webhooks', 'webhook_key',
     'backfill', 'cancel_job', 'replay', 'asyncapi', 'event_schema', 'register_schema',
     'body_schema', 'breaking_changes', 'captured_types', 'check_schema', 'embed_schema',
     'any_schema_of', 'captured_types_of', 'schema_or_warning', 'tuples_in_draft_07',

@@ -11,7 +11,7 @@ CREATE FUNCTION outbox.config_entries() RETURNS TABLE (section text, name text, 
     SELECT 'webhooks', name,
            options - 'headers' || CASE WHEN paused_at IS NOT NULL THEN jsonb_build_object('paused', coalesce(pause_reason, ''))
                                        WHEN disabled_at IS NOT NULL THEN '{"paused": "disabled after failures"}' ELSE '{}' END,
-           jsonb_build_object('url', url, 'headers', options -> 'headers', 'secret', 'whsec_' || replace(encode(secret, 'base64'), E'\n', ''))
+           jsonb_build_object('url', url, 'headers', options -> 'headers', 'secret', coalesce(secret_text, 'whsec_' || encode(secret, 'base64')))
            || CASE WHEN old_secret_until > now()
                    THEN jsonb_build_object('old_secret', 'whsec_' || replace(encode(old_secret, 'base64'), E'\n', ''), 'old_secret_until', old_secret_until)
                    ELSE '{}' END

@@ -2,17 +2,13 @@
 CREATE FUNCTION outbox.apply_webhook_secrets(name text, entry jsonb) RETURNS void
     LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
-    IF EXISTS (SELECT FROM jsonb_each_text(entry)
-                WHERE key IN ('secret', 'old_secret')
-                  AND (value ~ '^whsec_([A-Za-z0-9+/]{4}){7,21}([A-Za-z0-9+/]{4}|[A-Za-z0-9+/]{3}=|[A-Za-z0-9+/]{2}==)$') IS NOT TRUE)
-       OR entry ? 'old_secret' AND NOT (entry ? 'secret' AND entry ->> 'old_secret_until' IS NOT NULL) THEN
-        RAISE invalid_parameter_value USING MESSAGE = 'invalid secret',
-              HINT = 'A secret is "whsec_" and 24 to 64 bytes in base64. "old_secret" needs "secret" and "old_secret_until".';
+    IF entry ? 'old_secret' AND NOT (entry ? 'secret' AND entry ->> 'old_secret_until' IS NOT NULL) THEN
+        RAISE invalid_parameter_value USING MESSAGE = 'invalid secret', HINT = '"old_secret" needs "secret" and "old_secret_until".';
     END IF;
     IF entry ? 'secret' THEN
         PERFORM outbox.lock_webhook(name);
         UPDATE outbox.webhook AS w
-           SET secret = decode(substr(entry ->> 'secret', 7), 'base64'), old_secret = decode(substr(entry ->> 'old_secret', 7), 'base64'),
+           SET secret = outbox.webhook_key(entry -> 'secret'), secret_text = entry ->> 'secret', old_secret = outbox.webhook_key(entry -> 'old_secret'),
                old_secret_until = CASE WHEN entry ? 'old_secret' THEN (entry ->> 'old_secret_until')::timestamptz END
          WHERE w.name = $1;
     END IF;

@@ -118,7 +118,7 @@ def test_bad_input_names_its_entry_shows_no_secret_and_changes_nothing(pg):
             ({"webhooks": {"b": url}}, '"webhooks"."b" is invalid'), ({"archive": "x"}, '"archive" is invalid'),
             ({"relays": {"good": {}, "later": {"lanes": 0}}}, 'relays."later": '),
             ({"relays": {"outbox.webhooks": {}}}, "is reserved"), ({"relays": {"audit": {"lanes": 3}}}, 'has no "handler"'),
-            ({"webhooks": {"b": {"url": url, "secret": "whsec_hidden-header"}}}, 'webhooks."b": invalid secret'),
+            ({"webhooks": {"b": {"url": url, "secret": "hidden-header\n"}}}, 'webhooks."b": invalid secret'),
             ({"webhooks": {"b": {"url": "ftp://hidden-path"}}}, 'webhooks."b": '),
             ({"inboxes": {"b": {"queue": "q", "handler": "missing"}}}, 'inboxes."b": '),
             ({"schemas": {"b": {"type": 1}}}, 'schemas."b": '),

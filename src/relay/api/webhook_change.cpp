@@ -1,0 +1,144 @@
+#include "relay/api/webhook_change.hpp"
+
+#include "log/as_owner.hpp"
+#include "log/write/append.hpp"
+#include "pg/modules.hpp"
+#include "pg/settings.hpp"
+#include "pg/typed_query.hpp"
+#include "relay/api/option_advice.hpp"
+#include "relay/api/relay_change.hpp"
+#include "relay/store/installation.hpp"
+#include "relay/store/relay_table.hpp"
+#include "relay/store/worker_demand.hpp"
+#include "relay/webhook/endpoint_table.hpp"
+#include "transport/http/address_policy.hpp"
+
+namespace outbox::relay {
+
+namespace {
+
+constexpr const char *relay_name = "outbox.webhooks";
+
+void warn_of_uppercase_uuid(const std::string &options)
+{
+    if (pg::select_value<bool>(R"sql(
+            SELECT concat($1::jsonb -> 'workspace_id', $1::jsonb -> 'project_id') ~ '"(?=[^"]*[A-F])[0-9A-F-]{36}"')sql",
+                               {options}))
+        pg::warn("an uppercase workspace_id or project_id does not match a uuid column",
+                 "Write the UUID in lowercase.");
+}
+
+// Returns the webhook_id.
+std::int64_t insert_webhook(const std::string &name, const std::string &url, const std::string &options)
+{
+    const std::int64_t id = start_webhooks();
+    if (pg::change(R"sql(
+            INSERT INTO outbox.webhook (webhook_id, name, url, options, log_id)
+            SELECT $1, $2, $3, jsonb_strip_nulls($4::jsonb), log_id FROM outbox.installation ON CONFLICT DO NOTHING)sql",
+                   {id, name, url, options}) == 0)
+        throw pg::Error("webhook \"" + name + "\" already exists", ERRCODE_DUPLICATE_OBJECT,
+                        "Use outbox.alter_webhook() to change it.");
+    pg::change("INSERT INTO outbox.webhook_change VALUES ($1, false)", {id});
+    return id;
+}
+
+// Passing the current secret again changes nothing, so a trigger can send all of its row on every update.
+void rotate_to_given_secret(std::int64_t id, const std::string &changes)
+{
+    pg::change(R"sql(
+        UPDATE outbox.webhook
+           SET secret = outbox.webhook_key(given -> 'secret'), secret_text = given ->> 'secret', old_secret = secret,
+               old_secret_until = clock_timestamp() + least(greatest(coalesce((given ->> 'overlap')::interval, '1 day'), '0'), '1 year')
+          FROM (SELECT $2::jsonb) AS c (given)
+         WHERE webhook_id = $1 AND given ? 'secret'
+           AND given -> 'secret' <> to_jsonb(coalesce(secret_text, 'whsec_' || encode(secret, 'base64'))))sql",
+               {id, changes});
+}
+
+} // namespace
+
+void check_webhook(const std::string &name, const std::string &url, const std::string &options)
+{
+    require_valid_name("webhook", name);
+    pg::require_module("http");
+    webhook::options_of(options);
+    warn_of_likely_mistakes(options);
+    const std::string host = webhook::host_of_url(url);
+    if (!transport::AddressPolicy::parse(pg::settings::webhook_allowed_networks)->permits(host))
+        pg::warn("requests to " + host + " will be refused, because the address is not public",
+                 "If you trust it, add it to outbox_relay.webhook_allowed_networks.");
+}
+
+// The lock conflicts with the one under which outbox.drop_webhook() removes the relay.
+std::int64_t start_webhooks()
+{
+    const auto find = [] { return pg::query("SELECT log_id FROM outbox.relay WHERE " + is_kind(RelayKind::webhooks)); };
+    pg::query("LOCK outbox.webhook IN ROW EXCLUSIVE MODE");
+    if (find().empty())
+        pg::query("LOCK outbox.webhook IN SHARE UPDATE EXCLUSIVE MODE"); // against a concurrent first webhook
+    if (const auto found = find(); found.empty()) {
+        create_relay(relay_name, "{}");
+        pg::query("UPDATE outbox.relay SET options = '{\"webhooks\": true}' WHERE name = $1", {relay_name});
+        warn_of_unused_default();
+        warn_if_slots_are_short();
+    } else if (found.front().front() != own_the_log()) {
+        resume_relay(relay_name); // restored webhooks stay paused individually
+    }
+    return pg::call([] { return log::take_id().value; });
+}
+
+std::string create_webhook(const std::string &name, const std::string &url, const std::string &options)
+{
+    require_object(options);
+    const std::string trimmed_url = pg::select_value(R"sql(SELECT btrim($1, E' \t\r\n'))sql", {url});
+    std::string kept = pg::select_value("SELECT $1::jsonb - 'secret'", {options});
+    check_webhook(name, trimmed_url, kept);
+    warn_of_uppercase_uuid(kept);
+    std::string result;
+    log::as_owner([&] {
+        const std::int64_t id = insert_webhook(name, trimmed_url, kept);
+        pg::change(R"sql(
+            UPDATE outbox.webhook SET secret = outbox.webhook_key($2::jsonb -> 'secret'), secret_text = $2::jsonb ->> 'secret'
+             WHERE webhook_id = $1 AND $2::jsonb ->> 'secret' IS NOT NULL)sql",
+                   {id, options});
+        result = pg::select_value(R"sql(
+            SELECT jsonb_build_object('name', name, 'secret', coalesce(secret_text, 'whsec_' || encode(secret, 'base64')))
+              FROM outbox.webhook WHERE webhook_id = $1)sql",
+                                  {id});
+    });
+    return result;
+}
+
+std::string alter_webhook(const std::string &name, const std::string &changes)
+{
+    require_object(changes);
+    std::int64_t id = 0;
+    std::string url;
+    std::string old_options;
+    log::as_owner([&] {
+        id = pg::select_value<std::int64_t>("SELECT outbox.lock_webhook($1, retry => $2::jsonb ? 'url')",
+                                            {name, changes});
+        std::tie(url, old_options) = pg::select<std::string, std::string>(R"sql(
+            SELECT coalesce(btrim($2::jsonb ->> 'url', E' \t\r\n'), url), options FROM outbox.webhook WHERE webhook_id = $1)sql",
+                                                                          {id, changes})
+                                         .at(0);
+    });
+    std::string options = pg::select_value(R"sql(
+        SELECT jsonb_strip_nulls($1::jsonb || $2::jsonb)
+               - CASE WHEN $2::jsonb ? 'secret' THEN '{url, secret, overlap}' ELSE '{url}'::text[] END)sql",
+                                           {old_options, changes});
+    check_webhook(name, url, options);
+    if (pg::select_value<bool>(R"sql(
+            SELECT ($1::jsonb ->> 'workspace_id', $1::jsonb ->> 'project_id')
+                   IS DISTINCT FROM ($2::jsonb ->> 'workspace_id', $2::jsonb ->> 'project_id'))sql",
+                               {old_options, options}))
+        throw pg::Error("the workspace and project of a webhook cannot be changed", ERRCODE_INVALID_PARAMETER_VALUE,
+                        "Create a new webhook. The backlog of this one belongs to its current tenant.");
+    log::as_owner([&] {
+        pg::change("UPDATE outbox.webhook SET url = $2, options = $3::jsonb WHERE webhook_id = $1", {id, url, options});
+        rotate_to_given_secret(id, changes);
+    });
+    return pg::select_value("SELECT $1::jsonb - 'headers'", {options});
+}
+
+} // namespace outbox::relay
