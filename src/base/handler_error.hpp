@@ -1,28 +1,38 @@
-// The text that reports a failed handler: "handler failed: MESSAGE (SQLSTATE 22P02)". The message can quote rows, so
-// monitoring shows it only to roles that can read them. The functions accept any text that contains such a report, and
-// leave other text unchanged. Plain C++.
+// The text that reports a failed handler or transform: "handler failed: MESSAGE (SQLSTATE 22P02)". The message can
+// quote rows, so monitoring shows it only to roles that can read them. The functions accept any text that contains such
+// a report, and leave other text unchanged. Plain C++.
 #pragma once
 
+#include <algorithm>
 #include <string>
 #include <string_view>
 
 namespace outbox {
 
 namespace handler_error {
-inline constexpr std::string_view prefix = "handler failed";
+inline constexpr std::string_view failed = " failed";
 inline constexpr std::string_view code_start = " (SQLSTATE ";
+
+// Where the first report's message begins, with its colon.
+inline std::size_t find_message(std::string_view text)
+{
+    const std::size_t start = std::min(text.find("handler failed"), text.find("transform failed"));
+    return start == std::string_view::npos ? start : text.find(failed, start) + failed.size();
+}
 
 // The message may imitate the code, but cannot follow it.
 inline std::size_t find_code(std::string_view text)
 {
     const std::size_t code = text.rfind(code_start);
-    return code != std::string_view::npos && text.find(prefix) < code ? code : std::string_view::npos;
+    return code != std::string_view::npos && find_message(text) <= code ? code : std::string_view::npos;
 }
 } // namespace handler_error
 
-inline std::string handler_error_text(std::string_view message, std::string_view sqlstate)
+// `noun` is "handler" or "transform".
+inline std::string handler_error_text(std::string_view noun, std::string_view message, std::string_view sqlstate)
 {
-    return std::string(handler_error::prefix)
+    return std::string(noun)
+        .append(handler_error::failed)
         .append(": ")
         .append(message)
         .append(handler_error::code_start)
@@ -32,8 +42,7 @@ inline std::string handler_error_text(std::string_view message, std::string_view
 
 inline std::string without_handler_message(std::string text)
 {
-    if (const std::size_t start = text.find(handler_error::prefix); start != std::string::npos) {
-        const std::size_t message = start + handler_error::prefix.size();
+    if (const std::size_t message = handler_error::find_message(text); message != std::string::npos) {
         const std::size_t code = handler_error::find_code(text);
         text.erase(message, code == std::string::npos ? code : code - message);
     }

@@ -18,24 +18,88 @@ namespace outbox::relay {
 
 namespace {
 
+struct Signature {
+    const char *noun; // also the option that names the function
+    const char *arguments;
+    const char *hint;
+};
+constexpr Signature handler_signature{"handler", "jsonb", "Create the function with a single argument of type jsonb."};
+constexpr Signature transform_signature{"transform", "jsonb, text",
+                                        "Create the function with the arguments (event jsonb, destination text)."};
+
+struct Function {
+    Handler handler;
+    bool is_plain; // not a procedure or an aggregate
+    bool returns_set;
+    Oid result;
+};
+
+const char *noun_of(const std::string &json)
+{
+    return (pg::select_value<bool>("SELECT $1::jsonb ? 'transform'", {json}) ? transform_signature : handler_signature)
+        .noun;
+}
+
 // A superuser may restore a handler whose role does not exist yet.
-void require_role(const std::string &role)
+void require_role(const std::string &noun, const std::string &role)
 {
     if (!pg::call(
             [&] { return superuser() || pg::compat::can_set_role(GetUserId(), get_role_oid(role.c_str(), false)); }))
-        throw pg::Error("permission denied to run a handler as role \"" + role + "\"", ERRCODE_INSUFFICIENT_PRIVILEGE,
-                        "Set the option \"role\" to a role that you can SET ROLE to.");
+        throw pg::Error("permission denied to run a " + noun + " as role \"" + role + "\"",
+                        ERRCODE_INSUFFICIENT_PRIVILEGE, "Set the option \"role\" to a role that you can SET ROLE to.");
 }
 
-void warn_of_superuser(const Handler &handler)
+void warn_of_superuser(const std::string &noun, const Handler &handler)
 {
     if (!pg::call([&] { return superuser_arg(handler.role); }))
         return;
     for (const auto &[owner] : pg::select<std::string>(
              "SELECT rolname FROM pg_roles WHERE NOT rolsuper AND oid = (SELECT proowner FROM pg_proc WHERE oid = $1)",
              {handler.function}))
-        pg::warn("handler " + handler.name + " will run as a superuser, but role \"" + owner + "\" can replace it",
+        pg::warn(std::string(noun).append(" " + handler.name + " will run as a superuser, but role \"" + owner +
+                                          "\" can replace it"),
                  "Add the option \"role\": \"" + owner + "\".");
+}
+
+Function find_function(const Signature &signature, const HandlerOptions &options)
+{
+    static pg::Query<Oid, std::string, bool, bool, Oid, std::optional<bool>> select(R"sql(
+        SELECT p.oid, format('%I.%I', nspname, proname), prokind = 'f', proretset, prorettype,
+               has_function_privilege($2, p.oid, 'EXECUTE') AND has_schema_privilege($2, n.oid, 'USAGE')
+          FROM parse_ident(regexp_replace($1, '\(\s*' || replace($3, ', ', '\s*,\s*') || '\s*\)\s*$', '', 'i')) AS parts
+          JOIN pg_proc AS p ON proname = parts[cardinality(parts)]::name AND oidvectortypes(proargtypes) = $3
+          JOIN pg_namespace AS n ON n.oid = pronamespace AND nspname NOT LIKE 'pg\_temp%'
+         WHERE cardinality(parts) = 1 OR cardinality(parts) = 2 AND nspname = parts[1]::name)sql");
+    const std::string name = in_database(options.function);
+    const std::string subject = signature.noun + (" function " + name);
+    const std::string role_name = in_database(options.role);
+    const Oid role = pg::call([&] { return get_role_oid(role_name.c_str(), false); });
+    const auto rows = select({name, role, signature.arguments});
+    if (rows.empty())
+        throw pg::Error(subject + " does not exist", ERRCODE_UNDEFINED_FUNCTION, signature.hint);
+    if (rows.size() > 1)
+        throw pg::Error(subject + " exists in several schemas", ERRCODE_AMBIGUOUS_FUNCTION,
+                        "Qualify the name with its schema.");
+    const auto &[function, qualified_name, is_plain, returns_set, result, may_execute] = rows.front();
+    if (!may_execute.value_or(false))
+        throw pg::Error("permission denied for " + subject, ERRCODE_INSUFFICIENT_PRIVILEGE,
+                        "Grant role \"" + role_name + "\" EXECUTE on the function and USAGE on its schema.");
+    return {{function, role, qualified_name}, is_plain, returns_set, result};
+}
+
+std::string register_function(const std::string &noun, const std::string &json, HandlerOptions options,
+                              const std::function<Handler(const HandlerOptions &)> &find)
+{
+    const bool default_role = options.role.empty();
+    if (default_role)
+        options.role = pg::utf8(pg::call([] { return GetUserNameFromId(GetUserId(), false); }));
+    const std::string role = in_database(options.role);
+    require_role(noun, role);
+    const Handler handler = find(options);
+    if (default_role)
+        warn_of_superuser(noun, handler);
+    return pg::select_value("SELECT $1::jsonb || jsonb_build_object($2, $3, 'role', $4)",
+                            {json, noun, handler.name, role});
 }
 
 } // namespace
@@ -46,45 +110,43 @@ Handler find_handler(const HandlerOptions &options)
     if (!pg::call([] { return pg::has_catalog_1_1(); }))
         throw pg::Error("handlers need version 1.1 of the extension", ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
                         "Run ALTER EXTENSION outbox_relay UPDATE.");
-    static pg::Query<Oid, std::string, bool, std::optional<bool>> select(R"sql(
-        SELECT p.oid, format('%I.%I', nspname, proname), prokind = 'f' AND NOT proretset,
-               has_function_privilege($2, p.oid, 'EXECUTE') AND has_schema_privilege($2, n.oid, 'USAGE')
-          FROM parse_ident(regexp_replace($1, '\(\s*jsonb\s*\)\s*$', '', 'i')) AS parts
-          JOIN pg_proc AS p ON proname = parts[cardinality(parts)]::name AND pronargs = 1 AND proargtypes[0] = 'jsonb'::regtype
-          JOIN pg_namespace AS n ON n.oid = pronamespace AND nspname NOT LIKE 'pg\_temp%'
-         WHERE cardinality(parts) = 1 OR cardinality(parts) = 2 AND nspname = parts[1]::name)sql");
-    const std::string name = in_database(options.function);
-    const std::string role_name = in_database(options.role);
-    const Oid role = pg::call([&] { return get_role_oid(role_name.c_str(), false); });
-    const auto rows = select({name, role});
-    if (rows.empty())
-        throw pg::Error("handler function " + name + " does not exist", ERRCODE_UNDEFINED_FUNCTION,
-                        "Create the function with a single argument of type jsonb.");
-    if (rows.size() > 1)
-        throw pg::Error("handler function " + name + " exists in several schemas", ERRCODE_AMBIGUOUS_FUNCTION,
-                        "Qualify the name with its schema.");
-    const auto &[function, qualified_name, is_plain, may_execute] = rows.front();
-    if (!is_plain)
-        throw pg::Error("handler " + name + " is not a plain function", ERRCODE_WRONG_OBJECT_TYPE,
-                        "Wrap it in a function that returns void.");
-    if (!may_execute.value_or(false))
-        throw pg::Error("permission denied for handler function " + name, ERRCODE_INSUFFICIENT_PRIVILEGE,
-                        "Grant role \"" + role_name + "\" EXECUTE on the function and USAGE on its schema.");
-    return {function, role, qualified_name};
+    const Function found = find_function(handler_signature, options);
+    if (!found.is_plain || found.returns_set)
+        throw pg::Error("handler " + in_database(options.function) + " is not a plain function",
+                        ERRCODE_WRONG_OBJECT_TYPE, "Wrap it in a function that returns void.");
+    return found.handler;
 }
 
-std::string register_handler(const std::string &json, HandlerOptions options)
+Handler find_transform(const HandlerOptions &options, TransformUse use)
 {
-    const bool default_role = options.role.empty();
-    if (default_role)
-        options.role = pg::utf8(pg::call([] { return GetUserNameFromId(GetUserId(), false); }));
-    const std::string role = in_database(options.role);
-    require_role(role);
-    const Handler handler = find_handler(options);
-    if (default_role)
-        warn_of_superuser(handler);
-    return pg::select_value("SELECT $1::jsonb || jsonb_build_object('handler', $2, 'role', $3)",
-                            {json, handler.name, role});
+    // Older catalogs lack the triggers that guard the role.
+    if (!pg::call([] { return pg::has_catalog_1_2(); }))
+        throw pg::Error("transforms need version 1.2 of the extension", ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
+                        "Run ALTER EXTENSION outbox_relay UPDATE.");
+    const Function found = find_function(transform_signature, options);
+    const auto require = [&](bool condition, const std::string &problem, const char *hint) {
+        if (!condition)
+            throw pg::Error("transform " + found.handler.name + " " + problem, ERRCODE_WRONG_OBJECT_TYPE, hint);
+    };
+    const bool returns_json = found.result == JSONBOID || found.result == JSONOID;
+    require(found.is_plain && (returns_json || found.result == TEXTOID), "is not a function that returns a body",
+            "Return jsonb, json or text.");
+    require(!found.returns_set || use == TransformUse::requests, "returns a set, which only a webhook can send",
+            "Return one value, such as an array.");
+    require(returns_json || use != TransformUse::part_of_json, "returns text, but this \"body\" needs JSON",
+            "Return jsonb or json.");
+    return found.handler;
+}
+
+std::string register_handler(const std::string &json, const HandlerOptions &options)
+{
+    return register_function(handler_signature.noun, json, options, find_handler);
+}
+
+std::string register_transform(const std::string &json, const HandlerOptions &options, TransformUse use)
+{
+    return register_function(transform_signature.noun, json, options,
+                             [&](const HandlerOptions &complete) { return find_transform(complete, use); });
 }
 
 void require_role_of(const std::string &options)
@@ -94,7 +156,8 @@ void require_role_of(const std::string &options)
             const Oid oid = get_role_oid(role.c_str(), true);
             return !OidIsValid(oid) || pg::compat::can_set_role(GetUserId(), oid);
         }))
-        throw pg::Error("permission denied to change the handler of role \"" + role + "\"",
+        throw pg::Error(std::string("permission denied to change the ") + noun_of(options) + " of role \"" + role +
+                            "\"",
                         ERRCODE_INSUFFICIENT_PRIVILEGE, "Connect as a role that can SET ROLE to it.");
 }
 
@@ -112,8 +175,9 @@ Datum outbox_guard_handler_role(PG_FUNCTION_ARGS)
     const char *options = SPI_getvalue(TRIGGER_FIRED_BY_UPDATE(data->tg_event) ? data->tg_newtuple : data->tg_trigtuple,
                                        columns, SPI_fnumber(columns, "options"));
     pg::entry([&] {
-        relay::require_role(
-            pg::select_value("SELECT coalesce($1::jsonb ->> 'role', '')", {options != nullptr ? options : "{}"}));
+        const std::string json = options != nullptr ? options : "{}";
+        relay::require_role(relay::noun_of(json),
+                            pg::select_value("SELECT coalesce($1::jsonb ->> 'role', '')", {json}));
     });
     return PointerGetDatum(nullptr);
 }

@@ -1,4 +1,5 @@
-// Finds a handler's function and role, and decides who may register one. C++ regime, inside a transaction.
+// Finds the function and role of a handler or transform, and decides who may register one. C++ regime, inside a
+// transaction.
 #pragma once
 
 #include "pg/guard.hpp"
@@ -16,12 +17,22 @@ struct Handler {
 // pg::Error unless the role exists and may call the function.
 Handler find_handler(const HandlerOptions &options);
 
-// Returns the options (JSON) with "handler" qualified and "role" filled in. The current user must be able to SET ROLE
-// to that role. Throws pg::Error.
-std::string register_handler(const std::string &json, HandlerOptions options);
+// What becomes of a transform's result. It decides which return types are allowed.
+enum class TransformUse { message, part_of_json, requests };
+inline TransformUse transform_use(const RelayOptions &options)
+{
+    return embeds_envelope(options.body) ? TransformUse::part_of_json : TransformUse::message;
+}
+Handler find_transform(const HandlerOptions &options, TransformUse use);
 
-// Before stored options (JSON) change: a role that changes them can take the events that wait for the handler. Throws
-// pg::Error unless the current user can SET ROLE to their role, or that role no longer exists.
+// Returns the options (JSON) with "handler" or "transform" qualified and "role" filled in. The current user must be
+// able to SET ROLE to that role. Throws pg::Error.
+std::string register_handler(const std::string &json, const HandlerOptions &options);
+std::string register_transform(const std::string &json, const HandlerOptions &options, TransformUse use);
+
+// Before stored options (JSON) change: a role that changes them can take the events that wait for the handler, or
+// redirect what the transform has read. Throws pg::Error unless the current user can SET ROLE to their role, or that
+// role no longer exists.
 void require_role_of(const std::string &options);
 
 } // namespace outbox::relay

@@ -1,18 +1,14 @@
 #include "relay/handler/runner.hpp"
 
 #include "relay/handler/sandbox.hpp"
-#include "base/handler_error.hpp"
 #include "log/causation.hpp"
-#include "log/utf8.hpp"
 #include "worker/disk_reserve.hpp"
 #include "worker/worker.hpp"
 
 extern "C" {
-#include "postmaster/interrupt.h"
 #include "storage/proc.h"
 #include "utils/guc.h"
 #include "utils/memutils.h"
-#include "utils/timestamp.h"
 }
 
 namespace outbox::relay {
@@ -22,43 +18,6 @@ namespace {
 constexpr std::chrono::milliseconds batch_time{50}; // no event starts later in its transaction
 constexpr int follower_timeout = 1000;              // milliseconds, for all events but the first together
 constexpr int follower_lock_timeout = 20;
-constexpr std::size_t max_error_size = 2000;
-
-// While it lives, a stop request cancels user code. No cancellation outlives it.
-struct Cancellable {
-    Cancellable() { end_statements_on_stop(true); }
-    ~Cancellable()
-    {
-        end_statements_on_stop(false);
-        pg::end_user_code_timeout();
-        log::current_depth = 0;
-    }
-    Cancellable(const Cancellable &) = delete;
-    Cancellable &operator=(const Cancellable &) = delete;
-};
-
-// After a column has changed its type, PL/pgSQL can keep a plan that fails until the session ends.
-void restart_if_plans_are_stale(const pg::Error &error)
-{
-    constexpr int least_uptime = 5000; // milliseconds
-    if (error.sqlstate() == ERRCODE_DATATYPE_MISMATCH &&
-        TimestampDifferenceExceeds(MyStartTimestamp, GetCurrentTimestamp(), least_uptime))
-        ShutdownRequestPending = 1; // the keeper starts a new worker immediately
-}
-
-HandlerFailure failure_of(const pg::Error &error)
-{
-    const bool timeout = error.sqlstate() == ERRCODE_QUERY_CANCELED;
-    HandlerFailure failure{.hint = timeout ? "Make the function faster, or raise the option \"handler_timeout\"."
-                                           : error.hint(),
-                           .permanent = error.sqlstate() == ERRCODE_STATEMENT_TOO_COMPLEX};
-    in_transaction("recording a failure", [&] {
-        const std::string_view message =
-            pg::call([&] { return log::to_utf8(timeout ? "canceled after handler_timeout" : error.what()); });
-        failure.error = handler_error_text(message.substr(0, max_error_size), unpack_sql_state(error.sqlstate()));
-    });
-    return failure;
-}
 
 } // namespace
 
@@ -79,15 +38,14 @@ std::optional<HandlerFailure> HandlerRunner::transaction(const std::function<voi
             throw;
         failed = error;
     }
-    in_transaction("recording a failure",
-                   [] { pg::call([] { release_advisory_locks(); }); }); // they survive a rollback
+    release_advisory_locks_after_error();
     if (is_disk_full(*failed)) // not the event's fault, so it must not use up its attempts
         throw pg::Error(*failed);
     limit_ = std::max<std::size_t>(*retry_with_, 1);
     if (*retry_with_ > 0 || stop_requested())
         return std::nullopt;
-    restart_if_plans_are_stale(*failed);
-    return failure_of(*failed);
+    restart_if_plans_are_stale(*failed, std::chrono::seconds(5));
+    return failure_of("handler", *failed);
 }
 
 std::size_t HandlerRunner::run(std::span<const HandlerCall> calls)

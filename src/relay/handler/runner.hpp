@@ -6,6 +6,7 @@
 // victim.
 #pragma once
 
+#include "relay/handler/failure.hpp"
 #include "relay/handler/lookup.hpp"
 
 #include <span>
@@ -15,12 +16,6 @@ namespace outbox::relay {
 struct HandlerCall {
     std::string_view envelope; // UTF-8
     int depth;                 // log/causation.hpp
-};
-
-struct HandlerFailure {
-    std::string error; // UTF-8
-    std::string hint;
-    bool permanent; // a retry cannot succeed
 };
 
 class HandlerRunner {

@@ -105,6 +105,18 @@ void log_in(Oid role)
 
 } // namespace
 
+Cancellable::Cancellable()
+{
+    end_statements_on_stop(true);
+}
+
+Cancellable::~Cancellable()
+{
+    end_statements_on_stop(false);
+    pg::end_user_code_timeout();
+    log::current_depth = 0;
+}
+
 pg::Caller enter_sandbox(Oid role)
 {
     const pg::Caller worker = pg::enter_user_code({.role = role, .apply_settings = log_in});
@@ -131,12 +143,17 @@ void leave_sandbox(const pg::Caller &worker)
     pg::leave_user_code(worker);
 }
 
-void call_with_json(FmgrInfo *function, std::string_view json)
+Datum jsonb_datum(std::string_view json)
 {
     const char *text = pg_any_to_server(pnstrdup(json.data(), json.size()), static_cast<int>(json.size()), PG_UTF8);
+    return DirectFunctionCall1(jsonb_in, CStringGetDatum(text));
+}
+
+void call_with_json(FmgrInfo *function, std::string_view json)
+{
     auto *call = static_cast<FunctionCallInfo>(palloc0(SizeForFunctionCallInfo(1)));
     InitFunctionCallInfoData(*call, function, 1, InvalidOid, nullptr, nullptr);
-    call->args[0].value = DirectFunctionCall1(jsonb_in, CStringGetDatum(text));
+    call->args[0].value = jsonb_datum(json);
 
     const int nest_level = NewGUCNestLevel();
     CommandCounterIncrement();

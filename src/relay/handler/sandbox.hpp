@@ -6,12 +6,23 @@
 
 namespace outbox::relay {
 
+// While it lives, a stop request cancels user code. No cancellation outlives it. C++ regime.
+struct Cancellable {
+    Cancellable();
+    ~Cancellable();
+    Cancellable(const Cancellable &) = delete;
+    Cancellable &operator=(const Cancellable &) = delete;
+};
+
 // Takes on the role's identity and settings (pg/user_code.hpp).
 pg::Caller enter_sandbox(Oid role);
 // Between two calls: ends capture_off(), cursors, advisory locks, currval() and SET CONSTRAINTS.
 void reset_session();
 // Also runs the user code that would otherwise wait for COMMIT.
 void leave_sandbox(const pg::Caller &worker);
+
+// `json` is in UTF-8.
+Datum jsonb_datum(std::string_view json);
 
 // Calls a function(jsonb) with JSON text in UTF-8. The settings that it changes are reverted.
 void call_with_json(FmgrInfo *function, std::string_view json);

@@ -20,11 +20,14 @@ void make_celery_task(transport::Message &message, const log::EventView &event, 
     message.headers.emplace_back("root_id", message.message_id);
     if (message.correlation_id.empty())
         message.correlation_id = message.message_id;
-
-    const bool positional = options.task_keyword.empty();
-    message.body = positional ? "[[" : "[[],{\"" + options.task_keyword + "\":";
     append_envelope(message.body, event);
-    message.body += positional ? "],{},{}]" : "},{}]";
+}
+
+void wrap_celery_argument(std::string &body, const RelayOptions &options)
+{
+    const bool positional = options.task_keyword.empty();
+    body.insert(0, positional ? "[[" : "[[],{\"" + options.task_keyword + "\":");
+    body += positional ? "],{},{}]" : "},{}]";
 }
 
 EventTemplate parse_task(const Option &option)

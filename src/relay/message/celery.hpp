@@ -7,8 +7,11 @@
 
 namespace outbox::relay {
 
-// Sets the body and the task headers. The message must already have the event's headers.
+// Sets the task headers, and the envelope as the body. The message must already have the event's headers.
 void make_celery_task(transport::Message &message, const log::EventView &event, const RelayOptions &options);
+
+// Turns JSON into the body of a task that has it as its argument.
+void wrap_celery_argument(std::string &body, const RelayOptions &options);
 
 // Both throw OptionError.
 EventTemplate parse_task(const Option &option);

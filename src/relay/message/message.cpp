@@ -104,6 +104,8 @@ void set_body(transport::Message &message, const EventView &event, const RelayOp
         break;
     case Body::celery:
         make_celery_task(message, event, options);
+        if (options.transform.function.empty())
+            wrap_celery_argument(message.body, options);
         break;
     case Body::payload:
         message.body = event.payload;
@@ -136,6 +138,13 @@ transport::Message make_message(const EventView &logged, const RelayOptions &opt
         add_headers(message, event, log);
     set_body(message, event, options, log);
     return message;
+}
+
+void set_transformed_body(transport::Message &message, std::string result, const RelayOptions &options)
+{
+    message.body = std::move(result);
+    if (options.body == Body::celery)
+        wrap_celery_argument(message.body, options);
 }
 
 transport::Message make_batch(const std::vector<const transport::Message *> &parts, const LogIdentity &log)

@@ -10,7 +10,9 @@
 
 namespace outbox::relay {
 
+// With a transform, the body is the transform's argument until set_transformed_body() replaces it.
 transport::Message make_message(const log::EventView &logged, const RelayOptions &options, const LogIdentity &log);
+void set_transformed_body(transport::Message &message, std::string result, const RelayOptions &options);
 
 // One message of the bodies of several, which were made for that (body "batch"), in their order. At least one.
 transport::Message make_batch(const std::vector<const transport::Message *> &parts, const LogIdentity &log);

@@ -26,7 +26,12 @@ void set_handler_timeout(RelayOptions &options, const Option &option)
 
 void set_role(RelayOptions &options, const Option &option)
 {
-    options.handler.role = option.text;
+    options.handler.role = options.transform.role = option.text;
+}
+
+void set_transform(RelayOptions &options, const Option &option)
+{
+    set_transform_option(options.transform, option);
 }
 
 void set_server(RelayOptions &options, const Option &option)
@@ -276,12 +281,19 @@ constexpr KnownOption<RelayOptions> known_options[] = {
     {"source", "string", set_source},
     {"task", "string", set_task},
     {"task_keyword", "string", set_task_keyword},
+    {"transform", "string", set_transform},
+    {"transform_timeout", "number", set_transform},
     {"unroutable_ttl", "number", set_unroutable_ttl},
     {"watch_queues", text_or_list, set_watch_queues},
 };
 
-void check_applicability(const Option &option, bool has_handler)
+void check_applicability(const Option &option, const RelayOptions &options)
 {
+    const bool has_handler = options.kind == RelayKind::handler;
+    if (!has_handler && is_one_of(option.key, {"role", "transform_timeout"}) && !options.transform.function.empty())
+        return;
+    if (option.key == "transform_timeout" && !has_handler)
+        throw OptionError("option \"transform_timeout\" needs \"transform\"", "Omit the option, or set it to null.");
     if (is_one_of(option.key, {"batch_size", "entities", "event_types", "initiator_types", "lanes", "max_attempts",
                                "max_parked", "max_rate", "max_retained", "on_dead"}) ||
         is_one_of(option.key, {"handler", "handler_timeout", "role"}) == has_handler)
@@ -292,6 +304,16 @@ void check_applicability(const Option &option, bool has_handler)
 }
 
 } // namespace
+
+void set_transform_option(HandlerOptions &transform, const Option &option)
+{
+    if (option.key == "transform_timeout")
+        transform.timeout = whole_number(option, "milliseconds", 1, 5000);
+    else if (option.key == "role")
+        transform.role = option.text;
+    else if ((transform.function = option.text).empty())
+        throw OptionError("option \"transform\" must not be empty", "Use a function name such as app.shape.");
+}
 
 void set_relay_option(RelayOptions &options, const Option &option)
 {
@@ -309,7 +331,10 @@ RelayOptions parse_options(const std::vector<Option> &options)
                               "Use \"routing_key\" for a topic, stream or Celery queue.");
     set_options(known_options, options, parsed);
     for (const Option &option : options)
-        check_applicability(option, parsed.kind == RelayKind::handler);
+        check_applicability(option, parsed);
+    if (!parsed.transform.function.empty() && parsed.body != Body::envelope && !embeds_envelope(parsed.body))
+        throw OptionError("a transform replaces the envelope, which this \"body\" does not have",
+                          "Use the body envelope, batch or celery.");
     if (parsed.body == Body::celery) {
         parsed.exchange.clear(); // Celery's default queue, unless the options say otherwise
         parsed.routing_key = EventTemplate::parse("celery", "routing_key");

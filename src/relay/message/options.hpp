@@ -19,10 +19,16 @@ enum class Body { envelope, payload, cloudevents, cloudevents_binary, batch, cel
 constexpr std::array<std::string_view, 6> body_names{"envelope",           "payload", "cloudevents",
                                                      "cloudevents-binary", "batch",   "celery"};
 
+// The envelope is part of a larger JSON document.
+inline bool embeds_envelope(Body body)
+{
+    return body == Body::batch || body == Body::celery;
+}
+
 // What a relay delivers to. outbox.create_webhook() creates the one relay of kind webhooks.
 enum class RelayKind { broker, handler, webhooks };
 
-// A SQL function that receives the events.
+// A SQL function that receives the events: a handler or a transform.
 struct HandlerOptions {
     std::string function; // "": there is none
     std::string role;
@@ -30,9 +36,13 @@ struct HandlerOptions {
     bool operator==(const HandlerOptions &) const = default;
 };
 
+// A transform blocks its lane, so it gets little time.
+inline constexpr int default_transform_timeout = 200; // milliseconds
+
 struct RelayOptions {
     RelayKind kind = RelayKind::broker;
     HandlerOptions handler;
+    HandlerOptions transform{.timeout = default_transform_timeout};
     std::string server; // the foreign server that names the broker; "": outbox_relay.amqp_url does
     std::string exchange = "outbox";
     std::string exchange_type = "topic";
@@ -84,6 +94,9 @@ constexpr std::uint64_t longest_expiration = 4'294'967'295; // milliseconds
 
 // Throws OptionError for an unknown key, a value of the wrong type, or one that cannot work.
 RelayOptions parse_options(const std::vector<Option> &options);
+
+// Parses "transform", "transform_timeout" or "role".
+void set_transform_option(HandlerOptions &transform, const Option &option);
 
 // Parses the options that inboxes and webhooks share with relays, one at a time.
 void set_relay_option(RelayOptions &options, const Option &option);

@@ -1,0 +1,176 @@
+#include "relay/handler/transform_runner.hpp"
+
+#include "log/utf8.hpp"
+#include "relay/handler/failure.hpp"
+#include "relay/handler/sandbox.hpp"
+#include "worker/worker.hpp"
+
+extern "C" {
+#include "access/xact.h"
+#include "catalog/pg_type_d.h"
+#include "executor/spi.h"
+#include "utils/builtins.h"
+#include "utils/guc.h"
+#include "utils/memutils.h"
+#include "utils/snapmgr.h"
+}
+
+namespace outbox::relay {
+
+namespace {
+
+using Clock = std::chrono::steady_clock;
+
+// No call starts after a run has reached one of these.
+constexpr std::chrono::milliseconds run_time{20};
+constexpr std::size_t run_bytes = 1 << 20;
+constexpr std::size_t run_results = 1000;
+
+// The executor, unlike a direct call, handles sets and strict functions, and inlines SQL functions. Server regime.
+SPIPlanPtr prepare_call(const char *function)
+{
+    std::array<Oid, 2> types{JSONBOID, TEXTOID};
+    SPIPlanPtr plan = SPI_prepare_cursor(psprintf("SELECT %s($1, $2)", function), std::tuple_size_v<decltype(types)>,
+                                         types.data(), CURSOR_OPT_GENERIC_PLAN);
+    if (plan == nullptr)
+        elog(ERROR, "could not prepare the call of %s", function);
+    return plan;
+}
+
+// Leaves the results in SPI_tuptable. Server regime.
+void execute(SPIPlanPtr plan, const TransformCall &call)
+{
+    std::array<Datum, 2> arguments{
+        jsonb_datum(call.envelope),
+        PointerGetDatum(cstring_to_text_with_len(call.destination.data(), static_cast<int>(call.destination.size())))};
+    const int nest_level = NewGUCNestLevel();
+    PushActiveSnapshot(GetTransactionSnapshot());
+    pg::cancel_user_code_after(call.transform->timeout);
+    const int status = SPI_execute_plan(plan, arguments.data(), nullptr, true, max_transform_results + 1);
+    pg::end_user_code_timeout();
+    if (status != SPI_OK_SELECT)
+        elog(ERROR, "could not call a transform: %s", SPI_result_code_string(status));
+    PopActiveSnapshot();
+    AtEOXact_GUC(false, nest_level);
+    // PostgreSQL 15 lets RESET transaction_read_only lift the restriction.
+    if (TransactionIdIsValid(GetTopTransactionIdIfAny()))
+        ereport(ERROR, errcode(ERRCODE_READ_ONLY_SQL_TRANSACTION), errmsg("a transform must not write"),
+                errhint("Use a handler to change data."));
+    XactReadOnly = true;
+}
+
+class Run {
+  public:
+    Run(std::span<const TransformCall> calls, TransformUse use) : calls_(calls), use_(use) {}
+
+    void call_all();
+
+    TransformResults results;
+    std::optional<TransformFailure::Kind> kind_of_error; // that an error would have now; none: no transform's fault
+
+  private:
+    const TransformCall &next() const { return calls_[results.bodies.size()]; }
+    bool has_next() const;
+    void call_one_function();
+    std::vector<std::string> take_bodies();
+
+    std::span<const TransformCall> calls_;
+    TransformUse use_;
+    Clock::time_point began_ = Clock::now();
+    std::size_t bytes_ = 0;
+    std::size_t count_ = 0;
+};
+
+bool Run::has_next() const
+{
+    return results.bodies.size() < calls_.size() && !stop_requested() &&
+           (results.bodies.empty() || (Clock::now() - began_ < run_time && bytes_ < run_bytes && count_ < run_results));
+}
+
+void Run::call_all()
+{
+    XactReadOnly = true;
+    while (has_next())
+        call_one_function();
+}
+
+// Makes the next calls that have the same function and role.
+void Run::call_one_function()
+{
+    const HandlerOptions &options = *next().transform;
+    kind_of_error = TransformFailure::Kind::unusable;
+    const Handler transform = find_transform(options, use_);
+    const Cancellable cancellable;
+    const pg::Caller worker = pg::call([&] { return enter_sandbox(transform.role); });
+    pg::call([] { SPI_connect(); });
+    SPIPlanPtr plan = pg::call([&] { return prepare_call(transform.name.c_str()); });
+    MemoryContext per_call = pg::call(
+        [] { return AllocSetContextCreate(CurrentMemoryContext, "outbox transform call", ALLOCSET_DEFAULT_SIZES); });
+    kind_of_error = TransformFailure::Kind::error;
+    do {
+        MemoryContextSwitchTo(per_call);
+        pg::call([&] { execute(plan, next()); });
+        MemoryContextSwitchTo(per_call); // SPI has switched to its own
+        std::vector<std::string> bodies = take_bodies();
+        pg::call([&] {
+            SPI_freetuptable(SPI_tuptable);
+            reset_session();
+            MemoryContextReset(per_call);
+        });
+        results.bodies.push_back(std::move(bodies));
+    } while (has_next() && *next().transform == options);
+    kind_of_error.reset();
+    pg::call([&] {
+        SPI_finish();
+        leave_sandbox(worker);
+    });
+}
+
+std::vector<std::string> Run::take_bodies()
+{
+    if (SPI_processed > max_transform_results)
+        throw pg::Error("the set has more than " + std::to_string(max_transform_results) + " rows",
+                        ERRCODE_PROGRAM_LIMIT_EXCEEDED, "Return fewer rows for one event.");
+    std::vector<std::string> bodies;
+    std::size_t bytes = 0;
+    for (HeapTuple row : std::span(SPI_tuptable->vals, SPI_processed)) {
+        const char *text = pg::call([&] { return SPI_getvalue(row, SPI_tuptable->tupdesc, 1); });
+        if (text == nullptr)
+            continue;
+        const std::string_view body = pg::call([&] { return log::to_utf8(text); });
+        if ((bytes += body.size()) > max_transform_bytes)
+            throw pg::Error("the result is larger than " + std::to_string(max_transform_bytes) + " bytes",
+                            ERRCODE_PROGRAM_LIMIT_EXCEEDED, "Return less data for one event.");
+        bodies.emplace_back(body);
+    }
+    bytes_ += bytes;
+    count_ += bodies.size();
+    return bodies;
+}
+
+} // namespace
+
+TransformResults run_transforms(std::span<const TransformCall> calls, TransformUse use)
+{
+    Run run(calls, use);
+    std::optional<pg::Error> failed;
+    try {
+        in_transaction("running a transform", [&] { run.call_all(); });
+        return std::move(run.results);
+    } catch (const pg::Error &error) {
+        if (!run.kind_of_error && !stop_requested())
+            throw;
+        failed = error;
+    }
+    release_advisory_locks_after_error();
+    if (stop_requested())
+        return std::move(run.results);
+    restart_if_plans_are_stale(*failed, std::chrono::minutes(10)); // a restart interrupts all webhooks
+    HandlerFailure failure = failure_of("transform", *failed);
+    run.results.failure = {failed->sqlstate() == ERRCODE_QUERY_CANCELED ? TransformFailure::Kind::timeout
+                                                                        : *run.kind_of_error,
+                           std::move(failure.error), std::move(failure.hint)};
+    return std::move(run.results);
+}
+
+} // namespace outbox::relay

@@ -1,0 +1,33 @@
+// What the lanes exchange with a transform, a user's SQL function that makes the body of a message. Plain C++.
+#pragma once
+
+#include "relay/message/options.hpp"
+
+namespace outbox::relay {
+
+// Lanes offer about this many calls at a time.
+inline constexpr std::size_t transform_batch = 256;
+// Of the results for one event.
+inline constexpr std::size_t max_transform_results = 1000;
+inline constexpr std::size_t max_transform_bytes = 16 << 20;
+
+struct TransformCall {
+    const HandlerOptions *transform;
+    std::string_view envelope;    // UTF-8
+    std::string_view destination; // in the database's encoding
+};
+
+struct TransformFailure {
+    enum class Kind { error, timeout, unusable }; // unusable: the function, its role or a privilege is missing
+    Kind kind;
+    std::string error; // UTF-8; base/handler_error.hpp
+    std::string hint;
+};
+
+// The calls run in order, and those without a result or the failure were not begun.
+struct TransformResults {
+    std::vector<std::vector<std::string>> bodies; // UTF-8, for each of the first calls; none skips the event
+    std::optional<TransformFailure> failure;      // of the next call
+};
+
+} // namespace outbox::relay
