@@ -736,7 +736,8 @@ CREATE FUNCTION outbox.asyncapi(relay text DEFAULT 'default') RETURNS jsonb
     WITH destination AS MATERIALIZED (
         -- Only a broker has addresses. Each webhook chooses its own body.
         SELECT id, CASE WHEN kind = 'broker' THEN coalesce(options ->> 'routing_key', '{event_type}') END AS template,
-               CASE kind WHEN 'webhooks' THEN ARRAY(SELECT DISTINCT jsonb_build_object('body', lower(btrim(w.options ->> 'body'))) FROM outbox.webhook AS w)
+               CASE kind WHEN 'webhooks' THEN ARRAY(SELECT DISTINCT jsonb_build_object('body', lower(btrim(w.options ->> 'body')), 'transform', w.options -> 'transform')
+                                                  FROM outbox.webhook AS w)
                          ELSE ARRAY[coalesce(options, '{}')] END AS formats
           FROM outbox.find_relay(asyncapi.relay) AS id LEFT JOIN outbox.relay ON relay_id = id, outbox.relay_kind(coalesce(options, '{}')) AS kind
     ), captured AS MATERIALIZED (
@@ -763,7 +764,9 @@ CREATE FUNCTION outbox.asyncapi(relay text DEFAULT 'default') RETURNS jsonb
                         || jsonb_build_object('payload', CASE WHEN bodies -> 1 IS NULL THEN coalesce(bodies -> 0, '{}')
                                                               ELSE jsonb_build_object('anyOf', bodies) END) AS message
           FROM types, destination, LATERAL (
-               SELECT jsonb_agg(DISTINCT outbox.body_schema(options, event_type, jsonb_build_object('$ref', '#/components/schemas/' || key))),
+               -- A transform can return anything.
+               SELECT jsonb_agg(DISTINCT CASE WHEN options ->> 'transform' IS NOT NULL THEN '{}'
+                                              ELSE outbox.body_schema(options, event_type, jsonb_build_object('$ref', '#/components/schemas/' || key)) END),
                       CASE WHEN every(lower(btrim(options ->> 'body')) IS NOT DISTINCT FROM 'cloudevents') THEN 'application/cloudevents+json' END
                  FROM unnest(formats) AS options) AS b (bodies, content_type)
     ), parts AS (
@@ -878,8 +881,10 @@ CREATE TABLE outbox.relay (
 COMMENT ON TABLE outbox.relay IS
     'Relays and their options: change them with outbox.alter_relay().';
 CREATE TRIGGER guard_handler_role AFTER INSERT OR UPDATE OF options ON outbox.relay FOR EACH ROW WHEN (new.options ? 'handler'::text) EXECUTE FUNCTION outbox.guard_handler_role();
+CREATE TRIGGER guard_transform_role AFTER INSERT OR UPDATE OF options ON outbox.relay FOR EACH ROW WHEN (new.options ? 'transform'::text) EXECUTE FUNCTION outbox.guard_handler_role();
 CREATE TRIGGER skip_replicated_row BEFORE INSERT OR DELETE OR UPDATE ON outbox.relay FOR EACH ROW EXECUTE FUNCTION outbox.skip_replicated_row('carried by dumps');
 ALTER TABLE outbox.relay ENABLE ALWAYS TRIGGER guard_handler_role;
+ALTER TABLE outbox.relay ENABLE ALWAYS TRIGGER guard_transform_role;
 ALTER TABLE outbox.relay ENABLE REPLICA TRIGGER skip_replicated_row;
 SELECT pg_extension_config_dump('outbox.relay', '');
 COMMENT ON COLUMN outbox.relay.lanes IS 'Lanes at work; the option of the same name says how many are asked for.';

@@ -73,7 +73,8 @@ CREATE OR REPLACE FUNCTION outbox.asyncapi(relay text DEFAULT 'default') RETURNS
     WITH destination AS MATERIALIZED (
         -- Only a broker has addresses. Each webhook chooses its own body.
         SELECT id, CASE WHEN kind = 'broker' THEN coalesce(options ->> 'routing_key', '{event_type}') END AS template,
-               CASE kind WHEN 'webhooks' THEN ARRAY(SELECT DISTINCT jsonb_build_object('body', lower(btrim(w.options ->> 'body'))) FROM outbox.webhook AS w)
+               CASE kind WHEN 'webhooks' THEN ARRAY(SELECT DISTINCT jsonb_build_object('body', lower(btrim(w.options ->> 'body')), 'transform', w.options -> 'transform')
+                                                  FROM outbox.webhook AS w)
                          ELSE ARRAY[coalesce(options, '{}')] END AS formats
           FROM outbox.find_relay(asyncapi.relay) AS id LEFT JOIN outbox.relay ON relay_id = id, outbox.relay_kind(coalesce(options, '{}')) AS kind
     ), captured AS MATERIALIZED (
@@ -100,7 +101,9 @@ CREATE OR REPLACE FUNCTION outbox.asyncapi(relay text DEFAULT 'default') RETURNS
                         || jsonb_build_object('payload', CASE WHEN bodies -> 1 IS NULL THEN coalesce(bodies -> 0, '{}')
                                                               ELSE jsonb_build_object('anyOf', bodies) END) AS message
           FROM types, destination, LATERAL (
-               SELECT jsonb_agg(DISTINCT outbox.body_schema(options, event_type, jsonb_build_object('$ref', '#/components/schemas/' || key))),
+               -- A transform can return anything.
+               SELECT jsonb_agg(DISTINCT CASE WHEN options ->> 'transform' IS NOT NULL THEN '{}'
+                                              ELSE outbox.body_schema(options, event_type, jsonb_build_object('$ref', '#/components/schemas/' || key)) END),
                       CASE WHEN every(lower(btrim(options ->> 'body')) IS NOT DISTINCT FROM 'cloudevents') THEN 'application/cloudevents+json' END
                  FROM unnest(formats) AS options) AS b (bodies, content_type)
     ), parts AS (

@@ -71,6 +71,8 @@ std::string stored_form(const std::string &json, const RelayOptions &options)
     const std::string plain = pg::select_value(
         "SELECT jsonb_set(jsonb_set($1::jsonb, '{lanes}', $2::jsonb, false), '{max_retained}', $3::jsonb, false)",
         {json, std::to_string(options.lanes), std::to_string(options.max_retained.value_or(0))});
+    if (!options.transform.function.empty())
+        return register_transform(plain, options.transform, transform_use(options));
     return options.kind == RelayKind::handler ? register_handler(plain, options.handler) : plain;
 }
 
@@ -131,6 +133,16 @@ void require_object(const std::string &options)
     (void)options_of_json(options);
 }
 
+std::string merge_options(const std::string &options, const std::string &changes)
+{
+    return pg::select_value(R"sql(
+        SELECT jsonb_strip_nulls(CASE WHEN old ? 'handler' AND new -> 'handler' = 'null' THEN old - 'role'
+                                      WHEN old ? 'transform' AND new -> 'transform' = 'null' THEN old - 'role' - 'transform_timeout'
+                                      ELSE old END || new)
+          FROM (SELECT $1::jsonb, $2::jsonb) AS given (old, new))sql",
+                            {options, changes});
+}
+
 int lock_relay(const std::string &name)
 {
     if (name == default_relay)
@@ -177,11 +189,10 @@ std::string alter_relay(const std::string &name, const std::string &changes)
                         "Specify \"start\" when calling outbox.create_relay().");
     const std::string relay_id = std::to_string(lock_relay(name));
     require_own_relay(std::stoi(relay_id));
-    require_role_of(pg::select_value("SELECT options FROM outbox.relay WHERE relay_id = $1::int", {relay_id}));
-    std::string options = pg::select_value(
-        "SELECT jsonb_strip_nulls(CASE $2::jsonb -> 'handler' WHEN 'null' THEN options - 'role' ELSE options END"
-        " || $2::jsonb) FROM outbox.relay WHERE relay_id = $1::int",
-        {relay_id, changes});
+    const std::string old_options =
+        pg::select_value("SELECT options FROM outbox.relay WHERE relay_id = $1::int", {relay_id});
+    require_role_of(old_options);
+    std::string options = merge_options(old_options, changes);
     options = stored_form(options, require_valid_options(options));
     warn_of_likely_mistakes(changes);
     pg::query("UPDATE outbox.relay SET options = $2::jsonb WHERE relay_id = $1::int", {relay_id, options});

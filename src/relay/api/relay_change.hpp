@@ -25,6 +25,8 @@ void skip_restored_ids();
 void warn_of_unused_default();
 // Options are a JSON object, or invalid_parameter_value is raised.
 void require_object(const std::string &options);
+// Applies changes to options, both JSON. Null removes an option, and with a function also the options of that function.
+std::string merge_options(const std::string &options, const std::string &changes);
 // find_relay(), with its row locked; that of `default` is written for it.
 int lock_relay(const std::string &name);
 // The same, and its lanes change and send no parked event until the transaction ends.

@@ -143,6 +143,8 @@ Trace trace_for(const Relay &relay, const std::string &id)
         trace.detail = parked_detail(row);
     } else if (trace.state != "processed") {
         trace.detail = waiting_detail(id, relay, row);
+    } else if (!parse_options(load_options(relay.relay_id)).transform.function.empty()) {
+        trace.detail = "it was delivered, or the relay's transform has skipped it";
     } else {
         trace.detail = webhook::possible_drop(relay.relay_id, std::stoll(id));
     }

@@ -37,7 +37,19 @@ void Claims::add_settled(log::EventId id)
 void Claims::make_ready(Seq seq)
 {
     (*this)[seq].state = Claim::State::ready;
-    ready_.push(seq);
+    if (claim(seq).transform == Claim::Transform::done)
+        ready_.push(seq);
+    else
+        untransformed_.insert(seq);
+}
+
+void Claims::transformed(Seq seq)
+{
+    Claim &claim = (*this)[seq];
+    claim.transform = Claim::Transform::done;
+    bytes_ += claim.message.body.size() - std::exchange(claim.bytes, claim.message.body.size());
+    if (untransformed_.erase(seq) > 0)
+        ready_.push(seq);
 }
 
 std::optional<Seq> Claims::next_ready()
@@ -54,13 +66,15 @@ std::optional<Seq> Claims::next_ready()
 std::optional<Seq> Claims::next_waiting(Seq seq) const
 {
     const Seq next = claim(seq).next_of_key;
-    return next != 0 && claim(next).state == Claim::State::waiting ? std::optional(next) : std::nullopt;
+    return next != 0 && claim(next).state == Claim::State::waiting && claim(next).transform == Claim::Transform::done
+               ? std::optional(next)
+               : std::nullopt;
 }
 
 std::optional<std::pair<Seq, Seq>> Claims::newest_behind_gathered() const
 {
     const Claim &newest = claims_.back();
-    if (!newest.key || newest.state != Claim::State::waiting)
+    if (!newest.key || newest.state != Claim::State::waiting || newest.transform != Claim::Transform::done)
         return std::nullopt;
     const Seq head = chains_.find(*newest.key)->second.first;
     const Seq before = newest.previous_of_key;
@@ -102,6 +116,8 @@ void Claims::settled(Seq seq)
     --unsettled_;
     bytes_ -= claim.bytes;
     claim.message = {};
+    if (claim.transform != Claim::Transform::done)
+        untransformed_.erase(seq);
     if (claim.key)
         leave_chain(*claim.key);
     drop_settled_prefix();

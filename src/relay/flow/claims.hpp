@@ -27,6 +27,7 @@
 #include <memory>
 #include <optional>
 #include <queue>
+#include <set>
 #include <unordered_map>
 #include <vector>
 
@@ -38,9 +39,13 @@ using Seq = std::uint64_t;
 struct Claim {
     enum class State : std::uint8_t { waiting, ready, gathered, in_flight, settled };
 
+    // Only a message that is `done` may be published.
+    enum class Transform : std::uint8_t { done, pending, skipped, failed };
+
     log::EventId id;
     OrderingKey key;
     State state = State::waiting;
+    Transform transform = Transform::done;
     bool out_before = false;     // was published before: the next time is a repeat
     bool alone = false;          // may be what no broker takes: nothing is in flight beside it
     bool parked = false;         // read from outbox.parked
@@ -82,6 +87,11 @@ class Claims {
     std::optional<Seq> next_ready();
     Claim &operator[](Seq seq) { return claims_[seq - first_]; }
     const Claim &operator[](Seq seq) const { return claims_[seq - first_]; }
+
+    // The ready claims whose transform is not done. next_ready() leaves them out.
+    const std::set<Seq> &untransformed() const { return untransformed_; }
+    // The transform has replaced the body of its message.
+    void transformed(Seq seq);
 
     // The one behind it of its key, if that waits: it may go with it in one message.
     std::optional<Seq> next_waiting(Seq seq) const;
@@ -152,6 +162,7 @@ class Claims {
     std::deque<Claim> claims_;
     // Holds every ready claim, and some that are not ready any more.
     std::priority_queue<Seq, std::vector<Seq>, std::greater<>> ready_;
+    std::set<Seq> untransformed_;
     std::unordered_map<std::uint64_t, Chain> chains_; // of every key with an unsettled claim
     std::size_t unsettled_ = 0;
     std::size_t bytes_ = 0;

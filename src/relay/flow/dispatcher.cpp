@@ -10,9 +10,24 @@ Claim Dispatcher::make_claim(const log::EventView &event, Time now) const
 {
     Claim claim = claim_of(event, make_message(event, config_.options, config_.log), now);
     claim.out_before = ledger_.was_in_doubt(event.id);
+    if (config_.options.transform.function.empty())
+        isolate_if_suspect(claim);
+    else
+        claim.transform = Claim::Transform::pending;
+    return claim;
+}
+
+void Dispatcher::set_body(Seq seq, std::string result)
+{
+    set_transformed_body(claims_[seq].message, std::move(result), config_.options);
+    isolate_if_suspect(claims_[seq]);
+    claims_.transformed(seq);
+}
+
+void Dispatcher::isolate_if_suspect(Claim &claim) const
+{
     claim.alone = publisher_.suspects(claim.message, claim.out_before);
     claim.at_most = claim.alone ? 1 : 0;
-    return claim;
 }
 
 void Dispatcher::add(Claim claim, WallTime now)

@@ -24,6 +24,8 @@ class Dispatcher final : public Intake {
 
     Claim make_claim(const log::EventView &event, Time now) const override;
     void add(Claim claim, WallTime now) override;
+    // Takes the result of the transform for a pending claim.
+    void set_body(Seq seq, std::string result);
     // Publishes as much as is allowed.
     WaitReason step(const Now &now);
     void take_outcomes(WallTime now);
@@ -43,6 +45,7 @@ class Dispatcher final : public Intake {
     };
 
     bool batching() const { return config_.options.body == Body::batch; }
+    void isolate_if_suspect(Claim &claim) const;
     bool has_room();
     bool message_due(Time now);
     bool expect(Seq seq, Seq before);

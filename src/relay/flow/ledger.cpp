@@ -194,6 +194,19 @@ void Ledger::split(Seq seq, std::size_t events)
     claims_.came_back(seq);
 }
 
+void Ledger::filter_out(Seq seq, WallTime now)
+{
+    const Claim &claim = claims_[seq];
+    if (!given_up(claim)) {
+        ++counts_.filtered;
+        if (claim.parked)
+            parking_.skipped(event_of(seq), now);
+        else
+            place_.tally.add(claim.id, claim.message.type);
+    }
+    settle(seq);
+}
+
 bool Ledger::route_is_held(Seq seq) const
 {
     return parking_.holds_route(claims_[seq].id, claims_[seq].message.routing_key);

@@ -46,6 +46,8 @@ class Ledger {
     // Applies an outcome to the events of its message. A message of several that is refused or unfit is retried in
     // halves, to find the event that causes it.
     void apply(const transport::Outcome &outcome, std::span<const Seq> message, WallTime now);
+    // Settles an event that the transform has skipped.
+    void filter_out(Seq seq, WallTime now);
     bool route_is_held(Seq seq) const;
     // Parks the event without sending it.
     void hold_back(Seq seq, WallTime now);

@@ -268,6 +268,13 @@ void Parking::delivered(const Event &event, WallTime now)
     dropped(event.id, now);
 }
 
+void Parking::skipped(const Event &event, WallTime now)
+{
+    if (event.key)
+        keys_.at(*event.key).flowing = true;
+    dropped(event.id, now);
+}
+
 void Parking::dropped(EventId id, WallTime now)
 {
     if (!entries_.contains(id))

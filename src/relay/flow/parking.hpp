@@ -78,6 +78,8 @@ class Parking {
 
     // What happened to an event that was sent, or could not be.
     void delivered(const Event &event, WallTime now);
+    // It needs no message. That releases the events behind it, but says nothing about its route.
+    void skipped(const Event &event, WallTime now);
     void dropped(log::EventId id, WallTime now); // it is settled, and no queue has it
     Fate returned(const Event &event, const std::string &error, WallTime now);
     Fate refused(const Event &event, const std::string &error, WallTime now);

@@ -4,6 +4,8 @@
 
 #include "log/read/standby_gate.hpp"
 #include "pg/settings.hpp"
+#include "relay/flow/transform_stage.hpp"
+#include "relay/handler/transform_runner.hpp"
 #include "transport/error.hpp"
 #include "worker/wait_set.hpp"
 #include "worker/worker.hpp"
@@ -48,8 +50,11 @@ class BrokerSession final : public Session {
     {
         return !dynamic_cast<const transport::Error *>(&error);
     }
+    bool may_transform() const { return reason_ == WaitReason::events && transforms_.has_work(); }
+    void transform();
 
     Dispatcher dispatcher_;
+    TransformStage transforms_{lane_.config, ledger_, dispatcher_, lane_.identity.relay_name};
     log::StandbyGate standby_;
     std::unique_ptr<transport::Publisher> publisher_; // destroyed before the messages it may refer to
     WaitSet wait_set_{publisher_->socket()};
@@ -89,7 +94,27 @@ void BrokerSession::deliver()
             standby_.close(Clock::now());
         reason_ = step();
     }
+    if (may_transform()) {
+        publisher_->flush();
+        transform();
+        reason_ = step();
+    }
     publisher_->flush();
+}
+
+void BrokerSession::transform()
+{
+    const RelayOptions &options = lane_.config.options;
+    const auto calls =
+        transforms_.next_calls(claims_.bytes() < settings::kilobytes(settings::max_claims_size), wall_now());
+    if (calls.empty())
+        return;
+    lane_.display.moved(std::chrono::milliseconds(options.transform.timeout));
+    TransformResults results = run_transforms(calls, transform_use(options));
+    // That is no event's fault, so it must not use up attempts.
+    if (const auto &failure = results.failure; failure && failure->kind == TransformFailure::Kind::unusable)
+        throw OptionError(failure->error, failure->hint);
+    transforms_.apply(std::move(results), wall_now());
 }
 
 void BrokerSession::wait(const Now &now)
@@ -110,7 +135,8 @@ void BrokerSession::wait(const Now &now)
           .probing = dispatcher_.probing(),
           .awaits_standby = standby && Clock::now() - *standby > standby_shown_after});
 
-    const Time deadline = std::min(dispatcher_.next_deadline(reason_), standby_.next_poll(now.steady));
+    const Time deadline =
+        may_transform() ? now.steady : std::min(dispatcher_.next_deadline(reason_), standby_.next_poll(now.steady));
     const bool woken = wait_set_.wait(publisher_->wants_write(),
                                       sleep_time(deadline, reason_ == WaitReason::events, now), lane_.display.awaits());
     // A commit that wakes an idle lane goes out first. Never twice in a row, because of heartbeats.

@@ -1,0 +1,74 @@
+#include "relay/flow/transform_stage.hpp"
+
+namespace outbox::relay {
+
+using Transform = Claim::Transform;
+
+std::vector<TransformCall> TransformStage::next_calls(bool ahead, WallTime now)
+{
+    settle_decided(now);
+    selected_.clear();
+    // Retries come last, because they are likely to fail or hang again.
+    for (const bool parked : {false, true})
+        for (const Seq seq : claims_.untransformed()) {
+            if (selected_.size() >= transform_batch)
+                break;
+            if (claims_[seq].parked == parked)
+                select(seq, ahead);
+        }
+    std::vector<TransformCall> calls;
+    calls.reserve(selected_.size());
+    for (const Seq seq : selected_)
+        calls.push_back({&config_.options.transform, claims_[seq].message.body, destination_});
+    return calls;
+}
+
+void TransformStage::select(Seq first, bool ahead)
+{
+    selected_.push_back(first);
+    for (Seq seq = claims_[first].next_of_key; ahead && seq != 0 && selected_.size() < transform_batch;
+         seq = claims_[seq].next_of_key) {
+        if (claims_[seq].state != Claim::State::waiting || claims_[seq].transform != Transform::pending)
+            break;
+        selected_.push_back(seq);
+    }
+}
+
+void TransformStage::apply(TransformResults results, WallTime now)
+{
+    auto seq = selected_.begin();
+    for (std::vector<std::string> &bodies : results.bodies)
+        if (bodies.empty())
+            claims_[*seq++].transform = Transform::skipped;
+        else
+            dispatcher_.set_body(*seq++, std::move(bodies.front()));
+    if (results.failure) {
+        claims_[*seq].transform = Transform::failed;
+        failures_[*seq] = std::move(*results.failure);
+    }
+    settle_decided(now);
+}
+
+// Settling a claim adds or removes only later ones.
+void TransformStage::settle_decided(WallTime now)
+{
+    const std::set<Seq> &ready = claims_.untransformed();
+    for (auto next = ready.begin(); next != ready.end();) {
+        const Seq seq = *next;
+        if (claims_[seq].transform == Transform::pending) {
+            ++next;
+            continue;
+        }
+        if (const auto failure = failures_.extract(seq))
+            ledger_.apply(
+                {transport::Outcome::Kind::failed, seq, failure.mapped().error, failure.mapped().hint.c_str()},
+                {&seq, 1}, now);
+        else
+            ledger_.filter_out(seq, now);
+        next = ready.upper_bound(seq);
+    }
+    if (claims_.unsettled() == 0)
+        failures_.clear(); // of claims that were parked behind another
+}
+
+} // namespace outbox::relay
