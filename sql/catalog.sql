@@ -1333,7 +1333,9 @@ CREATE TABLE outbox.webhook (
 );
 COMMENT ON TABLE outbox.webhook IS
     'Webhooks with their secrets. The view outbox.webhooks shows them without.';
+CREATE TRIGGER guard_transform_role AFTER INSERT OR UPDATE OF url, options ON outbox.webhook FOR EACH ROW WHEN (new.options ? 'transform'::text) EXECUTE FUNCTION outbox.guard_handler_role();
 CREATE TRIGGER skip_replicated_row BEFORE INSERT OR DELETE OR UPDATE ON outbox.webhook FOR EACH ROW EXECUTE FUNCTION outbox.skip_replicated_row('carried by dumps');
+ALTER TABLE outbox.webhook ENABLE ALWAYS TRIGGER guard_transform_role;
 ALTER TABLE outbox.webhook ENABLE REPLICA TRIGGER skip_replicated_row;
 SELECT pg_extension_config_dump('outbox.webhook', '');
 COMMENT ON COLUMN outbox.webhook.webhook_id IS 'From the clock of event ids. The webhook receives events with higher ids.';
@@ -1364,6 +1366,7 @@ CREATE TABLE outbox.webhook_state (
     disabled_at   timestamp with time zone,
     not_before    timestamp with time zone,
     outage_since  timestamp with time zone,
+    filtered      bigint NOT NULL DEFAULT 0,
     PRIMARY KEY (webhook_id)
 ) WITH (fillfactor=45);
 COMMENT ON TABLE outbox.webhook_state IS
@@ -1394,20 +1397,22 @@ ALTER TABLE outbox.webhook_attempt ENABLE REPLICA TRIGGER skip_replicated_row;
 SELECT pg_extension_config_dump('outbox.webhook_attempt', '');
 
 CREATE TABLE outbox.webhook_delivery (
-    webhook_id      bigint NOT NULL,
-    id              bigint NOT NULL,
-    key_hash        bigint NOT NULL,
-    queued_at       timestamp with time zone NOT NULL DEFAULT now(),
-    next_attempt_at timestamp with time zone,
-    message_id      uuid NOT NULL,
-    attempts        integer NOT NULL,
-    dead            boolean NOT NULL,
-    event_type      text NOT NULL,
-    content_type    text NOT NULL,
-    body            text NOT NULL,
-    first_failed_at timestamp with time zone,
-    headers         text,
-    job_id          bigint,
+    webhook_id       bigint NOT NULL,
+    id               bigint NOT NULL,
+    key_hash         bigint NOT NULL,
+    queued_at        timestamp with time zone NOT NULL DEFAULT now(),
+    next_attempt_at  timestamp with time zone,
+    message_id       uuid NOT NULL,
+    attempts         integer NOT NULL,
+    dead             boolean NOT NULL,
+    event_type       text NOT NULL,
+    content_type     text NOT NULL,
+    body             text NOT NULL,
+    first_failed_at  timestamp with time zone,
+    headers          text,
+    awaits_transform boolean NOT NULL DEFAULT false,
+    event_id         uuid,
+    job_id           bigint,
     PRIMARY KEY (id, webhook_id)
 ) WITH (autovacuum_vacuum_scale_factor=0.02);
 COMMENT ON TABLE outbox.webhook_delivery IS
@@ -1421,6 +1426,8 @@ SELECT pg_extension_config_dump('outbox.webhook_delivery', '');
 COMMENT ON COLUMN outbox.webhook_delivery.next_attempt_at IS 'Null if the delivery is dead, or waits behind another of its key.';
 COMMENT ON COLUMN outbox.webhook_delivery.first_failed_at IS 'The start of its retry schedule. Resuming the webhook clears it.';
 COMMENT ON COLUMN outbox.webhook_delivery.headers IS 'The expanded header templates, one per line. The character U+0001 stands for message_id.';
+COMMENT ON COLUMN outbox.webhook_delivery.awaits_transform IS 'The body is still the envelope. The first result will replace it, and each further one gets the next id, which is reserved.';
+COMMENT ON COLUMN outbox.webhook_delivery.event_id IS 'Set only for the second and later results of a transform, whose message_id differs from it.';
 COMMENT ON COLUMN outbox.webhook_delivery.job_id IS 'The backfill or replay that wrote the event.';
 
 -- A URL can have secrets anywhere but in its host.
@@ -1439,7 +1446,8 @@ CREATE VIEW outbox.webhooks AS
            coalesce(s.backlog, 0) AS backlog, coalesce(s.dead, 0) AS dead, coalesce(s.delivered, 0) AS delivered,
            coalesce(s.failed, 0) AS failed, coalesce(s.dropped, 0) AS dropped, s.dropped_at,
            (SELECT error FROM outbox.webhook_attempt AS a
-             WHERE a.webhook_id = w.webhook_id AND error IS NOT NULL ORDER BY finished_at DESC LIMIT 1) AS last_error
+             WHERE a.webhook_id = w.webhook_id AND error IS NOT NULL ORDER BY finished_at DESC LIMIT 1) AS last_error,
+           coalesce(s.filtered, 0) AS filtered
       FROM outbox.webhook AS w
      CROSS JOIN (SELECT log_id FROM outbox.installation LIMIT 1) AS i
       LEFT JOIN outbox.webhook_state AS s USING (webhook_id)

@@ -7,6 +7,7 @@
 #include "pg/typed_query.hpp"
 #include "relay/api/option_advice.hpp"
 #include "relay/api/relay_change.hpp"
+#include "relay/handler/lookup.hpp"
 #include "relay/store/installation.hpp"
 #include "relay/store/relay_table.hpp"
 #include "relay/store/worker_demand.hpp"
@@ -26,6 +27,12 @@ void warn_of_uppercase_uuid(const std::string &options)
                                {options}))
         pg::warn("an uppercase workspace_id or project_id does not match a uuid column",
                  "Write the UUID in lowercase.");
+}
+
+std::string with_registered_transform(const std::string &json)
+{
+    const webhook::Options options = webhook::options_of(json);
+    return options.has_transform() ? register_transform(json, options.transform, TransformUse::requests) : json;
 }
 
 // Returns the webhook_id.
@@ -94,6 +101,7 @@ std::string create_webhook(const std::string &name, const std::string &url, cons
     std::string kept = pg::select_value("SELECT $1::jsonb - 'secret'", {options});
     check_webhook(name, trimmed_url, kept);
     warn_of_uppercase_uuid(kept);
+    kept = with_registered_transform(kept);
     std::string result;
     log::as_owner([&] {
         const std::int64_t id = insert_webhook(name, trimmed_url, kept);
@@ -123,11 +131,12 @@ std::string alter_webhook(const std::string &name, const std::string &changes)
                                                                           {id, changes})
                                          .at(0);
     });
+    require_role_of(old_options);
     std::string options = pg::select_value(R"sql(
-        SELECT jsonb_strip_nulls($1::jsonb || $2::jsonb)
-               - CASE WHEN $2::jsonb ? 'secret' THEN '{url, secret, overlap}' ELSE '{url}'::text[] END)sql",
-                                           {old_options, changes});
+        SELECT $1::jsonb - CASE WHEN $2::jsonb ? 'secret' THEN '{url, secret, overlap}' ELSE '{url}'::text[] END)sql",
+                                           {merge_options(old_options, changes), changes});
     check_webhook(name, url, options);
+    options = with_registered_transform(options);
     if (pg::select_value<bool>(R"sql(
             SELECT ($1::jsonb ->> 'workspace_id', $1::jsonb ->> 'project_id')
                    IS DISTINCT FROM ($2::jsonb ->> 'workspace_id', $2::jsonb ->> 'project_id'))sql",

@@ -7,6 +7,7 @@
 #include "log/read/standby_gate.hpp"
 #include "pg/extension.hpp"
 #include "pg/settings.hpp"
+#include "relay/handler/transform_runner.hpp"
 #include "relay/store/parked_table.hpp"
 #include "transport/http/address_policy.hpp"
 #include "relay/store/relay_table.hpp"
@@ -20,6 +21,7 @@
 #include <sys/resource.h>
 
 extern "C" {
+#include "access/xlog.h"
 #include "storage/fd.h"
 }
 
@@ -94,6 +96,7 @@ class WebhookSession final : public Session {
         return claims_.unsettled() > 0 && !yielding() && scheduler_.unstored() < round_size && !scheduler_.must_write();
     }
     void fan_out(const Now &now);
+    void transform();
     Time store_deadline() const;
     void store(bool reload = false);
 
@@ -136,6 +139,8 @@ void WebhookSession::deliver()
     if (!yielding())
         scheduler_.dispatch(now);
     scheduler_.take_responses(now.wall);
+    if (!yielding() && now.wall >= scheduler_.next_transform())
+        transform();
     lane_.place.progress_recorded &= !scheduler_.has_changes();
     if (now.steady >= store_deadline())
         store();
@@ -219,6 +224,21 @@ void WebhookSession::fan_out(const Now &now)
         in_round_ = 0;
         round_began_ = now.steady;
     }
+}
+
+// The results are flushed before their first request, or a crash could change what a receiver has already seen.
+void WebhookSession::transform()
+{
+    const Now began = Now::read();
+    const auto calls = scheduler_.begin_transforms(began.wall);
+    if (calls.empty())
+        return;
+    lane_.display.moved(std::chrono::milliseconds(max_transform_timeout));
+    TransformResults results = run_transforms(calls, TransformUse::requests);
+    if (!scheduler_.end_transforms(std::move(results), began.wall, wall_now()))
+        return;
+    store();
+    pg::call([] { XLogFlush(XactLastCommitEnd); });
 }
 
 // When to store earlier than the regular checkpoint.

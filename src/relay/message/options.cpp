@@ -308,7 +308,7 @@ void check_applicability(const Option &option, const RelayOptions &options)
 void set_transform_option(HandlerOptions &transform, const Option &option)
 {
     if (option.key == "transform_timeout")
-        transform.timeout = whole_number(option, "milliseconds", 1, 5000);
+        transform.timeout = whole_number(option, "milliseconds", 1, max_transform_timeout);
     else if (option.key == "role")
         transform.role = option.text;
     else if ((transform.function = option.text).empty())

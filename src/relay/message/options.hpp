@@ -38,6 +38,7 @@ struct HandlerOptions {
 
 // A transform blocks its lane, so it gets little time.
 inline constexpr int default_transform_timeout = 200; // milliseconds
+inline constexpr int max_transform_timeout = 5000;
 
 struct RelayOptions {
     RelayKind kind = RelayKind::broker;

@@ -23,7 +23,7 @@ std::string_view from_utf8(std::string_view text)
     return pg::call([&] { return log::from_utf8(text); });
 }
 
-// Version 1.2 added first_failed_at, job_id and headers.
+// Version 1.2 added the columns from first_failed_at on.
 bool has_new_columns()
 {
     return pg::call([] { return pg::has_catalog_1_2(); });
@@ -39,14 +39,15 @@ std::string insert_statement(const std::string &new_columns)
                                                WHERE webhook_id = c.webhook AND key_hash = c.key AND NOT dead ORDER BY id LIMIT 1) IS NULL
                     THEN due END)sql" +
            new_columns + R"sql(
-          FROM unnest($1, $2, $3, $4, $5, $6::uuid[], $7, $8, $9, $10, $11, $12, $13)
-               AS c (webhook, id, key, attempts, dead, message_id, event_type, content_type, body, due, first_failed_at, job_id, headers))sql";
+          FROM unnest($1, $2, $3, $4, $5, $6::uuid[], $7, $8, $9, $10, $11, $12, $13, $14, $15::uuid[])
+               AS c (webhook, id, key, attempts, dead, message_id, event_type, content_type, body, due, first_failed_at, job_id, headers,
+                     awaits_transform, event_id))sql";
 }
 
 void insert(std::vector<Delivery> &deliveries)
 {
     static pg::Query<> insert_1_1(insert_statement(""));
-    static pg::Query<> insert_1_2(insert_statement(", first_failed_at, job_id, headers"));
+    static pg::Query<> insert_1_2(insert_statement(", first_failed_at, job_id, headers, awaits_transform, event_id"));
     pg::Query<> &statement = has_new_columns() ? insert_1_2 : insert_1_1;
     std::ranges::sort(deliveries, {}, &Delivery::id);
     std::set<std::pair<WebhookId, std::int64_t>> keys;
@@ -58,13 +59,28 @@ void insert(std::vector<Delivery> &deliveries)
         rows.add(each.webhook, each.id, each.key, each.attempts, each.dead, content.message_id,
                  relay::in_database(content.event_type), content.content_type, from_utf8(content.body),
                  first ? each.next_attempt : WallTime{}, each.first_failed_at, content.job,
-                 each.headers.empty() ? std::nullopt : std::optional(from_utf8(each.headers)));
+                 each.headers.empty() ? std::nullopt : std::optional(from_utf8(each.headers)), each.awaits_transform,
+                 content.event_id);
         if ((bytes += content.body.size()) > statement_bytes) {
             rows.run(statement);
             bytes = 0;
         }
     }
     rows.run(statement);
+}
+
+// The row stays, so it remains the one that is due if it was.
+void write_transformed(const std::vector<Delivery> &deliveries)
+{
+    static pg::Query<> update(R"sql(
+        UPDATE outbox.webhook_delivery AS d SET body = c.body, awaits_transform = false, attempts = 0, first_failed_at = NULL
+          FROM unnest($1, $2, $3) AS c (webhook, id, body),
+               LATERAL (SELECT ctid FROM outbox.webhook_delivery WHERE webhook_id = c.webhook AND id = c.id LIMIT 1) AS found
+         WHERE d.ctid = found.ctid)sql");
+    pg::Batch rows;
+    for (const Delivery &each : deliveries)
+        rows.add(each.webhook, each.id, from_utf8(each.content->body));
+    rows.run(update);
 }
 
 void write_first_failures(const std::vector<Delivery> &deliveries)
@@ -82,7 +98,7 @@ void write_first_failures(const std::vector<Delivery> &deliveries)
 }
 
 using DueQuery = pg::Query<std::int64_t, std::int64_t, int, std::string, std::string, std::string, std::string,
-                           WallTime, std::string>;
+                           WallTime, std::string, bool, std::optional<std::int64_t>>;
 
 std::string due_deliveries(const char *new_columns)
 {
@@ -127,6 +143,7 @@ void write_deliveries(Changes &changes)
         keys.add(each.webhook, each.key);
     }
     rows.run(erase);
+    write_transformed(changes.transformed);
     for (const Delivery &each : changes.updated) {
         rows.add(each.webhook, each.id, each.key, each.attempts, each.dead, each.next_attempt);
         keys.add(each.webhook, each.key);
@@ -140,8 +157,8 @@ void write_deliveries(Changes &changes)
 
 void load_deliveries(Scheduler &scheduler)
 {
-    static DueQuery select_1_1(due_deliveries("NULL::timestamptz, ''"));
-    static DueQuery select_1_2(due_deliveries("first_failed_at, coalesce(headers, '')"));
+    static DueQuery select_1_1(due_deliveries("NULL::timestamptz, '', false, NULL::bigint"));
+    static DueQuery select_1_2(due_deliveries("first_failed_at, coalesce(headers, ''), awaits_transform, job_id"));
     DueQuery &select = has_new_columns() ? select_1_2 : select_1_1;
     static pg::Query<WallTime> next(R"sql(
         SELECT next_attempt_at FROM outbox.webhook_delivery
@@ -157,16 +174,17 @@ void load_deliveries(Scheduler &scheduler)
     const int limit = endpoint.window * (scheduler.memory_is_tight() || endpoint.failures > 0 ? 1 : rows_per_request);
 
     std::vector<Delivery> deliveries;
-    for (const auto &[delivery_id, key, attempts, message_id, event_type, content_type, body, first_failed_at,
-                      headers] : select({id, in_memory, limit}))
+    for (const auto &[delivery_id, key, attempts, message_id, event_type, content_type, body, first_failed_at, headers,
+                      awaits_transform, job] : select({id, in_memory, limit}))
         deliveries.push_back({.webhook = id,
                               .id = delivery_id,
                               .key = key,
                               .content = std::make_shared<Content>(
-                                  Content{message_id, in_utf8(event_type), content_type, in_utf8(body)}),
+                                  Content{message_id, in_utf8(event_type), content_type, in_utf8(body), job}),
                               .headers = in_utf8(headers),
                               .attempts = attempts,
                               .first_failed_at = first_failed_at,
+                              .awaits_transform = awaits_transform,
                               .stored = true});
     if (!deliveries.empty())
         return scheduler.loaded(id, std::move(deliveries), {});

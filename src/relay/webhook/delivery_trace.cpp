@@ -23,8 +23,8 @@ constexpr const char *find_delivery = R"sql(
                       WHERE a.webhook_id = d.webhook_id AND a.message_id = d.message_id ORDER BY finished_at DESC LIMIT 1),
                     CASE WHEN w.state IN ('failing', 'disabled') THEN w.last_error END)
       FROM outbox.webhook_delivery AS d JOIN outbox.webhooks AS w USING (webhook_id), r
-     WHERE d.id >= $2 AND d.message_id = $1::uuid
-     ORDER BY d.dead DESC, d.attempts DESC, w.name LIMIT 1)sql";
+     WHERE d.id >= $2 AND $1::uuid = )sql";
+constexpr const char *worst_first = " ORDER BY d.dead DESC, d.attempts DESC, w.name, d.id LIMIT 1";
 
 constexpr const char *find_drops = R"sql(
     SELECT format('webhook "%s" has dropped events since, and this may be one of them', w.name)
@@ -35,7 +35,7 @@ constexpr const char *find_drops = R"sql(
 
 // Runs a query in which `r` is the relay for webhooks.
 template <typename... Columns>
-std::vector<std::tuple<Columns...>> with_relay(const char *query, const pg::Arguments &arguments)
+std::vector<std::tuple<Columns...>> with_relay(const std::string &query, const pg::Arguments &arguments)
 {
     if (!pg::call([] { return pg::has_catalog_1_1(); }))
         return {};
@@ -48,8 +48,11 @@ std::vector<std::tuple<Columns...>> with_relay(const char *query, const pg::Argu
 std::optional<PendingDelivery> pending_delivery(const std::string &event_id, std::int64_t id)
 {
     using Text = std::string;
+    const Text id_of_event =
+        pg::call([] { return pg::has_catalog_1_2(); }) ? "coalesce(d.event_id, d.message_id)" : "d.message_id";
     for (const auto &[relay, state, since, detail, attempts, next_attempt_at, last_error] :
-         with_relay<Text, Text, Text, Text, int, pg::Value, pg::Value>(find_delivery, {event_id, id}))
+         with_relay<Text, Text, Text, Text, int, pg::Value, pg::Value>(find_delivery + id_of_event + worst_first,
+                                                                       {event_id, id}))
         return PendingDelivery{relay, state, since, detail, attempts, next_attempt_at, last_error};
     return std::nullopt;
 }

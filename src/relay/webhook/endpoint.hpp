@@ -23,7 +23,8 @@ struct Content {
     std::string event_type;
     std::string content_type;
     std::string body;
-    std::optional<std::int64_t> job{}; // the backfill or replay; not loaded again once it is stored
+    std::optional<std::int64_t> job{};     // the backfill or replay
+    std::optional<std::string> event_id{}; // if message_id is derived from it; not loaded again once it is stored
 };
 
 struct Delivery {
@@ -35,6 +36,7 @@ struct Delivery {
     int attempts = 0;
     WallTime next_attempt{};
     WallTime first_failed_at{};
+    bool awaits_transform = false; // the body is the envelope, and the following IDs are reserved for the results
     bool dead = false;
     bool stored = false; // it has a row in outbox.webhook_delivery
     bool in_flight = false;
@@ -43,6 +45,7 @@ struct Delivery {
 // A row of outbox.webhook. Only users change it.
 struct Config {
     WebhookId id = 0;
+    std::string name; // in the database's encoding
     std::string url;
     Options options;
     std::string secret;  // as the receiver knows it
@@ -63,7 +66,8 @@ struct State {
     WallTime failing_since{};
     WallTime disabled_at{};
     WallTime not_before{};
-    WallTime outage_since{}; // when a second delivery failed, without a success since the first
+    WallTime outage_since{};   // when a second delivery failed, without a success since the first
+    std::int64_t filtered = 0; // skipped by the transform
 };
 
 // What the option log_requests keeps.
@@ -91,11 +95,17 @@ struct Endpoint {
     relay::RateLimit rate{0};
     WallTime load_at{}; // when the table may have a due delivery
     WallTime wake_at{}; // its timer, if it has one
+    WallTime transform_hung_at{};
     bool ready = false; // these three: it is in the scheduler's list of that name
     bool crowded = false;
     bool hungry = false;
 
     bool active() const { return !config.paused && state.disabled_at == WallTime{}; }
+    // A delivery from before the transform was removed is sent as it is.
+    bool must_transform(const Delivery &delivery) const
+    {
+        return delivery.awaits_transform && config.options.has_transform();
+    }
     bool all_in_memory() const { return state.backlog == std::ssize(queue); }
 };
 

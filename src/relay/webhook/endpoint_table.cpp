@@ -1,5 +1,6 @@
 #include "relay/webhook/endpoint_table.hpp"
 
+#include "base/handler_error.hpp"
 #include "pg/encoding.hpp"
 #include "pg/extension.hpp"
 #include "pg/json_options.hpp"
@@ -34,25 +35,28 @@ std::string printable(std::string bytes)
     return relay::in_database(std::move(bytes));
 }
 
+// to_jsonb() reads the columns of version 1.2 where they exist.
 State load_state(WebhookId id)
 {
     using Count = std::int64_t;
-    static pg::Query<Count, Count, Count, Count, Count, Count, WallTime, WallTime, WallTime, WallTime> select(R"sql(
+    static pg::Query<Count, Count, Count, Count, Count, Count, WallTime, WallTime, WallTime, WallTime, Count> select(
+        R"sql(
         SELECT last_id, backlog, dead, delivered, failed, dropped, failing_since, disabled_at, not_before,
-               CASE WHEN failing_since IS NOT NULL THEN (to_jsonb(s) ->> 'outage_since')::timestamptz END
+               CASE WHEN failing_since IS NOT NULL THEN (to_jsonb(s) ->> 'outage_since')::timestamptz END,
+               coalesce((to_jsonb(s) ->> 'filtered')::bigint, 0)
           FROM outbox.webhook_state AS s WHERE webhook_id = $1)sql");
     for (const auto &[last_id, backlog, dead, delivered, failed, dropped, failing_since, disabled_at, not_before,
-                      outage_since] : select({id}))
-        return {last_id, backlog,       dead,        delivered,  failed,
-                dropped, failing_since, disabled_at, not_before, outage_since};
+                      outage_since, filtered] : select({id}))
+        return {last_id,       backlog,     dead,       delivered,    failed,  dropped,
+                failing_since, disabled_at, not_before, outage_since, filtered};
     return {};
 }
 
 void load_endpoint(Router &router, WebhookId id)
 {
     using Text = std::string;
-    static pg::Query<Text, Text, Text, pg::Value, pg::Value, WallTime, std::optional<bool>> select(R"sql(
-        SELECT url, options, coalesce(to_jsonb(w) ->> 'secret_text', 'whsec_' || encode(secret, 'base64')),
+    static pg::Query<Text, Text, Text, Text, pg::Value, pg::Value, WallTime, std::optional<bool>> select(R"sql(
+        SELECT name, url, options, coalesce(to_jsonb(w) ->> 'secret_text', 'whsec_' || encode(secret, 'base64')),
                encode(secret, 'hex'), encode(old_secret, 'hex'), old_secret_until,
                paused_at IS NOT NULL OR log_id <> (SELECT log_id FROM outbox.installation)
           FROM outbox.webhook AS w WHERE webhook_id = $1)sql");
@@ -68,11 +72,11 @@ void load_endpoint(Router &router, WebhookId id)
         erase({id});
         return router.remove(id);
     }
-    const auto &[url, json, secret, key, old_key, old_key_until, paused] = rows.front();
+    const auto &[name, url, json, secret, key, old_key, old_key_until, paused] = rows.front();
     Options options = options_of(json);
     if (!options.log_requests && has_new_columns())
         forget_requests({id});
-    router.configure({id, pg::utf8(url), std::move(options), pg::utf8(secret), from_hex(key), from_hex(old_key),
+    router.configure({id, name, pg::utf8(url), std::move(options), pg::utf8(secret), from_hex(key), from_hex(old_key),
                       old_key_until, paused.value_or(false)},
                      load_state(id));
 }
@@ -92,6 +96,7 @@ std::string upsert_attempts(const std::string &new_columns, const std::string &n
            new_assignments;
 }
 
+// pg_monitor sees the error, so the message of a transform is only in the response.
 void write_attempts(const Changes &changes)
 {
     static pg::Query<> upsert_1_1(upsert_attempts("", ""));
@@ -103,21 +108,26 @@ void write_attempts(const Changes &changes)
         const transport::HttpResponse &response = attempt.response;
         const std::optional<LoggedRequest> &request = attempt.request;
         rows.add(place.first, place.second, attempt.message_id, printable(attempt.event_type), attempt.at,
-                 response.status, response.duration.count(), printable(response.problem()), printable(response.excerpt),
-                 request ? pg::Value(request->headers) : std::nullopt,
+                 response.status, response.duration.count(), printable(without_handler_message(response.problem())),
+                 printable(response.excerpt), request ? pg::Value(request->headers) : std::nullopt,
                  request ? pg::Value(printable(request->body)) : std::nullopt);
     }
     rows.run(has_new_columns() ? upsert_1_2 : upsert_1_1);
 }
 
-// A catalog before 1.2 cannot store it. A reload then restarts the outage, which only delays disabling the endpoint.
-void write_outages(const Changes &changes, const Scheduler::Endpoints &endpoints)
+// Without outage_since, a reload restarts the outage, which only delays disabling the endpoint.
+void write_new_state_columns(const Changes &changes, const Scheduler::Endpoints &endpoints)
 {
     static pg::Query<> update(R"sql(
-        UPDATE outbox.webhook_state SET outage_since = $2 WHERE webhook_id = $1 AND outage_since IS DISTINCT FROM $2)sql");
+        UPDATE outbox.webhook_state AS s SET outage_since = c.outage_since, filtered = c.filtered
+          FROM unnest($1, $2, $3) AS c (id, outage_since, filtered),
+               LATERAL (SELECT ctid FROM outbox.webhook_state WHERE webhook_id = c.id LIMIT 1) AS found
+         WHERE s.ctid = found.ctid AND (s.outage_since, s.filtered) IS DISTINCT FROM (c.outage_since, c.filtered))sql");
+    pg::Batch rows;
     for (const WebhookId id : changes.touched)
-        if (const State &state = endpoints.at(id).state; state.failing_since != WallTime{} && has_new_columns())
-            update({id, state.outage_since});
+        if (const State &state = endpoints.at(id).state; state.failing_since != WallTime{} || state.filtered > 0)
+            rows.add(id, state.outage_since, state.filtered);
+    rows.run(update);
 }
 
 } // namespace
@@ -187,7 +197,8 @@ void write_endpoints(const Changes &changes, const Scheduler::Endpoints &endpoin
     }
     rows.run(upsert);
     write_attempts(changes);
-    write_outages(changes, endpoints);
+    if (has_new_columns())
+        write_new_state_columns(changes, endpoints);
 }
 
 } // namespace outbox::webhook

@@ -19,6 +19,8 @@ void check_name(const std::string &header, const std::string &option)
     if (name.empty() ||
         name.find_first_not_of("abcdefghijklmnopqrstuvwxyz0123456789!#$%&'*+-.^_`|~") != std::string::npos)
         throw OptionError("invalid header name in option \"" + option + "\"", "Use letters, digits and hyphens.");
+    if (name == "content-type" && option == "headers") // a transform need not return JSON
+        return;
     if (name.starts_with("webhook-") || name.starts_with("content-") || name.starts_with("proxy-") ||
         relay::is_one_of(
             name, {"connection", "expect", "host", "keep-alive", "te", "trailer", "transfer-encoding", "upgrade"}))
@@ -63,14 +65,13 @@ bool has_control_character(std::string_view text)
     return std::ranges::any_of(text, [](unsigned char c) { return c < ' ' || c == 0x7F; });
 }
 
-std::vector<std::string> parse_literal_headers(const Option &option)
+void set_literal_headers(HeaderOptions &headers, const Option &option)
 {
     check_headers(option);
-    std::vector<std::string> lines;
-    lines.reserve(option.items.size());
-    for (const Option &header : option.items)
-        lines.push_back(header.key + ": " + header.text);
-    return lines;
+    for (const Option &header : option.items) {
+        headers.literal.push_back(header.key + ": " + header.text);
+        headers.sets_content_type |= relay::lowercase(header.key) == "content-type";
+    }
 }
 
 std::vector<std::pair<std::string, relay::EventTemplate>> parse_header_templates(const Option &option)

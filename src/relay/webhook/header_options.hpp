@@ -20,12 +20,13 @@ struct SignatureHeader {
 
 struct HeaderOptions {
     std::vector<std::string> literal; // "name: value"
+    bool sets_content_type = false;   // among those
     std::vector<std::pair<std::string, relay::EventTemplate>> templates;
     SignatureHeader signature;
 };
 
 // All throw OptionError.
-std::vector<std::string> parse_literal_headers(const relay::Option &option);
+void set_literal_headers(HeaderOptions &headers, const relay::Option &option);
 std::vector<std::pair<std::string, relay::EventTemplate>> parse_header_templates(const relay::Option &option);
 SignatureHeader parse_signature_header(const relay::Option &option);
 void require_distinct_names(const HeaderOptions &headers);

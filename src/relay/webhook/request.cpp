@@ -69,7 +69,8 @@ transport::HttpRequest make_request(const Config &config, const Delivery &delive
     add_expanded_headers(request.headers, delivery);
     if (const SignatureHeader &header = config.options.headers.signature; !header.name.empty())
         request.headers.push_back(header.name + ": " + sign_body(header, config.secret, content.body));
-    request.headers.push_back("content-type: " + content.content_type);
+    if (!config.options.headers.sets_content_type)
+        request.headers.push_back("content-type: " + content.content_type);
     request.headers.push_back("webhook-id: " + content.message_id);
     request.headers.push_back("webhook-event-type: " + header_value(content.event_type));
     request.headers.push_back("webhook-timestamp: " + timestamp);
@@ -78,14 +79,14 @@ transport::HttpRequest make_request(const Config &config, const Delivery &delive
 }
 
 // A signature would let a reader of the log replay the request, or guess a weak secret.
-LoggedRequest log_request(const transport::HttpRequest &request)
+LoggedRequest log_request(const Config &config, const transport::HttpRequest &request)
 {
     std::string headers = "{\"content-length\":\"" + std::to_string(request.body->size()) + "\"";
     for (const std::string_view line : request.headers) {
         const std::size_t colon = line.find(':');
         const std::string_view name = line.substr(0, colon);
-        const bool shown =
-            relay::is_one_of(name, {"content-type", "webhook-id", "webhook-event-type", "webhook-timestamp"});
+        const bool shown = relay::is_one_of(name, {"webhook-id", "webhook-event-type", "webhook-timestamp"}) ||
+                           (name == "content-type" && !config.options.headers.sets_content_type);
         relay::append_json_member(headers, name, shown ? line.substr(colon + 2, max_template_value) : "[redacted]");
     }
     return {headers + "}", std::string(utf8_prefix(*request.body, max_logged_body))};

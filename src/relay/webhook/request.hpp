@@ -11,6 +11,6 @@ std::string expand_header_templates(const HeaderOptions &options, const log::Eve
 transport::HttpRequest make_request(const Config &config, const Delivery &delivery, WallTime now);
 
 // Has no signature, and no value of a configured header.
-LoggedRequest log_request(const transport::HttpRequest &request);
+LoggedRequest log_request(const Config &config, const transport::HttpRequest &request);
 
 } // namespace outbox::webhook

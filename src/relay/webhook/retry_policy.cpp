@@ -79,7 +79,8 @@ seconds backoff(const Endpoint &endpoint, const HttpResponse &response, WallTime
         return std::min(response.retry_after, longest_retry_after);
     const bool overloaded = response.status == too_many_requests ||
                             (is_unavailable(response.status) && endpoint.failures >= failures_before_backoff);
-    if (!overloaded)
+    const bool transform_hung = endpoint.transform_hung_at == now;
+    if (!overloaded && !transform_hung)
         return 0s;
     const auto failing_for = std::chrono::floor<seconds>(now - endpoint.state.failing_since);
     return std::clamp(failing_for / 2, shortest_backoff, longest_backoff);
@@ -119,6 +120,14 @@ void apply_success(Endpoint &endpoint)
 {
     forget_failures(endpoint);
     endpoint.window = std::min(endpoint.window + 1, endpoint.config.options.max_in_flight);
+}
+
+bool apply_skip(Endpoint &endpoint)
+{
+    const bool recovered = endpoint.state.backlog == 0 && endpoint.state.failing_since != WallTime{};
+    if (recovered)
+        forget_failures(endpoint);
+    return recovered;
 }
 
 void restart_retries(Endpoint &endpoint)

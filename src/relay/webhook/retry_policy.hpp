@@ -13,9 +13,13 @@ namespace outbox::webhook {
 
 void apply_success(Endpoint &endpoint);
 
+// After a transform has skipped an event. Returns whether that has ended the failures, because nothing else is left.
+bool apply_skip(Endpoint &endpoint);
+
 // Forgets the failures of the endpoint and of its deliveries in memory. Either alone would look like a success since.
 void restart_retries(Endpoint &endpoint);
 
+// A failed transform counts as a request without a response.
 // Returns whether this failure has disabled the endpoint. The delivery then stays pending.
 bool apply_failure(Endpoint &endpoint, Delivery &delivery, const transport::HttpResponse &response, WallTime now);
 

@@ -82,7 +82,8 @@ std::size_t Router::fan_out(const log::EventView &event, WallTime now)
                         .id = event.id.value,
                         .key = key,
                         .content = content,
-                        .headers = expand_header_templates(config->options.headers, event)},
+                        .headers = expand_header_templates(config->options.headers, event),
+                        .awaits_transform = config->options.has_transform()},
                        now);
     }
     return configs.size();

@@ -7,17 +7,11 @@ namespace outbox::webhook {
 
 namespace {
 
-constexpr std::size_t max_queue = 2000;
 // Above max_backlog. A successful ping ends the retries of an event that blocks the whole backlog.
 constexpr int room_for_pings = 10;
 // An endpoint's log has two rings, so that successes do not push out failures.
 constexpr int logged_successes = 10;
 constexpr int logged_failures = 20;
-
-std::size_t size_of(const Delivery &delivery)
-{
-    return sizeof(Delivery) + sizeof(Content) + delivery.content->body.capacity() + delivery.headers.size();
-}
 
 WebhookId pop(std::deque<WebhookId> &ids)
 {
@@ -27,6 +21,11 @@ WebhookId pop(std::deque<WebhookId> &ids)
 }
 
 } // namespace
+
+std::size_t Scheduler::size_of(const Delivery &delivery)
+{
+    return sizeof(Delivery) + sizeof(Content) + delivery.content->body.capacity() + delivery.headers.size();
+}
 
 void Scheduler::configure(Config config, const State &state)
 {
@@ -50,6 +49,7 @@ void Scheduler::remove(WebhookId id)
     for (const Delivery &delivery : node.mapped().queue)
         bytes_ -= size_of(delivery);
     set_timer(node.mapped(), {});
+    transform_turns_.remove(id);
     for (auto *ids : {&ready_, &crowded_, &hungry_})
         std::erase(*ids, id);
 }
@@ -75,6 +75,8 @@ void Scheduler::add(Delivery delivery, WallTime now)
         return notify({Notice::Kind::dropping, delivery.webhook}, now);
     }
     delivery.id = state.last_id = std::max(state.last_id + 1, delivery.id);
+    if (delivery.awaits_transform)
+        state.last_id += std::int64_t{relay::max_transform_results} - 1;
     delivery.next_attempt = now;
     const bool has_room =
         endpoint.queue.size() < max_queue && bytes_ < (endpoint.queue.empty() ? hard_memory_limit : soft_memory_limit);
@@ -104,7 +106,7 @@ void Scheduler::set_timer(Endpoint &endpoint, WallTime at)
 
 void Scheduler::dispatch(const Now &now)
 {
-    while (next_deadline() <= now.wall)
+    while (next_timer() <= now.wall)
         list(endpoints_.at(timers_.extract(timers_.begin()).value().second));
     while (!crowded_.empty() && in_flight() < max_requests_ / 2) {
         Endpoint &endpoint = endpoints_.at(pop(crowded_));
@@ -139,6 +141,8 @@ void Scheduler::serve(Endpoint &endpoint, const Now &now)
             hungry_.push_back(endpoint.config.id);
         return;
     }
+    if (endpoint.must_transform(*next))
+        return await_transform(endpoint, *next, now.wall);
     // Half of the requests are reserved for the first request of healthy endpoints, so hanging ones cannot take all.
     if (in_flight() >= max_requests_ / 2 && (!busy.empty() || endpoint.state.failing_since != WallTime{})) {
         if (!std::exchange(endpoint.crowded, true))
@@ -146,9 +150,9 @@ void Scheduler::serve(Endpoint &endpoint, const Now &now)
         return;
     }
     transport::HttpRequest request = make_request(endpoint.config, *next, now.wall);
-    requests_[++last_token_] = {endpoint.config.id, next,
-                                endpoint.config.options.log_requests ? std::optional(log_request(request))
-                                                                     : std::nullopt};
+    requests_[++last_token_] = {
+        endpoint.config.id, next,
+        endpoint.config.options.log_requests ? std::optional(log_request(endpoint.config, request)) : std::nullopt};
     http_.post(std::move(request), last_token_);
     next->in_flight = true;
     busy.push_back(next->key);
@@ -173,7 +177,8 @@ void Scheduler::finish(Endpoint &endpoint, Position position, Attempt attempt)
     const WallTime now = attempt.at;
     State &state = endpoint.state;
     Delivery delivery = take(endpoint, position);
-    std::erase(endpoint.busy_keys, delivery.key);
+    if (delivery.in_flight) // and not a failure of its transform
+        std::erase(endpoint.busy_keys, delivery.key);
     bool keep = !attempt.response.succeeded();
     const std::int64_t slot =
         keep ? logged_successes + state.failed++ % logged_failures : state.delivered++ % logged_successes;

@@ -3,10 +3,15 @@
 //
 // The table is written behind: a delivery that succeeds before the next checkpoint never gets a row. One that fails, or
 // finds no room, leaves memory. While an endpoint has such deliveries, its new ones follow them through the table.
+//
+// An event for a transform is queued as its envelope. When its turn is near, the results replace it, and must be
+// committed before the next dispatch(), so that every attempt sends the same bytes.
 #pragma once
 
 #include "stats/lane_counts.hpp"
+#include "relay/message/transform.hpp"
 #include "relay/webhook/notices.hpp"
+#include "relay/webhook/transform_turns.hpp"
 
 #include <set>
 
@@ -15,6 +20,7 @@ namespace outbox::webhook {
 // What the next checkpoint has to write.
 struct Changes {
     std::vector<Delivery> inserted;
+    std::vector<Delivery> transformed; // stored envelopes that their first result replaces
     std::vector<Delivery> updated;
     std::vector<Delivery> deleted;
     std::set<WebhookId> touched;
@@ -42,6 +48,9 @@ class Scheduler {
     void add(Delivery delivery, WallTime now);
     void dispatch(const Now &now);
     void take_responses(WallTime now);
+    // No other method may be called between these two. Returns whether there are new bodies to commit.
+    std::vector<relay::TransformCall> begin_transforms(WallTime now);
+    bool end_transforms(relay::TransformResults results, WallTime began, WallTime now);
     // Every pending delivery counts as stored afterwards.
     Changes take_changes();
     // The next endpoint with room for deliveries from the table. Requires wants_load().
@@ -56,7 +65,8 @@ class Scheduler {
     std::size_t in_flight() const { return requests_.size(); }
     // It has work that waits for no timer.
     bool is_busy() const { return in_flight() > 0 || !ready_.empty() || !crowded_.empty() || !hungry_.empty(); }
-    WallTime next_deadline() const { return timers_.empty() ? WallTime::max() : timers_.begin()->first; }
+    WallTime next_transform() const { return transform_turns_.next_deadline(in_flight() > 0); }
+    WallTime next_deadline() const { return std::min(next_timer(), next_transform()); }
 
   private:
     using Position = std::list<Delivery>::iterator;
@@ -65,10 +75,13 @@ class Scheduler {
         Position position;
         std::optional<LoggedRequest> logged;
     };
+    static constexpr std::size_t max_queue = 2000;
     static constexpr std::size_t soft_memory_limit = 16 << 20; // above it, an endpoint gets one delivery at a time
     static constexpr std::size_t hard_memory_limit = 48 << 20;
     static constexpr std::size_t max_spilled_bytes = 1 << 20;
 
+    static std::size_t size_of(const Delivery &delivery);
+    WallTime next_timer() const { return timers_.empty() ? WallTime::max() : timers_.begin()->first; }
     void list(Endpoint &endpoint);
     void set_timer(Endpoint &endpoint, WallTime at);
     void serve(Endpoint &endpoint, const Now &now);
@@ -79,6 +92,12 @@ class Scheduler {
     Delivery take(Endpoint &endpoint, Position position);
     void spill(Delivery delivery);
     void evict(Endpoint &endpoint, std::optional<std::int64_t> key);
+
+    // scheduler_transforms.cpp
+    void await_transform(const Endpoint &endpoint, const Delivery &next, WallTime now);
+    void select_for_transform(Endpoint &endpoint, WallTime now);
+    void skip(Endpoint &endpoint, Position position, WallTime now);
+    void replace(Endpoint &endpoint, Position position, std::vector<std::string> bodies);
 
     transport::HttpClient &http_;
     std::size_t max_requests_;
@@ -93,6 +112,8 @@ class Scheduler {
     std::size_t bytes_ = 0;
     std::size_t spilled_bytes_ = 0;
     std::size_t unstored_ = 0;
+    TransformTurns transform_turns_;
+    std::vector<std::pair<Endpoint *, Position>> transforming_;
     Changes changes_;
     NoticeLimit notice_limit_;
 };

@@ -54,4 +54,15 @@ std::string sign_body(const SignatureHeader &header, std::string_view secret, st
     return header.prefix + (header.encoding == SignatureHeader::Encoding::hex ? hex(digest) : base64(digest));
 }
 
+std::string derived_message_id(std::string_view event_id, std::size_t part)
+{
+    Digest digest = hmac_sha256(event_id, std::to_string(part));
+    digest[6] = static_cast<unsigned char>((digest[6] & 0x0FU) | 0x80U); // version
+    digest[8] = static_cast<unsigned char>((digest[8] & 0x3FU) | 0x80U); // variant
+    std::string id = hex(digest).substr(0, 32);
+    for (const std::size_t position : {20, 16, 12, 8})
+        id.insert(position, 1, '-');
+    return id;
+}
+
 } // namespace outbox::webhook

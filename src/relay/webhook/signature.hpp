@@ -1,4 +1,4 @@
-// The signatures of a request. Plain C++.
+// The signatures of a request, and its ID where that is a hash. Plain C++.
 #pragma once
 
 #include "relay/webhook/header_options.hpp"
@@ -10,5 +10,8 @@ std::string sign(std::string_view key, std::string_view id, std::string_view tim
 
 // The value of the header: its prefix and the HMAC-SHA256 of the body. `secret` is not decoded.
 std::string sign_body(const SignatureHeader &header, std::string_view secret, std::string_view body);
+
+// The webhook-id of a further request that a transform has made of an event: a UUID of version 8.
+std::string derived_message_id(std::string_view event_id, std::size_t part);
 
 } // namespace outbox::webhook

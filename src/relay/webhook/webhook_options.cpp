@@ -30,6 +30,11 @@ void set_tenant(Options &options, const Option &option)
                       "Run ALTER EXTENSION outbox_relay UPDATE, and use outbox.alter_webhook().");
 }
 
+void set_transform(Options &options, const Option &option)
+{
+    relay::set_transform_option(options.transform, option);
+}
+
 void set_retry_schedule(Options &options, const Option &option)
 {
     if (option.items.empty() || option.items.size() > max_retries)
@@ -48,7 +53,7 @@ constexpr relay::KnownOption<Options> known_options[] = {
     {"event_types", relay::text_or_list, relay::set_filter<&relay::Filter::event_types>},
     {"header_templates", "object",
      [](Options &to, const Option &from) { to.headers.templates = parse_header_templates(from); }},
-    {"headers", "object", [](Options &to, const Option &from) { to.headers.literal = parse_literal_headers(from); }},
+    {"headers", "object", [](Options &to, const Option &from) { set_literal_headers(to.headers, from); }},
     {"initiator_types", relay::text_or_list, relay::set_filter<&relay::Filter::initiator_types>},
     {"log_requests", "boolean", [](Options &to, const Option &from) { to.log_requests = relay::truth(from); }},
     {"max_backlog", "number",
@@ -59,11 +64,14 @@ constexpr relay::KnownOption<Options> known_options[] = {
      [](Options &to, const Option &from) { to.max_rate = whole_number(from, "requests per second", 1, 1'000'000); }},
     {"project_id", "string or number", set_tenant<&Options::project_id>},
     {"retry_schedule", "array", set_retry_schedule},
+    {"role", "string", set_transform},
     {"secret", "string", refuse_secret},
     {"signature_header", "string or object",
      [](Options &to, const Option &from) { to.headers.signature = parse_signature_header(from); }},
     {"timeout", "number",
      [](Options &to, const Option &from) { to.timeout = whole_number(from, "milliseconds", 100, 60'000); }},
+    {"transform", "string", set_transform},
+    {"transform_timeout", "number", set_transform},
     {"workspace_id", "string or number", set_tenant<&Options::workspace_id>},
 };
 
@@ -78,6 +86,12 @@ Options parse_options(const std::vector<Option> &options)
         else if (option.key.ends_with("_id"))
             relay::set_options(known_options, {{option.key, "string"}}, parsed);
     require_distinct_names(parsed.headers);
+    if (!parsed.has_transform() && parsed.transform != Options().transform)
+        throw OptionError("options \"role\" and \"transform_timeout\" need \"transform\"",
+                          "Omit them, or set them to null.");
+    if (parsed.has_transform() && parsed.body != relay::Body::envelope)
+        throw OptionError("a transform replaces the envelope, which this \"body\" does not have",
+                          "Omit the option \"body\", or set it to null.");
     return parsed;
 }
 

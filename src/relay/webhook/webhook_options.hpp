@@ -13,15 +13,17 @@ struct Options {
     relay::Body body = relay::Body::envelope;
     HeaderOptions headers;
     bool log_requests = false;
+    relay::HandlerOptions transform{.timeout = relay::default_transform_timeout};
     int timeout = 15'000; // milliseconds
     int max_rate = 0;     // requests per second; 0: no limit
     int max_in_flight = 8;
     int max_backlog = 100'000;
     std::vector<int> retry_schedule{5, 300, 1800, 7200, 18'000, 36'000, 50'400, 72'000, 86'400}; // seconds
 
+    bool has_transform() const { return !transform.function.empty(); }
     bool needs_catalog_1_2() const
     {
-        return !headers.templates.empty() || !headers.signature.name.empty() || log_requests;
+        return !headers.templates.empty() || !headers.signature.name.empty() || log_requests || has_transform();
     }
 
     bool matches(const log::EventView &event) const

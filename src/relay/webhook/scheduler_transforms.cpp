@@ -1,0 +1,136 @@
+// How the scheduler offers queued envelopes to their transforms, and puts the results in their place.
+#include "relay/webhook/retry_policy.hpp"
+#include "relay/webhook/scheduler.hpp"
+#include "relay/webhook/signature.hpp"
+
+namespace outbox::webhook {
+
+namespace {
+
+constexpr std::chrono::minutes suspect_for{2}; // after a timeout; longer than the endpoint's longest backoff
+
+// The first result keeps the ID of the event.
+std::shared_ptr<const Content> content_of_part(const Content &event, std::size_t part, std::string body)
+{
+    return std::make_shared<Content>(Content{part == 0 ? event.message_id : derived_message_id(event.message_id, part),
+                                             event.event_type, event.content_type, std::move(body), event.job,
+                                             part == 0 ? std::nullopt : std::optional(event.message_id)});
+}
+
+} // namespace
+
+void Scheduler::await_transform(const Endpoint &endpoint, const Delivery &next, WallTime now)
+{
+    transform_turns_.add(endpoint.config.id, next.attempts > 0 || now - endpoint.transform_hung_at < suspect_for);
+}
+
+std::vector<relay::TransformCall> Scheduler::begin_transforms(WallTime now)
+{
+    transforming_.clear();
+    for (const WebhookId id : transform_turns_.next(relay::transform_batch, now)) {
+        const std::size_t before = transforming_.size();
+        if (before >= relay::transform_batch)
+            break;
+        select_for_transform(endpoints_.at(id), now);
+        if (transforming_.size() == before) { // it has changed since it was listed
+            transform_turns_.remove(id);
+            list(endpoints_.at(id));
+        }
+    }
+    std::vector<relay::TransformCall> calls;
+    calls.reserve(transforming_.size());
+    for (const auto &[endpoint, position] : transforming_)
+        calls.push_back({&endpoint->config.options.transform, position->content->body, endpoint->config.name});
+    return calls;
+}
+
+// Works ahead of the requests, so that one commit serves many. An event that has failed before waits until it is the
+// first of its key, or it would use up its retries early.
+void Scheduler::select_for_transform(Endpoint &endpoint, WallTime now)
+{
+    if (!endpoint.active() || now < endpoint.state.not_before)
+        return;
+    std::map<std::int64_t, bool> blocked; // by key, of the deliveries so far
+    for (auto next = endpoint.queue.begin();
+         next != endpoint.queue.end() && transforming_.size() < relay::transform_batch; ++next) {
+        const auto [key, is_first] = blocked.try_emplace(next->key, false);
+        if (!endpoint.must_transform(*next))
+            continue;
+        key->second |= next->in_flight || (!is_first && next->attempts > 0);
+        if (!key->second)
+            transforming_.emplace_back(&endpoint, next);
+    }
+}
+
+bool Scheduler::end_transforms(relay::TransformResults results, WallTime began, WallTime now)
+{
+    const bool timed_out = results.failure && results.failure->kind == relay::TransformFailure::Kind::timeout;
+    transform_turns_.ran(began, now, timed_out);
+    bool has_new_bodies = false;
+    std::set<Endpoint *> served;
+    auto next = transforming_.begin();
+    for (std::vector<std::string> &bodies : results.bodies) {
+        const auto [endpoint, position] = *next++;
+        served.insert(endpoint);
+        has_new_bodies |= !bodies.empty();
+        bodies.empty() ? skip(*endpoint, position, now) : replace(*endpoint, position, std::move(bodies));
+    }
+    if (results.failure) {
+        const auto [endpoint, position] = *next;
+        served.insert(endpoint);
+        if (timed_out)
+            endpoint->transform_hung_at = now;
+        const relay::TransformFailure &failure = *results.failure;
+        finish(*endpoint, position,
+               {.at = now,
+                .response = {.error = failure.error,
+                             .excerpt = failure.error + (failure.hint.empty() ? "" : "\n") + failure.hint}});
+    }
+    for (Endpoint *endpoint : served) {
+        transform_turns_.remove(endpoint->config.id);
+        changes_.touched.insert(endpoint->config.id);
+        if (endpoint->queue.size() > 2 * max_queue || bytes_ >= hard_memory_limit)
+            evict(*endpoint, std::nullopt);
+        list(*endpoint);
+    }
+    transforming_.clear();
+    return has_new_bodies;
+}
+
+void Scheduler::skip(Endpoint &endpoint, Position position, WallTime now)
+{
+    Delivery delivery = take(endpoint, position);
+    --endpoint.state.backlog;
+    ++endpoint.state.filtered;
+    ++counts_.filtered;
+    if (apply_skip(endpoint))
+        notify({Notice::Kind::recovered, delivery.webhook}, now);
+    if (delivery.stored)
+        changes_.deleted.emplace_back(std::move(delivery)).content.reset();
+    endpoint.load_at = {};
+}
+
+// The results are never dropped, even if they take the backlog above its limit.
+void Scheduler::replace(Endpoint &endpoint, Position position, std::vector<std::string> bodies)
+{
+    const auto following = std::next(position);
+    const Delivery event = take(endpoint, position);
+    for (std::size_t part = 0; part < bodies.size(); ++part) {
+        const Delivery &delivery = *endpoint.queue.insert(
+            following, {.webhook = event.webhook,
+                        .id = event.id + static_cast<std::int64_t>(part),
+                        .key = event.key,
+                        .content = content_of_part(*event.content, part, std::move(bodies[part])),
+                        .headers = event.headers,
+                        .next_attempt = event.next_attempt,
+                        .stored = event.stored && part == 0});
+        bytes_ += size_of(delivery);
+        if (delivery.stored)
+            changes_.transformed.push_back(delivery);
+        else
+            ++unstored_;
+    }
+    endpoint.state.backlog += std::ssize(bodies) - 1;
+}
+
+} // namespace outbox::webhook
