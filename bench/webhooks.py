@@ -1,6 +1,7 @@
-"""Webhooks against a local nginx: the rate of one endpoint, and 10,000 endpoints of which 100 hang."""
+"""Webhooks against a local nginx: the rate of one endpoint with and without a transform, and 10,000 endpoints of which 100 hang."""
 
 import itertools
+import json
 import socket
 import subprocess
 import time
@@ -34,6 +35,9 @@ NGINX = """
     }}"""
 EMIT = ("SELECT count(outbox.emit('t', to_jsonb(repeat('x', 450)), 'thing', i::text, workspace_id => mod(i * 7919, %s)::text))"
         " FROM generate_series(%s::int8, %s::int8 - 1) AS i")
+TRANSFORM = """
+    CREATE FUNCTION shape(event jsonb, destination text) RETURNS jsonb LANGUAGE sql
+    RETURN jsonb_build_object('type', event -> 'event_type', 'id', event -> 'entity_id', 'to', destination, 'data', event -> 'payload')"""
 SIZE = "SELECT sum(pg_total_relation_size(oid)) / 2 ^ 20 FROM pg_class WHERE relname LIKE 'webhook%' AND relkind = 'r'"
 
 
@@ -59,20 +63,31 @@ def take(log: Path) -> list[list[str]]:
     return [line.split() for line in lines]
 
 
+def rate(pg: Postgres, url: str, log: Path, options: dict[str, str]) -> tuple[float, str]:
+    """Requests per second, and the size of a body."""
+    pg.execute("SELECT outbox.create_webhook('one', %s, %s)", (url, json.dumps({"max_in_flight": CONCURRENCY} | options)))
+    pg.execute(EMIT, (1, 0, EVENTS))
+    began = time.time()
+    wait_until(lambda: pg.value("SELECT delivered FROM outbox.webhooks WHERE name = 'one'") == EVENTS, 300, interval=0.3)
+    ended, _, size = take(log)[-1]
+    pg.execute("SELECT outbox.drop_webhook('one')")
+    return EVENTS / (float(ended) - began), size
+
+
 def throughput(pg: Postgres, url: str, log: Path, bare: Path, rounds: int) -> None:
-    pg.execute("SELECT outbox.create_webhook('one', %s, jsonb_build_object('max_in_flight', %s))", (url, CONCURRENCY))
-    ours, theirs = [], []
-    for number in range(1, rounds + 1):
-        pg.execute(EMIT, (1, 0, EVENTS))
-        began = time.time()
-        wait_until(lambda: pg.value("SELECT delivered FROM outbox.webhooks") == number * EVENTS, 300, interval=0.3)
-        ended, _, size = take(log)[-1]
-        ours.append(EVENTS / (float(ended) - began))
+    pg.execute(TRANSFORM)
+    pg.execute("SELECT outbox.create_webhook('idle', %s, %s)", (url, '{"event_types": "none"}'))     # keeps the worker running
+    ours, transformed, theirs = [], [], []
+    for _ in range(rounds):
+        plain, size = rate(pg, url, log, {})
+        ours.append(plain)
+        transformed.append(rate(pg, url, log, {"transform": "public.shape"})[0])
         theirs.append(float(subprocess.check_output([bare, url, str(EVENTS), size, str(CONCURRENCY)])))
         take(log)
     print(f"One endpoint, {CONCURRENCY} connections, {size} bytes: {median(ours):,.0f} requests/s;"
-          f" bare libcurl {median(theirs):,.0f}; ratio {median(ours) / median(theirs):.2f}\n", flush=True)
-    pg.execute("SELECT outbox.drop_webhook('one')")
+          f" bare libcurl {median(theirs):,.0f}; ratio {median(ours) / median(theirs):.2f}")
+    print(f"With a transform: {median(transformed):,.0f} requests/s; ratio {median(transformed) / median(ours):.2f}\n", flush=True)
+    pg.execute("SELECT outbox.drop_webhook('idle')")
 
 
 def steady_load(pg: Postgres, log: Path, numbers: Iterator[int]) -> list[float]:

@@ -7,6 +7,7 @@ import time
 
 import pytest
 
+from harness import transforms
 from harness.handlers import emit
 from harness.receiver import create_webhook, first_arrivals, hang, in_order, verified
 from harness.waiting import wait_until
@@ -47,6 +48,32 @@ def test_nothing_is_lost_or_reordered(brokerless, receiver, note):
         assert all(verified(secret, requests))
         note(f"{name}: {KEYS * PER_STEP * len(kills)} events in order, {len(requests)} requests verified, {len(accepted)} accepted")
     assert pg.value("SELECT count(*) FROM outbox.webhook_delivery") == 0
+
+
+# The WAL writer rests for long, so a crash loses what the worker has not flushed itself.
+@pytest.mark.parametrize("rounds", [1, pytest.param(10, marks=pytest.mark.long)])
+def test_the_results_of_a_transform_keep_their_ids_and_bodies_through_kills(brokerless, receiver, note, rounds):
+    pg, chance = brokerless, random.Random(1)
+    pg.set(wal_writer_delay="10s")
+    pg.execute(transforms.SCHEMA)
+    receiver.answer = lambda request: chance.choice([500, reset]) if chance.random() < 0.01 else 200
+    secret = create_webhook(pg, receiver, "a", retry_schedule=[1] * 100, **transforms.PARTS)
+    kills = rounds * [lambda: pg.kill(pg.pids("outbox_relay lane")[0]), lambda: (pg.crash(), pg.start()), pg.restart,
+                      lambda: pg.restart("immediate")]
+    for step, kill in enumerate(kills):
+        before = len(receiver.accepted())
+        emit(pg, KEYS, 20, first=1 + step * 20)
+        receiver.wait(before + chance.randrange(1, 700))
+        kill()
+    pg.execute("CALL outbox.drain('outbox.webhooks')")
+    wait_until(lambda: pg.value("SELECT backlog + dead FROM outbox.webhooks") == 0, 120, "everything is delivered")
+    expected = transforms.in_parts(range(1, KEYS + 1), len(kills) * 20)
+    assert transforms.by_key([request.json for request in receiver.accepted()], "n", "part") == expected
+    count = sum(map(len, expected.values()))
+    versions = {(request.headers["webhook-id"], request.body) for request in receiver.requests}
+    assert len(versions) == len(dict(versions)) == count and all(verified(secret, receiver.requests))
+    note(f"{len(kills)} kills: {count} of {count} parts in order, {len(receiver.requests)} requests,"
+         f" {len(dict(versions))} IDs, {len(versions)} pairs of ID and body")
 
 
 @pytest.mark.deadline

@@ -1,0 +1,126 @@
+"""The option "transform" of a webhook."""
+
+import json
+import uuid
+
+import psycopg
+import pytest
+
+from harness import handlers, transforms
+from harness.handlers import emit
+from harness.receiver import create_webhook, verified, wait_webhook
+from harness.transforms import PARTS, SHAPE, by_key, in_parts, shaped
+from harness.waiting import wait_until
+
+
+@pytest.fixture
+def pg(brokerless):
+    brokerless.execute(transforms.SCHEMA)
+    return brokerless
+
+
+def bodies(requests):
+    return [request.json for request in requests]
+
+
+@pytest.mark.parametrize("paused", [False, True], ids=["from memory", "from the table"])
+def test_a_set_makes_one_request_per_row_in_order(pg, receiver, paused):
+    secret = create_webhook(pg, receiver, "a", header_templates={"Delivery": "{delivery_id}"}, **PARTS)
+    if paused:
+        pg.execute("SELECT outbox.pause_webhook('a')")
+    emit(pg, 4, 100)
+    if paused:
+        wait_webhook(pg, "a", "backlog = 400")
+        pg.execute("SELECT outbox.resume_webhook('a')")
+    wait_webhook(pg, "a", "(delivered, filtered, backlog, failed) = (800, 80, 0, 0)")
+    requests = receiver.requests
+    assert by_key(bodies(requests), "n", "part") == in_parts(range(1, 5), 100) and all(verified(secret, requests))
+    assert len({uuid.UUID(request.headers["delivery"]) for request in requests}) == len(requests) == 800
+    assert all(request.headers["delivery"] == request.headers["webhook-id"] and request.json["to"] == "a" for request in requests)
+    event_ids = {event_id for event_id, in pg.execute("SELECT event_id::text FROM outbox.event")}
+    assert all((request.headers["webhook-id"] in event_ids) == (request.json["part"] == 1) for request in requests)
+    assert pg.execute("SELECT filtered, (SELECT count(*) FROM outbox.webhook_delivery) FROM outbox.stats()") == [(80, 0)]
+
+
+def test_text_is_sent_verbatim_with_its_content_type(pg, receiver):
+    pg.execute("CREATE FUNCTION form(jsonb, text) RETURNS SETOF text LANGUAGE sql AS $$ VALUES (E'a=é\\n'), (NULL), ('') $$")
+    create_webhook(pg, receiver, "a", transform="form(jsonb,text)", headers={"Content-Type": "text/plain"}, transform_timeout="5s")
+    emit(pg, 1)
+    assert [(request.body.decode(), request.headers["content-type"]) for request in receiver.wait(2)] == [
+        ("a=é\n", "text/plain"), ("", "text/plain")]
+
+
+def test_a_rejected_part_keeps_its_bytes_and_dies_alone(pg, receiver):
+    receiver.answer = lambda request: 400 if request.json["part"] == 2 else 200
+    create_webhook(pg, receiver, "a", retry_schedule=[1], **PARTS)
+    emit(pg, 1, first=3)
+    wait_webhook(pg, "a", "(delivered, dead, backlog) = (2, 1, 0)")
+    assert pg.value("SELECT state FROM outbox.event, outbox.trace(event_id)") == "dead"
+    receiver.answer = lambda request: 200
+    pg.execute("SELECT outbox.redrive_webhook('a')")
+    assert [body["part"] for body in bodies(receiver.wait(3))] == [1, 3, 2]
+    assert len({(request.headers["webhook-id"], request.body) for request in receiver.requests}) == 3
+
+
+def test_an_error_delays_only_the_rest_of_its_key_and_monitoring_does_not_quote_it(pg, receiver):
+    handlers.trap(pg, 2, "SELECT replace($1 #>> '{payload,n}', '3', 'private3')::int")
+    create_webhook(pg, receiver, "a", retry_schedule=[600], **PARTS)
+    emit(pg, 3, 12)
+    expected = in_parts([1, 3], 12) | in_parts([2], 2)
+    wait_webhook(pg, "a", f"(delivered, backlog) = ({sum(map(len, expected.values()))}, 10) AND failed BETWEEN 1 AND 2")
+    assert by_key(bodies(receiver.requests), "n", "part") == expected
+    assert pg.value("SELECT last_error FROM outbox.webhooks") == "transform failed (SQLSTATE 22P02)"
+    assert "private3" in pg.value("SELECT max(response) FROM outbox.webhook_attempts") and "private3" in pg.log_text()
+    assert "private" not in pg.psql("-c", "SET ROLE pg_monitor; TABLE outbox.webhooks; SELECT outbox.stats(), outbox.problems()")
+    pg.execute("DELETE FROM app.trap; SELECT outbox.resume_webhook('a')")
+    wait_webhook(pg, "a", "(backlog, state) = (0, 'active')")
+    assert by_key(bodies(receiver.requests), "n", "part") == in_parts([1, 2, 3], 12)
+
+
+def test_a_missing_function_and_oversized_results_fail_only_their_endpoints(pg, receiver):
+    pg.execute("""CREATE FUNCTION gone(jsonb, text) RETURNS text RETURN '{}';
+        CREATE FUNCTION many(jsonb, text) RETURNS SETOF text LANGUAGE sql AS 'SELECT generate_series(1, 1e9)::text';
+        CREATE FUNCTION huge(jsonb, text) RETURNS text RETURN repeat('x', 17000000)""")
+    for name in "gone", "many", "huge":
+        create_webhook(pg, receiver, name, transform=name, transform_timeout="5s", retry_schedule=[600])
+    create_webhook(pg, receiver, "good", **SHAPE)
+    pg.execute("DROP FUNCTION gone")
+    emit(pg, 1, 4)
+    assert by_key(bodies(receiver.wait(4)), "n") == shaped([1], 4)
+    for name, error in ("gone", "does not exist"), ("many", "more than 1000 rows"), ("huge", "larger than"):
+        wait_webhook(pg, name, "(state, backlog, failed) = ('failing', 4, 1)")
+        assert error in pg.value("SELECT response FROM outbox.webhook_attempts WHERE name = %s", (name,))
+    pg.execute("CREATE FUNCTION gone(jsonb, text) RETURNS text RETURN NULL; SELECT outbox.resume_webhook('gone')")
+    wait_webhook(pg, "gone", "(state, backlog, filtered) = ('active', 0, 4)")
+
+
+def test_a_hanging_transform_backs_off_while_the_others_deliver(pg, receiver):
+    handlers.trap(pg, "slow", "SELECT pg_sleep(60)")
+    create_webhook(pg, receiver, "slow", **SHAPE | {"transform_timeout": None})
+    create_webhook(pg, receiver, "shaped", **SHAPE)
+    create_webhook(pg, receiver, "plain")
+    emit(pg, 200, 2)
+    wait_until(lambda: len(receiver.accepted("/shaped")) == len(receiver.accepted("/plain")) == 400)
+    wait_webhook(pg, "slow", "(backlog, last_error) = (400, 'transform failed (SQLSTATE 57014)') AND failed < 50")
+    pg.execute("""DELETE FROM app.trap; SELECT outbox.alter_webhook('slow', '{"transform_timeout": "5s"}'), outbox.resume_webhook('slow')""")
+    assert by_key(bodies(receiver.wait(400, "/slow")), "n") == shaped(range(1, 201), 2)
+
+
+def test_the_role_is_the_callers_also_inside_a_security_definer_function(pg, receiver):
+    pg.execute("""CREATE ROLE other; GRANT USAGE ON SCHEMA outbox, app TO other; GRANT pg_write_all_data, pg_read_all_data TO other;
+        GRANT EXECUTE ON FUNCTION outbox.create_webhook, outbox.alter_webhook TO app, other;
+        CREATE FUNCTION as_app(name text, url text, options jsonb) RETURNS jsonb SECURITY DEFINER
+            RETURN outbox.create_webhook(name, url, options);
+        ALTER FUNCTION as_app OWNER TO app""")
+    pg.execute("SELECT as_app('a', %s, %s)", (receiver.url, '{"transform": "shape"}'))
+    assert pg.value("SELECT options FROM outbox.webhooks") == {"transform": "app.shape", "role": "app"}
+    as_superuser = json.dumps(SHAPE | {"role": "postgres"})
+    for statement in [f"SELECT as_app('b', '{receiver.url}', '{as_superuser}')",
+                      f"SET ROLE app; SELECT outbox.alter_webhook('a', '{as_superuser}')",
+                      f"""SET ROLE other; SELECT outbox.alter_webhook('a', '{{"url": "{receiver.url}/other"}}')""",
+                      f"SET ROLE other; UPDATE outbox.webhook SET url = '{receiver.url}/other'",
+                      f"SET ROLE other; UPDATE outbox.webhook SET options = '{as_superuser}'",
+                      f"SET ROLE other; UPDATE outbox.relay SET options = '{as_superuser}'"]:
+        with pg.connect() as session, pytest.raises(psycopg.errors.InsufficientPrivilege, match="transform"):
+            session.execute(statement)
+    assert pg.value("""SELECT outbox.alter_webhook('a', '{"transform": null}')""") == {}
