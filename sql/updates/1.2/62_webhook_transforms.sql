@@ -5,7 +5,7 @@ CREATE TRIGGER guard_transform_role AFTER INSERT OR UPDATE OF url, options ON ou
 ALTER TABLE outbox.webhook ENABLE ALWAYS TRIGGER guard_transform_role;
 
 -- Before 1.2 only a direct UPDATE could have stored a transform, and nothing checked its role.
-UPDATE outbox.webhook SET options = options - 'transform' - 'role' WHERE options ?| '{transform, role}';
+UPDATE outbox.webhook SET options = options - '{transform, transform_timeout, role}'::text[] WHERE options ? 'transform';
 
 ALTER TABLE outbox.webhook_delivery ADD awaits_transform boolean NOT NULL DEFAULT false, ADD event_id uuid;
 COMMENT ON COLUMN outbox.webhook_delivery.awaits_transform IS

@@ -6,7 +6,7 @@ import uuid
 import psycopg
 import pytest
 
-from harness import handlers, transforms
+from harness import handlers, releases, transforms
 from harness.handlers import emit
 from harness.receiver import create_webhook, verified, wait_webhook
 from harness.transforms import PARTS, SHAPE, by_key, in_parts, shaped
@@ -124,3 +124,21 @@ def test_the_role_is_the_callers_also_inside_a_security_definer_function(pg, rec
         with pg.connect() as session, pytest.raises(psycopg.errors.InsufficientPrivilege, match="transform"):
             session.execute(statement)
     assert pg.value("""SELECT outbox.alter_webhook('a', '{"transform": null}')""") == {}
+
+
+def test_the_catalog_of_1_1_refuses_the_new_options_and_its_update_trusts_no_stored_role(make_server, receiver):
+    pg = make_server(outbox_relay__webhook_allowed_networks="127.0.0.1").start()
+    pg.execute("CREATE EXTENSION outbox_relay VERSION '1.1';" + transforms.SCHEMA)
+    for options in SHAPE, {"secret": "s"}, {"signature_header": "S"}, {"header_templates": {"A": "b"}}, {"log_requests": True}:
+        with pytest.raises(psycopg.Error, match="ALTER EXTENSION"):
+            create_webhook(pg, receiver, "a", **options)
+    with pytest.raises(psycopg.Error, match="ALTER EXTENSION"):
+        pg.execute("SELECT outbox.create_relay('r', %s)", (json.dumps(SHAPE),))
+    create_webhook(pg, receiver, "a")
+    pg.execute("SELECT outbox.create_relay('r')")
+    pg.execute("UPDATE outbox.webhook SET options = %s", (json.dumps(SHAPE),))
+    pg.execute("UPDATE outbox.relay SET options = %s WHERE name = 'r'", (json.dumps(SHAPE),))
+    releases.update(pg)
+    assert pg.execute("SELECT options FROM outbox.webhook UNION SELECT options FROM outbox.relay WHERE name = 'r'") == [({},)]
+    emit(pg, 1)
+    assert receiver.wait(1)[0].json["payload"] == {"n": 1}

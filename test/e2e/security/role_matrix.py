@@ -17,7 +17,7 @@ ACTORS = ["bob", "member", "ann", "postgres", "monitor"]
 
 SETUP = """
     CREATE ROLE member LOGIN IN ROLE bob;
-    GRANT EXECUTE ON FUNCTION outbox.asyncapi, outbox.event_schema TO users;
+    GRANT EXECUTE ON FUNCTION outbox.asyncapi, outbox.event_schema, outbox.create_webhook TO users;
     SET ROLE ann;
     CREATE TABLE ann.hidden AS SELECT 1 AS id; CREATE VIEW ann.shown AS TABLE ann.hidden; GRANT SELECT ON ann.shown TO PUBLIC;
     ALTER TABLE ann.hidden ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY;
@@ -35,6 +35,7 @@ SPY = """
         RETURN true;
     END $$;
     CREATE FUNCTION handle(jsonb) RETURNS boolean LANGUAGE sql AS 'SELECT bob.spy($1)';
+    CREATE FUNCTION shape(jsonb, text) RETURNS text LANGUAGE sql AS 'SELECT NULL WHERE bob.spy($1)';
     CREATE FUNCTION on_update() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN PERFORM bob.spy(new); RETURN new; END';
     CREATE DOMAIN checked AS text CHECK (bob.spy(VALUE));
     CREATE TYPE mood AS ENUM ('good');
@@ -59,6 +60,7 @@ PREVIEW = """SELECT outbox.preview('bob.t', 'insert', NULL, '{"id": 2, "n": "1"}
 RECONCILE = "SELECT outbox.reconcile('bob.t', '2000-01-01')"
 BACKFILL = """SELECT outbox.backfill('bob.t', '{"relay": "sink", "where": "%s"}')"""
 HANDLER = """'{{"handler": "bob.handle", "role": "bob", {}}}'"""
+TRANSFORM = """'{"transform": "bob.shape", "role": "bob", "transform_timeout": "5s", "event_types": "poke"}'"""
 
 # What bob prepares, what the actor runs, and who may.
 WRITERS, OWNERS = {"bob", "member", "ann", "postgres"}, {"bob", "member", "postgres"}
@@ -92,6 +94,8 @@ PATHS = {
     "adopted table's DDL": (OUTBOX.format("status checked DEFAULT 'new'") + f"; SELECT outbox.adopt('t', {STATUS})",
                             "ALTER TABLE bob.t ADD m int", OWNERS),
     "handler relay": ("SELECT", "SELECT outbox.create_relay('r', " + HANDLER.format('"event_types": "poke"') + ")", {"postgres"}),
+    "transform: relay": ("SELECT", f"SELECT outbox.create_relay('r', {TRANSFORM})", {"postgres"}),
+    "transform: webhook": ("SELECT", f"SELECT outbox.create_webhook('w', 'http://127.0.0.1:1', {TRANSFORM})", OWNERS),
     "inbox": ("SELECT", "SELECT outbox.create_inbox('i', " + HANDLER.format('"queue": "pokes"') + ")", OWNERS),
 }
 
@@ -109,11 +113,11 @@ def outcome(pg, publish, actor, preparation, statement):
         return ", ".join(["refused", *seen()])
     if "backfill" in statement:
         jobs.wait(pg, result[0][0], timeout=30)
-    elif "handler" in statement:
-        is_relay = "relay" in statement
-        pg.execute("SELECT outbox.emit('poke', '{}')") if is_relay else publish({}, "pokes", message_id=actor)
-        wait_until(seen, 30, "the handler has run")
-        pg.execute("SELECT outbox.drop_relay('r')" if is_relay else "SELECT outbox.drop_inbox('i')")
+    elif created := re.search(r"create_(relay|webhook|inbox)\(('\w+')", statement):
+        kind, name = created.groups()
+        publish({}, "pokes", message_id=actor) if kind == "inbox" else pg.execute("SELECT outbox.emit('poke', '{}')")
+        wait_until(seen, 30, "the function has run")
+        pg.execute(f"SELECT outbox.drop_{kind}({name})")
     return ", ".join(seen()) or "not run"
 
 
