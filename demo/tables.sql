@@ -296,3 +296,28 @@ CREATE TABLE module_issues (
     created_by_id uuid,
     updated_by_id uuid
 );
+
+-- These two make no events. The webhook example in examples/plane reads them.
+CREATE TABLE users (
+    id              uuid PRIMARY KEY DEFAULT gen_random_uuid(),
+    email           varchar(255),
+    display_name    varchar(255) NOT NULL DEFAULT '',
+    first_name      varchar(255) NOT NULL DEFAULT '',
+    last_name       varchar(255) NOT NULL DEFAULT '',
+    avatar          text NOT NULL DEFAULT '',
+    avatar_asset_id uuid
+);
+
+CREATE TABLE webhooks (
+    id            uuid PRIMARY KEY DEFAULT gen_random_uuid(),
+    workspace_id  uuid NOT NULL,
+    url           varchar(1024) NOT NULL,
+    is_active     boolean NOT NULL DEFAULT true,
+    secret_key    varchar(255) NOT NULL DEFAULT 'plane_wh_' || replace(gen_random_uuid()::text, '-', ''),
+    project       boolean NOT NULL DEFAULT false,
+    issue         boolean NOT NULL DEFAULT false,
+    module        boolean NOT NULL DEFAULT false,
+    cycle         boolean NOT NULL DEFAULT false,
+    issue_comment boolean NOT NULL DEFAULT false,
+    deleted_at    timestamptz
+);

@@ -1,0 +1,96 @@
+-- A transform that turns the events of demo/plane.sql into the requests of Plane's webhooks. The owner of the tables runs
+-- this file. docs/how-to/migrating.md lists what differs from Plane's own sender.
+
+-- Python's json.dumps(), because some receivers parse the body and serialize it again before they verify it. The text of
+-- jsonb has the same spaces, so only characters outside printable ASCII need escapes.
+CREATE OR REPLACE FUNCTION plane_json(value jsonb) RETURNS text LANGUAGE sql IMMUTABLE AS $$
+    SELECT CASE WHEN value IS NULL THEN 'null' WHEN value::text !~ '[^ -~]' THEN value::text ELSE (
+           SELECT string_agg(CASE WHEN ascii(c) < 127 THEN c
+                                  WHEN ascii(c) < 65536 THEN '\u' || lpad(to_hex(ascii(c)), 4, '0')
+                                  ELSE '\u' || to_hex(55296 + (ascii(c) - 65536) / 1024) || '\u' || to_hex(56320 + ascii(c) % 1024) END,
+                             '' ORDER BY place)
+             FROM string_to_table(value::text, NULL) WITH ORDINALITY AS characters (c, place)) END
+$$;
+
+-- A column's value as Django REST framework shows it.
+CREATE OR REPLACE FUNCTION plane_value(name text, value jsonb) RETURNS jsonb LANGUAGE sql STABLE AS $$
+    SELECT CASE WHEN name ~ '_(at|date)$' AND value #>> '{}' LIKE '%T%'
+                THEN to_jsonb(replace(to_char((value #>> '{}')::timestamptz AT TIME ZONE 'UTC', 'YYYY-MM-DD"T"HH24:MI:SS.US"Z"'), '.000000', ''))
+                WHEN name = 'sort_order' AND value::text ~ '^-?\d+$' THEN (value::text || '.0')::jsonb
+                WHEN name = 'description_binary' AND value <> 'null'
+                THEN to_jsonb(replace(encode((value #>> '{}')::bytea, 'base64'), E'\n', ''))
+                ELSE value END
+$$;
+
+CREATE OR REPLACE FUNCTION plane_asset_url(asset_id text, fallback text) RETURNS text LANGUAGE sql IMMUTABLE AS $$
+    SELECT coalesce('/api/assets/v2/static/' || asset_id || '/', nullif(fallback, ''))
+$$;
+
+CREATE OR REPLACE FUNCTION plane_user(user_id uuid) RETURNS jsonb LANGUAGE sql STABLE SET search_path = public, pg_temp AS $$
+    SELECT jsonb_build_object('id', id, 'first_name', first_name, 'last_name', last_name, 'email', email, 'avatar', avatar,
+                              'avatar_url', plane_asset_url(avatar_asset_id::text, avatar), 'display_name', display_name)
+      FROM users WHERE id = user_id
+$$;
+
+-- The entity as Plane's API shows it. The columns that the rules exclude, and the related rows, are read now.
+CREATE OR REPLACE FUNCTION plane_data(kind text, captured jsonb) RETURNS jsonb LANGUAGE plpgsql STABLE SET search_path = public, pg_temp AS $$
+DECLARE
+    row_id CONSTANT uuid := captured ->> 'id';
+    current_row CONSTANT jsonb := CASE kind WHEN 'issue' THEN (SELECT to_jsonb(t) FROM issues AS t WHERE id = row_id)
+                                            WHEN 'project' THEN (SELECT to_jsonb(t) FROM projects AS t WHERE id = row_id)
+                                            WHEN 'cycle' THEN (SELECT to_jsonb(t) FROM cycles AS t WHERE id = row_id)
+                                            WHEN 'module' THEN (SELECT to_jsonb(t) FROM modules AS t WHERE id = row_id)
+                                            WHEN 'issue_comment' THEN (SELECT to_jsonb(t) FROM issue_comments AS t WHERE id = row_id) END;
+    -- The API names a foreign key without "_id".
+    data CONSTANT jsonb := (SELECT jsonb_object_agg(regexp_replace(key, '(?<!^external)_id$', ''), plane_value(key, value))
+                              FROM jsonb_each(coalesce(current_row, '{}') || captured));
+BEGIN
+    RETURN CASE kind
+        WHEN 'issue' THEN data - 'assignee_ids' - 'label_ids' || jsonb_build_object(
+            'description', data -> 'description_json',
+            'state', (SELECT jsonb_build_object('id', id, 'name', name, 'color', color, 'group', "group")
+                        FROM states WHERE id = (data ->> 'state')::uuid),
+            'labels', ARRAY(SELECT jsonb_build_object('id', id, 'name', name, 'color', color) FROM labels
+                             WHERE id IN (SELECT jsonb_array_elements_text(data -> 'label_ids')::uuid) ORDER BY id),
+            'assignees', ARRAY(SELECT plane_user(id::uuid) FROM jsonb_array_elements_text(data -> 'assignee_ids') AS id))
+        WHEN 'issue_comment' THEN data - 'comment_stripped' - 'comment_json'
+        WHEN 'module' THEN data - 'member_ids' || jsonb_build_object('members', data -> 'member_ids')
+        WHEN 'project' THEN data || jsonb_build_object('cover_image_url', plane_asset_url(data ->> 'cover_image_asset', data ->> 'cover_image'))
+        ELSE data END;
+END
+$$;
+
+-- One body per changed field. The destination is plane/WEBHOOK_ID/KIND (webhooks.sql). Other events, such as those of a
+-- backfill or a ping, are skipped.
+CREATE OR REPLACE FUNCTION plane_webhook_bodies(event jsonb, destination text) RETURNS SETOF text
+    LANGUAGE plpgsql STABLE SET search_path = public, pg_temp AS $$
+DECLARE
+    kind CONSTANT text := split_part(destination, '/', 3);
+    action CONSTANT text := substring(event ->> 'event_type' FROM '\.(created|updated|deleted)$');
+    -- An event above the rule's max_event_size may lack even its key.
+    captured CONSTANT jsonb := jsonb_build_object('id', event -> 'entity_id') || (event #> '{payload,data}');
+    -- Plane derives these columns from others, and reports no change of them.
+    previous CONSTANT jsonb := (event #> '{payload,previous_attributes}')
+                               - '{updated_at, updated_by_id, completed_at, edited_at, comment_stripped}'::text[];
+    data jsonb;
+    head text;
+    tail text;
+BEGIN
+    IF action IS NULL THEN
+        RETURN;
+    END IF;
+    data := CASE action WHEN 'deleted' THEN jsonb_build_object('id', event -> 'entity_id') ELSE plane_data(kind, captured) END;
+    head := format('{"event": "%s", "action": "%s", "webhook_id": "%s", "workspace_id": %s, "data": %s, "activity": {',
+                   kind, action, split_part(destination, '/', 2), event -> 'workspace_id', plane_json(data));
+    tail := format('"actor": %s, "old_identifier": null, "new_identifier": null}}', plane_json(plane_user((event ->> 'initiator_id')::uuid)));
+    RETURN QUERY
+    SELECT format('%s"field": %s, "new_value": %s, "old_value": %s, %s', head, plane_json(to_jsonb(field)), plane_json(new), plane_json(old), tail)
+      FROM (SELECT key, plane_value(key, captured -> key), plane_value(key, value) FROM jsonb_each(previous) WHERE action = 'updated'
+            UNION ALL
+            -- The rule for issues watches the description, but does not capture it.
+            SELECT 'description_html', data -> 'description_html', NULL WHERE action = 'updated' AND kind = 'issue' AND previous = '{}'
+            UNION ALL
+            SELECT NULL, NULL, NULL WHERE action <> 'updated') AS changes (field, new, old)
+     ORDER BY field;
+END
+$$;

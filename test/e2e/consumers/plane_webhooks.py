@@ -1,0 +1,114 @@
+"""examples/plane, installed as the migration guide says, against a receiver that verifies as Plane documents."""
+
+import hashlib
+import hmac
+import json
+import re
+import uuid
+
+import pytest
+
+from harness import build, tracker
+from harness.pages import DOCS
+from harness.waiting import wait_until
+
+WORKSPACE = str(uuid.uuid4())
+NAME = 'Zoë "😀"\x7f\\u0041\n\t, :'
+
+
+@pytest.fixture
+def pg(make_server):
+    return tracker.install(make_server(outbox_relay__webhook_allowed_networks="127.0.0.1").start())
+
+
+@pytest.fixture
+def plane(pg):
+    with pg.connect(user=tracker.OWNER) as session:
+        yield lambda sql, *values: session.execute(sql, values)
+
+
+def switch(pg):
+    commands = re.findall(r"psql .*-U (\w+) (.*examples/plane.*)", (DOCS / "how-to/migrating.md").read_text(encoding="utf-8"))
+    assert len(commands) == 2
+    for user, files in commands:
+        with pg.connect(user=user) as session:
+            for file in files.split()[1::2]:
+                session.execute((build.SOURCE / file).read_text(encoding="utf-8"))
+    pg.execute("""SELECT outbox.alter_webhook(name, '{"transform_timeout": "5s"}') FROM outbox.webhooks""")    # for a busy machine
+
+
+def verifier(secret):
+    """As in Plane's documentation, it serializes the parsed body again."""
+    def answer(request):
+        expected = hmac.new(secret.encode(), json.dumps(request.json).encode(), hashlib.sha256).hexdigest()
+        return 200 if hmac.compare_digest(expected, request.headers["x-plane-signature"]) else 403
+    return answer
+
+
+def settled(pg, receiver):
+    pg.execute("CALL outbox.drain('outbox.webhooks')")
+    wait_until(lambda: pg.value("SELECT sum(backlog) = 0 OR sum(failed) > 0 FROM outbox.webhooks"))
+    assert pg.execute("SELECT error, response FROM outbox.webhook_attempts WHERE error IS NOT NULL") == []
+    requests, receiver.requests = receiver.requests, []
+    return requests
+
+
+def test_an_existing_receiver_gets_planes_requests(pg, plane, receiver, note):
+    webhook, secret = plane("INSERT INTO webhooks (workspace_id, url, project, issue, module, cycle, issue_comment)"
+                            " VALUES (%s, %s, true, true, true, true, true) RETURNING id::text, secret_key",
+                            WORKSPACE, receiver.url).fetchone()
+    receiver.answer = verifier(secret)
+    switch(pg)
+    user, = plane("INSERT INTO users (email, first_name) VALUES ('ann@example.com', %s) RETURNING id::text", NAME).fetchone()
+    ids = {table: plane(f"INSERT INTO {table} (workspace_id, name, created_by_id) VALUES (%s, 'old', %s) RETURNING id::text",
+                        WORKSPACE, user).fetchone()[0] for table in ("projects", "cycles", "modules", "issues")}
+    plane("INSERT INTO issue_comments (workspace_id, issue_id, comment_html) VALUES (%s, %s, '<p>')", WORKSPACE, ids["issues"])
+    plane("INSERT INTO issues (workspace_id, name) VALUES (gen_random_uuid(), 'of another workspace')")
+    plane("UPDATE issues SET name = %s, priority = 'high', sort_order = 65535, updated_at = now()", NAME)
+    plane("INSERT INTO issue_assignees (issue_id, assignee_id, created_by_id) VALUES (%s, %s, %s)", ids["issues"], user, user)
+    plane("UPDATE issues SET description_html = '<p>é</p>'")
+    plane("UPDATE issues SET updated_at = now()")
+    plane("UPDATE issues SET deleted_at = now()")
+
+    requests = settled(pg, receiver)
+    for request in requests:
+        body, headers = request.json, request.headers
+        assert request.body.decode() == json.dumps(body)
+        assert list(body) == ["event", "action", "webhook_id", "workspace_id", "data", "activity"]
+        assert list(body["activity"]) == ["field", "new_value", "old_value", "actor", "old_identifier", "new_identifier"]
+        assert (body["webhook_id"], body["workspace_id"], body["event"]) == (webhook, WORKSPACE, headers["x-plane-event"])
+        assert (headers["user-agent"], headers["content-type"]) == ("Autopilot", "application/json")
+    assert len({uuid.UUID(request.headers["x-plane-delivery"]) for request in requests}) == len(requests)
+    assert sorted(request.json["event"] for request in requests if request.json["action"] == "created") == [
+        "cycle", "issue", "issue_comment", "module", "project"]
+    issue = [request.json for request in requests if request.json["event"] == "issue"]
+    assert [(body["action"], *list(body["activity"].values())[:3]) for body in issue] == [
+        ("created", None, None, None), ("updated", "name", NAME, "old"), ("updated", "priority", "high", "none"),
+        ("updated", "sort_order", 65535, None), ("updated", "assignee_ids", [user], []),
+        ("updated", "description_html", "<p>é</p>", None), ("deleted", None, None, None)]
+    data, actor = issue[4]["data"], issue[4]["activity"]["actor"]
+    assert (data["assignees"], data["created_by"], actor["first_name"], repr(data["sort_order"])) == ([actor], user, NAME, "65535.0")
+    assert re.fullmatch(r"[-\d]+T[:\d]+(\.\d{6})?Z", data["created_at"]) and issue[-1]["data"] == {"id": ids["issues"]}
+    note(f"{len(requests)} of {len(requests)} requests accepted")
+
+
+def test_the_mirror_follows_planes_table(pg, plane, receiver):
+    def paths_after(change, *values):
+        plane(change, *values)
+        plane("INSERT INTO issues (workspace_id, name) VALUES (%s, 'n')", WORKSPACE)
+        return [request.path for request in settled(pg, receiver)]
+
+    switch(pg)
+    pg.execute("SELECT outbox.create_webhook('another', %s, %s)", (receiver.url, '{"event_types": "none"}'))
+    receiver.answer = verifier("first")
+    pg.execute("INSERT INTO webhooks (workspace_id, url, secret_key, cycle) VALUES (%s, %s, 'first', true)",
+               (WORKSPACE, receiver.url + "/a"))
+    assert pg.execute("SELECT options ->> 'role' FROM outbox.webhooks WHERE name <> 'another'") == [(tracker.OWNER,)]
+    assert paths_after("UPDATE webhooks SET issue = true, cycle = false") == ["/a"]
+    receiver.answer = verifier("second")
+    assert paths_after("UPDATE webhooks SET url = %s, secret_key = 'second'", receiver.url + "/b") == ["/b"]
+    for off, on in ("is_active = false", "is_active = true"), ("deleted_at = now()", "deleted_at = NULL"):
+        assert paths_after(f"UPDATE webhooks SET {off}") == []
+        assert paths_after(f"UPDATE webhooks SET {on}") == ["/b"]
+    assert paths_after("DELETE FROM webhooks") == []
+    assert pg.execute("SELECT name FROM outbox.webhooks") == [("another",)]
