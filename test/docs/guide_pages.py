@@ -56,7 +56,8 @@ def test_the_tutorial_delivers_its_events_and_its_binding_matches_every_delete(p
 
 @pytest.mark.parametrize("page", ["how-to/relays.md", "how-to/dead-letters.md", "how-to/monitoring.md",
                                   "how-to/operations.md", "reference/options.md", "how-to/consumers.md",
-                                  "how-to/backfill.md", "how-to/schemas.md", "how-to/configuration.md"])
+                                  "how-to/backfill.md", "how-to/schemas.md", "how-to/configuration.md",
+                                  "how-to/transforms.md"])
 def test_the_examples_of_a_guide_run(pg, page, receiver):
     pg.execute("CREATE EXTENSION outbox_relay")
     run_page(pg, page, receiver)
