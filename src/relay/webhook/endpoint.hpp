@@ -96,7 +96,8 @@ struct Endpoint {
     WallTime load_at{}; // when the table may have a due delivery
     WallTime wake_at{}; // its timer, if it has one
     WallTime transform_hung_at{};
-    bool ready = false; // these three: it is in the scheduler's list of that name
+    bool transform_was_slow = false; // in its last run
+    bool ready = false;              // these three: it is in the scheduler's list of that name
     bool crowded = false;
     bool hungry = false;
 

@@ -65,7 +65,7 @@ class Scheduler {
     std::size_t in_flight() const { return requests_.size(); }
     // It has work that waits for no timer.
     bool is_busy() const { return in_flight() > 0 || !ready_.empty() || !crowded_.empty() || !hungry_.empty(); }
-    WallTime next_transform() const { return transform_turns_.next_deadline(in_flight() > 0); }
+    WallTime next_transform() const { return transform_turns_.next_deadline(is_busy()); }
     WallTime next_deadline() const { return std::min(next_timer(), next_transform()); }
 
   private:

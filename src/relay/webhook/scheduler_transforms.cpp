@@ -7,7 +7,8 @@ namespace outbox::webhook {
 
 namespace {
 
-constexpr std::chrono::minutes suspect_for{2}; // after a timeout; longer than the endpoint's longest backoff
+constexpr std::chrono::milliseconds slow_run{50}; // well above the time after which a run starts no further call
+constexpr std::chrono::minutes suspect_for{2};    // after a timeout; longer than the endpoint's longest backoff
 
 // The first result keeps the ID of the event.
 std::shared_ptr<const Content> content_of_part(const Content &event, std::size_t part, std::string body)
@@ -21,13 +22,14 @@ std::shared_ptr<const Content> content_of_part(const Content &event, std::size_t
 
 void Scheduler::await_transform(const Endpoint &endpoint, const Delivery &next, WallTime now)
 {
-    transform_turns_.add(endpoint.config.id, next.attempts > 0 || now - endpoint.transform_hung_at < suspect_for);
+    transform_turns_.add(endpoint.config.id, next.attempts > 0 || endpoint.transform_was_slow ||
+                                                 now - endpoint.transform_hung_at < suspect_for);
 }
 
 std::vector<relay::TransformCall> Scheduler::begin_transforms(WallTime now)
 {
     transforming_.clear();
-    for (const WebhookId id : transform_turns_.next(relay::transform_batch, now)) {
+    for (const WebhookId id : transform_turns_.begin_run(relay::transform_batch, now)) {
         const std::size_t before = transforming_.size();
         if (before >= relay::transform_batch)
             break;
@@ -65,19 +67,23 @@ void Scheduler::select_for_transform(Endpoint &endpoint, WallTime now)
 bool Scheduler::end_transforms(relay::TransformResults results, WallTime began, WallTime now)
 {
     const bool timed_out = results.failure && results.failure->kind == relay::TransformFailure::Kind::timeout;
-    transform_turns_.ran(began, now, timed_out);
+    transform_turns_.end_run(began, now, timed_out);
     bool has_new_bodies = false;
-    std::set<Endpoint *> served;
+    std::vector<Endpoint *> served;
+    const auto note_served = [&](Endpoint *endpoint) {
+        if (served.empty() || served.back() != endpoint)
+            served.push_back(endpoint);
+    };
     auto next = transforming_.begin();
     for (std::vector<std::string> &bodies : results.bodies) {
         const auto [endpoint, position] = *next++;
-        served.insert(endpoint);
+        note_served(endpoint);
         has_new_bodies |= !bodies.empty();
         bodies.empty() ? skip(*endpoint, position, now) : replace(*endpoint, position, std::move(bodies));
     }
     if (results.failure) {
         const auto [endpoint, position] = *next;
-        served.insert(endpoint);
+        note_served(endpoint);
         if (timed_out)
             endpoint->transform_hung_at = now;
         const relay::TransformFailure &failure = *results.failure;
@@ -87,6 +93,7 @@ bool Scheduler::end_transforms(relay::TransformResults results, WallTime began, 
                              .excerpt = failure.error + (failure.hint.empty() ? "" : "\n") + failure.hint}});
     }
     for (Endpoint *endpoint : served) {
+        endpoint->transform_was_slow = endpoint == served.back() && now - began > slow_run;
         transform_turns_.remove(endpoint->config.id);
         changes_.touched.insert(endpoint->config.id);
         if (endpoint->queue.size() > 2 * max_queue || bytes_ >= hard_memory_limit)

@@ -1,14 +1,12 @@
 // Decides which endpoints have their transforms run next, and when. Transforms block the lane that all webhooks share.
 // Plain C++; it reads no clock.
 //
-//   - Endpoints take turns.
-//   - While requests are in flight, transforms get at most half of the time.
-//   - Endpoints whose transform is likely to hang share a fifth of the time.
+// Endpoints take turns, in two lists. The suspects, whose transform is likely to be slow or to hang, run one at a time.
+// Together they get half of the time, or a fifth if they time out. The others get half of the time while the lane has
+// anything else to do.
 #pragma once
 
 #include "relay/webhook/endpoint.hpp"
-
-#include <set>
 
 namespace outbox::webhook {
 
@@ -16,50 +14,51 @@ class TransformTurns {
   public:
     void add(WebhookId id, bool suspect)
     {
-        if (listed_.insert(id).second)
+        if (is_suspect_.try_emplace(id, suspect).second)
             (suspect ? suspects_ : others_).push_back(id);
     }
 
     void remove(WebhookId id)
     {
-        if (listed_.erase(id) == 0)
-            return;
-        // It is usually the first of its list.
-        auto &ids = std::ranges::find(suspects_, id) != suspects_.end() ? suspects_ : others_;
-        ids.erase(std::ranges::find(ids, id));
+        if (const auto listed = is_suspect_.extract(id)) {
+            std::deque<WebhookId> &ids = listed.mapped() ? suspects_ : others_;
+            ids.erase(std::ranges::find(ids, id)); // usually the first
+        }
     }
 
-    WallTime next_deadline(bool requests_in_flight) const
+    WallTime next_deadline(bool lane_is_busy) const
     {
-        const WallTime first = !others_.empty()    ? WallTime{}
-                               : suspects_.empty() ? WallTime::max()
-                                                   : suspects_resume_at_;
-        return requests_in_flight ? std::max(first, resume_at_) : first;
+        return std::min(suspects_.empty() ? WallTime::max() : suspects_resume_at_, others_.empty() ? WallTime::max()
+                                                                                   : lane_is_busy  ? others_resume_at_
+                                                                                                   : WallTime{});
     }
 
-    std::vector<WebhookId> next(std::size_t most, WallTime now) const
+    // Requires that next_deadline() has come.
+    std::vector<WebhookId> begin_run(std::size_t most, WallTime now)
     {
-        std::vector<WebhookId> ids;
-        if (now >= suspects_resume_at_ && !suspects_.empty())
-            ids.push_back(suspects_.front());
-        std::copy_n(others_.begin(), std::min(others_.size(), most), std::back_inserter(ids));
-        return ids;
+        suspect_runs_ = !suspects_.empty() && now >= suspects_resume_at_;
+        if (suspect_runs_)
+            return {suspects_.front()};
+        return {others_.begin(), others_.begin() + static_cast<std::ptrdiff_t>(std::min(others_.size(), most))};
     }
 
-    void ran(WallTime began, WallTime ended, bool timed_out)
+    void end_run(WallTime began, WallTime ended, bool timed_out)
     {
-        constexpr int suspects_rest = 4; // times as long as the run took
-        resume_at_ = ended + (ended - began);
-        if (timed_out)
-            suspects_resume_at_ = ended + suspects_rest * (ended - began);
+        constexpr int rest_after_timeout = 4; // times as long as the run took
+        const auto duration = ended - began;
+        if (!suspect_runs_)
+            others_resume_at_ = ended + duration;
+        if (suspect_runs_ || timed_out)
+            suspects_resume_at_ = ended + (timed_out ? rest_after_timeout : 1) * duration;
     }
 
   private:
-    std::set<WebhookId> listed_;
+    std::map<WebhookId, bool> is_suspect_; // of all that are listed
     std::deque<WebhookId> suspects_;
     std::deque<WebhookId> others_;
-    WallTime resume_at_{};
+    bool suspect_runs_ = false;
     WallTime suspects_resume_at_{};
+    WallTime others_resume_at_{};
 };
 
 } // namespace outbox::webhook
