@@ -19,20 +19,21 @@ BEGIN
         webhook_name := format('plane/%s/%s', row_id, kind);
         options := jsonb_strip_nulls(jsonb_build_object(
             'workspace_id', hook.workspace_id, 'entities', entity, 'secret', nullif(hook.secret_key, ''),
-            'transform', 'public.plane_webhook_bodies', 'transform_timeout', '1s', 'timeout', '30s', 'log_requests', true,
-            'signature_header', 'X-Plane-Signature',
+            'transform', 'public.plane_webhook_bodies', 'signature_header', 'X-Plane-Signature',
             'headers', jsonb_build_object('User-Agent', 'Autopilot', 'X-Plane-Event', kind),
             'header_templates', jsonb_build_object('X-Plane-Delivery', '{delivery_id}')));
         IF NOT EXISTS (SELECT FROM outbox.webhooks WHERE name = webhook_name) THEN
-            PERFORM outbox.create_webhook(webhook_name, hook.url, options) WHERE wanted;
+            PERFORM outbox.create_webhook(webhook_name, hook.url, options || '{"transform_timeout": "1s", "timeout": "30s", "log_requests": true}')
+              WHERE wanted;
         ELSIF wanted THEN
             -- Setting the URL also enables a webhook that failures have disabled, and retries its backlog.
-            PERFORM outbox.alter_webhook(webhook_name, options || jsonb_build_object('url', hook.url)
-                                                       || CASE WHEN options ? 'secret' THEN '{"overlap": "0"}'::jsonb ELSE '{}' END);
+            PERFORM outbox.alter_webhook(webhook_name, options || jsonb_build_object('url', hook.url, 'overlap', '0'));
         ELSE
             PERFORM outbox.drop_webhook(webhook_name);
         END IF;
     END LOOP;
+EXCEPTION WHEN invalid_parameter_value THEN
+    RAISE invalid_parameter_value USING MESSAGE = format('could not mirror webhook %s: %s', row_id, SQLERRM);
 END
 $$;
 

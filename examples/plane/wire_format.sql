@@ -4,12 +4,13 @@
 -- Python's json.dumps(), because some receivers parse the body and serialize it again before they verify it. The text of
 -- jsonb has the same spaces, so only characters outside printable ASCII need escapes.
 CREATE OR REPLACE FUNCTION plane_json(value jsonb) RETURNS text LANGUAGE sql IMMUTABLE AS $$
-    SELECT CASE WHEN value IS NULL THEN 'null' WHEN value::text !~ '[^ -~]' THEN value::text ELSE (
-           SELECT string_agg(CASE WHEN ascii(c) < 127 THEN c
-                                  WHEN ascii(c) < 65536 THEN '\u' || lpad(to_hex(ascii(c)), 4, '0')
-                                  ELSE '\u' || to_hex(55296 + (ascii(c) - 65536) / 1024) || '\u' || to_hex(56320 + ascii(c) % 1024) END,
-                             '' ORDER BY place)
-             FROM string_to_table(value::text, NULL) WITH ORDINALITY AS characters (c, place)) END
+    SELECT string_agg(CASE WHEN code < 127 THEN piece
+                           WHEN code < 65536 THEN '\u' || lpad(to_hex(code), 4, '0') || substr(piece, 2)
+                           ELSE '\u' || to_hex(55296 + (code - 65536) / 1024) || '\u' || to_hex(56320 + code % 1024) || substr(piece, 2) END,
+                      '' ORDER BY place)
+      -- Each piece but the first begins with one such character.
+      FROM regexp_replace(coalesce(value, 'null')::text, '[^ -~]', E'\n\\&', 'g') AS marked,
+           string_to_table(marked, E'\n') WITH ORDINALITY AS pieces (piece, place), ascii(piece) AS code
 $$;
 
 -- A column's value as Django REST framework shows it.
@@ -41,9 +42,9 @@ DECLARE
                                             WHEN 'cycle' THEN (SELECT to_jsonb(t) FROM cycles AS t WHERE id = row_id)
                                             WHEN 'module' THEN (SELECT to_jsonb(t) FROM modules AS t WHERE id = row_id)
                                             WHEN 'issue_comment' THEN (SELECT to_jsonb(t) FROM issue_comments AS t WHERE id = row_id) END;
-    -- The API names a foreign key without "_id".
-    data CONSTANT jsonb := (SELECT jsonb_object_agg(regexp_replace(key, '(?<!^external)_id$', ''), plane_value(key, value))
-                              FROM jsonb_each(coalesce(current_row, '{}') || captured));
+    -- The API names a foreign key without "_id". Plane sets a comment's description_id just after the INSERT.
+    data CONSTANT jsonb := (SELECT jsonb_object_agg(regexp_replace(key, '(?<!^external|^sequence)_id$', ''), plane_value(key, value))
+                              FROM jsonb_each(coalesce(current_row, '{}') || (captured - 'description_id')));
 BEGIN
     RETURN CASE kind
         WHEN 'issue' THEN data - 'assignee_ids' - 'label_ids' || jsonb_build_object(
@@ -71,7 +72,7 @@ DECLARE
     captured CONSTANT jsonb := jsonb_build_object('id', event -> 'entity_id') || (event #> '{payload,data}');
     -- Plane derives these columns from others, and reports no change of them.
     previous CONSTANT jsonb := (event #> '{payload,previous_attributes}')
-                               - '{updated_at, updated_by_id, completed_at, edited_at, comment_stripped}'::text[];
+                               - '{updated_at, updated_by_id, completed_at, edited_at, comment_stripped, description_id}'::text[];
     data jsonb;
     head text;
     tail text;

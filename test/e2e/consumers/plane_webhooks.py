@@ -88,8 +88,15 @@ def test_an_existing_receiver_gets_planes_requests(pg, plane, receiver, note):
         ("updated", "description_html", "<p>é</p>", None), ("deleted", None, None, None)]
     data, actor = issue[4]["data"], issue[4]["activity"]["actor"]
     assert (data["assignees"], data["created_by"], actor["first_name"], repr(data["sort_order"])) == ([actor], user, NAME, "65535.0")
+    assert {"sequence_id", "external_id", "parent", "state"} < data.keys()
     assert re.fullmatch(r"[-\d]+T[:\d]+(\.\d{6})?Z", data["created_at"]) and issue[-1]["data"] == {"id": ids["issues"]}
     note(f"{len(requests)} of {len(requests)} requests accepted")
+
+
+def test_a_large_description_with_few_escapes_is_formatted_as_python_does(pg, plane):
+    switch(pg)
+    for value in {"html": "é" + "x" * 2_000_000 + NAME}, NAME, "", "é", None, [1.5, {}]:
+        assert plane("SELECT plane_json(%s)", json.dumps(value)).fetchone()[0] == json.dumps(value)
 
 
 def test_the_mirror_follows_planes_table(pg, plane, receiver):
