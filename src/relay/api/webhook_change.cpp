@@ -49,17 +49,29 @@ std::int64_t insert_webhook(const std::string &name, const std::string &url, con
     return id;
 }
 
-// Passing the current secret again changes nothing, so a trigger can send all of its row on every update.
-void rotate_to_given_secret(std::int64_t id, const std::string &changes)
+// Passing the current secret again is no rotation, so a trigger can send all of its row on every update.
+void change_secret(std::int64_t id, const std::string &changes)
 {
     pg::change(R"sql(
         UPDATE outbox.webhook
-           SET secret = outbox.webhook_key(given -> 'secret'), secret_text = given ->> 'secret', old_secret = secret,
-               old_secret_until = clock_timestamp() + least(greatest(coalesce((given ->> 'overlap')::interval, '1 day'), '0'), '1 year')
-          FROM (SELECT $2::jsonb) AS c (given)
-         WHERE webhook_id = $1 AND given ? 'secret'
-           AND given -> 'secret' <> to_jsonb(coalesce(secret_text, 'whsec_' || encode(secret, 'base64'))))sql",
+           SET secret = outbox.webhook_key($2::jsonb -> 'secret'), secret_text = $2::jsonb ->> 'secret', old_secret = secret,
+               old_secret_until = clock_timestamp() + '1 day'
+         WHERE webhook_id = $1 AND $2::jsonb -> 'secret' <> to_jsonb(coalesce(secret_text, 'whsec_' || encode(secret, 'base64'))))sql",
                {id, changes});
+    pg::change(R"sql(
+        UPDATE outbox.webhook SET old_secret_until = clock_timestamp() + least(greatest(($2::jsonb ->> 'overlap')::interval, '0'), '1 year')
+         WHERE webhook_id = $1 AND $2::jsonb ->> 'overlap' IS NOT NULL AND old_secret_until > clock_timestamp())sql",
+               {id, changes});
+}
+
+// The transform may be what keeps data from the receiver.
+void warn_of_untransformed_backlog(std::int64_t id)
+{
+    const auto count = pg::select_value<std::int64_t>(
+        "SELECT count(*) FROM outbox.webhook_delivery WHERE webhook_id = $1 AND awaits_transform", {id});
+    if (count > 0)
+        pg::warn("without the transform, " + std::to_string(count) + " waiting events will be sent as envelopes",
+                 "To prevent that, roll back, and let the backlog drain first.");
 }
 
 } // namespace
@@ -132,9 +144,8 @@ std::string alter_webhook(const std::string &name, const std::string &changes)
                                          .at(0);
     });
     require_role_of(old_options);
-    std::string options = pg::select_value(R"sql(
-        SELECT $1::jsonb - CASE WHEN $2::jsonb ? 'secret' THEN '{url, secret, overlap}' ELSE '{url}'::text[] END)sql",
-                                           {merge_options(old_options, changes), changes});
+    std::string options =
+        pg::select_value("SELECT $1::jsonb - '{url, secret, overlap}'::text[]", {merge_options(old_options, changes)});
     check_webhook(name, url, options);
     options = with_registered_transform(options);
     if (pg::select_value<bool>(R"sql(
@@ -145,7 +156,10 @@ std::string alter_webhook(const std::string &name, const std::string &changes)
                         "Create a new webhook. The backlog of this one belongs to its current tenant.");
     log::as_owner([&] {
         pg::change("UPDATE outbox.webhook SET url = $2, options = $3::jsonb WHERE webhook_id = $1", {id, url, options});
-        rotate_to_given_secret(id, changes);
+        change_secret(id, changes);
+        if (pg::select_value<bool>("SELECT $1::jsonb ? 'transform' AND NOT $2::jsonb ? 'transform'",
+                                   {old_options, options}))
+            warn_of_untransformed_backlog(id);
     });
     return pg::select_value("SELECT $1::jsonb - 'headers'", {options});
 }

@@ -31,7 +31,7 @@ void announce_disabled(WebhookId id)
     for (const auto &[name, error, payload, workspace_id, project_id] : rows) {
         const std::string subject = "outbox_relay: webhook \"" + name + "\"";
         pg::warn(subject + " was disabled: " + error.value_or(""),
-                 "Fix the endpoint, and then call outbox.resume_webhook().");
+                 "Fix the endpoint or its transform, and then call outbox.resume_webhook().");
         const log::NewEvent event{.event_type = as_text(disabled_type),
                                   .entity_type = as_text("outbox.webhook"),
                                   .entity_id = as_text(name),

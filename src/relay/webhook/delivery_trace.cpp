@@ -23,15 +23,16 @@ constexpr const char *find_delivery = R"sql(
                       WHERE a.webhook_id = d.webhook_id AND a.message_id = d.message_id ORDER BY finished_at DESC LIMIT 1),
                     CASE WHEN w.state IN ('failing', 'disabled') THEN w.last_error END)
       FROM outbox.webhook_delivery AS d JOIN outbox.webhooks AS w USING (webhook_id), r
-     WHERE d.id >= $2 AND $1::uuid = )sql";
+     WHERE d.id >= $2 AND $1::uuid IN )sql";
 constexpr const char *worst_first = " ORDER BY d.dead DESC, d.attempts DESC, w.name, d.id LIMIT 1";
 
 constexpr const char *find_drops = R"sql(
-    SELECT format('webhook "%s" has dropped events since, and this may be one of them', w.name)
+    SELECT format(CASE WHEN w.dropped_at >= e.created_at THEN 'webhook "%s" has dropped events since, and this may be one of them'
+                       ELSE 'webhook "%s" has a transform, which may have skipped it' END, w.name)
       FROM r, outbox.event AS e, outbox.webhooks AS w
-     WHERE r.relay_id = $1 AND e.id = $2 AND w.webhook_id < e.id AND w.dropped_at >= e.created_at
+     WHERE r.relay_id = $1 AND e.id = $2 AND w.webhook_id < e.id AND (w.dropped_at >= e.created_at OR w.options ? 'transform')
        AND (w.workspace_id IS NULL OR w.workspace_id = e.workspace_id) AND (w.project_id IS NULL OR w.project_id = e.project_id)
-     ORDER BY w.name LIMIT 1)sql";
+     ORDER BY w.dropped_at >= e.created_at IS NOT TRUE, w.name LIMIT 1)sql";
 
 // Runs a query in which `r` is the relay for webhooks.
 template <typename... Columns>
@@ -48,10 +49,9 @@ std::vector<std::tuple<Columns...>> with_relay(const std::string &query, const p
 std::optional<PendingDelivery> pending_delivery(const std::string &event_id, std::int64_t id)
 {
     using Text = std::string;
-    const Text id_of_event =
-        pg::call([] { return pg::has_catalog_1_2(); }) ? "coalesce(d.event_id, d.message_id)" : "d.message_id";
+    const Text ids = pg::call([] { return pg::has_catalog_1_2(); }) ? "(d.message_id, d.event_id)" : "(d.message_id)";
     for (const auto &[relay, state, since, detail, attempts, next_attempt_at, last_error] :
-         with_relay<Text, Text, Text, Text, int, pg::Value, pg::Value>(find_delivery + id_of_event + worst_first,
+         with_relay<Text, Text, Text, Text, int, pg::Value, pg::Value>(find_delivery + ids + worst_first,
                                                                        {event_id, id}))
         return PendingDelivery{relay, state, since, detail, attempts, next_attempt_at, last_error};
     return std::nullopt;

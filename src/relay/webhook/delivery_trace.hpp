@@ -19,7 +19,8 @@ struct PendingDelivery {
 // Of the event's deliveries, a dead one, or else the one with the most attempts. `id` is the event's, or a lower one.
 std::optional<PendingDelivery> pending_delivery(const std::string &event_id, std::int64_t id);
 
-// A warning if the relay sends webhooks, and one of the event's tenant has dropped events since the event was written.
+// A warning if the relay sends webhooks, and one of the event's tenant has dropped events since the event was written,
+// or has a transform.
 pg::Value possible_drop(int relay_id, std::int64_t id);
 
 } // namespace outbox::webhook

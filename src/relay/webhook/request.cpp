@@ -23,16 +23,22 @@ std::string header_value(std::string_view text)
     return value;
 }
 
-void add_expanded_headers(std::vector<std::string> &lines, const Delivery &delivery)
+// A header that is no longer a template is left out, because another option may set it now.
+void add_expanded_headers(std::vector<std::string> &lines, const HeaderOptions &options, const Delivery &delivery)
 {
     std::string line;
-    for (const char c : delivery.headers)
-        if (c == '\n')
-            lines.push_back(std::exchange(line, {}));
-        else if (c == delivery_id_mark)
+    const auto names_line = [&](const auto &header) { return line.starts_with(header.first + ":"); };
+    for (const char c : delivery.headers) {
+        if (c == delivery_id_mark) {
             line += delivery.content->message_id;
-        else
+        } else if (c != '\n') {
             line += c;
+        } else {
+            if (std::ranges::any_of(options.templates, names_line))
+                lines.push_back(line);
+            line.clear();
+        }
+    }
 }
 
 // Does not split a character.
@@ -66,7 +72,7 @@ transport::HttpRequest make_request(const Config &config, const Delivery &delive
                                    config.options.headers.literal,
                                    {delivery.content, &content.body},
                                    std::chrono::milliseconds(config.options.timeout)};
-    add_expanded_headers(request.headers, delivery);
+    add_expanded_headers(request.headers, config.options.headers, delivery);
     if (const SignatureHeader &header = config.options.headers.signature; !header.name.empty())
         request.headers.push_back(header.name + ": " + sign_body(header, config.secret, content.body));
     if (!config.options.headers.sets_content_type)

@@ -62,16 +62,17 @@ def test_a_secret_is_rotated_to_an_imported_one_and_back(pg, receiver):
     unpadded = "whsec_" + base64.b64encode(bytes(range(100))).decode().rstrip("=")
     secrets = [create_webhook(pg, receiver, "a", signature_header="S")]
     requests = [send()]
-    for options in {"secret": unpadded}, {"secret": unpadded, "overlap": "0"}, {"secret": "whsec_" + "A" * 32, "overlap": "0"}:
+    for options in ({"secret": unpadded}, {"secret": unpadded}, {"secret": unpadded, "overlap": "0"},
+                    {"secret": "whsec_" + "A" * 32, "overlap": "0"}):
         assert alter(pg, "a", **options) == {"signature_header": "S"}
         secrets.append(options["secret"])
         requests.append(send())
     secrets.append(pg.value("SELECT outbox.rotate_webhook_secret('a') ->> 'secret'"))
     requests.append(send())
     assert [request.headers["s"] for request in requests] == [digest(*pair).hex() for pair in zip(secrets, requests)]
-    assert verified(secrets[0], requests) == [True, True, True, False, False]
-    assert verified(unpadded + "==", requests) == [False, True, True, False, False]
-    assert verified(secrets[3], requests) == [False, False, False, True, True]
+    assert verified(secrets[0], requests) == [True, True, True, False, False, False]
+    assert verified(unpadded + "==", requests) == [False, True, True, True, False, False]
+    assert verified(secrets[4], requests) == [False, False, False, False, True, True]
 
 
 def test_templates_keep_event_text_inside_its_header_also_after_a_restart(pg, receiver):
@@ -89,6 +90,15 @@ def test_templates_keep_event_text_inside_its_header_also_after_a_restart(pg, re
         assert {name: request.headers.get(name) for name in "literal kind delivery custom empty long injected".split()} == {
             "literal": "{event_type}", "kind": "{a%0D%0AInjected:%201} %C3%A9%01{delivery_id}", "delivery": str(event_id),
             "custom": "1%0A%0A2", "empty": None, "long": None, "injected": None}
+
+
+def test_a_queued_header_gives_way_to_the_option_that_sets_it_now(pg, receiver):
+    create_webhook(pg, receiver, "a", header_templates={"A": "{event_type}", "B": "{event_type}"})
+    pg.execute("SELECT outbox.pause_webhook('a'), outbox.emit('t', '{}')")
+    wait_webhook(pg, "a", "backlog = 1")
+    alter(pg, "a", header_templates={"B": "changed"}, headers={"A": "literal"})
+    pg.execute("SELECT outbox.resume_webhook('a')")
+    assert [receiver.wait(1)[0].headers[name] for name in "ab"] == ["literal", "t"]
 
 
 def test_the_request_log_is_bounded_and_has_no_credentials(pg, receiver):
@@ -114,7 +124,7 @@ def test_the_request_log_is_bounded_and_has_no_credentials(pg, receiver):
 def test_bad_options_are_refused_and_an_imported_secret_stays_hidden(pg, receiver):
     create_webhook(pg, receiver, "a", secret="hunter2")
     for options in [{"secret": ""}, {"secret": 1}, {"secret": ["hunter2"]}, {"secret": "hunter2\n"}, {"secret": "hunter2" * 200},
-                    {"Secret": "hunter2"}, {"overlap": "1 day"}, {"signature_header": {}}, {"signature_header": "A: b"},
+                    {"Secret": "hunter2"}, {"signature_header": {}}, {"signature_header": "A: b"},
                     {"signature_header": "Webhook-Signature"}, {"signature_header": {"name": "S", "prefix": "\r\nA: "}},
                     {"signature_header": {"name": "S", "encoding": "base32"}}, {"signature_header": {"name": "S", "key": "hunter2"}},
                     {"signature_header": "S", "headers": {"s": "hunter2"}}, {"header_templates": {"A": "{nothing}"}},

@@ -40,6 +40,17 @@ def test_a_set_makes_one_request_per_row_in_order(pg, receiver, paused):
     event_ids = {event_id for event_id, in pg.execute("SELECT event_id::text FROM outbox.event")}
     assert all((request.headers["webhook-id"] in event_ids) == (request.json["part"] == 1) for request in requests)
     assert pg.execute("SELECT filtered, (SELECT count(*) FROM outbox.webhook_delivery) FROM outbox.stats()") == [(80, 0)]
+    assert "may have skipped it" in pg.value("SELECT detail FROM (TABLE outbox.event LIMIT 1) AS e, outbox.trace(event_id)")
+
+
+def test_removing_the_transform_warns_of_the_envelopes_that_wait(pg, receiver):
+    create_webhook(pg, receiver, "a", **SHAPE)
+    pg.execute("SELECT outbox.pause_webhook('a')")
+    emit(pg, 1, 5)
+    wait_webhook(pg, "a", "backlog = 5")
+    pg.execute("""SELECT outbox.alter_webhook('a', '{"transform": null}'), outbox.resume_webhook('a')""")
+    assert "5 waiting events will be sent as envelopes" in pg.log_text()
+    assert [request.json["payload"]["n"] for request in receiver.wait(5)] == [1, 2, 3, 4, 5]
 
 
 def test_text_is_sent_verbatim_with_its_content_type(pg, receiver):
@@ -55,7 +66,8 @@ def test_a_rejected_part_keeps_its_bytes_and_dies_alone(pg, receiver):
     create_webhook(pg, receiver, "a", retry_schedule=[1], **PARTS)
     emit(pg, 1, first=3)
     wait_webhook(pg, "a", "(delivered, dead, backlog) = (2, 1, 0)")
-    assert pg.value("SELECT state FROM outbox.event, outbox.trace(event_id)") == "dead"
+    for request in receiver.requests[:2]:     # the ID of the event, and that of the part
+        assert pg.value("SELECT state FROM outbox.trace(%s)", (request.headers["webhook-id"],)) == "dead"
     receiver.answer = lambda request: 200
     pg.execute("SELECT outbox.redrive_webhook('a')")
     assert [body["part"] for body in bodies(receiver.wait(3))] == [1, 3, 2]
