@@ -9,7 +9,8 @@ CREATE FUNCTION outbox.relay_problems(max_delay interval) RETURNS SETOF outbox.p
          WHERE NOT pg_is_in_recovery()
     )
     SELECT CASE WHEN l.state = 'failing' OR l.late AND l.state <> 'paused' THEN 'failing' ELSE 'degraded' END,
-           CASE WHEN l.kind <> 'broker' AND l.state = 'backing off' THEN 'handler unavailable' ELSE coalesce(trouble.problem, 'behind') END,
+           CASE WHEN l.state = 'backing off' AND (l.kind <> 'broker' OR l.detail LIKE 'transform failed%') THEN 'handler unavailable'
+                ELSE coalesce(trouble.problem, 'behind') END,
            l.relay, l.lane,
            concat_ws('; ', l.detail, CASE WHEN l.backlog > 0
                                           THEN format('%s events wait, the oldest since %s', l.backlog, l.oldest_pending) END)

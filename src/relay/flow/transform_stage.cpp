@@ -8,14 +8,12 @@ std::vector<TransformCall> TransformStage::next_calls(bool ahead, WallTime now)
 {
     settle_decided(now);
     selected_.clear();
-    // Retries come last, because they are likely to fail or hang again.
-    for (const bool parked : {false, true})
-        for (const Seq seq : claims_.untransformed()) {
-            if (selected_.size() >= transform_batch)
-                break;
-            if (claims_[seq].parked == parked)
-                select(seq, ahead);
-        }
+    // Retries are likely to fail or hang again, so every other run leaves them out.
+    with_retries_ = !with_retries_;
+    if (!with_retries_)
+        select(false, ahead);
+    if (selected_.empty())
+        select(true, ahead);
     std::vector<TransformCall> calls;
     calls.reserve(selected_.size());
     for (const Seq seq : selected_)
@@ -23,7 +21,22 @@ std::vector<TransformCall> TransformStage::next_calls(bool ahead, WallTime now)
     return calls;
 }
 
-void TransformStage::select(Seq first, bool ahead)
+// With pipelined ordering, several claims of a key are ready, and none may pass a retry.
+void TransformStage::select(bool with_retries, bool ahead)
+{
+    std::set<std::uint64_t> left_out;
+    for (const Seq seq : claims_.untransformed()) {
+        if (selected_.size() >= transform_batch)
+            break;
+        const Claim &claim = claims_[seq];
+        if (with_retries || !(claim.parked || (claim.key && left_out.contains(*claim.key))))
+            select_key(seq, ahead);
+        else if (claim.key)
+            left_out.insert(*claim.key);
+    }
+}
+
+void TransformStage::select_key(Seq first, bool ahead)
 {
     selected_.push_back(first);
     for (Seq seq = claims_[first].next_of_key; ahead && seq != 0 && selected_.size() < transform_batch;

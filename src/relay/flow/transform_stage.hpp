@@ -23,7 +23,8 @@ class TransformStage {
     void apply(TransformResults results, WallTime now);
 
   private:
-    void select(Seq first, bool ahead);
+    void select(bool with_retries, bool ahead);
+    void select_key(Seq first, bool ahead);
     void settle_decided(WallTime now);
 
     const FlowConfig &config_;
@@ -31,6 +32,7 @@ class TransformStage {
     Claims &claims_;
     Dispatcher &dispatcher_;
     std::string destination_;
+    bool with_retries_ = false; // in the last run
     std::vector<Seq> selected_;
     std::map<Seq, TransformFailure> failures_; // of the claims that have failed
 };

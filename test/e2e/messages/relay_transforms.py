@@ -72,6 +72,19 @@ def test_a_failure_parks_only_the_rest_of_its_key(stage, pg, statement, error):
     assert by_key(bodies + [message.envelope for message in messages(stage)], "n") == shaped([1, 2, 3], 12)
 
 
+def test_new_events_do_not_overtake_the_retries_of_their_key_when_pipelined(stage, pg):
+    handlers.trap(pg, 1)
+    alter(stage, json.dumps(SHAPE | {"ordering": "pipelined"}))
+    emit(pg, 1, 20)
+    wait_until(lambda: pg.value("SELECT count(*) FROM outbox.parked") == 20)
+    pg.execute("UPDATE app.trap SET statement = 'SELECT pg_sleep(0.025)'; SELECT outbox.retry('default')")
+    for n in range(21, 61):
+        emit(pg, 1, first=n)
+        pg.execute("SELECT pg_sleep(0.02)")
+    wait_until(lambda: not parked(pg))
+    assert by_key([message.envelope for message in messages(stage)], "n") == shaped([1], 60)
+
+
 def test_a_transform_cannot_write_and_its_dead_events_do_not_stop_the_key(stage, pg):
     for key, statement in enumerate(["INSERT INTO app.counter VALUES ('x')", "SELECT outbox.emit('loop', '{}')",
                                      "RESET transaction_read_only; INSERT INTO app.counter VALUES ('x')"], 1):
@@ -88,6 +101,7 @@ def test_a_missing_function_stops_the_relay_and_uses_no_attempts(stage, pg):
     pg.execute("ALTER FUNCTION app.shape RENAME TO other")
     emit(pg, 1, 2)
     wait_until(lambda: "app.shape does not exist" in (stage.stats()["last_error"] or ""))
+    wait_until(lambda: ("handler unavailable",) in pg.execute("SELECT problem FROM outbox.problems()"))
     pg.execute("ALTER FUNCTION app.other RENAME TO shape")
     assert by_key([message.envelope for message in messages(stage)], "n") == shaped([1], 2)
     assert pg.value("""SELECT outbox.alter_relay('default', '{"transform": null}') ?| '{role, transform_timeout}'""") is False
