@@ -81,6 +81,7 @@ constexpr PinnedSetting pinned_settings[] = {
     {"session_replication_role", "origin", true},
     {"default_transaction_read_only", "off", true},
     {"default_transaction_isolation", "read committed", true},
+    {"exit_on_error", "off", true},
     {"statement_timeout", "0", true},
     {"idle_in_transaction_session_timeout", "0", true},
     {"transaction_timeout", "0", true}, // since PostgreSQL 17

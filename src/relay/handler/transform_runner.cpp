@@ -109,9 +109,12 @@ void Run::call_one_function()
     kind_of_error = TransformFailure::Kind::error;
     do {
         MemoryContextSwitchTo(per_call);
+        const auto deadline = Clock::now() + std::chrono::milliseconds(options.timeout);
         pg::call([&] { execute(plan, next()); });
         MemoryContextSwitchTo(per_call); // SPI has switched to its own
         std::vector<std::string> bodies = take_bodies();
+        if (Clock::now() >= deadline) // the function has caught the cancellation, or its result was slow to print
+            throw pg::Error("the call took too long", ERRCODE_QUERY_CANCELED);
         pg::call([&] {
             SPI_freetuptable(SPI_tuptable);
             reset_session();
@@ -158,12 +161,12 @@ TransformResults run_transforms(std::span<const TransformCall> calls, TransformU
         in_transaction("running a transform", [&] { run.call_all(); });
         return std::move(run.results);
     } catch (const pg::Error &error) {
-        if (!run.kind_of_error && !stop_requested())
+        if (!run.kind_of_error && run.results.bodies.empty() && !stop_requested())
             throw;
         failed = error;
     }
     release_advisory_locks_after_error();
-    if (stop_requested())
+    if (!run.kind_of_error || stop_requested()) // the results do not depend on the commit
         return std::move(run.results);
     restart_if_plans_are_stale(*failed, std::chrono::minutes(10)); // a restart interrupts all webhooks
     HandlerFailure failure = failure_of("transform", *failed);

@@ -1,4 +1,4 @@
-// Calls transforms in the sandbox of handlers, in one read-only transaction. Since no call has an effect, an error
+// Calls transforms in the sandbox of handlers, in one read-only transaction. Since no call writes, an error
 // leaves the earlier results valid. C++ regime, outside a transaction.
 #pragma once
 

@@ -24,7 +24,7 @@ struct TransformFailure {
     std::string hint;
 };
 
-// The calls run in order, and those without a result or the failure were not begun.
+// The calls run in order until one fails or time is up. The remaining calls were not made.
 struct TransformResults {
     std::vector<std::vector<std::string>> bodies; // UTF-8, for each of the first calls; none skips the event
     std::optional<TransformFailure> failure;      // of the next call

@@ -23,12 +23,6 @@ std::string_view from_utf8(std::string_view text)
     return pg::call([&] { return log::from_utf8(text); });
 }
 
-// Version 1.2 added the columns from first_failed_at on.
-bool has_new_columns()
-{
-    return pg::call([] { return pg::has_catalog_1_2(); });
-}
-
 std::string insert_statement(const std::string &new_columns)
 {
     return R"sql(
@@ -117,6 +111,11 @@ std::string due_deliveries(const char *new_columns)
 }
 
 } // namespace
+
+bool has_new_columns()
+{
+    return pg::call([] { return pg::has_catalog_1_2(); });
+}
 
 void write_deliveries(Changes &changes)
 {

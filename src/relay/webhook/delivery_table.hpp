@@ -6,6 +6,9 @@
 
 namespace outbox::webhook {
 
+// Version 1.2 added columns to all tables of webhooks.
+bool has_new_columns();
+
 void write_deliveries(Changes &changes);
 
 // Gives the next hungry endpoint its due deliveries, except those of keys that it has in memory.

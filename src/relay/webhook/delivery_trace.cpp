@@ -3,6 +3,7 @@
 #include "pg/extension.hpp"
 #include "pg/typed_query.hpp"
 #include "relay/store/relay_table.hpp"
+#include "relay/webhook/delivery_table.hpp"
 
 namespace outbox::webhook {
 
@@ -49,7 +50,7 @@ std::vector<std::tuple<Columns...>> with_relay(const std::string &query, const p
 std::optional<PendingDelivery> pending_delivery(const std::string &event_id, std::int64_t id)
 {
     using Text = std::string;
-    const Text ids = pg::call([] { return pg::has_catalog_1_2(); }) ? "(d.message_id, d.event_id)" : "(d.message_id)";
+    const Text ids = has_new_columns() ? "(d.message_id, d.event_id)" : "(d.message_id)";
     for (const auto &[relay, state, since, detail, attempts, next_attempt_at, last_error] :
          with_relay<Text, Text, Text, Text, int, pg::Value, pg::Value>(find_delivery + ids + worst_first,
                                                                        {event_id, id}))

@@ -3,6 +3,7 @@
 
 #include "relay/flow/intake.hpp"
 #include "relay/flow/rate_limit.hpp"
+#include "relay/message/transform.hpp"
 #include "transport/http/http_client.hpp"
 #include "relay/webhook/webhook_options.hpp"
 
@@ -82,6 +83,7 @@ struct Attempt {
     WallTime at;
     transport::HttpResponse response;
     std::optional<LoggedRequest> request;
+    std::optional<relay::TransformFailure::Kind> transform_failure{}; // no request was made
 };
 
 struct Endpoint {
@@ -96,8 +98,9 @@ struct Endpoint {
     WallTime load_at{}; // when the table may have a due delivery
     WallTime wake_at{}; // its timer, if it has one
     WallTime transform_hung_at{};
-    bool transform_was_slow = false; // in its last run
-    bool ready = false;              // these three: it is in the scheduler's list of that name
+    bool transform_failed_last = false; // the last of the failures is not a request's
+    bool transform_was_slow = false;    // in its last run
+    bool ready = false;                 // these three: it is in the scheduler's list of that name
     bool crowded = false;
     bool hungry = false;
 

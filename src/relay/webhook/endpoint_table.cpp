@@ -2,7 +2,6 @@
 
 #include "base/handler_error.hpp"
 #include "pg/encoding.hpp"
-#include "pg/extension.hpp"
 #include "pg/json_options.hpp"
 #include "pg/typed_query.hpp"
 #include "relay/store/parked_table.hpp"
@@ -15,11 +14,6 @@ extern "C" {
 namespace outbox::webhook {
 
 namespace {
-
-bool has_new_columns()
-{
-    return pg::call([] { return pg::has_catalog_1_2(); });
-}
 
 std::string from_hex(const pg::Value &hex)
 {

@@ -72,6 +72,12 @@ void count_failure(Endpoint &endpoint, Delivery &delivery, WallTime now)
         state.outage_since = now;
 }
 
+seconds growing_backoff(const Endpoint &endpoint, WallTime now)
+{
+    const auto failing_for = std::chrono::floor<seconds>(now - endpoint.state.failing_since);
+    return std::clamp(failing_for / 2, shortest_backoff, longest_backoff);
+}
+
 // How long all requests to the endpoint wait.
 seconds backoff(const Endpoint &endpoint, const HttpResponse &response, WallTime now)
 {
@@ -79,11 +85,7 @@ seconds backoff(const Endpoint &endpoint, const HttpResponse &response, WallTime
         return std::min(response.retry_after, longest_retry_after);
     const bool overloaded = response.status == too_many_requests ||
                             (is_unavailable(response.status) && endpoint.failures >= failures_before_backoff);
-    const bool transform_hung = endpoint.transform_hung_at == now;
-    if (!overloaded && !transform_hung)
-        return 0s;
-    const auto failing_for = std::chrono::floor<seconds>(now - endpoint.state.failing_since);
-    return std::clamp(failing_for / 2, shortest_backoff, longest_backoff);
+    return overloaded ? growing_backoff(endpoint, now) : 0s;
 }
 
 bool should_disable(const Endpoint &endpoint, int status, WallTime now)
@@ -143,6 +145,7 @@ bool apply_failure(Endpoint &endpoint, Delivery &delivery, const HttpResponse &r
 {
     State &state = endpoint.state;
     endpoint.window = 1;
+    endpoint.transform_failed_last = false;
     count_failure(endpoint, delivery, now);
     const WallTime resume_at = now + backoff(endpoint, response, now);
     state.not_before = std::max(state.not_before, resume_at);
@@ -160,6 +163,23 @@ bool apply_failure(Endpoint &endpoint, Delivery &delivery, const HttpResponse &r
     else if (delivery.dead && endpoint.first_to_fail == delivery.id)
         endpoint.first_to_fail.reset();
     return false;
+}
+
+bool apply_transform_failure(Endpoint &endpoint, Delivery &delivery, bool timed_out, WallTime now)
+{
+    const bool disabled = apply_failure(endpoint, delivery, {}, now);
+    endpoint.transform_failed_last = true;
+    if (timed_out)
+        endpoint.transform_hung_at = now;
+    if (timed_out && endpoint.state.failing_since != WallTime{})
+        endpoint.state.not_before = std::max(endpoint.state.not_before, now + growing_backoff(endpoint, now));
+    return disabled;
+}
+
+void apply_transform_success(Endpoint &endpoint)
+{
+    if (std::exchange(endpoint.transform_failed_last, false))
+        endpoint.failures = 0;
 }
 
 } // namespace outbox::webhook

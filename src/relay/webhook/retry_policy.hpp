@@ -19,8 +19,12 @@ bool apply_skip(Endpoint &endpoint);
 // Forgets the failures of the endpoint and of its deliveries in memory. Either alone would look like a success since.
 void restart_retries(Endpoint &endpoint);
 
-// A failed transform counts as a request without a response.
 // Returns whether this failure has disabled the endpoint. The delivery then stays pending.
 bool apply_failure(Endpoint &endpoint, Delivery &delivery, const transport::HttpResponse &response, WallTime now);
+
+// The same for a failed transform, which counts as a request without a response. A timeout also pauses the endpoint.
+bool apply_transform_failure(Endpoint &endpoint, Delivery &delivery, bool timed_out, WallTime now);
+// A call has succeeded, so earlier failures of the transform are no longer in a row.
+void apply_transform_success(Endpoint &endpoint);
 
 } // namespace outbox::webhook

@@ -177,14 +177,14 @@ void Scheduler::finish(Endpoint &endpoint, Position position, Attempt attempt)
     const WallTime now = attempt.at;
     State &state = endpoint.state;
     Delivery delivery = take(endpoint, position);
-    if (delivery.in_flight) // and not a failure of its transform
+    if (!attempt.transform_failure)
         std::erase(endpoint.busy_keys, delivery.key);
     bool keep = !attempt.response.succeeded();
     const std::int64_t slot =
         keep ? logged_successes + state.failed++ % logged_failures : state.delivered++ % logged_successes;
     ++(keep ? counts_.refused : counts_.confirmed);
     if (keep) {
-        fail(endpoint, delivery, attempt.response, now);
+        fail(endpoint, delivery, attempt);
     } else {
         if (state.failing_since != WallTime{})
             notify({Notice::Kind::recovered, delivery.webhook}, now);
@@ -216,10 +216,14 @@ void Scheduler::log_attempt(const Delivery &delivery, std::int64_t slot, Attempt
         spilled_bytes_ += bytes;
 }
 
-void Scheduler::fail(Endpoint &endpoint, Delivery &delivery, const transport::HttpResponse &response, WallTime now)
+void Scheduler::fail(Endpoint &endpoint, Delivery &delivery, const Attempt &attempt)
 {
+    const transport::HttpResponse &response = attempt.response;
+    const WallTime now = attempt.at;
+    const bool timed_out = attempt.transform_failure == relay::TransformFailure::Kind::timeout;
     const bool is_first = endpoint.state.failing_since == WallTime{};
-    if (apply_failure(endpoint, delivery, response, now))
+    if (attempt.transform_failure ? apply_transform_failure(endpoint, delivery, timed_out, now)
+                                  : apply_failure(endpoint, delivery, response, now))
         changes_.disabled.push_back(delivery.webhook);
     else if (is_first)
         notify({Notice::Kind::failing, delivery.webhook, response.problem()}, now);

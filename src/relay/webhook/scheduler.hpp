@@ -9,7 +9,6 @@
 #pragma once
 
 #include "stats/lane_counts.hpp"
-#include "relay/message/transform.hpp"
 #include "relay/webhook/notices.hpp"
 #include "relay/webhook/transform_turns.hpp"
 
@@ -87,7 +86,7 @@ class Scheduler {
     void serve(Endpoint &endpoint, const Now &now);
     void finish(Endpoint &endpoint, Position position, Attempt attempt);
     void log_attempt(const Delivery &delivery, std::int64_t slot, Attempt attempt);
-    void fail(Endpoint &endpoint, Delivery &delivery, const transport::HttpResponse &response, WallTime now);
+    void fail(Endpoint &endpoint, Delivery &delivery, const Attempt &attempt);
     void notify(Notice notice, WallTime now);
     Delivery take(Endpoint &endpoint, Position position);
     void spill(Delivery delivery);

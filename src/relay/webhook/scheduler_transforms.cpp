@@ -52,14 +52,16 @@ void Scheduler::select_for_transform(Endpoint &endpoint, WallTime now)
 {
     if (!endpoint.active() || now < endpoint.state.not_before)
         return;
-    std::map<std::int64_t, bool> blocked; // by key, of the deliveries so far
+    std::set<std::int64_t> seen_keys;
+    std::set<std::int64_t> blocked_keys;
     for (auto next = endpoint.queue.begin();
          next != endpoint.queue.end() && transforming_.size() < relay::transform_batch; ++next) {
-        const auto [key, is_first] = blocked.try_emplace(next->key, false);
+        const bool is_first = seen_keys.insert(next->key).second;
         if (!endpoint.must_transform(*next))
             continue;
-        key->second |= next->in_flight || (!is_first && next->attempts > 0);
-        if (!key->second)
+        if (next->in_flight || (!is_first && next->attempts > 0))
+            blocked_keys.insert(next->key);
+        if (!blocked_keys.contains(next->key))
             transforming_.emplace_back(&endpoint, next);
     }
 }
@@ -79,18 +81,21 @@ bool Scheduler::end_transforms(relay::TransformResults results, WallTime began, 
         const auto [endpoint, position] = *next++;
         note_served(endpoint);
         has_new_bodies |= !bodies.empty();
-        bodies.empty() ? skip(*endpoint, position, now) : replace(*endpoint, position, std::move(bodies));
+        apply_transform_success(*endpoint);
+        if (bodies.empty())
+            skip(*endpoint, position, now);
+        else
+            replace(*endpoint, position, std::move(bodies));
     }
     if (results.failure) {
         const auto [endpoint, position] = *next;
         note_served(endpoint);
-        if (timed_out)
-            endpoint->transform_hung_at = now;
         const relay::TransformFailure &failure = *results.failure;
         finish(*endpoint, position,
                {.at = now,
                 .response = {.error = failure.error,
-                             .excerpt = failure.error + (failure.hint.empty() ? "" : "\n") + failure.hint}});
+                             .excerpt = failure.error + (failure.hint.empty() ? "" : "\n") + failure.hint},
+                .transform_failure = failure.kind});
     }
     for (Endpoint *endpoint : served) {
         endpoint->transform_was_slow = endpoint == served.back() && now - began > slow_run;

@@ -45,7 +45,9 @@ class TransformTurns {
     void end_run(WallTime began, WallTime ended, bool timed_out)
     {
         constexpr int rest_after_timeout = 4; // times as long as the run took
-        const auto duration = ended - began;
+        // The clock may have jumped.
+        const auto duration =
+            std::clamp<WallTime::duration>(ended - began, {}, std::chrono::milliseconds(relay::max_transform_timeout));
         if (!suspect_runs_)
             others_resume_at_ = ended + duration;
         if (suspect_runs_ || timed_out)

@@ -118,6 +118,15 @@ def test_a_hanging_transform_backs_off_while_the_others_deliver(pg, receiver):
     assert by_key(bodies(receiver.wait(400, "/slow")), "n") == shaped(range(1, 201), 2)
 
 
+def test_neither_a_caught_cancellation_nor_exit_on_error_escapes_the_accounting(pg, receiver):
+    pg.execute("ALTER ROLE app SET exit_on_error = on; ALTER DATABASE postgres SET exit_on_error = on")
+    handlers.trap(pg, "a", "DO 'BEGIN PERFORM pg_sleep(60); EXCEPTION WHEN query_canceled THEN END'")
+    create_webhook(pg, receiver, "a", **SHAPE | {"transform_timeout": 1000})
+    emit(pg, 1)
+    wait_webhook(pg, "a", "(delivered, last_error) = (0, 'transform failed (SQLSTATE 57014)')")
+    assert "FATAL" not in pg.log_text()
+
+
 def test_the_role_is_the_callers_also_inside_a_security_definer_function(pg, receiver):
     pg.execute("""CREATE ROLE other; GRANT USAGE ON SCHEMA outbox, app TO other; GRANT pg_write_all_data, pg_read_all_data TO other;
         GRANT EXECUTE ON FUNCTION outbox.create_webhook, outbox.alter_webhook TO app, other;
