@@ -22,7 +22,7 @@ TABLES = f"""
     SELECT outbox.register_schema('order.paid', '{{"required": ["total"]}}');
 """
 
-STORED = ("SELECT * FROM outbox.webhook ORDER BY 1",
+STORED = ("SELECT jsonb_strip_nulls(to_jsonb(w)) FROM outbox.webhook AS w ORDER BY webhook_id",
           "SELECT name, state, backlog, dead FROM outbox.webhooks ORDER BY 1",
           "SELECT webhook_id, id, message_id, dead, body FROM outbox.webhook_delivery ORDER BY 1, 2",
           "SELECT * FROM outbox.inbox",
