@@ -1,0 +1,228 @@
+-- Captures row changes on a server that cannot load outbox_relay, such as RDS, Cloud SQL or Neon. It needs PostgreSQL 13.
+-- Run this file as the owner of the tables. It creates outbox_events and outbox_capture() in the current schema.
+--
+--   CREATE TRIGGER "!outbox" AFTER INSERT OR UPDATE OR DELETE ON issues
+--       FOR EACH ROW EXECUTE FUNCTION outbox_capture('{"exclude": ["secret"]}');
+--   CREATE TRIGGER "!outbox_truncate" AFTER TRUNCATE ON issues
+--       FOR EACH STATEMENT EXECUTE FUNCTION outbox_capture();
+--
+-- Triggers fire in the order of their names. The "!" puts an event before those of foreign key actions and other triggers.
+--
+-- The argument is a rule as in docs/reference/rules.md, limited to the keys in rule_keys below. PostgreSQL does not call
+-- the function in CREATE TRIGGER, so a mistake in the rule fails the first write. If the rule has an "entity", give the
+-- TRUNCATE trigger the same one.
+
+-- An AFTER trigger takes its id while the transaction holds the row lock, so the ids of one row ascend in commit order.
+-- That needs CACHE 1. Ids of different rows can commit in any order, so a reader must delete exactly the rows it has read.
+--
+-- The table is a queue that is usually almost empty. Vacuum therefore starts after a fixed number of deleted rows, and does
+-- not shrink the file, which would lock out the writers.
+CREATE TABLE outbox_events (
+    id             bigint GENERATED ALWAYS AS IDENTITY (CACHE 1) PRIMARY KEY,
+    event_id       uuid NOT NULL DEFAULT gen_random_uuid(),
+    event_type     text NOT NULL,
+    entity_type    text NOT NULL,
+    entity_id      text,
+    payload        json NOT NULL,
+    workspace_id   text,
+    project_id     text,
+    initiator_id   text,
+    initiator_type text NOT NULL DEFAULT 'USER',
+    created_at     timestamptz NOT NULL DEFAULT clock_timestamp()
+) WITH (autovacuum_vacuum_scale_factor = 0, autovacuum_vacuum_threshold = 5000, autovacuum_vacuum_cost_delay = 0,
+        vacuum_index_cleanup = on, vacuum_truncate = off, toast.vacuum_truncate = off);
+
+-- The function is SECURITY DEFINER so that writers need no privilege on outbox_events. Its search path must not contain a
+-- schema that others can write to, so this block writes the table's schema into the function. The other settings make
+-- to_json() independent of the writer's session.
+DO $install$ BEGIN EXECUTE replace($function$
+CREATE FUNCTION outbox_capture() RETURNS trigger LANGUAGE plpgsql SECURITY DEFINER
+    SET search_path = pg_catalog, pg_temp SET TimeZone = 'UTC' SET DateStyle = 'ISO' SET IntervalStyle = 'postgres'
+    SET extra_float_digits = 1 SET bytea_output = 'hex' SET lc_monetary = 'C' SET quote_all_identifiers = off
+    SET plan_cache_mode = force_generic_plan
+AS $body$
+DECLARE
+    rule_keys CONSTANT text[] :=
+        '{entity, entity_id, exclude, soft_delete, workspace_id, project_id, initiator_id, initiator_type_setting}';
+    live CONSTANT int := 0; uncertain CONSTANT int := 1; deleted CONSTANT int := 2;     -- states of a soft_delete value
+    verb text := CASE TG_OP WHEN 'INSERT' THEN 'created' WHEN 'UPDATE' THEN 'updated' WHEN 'DELETE' THEN 'deleted'
+                            ELSE 'truncated' END;
+    rule jsonb; rule_key text; rule_value jsonb; expected text;
+    tracked oid := TG_RELID; entity text; is_trusted boolean;
+    row_json text; old_json text; has_escapes boolean;
+    names text[]; row_values text[]; old_values text[];     -- the columns, and their values as JSON text
+    column_name text; place int; comparisons text; changed_invisibly text[];
+    old_state int; row_state int;
+    data text[] := '{}'; previous text[] := '{}'; key_values text[]; initiator text;
+BEGIN
+    IF TG_WHEN <> 'AFTER' OR (TG_LEVEL = 'ROW') = (TG_OP = 'TRUNCATE') THEN
+        RAISE 'trigger "%" of table "%" cannot call outbox_capture()', TG_NAME, TG_TABLE_NAME USING
+            ERRCODE = 'trigger_protocol_violated',
+            HINT = 'Use AFTER INSERT OR UPDATE OR DELETE FOR EACH ROW, or AFTER TRUNCATE FOR EACH STATEMENT.';
+    END IF;
+
+    -- A partition's events are named after the table on which the trigger was created.
+    IF pg_partition_root(TG_RELID) <> TG_RELID THEN
+        tracked := coalesce((SELECT tgrelid FROM pg_partition_ancestors(TG_RELID) JOIN pg_trigger ON tgrelid = relid
+                              WHERE tgname = TG_NAME AND tgparentid = 0 LIMIT 1), TG_RELID);
+    END IF;
+    -- to_json() runs casts to json as the owner of this function, and a table's owner can add a column with any cast.
+    SELECT relname, pg_has_role(relowner, current_user, 'MEMBER') INTO entity, is_trusted FROM pg_class WHERE oid = tracked;
+    IF NOT FOUND THEN
+        RAISE 'table "%" is newer than the snapshot of this transaction', TG_TABLE_NAME USING
+            ERRCODE = 'serialization_failure', HINT = 'Retry the transaction.';
+    ELSIF NOT is_trusted THEN
+        RAISE 'table "%" does not belong to role "%", which owns outbox_capture()', entity, current_user USING
+            ERRCODE = 'insufficient_privilege', HINT = 'Install capture.sql as the owner of the table, in a schema of that role.';
+    END IF;
+
+    BEGIN
+        rule := coalesce(TG_ARGV[0], '{}');
+    EXCEPTION WHEN data_exception THEN
+        rule := NULL;
+    END;
+    IF TG_NARGS > 1 OR jsonb_typeof(rule) IS DISTINCT FROM 'object' THEN
+        RAISE 'rule of trigger "%" of table "%" is not a JSON object', TG_NAME, entity USING
+            ERRCODE = 'invalid_parameter_value', HINT = 'Pass no argument, or one such as ''{"exclude": ["secret"]}''.';
+    ELSIF rule - rule_keys <> '{}' THEN
+        RAISE 'unknown key "%" in the rule of table "%"', (SELECT min(k) FROM jsonb_object_keys(rule - rule_keys) k), entity USING
+            ERRCODE = 'invalid_parameter_value', HINT = format('outbox_capture() supports %s.', array_to_string(rule_keys, ', '));
+    END IF;
+
+    IF TG_LEVEL = 'ROW' THEN
+        IF TG_OP = 'UPDATE' AND OLD *= NEW THEN
+            RETURN NULL;
+        END IF;
+        row_json := CASE TG_OP WHEN 'DELETE' THEN to_json(OLD) ELSE to_json(NEW) END;
+        old_json := CASE TG_OP WHEN 'UPDATE' THEN to_json(OLD) END;
+        -- A json column can hold \u0000 or half a surrogate pair, which json_each() rejects. Hide these escapes from it.
+        has_escapes := strpos(row_json, $$\u$$) > 0 OR strpos(old_json, $$\u$$) > 0;
+        IF has_escapes THEN
+            row_json := regexp_replace(row_json, $$\\(/|u0000|u[dD])$$, $$\\/\1$$, 'g');
+            old_json := regexp_replace(old_json, $$\\(/|u0000|u[dD])$$, $$\\/\1$$, 'g');
+        END IF;
+        SELECT array_agg(name), array_agg(value::text), array_agg(old_value::text) INTO names, row_values, old_values
+          FROM ROWS FROM (json_each(row_json::json), json_each(old_json::json)) AS c(name, value, old_name, old_value);
+        IF has_escapes THEN
+            FOR i IN 1 .. cardinality(names) LOOP
+                names[i] := regexp_replace(names[i], $$\\/(/|u0000|u[dD])$$, $$\\\1$$, 'g');
+                row_values[i] := regexp_replace(row_values[i], $$\\/(/|u0000|u[dD])$$, $$\\\1$$, 'g');
+                old_values[i] := regexp_replace(old_values[i], $$\\/(/|u0000|u[dD])$$, $$\\\1$$, 'g');
+            END LOOP;
+        END IF;
+    END IF;
+
+    FOREACH rule_key IN ARRAY rule_keys LOOP
+        rule_value := rule -> rule_key;
+        CONTINUE WHEN rule_value IS NULL OR (rule_value = 'null' AND rule_key NOT IN ('entity', 'entity_id'))
+                   OR (rule_value = '[]' AND rule_key = 'exclude');
+        expected := CASE WHEN rule_key IN ('entity_id', 'exclude', 'initiator_id') THEN 'a name or an array of names'
+                         ELSE 'a name' END;
+        IF rule_value IN ('""', '[]') OR NOT (jsonb_typeof(rule_value) = 'string'
+                                              OR jsonb_typeof(rule_value) = 'array' AND expected <> 'a name') THEN
+            RAISE 'invalid value for key "%" in the rule of table "%"', rule_key, entity USING
+                ERRCODE = 'invalid_parameter_value', HINT = format('Give it %s.', expected);
+        ELSIF TG_LEVEL = 'ROW' AND rule_key NOT IN ('entity', 'initiator_type_setting') AND NOT to_jsonb(names) @> rule_value THEN
+            SELECT c INTO column_name FROM jsonb_array_elements('[]' || rule_value) c
+             WHERE NOT to_jsonb(names) @> jsonb_build_array(c);
+            RAISE 'table "%" has no column % to capture', entity, column_name USING
+                ERRCODE = 'undefined_column', DETAIL = format('The rule''s key "%s" names it.', rule_key),
+                HINT = format('Create trigger "%s" again with these exact names: %s.', TG_NAME, array_to_string(names, ', '));
+        END IF;
+    END LOOP;
+    -- A default that names a missing column has no effect.
+    rule := '{"exclude": [], "soft_delete": "deleted_at", "workspace_id": "workspace_id", "project_id": "project_id",
+              "initiator_id": "initiator_id"}' || rule;
+
+    IF TG_LEVEL = 'ROW' THEN
+        -- Only a plausible value means "deleted". A value such as 'infinity' or -1 could be a marker for live rows, and so
+        -- could any value if new rows do not start live. A domain has the output function of its base type.
+        place := array_position(names, rule ->> 'soft_delete');
+        IF (TG_OP = 'DELETE' AND row_values[place] <> 'null') OR row_values[place] <> old_values[place] THEN
+            SELECT max(state) FILTER (WHERE is_old), max(state) FILTER (WHERE NOT is_old) INTO old_state, row_state
+              FROM pg_attribute JOIN pg_type t ON t.oid = atttypid LEFT JOIN pg_attrdef ON adrelid = attrelid AND adnum = attnum,
+                   (VALUES (true, old_values[place]::json #>> '{}'), (false, row_values[place]::json #>> '{}')) AS v(is_old, value),
+                   LATERAL (SELECT CASE
+                       WHEN attnotnull AND typcategory NOT IN ('B', 'N') THEN uncertain
+                       WHEN attgenerated = '' AND coalesce(pg_get_expr(adbin, adrelid), typdefault)
+                                                  !~ $$^[(']*(NULL|false|0|0\.0+)[)']*(::[^+*/-]+)?\Z$$ THEN uncertain
+                       ELSE deleted END) AS l(highest_state),
+                   LATERAL (SELECT least(highest_state, CASE
+                       WHEN value IS NULL THEN live
+                       WHEN typoutput::text ~ '^(bool|int[248]|float[48]|numeric_)out' THEN
+                           CASE WHEN value ~ '^(false|-?0[.0]*)$' THEN live WHEN value ~ '^(-|NaN)' THEN uncertain ELSE deleted END
+                       WHEN typoutput::text ~ '^(date|timestamp|timestamptz)_out' THEN
+                           CASE WHEN value::date >= current_date + 3653 THEN uncertain
+                                WHEN value::timestamptz > '1970-01-02' THEN deleted ELSE uncertain END
+                       WHEN typoutput = 'uuid_out'::regproc AND value ~ '[^0-]' THEN deleted
+                       ELSE uncertain END)) AS s(state)
+             WHERE attrelid = TG_RELID AND attname = names[place]::name;
+            IF TG_OP = 'DELETE' AND row_state = deleted THEN
+                RETURN NULL;    -- The soft delete was the event.
+            ELSIF row_state > old_state THEN
+                verb := 'deleted';
+            END IF;
+        END IF;
+
+        -- Different values can have the same JSON: SQL NULL and JSON null, or arrays with different bounds. Only such types
+        -- are compared in their stored form, because this query is planned for every row.
+        IF TG_OP = 'UPDATE' THEN
+            SELECT string_agg(format('CASE WHEN record_image_ne(ROW((o).%1$I), ROW((n).%1$I)) THEN %1$L END', attname), ',')
+              INTO comparisons FROM pg_attribute
+             WHERE attrelid = TG_RELID AND attnum > 0 AND atttypid NOT IN ('uuid'::regtype, 'bytea'::regtype)
+               AND (SELECT typcategory IN ('A', 'C', 'U') FROM pg_type WHERE oid = atttypid)
+               AND row_values[array_position(names, attname::text)] = old_values[array_position(names, attname::text)];
+            IF comparisons IS NOT NULL THEN
+                EXECUTE format('SELECT ARRAY[%s] FROM (SELECT $1, $2 OFFSET 0) AS r(o, n)', comparisons)
+                   INTO changed_invisibly USING OLD, NEW;
+            END IF;
+        END IF;
+        FOR i IN 1 .. coalesce(cardinality(names), 0) LOOP
+            CONTINUE WHEN rule -> 'exclude' ? names[i];
+            data := data || (to_json(names[i])::text || ':' || row_values[i]);
+            IF row_values[i] <> old_values[i] OR names[i] = ANY (changed_invisibly) THEN
+                previous := previous || (to_json(names[i])::text || ':' || old_values[i]);
+            END IF;
+        END LOOP;
+        IF verb = 'updated' AND previous = '{}' THEN
+            RETURN NULL;
+        END IF;
+
+        rule_value := '[]' || coalesce(rule -> 'entity_id', (
+            SELECT jsonb_agg((SELECT attname FROM pg_attribute WHERE attrelid = tracked AND attnum = number))
+              FROM pg_constraint, unnest(conkey) AS number WHERE conrelid = tracked AND contype = 'p'), '"id"');
+        FOR i IN 0 .. jsonb_array_length(rule_value) - 1 LOOP
+            column_name := rule_value ->> i;
+            place := array_position(names, column_name);
+            IF place IS NULL THEN
+                RAISE 'table "%" has no primary key', entity USING ERRCODE = 'invalid_table_definition',
+                    HINT = 'Add a primary key, or name the identifying columns: {"entity_id": ["..."]}.';
+            ELSIF row_values[place] = 'null' THEN
+                RAISE 'column "%" of table "%" is null, but identifies the row in its event', column_name, entity USING
+                    ERRCODE = 'not_null_violation', HINT = 'Make the column NOT NULL, or give the rule another "entity_id".';
+            END IF;
+            key_values := key_values || row_values[place];
+        END LOOP;
+        rule_value := '[]' || (rule -> 'initiator_id');
+        FOR i IN 0 .. jsonb_array_length(rule_value) - 1 LOOP
+            initiator := coalesce(initiator, row_values[array_position(names, rule_value ->> i)]::json #>> '{}');
+        END LOOP;
+    END IF;
+
+    entity := coalesce(rule ->> 'entity', entity);
+    INSERT INTO @schema@.outbox_events
+        (event_type, entity_type, entity_id, payload, workspace_id, project_id, initiator_id, initiator_type)
+    VALUES (entity || '.' || verb, entity,
+            CASE cardinality(key_values) WHEN 1 THEN key_values[1]::json #>> '{}'
+                 ELSE '[' || array_to_string(key_values, ',') || ']' END,
+            format('{"data":{%s},"previous_attributes":{%s}}', array_to_string(data, ','), array_to_string(previous, ','))::json,
+            row_values[array_position(names, rule ->> 'workspace_id')]::json #>> '{}',
+            row_values[array_position(names, rule ->> 'project_id')]::json #>> '{}',
+            initiator, coalesce(nullif(current_setting(rule ->> 'initiator_type_setting', true), ''), 'USER'));
+    RETURN NULL;
+END $body$
+$function$, '@schema@', quote_ident(current_schema()));
+
+-- Only CREATE TRIGGER checks this privilege. Writers do not need it.
+REVOKE ALL ON FUNCTION outbox_capture() FROM PUBLIC;
+END $install$;
