@@ -1,17 +1,13 @@
 #include "capture/adopt/adopt.hpp"
 
-#include "base/json_text.hpp"
-#include "capture/adopt/backlog.hpp"
+#include "capture/adopt/adoption.hpp"
 #include "capture/adopt/marker_check.hpp"
-#include "capture/rule/column_names.hpp"
 #include "capture/rule/inheritance.hpp"
 #include "capture/rule/target.hpp"
 #include "capture/rule/trigger_modes.hpp"
 #include "log/log_owner.hpp"
-#include "log/utf8.hpp"
 #include "pg/attempt.hpp"
 #include "pg/compat.hpp"
-#include "pg/json_options.hpp"
 #include "pg/option_sql.hpp"
 #include "pg/query.hpp"
 
@@ -28,66 +24,6 @@ OUTBOX_SQL_FUNCTION(outbox_adopt)
 namespace outbox::capture {
 
 namespace {
-
-using relay::Option;
-
-struct Adoption : Backlog {
-    bool is_repeated; // the table was adopted before
-    bool has_pending_status;
-    std::optional<bool> carry_over;
-};
-
-void set_columns(Adoption &adoption, const Option &option)
-{
-    for (const Option &item : option.items)
-        pg::call([&] {
-            const std::string_view name = log::from_utf8(item.text);
-            adoption.map.set(item.key.c_str(),
-                             name.empty() ? nullptr
-                                          : resolve_column(adoption.columns, pnstrdup(name.data(), name.size())));
-        });
-}
-
-char *in_server_encoding(const std::string &utf8)
-{
-    const std::string_view text = log::from_utf8(utf8);
-    return pnstrdup(text.data(), text.size());
-}
-
-void set_pending(Adoption &adoption, const Option &option)
-{
-    for (const Option &item : option.json_type == "array" ? option.items : std::vector{option})
-        pg::call(
-            [&] { adoption.pending_statuses = lappend(adoption.pending_statuses, in_server_encoding(item.text)); });
-    adoption.has_pending_status = true;
-}
-
-void set_order(Adoption &adoption, const Option &option)
-{
-    for (const std::string &name : relay::text_list(option))
-        pg::call([&] {
-            const char *column = resolve_column(adoption.columns, in_server_encoding(name));
-            if (find_column(adoption.columns, column) < 0)
-                ereport(ERROR, errcode(ERRCODE_UNDEFINED_COLUMN), errmsg("outbox table has no column \"%s\"", column),
-                        errhint("The columns for \"order_by\" are: %s.", list_columns(adoption.columns)));
-            adoption.order = adoption.order == nullptr ? quote_identifier(column)
-                                                       : psprintf("%s, %s", adoption.order, quote_identifier(column));
-        });
-}
-
-void set_processed(Adoption &adoption, const Option &option)
-{
-    adoption.map.processed_status = pg::call([&] { return in_server_encoding(option.text); });
-}
-
-constexpr relay::KnownOption<Adoption> known_options[] = {
-    {"carry_over", "boolean", [](Adoption &to, const Option &from) { to.carry_over = relay::truth(from); }},
-    {"columns", "object", set_columns},
-    {"keep_rows", "boolean", [](Adoption &to, const Option &from) { to.map.keep_rows = relay::truth(from); }},
-    {"order_by", relay::text_or_list, set_order},
-    {"pending_status", "string or number or array", set_pending},
-    {"processed_status", "string or number", set_processed},
-};
 
 // The lock also keeps out a poller's SELECT FOR UPDATE.
 Adoption lock_and_examine(Oid oid)
@@ -134,7 +70,7 @@ void create_triggers(const Adoption &adoption)
 // Returns the number of rows that it has sent.
 std::int64_t settle_backlog(Adoption adoption)
 {
-    if (adoption.order == nullptr)
+    if (adoption.order == NIL)
         adoption.order = insertion_order(adoption.table, adoption.map);
     if (adoption.carry_over.value_or(adoption.map.has_marker() && !adoption.is_repeated))
         return carry_over(adoption);
@@ -151,25 +87,14 @@ std::int64_t settle_backlog(Adoption adoption)
 // C++ regime. Returns the result as JSON.
 std::string adopt(Adoption adoption, const std::string &options)
 {
-    relay::set_options(known_options, relay::options_of_json(options), adoption);
-    const ColumnMap &map = adoption.map;
-    if ((adoption.has_pending_status || map.processed_status != nullptr) &&
-        (!adoption.has_pending_status || map.processed_status == nullptr || map.columns[ColumnMap::status] == nullptr))
-        throw relay::OptionError(
-            R"(options "pending_status" and "processed_status" need each other and a status column)",
-            R"(If the column has another name, add "columns": {"status": "..."}.)");
+    configure_adoption(adoption, options);
     const std::int64_t rows = pg::call([&] {
-        map.check(adoption.columns);
-        check_markers(adoption.table, map, true);
+        check_markers(adoption.table, adoption.map, true);
         advise(adoption);
         create_triggers(adoption);
         return settle_backlog(adoption);
     });
-    std::string members;
-    for (int field = 0; field < ColumnMap::field_count; field++)
-        if (map.columns[field] != nullptr)
-            relay::append_json_member(members, ColumnMap::name_of(field), map.columns[field]);
-    return "{\"carried_over\":" + std::to_string(rows) + ",\"columns\":{" + members.substr(1) + "}}";
+    return "{\"carried_over\":" + std::to_string(rows) + ",\"columns\":" + describe_columns(adoption.map) + "}";
 }
 
 } // namespace

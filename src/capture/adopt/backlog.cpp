@@ -73,37 +73,6 @@ const char *is_unmarked(const Backlog &backlog)
     return condition;
 }
 
-const char *is_pending(const Backlog &backlog)
-{
-    const auto &columns = backlog.map.columns;
-    const char *condition = is_unmarked(backlog);
-    if (columns[ColumnMap::status] == nullptr)
-        return condition;
-    const char *any_status = "false";
-    ListCell *cell = nullptr;
-    foreach (cell, backlog.pending_statuses)
-        any_status =
-            psprintf("%s OR %s OPERATOR(pg_catalog.=) %s", any_status, quote_identifier(columns[ColumnMap::status]),
-                     quote_literal_cstr(static_cast<const char *>(lfirst(cell))));
-    return psprintf("%s AND (%s)", condition, any_status);
-}
-
-const char *marker_assignments(const Backlog &backlog)
-{
-    const ColumnMap &map = backlog.map;
-    StringInfo list = makeStringInfo();
-    const auto assign = [&](ColumnMap::Field marker, const char *value) {
-        if (const char *column = map.columns[marker])
-            appendStringInfo(list, "%s%s = %s", list->len > 0 ? ", " : "", quote_identifier(column), value);
-    };
-    const bool has_zone = map.type_of(ColumnMap::processed_at, backlog.columns) == TIMESTAMPTZOID;
-    assign(ColumnMap::processed_at, has_zone ? "pg_catalog.now()" : "pg_catalog.now() AT TIME ZONE 'UTC'");
-    assign(ColumnMap::processed, "true");
-    if (map.processed_status != nullptr)
-        assign(ColumnMap::status, quote_literal_cstr(map.processed_status));
-    return list->data;
-}
-
 std::int64_t count_rows(const Backlog &backlog, const char *condition)
 {
     const pg::Caller caller = enter_table_code(backlog.table);
@@ -137,11 +106,14 @@ void warn_of_other_statuses(const Backlog &backlog)
 
 std::int64_t send_pending(const Backlog &backlog)
 {
-    Portal rows =
-        SPI_cursor_open_with_args(nullptr,
-                                  psprintf("SELECT * FROM %s WHERE %s ORDER BY %s, ctid", backlog.name,
-                                           is_pending(backlog), backlog.order != nullptr ? backlog.order : "tableoid"),
-                                  0, nullptr, nullptr, nullptr, false, 0);
+    const char *order = "";
+    ListCell *cell = nullptr;
+    foreach (cell, backlog.order)
+        order = psprintf("%s%s, ", order, quote_identifier(static_cast<const char *>(lfirst(cell))));
+    Portal rows = SPI_cursor_open_with_args(nullptr,
+                                            psprintf("SELECT * FROM %s WHERE %s ORDER BY %sctid", backlog.name,
+                                                     is_pending(backlog), backlog.order != NIL ? order : "tableoid, "),
+                                            0, nullptr, nullptr, nullptr, false, 0);
     MemoryContext per_row = AllocSetContextCreate(CurrentMemoryContext, "outbox adopted row", ALLOCSET_DEFAULT_SIZES);
     std::int64_t count = 0;
     for (; SPI_cursor_fetch(rows, true, 1), SPI_processed > 0; count++) {
@@ -169,12 +141,43 @@ void mark_pending(const Backlog &backlog)
 
 } // namespace
 
-const char *insertion_order(Oid table, const ColumnMap &map)
+const char *is_pending(const Backlog &backlog)
+{
+    const auto &columns = backlog.map.columns;
+    const char *condition = is_unmarked(backlog);
+    if (columns[ColumnMap::status] == nullptr)
+        return condition;
+    const char *any_status = "false";
+    ListCell *cell = nullptr;
+    foreach (cell, backlog.pending_statuses)
+        any_status =
+            psprintf("%s OR %s OPERATOR(pg_catalog.=) %s", any_status, quote_identifier(columns[ColumnMap::status]),
+                     quote_literal_cstr(static_cast<const char *>(lfirst(cell))));
+    return psprintf("%s AND (%s)", condition, any_status);
+}
+
+const char *marker_assignments(const Backlog &backlog)
+{
+    const ColumnMap &map = backlog.map;
+    StringInfo list = makeStringInfo();
+    const auto assign = [&](ColumnMap::Field marker, const char *value) {
+        if (const char *column = map.columns[marker])
+            appendStringInfo(list, "%s%s = %s", list->len > 0 ? ", " : "", quote_identifier(column), value);
+    };
+    const bool has_zone = map.type_of(ColumnMap::processed_at, backlog.columns) == TIMESTAMPTZOID;
+    assign(ColumnMap::processed_at, has_zone ? "pg_catalog.now()" : "pg_catalog.now() AT TIME ZONE 'UTC'");
+    assign(ColumnMap::processed, "true");
+    if (map.processed_status != nullptr)
+        assign(ColumnMap::status, quote_literal_cstr(map.processed_status));
+    return list->data;
+}
+
+List *insertion_order(Oid table, const ColumnMap &map)
 {
     Relation relation = relation_open(table, NoLock);
     const char *column = ordering_column(relation, map);
     relation_close(relation, NoLock);
-    return column != nullptr ? quote_identifier(column) : nullptr;
+    return column != nullptr ? lappend(NIL, pstrdup(column)) : NIL;
 }
 
 std::int64_t count_pending(const Backlog &backlog)
@@ -192,7 +195,7 @@ std::int64_t carry_over(const Backlog &backlog)
     SPI_finish();
     pg::leave_user_code(caller);
     warn_of_other_statuses(backlog);
-    if (backlog.order == nullptr && count > 1)
+    if (backlog.order == NIL && count > 1)
         ereport(WARNING, errmsg("existing rows were sent in no particular order"),
                 errdetail("No column was found that gives the order of insertion."),
                 errhint("If the order matters, roll back and name such a column in \"order_by\"."));

@@ -11,11 +11,15 @@ struct Backlog {
     TupleDesc columns;
     ColumnMap map;
     List *pending_statuses; // strings
-    const char *order;      // for ORDER BY; null: the order of insertion is unknown
+    List *order;            // column names; NIL: the order of insertion is unknown
 };
 
-// The column that gives the order of insertion best, quoted; null: there is none.
-const char *insertion_order(Oid table, const ColumnMap &map);
+// The column that gives the order of insertion best, as a list; NIL: there is none.
+List *insertion_order(Oid table, const ColumnMap &map);
+
+// SQL for the table: a condition, and the SET list that marks a row.
+const char *is_pending(const Backlog &backlog);
+const char *marker_assignments(const Backlog &backlog);
 
 std::int64_t count_pending(const Backlog &backlog);
 

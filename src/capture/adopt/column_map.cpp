@@ -196,21 +196,34 @@ void ColumnMap::check(TupleDesc table) const
             errhint(R"(Add "pending_status" and "processed_status", or ignore it with "columns": {"status": null}.)"));
 }
 
-log::NewEvent ColumnMap::event_of(HeapTuple row, TupleDesc table) const
+log::NewEvent ColumnMap::event_of(const Values &values, bool payload_is_json)
 {
-    const auto value = [&](int field) {
-        return columns[field] != nullptr ? SPI_getvalue(row, table, find_column(table, columns[field]) + 1) : nullptr;
-    };
     log::NewEvent event{.event_type = cstring_to_text(""), .payload = cstring_to_text("null")};
     for (int field = 0; field < field_count; field++)
-        if (const char *given = fields[field].member != nullptr ? value(field) : nullptr)
-            event.*fields[field].member = cstring_to_text(given);
-    if (const Oid type = type_of(payload, table); type != JSONBOID && type != JSONOID)
+        if (fields[field].member != nullptr && values[field] != nullptr)
+            event.*fields[field].member = cstring_to_text(values[field]);
+    if (!payload_is_json)
         event.payload = as_json(event.payload);
-    if (const char *id = value(event_id))
+    if (const char *id = values[event_id])
         event.event_id = DatumGetUUIDP(DirectFunctionCall1(uuid_in, CStringGetDatum(id)));
-    if (const char *json = value(headers); json != nullptr && strcmp(json, "null") != 0)
+    if (const char *json = values[headers]; json != nullptr && strcmp(json, "null") != 0)
         event.headers = take_headers(DatumGetJsonbP(DirectFunctionCall1(jsonb_in, CStringGetDatum(json))));
+    return event;
+}
+
+bool ColumnMap::payload_is_json(TupleDesc table) const
+{
+    const Oid type = type_of(payload, table);
+    return type == JSONBOID || type == JSONOID;
+}
+
+log::NewEvent ColumnMap::event_of(HeapTuple row, TupleDesc table) const
+{
+    Values values{};
+    for (int field = 0; field < field_count; field++)
+        if (columns[field] != nullptr && (fields[field].member != nullptr || field == event_id || field == headers))
+            values[field] = SPI_getvalue(row, table, find_column(table, columns[field]) + 1);
+    log::NewEvent event = event_of(values, payload_is_json(table));
     bool is_null = columns[created_at] == nullptr;
     const TimestampTz time =
         is_null ? 0

@@ -56,6 +56,10 @@ struct ColumnMap {
     void check(TupleDesc table) const;
     const char *trigger_arguments() const;
 
+    // The fields as text, with null for an SQL null. Reads neither created_at nor the markers.
+    using Values = std::array<const char *, field_count>;
+    static log::NewEvent event_of(const Values &values, bool payload_is_json);
+    bool payload_is_json(TupleDesc table) const;
     log::NewEvent event_of(HeapTuple row, TupleDesc table) const;
     // A copy of the row with its markers set.
     HeapTuple marked(HeapTuple row, TupleDesc table) const;

@@ -59,14 +59,6 @@ void refuse_null(FunctionCallInfo fcinfo, Argument argument, const char *name)
                 errhint("Only the arguments after payload can be left out of outbox.emit()."));
 }
 
-void check_event_type(const text *type)
-{
-    const std::size_t size = VARSIZE_ANY_EXHDR(type);
-    if (size == 0 || size > event_type_limit)
-        ereport(ERROR, errcode(ERRCODE_INVALID_PARAMETER_VALUE), errmsg("event_type must have 1 to 255 bytes"),
-                errdetail("It has %zu.", size), errhint("Use a shorter event type: it is the default routing key."));
-}
-
 // The key that orders events is the pair of entity_type and one of these.
 void check_entity(const log::NewEvent &event)
 {
@@ -160,6 +152,14 @@ log::NewEvent event_of_arguments(FunctionCallInfo fcinfo)
 }
 
 } // namespace
+
+void check_event_type(const text *type)
+{
+    const std::size_t size = VARSIZE_ANY_EXHDR(type);
+    if (size == 0 || size > event_type_limit)
+        ereport(ERROR, errcode(ERRCODE_INVALID_PARAMETER_VALUE), errmsg("event_type must have 1 to 255 bytes"),
+                errdetail("It has %zu.", size), errhint("Use a shorter event type: it is the default routing key."));
+}
 
 // Without those that messages have of their own.
 Jsonb *take_headers(Jsonb *given)

@@ -8,7 +8,10 @@ namespace outbox::capture {
 // Checks custom headers, and removes the reserved ones.
 Jsonb *take_headers(Jsonb *given);
 
-// Returns the event_id. Does nothing if that was given and is already known. Needs the rights of the log's owner.
+void check_event_type(const text *type);
+
+// Returns the event_id. If that was given and is already known, it does nothing, and returns the given pointer itself.
+// Needs the rights of the log's owner.
 const pg_uuid_t *emit_event(log::NewEvent event);
 
 } // namespace outbox::capture

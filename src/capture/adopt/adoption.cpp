@@ -1,0 +1,89 @@
+#include "capture/adopt/adoption.hpp"
+
+#include "base/json_text.hpp"
+#include "capture/rule/column_names.hpp"
+#include "log/utf8.hpp"
+#include "pg/guard.hpp"
+#include "pg/json_options.hpp"
+
+namespace outbox::capture {
+
+namespace {
+
+using relay::Option;
+
+void set_columns(Adoption &adoption, const Option &option)
+{
+    for (const Option &item : option.items)
+        pg::call([&] {
+            const std::string_view name = log::from_utf8(item.text);
+            adoption.map.set(item.key.c_str(),
+                             name.empty() ? nullptr
+                                          : resolve_column(adoption.columns, pnstrdup(name.data(), name.size())));
+        });
+}
+
+char *in_server_encoding(const std::string &utf8)
+{
+    const std::string_view text = log::from_utf8(utf8);
+    return pnstrdup(text.data(), text.size());
+}
+
+void set_pending(Adoption &adoption, const Option &option)
+{
+    for (const Option &item : option.json_type == "array" ? option.items : std::vector{option})
+        pg::call(
+            [&] { adoption.pending_statuses = lappend(adoption.pending_statuses, in_server_encoding(item.text)); });
+    adoption.has_pending_status = true;
+}
+
+void set_order(Adoption &adoption, const Option &option)
+{
+    for (const std::string &name : relay::text_list(option))
+        pg::call([&] {
+            const char *column = resolve_column(adoption.columns, in_server_encoding(name));
+            if (find_column(adoption.columns, column) < 0)
+                ereport(ERROR, errcode(ERRCODE_UNDEFINED_COLUMN), errmsg("outbox table has no column \"%s\"", column),
+                        errhint("The columns for \"order_by\" are: %s.", list_columns(adoption.columns)));
+            adoption.order = lappend(adoption.order, pstrdup(column));
+        });
+}
+
+void set_processed(Adoption &adoption, const Option &option)
+{
+    adoption.map.processed_status = pg::call([&] { return in_server_encoding(option.text); });
+}
+
+constexpr relay::KnownOption<Adoption> known_options[] = {
+    {"carry_over", "boolean", [](Adoption &to, const Option &from) { to.carry_over = relay::truth(from); }},
+    {"columns", "object", set_columns},
+    {"keep_rows", "boolean", [](Adoption &to, const Option &from) { to.map.keep_rows = relay::truth(from); }},
+    {"order_by", relay::text_or_list, set_order},
+    {"pending_status", "string or number or array", set_pending},
+    {"processed_status", "string or number", set_processed},
+};
+
+} // namespace
+
+void configure_adoption(Adoption &adoption, const std::string &options)
+{
+    relay::set_options(known_options, relay::options_of_json(options), adoption);
+    const ColumnMap &map = adoption.map;
+    if ((adoption.has_pending_status || map.processed_status != nullptr) &&
+        (!adoption.has_pending_status || map.processed_status == nullptr || map.columns[ColumnMap::status] == nullptr))
+        throw relay::OptionError(
+            R"(options "pending_status" and "processed_status" need each other and a status column)",
+            R"(If the column has another name, add "columns": {"status": "..."}.)");
+    pg::call([&] { map.check(adoption.columns); });
+}
+
+std::string describe_columns(const ColumnMap &map)
+{
+    std::string members;
+    for (int field = 0; field < ColumnMap::field_count; field++)
+        if (map.columns[field] != nullptr)
+            relay::append_json_member(members, ColumnMap::name_of(field), map.columns[field]);
+    return "{" + members.substr(1) + "}";
+}
+
+} // namespace outbox::capture

@@ -1,0 +1,20 @@
+// The options of outbox.adopt(), for a local or a foreign table. C++ regime, inside a transaction.
+#pragma once
+
+#include "capture/adopt/backlog.hpp"
+
+namespace outbox::capture {
+
+struct Adoption : Backlog {
+    bool is_repeated; // the table was adopted before
+    bool has_pending_status;
+    std::optional<bool> carry_over;
+};
+
+// Applies the options (JSON) to the detected columns, and checks the result. Throws OptionError, pg::Error.
+void configure_adoption(Adoption &adoption, const std::string &options);
+
+// The mapped columns as a JSON object.
+std::string describe_columns(const ColumnMap &map);
+
+} // namespace outbox::capture
