@@ -14,6 +14,7 @@ PCH = src/base/precompiled.hpp
 # its packages. WITH="..." chooses the modules explicitly.
 PACKAGES_http = libcurl
 PACKAGES_kafka = rdkafka
+PACKAGES_libpq = libpq
 PACKAGES_redis = hiredis
 PACKAGES_schema = nlohmann_json
 MODULE_OBJS = $(patsubst %.cpp,%.o,$(filter %_module.cpp,$(SOURCES)))

@@ -21,24 +21,6 @@ using Clock = std::chrono::steady_clock;
 
 constexpr int wanted_send_buffer = 1024 * 1024; // the kernel caps it at net.core.wmem_max
 
-// The resolver's own defaults (5 s, twice, for each name server) would outlast any deadline: one try of a second
-// each. res_init() reads a changed resolv.conf, and takes the limits back: a session has look-ups of its own.
-class BoundResolver {
-  public:
-    explicit BoundResolver(Clock::time_point deadline)
-    {
-        if (res_init() != 0)
-            return;
-        _res.retrans = 1;
-        _res.retry = 1;
-        const auto seconds = std::chrono::ceil<std::chrono::seconds>(time_left(deadline)).count();
-        _res.nscount = static_cast<int>(std::clamp<std::int64_t>(seconds, 1, std::max(1, _res.nscount)));
-    }
-    ~BoundResolver() { static_cast<void>(res_init()); }
-    BoundResolver(const BoundResolver &) = delete;
-    BoundResolver &operator=(const BoundResolver &) = delete;
-};
-
 void set_option(int fd, int level, int name, int value)
 {
     // Each of them only makes things better: a system that lacks one can do without.
@@ -55,6 +37,21 @@ addrinfo *first_to_the_end(addrinfo *list)
 }
 
 } // namespace
+
+BoundResolver::BoundResolver(Clock::time_point deadline)
+{
+    if (res_init() != 0)
+        return;
+    _res.retrans = 1;
+    _res.retry = 1;
+    const auto seconds = std::chrono::ceil<std::chrono::seconds>(time_left(deadline)).count();
+    _res.nscount = static_cast<int>(std::clamp<std::int64_t>(seconds, 1, std::max(1, _res.nscount)));
+}
+
+BoundResolver::~BoundResolver()
+{
+    static_cast<void>(res_init());
+}
 
 Addresses resolve(const Endpoint &endpoint, Clock::time_point deadline)
 {

@@ -17,6 +17,16 @@ struct FreeAddresses {
 };
 using Addresses = std::unique_ptr<addrinfo, FreeAddresses>;
 
+// The resolver's own defaults (5 s, twice, for each name server) would outlast any deadline: one try of a second
+// each. res_init() reads a changed resolv.conf, and takes the limits back: a session has look-ups of its own.
+class BoundResolver {
+  public:
+    explicit BoundResolver(std::chrono::steady_clock::time_point deadline);
+    ~BoundResolver();
+    BoundResolver(const BoundResolver &) = delete;
+    BoundResolver &operator=(const BoundResolver &) = delete;
+};
+
 // Throws Error::Kind::unreachable.
 Addresses resolve(const Endpoint &endpoint, std::chrono::steady_clock::time_point deadline);
 
