@@ -1,0 +1,180 @@
+#include "pull/source_table.hpp"
+
+#include "base/option_grammar.hpp"
+
+namespace outbox::pull {
+
+namespace {
+
+constexpr std::size_t max_batch_bytes = 8 << 20;
+
+// The columns of the primary key, or else of a unique index whose columns are NOT NULL.
+constexpr const char *find_key = R"sql(
+    WITH chosen AS (
+        SELECT indrelid, (indkey::int2[])[0:indnkeyatts - 1] AS columns FROM pg_index
+         WHERE indrelid = $1::regclass AND indisunique AND indisvalid AND indpred IS NULL AND indexprs IS NULL
+           AND NOT EXISTS (SELECT FROM pg_attribute
+                            WHERE attrelid = indrelid AND attnum = ANY ((indkey::int2[])[0:indnkeyatts - 1]) AND NOT attnotnull)
+         ORDER BY NOT indisprimary, indexrelid LIMIT 1)
+    SELECT quote_ident(attname), format_type(atttypid, atttypmod)
+      FROM chosen, unnest(columns) WITH ORDINALITY AS k (number, place), pg_attribute
+     WHERE attrelid = indrelid AND attnum = number ORDER BY place)sql";
+
+constexpr const char *find_serial = R"sql(
+    SELECT quote_ident(attname) FROM pg_attribute LEFT JOIN pg_attrdef ON (adrelid, adnum) = (attrelid, attnum)
+     WHERE attrelid = $1::regclass AND NOT attisdropped AND (attidentity <> '' OR pg_get_expr(adbin, adrelid) LIKE 'nextval(%')
+     ORDER BY attnum LIMIT 1)sql";
+
+bool is_marker(int field)
+{
+    return std::ranges::count(ColumnMap::markers, field) > 0;
+}
+
+void append_item(std::string &list, const std::string &item)
+{
+    list.append(list.empty() ? "" : ", ").append(item);
+}
+
+void append_array_element(std::string &array, const std::string &text)
+{
+    array += array.empty() ? "\"" : ",\"";
+    for (const char c : text)
+        array.append(c == '"' || c == '\\' ? "\\" : "") += c;
+    array += '"';
+}
+
+} // namespace
+
+SourceTable::SourceTable(const Plan &plan, SourceSession::Attend attend)
+    : plan_(plan), session_(plan, std::move(attend))
+{
+    find_key_and_order();
+    read_ = read_statement();
+    settle_ = settle_statement();
+}
+
+// The order is detected as for a local table (capture/adopt/backlog.cpp).
+void SourceTable::find_key_and_order()
+{
+    for (SourceSession::Row &column : session_.select(find_key, {plan_.table})) {
+        key_.push_back(column[0].value());
+        key_types_.push_back(column[1].value());
+    }
+    if (key_.empty())
+        throw SourceError("table " + plan_.table + " has no primary key at the source",
+                          "Add a primary key, or a unique index on NOT NULL columns. A view cannot be pulled.");
+    if (!plan_.order.empty())
+        order_ = plan_.order;
+    else if (relay::is_one_of(key_types_.front(), {"bigint", "integer"}) && (key_.size() == 1 || key_.front() == "id"))
+        order_ = key_;
+    else if (const auto serial = session_.select(find_serial, {plan_.table}); !serial.empty())
+        order_ = {serial.front().front().value()};
+    else if (!plan_.time_of_insert.empty())
+        order_ = {plan_.time_of_insert};
+}
+
+std::string SourceTable::read_statement() const
+{
+    std::string columns;
+    for (int field = 0; field < ColumnMap::field_count; field++) {
+        const std::string &column = plan_.columns[field];
+        const char *cast = field == ColumnMap::created_at ? "::timestamptz" : "";
+        append_item(columns, column.empty() || is_marker(field) ? "NULL" : "source." + column + cast);
+    }
+    for (const std::string &column : key_)
+        append_item(columns, "source." + column);
+    std::string order;
+    for (const std::string &column : order_)
+        append_item(order, "source." + column);
+    if (order_ != key_)
+        append_item(order, "source.ctid"); // the rows of one transaction can have the same time
+    return "SELECT " + columns + ", source.xmin FROM " + plan_.table + " AS source WHERE " + plan_.is_pending +
+           " ORDER BY " + order + " LIMIT $1";
+}
+
+// $1 has the xmin of each row, and the further arrays have the columns of its key.
+std::string SourceTable::settle_statement() const
+{
+    std::string arrays = "$1::xid[]";
+    std::string names = "pulled_xmin";
+    std::string condition = "source.xmin = pulled_xmin";
+    for (std::size_t i = 0; i < key_.size(); ++i) {
+        const std::string number = std::to_string(i + 2);
+        append_item(arrays, "$" + number + "::text[]");
+        append_item(names, "pulled_" + number);
+        condition.append(" AND source.")
+            .append(key_[i])
+            .append(" = pulled_")
+            .append(number)
+            .append("::")
+            .append(key_types_[i]);
+    }
+    const std::string start = plan_.marker_assignments.empty()
+                                  ? "DELETE FROM " + plan_.table + " AS source USING"
+                                  : "UPDATE " + plan_.table + " AS source SET " + plan_.marker_assignments + " FROM";
+    return start + " unnest(" + arrays + ") AS pulled (" + names + ") WHERE " + condition;
+}
+
+// Only the planner knows which index fits. A poller's index often covers just the unclaimed rows.
+std::optional<std::string> SourceTable::missing_index()
+{
+    const auto has_filter = [](const SourceSession::Row &line) {
+        return line.at(0).value_or("").find("Filter:") != std::string::npos;
+    };
+    if (plan_.marker_assignments.empty() ||
+        std::ranges::none_of(session_.select("EXPLAIN " + read_, {"1"}), has_filter))
+        return std::nullopt;
+    std::string columns;
+    for (const std::string &column : order_.empty() ? key_ : order_)
+        append_item(columns, column);
+    return "CREATE INDEX CONCURRENTLY ON " + plan_.table + " (" + columns + ") WHERE " + plan_.is_pending;
+}
+
+bool SourceTable::try_lock()
+{
+    // The first number spells "obox".
+    return session_.select("SELECT pg_try_advisory_lock(1868722040, $1::regclass::oid::int)", {plan_.table})
+               .at(0)
+               .at(0) == "t";
+}
+
+SourceTable::Batch SourceTable::read(std::size_t most)
+{
+    const std::size_t limit = std::min(most, rows_that_fit_);
+    Batch batch;
+    std::size_t bytes = 0;
+    session_.run(read_, {std::to_string(limit)}, [&](SourceSession::Row values) {
+        if (bytes >= max_batch_bytes)
+            return; // it stays pending
+        SourceRow &row = batch.rows.emplace_back();
+        auto value = values.begin();
+        for (std::optional<std::string> &field : row.fields) {
+            field = std::move(*value++);
+            bytes += field ? field->size() : 0;
+        }
+        for (std::size_t i = 0; i < key_.size(); ++i)
+            row.key.push_back(std::move(*value++).value_or(""));
+        row.xmin = value->value_or("0");
+    });
+    batch.is_all = batch.rows.size() < limit && bytes < max_batch_bytes;
+    if (bytes >= max_batch_bytes)
+        rows_that_fit_ = batch.rows.size();
+    else if (batch.rows.size() == rows_that_fit_ && bytes < max_batch_bytes / 2)
+        rows_that_fit_ = std::min(2 * rows_that_fit_, max_rows);
+    return batch;
+}
+
+void SourceTable::settle(std::span<const SourceRow> rows)
+{
+    std::vector<std::string> arrays(1 + key_.size());
+    for (const SourceRow &row : rows) {
+        append_array_element(arrays.front(), row.xmin);
+        for (std::size_t i = 0; i < key_.size(); ++i)
+            append_array_element(arrays[i + 1], row.key[i]);
+    }
+    for (std::string &array : arrays)
+        array.insert(0, "{").append("}");
+    session_.select(settle_, arrays);
+}
+
+} // namespace outbox::pull
