@@ -17,7 +17,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: 'Somebody should look at {{ $labels.database }}: {{ $labels.kind }}{{ with $labels.relay }} ({{ if match "^inbox " $labels.kind }}inbox{{ else }}relay{{ end }} {{ . }}){{ end }}'
+          summary: 'Somebody should look at {{ $labels.database }}: {{ $labels.kind }}{{ with $labels.relay }} ({{ if match "^inbox " $labels.kind }}inbox{{ else if match "^pull " $labels.kind }}pull{{ else }}relay{{ end }} {{ . }}){{ end }}'
           description: 'SELECT * FROM outbox.problems() says more.'
 
       # Before events are late, which is failing: more come in than go out.

@@ -126,6 +126,21 @@ outbox_inbox:
     - parked: {usage: "GAUGE", description: "Events that wait for a retry."}
     - dead: {usage: "GAUGE", description: "Dead letters."}
 
+outbox_pull:
+  query: |
+    SELECT current_database() AS database, source AS table, pulled AS pulled_total, duplicates AS duplicates_total,
+           errors AS errors_total, dead, extract(epoch FROM lag)::float8 AS lag_seconds
+      FROM outbox.pull_stats()
+  master: true
+  metrics:
+    - database: {usage: "LABEL", description: "Database"}
+    - table: {usage: "LABEL", description: "Foreign table"}
+    - pulled_total: {usage: "COUNTER", description: "Rows that became events."}
+    - duplicates_total: {usage: "COUNTER", description: "Rows that were read again."}
+    - errors_total: {usage: "COUNTER", description: "Failures to reach, read or change the source."}
+    - dead: {usage: "GAUGE", description: "Invalid rows."}
+    - lag_seconds: {usage: "GAUGE", description: "Since the source last had no backlog."}
+
 outbox_webhook:
   query: |
     SELECT current_database() AS database, state, count(*) AS endpoints, sum(backlog) AS backlog, sum(dead) AS dead

@@ -228,7 +228,7 @@ COMMENT ON FUNCTION outbox.track IS
 
 CREATE FUNCTION outbox.untrack(target regclass, if_exists boolean DEFAULT false) RETURNS void
     LANGUAGE c SET search_path = pg_catalog, pg_temp
-    AS 'MODULE_PATHNAME', 'outbox_untrack';
+    AS 'MODULE_PATHNAME', 'outbox_untrack_any';
 COMMENT ON FUNCTION outbox.untrack IS
     'Stops capturing a table. Events already written are relayed. Errors: undefined_object if the table is not tracked, unless if_exists.';
 
@@ -319,11 +319,11 @@ CREATE FUNCTION outbox.alter_rule(target regclass, changes jsonb) RETURNS jsonb
 COMMENT ON FUNCTION outbox.alter_rule IS
     'Changes the given keys of a table''s rule, keeps the others, and returns the new rule. verbs, mask and enrich are merged by member. Errors: undefined_object if the table is not tracked, and those of outbox.track().';
 
--- The triggers of the table need the session's search_path. The function's own statements do not depend on it.
+-- It has no search_path of its own, because it passes the session's on to the triggers of a local table.
 CREATE FUNCTION outbox.adopt(target regclass, options jsonb DEFAULT '{}') RETURNS jsonb
-    LANGUAGE c AS 'MODULE_PATHNAME', 'outbox_adopt';
+    LANGUAGE c AS 'MODULE_PATHNAME', 'outbox_adopt_any';
 COMMENT ON FUNCTION outbox.adopt IS
-    'Turns each INSERT into an existing outbox table into an event, and carries over its unprocessed rows. outbox.untrack() undoes it.';
+    'Turns the unprocessed and future rows of an outbox table into events. A foreign table is pulled by a worker. outbox.untrack() undoes it.';
 
 CREATE FUNCTION outbox.adopted_row() RETURNS trigger
     LANGUAGE c AS 'MODULE_PATHNAME', 'outbox_adopted_row';
@@ -1913,6 +1913,42 @@ COMMENT ON FUNCTION outbox.message_text IS
     'Returns the body of a received message as text, decompressed if necessary.';
 
 --
+-- Pulls
+--
+
+CREATE TABLE outbox.pull (
+    pull_id    integer NOT NULL DEFAULT nextval('outbox.relay_id'::regclass),
+    target     regclass NOT NULL,
+    options    jsonb NOT NULL,
+    log_id     uuid NOT NULL,
+    created_at timestamp with time zone NOT NULL DEFAULT now(),
+    PRIMARY KEY (pull_id),
+    UNIQUE (target)
+);
+COMMENT ON TABLE outbox.pull IS
+    'The foreign tables whose rows a worker moves into the log. Change them with outbox.adopt() and outbox.untrack().';
+CREATE TRIGGER skip_replicated_row BEFORE INSERT OR DELETE OR UPDATE ON outbox.pull FOR EACH ROW EXECUTE FUNCTION outbox.skip_replicated_row('carried by dumps');
+ALTER TABLE outbox.pull ENABLE REPLICA TRIGGER skip_replicated_row;
+SELECT pg_extension_config_dump('outbox.pull', '');
+COMMENT ON COLUMN outbox.pull.log_id IS 'If it differs from outbox.installation, the pull was restored or copied, and is paused.';
+
+CREATE TABLE outbox.pull_dead (
+    id        uuid NOT NULL,
+    pull_id   integer NOT NULL,
+    source    text NOT NULL,
+    fields    json NOT NULL,
+    error     text NOT NULL,
+    failed_at timestamp with time zone NOT NULL DEFAULT now(),
+    PRIMARY KEY (id)
+);
+COMMENT ON TABLE outbox.pull_dead IS
+    'Pulled rows that make no valid event. Insert a corrected row at the source, and delete this one.';
+CREATE TRIGGER skip_replicated_row BEFORE INSERT OR DELETE OR UPDATE ON outbox.pull_dead FOR EACH ROW EXECUTE FUNCTION outbox.skip_replicated_row('carried by dumps');
+ALTER TABLE outbox.pull_dead ENABLE REPLICA TRIGGER skip_replicated_row;
+SELECT pg_extension_config_dump('outbox.pull_dead', '');
+COMMENT ON COLUMN outbox.pull_dead.fields IS 'The key of the row, and the values of its mapped columns as text.';
+
+--
 -- Jobs
 --
 
@@ -2571,6 +2607,7 @@ CREATE FUNCTION outbox.problems(
     SELECT * FROM outbox.relay_problems(max_delay)
     UNION ALL SELECT * FROM outbox.database_problems()
     UNION ALL SELECT * FROM outbox.inbox_problems(max_delay)
+    UNION ALL SELECT * FROM outbox.pull_problems(max_delay)
     UNION ALL SELECT * FROM outbox.webhook_problems(max_delay)
     UNION ALL SELECT * FROM outbox.job_problems()
     UNION ALL SELECT * FROM outbox.trigger_problems()
@@ -2631,6 +2668,33 @@ $$;
 COMMENT ON FUNCTION outbox.inbox_stats IS
     'Returns the state and counters of each inbox. See docs/reference/functions.md.';
 GRANT EXECUTE ON FUNCTION outbox.inbox_stats TO pg_monitor;
+
+CREATE FUNCTION outbox.pull_worker_stats(pull_id integer) RETURNS TABLE (
+    state text, since timestamptz, detail text, pid integer, caught_up_at timestamptz,
+    pulled bigint, duplicates bigint, errors bigint, last_error text, last_error_at timestamptz
+)
+    LANGUAGE c STRICT ROWS 1 SET search_path = pg_catalog, pg_temp
+    AS 'MODULE_PATHNAME', 'outbox_pull_worker_stats';
+COMMENT ON FUNCTION outbox.pull_worker_stats IS
+    'The part of outbox.pull_stats() that is in shared memory.';
+
+CREATE FUNCTION outbox.pull_stats() RETURNS TABLE (
+    source text, state text, since timestamptz, detail text, pid integer, lag interval,
+    pulled bigint, duplicates bigint, dead bigint, errors bigint, last_error text, last_error_at timestamptz
+)
+    LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off AS $$
+    SELECT p.target::text, CASE WHEN restored THEN 'paused' ELSE w.state END, w.since,
+           CASE WHEN restored THEN 'restored or copied: call outbox.adopt() again' ELSE w.detail END, w.pid,
+           clock_timestamp() - coalesce(w.caught_up_at, greatest(p.created_at, pg_postmaster_start_time())),
+           w.pulled, w.duplicates, (SELECT count(*) FROM outbox.pull_dead AS d WHERE d.pull_id = p.pull_id),
+           w.errors, w.last_error, w.last_error_at
+      FROM outbox.pull AS p, outbox.pull_worker_stats(p.pull_id) AS w,
+           LATERAL (SELECT p.log_id IS DISTINCT FROM (SELECT log_id FROM outbox.installation)) AS r (restored)
+     ORDER BY 1
+$$;
+COMMENT ON FUNCTION outbox.pull_stats IS
+    'Returns the state, lag and counters of each adopted foreign table.';
+GRANT EXECUTE ON FUNCTION outbox.pull_stats TO pg_monitor;
 
 CREATE FUNCTION outbox.relay_problems(max_delay interval) RETURNS SETOF outbox.problem
     LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
@@ -2820,3 +2884,19 @@ CREATE FUNCTION outbox.worker_problems(max_delay interval) RETURNS SETOF outbox.
 $$;
 COMMENT ON FUNCTION outbox.worker_problems IS
     'The part of outbox.problems() that concerns the keeper and worker slots.';
+
+CREATE FUNCTION outbox.pull_problems(max_delay interval) RETURNS SETOF outbox.problem
+    LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
+    SELECT CASE WHEN p.failing THEN 'failing' ELSE 'degraded' END, p.problem, s.source, NULL::smallint, p.detail
+      FROM outbox.pull_stats() AS s
+     CROSS JOIN LATERAL (VALUES
+           ('pull stalled', s.state IN ('backing off', 'failing') OR s.state <> 'paused' AND s.lag > max_delay,
+                            s.state = 'failing' OR s.lag > max_delay,
+                            format('not caught up for %s: %s', date_trunc('second', s.lag), concat_ws(': ', s.state, s.detail))),
+           ('pull paused', s.state = 'paused', false, s.detail),
+           ('pull failures', s.dead > 0, false, format('%s invalid rows: see outbox.pull_dead', s.dead))
+           ) AS p (problem, present, failing, detail)
+     WHERE p.present AND NOT pg_is_in_recovery()
+$$;
+COMMENT ON FUNCTION outbox.pull_problems IS
+    'The part of outbox.problems() that concerns adopted foreign tables.';

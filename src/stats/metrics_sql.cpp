@@ -101,6 +101,14 @@ constexpr ColumnMetric inbox_metrics[] = {
     {"dead", Type::gauge, "Dead letters."},
 };
 
+constexpr ColumnMetric pull_metrics[] = {
+    {"pulled", Type::counter, "Rows that became events."},
+    {"duplicates", Type::counter, "Rows that were read again."},
+    {"errors", Type::counter, "Failures to reach, read or change the source."},
+    {"dead", Type::gauge, "Invalid rows."},
+    {"lag_seconds", Type::gauge, "Since the source last had no backlog."},
+};
+
 constexpr ColumnMetric webhook_metrics[] = {
     {"endpoints", Type::gauge, "Webhooks in this state."},
     {"backlog", Type::gauge, "Their pending deliveries."},
@@ -213,6 +221,10 @@ std::string Metrics::write()
                     "(SELECT state, count(*) AS endpoints, sum(backlog) AS backlog, sum(dead) AS dead"
                     " FROM outbox.webhooks GROUP BY state) AS s");
     }
+    if (pg::call([] { return pg::has_catalog_1_2(); }))
+        add_columns(
+            "outbox_pull_", pull_metrics, "table",
+            "(SELECT source AS \"table\", extract(epoch FROM lag) AS lag_seconds, * FROM outbox.pull_stats()) AS s");
     add_problems();
     return out_.finish();
 }

@@ -137,7 +137,7 @@ void Keeper::learn()
         has_jobs_ = has_running_jobs();
         for (const Relay &relay : relays_)
             dropped_.insert(relay.relay_id);
-        relays_ = load_relays_and_inboxes();
+        relays_ = load_supervised();
         for (const Relay &relay : relays_)
             dropped_.erase(relay.relay_id);
         const int workers = workers_needed(relays_);
@@ -181,15 +181,20 @@ void Keeper::warn_of_foreign_relay(const Relay &relay)
 {
     if (!foreign_warned_.insert(relay.relay_id).second || is_returning_)
         return;
+    constexpr std::array details{"The original database may already have published its events.",
+                                 "It would take messages away from the original database.",
+                                 "It would take rows away from the original database."};
+    constexpr std::array hints{"Use outbox.resume() to publish from this database.",
+                               "Use outbox.resume_inbox() to consume in this database.",
+                               "Call outbox.adopt() again to pull into this database."};
+    const char *detail = details.at(static_cast<std::size_t>(relay.kind));
+    const char *hint = hints.at(static_cast<std::size_t>(relay.kind));
     pg::call([&] {
         ereport(WARNING,
                 errmsg("outbox_relay: %s \"%s\" is paused because it was restored from a dump or copied from "
                        "another database",
                        relay.noun(), relay.name.c_str()),
-                errdetail("%s", relay.is_inbox ? "It would take messages away from the original database."
-                                               : "The original database may already have published its events."),
-                errhint("%s", relay.is_inbox ? "Use outbox.resume_inbox() to consume in this database."
-                                             : "Use outbox.resume() to publish from this database."));
+                errdetail("%s", detail), errhint("%s", hint));
     });
 }
 
@@ -240,7 +245,7 @@ bool Keeper::tend(const Relay &relay)
         forget_crashes_of(relay);
     if (!relay.at_home && !relay.is_dormant)
         warn_of_foreign_relay(relay);
-    if (!relay.is_active() || !(anything_to_relay_ || relay.is_inbox))
+    if (!relay.is_active() || !(anything_to_relay_ || relay.kind != LaneKind::relay))
         return true; // its lanes, if it has any, see that for themselves, and end
     if (relay.lanes_change || relay.wanted_lanes != relay.lanes)
         return change_lanes(relay);

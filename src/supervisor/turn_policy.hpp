@@ -18,7 +18,8 @@ constexpr std::chrono::seconds time_slice{2};
 struct RunningWorker {
     using Time = std::chrono::steady_clock::time_point;
 
-    // In the order in which idle workers yield. An inbox comes back soon, because no commit announces its messages.
+    // In the order in which idle workers yield. An inbox or pull comes back soon, because no commit announces its
+    // messages.
     enum class Role { keeper, other, inbox };
 
     std::size_t index; // the caller's

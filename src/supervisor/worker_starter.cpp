@@ -48,7 +48,8 @@ BackgroundWorker describe(const WorkerSlot &entry)
     case WorkerKind::keeper:
         return named("keeper");
     case WorkerKind::lane:
-        return entry.is_inbox ? named("inbox", name) : named("lane", name + "/" + std::to_string(entry.key.shard));
+        return entry.lane_kind != LaneKind::relay ? named(noun_of(entry.lane_kind), name)
+                                                  : named("lane", name + "/" + std::to_string(entry.key.shard));
     case WorkerKind::archiver:
         return named("archiver");
     case WorkerKind::jobs:
@@ -91,7 +92,7 @@ RunningWorker::Role role_of(const WorkerSlot &entry)
 {
     if (entry.key.kind == WorkerKind::keeper)
         return RunningWorker::Role::keeper;
-    return entry.is_inbox ? RunningWorker::Role::inbox : RunningWorker::Role::other;
+    return entry.lane_kind != LaneKind::relay ? RunningWorker::Role::inbox : RunningWorker::Role::other;
 }
 
 } // namespace

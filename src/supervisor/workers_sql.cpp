@@ -19,9 +19,10 @@ pg::Row describe(const WorkerSlot &entry, int processes)
     pg::Value waited;
     if (const auto since = entry.turn.waiting_since; since && !entry.occupies_process())
         waited = std::to_string((Clock::now() - *since) / std::chrono::milliseconds(1)) + " ms";
-    return {entry.is_inbox ? "inbox" : kinds.at(static_cast<std::size_t>(entry.key.kind)),
+    return {entry.lane_kind != LaneKind::relay ? noun_of(entry.lane_kind)
+                                               : kinds.at(static_cast<std::size_t>(entry.key.kind)),
             is_lane ? pg::Value(entry.name) : std::nullopt,
-            is_lane && !entry.is_inbox ? pg::Value(std::to_string(entry.key.shard)) : std::nullopt,
+            is_lane && entry.lane_kind == LaneKind::relay ? pg::Value(std::to_string(entry.key.shard)) : std::nullopt,
             entry.pid == 0 && entry.failures > 0 ? "true" : "false",
             waited,
             std::to_string(processes)};

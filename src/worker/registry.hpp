@@ -22,6 +22,13 @@ using Clock = std::chrono::steady_clock;
 enum class WorkerKind : std::uint8_t { keeper, lane, archiver, jobs };
 constexpr std::array worker_kinds{WorkerKind::keeper, WorkerKind::lane, WorkerKind::archiver, WorkerKind::jobs};
 
+// What runs in a lane slot. The keeper supervises an inbox or a pull as a relay with one lane.
+enum class LaneKind : std::uint8_t { relay, inbox, pull };
+inline const char *noun_of(LaneKind kind)
+{
+    return std::array{"relay", "inbox", "pull"}.at(static_cast<std::size_t>(kind));
+}
+
 // How a worker ended.
 enum class End : std::uint8_t {
     failed,   // on an error, or without a word: it is started again after a while
@@ -84,9 +91,10 @@ struct WorkerSlot {
 
     // Of a lane.
     char name[NAMEDATALEN] = {}; // its relay's
-    bool is_inbox = false;
+    LaneKind lane_kind = LaneKind::relay;
     std::atomic<bool> counts_crash; // crash_mark.hpp
     std::atomic<std::uint32_t> reclaim_requests;
+    std::atomic<Clock::time_point> caught_up_at; // of a pull: when its source last had no backlog
 
     bool starting() const;
     bool occupies_process() const { return pid != 0 || starting(); }

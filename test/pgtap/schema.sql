@@ -6,7 +6,7 @@ SELECT no_plan();
 SELECT has_extension('outbox_relay');
 SELECT tables_are('outbox', ARRAY['event', 'slice', 'capture_failure', 'emitted', 'installation', 'relay', 'dropped_default', 'progress', 'tally', 'parked', 'archive', 'archiving',
                                   'inbox', 'inbox_parked', 'inbox_seen', 'job', 'schema_history',
-                                  'webhook', 'webhook_attempt', 'webhook_change', 'webhook_delivery', 'webhook_state']
+                                  'pull', 'pull_dead', 'webhook', 'webhook_attempt', 'webhook_change', 'webhook_delivery', 'webhook_state']
                             || ARRAY(SELECT t || '_' || i FROM unnest(ARRAY['event', 'progress', 'tally']) AS t, generate_series(0, 7) AS i));
 SELECT views_are('outbox', ARRAY['rules', 'stat_relay', 'blocked_keys', 'slices', 'stat_archive', 'outbox', 'webhooks', 'webhook_attempts', 'jobs']);
 SELECT functions_are('outbox', ARRAY[
@@ -38,7 +38,7 @@ SELECT functions_are('outbox', ARRAY[
     'may_publish', 'payload_columns', 'payload_schema', 'record_contract', 'value_schema',
     'apply_config', 'apply_config_entry', 'apply_config_to_default', 'apply_webhook_secrets', 'config_differences', 'config_entries', 'export_config',
     'is_dormant', 'trigger_problems', 'wake_workers', 'worker_problems', 'workers',
-    'database_problems', 'inflate', 'inbox_problems', 'job_problems', 'message_text', 'relay_kind', 'relay_problems', 'webhook_problems']);
+    'database_problems', 'inflate', 'inbox_problems', 'job_problems', 'message_text', 'pull_problems', 'pull_stats', 'pull_worker_stats', 'relay_kind', 'relay_problems', 'webhook_problems']);
 
 SELECT columns_are('outbox', 'event', ARRAY['id', 'xid', 'slice', 'event_id', 'event_type', 'entity_type', 'entity_id',
     'ordering_key', 'payload', 'workspace_id', 'project_id', 'initiator_id', 'initiator_type', 'schema_version',
@@ -78,7 +78,8 @@ SELECT is((SELECT extnamespace::regnamespace::text FROM pg_extension WHERE extna
 SELECT results_eq($$SELECT unnest(extconfig)::regclass::text FROM pg_extension WHERE extname = 'outbox_relay'$$,
     ARRAY['outbox.relay', 'outbox.dropped_default', 'outbox.parked', 'outbox.archive',
           'outbox.inbox', 'outbox.inbox_seen', 'outbox.inbox_parked', 'outbox.webhook', 'outbox.webhook_change',
-          'outbox.webhook_state', 'outbox.webhook_attempt', 'outbox.webhook_delivery', 'outbox.schema_history'],
+          'outbox.webhook_state', 'outbox.webhook_attempt', 'outbox.webhook_delivery', 'outbox.schema_history',
+          'outbox.pull', 'outbox.pull_dead'],
     'a dump carries relays, parked and dead events, and where to archive, and neither the log nor its positions');
 SELECT is((SELECT extrelocatable FROM pg_extension WHERE extname = 'outbox_relay'), false, 'the extension stays in its schema');
 SELECT sequences_are('outbox', ARRAY['relay_id'], 'no sequence but that of relays: lastval() belongs to the application');

@@ -7,7 +7,3 @@ CREATE EVENT TRIGGER outbox_guard_new_objects ON ddl_command_end
 ALTER EVENT TRIGGER outbox_guard_new_objects ENABLE ALWAYS;
 COMMENT ON EVENT TRIGGER outbox_guard_new_objects IS
     'Checks contracts when an object takes a name that a rule uses, and warns of inheritance children that make no events.';
-
--- The triggers of the table need the session's search_path. The function's own statements do not depend on it.
-CREATE OR REPLACE FUNCTION outbox.adopt(target regclass, options jsonb DEFAULT '{}') RETURNS jsonb
-    LANGUAGE c AS 'MODULE_PATHNAME', 'outbox_adopt';

@@ -5,7 +5,7 @@
 // read why. A rule that was broken before does not block a command, which may be the fix.
 //
 // It also guards new triggers (trigger_guard.hpp) and the schemas of a rule's search_path (schema_guard.hpp), and keeps
-// outbox.capture_failure in step with its tables.
+// outbox.capture_failure and outbox.pull in step with their tables.
 //
 // Server regime.
 #include "capture/adopt/adopt.hpp"
@@ -22,7 +22,9 @@
 #include "capture/ddl/schema_guard.hpp"
 #include "capture/ddl/trigger_guard.hpp"
 #include "capture/reconcile/owed_events.hpp"
+#include "log/log_owner.hpp"
 #include "pg/extension.hpp"
+#include "pg/query.hpp"
 
 extern "C" {
 #include "commands/event_trigger.h"
@@ -204,6 +206,29 @@ void forget_dropped_tables()
     SPI_finish();
 }
 
+// The same for the pulls of foreign tables. Their workers notice within a second.
+void forget_dropped_pulls()
+{
+    List *tables = reported("SELECT objid, object_identity FROM pg_catalog.pg_event_trigger_dropped_objects()"
+                            " WHERE object_type = 'foreign table'");
+    if (tables == NIL || !OidIsValid(pg::table_oid("pull")))
+        return;
+    const log::CallerIdentity caller = log::become_log_owner();
+    const int nest_level = pg::enter_own_statement();
+    SPI_connect();
+    ListCell *cell = nullptr;
+    foreach (cell, tables) {
+        const auto *table = static_cast<Reported *>(lfirst(cell));
+        (void)SPI_execute(psprintf("DELETE FROM outbox.pull WHERE target = '%u'::oid", table->object), false, 0);
+        if (SPI_processed > 0)
+            ereport(WARNING, errmsg("dropping foreign table %s ends its pull", table->name),
+                    errhint("If you create the table again, call outbox.adopt() again."));
+    }
+    SPI_finish();
+    pg::leave_own_statement(nest_level);
+    log::become_caller(caller);
+}
+
 } // namespace
 
 } // namespace outbox::capture
@@ -225,6 +250,7 @@ Datum outbox_guard_rules(PG_FUNCTION_ARGS)
         guard_dropped_schemas();
         guard(dropped_objects());
         forget_dropped_tables();
+        forget_dropped_pulls();
         drop_orphaned_list_triggers();
     } else if (IsA(call->parsetree, CreateTrigStmt)) {
         guard_new_triggers();

@@ -50,7 +50,7 @@ Left describe_left(const std::string &relay, const std::string &snapshot)
 void request_lanes(const std::string &relay)
 {
     for_each_slot(WorkerKind::lane, MyDatabaseId, [&](WorkerSlot &entry, int) {
-        if (!entry.is_inbox && entry.name == relay)
+        if (entry.lane_kind == LaneKind::relay && entry.name == relay)
             request_worker(entry);
     });
 }

@@ -105,12 +105,12 @@ void require_valid_name(const std::string &noun, const std::string &name)
 void skip_restored_ids()
 {
     log::as_owner([] {
-        int highest_inbox = 0;
-        for (const Relay &inbox : load_inboxes())
-            highest_inbox = std::max(highest_inbox, inbox.relay_id);
-        pg::query("SELECT nextval('outbox.relay_id') FROM outbox.relay_id, generate_series(last_value + is_called::int,"
-                  " (SELECT greatest(max(r.relay_id), $1::int) FROM outbox.relay AS r))",
-                  {std::to_string(highest_inbox)});
+        int highest = 0;
+        for (const Relay &relay : load_supervised())
+            highest = std::max(highest, relay.relay_id);
+        pg::query("SELECT nextval('outbox.relay_id') FROM outbox.relay_id, generate_series(last_value + "
+                  "is_called::int, $1::int)",
+                  {std::to_string(highest)});
     });
 }
 

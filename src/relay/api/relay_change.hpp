@@ -19,7 +19,7 @@ void resume_relay(const std::string &name);
 Datum change_options(FunctionCallInfo fcinfo, std::string (*change)(const std::string &, const std::string &));
 
 void require_valid_name(const std::string &noun, const std::string &name);
-// Advances outbox.relay_id past the relays and inboxes of a restored dump, which does not include the sequence.
+// Advances outbox.relay_id past the relays, inboxes and pulls of a restored dump, which does not include the sequence.
 void skip_restored_ids();
 // Tells a user without a broker that the relay `default` would retain the log for ever.
 void warn_of_unused_default();

@@ -38,7 +38,7 @@ int take_place(const Relay &relay, int lane)
         stats::take_entry(slot, MyDatabaseId, relay_id, lane);
         clear_claims(slot);
         strlcpy(lane_entry(slot).name, relay.name.c_str(), NAMEDATALEN);
-        lane_entry(slot).is_inbox = relay.is_inbox;
+        lane_entry(slot).lane_kind = relay.kind;
     }
     return slot;
 }
@@ -172,7 +172,7 @@ bool keep_lane(const Relay &relay, int lane)
         }
     }
     if (slot < 0) {
-        warn_of_max_lanes(relay.is_inbox ? "an inbox" : "a lane");
+        warn_of_max_lanes(std::array{"a lane", "an inbox", "a pull"}.at(static_cast<std::size_t>(relay.kind)));
         return true;
     }
     if (!runs) {

@@ -121,14 +121,24 @@ std::vector<Relay> load_inboxes()
     for (const pg::Row &row :
          pg::query("SELECT inbox_id, name, log_id = (SELECT log_id FROM outbox.installation), 1, 1, NULL,"
                    "       paused_at, paused_by, pause_reason, resumed_by, NULL, NULL, false FROM outbox.inbox"))
-        inboxes.emplace_back(relay_of(row)).is_inbox = true;
+        inboxes.emplace_back(relay_of(row)).kind = LaneKind::inbox;
     return inboxes;
 }
 
-std::vector<Relay> load_relays_and_inboxes()
+std::vector<Relay> load_supervised()
 {
     std::vector<Relay> relays = load_relays();
     std::ranges::move(load_inboxes(), std::back_inserter(relays));
+    if (!pg::call([] { return pg::has_catalog_1_2(); }))
+        return relays;
+    for (const auto &[id, name, at_home] : pg::select<int, std::string, std::optional<bool>>(
+             "SELECT pull_id, target::text::name, log_id = (SELECT log_id FROM outbox.installation) FROM outbox.pull"))
+        relays.push_back({.relay_id = id,
+                          .name = name,
+                          .at_home = at_home.value_or(false),
+                          .lanes = 1,
+                          .wanted_lanes = 1,
+                          .kind = LaneKind::pull});
     return relays;
 }
 

@@ -4,6 +4,7 @@
 #include "log/read/position.hpp"
 #include "pg/json_options.hpp"
 #include "relay/message/options.hpp"
+#include "worker/registry.hpp"
 
 #include <optional>
 #include <string>
@@ -29,12 +30,12 @@ struct Relay {
     std::optional<Pause> pause; // nullopt: it is not paused
     std::string resumed_by;     // who ended the last one
     log::Position start;        // it passes over what this has settled: events that were there before it
-    bool is_inbox = false;
+    LaneKind kind = LaneKind::relay;
     bool is_dormant = false; // an unused `default` beside another destination: see outbox.is_dormant()
 
     // Its lanes are to run.
     bool is_active() const { return at_home && !pause && !is_dormant; }
-    const char *noun() const { return is_inbox ? "inbox" : "relay"; }
+    const char *noun() const { return noun_of(kind); }
 };
 
 // The relay that needs no set-up: its row is written before the first event is published, unless it was dropped.
@@ -57,9 +58,9 @@ int find_relay_by(const std::string &query, const std::string &name);
 std::string is_kind(RelayKind kind);
 
 std::vector<Relay> load_relays();
-// The keeper supervises an inbox as a relay with one lane. Both take their ids from one sequence.
 std::vector<Relay> load_inboxes();
-std::vector<Relay> load_relays_and_inboxes();
+// Relays, inboxes and pulls. They take their ids from one sequence.
+std::vector<Relay> load_supervised();
 bool has_running_jobs();
 std::optional<Relay> load_relay(int relay_id);
 

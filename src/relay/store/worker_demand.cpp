@@ -24,7 +24,7 @@ int workers_needed(const std::vector<Relay> &relays)
 void warn_if_slots_are_short()
 {
     int workers = 0;
-    log::as_owner([&] { workers = workers_needed(load_relays_and_inboxes()); });
+    log::as_owner([&] { workers = workers_needed(load_supervised()); });
     warn_if_slots_are_short(workers);
 }
 

@@ -1,0 +1,178 @@
+// outbox.adopt() and outbox.untrack() for a foreign table, and the statistics of pulls.
+#include "log/as_owner.hpp"
+#include "pg/compat.hpp"
+#include "pg/modules.hpp"
+#include "pg/nested_settings.hpp"
+#include "pg/option_sql.hpp"
+#include "pg/typed_query.hpp"
+#include "pull/source_table.hpp"
+#include "relay/api/relay_change.hpp"
+#include "relay/lane/lane_display.hpp"
+#include "relay/lane/lane_keeping.hpp"
+#include "relay/store/installation.hpp"
+#include "relay/store/parked_table.hpp"
+#include "relay/store/worker_demand.hpp"
+#include "worker/commit_actions.hpp"
+
+extern "C" {
+#include "utils/lsyscache.h"
+#include "utils/timestamp.h"
+
+// For local tables. Older catalogs call these directly.
+Datum outbox_adopt(PG_FUNCTION_ARGS);
+Datum outbox_untrack(PG_FUNCTION_ARGS);
+}
+
+OUTBOX_SQL_FUNCTION(outbox_adopt_any)
+OUTBOX_SQL_FUNCTION(outbox_untrack_any)
+OUTBOX_SQL_FUNCTION(outbox_pull_worker_stats)
+
+namespace outbox::pull {
+
+namespace {
+
+// Server regime.
+bool is_own_foreign_table(FunctionCallInfo fcinfo)
+{
+    if (PG_ARGISNULL(0) || get_rel_relkind(PG_GETARG_OID(0)) != RELKIND_FOREIGN_TABLE)
+        return false;
+    pg::require_preload();
+    if (!pg::compat::owns_table(PG_GETARG_OID(0), GetUserId()))
+        aclcheck_error(ACLCHECK_NOT_OWNER, OBJECT_FOREIGN_TABLE, get_rel_name(PG_GETARG_OID(0)));
+    return true;
+}
+
+std::string json_array(const std::vector<std::string> &names)
+{
+    std::string json;
+    for (const std::string &name : names)
+        relay::append_json_string(json.append(json.empty() ? "" : ","), relay::in_database(name));
+    return "[" + json + "]";
+}
+
+// Runs the worker's statements on no rows, which checks the columns and privileges. Returns members of a JSON object.
+std::string try_source(const Plan &plan)
+{
+    std::optional<SourceError> failure;
+    try {
+        SourceTable source(plan, [] { pg::call([] { CHECK_FOR_INTERRUPTS(); }); });
+        source.read(0);
+        source.settle({});
+        if (source.order().empty())
+            pg::warn("rows will be pulled in no particular order",
+                     "If the order matters, name a column in \"order_by\".");
+        if (const auto index = source.missing_index())
+            pg::warn("the source has no index for pending rows, so each poll reads the processed ones too",
+                     relay::in_database("Run this at the source: " + *index));
+        return "\"key\":" + json_array(source.key()) + ",\"order_by\":" + json_array(source.order());
+    } catch (const SourceError &error) {
+        failure = error; // the server must not be called inside a catch block
+    }
+    throw pg::Error(relay::in_database(failure->what()), ERRCODE_FDW_ERROR,
+                    failure->hint().empty() ? "Check the foreign server, the table owner's user mapping, and that its "
+                                              "user may SELECT and UPDATE or DELETE at the source."
+                                            : failure->hint());
+}
+
+// The detected columns are stored, so that a column that is added later changes nothing.
+std::string with_all_columns(const std::string &options, const ColumnMap &map)
+{
+    std::string members;
+    for (int field = 0; field < ColumnMap::field_count; field++)
+        relay::append_json_member(members, ColumnMap::name_of(field),
+                                  map.columns[field] != nullptr ? std::optional(map.columns[field]) : std::nullopt);
+    return pg::select_value("SELECT $1::jsonb || jsonb_build_object('columns', $2::jsonb)",
+                            {options, "{" + members.substr(1) + "}"});
+}
+
+std::string start_pull(Oid table, const std::string &options)
+{
+    pg::require_module("libpq");
+    const capture::Adoption adoption = examine_foreign_table(table, options);
+    const std::string found = try_source(make_plan(adoption));
+    const std::string stored = with_all_columns(options, adoption.map);
+    relay::skip_restored_ids();
+    log::as_owner([&] {
+        const int id = pg::select_value<int>(R"sql(
+            INSERT INTO outbox.pull (target, options, log_id) VALUES ($1::regclass, $2::jsonb, $3::uuid)
+                ON CONFLICT (target) DO UPDATE SET options = excluded.options, log_id = excluded.log_id RETURNING pull_id)sql",
+                                             {table, stored, relay::own_the_log()});
+        relay::forget_crashes_of({.relay_id = id, .lanes = 1});
+    });
+    pg::call([] { relay::announce_relay_change_at_commit(); });
+    relay::warn_if_slots_are_short();
+    return "{\"columns\":" + capture::describe_columns(adoption.map) + "," + found + "}";
+}
+
+void end_pull(Oid table, bool if_exists)
+{
+    std::int64_t ended = 0;
+    log::as_owner([&] { ended = pg::change("DELETE FROM outbox.pull WHERE target = $1::regclass", {table}); });
+    if (ended == 0 && !if_exists)
+        throw pg::Error("foreign table \"" + std::string(pg::call([&] { return get_rel_name(table); })) +
+                            "\" is not adopted",
+                        ERRCODE_UNDEFINED_OBJECT, "outbox.pull_stats() lists the adopted foreign tables.");
+    pg::call([] { relay::announce_relay_change_at_commit(); });
+}
+
+// A pull counts in a lane's entry: published is pulled, republished is duplicates, and reconnects is errors.
+pg::Row worker_stats(int pull_id)
+{
+    relay::Clock::time_point caught_up_at{};
+    {
+        const relay::RegistryLock lock;
+        if (const int slot = relay::find_lane(MyDatabaseId, pull_id, 0); slot >= 0)
+            caught_up_at = relay::lane_entry(slot).caught_up_at;
+    }
+    const stats::LaneStats shown = stats::shown_by(pull_id, 0);
+    const auto text = [](const char *value) { return *value == '\0' ? pg::Value{} : value; };
+    const auto time = [&](TimestampTz value) { return text(value == 0 ? "" : timestamptz_to_str(value)); };
+    return {stats::name_of(shown.state),
+            time(shown.since),
+            text(shown.detail),
+            shown.pid == 0 ? pg::Value{} : std::to_string(shown.pid),
+            time(caught_up_at == relay::Clock::time_point{} ? 0 : relay::timestamp_of(caught_up_at)),
+            std::to_string(shown.published),
+            std::to_string(shown.republished),
+            std::to_string(shown.reconnects),
+            text(shown.last_error),
+            time(shown.last_error_at)};
+}
+
+} // namespace
+
+} // namespace outbox::pull
+
+using namespace outbox;
+
+Datum outbox_adopt_any(PG_FUNCTION_ARGS)
+{
+    if (!pull::is_own_foreign_table(fcinfo))
+        return outbox_adopt(fcinfo);
+    pg::require_arguments(fcinfo, {"target", "options"});
+    const int nest_level = NewGUCNestLevel();
+    pg::set_nested({{"search_path", "pg_catalog, pg_temp"}});
+    const Datum result = pg::entry([&] {
+        return pg::jsonb_result(
+            relay::with_sql_errors([&] { return pull::start_pull(PG_GETARG_OID(0), pg::jsonb_argument(fcinfo, 1)); }));
+    });
+    AtEOXact_GUC(false, nest_level);
+    return result;
+}
+
+Datum outbox_untrack_any(PG_FUNCTION_ARGS)
+{
+    if (!pull::is_own_foreign_table(fcinfo))
+        return outbox_untrack(fcinfo);
+    pg::require_arguments(fcinfo, {"target", "if_exists"});
+    pg::entry([&] { pull::end_pull(PG_GETARG_OID(0), PG_GETARG_BOOL(1)); });
+    PG_RETURN_VOID();
+}
+
+Datum outbox_pull_worker_stats(PG_FUNCTION_ARGS)
+{
+    pg::require_preload();
+    pg::compat::init_materialized_srf(fcinfo);
+    pg::entry([&] { pg::store_row(fcinfo, pull::worker_stats(PG_GETARG_INT32(0))); });
+    PG_RETURN_VOID();
+}

@@ -1,0 +1,112 @@
+#include "pull/pulled_rows.hpp"
+
+#include "base/json_text.hpp"
+#include "capture/write/emit.hpp"
+#include "log/utf8.hpp"
+#include "pg/attempt.hpp"
+#include "pg/typed_query.hpp"
+
+#include <openssl/sha.h>
+
+extern "C" {
+#include "mb/pg_wchar.h"
+#include "utils/builtins.h"
+#include "utils/memutils.h"
+#include "utils/snapmgr.h"
+#include "utils/timestamp.h"
+}
+
+namespace outbox::pull {
+
+namespace {
+
+// The fields of the row and its key, as JSON.
+std::string describe(const SourceRow &row)
+{
+    std::string json = "{\"key\":[";
+    for (const std::string &value : row.key)
+        relay::append_json_string(json.append(json.ends_with('[') ? "" : ","), value);
+    json += ']';
+    for (int field = 0; field < ColumnMap::field_count; field++)
+        if (row.fields[field])
+            relay::append_json_member(json, ColumnMap::name_of(field), row.fields[field]);
+    return json + "}";
+}
+
+// A UUID of version 8 that is the same whenever the row is read. A key alone would not do, because it repeats after
+// RESTART IDENTITY or a failover. If the row has no time either, xmin tells it from an identical earlier one.
+pg_uuid_t derived_id(const Plan &plan, const SourceRow &row)
+{
+    const std::string text =
+        plan.server + '\0' + plan.table + '\0' + describe(row) + (row.fields[ColumnMap::created_at] ? "" : row.xmin);
+    std::array<unsigned char, SHA256_DIGEST_LENGTH> digest{};
+    if (SHA256(reinterpret_cast<const unsigned char *>(text.data()), text.size(), digest.data()) == nullptr)
+        throw std::runtime_error("could not derive an event ID");
+    pg_uuid_t id{};
+    std::copy_n(digest.begin(), UUID_LEN, std::begin(id.data));
+    id.data[6] = static_cast<unsigned char>((id.data[6] & 0x0FU) | 0x80U); // version
+    id.data[8] = static_cast<unsigned char>((id.data[8] & 0x3FU) | 0x80U); // variant
+    return id;
+}
+
+// Raises an error for every fault of the row, so that writing its event cannot fail for one. The types of a foreign
+// table are only a claim about the source. Server regime.
+log::NewEvent checked_event(const Plan &plan, const SourceRow &row)
+{
+    ColumnMap::Values values{};
+    for (int field = 0; field < ColumnMap::field_count; field++)
+        if (const std::optional<std::string> &text = row.fields[field])
+            values[field] = pg_any_to_server(text->c_str(), static_cast<int>(text->size()), PG_UTF8);
+    if (const char *payload = values[ColumnMap::payload]; payload != nullptr && plan.payload_is_json)
+        (void)DirectFunctionCall1(json_in, CStringGetDatum(payload));
+    log::NewEvent event = ColumnMap::event_of(values, plan.payload_is_json);
+    capture::check_event_type(event.event_type);
+    if (const char *text = values[ColumnMap::created_at]) {
+        const TimestampTz time = DatumGetTimestampTz(DirectFunctionCall3(
+            timestamptz_in, CStringGetDatum(text), ObjectIdGetDatum(InvalidOid), Int32GetDatum(-1)));
+        event.created_at = TIMESTAMP_NOT_FINITE(time) ? 0 : time;
+    }
+    return event;
+}
+
+// False: it was there already.
+bool add_dead_letter(int pull_id, const std::string &name, const Plan &plan, const SourceRow &row, const char *error)
+{
+    const std::string json = describe(row);
+    pg_uuid_t id = derived_id(plan, row);
+    return pg::change(R"sql(
+               INSERT INTO outbox.pull_dead (id, pull_id, source, fields, error) VALUES ($1::uuid, $2, $3, $4::json, $5)
+                   ON CONFLICT DO NOTHING)sql",
+                      {pg::call([&] { return DatumGetCString(DirectFunctionCall1(uuid_out, UUIDPGetDatum(&id))); }),
+                       pull_id, name, pg::call([&] { return log::from_utf8(json); }), error}) > 0;
+}
+
+} // namespace
+
+Appended append_rows(int pull_id, const std::string &name, const Plan &plan, std::span<const SourceRow> rows)
+{
+    Appended appended;
+    MemoryContext per_row = pg::call(
+        [] { return AllocSetContextCreate(CurrentMemoryContext, "outbox pulled row", ALLOCSET_DEFAULT_SIZES); });
+    pg::call([] { PushActiveSnapshot(GetTransactionSnapshot()); });
+    MemoryContext caller = MemoryContextSwitchTo(per_row);
+    for (const SourceRow &row : rows) {
+        MemoryContextReset(per_row);
+        log::NewEvent event{};
+        if (const ErrorData *error = pg::call([&] { return pg::attempt([&] { event = checked_event(plan, row); }); })) {
+            if (add_dead_letter(pull_id, name, plan, row, error->message))
+                appended.errors.emplace_back(error->message);
+            else
+                ++appended.duplicates;
+            continue;
+        }
+        const pg_uuid_t id = event.event_id != nullptr ? *event.event_id : derived_id(plan, row);
+        event.event_id = &id;
+        ++(pg::call([&] { return capture::emit_event(event); }) == &id ? appended.duplicates : appended.events);
+    }
+    MemoryContextSwitchTo(caller);
+    pg::call([] { PopActiveSnapshot(); });
+    return appended;
+}
+
+} // namespace outbox::pull

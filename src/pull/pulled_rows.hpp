@@ -1,0 +1,17 @@
+// Turns the rows of a source into events of the log. C++ regime, inside a transaction.
+#pragma once
+
+#include "pull/source_table.hpp"
+
+namespace outbox::pull {
+
+struct Appended {
+    std::int64_t events = 0;
+    std::int64_t duplicates = 0;     // their events or dead letters exist already
+    std::vector<std::string> errors; // of the rows that have become dead letters
+};
+
+// `name` is that of the foreign table.
+Appended append_rows(int pull_id, const std::string &name, const Plan &plan, std::span<const SourceRow> rows);
+
+} // namespace outbox::pull
