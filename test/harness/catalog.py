@@ -25,6 +25,7 @@ SUBJECTS = {
     "Event state": "outbox view|events|state_of|claimed_at|claim_count|processed_at|trace|verify",
     "Webhooks": ".*webhook.*",
     "Inboxes": ".*inbox.*|decode_message|inflate|message_text",
+    "Pulls": "pull.*",
     "Jobs": ".*jobs?|backfill|replay",
     "Retention": "archiv.*|slices|kept_by|turn_due|log_size|max_retained|retention_size|free_disk_space|unsettled_in",
     "Configuration as data": ".*config.*|apply_webhook_secrets",

@@ -1,0 +1,207 @@
+"""outbox.adopt() on a foreign table: what a worker makes of the rows of another server."""
+
+import json
+import re
+
+import psycopg
+import pytest
+
+from harness import build, processes, sources
+from harness.pages import blocks, section
+from harness.sources import PASSWORD, PLANE, adopt, as_owner, import_tables, insert, wait_drained, wait_pull
+from harness.waiting import wait_until
+
+FIELDS = """event_id::text, event_type::text, entity_type::text, entity_id::text, payload::text, workspace_id::text,
+            initiator_type::text, created_at"""
+
+
+@pytest.fixture
+def source(make_server):
+    return sources.open_source(make_server(shared_preload_libraries="", timezone="Asia/Kathmandu", datestyle="German"))
+
+
+@pytest.fixture
+def pg(brokerless):
+    return brokerless
+
+
+def prepare(pg, source, tables=PLANE):
+    as_owner(source, tables)
+    import_tables(pg, source.port)
+
+
+def payloads(pg):
+    return [row[0] for row in pg.execute("SELECT payload::text FROM outbox.event ORDER BY id")]
+
+
+def problems(pg, max_delay="1 hour", dbname="postgres"):
+    return dict(pg.execute("SELECT problem, severity FROM outbox.problems(%s)", (max_delay,), dbname))
+
+
+def test_pending_rows_become_the_same_events_and_are_marked(pg, source):
+    prepare(pg, source)
+    insert(source, 10, 250)
+    source.execute("UPDATE outbox SET processed_at = now() WHERE id <= 5; UPDATE outbox SET claimed_at = now() WHERE id <= 50")
+    result = adopt(pg)
+    assert (result["key"], result["order_by"], result["columns"]["processed_at"]) == (["id"], ["id"], "processed_at")
+    source.execute("""INSERT INTO outbox (event_type, payload, workspace_id) VALUES ('é', '"😀"', gen_random_uuid())""")
+    wait_drained(source)
+    with source.connect(options="-c datestyle=ISO") as session:
+        expected = session.execute(f"SELECT {FIELDS} FROM outbox WHERE id > 5 ORDER BY id").fetchall()
+    assert pg.execute(f"SELECT {FIELDS} FROM outbox.event ORDER BY id") == expected
+    wait_pull(pg, "(source, state, pulled, duplicates, dead, errors) = ('remote.outbox', 'idle', 2496, 0, 0, 0) AND lag < '2 s'")
+    assert "WARNING" not in pg.log_text()
+    assert problems(pg) == {} and 'outbox_pull_pulled_total{database="postgres",table="remote.outbox"} 2496' in pg.value(
+        "SELECT outbox.metrics()")
+    pg.execute("SELECT outbox.untrack('remote.outbox')")
+    wait_until(lambda: not pg.pids("outbox_relay pull"))
+
+
+def test_a_partitioned_table_with_a_status_and_other_names(pg, source):
+    as_owner(source, """
+        CREATE TYPE phase AS ENUM ('new', 'claimed', 'sent', 'held');
+        CREATE TABLE "Jobs" ("Region" text, code text, "Kind" text, body text, status phase, "timestamp" timestamp,
+                             PRIMARY KEY ("Region", code)) PARTITION BY LIST ("Region");
+        CREATE TABLE a PARTITION OF "Jobs" FOR VALUES IN ('a'); CREATE TABLE b PARTITION OF "Jobs" DEFAULT;
+        INSERT INTO "Jobs" VALUES ('a', '1', 't', '1', 'held', '2020-01-01'), ('b"\\,', 'NULL', 't', 'plain', 'new', '2020-01-03'),
+                                  ('a', '2', 't', '{"a":  1}', 'claimed', '2020-01-02')""")
+    pg.execute("CREATE TYPE phase AS ENUM ()")
+    import_tables(pg, source.port)
+    pg.execute('ALTER FOREIGN TABLE remote."Jobs" RENAME body TO payload; ALTER FOREIGN TABLE remote."Jobs" RENAME TO jobs')
+    adopt(pg, "remote.jobs", columns={"event_type": "Kind"}, pending_status=["new", "claimed"], processed_status="sent")
+    wait_until(lambda: source.value("""SELECT count(*) FROM "Jobs" WHERE status = 'sent'""") == 2)
+    assert payloads(pg) == ['{"a":  1}', '"plain"']
+    assert pg.value("SELECT min(created_at) = '2020-01-02 00:00Z' FROM outbox.event")
+    assert "no index for pending rows" in pg.log_text()
+
+
+def test_the_suggested_index_serves_where_a_pollers_index_does_not(pg, source):
+    prepare(pg, source, PLANE + " AND claimed_at IS NULL")
+    adopt(pg)
+    (statement,) = re.findall("Run this at the source: (.*)", pg.log_text())
+    source.execute(statement)
+    adopt(pg)
+    assert pg.log_text().count("no index for pending rows") == 1
+
+
+def test_the_guide_runs(pg, source):
+    as_owner(source, "CREATE TABLE issues (id int PRIMARY KEY, name text, secret text)")
+    as_owner(source, (build.SOURCE / "examples/managed/capture.sql").read_text(encoding="utf-8"))
+    as_owner(source, PLANE)
+    for heading, server in ("## Pull an outbox table", pg), ("## Capture changes at the source", None):
+        for _, sql in blocks(section("how-to/managed.md", heading)):
+            sql = sql.replace("'db.example.com', sslmode 'verify-full'", f"'127.0.0.1', port '{source.port}'")
+            sql = sql.replace("dbname 'app'", "dbname 'postgres'").replace("'relay', password '…'", f"'plane', password '{PASSWORD}'")
+            (server or (source if "TRIGGER" in sql else pg)).psql("-c", sql)
+    insert(source, 1)
+    source.execute("INSERT INTO issues VALUES (1, 'n', 's')")
+    wait_until(lambda: sorted(row[0] for row in pg.execute("SELECT event_type FROM outbox.event")) == ["issues.created", "t"])
+    wait_until(lambda: source.value("SELECT count(*) FROM outbox_events") == 0)
+
+
+def test_rows_without_an_id_are_deleted_and_a_reused_key_is_a_new_event(pg, source):
+    prepare(pg, source, "CREATE TABLE outbox (id serial PRIMARY KEY, type text DEFAULT 't', payload json DEFAULT '1')")
+    with pytest.raises(psycopg.errors.InvalidParameterValue, match="would have to be deleted"):
+        adopt(pg)
+    adopt(pg, keep_rows=False)
+    for count in 1, 2:
+        source.execute("TRUNCATE outbox RESTART IDENTITY; INSERT INTO outbox DEFAULT VALUES")
+        wait_until(lambda: source.value("SELECT count(*) FROM outbox") == 0)
+        assert payloads(pg) == ["1"] * count
+
+
+def test_invalid_rows_are_set_aside_and_reported(pg, source):
+    prepare(pg, source, "CREATE TABLE outbox (id serial PRIMARY KEY, type text, payload text, meta json, processed_at timestamptz)")
+    pg.execute("ALTER FOREIGN TABLE remote.outbox ALTER payload TYPE json")
+    source.execute("""INSERT INTO outbox (type, payload, meta) VALUES ('t', '1', NULL), (NULL, '2', NULL), ('t', 'private', NULL),
+                             ('t', '4', '[]'), (repeat('t', 256), '5', NULL), ('t', '6', '{"a": 1}')""")
+    adopt(pg, columns={"headers": "meta"})
+    wait_drained(source)
+    assert payloads(pg) == ["1", "6"]
+    assert pg.execute("SELECT fields #>> '{key,0}', fields ->> 'payload' FROM outbox.pull_dead ORDER BY 1") == [
+        ("2", "2"), ("3", "private"), ("4", "4"), ("5", "5")]
+    assert problems(pg) == {"pull failures": "degraded"} and "4 invalid rows were set aside" in pg.log_text()
+    assert "private" not in pg.psql("-c", "SET ROLE pg_monitor; SELECT outbox.pull_stats(), outbox.health(), outbox.metrics()")
+    pg.execute("DELETE FROM outbox.pull_dead")
+    assert problems(pg) == {}
+
+
+def test_large_rows_are_pulled_in_small_batches(pg, source):
+    prepare(pg, source)
+    source.execute("INSERT INTO outbox (event_type, payload) SELECT 't', to_jsonb(i || repeat('x', 3000000)) FROM generate_series(10, 29) i")
+    adopt(pg)
+    wait_drained(source)
+    assert pg.execute("SELECT array_agg(substr(payload::text, 2, 2)::int ORDER BY id), count(DISTINCT xid) >= 7 FROM outbox.event") == [
+        (list(range(10, 30)), True)]
+
+
+def test_a_source_that_does_not_keep_its_marks_is_reported_and_makes_no_second_event(pg, source):
+    prepare(pg, source)
+    as_owner(source, "CREATE FUNCTION skip() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NULL; END';"
+                     " CREATE TRIGGER skip BEFORE UPDATE ON outbox FOR EACH ROW EXECUTE FUNCTION skip()")
+    source.execute("INSERT INTO outbox (event_id, event_type) VALUES (NULL, 't'), (DEFAULT, 't')")
+    adopt(pg)
+    wait_pull(pg, "state = 'backing off' AND detail ~ 'rows stay pending' AND lag > '1 s'")
+    assert (problems(pg), problems(pg, "1 s")) == ({"pull stalled": "degraded"}, {"pull stalled": "failing"})
+    source.execute("UPDATE outbox SET claimed_at = now(); DROP TRIGGER skip ON outbox; UPDATE outbox SET claimed_at = now()")
+    wait_drained(source)
+    wait_until(lambda: problems(pg) == {})
+    assert len(payloads(pg)) == 2
+
+
+def test_adopt_checks_the_source_and_the_rules_of_postgres_fdw(pg, source):
+    prepare(pg, source, PLANE + "; CREATE TABLE keyless (type text, payload json, sent boolean)")
+
+    def refusal(change=None, table="remote.outbox", user="puller", **options):
+        with pg.connect(autocommit=False) as session, pytest.raises(psycopg.Error) as error:
+            session.execute(f"{change or 'SELECT'}; SET ROLE {user}")
+            session.execute("SELECT outbox.adopt(%s, %s)", (table, json.dumps(options)))
+        assert PASSWORD not in str(error.value)
+        return str(error.value)
+
+    mapping = "ALTER USER MAPPING FOR puller SERVER source OPTIONS"
+    assert "no primary key" in refusal(table="remote.keyless")
+    assert "cannot tell existing rows" in refusal(carry_over=False)
+    assert "has no password" in refusal(f"{mapping} (DROP password)")
+    assert "authentication failed" in refusal(f"{mapping} (SET password 'wrong')")
+    assert "did not ask for the password" in refusal(f"{mapping} (SET user 'postgres')")
+    assert "did not ask for the password" in refusal(f"{mapping} (SET user 'postgres')", user="postgres")
+    assert "must be owner" in refusal("ALTER FOREIGN TABLE remote.outbox OWNER TO postgres")
+    assert "does not exist" in refusal("ALTER FOREIGN TABLE remote.outbox ADD ordering_key text")
+    assert "postgres_fdw" in refusal("CREATE FOREIGN DATA WRAPPER w; CREATE SERVER s FOREIGN DATA WRAPPER w;"
+                                     " CREATE FOREIGN TABLE other (type text) SERVER s", "other", "postgres")
+    as_owner(source, "REVOKE UPDATE ON outbox FROM plane")
+    assert "permission denied" in refusal()
+    assert pg.value("SELECT count(*) FROM outbox.pull") == 0
+
+
+def test_the_worker_follows_its_user_mapping_and_ends_with_the_foreign_table(pg, source):
+    prepare(pg, source)
+    adopt(pg)
+    wait_pull(pg, "state = 'idle'")
+    pg.execute("ALTER USER MAPPING FOR puller SERVER source OPTIONS (SET password 'next')")
+    wait_pull(pg, "last_error ~ 'authentication failed' AND errors > 0")
+    source.execute("ALTER ROLE plane PASSWORD 'next'")
+    insert(source, 1)
+    wait_drained(source)
+    pg.execute("SET ROLE puller; DROP FOREIGN TABLE remote.outbox; RESET ROLE")
+    assert "ends its pull" in pg.log_text() and pg.value("SELECT count(*) FROM outbox.pull") == 0
+    wait_until(lambda: not pg.pids("outbox_relay pull"))
+
+
+@pytest.mark.parametrize("copy", ["dump", "template"])
+def test_a_copy_takes_no_rows_until_it_is_adopted_again(pg, source, copy):
+    prepare(pg, source)
+    adopt(pg)
+    pg.set(outbox_relay__databases="none")
+    wait_until(lambda: not pg.pids("outbox_relay pull") + pg.pids("outbox_relay keeper"))
+    pg.execute(f"CREATE DATABASE copy TEMPLATE {'postgres' if copy == 'template' else 'template0'}")
+    if copy == "dump":
+        processes.run([str(pg.bin / "pg_dump"), "-f", str(pg.directory / "dump"), pg.dsn()])
+        pg.psql("-f", str(pg.directory / "dump"), dbname="copy")
+    insert(source, 1)
+    pg.set(outbox_relay__databases="copy")
+    wait_until(lambda: 'pull "remote.outbox" is paused because it was restored' in pg.log_text())
+    assert problems(pg, dbname="copy")["pull paused"] == "degraded" and not pg.pids("outbox_relay pull")
+    adopt(pg, dbname="copy")
+    wait_pull(pg, "pulled = 1", dbname="copy")
