@@ -19,6 +19,7 @@ import latency
 import live
 import pgbench
 import plane
+import remote
 import scale
 import schemas
 import slots
@@ -34,7 +35,7 @@ SETTINGS = {"autovacuum": "off", "shared_buffers": "512MB", "max_wal_size": "8GB
             "log_min_messages": "warning", "outbox_relay.amqp_url": ""}
 
 DELIVERY = {"drain": drain, "hot_key": hot_key, "latency": latency, "scale": scale, "consumers": consumers,
-            "destinations": destinations, "slots": slots}
+            "destinations": destinations, "slots": slots, "remote": remote}
 PARTS = [*DELIVERY, *live.PARTS, "webhooks", "backfill", "schemas", "capture", "plane", "pgbench"]
 PROGRAMS = ["bare_publisher", "bare_consumer", "bare_http", "bare_destinations"]
 

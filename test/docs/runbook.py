@@ -6,7 +6,7 @@ from contextlib import contextmanager
 import psycopg
 import pytest
 
-from harness import handlers, jobs, processes
+from harness import handlers, jobs, processes, sources
 from harness.consumer import read_queue
 from harness.pages import blocks, section
 from harness.receiver import create_webhook
@@ -212,6 +212,27 @@ def webhook_paused(stage):
     yield
 
 
+def pull_with(change, fix="SELECT"):
+    """Both statements run at the source."""
+    @contextmanager
+    def provoke(stage):
+        source = sources.open_source(stage.make_server(shared_preload_libraries=""))
+        sources.as_owner(source, sources.PLANE)
+        sources.import_tables(stage.pg, source.port)
+        sources.adopt(stage.pg)
+        source.execute(change)
+        yield
+        source.execute(fix)
+    return provoke
+
+
+@contextmanager
+def pull_restored(stage):
+    with pull_with("SELECT")(stage):
+        stage.pg.execute("UPDATE outbox.pull SET log_id = gen_random_uuid()")
+        yield
+
+
 @contextmanager
 def job_failed(stage):
     stage.pg.execute("CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (0); SELECT outbox.track('t')")
@@ -243,6 +264,9 @@ CASES = {
     "inbox behind": (inbox_with("SELECT pg_sleep(0.3)"), {}),
     "inbox failures": (inbox_with("SELECT 1 / 0", max_attempts=1), {}),
     "inbox paused": (inbox_with(then="SELECT outbox.pause_inbox('in')"), {}),
+    "pull stalled": (pull_with("ALTER TABLE outbox RENAME TO gone", "ALTER TABLE gone RENAME TO outbox"), {}),
+    "pull failures": (pull_with("INSERT INTO outbox DEFAULT VALUES"), {}),
+    "pull paused": (pull_restored, {}),
     "webhook failures": (webhook_gone, LOOPBACK),
     "webhook behind": (webhook_paused, LOOPBACK),
     "webhook backlog high": (webhook_paused, LOOPBACK),
