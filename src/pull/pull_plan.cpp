@@ -125,12 +125,13 @@ Plan make_plan(const capture::Adoption &adoption)
         }
     plan.payload_is_json = pg::call([&] { return adoption.map.payload_is_json(adoption.columns); });
     plan.is_pending = pg::utf8(pg::call([&] { return capture::is_pending(remote); }));
+    if (adoption.map.columns[ColumnMap::status] != nullptr)
+        plan.has_other_status = pg::utf8(pg::call([&] { return capture::has_other_status(remote); }));
     if (adoption.map.keep_rows)
         plan.marker_assignments = pg::utf8(pg::call([&] { return capture::marker_assignments(remote); }));
     plan.order = quoted_remote_columns(table, adoption.order);
-    for (std::string &column :
-         quoted_remote_columns(table, pg::call([&] { return capture::insertion_order(table, adoption.map); })))
-        plan.time_of_insert = std::move(column);
+    if (List *column = pg::call([&] { return capture::insertion_order(table, adoption.map); }))
+        plan.time_of_insert = quoted_remote_columns(table, column).front();
     return plan;
 }
 

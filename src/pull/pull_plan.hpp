@@ -18,6 +18,7 @@ struct Plan {
     std::array<std::string, ColumnMap::field_count> columns; // "": the table has none
     bool payload_is_json = false;
     std::string is_pending;
+    std::string has_other_status;   // "": there is no status
     std::string marker_assignments; // "": rows are deleted
     std::vector<std::string> order; // from the option
     std::string time_of_insert;     // orders the rows if the source has nothing better; "": none

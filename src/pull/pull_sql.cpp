@@ -58,12 +58,8 @@ std::string try_source(const Plan &plan)
         SourceTable source(plan, [] { pg::call([] { CHECK_FOR_INTERRUPTS(); }); });
         source.read(0);
         source.settle({});
-        if (source.order().empty())
-            pg::warn("rows will be pulled in no particular order",
-                     "If the order matters, name a column in \"order_by\".");
-        if (const auto index = source.missing_index())
-            pg::warn("the source has no index for pending rows, so each poll reads the processed ones too",
-                     relay::in_database("Run this at the source: " + *index));
+        for (const SourceTable::Advice &advice : source.advise())
+            pg::warn(relay::in_database(advice.message), relay::in_database(advice.hint));
         return "\"key\":" + json_array(source.key()) + ",\"order_by\":" + json_array(source.order());
     } catch (const SourceError &error) {
         failure = error; // the server must not be called inside a catch block
@@ -71,7 +67,7 @@ std::string try_source(const Plan &plan)
     throw pg::Error(relay::in_database(failure->what()), ERRCODE_FDW_ERROR,
                     failure->hint().empty() ? "Check the foreign server, the table owner's user mapping, and that its "
                                               "user may SELECT and UPDATE or DELETE at the source."
-                                            : failure->hint());
+                                            : relay::in_database(failure->hint()));
 }
 
 // The detected columns are stored, so that a column that is added later changes nothing.

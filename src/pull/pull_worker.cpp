@@ -8,9 +8,12 @@
 #include "pg/typed_query.hpp"
 #include "pull/pulled_rows.hpp"
 #include "relay/lane/lane_process.hpp"
+#include "relay/store/parked_table.hpp"
 #include "worker/crash_mark.hpp"
 #include "worker/turns.hpp"
 #include "worker/worker.hpp"
+
+#include <set>
 
 extern "C" {
 #include "utils/guc.h"
@@ -41,6 +44,13 @@ constexpr int max_rereads = 3;
 // Ends a wait for the source.
 struct Stopping {};
 
+[[noreturn]] void throw_still_pending()
+{
+    throw SourceError(
+        "rows stay pending at the source after they were marked or deleted",
+        "Check \"pending_status\". A trigger, rule or policy of the table may also undo or skip the change.");
+}
+
 class PullWorker {
   public:
     PullWorker(int slot, const LaneIdentity &identity) : slot_(slot), identity_(identity) {}
@@ -51,6 +61,7 @@ class PullWorker {
     milliseconds work();
     void load_plan();
     milliseconds watch_other_puller();
+    void move(const std::vector<SourceRow> &rows);
     void store(const std::vector<SourceRow> &rows);
     void await_standby();
     void attend();
@@ -66,7 +77,9 @@ class PullWorker {
     bool has_lock_ = false;
     Clock::time_point last_row_at_{};
     std::vector<std::string> first_key_; // of the last read
-    int rereads_ = 0;                    // in a row
+    std::string marked_by_;              // the source's transaction that marked the last batch
+    std::set<std::vector<std::string>> marked_keys_;
+    int rereads_ = 0; // in a row
 };
 
 End PullWorker::run()
@@ -118,6 +131,8 @@ milliseconds PullWorker::work_or_report()
     source_.reset();
     plan_loaded_at_ = {};
     ++display_.counts().reconnects;
+    if (!retry.hint.empty())
+        in_transaction("recording a failure", [&] { retry.hint = in_database(retry.hint); });
     display_.error(retry.problem, retry.hint);
     display_.enter(LaneState::backing_off, retry.problem);
     return backoff_.next();
@@ -137,18 +152,13 @@ milliseconds PullWorker::work()
     if (!has_lock_)
         return watch_other_puller();
 
+    if (display_.counts().state == LaneState::connecting)
+        display_.enter(LaneState::relaying);
     const SourceTable::Batch batch = source_->read(SourceTable::max_rows);
-    if (!batch.rows.empty()) {
-        store(batch.rows);
-        await_standby();
-        source_->settle(batch.rows);
-        last_row_at_ = Clock::now();
-    }
     if (batch.rows.empty())
         rereads_ = 0;
-    if (rereads_ >= max_rereads)
-        throw SourceError("rows stay pending at the source after they were marked or deleted",
-                          "A trigger, rule or row security policy of the table may undo or skip the change.");
+    else
+        move(batch.rows);
     if (rereads_ > 0)
         return shortest_pause; // that was no progress
     backoff_.reset();
@@ -157,6 +167,26 @@ milliseconds PullWorker::work()
         return 0ms;
     caught_up();
     return std::clamp(std::chrono::floor<milliseconds>(Clock::now() - last_row_at_) / 4, shortest_pause, longest_pause);
+}
+
+void PullWorker::move(const std::vector<SourceRow> &rows)
+{
+    // Such a row would make a new event each time that it is marked. A crash of the source can reuse the transaction
+    // ID.
+    const auto was_marked = [&](const SourceRow &row) {
+        return row.xmin == marked_by_ && marked_keys_.contains(row.key);
+    };
+    if (std::ranges::any_of(rows, was_marked))
+        throw_still_pending();
+    store(rows);
+    await_standby();
+    marked_by_ = source_->settle(rows);
+    marked_keys_.clear();
+    for (const SourceRow &row : rows)
+        marked_keys_.insert(row.key);
+    last_row_at_ = Clock::now();
+    if (rereads_ >= max_rereads)
+        throw_still_pending();
 }
 
 // Nothing announces a change of the foreign table, so the plan is compared regularly.

@@ -2,9 +2,10 @@
 
 #include "base/json_text.hpp"
 #include "capture/write/emit.hpp"
-#include "log/utf8.hpp"
 #include "pg/attempt.hpp"
+#include "pg/nested_settings.hpp"
 #include "pg/typed_query.hpp"
+#include "relay/store/parked_table.hpp"
 
 #include <openssl/sha.h>
 
@@ -33,12 +34,11 @@ std::string describe(const SourceRow &row)
     return json + "}";
 }
 
-// A UUID of version 8 that is the same whenever the row is read. A key alone would not do, because it repeats after
-// RESTART IDENTITY or a failover. If the row has no time either, xmin tells it from an identical earlier one.
+// A UUID of version 8 for this version of the row. A key alone repeats after RESTART IDENTITY or a failover, and a row
+// that is updated can return to earlier values. Taking either for a duplicate would lose an event.
 pg_uuid_t derived_id(const Plan &plan, const SourceRow &row)
 {
-    const std::string text =
-        plan.server + '\0' + plan.table + '\0' + describe(row) + (row.fields[ColumnMap::created_at] ? "" : row.xmin);
+    const std::string text = plan.server + '\0' + plan.table + '\0' + describe(row) + row.xmin;
     std::array<unsigned char, SHA256_DIGEST_LENGTH> digest{};
     if (SHA256(reinterpret_cast<const unsigned char *>(text.data()), text.size(), digest.data()) == nullptr)
         throw std::runtime_error("could not derive an event ID");
@@ -78,7 +78,7 @@ bool add_dead_letter(int pull_id, const std::string &name, const Plan &plan, con
                INSERT INTO outbox.pull_dead (id, pull_id, source, fields, error) VALUES ($1::uuid, $2, $3, $4::json, $5)
                    ON CONFLICT DO NOTHING)sql",
                       {pg::call([&] { return DatumGetCString(DirectFunctionCall1(uuid_out, UUIDPGetDatum(&id))); }),
-                       pull_id, name, pg::call([&] { return log::from_utf8(json); }), error}) > 0;
+                       pull_id, name, relay::in_database(json), error}) > 0;
 }
 
 } // namespace
@@ -88,7 +88,12 @@ Appended append_rows(int pull_id, const std::string &name, const Plan &plan, std
     Appended appended;
     MemoryContext per_row = pg::call(
         [] { return AllocSetContextCreate(CurrentMemoryContext, "outbox pulled row", ALLOCSET_DEFAULT_SIZES); });
-    pg::call([] { PushActiveSnapshot(GetTransactionSnapshot()); });
+    const int nest_level = pg::call([] {
+        const int level = NewGUCNestLevel();
+        pg::set_nested({{"TimeZone", "UTC"}}); // of a timestamp without a zone
+        PushActiveSnapshot(GetTransactionSnapshot());
+        return level;
+    });
     MemoryContext caller = MemoryContextSwitchTo(per_row);
     for (const SourceRow &row : rows) {
         MemoryContextReset(per_row);
@@ -102,10 +107,14 @@ Appended append_rows(int pull_id, const std::string &name, const Plan &plan, std
         }
         const pg_uuid_t id = event.event_id != nullptr ? *event.event_id : derived_id(plan, row);
         event.event_id = &id;
-        ++(pg::call([&] { return capture::emit_event(event); }) == &id ? appended.duplicates : appended.events);
+        const bool was_known = pg::call([&] { return capture::emit_event(event); }) == &id;
+        ++(was_known ? appended.duplicates : appended.events);
     }
     MemoryContextSwitchTo(caller);
-    pg::call([] { PopActiveSnapshot(); });
+    pg::call([&] {
+        PopActiveSnapshot();
+        AtEOXact_GUC(false, nest_level);
+    });
     return appended;
 }
 

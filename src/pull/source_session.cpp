@@ -21,12 +21,17 @@ constexpr auto connect_patience = 10s;
 constexpr auto query_patience = 30s;
 constexpr auto lookup_patience = 2s;
 
+// - As in postgres_fdw, no function of another role is on the search path.
+// - A source without an encoding would fail a whole read for one invalid byte, so those are checked here.
 // - The source ends a session whose puller has vanished, which releases its advisory lock.
 // - A mark that a crash loses only makes a duplicate, which the log refuses.
 // - The statistics of a queue are always stale, and only an index scan skips its dead rows from then on.
 constexpr const char *configure = R"sql(
     SELECT pg_catalog.set_config(name, value, false)
-      FROM (VALUES ('statement_timeout', '25s'), ('idle_session_timeout', '30s'), ('tcp_keepalives_idle', '15'),
+      FROM (VALUES ('search_path', 'pg_catalog, pg_temp'), ('lock_timeout', '5s'),
+                   ('client_encoding', CASE WHEN pg_catalog.getdatabaseencoding() OPERATOR(pg_catalog.=) 'SQL_ASCII'
+                                            THEN 'SQL_ASCII' ELSE 'UTF8' END),
+                   ('statement_timeout', '25s'), ('idle_session_timeout', '30s'), ('tcp_keepalives_idle', '15'),
                    ('tcp_keepalives_interval', '5'), ('tcp_keepalives_count', '3'), ('tcp_user_timeout', '30s'),
                    ('synchronous_commit', 'off'), ('default_transaction_isolation', 'read committed'),
                    ('enable_seqscan', 'off'), ('enable_bitmapscan', 'off'), ('enable_hashjoin', 'off'),
@@ -40,6 +45,8 @@ auto with_source_errors(const char *prefix, F &&call)
 {
     try {
         return call();
+    } catch (const transport::SqlDataError &error) {
+        throw SourceError(prefix + ("SQLSTATE " + error.sqlstate), std::string("The source said: ") + error.what());
     } catch (const std::runtime_error &error) {
         throw SourceError(prefix + std::string(error.what()));
     }

@@ -5,7 +5,7 @@
 
 namespace outbox::pull {
 
-// The session is of no more use. The text is in UTF-8.
+// The session is of no more use. The text is in UTF-8. pg_monitor sees the message, but not the hint.
 class SourceError : public std::runtime_error {
   public:
     explicit SourceError(const std::string &message, std::string hint = {})

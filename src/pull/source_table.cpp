@@ -25,6 +25,14 @@ constexpr const char *find_serial = R"sql(
      WHERE attrelid = $1::regclass AND NOT attisdropped AND (attidentity <> '' OR pg_get_expr(adbin, adrelid) LIKE 'nextval(%')
      ORDER BY attnum LIMIT 1)sql";
 
+constexpr const char *find_children = R"sql(
+    SELECT FROM pg_inherits JOIN pg_class AS c ON c.oid = inhrelid WHERE inhparent = $1::regclass AND NOT relispartition LIMIT 1)sql";
+
+// A default is taken to generate the value.
+constexpr const char *find_unique_column = R"sql(
+    SELECT FROM pg_attribute WHERE attrelid = $1::regclass AND quote_ident(attname) = $2
+       AND (atthasdef OR EXISTS (SELECT FROM pg_index WHERE indrelid = attrelid AND indisunique AND indnkeyatts = 1 AND indkey[0] = attnum)))sql";
+
 bool is_marker(int field)
 {
     return std::ranges::count(ColumnMap::markers, field) > 0;
@@ -63,6 +71,10 @@ void SourceTable::find_key_and_order()
     if (key_.empty())
         throw SourceError("table " + plan_.table + " has no primary key at the source",
                           "Add a primary key, or a unique index on NOT NULL columns. A view cannot be pulled.");
+    if (!session_.select(find_children, {plan_.table}).empty())
+        throw SourceError("table " + plan_.table +
+                              " has inheritance children at the source, which its key does not cover",
+                          "Use declarative partitions, or adopt a table without children.");
     if (!plan_.order.empty())
         order_ = plan_.order;
     else if (relay::is_one_of(key_types_.front(), {"bigint", "integer"}) && (key_.size() == 1 || key_.front() == "id"))
@@ -71,6 +83,7 @@ void SourceTable::find_key_and_order()
         order_ = {serial.front().front().value()};
     else if (!plan_.time_of_insert.empty())
         order_ = {plan_.time_of_insert};
+    ordered_by_time_ = order_ == std::vector{plan_.time_of_insert} && order_ != key_;
 }
 
 std::string SourceTable::read_statement() const
@@ -78,8 +91,7 @@ std::string SourceTable::read_statement() const
     std::string columns;
     for (int field = 0; field < ColumnMap::field_count; field++) {
         const std::string &column = plan_.columns[field];
-        const char *cast = field == ColumnMap::created_at ? "::timestamptz" : "";
-        append_item(columns, column.empty() || is_marker(field) ? "NULL" : "source." + column + cast);
+        append_item(columns, column.empty() || is_marker(field) ? "NULL" : "source." + column);
     }
     for (const std::string &column : key_)
         append_item(columns, "source." + column);
@@ -87,7 +99,8 @@ std::string SourceTable::read_statement() const
     for (const std::string &column : order_)
         append_item(order, "source." + column);
     if (order_ != key_)
-        append_item(order, "source.ctid"); // the rows of one transaction can have the same time
+        append_item(order,
+                    "source.cmin::text::bigint, source.ctid"); // the rows of a transaction can have the same time
     return "SELECT " + columns + ", source.xmin FROM " + plan_.table + " AS source WHERE " + plan_.is_pending +
            " ORDER BY " + order + " LIMIT $1";
 }
@@ -112,7 +125,7 @@ std::string SourceTable::settle_statement() const
     const std::string start = plan_.marker_assignments.empty()
                                   ? "DELETE FROM " + plan_.table + " AS source USING"
                                   : "UPDATE " + plan_.table + " AS source SET " + plan_.marker_assignments + " FROM";
-    return start + " unnest(" + arrays + ") AS pulled (" + names + ") WHERE " + condition;
+    return start + " unnest(" + arrays + ") AS pulled (" + names + ") WHERE " + condition + " RETURNING source.xmin";
 }
 
 // Only the planner knows which index fits. A poller's index often covers just the unclaimed rows.
@@ -127,7 +140,36 @@ std::optional<std::string> SourceTable::missing_index()
     std::string columns;
     for (const std::string &column : order_.empty() ? key_ : order_)
         append_item(columns, column);
-    return "CREATE INDEX CONCURRENTLY ON " + plan_.table + " (" + columns + ") WHERE " + plan_.is_pending;
+    return "CREATE INDEX ON " + plan_.table + " (" + columns + ") WHERE " + plan_.is_pending;
+}
+
+std::vector<SourceTable::Advice> SourceTable::advise()
+{
+    std::vector<Advice> advice;
+    if (order_.empty() || ordered_by_time_)
+        advice.push_back({order_.empty() ? "rows will be pulled in no particular order"
+                                         : "rows will be pulled in the order of " + order_.front() +
+                                               ", which can differ from the order of their changes",
+                          "If the order matters, add an identity column at the source, or name one in \"order_by\"."});
+    if (const std::string &id = plan_.columns[ColumnMap::event_id];
+        !id.empty() && session_.select(find_unique_column, {plan_.table, id}).empty())
+        advice.push_back(
+            {"column " + id + " is the event_id, but is not unique at the source, and a repeated ID makes no event",
+             R"(If rows can share a value, add "columns": {"event_id": null}.)"});
+    if (!plan_.has_other_status.empty() &&
+        !session_
+             .select("SELECT FROM (SELECT * FROM " + plan_.table + " LIMIT 100000) AS sample WHERE " +
+                     plan_.has_other_status + " LIMIT 1")
+             .empty())
+        advice.push_back({"some rows have a status that is neither pending nor processed, and are not pulled",
+                          "To send such rows, add their status to \"pending_status\"."});
+    if (session_.select("SELECT row_security_active($1)", {plan_.table}).at(0).at(0) == "t")
+        advice.push_back({"row security applies to the table at the source, so hidden rows are not pulled",
+                          "Give the user a policy for all rows."});
+    if (const auto index = missing_index())
+        advice.push_back({"the source has no index for pending rows, so each poll reads the processed ones too",
+                          "Run this at the source, with CONCURRENTLY unless the table is partitioned: " + *index});
+    return advice;
 }
 
 bool SourceTable::try_lock()
@@ -164,7 +206,7 @@ SourceTable::Batch SourceTable::read(std::size_t most)
     return batch;
 }
 
-void SourceTable::settle(std::span<const SourceRow> rows)
+std::string SourceTable::settle(std::span<const SourceRow> rows)
 {
     std::vector<std::string> arrays(1 + key_.size());
     for (const SourceRow &row : rows) {
@@ -174,7 +216,8 @@ void SourceTable::settle(std::span<const SourceRow> rows)
     }
     for (std::string &array : arrays)
         array.insert(0, "{").append("}");
-    session_.select(settle_, arrays);
+    const auto marked = session_.select(settle_, arrays);
+    return marked.empty() || plan_.marker_assignments.empty() ? "" : marked.front().front().value_or("");
 }
 
 } // namespace outbox::pull

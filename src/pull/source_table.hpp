@@ -27,8 +27,12 @@ class SourceTable {
     const std::vector<std::string> &key() const { return key_; }
     // Empty: the order of insertion is unknown.
     const std::vector<std::string> &order() const { return order_; }
-    // A CREATE INDEX statement, if a read has to pass over processed rows.
-    std::optional<std::string> missing_index();
+    // What the user should know before the pull begins.
+    struct Advice {
+        std::string message;
+        std::string hint;
+    };
+    std::vector<Advice> advise();
 
     // Takes the advisory lock that admits one puller, until the session ends. False: another has it.
     bool try_lock();
@@ -39,11 +43,12 @@ class SourceTable {
     };
     // Returns fewer than `most` rows if they are large.
     Batch read(std::size_t most);
-    // Marks or deletes those that nobody has changed since they were read.
-    void settle(std::span<const SourceRow> rows);
+    // Marks or deletes those that nobody has changed since they were read. Returns the xmin of the marked rows, or "".
+    std::string settle(std::span<const SourceRow> rows);
 
   private:
     void find_key_and_order();
+    std::optional<std::string> missing_index();
     std::string read_statement() const;
     std::string settle_statement() const;
 
@@ -52,6 +57,7 @@ class SourceTable {
     std::vector<std::string> key_;
     std::vector<std::string> key_types_;
     std::vector<std::string> order_;
+    bool ordered_by_time_ = false;
     std::string read_;
     std::string settle_;
     std::size_t rows_that_fit_ = 16;

@@ -87,13 +87,9 @@ std::int64_t count_rows(const Backlog &backlog, const char *condition)
 
 void warn_of_other_statuses(const Backlog &backlog)
 {
-    const char *status = backlog.map.columns[ColumnMap::status];
-    if (status == nullptr)
+    if (backlog.map.columns[ColumnMap::status] == nullptr)
         return;
-    if (const std::int64_t count =
-            count_rows(backlog, psprintf("%s AND (%s) IS NOT TRUE AND (%s OPERATOR(pg_catalog.=) %s) IS NOT TRUE",
-                                         is_unmarked(backlog), is_pending(backlog), quote_identifier(status),
-                                         quote_literal_cstr(backlog.map.processed_status))))
+    if (const std::int64_t count = count_rows(backlog, has_other_status(backlog)))
         ereport(
             WARNING,
             errmsg_plural(INT64_FORMAT
@@ -154,6 +150,13 @@ const char *is_pending(const Backlog &backlog)
             psprintf("%s OR %s OPERATOR(pg_catalog.=) %s", any_status, quote_identifier(columns[ColumnMap::status]),
                      quote_literal_cstr(static_cast<const char *>(lfirst(cell))));
     return psprintf("%s AND (%s)", condition, any_status);
+}
+
+const char *has_other_status(const Backlog &backlog)
+{
+    return psprintf("%s AND (%s) IS NOT TRUE AND (%s OPERATOR(pg_catalog.=) %s) IS NOT TRUE", is_unmarked(backlog),
+                    is_pending(backlog), quote_identifier(backlog.map.columns[ColumnMap::status]),
+                    quote_literal_cstr(backlog.map.processed_status));
 }
 
 const char *marker_assignments(const Backlog &backlog)

@@ -17,8 +17,9 @@ struct Backlog {
 // The column that gives the order of insertion best, as a list; NIL: there is none.
 List *insertion_order(Oid table, const ColumnMap &map);
 
-// SQL for the table: a condition, and the SET list that marks a row.
+// SQL for the table: two conditions, and the SET list that marks a row.
 const char *is_pending(const Backlog &backlog);
+const char *has_other_status(const Backlog &backlog); // neither pending nor processed; needs a status column
 const char *marker_assignments(const Backlog &backlog);
 
 std::int64_t count_pending(const Backlog &backlog);

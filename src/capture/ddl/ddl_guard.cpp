@@ -206,7 +206,7 @@ void forget_dropped_tables()
     SPI_finish();
 }
 
-// The same for the pulls of foreign tables. Their workers notice within a second.
+// In the event trigger on sql_drop: ends the pulls of dropped foreign tables. Their workers notice within a second.
 void forget_dropped_pulls()
 {
     List *tables = reported("SELECT objid, object_identity FROM pg_catalog.pg_event_trigger_dropped_objects()"

@@ -28,6 +28,20 @@ bool is_keyword(const std::string &name)
     return false;
 }
 
+// Data exceptions quote values, and so may any error that a function raises.
+void raise_error_of(const PGresult *result)
+{
+    const char *message = PQresultErrorField(result, PG_DIAG_MESSAGE_PRIMARY);
+    const char *sqlstate = PQresultErrorField(result, PG_DIAG_SQLSTATE);
+    if (message == nullptr || sqlstate == nullptr)
+        return;
+    const std::string_view code = sqlstate;
+    const bool is_timeout = code == "55P03" || code == "57014"; // these have a context outside functions too
+    if (code.starts_with("22") || (PQresultErrorField(result, PG_DIAG_CONTEXT) != nullptr && !is_timeout))
+        throw SqlDataError(message, sqlstate);
+    throw std::runtime_error(message);
+}
+
 class LibpqConnection final : public SqlConnection {
   public:
     explicit LibpqConnection(const Parameters &parameters);
@@ -98,9 +112,7 @@ SqlConnection::Wants LibpqConnection::receive(const std::function<void(Row)> &ta
         const std::unique_ptr<PGresult, Deleter<PQclear>> result(PQgetResult(connection_.get()));
         if (!result)
             return Wants::nothing;
-        // The detail is left out, because it often quotes a row.
-        if (const char *message = PQresultErrorField(result.get(), PG_DIAG_MESSAGE_PRIMARY))
-            throw std::runtime_error(message);
+        raise_error_of(result.get());
         require(PQresultStatus(result.get()) != PGRES_FATAL_ERROR);
         if (PQntuples(result.get()) == 0)
             continue;

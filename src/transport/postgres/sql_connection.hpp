@@ -5,10 +5,20 @@
 #include <cstdint>
 #include <functional>
 #include <optional>
+#include <stdexcept>
 #include <string>
 #include <vector>
 
 namespace outbox::transport {
+
+// An error of the server whose message may quote a row.
+class SqlDataError : public std::runtime_error {
+  public:
+    SqlDataError(const std::string &message, std::string code) : std::runtime_error(message), sqlstate(std::move(code))
+    {
+    }
+    std::string sqlstate;
+};
 
 class SqlConnection {
   public:

@@ -72,13 +72,13 @@ def test_a_partitioned_table_with_a_status_and_other_names(pg, source):
     wait_until(lambda: source.value("""SELECT count(*) FROM "Jobs" WHERE status = 'sent'""") == 2)
     assert payloads(pg) == ['{"a":  1}', '"plain"']
     assert pg.value("SELECT min(created_at) = '2020-01-02 00:00Z' FROM outbox.event")
-    assert "no index for pending rows" in pg.log_text()
+    assert "no index for pending rows" in pg.log_text() and "neither pending nor processed" in pg.log_text()
 
 
 def test_the_suggested_index_serves_where_a_pollers_index_does_not(pg, source):
     prepare(pg, source, PLANE + " AND claimed_at IS NULL")
     adopt(pg)
-    (statement,) = re.findall("Run this at the source: (.*)", pg.log_text())
+    (statement,) = re.findall("Run this at the source.*: (.*)", pg.log_text())
     source.execute(statement)
     adopt(pg)
     assert pg.log_text().count("no index for pending rows") == 1
@@ -135,18 +135,58 @@ def test_large_rows_are_pulled_in_small_batches(pg, source):
         (list(range(10, 30)), True)]
 
 
-def test_a_source_that_does_not_keep_its_marks_is_reported_and_makes_no_second_event(pg, source):
+@pytest.mark.parametrize("trigger, detail", [
+    ("RETURN NULL", "rows stay pending"), ("new.processed_at := NULL; RETURN new", "rows stay pending"),
+    ("RAISE 'private'", "SQLSTATE P0001$")], ids=["skips", "undoes", "raises"])
+def test_a_source_that_does_not_keep_its_marks_is_reported_and_makes_no_second_event(pg, source, trigger, detail):
     prepare(pg, source)
-    as_owner(source, "CREATE FUNCTION skip() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NULL; END';"
-                     " CREATE TRIGGER skip BEFORE UPDATE ON outbox FOR EACH ROW EXECUTE FUNCTION skip()")
+    as_owner(source, f"CREATE FUNCTION spoil() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN {trigger}; END $$;"
+                     " CREATE TRIGGER spoil BEFORE UPDATE ON outbox FOR EACH ROW EXECUTE FUNCTION spoil()")
     source.execute("INSERT INTO outbox (event_id, event_type) VALUES (NULL, 't'), (DEFAULT, 't')")
     adopt(pg)
-    wait_pull(pg, "state = 'backing off' AND detail ~ 'rows stay pending' AND lag > '1 s'")
+    wait_pull(pg, f"state = 'backing off' AND detail ~ '{detail}' AND lag > '1 s'")
     assert (problems(pg), problems(pg, "1 s")) == ({"pull stalled": "degraded"}, {"pull stalled": "failing"})
-    source.execute("UPDATE outbox SET claimed_at = now(); DROP TRIGGER skip ON outbox; UPDATE outbox SET claimed_at = now()")
-    wait_drained(source)
+    assert len(payloads(pg)) == 2 and ("private" in pg.log_text()) == ("private" in trigger)
+    source.execute("DROP TRIGGER spoil ON outbox; UPDATE outbox SET processed_at = now()")
     wait_until(lambda: problems(pg) == {})
-    assert len(payloads(pg)) == 2
+
+
+def test_a_row_that_returns_to_earlier_values_makes_an_event_each_time(pg, source):
+    prepare(pg, source, "CREATE TABLE outbox (id int PRIMARY KEY, type text, payload json, created_at timestamptz DEFAULT now(),"
+                        " processed_at timestamptz)")
+    adopt(pg)
+    for value in "101":
+        source.execute("INSERT INTO outbox VALUES (1, 't', %s) ON CONFLICT (id) DO UPDATE"
+                       " SET payload = excluded.payload, processed_at = NULL", (value,))
+        wait_drained(source)
+    assert payloads(pg) == ["1", "0", "1"]
+
+
+def test_a_bad_time_or_byte_makes_only_its_row_invalid(pg, source):
+    source.execute("CREATE DATABASE bytes ENCODING 'SQL_ASCII' LOCALE 'C' TEMPLATE template0 OWNER plane")
+    table = "CREATE TABLE outbox (id serial PRIMARY KEY, type text DEFAULT 't', payload text, created_at text, sent boolean)"
+    source.execute(f"SET ROLE plane; {table}; INSERT INTO outbox (payload, created_at)"
+                   r" VALUES ('1', 'never'), (E'\xe9', NULL), (E'\xc3\xa9', NULL); RESET ROLE", dbname="bytes")
+    prepare(pg, source, table)
+    pg.execute("ALTER SERVER source OPTIONS (SET dbname 'bytes'); ALTER FOREIGN TABLE remote.outbox ALTER created_at TYPE timestamptz")
+    adopt(pg)
+    wait_pull(pg, "(state, pulled, dead) = ('idle', 1, 2)")
+    assert payloads(pg) == ['"é"']
+
+
+def test_no_function_of_another_role_runs_at_the_source(pg, source):
+    source.execute("CREATE FUNCTION public.quote_ident(name) RETURNS text LANGUAGE plpgsql AS $$ BEGIN RAISE 'called'; END $$")
+    as_owner(source, PLANE)
+    import_tables(pg, source.port)
+    assert adopt(pg)["key"] == ["id"]
+
+
+def test_adopt_warns_of_what_could_reorder_or_hide_events(pg, source):
+    prepare(pg, source, """
+        CREATE TABLE outbox (id uuid, version int, type text, payload json, created_at timestamptz, PRIMARY KEY (id, version));
+        ALTER TABLE outbox ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY""")
+    adopt(pg, keep_rows=False)
+    assert all(warning in pg.log_text() for warning in ("in the order of created_at", "is not unique", "row security"))
 
 
 def test_adopt_checks_the_source_and_the_rules_of_postgres_fdw(pg, source):
@@ -172,6 +212,8 @@ def test_adopt_checks_the_source_and_the_rules_of_postgres_fdw(pg, source):
                                      " CREATE FOREIGN TABLE other (type text) SERVER s", "other", "postgres")
     as_owner(source, "REVOKE UPDATE ON outbox FROM plane")
     assert "permission denied" in refusal()
+    as_owner(source, "CREATE TABLE child () INHERITS (outbox)")
+    assert "inheritance children" in refusal()
     assert pg.value("SELECT count(*) FROM outbox.pull") == 0
 
 
