@@ -13,7 +13,7 @@ from pathlib import Path
 
 from harness import build, node
 
-FOLDERS = (".ci", "bench", "debian", "demo", "docs", "examples", "monitoring", "src", "test")
+FOLDERS = (".ci", "bench", "container", "debian", "demo", "docs", "examples", "monitoring", "src", "test")
 
 
 def new_files() -> list[str]:
