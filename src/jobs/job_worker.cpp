@@ -5,6 +5,7 @@
 #include "worker/turns.hpp"
 #include "worker/worker.hpp"
 
+#include <climits>
 #include <map>
 
 extern "C" {

@@ -1,5 +1,7 @@
 #include "log/utf8.hpp"
 
+#include <climits>
+
 extern "C" {
 #include "catalog/namespace.h"
 #include "mb/pg_wchar.h"

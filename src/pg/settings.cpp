@@ -6,6 +6,8 @@
 
 #include "pg/compat.hpp"
 
+#include <climits>
+
 extern "C" {
 #include "access/parallel.h"
 #include "datatype/timestamp.h"
