@@ -105,7 +105,7 @@ def peak_memory(pg: Postgres, source: Postgres, broker: Broker, rows: int) -> fl
 
 def measure(pg: Postgres, source: Postgres, broker: Broker, programs: dict[str, Path], rounds: int) -> None:
     rates = [[drain_rate(pg, source, broker, method) for method in METHODS] for _ in range(rounds)]
-    ours, theirs = map(median, zip(*rates))
+    ours, theirs = (median(pair[side] for pair in rates) for side in (0, 1))
     print(f"Pulling from a second server, with fsync on; medians of {rounds} alternating rounds\n")
     print(f"| Method | Backlog, events/s | Median latency at {RATE} events/s | p99 |\n|---|---:|---:|---:|")
     for method, rate in zip(METHODS, (ours, theirs)):

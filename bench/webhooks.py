@@ -37,7 +37,8 @@ EMIT = ("SELECT count(outbox.emit('t', to_jsonb(repeat('x', 450)), 'thing', i::t
         " FROM generate_series(%s::int8, %s::int8 - 1) AS i")
 TRANSFORM = """
     CREATE FUNCTION shape(event jsonb, destination text) RETURNS jsonb LANGUAGE sql
-    RETURN jsonb_build_object('type', event -> 'event_type', 'id', event -> 'entity_id', 'to', destination, 'data', event -> 'payload')"""
+    RETURN jsonb_build_object('type', event -> 'event_type', 'id', event -> 'entity_id', 'to', destination,
+                              'data', event -> 'payload')"""
 SIZE = "SELECT sum(pg_total_relation_size(oid)) / 2 ^ 20 FROM pg_class WHERE relname LIKE 'webhook%' AND relkind = 'r'"
 
 

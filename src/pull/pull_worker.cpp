@@ -65,7 +65,7 @@ class PullWorker {
     void store(const std::vector<SourceRow> &rows);
     void await_standby();
     void attend();
-    void caught_up() { lane_entry(slot_).caught_up_at = Clock::now(); }
+    void caught_up() const { lane_entry(slot_).caught_up_at = Clock::now(); }
 
     int slot_;
     const LaneIdentity &identity_;
@@ -171,8 +171,8 @@ milliseconds PullWorker::work()
 
 void PullWorker::move(const std::vector<SourceRow> &rows)
 {
-    // Such a row would make a new event each time that it is marked. A crash of the source can reuse the transaction
-    // ID.
+    // Such a row would make a new event each time that it is marked. The key is compared too, because the source can
+    // reuse a transaction ID after a crash.
     const auto was_marked = [&](const SourceRow &row) {
         return row.xmin == marked_by_ && marked_keys_.contains(row.key);
     };

@@ -60,7 +60,8 @@ def adopt(pg, table="remote.outbox", dbname="postgres", **options):
 
 
 def wait_pull(pg, condition, timeout=60, dbname="postgres"):
-    wait_until(lambda: pg.value(f"SELECT {condition} FROM outbox.pull_stats()", dbname=dbname), timeout, f"the pull has {condition}")
+    wait_until(lambda: pg.value(f"SELECT {condition} FROM outbox.pull_stats()", dbname=dbname), timeout,
+               f"the pull has {condition}")
 
 
 def wait_drained(source, timeout=60):

@@ -6,7 +6,7 @@ import re
 import psycopg
 import pytest
 
-from harness import build, processes, sources
+from harness import build, handlers, processes, sources
 from harness.pages import blocks, section
 from harness.sources import PASSWORD, PLANE, adopt, as_owner, import_tables, insert, wait_drained, wait_pull
 from harness.waiting import wait_until
@@ -99,6 +99,18 @@ def test_the_guide_runs(pg, source):
     wait_until(lambda: source.value("SELECT count(*) FROM outbox_events") == 0)
 
 
+def test_a_pull_takes_turns_with_a_handler_in_one_worker_slot(make_server, source):
+    pg = make_server(max_worker_processes=4).start()
+    pg.execute("CREATE EXTENSION outbox_relay; SELECT outbox.drop_relay('default');" + handlers.SCHEMA)
+    handlers.create_relay(pg)
+    prepare(pg, source)
+    adopt(pg)
+    for step in range(2):
+        insert(source, 5, 10, first=1 + 10 * step)
+        handlers.assert_exact(pg, 50 * (step + 1))
+    wait_pull(pg, "(pulled, errors) = (100, 0)")
+
+
 def test_rows_without_an_id_are_deleted_and_a_reused_key_is_a_new_event(pg, source):
     prepare(pg, source, "CREATE TABLE outbox (id serial PRIMARY KEY, type text DEFAULT 't', payload json DEFAULT '1')")
     with pytest.raises(psycopg.errors.InvalidParameterValue, match="would have to be deleted"):
@@ -111,7 +123,8 @@ def test_rows_without_an_id_are_deleted_and_a_reused_key_is_a_new_event(pg, sour
 
 
 def test_invalid_rows_are_set_aside_and_reported(pg, source):
-    prepare(pg, source, "CREATE TABLE outbox (id serial PRIMARY KEY, type text, payload text, meta json, processed_at timestamptz)")
+    prepare(pg, source, "CREATE TABLE outbox (id serial PRIMARY KEY, type text, payload text, meta json,"
+                        " processed_at timestamptz)")
     pg.execute("ALTER FOREIGN TABLE remote.outbox ALTER payload TYPE json")
     source.execute("""INSERT INTO outbox (type, payload, meta) VALUES ('t', '1', NULL), (NULL, '2', NULL), ('t', 'private', NULL),
                              ('t', '4', '[]'), (repeat('t', 256), '5', NULL), ('t', '6', '{"a": 1}')""")
@@ -128,11 +141,12 @@ def test_invalid_rows_are_set_aside_and_reported(pg, source):
 
 def test_large_rows_are_pulled_in_small_batches(pg, source):
     prepare(pg, source)
-    source.execute("INSERT INTO outbox (event_type, payload) SELECT 't', to_jsonb(i || repeat('x', 3000000)) FROM generate_series(10, 29) i")
+    source.execute("INSERT INTO outbox (event_type, payload)"
+                   " SELECT 't', to_jsonb(i || repeat('x', 3000000)) FROM generate_series(10, 29) i")
     adopt(pg)
     wait_drained(source)
-    assert pg.execute("SELECT array_agg(substr(payload::text, 2, 2)::int ORDER BY id), count(DISTINCT xid) >= 7 FROM outbox.event") == [
-        (list(range(10, 30)), True)]
+    assert pg.execute("SELECT array_agg(substr(payload::text, 2, 2)::int ORDER BY id), count(DISTINCT xid) >= 7"
+                      " FROM outbox.event") == [(list(range(10, 30)), True)]
 
 
 @pytest.mark.parametrize("trigger, detail", [
@@ -168,7 +182,8 @@ def test_a_bad_time_or_byte_makes_only_its_row_invalid(pg, source):
     source.execute(f"SET ROLE plane; {table}; INSERT INTO outbox (payload, created_at)"
                    r" VALUES ('1', 'never'), (E'\xe9', NULL), (E'\xc3\xa9', NULL); RESET ROLE", dbname="bytes")
     prepare(pg, source, table)
-    pg.execute("ALTER SERVER source OPTIONS (SET dbname 'bytes'); ALTER FOREIGN TABLE remote.outbox ALTER created_at TYPE timestamptz")
+    pg.execute("ALTER SERVER source OPTIONS (SET dbname 'bytes');"
+               " ALTER FOREIGN TABLE remote.outbox ALTER created_at TYPE timestamptz")
     adopt(pg)
     wait_pull(pg, "(state, pulled, dead) = ('idle', 1, 2)")
     assert payloads(pg) == ['"é"']

@@ -87,7 +87,8 @@ def test_an_existing_receiver_gets_planes_requests(pg, plane, receiver, note):
         ("updated", "sort_order", 65535, None), ("updated", "assignee_ids", [user], []),
         ("updated", "description_html", "<p>é</p>", None), ("deleted", None, None, None)]
     data, actor = issue[4]["data"], issue[4]["activity"]["actor"]
-    assert (data["assignees"], data["created_by"], actor["first_name"], repr(data["sort_order"])) == ([actor], user, NAME, "65535.0")
+    assert (data["assignees"], data["created_by"], actor["first_name"]) == ([actor], user, NAME)
+    assert repr(data["sort_order"]) == "65535.0"
     assert {"sequence_id", "external_id", "parent", "state"} < data.keys()
     assert re.fullmatch(r"[-\d]+T[:\d]+(\.\d{6})?Z", data["created_at"]) and issue[-1]["data"] == {"id": ids["issues"]}
     note(f"{len(requests)} of {len(requests)} requests accepted")

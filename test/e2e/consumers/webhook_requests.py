@@ -126,7 +126,8 @@ def test_bad_options_are_refused_and_an_imported_secret_stays_hidden(pg, receive
     for options in [{"secret": ""}, {"secret": 1}, {"secret": ["hunter2"]}, {"secret": "hunter2\n"}, {"secret": "hunter2" * 200},
                     {"Secret": "hunter2"}, {"signature_header": {}}, {"signature_header": "A: b"},
                     {"signature_header": "Webhook-Signature"}, {"signature_header": {"name": "S", "prefix": "\r\nA: "}},
-                    {"signature_header": {"name": "S", "encoding": "base32"}}, {"signature_header": {"name": "S", "key": "hunter2"}},
+                    {"signature_header": {"name": "S", "encoding": "base32"}},
+                    {"signature_header": {"name": "S", "key": "hunter2"}},
                     {"signature_header": "S", "headers": {"s": "hunter2"}}, {"header_templates": {"A": "{nothing}"}},
                     {"header_templates": {"A": "\r\nB: {event_type}"}}, {"header_templates": {"Host": "{entity_id}"}},
                     {"header_templates": {f"H{i}": "{event_type}" for i in range(17)}}]:

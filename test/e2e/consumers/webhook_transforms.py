@@ -114,7 +114,8 @@ def test_a_hanging_transform_backs_off_while_the_others_deliver(pg, receiver):
     emit(pg, 200, 2)
     wait_until(lambda: len(receiver.accepted("/shaped")) == len(receiver.accepted("/plain")) == 400)
     wait_webhook(pg, "slow", "(backlog, last_error) = (400, 'transform failed (SQLSTATE 57014)') AND failed < 50")
-    pg.execute("""DELETE FROM app.trap; SELECT outbox.alter_webhook('slow', '{"transform_timeout": "5s"}'), outbox.resume_webhook('slow')""")
+    pg.execute("""DELETE FROM app.trap; SELECT outbox.alter_webhook('slow', '{"transform_timeout": "5s"}'),
+                  outbox.resume_webhook('slow')""")
     assert by_key(bodies(receiver.wait(400, "/slow")), "n") == shaped(range(1, 201), 2)
 
 

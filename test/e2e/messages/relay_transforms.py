@@ -38,7 +38,7 @@ def test_results_are_sent_in_order_and_null_counts_as_filtered(stage, pg, option
     assert (by_key(bodies, "n"), len(bodies), bodies[0]["to"]) == (shaped([1, 2, 3], 400), 960, "default")
     wait_until(lambda: stage.stats()["filtered"] == 240)
     assert pg.execute("SELECT * FROM outbox.verify('default') WHERE problem IS NOT NULL") == []
-    assert "skipped" in pg.value("SELECT detail FROM outbox.event, outbox.trace(event_id) WHERE payload::jsonb = '{\"n\": 5}' LIMIT 1")
+    assert "skipped" in pg.value("SELECT detail FROM outbox.event, outbox.trace(event_id) WHERE payload ->> 'n' = '5' LIMIT 1")
 
 
 def test_text_is_sent_verbatim_and_celery_gets_the_result_as_its_argument(stage, pg):
