@@ -89,6 +89,7 @@ def throughput(pg: Postgres, url: str, log: Path, bare: Path, rounds: int) -> No
           f" bare libcurl {median(theirs):,.0f}; ratio {median(ours) / median(theirs):.2f}")
     print(f"With a transform: {median(transformed):,.0f} requests/s; ratio {median(transformed) / median(ours):.2f}\n", flush=True)
     pg.execute("SELECT outbox.drop_webhook('idle')")
+    pg.execute("VACUUM FULL outbox.webhook_delivery")       # the next part measures the tables' size
 
 
 def steady_load(pg: Postgres, log: Path, numbers: Iterator[int]) -> list[float]:

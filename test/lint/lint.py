@@ -31,7 +31,8 @@ def check(command: list[str], files: list[str]) -> bool:
 @cache
 def compiler_flags() -> list[str]:
     return ["-xc++", "-std=c++20", "-w", "-Wno-register", "-D_GNU_SOURCE", "-Isrc", "-Itest/unit",
-            "-isystem", build.ask(build.system_pg_config(), "includedir-server")]
+            "-isystem", build.ask(build.system_pg_config(), "includedir-server"),
+            "-isystem", build.ask(build.system_pg_config(), "includedir")]
 
 
 @cache
