@@ -91,7 +91,8 @@ def test_the_guide_runs(pg, source):
     for heading, server in ("## Pull an outbox table", pg), ("## Capture changes at the source", None):
         for _, sql in blocks(section("how-to/managed.md", heading)):
             sql = sql.replace("'db.example.com', sslmode 'verify-full'", f"'127.0.0.1', port '{source.port}'")
-            sql = sql.replace("dbname 'app'", "dbname 'postgres'").replace("'relay', password '…'", f"'plane', password '{PASSWORD}'")
+            sql = sql.replace("dbname 'app'", "dbname 'postgres'")
+            sql = sql.replace("'relay', password '…'", f"'plane', password '{PASSWORD}'")
             (server or (source if "TRIGGER" in sql else pg)).psql("-c", sql)
     insert(source, 1)
     source.execute("INSERT INTO issues VALUES (1, 'n', 's')")
