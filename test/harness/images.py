@@ -19,7 +19,7 @@ def buildah(*arguments):
 
 
 def _build(tag, context, *options):
-    buildah("build", "--isolation=chroot", "--pull-never", "--layers", f"--tag={tag}", *options, context)
+    buildah("build", "--isolation=chroot", "--pull-never", "--layers", "--force-rm", f"--tag={tag}", *options, context)
     return tag
 
 
