@@ -7,11 +7,20 @@
 
 namespace outbox::transport {
 
+// AWS Signature Version 4. A client must sign all of its requests or none, because it reuses its handles.
+struct AwsSigning {
+    std::string region;
+    std::string service;
+    std::string key_id;
+    std::string secret;
+};
+
 struct HttpRequest {
     std::string url;
     std::vector<std::string> headers; // "name: value"
     std::shared_ptr<const std::string> body;
     std::chrono::milliseconds timeout;
+    std::optional<AwsSigning> signing{};
 };
 
 struct HttpResponse {
@@ -35,8 +44,10 @@ class HttpClient {
     struct Config {
         std::string proxy;
         std::string ca_file;
-        std::function<bool(const std::string &host, const std::string &address)> permits; // address_policy.hpp
+        // See address_policy.hpp. Null permits every address.
+        std::function<bool(const std::string &host, const std::string &address)> permits;
         std::size_t max_connections;
+        std::size_t excerpt_size = 256;
     };
     using Factory = HttpClient *(*)(const Config &);
 
