@@ -1,6 +1,6 @@
 # PostgreSQL with outbox_relay; see docs/how-to/containers.md. Build from the top folder:
 #   docker build -f container/Dockerfile --build-arg BASE=postgres:17 -t outbox_relay:17 .
-# BASE is a Debian variant of the official image, version 15 or later.
+# BASE is the official image of version 15 or later, on Debian 12 or later.
 ARG BASE=postgres:18
 
 FROM scratch AS source
@@ -55,6 +55,6 @@ RUN set -eu; \
     apt-get satisfy -y --no-install-recommends ca-certificates "$(cat /usr/share/outbox_relay/depends)"; \
     apt-get clean; \
     rm -rf /var/lib/apt/lists/*
-COPY container/outbox-relay-entrypoint /usr/local/bin/
+COPY container/bin /usr/local/bin/
 ENTRYPOINT ["outbox-relay-entrypoint"]
 CMD ["postgres"]

@@ -1,6 +1,6 @@
 """Containers of the images. IMAGE_RELEASES chooses the Debian releases.
 
-POSTGRES_IMAGE_SCRIPTS may name a checkout of docker-library/postgres, whose scripts then replace the stand-in's.
+POSTGRES_IMAGE_SCRIPTS may name a checkout of docker-library/postgres, whose entry point then replaces the stand-in's.
 """
 
 import os
@@ -26,9 +26,8 @@ class Container:
         self.root = Path(images.buildah("mount", self.name))
         self.process = self.config_file = None
         scripts = os.environ.get("POSTGRES_IMAGE_SCRIPTS")
-        for name in ("docker-entrypoint.sh", "docker-ensure-initdb.sh"):
-            shutil.copy(Path(scripts, name) if scripts else Path(__file__).parent / "base/entrypoint",
-                        self.root / "usr/local/bin" / name)
+        shutil.copy(Path(scripts, "docker-entrypoint.sh") if scripts else Path(__file__).parent / "base/entrypoint",
+                    self.root / "usr/local/bin/docker-entrypoint.sh")
 
     def reset(self):
         """New volumes. The container itself is reused, because the vfs driver copies the whole image for each one."""
@@ -87,7 +86,7 @@ class Container:
                 self.process.terminate()
             self.process.wait(60)
         if self.config_file and self.config_file.is_relative_to("/dev/shm"):
-            self.config_file.unlink(missing_ok=True)
+            shutil.rmtree(self.config_file.parent, ignore_errors=True)
 
     def remove(self):
         self.stop()

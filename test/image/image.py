@@ -48,7 +48,7 @@ def assert_secret_is_hidden(container):
     for pid in (server, *processes.children(server)):
         assert SECRET not in processes.title(pid)
     assert SECRET.encode() not in Path(f"/proc/{server}/environ").read_bytes()
-    assert container.config_file.stat().st_mode & 0o777 == 0o600
+    assert container.config_file.parent.stat().st_mode & 0o777 == 0o700
     container.stop()
     assert SECRET not in container.log.read_text()
     assert [path for path in container.data.rglob("*") if path.is_file() and SECRET.encode() in path.read_bytes()] == []
@@ -77,7 +77,8 @@ def test_the_compose_example_delivers_its_event(container, broker, url, source):
 
 
 def test_an_existing_volume_keeps_its_libraries_and_settings(container, broker, url):
-    container.run("docker-ensure-initdb.sh", "postgres")
+    container.start()
+    container.stop()
     with (container.data / "postgresql.conf").open("a") as file:
         file.write("shared_preload_libraries = 'pg_stat_statements'\nwork_mem = 7MB\n")
     container.start(user="postgres", OUTBOX_RELAY_AMQP_URL=url)
@@ -92,7 +93,10 @@ def test_an_existing_volume_keeps_its_libraries_and_settings(container, broker, 
 @pytest.mark.parametrize("command, libraries", [
     (["postgres", "-c", "shared_preload_libraries=auto_explain"], "auto_explain,outbox_relay"),
     (["--shared-preload-libraries=outbox_relay, auto_explain"], "outbox_relay, auto_explain"),
-    (["-c", "config_file=/run/secrets/own.conf"], "pg_stat_statements,outbox_relay")], ids=["option", "listed", "config_file"])
+    (["-c", "config_file=/run/secrets/own.conf"], "pg_stat_statements,outbox_relay"),
+    (["-c", "config_file=/var/lib/postgresql/data/postgresql.conf"], "outbox_relay"),
+    (["sh", "-c", "exec docker-entrypoint.sh postgres"], "outbox_relay")],
+    ids=["option", "listed", "config_file", "future_config_file", "shell"])
 def test_a_command_keeps_its_libraries(container, broker, url, command, libraries):
     add_init_scripts(container)
     (container.secrets / "own.conf").write_text("shared_preload_libraries = 'pg_stat_statements'\n")
@@ -101,8 +105,13 @@ def test_a_command_keeps_its_libraries(container, broker, url, command, librarie
     assert next_event(broker) == ("issues.created", "Login fails on Safari")
 
 
-def test_an_init_script_can_preload_a_library_and_no_broker_is_needed(container):
-    (container.init / "a.sql").write_text("CREATE EXTENSION outbox_relay; ALTER SYSTEM SET shared_preload_libraries = auto_explain")
+def test_init_scripts_can_preload_libraries_and_no_broker_is_needed(container):
+    (container.init / "a.sh").write_text("""[ -z "$NOT_SET" ]
+        echo "shared_preload_libraries = pg_stat_statements" >> "$PGDATA/postgresql.conf"
+        pg_ctl restart""")
+    (container.init / "b.sql").write_text("""
+        CREATE EXTENSION outbox_relay; CREATE EXTENSION pg_stat_statements; SELECT pg_stat_statements_reset();
+        ALTER SYSTEM SET shared_preload_libraries = auto_explain""")
     container.start()
     assert container.execute("SHOW shared_preload_libraries") == "auto_explain,outbox_relay"
 
