@@ -17,6 +17,7 @@ PACKAGES_kafka = rdkafka
 PACKAGES_libpq = libpq
 PACKAGES_redis = hiredis
 PACKAGES_schema = nlohmann_json
+PACKAGES_sqs = libcurl nlohmann_json
 MODULE_OBJS = $(patsubst %.cpp,%.o,$(filter %_module.cpp,$(SOURCES)))
 ALL_MODULES = $(patsubst %_module.o,%,$(notdir $(MODULE_OBJS)))
 WITH := $(foreach name,$(ALL_MODULES),$(shell pkg-config --exists $(PACKAGES_$(name)) && echo $(name)))

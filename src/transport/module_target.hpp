@@ -21,6 +21,10 @@ struct ModuleTarget {
     std::size_t max_message_size;
     decltype(&open_stream) open; // a module cannot link to the main library
     bool (*stop_requested)();    // a long wait asks at least once a second
+    std::function<void(const std::string &message, const std::string &hint)> warn{};
+    // The text of the user mapping's file or command; null if it has neither. May block for connect_timeout. Throws
+    // OptionError.
+    std::function<std::string()> read_credentials{};
 
     std::string size_problem(const Message &message) const
     {

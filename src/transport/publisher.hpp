@@ -40,8 +40,8 @@ struct Status {
     std::vector<QueueDepth> depths;
 };
 
-// Never blocks, except in close(). Each token gets one outcome, in any order. After throwing Error the publisher is
-// unusable, and unanswered messages may have been delivered.
+// Never blocks, except in close(), and to refresh credentials while no request is open. Each token gets one outcome, in
+// any order. After throwing Error the publisher is unusable, and unanswered messages may have been delivered.
 class Publisher {
   public:
     using Sink = std::function<void(const Outcome &)>;

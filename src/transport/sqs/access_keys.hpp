@@ -1,0 +1,109 @@
+// The keys that sign requests: those of the user mapping, or the JSON of AWS's credential_process from a file or
+// command. The environment, ~/.aws and metadata services are never consulted. No message quotes what was read.
+#pragma once
+
+#include "base/option_error.hpp"
+#include "transport/module_target.hpp"
+#include "transport/sqs/text.hpp"
+
+#include <cstring>
+#include <ctime>
+
+namespace outbox::transport::sqs {
+
+using WallClock = std::chrono::system_clock;
+
+struct AccessKeys {
+    std::string key_id;
+    std::string secret;
+    std::string session_token; // empty: none
+    WallClock::time_point expires_at = WallClock::time_point::max();
+};
+
+inline constexpr const char *keys_form =
+    R"(Provide {"Version": 1, "AccessKeyId": ..., "SecretAccessKey": ...}, with "SessionToken" and "Expiration" for )"
+    R"(temporary keys. "aws configure export-credentials" prints this.)";
+
+// RFC 3339, such as 2026-01-31T09:30:00Z or 2026-01-31T10:30:00.123+01:00.
+inline WallClock::time_point parse_expiration(const std::string &text)
+{
+    std::tm fields{};
+    const char *rest = strptime(text.c_str(), "%Y-%m-%dT%H:%M:%S", &fields);
+    if (rest != nullptr)
+        rest = strptime(rest + std::strspn(rest, ".0123456789"), "%z", &fields);
+    if (rest == nullptr || *rest != '\0')
+        throw relay::OptionError(R"(the "Expiration" of the AWS credentials is not a valid time)",
+                                 "Use the form 2026-01-31T09:30:00Z.");
+    const long offset = fields.tm_gmtoff;
+    const std::time_t latest = WallClock::to_time_t(WallClock::time_point::max()); // in the year 2262
+    return WallClock::from_time_t(std::clamp<std::time_t>(timegm(&fields) - offset, 0, latest));
+}
+
+inline AccessKeys parse_keys(const std::string &text)
+{
+    const auto json = nlohmann::json::parse(text, nullptr, false);
+    AccessKeys keys{text_of(json, "AccessKeyId"), text_of(json, "SecretAccessKey"), text_of(json, "SessionToken")};
+    if (keys.key_id.empty() || keys.secret.empty())
+        throw relay::OptionError("the AWS credentials are not in the format of credential_process", keys_form);
+    if (json.contains("Expiration") && !json["Expiration"].is_null())
+        keys.expires_at = parse_expiration(text_of(json, "Expiration"));
+    if (keys.expires_at <= WallClock::now())
+        throw relay::OptionError("the AWS credentials have expired",
+                                 "Check the program that renews them, and this machine's clock.");
+    return keys;
+}
+
+// Holds valid keys, and replaces temporary ones before they expire.
+class KeyStore {
+  public:
+    // Throws OptionError.
+    explicit KeyStore(const ModuleTarget &target) : target_(target), keys_(read()) { schedule(); }
+
+    const AccessKeys &keys() const { return keys_; }
+    bool refresh_due() const { return WallClock::now() >= refresh_at_; }
+
+    // Blocks while a command runs. A failure is only a warning until the current keys expire.
+    void refresh()
+    {
+        try {
+            keys_ = read();
+        } catch (const relay::OptionError &error) {
+            if (WallClock::now() >= keys_.expires_at)
+                throw;
+            target_.warn(std::string("could not refresh the AWS credentials, which expire soon: ") + error.what(),
+                         error.hint());
+        }
+        schedule();
+    }
+
+  private:
+    // The instance roles of EC2 offer new keys at least five minutes before the old ones expire.
+    static constexpr std::chrono::minutes refresh_margin{5};
+    static constexpr std::chrono::seconds shortest_pause{1};
+
+    AccessKeys read() const
+    {
+        const auto token = target_.options.find("session_token");
+        AccessKeys keys = target_.read_credentials ? parse_keys(target_.read_credentials())
+                                                   : AccessKeys{target_.user, target_.password,
+                                                                token != target_.options.end() ? token->second : ""};
+        if (!is_visible_ascii(keys.key_id + keys.secret + keys.session_token)) // two of them go into headers
+            throw relay::OptionError("the AWS credentials contain a space, a line break or a non-ASCII character",
+                                     "Check that they were copied correctly.");
+        return keys;
+    }
+
+    // Within the margin, the source may fail or return the same keys. It is asked again after half the time left.
+    void schedule()
+    {
+        const auto now = WallClock::now();
+        const auto left = keys_.expires_at - now;
+        refresh_at_ = now + std::max<WallClock::duration>({left - refresh_margin, left / 2, shortest_pause});
+    }
+
+    const ModuleTarget &target_;
+    AccessKeys keys_;
+    WallClock::time_point refresh_at_;
+};
+
+} // namespace outbox::transport::sqs
