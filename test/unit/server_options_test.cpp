@@ -47,6 +47,37 @@ TEST(ServerOptionsTest, AHostIsEnough)
     EXPECT_EQ(server.url, (transport::AmqpUrl{.endpoints = {{"mq", 5672}}}));
 }
 
+TEST(ServerOptionsTest, AnSqsEndpointFollowsFromItsRegionOrUrl)
+{
+    const auto located = [](Texts texts) {
+        texts.emplace_back("protocol", "sqs");
+        ServerOptions server = parse_server_options(options(texts), {});
+        return server.url.endpoints.at(0).text() + " " + server.protocol_options["endpoint"] + " " +
+               server.protocol_options["account"];
+    };
+    EXPECT_EQ(located({{"region", "eu-west-1"}}),
+              "sqs.eu-west-1.amazonaws.com:443 https://sqs.eu-west-1.amazonaws.com ");
+    EXPECT_EQ(located({{"region", "cn-north-1"}}),
+              "sqs.cn-north-1.amazonaws.com.cn:443 https://sqs.cn-north-1.amazonaws.com.cn ");
+    EXPECT_EQ(located({{"region", "a"}, {"endpoint", "http://[::1]:9324/000000000001/"}}),
+              "[::1]:9324 http://[::1]:9324 000000000001");
+}
+
+TEST(ServerOptionsTest, InvalidSqsOptionsAreRefused)
+{
+    EXPECT_STREQ(server_error({{"protocol", "sqs"}}).what(), "option \"region\" is required");
+    server_error({{"protocol", "sqs"}, {"region", "eu-west-1.example/"}});
+    EXPECT_EQ(server_error({{"protocol", "sqs"}, {"region", "a"}, {"host", "a"}}).hint(),
+              "Options of protocol sqs: protocol, endpoint, region, tls_ca_file.");
+    for (const char *url : {"", "sqs", "ftp://a", "https://", "https:///1", "https://a,b", "https://a:port",
+                            "https://user:secret@a", "https://a?b", "https://a/123456789012/queue"})
+        EXPECT_STREQ(server_error({{"protocol", "sqs"}, {"region", "a"}, {"endpoint", url}}).what(),
+                     "invalid value for option \"endpoint\"")
+            << url;
+    mapping_error({{"credentials_file", "/keys"}, {"user", "a"}});
+    mapping_error({{"credentials_file", ""}});
+}
+
 TEST(ServerOptionsTest, HostsMayHavePortsOfTheirOwn)
 {
     using Endpoints = std::vector<transport::Endpoint>;
@@ -112,7 +143,7 @@ TEST(ServerOptionsTest, AMappingHasAUserAndAPasswordAndNoErrorQuotesThem)
         EXPECT_STREQ(mapping_error(texts).what(), "options \"user\" and \"password\" are required");
     const OptionError unknown = mapping_error({{"user", "relay"}, {"pass", "s3cret"}});
     EXPECT_STREQ(unknown.what(), "unknown option \"pass\"");
-    EXPECT_EQ(unknown.hint(), "Known options: password, user.");
+    EXPECT_EQ(unknown.hint(), "Known options: credentials_command, credentials_file, password, session_token, user.");
 }
 
 } // namespace

@@ -24,33 +24,34 @@ namespace {
 
 constexpr std::size_t longest = 65536;
 
-std::string file_text(const std::string &path)
+std::string file_text(const std::string &path, const std::string &prefix)
 {
     if (transport::reading_may_hang(path))
-        throw OptionError("outbox_relay.credentials_file \"" + path + "\" is a pipe or a device",
-                          "Use outbox_relay.credentials_command to read credentials from a program.");
+        throw OptionError(prefix + "credentials_file \"" + path + "\" is a pipe or a device",
+                          "Use " + prefix + "credentials_command to read credentials from a program.");
     errno = 0;
     std::ifstream file(path, std::ios::binary);
     std::string text(longest + 1, '\0');
     file.read(text.data(), static_cast<std::streamsize>(text.size()));
     if (!file.is_open() || file.bad())
-        throw OptionError("could not read outbox_relay.credentials_file \"" + path +
+        throw OptionError("could not read " + prefix + "credentials_file \"" + path +
                               "\": " + (errno != 0 ? strerror(errno) : "it is no file"),
                           "Make the file readable by the server's operating system user.");
     text.resize(static_cast<std::size_t>(file.gcount()));
     if (text.size() > longest)
-        throw OptionError("outbox_relay.credentials_file \"" + path + "\" is longer than 65536 bytes",
-                          "The file must contain only a user name and a password.");
+        throw OptionError(prefix + "credentials_file \"" + path + "\" is longer than 65536 bytes",
+                          "The file must contain only the credentials.");
     return text;
 }
 
-std::string printed_text(const std::string &command, std::chrono::steady_clock::time_point deadline)
+std::string printed_text(const std::string &command, const std::string &prefix,
+                         std::chrono::steady_clock::time_point deadline)
 {
     try {
         return command_output(command, deadline, longest);
     } catch (const std::runtime_error &error) {
         throw OptionError(
-            std::string("outbox_relay.credentials_command: ") + error.what(),
+            prefix + "credentials_command: " + error.what(),
             "The command must finish within outbox_relay.connect_timeout. See the server log for its standard error.");
     }
 }
@@ -125,16 +126,21 @@ Credentials from_text(std::string text)
 
 } // namespace
 
+std::string read_credentials_text(const CredentialsSource &source, std::chrono::steady_clock::time_point deadline)
+{
+    return source.file.empty() ? printed_text(source.command, source.prefix, deadline)
+                               : file_text(source.file, source.prefix);
+}
+
 void read_credentials(const CredentialsSource &source, std::chrono::steady_clock::time_point deadline,
                       transport::AmqpUrl *url)
 {
-    if (source.file.empty() && source.command.empty())
+    if (!source.is_set())
         return;
     if (!source.file.empty() && !source.command.empty())
         throw OptionError("both outbox_relay.credentials_file and outbox_relay.credentials_command are set",
                           "Unset one of the two settings.");
-    const std::string text = source.file.empty() ? printed_text(source.command, deadline) : file_text(source.file);
-    Credentials read = from_text(text);
+    Credentials read = from_text(read_credentials_text(source, deadline));
     url->user_is_secret = true;
     url->user = std::move(read.user);
     url->password = std::move(read.password);

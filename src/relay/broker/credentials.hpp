@@ -3,6 +3,7 @@
 #pragma once
 
 #include "pg/postgres.hpp"
+#include "relay/broker/credentials_text.hpp"
 #include "transport/amqp/amqp_url.hpp"
 
 #include <chrono>
@@ -10,12 +11,8 @@
 
 namespace outbox::relay {
 
-// Where they come from; both empty: the URL has them.
-struct CredentialsSource {
-    std::string file;
-    std::string command;
-    bool operator==(const CredentialsSource &) const = default;
-};
+// The content of the file, or the output of the command. Does not call PostgreSQL. Throws OptionError.
+std::string read_credentials_text(const CredentialsSource &source, std::chrono::steady_clock::time_point deadline);
 
 // Puts them into the URL. A file or an output is either two lines, user and password, or a JSON object with "user" (or
 // "username") and "password". Throws OptionError, pg::Error.

@@ -11,6 +11,16 @@ struct Credentials {
     std::string password;
 };
 
+// Where they come from; both empty: the URL or the user mapping has them.
+struct CredentialsSource {
+    std::string file;
+    std::string command;
+    std::string prefix{}; // of the names credentials_file and credentials_command in errors
+
+    bool is_set() const { return !file.empty() || !command.empty(); }
+    bool operator==(const CredentialsSource &) const = default;
+};
+
 inline constexpr const char *credentials_form =
     "Give two lines, user and password; RABBITMQ_USER= and RABBITMQ_PASSWORD= lines; or a JSON object: {\"user\": ..., "
     "\"password\": ...}.";

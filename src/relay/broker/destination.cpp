@@ -32,7 +32,7 @@ class BrokerDestination final : public Destination {
     Retry failed(const std::exception &error, LeaseAge lease_age) override;
 
   private:
-    std::unique_ptr<transport::Publisher> connect_module();
+    std::unique_ptr<transport::Publisher> connect_module(const Warn &warn);
     Retry await_lease(const transport::LeaseHeld &held, LeaseAge lease_age);
 
     BrokerHosts hosts_;
@@ -81,7 +81,7 @@ std::string BrokerDestination::prepare()
 std::unique_ptr<transport::Publisher> BrokerDestination::connect(const Warn &warn)
 {
     if (!hosts_.broker.protocol->is_amqp())
-        return connect_module();
+        return connect_module(warn);
     auto connection =
         std::make_unique<AmqpConnection>(std::exchange(prepared_, {}), hosts_.endpoint(), limits_, suspects_);
     lease_backoff_.reset();
@@ -93,23 +93,28 @@ std::unique_ptr<transport::Publisher> BrokerDestination::connect(const Warn &war
     return connection;
 }
 
-std::unique_ptr<transport::Publisher> BrokerDestination::connect_module()
+std::unique_ptr<transport::Publisher> BrokerDestination::connect_module(const Warn &warn)
 {
     const transport::Target &target = hosts_.broker.target;
     const auto create =
         reinterpret_cast<transport::PublisherFactory>(pg::load_module(std::string(hosts_.broker.protocol->name)));
-    const transport::ModuleTarget parameters{.endpoint = hosts_.endpoint(),
-                                             .endpoints = target.url.endpoints,
-                                             .tls = target.url.tls ? std::optional(target.tls) : std::nullopt,
-                                             .user = target.url.user,
-                                             .password = target.url.password,
-                                             .options = hosts_.broker.protocol_options,
-                                             .connect_timeout = target.connect_timeout,
-                                             .confirm_timeout = limits_.confirm_timeout,
-                                             .heartbeat = target.heartbeat,
-                                             .max_message_size = target.max_message_size,
-                                             .open = transport::open_stream,
-                                             .stop_requested = stop_requested};
+    transport::ModuleTarget parameters{.endpoint = hosts_.endpoint(),
+                                       .endpoints = target.url.endpoints,
+                                       .tls = target.url.tls ? std::optional(target.tls) : std::nullopt,
+                                       .user = target.url.user,
+                                       .password = target.url.password,
+                                       .options = hosts_.broker.protocol_options,
+                                       .connect_timeout = target.connect_timeout,
+                                       .confirm_timeout = limits_.confirm_timeout,
+                                       .heartbeat = target.heartbeat,
+                                       .max_message_size = target.max_message_size,
+                                       .open = transport::open_stream,
+                                       .stop_requested = stop_requested,
+                                       .warn = warn};
+    if (const CredentialsSource &source = hosts_.broker.credentials; source.is_set())
+        parameters.read_credentials = [source, timeout = target.connect_timeout] {
+            return read_credentials_text(source, Clock::now() + timeout);
+        };
     return std::make_unique<ModuleConnection>(std::unique_ptr<transport::Publisher>(create(parameters)),
                                               suspects_.blame);
 }

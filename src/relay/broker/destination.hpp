@@ -40,7 +40,7 @@ class Destination {
     virtual std::string peer() const = 0;
     // Fetches credentials for the next connection, and returns its address without secrets. Throws OptionError.
     virtual std::string prepare() = 0;
-    // Throws transport::Error.
+    // The publisher may keep a copy of `warn`. Throws transport::Error, OptionError.
     virtual std::unique_ptr<transport::Publisher> connect(const Warn &warn) = 0;
 
     // Called when a connection has proved useful.

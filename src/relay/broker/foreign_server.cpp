@@ -10,6 +10,7 @@ extern "C" {
 #include "catalog/pg_foreign_server.h"
 #include "catalog/pg_user_mapping.h"
 #include "commands/defrem.h"
+#include "miscadmin.h"
 #include "utils/inval.h"
 #include "utils/syscache.h"
 }
@@ -35,7 +36,8 @@ std::vector<Option> options_of(const std::vector<pg::Row> &rows)
 std::vector<pg::Row> find_server(const std::string &name)
 {
     return pg::query("SELECT s.oid, has_server_privilege(s.oid, 'USAGE'),"
-                     " (SELECT option_value FROM pg_options_to_table(srvoptions) WHERE option_name = 'protocol')"
+                     " (SELECT option_value FROM pg_options_to_table(srvoptions) WHERE option_name = 'protocol'),"
+                     " (SELECT rolsuper FROM pg_roles WHERE oid = srvowner)"
                      "  FROM pg_foreign_server AS s JOIN pg_foreign_data_wrapper AS w ON w.oid = srvfdw"
                      " WHERE srvname = $1 AND fdwname = 'outbox_relay'",
                      {name});
@@ -74,7 +76,9 @@ void check(Oid catalog, const std::vector<Option> &options)
         parse_server_options(options, {});
         break;
     case UserMappingRelationId:
-        parse_mapping_options(options);
+        if (parse_mapping_options(options).source.is_set() && !pg::call([] { return superuser(); }))
+            throw pg::Error(R"(only a superuser may set "credentials_file" or "credentials_command")",
+                            ERRCODE_INSUFFICIENT_PRIVILEGE, R"(Use the options "user" and "password".)");
         break;
     case ForeignDataWrapperRelationId:
         if (!options.empty())
@@ -104,10 +108,22 @@ ServerOptions load_server(const std::string &name, const transport::Tls &tls)
                                    " WHERE umserver = $1::oid AND extname = 'outbox_relay' AND umuser IN (extowner, 0)"
                                    " ORDER BY umuser DESC LIMIT 1) AS m, pg_options_to_table(umoptions) AS o",
                                    {server});
-    if (mapping.empty() && (loaded.protocol->is_amqp() || loaded.protocol_options.contains("sasl_mechanism")))
+    if (mapping.empty() && (loaded.protocol->is_amqp() || loaded.protocol->uses_aws_keys() ||
+                            loaded.protocol_options.contains("sasl_mechanism")))
         throw OptionError("foreign server \"" + name + "\" has no user mapping for the extension's owner or PUBLIC",
                           "Use CREATE USER MAPPING FOR PUBLIC SERVER ... OPTIONS (user ..., password ...).");
-    Credentials credentials = mapping.empty() ? Credentials{} : parse_mapping_options(options_of(mapping));
+    MappingOptions credentials = mapping.empty() ? MappingOptions{} : parse_mapping_options(options_of(mapping));
+    if (!loaded.protocol->uses_aws_keys() && (credentials.source.is_set() || !credentials.session_token.empty()))
+        throw OptionError("the user mapping of foreign server \"" + name + "\" has an option that is only for SQS",
+                          R"(Use the options "user" and "password".)");
+    // The server's owner can change its endpoint, and so would receive requests that are signed with those keys.
+    if (credentials.source.is_set() && found.front()[3] != "t")
+        throw OptionError("foreign server \"" + name +
+                              "\" must belong to a superuser, because its user mapping names a file or command",
+                          "Use ALTER SERVER ... OWNER TO.");
+    if (!credentials.session_token.empty())
+        loaded.protocol_options["session_token"] = std::move(credentials.session_token);
+    loaded.credentials = std::move(credentials.source);
     loaded.url.user = std::move(credentials.user);
     loaded.url.password = std::move(credentials.password);
     return loaded;

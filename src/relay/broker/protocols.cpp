@@ -1,5 +1,6 @@
 #include "relay/broker/protocols.hpp"
 
+#include "relay/broker/sqs_options.hpp"
 #include "transport/amqp/amqp_url.hpp"
 #include "transport/topic_name.hpp"
 
@@ -64,6 +65,12 @@ constexpr ProtocolOption redis_options[] = {
     {"max_length", [](const Option &given) { return number(given, "entries", 1, INT_MAX); }},
 };
 
+constexpr ProtocolOption sqs_options[] = {
+    {"endpoint", [](const Option &given) { return given.text; }},
+    {"region", parse_region},
+    {"tls_ca_file", [](const Option &given) { return given.text; }},
+};
+
 constexpr Protocol protocols[] = {
     {.name = "amqp",
      .port = transport::plain_port,
@@ -72,6 +79,7 @@ constexpr Protocol protocols[] = {
      .check = nullptr},
     {.name = "kafka", .port = 9092, .tls_port = 9092, .server_options = kafka_options, .check = check_kafka},
     {.name = "redis", .port = 6379, .tls_port = 6379, .server_options = redis_options, .check = nullptr},
+    {.name = "sqs", .server_options = sqs_options, .check = check_sqs, .locate = locate_sqs},
 };
 
 [[noreturn]] void refuse(const Protocol &protocol, const std::string &feature, const char *hint)
@@ -101,7 +109,7 @@ void check_relay_option(const Protocol &protocol, const std::string &key)
     if (!protocol.is_amqp() && is_one_of(key, {"declare", "exchange", "exchange_type", "expiration", "lease",
                                                "max_depth", "priority", "resume_depth", "watch_queues"}))
         refuse(protocol, "option \"" + key + "\"",
-               "Omit it, or set it to null. \"routing_key\" names the topic or stream.");
+               "Omit it, or set it to null. \"routing_key\" names the topic, stream or queue.");
 }
 
 void require_amqp(const Protocol &protocol, const std::string &feature)

@@ -2,10 +2,14 @@
 #pragma once
 
 #include "relay/message/options.hpp"
+#include "transport/endpoint.hpp"
 
+#include <map>
 #include <span>
 
 namespace outbox::relay {
+
+using ProtocolOptions = std::map<std::string, std::string>;
 
 struct ProtocolOption {
     std::string_view name;
@@ -18,8 +22,11 @@ struct Protocol {
     std::uint16_t tls_port;
     std::span<const ProtocolOption> server_options;
     void (*check)(const RelayOptions &); // throws OptionError for what it cannot send; null: no limits
+    // For a service whose own options replace "host", "port" and the TLS options. It may complete them.
+    transport::Endpoint (*locate)(ProtocolOptions &) = nullptr;
 
     bool is_amqp() const { return name == "amqp"; }
+    bool uses_aws_keys() const { return name == "sqs"; }
 };
 
 // All throw OptionError.

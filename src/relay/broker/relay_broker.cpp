@@ -21,9 +21,11 @@ std::optional<RelayBroker> load_broker(const RelayOptions &options)
         target.tls = std::move(server.tls);
         broker.protocol = server.protocol;
         broker.protocol_options = std::move(server.protocol_options);
+        broker.credentials = std::move(server.credentials);
     } else if (*settings::amqp_url() != '\0') {
         target.url = transport::parse_amqp_url(settings::amqp_url());
-        broker.credentials = {.file = settings::credentials_file, .command = settings::credentials_command};
+        broker.credentials = {
+            .file = settings::credentials_file, .command = settings::credentials_command, .prefix = "outbox_relay."};
     } else {
         return std::nullopt;
     }

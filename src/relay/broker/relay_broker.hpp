@@ -5,16 +5,15 @@
 #include "relay/broker/protocols.hpp"
 #include "transport/amqp/target.hpp"
 
-#include <map>
 #include <optional>
 
 namespace outbox::relay {
 
 struct RelayBroker {
-    transport::Target target;      // without a lease
-    CredentialsSource credentials; // for the default broker: others have theirs in a user mapping
+    transport::Target target; // without a lease
+    CredentialsSource credentials;
     const Protocol *protocol = &protocol_named("amqp");
-    std::map<std::string, std::string> protocol_options;
+    ProtocolOptions protocol_options;
     bool operator==(const RelayBroker &) const = default;
 };
 

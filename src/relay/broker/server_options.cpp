@@ -85,6 +85,8 @@ void set_server_option(Server &server, const Option &option)
     const Protocol &protocol = *server.options.protocol;
     std::string known;
     for (const auto &common : server_options) {
+        if (protocol.locate != nullptr && common.name != "protocol")
+            continue;
         if (common.name == key)
             return common.set(server, option);
         known.append(known.empty() ? "" : ", ").append(common.name);
@@ -100,18 +102,24 @@ void set_server_option(Server &server, const Option &option)
                       "Options of protocol " + std::string(protocol.name) + ": " + known + ".");
 }
 
-void set_user(Credentials &credentials, const Option &option)
+void set_user(MappingOptions &credentials, const Option &option)
 {
     credentials.user = option.text;
 }
 
-void set_password(Credentials &credentials, const Option &option)
+void set_password(MappingOptions &credentials, const Option &option)
 {
     credentials.password = option.text;
 }
 
-constexpr KnownOption<Credentials> mapping_options[] = {
+constexpr KnownOption<MappingOptions> mapping_options[] = {
+    {"credentials_command", "string",
+     [](MappingOptions &mapping, const Option &option) { mapping.source.command = option.text; }},
+    {"credentials_file", "string",
+     [](MappingOptions &mapping, const Option &option) { mapping.source.file = option.text; }},
     {"password", "string", set_password},
+    {"session_token", "string",
+     [](MappingOptions &mapping, const Option &option) { mapping.session_token = option.text; }},
     {"user", "string", set_user},
 };
 
@@ -140,6 +148,10 @@ ServerOptions parse_server_options(const std::vector<Option> &options, const tra
         set_server_option(server, option);
     if (const auto vhost = server.options.protocol_options.extract("vhost"))
         server.options.url.vhost = vhost.mapped();
+    if (const auto locate = server.options.protocol->locate) {
+        server.options.url.endpoints = {locate(server.options.protocol_options)};
+        return server.options;
+    }
     if (server.hosts.empty())
         throw OptionError("option \"host\" is required", "Specify the broker's hosts, for example host 'mq1,mq2'.");
     if (!server.options.url.tls && !server.tls_option.empty())
@@ -148,14 +160,17 @@ ServerOptions parse_server_options(const std::vector<Option> &options, const tra
     return server.options;
 }
 
-Credentials parse_mapping_options(const std::vector<Option> &options)
+MappingOptions parse_mapping_options(const std::vector<Option> &options)
 {
-    Credentials credentials;
+    MappingOptions credentials;
     set_options(mapping_options, options, credentials);
-    if (credentials.user.empty() || credentials.password.empty())
-        throw OptionError(
-            "options \"user\" and \"password\" are required",
-            "Specify the broker credentials in the user mapping. For Redis without ACLs, the user is 'default'.");
+    if (credentials.source.is_set() && options.size() > 1)
+        throw OptionError(R"("credentials_file" or "credentials_command" must be the only option of a user mapping)",
+                          "Drop the other options.");
+    if (!credentials.source.is_set() && (credentials.user.empty() || credentials.password.empty()))
+        throw OptionError("options \"user\" and \"password\" are required",
+                          "Specify the broker credentials in the user mapping. For Redis without ACLs, the user is "
+                          "'default'. For SQS, give the access key ID and the secret access key.");
     return credentials;
 }
 

@@ -5,7 +5,6 @@
 #include "relay/broker/protocols.hpp"
 #include "transport/amqp/target.hpp"
 
-#include <map>
 #include <vector>
 
 namespace outbox::relay {
@@ -14,13 +13,20 @@ struct ServerOptions {
     transport::AmqpUrl url; // user and password are those of a user mapping
     transport::Tls tls;
     const Protocol *protocol = nullptr;
-    std::map<std::string, std::string> protocol_options{};
+    ProtocolOptions protocol_options{};
+    CredentialsSource credentials{};
+};
+
+// A session token, a file and a command are only for AWS keys.
+struct MappingOptions : Credentials {
+    std::string session_token;
+    CredentialsSource source;
 };
 
 // tls: what holds where the server says nothing. Throws OptionError.
 ServerOptions parse_server_options(const std::vector<Option> &options, const transport::Tls &tls);
 
 // Throws OptionError, which quotes no value.
-Credentials parse_mapping_options(const std::vector<Option> &options);
+MappingOptions parse_mapping_options(const std::vector<Option> &options);
 
 } // namespace outbox::relay
