@@ -18,6 +18,7 @@ from harness.broker import Broker
 from harness.kafka_cluster import KafkaCluster
 from harness.postgres import Postgres
 from harness.receiver import Receiver
+from harness.sqs import Moto, Sqs
 from harness.stage import Stage
 
 collect_ignore_glob = ["*/conftest.py"]     # python_files would take them for tests, and their names collide
@@ -130,6 +131,19 @@ def publish(stage):
 def real_kafka(workdir):
     with closing(KafkaCluster(workdir / "kafka")) as cluster:
         yield cluster.start()
+
+
+@pytest.fixture(scope="session")
+def moto(workdir):
+    with closing(Moto(workdir)) as server:
+        yield server
+
+
+@pytest.fixture
+def sqs(moto):
+    """A FIFO queue."""
+    with closing(Sqs(moto)) as destination:
+        yield destination
 
 
 @pytest.fixture

@@ -6,16 +6,19 @@ from contextlib import closing
 import pytest
 
 from harness import handlers
-from harness.destinations import PASSWORD, Amqp, MockKafka, RealKafka, Redis, compare_with_log, wait_relay
+from harness.destinations import Amqp, MockKafka, RealKafka, Redis, compare_with_log, wait_relay
+from harness.sqs import Sqs
 
 DESTINATIONS = {
     "amqp": lambda fixture: Amqp(fixture("broker")),
     "kafka": lambda fixture: MockKafka(),
     "redis": lambda fixture: Redis(fixture("pg").directory),
     "real kafka": lambda fixture: RealKafka(fixture("real_kafka")),
+    "sqs": lambda fixture: Sqs(fixture("moto"), fifo=False),
+    "sqs fifo": lambda fixture: Sqs(fixture("moto")),
 }
 MARKS = {"amqp": pytest.mark.extended,      # the other files of this folder test RabbitMQ more thoroughly
-         "real kafka": pytest.mark.kafka}
+         "real kafka": pytest.mark.kafka, "sqs": pytest.mark.extended, "sqs fifo": pytest.mark.extended}
 
 
 @pytest.fixture
@@ -42,9 +45,10 @@ def judge(pg, destination, note):
 
 
 def start_draining(pg, destination, **options):
-    destination.attach(pg, max_rate=1000, **options)
-    handlers.emit(pg, 100, 30)
-    wait_relay(pg, "confirmed > 100")
+    events = 100 * destination.events_per_key
+    destination.attach(pg, max_rate=events // 3, **options)
+    handlers.emit(pg, 100, destination.events_per_key)
+    wait_relay(pg, f"confirmed > {events // 30}")
 
 
 @pytest.mark.parametrize("options", [{"lanes": 2}, {"ordering": "pipelined"}], ids=["lanes", "pipelined"])
@@ -53,7 +57,7 @@ def test_committed_events_arrive_once_and_in_order(pg, destination, judge, optio
     pg.execute("BEGIN; SELECT outbox.emit('t', '{}'); ROLLBACK")
     with pg.connect(autocommit=False) as late:
         late.execute("SELECT outbox.emit('t', '{}', 'thing', 'late')")
-        handlers.emit(pg, 100, 30)
+        handlers.emit(pg, 100, destination.events_per_key)
         wait_relay(pg, "confirmed > 0")
     assert judge() == 0
 
@@ -76,12 +80,12 @@ def test_a_silent_broker_confirms_nothing(pg, destination, judge):
 
 def test_a_rejected_route_is_parked_while_others_flow(pg, destination, judge):
     destination.attach(pg)
-    with destination.rejecting(destination.route + ".other"):
-        pg.execute("""SELECT outbox.emit('t', '{}', 'thing', 'k' || i % 5, headers => '{"suffix": ".other"}')
-                        FROM generate_series(1, 50) AS i""")
-        handlers.emit(pg, 50, 10)
-        wait_relay(pg, "(confirmed, parked) = (500, 50)")
-    assert judge(destination.route + ".other") == 0
+    with destination.rejecting(destination.other_route):
+        pg.execute("""SELECT outbox.emit('t', '{}', 'thing', 'k' || mod(i, 5), headers => jsonb_build_object('suffix', %s::text))
+                        FROM generate_series(1, 50) AS i""", (destination.suffix,))
+        handlers.emit(pg, 20, destination.events_per_key)
+        wait_relay(pg, f"(confirmed, parked) = ({20 * destination.events_per_key}, 50)")
+    assert judge(destination.other_route) == 0
 
 
 def test_an_oversized_message_is_dead_until_the_limit_is_raised(pg, destination, judge):
@@ -100,7 +104,7 @@ def test_a_wrong_password_is_reported_but_not_shown(pg, destination, judge):
     handlers.emit(pg, 10, 10)
     wait_relay(pg, f"last_error ~ '{destination.login_error}' AND backlog = 100")
     assert "hunter2" not in pg.psql("-c", "SELECT outbox.stats(), outbox.health(), outbox.metrics()") + pg.log_text()
-    pg.execute(f"ALTER USER MAPPING FOR PUBLIC SERVER d OPTIONS (SET password '{PASSWORD}')")
+    pg.execute(f"ALTER USER MAPPING FOR PUBLIC SERVER d OPTIONS (SET password '{destination.password}')")
     assert judge() == 0
 
 

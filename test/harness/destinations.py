@@ -5,6 +5,7 @@ import signal
 import uuid
 from collections import namedtuple
 from contextlib import closing, contextmanager
+from functools import cached_property
 
 import kafka
 import redis
@@ -24,16 +25,32 @@ class Destination:
 
     host = "127.0.0.1"
     needs_login = True
+    user, password = USER, PASSWORD
     route = "events"
+    suffix = ".other"       # as the header "suffix", it selects other_route
+    keeps_order = True
+    events_per_key = 30     # in a backlog
 
-    def attach(self, pg, server=None, user=USER, password=PASSWORD, **options):
+    @cached_property
+    def other_route(self):
+        return self.route + self.suffix
+
+    @cached_property
+    def routing_key(self):
+        return self.route + "{headers.suffix}"
+
+    def server_options(self):
+        return {"host": self.host, "port": self.port}
+
+    def attach(self, pg, server=None, user=None, password=None, **options):
         """Creates the foreign server `d` and the relay `r`."""
-        server = {"protocol": self.protocol, "host": self.host, "port": self.port} | (server or {})
+        server = {"protocol": self.protocol} | self.server_options() | (server or {})
         listed = ", ".join(f""" "{name}" '{value}'""" for name, value in server.items())
         pg.execute(f"CREATE SERVER d FOREIGN DATA WRAPPER outbox_relay OPTIONS ({listed})")
         if self.needs_login:
-            pg.execute(f"CREATE USER MAPPING FOR PUBLIC SERVER d OPTIONS (user '{user}', password '{password}')")
-        options = {"server": "d", "routing_key": self.route + "{headers.suffix}"} | options
+            pg.execute("CREATE USER MAPPING FOR PUBLIC SERVER d"
+                       f" OPTIONS (user '{user or self.user}', password '{password or self.password}')")
+        options = {"server": "d", "routing_key": self.routing_key} | options
         pg.execute("SELECT outbox.create_relay('r', %s)", (json.dumps(options),))
 
     @contextmanager
@@ -223,7 +240,7 @@ class Comparison(namedtuple("Comparison", "events lost out_of_order duplicates")
 
 
 def compare_with_log(pg, destination, *other_routes):
-    """Waits for the relay, and asserts that every committed event has arrived, in order per key."""
+    """Waits for the relay, and asserts that every committed event has arrived, in order per key where that applies."""
     wait_relay(pg, "(backlog, parked, dead) = (0, 0, 0)", 120)
     events = [json.loads(record.body) for route in (destination.route, *other_routes) for record in destination.read(route)]
     first_arrivals = {int(event["id"]): event["entity_id"] for event in events}
@@ -233,7 +250,7 @@ def compare_with_log(pg, destination, *other_routes):
         out_of_order += number < newest.get(key, 0)
         newest[key] = number
     result = Comparison(len(committed), len(committed - set(first_arrivals)), out_of_order, len(events) - len(first_arrivals))
-    assert committed and set(first_arrivals) == committed and out_of_order == 0, str(result)
+    assert committed and set(first_arrivals) == committed and not (out_of_order and destination.keeps_order), str(result)
     return result
 
 
