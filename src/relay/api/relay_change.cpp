@@ -216,7 +216,7 @@ void drop_relay(const std::string &name)
         throw pg::Error("relay \"" + name + "\" has " + *parked.front().front() + " events that are parked or dead",
                         ERRCODE_OBJECT_IN_USE,
                         "Deliver the events in outbox.parked with outbox.retry() or outbox.redrive(), or delete them "
-                        "with outbox.discard().");
+                        "with outbox.discard(), which needs the id of an event that is not dead.");
     pg::query("DELETE FROM outbox.parked WHERE relay_id = $1::int", {std::to_string(relay_id)});
     pg::query("DELETE FROM outbox.progress WHERE relay_id = $1::int", {std::to_string(relay_id)});
     skip_restored_ids();

@@ -52,7 +52,7 @@ std::string printed_text(const std::string &command, const std::string &prefix,
     } catch (const std::runtime_error &error) {
         throw OptionError(
             prefix + "credentials_command: " + error.what(),
-            "The command must finish within outbox_relay.connect_timeout. See the server log for its standard error.");
+            "See the server log for its standard error. The command must finish within outbox_relay.connect_timeout.");
     }
 }
 

@@ -73,6 +73,10 @@ void check_sqs(const RelayOptions &options)
     if (options.body == Body::cloudevents_binary)
         throw OptionError("body \"cloudevents-binary\" does not apply to protocol sqs",
                           "Use \"cloudevents\". A message of SQS has only ten attributes.");
+    if (options.on_unroutable == OnUnroutable::discard)
+        throw OptionError(
+            R"(on_unroutable "discard" does not apply to protocol sqs)",
+            "Use a filter. SQS can report a denied queue as missing, so a wrong policy would lose events.");
     if (options.routing_key == RelayOptions().routing_key) // an event type usually has a dot
         throw OptionError("protocol sqs needs the option \"routing_key\"",
                           R"(Name the queue, such as "events.fifo" or "app-{entity_type}".)");

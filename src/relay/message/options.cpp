@@ -328,7 +328,7 @@ RelayOptions parse_options(const std::vector<Option> &options)
     for (const Option &option : options)
         if (is_one_of(option.key, {"queue", "stream", "topic"}))
             throw OptionError("unknown option \"" + option.key + "\"",
-                              "Use \"routing_key\" for a topic, stream or Celery queue.");
+                              "Use \"routing_key\" for a topic, stream, SQS queue or Celery queue.");
     set_options(known_options, options, parsed);
     for (const Option &option : options)
         check_applicability(option, parsed);

@@ -18,6 +18,7 @@
 namespace outbox::transport::curl {
 
 constexpr std::size_t max_response = 65'536; // bytes of headers and body
+constexpr std::size_t excerpt_size = 256;
 constexpr long buffer_size = 16'384;
 // The status decides. The body is read only for the excerpt and to reuse the connection, so a slow one is abandoned.
 constexpr std::chrono::seconds body_patience{1};
@@ -47,6 +48,8 @@ struct Transfer {
         if (const CURLcode code = curl_easy_setopt(easy.get(), option, value); code != CURLE_OK)
             throw std::runtime_error(std::string("could not configure libcurl: ") + curl_easy_strerror(code));
     }
+
+    std::size_t kept_bytes() const { return config->needs_body ? max_response : excerpt_size; }
 
     void add_header(const char *line)
     {
@@ -101,7 +104,7 @@ inline std::size_t on_header(char *data, std::size_t, std::size_t size, Transfer
 inline std::size_t on_body(char *data, std::size_t, std::size_t size, Transfer *transfer) noexcept
 {
     std::string &excerpt = transfer->response.excerpt; // has its capacity already
-    excerpt.append(data, std::min(size, transfer->config->excerpt_size - excerpt.size()));
+    excerpt.append(data, std::min(size, transfer->kept_bytes() - excerpt.size()));
     return (transfer->received += size) > max_response ? 0 : size;
 }
 
@@ -157,7 +160,7 @@ inline void configure(Transfer &transfer, const HttpClient::Config &config)
     transfer.set(CURLOPT_HEADERDATA, &transfer);
     transfer.set(CURLOPT_WRITEFUNCTION, on_body);
     transfer.set(CURLOPT_WRITEDATA, &transfer);
-    if (config.proxy.empty() && config.permits) {
+    if (config.proxy.empty()) {
         transfer.set(CURLOPT_OPENSOCKETFUNCTION, open_socket);
         transfer.set(CURLOPT_OPENSOCKETDATA, &transfer);
     }
@@ -225,7 +228,7 @@ inline int CurlClient::watch(CURL *, curl_socket_t socket, int what, CurlClient 
 inline void CurlClient::post(HttpRequest request, Token token)
 {
     // A proxy resolves names itself, so only literal addresses can be checked.
-    if (!config_.proxy.empty() && config_.permits && !permits(config_, request.url, {}))
+    if (!config_.proxy.empty() && !permits(config_, request.url, {}))
         return finished_.push_back({.token = token, .error = not_allowed});
     if (idle_.empty())
         configure(*idle_.emplace_back(&transfers_.emplace_back()), config_);
@@ -240,7 +243,7 @@ inline void CurlClient::start(Transfer &transfer, Token token, bool ask_first)
 {
     const HttpRequest &request = transfer.request;
     transfer.response = {.token = token};
-    transfer.response.excerpt.reserve(config_.excerpt_size);
+    transfer.response.excerpt.reserve(transfer.kept_bytes());
     transfer.received = 0;
     transfer.refused = transfer.permitted = false;
     transfer.asked_first = ask_first;
@@ -275,7 +278,8 @@ inline std::vector<HttpResponse> CurlClient::advance()
     curl_multi_socket_action(multi_.get(), CURL_SOCKET_TIMEOUT, 0, &count);
     while (const CURLMsg *message = curl_multi_info_read(multi_.get(), &count))
         finish(message->easy_handle, message->data.result);
-    abandon_slow_bodies();
+    if (!config_.needs_body)
+        abandon_slow_bodies();
     return std::exchange(finished_, {});
 }
 
@@ -308,7 +312,8 @@ inline void CurlClient::finish(CURL *easy, CURLcode result)
     HttpResponse &response = finished_.emplace_back(std::move(transfer->response));
     response.duration = std::chrono::microseconds(duration);
     const long proxy_status = transfer->info(CURLINFO_HTTP_CONNECTCODE);
-    const bool cut_off = result != CURLE_OK && transfer->may_be_reading() && !transfer->uploaded();
+    const bool cut_off =
+        result != CURLE_OK && (config_.needs_body || (transfer->may_be_reading() && !transfer->uploaded()));
     if (std::exchange(transfer->answered_at, std::nullopt) && !cut_off) {
         response.status = static_cast<int>(transfer->info(CURLINFO_RESPONSE_CODE));
         response.retry_after = std::chrono::seconds(retry_after);
@@ -319,7 +324,7 @@ inline void CurlClient::finish(CURL *easy, CURLcode result)
     } else if (result == CURLE_OK) {
         response.error = "the response ended within its headers";
     } else if (transfer->received > max_response) {
-        response.error = "response headers are too large";
+        response.error = config_.needs_body ? "the response is too large" : "response headers are too large";
     } else { // the details of a proxy error may quote its password
         response.error =
             transfer->error[0] != '\0' && config_.proxy.empty() ? transfer->error.data() : curl_easy_strerror(result);

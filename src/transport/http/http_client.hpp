@@ -44,10 +44,9 @@ class HttpClient {
     struct Config {
         std::string proxy;
         std::string ca_file;
-        // See address_policy.hpp. Null permits every address.
-        std::function<bool(const std::string &host, const std::string &address)> permits;
+        std::function<bool(const std::string &host, const std::string &address)> permits; // address_policy.hpp
         std::size_t max_connections;
-        std::size_t excerpt_size = 256;
+        bool needs_body = false; // the excerpt is the whole body, and a response without it has failed
     };
     using Factory = HttpClient *(*)(const Config &);
 

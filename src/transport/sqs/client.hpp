@@ -24,8 +24,9 @@ class Client {
     explicit Client(ModuleTarget &target)
         : region_(target.options["region"]), url_(target.options["endpoint"] + "/"), key_store_(target),
           http_({.ca_file = target.options["tls_ca_file"],
+                 .permits = [](const std::string &, const std::string &) { return true; }, // as for any broker
                  .max_connections = max_requests,
-                 .excerpt_size = curl::max_response})
+                 .needs_body = true})
     {
         for (const int fd : {http_.socket(), timer_.fd()})
             if (epoll_event event{.events = EPOLLIN}; epoll_ctl(socket(), EPOLL_CTL_ADD, fd, &event) != 0)
@@ -77,7 +78,7 @@ class Client {
     }
 
     // The error of a response or of an entry. After its first line, a signature error quotes the request's headers.
-    Failure failure_of(const std::string &code, std::string message, int status) const
+    Failure failure_of(const std::string &code, const std::string &message, int status) const
     {
         constexpr std::size_t longest = 500;
         std::string text = code.substr(code.find('#') + 1) + (message.empty() ? "" : ": " + message);
@@ -87,7 +88,7 @@ class Client {
         text.resize(std::min({text.find('\n'), text.size(), longest}));
         std::ranges::replace_if(
             text, [](char c) { return c < ' ' || c > '~'; }, '?');
-        return {cause_of(code, status), text};
+        return {cause_of(code, message, status), text};
     }
 
   private:
@@ -113,7 +114,7 @@ class Client {
         if (response.succeeded())
             reply.failure = {Failure::Cause::unknown, "the response is not a JSON object"};
         else if (code.empty())
-            reply.failure = {cause_of("", response.status), response.problem()};
+            reply.failure = {cause_of("", "", response.status), response.problem()};
         else
             reply.failure = failure_of(code, message, response.status);
         return reply;

@@ -13,16 +13,20 @@ struct Failure {
         temporary, // a fault within SQS
         queue_missing,
         queue_denied,
-        content, // of a message, or of one of a batch's messages
+        content, // SQS will never accept the message, or one of the batch
+        invalid, // a parameter of the message or batch, which may not be the message's fault
         unknown, // including an invalid signature or key, and no response at all
     };
     Cause cause;
     std::string text; // without secrets
+
+    bool concerns_queue() const { return cause == Cause::queue_missing || cause == Cause::queue_denied; }
+    bool concerns_message() const { return cause == Cause::content || cause == Cause::invalid; }
 };
 
 // code: such as "com.amazonaws.sqs#QueueDoesNotExist", "AccessDeniedException" or "KMS.ThrottlingException".
 // status: that of the response, or its equivalent for an entry.
-inline Failure::Cause cause_of(std::string_view code, int status)
+inline Failure::Cause cause_of(std::string_view code, std::string_view message, int status)
 {
     using enum Failure::Cause;
     code.remove_prefix(code.find('#') + 1);
@@ -38,9 +42,12 @@ inline Failure::Cause cause_of(std::string_view code, int status)
     if (relay::is_one_of(code, {"AccessDenied", "InvalidAddress", "UnsupportedOperation"}) || code.starts_with("Kms") ||
         code.starts_with("KMS."))
         return queue_denied;
-    if (status == 413 ||
-        relay::is_one_of(code, {"BatchRequestTooLong", "InvalidMessageContents", "InvalidParameterValue"}))
+    if (status == 413 || relay::is_one_of(code, {"BatchRequestTooLong", "InvalidMessageContents"}))
         return content;
+    if (relay::is_one_of(code, {"InvalidParameterValue", "InvalidAttributeValue", "MissingParameter"}))
+        // Only the text says that a message exceeds the queue's maximum. The second one is ElasticMQ's.
+        return message.find("must be shorter") != std::string_view::npos || message == "MessageTooLong" ? content
+                                                                                                        : invalid;
     return status >= 500 ? temporary : unknown;
 }
 

@@ -25,7 +25,7 @@ struct Pending {
     std::string queue;
     Entry entry;
     int faults = 0;
-    bool alone = false; // its batch was rejected for the content of one message
+    bool alone = false; // its batch was rejected because of one message
 };
 
 // A GetQueueUrl call has no messages.
@@ -40,6 +40,7 @@ struct Queue {
     int lookup_faults = 0;
     std::set<std::string> groups_in_flight;
     Clock::time_point paused_until;
+    std::optional<Clock::time_point> failing_since; // while its calls are retried
     relay::Backoff backoff{50ms, 5s, static_cast<unsigned>(getpid())};
 };
 
@@ -182,15 +183,16 @@ class SqsPublisher final : public Publisher {
         for (const Pending &message : call.messages)
             queue.groups_in_flight.erase(message.entry.group);
         for (auto message = call.messages.begin(); message != call.messages.end();) {
-            const bool settled = reply.failure ? request_failed(*message, queue, *reply.failure, batched)
-                                               : entry_answered(*message, queue, reply.result);
+            const bool settled = reply.failure ? request_failed(*message, *reply.failure, batched)
+                                               : entry_answered(*message, reply.result);
             message = settled ? call.messages.erase(message) : std::next(message);
         }
-        if (call.messages.empty())
+        if (call.messages.empty()) {
             queue.backoff.reset();
+            queue.failing_since.reset();
+        }
         waiting_.splice(waiting_.begin(), call.messages);
-        if (reply.failure &&
-            (reply.failure->cause == Cause::queue_missing || reply.failure->cause == Cause::queue_denied))
+        if (reply.failure && reply.failure->concerns_queue())
             reject_queue(call.queue, *reply.failure);
     }
 
@@ -201,26 +203,25 @@ class SqsPublisher final : public Publisher {
         if (!queue.url.empty())
             return;
         const Failure failure = reply.failure.value_or(Failure{Cause::unknown, "the response has no queue URL"});
-        if (failure.cause == Cause::queue_missing || failure.cause == Cause::queue_denied)
+        if (failure.concerns_queue())
             reject_queue(name, failure);
-        else if (!retries(queue, failure, queue.lookup_faults))
+        else if (!retries(name, failure, queue.lookup_faults))
             failure_ = describe(name, failure);
     }
 
     // These two return whether the message has its outcome. Otherwise it waits again.
-    bool request_failed(Pending &message, Queue &queue, const Failure &failure, bool batched)
+    bool request_failed(Pending &message, const Failure &failure, bool batched)
     {
-        if (failure.cause == Cause::content && !batched)
+        if (failure.concerns_message() && !batched)
             return reject(message, failure);
-        if (failure.cause == Cause::content)
+        if (failure.concerns_message())
             message.alone = true;
-        else if (failure.cause != Cause::queue_missing && failure.cause != Cause::queue_denied &&
-                 !retries(queue, failure, message.faults))
+        else if (!failure.concerns_queue() && !retries(message.queue, failure, message.faults))
             failure_ = describe(message.queue, failure);
         return false;
     }
 
-    bool entry_answered(Pending &message, Queue &queue, const nlohmann::json &result)
+    bool entry_answered(Pending &message, const nlohmann::json &result)
     {
         if (find_entry(result, "Successful", message.token) != nullptr) {
             outcomes_.push_back({Outcome::Kind::confirmed, message.token});
@@ -234,7 +235,7 @@ class SqsPublisher final : public Publisher {
         const auto sender_fault = failed->find("SenderFault");
         const Failure failure = client_.failure_of(text_of(*failed, "Code"), text_of(*failed, "Message"),
                                                    sender_fault != failed->end() && *sender_fault == true ? 400 : 500);
-        return !retries(queue, failure, message.faults) && reject(message, failure);
+        return !retries(message.queue, failure, message.faults) && reject(message, failure);
     }
 
     static const nlohmann::json *find_entry(const nlohmann::json &result, const char *list, Token token)
@@ -247,12 +248,17 @@ class SqsPublisher final : public Publisher {
     }
 
     // Pauses the queue if the failure is likely to pass. Such a retry uses none of the event's attempts.
-    bool retries(Queue &queue, const Failure &failure, int &faults)
+    bool retries(const std::string &name, const Failure &failure, int &faults)
     {
         if (failure.cause != Cause::throttled && (failure.cause != Cause::temporary || ++faults >= max_tries))
             return false;
-        if (const auto now = Clock::now(); queue.paused_until <= now) // concurrent failures count once
+        Queue &queue = queue_named(name);
+        const auto now = Clock::now();
+        if (queue.paused_until <= now) // concurrent failures count once
             queue.paused_until = now + queue.backoff.next();
+        queue.failing_since = queue.failing_since.value_or(now);
+        if (now - *queue.failing_since > stall_shown_after) // the lane's state does not show it if other queues flow
+            target_.warn(describe(name, failure), "If SQS throttles the queue, raise its quota or set max_rate.");
         last_error_ = failure.text;
         return true;
     }

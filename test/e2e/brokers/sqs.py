@@ -2,6 +2,7 @@
 
 import json
 import random
+import time
 from contextlib import closing
 
 import psycopg
@@ -135,11 +136,43 @@ def test_throttling_slows_the_relay_and_uses_no_attempts(pg, sqs, answer):
     assert times[5] - times[0] > 1      # five pauses that double from 50 ms
 
 
-def test_lasting_throttling_is_reported(pg, sqs):
-    sqs.script = for_batches(lambda request: error(400, "RequestThrottled"))
+def test_lasting_throttling_is_reported_also_while_another_queue_flows(pg, sqs):
+    def is_reported():
+        pg.execute("SELECT outbox.emit('t', '{}', headers => jsonb_build_object('suffix', %s::text))", (sqs.suffix,))
+        return f'queue "{sqs.route}": RequestThrottled' in pg.log_text()
+
+    sqs.create_queue(sqs.other_route)
+    sqs.script = for_batches(lambda request: request.json["QueueUrl"].endswith(sqs.route) and error(400, "RequestThrottled"))
     sqs.attach(pg)
     handlers.emit(pg, 1)
-    wait_relay(pg, "state = 'blocked' AND detail ~ 'RequestThrottled'")
+    wait_until(is_reported, interval=0.2)
+    wait_relay(pg, "confirmed > 5 AND state = 'blocked' AND detail ~ 'RequestThrottled'")
+
+
+@pytest.mark.parametrize("code", ["InvalidParameterValueException", "InvalidAttributeValue"])
+def test_an_invalid_parameter_of_every_request_kills_no_event(pg, sqs, code):
+    sqs.script = for_batches(lambda request: error(400, code))
+    sqs.attach(pg)
+    handlers.emit(pg, 5)
+    wait_relay(pg, "(parked, dead) = (5, 0)")
+    sqs.script = lambda request: None
+    compare_with_log(pg, sqs)
+
+
+def test_a_slow_response_body_is_awaited(pg, sqs):
+    def answer_slowly(request):
+        def send(connection):
+            _, _, body = sqs.forward(request)
+            connection.sendall(b"HTTP/1.1 200 OK\r\ncontent-length: %d\r\nconnection: close\r\n\r\n" % len(body))
+            time.sleep(2.5)
+            connection.sendall(body)
+
+        return send
+
+    sqs.script = for_batches(answer_slowly)
+    sqs.attach(pg)
+    handlers.emit(pg, 1)
+    wait_relay(pg, "(confirmed, reconnects) = (1, 0)", 20)
 
 
 @pytest.mark.parametrize("answer", [
@@ -169,9 +202,9 @@ def test_a_lost_response_causes_no_duplicate_on_a_fifo_queue(pg, sqs):
     assert sum(len(request.json["Entries"]) for request in sqs.batches()) > 60
 
 
-def test_a_denied_queue_is_parked_even_if_unroutable_events_are_discarded(pg, sqs, moto):
+def test_a_denied_queue_is_parked(pg, sqs, moto):
     user, password = moto.create_user("sqs:GetQueueUrl")
-    sqs.attach(pg, user=user, password=password, on_unroutable="discard")
+    sqs.attach(pg, user=user, password=password)
     handlers.emit(pg, 5, 2)
     wait_relay(pg, "parked = 10 AND last_error ~ 'AccessDenied'")
     assert "Allow sqs:GetQueueUrl and sqs:SendMessage" in pg.log_text()
@@ -223,7 +256,8 @@ def test_an_idle_lane_sleeps_and_makes_no_calls(pg, sqs):
 @pytest.mark.parametrize("options, message", [
     ({"routing_key": None}, 'needs the option "routing_key"'), ({"routing_key": "app.{entity_type}"}, "SQS queue name"),
     ({"body": "batch"}, "ten messages per request"), ({"body": "cloudevents-binary"}, "only ten attributes"),
-    ({"body": "celery", "task": "a.b"}, "RabbitMQ"), ({"exchange": "x"}, "does not apply to protocol sqs")])
+    ({"body": "celery", "task": "a.b"}, "RabbitMQ"), ({"exchange": "x"}, "does not apply to protocol sqs"),
+    ({"on_unroutable": "discard"}, "a denied queue as missing")])
 def test_options_that_cannot_work_are_refused(pg, sqs, options, message):
     with pytest.raises(psycopg.errors.InvalidParameterValue, match=message):
         sqs.attach(pg, **options)
