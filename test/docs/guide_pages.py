@@ -1,7 +1,5 @@
 """The SQL in the README, the tutorial and the delivery guides runs as shown."""
 
-import json
-
 import pytest
 
 from harness.consumer import read_queue
@@ -28,25 +26,47 @@ def received(pg, broker, queue, event_types="%"):
 
 
 @pytest.fixture
-def pg(make_server, broker):
-    server = make_server(outbox_relay__amqp_url=broker.url(), outbox_relay__webhook_allowed_networks="127.0.0.1").start()
+def fresh(make_server, broker):
+    """A server that has never had a broker."""
+    server = make_server(outbox_relay__webhook_allowed_networks="127.0.0.1").start()
     yield server
     server.remove()
     broker.delete(queues=[queue + suffix for queue in QUEUES for suffix in ("", ".dlq")],
                   exchanges=["outbox", "plane.event_stream", "search", "replay", *(f"{queue}.dlx" for queue in QUEUES)])
 
 
-def test_the_readme_example_delivers_the_message_shown(pg, broker, receiver):
-    pg.execute("CREATE TABLE issues (id int PRIMARY KEY, name text); INSERT INTO issues VALUES (42, 'Login fails')")
-    run_page(pg, "../README.md", receiver)
-    (shown,) = map(json.loads, examples("../README.md", "json"))
-    (message,) = received(pg, broker, "events")
-    assert {field: message.envelope[field] for field in shown} == shown
-    assert receiver.wait(1)[0].json == message.envelope
+@pytest.fixture
+def pg(fresh, broker):
+    fresh.set(outbox_relay__amqp_url=broker.url())
+    return fresh
 
 
-def test_the_tutorial_delivers_its_events_and_its_binding_matches_every_delete(pg, broker):
-    run_page(pg, "tutorial/getting-started.md")
+def run_sql(pg, sql):
+    """The last row that psql prints."""
+    script = pg.directory / "examples.sql"
+    script.write_text(sql, encoding="utf-8")
+    return pg.psql("-qAt", "-F", " | ", "-f", str(script)).splitlines()[-1]
+
+
+def test_the_readme_example_needs_no_broker_and_its_events_are_delivered_later(fresh, broker, receiver):
+    pg = fresh
+    first, to_rabbitmq, to_webhook = examples("../README.md")
+    assert [run_sql(pg, first) + "\n"] == examples("../README.md", "text")
+    pg.set(outbox_relay__amqp_url=broker.url())
+    pg.psql("-c", to_rabbitmq)
+    run_sql(pg, to_webhook.replace("https://example.com", receiver.url))
+    messages = received(pg, broker, "events")
+    assert [message.envelope["payload"]["data"]["name"] for message in messages] == ["Login fails on Safari", "Login works again"]
+    assert receiver.wait(1)[0].json == messages[1].envelope
+
+
+def test_the_tutorial_delivers_without_a_broker_and_then_to_its_queues(fresh, broker):
+    pg = fresh
+    steps = examples("tutorial/getting-started.md")
+    assert run_sql(pg, "".join(steps[:3])) in ("issues.created", "report.finished")
+    assert pg.value("SELECT count(*) FROM received") == 2
+    pg.set(outbox_relay__amqp_url=broker.url())
+    run_sql(pg, "".join(steps[3:]))
     assert {message.event_type for message in received(pg, broker, "events")} == {
         "issues.created", "issues.deleted", "report.finished"}
     pg.execute("SELECT outbox.emit('workitem.comment.deleted', '{}')")
