@@ -13,6 +13,7 @@ from harness import build, processes
 from harness.certificates import Authority
 from harness.waiting import wait_until
 
+VERSION = "4.4.0"
 USER, PASSWORD = "conformance", "pass w,rd=1"
 SCRAM_USER, SCRAM_PASSWORD = "scram", "scram-secret"
 MAX_REQUEST = 2_000_000     # the broker hangs up above it
@@ -37,10 +38,25 @@ def installed(name, command):
     return directory
 
 
-def kafka_libraries(version="4.4.0"):
-    return installed(f"kafka-{version}", lambda directory: [
-        "mvn", "-q", "-B", "-f", build.SOURCE / "test/kafka/pom.xml", f"-Dkafka.version={version}",
+def maven_libraries(name, project, **versions):
+    """A directory with the dependencies of a Maven project in test/kafka."""
+    return installed(name, lambda directory: [
+        "mvn", "-q", "-B", "-f", build.SOURCE / "test/kafka" / project,
+        *(f"-D{product}.version={version}" for product, version in versions.items()),
         f"-DoutputDirectory={directory}", "org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies"])
+
+
+def kafka_libraries(version=VERSION):
+    return maven_libraries(f"kafka-{version}", "pom.xml", kafka=version)
+
+
+def java(libraries, flags, *arguments):
+    return ["java", *flags, "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn", "-cp", f"{libraries}/*", *map(str, arguments)]
+
+
+def write_properties(path, settings):
+    path.write_text("".join(f"{name}={value}\n" for name, value in settings.items()), encoding="utf-8")
+    return path
 
 
 def current_librdkafka(version="2.14.0"):
@@ -61,13 +77,10 @@ class Node:
         self.process = None
 
     def java(self, flags, *arguments):
-        return ["java", "-Xmx768m", *flags, "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn", "-cp", f"{kafka_libraries()}/*",
-                *map(str, arguments)]
+        return java(kafka_libraries(), ["-Xmx768m", *flags], *arguments)
 
     def configuration(self):
-        path = self.directory / "server.properties"
-        path.write_text("".join(f"{name}={value}\n" for name, value in self.settings.items()), encoding="utf-8")
-        return path
+        return write_properties(self.directory / "server.properties", self.settings)
 
     def launch(self, flags):
         self.process = processes.start(self.java(flags, "kafka.Kafka", self.configuration()), self.directory / "log",
