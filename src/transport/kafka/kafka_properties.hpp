@@ -18,7 +18,9 @@ inline std::map<std::string, std::string> kafka_properties(const ModuleTarget &t
         {"max.in.flight.requests.per.connection", "1"},
         {"partitioner", "murmur2_random"}, // as in the Java client
         {"client.id", "outbox_relay"},
-        {"linger.ms", "1"},
+        // Records still form batches while a request is in flight. A delay would add to the latency of each event, and
+        // limit a key to one event per delay under strict ordering.
+        {"linger.ms", "0"},
         {"socket.nagle.disable", "true"},
         {"socket.keepalive.enable", "true"},
         {"message.timeout.ms", std::to_string(timeout)},
