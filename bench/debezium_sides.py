@@ -1,0 +1,157 @@
+"""The two sides of `bench/run debezium`, each with a server of its own, and all of their settings."""
+
+import json
+import os
+import signal
+from abc import ABC, abstractmethod
+from collections.abc import Iterator
+from contextlib import closing, contextmanager
+from dataclasses import dataclass
+
+from harness.debezium import OUTBOX_ROUTER, Debezium
+from harness.destinations import wait_relay
+from harness.kafka_cluster import KafkaCluster
+from harness.postgres import Postgres
+from harness.waiting import wait_until
+
+CONNECTOR = "shop"
+DURABLE = {"fsync": "on", "synchronous_commit": "on", "track_commit_timestamp": "on"}
+
+# With half this heap, garbage collection takes up to a quarter of the CPU time of a drain. The compiler's threads must not exit,
+# so that their CPU time can be subtracted.
+JVM = ["-Xmx512m", "-XX:+UseParallelGC", "-XX:-UseDynamicNumberOfCompilerThreads"]
+CONNECT_OFFSET_INTERVAL_MS = 60_000     # the default
+# Work that a consumer of these events does not need. The harness also turns schemas off.
+LEAN = {"extended.headers.enabled": "false", "statistics.metrics.enabled": "false"}
+# No setting is best at everything, so each goal gets the best that we found. Debezium sleeps for poll.interval.ms whenever its
+# stream is idle, and waits as long for a batch to fill. Larger batches and queues, or lz4, did not drain faster.
+TUNINGS = {
+    goal: {"poll.interval.ms": poll, "max.batch.size": events,
+           "producer.override.linger.ms": linger, "producer.override.batch.size": size}
+    for goal, poll, events, linger, size in [("throughput", 10, 2048, 5, 262144),
+                                             ("CPU", 500, 2048, 20, 262144),       # the connector's defaults
+                                             ("latency", 1, 1, 0, 16384)]}
+
+
+@dataclass
+class Workload:
+    """Each inserted row is one event of about 450 bytes. Its key is a serial number `n`, or `n` modulo a number of keys."""
+
+    table: str
+    columns: str
+    values: str
+    key: str
+    topic: str
+    connector: dict[str, str]
+    capture: str
+    relay: dict[str, str]
+
+    def insert(self, rows: int, keys: int | None = None) -> str:
+        number = "nextval('number')" + (f" % {keys}" if keys else "")
+        return f"INSERT INTO {self.table} SELECT {self.values} FROM (SELECT {number} FROM generate_series(1, {rows})) AS s (n)"
+
+
+WORKLOADS = {
+    "outbox": Workload(
+        table="outboxevent",
+        columns="""id uuid PRIMARY KEY, aggregatetype varchar(255) NOT NULL, aggregateid varchar(255) NOT NULL,
+                   type varchar(255) NOT NULL, payload jsonb""",
+        values="""gen_random_uuid(), 'order', n, 'OrderCreated',
+                  jsonb_build_object('id', n, 'status', 'new', 'quantity', n % 10, 'note', repeat(md5(n::text), 12))""",
+        key="aggregateid", topic="outbox.event.order", connector=OUTBOX_ROUTER,
+        capture="SELECT outbox.adopt('outboxevent')", relay={"body": "payload", "routing_key": "outbox.event.{entity_type}"}),
+    "table": Workload(
+        table="orders",
+        columns="id bigint PRIMARY KEY, customer uuid, status text, quantity int, created_at timestamptz, note text",
+        values="n, gen_random_uuid(), 'new', n % 10, now(), repeat(md5(n::text), 10)",
+        key="id", topic="shop.public.orders", connector={"table.include.list": "public.orders"},
+        capture="""SELECT outbox.track('orders', '{"verbs": {"truncate": null}}')""",
+        relay={"routing_key": "shop.public.{entity_type}"}),
+}
+
+
+class Side(ABC):
+    def __init__(self, pg: Postgres) -> None:
+        self.pg = pg
+
+    @abstractmethod
+    def reader(self) -> int:
+        """The process that reads committed changes. Freezing it makes a backlog without a restart or a second decoding."""
+
+    @abstractmethod
+    def workers(self) -> list[int]:
+        """All processes that PostgreSQL runs for delivery."""
+
+    def outside(self) -> list[int]:
+        """Those that run outside PostgreSQL."""
+        return []
+
+
+class DebeziumSide(Side):
+    def __init__(self, pg: Postgres, connect: Debezium) -> None:
+        super().__init__(pg)
+        self.connect = connect
+
+    def reader(self) -> int:
+        return int(wait_until(lambda: self.connect.walsender(CONNECTOR)))
+
+    def workers(self) -> list[int]:
+        return [self.reader()]
+
+    def outside(self) -> list[int]:
+        assert self.connect.process is not None
+        return [self.connect.process.pid]
+
+    def tune(self, goal: str) -> None:
+        self.connect.configure(CONNECTOR, TUNINGS[goal])
+
+
+class RelaySide(Side):
+    """Always has the default settings, including one lane and strict ordering."""
+
+    def reader(self) -> int:
+        return int(self.pg.value("SELECT pid FROM outbox.stats()"))
+
+    def workers(self) -> list[int]:
+        return list(self.pg.pids("outbox_relay %"))
+
+
+@contextmanager
+def frozen(*pids: int) -> Iterator[None]:
+    for pid in pids:
+        os.kill(pid, signal.SIGSTOP)
+    try:
+        yield
+    finally:
+        for pid in pids:
+            os.kill(pid, signal.SIGCONT)
+
+
+@contextmanager
+def server(model: Postgres, name: str, workload: Workload, settings: dict[str, str]) -> Iterator[Postgres]:
+    pg = Postgres(model.directory.parent / name, model.bin / "pg_config", model.settings | DURABLE | settings)
+    try:
+        pg.create().start().execute(f"CREATE SEQUENCE number; CREATE TABLE {workload.table} ({workload.columns})")
+        yield pg
+    finally:
+        pg.remove()
+
+
+@contextmanager
+def debezium(model: Postgres, cluster: KafkaCluster, workload: Workload) -> Iterator[DebeziumSide]:
+    with server(model, "debezium", workload, {"wal_level": "logical", "shared_preload_libraries": ""}) as pg:
+        connectors = {CONNECTOR: workload.connector | LEAN}
+        with closing(Debezium(pg.directory / "connect", pg, cluster, connectors, JVM, CONNECT_OFFSET_INTERVAL_MS)) as connect:
+            yield DebeziumSide(pg, connect.start())
+
+
+@contextmanager
+def outbox_relay(model: Postgres, cluster: KafkaCluster, workload: Workload) -> Iterator[Side]:
+    with server(model, "outbox_relay", workload, {"wal_level": "replica"}) as pg:
+        pg.execute(f"""CREATE EXTENSION outbox_relay; SELECT outbox.drop_relay('default');
+            CREATE SERVER kafka FOREIGN DATA WRAPPER outbox_relay OPTIONS (protocol 'kafka', host '{cluster.address()}')""")
+        pg.execute("SELECT outbox.create_relay('r', %s)", (json.dumps({"server": "kafka"} | workload.relay),))
+        pg.execute(workload.capture)
+        pg.execute(workload.insert(rows=1))     # a lane starts with its first event
+        wait_relay(pg, "confirmed = 1")
+        yield RelaySide(pg)
