@@ -12,6 +12,7 @@ from pathlib import Path
 import backfill
 import capture
 import consumers
+import debezium
 import destinations
 import drain
 import hot_key
@@ -36,7 +37,7 @@ SETTINGS = {"autovacuum": "off", "shared_buffers": "512MB", "max_wal_size": "8GB
 
 DELIVERY = {"drain": drain, "hot_key": hot_key, "latency": latency, "scale": scale, "consumers": consumers,
             "destinations": destinations, "slots": slots, "remote": remote}
-PARTS = [*DELIVERY, *live.PARTS, "webhooks", "backfill", "schemas", "capture", "plane", "pgbench"]
+PARTS = [*DELIVERY, *live.PARTS, "debezium", "webhooks", "backfill", "schemas", "capture", "plane", "pgbench"]
 PROGRAMS = ["bare_publisher", "bare_consumer", "bare_http", "bare_destinations"]
 
 
@@ -67,8 +68,9 @@ def main():
     arguments = argparse.ArgumentParser(description=__doc__)
     arguments.add_argument("parts", nargs="*", choices=[*PARTS, "all"], default="all")
     arguments.add_argument("--plot", type=Path, help="where to draw the results of live and peers")
-    arguments.add_argument("--rounds", type=int, default=5, help="rounds of each side (default 5)")
+    arguments.add_argument("--rounds", type=int, help="rounds of each side (default 5, and 3 for debezium)")
     options = arguments.parse_args()
+    debezium_rounds, options.rounds = options.rounds or 3, options.rounds or 5
     parts = PARTS if "all" in options.parts else options.parts
 
     def interrupt(*_):
@@ -93,6 +95,8 @@ def main():
                 part.run(pg, broker, programs, options.rounds)
             if traffic:
                 live.run(Rig(pg, broker, programs), traffic, options.rounds, options.plot)
+        if "debezium" in parts:
+            debezium.run(pg, debezium_rounds)
         if "webhooks" in parts:
             webhooks.run(pg, build_programs(), options.rounds)
         if "backfill" in parts:

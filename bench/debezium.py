@@ -1,0 +1,187 @@
+"""Debezium's outbox router and table capture against outbox_relay, into one Apache Kafka. See debezium_sides.py for settings."""
+
+import re
+import subprocess
+import time
+from collections import defaultdict
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
+from dataclasses import dataclass
+from pathlib import Path
+from statistics import median
+
+from cost import time_on_cpu
+from debezium_sides import WORKLOADS, Side, Workload, debezium, frozen, outbox_relay
+from harness import processes
+from harness.kafka_cluster import KafkaCluster
+from harness.memory import PeakMemory
+from harness.postgres import Postgres
+from harness.waiting import wait_until
+from kafka_topic import Topic
+from latency import delays, percentiles
+from live import CLIENTS, reaped_cpu
+
+BACKLOG, ROWS_PER_TRANSACTION = 100_000, 100
+FEW_KEYS, FEW_KEYS_BACKLOG = 10, 6000
+RATE, STEADY_EVENTS = 500, 1500
+FLAT_OUT_EVENTS = 3000
+# Events and rows per transaction that Debezium handles before it is measured, by tuning. They also warm the broker up.
+WARM_UP = {"throughput": [(100_000, 100), (20_000, 1), (100_000, 100)], "CPU": [(4000, 1)], "latency": [(10_000, 1)]}
+
+Figures = dict[str, float]
+
+
+@dataclass
+class Trial:
+    """The measurements of one side. Each begins with an empty table, and ends when Kafka has every event exactly once."""
+
+    side: Side
+    workload: Workload
+    topic: Topic
+
+    def begin(self) -> list[int]:
+        self.side.pg.execute(f"TRUNCATE {self.workload.table}")
+        time.sleep(0.3)     # for that backend to exit, and the reader to become idle
+        return self.topic.ends()
+
+    def write(self, events: int, *options: str, rows: int = 1, keys: int | None = None) -> float:
+        """Returns transactions per second."""
+        command = [str(self.side.pg.bin / "pgbench"), "-n", "-f-", "-Mprepared", f"-c{CLIENTS}", f"-t{events // rows // CLIENTS}"]
+        report = subprocess.check_output([*command, *options, self.side.pg.dsn()], input=self.workload.insert(rows, keys),
+                                         text=True)
+        return float(re.findall(r"tps = ([\d.]+)", report)[0])
+
+    def deliver(self, events: int, rows: int = 1) -> float:
+        """Writes as fast as possible while the side is delivering. Returns transactions per second."""
+        start = self.begin()
+        rate = self.write(events, rows=rows)
+        self.topic.wait_for(start, events)
+        return rate
+
+    def drain(self, events: int, keys: int | None = None) -> tuple[float, float]:
+        """Events per second from the reader's release to Kafka's last write, and the CPU time of delivery per event in µs."""
+        pids = self.side.workers() + self.side.outside()
+        start = self.begin()
+        with frozen(self.side.reader()):
+            self.write(events, rows=ROWS_PER_TRANSACTION, keys=keys)
+            cpu, began = cpu_seconds(pids), time.time()
+        self.topic.wait_for(start, events)
+        spent = cpu_seconds(pids) - cpu
+        return events / (self.topic.last_append() - began), spent / events * 1e6
+
+    def backlog(self) -> Figures:
+        memory = [PeakMemory(pid) for pid in self.side.workers() + self.side.outside()]
+        rate, cpu = self.drain(BACKLOG)
+        return {"Backlog, events/s": rate, "Backlog, delivery CPU, µs": cpu,
+                "Backlog, peak memory, MB": sum(each.finish() for each in memory) / 2 ** 20}
+
+    def few_keys(self) -> Figures:
+        if self.workload.key == "id":       # inserts cannot repeat a primary key
+            return {}
+        return {f"Backlog on {FEW_KEYS} keys, events/s": self.drain(FEW_KEYS_BACKLOG, keys=FEW_KEYS)[0]}
+
+    def steady(self) -> Figures:
+        pg, workers, outside = self.side.pg, self.side.workers(), self.side.outside()
+        with pg.connect() as session, ThreadPoolExecutor(1) as pool:
+            def counters() -> Figures:
+                assert pg.process is not None
+                application = reaped_cpu(pg.process.pid)
+                connect = cpu_seconds(outside)
+                total = application + cpu_seconds(processes.children(pg.process.pid)) + connect
+                (wal,), = session.execute("SELECT pg_current_wal_insert_lsn() - '0/0'")
+                return {"total CPU, µs": total * 1e6, "application's backends, µs": application * 1e6,
+                        "walsender or workers, µs": cpu_seconds(workers) * 1e6, "Kafka Connect, µs": connect * 1e6,
+                        "WAL, bytes": float(wal)}
+
+            start = self.begin()
+            self.topic.seek(dict(enumerate(start)))
+            time.sleep(0.2)     # for the consumer's first fetch
+            before = counters()
+            writer = pool.submit(self.write, STEADY_EVENTS, f"--rate={RATE}")
+            records = self.topic.read(STEADY_EVENTS)
+            writer.result()
+            wait_until(lambda: not session.execute("SELECT FROM pg_stat_activity WHERE application_name = 'pgbench'").rowcount)
+            time.sleep(0.05)    # for the postmaster to reap them
+            costs = {name: (value - before[name]) / STEADY_EVENTS for name, value in counters().items()}
+        self.topic.wait_for(start, STEADY_EVENTS)
+        committed = pg.execute(f"SELECT {self.workload.key}::bigint, extract(epoch FROM pg_xact_commit_timestamp(xmin))::float8"
+                               f" * 1e6 FROM {self.workload.table}")
+        arrived = {int(re.findall(rb"\d+", record.key())[0]): at * 1e6 for record, at in records}
+        middle, high = percentiles(delays(dict(committed), arrived))
+        figures = {"median latency, ms": middle, "p99 latency, ms": high} | costs
+        return {f"{RATE}/s, {name}": value for name, value in figures.items()}
+
+    def flat_out(self) -> Figures:
+        """The application's rate. With the reader frozen, it shows the cost of capture without competition for the cores."""
+        delivering = self.deliver(FLAT_OUT_EVENTS)
+        start = self.begin()
+        with frozen(self.side.reader()):
+            capturing = self.write(FLAT_OUT_EVENTS)
+        self.topic.wait_for(start, FLAT_OUT_EVENTS)
+        return {"Transactions/s, delivering": delivering, "Transactions/s, delivery stopped": capturing}
+
+
+# By the goal that Debezium is tuned for.
+MEASUREMENTS: dict[str, list[Callable[[Trial], Figures]]] = {
+    "throughput": [Trial.backlog, Trial.few_keys, Trial.flat_out],
+    "CPU": [Trial.steady],
+    "latency": [Trial.steady],
+}
+
+
+def cpu_seconds(pids: list[int]) -> float:
+    """Of all their threads except the JIT compiler's, which a JVM that has run for days no longer needs."""
+    threads = [thread for pid in pids for thread in Path(f"/proc/{pid}/task").iterdir()]
+    return float(sum(map(processes.cpu_seconds, pids)) - sum(map(compiler_seconds, threads)))
+
+
+def compiler_seconds(thread: Path) -> float:
+    try:
+        return float(time_on_cpu(int(thread.name))) if "CompilerThre" in (thread / "comm").read_text() else 0.0
+    except (FileNotFoundError, ProcessLookupError):     # another thread, which has exited
+        return 0.0
+
+
+def compare(model: Postgres, cluster: KafkaCluster, workload: Workload, rounds: int) -> dict[tuple[str, str], tuple[float, float]]:
+    """The medians of Debezium and of outbox_relay, by tuning and figure."""
+    samples: dict[tuple[str, str], tuple[list[float], list[float]]] = defaultdict(lambda: ([], []))
+    with (closing(Topic(cluster, workload.topic)) as topic, debezium(model, cluster, workload) as theirs,
+          outbox_relay(model, cluster, workload) as ours):
+        trials = [Trial(side, workload, topic) for side in (theirs, ours)]
+        for goal, measurements in MEASUREMENTS.items():
+            theirs.tune(goal)
+            for events, rows in WARM_UP[goal]:
+                trials[0].deliver(events, rows)
+            for measure in measurements:
+                measure(trials[0])      # also a warm-up
+                for _ in range(rounds):
+                    for number, trial in enumerate(trials):
+                        with frozen(*trials[1 - number].side.outside()):    # an idle Kafka Connect keeps polling
+                            figures = measure(trial)
+                        for name, value in figures.items():
+                            samples[goal, name][number].append(value)
+    return {case: (median(first), median(second)) for case, (first, second) in samples.items()}
+
+
+def cells(pair: tuple[float, float] | None) -> list[str]:
+    if pair is None:
+        return ["", "", ""]
+    values = [f"{value:,.0f}" if value >= 10 else f"{value:.1f}" if value else "" for value in pair]
+    if not all(pair):
+        return [*values, ""]
+    ratio = pair[1] / pair[0]
+    return [*values, f"{ratio:.2f}" if ratio >= 0.01 else f"{ratio:.3f}"]
+
+
+def run(pg: Postgres, rounds: int) -> None:
+    with closing(KafkaCluster(pg.directory / "kafka_for_debezium", flags=[])) as cluster:
+        cluster.start()
+        results = [compare(pg, cluster, workload, rounds) for workload in WORKLOADS.values()]
+    print(f"Debezium and outbox_relay with fsync on; CPU and WAL are per event; medians of {rounds} alternating rounds\n")
+    for goal in MEASUREMENTS:
+        print(f"| Debezium tuned for {goal} |" + "".join(f" Debezium, {name} | outbox_relay | Ratio |" for name in WORKLOADS))
+        print("|---|" + "---:|" * 3 * len(WORKLOADS))
+        for name in (name for tuning, name in results[0] if tuning == goal):
+            print(f"| {name} | {' | '.join(cell for result in results for cell in cells(result.get((goal, name))))} |")
+        print(flush=True)
