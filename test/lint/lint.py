@@ -13,7 +13,7 @@ from pathlib import Path
 
 from harness import build, node
 
-FOLDERS = (".ci", "bench", "container", "debian", "demo", "docs", "examples", "monitoring", "src", "test")
+FOLDERS = (".ci", "bench", "container", "debian", "demo", "docs", "examples", "monitoring", "python", "src", "test")
 
 
 def new_files() -> list[str]:
@@ -81,7 +81,7 @@ def main() -> int:
 
     results = [check([sys.executable, "-m", "flake8", "--max-line-length=132"], python), check(["shellcheck"], shell)]
     # Imported files of 1.0 have no annotations and are not checked.
-    results.append(check(["env", "MYPYPATH=test", sys.executable, "-m", "mypy", "--strict",
+    results.append(check(["env", "MYPYPATH=test:python/src", sys.executable, "-m", "mypy", "--strict",
                           "--allow-untyped-calls", "--allow-subclassing-any",
                           "--follow-imports=silent", "--ignore-missing-imports", f"--cache-dir={build.directory() / 'mypy'}"],
                          [file for file in python if not file.startswith("test/") and not file.endswith("/tests.py")]))

@@ -1,0 +1,1 @@
+"""Python tools for the PostgreSQL extension outbox_relay."""
