@@ -1,0 +1,4 @@
+"""Django integration. Add "outbox_relay.django" to INSTALLED_APPS.
+
+Migration operations are in outbox_relay.django.operations, and the test helper is in outbox_relay.django.testing.
+"""
