@@ -2,3 +2,7 @@
 
 Migration operations are in outbox_relay.django.operations, and the test helper is in outbox_relay.django.testing.
 """
+
+from outbox_relay.django.context import initiator
+
+__all__ = ["initiator"]

@@ -1,7 +1,9 @@
 from django.apps import AppConfig
+from django.db import connections
+from django.db.backends.signals import connection_created
 from django.db.models.signals import post_migrate, pre_migrate
 
-from outbox_relay.django import notices
+from outbox_relay.django import notices, writes
 
 
 class OutboxRelayConfig(AppConfig):
@@ -9,5 +11,8 @@ class OutboxRelayConfig(AppConfig):
     label = "outbox_relay"
 
     def ready(self) -> None:
+        connection_created.connect(writes.install)
+        for connection in connections.all(initialized_only=True):   # another app may have connected already
+            writes.install(connection)
         pre_migrate.connect(notices.start_printing)
         post_migrate.connect(notices.stop_printing)

@@ -1,4 +1,72 @@
-"""The settings that name the initiator of a write."""
+"""Who initiates the writes of the running code.
+
+The answer is kept in a context variable, which follows a request through sync_to_async() and async_to_sync() and is
+separate for each thread and asyncio task. It reaches the database only when a statement writes: see writes.py.
+"""
+
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from contextvars import ContextVar
+from typing import NamedTuple
+from uuid import UUID
+
+from django.apps import apps
+from django.core.exceptions import ImproperlyConfigured
 
 ID_SETTING = "outbox.initiator_id"
 TYPE_SETTING = "outbox.initiator_type"
+
+Identifier = str | int | UUID
+
+
+class Initiator(NamedTuple):
+    """The values of the two settings. A rule treats an empty setting as unset."""
+
+    id: str = ""
+    type: str = ""
+
+
+NOBODY = Initiator()
+
+# A function, because a request's user can change after the middleware has run.
+Source = Callable[[], Initiator]
+
+current_source: ContextVar[Source | None] = ContextVar("outbox_relay_initiator", default=None)
+
+
+@contextmanager
+def using_source(source: Source | None) -> Iterator[None]:
+    previous = current_source.get()
+    current_source.set(source)
+    try:
+        yield
+    finally:
+        # reset() would fail in an abandoned async generator, which another task finalizes.
+        current_source.set(previous)
+
+
+def current_initiator() -> Initiator:
+    source = current_source.get()
+    if source is None:
+        return NOBODY
+    with using_source(None):    # loading a user can write, which would ask for the user again
+        return source()
+
+
+def require_app() -> None:
+    """Without the app, events would silently lack their initiator."""
+    if not apps.is_installed("outbox_relay.django"):
+        raise ImproperlyConfigured('Add "outbox_relay.django" to INSTALLED_APPS.')
+
+
+@contextmanager
+def initiator(initiator_id: Identifier | None = None, initiator_type: str | None = None) -> Iterator[None]:
+    """Names the initiator of the block's writes, in all databases. It starts no transaction.
+
+    Both values replace those of an enclosing block or request. With None, the ID comes from the rule's `initiator_id`
+    columns and the type is USER.
+    """
+    require_app()
+    named = Initiator("" if initiator_id is None else str(initiator_id), initiator_type or "")
+    with using_source(lambda: named):
+        yield

@@ -1,0 +1,95 @@
+"""Sends the current initiator to PostgreSQL before each statement that may write.
+
+The settings are only ever set with SET LOCAL, so they cannot outlive the transaction and reach another client of a
+connection pool. They are not reset after the statement: rule SQL and deferred triggers that run at commit see the
+initiator of the last write.
+"""
+
+from collections.abc import Callable, Generator, Iterable, Iterator
+from contextlib import closing, contextmanager, suppress
+from typing import Any
+
+from django.db import Error
+from django.db.backends.base.base import BaseDatabaseWrapper
+
+from outbox_relay.django import driver
+from outbox_relay.django.context import ID_SETTING, NOBODY, TYPE_SETTING, Initiator, current_initiator, current_source
+from outbox_relay.django.statements import Effect, effect_of
+
+_SET_LOCAL = f"SET LOCAL {ID_SETTING} = %s; SET LOCAL {TYPE_SETTING} = %s"
+
+
+def install(connection: BaseDatabaseWrapper, **_: object) -> None:
+    wrappers = connection.execute_wrappers
+    if connection.vendor == "postgresql" and not any(isinstance(wrapper, InitiatorSetter) for wrapper in wrappers):
+        # Not at the end: the connection may be opening inside execute_wrapper(), which removes the last entry.
+        wrappers.insert(0, InitiatorSetter())
+
+
+class InitiatorSetter:
+    """The execute wrapper of one connection."""
+
+    def __init__(self) -> None:
+        # Whether the open transaction may hold an initiator, which a write without one must clear. The value itself
+        # is not remembered, because a rollback to a savepoint changes it.
+        self.set_in_transaction = False
+
+    def __call__(self, execute: Callable[..., Any], sql: Any, params: Any, many: bool, context: dict[str, Any]) -> Any:
+        connection = context["connection"]
+        if current_source.get() is None and not self.set_in_transaction:
+            return execute(sql, params, many, context)
+
+        status = driver.transaction_status(connection)
+        if status == driver.IDLE:
+            self.set_in_transaction = False
+        # In a failed transaction or on a closed connection, the statement raises its usual error.
+        usable = status in (driver.IDLE, driver.IN_TRANSACTION) and not connection.needs_rollback
+        effect = effect_of(driver.text_of(connection, sql)) if usable else Effect.NO_EVENTS
+        autocommit = status == driver.IDLE and connection.connection.autocommit
+        if effect is Effect.NO_EVENTS or effect is Effect.MAY_COMMIT and autocommit:
+            return execute(sql, params, many, context)
+
+        who = current_initiator()
+        if who == NOBODY and not self.set_in_transaction:
+            return execute(sql, params, many, context)
+        if not autocommit:
+            self.set_in_transaction = True
+            driver.run(connection, _SET_LOCAL, who)
+            return execute(sql, params, many, context)
+        if many and driver.EXECUTEMANY_COMMITS_EACH_ROW:
+            with closing(_each_in_own_transaction(connection, who, params)) as rows:
+                return execute(sql, rows, many, context)
+        with _own_transaction(connection, who):
+            return execute(sql, params, many, context)
+
+
+@contextmanager
+def _own_transaction(connection: BaseDatabaseWrapper, who: Initiator) -> Iterator[None]:
+    """Makes the transaction of one autocommit statement explicit, so that SET LOCAL can precede the statement.
+
+    atomic() would take another round trip, and apply the `isolation_level` option, which psycopg 3 ignores in autocommit.
+    """
+    try:
+        driver.run(connection, f"BEGIN; {_SET_LOCAL}", who)
+        yield
+        driver.run(connection, "COMMIT")
+    finally:
+        if driver.transaction_status(connection) != driver.IDLE:
+            _roll_back(connection)
+
+
+def _roll_back(connection: BaseDatabaseWrapper) -> None:
+    try:
+        if connection.connection is not None:
+            driver.run(connection, "ROLLBACK")
+    except Error:
+        # Django believes that the connection is in autocommit mode, so later writes must not join this transaction.
+        with suppress(Error):
+            connection.close()
+
+
+def _each_in_own_transaction(connection: BaseDatabaseWrapper, who: Initiator, rows: Iterable[Any]) -> Generator[Any, None, None]:
+    """The driver executes one row before it asks for the next."""
+    for row in rows:
+        with _own_transaction(connection, who):
+            yield row
