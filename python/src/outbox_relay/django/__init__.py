@@ -4,5 +4,6 @@ Migration operations are in outbox_relay.django.operations, and the test helper 
 """
 
 from outbox_relay.django.context import initiator
+from outbox_relay.django.middleware import InitiatorMiddleware
 
-__all__ = ["initiator"]
+__all__ = ["InitiatorMiddleware", "initiator"]
