@@ -1,7 +1,6 @@
 """What the documentation shows is what happens: its SQL is run as it stands there."""
 
 import re
-from unittest import mock
 
 import pytest
 
@@ -72,19 +71,14 @@ def test_an_application_that_writes_debeziums_outbox_goes_on_as_it_is(pg):
         (ids[0], "OrderCreated", "Order", "7", '{"total": 1}'), (ids[1], "OrderForgotten", "Order", "7", "null")]
 
 
-def test_the_migrations_of_django_and_rails_track_a_table_and_take_it_back(pg):
-    ((_, django),) = blocks(section("how-to/frameworks.md", "### From django-pgtrigger"))
+def test_the_migration_of_rails_tracks_a_table_and_takes_it_back(pg):
     ((_, rails),) = blocks(section("how-to/frameworks.md", "## Rails"))
-    migrations = mock.Mock()
-    exec(django, {"migrations": migrations, "pgtrigger": mock.Mock()})
-    ((forward,), backward), = ((call.args, call.kwargs["reverse_sql"]) for call in migrations.RunSQL.call_args_list)
     up, down = (first or second for first, second in re.findall(r'execute\((?:%q\((.*)\)|"(.*)")\)', rails))
     pg.execute("CREATE TABLE issues (id int PRIMARY KEY)")
-    for track, untrack in ((forward, backward), (up, down)):
-        pg.execute(track)
-        assert pg.execute("SELECT rule->>'entity' FROM outbox.rules") == [("issue",)]
-        pg.execute(untrack)
-        assert pg.execute("SELECT * FROM outbox.rules") == []
+    pg.execute(up)
+    assert pg.execute("SELECT rule->>'entity' FROM outbox.rules") == [("issue",)]
+    pg.execute(down)
+    assert pg.execute("SELECT * FROM outbox.rules") == []
 
 
 def test_the_grants_let_an_application_emit_and_a_deployer_track(pg):

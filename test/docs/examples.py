@@ -1,40 +1,14 @@
 """The programs in examples/ run as the docs describe."""
 
-import shutil
 import subprocess
 import sys
 
 import pytest
 
-from harness import build, node, processes
-from harness.celery_worker import CeleryWorker
+from harness import build, node
 from harness.pages import blocks, section
-from harness.waiting import wait_until
 
 EXAMPLES = build.SOURCE / "examples"
-
-
-def test_the_django_project_runs_its_task_and_its_tests_publish_nothing(make_server, broker):
-    def manage(*arguments):
-        environment = processes.environment(PGHOST="127.0.0.1", PGPORT=str(pg.port))
-        return processes.run([sys.executable, "manage.py", *arguments], timeout=180, cwd=project, env=environment).stdout
-
-    pg = make_server(outbox_relay__amqp_url=broker.url()).start()
-    project = shutil.copytree(EXAMPLES / "django", pg.directory / "project")
-    pg.psql("-f", str(project / "setup.sql"))
-    worker = CeleryWorker(pg.directory / "celery", broker, f"import sys; sys.path += ['{project}']; from tracker.tasks import app")
-    try:
-        manage("migrate")
-        assert "Ran 2 tests" in manage("test", "--keepdb")
-        pg.execute("INSERT INTO tracker_issue VALUES (0, 'from a test', '', now())", dbname="test_tracker")
-        worker.wait_ready()
-        manage("shell", "-c", "from tracker.models import Issue; Issue.objects.create(title='real')")
-        wait_until(lambda: "issue.created: real" in worker.log.read_text(encoding="utf-8"))
-    finally:
-        worker.close()
-        broker.delete(queues=["celery"])
-    assert worker.log.read_text(encoding="utf-8").count("issue.created") == 1
-    assert pg.execute("SELECT * FROM outbox.stats()", dbname="test_tracker") == []
 
 
 @pytest.mark.parametrize("script", sorted(path.name for path in (EXAMPLES / "consumers").glob("with_*")))

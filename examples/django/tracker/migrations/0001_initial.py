@@ -1,13 +1,6 @@
-import json
-
 from django.db import migrations, models
 
-RULE = {
-    "entity": "issue",
-    "columns": ["id", "name", "draft", "updated_at"],   # other fields, also future ones, stay private
-    "ignore": ["updated_at"],   # save() changes it even if nothing else changed
-    "initiator_id_setting": "tracker.user_id",
-}
+from outbox_relay.django.operations import Track
 
 
 class Migration(migrations.Migration):
@@ -20,6 +13,9 @@ class Migration(migrations.Migration):
             ("draft", models.TextField(default="")),
             ("updated_at", models.DateTimeField(auto_now=True)),
         ]),
-        migrations.RunSQL([("SELECT outbox.track('tracker_issue', %s)", [json.dumps(RULE)])],
-                          reverse_sql="SELECT outbox.untrack('tracker_issue', if_exists => true)"),
+        Track("Issue", {
+            "entity": "issue",
+            "columns": ["id", "name", "draft", "updated_at"],   # other fields, also future ones, stay private
+            "ignore": ["updated_at"],   # save() changes it even if nothing else changed
+        }),
     ]
