@@ -3,6 +3,7 @@
 import subprocess
 import sys
 
+import psycopg
 import pytest
 
 from harness import build, node
@@ -34,3 +35,19 @@ def test_the_alembic_filter_keeps_autogenerate_from_dropping_our_tables(brokerle
         proposals = [compare_metadata(MigrationContext.configure(connection, opts={"include_schemas": True, **more}), MetaData())
                      for more in ({}, hook)]
     assert proposals[0] and not proposals[1]
+
+
+def test_the_prisma_migration_skips_only_the_shadow_database(brokerless):
+    def migrate(dbname):
+        brokerless.execute('CREATE TABLE "Issue" (id int PRIMARY KEY)', dbname=dbname)
+        brokerless.execute(migration, dbname=dbname)
+
+    ((_, migration),) = blocks(section("how-to/frameworks.md", "## Prisma"))
+    shadow = "prisma_migrate_shadow_db_0b6f2f0e-5c1d-4a7b-9f3e-2d8c7a1b4e60"
+    brokerless.execute(f'CREATE DATABASE "{shadow}"')
+    brokerless.execute("CREATE DATABASE without_extension")
+    migrate(shadow)
+    migrate("postgres")
+    assert brokerless.execute("SELECT target::text, rule ->> 'entity' FROM outbox.rules") == [('"Issue"', "issue")]
+    with pytest.raises(psycopg.errors.InvalidSchemaName):
+        migrate("without_extension")
