@@ -1412,12 +1412,14 @@ CREATE TABLE outbox.webhook_delivery (
     headers          text,
     awaits_transform boolean NOT NULL DEFAULT false,
     event_id         uuid,
+    died_at          timestamp with time zone NOT NULL DEFAULT now(),
+    last_error       text,
     job_id           bigint,
     PRIMARY KEY (id, webhook_id)
 ) WITH (autovacuum_vacuum_scale_factor=0.02);
 COMMENT ON TABLE outbox.webhook_delivery IS
     'Pending and dead webhook deliveries.';
-CREATE INDEX webhook_delivery_dead ON outbox.webhook_delivery USING btree (webhook_id) WHERE dead;
+CREATE INDEX webhook_delivery_dead ON outbox.webhook_delivery USING btree (webhook_id, died_at) WHERE dead;
 CREATE INDEX webhook_delivery_due ON outbox.webhook_delivery USING btree (webhook_id, next_attempt_at) WHERE (next_attempt_at IS NOT NULL);
 CREATE INDEX webhook_delivery_key ON outbox.webhook_delivery USING btree (webhook_id, key_hash, id) WHERE (NOT dead);
 CREATE TRIGGER skip_replicated_row BEFORE INSERT OR DELETE OR UPDATE ON outbox.webhook_delivery FOR EACH ROW EXECUTE FUNCTION outbox.skip_replicated_row('carried by dumps');
@@ -1428,6 +1430,8 @@ COMMENT ON COLUMN outbox.webhook_delivery.first_failed_at IS 'The start of its r
 COMMENT ON COLUMN outbox.webhook_delivery.headers IS 'The expanded header templates, one per line. The character U+0001 stands for message_id.';
 COMMENT ON COLUMN outbox.webhook_delivery.awaits_transform IS 'The body is still the envelope. The first result will replace it, and each further one gets the next id, which is reserved.';
 COMMENT ON COLUMN outbox.webhook_delivery.event_id IS 'Set only for the second and later results of a transform, whose message_id differs from it.';
+COMMENT ON COLUMN outbox.webhook_delivery.died_at IS 'When it became dead. Meaningless unless it is dead.';
+COMMENT ON COLUMN outbox.webhook_delivery.last_error IS 'The error that made it dead. outbox.webhook_attempt keeps only the latest errors of a webhook.';
 COMMENT ON COLUMN outbox.webhook_delivery.job_id IS 'The backfill or replay that wrote the event.';
 
 -- A URL can have secrets anywhere but in its host.

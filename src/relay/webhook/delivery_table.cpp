@@ -91,6 +91,19 @@ void write_first_failures(const std::vector<Delivery> &deliveries)
     rows.run(update);
 }
 
+void write_deaths(const std::vector<Death> &deaths)
+{
+    static pg::Query<> update(R"sql(
+        UPDATE outbox.webhook_delivery AS d SET died_at = c.at, last_error = c.error
+          FROM unnest($1, $2, $3, $4) AS c (webhook, id, at, error),
+               LATERAL (SELECT ctid FROM outbox.webhook_delivery WHERE webhook_id = c.webhook AND id = c.id LIMIT 1) AS found
+         WHERE d.ctid = found.ctid)sql");
+    pg::Batch rows;
+    for (const Death &each : deaths)
+        rows.add(each.webhook, each.id, each.at, relay::in_database(each.error));
+    rows.run(update);
+}
+
 using DueQuery = pg::Query<std::int64_t, std::int64_t, int, std::string, std::string, std::string, std::string,
                            WallTime, std::string, bool, std::optional<std::int64_t>>;
 
@@ -150,8 +163,10 @@ void write_deliveries(Changes &changes)
     rows.run(update);
     keys.run(schedule);
     insert(changes.inserted);
-    if (has_new_columns())
+    if (has_new_columns()) {
         write_first_failures(changes.updated);
+        write_deaths(changes.deaths);
+    }
 }
 
 void load_deliveries(Scheduler &scheduler)

@@ -194,6 +194,8 @@ void Scheduler::finish(Endpoint &endpoint, Position position, Attempt attempt)
     if (delivery.dead) {
         keep = state.dead < endpoint.config.options.max_backlog;
         ++(keep ? state.dead : state.dropped);
+        if (keep)
+            changes_.deaths.push_back({delivery.webhook, delivery.id, now, attempt.response.problem()});
     }
     changes_.touched.insert(delivery.webhook);
     log_attempt(delivery, slot, std::move(attempt));

@@ -16,12 +16,21 @@
 
 namespace outbox::webhook {
 
+// Why a delivery has become dead.
+struct Death {
+    WebhookId webhook = 0;
+    std::int64_t id = 0;
+    WallTime at;
+    std::string error;
+};
+
 // What the next checkpoint has to write.
 struct Changes {
     std::vector<Delivery> inserted;
     std::vector<Delivery> transformed; // stored envelopes that their first result replaces
     std::vector<Delivery> updated;
     std::vector<Delivery> deleted;
+    std::vector<Death> deaths; // of deliveries that are inserted or updated
     std::set<WebhookId> touched;
     std::map<std::pair<WebhookId, std::int64_t>, Attempt> attempts; // by their slot in the endpoint's log
     std::vector<WebhookId> disabled;
