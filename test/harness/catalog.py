@@ -26,6 +26,7 @@ SUBJECTS = {
     "Webhooks": ".*webhook.*",
     "Inboxes": ".*inbox.*|decode_message|inflate|message_text",
     "Pulls": "pull.*",
+    "Destinations and dead letters": ".*destinations?|.*dead_letters?|resend|discard_dead|event_uuid|trace_.*",
     "Jobs": ".*jobs?|backfill|replay",
     "Retention": "archiv.*|slices|kept_by|turn_due|log_size|max_retained|retention_size|free_disk_space|unsettled_in",
     "Configuration as data": ".*config.*|apply_webhook_secrets",

@@ -8,7 +8,8 @@ SELECT tables_are('outbox', ARRAY['event', 'slice', 'capture_failure', 'emitted'
                                   'inbox', 'inbox_parked', 'inbox_seen', 'job', 'schema_history',
                                   'pull', 'pull_dead', 'webhook', 'webhook_attempt', 'webhook_change', 'webhook_delivery', 'webhook_state']
                             || ARRAY(SELECT t || '_' || i FROM unnest(ARRAY['event', 'progress', 'tally']) AS t, generate_series(0, 7) AS i));
-SELECT views_are('outbox', ARRAY['rules', 'stat_relay', 'blocked_keys', 'slices', 'stat_archive', 'outbox', 'webhooks', 'webhook_attempts', 'jobs']);
+SELECT views_are('outbox', ARRAY['rules', 'stat_relay', 'blocked_keys', 'slices', 'stat_archive', 'outbox', 'webhooks', 'webhook_attempts', 'jobs',
+                                 'destinations', 'dead_letters']);
 SELECT functions_are('outbox', ARRAY[
     'adopt', 'adopted_row', 'alter_relay', 'alter_rule', 'archive_to',
     'capture', 'capture_list', 'capture_off', 'capture_stats', 'check_preload', 'check_server_options', 'claimed_at', 'claim_count',
@@ -37,6 +38,7 @@ SELECT functions_are('outbox', ARRAY[
     'any_schema_of', 'captured_types_of', 'schema_or_warning', 'tuples_in_draft_07',
     'may_publish', 'payload_columns', 'payload_schema', 'record_contract', 'value_schema',
     'apply_config', 'apply_config_entry', 'apply_config_to_default', 'apply_webhook_secrets', 'config_differences', 'config_entries', 'export_config',
+    'discard_dead', 'event_uuid', 'lock_destination', 'resend', 'warn_of_no_dead_letter',
     'is_dormant', 'trigger_problems', 'wake_workers', 'worker_problems', 'workers',
     'database_problems', 'inflate', 'inbox_problems', 'job_problems', 'message_text', 'pull_problems', 'pull_stats', 'pull_worker_stats', 'relay_kind', 'relay_problems', 'webhook_problems']);
 

@@ -31,7 +31,7 @@ CREATE FUNCTION outbox.relay_problems(max_delay interval) RETURNS SETOF outbox.p
                         WHEN 'stopped' THEN l.backlog > 0
                         ELSE trouble.problem IS NOT NULL END
     UNION ALL
-    SELECT 'degraded', 'dead events', l.relay, NULL, format('%s: outbox.redrive() or outbox.discard() decides about them', l.dead)
+    SELECT 'degraded', 'dead events', l.relay, NULL, format('%s: see outbox.dead_letters', l.dead)
       FROM lanes AS l
      WHERE l.dead > 0
     UNION ALL

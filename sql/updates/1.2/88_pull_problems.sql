@@ -8,7 +8,7 @@ CREATE FUNCTION outbox.pull_problems(max_delay interval) RETURNS SETOF outbox.pr
                             s.state = 'failing' OR s.lag > max_delay,
                             format('not caught up for %s: %s', date_trunc('second', s.lag), concat_ws(': ', s.state, s.detail))),
            ('pull paused', s.state = 'paused', false, s.detail),
-           ('pull failures', s.dead > 0, false, format('%s invalid rows: see outbox.pull_dead', s.dead))
+           ('pull failures', s.dead > 0, false, format('%s invalid rows: see outbox.dead_letters', s.dead))
            ) AS p (problem, present, failing, detail)
      WHERE p.present AND NOT pg_is_in_recovery()
 $$;

@@ -206,6 +206,16 @@ void load_deliveries(Scheduler &scheduler)
     scheduler.loaded(id, {}, later.empty() ? WallTime::max() : std::get<0>(later.front()));
 }
 
+void schedule_resent(WebhookId id)
+{
+    static pg::Query<> update(R"sql(
+        UPDATE outbox.webhook_delivery AS d SET next_attempt_at = CASE WHEN is_head THEN d.queued_at END
+          FROM (SELECT ctid, next_attempt_at, id = min(id) OVER (PARTITION BY key_hash) AS is_head
+                  FROM outbox.webhook_delivery WHERE webhook_id = $1 AND NOT dead) AS c
+         WHERE d.ctid = c.ctid AND is_head = (c.next_attempt_at IS NULL))sql");
+    update({id});
+}
+
 void retry_deliveries(WebhookId id)
 {
     static pg::Query<> update(R"sql(

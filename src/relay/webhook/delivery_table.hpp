@@ -14,6 +14,10 @@ void write_deliveries(Changes &changes);
 // Gives the next hungry endpoint its due deliveries, except those of keys that it has in memory.
 void load_deliveries(Scheduler &scheduler);
 
+// outbox.resend() leaves its deliveries without a next attempt. This makes each the head of its key if it is the
+// oldest.
+void schedule_resent(WebhookId id);
+
 // Makes every key of the webhook due now, with fresh attempts.
 void retry_deliveries(WebhookId id);
 

@@ -164,6 +164,8 @@ void load_changed_endpoints(Router &router)
         if (retry) {
             enable({id});
             retry_deliveries(id);
+        } else {
+            schedule_resent(id);
         }
         recount({id});
         load_endpoint(router, id);

@@ -8,6 +8,7 @@ import json
 import re
 
 import psycopg
+import pytest
 
 from harness import jobs, matrix, roles
 from harness.waiting import wait_until
@@ -119,6 +120,22 @@ def outcome(pg, publish, actor, preparation, statement):
         wait_until(seen, 30, "the function has run")
         pg.execute(f"SELECT outbox.drop_{kind}({name})")
     return ", ".join(seen()) or "not run"
+
+
+def test_a_resent_event_runs_its_handler_as_the_handlers_role(with_roles):
+    """outbox.resend() runs as a superuser, so it must leave the handler to the worker."""
+    pg = with_roles
+    pg.execute("GRANT EXECUTE ON FUNCTION outbox.resend TO ann;" + SETUP)
+    roles.run(pg, "bob", SPY + "CREATE OR REPLACE FUNCTION handle(jsonb) RETURNS boolean LANGUAGE sql AS 'SELECT 1 / 0 = 1'")
+    pg.execute("SELECT outbox.create_relay('r', " + HANDLER.format('"max_attempts": 1') + ")")
+    pg.execute("SELECT outbox.emit('poke', '{}')")
+    wait_until(lambda: pg.execute("TABLE outbox.dead_letters"))
+    roles.run(pg, "bob", "CREATE OR REPLACE FUNCTION handle(jsonb) RETURNS boolean LANGUAGE sql AS 'SELECT bob.spy($1)'")
+    for actor in ("bob", "monitor"):
+        with pytest.raises(psycopg.errors.InsufficientPrivilege):
+            roles.run(pg, actor, "SELECT outbox.resend('relay', 'r')")
+    assert roles.run(pg, "ann", "SELECT outbox.resend('relay', 'r')") == [(1,)]
+    assert wait_until(lambda: re.findall(r"LOG:  spy runs as (.*)", pg.log_text())) == ["bob"]
 
 
 def test_user_code_runs_as_its_owner_or_the_call_is_refused(stage, publish, note):
