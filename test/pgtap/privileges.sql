@@ -21,7 +21,7 @@ SELECT is_empty($$
        AND NOT coalesce(p.proconfig @> ARRAY['search_path=pg_catalog, pg_temp'], false)$$,
     'every function has a fixed search_path, but adopt, which passes the session''s on to the table''s triggers, drain, which could not end its transaction, and those called for each row, which a SET would cost more than they do: they look no unqualified name up, or fix the path themselves');
 SELECT is(ARRAY(SELECT p.proname FROM pg_proc p WHERE p.pronamespace = 'outbox'::regnamespace AND p.prosecdef ORDER BY 1)::text,
-    '{asyncapi,cancel_job,declare_queue,delay_stats,discard_dead,discard_inbox,discard_webhook,drop_inbox,drop_webhook,emit,event_schema,find_relay,inbox_stats,kept_by,log_size,metrics,pause_inbox,pause_webhook,ping_webhook,problems,pull_stats,queue_stats,redrive_inbox,redrive_webhook,register_schema,replay,resend,reset_stats,resume_inbox,resume_webhook,rotate_webhook_secret,stats,trace,unsettled,unsettled_in,verify}', 'only these functions run as their owner');
+    '{asyncapi,cancel_job,declare_queue,delay_stats,discard_dead,discard_inbox,discard_webhook,drop_inbox,drop_webhook,emit,event_schema,find_relay,inbox_stats,kept_by,log_size,metrics,pause_inbox,pause_webhook,ping_webhook,problems,pull_stats,queue_stats,redrive_inbox,redrive_webhook,register_schema,replay,resend,reset_stats,resume_inbox,resume_webhook,rotate_webhook_secret,stats,trace,trace_entity,trace_event,trace_row,unsettled,unsettled_in,verify}', 'only these functions run as their owner');
 
 CREATE ROLE outbox_test_monitor IN ROLE pg_monitor;
 CREATE ROLE outbox_test_nobody;
@@ -46,16 +46,19 @@ SELECT throws_ok('SELECT * FROM outbox.dead_letters', '42501', NULL, 'but not th
 SELECT throws_ok(format('SELECT %s', call), '42501', NULL, format('nor call %s', call))
   FROM unnest(ARRAY[$$outbox.retry('default')$$, $$outbox.redrive('default')$$, $$outbox.discard('default')$$,
                     $$outbox.skip('default', 1, 'x')$$, 'outbox.reset_stats()',
-                    $$outbox.resend('relay', 'default')$$, $$outbox.discard_dead('relay', 'default')$$]) AS call;
+                    $$outbox.resend('relay', 'default')$$, $$outbox.discard_dead('relay', 'default')$$,
+                    'outbox.trace_event(gen_random_uuid())', $$outbox.trace_entity('a', '1')$$, $$outbox.trace_row('pg_class', '1')$$]) AS call;
 RESET ROLE;
 
 CREATE ROLE outbox_test_operator;
 GRANT USAGE ON SCHEMA outbox TO outbox_test_operator;
 GRANT SELECT ON outbox.destinations, outbox.dead_letters TO outbox_test_operator;
-GRANT EXECUTE ON FUNCTION outbox.stats, outbox.inbox_stats, outbox.pull_stats, outbox.resend, outbox.discard_dead TO outbox_test_operator;
+GRANT EXECUTE ON FUNCTION outbox.stats, outbox.inbox_stats, outbox.pull_stats, outbox.resend, outbox.discard_dead, outbox.trace_event,
+    outbox.trace_entity TO outbox_test_operator;
 SET ROLE outbox_test_operator;
 SELECT lives_ok(format('SELECT * FROM outbox.%s', call), format('an operator needs only grants for %s', call))
-  FROM unnest(ARRAY['destinations', 'dead_letters', $$resend('relay', 'default')$$, $$discard_dead('relay', 'default')$$]) AS call;
+  FROM unnest(ARRAY['destinations', 'dead_letters', $$resend('relay', 'default')$$, $$discard_dead('relay', 'default')$$,
+                    'trace_event(gen_random_uuid())', $$trace_entity('a', '1')$$]) AS call;
 RESET ROLE;
 
 CREATE ROLE outbox_test_support IN ROLE pg_monitor;

@@ -138,6 +138,16 @@ def test_a_resent_event_runs_its_handler_as_the_handlers_role(with_roles):
     assert wait_until(lambda: re.findall(r"LOG:  spy runs as (.*)", pg.log_text())) == ["bob"]
 
 
+def test_tracing_a_row_runs_no_code_of_its_table(with_roles):
+    pg = with_roles
+    pg.execute("GRANT EXECUTE ON FUNCTION outbox.trace_row TO ann;" + SETUP)
+    roles.run(pg, "bob", SPY + table("n checked", "'1'", entity_id=["id", "n"], enrich={"x": "spy(1)"})
+              + "; INSERT INTO t VALUES (2, 'a')")
+    start = len(pg.log_text())
+    assert roles.run(pg, "ann", """SELECT event_type FROM outbox.trace_row('bob.t', '[2, "a"]')""") == [("t.created",)]
+    assert "spy runs" not in pg.log_text()[start:]
+
+
 def test_user_code_runs_as_its_owner_or_the_call_is_refused(stage, publish, note):
     pg = roles.install(stage.pg)
     pg.execute(SETUP)

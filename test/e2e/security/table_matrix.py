@@ -142,7 +142,16 @@ def contract(cell):
     schemas.validator(cell.pg, f"{prefix}.created", 1).validate(events[0][1])
 
 
-FUNCTIONS = [track, alter_rule, untrack, track_schema, preview, backfill, reconcile, adopt, contract]
+def trace_row(cell):
+    cell.pg.execute("GRANT EXECUTE ON FUNCTION outbox.trace_row TO bob")
+    cell.call("track", '{"entity": "e%d"}' % cell.pg.value("SELECT txid_current()"))
+    cell.insert(NEW)
+    event_id, key = cell.pg.execute("SELECT event_id, entity_id FROM outbox.event WHERE id > %s ORDER BY id", (cell.start,))[0]
+    for _ in range(2):
+        assert [row[0] for row in cell.call("trace_row", key)] == [event_id]
+
+
+FUNCTIONS = [track, alter_rule, untrack, track_schema, preview, backfill, reconcile, adopt, contract, trace_row]
 NAMES = [function.__name__ for function in FUNCTIONS]
 # `contract` stands for these. The last one only asks where the table is stored.
 INTERNAL = {"captured_types_of", "payload_columns", "payload_schema", "record_contract", "schema_or_warning", "free_disk_space"}
