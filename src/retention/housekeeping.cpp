@@ -1,6 +1,7 @@
 #include "retention/housekeeping.hpp"
 
 #include "log/ring.hpp"
+#include "pg/extension.hpp"
 #include "pg/query.hpp"
 #include "pg/settings.hpp"
 #include "retention/archive.hpp"
@@ -62,6 +63,22 @@ void tell_of(const Loss &loss)
     });
 }
 
+// outbox_relay.dead_retention does not apply to webhooks: it was released without them, and an update must delete
+// nothing. The keeper has other work, so it takes a limited number of webhooks, and none that a user is changing.
+void discard_dead_deliveries()
+{
+    in_transaction("discarding dead webhook deliveries", [] {
+        if (pg::call([] { return pg::has_catalog_1_2(); }))
+            pg::query(R"sql(
+                SELECT outbox.discard_dead('webhook', name, reason => 'older than its dead_retention', older_than => retention)
+                  FROM (SELECT name, retention
+                          FROM outbox.webhook AS w, make_interval(secs => (options ->> 'dead_retention')::integer) AS retention
+                         WHERE options ? 'dead_retention'
+                           AND (SELECT min(died_at) FROM outbox.webhook_delivery WHERE webhook_id = w.webhook_id AND dead) < now() - retention
+                         LIMIT 1000 FOR UPDATE OF w SKIP LOCKED) AS due)sql");
+    });
+}
+
 } // namespace
 
 std::chrono::milliseconds Housekeeping::rest() const
@@ -88,6 +105,7 @@ void Housekeeping::keep()
     forget_emitted();
     if (pg::settings::dead_retention > 0)
         discard_dead();
+    discard_dead_deliveries();
 }
 
 void Housekeeping::turn()

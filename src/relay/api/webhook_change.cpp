@@ -29,10 +29,15 @@ void warn_of_uppercase_uuid(const std::string &options)
                  "Write the UUID in lowercase.");
 }
 
-std::string with_registered_transform(const std::string &json)
+// SQL reads "dead_retention", so it is stored as a plain number.
+std::string stored_form(const std::string &json)
 {
     const webhook::Options options = webhook::options_of(json);
-    return options.has_transform() ? register_transform(json, options.transform, TransformUse::requests) : json;
+    const std::string plain = options.dead_retention == 0
+                                  ? json
+                                  : pg::select_value("SELECT jsonb_set($1::jsonb, '{dead_retention}', to_jsonb($2))",
+                                                     {json, options.dead_retention});
+    return options.has_transform() ? register_transform(plain, options.transform, TransformUse::requests) : plain;
 }
 
 // Returns the webhook_id.
@@ -113,7 +118,7 @@ std::string create_webhook(const std::string &name, const std::string &url, cons
     std::string kept = pg::select_value("SELECT $1::jsonb - 'secret'", {options});
     check_webhook(name, trimmed_url, kept);
     warn_of_uppercase_uuid(kept);
-    kept = with_registered_transform(kept);
+    kept = stored_form(kept);
     std::string result;
     log::as_owner([&] {
         const std::int64_t id = insert_webhook(name, trimmed_url, kept);
@@ -147,7 +152,7 @@ std::string alter_webhook(const std::string &name, const std::string &changes)
     std::string options =
         pg::select_value("SELECT $1::jsonb - '{url, secret, overlap}'::text[]", {merge_options(old_options, changes)});
     check_webhook(name, url, options);
-    options = with_registered_transform(options);
+    options = stored_form(options);
     if (pg::select_value<bool>(R"sql(
             SELECT ($1::jsonb ->> 'workspace_id', $1::jsonb ->> 'project_id')
                    IS DISTINCT FROM ($2::jsonb ->> 'workspace_id', $2::jsonb ->> 'project_id'))sql",

@@ -1,5 +1,7 @@
 #include "relay/webhook/webhook_options.hpp"
 
+#include <climits>
+
 namespace outbox::webhook {
 
 using relay::Option;
@@ -49,6 +51,8 @@ void set_retry_schedule(Options &options, const Option &option)
 constexpr relay::KnownOption<Options> known_options[] = {
     {"body", "string", [](Options &to, const Option &from) { to.body = relay::choice<relay::Body>(from, body_names); }},
     {"critical", "boolean", [](Options &, const Option &from) { relay::truth(from); }}, // only health reads it
+    {"dead_retention", "number",
+     [](Options &to, const Option &from) { to.dead_retention = whole_number(from, "seconds", 1, INT_MAX); }},
     {"entities", relay::text_or_list, relay::set_filter<&relay::Filter::entities>},
     {"event_types", relay::text_or_list, relay::set_filter<&relay::Filter::event_types>},
     {"header_templates", "object",

@@ -18,12 +18,14 @@ struct Options {
     int max_rate = 0;     // requests per second; 0: no limit
     int max_in_flight = 8;
     int max_backlog = 100'000;
+    int dead_retention = 0; // seconds; 0: dead deliveries are kept
     std::vector<int> retry_schedule{5, 300, 1800, 7200, 18'000, 36'000, 50'400, 72'000, 86'400}; // seconds
 
     bool has_transform() const { return !transform.function.empty(); }
     bool needs_catalog_1_2() const
     {
-        return !headers.templates.empty() || !headers.signature.name.empty() || log_requests || has_transform();
+        return !headers.templates.empty() || !headers.signature.name.empty() || log_requests || has_transform() ||
+               dead_retention > 0;
     }
 
     bool matches(const log::EventView &event) const
