@@ -4,6 +4,7 @@ import pytest
 
 from harness.consumer import read_queue
 from harness.pages import DOCS, blocks
+from harness.receiver import create_webhook, wait_webhook
 
 QUEUES = ("events", "events.deletes", "search", "billing", "replay", "automations")
 
@@ -74,10 +75,21 @@ def test_the_tutorial_delivers_without_a_broker_and_then_to_its_queues(fresh, br
         "issues.deleted", "workitem.comment.deleted"]
 
 
-@pytest.mark.parametrize("page", ["how-to/relays.md", "how-to/dead-letters.md", "how-to/monitoring.md",
+@pytest.mark.parametrize("page", ["how-to/relays.md", "how-to/monitoring.md",
                                   "how-to/operations.md", "reference/options.md", "how-to/consumers.md",
                                   "how-to/backfill.md", "how-to/schemas.md", "how-to/configuration.md",
                                   "how-to/transforms.md"])
 def test_the_examples_of_a_guide_run(pg, page, receiver):
     pg.execute("CREATE EXTENSION outbox_relay")
     run_page(pg, page, receiver)
+
+
+def test_the_examples_on_dead_letters_deliver_one(pg, receiver):
+    pg.execute("CREATE EXTENSION outbox_relay; CREATE TABLE issues (id int PRIMARY KEY); SELECT outbox.track('issues')")
+    receiver.answer = lambda request: 400
+    create_webhook(pg, receiver, "acme", retry_schedule=[1])
+    pg.execute("INSERT INTO issues VALUES (42)")
+    wait_webhook(pg, "acme", "dead = 1")
+    receiver.answer = lambda request: 200
+    run_page(pg, "how-to/dead-letters.md")
+    assert receiver.wait(1)[0].json["entity_id"] == "42"

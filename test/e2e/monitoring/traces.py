@@ -1,0 +1,105 @@
+"""outbox.trace_row(), trace_entity() and trace_event(): what has become of events at every destination."""
+
+import psycopg
+import pytest
+
+from harness import handlers, roles
+from harness.pages import blocks, section
+from harness.receiver import create_webhook, wait_webhook
+from harness.waiting import wait_until
+
+UUID = "0190aabb-ccdd-4eef-8000-00000000abcd"
+
+
+def with_operator(pg):
+    """Creates the role `oncall` as the manual does."""
+    pg.execute(blocks(section("how-to/dead-letters.md", "## An operator role"))[0][1])
+    return pg
+
+
+@pytest.fixture
+def pg(with_roles):
+    return with_operator(with_roles)
+
+
+def ask(pg, sql, *parameters):
+    return roles.run(pg, "oncall", sql, parameters or None)
+
+
+@pytest.mark.server(outbox_relay__webhook_allowed_networks="127.0.0.1")
+def test_one_call_shows_the_events_of_a_row_at_every_destination(stage, receiver):
+    pg = with_operator(stage.pg)
+    pg.execute(handlers.SCHEMA + "CREATE TABLE issues (id int PRIMARY KEY, workspace_id text); SELECT outbox.track('issues')")
+    handlers.create_relay(pg, max_attempts=1, event_types="*.created")
+    handlers.create_inbox(pg, stage.queue, max_attempts=1)
+    handlers.trap(pg, 7, "SELECT 1 / ($1 ->> 'event_type' = 'issues.deleted')::int")
+    receiver.answer = lambda request: 400 if (request.path, request.json["event_type"]) == ("/picky", "issues.created") else 200
+    for name, options in {"all": {}, "picky": {"retry_schedule": [1]}, "paused": {"workspace_id": "w"},
+                          "deletions": {"event_types": "*.deleted"}, "other tenant": {"workspace_id": "x"}}.items():
+        create_webhook(pg, receiver, name.replace(" ", "-"), **options)
+    pg.execute("SELECT outbox.pause_webhook('paused')")
+    pg.execute("INSERT INTO issues VALUES (7, 'w'); DELETE FROM issues; SELECT outbox.emit('t', '{}', 'issues', '8')")
+    create_webhook(pg, receiver, "too-late")
+
+    expected = [("issues.created", *step) for step in [
+        ("relay", "default", "processed"), ("relay", "audit", "dead"),
+        ("webhook", "all", "processed"), ("webhook", "deletions", "left out"), ("webhook", "paused", "parked"),
+        ("webhook", "picky", "dead"), ("inbox", "in", "dead")]] + [("issues.deleted", *step) for step in [
+            ("relay", "default", "processed"), ("relay", "audit", "left out"),
+            ("webhook", "all", "processed"), ("webhook", "deletions", "processed"), ("webhook", "paused", "parked"),
+            ("webhook", "picky", "processed"), ("inbox", "in", "processed")]]
+    wait_until(lambda: ask(pg, "SELECT event_type, kind, name, state FROM outbox.trace_row('issues', '7')") == expected)
+    assert ask(pg, "SELECT DISTINCT detail FROM outbox.trace_row('issues', '7') WHERE state IN ('dead', 'parked') ORDER BY 1") == [
+        ("a call of outbox.resend() or outbox.discard_dead()",),
+        ("a call of outbox.resume_webhook(), because the webhook is paused",)]
+
+
+@pytest.mark.parametrize("columns, row, other, key", [
+    ("id text", "'it''s [7]'", "'IT''S [7]'", "it's [7]"),
+    ("id uuid", f"'{UUID}'", "gen_random_uuid()", UUID.upper()),
+    ('"A, b" int, id text', "7, 'a,\"é\"'", "7, 'a'", '[ 7, "a,\\"\\u00e9\\"" ]'),
+    ('"A, b" uuid, id bigint', f"'{UUID}', 2 ^ 60", f"'{UUID}', 1", f'["{UUID.upper()}", {2 ** 60}]'),
+], ids=["text", "uuid", "composite", "composite with uuid"])
+def test_a_row_is_found_by_its_key(pg, columns, row, other, key):
+    primary_key = '"A, b", id' if "," in columns else "id"
+    pg.execute(f"CREATE TABLE t ({columns}, PRIMARY KEY ({primary_key})) PARTITION BY HASH (id);"
+               " CREATE TABLE part PARTITION OF t FOR VALUES WITH (MODULUS 1, REMAINDER 0);"
+               f""" SELECT outbox.track('t', '{{"entity": "thing"}}'); INSERT INTO t VALUES ({row}), ({other})""")
+    first = pg.execute("SELECT event_id FROM outbox.event ORDER BY id LIMIT 1")
+    for table in ("t", "part"):
+        assert ask(pg, "SELECT event_id FROM outbox.trace_row(%s, %s)", table, key) == first
+
+
+def test_since_and_max_events_select_the_latest_events(pg):
+    emit = "SELECT outbox.emit('t', '{}', 'thing', '1', event_id => %s)"
+    ids = [pg.value(emit, (None,))]
+    middle = pg.value("SELECT now()")
+    ids += [pg.value(emit, (given,)) for given in (UUID, None)]
+
+    def found(arguments, *parameters):
+        return [row[0] for row in ask(pg, f"SELECT event_id FROM outbox.trace_entity('thing', '1'{arguments})", *parameters)]
+
+    assert found("") == found(", '-infinity'") == ids
+    assert found(", max_events => 2") == found(", %s", middle) == ids[1:]
+    assert found(", 'infinity'") == []
+
+
+def test_a_ping_is_traced_only_to_its_webhook_and_an_unknown_event_to_nothing(pg, receiver):
+    create_webhook(pg, receiver, "a", event_types="none")
+    create_webhook(pg, receiver, "b")
+    ping = pg.value("SELECT outbox.ping_webhook('a')")
+    wait_webhook(pg, "a", "delivered = 1")
+    wait_until(lambda: ask(pg, "SELECT kind, name, state FROM outbox.trace_event(%s)", ping) == [("webhook", "a", "processed")])
+    assert ask(pg, "SELECT kind, name, state FROM outbox.trace_event(%s)", UUID) == [(None, None, "unknown")]
+
+
+def test_bad_input_is_refused_with_a_hint(pg):
+    pg.execute("CREATE TABLE one (id uuid PRIMARY KEY); CREATE TABLE two (a int, b uuid, PRIMARY KEY (a, b));"
+               " SELECT outbox.track('one'), outbox.track('two')")
+    for call, hint in {"trace_row('pg_class', '1')": "trace_entity", "trace_row('one', NULL)": "key",
+                       "trace_row('one', '17')": 'UUID in column "id"', "trace_entity('a', NULL)": "both",
+                       "trace_entity('a', '1', max_events => 1001)": "longer history",
+                       **{f"trace_row('two', '{key}')": '["a", "b"]' for key in ("7", "7,a", "[7]", '[7, "a"]', "{}")}}.items():
+        with pytest.raises(psycopg.Error) as raised:
+            ask(pg, f"SELECT * FROM outbox.{call}")
+        assert hint in raised.value.diag.message_hint, call
