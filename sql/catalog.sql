@@ -1420,6 +1420,8 @@ CREATE TABLE outbox.webhook_delivery (
 COMMENT ON TABLE outbox.webhook_delivery IS
     'Pending and dead webhook deliveries.';
 CREATE INDEX webhook_delivery_dead ON outbox.webhook_delivery USING btree (webhook_id, died_at) WHERE dead;
+CREATE INDEX webhook_delivery_dead_event ON outbox.webhook_delivery USING btree (event_id) WHERE (dead AND (event_id IS NOT NULL));
+CREATE INDEX webhook_delivery_dead_message ON outbox.webhook_delivery USING btree (message_id) WHERE dead;
 CREATE INDEX webhook_delivery_due ON outbox.webhook_delivery USING btree (webhook_id, next_attempt_at) WHERE (next_attempt_at IS NOT NULL);
 CREATE INDEX webhook_delivery_key ON outbox.webhook_delivery USING btree (webhook_id, key_hash, id) WHERE (NOT dead);
 CREATE TRIGGER skip_replicated_row BEFORE INSERT OR DELETE OR UPDATE ON outbox.webhook_delivery FOR EACH ROW EXECUTE FUNCTION outbox.skip_replicated_row('carried by dumps');
@@ -1434,7 +1436,8 @@ COMMENT ON COLUMN outbox.webhook_delivery.died_at IS 'When it became dead. Meani
 COMMENT ON COLUMN outbox.webhook_delivery.last_error IS 'The error that made it dead. outbox.webhook_attempt keeps only the latest errors of a webhook.';
 COMMENT ON COLUMN outbox.webhook_delivery.job_id IS 'The backfill or replay that wrote the event.';
 
--- A URL can have secrets anywhere but in its host.
+-- A URL can have secrets anywhere but in its host. With a volatile function such as clock_timestamp(), every join with this
+-- view would compute all of its rows.
 CREATE VIEW outbox.webhooks AS
     SELECT w.webhook_id, w.name, substring(w.url FROM '://(?:[^/?#]*@)?([^/?#]*)') AS host,
            w.options ->> 'workspace_id' AS workspace_id, w.options ->> 'project_id' AS project_id,
@@ -1446,7 +1449,7 @@ CREATE VIEW outbox.webhooks AS
                 ELSE 'active' END AS state,
            coalesce(w.paused_at, s.disabled_at, s.failing_since) AS since,
            CASE WHEN restored THEN 'restored or copied' ELSE w.pause_reason END AS pause_reason,
-           CASE WHEN s.not_before > clock_timestamp() THEN s.not_before END AS backoff_until,
+           CASE WHEN s.not_before > statement_timestamp() THEN s.not_before END AS backoff_until,
            coalesce(s.backlog, 0) AS backlog, coalesce(s.dead, 0) AS dead, coalesce(s.delivered, 0) AS delivered,
            coalesce(s.failed, 0) AS failed, coalesce(s.dropped, 0) AS dropped, s.dropped_at,
            (SELECT error FROM outbox.webhook_attempt AS a
@@ -1974,10 +1977,8 @@ CREATE VIEW outbox.destinations AS
       FROM outbox.stats() AS s, LATERAL (SELECT CASE state WHEN 'failing' THEN 0 WHEN 'relaying' THEN 2 WHEN 'idle' THEN 3 ELSE 1 END) AS l (rank)
      GROUP BY relay
     UNION ALL
-    -- Only the oldest delivery of each key has a next_attempt_at.
     SELECT 'webhook', name, state, pause_reason, backlog,
-           CASE WHEN backlog > 0 THEN (SELECT min(queued_at) FROM outbox.webhook_delivery AS d
-                                        WHERE d.webhook_id = w.webhook_id AND next_attempt_at IS NOT NULL) END,
+           CASE WHEN backlog > 0 THEN (SELECT min(queued_at) FROM outbox.webhook_delivery AS d WHERE d.webhook_id = w.webhook_id AND NOT d.dead) END,
            dead, delivered, last_error
       FROM outbox.webhooks AS w
     UNION ALL
@@ -2085,8 +2086,9 @@ BEGIN
         SELECT count(outbox.redrive($2, p.id)) INTO letters
           FROM outbox.parked AS p WHERE p.relay_id = destination AND p.state = 'dead' AND p.event_id = only_event;
     ELSIF kind = 'webhook' THEN
-        -- Here and for an inbox, the worker schedules the oldest event of each key when it reloads.
-        UPDATE outbox.webhook_delivery AS d SET dead = false, attempts = 0, first_failed_at = NULL, last_error = NULL
+        -- Here and for an inbox, the worker schedules the oldest event of each key when it reloads. With its old queued_at, a
+        -- delivery would overtake the backlog of all keys, and outbox.health() would report it as late.
+        UPDATE outbox.webhook_delivery AS d SET dead = false, queued_at = now(), attempts = 0, first_failed_at = NULL, last_error = NULL
          WHERE d.webhook_id = destination AND d.dead AND (only_event IS NULL OR only_event IN (d.message_id, d.event_id));
         GET DIAGNOSTICS letters = ROW_COUNT;
     ELSE
@@ -2168,7 +2170,7 @@ CREATE FUNCTION outbox.trace_webhooks(event_id uuid, id bigint, queuing text, qu
     WITH unfinished AS (
         SELECT DISTINCT ON (webhook_id) webhook_id, message_id, dead, died_at, queued_at, attempts, next_attempt_at, last_error
           FROM outbox.webhook_delivery AS d
-         WHERE d.id >= coalesce($2, 0) AND $1 IN (d.message_id, d.event_id)
+         WHERE dead AND d.message_id = $1 OR dead AND d.event_id = $1 OR NOT dead AND d.id >= coalesce($2, 0) AND $1 IN (d.message_id, d.event_id)
          ORDER BY webhook_id, dead DESC, d.id
     )
     SELECT w.name, CASE WHEN d.dead THEN 'dead' ELSE 'parked' END, CASE WHEN d.dead THEN d.died_at ELSE d.queued_at END,

@@ -14,7 +14,8 @@ COMMENT ON COLUMN outbox.webhook_delivery.event_id IS 'Set only for the second a
 
 ALTER TABLE outbox.webhook_state ADD filtered bigint NOT NULL DEFAULT 0;
 
--- A URL can have secrets anywhere but in its host.
+-- A URL can have secrets anywhere but in its host. With a volatile function such as clock_timestamp(), every join with this
+-- view would compute all of its rows.
 CREATE OR REPLACE VIEW outbox.webhooks AS
     SELECT w.webhook_id, w.name, substring(w.url FROM '://(?:[^/?#]*@)?([^/?#]*)') AS host,
            w.options ->> 'workspace_id' AS workspace_id, w.options ->> 'project_id' AS project_id,
@@ -26,7 +27,7 @@ CREATE OR REPLACE VIEW outbox.webhooks AS
                 ELSE 'active' END AS state,
            coalesce(w.paused_at, s.disabled_at, s.failing_since) AS since,
            CASE WHEN restored THEN 'restored or copied' ELSE w.pause_reason END AS pause_reason,
-           CASE WHEN s.not_before > clock_timestamp() THEN s.not_before END AS backoff_until,
+           CASE WHEN s.not_before > statement_timestamp() THEN s.not_before END AS backoff_until,
            coalesce(s.backlog, 0) AS backlog, coalesce(s.dead, 0) AS dead, coalesce(s.delivered, 0) AS delivered,
            coalesce(s.failed, 0) AS failed, coalesce(s.dropped, 0) AS dropped, s.dropped_at,
            (SELECT error FROM outbox.webhook_attempt AS a

@@ -6,3 +6,7 @@ COMMENT ON COLUMN outbox.webhook_delivery.last_error IS 'The error that made it 
 
 DROP INDEX outbox.webhook_delivery_dead;
 CREATE INDEX webhook_delivery_dead ON outbox.webhook_delivery (webhook_id, died_at) WHERE dead;
+
+-- For traces. Pending deliveries are left out, so that sending them costs no more.
+CREATE INDEX webhook_delivery_dead_message ON outbox.webhook_delivery (message_id) WHERE dead;
+CREATE INDEX webhook_delivery_dead_event ON outbox.webhook_delivery (event_id) WHERE dead AND event_id IS NOT NULL;

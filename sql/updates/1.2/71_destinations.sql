@@ -11,10 +11,8 @@ CREATE VIEW outbox.destinations AS
       FROM outbox.stats() AS s, LATERAL (SELECT CASE state WHEN 'failing' THEN 0 WHEN 'relaying' THEN 2 WHEN 'idle' THEN 3 ELSE 1 END) AS l (rank)
      GROUP BY relay
     UNION ALL
-    -- Only the oldest delivery of each key has a next_attempt_at.
     SELECT 'webhook', name, state, pause_reason, backlog,
-           CASE WHEN backlog > 0 THEN (SELECT min(queued_at) FROM outbox.webhook_delivery AS d
-                                        WHERE d.webhook_id = w.webhook_id AND next_attempt_at IS NOT NULL) END,
+           CASE WHEN backlog > 0 THEN (SELECT min(queued_at) FROM outbox.webhook_delivery AS d WHERE d.webhook_id = w.webhook_id AND NOT d.dead) END,
            dead, delivered, last_error
       FROM outbox.webhooks AS w
     UNION ALL

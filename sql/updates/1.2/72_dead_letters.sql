@@ -94,8 +94,9 @@ BEGIN
         SELECT count(outbox.redrive($2, p.id)) INTO letters
           FROM outbox.parked AS p WHERE p.relay_id = destination AND p.state = 'dead' AND p.event_id = only_event;
     ELSIF kind = 'webhook' THEN
-        -- Here and for an inbox, the worker schedules the oldest event of each key when it reloads.
-        UPDATE outbox.webhook_delivery AS d SET dead = false, attempts = 0, first_failed_at = NULL, last_error = NULL
+        -- Here and for an inbox, the worker schedules the oldest event of each key when it reloads. With its old queued_at, a
+        -- delivery would overtake the backlog of all keys, and outbox.health() would report it as late.
+        UPDATE outbox.webhook_delivery AS d SET dead = false, queued_at = now(), attempts = 0, first_failed_at = NULL, last_error = NULL
          WHERE d.webhook_id = destination AND d.dead AND (only_event IS NULL OR only_event IN (d.message_id, d.event_id));
         GET DIAGNOSTICS letters = ROW_COUNT;
     ELSE

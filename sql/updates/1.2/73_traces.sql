@@ -13,7 +13,7 @@ CREATE FUNCTION outbox.trace_webhooks(event_id uuid, id bigint, queuing text, qu
     WITH unfinished AS (
         SELECT DISTINCT ON (webhook_id) webhook_id, message_id, dead, died_at, queued_at, attempts, next_attempt_at, last_error
           FROM outbox.webhook_delivery AS d
-         WHERE d.id >= coalesce($2, 0) AND $1 IN (d.message_id, d.event_id)
+         WHERE dead AND d.message_id = $1 OR dead AND d.event_id = $1 OR NOT dead AND d.id >= coalesce($2, 0) AND $1 IN (d.message_id, d.event_id)
          ORDER BY webhook_id, dead DESC, d.id
     )
     SELECT w.name, CASE WHEN d.dead THEN 'dead' ELSE 'parked' END, CASE WHEN d.dead THEN d.died_at ELSE d.queued_at END,

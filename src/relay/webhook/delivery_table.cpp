@@ -209,10 +209,11 @@ void load_deliveries(Scheduler &scheduler)
 void schedule_resent(WebhookId id)
 {
     static pg::Query<> update(R"sql(
-        UPDATE outbox.webhook_delivery AS d SET next_attempt_at = CASE WHEN is_head THEN d.queued_at END
-          FROM (SELECT ctid, next_attempt_at, id = min(id) OVER (PARTITION BY key_hash) AS is_head
-                  FROM outbox.webhook_delivery WHERE webhook_id = $1 AND NOT dead) AS c
-         WHERE d.ctid = c.ctid AND is_head = (c.next_attempt_at IS NULL))sql");
+        UPDATE outbox.webhook_delivery SET next_attempt_at = CASE WHEN next_attempt_at IS NULL THEN queued_at END
+         WHERE ctid = ANY (ARRAY(
+               SELECT ctid FROM (SELECT ctid, next_attempt_at, id = min(id) OVER (PARTITION BY key_hash) AS is_head
+                                   FROM outbox.webhook_delivery WHERE webhook_id = $1 AND NOT dead) AS c
+                WHERE is_head = (next_attempt_at IS NULL))))sql");
     update({id});
 }
 

@@ -9,7 +9,6 @@ namespace outbox::webhook {
 
 namespace {
 
-// A delivery's id is never below that of its event.
 constexpr const char *find_delivery = R"sql(
     SELECT r.name, CASE WHEN d.dead THEN 'dead' ELSE 'parked' END, d.queued_at,
            concat(CASE WHEN d.dead THEN 'a call of outbox.redrive_webhook() or outbox.discard_webhook()'
@@ -24,7 +23,11 @@ constexpr const char *find_delivery = R"sql(
                       WHERE a.webhook_id = d.webhook_id AND a.message_id = d.message_id ORDER BY finished_at DESC LIMIT 1),
                     CASE WHEN w.state IN ('failing', 'disabled') THEN w.last_error END)
       FROM outbox.webhook_delivery AS d JOIN outbox.webhooks AS w USING (webhook_id), r
-     WHERE d.id >= $2 AND $1::uuid IN )sql";
+     WHERE )sql";
+// A delivery's id is never below that of its event. Since version 1.2, each alternative has an index.
+constexpr const char *of_event_1_1 = "d.id >= $2 AND d.message_id = $1::uuid";
+constexpr const char *of_event_1_2 = "d.dead AND d.message_id = $1::uuid OR d.dead AND d.event_id = $1::uuid"
+                                     " OR NOT d.dead AND d.id >= $2 AND $1::uuid IN (d.message_id, d.event_id)";
 constexpr const char *worst_first = " ORDER BY d.dead DESC, d.attempts DESC, w.name, d.id LIMIT 1";
 
 constexpr const char *find_drops = R"sql(
@@ -50,9 +53,9 @@ std::vector<std::tuple<Columns...>> with_relay(const std::string &query, const p
 std::optional<PendingDelivery> pending_delivery(const std::string &event_id, std::int64_t id)
 {
     using Text = std::string;
-    const Text ids = has_new_columns() ? "(d.message_id, d.event_id)" : "(d.message_id)";
+    const Text of_event = has_new_columns() ? of_event_1_2 : of_event_1_1;
     for (const auto &[relay, state, since, detail, attempts, next_attempt_at, last_error] :
-         with_relay<Text, Text, Text, Text, int, pg::Value, pg::Value>(find_delivery + ids + worst_first,
+         with_relay<Text, Text, Text, Text, int, pg::Value, pg::Value>(find_delivery + of_event + worst_first,
                                                                        {event_id, id}))
         return PendingDelivery{relay, state, since, detail, attempts, next_attempt_at, last_error};
     return std::nullopt;

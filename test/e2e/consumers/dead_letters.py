@@ -136,6 +136,14 @@ def test_a_resent_delivery_goes_first_in_its_key_and_leaves_other_retries_alone(
     assert pg.execute("SELECT attempts, next_attempt_at > now() + '50 minutes' FROM outbox.webhook_delivery") == [(1, True)]
 
 
+def test_an_old_delivery_is_not_late_when_it_is_resent(pg, receiver):
+    kill_deliveries(pg, receiver, 1)
+    pg.execute("UPDATE outbox.webhook_delivery SET queued_at = now() - interval '3 days'; SELECT outbox.pause_webhook('a')")
+    assert call(pg, "resend('webhook', 'a')") == 1
+    wait_webhook(pg, "a", "(backlog, dead) = (1, 0)")
+    assert ask(pg, "SELECT problem FROM outbox.problems()") == []
+
+
 def test_the_dead_parts_of_a_transformed_event_are_resent_unchanged(pg, receiver):
     pg.execute(transforms.SCHEMA)
     receiver.answer = lambda request: 200 if request.json["part"] == 2 else 400
@@ -143,6 +151,7 @@ def test_the_dead_parts_of_a_transformed_event_are_resent_unchanged(pg, receiver
     emit(pg, 1, first=3)
     event_id = pg.value("SELECT event_id::text FROM outbox.event")
     assert wait_dead(pg, 2) == [event_id] * 2
+    assert ask(pg, "SELECT name, state FROM outbox.trace_event(%s)", event_id) == [("a", "dead")]
     refused = {request.json["part"]: (request.headers["webhook-id"], request.body) for request in receiver.requests}
     receiver.answer = lambda request: 200
     assert ask(pg, "SELECT outbox.resend(kind, name, event_id) FROM outbox.dead_letters") == [(2,), (0,)]
