@@ -1,0 +1,75 @@
+"""Connections to the one database that the command line names."""
+
+import logging
+from dataclasses import dataclass, field
+from typing import Any
+
+import psycopg
+from psycopg.conninfo import conninfo_to_dict, make_conninfo
+from psycopg.rows import dict_row
+
+log = logging.getLogger(__name__)
+
+Row = dict[str, Any]
+Connection = psycopg.Connection[Row]
+
+STATEMENT_TIMEOUT = "10s"
+# Local to the transaction, so that a connection pooler passes nothing on. Compiling would take longer than these queries do.
+PREPARE_TRANSACTION = f"""
+    SET LOCAL statement_timeout = '{STATEMENT_TIMEOUT}'; SET LOCAL search_path = pg_catalog, pg_temp; SET LOCAL jit = off;
+    SET LOCAL timezone = 'UTC'; SET LOCAL datestyle = 'ISO'; SET LOCAL intervalstyle = 'postgres'"""
+
+
+class Refused(Exception):
+    """The credentials are not accepted. The message is fit for someone who has not logged in."""
+
+
+class Unreachable(Exception):
+    """The server accepts no connections, whatever the credentials."""
+
+
+@dataclass(frozen=True)
+class Credentials:
+    role: str
+    password: str = field(repr=False)
+
+
+class Database:
+    def __init__(self, conninfo: str) -> None:
+        try:
+            given = conninfo_to_dict(conninfo)
+        except psycopg.ProgrammingError:
+            # libpq's message can quote a password.
+            raise ValueError("invalid connection string; use one such as 'host=localhost dbname=app'") from None
+        if given.keys() & {"user", "password"}:
+            raise ValueError("remove the user and password from the connection string; each user logs in with a role")
+        # libpq would default to the name of the role, and so let the login form choose the database.
+        if not given.get("dbname"):
+            raise ValueError("name the database in the connection string, as in 'host=localhost dbname=app'")
+        self.name = str(given["dbname"])
+        defaults = {"connect_timeout": "5", "application_name": "outbox-relay console"}
+        self._conninfo = make_conninfo(**{**defaults, **given, "client_encoding": "UTF8"})
+
+    def connect(self, credentials: Credentials, *, read_only: bool) -> Connection:
+        """Returns a connection in a transaction. Raises Refused or Unreachable."""
+        # For an empty value, or one that a NUL cuts off, libpq would use this process's own: PGPASSWORD, .pgpass or its user.
+        if any(not value or "\0" in value for value in (credentials.role, credentials.password)):
+            raise Refused("Enter a role and its password.")
+        try:
+            connection = psycopg.connect(self._conninfo, user=credentials.role, password=credentials.password,
+                                         row_factory=dict_row, prepare_threshold=None)
+        except psycopg.OperationalError as error:
+            log.warning("Could not connect: %r", str(error))
+            if psycopg.pq.PGconn.ping(self._conninfo.encode()) != psycopg.pq.Ping.OK:
+                raise Unreachable("The database server does not accept connections. The console's log says why.") from None
+            raise Refused("PostgreSQL refused the login. Check the role and password; the console's log has the reason.") from None
+        try:
+            if not connection.pgconn.used_password:
+                raise Refused("PostgreSQL did not ask for a password, so the console cannot tell who you are. Give its"
+                              " connections a password method in pg_hba.conf, such as scram-sha-256, instead of trust or peer.")
+            connection.read_only = read_only
+            connection.execute(PREPARE_TRANSACTION)
+        except BaseException:
+            connection.close()
+            raise
+        return connection

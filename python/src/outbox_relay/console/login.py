@@ -1,0 +1,71 @@
+"""Logging in and out, and the connection of each request.
+
+Every request connects again. A changed password or a dropped role therefore takes effect immediately, and an idle
+session holds no connection.
+"""
+
+import re
+
+from flask import Blueprint, abort, flash, g, redirect, render_template, request, session, url_for
+from flask.typing import ResponseReturnValue
+
+from outbox_relay.console.database import Credentials, Database, Refused
+from outbox_relay.console.sessions import Sessions
+
+LOCAL_PATH = re.compile(r"/[a-z/-]*(\?[!-~]*)?")
+
+
+def local_target(path: str) -> str:
+    """Where to go after the login. A link must not be able to choose another site."""
+    return path if LOCAL_PATH.fullmatch(path) and not path.startswith("//") else url_for("pages.overview")
+
+
+def make_blueprint(database: Database, sessions: Sessions) -> Blueprint:
+    blueprint = Blueprint("login", __name__)
+
+    def end_session() -> None:
+        sessions.end(session.get("token", ""))
+        session.clear()
+
+    @blueprint.route("/login", methods=["GET", "POST"])
+    def log_in() -> ResponseReturnValue:
+        if request.method != "POST":
+            return render_template("login.html")
+        credentials = Credentials(request.form["role"], request.form["password"])
+        try:
+            database.connect(credentials, read_only=True).close()
+        except Refused as refusal:
+            return render_template("login.html", refusal=refusal), 403
+        end_session()       # also replaces the CSRF token
+        session["token"] = sessions.start(credentials)
+        return redirect(local_target(request.args.get("next", "")), 303)
+
+    @blueprint.post("/logout")
+    def log_out() -> ResponseReturnValue:
+        end_session()
+        return redirect(url_for(".log_in"), 303)
+
+    @blueprint.before_app_request
+    def connect() -> ResponseReturnValue | None:
+        if request.endpoint in (None, "static") or request.blueprint == blueprint.name:
+            return None
+        # The plot reloads itself, which must not keep an abandoned session alive.
+        is_plot = request.endpoint == "pages.plot"
+        if found := sessions.find(session.get("token", ""), is_activity=not is_plot):
+            g.role, g.history = found.credentials.role, found.history
+            try:
+                g.connection = database.connect(found.credentials, read_only=request.method != "POST")
+                return None
+            except Refused as refusal:
+                end_session()
+                flash(str(refusal), "warning")
+        if is_plot:
+            abort(403, "Your session has ended. Reload the page to log in.")
+        return redirect(url_for("login.log_in", next=request.full_path.rstrip("?") if request.method == "GET" else None), 303)
+
+    @blueprint.teardown_app_request
+    def disconnect(_: BaseException | None) -> None:
+        if connection := g.pop("connection", None):
+            connection.close()      # rolls back whatever a page has not committed
+
+    return blueprint
