@@ -1,0 +1,160 @@
+"""Who gets in, and what a request must have to change anything."""
+
+import re
+from http.cookiejar import CookieJar
+from urllib.error import HTTPError
+from urllib.parse import urlencode, urlsplit
+from urllib.request import HTTPCookieProcessor, ProxyHandler, Request, build_opener
+
+import pytest
+from flask.sessions import session_json_serializer
+from itsdangerous import URLSafeTimedSerializer
+
+from harness.handlers import emit
+from harness.receiver import create_webhook, wait_webhook
+from outbox_relay.console import Settings, create_app, database, login
+
+
+class Client:
+    """Keeps cookies and the latest CSRF token, and follows redirects."""
+
+    def __init__(self, url):
+        self.url, self.cookies, self.token = url, CookieJar(), ""
+        self._opener = build_opener(ProxyHandler({}), HTTPCookieProcessor(self.cookies))
+
+    def open(self, path, form=None, **headers):
+        """Returns the status."""
+        try:
+            response = self._opener.open(Request(self.url + path, form and urlencode(form).encode(), headers), timeout=30)
+        except HTTPError as error:
+            response = error
+        with response:
+            self.text, self.headers, self.path = response.read().decode(), response.headers, urlsplit(response.url).path
+        if found := re.search(r'name="csrf_token" value="(.*?)"', self.text):
+            self.token = found.group(1)
+        return response.status
+
+    def post(self, path, **form):
+        return self.open(path, {"csrf_token": self.token, **form})
+
+    def log_in(self, role, password, **more):
+        self.open("/login")
+        return self.post("/login", role=role, password=password, **more)
+
+    def is_logged_in(self):
+        return self.open("/jobs") == 200 and self.path == "/jobs"
+
+
+def test_only_the_right_password_gets_in_whatever_the_process_knows(pg, start_console, password, tmp_path):
+    passfile = tmp_path / "pgpass"
+    passfile.write_text("*:*:*:*:" + password.replace("\\", "\\\\"), encoding="utf-8")
+    passfile.chmod(0o600)
+    client = Client(start_console(PGUSER="oncall", PGPASSWORD=password, PGPASSFILE=str(passfile)))
+    for role, attempt in [("oncall", "a wrong one"), ("oncall", ""), ("oncall", "\0"), ("oncall\0", "x"), ("", password)]:
+        assert client.log_in(role, attempt) == 403 and not client.is_logged_in(), (role, attempt)
+    assert client.log_in("postgres", "anything") == 403 and "did not ask for a password" in client.text
+
+    assert client.log_in("oncall", password, dbname="template1", database="template1") == 200
+    assert "oncall @ postgres" in client.text
+    cookie, = client.cookies
+    _, content = URLSafeTimedSerializer("", serializer=session_json_serializer).loads_unsafe(cookie.value)
+    assert content.keys() == {"token", "csrf_token"} and "horse" not in str(content)
+    assert cookie.has_nonstandard_attr("HttpOnly") and cookie.get_nonstandard_attr("SameSite") == "Lax"
+    log = (tmp_path / "console.log").read_text(encoding="utf-8")
+    assert "password authentication failed" in log and "horse" not in log and "a wrong one" not in log
+
+
+def test_a_session_ends_with_a_logout_or_a_new_password_but_survives_an_outage(pg, start_console, password):
+    client = Client(start_console())
+    client.log_in("oncall", password)
+    cookie, = client.cookies
+    client.post("/logout")
+    client.cookies.set_cookie(cookie)
+    assert not client.is_logged_in()
+
+    client.log_in("oncall", password)
+    pg.stop()
+    assert client.open("/") == 503 and "does not accept connections" in client.text
+    pg.start()
+    assert client.is_logged_in()
+    pg.execute("ALTER ROLE oncall PASSWORD 'another'")
+    assert not client.is_logged_in()
+    assert client.open("/plot") == 403 and "session has ended" in client.text
+
+
+def test_an_action_needs_a_post_with_its_token_a_selection_and_the_privilege(pg, receiver, start_console, password):
+    receiver.answer = lambda request: 400
+    create_webhook(pg, receiver, "a", retry_schedule=[1])
+    emit(pg, 1)
+    wait_webhook(pg, "a", "dead = 1")
+    url = start_console()
+    operator, guest, stranger = Client(url), Client(url), Client(url)
+    operator.log_in("oncall", password)
+    guest.log_in("guest", password)
+    pg.execute("GRANT pg_monitor TO guest")
+    stranger.open("/login")
+    form = {"kind": "webhook", "name": "a", "all": "yes"}
+
+    assert stranger.open("/login", {"role": "oncall", "password": password}) == 400
+    assert operator.open("/resend?" + urlencode(form)) == 405
+    for action in ("/resend", "/discard"):
+        assert operator.open(action, form) == 400 and "form has expired" in operator.text
+        assert operator.open(action, form | {"csrf_token": guest.token}) == 400
+        assert operator.post(action, kind="webhook", name="a") == 400
+        assert operator.post(action, kind="webhook", name="a", event_id="") == 400
+        assert guest.post(action, **form) == 403 and "permission denied for function" in guest.text
+        assert (stranger.post(action, **form), stranger.path) == (200, "/login")
+    assert guest.open("/dead-letters") == 403 and guest.open("/destination?kind=webhook&name=a") == 200
+    assert pg.value("SELECT count(*) FROM outbox.dead_letters") == 1
+
+    pg.execute("SELECT outbox.pause_webhook('a')")
+    assert operator.post("/resend", **form) == 200
+    assert "Resent 1 dead letter." in operator.text and "Call outbox.resume_webhook()" in operator.text
+
+
+def test_unknown_host_names_are_refused_and_every_response_has_the_policy(start_console, password):
+    client = Client(start_console("--allow-host", "Console.test"))
+    for host, status in {"localhost:1": 200, "[::1]:1": 200, "console.test": 200, "other.test": 400, "127.0.0.1.other.test": 400,
+                         "[": 400}.items():
+        assert client.open("/login", Host=host) == status, host
+    client.log_in("oncall", password)
+    for path in ("/", "/plot", "/missing", "/static/console.css"):
+        client.open(path)
+        policy = client.headers["Content-Security-Policy"]
+        assert policy.startswith("default-src 'none'") and "script" not in policy and "unsafe" not in policy
+        assert ("frame-ancestors 'none'" in policy) == (path != "/plot")
+        assert (client.headers["Cache-Control"] == "no-store") == ("static" not in path)
+
+
+def test_bad_addresses_and_an_older_extension_get_a_clear_page(pg, start_console, password):
+    pg.execute("CREATE TABLE t (id uuid PRIMARY KEY); SELECT outbox.track('t')")
+    client = Client(start_console())
+    client.log_in("oncall", password)
+    for path, (status, text) in {
+            "/event?id=17": (400, "is a UUID"), "/trace?table=public.t&key=17": (400, "Give the UUID"),
+            "/trace?table=gone&key=1": (404, "not tracked"), "/trace?entity=thing&key=1": (200, "has no event"),
+            "/destination?kind=relay&name=gone": (404, "no such destination"), "/dead-letter": (404, "no such dead letter"),
+            "/dead-letters?search=%00": (400, "NUL"), "/dead-letters?page=" + "9" * 30: (200, "No dead letters"),
+            "/destinations?page=-1&search=%25": (200, "No destination")}.items():
+        assert client.open(path) == status and text in client.text, path
+    pg.execute("DROP EXTENSION outbox_relay CASCADE; CREATE EXTENSION outbox_relay VERSION '1.1'")
+    assert client.open("/") == 503 and "ALTER EXTENSION outbox_relay UPDATE" in client.text
+
+
+def test_a_statement_that_waits_too_long_is_cancelled(pg, password, monkeypatch):
+    monkeypatch.setattr(database, "PREPARE_TRANSACTION", database.PREPARE_TRANSACTION.replace(database.STATEMENT_TIMEOUT, "200ms"))
+    app = create_app(Settings(f"host=127.0.0.1 port={pg.port} dbname=postgres", https=True))
+    app.config["WTF_CSRF_ENABLED"] = False
+    client = app.test_client()
+    assert "; Secure" in client.post("/login", data={"role": "oncall", "password": password}).headers["Set-Cookie"]
+    with pg.connect(autocommit=False) as holder:
+        holder.execute("LOCK outbox.job")
+        response = client.get("/jobs")
+    assert response.status_code == 504 and "took too long" in response.text
+
+
+@pytest.mark.parametrize("target, expected", [("/dead-letters?kind=a%20b&page=2", None), ("//other.test", "/"), ("//other", "/"),
+                                              ("/\\other.test", "/"), ("https://other.test/", "/"), ("/\t/other", "/")])
+def test_a_login_leads_only_to_a_page_of_the_console(target, expected):
+    with create_app(Settings("dbname=unused")).test_request_context():
+        assert login.local_target(target) == (expected or target)

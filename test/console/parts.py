@@ -1,0 +1,83 @@
+"""The parts of the console that need no server: sessions, the plot, formats and the command line."""
+
+import sys
+
+import pytest
+
+from outbox_relay import cli
+from outbox_relay.console import formats, plot, sessions
+from outbox_relay.console.database import Credentials
+
+
+class Clock:
+    now = 0.0
+
+    def __call__(self):
+        return self.now
+
+
+def test_a_session_expires_when_it_is_idle_or_old():
+    clock = Clock()
+    store = sessions.Sessions(clock)
+    watching, working = (store.start(Credentials("a", "secret")) for _ in range(2))
+    alive = {}
+    while clock.now <= sessions.AGE_LIMIT:
+        for token, is_activity in ((watching, False), (working, True)):
+            if found := store.find(token, is_activity=is_activity):
+                alive[token] = clock.now
+                assert "secret" not in repr(found)
+        clock.now += 60
+    assert alive == {watching: sessions.IDLE_LIMIT - 60, working: sessions.AGE_LIMIT - 60}
+
+
+def test_sessions_are_bounded_and_one_role_cannot_displace_the_others():
+    store = sessions.Sessions()
+
+    def count_alive(tokens):
+        return sum(store.find(token, is_activity=False) is not None for token in tokens)
+
+    other = [store.start(Credentials("other", "x"))]
+    busy = [store.start(Credentials("busy", "x")) for _ in range(300)]
+    assert (count_alive(other), count_alive(busy)) == (1, sessions.MAX_SESSIONS_PER_ROLE)
+    many = [store.start(Credentials(str(number), "x")) for number in range(300)]
+    assert count_alive(other + busy + many) == sessions.MAX_SESSIONS
+
+
+def test_the_plot_has_gaps_for_a_reset_and_for_an_absence():
+    drawn = plot.draw([plot.Sample(*each) for each in [(-9, 0), (0, 100), (3, 130), (6, 0), (9, 120), (177, 900), (180, 975)]])
+    assert (drawn.top, drawn.latest) == (50, 25)
+    assert [[(round(x * plot.WINDOW), round(y * 50)) for x, y in line] for line in drawn.lines] == [
+        [(0, 10), (3, 10)], [(6, 40), (9, 40)], [(177, 25), (180, 25)]]
+    assert plot.draw([plot.Sample(0, 5)]) == plot.Plot([], 1, None)
+
+
+def test_the_history_keeps_only_the_latest_destinations():
+    history = plot.History()
+    for name in range(plot.MAX_SERIES + 1):
+        history.add(("webhook", str(name)), plot.Sample(0, 0))
+    assert [len(history.add(("webhook", name), plot.Sample(3, 0))) for name in ("1", "0")] == [2, 1]
+
+
+def test_indenting_a_payload_changes_only_its_white_space():
+    assert formats.indented(r'''{"a":[1.10000000000000000001,{}], "a" : "[,\" :\\"}''') == "\n".join(
+        ["{", '  "a": [', "    1.10000000000000000001,", "    {}", "  ],", r'''  "a": "[,\" :\\"''', "}"])
+    for text in ('{"cut": "of', "plain, text", "[" * 100_000):
+        assert formats.indented(text) == text
+
+
+@pytest.mark.parametrize("conninfo, advice", [("host=localhost", "name the database"), ("password=hunter2 x", "invalid connection"),
+                                              ("postgresql://ann:hunter2@localhost/app", "remove the user and password")])
+def test_an_unsuitable_connection_string_is_refused(capsys, conninfo, advice):
+    assert cli.main(["console", conninfo]) == 1
+    message = capsys.readouterr().err
+    assert advice in message and "hunter2" not in message
+
+
+def test_a_missing_extra_is_named(capsys, monkeypatch):
+    monkeypatch.setitem(sys.modules, "waitress", None)
+    assert cli.main(["console", "dbname=app"]) == 1
+    assert "waitress" in (message := capsys.readouterr().err) and "[console]" in message
+
+
+def test_the_default_address_is_loopback():
+    assert cli.make_parser().parse_args(["console", "dbname=app"]).host == "127.0.0.1"
