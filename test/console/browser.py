@@ -1,0 +1,158 @@
+"""The console in headless Chromium. With SCREENSHOTS set to a folder, the tests save their pages there."""
+
+import json
+import os
+from pathlib import Path
+
+import pytest
+from selenium.common.exceptions import WebDriverException
+from selenium.webdriver.common.by import By
+
+from harness import handlers
+from harness.receiver import create_webhook, wait_webhook
+from harness.waiting import wait_until
+
+MARKUP = "<img src=x onerror=alert(1)><script>document.title = 1</script><b id=injected>bold</b>"
+
+
+class Visitor:
+    def __init__(self, driver, url):
+        self.driver, self.url = driver, url
+
+    def find(self, selector):
+        return self.driver.find_elements(By.CSS_SELECTOR, selector)
+
+    def text(self, selector="main"):
+        return "\n".join(element.text for element in self.find(selector))
+
+    def fill(self, **fields):
+        for name, value in fields.items():
+            self.driver.find_element(By.NAME, name).send_keys(value)
+
+    def click(self, label):
+        """Follows the first link or button with that label, and waits for the next page."""
+        def has_loaded():
+            try:
+                return self.driver.execute_script("return !window.leaving && document.readyState == 'complete'")
+            except WebDriverException:      # between the pages
+                return False
+
+        self.driver.execute_script("window.leaving = true")
+        self.driver.find_element(By.XPATH, f"(//a | //button)[normalize-space() = '{label}']").click()
+        wait_until(has_loaded, 10, f"{label} leads to a page")
+
+    def log_in(self, role, password, path="/"):
+        self.driver.get(self.url + path)
+        self.fill(role=role, password=password)
+        self.click("Log in")
+
+    def rate(self):
+        """What the plot shows, once it has drawn a line."""
+        return self.driver.execute_script("const plot = frames[0].document;"
+                                          " return plot.querySelector('polyline') && plot.getElementById('rate').textContent")
+
+    def screenshot(self, name):
+        if folder := os.environ.get("SCREENSHOTS"):
+            self.driver.save_screenshot(str(Path(folder) / f"{name}.png"))
+
+
+@pytest.fixture
+def visitor(chromium, start_console):
+    yield Visitor(chromium, start_console())
+    chromium.get("about:blank")
+    assert [entry for entry in chromium.get_log("browser") if entry["source"] == "security"] == []
+
+
+def test_an_operator_finds_a_dead_delivery_resends_it_and_sees_it_delivered(pg, receiver, visitor, password):
+    pg.execute("CREATE TABLE issues (id int PRIMARY KEY, name text); SELECT outbox.track('issues')")
+    receiver.answer = lambda request: (400, {}, MARKUP.encode()) if request.path == "/acme" else 200
+    create_webhook(pg, receiver, "acme", retry_schedule=[1])
+    create_webhook(pg, receiver, "globex")
+    pg.execute("INSERT INTO issues VALUES (42, %s)", (MARKUP,))
+    wait_webhook(pg, "acme", "dead = 1")
+
+    visitor.log_in("oncall", password)
+    assert visitor.text("h1").split() == ["Health", "degraded"] and "webhook failures" in visitor.text()
+    visitor.click("Dead letters")
+    visitor.screenshot("dead-letters")
+    assert "acme" in visitor.text("tbody") and "HTTP status 400" in visitor.text("tbody")
+    visitor.click("issues.created")
+    visitor.screenshot("dead-letter")
+    assert json.loads(visitor.text("pre"))["payload"]["data"]["name"] == MARKUP
+    assert not visitor.find("#injected, script, main img")
+
+    receiver.answer = lambda request: 200
+    visitor.click("Resend")
+    assert visitor.text(".notice") == "Resent 1 dead letter."
+    wait_until(lambda: visitor.click("Refresh") or "acme issues.created 200 delivered" in " ".join(visitor.text().split()))
+    visitor.screenshot("event")
+    assert [request.json["entity_id"] for request in receiver.accepted("/acme")] == ["42"]
+    assert MARKUP in visitor.text() and not visitor.find("#injected, script, main img")     # in the responses
+
+    visitor.click("Trace")
+    visitor.fill(key="42")
+    visitor.click("Trace row")
+    visitor.screenshot("trace")
+    assert [row.text.split()[2:6] for row in visitor.find("tbody tr")] == [
+        ["issues.created", "webhook", name, "processed"] for name in ("acme", "globex")]
+    visitor.click("Overview")
+    assert visitor.text("h1").split() == ["Health", "ok"]
+
+
+def test_lists_are_paged_and_discarding_asks_first(pg, visitor, password):
+    name = "a/b?c=<i>&d"
+    pg.execute(handlers.SCHEMA + "INSERT INTO app.trap SELECT i, 'SELECT 1 / 0' FROM generate_series(1, 60) AS i")
+    pg.execute("SELECT outbox.create_relay(%s, %s)", (name, json.dumps(handlers.HANDLER | {"max_attempts": 1})))
+    handlers.emit(pg, 60)
+    wait_until(lambda: pg.value("SELECT count(*) FROM outbox.dead_letters") == 60)
+
+    visitor.log_in("oncall", password, "/destinations")
+    visitor.click("60")
+    first = visitor.text("td code").split()
+    visitor.click("Next")
+    second = visitor.text("td code").split()
+    assert (len(first), len(set(first + second)), visitor.text("h1")) == (50, 60, f"Dead letters of {name}")
+    assert not visitor.find("[rel=next]")
+
+    visitor.click("Discard…")
+    visitor.fill(reason="a duplicate order")
+    visitor.screenshot("discard")
+    assert pg.value("SELECT count(*) FROM outbox.dead_letters") == 60
+    visitor.click("Discard")
+    assert {row[0] for row in pg.execute("SELECT event_id FROM outbox.dead_letters")} == {*first, *second[1:]}
+    assert "discarded by oncall" in pg.log_text() and "a duplicate order" in pg.log_text()
+    visitor.click("Discard all…")
+    visitor.click("Discard")
+    assert visitor.text(".notice") == "Discarded 59 dead letters." and "No dead letters." in visitor.text()
+
+
+def test_the_plot_and_the_jobs_follow_a_backfill(pg, receiver, visitor, password):
+    pg.execute("CREATE TABLE issues (id int PRIMARY KEY); INSERT INTO issues SELECT generate_series(1, 5000); ANALYZE issues;"
+               " SELECT outbox.track('issues')")
+    create_webhook(pg, receiver, "acme")
+    job = pg.value("""SELECT outbox.backfill('issues', '{"webhook": "acme", "max_rate": 50}')""")
+    visitor.log_in("oncall", password)
+    wait_until(lambda: float(visitor.rate() or 0) > 0, 20, "the plot shows a rate", interval=0.3)
+    visitor.click("acme")
+    visitor.screenshot("destination")
+    assert "issues.snapshot" in visitor.text()
+    visitor.click("Jobs")
+    visitor.screenshot("jobs")
+    assert f"{job}: backfill public.issues" in visitor.text() and "of 5,000" in visitor.text()
+    assert float(visitor.find("progress")[0].get_attribute("value")) > 0
+
+
+def test_a_wrong_password_and_a_missing_privilege_are_explained(pg, visitor, password):
+    visitor.log_in("guest", "wrong")
+    visitor.screenshot("login")
+    assert "PostgreSQL refused the login" in visitor.text(".notice")
+    visitor.log_in("guest", password)
+    visitor.screenshot("forbidden")
+    assert "permission denied for schema outbox" in visitor.text()
+    pg.execute(visitor.text("pre"))
+    for page in ("Overview", "Destinations", "Dead letters", "Jobs", "Trace"):
+        visitor.click(page)
+        assert visitor.driver.title.startswith(page)
+    visitor.click("Log out")
+    visitor.driver.get(visitor.url + "/jobs")
+    assert visitor.driver.title.startswith("Log in")
