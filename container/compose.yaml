@@ -1,4 +1,5 @@
-# A first event: run "docker compose up" in this folder. The passwords are examples, and no port is published.
+# A first event: run "docker compose up" in this folder. The passwords are examples.
+# Only the console is published, at http://localhost:8080. Log in as postgres.
 name: outbox-relay
 
 services:
@@ -44,6 +45,22 @@ services:
         FROM debian:trixie-slim
         RUN apt-get update && apt-get install -y --no-install-recommends amqp-tools
     command: [amqp-consume, --url, *url, --queue, events, --, sh, -c, "cat; echo"]
+    init: true
+    depends_on:
+      postgres:
+        condition: service_healthy
+
+  console:
+    build:
+      context: ../python
+      dockerfile_inline: |
+        FROM python:3.13-slim
+        COPY . /source
+        RUN pip install --no-cache-dir '/source[console]'
+        USER nobody
+    command: [outbox-relay, console, host=postgres dbname=postgres, --host, 0.0.0.0]
+    ports:
+      - 127.0.0.1:8080:8080
     init: true
     depends_on:
       postgres:
