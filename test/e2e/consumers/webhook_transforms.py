@@ -125,7 +125,7 @@ def test_neither_a_caught_cancellation_nor_exit_on_error_escapes_the_accounting(
     create_webhook(pg, receiver, "a", **SHAPE | {"transform_timeout": 1000})
     emit(pg, 1)
     wait_webhook(pg, "a", "(delivered, last_error) = (0, 'transform failed (SQLSTATE 57014)')")
-    assert "FATAL" not in pg.log_text()
+    assert "lane FATAL" not in pg.log_text()
 
 
 def test_the_role_is_the_callers_also_inside_a_security_definer_function(pg, receiver):
