@@ -11,6 +11,7 @@ from pathlib import Path
 
 import backfill
 import capture
+import console
 import consumers
 import debezium
 import destinations
@@ -37,7 +38,7 @@ SETTINGS = {"autovacuum": "off", "shared_buffers": "512MB", "max_wal_size": "8GB
 
 DELIVERY = {"drain": drain, "hot_key": hot_key, "latency": latency, "scale": scale, "consumers": consumers,
             "destinations": destinations, "slots": slots, "remote": remote}
-PARTS = [*DELIVERY, *live.PARTS, "debezium", "webhooks", "backfill", "schemas", "capture", "plane", "pgbench"]
+PARTS = [*DELIVERY, *live.PARTS, "debezium", "webhooks", "console", "backfill", "schemas", "capture", "plane", "pgbench"]
 PROGRAMS = ["bare_publisher", "bare_consumer", "bare_http", "bare_destinations"]
 
 
@@ -97,6 +98,8 @@ def main():
                 live.run(Rig(pg, broker, programs), traffic, options.rounds, options.plot)
         if "debezium" in parts:
             debezium.run(pg, debezium_rounds)
+        if "console" in parts:
+            console.run(pg, options.rounds)
         if "webhooks" in parts:
             webhooks.run(pg, build_programs(), options.rounds)
         if "backfill" in parts:

@@ -12,7 +12,7 @@ jobs:
     container: debian:12
     steps:
       - uses: actions/checkout@v4
-      - run: bash test/run format lint sanitize python kafka
+      - run: bash test/run format lint sanitize python console kafka
   test:
     runs-on: ubuntu-24.04
     timeout-minutes: 60

@@ -33,7 +33,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
     options = make_parser().parse_args(arguments)
     if missing := [name for name in CONSOLE_MODULES if find_spec(name) is None]:
         print(f"outbox-relay: the console needs the modules {', '.join(missing)}.\n"
-              "Install this package again with its extra: pip install 'outbox_relay[console]'", file=sys.stderr)
+              "Install this package again with its extra. In a checkout: pip install './python[console]'", file=sys.stderr)
         return 1
 
     from outbox_relay.console import Settings, serve
