@@ -38,11 +38,16 @@ current_source: ContextVar[Source | None] = ContextVar("outbox_relay_initiator",
 def using_source(source: Source | None) -> Iterator[None]:
     previous = current_source.get()
     current_source.set(source)
+    is_foreign = False
     try:
         yield
+    except GeneratorExit:
+        # An abandoned generator can be finalized during another request, which must keep its own source.
+        is_foreign = current_source.get() is not source
+        raise
     finally:
-        # reset() would fail in an abandoned async generator, which another task finalizes.
-        current_source.set(previous)
+        if not is_foreign:
+            current_source.set(previous)    # reset() would fail in the context of another task
 
 
 def current_initiator() -> Initiator:

@@ -20,6 +20,11 @@ def transaction_status(connection: BaseDatabaseWrapper) -> int | None:
     return None if connection.connection is None else int(connection.connection.info.transaction_status)
 
 
+def in_pipeline(connection: BaseDatabaseWrapper) -> bool:
+    """Whether the application has entered psycopg 3's pipeline mode, in which run() does not work."""
+    return bool(is_psycopg3 and connection.connection.pgconn.pipeline_status)
+
+
 def run(connection: BaseDatabaseWrapper, sql: str, params: Sequence[object] | None = None) -> list[Any]:
     """Runs SQL past Django's execute wrappers and query log, so assertNumQueries() does not count it.
 

@@ -14,7 +14,7 @@ class InitiatorMiddleware:
     """List it after AuthenticationMiddleware. It starts no transaction.
 
     The user is read at each write, so it can come from login() or from Django REST framework, which authenticates
-    inside the view. A request that only reads does not load its user.
+    inside the view. A read loads the user only if it calls a function that might write.
     """
 
     sync_capable = True

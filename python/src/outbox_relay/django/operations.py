@@ -37,7 +37,7 @@ FROM saved"""
 
 
 class _RuleOperation(Operation):
-    """Like Django's own operations, it skips proxy and unmanaged models, and databases that a router excludes."""
+    """Like Django's own operations, it skips databases that a router excludes."""
 
     atomic = True   # also in a non-atomic migration, the history changes together with the rule
 
@@ -53,8 +53,13 @@ class _RuleOperation(Operation):
         table = self._table(app_label, schema_editor, to_state)
         if table is None:
             return
-        if not _has_history(schema_editor):     # IF NOT EXISTS alone would print a notice
+        if not schema_editor.collect_sql and _is_adopted(schema_editor, table):
+            raise ValueError(f"{table} is an adopted outbox table, which a reversal could not restore. Use RunSQL for it.")
+        if schema_editor.collect_sql or not _has_history(schema_editor):     # IF NOT EXISTS alone would print a notice
             schema_editor.execute(_CREATE_HISTORY)
+        # A rule may need the unique keys and indexes that Django would create only at the end of this migration.
+        while schema_editor.deferred_sql:
+            schema_editor.execute(schema_editor.deferred_sql.pop(0), None)
         schema_editor.execute(_SAVE, [table, table, json.dumps(self.rule)])
         if self.rule is None:
             schema_editor.execute("SELECT outbox.untrack(%s, if_exists => true)", [table])
@@ -78,6 +83,8 @@ class _RuleOperation(Operation):
         other_app, _, name = self.model_name.rpartition(".")
         model = state.apps.get_model(other_app or app_label, name)
         connection = schema_editor.connection
+        if model._meta.proxy or not model._meta.managed:    # Django would skip it, and nobody would notice the missing events
+            raise ValueError(f"{self.model_name} is a proxy or unmanaged model. Name the concrete model, or use RunSQL.")
         if connection.vendor != "postgresql" or not self.allow_migrate_model(connection.alias, model):
             return None
         return str(schema_editor.quote_name(model._meta.db_table))
@@ -104,6 +111,12 @@ class Untrack(_RuleOperation):
 
     def describe(self) -> str:
         return f"Untrack {self.model_name}"
+
+
+def _is_adopted(schema_editor: BaseDatabaseSchemaEditor, table: str) -> bool:
+    with schema_editor.connection.cursor() as cursor:
+        cursor.execute("SELECT 1 FROM pg_trigger WHERE tgrelid = %s::regclass AND tgfoid = 'outbox.adopted_row'::regproc", [table])
+        return cursor.fetchone() is not None
 
 
 def _has_history(schema_editor: BaseDatabaseSchemaEditor) -> bool:

@@ -22,15 +22,18 @@ _TRANSACTION_CONTROL = {"begin", "start", "commit", "end", "rollback", "abort"}
 _HARMLESS = frozenset("""
     all and any array as between by case distinct else except exists filter from group having ilike in intersect join
     lateral like not on or over row select then union using values when where
-    abs array_agg avg bool_and bool_or cast ceiling char_length coalesce concat count date_trunc dense_rank extract floor
-    greatest jsonb_agg jsonb_build_object least length lower max min now nullif numeric plainto_tsquery rank replace round
-    row_number statement_timestamp string_agg substring sum to_tsvector trim ts_rank upper varchar
+    abs age array_agg array_length avg bool_and bool_or btrim cardinality cast ceiling char_length coalesce concat count
+    current_setting date_trunc dense_rank exp extract first_value floor greatest json_object jsonb_agg jsonb_build_object
+    jsonb_typeof lag last_value lead least left length ln lower lpad ltrim max md5 min mod now ntile nullif numeric
+    phraseto_tsquery plainto_tsquery power random rank repeat replace reverse right round row_number rpad rtrim set_config
+    setweight sign similarity sqrt statement_timestamp stddev_pop stddev_samp string_agg strpos substring sum to_jsonb
+    to_tsquery to_tsvector trim ts_headline ts_rank unaccent unnest upper var_pop var_samp varchar websearch_to_tsquery
 """.split())
 
 _OPAQUE = re.compile(r"""
       "[^"]*"
     | '[^']*'
-    | (?<![\w$])[Ee]'(?:[^'\\]|\\.|'')*'
+    | (?<![\w$])[Ee]'[^'\\]*(?:(?:\\.|'')[^'\\]*)*'
     | (?<![\w$])(?P<tag>\$\w*\$).*?(?:(?P=tag)|\Z)
     | (?P<comment>--[^\n]*|/\*.*?(?:\*/|\Z))
 """, re.VERBOSE | re.DOTALL)
@@ -39,6 +42,8 @@ _CALLED = re.compile(r"(?<![\w$.])([\w$.]+)\s*\(")
 
 
 def effect_of(sql: str) -> Effect:
+    if ";" not in sql and sql[:6].lower() in ("insert", "update", "delete"):
+        return Effect.MAY_WRITE     # a bulk statement can have megabytes
     # Quoted text becomes a placeholder, so that "name"(...) still counts as a call.
     code = _OPAQUE.sub(lambda match: " " if match["comment"] else "_", sql).lower()
     if "*/" in code:

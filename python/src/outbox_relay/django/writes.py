@@ -20,10 +20,23 @@ _SET_LOCAL = f"SET LOCAL {ID_SETTING} = %s; SET LOCAL {TYPE_SETTING} = %s"
 
 
 def install(connection: BaseDatabaseWrapper, **_: object) -> None:
-    wrappers = connection.execute_wrappers
-    if connection.vendor == "postgresql" and not any(isinstance(wrapper, InitiatorSetter) for wrapper in wrappers):
-        # Not at the end: the connection may be opening inside execute_wrapper(), which removes the last entry.
-        wrappers.insert(0, InitiatorSetter())
+    if connection.vendor == "postgresql" and not isinstance(connection.execute_wrappers, _Wrappers):
+        connection.execute_wrappers = _Wrappers(connection.execute_wrappers)
+
+
+class _Wrappers(list[Callable[..., Any]]):
+    """The application's execute wrappers, which must run outside the transaction that we open for a statement.
+
+    Django appends and pops them, and nests them in reverse order. Ours is therefore not an entry, and is always innermost.
+    """
+
+    def __init__(self, wrappers: Iterable[Callable[..., Any]]) -> None:
+        super().__init__(wrappers)
+        self.setter = InitiatorSetter()
+
+    def __reversed__(self) -> Iterator[Callable[..., Any]]:
+        yield self.setter
+        yield from super().__reversed__()
 
 
 class InitiatorSetter:
@@ -43,10 +56,13 @@ class InitiatorSetter:
         if status == driver.IDLE:
             self.set_in_transaction = False
         # In a failed transaction or on a closed connection, the statement raises its usual error.
-        usable = status in (driver.IDLE, driver.IN_TRANSACTION) and not connection.needs_rollback
+        usable = (status in (driver.IDLE, driver.IN_TRANSACTION) and not connection.needs_rollback
+                  and not driver.in_pipeline(connection))
         effect = effect_of(driver.text_of(connection, sql)) if usable else Effect.NO_EVENTS
         autocommit = status == driver.IDLE and connection.connection.autocommit
-        if effect is Effect.NO_EVENTS or effect is Effect.MAY_COMMIT and autocommit:
+        # A server-side cursor would run its query at our COMMIT, and the driver would then hide that query's error.
+        is_wrappable = effect is Effect.MAY_WRITE and not getattr(context["cursor"].cursor, "name", None)
+        if effect is Effect.NO_EVENTS or autocommit and not is_wrappable:
             return execute(sql, params, many, context)
 
         who = current_initiator()

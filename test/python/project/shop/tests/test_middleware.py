@@ -104,7 +104,7 @@ class MiddlewareTests(CommittingTestCase):
 
     def test_a_request_that_only_reads_does_not_load_its_user(self):
         with self.assertNumQueries(1):
-            response = self.request(lambda request: HttpResponse(Item.objects.count()))
+            response = self.request(lambda request: HttpResponse(Item.objects.order_by("?")))
         self.assertNotIn("Vary", response)
 
     @override_settings(AUTHENTICATION_BACKENDS=[f"{__name__}.WritingBackend"])

@@ -112,6 +112,25 @@ class OperationTests(CommittingTestCase):
             self.command("migrate")
         self.assertEqual(execute("SELECT count(*) FROM django_rule_history WHERE table_name LIKE '%Accounts%'"), [(1,)])
 
+    def test_a_rule_can_use_a_unique_key_of_the_same_migration(self):
+        self.write_migrations([ACCOUNT, migrations.CreateModel("Entry", [
+            ("id", models.AutoField(primary_key=True)), ("a", models.IntegerField()), ("b", models.IntegerField())],
+            {"unique_together": {("a", "b")}}), Track("Entry", {"entity_id": ["a", "b"], "coalesce": True})])
+        self.command("migrate")
+        self.assertEqual(list(rules()), ["ledger_entry"])
+
+    def test_a_proxy_model_is_refused(self):
+        self.write_migrations([ACCOUNT, migrations.CreateModel("Vip", [], {"proxy": True}, ("ledger.account",)), Track("Vip")])
+        with self.assertRaisesMessage(ValueError, "proxy or unmanaged"):
+            self.command("migrate")
+
+    def test_an_adopted_table_is_refused(self):
+        fields = [("id", models.AutoField(primary_key=True)), ("event_type", models.TextField()), ("payload", models.JSONField())]
+        self.write_migrations([migrations.CreateModel("Entry", fields), migrations.RunSQL("SELECT outbox.adopt('ledger_entry')")],
+                              [Untrack("Entry")])
+        with self.assertRaisesMessage(ValueError, "adopted outbox table"):
+            self.command("migrate")
+
     def test_the_output_of_sqlmigrate_runs_in_both_directions(self):
         def run_script(**options):
             for statement in self.command("sqlmigrate", 2, **options).strip().split(";\n"):

@@ -69,8 +69,45 @@ class AttributionTests(CommittingTestCase):
         execute(f"CREATE OR REPLACE FUNCTION add_item(int) RETURNS int LANGUAGE sql AS '{ANY_INSERT} RETURNING 1'")
         Cart.objects.create(total=1)
         carts = Cart.objects.annotate(added=Func("total", function="add_item", output_field=IntegerField()))
-        with self.assertInitiators(["7"]), initiator(7):
+        with self.assertInitiators(["7"]), initiator(7), transaction.atomic():
             self.assertEqual([cart.added for cart in carts.iterator()], [1])
+
+    def test_a_server_side_cursor_raises_the_same_error_as_without_an_initiator(self):
+        Cart.objects.create(total=0)
+        errors = []
+        for block in (nullcontext(), initiator(7)):
+            with block, self.assertRaises(Exception) as raised:
+                list(Cart.objects.annotate(logarithm=Func("total", function="log10", output_field=IntegerField())).iterator())
+            errors.append(type(raised.exception))
+        self.assertIs(*errors)
+
+    def test_an_abandoned_generator_does_not_restore_its_initiator_elsewhere(self):
+        def paused():
+            with initiator(3):
+                yield
+
+        with initiator(1):
+            generator = paused()
+            next(generator)
+        with self.assertInitiators(["2"]), initiator(2):
+            del generator
+            execute(ANY_INSERT)
+
+    def test_another_execute_wrapper_can_retry_a_failed_write(self):
+        def retry(run, statement, *arguments):
+            try:
+                return run(statement, *arguments)
+            except DataError:
+                return run(ANY_INSERT, *arguments)
+
+        with self.assertInitiators(["7"]), initiator(7), connection.execute_wrapper(retry):
+            execute("INSERT INTO shop_item (name) VALUES (1 / 0)")
+
+    def test_a_write_works_in_pipeline_mode(self):
+        connection.ensure_connection()
+        with initiator(7), connection.connection.pipeline() if is_psycopg3 else nullcontext():
+            execute(ANY_INSERT)
+        self.assertEqual(Item.objects.count(), 1)
 
     def test_copy_takes_its_initiator_from_set_local(self):
         with self.assertInitiators(["7", "8"]), initiator(7), transaction.atomic(), connection.cursor() as cursor:
@@ -149,10 +186,10 @@ class AttributionTests(CommittingTestCase):
             connection.close()
             with initiator(7):
                 execute(ANY_INSERT)
-            return [type(wrapper).__name__ for wrapper in connection.execute_wrappers]
+            return list(connection.execute_wrappers)
 
         with self.assertInitiators([None, "7"]):
-            self.assertEqual(in_thread(write_twice), ["InitiatorSetter"])
+            self.assertEqual(in_thread(write_twice), [])
 
     def test_a_missing_app_is_reported(self):
         with self.settings(INSTALLED_APPS=["shop"]), self.assertRaisesMessage(ImproperlyConfigured, "INSTALLED_APPS"), initiator(7):
