@@ -24,7 +24,7 @@ from live import CLIENTS, reaped_cpu
 
 BACKLOG, ROWS_PER_TRANSACTION = 100_000, 100
 FEW_KEYS, FEW_KEYS_BACKLOG = 10, 6000
-RATE, STEADY_EVENTS = 500, 1500
+RATE, STEADY_EVENTS = 500, 4000
 FLAT_OUT_EVENTS = 3000
 # Events and rows per transaction that Debezium handles before it is measured, by tuning. They also warm the broker up.
 WARM_UP = {"throughput": [(100_000, 100), (20_000, 1), (100_000, 100)], "CPU": [(4000, 1)], "latency": [(10_000, 1)]}
