@@ -4,16 +4,14 @@ import http.client
 import json
 import re
 import signal
-import sys
 import uuid
 from contextlib import closing, contextmanager
 
 import boto3
 import botocore.config
 
-from harness import processes
+from harness import processes, virtualenvs
 from harness.destinations import Destination, Record
-from harness.kafka_cluster import installed
 from harness.receiver import Receiver
 from harness.waiting import wait_until
 
@@ -31,13 +29,11 @@ def policy(*actions):
 
 class Moto:
     def __init__(self, directory, version="5.2.7"):
-        packages = installed(f"moto-{version}", lambda target: [
-            sys.executable, "-m", "pip", "install", "-q", "--no-warn-conflicts", f"--target={target}",
-            f"moto[iam,sqs,sts]=={version}", "flask", "flask-cors"])
+        python = virtualenvs.python_with([f"moto[iam,sqs,sts]=={version}", "flask", "flask-cors"])
         self.port = processes.free_port()
         # The three calls that create the first key are not checked.
-        environment = processes.environment(PYTHONPATH=str(packages), INITIAL_NO_AUTH_ACTION_COUNT="3")
-        self.process = processes.start([sys.executable, "-S", "-m", "moto.server", "-H", "127.0.0.1", "-p", str(self.port)],
+        environment = processes.environment(PYTHONPATH="", INITIAL_NO_AUTH_ACTION_COUNT="3")
+        self.process = processes.start([str(python), "-m", "moto.server", "-H", "127.0.0.1", "-p", str(self.port)],
                                        directory / "moto.log", environment)
         self.admin = ("none", "none")
         wait_until(self._listens)
