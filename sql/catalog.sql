@@ -1132,6 +1132,7 @@ CREATE TABLE outbox.parked (
 );
 COMMENT ON TABLE outbox.parked IS
     'Events that did not get through: set aside (parked) or given up (dead). Change them with outbox.retry(), redrive(), discard() and skip().';
+CREATE INDEX parked_dead_event ON outbox.parked USING btree (event_id) WHERE (state = 'dead'::text);
 CREATE INDEX parked_id ON outbox.parked USING btree (id);
 CREATE TRIGGER skip_replicated_row BEFORE INSERT OR DELETE OR UPDATE ON outbox.parked FOR EACH ROW EXECUTE FUNCTION outbox.skip_replicated_row('carried by dumps');
 ALTER TABLE outbox.parked ENABLE REPLICA TRIGGER skip_replicated_row;
@@ -1989,7 +1990,7 @@ COMMENT ON VIEW outbox.destinations IS
     'The state, backlog and dead letters of each relay, webhook, inbox and pull.';
 GRANT SELECT ON TABLE outbox.destinations TO pg_monitor;
 
--- event_id is never null, because outbox.discard_dead() would take that for "all". The barrier keeps a caller's functions
+-- event_id is never null, because outbox.resend() would take that for "all". The barrier keeps a caller's functions
 -- from seeing events that are not dead. The outer query lets the planner omit the payloads if nobody asks for them.
 CREATE VIEW outbox.dead_letters WITH (security_barrier) AS
     SELECT * FROM (
@@ -2075,6 +2076,7 @@ DECLARE
     destination CONSTANT bigint := outbox.lock_destination(kind, name);
     only_event CONSTANT uuid := CASE WHEN kind IN ('relay', 'webhook') THEN outbox.event_uuid(event_id) END;
     letters bigint;
+    room bigint;
     resting text;
 BEGIN
     IF kind = 'pull' THEN
@@ -2086,11 +2088,22 @@ BEGIN
         SELECT count(outbox.redrive($2, p.id)) INTO letters
           FROM outbox.parked AS p WHERE p.relay_id = destination AND p.state = 'dead' AND p.event_id = only_event;
     ELSIF kind = 'webhook' THEN
+        -- Resent deliveries count toward max_backlog, so all of them at once could make the webhook drop new events.
+        SELECT greatest(ceil(coalesce((w.options ->> 'max_backlog')::numeric, 100000) / 2)
+                        - (SELECT count(*) FROM outbox.webhook_delivery AS d WHERE d.webhook_id = destination AND NOT d.dead), 0)
+          INTO room FROM outbox.webhook AS w WHERE w.webhook_id = destination AND only_event IS NULL;
         -- Here and for an inbox, the worker schedules the oldest event of each key when it reloads. With its old queued_at, a
         -- delivery would overtake the backlog of all keys, and outbox.health() would report it as late.
         UPDATE outbox.webhook_delivery AS d SET dead = false, queued_at = now(), attempts = 0, first_failed_at = NULL, last_error = NULL
-         WHERE d.webhook_id = destination AND d.dead AND (only_event IS NULL OR only_event IN (d.message_id, d.event_id));
+         WHERE d.webhook_id = destination AND d.id IN (
+                   SELECT o.id FROM outbox.webhook_delivery AS o
+                    WHERE o.webhook_id = destination AND o.dead AND (only_event IS NULL OR only_event IN (o.message_id, o.event_id))
+                    ORDER BY o.id LIMIT room);
         GET DIAGNOSTICS letters = ROW_COUNT;
+        IF letters = room AND EXISTS (SELECT FROM outbox.webhook_delivery AS d WHERE d.webhook_id = destination AND d.dead) THEN
+            RAISE WARNING 'webhook "%" has further dead letters, which would fill more than half of its max_backlog', name
+                  USING HINT = 'Resend them when its backlog has been delivered.';
+        END IF;
     ELSE
         UPDATE outbox.inbox_parked AS p SET state = 'parked', attempts = 0, next_attempt_at = NULL
          WHERE p.inbox_id = destination AND p.state = 'dead' AND ($3 IS NULL OR $3 = coalesce(p.message_id, '#' || p.id));
@@ -2128,6 +2141,11 @@ DECLARE
     cutoff CONSTANT timestamptz := coalesce(clock_timestamp() - older_than, 'infinity');
     letters bigint;
 BEGIN
+    -- A subquery that finds no ID must not delete everything.
+    IF event_id IS NULL AND older_than IS NULL THEN
+        RAISE null_value_not_allowed USING MESSAGE = 'event_id or older_than is required',
+              HINT = 'To discard all dead letters of the destination, pass older_than => ''0''.';
+    END IF;
     IF older_than < '0' THEN
         RAISE invalid_parameter_value USING MESSAGE = 'older_than must not be negative', HINT = 'Use an age, such as ''30 days''.';
     END IF;
@@ -2159,7 +2177,7 @@ BEGIN
 END
 $$;
 COMMENT ON FUNCTION outbox.discard_dead IS
-    'Deletes the dead letters of a relay, webhook, inbox or pull: all, those of one event, or those that have been dead for longer than older_than. Logs the caller and reason, and returns their number. Errors: undefined_object, invalid_parameter_value.';
+    'Deletes the dead letters of a relay, webhook, inbox or pull: those of one event, or those that have been dead for longer than older_than. Logs the caller and reason, and returns their number. Errors: undefined_object, invalid_parameter_value, null_value_not_allowed.';
 
 -- A webhook stores only the deliveries that it has not finished. Any other event that it subscribes to is therefore as far
 -- as the relay for webhooks has got with it, which the caller passes as `queuing`.
@@ -2181,14 +2199,15 @@ CREATE FUNCTION outbox.trace_webhooks(event_id uuid, id bigint, queuing text, qu
                 ELSE 'its turn' END,
            d.attempts,
            CASE WHEN d.next_attempt_at IS NOT NULL AND w.state IN ('active', 'failing') THEN greatest(d.next_attempt_at, w.backoff_until) END,
-           coalesce(d.last_error, (SELECT error FROM outbox.webhook_attempt AS a
+           coalesce(CASE WHEN d.dead THEN d.last_error END, (SELECT error FROM outbox.webhook_attempt AS a
                                     WHERE (a.webhook_id, a.message_id) = (d.webhook_id, d.message_id) ORDER BY finished_at DESC LIMIT 1))
       FROM unfinished AS d JOIN outbox.webhooks AS w USING (webhook_id)
     UNION ALL
     SELECT w.name, CASE WHEN NOT passes THEN 'left out' ELSE $3 END, NULL,
            CASE WHEN NOT passes THEN 'the webhook''s filter does not let it through'
                 WHEN $3 <> 'processed' THEN $4
-                WHEN w.dropped_at >= e.created_at THEN 'the webhook has dropped events since, and this may be one of them'
+                -- Resuming a webhook forgets when it has dropped events.
+                WHEN coalesce(w.dropped_at >= e.created_at, w.dropped > 0) THEN 'the webhook has dropped events, and this may be one of them'
                 WHEN w.options ? 'transform' THEN 'it was delivered, or the webhook''s transform has skipped it' END,
            NULL, NULL, NULL
       FROM outbox.event AS e
@@ -2223,7 +2242,9 @@ BEGIN
     FOR step IN SELECT t.*, r.relay_id, r.options FROM outbox.trace($1) AS t LEFT JOIN outbox.relay AS r ON r.name = t.relay
                  WHERE coalesce(only_relay = r.relay_id::text, true)
     LOOP
-        IF outbox.relay_kind(step.options) = 'webhooks' THEN
+        -- An event that was skipped in the relay for webhooks has reached none of them, and is a dead letter of that relay.
+        IF outbox.relay_kind(step.options) = 'webhooks'
+           AND NOT EXISTS (SELECT FROM outbox.parked AS p WHERE (p.relay_id, p.id) = (step.relay_id, event_number)) THEN
             -- If any webhook has a delivery, the event was queued for all of them.
             queuing := CASE WHEN step.state IN ('parked', 'dead') THEN 'processed' ELSE step.state END;
             queuing_detail := step.detail;
@@ -2244,8 +2265,8 @@ BEGIN
             SELECT 'inbox', i.name, coalesce(p.state, 'processed'), coalesce(p.failed_at, p.parked_at, s.seen_at),
                    CASE WHEN p.next_attempt_at IS NOT NULL THEN 'its next attempt' WHEN p.state = 'parked' THEN 'an earlier event of its key' END,
                    p.attempts, p.next_attempt_at, p.last_error
-              FROM (SELECT * FROM outbox.inbox_seen WHERE message_id = $1::text) AS s
-              FULL JOIN (SELECT * FROM outbox.inbox_parked WHERE message_id = $1::text) AS p USING (inbox_id)
+              FROM (SELECT * FROM outbox.inbox_seen WHERE message_id IN ($1::text, upper($1::text))) AS s
+              FULL JOIN (SELECT * FROM outbox.inbox_parked WHERE message_id IN ($1::text, upper($1::text))) AS p USING (inbox_id)
               JOIN outbox.inbox AS i USING (inbox_id)) AS others
      ORDER BY kind DESC, name;
 END

@@ -122,8 +122,11 @@ def test_lists_are_paged_and_discarding_asks_first(pg, visitor, password):
     assert {row[0] for row in pg.execute("SELECT event_id FROM outbox.dead_letters")} == {*first, *second[1:]}
     assert "discarded by oncall" in pg.log_text() and "a duplicate order" in pg.log_text()
     visitor.click("Discard all…")
+    assert visitor.text("h1") == "Discard all dead letters (59)?"
+    handlers.emit(pg, 1)        # dies while the question is open
+    wait_until(lambda: pg.value("SELECT count(*) FROM outbox.dead_letters") == 60)
     visitor.click("Discard")
-    assert visitor.text(".notice") == "Discarded 59 dead letters." and "No dead letters." in visitor.text()
+    assert visitor.text(".notice") == "Discarded 59 dead letters." and len(visitor.find("td code")) == 1
 
 
 def test_the_plot_and_the_jobs_follow_a_backfill(pg, receiver, visitor, password):

@@ -46,7 +46,7 @@ SELECT throws_ok('SELECT * FROM outbox.dead_letters', '42501', NULL, 'but not th
 SELECT throws_ok(format('SELECT %s', call), '42501', NULL, format('nor call %s', call))
   FROM unnest(ARRAY[$$outbox.retry('default')$$, $$outbox.redrive('default')$$, $$outbox.discard('default')$$,
                     $$outbox.skip('default', 1, 'x')$$, 'outbox.reset_stats()',
-                    $$outbox.resend('relay', 'default')$$, $$outbox.discard_dead('relay', 'default')$$,
+                    $$outbox.resend('relay', 'default')$$, $$outbox.discard_dead('relay', 'default', older_than => '0')$$,
                     'outbox.trace_event(gen_random_uuid())', $$outbox.trace_entity('a', '1')$$, $$outbox.trace_row('pg_class', '1')$$]) AS call;
 RESET ROLE;
 
@@ -57,7 +57,7 @@ GRANT EXECUTE ON FUNCTION outbox.stats, outbox.inbox_stats, outbox.pull_stats, o
     outbox.trace_entity TO outbox_test_operator;
 SET ROLE outbox_test_operator;
 SELECT lives_ok(format('SELECT * FROM outbox.%s', call), format('an operator needs only grants for %s', call))
-  FROM unnest(ARRAY['destinations', 'dead_letters', $$resend('relay', 'default')$$, $$discard_dead('relay', 'default')$$,
+  FROM unnest(ARRAY['destinations', 'dead_letters', $$resend('relay', 'default')$$, $$discard_dead('relay', 'default', older_than => '0')$$,
                     'trace_event(gen_random_uuid())', $$trace_entity('a', '1')$$]) AS call;
 RESET ROLE;
 

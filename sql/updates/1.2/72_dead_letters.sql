@@ -1,5 +1,5 @@
 
--- event_id is never null, because outbox.discard_dead() would take that for "all". The barrier keeps a caller's functions
+-- event_id is never null, because outbox.resend() would take that for "all". The barrier keeps a caller's functions
 -- from seeing events that are not dead. The outer query lets the planner omit the payloads if nobody asks for them.
 CREATE VIEW outbox.dead_letters WITH (security_barrier) AS
     SELECT * FROM (
@@ -23,6 +23,8 @@ CREATE VIEW outbox.dead_letters WITH (security_barrier) AS
           FROM outbox.pull_dead AS d LEFT JOIN outbox.pull AS p USING (pull_id)) AS letters;
 COMMENT ON VIEW outbox.dead_letters IS
     'The dead letters of all relays, webhooks, inboxes and pulls, with their payloads. See outbox.resend() and outbox.discard_dead().';
+
+CREATE INDEX parked_dead_event ON outbox.parked (event_id) WHERE state = 'dead';
 
 CREATE FUNCTION outbox.lock_destination(kind text, name text) RETURNS bigint
     LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
@@ -83,6 +85,7 @@ DECLARE
     destination CONSTANT bigint := outbox.lock_destination(kind, name);
     only_event CONSTANT uuid := CASE WHEN kind IN ('relay', 'webhook') THEN outbox.event_uuid(event_id) END;
     letters bigint;
+    room bigint;
     resting text;
 BEGIN
     IF kind = 'pull' THEN
@@ -94,11 +97,22 @@ BEGIN
         SELECT count(outbox.redrive($2, p.id)) INTO letters
           FROM outbox.parked AS p WHERE p.relay_id = destination AND p.state = 'dead' AND p.event_id = only_event;
     ELSIF kind = 'webhook' THEN
+        -- Resent deliveries count toward max_backlog, so all of them at once could make the webhook drop new events.
+        SELECT greatest(ceil(coalesce((w.options ->> 'max_backlog')::numeric, 100000) / 2)
+                        - (SELECT count(*) FROM outbox.webhook_delivery AS d WHERE d.webhook_id = destination AND NOT d.dead), 0)
+          INTO room FROM outbox.webhook AS w WHERE w.webhook_id = destination AND only_event IS NULL;
         -- Here and for an inbox, the worker schedules the oldest event of each key when it reloads. With its old queued_at, a
         -- delivery would overtake the backlog of all keys, and outbox.health() would report it as late.
         UPDATE outbox.webhook_delivery AS d SET dead = false, queued_at = now(), attempts = 0, first_failed_at = NULL, last_error = NULL
-         WHERE d.webhook_id = destination AND d.dead AND (only_event IS NULL OR only_event IN (d.message_id, d.event_id));
+         WHERE d.webhook_id = destination AND d.id IN (
+                   SELECT o.id FROM outbox.webhook_delivery AS o
+                    WHERE o.webhook_id = destination AND o.dead AND (only_event IS NULL OR only_event IN (o.message_id, o.event_id))
+                    ORDER BY o.id LIMIT room);
         GET DIAGNOSTICS letters = ROW_COUNT;
+        IF letters = room AND EXISTS (SELECT FROM outbox.webhook_delivery AS d WHERE d.webhook_id = destination AND d.dead) THEN
+            RAISE WARNING 'webhook "%" has further dead letters, which would fill more than half of its max_backlog', name
+                  USING HINT = 'Resend them when its backlog has been delivered.';
+        END IF;
     ELSE
         UPDATE outbox.inbox_parked AS p SET state = 'parked', attempts = 0, next_attempt_at = NULL
          WHERE p.inbox_id = destination AND p.state = 'dead' AND ($3 IS NULL OR $3 = coalesce(p.message_id, '#' || p.id));
@@ -136,6 +150,11 @@ DECLARE
     cutoff CONSTANT timestamptz := coalesce(clock_timestamp() - older_than, 'infinity');
     letters bigint;
 BEGIN
+    -- A subquery that finds no ID must not delete everything.
+    IF event_id IS NULL AND older_than IS NULL THEN
+        RAISE null_value_not_allowed USING MESSAGE = 'event_id or older_than is required',
+              HINT = 'To discard all dead letters of the destination, pass older_than => ''0''.';
+    END IF;
     IF older_than < '0' THEN
         RAISE invalid_parameter_value USING MESSAGE = 'older_than must not be negative', HINT = 'Use an age, such as ''30 days''.';
     END IF;
@@ -167,7 +186,7 @@ BEGIN
 END
 $$;
 COMMENT ON FUNCTION outbox.discard_dead IS
-    'Deletes the dead letters of a relay, webhook, inbox or pull: all, those of one event, or those that have been dead for longer than older_than. Logs the caller and reason, and returns their number. Errors: undefined_object, invalid_parameter_value.';
+    'Deletes the dead letters of a relay, webhook, inbox or pull: those of one event, or those that have been dead for longer than older_than. Logs the caller and reason, and returns their number. Errors: undefined_object, invalid_parameter_value, null_value_not_allowed.';
 
 REVOKE ALL ON outbox.dead_letters FROM PUBLIC;
 REVOKE ALL ON FUNCTION outbox.lock_destination, outbox.event_uuid, outbox.warn_of_no_dead_letter, outbox.resend, outbox.discard_dead FROM PUBLIC;

@@ -24,14 +24,15 @@ CREATE FUNCTION outbox.trace_webhooks(event_id uuid, id bigint, queuing text, qu
                 ELSE 'its turn' END,
            d.attempts,
            CASE WHEN d.next_attempt_at IS NOT NULL AND w.state IN ('active', 'failing') THEN greatest(d.next_attempt_at, w.backoff_until) END,
-           coalesce(d.last_error, (SELECT error FROM outbox.webhook_attempt AS a
+           coalesce(CASE WHEN d.dead THEN d.last_error END, (SELECT error FROM outbox.webhook_attempt AS a
                                     WHERE (a.webhook_id, a.message_id) = (d.webhook_id, d.message_id) ORDER BY finished_at DESC LIMIT 1))
       FROM unfinished AS d JOIN outbox.webhooks AS w USING (webhook_id)
     UNION ALL
     SELECT w.name, CASE WHEN NOT passes THEN 'left out' ELSE $3 END, NULL,
            CASE WHEN NOT passes THEN 'the webhook''s filter does not let it through'
                 WHEN $3 <> 'processed' THEN $4
-                WHEN w.dropped_at >= e.created_at THEN 'the webhook has dropped events since, and this may be one of them'
+                -- Resuming a webhook forgets when it has dropped events.
+                WHEN coalesce(w.dropped_at >= e.created_at, w.dropped > 0) THEN 'the webhook has dropped events, and this may be one of them'
                 WHEN w.options ? 'transform' THEN 'it was delivered, or the webhook''s transform has skipped it' END,
            NULL, NULL, NULL
       FROM outbox.event AS e
@@ -65,7 +66,9 @@ BEGIN
     FOR step IN SELECT t.*, r.relay_id, r.options FROM outbox.trace($1) AS t LEFT JOIN outbox.relay AS r ON r.name = t.relay
                  WHERE coalesce(only_relay = r.relay_id::text, true)
     LOOP
-        IF outbox.relay_kind(step.options) = 'webhooks' THEN
+        -- An event that was skipped in the relay for webhooks has reached none of them, and is a dead letter of that relay.
+        IF outbox.relay_kind(step.options) = 'webhooks'
+           AND NOT EXISTS (SELECT FROM outbox.parked AS p WHERE (p.relay_id, p.id) = (step.relay_id, event_number)) THEN
             -- If any webhook has a delivery, the event was queued for all of them.
             queuing := CASE WHEN step.state IN ('parked', 'dead') THEN 'processed' ELSE step.state END;
             queuing_detail := step.detail;
@@ -86,8 +89,8 @@ BEGIN
             SELECT 'inbox', i.name, coalesce(p.state, 'processed'), coalesce(p.failed_at, p.parked_at, s.seen_at),
                    CASE WHEN p.next_attempt_at IS NOT NULL THEN 'its next attempt' WHEN p.state = 'parked' THEN 'an earlier event of its key' END,
                    p.attempts, p.next_attempt_at, p.last_error
-              FROM (SELECT * FROM outbox.inbox_seen WHERE message_id = $1::text) AS s
-              FULL JOIN (SELECT * FROM outbox.inbox_parked WHERE message_id = $1::text) AS p USING (inbox_id)
+              FROM (SELECT * FROM outbox.inbox_seen WHERE message_id IN ($1::text, upper($1::text))) AS s
+              FULL JOIN (SELECT * FROM outbox.inbox_parked WHERE message_id IN ($1::text, upper($1::text))) AS p USING (inbox_id)
               JOIN outbox.inbox AS i USING (inbox_id)) AS others
      ORDER BY kind DESC, name;
 END

@@ -116,7 +116,7 @@ def test_every_kind_is_listed_resent_and_discarded_in_the_same_way(stage, receiv
     for function in ("resend", "discard_dead"):       # neither touches an event that is not dead
         assert roles.warnings(pg, "oncall", f"SELECT outbox.{function}(%s, %s, %s)", (kind, failing.name, third)) == [
             f'{kind} "{failing.name}" has no matching dead letter for event {third}']
-        assert failing.call(function) == 0
+        assert failing.call(function, *([None, None, "0"] if function == "discard_dead" else [])) == 0
     pg.execute(f"SELECT outbox.resume{suffix}(%s)", (failing.name,))
     failing.wait_counts(0, 0, 2)
     assert failing.arrived() == [2, 3]
@@ -199,7 +199,7 @@ def test_the_invalid_rows_of_a_pull_can_be_discarded_but_not_resent(pg, make_ser
     assert call(pg, "discard_dead('pull', 'remote.outbox', %s)", first) == 1
     pg.execute("SELECT outbox.untrack('remote.outbox')")
     assert wait_dead(pg, 1) == [second]
-    assert call(pg, "discard_dead('pull', 'remote.outbox')") == 1
+    assert call(pg, "discard_dead('pull', 'remote.outbox', older_than => '0')") == 1
 
 
 def test_bad_input_is_refused_with_a_hint(pg, receiver):
@@ -210,6 +210,7 @@ def test_bad_input_is_refused_with_a_hint(pg, receiver):
              "'webhook', 'a', '17'": errors.InvalidParameterValue, "'webhook', 'a', ''": errors.InvalidParameterValue,
              **{f"'{kind}', 'missing'": errors.UndefinedObject for kind in ("relay", "webhook", "inbox", "pull")}}
     calls = {f"{function}({arguments})": error for arguments, error in cases.items() for function in ("resend", "discard_dead")}
+    calls["discard_dead('webhook', 'a', NULL)"] = errors.NullValueNotAllowed
     calls["discard_dead('webhook', 'a', older_than => '-1 day')"] = errors.InvalidParameterValue
     for expression, error in calls.items():
         with pytest.raises(error) as raised:
@@ -272,3 +273,12 @@ def test_an_event_that_only_gets_429_stays_pending_and_is_reported(pg, receiver)
     assert ask(pg, "SELECT state, backlog, dead, last_error, now() - oldest_pending > '2 s' FROM outbox.destinations"
                    " WHERE kind = 'webhook'") == [("failing", 1, 0, "HTTP status 429", True)]
     assert ("failing", "webhook behind") in ask(pg, "SELECT severity, problem FROM outbox.problems('2 seconds')")
+
+
+def test_resending_leaves_a_webhook_room_for_new_events(pg, receiver):
+    kill_deliveries(pg, receiver, 2, max_backlog=2)
+    pg.execute("SELECT outbox.pause_webhook('a')")
+    assert [call(pg, "resend('webhook', 'a')") for _ in range(2)] == [1, 0]
+    assert "has further dead letters" in pg.log_text()
+    emit(pg, 1, first=3)
+    wait_webhook(pg, "a", "(backlog, dead, dropped) = (2, 1, 0)")

@@ -103,3 +103,21 @@ def test_bad_input_is_refused_with_a_hint(pg):
         with pytest.raises(psycopg.Error) as raised:
             ask(pg, f"SELECT * FROM outbox.{call}")
         assert hint in raised.value.diag.message_hint, call
+
+
+def test_an_event_that_no_webhook_got_does_not_look_delivered(pg, receiver):
+    def trace(event_id):
+        return ask(pg, "SELECT kind, state, detail FROM outbox.trace_event(%s) WHERE name IN ('a', 'outbox.webhooks')", event_id)
+
+    create_webhook(pg, receiver, "a", max_backlog=1)
+    pg.execute("SELECT outbox.pause_webhook('a')")
+    _, dropped = (pg.value("SELECT outbox.emit('t', '{}')") for _ in range(2))
+    wait_webhook(pg, "a", "dropped = 1")
+    pg.execute("SELECT outbox.resume_webhook('a')")
+    wait_webhook(pg, "a", "delivered = 1 AND dropped_at IS NULL")
+    assert trace(dropped) == [("webhook", "processed", "the webhook has dropped events, and this may be one of them")]
+
+    pg.execute("SELECT outbox.pause('outbox.webhooks')")
+    skipped = pg.value("SELECT outbox.emit('t', '{}')")
+    pg.execute("SELECT outbox.skip('outbox.webhooks', id, 'wrong') FROM outbox.event WHERE event_id = %s", (skipped,))
+    assert [row[:2] for row in trace(skipped)] == [("relay", "dead")]

@@ -60,7 +60,8 @@ class Database:
                                          row_factory=dict_row, prepare_threshold=None)
         except psycopg.OperationalError as error:
             log.warning("Could not connect: %r", str(error))
-            if psycopg.pq.PGconn.ping(self._conninfo.encode()) != psycopg.pq.Ping.OK:
+            is_full = any(text in str(error) for text in ("too many", "connection slots"))     # libpq gives no SQLSTATE
+            if is_full or psycopg.pq.PGconn.ping(self._conninfo.encode()) != psycopg.pq.Ping.OK:
                 raise Unreachable("The database server does not accept connections. The console's log says why.") from None
             raise Refused("PostgreSQL refused the login. Check the role and password; the console's log has the reason.") from None
         try:

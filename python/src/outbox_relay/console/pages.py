@@ -166,7 +166,7 @@ def trace() -> str:
     return render_template("trace.html", tables=tables, periods=PERIODS, page=page, limit=TRACED_EVENTS)
 
 
-def decide(call: str, verb: str) -> Row:
+def decide(call: str, verb: str, **values: object) -> Row:
     """Calls the function on the dead letters that the form selects, commits, and reports the result. Returns the selection."""
     form = request.form
     # A missing field must never mean all of them.
@@ -174,7 +174,7 @@ def decide(call: str, verb: str) -> Row:
     warnings: list[str] = []
     connection: Connection = g.connection
     connection.add_notice_handler(lambda notice: warnings.append(f"{notice.message_primary}. {notice.message_hint or ''}"))
-    count = query(f"SELECT outbox.{call} AS count", reason=form.get("reason") or None, **selection)[0]["count"]
+    count = query(f"SELECT outbox.{call} AS count", **values, **selection)[0]["count"]
     connection.commit()
     flash(f"{verb} {count:,} dead letter{'' if count == 1 else 's'}.", "good" if count else "warning")
     for warning in warnings[:3]:        # they travel in the cookie
@@ -192,11 +192,14 @@ def resend() -> ResponseReturnValue:
 
 @blueprint.get("/discard")
 def confirm_discard() -> str:
-    given = request.args
-    return render_template("discard.html", kind=given["kind"], name=given["name"], event_id=given.get("event_id"))
+    given = {"kind": request.args["kind"], "name": request.args["name"], "event_id": request.args.get("event_id")}
+    # The form carries this time, so that letters which die before it is submitted are kept.
+    (found,) = query("SELECT count(*), now() AS seen_at FROM outbox.dead_letters WHERE kind = %(kind)s AND name = %(name)s", **given)
+    return render_template("discard.html", **given, **found)
 
 
 @blueprint.post("/discard")
 def discard() -> ResponseReturnValue:
-    selection = decide("discard_dead(%(kind)s, %(name)s, %(event_id)s, %(reason)s)", "Discarded")
+    selection = decide("discard_dead(%(kind)s, %(name)s, %(event_id)s, %(reason)s, clock_timestamp() - %(seen_at)s::timestamptz)",
+                       "Discarded", reason=request.form.get("reason") or None, seen_at=request.form.get("seen_at"))
     return redirect(url_for(".dead_letters", kind=selection["kind"], name=selection["name"]), 303)
