@@ -3,6 +3,7 @@
 import json
 
 from harness import jobs
+from harness.pages import blocks, section
 
 # `ann` and `bob` own a schema each. The relay `sink` accepts every event.
 SETUP = """
@@ -22,6 +23,12 @@ SETUP = """
 
 def install(pg):
     pg.execute(SETUP)
+    return pg
+
+
+def with_operator(pg):
+    """Creates the role `oncall` as the manual does."""
+    pg.execute(blocks(section("how-to/dead-letters.md", "## An operator role"))[0][1])
     return pg
 
 

@@ -48,8 +48,8 @@ class Moto:
                 return False
 
     def client(self, service):
-        return boto3.client(service, REGION, endpoint_url=f"http://127.0.0.1:{self.port}", config=botocore.config.Config(proxies={}),
-                            aws_access_key_id=self.admin[0], aws_secret_access_key=self.admin[1])
+        return boto3.client(service, REGION, endpoint_url=f"http://127.0.0.1:{self.port}", aws_access_key_id=self.admin[0],
+                            aws_secret_access_key=self.admin[1], config=botocore.config.Config(proxies={}))
 
     def create_user(self, *actions):
         """Its access key ID and secret."""
@@ -76,11 +76,15 @@ def error(status, code, message="scripted"):
     return status, {}, json.dumps({"__type": f"com.amazonaws.sqs#{code}", "message": message}).encode()
 
 
+def attributes_of(message):
+    return {name: value["StringValue"] for name, value in message["MessageAttributes"].items()}
+
+
 def violations(request):
     """The documented limits of SendMessageBatch that moto accepts anyway."""
     size = 0
     for entry in request.json.get("Entries", ()):
-        attributes = {name: value["StringValue"] for name, value in entry["MessageAttributes"].items()}
+        attributes = attributes_of(entry)
         size += sum(len(text.encode()) for text in (entry["MessageBody"], *attributes, *attributes.values()))
         size += len("String") * len(attributes)
         if len(attributes) > 10:
@@ -137,8 +141,8 @@ class Sqs(Destination):
         url, records = self.client.get_queue_url(QueueName=route)["QueueUrl"], []
         while messages := self.client.receive_message(QueueUrl=url, MaxNumberOfMessages=10, AttributeNames=["All"],
                                                       MessageAttributeNames=["All"]).get("Messages"):
-            records += [Record(each["Body"].encode(), {name: value["StringValue"] for name, value in each["MessageAttributes"].items()},
-                               each["Attributes"].get("MessageGroupId")) for each in messages]
+            records += [Record(each["Body"].encode(), attributes_of(each), each["Attributes"].get("MessageGroupId"))
+                        for each in messages]
             self.client.delete_message_batch(QueueUrl=url, Entries=[
                 {"Id": str(number), "ReceiptHandle": each["ReceiptHandle"]} for number, each in enumerate(messages)])
         return records

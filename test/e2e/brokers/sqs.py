@@ -94,7 +94,8 @@ def test_text_that_sqs_refuses_is_dead(pg, sqs, result, reason):
 
 def test_a_queues_lower_size_limit_kills_only_the_large_event(pg, sqs):
     sqs.create_queue(sqs.other_route, MaximumMessageSize="2048")
-    pg.execute("SELECT outbox.emit('t', to_jsonb(repeat('x', (i = 15)::int * 3000)), 'thing', i::text) FROM generate_series(1, 20) AS i")
+    pg.execute("SELECT outbox.emit('t', to_jsonb(repeat('x', (i = 15)::int * 3000)), 'thing', i::text)"
+               " FROM generate_series(1, 20) AS i")
     sqs.attach(pg, start="beginning", routing_key=sqs.other_route)
     wait_relay(pg, "(confirmed, parked, dead) = (19, 0, 1)")
     assert {int(record.key) for record in sqs.read(sqs.other_route)} == set(range(1, 21)) - {15}

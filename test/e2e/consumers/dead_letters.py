@@ -8,20 +8,13 @@ import pytest
 
 from harness import handlers, releases, roles, sources, transforms
 from harness.handlers import emit
-from harness.pages import blocks, section
 from harness.receiver import create_webhook, first_arrivals, wait_webhook
 from harness.waiting import wait_until
 
 
-def with_operator(pg):
-    """Creates the role `oncall` as the manual does."""
-    pg.execute(blocks(section("how-to/dead-letters.md", "## An operator role"))[0][1])
-    return pg
-
-
 @pytest.fixture
 def pg(brokerless):
-    return with_operator(brokerless)
+    return roles.with_operator(brokerless)
 
 
 def ask(pg, sql, *parameters):
@@ -53,7 +46,7 @@ class Failing:
     """A destination of one kind with three dead letters."""
 
     def __init__(self, kind, stage, receiver):
-        self.kind, self.pg, self.receiver = kind, with_operator(stage.pg), receiver
+        self.kind, self.pg, self.receiver = kind, roles.with_operator(stage.pg), receiver
         self.name = {"relay": "audit", "webhook": "a", "inbox": "in"}[kind]
         self.pg.execute(handlers.SCHEMA)
         handlers.trap(self.pg, 1)
@@ -174,7 +167,7 @@ def test_an_event_whose_transform_failed_is_transformed_when_it_is_resent(pg, re
 
 
 def test_a_message_without_an_id_can_be_discarded_alone(stage, publish):
-    pg = with_operator(stage.pg)
+    pg = roles.with_operator(stage.pg)
     pg.execute(handlers.SCHEMA)
     handlers.create_inbox(pg, stage.queue)
     publish(b"\xff not JSON")
@@ -259,7 +252,7 @@ def test_a_delivery_that_died_before_the_update_can_be_resent(make_server, recei
     wait_webhook(pg, "a", "dead = 1")
     releases.update(pg)
     receiver.answer = lambda request: 200
-    dead, = wait_dead(with_operator(pg), 1)
+    dead, = wait_dead(roles.with_operator(pg), 1)
     assert call(pg, "resend('webhook', 'a', %s)", dead) == 1
     assert receiver.wait(1)[0].headers["webhook-id"] == dead
 

@@ -4,22 +4,15 @@ import psycopg
 import pytest
 
 from harness import handlers, roles
-from harness.pages import blocks, section
 from harness.receiver import create_webhook, wait_webhook
 from harness.waiting import wait_until
 
 UUID = "0190aabb-ccdd-4eef-8000-00000000abcd"
 
 
-def with_operator(pg):
-    """Creates the role `oncall` as the manual does."""
-    pg.execute(blocks(section("how-to/dead-letters.md", "## An operator role"))[0][1])
-    return pg
-
-
 @pytest.fixture
 def pg(with_roles):
-    return with_operator(with_roles)
+    return roles.with_operator(with_roles)
 
 
 def ask(pg, sql, *parameters):
@@ -28,7 +21,7 @@ def ask(pg, sql, *parameters):
 
 @pytest.mark.server(outbox_relay__webhook_allowed_networks="127.0.0.1")
 def test_one_call_shows_the_events_of_a_row_at_every_destination(stage, receiver):
-    pg = with_operator(stage.pg)
+    pg = roles.with_operator(stage.pg)
     pg.execute(handlers.SCHEMA + "CREATE TABLE issues (id int PRIMARY KEY, workspace_id text); SELECT outbox.track('issues')")
     handlers.create_relay(pg, max_attempts=1, event_types="*.created")
     handlers.create_inbox(pg, stage.queue, max_attempts=1)

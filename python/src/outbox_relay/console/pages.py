@@ -194,7 +194,7 @@ def resend() -> ResponseReturnValue:
 def confirm_discard() -> str:
     given = {"kind": request.args["kind"], "name": request.args["name"], "event_id": request.args.get("event_id")}
     # The form carries this time, so that letters which die before it is submitted are kept.
-    (found,) = query("SELECT count(*), now() AS seen_at FROM outbox.dead_letters WHERE kind = %(kind)s AND name = %(name)s", **given)
+    (found,) = query(f"SELECT count(*), now() AS seen_at FROM outbox.dead_letters WHERE {OF_DESTINATION}", **given)
     return render_template("discard.html", **given, **found)
 
 
