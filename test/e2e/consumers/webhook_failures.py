@@ -270,8 +270,9 @@ def test_the_log_of_many_failing_endpoints_is_bounded(pg, receiver):
 
 
 @pytest.mark.parametrize("version", ["1.1", releases.CURRENT])
-def test_cancel_job_removes_its_dead_deliveries(pg, receiver, version):
-    pg.execute(f"""DROP EXTENSION outbox_relay; CREATE EXTENSION outbox_relay VERSION '{version}';
+def test_cancel_job_removes_its_dead_deliveries(make_server, receiver, version):
+    pg = make_server(outbox_relay__webhook_allowed_networks="127.0.0.1").start()
+    pg.execute(f"""CREATE EXTENSION outbox_relay VERSION '{version}';
                    CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (1), (2); SELECT outbox.track('t')""")
     receiver.answer = lambda request: 400 if "data" in request.json else 200
     create_webhook(pg, receiver, "a", retry_schedule=[1], body="payload")
@@ -279,6 +280,8 @@ def test_cancel_job_removes_its_dead_deliveries(pg, receiver, version):
     job = jobs.backfill(pg, "t", webhook="a")
     # A delivery dies only while others succeed.
     wait_until(lambda: pg.value("SELECT dead = 4, outbox.emit('accepted', '{}') FROM outbox.webhooks"), 30, interval=0.2)
+    # As if later events had been queued first, which happens by chance.
+    pg.execute("UPDATE outbox.webhook_delivery SET id = id + 1000 WHERE event_type = 't.snapshot'")
     pg.execute("ALTER EXTENSION outbox_relay UPDATE")
     pg.execute("SELECT outbox.cancel_job(%s)", (job,))
     wait_webhook(pg, "a", "dead = 1", 20)
