@@ -12,6 +12,7 @@
 
 #include "pg/compat.hpp"
 #include "pg/guard.hpp"
+#include "pg/nested_settings.hpp"
 #include "relay/store/migration_guard.hpp"
 #include "worker/commit_actions.hpp"
 #include "worker/commit_wakeup.hpp"
@@ -27,6 +28,7 @@ extern "C" {
 #include "nodes/parsenodes.h"
 #include "pgstat.h"
 #include "storage/latch.h"
+#include "storage/proc.h"
 #include "tcop/utility.h"
 #include "utils/guc.h"
 #include "utils/rls.h"
@@ -90,6 +92,17 @@ bool drops_extension(Node *statement)
         if (std::strcmp(strVal(lfirst(cell)), "outbox_relay") == 0)
             return true;
     return false;
+}
+
+// DROP EXTENSION locks the tables in another order than the workers do. A worker gives up after a second, but the
+// drop's deadlock check is due only milliseconds later, and would win on a busy machine. Returns the nest level.
+int postpone_deadlock_check()
+{
+    constexpr int longer_than_workers_wait = 5000;
+    const int nest_level = NewGUCNestLevel();
+    if (DeadlockTimeout < longer_than_workers_wait)
+        pg::set_nested({{"deadlock_timeout", psprintf("%d", longer_than_workers_wait)}});
+    return nest_level;
 }
 
 // pg_dump and pg_restore begin with both settings.
@@ -172,7 +185,9 @@ void on_utility(PlannedStmt *planned, const char *text, bool read_only_tree, Pro
     }
     if (IsA(statement, CreatedbStmt))
         request_database_scan_at_commit();
-    if (drops_extension(statement))
+    const bool drops = drops_extension(statement);
+    const int nest_level = drops ? postpone_deadlock_check() : 0;
+    if (drops)
         announce_relay_change_at_commit();
     if (subscribes(statement))
         pg::entry(note_subscription);
@@ -181,6 +196,8 @@ void on_utility(PlannedStmt *planned, const char *text, bool read_only_tree, Pro
     (previous_hook != nullptr ? previous_hook : standard_ProcessUtility)(planned, text, read_only_tree, context,
                                                                          parameters, environment, receiver, completion);
 
+    if (drops)
+        AtEOXact_GUC(true, nest_level);
     if (wakes_lanes)
         wake_lanes({});
     if (restores)
