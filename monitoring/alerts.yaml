@@ -9,16 +9,16 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: 'Events of {{ $labels.database }} do not get out, or not in time'
-          description: 'SELECT * FROM outbox.health() says why.'
+          summary: 'Events of {{ $labels.database }} are not delivered in time'
+          description: 'For the reasons, run SELECT * FROM outbox.health().'
 
       - alert: OutboxDegraded
         expr: outbox_health_problem{severity="degraded"} == 1
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: 'Somebody should look at {{ $labels.database }}: {{ $labels.kind }}{{ with $labels.relay }} ({{ if match "^inbox " $labels.kind }}inbox{{ else if match "^pull " $labels.kind }}pull{{ else }}relay{{ end }} {{ . }}){{ end }}'
-          description: 'SELECT * FROM outbox.problems() says more.'
+          summary: 'outbox_relay is degraded in {{ $labels.database }}: {{ $labels.kind }}{{ with $labels.relay }} ({{ if match "^inbox " $labels.kind }}inbox{{ else if match "^pull " $labels.kind }}pull{{ else }}relay{{ end }} {{ . }}){{ end }}'
+          description: 'For details, run SELECT * FROM outbox.problems().'
 
       # Before events are late, which is failing: more come in than go out.
       - alert: OutboxBacklogGrows
@@ -30,7 +30,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: 'Relay {{ $labels.relay }} of {{ $labels.database }} falls behind: {{ $value | humanize }} events wait'
-          description: 'More lanes, batches, or a faster broker. outbox.stats() says what its lanes wait for.'
+          description: 'outbox.stats() shows what its lanes wait for. Consider batches or more lanes.'
 
       # All labels count: two servers may have a database of the same name.
       # prometheus-sql-exporter keeps serving old samples when its query fails.
@@ -39,5 +39,5 @@ groups:
         for: 5m
         labels: {severity: critical}
         annotations:
-          summary: 'Nothing is known of outbox_relay{{ with $labels.database }} in {{ . }}{{ end }}'
-          description: 'The database, the exporter or its privileges: one of them is missing.'
+          summary: 'No metrics from outbox_relay{{ with $labels.database }} in {{ . }}{{ end }}'
+          description: 'The database or the exporter is down, or the exporter has lost its privileges.'

@@ -17,8 +17,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, database: app}
             exp_annotations:
-              summary: 'Events of app do not get out, or not in time'
-              description: 'SELECT * FROM outbox.health() says why.'
+              summary: 'Events of app are not delivered in time'
+              description: 'For the reasons, run SELECT * FROM outbox.health().'
       - {eval_time: 20m, alertname: OutboxFailing}
 
   - name: dead events, a failing archive and capture failures are told after five minutes, each by itself
@@ -39,12 +39,12 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, database: app, kind: dead events, relay: default}
             exp_annotations:
-              summary: 'Somebody should look at app: dead events (relay default)'
-              description: 'SELECT * FROM outbox.problems() says more.'
+              summary: 'outbox_relay is degraded in app: dead events (relay default)'
+              description: 'For details, run SELECT * FROM outbox.problems().'
           - exp_labels: {severity: warning, database: app, kind: archive fails}
             exp_annotations:
-              summary: 'Somebody should look at app: archive fails'
-              description: 'SELECT * FROM outbox.problems() says more.'
+              summary: 'outbox_relay is degraded in app: archive fails'
+              description: 'For details, run SELECT * FROM outbox.problems().'
       - {eval_time: 30m, alertname: OutboxDegraded}
 
   - name: a backlog is told when it is large and grows, and not when it is large and falls
@@ -68,7 +68,7 @@ tests:
           - exp_labels: {severity: warning, database: app, relay: default}
             exp_annotations:
               summary: 'Relay default of app falls behind: 30k events wait'
-              description: 'More lanes, batches, or a faster broker. outbox.stats() says what its lanes wait for.'
+              description: 'outbox.stats() shows what its lanes wait for. Consider batches or more lanes.'
       - {eval_time: 60m, alertname: OutboxBacklogGrows}
 
   - name: a backlog is that of one server, not the sum of two with a database of the same name
@@ -97,8 +97,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical}
             exp_annotations:
-              summary: 'Nothing is known of outbox_relay'
-              description: 'The database, the exporter or its privileges: one of them is missing.'
+              summary: 'No metrics from outbox_relay'
+              description: 'The database or the exporter is down, or the exporter has lost its privileges.'
 
   - name: silence of one database among others is told, for an hour
     interval: 1m
@@ -114,8 +114,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, database: gone}
             exp_annotations:
-              summary: 'Nothing is known of outbox_relay in gone'
-              description: 'The database, the exporter or its privileges: one of them is missing.'
+              summary: 'No metrics from outbox_relay in gone'
+              description: 'The database or the exporter is down, or the exporter has lost its privileges.'
       - {eval_time: 180m, alertname: OutboxUnwatched}
 
   - name: silence of one server is told, also if another one has a database of the same name
@@ -132,5 +132,5 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, instance: two, database: app}
             exp_annotations:
-              summary: 'Nothing is known of outbox_relay in app'
-              description: 'The database, the exporter or its privileges: one of them is missing.'
+              summary: 'No metrics from outbox_relay in app'
+              description: 'The database or the exporter is down, or the exporter has lost its privileges.'
