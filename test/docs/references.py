@@ -5,6 +5,8 @@ from pathlib import Path
 
 import pytest
 
+from harness import fault_table
+
 TESTS = Path(__file__).parents[1]
 DOCS = TESTS.parent / "docs"
 LINE = re.compile(r"^- `((?:docs|e2e/\w+|faults|log)/\w+\.py)`: (.+)$", re.MULTILINE)
@@ -27,13 +29,8 @@ def test_every_test_that_a_page_names_exists(page):
     assert not missing
 
 
-def test_every_file_exists_that_shows_a_way_in_which_rows_change():
-    page = (DOCS / "reference/captured-changes.md").read_text(encoding="utf-8")
-    rows = re.findall(r"^\| .* \| ([^|]+) \|$", page.split("## Statements\n")[1].split("\n## ")[0], re.MULTILINE)
-    named = {name for row in rows[1:] for name in row.split(", ")}
-    files = {path.stem for path in (*TESTS.parent.glob("sql/*.sql"), *TESTS.glob("e2e/*/*.py"))}
-    assert len(rows) > 30
-    assert named - files == set()
+def test_the_sums_of_the_fault_table_are_those_of_its_results():
+    assert fault_table.summary(TESTS / "faults/results.csv") in (DOCS / "internals/testing.md").read_text(encoding="utf-8")
 
 
 def anchors(page):
@@ -43,8 +40,8 @@ def anchors(page):
 
 
 def test_every_link_leads_somewhere():
-    links = [(page, file, anchor) for page in (*TESTS.parent.glob("*.md"), *DOCS.rglob("*.md"))
-             for file, anchor in LINK.findall(page.read_text(encoding="utf-8"))]
+    pages = (*TESTS.parent.glob("*.md"), *TESTS.parent.glob("examples/*/*.md"), *DOCS.rglob("*.md"))
+    links = [(page, file, anchor) for page in pages for file, anchor in LINK.findall(page.read_text(encoding="utf-8"))]
     broken = []
     for page, file, anchor in links:
         target = page.parent / file if file else page

@@ -124,10 +124,10 @@ BROKER = {
     "exchange deleted": Fault(delete_exchanges, CUT),
     "queue deleted": Fault(delete_queues, CUT, through_proxy, takes_messages=True),
     "vhost deleted": Fault(delete_vhost, CUT, in_vhost, takes_messages=True),
-    "permission taken away": Fault(take_permission, CUT, as_user),
+    "permission revoked": Fault(take_permission, CUT, as_user),
     "password changed": Fault(change_password, CUT, as_user),
     "connection limit": Fault(limit_connections, CUT, as_user),
-    "user that may only write": Fault(only_run, CUT, may_only_write),
+    "user with write permission only": Fault(only_run, CUT, may_only_write),
 }
 
 

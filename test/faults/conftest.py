@@ -1,4 +1,4 @@
-"""The fixture of the fault table, and the table itself: at the end of a run, and with --write-table in docs/internals/fault-report.md."""
+"""The fixture of the fault table, and the table itself: at the end of a run, and with --write-table in results.csv."""
 
 from pathlib import Path
 
@@ -7,11 +7,12 @@ import pytest
 from harness import fault_table
 from harness.load import Load
 
-PAGE = Path(__file__).resolve().parents[2] / "docs" / "internals/fault-report.md"
+RESULTS = Path(__file__).resolve().parent / "results.csv"
+PAGE = RESULTS.parents[2] / "docs" / "internals/testing.md"
 
 
 def pytest_addoption(parser):
-    parser.addoption("--write-table", action="store_true", help="keep the fault table in docs/internals/fault-report.md")
+    parser.addoption("--write-table", action="store_true", help="keep the fault table in results.csv and docs/internals/testing.md")
 
 
 @pytest.fixture
@@ -38,4 +39,4 @@ def pytest_terminal_summary(terminalreporter, config):
     for row in rows:
         terminalreporter.line(row.line())
     if config.getoption("--write-table"):
-        fault_table.write(PAGE, rows)
+        fault_table.write(RESULTS, PAGE, rows)

@@ -12,13 +12,13 @@ ENDS = {
     "kill -9 of a backend": Fault(acts.kill_backend, CRASH, writers_fail=True),
     "kill -9 of the postmaster": Fault(acts.kill_postmaster, CRASH, writers_fail=True),
     "kill -9 of the broker": Fault(acts.kill_broker, CUT),
-    "orderly end of a lane": Fault(acts.end_worker("lane"), NONE),
-    "orderly end of the keeper": Fault(acts.end_worker("keeper"), NONE),
-    "orderly end of the launcher": Fault(acts.end_worker("launcher"), NONE),
-    "orderly end of a backend": Fault(acts.end_backend, NONE),
+    "termination of a lane": Fault(acts.end_worker("lane"), NONE),
+    "termination of the keeper": Fault(acts.end_worker("keeper"), NONE),
+    "termination of the launcher": Fault(acts.end_worker("launcher"), NONE),
+    "termination of a backend": Fault(acts.end_backend, NONE),
     "fast restart of the server": Fault(acts.restart_server, NONE, writers_fail=True),
     "reload of the server": Fault(acts.reload_server, NONE),
-    "orderly restart of the broker": Fault(acts.restart_broker, CUT),
+    "clean restart of the broker": Fault(acts.restart_broker, CUT),
     "immediate shutdown": Fault(acts.stop_at_once, CRASH, writers_fail=True),
     "immediate shutdown, and again in recovery": Fault(acts.stop_at_once_in_recovery, CRASH, writers_fail=True),
 }
@@ -27,4 +27,4 @@ ENDS = {
 @pytest.mark.parametrize("name, fault", cases(ENDS, short=("kill -9 of a lane", "kill -9 of the broker",
                                                            "fast restart of the server")))
 def test_an_end_in_the_middle_of_load(load, name, fault):
-    load.through("ends", name, fault)
+    load.through("process", name, fault)

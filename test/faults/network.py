@@ -74,7 +74,7 @@ NETWORK = {
     "connections cut": Fault(cut, CUT, through_proxy),
     "connections half-open": Fault(half_open, CUT, through_proxy, QUICK),
     "slow network": Fault(slow, NONE, through_proxy),
-    "name that resolves elsewhere later": Fault(move_the_name, CUT, by_name),
+    "host name that changes its address": Fault(move_the_name, CUT, by_name),
 }
 
 

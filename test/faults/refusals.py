@@ -33,7 +33,7 @@ def drain_by_fits(load):
         time.sleep(2)
     assert load.stats()["refused"] > 0, "no queue was full: the test has shown nothing"
     if load.options["ordering"] == "pipelined":
-        load.remark = "the relay counts as order breaks what a refusal let overtake"
+        load.remark = "overtaken events are counted in order_breaks"
 
 
 def with_fanout(load):
@@ -130,12 +130,12 @@ def emit_unfit(load):
     load.dropped = {row[0] for row in load.pg.execute("SELECT event_id::text FROM outbox.parked WHERE state = 'dead'"
                                                       " AND reason = 'unfit'")}
     assert len(load.dropped) == UNFIT
-    load.remark = f"{UNFIT} dead at once, and kept"
+    load.remark = f"{UNFIT} became dead letters"
 
 
 REFUSALS = {
-    "full queue that refuses, drained by fits, strict": Fault(drain_by_fits, NONE, bounded_queue("strict")),
-    "full queue that refuses, drained by fits, pipelined":
+    "full queue that is drained intermittently, strict": Fault(drain_by_fits, NONE, bounded_queue("strict")),
+    "full queue that is drained intermittently, pipelined":
         Fault(drain_by_fits, NONE, bounded_queue("pipelined"), reorders=True),
     "one of three queues of a fanout full for 10 s": Fault(one_of_three_full(10), MAX_IN_FLIGHT + PROBES, with_fanout),
     "one of three queues of a fanout full for 5 minutes": Fault(one_of_three_full(300), MAX_IN_FLIGHT + PROBES, with_fanout),
@@ -147,7 +147,7 @@ REFUSALS = {
 
 
 @pytest.mark.parametrize("name, fault", cases(REFUSALS, short=(
-    "full queue that refuses, drained by fits, strict", "body, headers and routing key too large")))
+    "full queue that is drained intermittently, strict", "body, headers and routing key too large")))
 @pytest.mark.extended
 def test_a_refusal_in_the_middle_of_load(load, name, fault):
     load.through("refusals", name, fault)

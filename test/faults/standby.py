@@ -59,7 +59,7 @@ def fail_over_with_lag(load):
     assert load.only_old, "the standby lacked nothing: the test has shown nothing"
     load.dropped = load.only_old
     sent = {message.event_id for messages in load.collect().values() for message in messages} & load.only_old
-    load.remark = f"{len(load.only_old)} events were on the old primary only and are gone with it, {len(sent)} of them were sent"
+    load.remark = f"{len(load.only_old)} events were lost in the failover, after {len(sent)} of them had been sent"
 
 
 def promote_beside_the_primary(load):
@@ -82,10 +82,10 @@ def promote_beside_the_primary(load):
 STANDBY = {
     "promotion of a synchronous standby": Fault(fail_over, CRASH, writers_fail=True),
     "promotion of an asynchronous standby with lag": Fault(fail_over_with_lag, CRASH, writers_fail=True),
-    "promotion beside the old primary, which runs on": Fault(promote_beside_the_primary, CRASH),
+    "promotion while the old primary keeps running": Fault(promote_beside_the_primary, CRASH),
 }
 
 
-@pytest.mark.parametrize("name, fault", cases(STANDBY, short=("promotion beside the old primary, which runs on",)))
+@pytest.mark.parametrize("name, fault", cases(STANDBY, short=("promotion while the old primary keeps running",)))
 def test_a_promotion_in_the_middle_of_load(load, name, fault):
     load.through("standby", name, fault)
