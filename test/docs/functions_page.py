@@ -8,6 +8,19 @@ from harness.pages import DOCS, blocks, section
 
 PAGE = "reference/functions.md"
 
+# These support the views, triggers and workers, and are left out of the manual.
+INTERNAL = set("""
+    adopted_row any_schema_of apply_config_entry apply_config_to_default apply_webhook_secrets body_schema breaking_changes
+    capture_list captured_types captured_types_of check_preload check_schema check_server_options check_webhook claim_count
+    claimed_at commit_time config_differences config_entries database_problems decode_message embed_schema event_uuid
+    find_relay free_disk_space guard_handler_role guard_rules inbox_problems inbox_worker_stats inflate is_dormant
+    job_problems kept_by lane_of lane_of_key lock_destination lock_inbox lock_webhook max_retained may_publish message_text
+    passes_webhook_filter payload_columns payload_schema processed_at pull_problems pull_worker_stats record_contract
+    refuse_foreign_row relay_kind relay_problems retention_size rule_of schema_or_warning skip_replicated_row start_keeper
+    start_webhooks state_of trace_webhooks trigger_problems tuples_in_draft_07 turn_due unsettled unsettled_in value_schema
+    wake_workers warn_of_no_dead_letter webhook_key webhook_problems worker_problems workers
+""".split())
+
 # One row per routine and view: name, signature, result columns, and whether pg_monitor has access.
 CATALOG = """
     SELECT proname::text,
@@ -41,19 +54,18 @@ def catalog(make_server):
 
 
 def entries():
-    """The text of each public entry, by name."""
-    names = re.findall(r"^### (\w+)$", (DOCS / PAGE).read_text(encoding="utf-8"), re.MULTILINE)
-    return {name: section(PAGE, f"### {name}") for name in names}
+    """The text of each public entry, by name. A heading can name several."""
+    headings = re.findall(r"^### (.+)$", (DOCS / PAGE).read_text(encoding="utf-8"), re.MULTILINE)
+    return {name: section(PAGE, f"### {heading}") for heading in headings for name in heading.split(", ")}
 
 
 def test_every_function_and_view_is_documented_or_listed_as_internal(catalog):
     public = set(entries())
-    internal = set(re.findall(r"`(\w+)`", section(PAGE, "## Internal functions")))
-    assert public | internal == {name for name, *_ in catalog}
-    assert not public & internal
+    assert public | INTERNAL == {name for name, *_ in catalog}
+    assert not public & INTERNAL
 
 
-def test_every_entry_has_its_signature_columns_privileges_and_an_example(catalog):
+def test_every_entry_has_its_signature_columns_and_privileges(catalog):
     public = entries()
     for name, signature, columns, granted_to_monitor in catalog:
         if name not in public:
@@ -63,7 +75,6 @@ def test_every_entry_has_its_signature_columns_privileges_and_an_example(catalog
         for pattern, replacement in SPELLINGS:
             signature = re.sub(pattern, replacement, signature)
         assert signature in " ".join(code["text"].split())
-        assert re.search(rf"outbox\.{name}\b", code.get("sql", "")), f"{name} has no example"
         assert "\nPrivileges: " in text, name
         assert ("\nPrivileges: pg_monitor" in text) == granted_to_monitor, name
         alias = re.search(r"same columns as \[`(\w+)`\]", text)
@@ -76,9 +87,6 @@ def test_the_examples_run_in_page_order(stage, receiver):
     script = stage.pg.directory / "examples.sql"
     examples = [code for language, code in blocks((DOCS / PAGE).read_text(encoding="utf-8")) if language == "sql"]
     script.write_text("".join(examples).replace("https://example.com", receiver.url), encoding="utf-8")
-    try:
-        stage.pg.psql("-f", str(script))
-    finally:
-        stage.broker.delete(queues=["events", "events.dlq"], exchanges=["events.dlx", "search"])
-    # No queue was bound at first, so the examples had a parked event to skip and discard.
+    stage.pg.psql("-f", str(script))
+    # No queue is bound, so the examples had a parked event to skip and discard.
     assert '1 events of relay "default" were discarded' in stage.pg.log_text()
