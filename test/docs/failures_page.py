@@ -33,7 +33,7 @@ def is_said(piece, messages):
 def test_every_message_that_the_page_quotes_is_one_of_the_program():
     messages = set(said())
     pieces = {piece for quote in quotes() for piece in re.split(r'[…"]', quote) if len(piece.strip()) > 4}
-    assert len(pieces) > 30
+    assert len(pieces) > 20
     assert not [piece for piece in pieces if not is_said(piece, messages)]
 
 

@@ -8,7 +8,7 @@ import pytest
 
 from harness import handlers, jobs, processes, sources
 from harness.consumer import read_queue
-from harness.pages import blocks, section
+from harness.pages import DOCS, blocks, section
 from harness.receiver import create_webhook
 from harness.waiting import wait_until
 
@@ -296,7 +296,7 @@ def test_what_the_runbook_says_of_a_problem_ends_it(stage, receiver, make_server
 
 
 def test_every_problem_has_a_section():
-    _, *listed = re.findall(r"^\| `([a-z ]+)` \|", section("how-to/monitoring.md", "## Health"), re.MULTILINE)    # below the heading
+    listed = re.findall(r"^## ([a-z ]+)$", (DOCS / "how-to/troubleshooting.md").read_text(encoding="utf-8"), re.MULTILINE)
     assert set(listed) == {*CASES, "disk full"}      # that one is in e2e/operations/full_disk.py
 
 

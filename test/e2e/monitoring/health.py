@@ -108,11 +108,11 @@ def test_a_standby_is_not_blamed_for_relaying_nothing(stage, make_server):
     assert health(standby, "0") == ("ok", [])
 
 
-def test_every_problem_is_on_the_page_about_monitoring():
+def test_every_problem_is_in_the_runbook():
     script = (TOP / "sql" / "catalog.sql").read_text(encoding="utf-8")
     body = "".join(re.findall(r"RETURNS SETOF outbox\.problem\n.*?^\$\$;", script, re.DOTALL | re.MULTILINE))
-    patterns = (r"'degraded', '([a-z ]+)'", r"\('[a-z ]+', +'([a-z ]+)'\)", r"\('((?:inbox|webhooks?) [a-z ]+)',")
+    patterns = (r"'degraded', '([a-z ]+)'", r"(?<!IN )\('[a-z ]+', +'([a-z ]+)'\)", r"\('((?:inbox|webhooks?) [a-z ]+)',")
     problems = {"behind", *(problem for pattern in patterns for problem in re.findall(pattern, body))}
-    page = (TOP / "docs" / "how-to/monitoring.md").read_text(encoding="utf-8")
+    page = (TOP / "docs" / "how-to/troubleshooting.md").read_text(encoding="utf-8")
     assert len(problems) > 20
-    assert {problem for problem in problems if f"| `{problem}` |" not in page} == set()
+    assert {problem for problem in problems if f"\n## {problem}\n" not in page} == set()
