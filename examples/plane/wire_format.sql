@@ -1,5 +1,5 @@
 -- A transform that turns the events of demo/plane.sql into the requests of Plane's webhooks. The owner of the tables runs
--- this file. docs/how-to/migrating.md lists what differs from Plane's own sender.
+-- this file. README.md lists what differs from Plane's own sender.
 
 -- Python's json.dumps(), because some receivers parse the body and serialize it again before they verify it. The text of
 -- jsonb has the same spaces, so only characters outside printable ASCII need escapes.

@@ -73,7 +73,7 @@ def switch(pg, debezium):
         lsn, = session.execute(position).fetchone()
         wait_until(lambda: pg.execute(message) and pg.value(confirmed.replace("POSITION", lsn)), 60, "Debezium has sent everything")
         debezium.close()
-        session.execute(recipe("kafka-redis", "### Replace Debezium's outbox router"))
+        session.execute(recipe("migrating", "## From Debezium's outbox").partition(";")[2].replace("'default'", "'kafka'"))
     wait_until(lambda: not pg.pids("walsender"))
     pg.execute(drop_slot)
 

@@ -174,9 +174,8 @@ def test_a_missing_topic_parks_events_and_an_invalid_name_is_dead(pg):
 
 def test_the_recipe_reproduces_debeziums_topic_key_and_id(pg):
     with start(pg, "kafka") as destination:
-        pg.execute(blocks(section("how-to/migrating.md", "## From Debezium's outbox"))[0][1].split("SELECT")[0])
         pg.execute(blocks(section(PAGE, "## Kafka"))[0][1].replace("kafka1,kafka2", f"127.0.0.1:{destination.mock.port}"))
-        pg.execute(blocks(section(PAGE, "### Replace Debezium's outbox router"))[0][1])
+        pg.execute(blocks(section("how-to/migrating.md", "## From Debezium's outbox"))[0][1].replace("'default'", "'kafka'"))
         row = pg.value("INSERT INTO outboxevent VALUES (gen_random_uuid(), 'Order', '42', 'Paid', '[1]') RETURNING id::text")
         pg.execute("CALL outbox.drain('kafka')")
         record, = destination.read("outbox.event.Order")

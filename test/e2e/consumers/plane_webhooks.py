@@ -9,7 +9,6 @@ import uuid
 import pytest
 
 from harness import build, tracker
-from harness.pages import DOCS
 from harness.waiting import wait_until
 
 WORKSPACE = str(uuid.uuid4())
@@ -28,7 +27,8 @@ def plane(pg):
 
 
 def switch(pg):
-    commands = re.findall(r"psql .*-U (\w+) (.*examples/plane.*)", (DOCS / "how-to/migrating.md").read_text(encoding="utf-8"))
+    steps = (build.SOURCE / "examples/plane/README.md").read_text(encoding="utf-8")
+    commands = re.findall(r"psql .*-U (\w+) (.*examples/plane.*)", steps)
     assert len(commands) == 2
     for user, files in commands:
         with pg.connect(user=user) as session:
