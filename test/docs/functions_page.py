@@ -88,5 +88,5 @@ def test_the_examples_run_in_page_order(stage, receiver):
     examples = [code for language, code in blocks((DOCS / PAGE).read_text(encoding="utf-8")) if language == "sql"]
     script.write_text("".join(examples).replace("https://example.com", receiver.url), encoding="utf-8")
     stage.pg.psql("-f", str(script))
-    # No queue is bound, so the examples had a parked event to skip and discard.
-    assert '1 events of relay "default" were discarded' in stage.pg.log_text()
+    # No queue is bound, so the examples had a parked event to skip.
+    assert stage.pg.execute("SELECT event_type FROM outbox.parked WHERE reason = 'skipped'") == [("invoice.sent",)]
