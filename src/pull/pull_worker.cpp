@@ -236,8 +236,8 @@ void PullWorker::store(const std::vector<SourceRow> &rows)
     display_.counts().republished += appended.duplicates;
     if (!appended.errors.empty()) // the message can quote the row, so it stays out of the statistics
         pg::warn("outbox_relay: " + display_.name() + ": " + std::to_string(appended.errors.size()) +
-                     " invalid rows were set aside, the first because: " + appended.errors.front(),
-                 "See outbox.pull_dead.");
+                     " invalid rows became dead letters, the first because: " + appended.errors.front(),
+                 "See outbox.dead_letters.");
     const bool is_reread = std::exchange(first_key_, rows.front().key) == rows.front().key && appended.duplicates > 0;
     rereads_ = is_reread ? rereads_ + 1 : 0;
 }

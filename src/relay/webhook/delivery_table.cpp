@@ -179,7 +179,7 @@ void load_deliveries(Scheduler &scheduler)
          WHERE webhook_id = $1 AND next_attempt_at IS NOT NULL AND key_hash <> ALL ($2)
          ORDER BY next_attempt_at LIMIT 1)sql");
     constexpr int rows_per_request = 32;
-    const Endpoint &endpoint = scheduler.take_hungry();
+    const Endpoint &endpoint = scheduler.next_to_refill();
     const WebhookId id = endpoint.config.id;
     std::set<std::int64_t> keys;
     for (const Delivery &delivery : endpoint.queue)

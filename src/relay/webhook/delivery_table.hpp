@@ -11,7 +11,7 @@ bool has_new_columns();
 
 void write_deliveries(Changes &changes);
 
-// Gives the next hungry endpoint its due deliveries, except those of keys that it has in memory.
+// Gives the next endpoint that needs a refill its due deliveries, except those of keys that it has in memory.
 void load_deliveries(Scheduler &scheduler);
 
 // outbox.resend() leaves its deliveries without a next attempt. This makes each the head of its key if it is the

@@ -101,8 +101,8 @@ struct Endpoint {
     bool transform_failed_last = false; // the last of the failures is not a request's
     bool transform_was_slow = false;    // in its last run
     bool ready = false;                 // these three: it is in the scheduler's list of that name
-    bool crowded = false;
-    bool hungry = false;
+    bool at_request_limit = false;
+    bool needs_refill = false;
 
     bool active() const { return !config.paused && state.disabled_at == WallTime{}; }
     // A delivery from before the transform was removed is sent as it is.

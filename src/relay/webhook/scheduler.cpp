@@ -50,7 +50,7 @@ void Scheduler::remove(WebhookId id)
         bytes_ -= size_of(delivery);
     set_timer(node.mapped(), {});
     transform_turns_.remove(id);
-    for (auto *ids : {&ready_, &crowded_, &hungry_})
+    for (auto *ids : {&ready_, &at_request_limit_, &needs_refill_})
         std::erase(*ids, id);
 }
 
@@ -108,9 +108,9 @@ void Scheduler::dispatch(const Now &now)
 {
     while (next_timer() <= now.wall)
         list(endpoints_.at(timers_.extract(timers_.begin()).value().second));
-    while (!crowded_.empty() && in_flight() < max_requests_ / 2) {
-        Endpoint &endpoint = endpoints_.at(pop(crowded_));
-        endpoint.crowded = false;
+    while (!at_request_limit_.empty() && in_flight() < max_requests_ / 2) {
+        Endpoint &endpoint = endpoints_.at(pop(at_request_limit_));
+        endpoint.at_request_limit = false;
         serve(endpoint, now);
     }
     while (!ready_.empty() && in_flight() < max_requests_) {
@@ -137,16 +137,16 @@ void Scheduler::serve(Endpoint &endpoint, const Now &now)
             return;
         if (endpoint.load_at > now.wall)
             return set_timer(endpoint, endpoint.load_at);
-        if (!std::exchange(endpoint.hungry, true))
-            hungry_.push_back(endpoint.config.id);
+        if (!std::exchange(endpoint.needs_refill, true))
+            needs_refill_.push_back(endpoint.config.id);
         return;
     }
     if (endpoint.must_transform(*next))
         return await_transform(endpoint, *next, now.wall);
     // Half of the requests are reserved for the first request of healthy endpoints, so hanging ones cannot take all.
     if (in_flight() >= max_requests_ / 2 && (!busy.empty() || endpoint.state.failing_since != WallTime{})) {
-        if (!std::exchange(endpoint.crowded, true))
-            crowded_.push_back(endpoint.config.id);
+        if (!std::exchange(endpoint.at_request_limit, true))
+            at_request_limit_.push_back(endpoint.config.id);
         return;
     }
     transport::HttpRequest request = make_request(endpoint.config, *next, now.wall);
@@ -276,10 +276,10 @@ Changes Scheduler::take_changes()
     return std::exchange(changes_, {});
 }
 
-const Endpoint &Scheduler::take_hungry()
+const Endpoint &Scheduler::next_to_refill()
 {
-    Endpoint &endpoint = endpoints_.at(pop(hungry_));
-    endpoint.hungry = false;
+    Endpoint &endpoint = endpoints_.at(pop(needs_refill_));
+    endpoint.needs_refill = false;
     return endpoint;
 }
 

@@ -62,17 +62,20 @@ class Scheduler {
     // Every pending delivery counts as stored afterwards.
     Changes take_changes();
     // The next endpoint with room for deliveries from the table. Requires wants_load().
-    const Endpoint &take_hungry();
+    const Endpoint &next_to_refill();
 
     bool has_changes() const { return !changes_.touched.empty(); }
-    bool wants_load() const { return !hungry_.empty() && bytes_ < hard_memory_limit; }
+    bool wants_load() const { return !needs_refill_.empty() && bytes_ < hard_memory_limit; }
     bool memory_is_tight() const { return bytes_ >= soft_memory_limit; }
     std::size_t unstored() const { return unstored_; } // in the queues
     // So much waits only to be written that no more should be added.
     bool must_write() const { return spilled_bytes_ > max_spilled_bytes; }
     std::size_t in_flight() const { return requests_.size(); }
     // It has work that waits for no timer.
-    bool is_busy() const { return in_flight() > 0 || !ready_.empty() || !crowded_.empty() || !hungry_.empty(); }
+    bool is_busy() const
+    {
+        return in_flight() > 0 || !ready_.empty() || !at_request_limit_.empty() || !needs_refill_.empty();
+    }
     WallTime next_transform() const { return transform_turns_.next_deadline(is_busy()); }
     WallTime next_deadline() const { return std::min(next_timer(), next_transform()); }
 
@@ -112,8 +115,8 @@ class Scheduler {
     stats::LaneCounts &counts_;
     Endpoints endpoints_;
     std::deque<WebhookId> ready_;
-    std::deque<WebhookId> crowded_; // wait for the shared half of the requests
-    std::deque<WebhookId> hungry_;
+    std::deque<WebhookId> at_request_limit_; // wait for the shared half of the requests
+    std::deque<WebhookId> needs_refill_;
     std::set<std::pair<WallTime, WebhookId>> timers_;
     std::unordered_map<transport::Token, Request> requests_;
     transport::Token last_token_ = 0;

@@ -134,7 +134,7 @@ def test_invalid_rows_are_set_aside_and_reported(pg, source):
     assert payloads(pg) == ["1", "6"]
     assert pg.execute("SELECT fields #>> '{key,0}', fields ->> 'payload' FROM outbox.pull_dead ORDER BY 1") == [
         ("2", "2"), ("3", "private"), ("4", "4"), ("5", "5")]
-    assert problems(pg) == {"pull failures": "degraded"} and "4 invalid rows were set aside" in pg.log_text()
+    assert problems(pg) == {"pull failures": "degraded"} and "4 invalid rows became dead letters" in pg.log_text()
     assert "private" not in pg.psql("-c", "SET ROLE pg_monitor; SELECT outbox.pull_stats(), outbox.health(), outbox.metrics()")
     pg.execute("DELETE FROM outbox.pull_dead")
     assert problems(pg) == {}
