@@ -16,12 +16,12 @@ CREATE TABLE outbox.installation (
     PRIMARY KEY (log_id)
 );
 COMMENT ON TABLE outbox.installation IS
-    'One row: what identifies the log of this database.';
+    'One row, which identifies the log of this database.';
 CREATE UNIQUE INDEX installation_single ON outbox.installation USING btree ((true));
 CREATE TRIGGER skip_replicated_row BEFORE INSERT OR DELETE OR UPDATE ON outbox.installation FOR EACH ROW EXECUTE FUNCTION outbox.skip_replicated_row();
 ALTER TABLE outbox.installation ENABLE REPLICA TRIGGER skip_replicated_row;
-COMMENT ON COLUMN outbox.installation.log_id IS 'UUID of the log, first part of the header outbox-epoch. A physical copy of the server keeps it; a database copied from a template gets its own.';
-COMMENT ON COLUMN outbox.installation.database_oid IS 'The database whose log has that UUID: a copy of it makes a new one.';
+COMMENT ON COLUMN outbox.installation.log_id IS 'The UUID of the log, and the first part of the header outbox-epoch. A physical copy of the server keeps it. A template copy gets a new one.';
+COMMENT ON COLUMN outbox.installation.database_oid IS 'The database that owns this UUID. A copy with another OID generates a new UUID.';
 COMMENT ON COLUMN outbox.installation.restored IS 'The database was restored from a dump, and has had no subscription or configuration since.';
 
 -- Refuses to go on in a server that has not preloaded the library, with the line to add to postgresql.conf.
@@ -35,13 +35,13 @@ CREATE FUNCTION outbox.skip_replicated_row() RETURNS trigger
     LANGUAGE c SET search_path = pg_catalog, pg_temp
     AS 'MODULE_PATHNAME', 'outbox_skip_replicated_row';
 COMMENT ON FUNCTION outbox.skip_replicated_row IS
-    'Trigger (ENABLE REPLICA) of every table of the schema: drops rows that logical replication applies.';
+    'Trigger function (ENABLE REPLICA) of every table in this schema. Discards the rows that logical replication applies.';
 
 CREATE FUNCTION outbox.start_keeper() RETURNS void
     LANGUAGE c STRICT SET search_path = pg_catalog, pg_temp
     AS 'MODULE_PATHNAME', 'outbox_start_keeper';
 COMMENT ON FUNCTION outbox.start_keeper IS
-    'Asks the launcher, at commit, to start this database''s keeper if it is not running. CREATE EXTENSION does this by itself.';
+    'Asks the launcher to start the keeper of this database at commit. CREATE EXTENSION does this automatically.';
 
 CREATE FUNCTION outbox.workers()
     RETURNS TABLE (kind text, name text, lane smallint, failed boolean, waited interval, processes_needed integer)
@@ -79,19 +79,19 @@ CREATE TABLE outbox.event (
     created_at     timestamp with time zone NOT NULL
 ) PARTITION BY LIST (slice);
 COMMENT ON TABLE outbox.event IS
-    'The log of events. Written by outbox.capture() and outbox.emit() only.';
+    'The append-only log of events. Only the extension''s own triggers, functions and workers can write to it.';
 CREATE TRIGGER refuse_foreign_row BEFORE INSERT OR DELETE OR UPDATE ON outbox.event FOR EACH ROW EXECUTE FUNCTION outbox.refuse_foreign_row();
 CREATE TRIGGER refuse_truncate BEFORE TRUNCATE ON outbox.event FOR EACH STATEMENT EXECUTE FUNCTION outbox.refuse_foreign_row();
 CREATE TRIGGER skip_replicated_row BEFORE INSERT OR DELETE OR UPDATE ON outbox.event FOR EACH ROW EXECUTE FUNCTION outbox.skip_replicated_row();
 ALTER TABLE outbox.event ENABLE REPLICA TRIGGER skip_replicated_row;
-COMMENT ON COLUMN outbox.event.id IS 'Hybrid logical clock in microseconds since 1970: unique, rising; orders the events of one transaction and of one row.';
+COMMENT ON COLUMN outbox.event.id IS 'A unique, increasing hybrid logical clock, in microseconds since 1970. It orders the events of a transaction, and those of a row.';
 COMMENT ON COLUMN outbox.event.xid IS 'Top-level transaction that wrote the event.';
-COMMENT ON COLUMN outbox.event.slice IS 'The physical partition that holds the row. Has no meaning to readers.';
-COMMENT ON COLUMN outbox.event.event_id IS 'UUIDv7 made from id, or the UUID given to outbox.emit().';
-COMMENT ON COLUMN outbox.event.event_type IS 'At most 255 bytes: the default routing key.';
-COMMENT ON COLUMN outbox.event.ordering_key IS 'Null: entity_id is the ordering key.';
+COMMENT ON COLUMN outbox.event.slice IS 'The partition that holds the row. Readers do not need it.';
+COMMENT ON COLUMN outbox.event.event_id IS 'A UUIDv7 that encodes id, unless the caller or an adopted table has supplied a UUID.';
+COMMENT ON COLUMN outbox.event.event_type IS 'At most 255 bytes, because it is the default routing key.';
+COMMENT ON COLUMN outbox.event.ordering_key IS 'If this is null, entity_id is the ordering key.';
 COMMENT ON COLUMN outbox.event.payload IS 'Sent byte for byte (in UTF-8).';
-COMMENT ON COLUMN outbox.event.created_at IS 'Clock time of the capture. Dates events; id orders them.';
+COMMENT ON COLUMN outbox.event.created_at IS 'The time of capture. Use id, not this column, to order events.';
 CREATE TABLE outbox.event_0 PARTITION OF outbox.event FOR VALUES IN ('0') WITH (autovacuum_vacuum_insert_threshold=-1);
 CREATE INDEX event_0_xid ON outbox.event_0 USING btree (xid);
 CREATE UNIQUE INDEX event_0_id ON outbox.event_0 USING btree (id);
@@ -136,26 +136,26 @@ CREATE TABLE outbox.slice (
     PRIMARY KEY (slice)
 );
 COMMENT ON TABLE outbox.slice IS
-    'The slices of outbox.event: which one is written now, and which are full. The view outbox.slices says more.';
+    'The state of each partition of outbox.event. See also the view outbox.slices.';
 CREATE UNIQUE INDEX slice_writing ON outbox.slice USING btree (writing) WHERE writing;
 CREATE TRIGGER skip_replicated_row BEFORE INSERT OR DELETE OR UPDATE ON outbox.slice FOR EACH ROW EXECUTE FUNCTION outbox.skip_replicated_row();
 ALTER TABLE outbox.slice ENABLE REPLICA TRIGGER skip_replicated_row;
-COMMENT ON COLUMN outbox.slice.since IS 'When events were last begun to be written to it.';
-COMMENT ON COLUMN outbox.slice.until IS 'Since when it is full: events are written elsewhere. Null: it is written, or free.';
-COMMENT ON COLUMN outbox.slice.highest_id IS 'Highest id that the slice held when it was last truncated, so that ids never go back; 0: never truncated.';
-COMMENT ON COLUMN outbox.slice.truncated_until IS 'What was truncated last was written until then; null: never truncated.';
+COMMENT ON COLUMN outbox.slice.since IS 'When writing last moved to this slice.';
+COMMENT ON COLUMN outbox.slice.until IS 'When writing moved on to the next slice. Null if this slice is current or free.';
+COMMENT ON COLUMN outbox.slice.highest_id IS 'The highest id at the last truncation, kept so that IDs never go backward. 0 if the slice was never truncated.';
+COMMENT ON COLUMN outbox.slice.truncated_until IS 'The value of until at the last truncation. Null if the slice was never truncated.';
 
 CREATE FUNCTION outbox.refuse_foreign_row() RETURNS trigger
     LANGUAGE c SET search_path = pg_catalog, pg_temp
     AS 'MODULE_PATHNAME', 'outbox_refuse_foreign_row';
 COMMENT ON FUNCTION outbox.refuse_foreign_row IS
-    'Trigger of outbox.event: raises object_not_in_prerequisite_state for every write that does not come from the library.';
+    'Trigger function of outbox.event. Raises object_not_in_prerequisite_state for writes that do not come from the extension.';
 
 CREATE FUNCTION outbox.commit_time(xid xid8) RETURNS timestamptz
     LANGUAGE c STRICT
     AS 'MODULE_PATHNAME', 'outbox_commit_time';
 COMMENT ON FUNCTION outbox.commit_time IS
-    'When a transaction that wrote events committed; null: not known, as it was before the server was started, before 65,536 later ones, or by COMMIT PREPARED.';
+    'Returns when a transaction that wrote events committed. Null for prepared transactions, and for commits before the last server start or more than 65,536 transactions ago.';
 
 --
 -- Capture
@@ -177,17 +177,17 @@ CREATE TABLE outbox.capture_failure (
     PRIMARY KEY (id)
 );
 COMMENT ON TABLE outbox.capture_failure IS
-    'Row changes without their event, which could not be made (rules with on_failure "record"): outbox.reconcile() emits the events and removes the rows.';
+    'Changes whose event could not be built, under rules with "on_failure": "record". outbox.reconcile() emits the events and removes these rows.';
 CREATE TRIGGER skip_replicated_row BEFORE INSERT OR DELETE OR UPDATE ON outbox.capture_failure FOR EACH ROW EXECUTE FUNCTION outbox.skip_replicated_row();
 ALTER TABLE outbox.capture_failure ENABLE REPLICA TRIGGER skip_replicated_row;
-COMMENT ON COLUMN outbox.capture_failure.id IS 'From the clock that events have theirs from: orders a failure among the events.';
-COMMENT ON COLUMN outbox.capture_failure.failed_at IS 'When making the event was last tried.';
+COMMENT ON COLUMN outbox.capture_failure.id IS 'Taken from the clock of event IDs, which orders a failure among the events.';
+COMMENT ON COLUMN outbox.capture_failure.failed_at IS 'The time of the last attempt to build the event.';
 COMMENT ON COLUMN outbox.capture_failure.xid IS 'Top-level transaction of the change.';
-COMMENT ON COLUMN outbox.capture_failure.target IS 'The table; of a partitioned one, the partition.';
-COMMENT ON COLUMN outbox.capture_failure.operation IS 'insert, update or delete; an update that brings the row into the rule''s condition is an insert, one that takes it out a delete.';
-COMMENT ON COLUMN outbox.capture_failure.row_key IS 'The columns that identify the row, as texts; null: none could be read.';
-COMMENT ON COLUMN outbox.capture_failure.row_data IS 'The row as it was written (of a delete, as it was before), as texts, not masked: the columns that its event would be made of. Null: it could not be read, or is too large.';
-COMMENT ON COLUMN outbox.capture_failure.sqlstate IS 'Of the error; message, detail, hint and context are its texts.';
+COMMENT ON COLUMN outbox.capture_failure.target IS 'The changed table or partition.';
+COMMENT ON COLUMN outbox.capture_failure.operation IS 'insert, update or delete. An update counts as an insert if the row starts to match the rule''s condition, and as a delete if it stops matching.';
+COMMENT ON COLUMN outbox.capture_failure.row_key IS 'The key columns of the row, as text. Null if they could not be read.';
+COMMENT ON COLUMN outbox.capture_failure.row_data IS 'The unmasked columns that the event needs, as text. For a delete, they are those of the old row. Null if they could not be read or are too large.';
+COMMENT ON COLUMN outbox.capture_failure.sqlstate IS 'The code of the error. Its texts are in message, detail, hint and context.';
 
 CREATE TABLE outbox.emitted (
     event_id uuid NOT NULL,
@@ -195,7 +195,7 @@ CREATE TABLE outbox.emitted (
     PRIMARY KEY (event_id)
 );
 COMMENT ON TABLE outbox.emitted IS
-    'Event ids chosen by callers of outbox.emit(), with the id of their event.';
+    'Maps the UUIDs that callers have supplied to the IDs of their events, so that a repeated UUID makes no second event.';
 CREATE TRIGGER skip_replicated_row BEFORE INSERT OR DELETE OR UPDATE ON outbox.emitted FOR EACH ROW EXECUTE FUNCTION outbox.skip_replicated_row();
 ALTER TABLE outbox.emitted ENABLE REPLICA TRIGGER skip_replicated_row;
 
@@ -210,7 +210,7 @@ CREATE VIEW outbox.rules AS
        AND (t.tgtype & 1) = 1       -- the row trigger; its TRUNCATE twin carries the same rule
        AND t.tgparentid = 0;
 COMMENT ON VIEW outbox.rules IS
-    'The tracked tables and their rules, as their triggers hold them. rule null: a trigger written by hand holds no JSON, so changes of its table fail.';
+    'The tracked tables and their rules. The rule is null if the argument of a manually created trigger is not JSON. Writes to that table then fail.';
 GRANT SELECT ON TABLE outbox.rules TO pg_monitor;
 
 CREATE FUNCTION outbox.capture() RETURNS trigger
@@ -224,13 +224,13 @@ CREATE FUNCTION outbox.track(target regclass, rule jsonb DEFAULT '{}') RETURNS j
     LANGUAGE c SET search_path = pg_catalog, pg_temp
     AS 'MODULE_PATHNAME', 'outbox_track';
 COMMENT ON FUNCTION outbox.track IS
-    'Captures the changes of a table from now on, by the rule; returns the rule with its defaults filled in. Tracking a table again with an equal rule does nothing. Errors: invalid_parameter_value for an unknown or unfit key, undefined_column, invalid_table_definition for a table without a usable key, wrong_object_type, duplicate_object for a trigger that is in the way.';
+    'Starts capturing a table, or replaces its rule. Returns the rule with its defaults filled in. An equal rule changes nothing. Errors: invalid_parameter_value, undefined_column, wrong_object_type, invalid_table_definition if the table has no usable key, duplicate_object if it has a conflicting trigger.';
 
 CREATE FUNCTION outbox.untrack(target regclass, if_exists boolean DEFAULT false) RETURNS void
     LANGUAGE c SET search_path = pg_catalog, pg_temp
     AS 'MODULE_PATHNAME', 'outbox_untrack_any';
 COMMENT ON FUNCTION outbox.untrack IS
-    'Stops capturing a table. Events already written are relayed. Errors: undefined_object if the table is not tracked, unless if_exists.';
+    'Stops capturing a tracked or adopted table. Existing events are still delivered. Errors: undefined_object if the table is not tracked and if_exists is false.';
 
 CREATE FUNCTION outbox.preview(
     target             regclass,
@@ -251,19 +251,19 @@ CREATE FUNCTION outbox.preview(
     LANGUAGE c SET search_path = pg_catalog, pg_temp
     AS 'MODULE_PATHNAME', 'outbox_preview';
 COMMENT ON FUNCTION outbox.preview IS
-    'The event that a change of a tracked table would make, by its rule; no row if it would make none, two if it takes a link from one entity to another. Nothing is written: SQL of the rule that reads the changed table does not see the change. op: insert, update, delete or truncate; old and new: the row before and after, null where the operation has none. Columns left out are null; of an update''s new row, as in the old one. Errors: undefined_object if the table is not tracked, insufficient_privilege unless the caller owns it, undefined_column, invalid_parameter_value.';
+    'Returns the events that a change of a tracked table would produce, without writing anything. op is insert, update, delete or truncate. Pass null for a row that the operation lacks. Omitted columns are null, or unchanged in the new row of an update. Errors: undefined_object if the table is not tracked, insufficient_privilege unless the caller owns it, undefined_column, invalid_parameter_value.';
 
 CREATE FUNCTION outbox.capture_off(reason text DEFAULT NULL) RETURNS void
     LANGUAGE c SET search_path = pg_catalog, pg_temp
     AS 'MODULE_PATHNAME', 'outbox_capture_off';
 COMMENT ON FUNCTION outbox.capture_off IS
-    'Captures nothing until the end of the transaction. At its commit an event outbox.uncaptured per table tells consumers how many changes they have missed, who decided it and why. reason: at most 1024 bytes; null: none given. Errors: invalid_parameter_value.';
+    'Suppresses capture for the rest of the transaction. At commit, one outbox.uncaptured event per table reports the number of changes, the user and the reason (at most 1024 bytes). Errors: invalid_parameter_value.';
 
 CREATE FUNCTION outbox.rule_of(arguments bytea) RETURNS jsonb
     LANGUAGE c STRICT SET search_path = pg_catalog, pg_temp
     AS 'MODULE_PATHNAME', 'outbox_rule_of';
 COMMENT ON FUNCTION outbox.rule_of IS
-    'The rule in the arguments of a trigger (pg_trigger.tgargs); null if it is no JSON.';
+    'Extracts the rule from the arguments of a trigger (pg_trigger.tgargs). Returns null if it is not JSON.';
 GRANT EXECUTE ON FUNCTION outbox.rule_of TO pg_monitor;
 
 -- Refuses DDL that would break a rule.
@@ -286,7 +286,7 @@ CREATE FUNCTION outbox.reconcile(
     LANGUAGE c SET search_path = pg_catalog, pg_temp
     AS 'MODULE_PATHNAME', 'outbox_reconcile';
 COMMENT ON FUNCTION outbox.reconcile IS
-    'Emits the events of a tracked table that are missing: those in outbox.capture_failure and, with since, of rows whose column updated_at is since or later, if their last event told otherwise. created_at names the column that says when a row was created; null: created_at, if there is one. Returns a row per event; reason is ''failed'', ''changed without event'', or ''perhaps changed'' if the log has no event that says what the row was. Only its owner may call it. Errors: insufficient_privilege, undefined_object if the table is not tracked, undefined_column.';
+    'Emits the missing events of a tracked table: those recorded in outbox.capture_failure and, with since, those of rows modified since then. updated_at and created_at name timestamp columns. Returns a row per event, whose reason is "failed", "changed without event" or "perhaps changed". Errors: insufficient_privilege unless the caller owns the table, undefined_object if it is not tracked, undefined_column.';
 
 CREATE FUNCTION outbox.emit(
     event_type     text,
@@ -305,7 +305,7 @@ CREATE FUNCTION outbox.emit(
     LANGUAGE c SECURITY DEFINER SET search_path = pg_catalog, pg_temp
     AS 'MODULE_PATHNAME', 'outbox_emit';
 COMMENT ON FUNCTION outbox.emit IS
-    'Writes an event of the application''s own; returns its event_id. initiator_type null: USER. event_id given: a second emit with it does nothing and returns it. headers: an object of strings, numbers and booleans, or null; those that messages have of their own are left out. Errors: null_value_not_allowed, invalid_parameter_value.';
+    'Writes a custom event in the current transaction, and returns its event_id. A second call with the same event_id emits nothing. A null initiator_type means USER. headers is an object of strings, numbers and booleans; reserved names are ignored. Errors: null_value_not_allowed, invalid_parameter_value, check_violation if the payload does not match its registered schema.';
 
 CREATE FUNCTION outbox.flush() RETURNS bigint
     LANGUAGE c SET search_path = pg_catalog, pg_temp
@@ -317,7 +317,7 @@ CREATE FUNCTION outbox.alter_rule(target regclass, changes jsonb) RETURNS jsonb
     LANGUAGE c SET search_path = pg_catalog, pg_temp
     AS 'MODULE_PATHNAME', 'outbox_alter_rule';
 COMMENT ON FUNCTION outbox.alter_rule IS
-    'Changes the given keys of a table''s rule, keeps the others, and returns the new rule. verbs, mask and enrich are merged by member. Errors: undefined_object if the table is not tracked, and those of outbox.track().';
+    'Changes the given keys of a table''s rule, keeps the others, and returns the new rule. verbs, mask, enrich and lists are merged by member. Errors: undefined_object if the table is not tracked, and those of outbox.track().';
 
 -- It has no search_path of its own, because it passes the session's on to the triggers of a local table.
 CREATE FUNCTION outbox.adopt(target regclass, options jsonb DEFAULT '{}') RETURNS jsonb
@@ -550,7 +550,7 @@ CREATE FUNCTION outbox.captured_types() RETURNS TABLE (target regclass, entity t
     SELECT * FROM (SELECT DISTINCT target FROM outbox.rules) AS tracked, outbox.captured_types_of(target)
 $$;
 COMMENT ON FUNCTION outbox.captured_types IS
-    'The same for all tracked tables.';
+    'Returns the event types of all tracked tables.';
 
 CREATE FUNCTION outbox.breaking_changes(old jsonb, new jsonb, path text DEFAULT NULL) RETURNS SETOF text
     LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
@@ -853,7 +853,7 @@ COMMENT ON FUNCTION outbox.any_schema_of IS
 
 CREATE SEQUENCE outbox.relay_id AS integer START 2;
 COMMENT ON SEQUENCE outbox.relay_id IS
-    'Numbers relays: an id is never used again. 1 is the relay default.';
+    'Numbers the relays. An ID is never reused, and 1 belongs to the relay "default".';
 
 CREATE TABLE outbox.relay (
     relay_id     integer NOT NULL DEFAULT nextval('outbox.relay_id'::regclass),
@@ -887,21 +887,21 @@ ALTER TABLE outbox.relay ENABLE ALWAYS TRIGGER guard_handler_role;
 ALTER TABLE outbox.relay ENABLE ALWAYS TRIGGER guard_transform_role;
 ALTER TABLE outbox.relay ENABLE REPLICA TRIGGER skip_replicated_row;
 SELECT pg_extension_config_dump('outbox.relay', '');
-COMMENT ON COLUMN outbox.relay.lanes IS 'Lanes at work; the option of the same name says how many are asked for.';
-COMMENT ON COLUMN outbox.relay.lanes_change IS 'While the number of lanes changes: they settle what is visible in this snapshot, then the new ones begin behind it.';
-COMMENT ON COLUMN outbox.relay.log_id IS 'The log that it relays (outbox.installation). Another one than that of this database: it came with a dump or a copied database, and rests until outbox.resume().';
-COMMENT ON COLUMN outbox.relay.start IS 'Events visible in this snapshot, up to start_id (null: all of them), were there before the relay, which passes them over. Null: it began with the first event.';
-COMMENT ON COLUMN outbox.relay.discarded IS 'Events removed by outbox.discard(), and those lost above max_retained.';
-COMMENT ON COLUMN outbox.relay.paused_at IS 'Of the last pause, which may have ended; so are paused_by and pause_reason. Null: there was none.';
-COMMENT ON COLUMN outbox.relay.resumed_at IS 'When, by resumed_by, the relay was resumed since then. Null: it was not.';
-COMMENT ON COLUMN outbox.relay.paused IS 'The last pause has not ended.';
+COMMENT ON COLUMN outbox.relay.lanes IS 'The current number of lanes. The option of the same name has the requested number.';
+COMMENT ON COLUMN outbox.relay.lanes_change IS 'Set while the number of lanes changes. The old lanes settle the events visible in this snapshot, and the new lanes start from it.';
+COMMENT ON COLUMN outbox.relay.log_id IS 'If it differs from outbox.installation, the relay was restored or copied, and is paused until outbox.resume().';
+COMMENT ON COLUMN outbox.relay.start IS 'The relay skips the events that are visible in this snapshot, up to start_id if that is set. Null if it started with the first event.';
+COMMENT ON COLUMN outbox.relay.discarded IS 'The number of events that were discarded manually or because of max_retained.';
+COMMENT ON COLUMN outbox.relay.paused_at IS 'The start of the last pause, which may have ended. paused_by and pause_reason describe the same pause.';
+COMMENT ON COLUMN outbox.relay.resumed_at IS 'When resumed_by ended the last pause. Null if it has not ended.';
+COMMENT ON COLUMN outbox.relay.paused IS 'Whether the last pause is still in effect.';
 COMMENT ON COLUMN outbox.relay.unused IS 'This is the automatic relay "default", and it was never altered or given a URL.';
 
 CREATE TABLE outbox.dropped_default (
     dropped_at timestamp with time zone NOT NULL DEFAULT clock_timestamp()
 );
 COMMENT ON TABLE outbox.dropped_default IS
-    'Empty: the relay default is made by itself with the first event. A row: somebody has dropped it.';
+    'Has a row if the relay "default" was dropped. That relay is then not created again automatically.';
 CREATE TRIGGER skip_replicated_row BEFORE INSERT OR DELETE OR UPDATE ON outbox.dropped_default FOR EACH ROW EXECUTE FUNCTION outbox.skip_replicated_row('carried by dumps');
 ALTER TABLE outbox.dropped_default ENABLE REPLICA TRIGGER skip_replicated_row;
 SELECT pg_extension_config_dump('outbox.dropped_default', '');
@@ -923,16 +923,16 @@ CREATE TABLE outbox.progress (
     PRIMARY KEY (relay_id, lane, seq, slice)
 ) PARTITION BY LIST (slice);
 COMMENT ON TABLE outbox.progress IS
-    'Positions of lanes, append-only: the row with the highest seq counts.';
+    'The positions of lanes. The table is append-only, and the row with the highest seq is current.';
 CREATE TRIGGER skip_replicated_row BEFORE INSERT OR DELETE OR UPDATE ON outbox.progress FOR EACH ROW EXECUTE FUNCTION outbox.skip_replicated_row();
 ALTER TABLE outbox.progress ENABLE REPLICA TRIGGER skip_replicated_row;
-COMMENT ON COLUMN outbox.progress.done IS 'All events visible in this snapshot are settled, but those in outstanding.';
-COMMENT ON COLUMN outbox.progress.upper IS 'Upper snapshot of the window being read; null: no window is open.';
-COMMENT ON COLUMN outbox.progress.last_id IS 'Last id read of the open window.';
-COMMENT ON COLUMN outbox.progress.outstanding IS 'Ids read and not yet settled.';
-COMMENT ON COLUMN outbox.progress.highest_id IS 'Highest id read so far: no settled id lies above it.';
-COMMENT ON COLUMN outbox.progress.settled IS 'Events settled by the lane in its life.';
-COMMENT ON COLUMN outbox.progress.timeline IS 'The server''s timeline when this was recorded. A later one began with a restore or a promotion, which may have lost later records.';
+COMMENT ON COLUMN outbox.progress.done IS 'All events visible in this snapshot are settled, except those in outstanding.';
+COMMENT ON COLUMN outbox.progress.upper IS 'The upper snapshot of the open window. Null if no window is open.';
+COMMENT ON COLUMN outbox.progress.last_id IS 'The last ID that was read from the open window.';
+COMMENT ON COLUMN outbox.progress.outstanding IS 'The IDs that are read but not settled.';
+COMMENT ON COLUMN outbox.progress.highest_id IS 'The highest ID read so far. No settled event has a higher one.';
+COMMENT ON COLUMN outbox.progress.settled IS 'The total number of events that the lane has settled.';
+COMMENT ON COLUMN outbox.progress.timeline IS 'The server''s timeline at the time of this record. A restore or promotion starts a new timeline, and may have lost later records.';
 CREATE TABLE outbox.progress_0 PARTITION OF outbox.progress FOR VALUES IN ('0');
 CREATE TABLE outbox.progress_1 PARTITION OF outbox.progress FOR VALUES IN ('1');
 CREATE TABLE outbox.progress_2 PARTITION OF outbox.progress FOR VALUES IN ('2');
@@ -951,10 +951,10 @@ CREATE TABLE outbox.tally (
     events     bigint NOT NULL
 ) PARTITION BY LIST (slice);
 COMMENT ON TABLE outbox.tally IS
-    'How many events lanes have settled, apart from their positions, append-only: what outbox.verify() compares with the log.';
+    'Append-only counts of settled events. They are independent of positions, so outbox.verify() can compare them with the log.';
 CREATE TRIGGER skip_replicated_row BEFORE INSERT OR DELETE OR UPDATE ON outbox.tally FOR EACH ROW EXECUTE FUNCTION outbox.skip_replicated_row();
 ALTER TABLE outbox.tally ENABLE REPLICA TRIGGER skip_replicated_row;
-COMMENT ON COLUMN outbox.tally.minute IS 'In which the events were captured.';
+COMMENT ON COLUMN outbox.tally.minute IS 'The minute in which the events were captured.';
 CREATE TABLE outbox.tally_0 PARTITION OF outbox.tally FOR VALUES IN ('0');
 CREATE TABLE outbox.tally_1 PARTITION OF outbox.tally FOR VALUES IN ('1');
 CREATE TABLE outbox.tally_2 PARTITION OF outbox.tally FOR VALUES IN ('2');
@@ -974,31 +974,31 @@ CREATE FUNCTION outbox.create_relay(name text, options jsonb DEFAULT '{}') RETUR
     LANGUAGE c SET search_path = pg_catalog, pg_temp
     AS 'MODULE_PATHNAME', 'outbox_create_relay';
 COMMENT ON FUNCTION outbox.create_relay IS
-    'Makes a relay, which begins at the option start: now (the default: what commits from now on), beginning (the oldest event that is kept), or a timestamp. Returns the options now set. Starts at commit. Errors: duplicate_object, invalid_name, invalid_parameter_value.';
+    'Creates a relay and returns its options. It starts at commit, with the event that the option start selects: now (the default), beginning or a timestamp. Errors: duplicate_object, invalid_name, invalid_parameter_value.';
 
 CREATE FUNCTION outbox.alter_relay(name text, options jsonb) RETURNS jsonb
     LANGUAGE c SET search_path = pg_catalog, pg_temp
     AS 'MODULE_PATHNAME', 'outbox_alter_relay';
 COMMENT ON FUNCTION outbox.alter_relay IS
-    'Changes the options given and leaves the others; a key whose value is null goes back to its default. Returns the options now set. Takes effect at commit, while the relay runs. Errors: undefined_object, invalid_parameter_value.';
+    'Changes the given options of a relay at commit; null resets one. Returns all options that are set. Errors: undefined_object, invalid_parameter_value.';
 
 CREATE FUNCTION outbox.drop_relay(name text) RETURNS void
     LANGUAGE c SET search_path = pg_catalog, pg_temp
     AS 'MODULE_PATHNAME', 'outbox_drop_relay';
 COMMENT ON FUNCTION outbox.drop_relay IS
-    'Ends a relay and forgets its position; the log keeps its events for the others. Takes effect at commit. Errors: undefined_object, object_in_use while events of it are parked or dead.';
+    'Removes a relay and its position at commit. The events stay in the log. Errors: undefined_object, object_in_use if it has parked or dead events.';
 
 CREATE FUNCTION outbox.pause(name text, reason text DEFAULT NULL) RETURNS void
     LANGUAGE c SET search_path = pg_catalog, pg_temp
     AS 'MODULE_PATHNAME', 'outbox_pause';
 COMMENT ON FUNCTION outbox.pause IS
-    'Lets a relay rest until outbox.resume: its lanes wait for the last confirms and end, events wait in the log. outbox.stats() shows who paused it, since when and why. reason null: none given. Takes effect at commit. Errors: undefined_object.';
+    'Pauses a relay at commit. Its lanes wait for outstanding confirms and exit, and events wait in the log. outbox.stats() shows who paused it, when and why. Errors: undefined_object.';
 
 CREATE FUNCTION outbox.resume(name text) RETURNS void
     LANGUAGE c SET search_path = pg_catalog, pg_temp
     AS 'MODULE_PATHNAME', 'outbox_resume';
 COMMENT ON FUNCTION outbox.resume IS
-    'Lets a relay go on that was paused, or that came with a dump or a copied database. outbox.relay keeps who resumed it, and when. Takes effect at commit. Errors: undefined_object.';
+    'Resumes a relay that was paused manually or by a restore. outbox.relay records who resumed it and when. Errors: undefined_object.';
 
 CREATE FUNCTION outbox.declare_queue(relay text, queue text, options jsonb DEFAULT '{}') RETURNS jsonb
     LANGUAGE c SECURITY DEFINER SET search_path = pg_catalog, pg_temp
@@ -1010,7 +1010,7 @@ CREATE FUNCTION outbox.reclaim(older_than interval DEFAULT '5 minutes', relay te
     LANGUAGE c SET search_path = pg_catalog, pg_temp
     AS 'MODULE_PATHNAME', 'outbox_reclaim';
 COMMENT ON FUNCTION outbox.reclaim IS
-    'Every lane (of the relay; null: of all) with a claim older than that drops its connection and takes its events up again from its progress. Returns how many events were claimed by these lanes. Errors: undefined_object, null_value_not_allowed.';
+    'Makes lanes with a claim older than older_than reconnect and reread their unsettled events. A null relay means all. Returns the number of their claimed events. Errors: undefined_object, null_value_not_allowed.';
 
 CREATE FUNCTION outbox.unsettled(
     relay          text,
@@ -1023,7 +1023,7 @@ CREATE FUNCTION outbox.unsettled(
     SET enable_seqscan = off SET enable_bitmapscan = off
     AS 'MODULE_PATHNAME', 'outbox_unsettled';
 COMMENT ON FUNCTION outbox.unsettled IS
-    'What outbox.drain() waits for: how many events of each type, of those visible in the snapshot, the relay has yet to settle. It counts to most at most. Errors: undefined_object, null_value_not_allowed.';
+    'Counts, by event type, the events in the snapshot that the relay has not settled. It stops counting at the given limit. Used by outbox.drain().';
 GRANT EXECUTE ON FUNCTION outbox.unsettled TO pg_monitor;
 
 CREATE FUNCTION outbox.lane_of(
@@ -1038,7 +1038,7 @@ CREATE FUNCTION outbox.lane_of(
     LANGUAGE c STABLE PARALLEL SAFE
     AS 'MODULE_PATHNAME', 'outbox_lane_of';
 COMMENT ON FUNCTION outbox.lane_of IS
-    'The lane of the relay that the event with these columns belongs to; null: the relay''s filter leaves the event out, or there is no such relay.';
+    'Returns the lane of the relay that delivers such an event. Null if the relay''s filter rejects the event, or if the relay does not exist.';
 GRANT EXECUTE ON FUNCTION outbox.lane_of TO pg_monitor;
 
 CREATE FUNCTION outbox.lane_of_key(
@@ -1051,7 +1051,7 @@ CREATE FUNCTION outbox.lane_of_key(
     LANGUAGE c IMMUTABLE SET search_path = pg_catalog, pg_temp
     AS 'MODULE_PATHNAME', 'outbox_lane_of_key';
 COMMENT ON FUNCTION outbox.lane_of_key IS
-    'Of so many lanes, the one that the event with these columns belongs to, whatever filter the relay has.';
+    'Returns the lane that delivers such an event, given the number of lanes. It applies no filter.';
 
 CREATE FUNCTION outbox.find_relay(relay text) RETURNS integer
     LANGUAGE c STABLE STRICT SECURITY DEFINER SET search_path = pg_catalog, pg_temp
@@ -1086,12 +1086,12 @@ COMMENT ON FUNCTION outbox.is_dormant IS
 CREATE PROCEDURE outbox.drain(relay text, timeout interval DEFAULT '1 minute')
     LANGUAGE c AS 'MODULE_PATHNAME', 'outbox_drain';
 COMMENT ON PROCEDURE outbox.drain IS
-    'Waits until the relay has settled every event that was committed before the call; parked and dead ones are settled. It holds no snapshot while it waits. Errors: object_not_in_prerequisite_state, with what is left, when the timeout is over; active_sql_transaction inside a transaction block or a function; undefined_object, null_value_not_allowed.';
+    'Waits until the relay has settled every event that was committed before the call. Parked and dead events count as settled. It holds no snapshot while it waits. Errors: object_not_in_prerequisite_state on timeout, active_sql_transaction inside a transaction block or function, undefined_object, null_value_not_allowed.';
 GRANT EXECUTE ON PROCEDURE outbox.drain TO pg_monitor;
 
 CREATE FOREIGN DATA WRAPPER outbox_relay VALIDATOR outbox.check_server_options;
 COMMENT ON FOREIGN DATA WRAPPER outbox_relay IS
-    'Its servers are brokers (options host, port, vhost, tls, tls_ca_file, tls_cert_file, tls_key_file, tls_verify), their user mappings credentials (user, password). It has no tables.';
+    'Each foreign server is a broker, and its user mapping has the credentials. There are no foreign tables. See docs/how-to/connections.md.';
 
 --
 -- Parked and dead events
@@ -1131,22 +1131,22 @@ CREATE TABLE outbox.parked (
     PRIMARY KEY (relay_id, id)
 );
 COMMENT ON TABLE outbox.parked IS
-    'Events that did not get through: set aside (parked) or given up (dead). Change them with outbox.retry(), redrive(), discard() and skip().';
+    'The events that relays could not deliver. A parked event is retried automatically, and a dead one is not. Change them with outbox.retry(), resend(), discard_dead(), discard() and skip().';
 CREATE INDEX parked_dead_event ON outbox.parked USING btree (event_id) WHERE (state = 'dead'::text);
 CREATE INDEX parked_id ON outbox.parked USING btree (id);
 CREATE TRIGGER skip_replicated_row BEFORE INSERT OR DELETE OR UPDATE ON outbox.parked FOR EACH ROW EXECUTE FUNCTION outbox.skip_replicated_row('carried by dumps');
 ALTER TABLE outbox.parked ENABLE REPLICA TRIGGER skip_replicated_row;
 SELECT pg_extension_config_dump('outbox.parked', '');
-COMMENT ON COLUMN outbox.parked.key_hash IS 'Of the entity type and the ordering key: events with the same one wait for each other. Null: the event is unordered.';
-COMMENT ON COLUMN outbox.parked.state IS 'parked: it will be sent. dead: nothing happens to it until someone decides.';
-COMMENT ON COLUMN outbox.parked.reason IS 'refused: the broker refused it (basic.nack). unroutable: no queue takes its routing key. waiting: another of its key is before it. unfit: no broker takes such a message. skipped: given up by outbox.skip().';
-COMMENT ON COLUMN outbox.parked.attempts IS 'How often the broker refused it; only that counts for max_attempts.';
-COMMENT ON COLUMN outbox.parked.next_attempt_at IS 'When it is tried again; of one that is unroutable, when an event of its routing key was next to be tried when this was written. Null: when it is its turn.';
-COMMENT ON COLUMN outbox.parked.parked_at IS 'When it was set aside.';
-COMMENT ON COLUMN outbox.parked.since IS 'Since when it has had this reason, or has been dead.';
-COMMENT ON COLUMN outbox.parked.last_error IS 'What the broker said last, or why it was given up.';
-COMMENT ON COLUMN outbox.parked.late IS 'A later event of its key may have been delivered: it carries the header outbox-late.';
-COMMENT ON COLUMN outbox.parked.blocking IS 'Dead, and the later events of its key wait until someone decides (option on_dead "block").';
+COMMENT ON COLUMN outbox.parked.key_hash IS 'The hash of the entity type and ordering key. Events with the same hash stay in order. Null for an unordered event.';
+COMMENT ON COLUMN outbox.parked.state IS 'parked: the event will be retried. dead: it stays until it is resent or discarded.';
+COMMENT ON COLUMN outbox.parked.reason IS 'refused: the broker, handler or transform failed it. unroutable: its routing key reaches no queue. waiting: an earlier event of its key is parked, or its circuit is open. unfit: it can never be delivered as it is. skipped: outbox.skip() was called.';
+COMMENT ON COLUMN outbox.parked.attempts IS 'The number of refusals. Only refusals count toward max_attempts.';
+COMMENT ON COLUMN outbox.parked.next_attempt_at IS 'The time of the next retry. For an unroutable event, the time of the next probe of its routing key when this row was written. Null if the event waits for its turn.';
+COMMENT ON COLUMN outbox.parked.parked_at IS 'When the event was parked.';
+COMMENT ON COLUMN outbox.parked.since IS 'When the event got its current reason, or became dead.';
+COMMENT ON COLUMN outbox.parked.last_error IS 'The latest error, or the reason why the event was skipped.';
+COMMENT ON COLUMN outbox.parked.late IS 'Whether a later event of its key may have been delivered. The event then has the header outbox-late.';
+COMMENT ON COLUMN outbox.parked.blocking IS 'Whether the later events of its key wait for this dead event, because of the option "on_dead": "block".';
 
 CREATE VIEW outbox.blocked_keys AS
     SELECT r.name AS relay,
@@ -1166,31 +1166,31 @@ CREATE VIEW outbox.blocked_keys AS
       JOIN outbox.parked AS head USING (relay_id, id)
       JOIN outbox.relay AS r USING (relay_id);
 COMMENT ON VIEW outbox.blocked_keys IS
-    'The ordering keys that wait for an event that is parked, or dead and blocking: that event (id, state, reason, since when, next attempt, last error), and how many wait behind it.';
+    'The ordering keys that wait for a parked event, or for a dead one that blocks. Each row has the blocking event and the number of events behind it.';
 
 CREATE FUNCTION outbox.retry(relay text) RETURNS bigint
     LANGUAGE c SET search_path = pg_catalog, pg_temp
     AS 'MODULE_PATHNAME', 'outbox_retry';
 COMMENT ON FUNCTION outbox.retry IS
-    'Makes the relay''s parked events due now, instead of at their next attempt; of each routing key that no queue takes, one is tried. Returns how many: those that wait for another of their key are not counted. Errors: undefined_object.';
+    'Makes the parked events of a relay due now. For each unroutable routing key, one event is tried first. Returns their number, excluding events that wait behind another. Errors: undefined_object.';
 
 CREATE FUNCTION outbox.redrive(relay text, id bigint DEFAULT NULL) RETURNS bigint
     LANGUAGE c SET search_path = pg_catalog, pg_temp
     AS 'MODULE_PATHNAME', 'outbox_redrive';
 COMMENT ON FUNCTION outbox.redrive IS
-    'Sends dead events of the relay (id null: all but those given up by outbox.skip()) after all, with fresh attempts. One whose key went on without it carries the header outbox-late. Returns how many. Errors: undefined_object, object_not_in_prerequisite_state if that event is not dead, or was skipped and the relay has yet to pass it in the log.';
+    'Resends one dead event of a relay, or all except skipped ones, with fresh attempts. Returns their number. Errors: undefined_object, object_not_in_prerequisite_state if the event is not dead, or if it was skipped and the relay has not passed it in the log.';
 
 CREATE FUNCTION outbox.discard(relay text, id bigint DEFAULT NULL, reason text DEFAULT NULL, older_than interval DEFAULT NULL) RETURNS bigint
     LANGUAGE c SET search_path = pg_catalog, pg_temp
     AS 'MODULE_PATHNAME', 'outbox_discard';
 COMMENT ON FUNCTION outbox.discard IS
-    'Removes dead events of the relay (id null: all), or the one with that id, parked or dead: they are never sent. older_than: only what has been so for longer; null: any. The server''s log keeps who did it, and why; reason null: none given. Returns how many. Errors: undefined_object, object_not_in_prerequisite_state if there is no such event, or it was skipped and the relay has yet to pass it in the log.';
+    'Deletes all dead events of a relay, or the parked or dead event with that id. older_than selects events that have been in their state for longer. Logs the caller and reason, and returns their number. Errors: undefined_object, object_not_in_prerequisite_state if there is no such event, or if it was skipped and the relay has not passed it in the log.';
 
 CREATE FUNCTION outbox.skip(relay text, id bigint, reason text) RETURNS void
     LANGUAGE c SET search_path = pg_catalog, pg_temp
     AS 'MODULE_PATHNAME', 'outbox_skip';
 COMMENT ON FUNCTION outbox.skip IS
-    'Gives up an event that the relay has not delivered, in the log or parked: it is dead from then on, and its key goes on. One that is in flight at that moment may still arrive. Errors: undefined_object, object_not_in_prerequisite_state if it is settled or dead already, null_value_not_allowed.';
+    'Marks a pending or parked event as dead, and releases its key. A message that is already in flight may still arrive. Errors: undefined_object, null_value_not_allowed, object_not_in_prerequisite_state if the event is already delivered or dead.';
 
 --
 -- Event state
@@ -1198,11 +1198,11 @@ COMMENT ON FUNCTION outbox.skip IS
 
 CREATE VIEW outbox.outbox AS SELECT * FROM outbox.events('default');
 COMMENT ON VIEW outbox.outbox IS
-    'The events of the log and what has become of them for the relay default, in the shape of a classic outbox table.';
-COMMENT ON COLUMN outbox.outbox.claimed_at IS 'Since when the relay has had the event in hand; of a parked or dead one, when it was set aside. Null of others.';
-COMMENT ON COLUMN outbox.outbox.processed_at IS 'When the relay recorded that the event was delivered, or discarded; of one that was parked in between, when it was set aside. Null: it was not, or the record is gone.';
-COMMENT ON COLUMN outbox.outbox.claim_count IS 'How often the event was claimed, this time included; of a parked or dead one, how often the broker refused it. Null of others.';
-COMMENT ON COLUMN outbox.outbox.state IS 'unclaimed: it waits in the log. claimed: the relay has read it. processed: delivered. parked: set aside, it will be sent. dead: set aside until someone decides.';
+    'The events of the log with their state at the relay "default", in the form of a classic outbox table.';
+COMMENT ON COLUMN outbox.outbox.claimed_at IS 'When the relay claimed the event, or when it parked a parked or dead one. Null in other states.';
+COMMENT ON COLUMN outbox.outbox.processed_at IS 'When the relay recorded the event as delivered or discarded. If the event was parked before that, when it was parked. Null in other states, and once that record is truncated.';
+COMMENT ON COLUMN outbox.outbox.claim_count IS 'How often a claimed event has been claimed, or how often a parked or dead one was refused. Null in other states.';
+COMMENT ON COLUMN outbox.outbox.state IS 'unclaimed: waiting in the log. claimed: read by the relay. processed: delivered or discarded. parked: waiting for a retry. dead: waiting to be resent or discarded.';
 
 CREATE FUNCTION outbox.verify(
     relay          text,
@@ -1219,35 +1219,35 @@ CREATE FUNCTION outbox.verify(
     LANGUAGE c SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off
     AS 'MODULE_PATHNAME', 'outbox_verify';
 COMMENT ON FUNCTION outbox.verify IS
-    'Compares what was captured between two times (whole minutes; null: as far as the log goes) with what the relay''s lanes counted: captured = settled + pending + parked + dead, a row per event type. problem says what does not add up; null: all does. Errors: undefined_object, null_value_not_allowed.';
+    'Checks for each event type that captured = settled + pending + parked + dead, in whole minutes between since and until. problem is null if the counts agree. Errors: undefined_object, null_value_not_allowed.';
 GRANT EXECUTE ON FUNCTION outbox.verify TO pg_monitor;
 
 CREATE FUNCTION outbox.state_of(relay_id integer, lane smallint, id bigint, xid xid8) RETURNS text
     LANGUAGE c STABLE STRICT PARALLEL SAFE
     AS 'MODULE_PATHNAME', 'outbox_state_of';
 COMMENT ON FUNCTION outbox.state_of IS
-    'Of an event in the log and the lane of the relay that it belongs to: unclaimed, claimed, or processed, which the lane has settled (parked and dead events, too). Null: it was there before the relay began.';
+    'Returns the state of an event at its lane: unclaimed, claimed or processed, which includes parked and dead events. Null if the event is from before the relay''s start.';
 GRANT EXECUTE ON FUNCTION outbox.state_of TO pg_monitor;
 
 CREATE FUNCTION outbox.claimed_at(relay_id integer, lane smallint, id bigint, xid xid8) RETURNS timestamptz
     LANGUAGE c STABLE STRICT PARALLEL SAFE
     AS 'MODULE_PATHNAME', 'outbox_claimed_at';
 COMMENT ON FUNCTION outbox.claimed_at IS
-    'When the lane claimed the event. Null: it has not, or has settled it.';
+    'Returns when the lane claimed the event. Null unless it is claimed now.';
 GRANT EXECUTE ON FUNCTION outbox.claimed_at TO pg_monitor;
 
 CREATE FUNCTION outbox.claim_count(relay_id integer, lane smallint, id bigint, xid xid8) RETURNS integer
     LANGUAGE c STABLE STRICT PARALLEL SAFE
     AS 'MODULE_PATHNAME', 'outbox_claim_count';
 COMMENT ON FUNCTION outbox.claim_count IS
-    'How often the lane has claimed the event that it has claimed now: more than once after a lost connection or outbox.reclaim(). Null: it is not claimed.';
+    'Returns how often the lane has claimed the event. A lost connection or outbox.reclaim() adds one. Null unless it is claimed now.';
 GRANT EXECUTE ON FUNCTION outbox.claim_count TO pg_monitor;
 
 CREATE FUNCTION outbox.processed_at(relay_id integer, lane smallint, id bigint, xid xid8) RETURNS timestamptz
     LANGUAGE c STABLE STRICT PARALLEL SAFE COST 1000
     AS 'MODULE_PATHNAME', 'outbox_processed_at';
 COMMENT ON FUNCTION outbox.processed_at IS
-    'When the lane recorded that it has settled the event. Null: it has not, or the record is gone.';
+    'Returns when the lane recorded the event as settled. Null if it has not, or if that record is truncated.';
 GRANT EXECUTE ON FUNCTION outbox.processed_at TO pg_monitor;
 
 -- One row for each event, so that the indexes of the log on id answer WHERE id and ORDER BY id: a part with a condition of
@@ -1291,7 +1291,7 @@ BEGIN ATOMIC
      WHERE e.state IS NOT NULL;
 END;
 COMMENT ON FUNCTION outbox.events IS
-    'The view outbox.outbox for any relay: the events that its filter lets through, and since it began. Errors: undefined_object.';
+    'Returns the columns of the view outbox.outbox for any relay. It has the events since the relay''s start that pass its filter. Errors: undefined_object.';
 GRANT EXECUTE ON FUNCTION outbox.events TO pg_monitor;
 
 CREATE FUNCTION outbox.trace(
@@ -1310,7 +1310,7 @@ CREATE FUNCTION outbox.trace(
     LANGUAGE c STRICT SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off SET datestyle = 'ISO'
     AS 'MODULE_PATHNAME', 'outbox_trace';
 COMMENT ON FUNCTION outbox.trace IS
-    'Where an event is: a row per relay, with its state as in outbox.outbox (or left out), since when, and what it waits for. relay null: no relay has it, for it is uncommitted, unknown, or gone from the log.';
+    'Returns the state of an event at each relay, and what it waits for. The relay is null if none has the event, which is then uncommitted, unknown or gone from the log.';
 GRANT EXECUTE ON FUNCTION outbox.trace TO pg_monitor;
 
 --
@@ -2451,7 +2451,7 @@ CREATE TABLE outbox.archive (
     CHECK ((options ->> 'command'::text) IS NULL OR pg_has_role('pg_execute_server_program'::name, 'USAGE'::text))
 );
 COMMENT ON TABLE outbox.archive IS
-    'Where events are archived before they are truncated, as outbox.archive_to() has set it. Empty: nowhere.';
+    'The archive that outbox.archive_to() has set. Empty if there is none.';
 CREATE UNIQUE INDEX archive_single ON outbox.archive USING btree ((true));
 CREATE TRIGGER skip_replicated_row BEFORE INSERT OR DELETE OR UPDATE ON outbox.archive FOR EACH ROW EXECUTE FUNCTION outbox.skip_replicated_row('carried by dumps');
 ALTER TABLE outbox.archive ENABLE REPLICA TRIGGER skip_replicated_row;
@@ -2471,15 +2471,15 @@ CREATE TABLE outbox.archiving (
     PRIMARY KEY (slice)
 );
 COMMENT ON TABLE outbox.archiving IS
-    'Full slices on their way into the archive, and those that have arrived and are yet to be truncated.';
+    'The slices that are being archived, or are archived but not truncated yet.';
 CREATE TRIGGER skip_replicated_row BEFORE INSERT OR DELETE OR UPDATE ON outbox.archiving FOR EACH ROW EXECUTE FUNCTION outbox.skip_replicated_row();
 ALTER TABLE outbox.archiving ENABLE REPLICA TRIGGER skip_replicated_row;
-COMMENT ON COLUMN outbox.archiving.last_id IS 'Events up to this id are archived; of a command, they were given to it.';
-COMMENT ON COLUMN outbox.archiving.events IS 'How many these are.';
-COMMENT ON COLUMN outbox.archiving.total IS 'How many the slice has.';
-COMMENT ON COLUMN outbox.archiving.done_at IS 'When the last of them was archived; null: not yet.';
-COMMENT ON COLUMN outbox.archiving.retry_at IS 'When it is tried again after a failure; null: now, or there was none.';
-COMMENT ON COLUMN outbox.archiving.error IS 'Of the last failure; null: none since.';
+COMMENT ON COLUMN outbox.archiving.last_id IS 'Events up to this ID are in the archive table, or were passed to the command.';
+COMMENT ON COLUMN outbox.archiving.events IS 'The number of events up to last_id.';
+COMMENT ON COLUMN outbox.archiving.total IS 'The number of events in the slice.';
+COMMENT ON COLUMN outbox.archiving.done_at IS 'When the slice was completely archived. Null until then.';
+COMMENT ON COLUMN outbox.archiving.retry_at IS 'The time of the next attempt after a failure. Null if there is no need to wait.';
+COMMENT ON COLUMN outbox.archiving.error IS 'The error of the last attempt. Null if it did not fail.';
 
 -- Who holds a lock that a truncation would wait for is asked only where nothing else keeps the slice.
 CREATE VIEW outbox.slices AS
@@ -2511,7 +2511,7 @@ CREATE VIEW outbox.slices AS
                            FROM outbox.slice AS l WHERE writing OR until IS NOT NULL
                           ORDER BY writing DESC, until DESC LIMIT 2) AS latest) AS r;
 COMMENT ON VIEW outbox.slices IS
-    'The slices of the log: size in bytes, first and last event, and what keeps a full one from being truncated: the retention, a relay that has yet to settle events of it, the archive, a process that holds a lock (null: it is written, or free). disk_full_at: when the disk would be full if events kept coming as fast as in the latest two slices, and nothing were truncated.';
+    'The slices of the log, with their size in bytes and their first and last events. kept_by says why a full slice is not truncated yet. disk_full_at extrapolates the growth of the latest two slices, assuming no truncation.';
 GRANT SELECT ON TABLE outbox.slices TO pg_monitor;
 
 CREATE FUNCTION outbox.log_size() RETURNS bigint
@@ -2544,27 +2544,27 @@ CREATE FUNCTION outbox.unsettled_in(slice smallint, OUT relay_id integer, OUT re
      ORDER BY r.relay_id
     $$;
 COMMENT ON FUNCTION outbox.unsettled_in IS
-    'The relays that have yet to settle events of the slice.';
+    'Returns the relays that have unsettled events in the slice.';
 
 CREATE FUNCTION outbox.archive_to(options jsonb) RETURNS void
     LANGUAGE c SET search_path = pg_catalog, pg_temp
     AS 'MODULE_PATHNAME', 'outbox_archive_to';
 COMMENT ON FUNCTION outbox.archive_to IS
-    'Says where events are archived before their slice is truncated: {"table": name} (partitioned and foreign ones, too) or {"command": shell command}, which reads a JSON object per line from its standard input. null: nowhere. At least once: event_id tells repeats. Errors: invalid_parameter_value.';
+    'Sets where events are archived, at least once, before their slice is truncated. {"table": name} takes a regular, partitioned or foreign table. {"command": text} runs a shell command that reads one JSON object per line. Null disables archiving. Errors: invalid_parameter_value.';
 
 CREATE FUNCTION outbox.max_retained(options jsonb) RETURNS bigint
     LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp
     RETURN coalesce((options ->> 'max_retained')::bigint * 1024 * 1024,
                     nullif(pg_size_bytes(current_setting('outbox_relay.max_retained')), 0));
 COMMENT ON FUNCTION outbox.max_retained IS
-    'Size of the log in bytes above which a relay with these options keeps no slice any more; null: none.';
+    'Returns the log size in bytes above which a relay with these options loses its oldest events. Null if there is no limit.';
 
 CREATE FUNCTION outbox.retention_size() RETURNS bigint
     LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp
     RETURN least(pg_size_bytes(current_setting('outbox_relay.retention_size')),
                  (SELECT min(outbox.max_retained(options)) FROM outbox.relay));
 COMMENT ON FUNCTION outbox.retention_size IS
-    'Size of the log in bytes above which settled events are not kept for their retention: the setting, or the smallest max_retained, before a relay loses anything.';
+    'Returns the log size in bytes above which settled events are removed early. This is the setting, or the smallest max_retained if that is lower.';
 
 CREATE FUNCTION outbox.kept_by(slice smallint) RETURNS text[]
     LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
@@ -2589,7 +2589,7 @@ CREATE FUNCTION outbox.kept_by(slice smallint) RETURNS text[]
      WHERE s.slice = $1
     $$;
 COMMENT ON FUNCTION outbox.kept_by IS
-    'What keeps a full slice from being truncated. Empty: nothing; the keeper does it when it looks next, unless a transaction holds a lock on the slice.';
+    'Returns the reasons why a full slice cannot be truncated. If there are none, the keeper truncates it as soon as no transaction holds a lock on it.';
 GRANT EXECUTE ON FUNCTION outbox.kept_by TO pg_monitor;
 
 -- A sixth: with one slice that is written and one that waits for its last events to grow old, eight are enough. The time of an event is in its id.
@@ -2615,13 +2615,13 @@ CREATE FUNCTION outbox.turn_due() RETURNS boolean
      WHERE w.writing
     $$;
 COMMENT ON FUNCTION outbox.turn_due IS
-    'Whether the slice that is written has its share, a sixth of the retention in time or size: writing goes on in the next free one.';
+    'Whether the current slice has reached a sixth of the retention time or size, so that writing moves to the next free slice.';
 
 CREATE FUNCTION outbox.free_disk_space(target regclass) RETURNS bigint
     LANGUAGE c STRICT SET search_path = pg_catalog, pg_temp
     AS 'MODULE_PATHNAME', 'outbox_free_disk_space';
 COMMENT ON FUNCTION outbox.free_disk_space IS
-    'Bytes that the server may still write to the file system of the table''s tablespace.';
+    'Returns the bytes that the server can still write to the file system of the table''s tablespace.';
 GRANT EXECUTE ON FUNCTION outbox.free_disk_space TO pg_monitor;
 
 --
@@ -2902,7 +2902,7 @@ CREATE VIEW outbox.stat_archive AS
       FROM outbox.archiving AS a
       LEFT JOIN pg_stat_activity AS w ON w.datname = current_database() AND w.backend_type = 'outbox_relay archiver';
 COMMENT ON VIEW outbox.stat_archive IS
-    'Slices on their way into the archive: phase, events archived of how many, failures in a row, when it is tried again, the last error. pid null: no worker is at it.';
+    'The progress of archiving each slice, with consecutive failures and the last error. pid is null while no worker is archiving it.';
 GRANT SELECT ON TABLE outbox.stat_archive TO pg_monitor;
 
 CREATE VIEW outbox.stat_relay AS SELECT * FROM outbox.stats();
@@ -2958,7 +2958,7 @@ CREATE FUNCTION outbox.reset_stats(relay text DEFAULT NULL) RETURNS void
     LANGUAGE c SECURITY DEFINER SET search_path = pg_catalog, pg_temp
     AS 'MODULE_PATHNAME', 'outbox_reset_stats';
 COMMENT ON FUNCTION outbox.reset_stats IS
-    'Lets the counts, delays and last errors of the relay''s lanes in outbox.stats() begin anew. Null: those of all relays of this database, and outbox.capture_stats(). At once, whatever becomes of the transaction, but for the events discarded by hand. Errors: undefined_object.';
+    'Resets the counters, delays and last errors of a relay. Null resets all relay, inbox and capture statistics of this database. A rollback restores only the stored count of discarded events. Errors: undefined_object.';
 
 CREATE FUNCTION outbox.capture_stats(
     OUT target       regclass,
@@ -2972,7 +2972,7 @@ CREATE FUNCTION outbox.capture_stats(
     LANGUAGE c STRICT SET search_path = pg_catalog, pg_temp
     AS 'MODULE_PATHNAME', 'outbox_capture_stats';
 COMMENT ON FUNCTION outbox.capture_stats IS
-    'A row per table of this database with what capture did, in transactions that committed: events written, failures recorded, changes suppressed by outbox.capture_off(), events whose payload was truncated for its size. A partition counts by itself. target null: the sum of all tables, of any database, beyond the 1024 that are counted.';
+    'Returns, for each table or partition, the events, recorded failures, suppressed changes and oversized payloads of committed transactions. A null target sums all tables beyond the first 1024, across all databases.';
 GRANT EXECUTE ON FUNCTION outbox.capture_stats TO pg_monitor;
 
 CREATE FUNCTION outbox.delay_stats(
@@ -2988,7 +2988,7 @@ CREATE FUNCTION outbox.delay_stats(
     LANGUAGE c STRICT SECURITY DEFINER SET search_path = pg_catalog, pg_temp
     AS 'MODULE_PATHNAME', 'outbox_delay_stats';
 COMMENT ON FUNCTION outbox.delay_stats IS
-    'The delays of each lane as histograms: of so many events confirmed, how many took less than each of the seconds from capture to confirm (delays) and from commit to confirm (commit_delays), and the sums in seconds.';
+    'Returns the latency histograms of each lane. seconds has the bucket bounds. delays (from capture to confirm) and commit_delays (from commit to confirm) have the cumulative counts.';
 GRANT EXECUTE ON FUNCTION outbox.delay_stats TO pg_monitor;
 
 CREATE FUNCTION outbox.queue_stats(
@@ -3000,7 +3000,7 @@ CREATE FUNCTION outbox.queue_stats(
     LANGUAGE c STRICT SECURITY DEFINER SET search_path = pg_catalog, pg_temp
     AS 'MODULE_PATHNAME', 'outbox_queue_stats';
 COMMENT ON FUNCTION outbox.queue_stats IS
-    'A row per queue that a relay watches (option watch_queues): how many messages were ready for consumers when the broker was last asked, and when that was. Null: it is not known, as of a queue that is missing.';
+    'Returns the ready messages of each queue in the option watch_queues, and when the broker was last asked. The count is null if it is unknown, as for a missing queue.';
 GRANT EXECUTE ON FUNCTION outbox.queue_stats TO pg_monitor;
 
 CREATE FUNCTION outbox.problems(
@@ -3023,7 +3023,7 @@ CREATE FUNCTION outbox.problems(
     UNION ALL SELECT * FROM outbox.worker_problems(max_delay)
     $$;
 COMMENT ON FUNCTION outbox.problems IS
-    'Returns the current problems, with severity failing or degraded. See docs/how-to/monitoring.md.';
+    'Returns the current problems, with the severity failing or degraded. docs/how-to/troubleshooting.md has a section for each.';
 GRANT EXECUTE ON FUNCTION outbox.problems TO pg_monitor;
 
 CREATE FUNCTION outbox.health(
@@ -3034,14 +3034,14 @@ CREATE FUNCTION outbox.health(
     LANGUAGE c SET search_path = pg_catalog, pg_temp
     AS 'MODULE_PATHNAME', 'outbox_health';
 COMMENT ON FUNCTION outbox.health IS
-    'One row, for a probe: status is ok, degraded or failing, and reasons says why, the worst first. max_delay: see outbox.problems(). Also answers when the library is not preloaded: failing. Errors: null_value_not_allowed.';
+    'Returns the status ok, degraded or failing, and the reasons, worst first. Events that have waited longer than max_delay are late. The status is failing if the library is not preloaded. Errors: null_value_not_allowed.';
 GRANT EXECUTE ON FUNCTION outbox.health TO pg_monitor;
 
 CREATE FUNCTION outbox.metrics() RETURNS text
     LANGUAGE c SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET jit = off
     AS 'MODULE_PATHNAME', 'outbox_metrics';
 COMMENT ON FUNCTION outbox.metrics IS
-    'The statistics of this database in the text format of OpenMetrics: what outbox.stats(), outbox.capture_stats() and outbox.problems() say.';
+    'Returns the statistics and problems of this database in the OpenMetrics text format.';
 GRANT EXECUTE ON FUNCTION outbox.metrics TO pg_monitor;
 
 CREATE FUNCTION outbox.inbox_worker_stats(inbox_id integer) RETURNS TABLE (

@@ -23,7 +23,7 @@ CREATE OR REPLACE FUNCTION outbox.captured_types() RETURNS TABLE (target regclas
     LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
     SELECT * FROM (SELECT DISTINCT target FROM outbox.rules) AS tracked, outbox.captured_types_of(target)
 $$;
-COMMENT ON FUNCTION outbox.captured_types IS 'The same for all tracked tables.';
+COMMENT ON FUNCTION outbox.captured_types IS 'Returns the event types of all tracked tables.';
 
 -- The library reads the error's CONSTRAINT: while a transaction has only dropped NOT NULL, rows without nulls can be captured.
 CREATE OR REPLACE FUNCTION outbox.record_contract(tracked regclass) RETURNS void
