@@ -56,7 +56,10 @@ def by_name(load):
 
 
 def resolve(load, proxy):
-    load.hosts.write_text(f"{proxy.address} {NAME}\n", encoding="ascii")
+    """Replaces the file. The lanes share the postmaster's offset in the old one, so one of them could read it as empty."""
+    new = load.hosts.with_suffix(".new")
+    new.write_text(f"{proxy.address} {NAME}\n", encoding="ascii")
+    new.replace(load.hosts)
 
 
 def move_the_name(load):
