@@ -90,7 +90,7 @@ def test_the_guide_runs(pg, source):
     as_owner(source, PLANE)
     for heading, server in ("## Pull an outbox table", pg), ("## Capture changes at the source", None):
         for _, sql in blocks(section("how-to/managed.md", heading)):
-            sql = sql.replace("'db.example.com', sslmode 'verify-full'", f"'127.0.0.1', port '{source.port}'")
+            sql = sql.replace("'db.example.com', sslmode 'verify-full'", f"'127.0.0.1', port '{source.port}', sslmode 'disable'")
             sql = sql.replace("dbname 'app'", "dbname 'postgres'")
             sql = sql.replace("'relay', password '…'", f"'plane', password '{PASSWORD}'")
             (server or (source if "TRIGGER" in sql else pg)).psql("-c", sql)
