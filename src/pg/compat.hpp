@@ -15,7 +15,6 @@ extern "C" {
 #include "utils/acl.h"
 #include "utils/guc.h"
 #include "utils/memutils.h"
-#include "utils/tuplesort.h"
 #include "utils/wait_event.h"
 #if PG_VERSION_NUM >= 160000
 #include "catalog/pg_class.h"
@@ -179,17 +178,6 @@ inline IndexScanDesc index_beginscan(Relation table, Relation index, Snapshot sn
     return ::index_beginscan(table, index, snapshot, nullptr, keys, 0);
 #else
     return ::index_beginscan(table, index, snapshot, keys, 0);
-#endif
-}
-
-// Returns a copy in the current memory context, or false at the end.
-inline bool next_sorted_datum(Tuplesortstate *sort, Datum *value)
-{
-    bool is_null = false;
-#if PG_VERSION_NUM >= 160000
-    return tuplesort_getdatum(sort, true, true, value, &is_null, nullptr);
-#else
-    return tuplesort_getdatum(sort, true, value, &is_null, nullptr);
 #endif
 }
 

@@ -1,7 +1,5 @@
 #include "capture/queue/record_sort.hpp"
 
-#include "pg/compat.hpp"
-
 extern "C" {
 #include "catalog/pg_type.h"
 #include "utils/builtins.h"
@@ -25,8 +23,7 @@ void RecordSort::add(std::string_view record)
         few_.push_back(pg::copy_of(record));
     } else {
         if (many_ == nullptr)
-            many_ = tuplesort_begin_datum(BYTEAOID, lookup_type_cache(BYTEAOID, TYPECACHE_LT_OPR)->lt_opr, InvalidOid,
-                                          false, sort_memory, nullptr, TUPLESORT_NONE);
+            begin_server_sort();
         for (const std::string_view earlier : std::exchange(few_, {}))
             add_to_server_sort(earlier);
         add_to_server_sort(record);
@@ -34,10 +31,27 @@ void RecordSort::add(std::string_view record)
     MemoryContextSwitchTo(caller);
 }
 
+// It sorts tuples of one column. A sort of datums does not count their size on PostgreSQL 18, and would not spill.
+void RecordSort::begin_server_sort()
+{
+    TupleDesc description = CreateTemplateTupleDesc(1);
+    TupleDescInitEntry(description, 1, "record", BYTEAOID, -1, 0);
+    slot_ = MakeSingleTupleTableSlot(description, &TTSOpsMinimalTuple);
+    AttrNumber column = 1;
+    Oid less_than = lookup_type_cache(BYTEAOID, TYPECACHE_LT_OPR)->lt_opr;
+    Oid collation = InvalidOid;
+    bool nulls_first = false;
+    many_ = tuplesort_begin_heap(description, 1, &column, &less_than, &collation, &nulls_first, sort_memory, nullptr,
+                                 TUPLESORT_NONE);
+}
+
 void RecordSort::add_to_server_sort(std::string_view record)
 {
     text *value = cstring_to_text_with_len(record.data(), static_cast<int>(record.size()));
-    tuplesort_putdatum(many_, PointerGetDatum(value), false);
+    slot_->tts_values[0] = PointerGetDatum(value);
+    slot_->tts_isnull[0] = false;
+    tuplesort_puttupleslot(many_, ExecStoreVirtualTuple(slot_));
+    ExecClearTuple(slot_);
     pfree(value);
 }
 
@@ -59,17 +73,15 @@ std::span<char> RecordSort::next()
         return {};
     if (current_ != nullptr)
         pfree(std::exchange(current_, nullptr));
-    MemoryContext caller = MemoryContextSwitchTo(memory_);
-    Datum value = 0;
-    const bool found = pg::compat::next_sorted_datum(many_, &value);
-    MemoryContextSwitchTo(caller);
-    if (!found) {
+    if (!tuplesort_gettupleslot(many_, true, false, slot_, nullptr)) {
         tuplesort_end(std::exchange(many_, nullptr));
         return {};
     }
-    current_ = DatumGetPointer(value);
-    const std::size_t size = VARSIZE(current_) - VARHDRSZ;
-    std::memmove(current_, VARDATA(current_), size);
+    bool is_null = false;
+    const char *value = DatumGetPointer(slot_getattr(slot_, 1, &is_null));
+    const std::size_t size = VARSIZE_ANY_EXHDR(value);
+    current_ = static_cast<char *>(MemoryContextAlloc(memory_, size));
+    std::memcpy(current_, VARDATA_ANY(value), size);
     return {current_, size};
 }
 

@@ -20,6 +20,7 @@ class RecordSort {
     std::span<char> next();
 
   private:
+    void begin_server_sort();
     void add_to_server_sort(std::string_view record);
 
     MemoryContext memory_ = CurrentMemoryContext;
@@ -27,6 +28,7 @@ class RecordSort {
     std::size_t bytes_ = 0;
     std::size_t returned_ = 0;
     Tuplesortstate *many_ = nullptr;
+    TupleTableSlot *slot_ = nullptr;
     char *current_ = nullptr; // from many_
 };
 
