@@ -76,10 +76,11 @@ def test_alerts_fire_and_clear_again(stage, prometheus, receiver, note):
     stage.broker.declare("late", exchange="")
     wait_firing()
 
-    create_webhook(stage.pg, receiver, "a", event_types="none")     # loopback is not allowed
+    create_webhook(stage.pg, receiver, "a", event_types="none", critical=False)     # loopback is not allowed
     stage.pg.execute("SELECT outbox.ping_webhook('a')")
-    wait_firing(("OutboxDegraded", "webhook failures"))
-    stage.pg.execute("SELECT outbox.pause_webhook('a')")
+    wait_firing(("OutboxDegraded", "webhook failures"), ("OutboxDegraded", "webhook behind"))
+    stage.pg.set(outbox_relay__webhook_allowed_networks="127.0.0.1")
+    stage.pg.execute("SELECT outbox.resume_webhook('a')")
     wait_firing()
 
     # Three at once.
