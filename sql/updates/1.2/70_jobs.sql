@@ -22,17 +22,25 @@ CREATE OR REPLACE VIEW outbox.jobs AS
 ALTER TABLE outbox.webhook_delivery ADD job_id bigint;
 COMMENT ON COLUMN outbox.webhook_delivery.job_id IS 'The backfill or replay that wrote the event.';
 -- A delivery's id is above that of its event if a later event was queued first, so the message ID connects the two.
--- An event's id is a clock in microseconds, which limits the search to the time since the first job began.
+-- An event's id is a clock in microseconds, so the index finds the part of the log that was written while a job ran.
+SET LOCAL enable_seqscan = off;
+SET LOCAL jit = off;
 WITH of_jobs AS (
-    SELECT DISTINCT ON (d.webhook_id, d.id) d.webhook_id, d.id, coalesce(e.headers ->> 'outbox-replay', e.headers ->> 'outbox-backfill')::bigint AS job_id
-      FROM outbox.webhook_delivery AS d
-      JOIN outbox.event AS e ON e.headers ->> 'outbox-to-webhook' = d.webhook_id::text AND e.id <= d.id
-                            AND coalesce(e.headers ->> 'outbox-message-id', e.event_id::text) = d.message_id::text
-     WHERE d.webhook_id IN (SELECT webhook_id FROM outbox.job)
-       AND e.id >= (SELECT (extract(epoch FROM min(started_at)) * 1000000)::bigint FROM outbox.job WHERE webhook_id IS NOT NULL)
+    SELECT DISTINCT ON (d.webhook_id, d.id) d.webhook_id, d.id, j.job_id
+      FROM outbox.job AS j
+     CROSS JOIN LATERAL (
+           SELECT id, coalesce(headers ->> 'outbox-message-id', event_id::text) AS message_id FROM outbox.event
+            WHERE id BETWEEN (extract(epoch FROM j.started_at) * 1000000)::bigint
+                         AND coalesce((extract(epoch FROM j.finished_at + interval '1 second') * 1000000)::bigint, 9223372036854775807)
+              AND coalesce(headers ->> 'outbox-replay', headers ->> 'outbox-backfill') = j.job_id::text
+              AND EXISTS (SELECT FROM outbox.webhook_delivery WHERE webhook_id = j.webhook_id)
+           OFFSET 0) AS e
+      JOIN outbox.webhook_delivery AS d ON (d.webhook_id, d.message_id::text) = (j.webhook_id, e.message_id) AND e.id <= d.id
+     WHERE j.webhook_id IS NOT NULL
      ORDER BY d.webhook_id, d.id, e.id DESC
 )
 UPDATE outbox.webhook_delivery AS d SET job_id = j.job_id FROM of_jobs AS j WHERE (d.webhook_id, d.id) = (j.webhook_id, j.id);
+SET LOCAL enable_seqscan = on;
 
 CREATE OR REPLACE FUNCTION outbox.cancel_job(job_id bigint) RETURNS boolean
     LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$

@@ -1,10 +1,12 @@
 """ALTER EXTENSION UPDATE while the extension works, and a library that meets a catalog of another version."""
 
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
 
-from harness import build, releases, workload
+from harness import build, jobs, releases, workload
+from harness.receiver import create_webhook
 from harness.waiting import wait_until
 from harness.workload import Writers
 
@@ -48,6 +50,43 @@ def test_an_update_beside_writers_and_the_relay_loses_and_repeats_nothing_and_ol
     assert report.exact(), report
     assert report.committed == workload.ROWS + written.events + 1
     assert written.unknown == 0 and stage.lane_pid() == lane
+
+
+def test_tracked_writes_go_on_while_the_update_waits_for_a_vacuum(make_server):
+    pg = make_server().start()
+    pg.execute("CREATE EXTENSION outbox_relay VERSION '1.1'; CREATE TABLE t (id int PRIMARY KEY); SELECT outbox.track('t')")
+    with ThreadPoolExecutor() as pool, pg.connect() as vacuum:
+        vacuum.execute("BEGIN; LOCK outbox.webhook_delivery IN SHARE UPDATE EXCLUSIVE MODE")
+        updating = pool.submit(pg.execute, "ALTER EXTENSION outbox_relay UPDATE")
+        waiting = """SELECT pid FROM pg_locks WHERE relation = 'outbox.webhook_delivery'::regclass
+                        AND NOT granted AND mode ~ '^(Access|ShareUpdate)Exclusive'"""
+        wait_until(lambda: pg.execute(waiting), 30, "the update waits")
+        held = pg.execute(f"SELECT relation FROM pg_locks WHERE pid IN ({waiting}) AND mode = 'AccessExclusiveLock'")
+        assert held == []
+        pg.execute("SET LOCAL lock_timeout = '10s'; INSERT INTO t VALUES (1)")
+        vacuum.execute("COMMIT")
+        updating.result()
+
+
+def test_the_update_does_not_read_the_events_that_followed_a_job(make_server, receiver):
+    pg = make_server(outbox_relay__webhook_allowed_networks="127.0.0.1").start()
+    pg.execute("""CREATE EXTENSION outbox_relay VERSION '1.1';
+                  CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (1); SELECT outbox.track('t')""")
+    receiver.answer = lambda request: 500
+    create_webhook(pg, receiver, "a", event_types=["t.*"])
+    jobs.wait(pg, jobs.backfill(pg, "t", webhook="a"), "emitted = 1")
+    wait_until(lambda: pg.value("SELECT count(*) FROM outbox.webhook_delivery"), 30, "the delivery is stored")
+    pg.execute("UPDATE outbox.job SET state = 'done', finished_at = now()")
+    wait_until(lambda: pg.value("SELECT finished_at < now() - interval '2 seconds' FROM outbox.job"), 30)
+    pg.execute("SELECT count(outbox.emit('other', '{}')) FROM generate_series(1, 20000); INSERT INTO t VALUES (2)")
+    wait_until(lambda: pg.value("SELECT count(*) = 2 FROM outbox.webhook_delivery"), 30, "a later delivery is stored")
+    with pg.connect() as session:
+        session.execute("BEGIN; ALTER EXTENSION outbox_relay UPDATE")
+        [(read,)] = session.execute(r"""SELECT sum(seq_tup_read + idx_tup_fetch) FROM pg_stat_xact_all_tables
+                                         WHERE relname ~ '^event_\d$'""").fetchall()
+        session.execute("COMMIT")
+    assert read < 100
+    assert pg.value("SELECT count(job_id) FROM outbox.webhook_delivery") == 1
 
 
 def test_a_library_serves_a_catalog_that_lacks_a_column_it_knows_and_has_one_it_does_not(stage):
