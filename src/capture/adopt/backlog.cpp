@@ -62,14 +62,21 @@ const char *ordering_column(Relation table, const ColumnMap &map)
 }
 
 // These statements run with the caller's search_path, so they qualify every operator and function.
+// Joins two conditions by AND or OR. The first may be null.
+const char *joined(const char *first, const char *conjunction, const char *second)
+{
+    return first == nullptr ? second : psprintf("%s %s %s", first, conjunction, second);
+}
+
+// Null if the table has neither a timestamp nor a flag as its marker.
 const char *is_unmarked(const Backlog &backlog)
 {
     const auto &columns = backlog.map.columns;
-    const char *condition = "true";
+    const char *condition = nullptr;
     if (const char *column = columns[ColumnMap::processed_at])
-        condition = psprintf("%s AND %s IS NULL", condition, quote_identifier(column));
+        condition = psprintf("%s IS NULL", quote_identifier(column));
     if (const char *column = columns[ColumnMap::processed])
-        condition = psprintf("%s AND %s IS NOT TRUE", condition, quote_identifier(column));
+        condition = joined(condition, "AND", psprintf("%s IS NOT TRUE", quote_identifier(column)));
     return condition;
 }
 
@@ -142,21 +149,22 @@ const char *is_pending(const Backlog &backlog)
     const auto &columns = backlog.map.columns;
     const char *condition = is_unmarked(backlog);
     if (columns[ColumnMap::status] == nullptr)
-        return condition;
-    const char *any_status = "false";
+        return condition != nullptr ? condition : "true";
+    const char *any_status = nullptr;
     ListCell *cell = nullptr;
     foreach (cell, backlog.pending_statuses)
-        any_status =
-            psprintf("%s OR %s OPERATOR(pg_catalog.=) %s", any_status, quote_identifier(columns[ColumnMap::status]),
-                     quote_literal_cstr(static_cast<const char *>(lfirst(cell))));
-    return psprintf("%s AND (%s)", condition, any_status);
+        any_status = joined(any_status, "OR",
+                            psprintf("%s OPERATOR(pg_catalog.=) %s", quote_identifier(columns[ColumnMap::status]),
+                                     quote_literal_cstr(static_cast<const char *>(lfirst(cell)))));
+    return joined(condition, "AND", psprintf("(%s)", any_status != nullptr ? any_status : "false"));
 }
 
 const char *has_other_status(const Backlog &backlog)
 {
-    return psprintf("%s AND (%s) IS NOT TRUE AND (%s OPERATOR(pg_catalog.=) %s) IS NOT TRUE", is_unmarked(backlog),
-                    is_pending(backlog), quote_identifier(backlog.map.columns[ColumnMap::status]),
-                    quote_literal_cstr(backlog.map.processed_status));
+    return joined(is_unmarked(backlog), "AND",
+                  psprintf("(%s) IS NOT TRUE AND (%s OPERATOR(pg_catalog.=) %s) IS NOT TRUE", is_pending(backlog),
+                           quote_identifier(backlog.map.columns[ColumnMap::status]),
+                           quote_literal_cstr(backlog.map.processed_status)));
 }
 
 const char *marker_assignments(const Backlog &backlog)
