@@ -1,9 +1,12 @@
-"""Every line of the tables in docs/reference/types.md is true."""
+"""Every line of the tables in docs/reference/types.md and more_types.md is true."""
 
 import re
 from pathlib import Path
 
-PAGE = Path(__file__).resolve().parents[2] / "docs" / "reference/types.md"
+import pytest
+
+from harness.pages import DOCS, blocks
+
 LINE = re.compile(r"^\| `(.+)` \| `(.+)` \| `(.+)` \|$", re.MULTILINE)
 
 
@@ -15,12 +18,16 @@ def event_of(session, type, value):
     return session.execute("SELECT payload::text FROM outbox.event ORDER BY id DESC LIMIT 1").fetchone()[0]
 
 
-def test_every_line_of_the_page_is_what_an_event_holds(make_server, note):
+@pytest.mark.parametrize("path, rows", [(DOCS / "reference/types.md", 15), (Path(__file__).with_name("more_types.md"), 80)],
+                         ids=["manual", "more"])
+def test_every_line_of_the_page_is_what_an_event_holds(make_server, note, path, rows):
     pg = make_server().start()
     pg.execute("CREATE EXTENSION outbox_relay")
-    page = PAGE.read_text(encoding="utf-8")
+    page = path.read_text(encoding="utf-8")
     wrong = []
     with pg.connect() as session:
+        for _, sql in blocks(page):
+            session.execute(sql)
         session.execute("SET TimeZone = 'Asia/Tokyo'; SET DateStyle = 'German'; SET IntervalStyle = 'iso_8601'; SET bytea_output = 'escape'")
         lines = LINE.findall(page)
         for type, value, shown in lines:
@@ -29,5 +36,5 @@ def test_every_line_of_the_page_is_what_an_event_holds(make_server, note):
                 wrong.append(f"{type} {value}: {shown} on the page, but {found}")
     assert not wrong, "\n".join(wrong)
     tables = re.findall(r"^\| `.*$", page, re.MULTILINE)
-    assert len(lines) == len(tables) > 15, "a line that the test does not read"
+    assert len(lines) == len(tables) > rows, "a line that the test does not read"
     note(f"{len(lines)} lines")
