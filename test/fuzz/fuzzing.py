@@ -8,7 +8,7 @@ SECONDS = int(os.environ.get("FUZZ_SECONDS") or 20)
 
 # What is wrong with what was given: data, syntax and names, limits, privileges, prerequisites, integrity, more than one row, a
 # statement that writes where it may not, a loop ended by the statement's timeout. Never XX000, nor a lost connection.
-EXPECTED_CLASSES = ("0A", "21", "22", "23", "25", "2F", "38", "39", "42", "54", "55", "57014")
+EXPECTED_CLASSES = ("0A", "21", "22", "23", "25", "2F", "38", "39", "3F", "42", "54", "55", "57014")
 
 
 class Fuzzing:

@@ -6,6 +6,7 @@ what was given: never an internal one.
 
 import json
 import re
+from contextlib import suppress
 
 import psycopg
 import pytest
@@ -42,12 +43,16 @@ CHANGES = [
 
 
 def corpus():
-    """Every rule of the docs, and the keys of the table there."""
+    """The rules of the docs and the regression tests, and the keys of the table in the docs."""
     page = "".join((SOURCE / "docs" / name).read_text(encoding="utf-8") for name in ("reference/rules.md", "how-to/capture.md"))
-    rules = [json.loads(rule) for rule in re.findall(r"(?:outbox\.track\('[^']*', |outbox\.capture\()'(\{[^']*\})'", page)]
+    tests = "".join(path.read_text(encoding="utf-8") for path in sorted((SOURCE / "sql").glob("capture_*.sql")))
+    rules = []
+    for rule in re.findall(r"(?:outbox\.track\('[^']*',\s+|outbox\.capture\()'(\{(?:[^']|'')*\})'", page + tests):
+        with suppress(json.JSONDecodeError):        # some tests are about malformed rules
+            rules.append(json.loads(rule.replace("''", "'")))
     table = page[page.index("## Rule keys"):page.index("### entity")]
     keys = sorted({key for line in table.splitlines() if line.startswith("| `") for key in re.findall(r"`(\w+)`", line.split("|")[1])})
-    assert len(rules) > 10 and "verbs" in keys
+    assert len(rules) > 100 and "verbs" in keys
     return rules, keys
 
 
