@@ -79,7 +79,7 @@ def decoding(rig: Rig) -> Iterator[list[int]]:
     pg = rig.pg
     pg.set(wal_level="logical")
     if pg.execute("SELECT 1 FROM pg_settings WHERE name = 'output_plugin_libraries'"):      # newer minor releases
-        pg.set(output_plugin_libraries="wal2json")
+        pg.set(output_plugin_libraries="pgoutput, wal2json")      # Debezium uses the same server
     pg.restart()
     pg.execute("ALTER TABLE live REPLICA IDENTITY FULL")      # the other methods also send the old values
     pg.execute("SELECT pg_create_logical_replication_slot('live', 'wal2json')")
