@@ -29,9 +29,7 @@ find_package(GTest REQUIRED)
 find_package(Threads REQUIRED)
 
 add_library(warnings INTERFACE)
-# At -O3, which only the benchmarks use, GCC 12 reports overflows in std::string that cannot happen.
-target_compile_options(warnings INTERFACE -Wall -Wextra -Wno-missing-field-initializers
-    $<IF:$<CONFIG:Release>,-w,-Werror>)
+target_compile_options(warnings INTERFACE -Wall -Wextra -Werror -Wno-missing-field-initializers)
 
 # What needs no server. Built without the server's headers, so that the compiler enforces it.
 file(GLOB_RECURSE PLAIN_SOURCES CONFIGURE_DEPENDS

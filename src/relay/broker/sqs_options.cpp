@@ -80,7 +80,9 @@ void check_sqs(const RelayOptions &options)
     if (options.routing_key == RelayOptions().routing_key) // an event type usually has a dot
         throw OptionError("protocol sqs needs the option \"routing_key\"",
                           R"(Name the queue, such as "events.fifo" or "app-{entity_type}".)");
-    if (!transport::sqs::is_queue_name((options.routing_key.constant() ? "" : "x") + options.routing_key.expand({})))
+    std::string name = options.routing_key.constant() ? "" : "x"; // the placeholders expand to nothing here
+    name += options.routing_key.expand({});
+    if (!transport::sqs::is_queue_name(name))
         throw OptionError("invalid value for option \"routing_key\"",
                           std::string("Use ") + transport::sqs::queue_name_rule + ".");
 }
