@@ -78,8 +78,9 @@ def poller(rig: Rig, options: list[str]) -> Iterator[list[int]]:
 def decoding(rig: Rig) -> Iterator[list[int]]:
     pg = rig.pg
     pg.set(wal_level="logical")
-    if pg.execute("SELECT 1 FROM pg_settings WHERE name = 'output_plugin_libraries'"):      # newer minor releases
-        pg.set(output_plugin_libraries="pgoutput, wal2json")      # Debezium uses the same server
+    restricts_plugins = bool(pg.execute("SELECT 1 FROM pg_settings WHERE name = 'output_plugin_libraries'"))
+    if restricts_plugins:      # newer minor releases
+        pg.set(output_plugin_libraries="wal2json")
     pg.restart()
     pg.execute("ALTER TABLE live REPLICA IDENTITY FULL")      # the other methods also send the old values
     pg.execute("SELECT pg_create_logical_replication_slot('live', 'wal2json')")
@@ -90,6 +91,8 @@ def decoding(rig: Rig) -> Iterator[list[int]]:
         yield [reader.pid, publisher.pid]
     pg.execute("SELECT pg_terminate_backend(active_pid, 5000) FROM pg_replication_slots")
     pg.execute("SELECT pg_drop_replication_slot('live')")
+    if restricts_plugins:
+        pg.set(output_plugin_libraries=None)
     pg.set(wal_level="replica")
     pg.restart()
 
