@@ -49,15 +49,15 @@ def test_a_paused_relay_is_degraded_however_late_its_events_are(stage):
 @pytest.mark.extended
 def test_an_event_is_late_from_its_commit_and_from_the_end_of_a_pause(stage):
     with stage.pg.connect(autocommit=False) as session:
-        session.execute("SELECT outbox.emit('t', '1'), pg_sleep(3)")
+        session.execute("SELECT outbox.emit('t', '1'), pg_sleep(5)")
         session.commit()
-    assert health(stage.pg, "2 seconds")[0] != "failing"       # it is "ok" while the lane starts
-    wait_for(stage.pg, "failing", "no broker", max_delay="2 seconds")
+    wait_for(stage.pg, "degraded", "no broker", max_delay="4 seconds")       # it is "ok" while the lane starts
+    wait_for(stage.pg, "failing", "no broker", max_delay="4 seconds")
     stage.pause()
     wait_for(stage.pg, "degraded", "paused", max_delay="0")
     stage.pg.execute("SELECT outbox.resume('default')")
-    assert health(stage.pg, "2 seconds")[0] != "failing"
-    wait_for(stage.pg, "failing", "no broker", max_delay="2 seconds")
+    wait_for(stage.pg, "degraded", "no broker", max_delay="4 seconds")
+    wait_for(stage.pg, "failing", "no broker", max_delay="4 seconds")
 
 
 @pytest.mark.server(bound=False)
