@@ -34,13 +34,14 @@ WITH of_jobs AS (
                          AND coalesce((extract(epoch FROM j.finished_at + interval '1 second') * 1000000)::bigint, 9223372036854775807)
               AND coalesce(headers ->> 'outbox-replay', headers ->> 'outbox-backfill') = j.job_id::text
               AND EXISTS (SELECT FROM outbox.webhook_delivery WHERE webhook_id = j.webhook_id)
-           OFFSET 0) AS e
+           OFFSET 0) AS e  -- OFFSET keeps the subquery from being merged, so it runs once per job
       JOIN outbox.webhook_delivery AS d ON (d.webhook_id, d.message_id::text) = (j.webhook_id, e.message_id) AND e.id <= d.id
      WHERE j.webhook_id IS NOT NULL
      ORDER BY d.webhook_id, d.id, e.id DESC
 )
 UPDATE outbox.webhook_delivery AS d SET job_id = j.job_id FROM of_jobs AS j WHERE (d.webhook_id, d.id) = (j.webhook_id, j.id);
-SET LOCAL enable_seqscan = on;
+SET LOCAL enable_seqscan TO DEFAULT;
+SET LOCAL jit TO DEFAULT;
 
 CREATE OR REPLACE FUNCTION outbox.cancel_job(job_id bigint) RETURNS boolean
     LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
