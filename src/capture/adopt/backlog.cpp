@@ -61,12 +61,13 @@ const char *ordering_column(Relation table, const ColumnMap &map)
     return created_at != nullptr ? created_at : first_column(table, is_time_of_insert);
 }
 
-// These statements run with the caller's search_path, so they qualify every operator and function.
 // Joins two conditions by AND or OR. The first may be null.
 const char *joined(const char *first, const char *conjunction, const char *second)
 {
     return first == nullptr ? second : psprintf("%s %s %s", first, conjunction, second);
 }
+
+// These statements run with the caller's search_path, so they qualify every operator and function.
 
 // Null if the table has neither a timestamp nor a flag as its marker.
 const char *is_unmarked(const Backlog &backlog)
