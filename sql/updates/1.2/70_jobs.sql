@@ -23,25 +23,30 @@ ALTER TABLE outbox.webhook_delivery ADD job_id bigint;
 COMMENT ON COLUMN outbox.webhook_delivery.job_id IS 'The backfill or replay that wrote the event.';
 -- A delivery's id is above that of its event if a later event was queued first, so the message ID connects the two.
 -- An event's id is a clock in microseconds, so the index finds the part of the log that was written while a job ran.
-SET LOCAL enable_seqscan = off;
-SET LOCAL jit = off;
-WITH of_jobs AS (
-    SELECT DISTINCT ON (d.webhook_id, d.id) d.webhook_id, d.id, j.job_id
-      FROM outbox.job AS j
-     CROSS JOIN LATERAL (
-           SELECT id, coalesce(headers ->> 'outbox-message-id', event_id::text) AS message_id FROM outbox.event
-            WHERE id BETWEEN (extract(epoch FROM j.started_at) * 1000000)::bigint
-                         AND coalesce((extract(epoch FROM j.finished_at + interval '1 second') * 1000000)::bigint, 9223372036854775807)
-              AND coalesce(headers ->> 'outbox-replay', headers ->> 'outbox-backfill') = j.job_id::text
-              AND EXISTS (SELECT FROM outbox.webhook_delivery WHERE webhook_id = j.webhook_id)
-           OFFSET 0) AS e  -- OFFSET keeps the subquery from being merged, so it runs once per job
-      JOIN outbox.webhook_delivery AS d ON (d.webhook_id, d.message_id::text) = (j.webhook_id, e.message_id) AND e.id <= d.id
-     WHERE j.webhook_id IS NOT NULL
-     ORDER BY d.webhook_id, d.id, e.id DESC
-)
-UPDATE outbox.webhook_delivery AS d SET job_id = j.job_id FROM of_jobs AS j WHERE (d.webhook_id, d.id) = (j.webhook_id, j.id);
-SET LOCAL enable_seqscan TO DEFAULT;
-SET LOCAL jit TO DEFAULT;
+-- Deliveries get no job if the system clock was set back during or shortly before it. cancel_job() then keeps them, as in 1.1.
+-- Tracked writes wait for this query, so the settings rule out a scan of the log and a quadratic join, whatever the statistics say.
+CREATE FUNCTION outbox.link_deliveries_to_jobs() RETURNS void
+    LANGUAGE sql SET enable_seqscan = off SET enable_nestloop = off SET jit = off AS $$
+    WITH job_event AS MATERIALIZED (
+        SELECT j.job_id, j.webhook_id, e.id, e.message_id
+          FROM outbox.job AS j
+         CROSS JOIN LATERAL (
+               SELECT id, coalesce(headers ->> 'outbox-message-id', event_id::text) AS message_id FROM outbox.event
+                WHERE id BETWEEN (extract(epoch FROM j.started_at) * 1000000)::bigint
+                             AND coalesce((extract(epoch FROM j.finished_at + interval '1 second') * 1000000)::bigint, 9223372036854775807)
+                  AND coalesce(headers ->> 'outbox-replay', headers ->> 'outbox-backfill') = j.job_id::text
+               OFFSET 0) AS e  -- OFFSET keeps the subquery from being merged, so it runs once per job
+         WHERE j.webhook_id = ANY (ARRAY(SELECT DISTINCT webhook_id FROM outbox.webhook_delivery))
+    ), link AS (
+        SELECT DISTINCT ON (d.webhook_id, d.id) d.webhook_id, d.id, e.job_id
+          FROM job_event AS e
+          JOIN outbox.webhook_delivery AS d ON (d.webhook_id, d.message_id::text) = (e.webhook_id, e.message_id) AND e.id <= d.id
+         ORDER BY d.webhook_id, d.id, e.id DESC
+    )
+    UPDATE outbox.webhook_delivery AS d SET job_id = link.job_id FROM link WHERE (d.webhook_id, d.id) = (link.webhook_id, link.id)
+$$;
+SELECT outbox.link_deliveries_to_jobs();
+DROP FUNCTION outbox.link_deliveries_to_jobs();
 
 CREATE OR REPLACE FUNCTION outbox.cancel_job(job_id bigint) RETURNS boolean
     LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$

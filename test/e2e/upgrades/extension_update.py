@@ -1,5 +1,6 @@
 """ALTER EXTENSION UPDATE while the extension works, and a library that meets a catalog of another version."""
 
+import re
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
@@ -53,19 +54,57 @@ def test_an_update_beside_writers_and_the_relay_loses_and_repeats_nothing_and_ol
 
 
 def test_tracked_writes_go_on_while_the_update_waits_for_a_vacuum(make_server):
-    pg = make_server().start()
+    pg = make_server(autovacuum="off").start()
     pg.execute("CREATE EXTENSION outbox_relay VERSION '1.1'; CREATE TABLE t (id int PRIMARY KEY); SELECT outbox.track('t')")
-    with ThreadPoolExecutor() as pool, pg.connect() as vacuum:
-        vacuum.execute("BEGIN; LOCK outbox.webhook_delivery IN SHARE UPDATE EXCLUSIVE MODE")
-        updating = pool.submit(pg.execute, "ALTER EXTENSION outbox_relay UPDATE")
-        waiting = """SELECT pid FROM pg_locks WHERE relation = 'outbox.webhook_delivery'::regclass
-                        AND NOT granted AND mode ~ '^(Access|ShareUpdate)Exclusive'"""
-        wait_until(lambda: pg.execute(waiting), 30, "the update waits")
-        held = pg.execute(f"SELECT relation FROM pg_locks WHERE pid IN ({waiting}) AND mode = 'AccessExclusiveLock'")
-        assert held == []
-        pg.execute("SET LOCAL lock_timeout = '10s'; INSERT INTO t VALUES (1)")
-        vacuum.execute("COMMIT")
-        updating.result()
+    with ThreadPoolExecutor() as pool, pg.connect() as vacuum, pg.connect() as updater:
+        tables = vacuum.execute("""SELECT oid, oid::regclass::text FROM pg_class
+                                    WHERE relnamespace = 'outbox'::regnamespace AND relkind = 'r' AND NOT relispartition""")
+        locks = f"SELECT relation, mode FROM pg_locks WHERE pid = {updater.info.backend_pid} AND locktype = 'relation'"
+        waited_for = []
+        for oid, table in tables.fetchall():
+            vacuum.execute(f"BEGIN; LOCK {table} IN SHARE UPDATE EXCLUSIVE MODE")
+            updating = pool.submit(updater.execute, "BEGIN; ALTER EXTENSION outbox_relay UPDATE; ROLLBACK")
+            try:
+                wait_until(lambda: updating.done() or pg.execute(f"{locks} AND relation = {oid} AND NOT granted"), 30)
+                if not updating.done():
+                    waited_for.append(table)
+                    assert pg.execute(f"{locks} AND mode = 'AccessExclusiveLock'") == [], table
+                    pg.execute(f"SET LOCAL lock_timeout = '10s'; INSERT INTO t VALUES ({len(waited_for)})")
+            finally:
+                vacuum.execute("COMMIT")
+            updating.result()
+    assert "outbox.webhook_delivery" in waited_for
+    assert "outbox.schema_history" not in waited_for        # register_schema() locks it, so waiting could deadlock
+
+
+def test_the_update_keeps_the_planner_settings_of_its_transaction(make_server):
+    with make_server().start().connect() as session:
+        session.execute("SET jit = off; SET enable_seqscan = off; BEGIN; CREATE EXTENSION outbox_relay")
+        assert session.execute("SELECT current_setting('jit'), current_setting('enable_seqscan')").fetchall() == [("off", "off")]
+
+
+def test_the_update_does_not_compare_each_delivery_with_each_event_of_its_job(make_server, receiver):
+    pg = make_server(outbox_relay__webhook_allowed_networks="127.0.0.1", autovacuum="off").start()
+    pg.execute("""CREATE EXTENSION outbox_relay VERSION '1.1'; CREATE TABLE t (id int PRIMARY KEY);
+                  INSERT INTO t SELECT generate_series(1, 2000); SELECT outbox.track('t')""")
+    receiver.answer = lambda request: 500
+    create_webhook(pg, receiver, "a", event_types=["t.*"])
+    jobs.backfill(pg, "t", webhook="a")
+    wait_until(lambda: pg.value("SELECT count(*) = 2000 FROM outbox.webhook_delivery"), 60, "the deliveries are stored")
+    # With many other webhooks, the planner expects few deliveries for this one.
+    pg.execute("""INSERT INTO outbox.webhook_delivery
+                         (webhook_id, id, key_hash, message_id, attempts, dead, event_type, content_type, body)
+                  SELECT -n, n, 0, gen_random_uuid(), 1, true, '', '', '' FROM generate_series(1, 300) AS n;
+                  ANALYZE""")
+    plans = []
+    with pg.connect() as session:
+        session.add_notice_handler(lambda notice: plans.append(notice.message_primary))
+        session.execute("""LOAD 'auto_explain'; SET auto_explain.log_min_duration = 0; SET auto_explain.log_level = warning;
+                           SET auto_explain.log_analyze = on; SET auto_explain.log_nested_statements = on""")
+        session.execute("ALTER EXTENSION outbox_relay UPDATE")
+    updates = "".join(plan for plan in plans if "Update on webhook_delivery" in plan)
+    assert updates and sum(int(rows) for rows in re.findall(r"Rows Removed by Join Filter: (\d+)", updates)) < 2000
+    assert pg.value("SELECT count(job_id) FROM outbox.webhook_delivery") == 2000
 
 
 def test_the_update_does_not_read_the_events_that_followed_a_job(make_server, receiver):
