@@ -88,7 +88,10 @@ std::int64_t write_round()
     MemoryContext memory = AllocSetContextCreate(CurrentMemoryContext, "outbox pending events", ALLOCSET_DEFAULT_SIZES);
     MemoryContext caller = MemoryContextSwitchTo(memory);
     CommandCounterIncrement();
+    // Taking the changes compiles the rules whose plans are outdated. That needs a snapshot, and a commit has none.
+    PushActiveSnapshot(GetTransactionSnapshot());
     RecordSort changes = queue.changes.take();
+    PopActiveSnapshot();
     queue.keys.lock();
     PushActiveSnapshot(GetTransactionSnapshot());
     MergedEvents merged;
