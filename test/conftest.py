@@ -80,7 +80,7 @@ def broker(session_broker):
 
 @pytest.fixture
 def make_server(request, workdir, pg_config, template):
-    """make_server(**settings): a server that is not started yet; removed after the test."""
+    """make_server(**settings): a server that is not started yet; removed after the test, which fails if it logged a fault."""
     made = []
 
     def make(**settings):
@@ -93,6 +93,7 @@ def make_server(request, workdir, pg_config, template):
     yield make
     for server in made:
         server.remove()
+    assert [fault for server in made for fault in server.faults] == []
 
 
 @pytest.fixture

@@ -11,6 +11,7 @@ from pathlib import Path
 import psycopg
 
 from harness import processes
+from harness.server_faults import faults_in
 from harness.waiting import poll_connections, wait_until
 
 # fsync off: what is tested is the end of processes, not of the machine; what a process has written survives it.
@@ -23,7 +24,7 @@ DEFAULTS = {
     "max_prepared_transactions": "10",
     "shared_buffers": "64MB",
     "max_wal_size": "4GB",
-    "log_line_prefix": "%m [%p] %b ",
+    "log_line_prefix": "%m %e [%p] %b ",
     "log_min_messages": "info",
     "deadlock_timeout": "100ms",
     "restart_after_crash": "on",
@@ -41,6 +42,7 @@ class Postgres:
         self.settings = {**DEFAULTS, **(settings or {})}
         self.environment = {}       # variables that the server is started with
         self.process = None
+        self.faults = []            # what its log showed when it was removed
 
     # Life
 
@@ -131,6 +133,8 @@ class Postgres:
 
     def remove(self):
         self.destroy()
+        if self.log.exists():
+            self.faults = faults_in(self.log_text())
         shutil.rmtree(self.directory, ignore_errors=True)
 
     def running(self):

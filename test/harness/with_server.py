@@ -2,7 +2,8 @@
 
     python3 -m harness.with_server PG_CONFIG DIRECTORY COMMAND...
 
-The command finds the server through PGHOST, PGPORT, PGUSER and PGDATABASE. Its exit code is passed on.
+The command finds the server through PGHOST, PGPORT, PGUSER and PGDATABASE. Its exit code is passed on, unless the
+server logged a fault.
 """
 
 import os
@@ -24,9 +25,12 @@ def main(pg_config, directory, *command):
         server.start()
         server.execute("CREATE EXTENSION outbox_relay")
         where = {"PGHOST": "127.0.0.1", "PGPORT": str(server.port), "PGUSER": "postgres", "PGDATABASE": "postgres"}
-        return subprocess.run(command, env={**os.environ, **where}, check=False).returncode
+        status = subprocess.run(command, env={**os.environ, **where}, check=False).returncode
     finally:
         server.remove()
+    for fault in server.faults:
+        print(f"The server logged: {fault}")
+    return status or int(bool(server.faults))
 
 
 if __name__ == "__main__":
