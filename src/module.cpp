@@ -8,7 +8,7 @@
 #include "log/truncate_guard.hpp"
 #include "pg/extension.hpp"
 #include "pg/guard.hpp"
-#include "pg/own_rows.hpp"
+#include "pg/roles/own_rows.hpp"
 #include "pg/settings.hpp"
 #include "relay/store/claim_board.hpp"
 #include "supervisor/utility_hook.hpp"

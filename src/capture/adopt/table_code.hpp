@@ -1,7 +1,7 @@
 // Server regime.
 #pragma once
 
-#include "pg/user_code.hpp"
+#include "pg/roles/user_code.hpp"
 
 extern "C" {
 #include "catalog/namespace.h"

@@ -6,7 +6,7 @@
 #include "capture/rule/search_path.hpp"
 #include "pg/attempt.hpp"
 #include "pg/compat.hpp"
-#include "pg/own_rows.hpp"
+#include "pg/roles/own_rows.hpp"
 
 extern "C" {
 #include "access/htup_details.h"

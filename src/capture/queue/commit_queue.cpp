@@ -5,7 +5,7 @@
 #include "capture/queue/pending_writer.hpp"
 #include "pg/extension.hpp"
 #include "pg/read_only.hpp"
-#include "pg/user_code.hpp"
+#include "pg/roles/user_code.hpp"
 
 extern "C" {
 #include "access/xact.h"

@@ -4,7 +4,7 @@
 // Server regime. If an error is raised in between, the abort of the (sub)transaction puts all back.
 #pragma once
 
-#include "pg/user_code.hpp"
+#include "pg/roles/user_code.hpp"
 
 namespace outbox::capture {
 

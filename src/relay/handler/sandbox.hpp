@@ -2,7 +2,7 @@
 // restores the worker's identity and settings.
 #pragma once
 
-#include "pg/user_code.hpp"
+#include "pg/roles/user_code.hpp"
 
 namespace outbox::relay {
 
@@ -14,7 +14,7 @@ struct Cancellable {
     Cancellable &operator=(const Cancellable &) = delete;
 };
 
-// Takes on the role's identity and settings (pg/user_code.hpp).
+// Takes on the role's identity and settings (pg/roles/user_code.hpp).
 pg::Caller enter_sandbox(Oid role);
 // Between two calls: ends capture_off(), cursors, advisory locks, currval() and SET CONSTRAINTS.
 void reset_session();

@@ -1,4 +1,4 @@
-#include "pg/own_rows.hpp"
+#include "pg/roles/own_rows.hpp"
 
 #include "pg/compat.hpp"
 #include "pg/nested_settings.hpp"

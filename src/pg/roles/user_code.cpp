@@ -1,7 +1,7 @@
-#include "pg/user_code.hpp"
+#include "pg/roles/user_code.hpp"
 
 #include "pg/nested_settings.hpp"
-#include "pg/own_rows.hpp"
+#include "pg/roles/own_rows.hpp"
 
 extern "C" {
 #include "storage/proc.h"
