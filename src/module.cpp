@@ -8,6 +8,7 @@
 #include "log/truncate_guard.hpp"
 #include "pg/extension.hpp"
 #include "pg/guard.hpp"
+#include "pg/roles/function_plans.hpp"
 #include "pg/roles/own_rows.hpp"
 #include "pg/settings.hpp"
 #include "relay/store/claim_board.hpp"
@@ -117,6 +118,7 @@ void _PG_init()
     outbox::log::on_events_committed = outbox::relay::wake_lanes;
     outbox::log::install_truncate_guard();
     outbox::pg::install_planner_hook();
+    outbox::pg::install_executor_hook();
     outbox::capture::install_ddl_hook();
     outbox::relay::install_utility_hook();
 

@@ -28,6 +28,9 @@ extern "C" {
 
 namespace outbox::pg::compat {
 
+// Whether a function in LANGUAGE sql keeps its plans itself. From 18 on they are in the plan cache.
+inline constexpr bool sql_functions_keep_plans = PG_VERSION_NUM < 180000;
+
 // Memory for a setting's value or its check hook's `extra`; null if there is none (16 has its own allocator).
 inline void *guc_allocate(std::size_t size)
 {

@@ -1,14 +1,15 @@
 #include "pg/roles/own_rows.hpp"
 
 #include "pg/compat.hpp"
+#include "pg/roles/function_plans.hpp"
 #include "pg/nested_settings.hpp"
+#include "pg/roles/policies.hpp"
 
 extern "C" {
 #include "access/xact.h"
 #include "optimizer/clauses.h"
 #include "optimizer/optimizer.h"
 #include "optimizer/planner.h"
-#include "rewrite/rowsecurity.h"
 #include "tcop/tcopprot.h"
 #include "utils/inval.h"
 #include "utils/rls.h"
@@ -34,11 +35,6 @@ fmgr_hook_type previous_function_hook;
 constexpr uint32 exemption_hash = 0x6F757462;
 bool has_dependent_plans;
 
-Oid exempt_role()
-{
-    return innermost != nullptr ? innermost->role : InvalidOid;
-}
-
 void set_innermost(Exemption *exemption)
 {
     const Oid before = exempt_role();
@@ -59,28 +55,10 @@ struct Walk {
     List *function_items; // PlanInvalItems of the functions that were inlined
 };
 
-bool is_write_target(const Query &query, const RangeTblEntry *entry)
+bool is_checked_as_owner(const Query &query, RangeTblEntry *table)
 {
-    return query.resultRelation > 0 && list_nth(query.rtable, query.resultRelation - 1) == entry;
-}
-
-bool is_restricted_for_owner(const Query &query, RangeTblEntry *table)
-{
-    if (table->securityQuals == NIL && !(is_write_target(query, table) && query.withCheckOptions != NIL))
-        return false;
     const Oid view_owner = compat::checked_as(query, table);
     return (!OidIsValid(view_owner) || view_owner == GetUserId()) && compat::owns_table(table->relid, GetUserId());
-}
-
-// The rewriter has put them in front of the conditions of security barrier views, which stay.
-void remove_policies(Query *query, RangeTblEntry *table, int index)
-{
-    List *conditions = NIL;
-    List *checks = NIL;
-    bool ignored = false;
-    get_row_security_policies(query, table, index, &conditions, &checks, &ignored, &ignored);
-    table->securityQuals = list_copy_tail(table->securityQuals, list_length(conditions));
-    query->withCheckOptions = list_copy_tail(query->withCheckOptions, list_length(checks));
 }
 
 bool visit(Node *node, void *context);
@@ -117,10 +95,10 @@ bool visit(Node *node, void *context)
     Query *query = castNode(Query, node);
     for (int i = 0; i < list_length(query->rtable); i++)
         if (auto *entry = list_nth_node(RangeTblEntry, query->rtable, i);
-            entry->rtekind == RTE_RELATION && is_restricted_for_owner(*query, entry)) {
+            has_policies(*query, i + 1) && is_checked_as_owner(*query, entry)) {
             walk->found = true;
             if (walk->exempt)
-                remove_policies(query, entry, i + 1);
+                remove_policies(query, i + 1);
         }
     (void)compat::walk_tree(node, visit, context);
     for (int i = 0; walk->exempt && i < list_length(query->rtable); i++)
@@ -129,7 +107,7 @@ bool visit(Node *node, void *context)
     return false;
 }
 
-PlannedStmt *plan(Query *query, const char *text, int options, ParamListInfo parameters)
+PlannedStmt *plan_with_exemption(Query *query, const char *text, int options, ParamListInfo parameters)
 {
     Walk walk{.exempt = exempt_role() == GetUserId()};
     // A client's own prepared statement never runs inside a rule.
@@ -152,6 +130,15 @@ PlannedStmt *plan(Query *query, const char *text, int options, ParamListInfo par
     return planned;
 }
 
+PlannedStmt *plan(Query *query, const char *text, int options, ParamListInfo parameters)
+{
+    Query *of_function = copy_function_query(query);
+    PlannedStmt *planned = plan_with_exemption(query, text, options, parameters);
+    if (of_function != nullptr)
+        watch_function_plan(planned, of_function, options);
+    return planned;
+}
+
 // With SET row_security = off, the rewriter would reject the policies before the planner hook can remove them.
 void on_function(FmgrHookEventType event, FmgrInfo *function, Datum *argument)
 {
@@ -168,6 +155,16 @@ void install_planner_hook()
     previous_function_hook = std::exchange(fmgr_hook, on_function);
     previous_planner = planner_hook;
     planner_hook = plan;
+}
+
+bool in_user_code()
+{
+    return innermost != nullptr;
+}
+
+Oid exempt_role()
+{
+    return innermost != nullptr ? innermost->role : InvalidOid;
 }
 
 void push_exempt_role(Oid role)

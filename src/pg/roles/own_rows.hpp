@@ -21,4 +21,8 @@ void install_planner_hook();
 void push_exempt_role(Oid role);
 void pop_exempt_role();
 
+Oid exempt_role();
+// Whether a role is pushed, also if it is InvalidOid.
+bool in_user_code();
+
 } // namespace outbox::pg

@@ -5,7 +5,8 @@ from contextlib import suppress
 import psycopg
 import pytest
 
-from harness import roles
+from harness import processes, roles
+from harness.waiting import wait_until
 
 # The policy shows row 1 only. Bob's also fails without a setting, which a worker never has.
 SECRETS = """
@@ -84,3 +85,71 @@ def test_the_owners_function_sees_all_rows_however_it_reads_them(pg, definition)
                 assert session.execute("SELECT total()").fetchone() == (1,)
             session.execute("INSERT INTO item VALUES (%s)", (number,))
     assert [row["n"] for row in roles.data(pg)] == [2, 2]
+
+
+# PL/pgSQL keeps the call site of `inner` for the transaction, and with it the plan that the first caller got.
+WRAPPER = """
+    CREATE OR REPLACE FUNCTION bob.inner() RETURNS bigint STABLE LANGUAGE sql {body};
+    CREATE OR REPLACE FUNCTION wrapper() RETURNS bigint STABLE SET search_path = bob LANGUAGE plpgsql
+        AS 'BEGIN RETURN bob.inner(); END';
+"""
+BODIES = {"table": "AS 'SELECT count(*) FROM secret'",
+          "view": "RETURN (SELECT count(*) FROM shown)",
+          "inlined": "AS 'SELECT count(*) FROM inlined()'",
+          "cycle": "AS 'WITH RECURSIVE r AS (SELECT id FROM secret UNION ALL SELECT id FROM r) CYCLE id SET seen USING path"
+                   " SELECT count(*) FROM r WHERE NOT seen'"}
+CALL = "SELECT bob.wrapper()"
+
+
+def test_a_sql_function_shows_each_caller_of_one_transaction_its_own_rows(pg):
+    roles.run(pg, "bob", "GRANT INSERT ON item TO ann")
+    for body in BODIES.values():
+        roles.run(pg, "bob", WRAPPER.format(body=body))
+        roles.track(pg, "bob", "item", enrich={"n": "wrapper()"})
+        for role in ("ann", "bob"):
+            with pg.connect(user=role, options="-c app.name=me") as session:
+                for application_first in (True, False):
+                    with session.transaction():
+                        assert not application_first or session.execute(CALL).fetchone() == (1,)
+                        for _ in range(2):
+                            session.execute("INSERT INTO bob.item VALUES (random() * 2e9)")
+                            assert session.execute(CALL).fetchone() == (1,), (body, role, application_first)
+    assert [row["n"] for row in roles.data(pg)] == [2] * 8 * len(BODIES)
+
+
+def test_a_preview_and_another_owners_rule_do_not_share_a_sql_functions_rows(pg):
+    roles.run(pg, "bob", WRAPPER.format(body=BODIES["table"]))
+    roles.track(pg, "bob", "item", enrich={"n": "wrapper()"}, on_failure="record")
+    roles.run(pg, "ann", "CREATE TABLE item (id int PRIMARY KEY); GRANT INSERT ON item TO bob")
+    roles.track(pg, "ann", "item", enrich={"n": "bob.wrapper()"})
+    with pg.connect(user="bob", options="-c app.name=me") as session, session.transaction():
+        preview = """SELECT payload -> 'data' -> 'n' FROM outbox.preview('item', 'insert', NULL, '{"id": 1}')"""
+        assert [session.execute(sql).fetchone() for sql in (preview, CALL)] == [(2,), (1,)]
+        for number in (1, 2):
+            session.execute(f"INSERT INTO ann.item VALUES ({number}); INSERT INTO bob.item VALUES ({number})")
+    assert [row["n"] for row in roles.data(pg)] == [1, 2, 1, 2]
+
+
+def test_a_handler_does_not_see_the_rows_of_a_rule_that_it_fires(pg):
+    roles.run(pg, "bob", WRAPPER.format(body=BODIES["table"]) + """
+        CREATE TABLE seen (n bigint);
+        CREATE FUNCTION handle(jsonb) RETURNS void LANGUAGE sql
+            AS 'INSERT INTO item VALUES (1); INSERT INTO seen SELECT wrapper()'""")
+    roles.track(pg, "bob", "item", enrich={"n": "wrapper()"})
+    pg.execute("""ALTER ROLE bob SET app.name = me;
+                  SELECT outbox.create_relay('h', '{"handler": "bob.handle", "role": "bob", "event_types": ["go.now"]}')""")
+    pg.execute("SELECT outbox.emit('go.now', '{}')")
+    assert wait_until(lambda: pg.execute("TABLE bob.seen")) == [(1,)]
+    assert roles.data(pg, "entity_type = 'item'") == [{"id": 1, "n": 2}]
+
+
+def test_a_bulk_write_needs_no_memory_per_row_to_keep_the_callers_apart(pg):
+    roles.run(pg, "bob", WRAPPER.format(body=BODIES["table"]))
+    roles.track(pg, "bob", "item", enrich={"n": "wrapper()"}, serialize=False)
+    with pg.connect(user="bob", options="-c app.name=me") as session, session.transaction():
+        load = "DO 'BEGIN FOR i IN {} LOOP ASSERT wrapper() = 1; INSERT INTO item VALUES (i); END LOOP; END'"
+        session.execute(load.format("1..100"))
+        before = processes.anonymous_memory(session.info.backend_pid)
+        session.execute(load.format("101..2100"))
+        assert processes.anonymous_memory(session.info.backend_pid) - before < 2 << 20
+    assert {row["n"] for row in roles.data(pg)} == {2}

@@ -1,0 +1,139 @@
+#include "pg/roles/function_plans.hpp"
+
+#include "pg/compat.hpp"
+#include "pg/roles/own_rows.hpp"
+#include "pg/roles/policies.hpp"
+
+extern "C" {
+#include "access/xact.h"
+#include "executor/executor.h"
+#include "lib/ilist.h"
+#include "tcop/tcopprot.h"
+}
+
+namespace outbox::pg {
+
+namespace {
+
+// What decides which policies a plan has.
+struct Viewer {
+    Oid role;
+    bool is_exempt;
+
+    static Viewer current() { return {GetUserId(), exempt_role() == GetUserId()}; }
+    bool operator==(const Viewer &) const = default;
+};
+
+// The latest plan for another viewer. The locks on the tables of its policies end if its subtransaction is rolled back.
+struct Substitute {
+    MemoryContext memory;
+    PlannedStmt *plan;
+    Viewer viewer;
+    SubTransactionId subtransaction;
+};
+
+// Lives in the memory context of the function's call site.
+struct FunctionPlan {
+    dlist_node link; // first, so that its address is that of the whole
+    MemoryContextCallback at_end;
+    const PlannedStmt *original;
+    Viewer viewer;
+    bool made_in_user_code;
+    Query *query; // rewritten, but without policies
+    int options;
+    Substitute substitute;
+};
+
+dlist_head watched = DLIST_STATIC_INIT(watched);
+ExecutorStart_hook_type previous_hook;
+
+// The planner may inline such a function, and its body may have policies.
+bool selects_from_user_function(Node *node, void *context)
+{
+    if (node == nullptr)
+        return false;
+    if (IsA(node, RangeTblFunction)) {
+        const Node *call = castNode(RangeTblFunction, node)->funcexpr;
+        if (IsA(call, FuncExpr) && reinterpret_cast<const FuncExpr *>(call)->funcid >= FirstNormalObjectId)
+            return true;
+    }
+    return compat::walk_tree(node, selects_from_user_function, context);
+}
+
+// A call site runs one statement at a time, so the previous substitute is no longer in use.
+PlannedStmt *substitute_for(FunctionPlan *function, const char *text)
+{
+    Substitute &substitute = function->substitute;
+    if (substitute.plan != nullptr && substitute.viewer == Viewer::current() &&
+        SubTransactionIsActive(substitute.subtransaction))
+        return substitute.plan;
+    substitute.plan = nullptr;
+    if (substitute.memory == nullptr)
+        substitute.memory =
+            AllocSetContextCreate(GetMemoryChunkContext(function), "outbox function plan", ALLOCSET_DEFAULT_SIZES);
+    MemoryContextReset(substitute.memory);
+    MemoryContext caller = MemoryContextSwitchTo(substitute.memory);
+    auto *query = static_cast<Query *>(copyObjectImpl(function->query));
+    add_all_policies(query);
+    substitute.plan = pg_plan_query(query, text, function->options, nullptr);
+    MemoryContextSwitchTo(caller);
+    substitute.viewer = Viewer::current();
+    substitute.subtransaction = GetCurrentSubTransactionId();
+    return substitute.plan;
+}
+
+FunctionPlan *find_watched(const PlannedStmt *plan)
+{
+    if (!plan->dependsOnRole)
+        return nullptr;
+    for (dlist_node *link = watched.head.next; link != &watched.head; link = link->next)
+        if (auto *function = reinterpret_cast<FunctionPlan *>(link); function->original == plan)
+            return function;
+    return nullptr;
+}
+
+// Where only the application has changed its role, the server's own behavior stays.
+void start_executor(QueryDesc *execution, int flags)
+{
+    FunctionPlan *function = find_watched(execution->plannedstmt);
+    if (function != nullptr && function->viewer != Viewer::current() && (function->made_in_user_code || in_user_code()))
+        execution->plannedstmt = substitute_for(function, execution->sourceText);
+    (previous_hook != nullptr ? previous_hook : standard_ExecutorStart)(execution, flags);
+}
+
+} // namespace
+
+void install_executor_hook()
+{
+    if constexpr (compat::sql_functions_keep_plans)
+        previous_hook = std::exchange(ExecutorStart_hook, start_executor);
+}
+
+// The name of the memory context is all that tells such a query from one of the plan cache.
+Query *copy_function_query(Query *query)
+{
+    if (!compat::sql_functions_keep_plans || strcmp(CurrentMemoryContext->name, "SQL function") != 0)
+        return nullptr;
+    const bool may_depend =
+        query->hasRowSecurity || selects_from_user_function(reinterpret_cast<Node *>(query), nullptr);
+    return may_depend ? static_cast<Query *>(copyObjectImpl(query)) : nullptr;
+}
+
+void watch_function_plan(PlannedStmt *plan, Query *copy, int options)
+{
+    if (!copy->hasRowSecurity && !plan->dependsOnRole)
+        return;
+    plan->dependsOnRole = true;
+    remove_all_policies(copy);
+    auto *function = new (palloc(sizeof(FunctionPlan))) FunctionPlan{.original = plan,
+                                                                     .viewer = Viewer::current(),
+                                                                     .made_in_user_code = in_user_code(),
+                                                                     .query = copy,
+                                                                     .options = options};
+    function->at_end = {.func = [](void *link) { dlist_delete(static_cast<dlist_node *>(link)); },
+                        .arg = &function->link};
+    dlist_push_head(&watched, &function->link);
+    MemoryContextRegisterResetCallback(CurrentMemoryContext, &function->at_end);
+}
+
+} // namespace outbox::pg
