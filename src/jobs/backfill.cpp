@@ -10,7 +10,7 @@ namespace {
 capture::Snapshots emit_as_owner(capture::Backfill &backfill, int size)
 try {
     return pg::call([&] {
-        const pg::Caller worker = relay::enter_sandbox(backfill.owner);
+        const pg::Caller worker = relay::enter_sandbox(backfill.owner, 0);
         // In a conflict with a migration, the backfill yields before the migration checks for deadlocks.
         pg::set_nested({{"lock_timeout", "100ms"}, {"deadlock_timeout", "10ms"}});
         const capture::Snapshots snapshots = capture::emit_snapshots(&backfill, size);

@@ -24,6 +24,17 @@ bool must_be_raised(const ErrorData &error)
     }
 }
 
+// During a COMMIT or PREPARE TRANSACTION, a server with assertions aborts when a subtransaction directly below the top
+// one is rolled back, although that works. It accepts the rollback inside another subtransaction, which is released.
+bool needs_outer_subtransaction()
+{
+#ifdef USE_ASSERT_CHECKING
+    return IsTransactionBlock() && !IsSubTransaction();
+#else
+    return false;
+#endif
+}
+
 } // namespace
 
 ErrorData *attempt(void (*body)(void *), void *context, OnSuccess on_success)
@@ -32,6 +43,9 @@ ErrorData *attempt(void (*body)(void *), void *context, OnSuccess on_success)
     ResourceOwner caller_owner = CurrentResourceOwner;
     ErrorData *volatile error = nullptr;
 
+    const bool has_outer = needs_outer_subtransaction();
+    if (has_outer)
+        BeginInternalSubTransaction(nullptr);
     BeginInternalSubTransaction(nullptr);
     MemoryContextSwitchTo(caller_context);
     PG_TRY();
@@ -50,6 +64,8 @@ ErrorData *attempt(void (*body)(void *), void *context, OnSuccess on_success)
         RollbackAndReleaseCurrentSubTransaction();
     }
     PG_END_TRY();
+    if (has_outer)
+        ReleaseCurrentSubTransaction();
     MemoryContextSwitchTo(caller_context);
     CurrentResourceOwner = caller_owner;
 

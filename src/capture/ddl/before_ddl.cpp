@@ -3,6 +3,7 @@
 #include "capture/ddl/meaning_guard.hpp"
 #include "capture/ddl/trigger_guard.hpp"
 #include "capture/queue/commit_queue.hpp"
+#include "pg/before_commit.hpp"
 
 extern "C" {
 #include "catalog/namespace.h"
@@ -65,6 +66,12 @@ void on_utility(PlannedStmt *planned, const char *text, bool read_only_tree, Pro
     const bool endangers_queue = needs_flush(planned->utilityStmt, context);
     if (endangers_queue && has_pending_events())
         (void)flush_pending_events();
+    const bool closes_all = IsA(planned->utilityStmt, ClosePortalStmt) &&
+                            castNode(ClosePortalStmt, planned->utilityStmt)->portalname == nullptr;
+    if (closes_all) {
+        flush_unless_flushing();
+        pg::hold_commit_tasks(true);
+    }
     if (context != PROCESS_UTILITY_SUBCOMMAND)
         record_meanings(planned->utilityStmt);
     if (IsA(planned->utilityStmt, CreateTrigStmt))
@@ -79,6 +86,8 @@ void on_utility(PlannedStmt *planned, const char *text, bool read_only_tree, Pro
     PG_FINALLY();
     {
         writes_immediately = outer;
+        if (closes_all)
+            pg::hold_commit_tasks(false);
     }
     PG_END_TRY();
 }

@@ -3,13 +3,13 @@
 #include "capture/ddl/rule_dependency.hpp"
 #include "capture/ddl/stored_rule.hpp"
 #include "capture/schema/contract.hpp"
+#include "pg/before_commit.hpp"
 #include "pg/nested_settings.hpp"
 #include "pg/read_only.hpp"
 #include "pg/typed_query.hpp"
 
 extern "C" {
 #include "utils/rls.h"
-#include "utils/snapmgr.h"
 }
 
 namespace outbox::capture {
@@ -73,25 +73,12 @@ bool has_working_contract(const StoredRule &stored)
     return stored.rule.contract.count > 0 && try_rule(stored) == nullptr;
 }
 
-void refuse_breaches(XactEvent event, void *)
+void refuse_breaches()
 {
-    List *tables = event == XACT_EVENT_PRE_COMMIT || event == XACT_EVENT_PRE_PREPARE ? breached_tables() : NIL;
-    if (tables == NIL)
-        return;
-    CommandCounterIncrement();
-    PushActiveSnapshot(GetTransactionSnapshot());
     ListCell *cell = nullptr;
-    foreach (cell, stored_rules(tables, NIL))
+    foreach (cell, stored_rules(breached_tables(), NIL))
         if (const auto &stored = *static_cast<StoredRule *>(lfirst(cell)); has_working_contract(stored))
             pg::despite_read_only([&] { record_contract(stored.rule); });
-    PopActiveSnapshot();
-}
-
-void refuse_at_commit()
-{
-    static bool registered = false;
-    if (!std::exchange(registered, true))
-        RegisterXactCallback(refuse_breaches, nullptr);
 }
 
 } // namespace
@@ -99,7 +86,7 @@ void refuse_at_commit()
 void guard_contract(const StoredRule &stored)
 {
     if (has_working_contract(stored) && !try_record_contract(stored.rule))
-        refuse_at_commit();
+        pg::before_commit(refuse_breaches);
 }
 
 void guard_contracts(bool drops)

@@ -1,12 +1,11 @@
 #include "capture/ddl/deferred_list_checks.hpp"
 
 #include "capture/lists/list_table.hpp"
+#include "pg/before_commit.hpp"
 #include "pg/transaction_list.hpp"
 
 extern "C" {
-#include "access/xact.h"
 #include "utils/lsyscache.h"
-#include "utils/snapmgr.h"
 }
 
 namespace outbox::capture {
@@ -44,12 +43,8 @@ void check_replacement(const Rule &rule, const Check &check)
                         "unrelated, give it the name in a later transaction."));
 }
 
-void on_transaction(XactEvent event, void *)
+void run_checks()
 {
-    if (checks.size() == 0 || (event != XACT_EVENT_PRE_COMMIT && event != XACT_EVENT_PRE_PREPARE))
-        return;
-    CommandCounterIncrement();
-    PushActiveSnapshot(GetTransactionSnapshot());
     for (int i = 0; i < checks.size(); i++) {
         const Check &check = checks.at(i);
         ListCell *cell = nullptr;
@@ -61,15 +56,12 @@ void on_transaction(XactEvent event, void *)
                 check_replacement(stored.rule, check);
         }
     }
-    PopActiveSnapshot();
 }
 
 void add_check(const Check &check)
 {
-    static bool registered = false;
-    if (!std::exchange(registered, true))
-        RegisterXactCallback(on_transaction, nullptr);
     checks.add(check);
+    pg::before_commit(run_checks);
 }
 
 } // namespace

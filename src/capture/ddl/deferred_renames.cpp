@@ -3,13 +3,13 @@
 #include "capture/ddl/meaning_guard.hpp"
 #include "capture/ddl/rule_edit.hpp"
 #include "capture/schema/contract.hpp"
+#include "pg/before_commit.hpp"
 #include "pg/read_only.hpp"
+#include "pg/transaction_list.hpp"
 
 extern "C" {
-#include "access/xact.h"
 #include "utils/lsyscache.h"
 #include "utils/memutils.h"
-#include "utils/snapmgr.h"
 }
 
 namespace outbox::capture {
@@ -21,9 +21,8 @@ struct Rename {
     AttrNumber column;
 };
 
-// Both live until the end of the transaction.
-List *waiting_triggers = NIL;
-List *renames = NIL;
+pg::TransactionList<Oid> waiting_triggers;
+pg::TransactionList<Rename> renames;
 
 // The new name is looked up, because the rename may have been repeated or rolled back.
 bool follow(StoredRule *stored, const Rename &rename)
@@ -42,9 +41,8 @@ void follow_all(StoredRule *stored)
     int rounds = 0;
     for (; rounds < round_limit; rounds++) {
         bool edited = false;
-        ListCell *cell = nullptr;
-        foreach (cell, renames)
-            edited |= follow(stored, *static_cast<Rename *>(lfirst(cell)));
+        for (int i = 0; i < renames.size(); i++)
+            edited |= follow(stored, renames.at(i));
         if (!edited)
             break;
     }
@@ -63,43 +61,35 @@ void follow_all(StoredRule *stored)
         });
 }
 
-void on_transaction(XactEvent event, void *)
+bool is_waiting(const StoredRule &stored)
 {
-    if (waiting_triggers != NIL && (event == XACT_EVENT_PRE_COMMIT || event == XACT_EVENT_PRE_PREPARE)) {
-        CommandCounterIncrement();
-        PushActiveSnapshot(GetTransactionSnapshot());
-        ListCell *cell = nullptr;
-        foreach (cell, stored_rules())
-            if (auto *stored = static_cast<StoredRule *>(lfirst(cell));
-                list_member_oid(waiting_triggers, stored->trigger.tgoid))
-                follow_all(stored);
-        PopActiveSnapshot();
-    }
-    waiting_triggers = renames = NIL;
+    return waiting_triggers.find([&](Oid trigger) { return trigger == stored.trigger.tgoid; }) != nullptr;
+}
+
+void follow_in_waiting_rules()
+{
+    ListCell *cell = nullptr;
+    foreach (cell, stored_rules())
+        if (auto *stored = static_cast<StoredRule *>(lfirst(cell)); is_waiting(*stored))
+            follow_all(stored);
 }
 
 } // namespace
 
 void follow_at_commit(const StoredRule &stored)
 {
-    static bool registered = false;
-    if (!std::exchange(registered, true))
-        RegisterXactCallback(on_transaction, nullptr);
-    MemoryContext caller = MemoryContextSwitchTo(TopTransactionContext);
-    waiting_triggers = list_append_unique_oid(waiting_triggers, stored.trigger.tgoid);
-    MemoryContextSwitchTo(caller);
+    if (!is_waiting(stored))
+        waiting_triggers.add(stored.trigger.tgoid);
+    pg::before_commit(follow_in_waiting_rules);
 }
 
 void remember_rename(const SchemaChange &change)
 {
-    if (waiting_triggers == NIL || change.new_name == nullptr)
+    if (waiting_triggers.size() == 0 || change.new_name == nullptr)
         return;
-    MemoryContext caller = MemoryContextSwitchTo(TopTransactionContext);
-    auto *rename = new (palloc(sizeof(Rename)))
-        Rename{{.kind = change.kind, .object = change.object, .name = pstrdup(change.name)},
-               get_attnum(change.object, change.new_name)};
-    renames = lappend(renames, rename);
-    MemoryContextSwitchTo(caller);
+    const char *name = MemoryContextStrdup(TopTransactionContext, change.name);
+    renames.add(
+        {{.kind = change.kind, .object = change.object, .name = name}, get_attnum(change.object, change.new_name)});
 }
 
 } // namespace outbox::capture

@@ -3,14 +3,13 @@
 #include "capture/event/key_lock.hpp"
 #include "capture/queue/change_queue.hpp"
 #include "capture/queue/pending_writer.hpp"
+#include "pg/before_commit.hpp"
 #include "pg/extension.hpp"
 #include "pg/read_only.hpp"
-#include "pg/roles/user_code.hpp"
 
 extern "C" {
 #include "access/xact.h"
 #include "utils/memutils.h"
-#include "utils/portal.h"
 #include "utils/snapmgr.h"
 }
 
@@ -23,7 +22,6 @@ struct Queue {
     ChangeQueue changes;
     std::int64_t last_position = 0;
     KeySet keys; // may include keys of events that were rolled back
-    bool flush_scheduled = false;
     SubTransactionId flushing_in = InvalidSubTransactionId;
 
     std::array<Spool *, 3> spools() { return {&events, &changes.fresh, &changes.postponed}; }
@@ -31,38 +29,15 @@ struct Queue {
 
 Queue queue;
 
-// Also called when the subtransaction that made the portal aborts.
-void on_portal_cleanup(Portal portal)
+void flush_at_commit()
 {
-    portal->cleanup = nullptr;
-    queue.flush_scheduled = false;
-    if (!IsTransactionState())
-        return;
-    const bool resumed = pg::resume_statement_timeout();
     (void)flush_pending_events();
-    if (resumed)
-        pg::suspend_statement_timeout();
-}
-
-// Rule queries are user code, which must not run in a transaction callback: postgres_fdw, for one, may have committed
-// by then. A commit closes portals earlier, after the deferred triggers, and expects user code there. A deferred
-// trigger would also do, but SET CONSTRAINTS fires it early and it makes ALTER TABLE fail.
-void schedule_flush()
-{
-    if (queue.flush_scheduled || queue.flushing_in != InvalidSubTransactionId)
-        return;
-    Portal portal = CreateNewPortal();
-    PortalDefineQuery(portal, nullptr, "", CMDTAG_UNKNOWN, NIL, nullptr);
-    portal->status = PORTAL_DONE; // it can only be closed
-    portal->visible = false;
-    portal->cleanup = on_portal_cleanup;
-    queue.flush_scheduled = true;
 }
 
 void on_transaction(XactEvent event, void *)
 {
     if (event == XACT_EVENT_PRE_COMMIT || event == XACT_EVENT_PRE_PREPARE) {
-        (void)flush_pending_events(); // there are some only if CLOSE ALL closed the portal and was rolled back
+        (void)flush_pending_events(); // there are some only if a client has closed the portal of before_commit()
         for (Spool *spool : queue.spools())
             spool->close();
     }
@@ -88,7 +63,7 @@ std::int64_t write_round()
     MemoryContext memory = AllocSetContextCreate(CurrentMemoryContext, "outbox pending events", ALLOCSET_DEFAULT_SIZES);
     MemoryContext caller = MemoryContextSwitchTo(memory);
     CommandCounterIncrement();
-    // Taking the changes compiles the rules whose plans are outdated. That needs a snapshot, and a commit has none.
+    // Taking the changes compiles the rules whose plans are outdated. The events get a later snapshot.
     PushActiveSnapshot(GetTransactionSnapshot());
     RecordSort changes = queue.changes.take();
     PopActiveSnapshot();
@@ -117,7 +92,8 @@ template <typename T>
 void push(Spool *spool, T *item, void (*encode)(StringInfo, const T &))
 {
     register_callbacks();
-    schedule_flush();
+    if (queue.flushing_in == InvalidSubTransactionId)
+        pg::before_commit(flush_at_commit);
     item->position = ++queue.last_position;
     StringInfoData record;
     initStringInfo(&record);
@@ -156,7 +132,13 @@ void queue_change(const CapturePlan &plan, EntityChange change)
 
 void flush_if_immediate()
 {
-    if (unlikely(writes_immediately) && queue.flushing_in == InvalidSubTransactionId)
+    if (unlikely(writes_immediately))
+        flush_unless_flushing();
+}
+
+void flush_unless_flushing()
+{
+    if (queue.flushing_in == InvalidSubTransactionId)
         (void)flush_pending_events();
 }
 

@@ -31,5 +31,7 @@ void flush_if_immediate();
 // statements that follow can deadlock on them. Rolling back to an earlier savepoint makes the events pending again.
 // In a trigger, it may leave the changes of lists for later (change_queue.hpp).
 std::int64_t flush_pending_events();
+// The same, but it does nothing in a function that a flush has called.
+void flush_unless_flushing();
 
 } // namespace outbox::capture

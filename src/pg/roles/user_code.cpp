@@ -4,9 +4,9 @@
 #include "pg/roles/own_rows.hpp"
 
 extern "C" {
-#include "storage/proc.h"
-#include "tcop/pquery.h"
+#include "postmaster/bgworker.h"
 #include "utils/rls.h"
+#include "utils/snapmgr.h"
 #include "utils/timeout.h"
 #include "utils/timestamp.h"
 }
@@ -27,11 +27,25 @@ TimeoutId cancel_timer()
     return id;
 }
 
+// A client's statement_timeout is its own choice, but our workers have none.
+[[maybe_unused]] bool lacks_timeout()
+{
+    const bool is_our_worker =
+        MyBgworkerEntry != nullptr && strcmp(MyBgworkerEntry->bgw_library_name, "outbox_relay") == 0;
+    return is_our_worker && !in_user_code() && !get_timeout_active(cancel_timer()) &&
+           !get_timeout_active(STATEMENT_TIMEOUT) && !get_timeout_indicator(STATEMENT_TIMEOUT, false);
+}
+
 } // namespace
 
 Caller enter_user_code(const UserCode &code)
 {
-    Caller caller{.nest_level = NewGUCNestLevel()};
+    if (code.timeout > 0)
+        cancel_user_code_after(code.timeout);
+    Assert(!lacks_timeout());
+    Caller caller{.nest_level = NewGUCNestLevel(), .had_snapshot = ActiveSnapshotSet()};
+    if (!caller.had_snapshot)
+        PushActiveSnapshot(GetTransactionSnapshot());
     GetUserIdAndSecContext(&caller.user, &caller.security);
     if (code.apply_settings != nullptr)
         code.apply_settings(code.role);
@@ -50,6 +64,8 @@ void leave_user_code(const Caller &caller)
     pop_exempt_role();
     SetUserIdAndSecContext(caller.user, caller.security);
     AtEOXact_GUC(false, caller.nest_level);
+    if (!caller.had_snapshot)
+        PopActiveSnapshot();
 }
 
 void cancel_user_code_after(int milliseconds)
@@ -62,22 +78,6 @@ void end_user_code_timeout()
 {
     disable_timeout(cancel_timer(), false);
     QueryCancelPending = 0;
-}
-
-// After an error, the backend's main loop stops the timer.
-bool resume_statement_timeout()
-{
-    if (StatementTimeout == 0 || MyBackendType != B_BACKEND || ActivePortal != nullptr ||
-        get_timeout_active(STATEMENT_TIMEOUT))
-        return false;
-    enable_timeout_after(STATEMENT_TIMEOUT, StatementTimeout);
-    return true;
-}
-
-void suspend_statement_timeout()
-{
-    disable_timeout(STATEMENT_TIMEOUT, true);
-    CHECK_FOR_INTERRUPTS(); // or a late cancellation would hit the next statement
 }
 
 } // namespace outbox::pg

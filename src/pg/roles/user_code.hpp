@@ -13,15 +13,20 @@ struct UserCode {
     void (*apply_settings)(Oid role); // null: the session's settings stay
     const char *search_path;          // null: the settings decide. Temporary objects come last.
     bool sees_own_rows;               // FORCE ROW LEVEL SECURITY does not hide the role's own tables (own_rows.hpp)
+    int timeout;                      // milliseconds, as of cancel_user_code_after(); 0: the caller's timeout applies
 };
 
 struct Caller {
     Oid user;
     int security;
     int nest_level;
+    bool had_snapshot;
 };
 
-// Begins a security-restricted operation. That forbids SET ROLE, and anything that would run later with the caller's
+// Establishes the three things that such code needs: its role, a snapshot, and a timeout. Planning counts as running
+// it, because the planner calls functions. So does reading its results, which may be stored out of line.
+//
+// It begins a security-restricted operation. That forbids SET ROLE, and anything that would run later with the caller's
 // rights: temporary objects, prepared statements, held cursors and deferred triggers.
 Caller enter_user_code(const UserCode &code);
 // Also reverts the settings that the code has changed.
@@ -31,10 +36,5 @@ void leave_user_code(const Caller &caller);
 void cancel_user_code_after(int milliseconds);
 // Also withdraws a cancellation that is pending.
 void end_user_code_timeout();
-
-// For user code that runs during a commit, when the server has already stopped the statement's timer. Returns whether
-// the caller has to call suspend_statement_timeout().
-bool resume_statement_timeout();
-void suspend_statement_timeout();
 
 } // namespace outbox::pg

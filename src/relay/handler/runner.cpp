@@ -55,7 +55,7 @@ std::size_t HandlerRunner::run(std::span<const HandlerCall> calls)
         const Handler handler = find_handler(options_);
         const Cancellable cancellable;
         pg::call([&] {
-            const pg::Caller worker = enter_sandbox(handler.role);
+            const pg::Caller worker = enter_sandbox(handler.role, options_.timeout);
             call_each(handler.function, calls);
             retry_with_ = handled_ / 2; // any of the events may be the cause
             leave_sandbox(worker);
@@ -74,7 +74,6 @@ void HandlerRunner::call_each(Oid function, std::span<const HandlerCall> calls)
     MemoryContext per_event =
         AllocSetContextCreate(CurrentMemoryContext, "outbox handler call", ALLOCSET_DEFAULT_SIZES);
     const auto deadline = std::chrono::steady_clock::now() + batch_time;
-    pg::cancel_user_code_after(options_.timeout);
     for (const HandlerCall &call : calls) {
         if (stop_requested() || (handled_ > 0 && std::chrono::steady_clock::now() > deadline))
             break;

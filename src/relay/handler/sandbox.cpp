@@ -117,9 +117,9 @@ Cancellable::~Cancellable()
     log::current_depth = 0;
 }
 
-pg::Caller enter_sandbox(Oid role)
+pg::Caller enter_sandbox(Oid role, int timeout)
 {
-    const pg::Caller worker = pg::enter_user_code({.role = role, .apply_settings = log_in});
+    const pg::Caller worker = pg::enter_user_code({.role = role, .apply_settings = log_in, .timeout = timeout});
     check_constraints_immediately();
     return worker;
 }

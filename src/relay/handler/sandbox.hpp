@@ -14,8 +14,9 @@ struct Cancellable {
     Cancellable &operator=(const Cancellable &) = delete;
 };
 
-// Takes on the role's identity and settings (pg/roles/user_code.hpp).
-pg::Caller enter_sandbox(Oid role);
+// Takes on the role's identity and settings, and starts the timeout (pg/roles/user_code.hpp). That may be 0 only under
+// a StatementLimit.
+pg::Caller enter_sandbox(Oid role, int timeout);
 // Between two calls: ends capture_off(), cursors, advisory locks, currval() and SET CONSTRAINTS.
 void reset_session();
 // Also runs the user code that would otherwise wait for COMMIT.

@@ -101,7 +101,7 @@ void Run::call_one_function()
     kind_of_error = TransformFailure::Kind::unusable;
     const Handler transform = find_transform(options, use_);
     const Cancellable cancellable;
-    const pg::Caller worker = pg::call([&] { return enter_sandbox(transform.role); });
+    const pg::Caller worker = pg::call([&] { return enter_sandbox(transform.role, options.timeout); });
     pg::call([] { SPI_connect(); });
     SPIPlanPtr plan = pg::call([&] { return prepare_call(transform.name.c_str()); });
     MemoryContext per_call = pg::call(
