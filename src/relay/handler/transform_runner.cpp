@@ -1,8 +1,8 @@
 #include "relay/handler/transform_runner.hpp"
 
-#include "log/utf8.hpp"
 #include "relay/handler/failure.hpp"
 #include "relay/handler/sandbox.hpp"
+#include "relay/handler/transform_bodies.hpp"
 #include "worker/worker.hpp"
 
 extern "C" {
@@ -37,19 +37,19 @@ SPIPlanPtr prepare_call(const char *function)
     return plan;
 }
 
-// Leaves the results in SPI_tuptable. Server regime.
-void execute(SPIPlanPtr plan, const TransformCall &call)
+// Server regime.
+std::span<std::string_view> execute(SPIPlanPtr plan, const TransformCall &call)
 {
-    std::array<Datum, 2> arguments{
-        jsonb_datum(call.envelope),
-        PointerGetDatum(cstring_to_text_with_len(call.destination.data(), static_cast<int>(call.destination.size())))};
+    pg::cancel_user_code_after(call.transform->timeout);
+    ParamListInfo arguments = makeParamList(2);
+    arguments->params[0] = {.value = jsonb_datum(call.envelope), .ptype = JSONBOID};
+    arguments->params[1] = {.value = PointerGetDatum(cstring_to_text_with_len(
+                                call.destination.data(), static_cast<int>(call.destination.size()))),
+                            .ptype = TEXTOID};
     const int nest_level = NewGUCNestLevel();
     PushActiveSnapshot(GetTransactionSnapshot());
-    pg::cancel_user_code_after(call.transform->timeout);
-    const int status = SPI_execute_plan(plan, arguments.data(), nullptr, true, max_transform_results + 1);
+    const std::span<std::string_view> bodies = execute_for_bodies(plan, arguments);
     pg::end_user_code_timeout();
-    if (status != SPI_OK_SELECT)
-        elog(ERROR, "could not call a transform: %s", SPI_result_code_string(status));
     PopActiveSnapshot();
     AtEOXact_GUC(false, nest_level);
     // PostgreSQL 15 lets RESET transaction_read_only lift the restriction.
@@ -57,22 +57,23 @@ void execute(SPIPlanPtr plan, const TransformCall &call)
         ereport(ERROR, errcode(ERRCODE_READ_ONLY_SQL_TRANSACTION), errmsg("a transform must not write"),
                 errhint("Use a handler to change data."));
     XactReadOnly = true;
+    return bodies;
 }
 
 class Run {
   public:
     Run(std::span<const TransformCall> calls, TransformUse use) : calls_(calls), use_(use) {}
 
-    void call_all();
+    void call_for_one_role();
+    bool has_next() const;
 
     TransformResults results;
     std::optional<TransformFailure::Kind> kind_of_error; // that an error would have now; none: no transform's fault
 
   private:
     const TransformCall &next() const { return calls_[results.bodies.size()]; }
-    bool has_next() const;
     void call_one_function();
-    std::vector<std::string> take_bodies();
+    void keep(std::vector<std::string> bodies);
 
     std::span<const TransformCall> calls_;
     TransformUse use_;
@@ -87,10 +88,12 @@ bool Run::has_next() const
            (results.bodies.empty() || (Clock::now() - began_ < run_time && bytes_ < run_bytes && count_ < run_results));
 }
 
-void Run::call_all()
+// A transaction serves one role, because PL/pgSQL checks the privilege to execute a function only once in each.
+void Run::call_for_one_role()
 {
+    const std::string &role = next().transform->role;
     XactReadOnly = true;
-    while (has_next())
+    while (has_next() && next().transform->role == role)
         call_one_function();
 }
 
@@ -110,17 +113,16 @@ void Run::call_one_function()
     do {
         MemoryContextSwitchTo(per_call);
         const auto deadline = Clock::now() + std::chrono::milliseconds(options.timeout);
-        pg::call([&] { execute(plan, next()); });
-        MemoryContextSwitchTo(per_call); // SPI has switched to its own
-        std::vector<std::string> bodies = take_bodies();
-        if (Clock::now() >= deadline) // the function has caught the cancellation, or its result was slow to print
+        const std::span<std::string_view> views = pg::call([&] { return execute(plan, next()); });
+        std::vector<std::string> bodies(views.begin(), views.end());
+        if (Clock::now() >= deadline) // the function has caught the cancellation
             throw pg::Error("the call took too long", ERRCODE_QUERY_CANCELED);
         pg::call([&] {
-            SPI_freetuptable(SPI_tuptable);
+            MemoryContextSwitchTo(per_call); // SPI has switched to its own
             reset_session();
             MemoryContextReset(per_call);
         });
-        results.bodies.push_back(std::move(bodies));
+        keep(std::move(bodies));
     } while (has_next() && *next().transform == options);
     kind_of_error.reset();
     pg::call([&] {
@@ -129,26 +131,12 @@ void Run::call_one_function()
     });
 }
 
-std::vector<std::string> Run::take_bodies()
+void Run::keep(std::vector<std::string> bodies)
 {
-    if (SPI_processed > max_transform_results)
-        throw pg::Error("the set has more than " + std::to_string(max_transform_results) + " rows",
-                        ERRCODE_PROGRAM_LIMIT_EXCEEDED, "Return fewer rows for one event.");
-    std::vector<std::string> bodies;
-    std::size_t bytes = 0;
-    for (HeapTuple row : std::span(SPI_tuptable->vals, SPI_processed)) {
-        const char *text = pg::call([&] { return SPI_getvalue(row, SPI_tuptable->tupdesc, 1); });
-        if (text == nullptr)
-            continue;
-        const std::string_view body = pg::call([&] { return log::to_utf8(text); });
-        if ((bytes += body.size()) > max_transform_bytes)
-            throw pg::Error("the result is larger than " + std::to_string(max_transform_bytes) + " bytes",
-                            ERRCODE_PROGRAM_LIMIT_EXCEEDED, "Return less data for one event.");
-        bodies.emplace_back(body);
-    }
-    bytes_ += bytes;
+    for (const std::string &body : bodies)
+        bytes_ += body.size();
     count_ += bodies.size();
-    return bodies;
+    results.bodies.push_back(std::move(bodies));
 }
 
 } // namespace
@@ -158,7 +146,8 @@ TransformResults run_transforms(std::span<const TransformCall> calls, TransformU
     Run run(calls, use);
     std::optional<pg::Error> failed;
     try {
-        in_transaction("running a transform", [&] { run.call_all(); });
+        while (run.has_next())
+            in_transaction("running a transform", [&] { run.call_for_one_role(); });
         return std::move(run.results);
     } catch (const pg::Error &error) {
         if (!run.kind_of_error && run.results.bodies.empty() && !stop_requested())

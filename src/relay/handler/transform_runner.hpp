@@ -1,4 +1,4 @@
-// Calls transforms in the sandbox of handlers, in one read-only transaction. Since no call writes, an error
+// Calls transforms in the sandbox of handlers, in one read-only transaction per role. Since no call writes, an error
 // leaves the earlier results valid. C++ regime, outside a transaction.
 #pragma once
 

@@ -1,7 +1,9 @@
 """The option "transform" of a webhook."""
 
 import json
+import re
 import uuid
+from pathlib import Path
 
 import psycopg
 import pytest
@@ -164,3 +166,46 @@ def test_the_catalog_of_1_1_refuses_the_new_options_and_its_update_trusts_no_sto
     assert pg.execute("SELECT options FROM outbox.webhook UNION SELECT options FROM outbox.relay WHERE name = 'r'") == [({},)]
     emit(pg, 1)
     assert receiver.wait(1)[0].json["payload"] == {"n": 1}
+
+
+def test_a_transform_can_return_a_value_that_is_stored_out_of_line(pg, receiver):
+    pg.execute("""
+        CREATE TABLE app.document AS SELECT jsonb_agg(md5(i::text)) AS body FROM generate_series(1, 1000) AS i;
+        GRANT SELECT ON app.document TO app;
+        CREATE FUNCTION app.stored(jsonb, text) RETURNS jsonb LANGUAGE sql AS 'SELECT body FROM app.document'""")
+    create_webhook(pg, receiver, "a", **SHAPE | {"transform": "app.stored"})
+    for count in range(1, 7):
+        emit(pg, 1, 1)
+        wait_webhook(pg, "a", f"delivered + failed >= {count}")
+        assert bodies(receiver.requests) == [pg.value("TABLE app.document")] * count
+
+
+def test_webhooks_that_share_a_transform_each_get_the_rows_of_their_role(pg, receiver):
+    pg.execute("""
+        CREATE ROLE red IN ROLE app;
+        CREATE ROLE blue IN ROLE app;
+        CREATE TABLE public.secret AS SELECT unnest('{red,blue}'::name[]) AS tenant;
+        ALTER TABLE secret ENABLE ROW LEVEL SECURITY;
+        CREATE POLICY red ON secret TO red USING (tenant = 'red');
+        CREATE POLICY blue ON secret TO blue USING (tenant = 'blue');
+        GRANT SELECT ON secret TO app;
+        CREATE FUNCTION app.visible() RETURNS jsonb LANGUAGE sql AS 'SELECT jsonb_agg(tenant) FROM public.secret';
+        CREATE FUNCTION app.wrapper(jsonb, text) RETURNS jsonb LANGUAGE plpgsql AS 'BEGIN RETURN app.visible(); END'""")
+    for role in ("red", "blue"):
+        create_webhook(pg, receiver, role, **SHAPE | {"transform": "app.wrapper", "role": role})
+    emit(pg, 20, 1)
+    for role in ("red", "blue"):
+        assert bodies(receiver.wait(20, f"/{role}")) == [[role]] * 20
+
+
+@pytest.mark.parametrize("result", ["SETOF text AS 'SELECT repeat(''x'', 1000000) FROM generate_series(1, 900)'",
+                                    "jsonb AS 'SELECT jsonb_agg(1e100000) FROM generate_series(1, 5000)'"],
+                         ids=["many rows", "long numbers"])
+def test_a_result_far_above_the_limit_is_refused_in_little_memory(pg, receiver, result):
+    pg.execute(f"CREATE FUNCTION app.huge(jsonb, text) RETURNS {result} LANGUAGE sql")
+    create_webhook(pg, receiver, "a", **SHAPE | {"transform": "app.huge"})
+    emit(pg, 1, 1)
+    wait_webhook(pg, "a", "failed > 0")
+    assert "16777216 bytes" in pg.value("SELECT error FROM outbox.webhook_attempt")
+    status = Path(f"/proc/{pg.value('SELECT pid FROM outbox.stats()')}/status").read_text(encoding="utf-8")
+    assert int(re.search(r"VmHWM:\s*(\d+) kB", status).group(1)) < 100_000
