@@ -5,6 +5,7 @@
 #include <zlib.h>
 
 extern "C" {
+#include "miscadmin.h"
 #include "utils/builtins.h"
 }
 
@@ -26,6 +27,7 @@ std::string inflated(std::string_view compressed, std::size_t limit)
     std::string body;
     std::array<char, 16'384> chunk{};
     for (int status = Z_OK; status != Z_STREAM_END || stream.avail_in > 0;) {
+        pg::call([] { CHECK_FOR_INTERRUPTS(); });
         if (status == Z_STREAM_END) // gzip data may have several members
             inflateReset(&stream);
         stream.next_out = reinterpret_cast<Bytef *>(chunk.data());

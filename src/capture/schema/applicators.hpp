@@ -24,7 +24,7 @@ inline Check alternatives(const std::string &keyword, Nodes nodes)
     return [keyword, nodes = std::move(nodes)](const Json &value, Visit &visit) {
         const bool only_one = keyword == "oneOf";
         std::size_t matching = 0;
-        Validator::Violation furthest{visit.path(), ""};
+        Validator::Violation furthest{std::string(visit.path()), ""};
         for (const Node *node : nodes) {
             if (visit.apply(*node, value))
                 matching++;
@@ -69,24 +69,26 @@ inline Check if_present(const std::string &name, Check check)
 // properties, patternProperties and additionalProperties, which may be null.
 inline Check properties(NamedNodes named, PatternNodes by_pattern, const Node *additional)
 {
-    const auto check_member = [named = std::move(named), by_pattern = std::move(by_pattern),
-                               additional](const std::string &name, const Json &member, Visit &visit) {
+    const auto check_member = [named = std::move(named), by_pattern = std::move(by_pattern), additional](
+                                  const std::string &name, const Json &member, std::size_t position, Visit &visit) {
         const auto found = named.find(name);
         bool is_described = found != named.end();
-        if (is_described && !visit.descend(*found->second, member, name))
+        if (is_described && !visit.descend(*found->second, member, position, name))
             return false;
         for (const auto &[pattern, node] : by_pattern)
             if (matches(pattern, name, visit)) {
                 is_described = true;
-                if (!visit.descend(*node, member, name))
+                if (!visit.descend(*node, member, position, name))
                     return false;
             }
-        return is_described || additional == nullptr || visit.descend(*additional, member, name);
+        return is_described || additional == nullptr || visit.descend(*additional, member, position, name);
     };
     return [check_member](const Json &value, Visit &visit) {
+        std::size_t position = 0;
         return !value.is_object() ||
-               std::ranges::all_of(value.get_ref<const Json::object_t &>(),
-                                   [&](const auto &entry) { return check_member(entry.first, entry.second, visit); });
+               std::ranges::all_of(value.get_ref<const Json::object_t &>(), [&](const auto &entry) {
+                   return check_member(entry.first, entry.second, position++, visit);
+               });
     };
 }
 
@@ -107,7 +109,7 @@ inline Check items(Nodes first, const Node *rest)
     return [first = std::move(first), rest](const Json &value, Visit &visit) {
         for (std::size_t i = 0; value.is_array() && i < value.size(); i++)
             if (const Node *node = i < first.size() ? first[i] : rest;
-                node != nullptr && !visit.descend(*node, value[i], i))
+                node != nullptr && !visit.descend(*node, value[i], i, i))
                 return false;
         return true;
     };
@@ -120,7 +122,7 @@ inline Check contains(const Node *node, long double least, long double most)
             return true;
         std::size_t count = 0;
         for (std::size_t i = 0; i < value.size(); i++)
-            count += visit.descend(*node, value[i], i) ? 1 : 0;
+            count += visit.descend(*node, value[i], i, i) ? 1 : 0;
         return (count >= least && count <= most) || visit.fail("Array has ", count, " items that match \"contains\".");
     };
 }
@@ -128,10 +130,14 @@ inline Check contains(const Node *node, long double least, long double most)
 inline Check unevaluated(Json::value_t type, const Node *node)
 {
     return [=](const Json &value, Visit &visit) {
-        if (value.type() == type)
-            for (const auto &member : value.items())
-                if (!visit.has_evaluated(member.value()) && !visit.descend(*node, member.value(), member.key()))
-                    return false;
+        if (value.type() != type)
+            return true;
+        std::size_t position = 0;
+        for (const auto &member : value.items()) {
+            if (!visit.has_evaluated(position) && !visit.descend(*node, member.value(), position, member.key()))
+                return false;
+            position++;
+        }
         return true;
     };
 }

@@ -5,6 +5,9 @@
 #include "capture/schema/evaluation.hpp"
 #include "capture/schema/patterns.hpp"
 
+#include <set>
+#include <unordered_set>
+
 namespace outbox::schema {
 
 // Holds every 64-bit integer exactly. The number may be quoted.
@@ -24,12 +27,12 @@ inline bool has_type(const Json &value, const std::string &type)
 
 inline Check type_check(const Json &given)
 {
-    std::vector<std::string> types;
+    std::set<std::string> types;
     for (const Json &type : given) {
         require(type.is_string() && relay::is_one_of(type.get<std::string>(), {"null", "boolean", "integer", "number",
                                                                                "string", "array", "object", "any"}),
                 "must be null, boolean, integer, number, string, array or object, as a string");
-        types.push_back(type);
+        types.insert(type.get<std::string>());
     }
     return [&given, types](const Json &value, Visit &visit) {
         return types.empty() || std::ranges::any_of(types, [&](const auto &type) { return has_type(value, type); }) ||

@@ -13,7 +13,7 @@ class Compiler {
   public:
     // The nodes point into the document. Throws std::exception.
     Compiler(const Json &document, const Validator::Host &host)
-        : host_(host), dialect_(dialect_of(document)), references_(document, dialect_), root_(node_of(document))
+        : host_(host), dialect_(dialect_of(document)), references_(document, dialect_, host), root_(node_of(document))
     {
         if (dialect_ == Dialect::unknown && host.is_registering)
             throw std::invalid_argument(R"("$schema" must name draft-07, 2019-09 or 2020-12)");
@@ -32,6 +32,7 @@ class Compiler {
   private:
     const Node *node_of(const Json &schema)
     {
+        host_.check_interrupts();
         if (!schema.is_boolean() && !schema.is_object())
             throw InvalidKeyword("has " + excerpt(schema) + ", which is not a schema");
         const auto [entry, is_new] = nodes_.try_emplace(&schema);

@@ -5,7 +5,7 @@
 #include "capture/schema/validator.hpp"
 
 #include <functional>
-#include <unordered_set>
+#include <vector>
 
 namespace outbox::schema {
 
@@ -55,7 +55,7 @@ class Visit {
     }
 
     Run &run() const { return run_; }
-    const std::string &path() const { return path_; }
+    std::string_view path() const { return path_; }
 
     // Applies a subschema to the same value. If it matches, the members that it has evaluated count here too.
     bool apply(const Node &node, const Json &value)
@@ -64,47 +64,69 @@ class Visit {
         inner.collects_ = collects_;
         const bool valid = inner.check(node, value);
         if (valid && collects_)
-            evaluated_.merge(inner.evaluated_);
+            for (std::size_t position = 0; position < inner.evaluated_.size(); position++)
+                if (inner.evaluated_[position])
+                    set_evaluated(position);
         return valid;
     }
 
-    // Applies a subschema to a member or item, which `name` identifies.
+    // Applies a subschema to the member or item at this position of the value. `name` is for the path.
     template <typename Name>
-    bool descend(const Node &node, const Json &member, const Name &name)
+    bool descend(const Node &node, const Json &member, std::size_t position, const Name &name)
     {
-        const bool valid = test(node, member, run_.explains() ? path_ + "/" + text_of(name) : "");
+        const bool valid = test(node, member, run_.explains() ? std::string(path_) + "/" + segment_of(name) : "");
         if (valid && collects_)
-            evaluated_.insert(&member);
+            set_evaluated(position);
         return valid;
     }
 
     // Applies a subschema without counting what it evaluates.
-    bool test(const Node &node, const Json &value, std::string path) const
+    bool test(const Node &node, const Json &value, std::string_view path) const
     {
-        return Visit(run_, depth_ + 1, std::move(path)).check(node, value);
+        return Visit(run_, depth_ + 1, path).check(node, value);
     }
 
     bool collects() const { return collects_; }
-    bool has_evaluated(const Json &member) const { return evaluated_.contains(&member); }
+    bool has_evaluated(std::size_t position) const { return position < evaluated_.size() && evaluated_[position]; }
 
     // Returns false.
     template <typename... Parts>
     bool fail(const Parts &...parts) const
     {
         if (run_.explains())
-            run_.violation = {path_, (std::string() + ... + text_of(parts))};
+            run_.violation = {std::string(path_), (std::string() + ... + text_of(parts))};
         return false;
     }
 
   private:
-    Visit(Run &run, int depth, std::string path) : run_(run), depth_(depth), path_(std::move(path)) {}
+    Visit(Run &run, int depth, std::string_view path) : run_(run), depth_(depth), path_(path) {}
+
+    void set_evaluated(std::size_t position)
+    {
+        if (position >= evaluated_.size())
+            evaluated_.resize(position + 1);
+        evaluated_[position] = true;
+    }
+
+    // Every member below a long name has a copy of it in its path, so it is cut, between two characters.
+    static std::string segment_of(const std::string &name)
+    {
+        std::size_t length = 200;
+        if (name.size() <= length)
+            return name;
+        while ((static_cast<unsigned char>(name[length]) & 0xC0U) == 0x80U)
+            length--;
+        return name.substr(0, length) + "...";
+    }
+    static std::string segment_of(std::size_t index) { return std::to_string(index); }
 
     static std::string text_of(const char *text) { return text; }
     static std::string text_of(const std::string &text) { return text; }
     static std::string text_of(const Json &value) { return excerpt(value); }
     static std::string text_of(std::size_t number) { return std::to_string(number); }
 
-    bool check(const Node &node, const Json &value)
+    // If this is inlined where the value is a string, GCC 12 warns of the branch of size() for objects.
+    [[gnu::noinline]] bool check(const Node &node, const Json &value)
     {
         if (depth_ > Run::max_depth)
             throw std::invalid_argument("it needs subschemas more than 1000 levels deep");
@@ -115,9 +137,9 @@ class Visit {
 
     Run &run_;
     int depth_;
-    std::string path_; // only if the run explains
+    std::string_view path_; // only if the run explains. The text belongs to an outer visit
     bool collects_ = false;
-    std::unordered_set<const Json *> evaluated_;
+    std::vector<bool> evaluated_; // by position. One bit each, because every visit in progress has its own
 };
 
 } // namespace outbox::schema

@@ -43,6 +43,10 @@ inline std::string postgres_pattern(std::string_view rest)
 {
     std::string pattern;
     bool in_class = false;
+    // A search that fails would be repeated for every opening, which takes quadratic time.
+    const auto last = [&](std::string_view end) { return rest.data() + (rest.rfind(end) + 1); };
+    const char *const last_class_end = last(":]");
+    const char *const last_name_end = last(">");
     while (!rest.empty()) {
         const char c = rest.front();
         if (c == '\\') {
@@ -55,12 +59,11 @@ inline std::string postgres_pattern(std::string_view rest)
             continue;
         }
         const bool names_group = rest.starts_with("(?<") && !rest.starts_with("(?<=") && !rest.starts_with("(?<!");
-        const std::size_t posix_class = rest.starts_with("[:") ? rest.find(":]") : std::string_view::npos;
         std::size_t length = 1;
-        if (in_class && posix_class != std::string_view::npos) {
-            length = posix_class + 2;
+        if (in_class && rest.starts_with("[:") && rest.data() < last_class_end) {
+            length = rest.find(":]") + 2;
             pattern += rest.substr(0, length);
-        } else if (!in_class && names_group && rest.find('>') != std::string_view::npos) {
+        } else if (!in_class && names_group && rest.data() < last_name_end) {
             length = rest.find('>') + 1;
             pattern += '(';
         } else {

@@ -3,10 +3,12 @@
 
 #include "base/option_grammar.hpp"
 #include "capture/schema/json_values.hpp"
+#include "capture/schema/validator.hpp"
 
 #include <charconv>
 #include <filesystem>
 #include <map>
+#include <set>
 
 namespace outbox::schema {
 
@@ -87,21 +89,26 @@ inline std::string resolve_uri(const std::string &base, const std::string &refer
     return base.substr(0, path_start) + (path.parent_path() / reference).lexically_normal().string();
 }
 
-inline std::string percent_decoded(std::string text)
+inline std::string percent_decoded(const std::string &text)
 {
-    for (std::size_t i = 0; i + 2 < text.size(); ++i)
-        if (unsigned byte = 0;
-            text[i] == '%' && std::from_chars(&text[i + 1], &text[i + 3], byte, 16).ptr == &text[i + 3])
-            text.replace(i, 3, 1, static_cast<char>(byte));
-    return text;
+    std::string decoded;
+    for (std::size_t i = 0; i < text.size(); ++i) {
+        unsigned byte = 0;
+        const bool is_escape = text[i] == '%' && i + 2 < text.size() &&
+                               std::from_chars(&text[i + 1], &text[i + 3], byte, 16).ptr == &text[i + 3];
+        decoded += is_escape ? static_cast<char>(byte) : text[i];
+        i += is_escape ? 2 : 0;
+    }
+    return decoded;
 }
 
 class References {
   public:
-    References(const Json &root, Dialect dialect) : root_(root), dialect_(dialect)
+    References(const Json &root, Dialect dialect, const Validator::Host &host)
+        : root_(root), dialect_(dialect), host_(host)
     {
-        const std::string base = "schema:/root";
-        named_[base + "#"] = &root;
+        const Uri base = &*uris_.insert("schema:/root").first;
+        named_[{base, ""}] = &root;
         index(root, base);
     }
 
@@ -110,13 +117,12 @@ class References {
     {
         const std::string reference = text_member(schema, "$ref");
         const std::size_t hash = std::min(reference.find('#'), reference.size());
-        const std::string uri = resolve_uri(bases_.at(&schema), reference.substr(0, hash));
+        const Uri uri = resolve(bases_.at(&schema), reference.substr(0, hash));
         const std::string fragment = percent_decoded(reference.substr(std::min(hash + 1, reference.size())));
-        const auto document = named_.find(uri + "#");
+        const auto document = named_.find({uri, ""});
         if (document == named_.end() || !schema["$ref"].is_string())
             throw InvalidKeyword(R"(must point into the same schema, such as "#/$defs/item")");
-        const Json *target =
-            fragment.starts_with('/') ? follow(*document->second, fragment) : anchor(uri + "#" + fragment);
+        const Json *target = fragment.starts_with('/') ? follow(*document->second, fragment) : anchor({uri, fragment});
         if (target == nullptr && hash == 0 &&
             fragment.starts_with('/')) // some generators put an "$id" on every subschema
             target = follow(root_, fragment);
@@ -127,7 +133,24 @@ class References {
     }
 
   private:
-    const Json *anchor(const std::string &uri) const { return named_.contains(uri) ? named_.at(uri) : nullptr; }
+    using Uri = const std::string *;          // in uris_, because thousands of subschemas can have the same one
+    using Name = std::pair<Uri, std::string>; // with an anchor, or with "" for the resource itself
+
+    // Each relative "$id" or "$ref" copies its base, so a long one would multiply the size of the schema.
+    Uri resolve(Uri base, const std::string &reference)
+    {
+        constexpr std::size_t max_uri_size = 1024;
+        if (reference.empty())
+            return base;
+        const auto check = [&](const std::string &uri) -> const std::string & {
+            if (uri.size() > max_uri_size && host_.is_registering)
+                throw std::invalid_argument(R"(it has an "$id" or "$ref" whose URI is longer than 1024 bytes)");
+            return uri;
+        };
+        return &*uris_.insert(check(resolve_uri(*base, check(reference)))).first;
+    }
+
+    const Json *anchor(const Name &name) const { return named_.contains(name) ? named_.at(name) : nullptr; }
 
     static const Json *follow(const Json &document, const std::string &fragment)
     try {
@@ -136,28 +159,31 @@ class References {
         return nullptr;
     }
 
-    void index(const Json &schema, std::string base)
+    void index(const Json &schema, Uri base)
     {
+        host_.check_interrupts();
         if (!schema.is_object() || bases_.contains(&schema))
             return;
         const std::string id =
             dialect_ == Dialect::draft_07 && schema.contains("$ref") ? "" : text_member(schema, "$id");
         const std::size_t hash = std::min(id.find('#'), id.size());
-        base = resolve_uri(base, id.substr(0, hash));
+        base = resolve(base, id.substr(0, hash));
         bases_[&schema] = base;
         if (hash > 0)
-            named_.try_emplace(base + "#", &schema);
+            named_.try_emplace({base, ""}, &schema);
         for (const std::string &name : {id.substr(std::min(hash + 1, id.size())), text_member(schema, "$anchor"),
                                         text_member(schema, "$dynamicAnchor")})
             if (!name.empty())
-                named_.try_emplace(std::string(base).append("#").append(name), &schema);
+                named_.try_emplace({base, name}, &schema);
         for_each_subschema(schema, [&](const std::string &, const Json &subschema) { index(subschema, base); });
     }
 
     const Json &root_;
     Dialect dialect_;
-    std::map<std::string, const Json *> named_; // by URI and "#", followed by the anchor if it is one
-    std::map<const Json *, std::string> bases_;
+    Validator::Host host_;
+    std::set<std::string> uris_;
+    std::map<Name, const Json *> named_;
+    std::map<const Json *, Uri> bases_;
 };
 
 } // namespace outbox::schema

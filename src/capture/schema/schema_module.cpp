@@ -8,7 +8,6 @@ namespace outbox {
 
 namespace {
 
-constexpr std::size_t max_schema_kilobytes = 256;
 constexpr std::size_t max_payload_kilobytes = 4096;
 
 class CompiledSchema : public Validator {

@@ -9,6 +9,8 @@ namespace outbox {
 
 class Validator {
   public:
+    static constexpr std::size_t max_schema_kilobytes = 256;
+
     // What the module needs from the server. Exceptions pass through the module.
     struct Host {
         bool (*matches)(const std::string &pattern, const std::string &text);

@@ -194,7 +194,7 @@ def test_limits_are_errors_and_validation_can_be_cancelled(brokerless):
     with brokerless.connect() as session:
         payloads = "a" * 1_000_000, "a" * 5_000_000, json.loads("[" * 100 + "]" * 100), 10 ** 400
         assert [accepts(session, payload) for payload in payloads] == [True, False, False, False]
-        session.execute("SET statement_timeout = '500ms'")
+        session.execute("SET statement_timeout = '100ms'")
         with pytest.raises(psycopg.errors.QueryCanceled):
             accepts(session, [0] * 100_000)
 
