@@ -6,14 +6,15 @@
 //
 // A restore and a subscription are reported to relay/store/migration_guard.hpp.
 //
-// DROP EXTENSION needs no hold, as workers keep no lock between their transactions: they are only told at commit.
-// DROP OWNED, which can drop it too, is noticed when the keeper looks next.
+// DROP EXTENSION needs no hold, as workers keep no lock between their transactions: they are only told at commit. A
+// drop or an update of the extension gives way in a deadlock (giving_way.hpp).
 #include "supervisor/utility_hook.hpp"
 
 #include "pg/compat.hpp"
+#include "pg/extension.hpp"
 #include "pg/guard.hpp"
-#include "pg/nested_settings.hpp"
 #include "relay/store/migration_guard.hpp"
+#include "supervisor/giving_way.hpp"
 #include "worker/commit_actions.hpp"
 #include "worker/commit_wakeup.hpp"
 #include "worker/registry.hpp"
@@ -30,6 +31,7 @@ extern "C" {
 #include "storage/latch.h"
 #include "storage/proc.h"
 #include "tcop/utility.h"
+#include "utils/acl.h"
 #include "utils/guc.h"
 #include "utils/rls.h"
 #include "utils/syscache.h"
@@ -94,15 +96,23 @@ bool drops_extension(Node *statement)
     return false;
 }
 
-// DROP EXTENSION locks the tables in another order than the workers do. A worker gives up after a second, but the
-// drop's deadlock check is due only milliseconds later, and would win on a busy machine. Returns the nest level.
-int postpone_deadlock_check()
+// The extension's owner is a superuser.
+bool drops_objects_of_superuser(Node *statement)
 {
-    constexpr int longer_than_workers_wait = 5000;
-    const int nest_level = NewGUCNestLevel();
-    if (DeadlockTimeout < longer_than_workers_wait)
-        pg::set_nested({{"deadlock_timeout", psprintf("%d", longer_than_workers_wait)}});
-    return nest_level;
+    if (!IsA(statement, DropOwnedStmt))
+        return false;
+    ListCell *cell = nullptr;
+    foreach (cell, castNode(DropOwnedStmt, statement)->roles)
+        if (const auto *role = lfirst_node(RoleSpec, cell);
+            role->roletype != ROLESPEC_PUBLIC && superuser_arg(get_rolespec_oid(role, true)))
+            return true;
+    return false;
+}
+
+bool updates_extension(Node *statement)
+{
+    return IsA(statement, AlterExtensionStmt) &&
+           std::strcmp(castNode(AlterExtensionStmt, statement)->extname, "outbox_relay") == 0;
 }
 
 // pg_dump and pg_restore begin with both settings.
@@ -185,19 +195,22 @@ void on_utility(PlannedStmt *planned, const char *text, bool read_only_tree, Pro
     }
     if (IsA(statement, CreatedbStmt))
         request_database_scan_at_commit();
-    const bool drops = drops_extension(statement);
-    const int nest_level = drops ? postpone_deadlock_check() : 0;
-    if (drops)
+    const bool may_drop = drops_extension(statement) || drops_objects_of_superuser(statement);
+    if (may_drop)
         announce_relay_change_at_commit();
     if (subscribes(statement))
         pg::entry(note_subscription);
     const bool restores = restores_extension(statement);
 
-    (previous_hook != nullptr ? previous_hook : standard_ProcessUtility)(planned, text, read_only_tree, context,
-                                                                         parameters, environment, receiver, completion);
+    const auto run = [&](bool keeps_tree) {
+        (previous_hook != nullptr ? previous_hook : standard_ProcessUtility)(
+            planned, text, keeps_tree, context, parameters, environment, receiver, completion);
+    };
+    if ((may_drop || updates_extension(statement)) && OidIsValid(pg::extension_oid()))
+        run_giving_way([&] { run(true); });
+    else
+        run(read_only_tree);
 
-    if (drops)
-        AtEOXact_GUC(true, nest_level);
     if (wakes_lanes)
         wake_lanes({});
     if (restores)

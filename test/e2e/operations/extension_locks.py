@@ -1,0 +1,87 @@
+"""An update or a drop of the extension gives way in a deadlock, so neither it nor the other session fails."""
+
+import threading
+from concurrent.futures import ThreadPoolExecutor
+
+import psycopg
+import pytest
+
+from harness.waiting import wait_until
+
+UPDATE = "ALTER EXTENSION outbox_relay UPDATE"
+DROP = "DROP EXTENSION outbox_relay CASCADE"
+VERSION = "SELECT max(extversion) FROM pg_extension WHERE extname = 'outbox_relay'"
+MONITORS = [f"SELECT * FROM outbox.{name}" for name in ("metrics()", "health()", "stats()", "problems()", "webhooks", "slices")]
+
+
+@pytest.fixture
+def pg(make_server):
+    server = make_server(deadlock_timeout="1s", log_lock_waits="on").start()
+    server.execute("""CREATE TABLE t (id int PRIMARY KEY); CREATE ROLE admin SUPERUSER; SET LOCAL ROLE admin;
+                      CREATE EXTENSION outbox_relay VERSION '1.1'; SELECT outbox.track('t'); INSERT INTO t VALUES (1)""")
+    return server
+
+
+def wait_blocked(pg, session, by):
+    wait_until(lambda: pg.value("SELECT %s = ANY (pg_blocking_pids(%s))", (by.info.backend_pid, session.info.backend_pid)))
+
+
+@pytest.mark.parametrize("ddl, version", [(UPDATE, "1.2"), (DROP, None), ("DROP OWNED BY admin CASCADE", None)])
+def test_monitoring_and_tracked_writes_do_not_deadlock_with_ddl_that_waits_for_them(pg, ddl, version):
+    transactions = [("TABLE outbox.relay", MONITORS)]
+    if ddl != UPDATE:       # which locks no tracked table
+        transactions.append(("LOCK t IN ROW EXCLUSIVE MODE", ["INSERT INTO t VALUES (2)"]))
+    with ThreadPoolExecutor() as pool, pg.connect() as admin, pg.connect() as user:
+        for first, others in transactions:
+            user.execute(f"BEGIN; {first}")
+            running = pool.submit(admin.execute, f"BEGIN; {ddl}")
+            wait_blocked(pg, admin, by=user)
+            for statement in [*others, "ROLLBACK"]:
+                user.execute(statement)
+            running.result()
+            assert admin.execute(VERSION).fetchall() == [(version,)]
+            assert admin.execute("SHOW log_lock_waits").fetchall() == [("on",)]
+            admin.execute("ROLLBACK")
+    assert pg.value(VERSION) == "1.1"
+
+
+def test_an_update_finishes_while_monitoring_is_queried_without_a_pause(pg):
+    def query(statement):
+        with pg.connect(prepare_threshold=None) as session:
+            session.execute(statement)
+            started.wait(30)
+            while not done.is_set():
+                session.execute(statement)
+
+    started, done = threading.Barrier(len(MONITORS) + 1), threading.Event()
+    with ThreadPoolExecutor(len(MONITORS)) as pool:
+        queries = pool.map(query, MONITORS)
+        try:
+            started.wait(30)
+            pg.execute(f"SET LOCAL statement_timeout = '30s'; {UPDATE}")
+        finally:
+            done.set()
+        list(queries)
+    assert pg.value(VERSION) == "1.2"
+
+
+def test_a_drop_that_waits_obeys_lock_timeout_and_logs_no_flood(pg):
+    with pg.connect() as admin, pg.connect() as user:
+        user.execute("BEGIN; TABLE outbox.relay")
+        with pytest.raises(psycopg.errors.LockNotAvailable):
+            admin.execute(f"SET LOCAL lock_timeout = '200ms'; {DROP}")
+        assert f"process {admin.info.backend_pid} still waiting" not in pg.log_text()
+        user.execute("COMMIT")
+        admin.execute(DROP)
+
+
+@pytest.mark.extended
+def test_a_deadlock_on_a_lock_from_before_the_statement_is_reported(pg):
+    with ThreadPoolExecutor() as pool, pg.connect() as user, pg.connect() as admin:
+        admin.execute("BEGIN; LOCK t")
+        user.execute("SET deadlock_timeout = '1h'; BEGIN; TABLE outbox.relay")
+        reading = pool.submit(user.execute, "TABLE t")
+        wait_blocked(pg, user, by=admin)
+        with pytest.raises(psycopg.errors.DeadlockDetected):
+            admin.execute(DROP)
+        reading.result()
