@@ -16,6 +16,7 @@
 #include "supervisor/launcher.hpp"
 #include "worker/commit_wakeup.hpp"
 #include "worker/crash_mark.hpp"
+#include "worker/notes.hpp"
 #include "worker/registry.hpp"
 #include "stats/capture_stats.hpp"
 #include "stats/lane_stats.hpp"
@@ -40,10 +41,10 @@ shmem_startup_hook_type previous_shmem_startup;
 
 auto shared_areas()
 {
-    return std::array{outbox::log::clock_area(),           outbox::log::commit_times_area(),
-                      outbox::log::slice_writers_area(),   outbox::relay::registry_area(),
-                      outbox::relay::claim_board_area(),   outbox::stats::lane_stats_area(),
-                      outbox::stats::capture_stats_area(), outbox::relay::ignored_kinds_area()};
+    return std::array{
+        outbox::log::clock_area(),           outbox::log::commit_times_area(),    outbox::log::slice_writers_area(),
+        outbox::relay::registry_area(),      outbox::relay::claim_board_area(),   outbox::stats::lane_stats_area(),
+        outbox::stats::capture_stats_area(), outbox::relay::ignored_kinds_area(), outbox::relay::notes::shared_area()};
 }
 
 void request_shmem()

@@ -2,6 +2,7 @@
 #include "jobs/job.hpp"
 #include "jobs/send_window.hpp"
 #include "pg/extension.hpp"
+#include "worker/notes.hpp"
 #include "worker/turns.hpp"
 #include "worker/worker.hpp"
 
@@ -53,11 +54,22 @@ void for_each_absent_lane(int relay_id, F &&visit)
 
 class JobRunner {
   public:
-    explicit JobRunner(JobId id) : id_(id) {}
+    explicit JobRunner(JobId id) : id_(id), due_(relay::notes::find_time(rate_note()).value_or(Clock::time_point{}))
+    {
+        relay::notes::remove(rate_note());
+    }
 
-    int window_size() const { return window_.size(); }
+    // Until a chunk has run in this turn, the size is that of the last turn.
+    int window_size() const { return has_begun_ ? window_.size() : relay::own_slot().turn.last_chunk.window_size; }
     // Something has changed, so waiting for the receiver may be over.
     void wake() { due_ = is_stalled_ ? Clock::time_point{} : due_; }
+
+    // A change or another job can bring the worker back before max_rate allows the next chunk.
+    void prepare_to_yield() const
+    {
+        if (!is_stalled_)
+            relay::notes::add_time(rate_note(), due_);
+    }
 
     // Returns when to call it again.
     Clock::time_point step()
@@ -76,6 +88,8 @@ class JobRunner {
     }
 
   private:
+    std::string rate_note() const { return "next chunk of job " + std::to_string(id_); }
+
     void run_chunk()
     {
         const auto started = Clock::now();
@@ -227,6 +241,8 @@ relay::End run_jobs()
         relay::report_next_work(due);
         if (relay::yield_requested()) {
             relay::own_slot().turn.last_chunk.window_size = window_size;
+            for (const auto &[id, runner] : runners)
+                runner.prepare_to_yield();
             return relay::End::yielded;
         }
         if (!relay::stop_requested())

@@ -7,6 +7,7 @@
 #include "retention/archive.hpp"
 #include "retention/archiver.hpp"
 #include "worker/disk_reserve.hpp"
+#include "worker/notes.hpp"
 #include "worker/server_log.hpp"
 #include "relay/store/unsettled.hpp"
 #include "worker/worker.hpp"
@@ -23,6 +24,10 @@ constexpr std::chrono::milliseconds longest_interval = 10s;
 constexpr auto lock_retry = 10s; // whoever waits for the lock makes others wait
 constexpr auto warning_interval = 1h;
 constexpr int page = 10'000; // rows
+
+// Without this note, outbox.emitted may hold IDs of truncated events. So a new keeper also finishes what a restart of
+// the server has interrupted.
+constexpr const char *emitted_is_clean = "outbox.emitted is clean";
 
 // Often enough for a slice's share of the retention, however short that is.
 std::chrono::milliseconds interval()
@@ -90,7 +95,8 @@ std::chrono::milliseconds Housekeeping::rest() const
 std::chrono::milliseconds Housekeeping::rest_between_turns() const
 {
     constexpr int looks_skipped = 30;
-    return emitted_due_ ? rest() : looks_skipped * interval();
+    const bool has_unfinished_work = has_locked_slice_ || !notes::find(emitted_is_clean);
+    return has_unfinished_work ? rest() : looks_skipped * interval();
 }
 
 void Housekeeping::keep()
@@ -115,9 +121,8 @@ void Housekeeping::turn()
         log::repair_ring();
         turn = log::turn_ring();
     });
-    if (turn != log::Turn::no_slice_free || Clock::now() < warn_after_)
+    if (turn != log::Turn::no_slice_free || !notes::add("warned of no free slice", warning_interval))
         return;
-    warn_after_ = Clock::now() + warning_interval;
     pg::call([] {
         ereport(WARNING, errmsg("outbox_relay: event log has no free slice"),
                 errdetail("The current slice will grow until another is truncated. No events are lost."),
@@ -129,15 +134,20 @@ void Housekeeping::truncate()
 {
     std::vector<int> slices;
     in_transaction("looking for slices to truncate", [&] { slices = log::truncatable_slices(); });
+    has_locked_slice_ = false;
     for (const int slice : slices) {
-        if (Clock::now() < locked_[slice])
+        const std::string is_locked = "locked slice " + std::to_string(slice);
+        if (notes::find(is_locked)) {
+            has_locked_slice_ = true;
             continue;
+        }
         try {
             with_disk_reserve(DiskNeed::truncation, [&] { truncate(slice); });
         } catch (const pg::Error &error) {
             if (!passes_by_itself(error))
                 throw;
-            locked_[slice] = Clock::now() + lock_retry;
+            notes::add(is_locked, lock_retry);
+            has_locked_slice_ = true;
         }
     }
 }
@@ -163,10 +173,11 @@ void Housekeeping::truncate(int slice)
                       {loss.relay_id, loss.events});
         log::truncate_slice(slice);
     });
-    emitted_due_ |= truncated;
-    if (truncated)
-        for (const Loss &loss : losses)
-            tell_of(loss);
+    if (!truncated)
+        return;
+    notes::remove(emitted_is_clean);
+    for (const Loss &loss : losses)
+        tell_of(loss);
 }
 
 void Housekeeping::archive()
@@ -189,7 +200,8 @@ void Housekeeping::archive()
 void Housekeeping::forget_emitted()
 {
     const auto until = Clock::now() + 1s; // the keeper has other work
-    while (emitted_due_ && Clock::now() < until)
+    while (!notes::find(emitted_is_clean) && Clock::now() < until) {
+        int deleted = 0;
         in_transaction("forgetting event ids", [&] {
             const auto rows =
                 pg::query("WITH gone AS (DELETE FROM outbox.emitted WHERE ctid = ANY (ARRAY("
@@ -197,8 +209,11 @@ void Housekeeping::forget_emitted()
                           "   WHERE id < coalesce((SELECT min(id) FROM outbox.event), 9223372036854775807)"
                           "     AND NOT EXISTS (SELECT FROM outbox.parked AS p WHERE p.id = emitted.id) LIMIT " +
                           std::to_string(page) + ")) RETURNING 1) SELECT count(*) FROM gone");
-            emitted_due_ = std::stoi(rows.front().front().value()) == page;
+            deleted = std::stoi(rows.front().front().value());
         });
+        if (deleted < page)
+            notes::add(emitted_is_clean);
+    }
 }
 
 void Housekeeping::discard_dead()

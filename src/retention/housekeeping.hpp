@@ -3,7 +3,6 @@
 #pragma once
 
 #include <chrono>
-#include <map>
 
 namespace outbox::relay {
 
@@ -27,9 +26,7 @@ class Housekeeping {
     static void discard_dead();
 
     Clock::time_point kept_at_{};
-    Clock::time_point warn_after_{};          // of a ring without a free slice
-    std::map<int, Clock::time_point> locked_; // slices that somebody holds a lock on: when they are tried again
-    bool emitted_due_ = false;                // event ids of truncated events are still known
+    bool has_locked_slice_ = false; // somebody's lock has kept a slice from being truncated
 };
 
 } // namespace outbox::relay

@@ -16,14 +16,13 @@
 #include "relay/store/worker_demand.hpp"
 #include "worker/commit_wakeup.hpp"
 #include "worker/disk_reserve.hpp"
+#include "worker/notes.hpp"
 #include "worker/turns.hpp"
 #include "relay/store/relay_table.hpp"
 #include "worker/server_log.hpp"
 #include "worker/worker.hpp"
 
 #include <algorithm>
-#include <map>
-#include <set>
 
 extern "C" {
 #include "storage/ipc.h"
@@ -55,12 +54,25 @@ void detach(int, Datum slot)
 
 void warn_of_full_disk()
 {
-    static Clock::time_point next_warning;
-    if (Clock::now() < next_warning)
-        return;
-    next_warning = Clock::now() + std::chrono::minutes(1);
-    pg::warn("outbox_relay: cannot clean up the log because the disk is full", "Free a few megabytes on the disk.");
+    if (notes::add("warned of a full disk", std::chrono::minutes(1)))
+        pg::warn("outbox_relay: cannot clean up the log because the disk is full", "Free a few megabytes on the disk.");
 }
+
+// The topics of the keeper's notes on what it has logged about a relay.
+std::string logged(const char *what, const Relay &relay)
+{
+    return std::string("logged ") + what + " of relay " + std::to_string(relay.relay_id);
+}
+
+// It reads one row per relay, however many records there are.
+constexpr const char *delete_orphaned_progress = R"sql(
+    WITH RECURSIVE recorded (relay_id) AS (
+        SELECT min(relay_id) FROM outbox.progress
+        UNION ALL
+        SELECT (SELECT min(p.relay_id) FROM outbox.progress AS p WHERE p.relay_id > r.relay_id)
+          FROM recorded AS r WHERE r.relay_id IS NOT NULL)
+    DELETE FROM outbox.progress
+     WHERE relay_id = ANY (ARRAY(SELECT relay_id FROM recorded EXCEPT SELECT relay_id FROM outbox.relay)))sql";
 
 class Keeper {
   public:
@@ -72,12 +84,12 @@ class Keeper {
     static bool attempt(F &&body);
     void learn();
     bool log_is_used() const;
-    bool tend(const Relay &relay);
+    bool tend(const Relay &relay) const;
     static bool change_lanes(const Relay &relay);
     void tidy();
-    void note_pause(const Relay &relay);
-    void warn_of_foreign_relay(const Relay &relay);
-    void warn_of_lock(const Relay &relay);
+    static void note_pause(const Relay &relay);
+    static void warn_of_foreign_relay(const Relay &relay);
+    static void warn_of_lock(const Relay &relay);
 
     bool gone_ = false;     // the extension, or the one it began with
     bool replaced_ = false; // by another one, which wants another keeper
@@ -85,12 +97,6 @@ class Keeper {
     bool log_is_used_ = false;
     bool anything_to_relay_ = false;
     bool has_jobs_ = false;
-    // It has only yielded its process in between, so the log knows about pauses already.
-    bool is_returning_ = own_slot().turn.yielded_at.has_value() && !own_slot().requested;
-    std::set<int> dropped_;        // relays whose lanes may still record progress
-    std::map<int, Pause> paused_;  // what the log was told
-    std::set<int> foreign_warned_; // relays
-    std::set<int> in_the_way_;     // of these relays is somebody who was told of
     Housekeeping housekeeping_;
 };
 
@@ -135,11 +141,7 @@ void Keeper::learn()
                                                         is_kind(RelayKind::webhooks) + " LIMIT 1")
                                                   .empty();
         has_jobs_ = has_running_jobs();
-        for (const Relay &relay : relays_)
-            dropped_.insert(relay.relay_id);
         relays_ = load_supervised();
-        for (const Relay &relay : relays_)
-            dropped_.erase(relay.relay_id);
         const int workers = workers_needed(relays_);
         const bool is_old = !pg::call([] { return pg::has_catalog_1_2(); });
         const RegistryLock lock;
@@ -164,22 +166,20 @@ bool Keeper::log_is_used() const
 void Keeper::tidy()
 {
     release_places(relays_);
-    std::vector<int> ended;
-    std::copy_if(dropped_.begin(), dropped_.end(), std::back_inserter(ended),
-                 [](int relay_id) { return !has_place(relay_id); });
-    if (ended.empty())
+    std::string ids;
+    for (const Relay &relay : relays_)
+        ids.append(std::to_string(relay.relay_id)).append(" ");
+    constexpr const char *tidied = "relays when their progress was tidied";
+    const std::uint64_t relays = std::hash<std::string>()(ids);
+    if (notes::find(tidied) == relays || has_dropped_lane(relays_))
         return;
-    in_transaction("removing progress of dropped relays", [&] {
-        for (const int relay_id : ended)
-            pg::query("DELETE FROM outbox.progress WHERE relay_id = $1::int", {std::to_string(relay_id)});
-    });
-    for (const int relay_id : ended)
-        dropped_.erase(relay_id);
+    in_transaction("removing progress of dropped relays", [] { pg::query(delete_orphaned_progress); });
+    notes::add(tidied, notes::forever, relays);
 }
 
 void Keeper::warn_of_foreign_relay(const Relay &relay)
 {
-    if (!foreign_warned_.insert(relay.relay_id).second || is_returning_)
+    if (!notes::add(logged("the origin", relay)))
         return;
     constexpr std::array details{"The original database may already have published its events.",
                                  "It would take messages away from the original database.",
@@ -202,7 +202,7 @@ void Keeper::warn_of_foreign_relay(const Relay &relay)
 void Keeper::warn_of_lock(const Relay &relay)
 {
     const bool changes = relay.lanes_change || relay.wanted_lanes != relay.lanes;
-    if (!changes || !in_the_way_.insert(relay.relay_id).second)
+    if (!changes || !notes::add(logged("a lock", relay)))
         return;
     pg::call([&] {
         ereport(WARNING,
@@ -216,18 +216,17 @@ void Keeper::warn_of_lock(const Relay &relay)
 // Tells the log once that a relay is paused, and that it goes on.
 void Keeper::note_pause(const Relay &relay)
 {
-    const auto noted = paused_.find(relay.relay_id);
+    const std::string topic = logged("the pause", relay);
     if (!relay.pause) {
-        if (noted != paused_.end())
+        if (notes::remove(topic))
             pg::call([&] {
                 ereport(LOG, errmsg("outbox_relay: %s \"%s\" was resumed", relay.noun(), relay.name.c_str()),
                         errdetail("Resumed by %s.", relay.resumed_by.c_str()));
             });
-        paused_.erase(relay.relay_id);
-    } else if (noted == paused_.end() || noted->second != *relay.pause) {
-        const Pause &pause = paused_[relay.relay_id] = *relay.pause;
-        if (is_returning_)
-            return;
+        return;
+    }
+    const Pause &pause = *relay.pause;
+    if (notes::add(topic, notes::forever, std::hash<std::string>()(pause.by + pause.since + pause.reason))) {
         pg::call([&] {
             ereport(LOG, errmsg("outbox_relay: %s \"%s\" is paused", relay.noun(), relay.name.c_str()),
                     errdetail("By %s, since %s%s%s.", pause.by.c_str(), pause.since.c_str(),
@@ -237,7 +236,7 @@ void Keeper::note_pause(const Relay &relay)
 }
 
 // Returns false if the relay must be looked at again soon.
-bool Keeper::tend(const Relay &relay)
+bool Keeper::tend(const Relay &relay) const
 {
     const LogScope scope({.relay = relay.name, .noun = relay.noun()});
     note_pause(relay);
@@ -315,12 +314,11 @@ End Keeper::run()
         }
         for (const Relay &relay : relays_)
             if (attempt([&] { settled &= tend(relay); })) {
-                in_the_way_.erase(relay.relay_id);
+                notes::remove(logged("a lock", relay));
             } else {
                 settled = false;
                 warn_of_lock(relay);
             }
-        is_returning_ = false;
         if (has_jobs_) {
             const RegistryLock lock;
             ensure_worker(WorkerKind::jobs);

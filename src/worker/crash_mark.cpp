@@ -1,5 +1,6 @@
 #include "worker/crash_mark.hpp"
 
+#include "worker/notes.hpp"
 #include "worker/registry.hpp"
 
 #include <csignal>
@@ -100,7 +101,13 @@ void outlive_crashes()
 {
     static bool forgotten = false;
     const WorkerSlot &own = own_slot();
-    if (forgotten || Clock::now() - own.attached_at < well_after)
+    // A lane that takes turns may never keep one process for that long.
+    static const Clock::time_point first_turn_at = [&] {
+        const Clock::time_point time = notes::find_time("first turn").value_or(own.attached_at);
+        notes::add_time("first turn", time);
+        return time;
+    }();
+    if (forgotten || Clock::now() - first_turn_at < well_after)
         return;
     forgotten = true;
     forget_crashes(own.key.database, own.key.id, own.key.shard);

@@ -2,6 +2,7 @@
 
 #include "pg/advisory_lock.hpp"
 #include "pg/compat.hpp"
+#include "worker/notes.hpp"
 #include "worker/server_log.hpp"
 
 #include <csignal>
@@ -243,12 +244,8 @@ StatementLimit::~StatementLimit()
 
 void warn_of_max_lanes(const char *what)
 {
-    using Clock = std::chrono::steady_clock;
-    static std::optional<Clock::time_point> warned_at;
-    const auto now = Clock::now();
-    if (warned_at && now - *warned_at < std::chrono::minutes(1))
+    if (!notes::add("warned of max_lanes", std::chrono::minutes(1)))
         return;
-    warned_at = now;
     pg::call([&] {
         ereport(WARNING, errcode(ERRCODE_CONFIGURATION_LIMIT_EXCEEDED),
                 errmsg("outbox_relay: outbox_relay.max_lanes leaves no room for %s", what),

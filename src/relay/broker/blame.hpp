@@ -1,8 +1,10 @@
 // A broker does not say which message made it close a connection. The next connections find out, by sending the
-// unanswered messages one at a time. This outlives the connections, and keeps count. Plain C++.
+// unanswered messages one at a time. This keeps count across connections, and across the turns of a
+// worker, which may yield after every failure.
 #pragma once
 
 #include "transport/publisher.hpp"
+#include "worker/notes.hpp"
 
 #include <utility>
 
@@ -19,7 +21,8 @@ class Blame {
     void answered(const transport::Outcome &outcome)
     {
         alone_.reset();
-        blamed_ = blamed_ && outcome.kind != transport::Outcome::Kind::confirmed;
+        if (outcome.kind == transport::Outcome::Kind::confirmed && std::exchange(blamed_, false))
+            notes::remove(blamed_note);
     }
     void connected() { alone_.reset(); }
 
@@ -28,26 +31,31 @@ class Blame {
     {
         if (!alone_)
             return std::nullopt;
-        failures_ = std::exchange(suspect_, alone_->message_id) == alone_->message_id ? failures_ + 1 : 1;
-        if (failures_ < failures_to_blame)
+        const bool is_new_suspect =
+            notes::add(suspect_note, notes::forever, std::hash<std::string>()(alone_->message_id));
+        const std::uint64_t failures = is_new_suspect ? 1 : notes::find(failures_note).value_or(0) + 1;
+        notes::add(failures_note, notes::forever, failures);
+        if (failures < failures_to_blame)
             return std::nullopt;
         // A broker that fails on every message must not dead-letter the whole backlog.
+        notes::add(blamed_note);
         using Kind = transport::Outcome::Kind;
         return transport::Outcome{std::exchange(blamed_, true) ? Kind::refused : Kind::unfit, alone_->token, problem,
                                   hint};
     }
 
   private:
-    static constexpr int failures_to_blame = 3; // a single failure may have another cause
+    static constexpr std::uint64_t failures_to_blame = 3; // a single failure may have another cause
+    static constexpr const char *suspect_note = "message that was alone in flight at the last failures";
+    static constexpr const char *failures_note = "failures of that message";
+    static constexpr const char *blamed_note = "blamed a message";
 
     struct Sent {
         std::string message_id;
         transport::Token token;
     };
-    std::optional<Sent> alone_; // the message in flight, if it has always been the only one
-    std::string suspect_;       // the ID of the message that was alone in flight at the last failures
-    int failures_ = 0;
-    bool blamed_ = false; // a message was dead-lettered, and none was confirmed since
+    std::optional<Sent> alone_;                          // the message in flight, if it has always been the only one
+    bool blamed_ = notes::find(blamed_note).has_value(); // a message was dead-lettered, and none was confirmed since
 };
 
 } // namespace outbox::relay

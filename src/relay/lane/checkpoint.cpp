@@ -3,6 +3,7 @@
 #include "pg/settings.hpp"
 #include "relay/store/tally_table.hpp"
 #include "relay/store/parked_table.hpp"
+#include "worker/notes.hpp"
 #include "worker/worker.hpp"
 
 extern "C" {
@@ -64,7 +65,7 @@ LanePlace load_place(const LaneIdentity &identity)
             place.progress_recorded = progress->timeline == log::current_timeline();
         }
     });
-    if (!place.progress_recorded) // once: the next record is of the new timeline
+    if (!place.progress_recorded && notes::add("logged the earlier timeline"))
         say_restored(identity, place.progress);
     return place;
 }

@@ -3,6 +3,7 @@
 #include "base/handler_error.hpp"
 #include "pg/encoding.hpp"
 #include "pg/guard.hpp"
+#include "worker/notes.hpp"
 #include "worker/worker.hpp"
 
 #include <cstdio>
@@ -92,12 +93,8 @@ void LaneDisplay::error(const std::string &utf8_message, const std::string &hint
     const std::string message = for_display(utf8_message);
     copy_text(stats_.last_error, message);
     stats_.last_error_at = GetCurrentTimestamp();
-    const auto now = std::chrono::steady_clock::now();
-    const std::string &logged = topic.empty() ? message : topic;
-    if (logged == logged_topic_ && now - logged_at_ < repeat_error_after)
+    if (!notes::add("last logged error", repeat_error_after, std::hash<std::string>()(topic.empty() ? message : topic)))
         return;
-    logged_topic_ = logged;
-    logged_at_ = now;
     pg::call([&] {
         ereport(WARNING, errmsg("outbox_relay: %s: %s", name_.c_str(), message.c_str()),
                 hint.empty() ? 0 : errhint("%s", hint.c_str()));

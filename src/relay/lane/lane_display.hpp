@@ -50,8 +50,6 @@ class LaneDisplay {
     std::string name_; // "relay default/0"
     bool holds_lease_ = false;
     stats::LaneStats stats_{};
-    std::string logged_topic_;
-    stats::LaneStats::Time logged_at_{};
     stats::LaneStats::Time memory_read_at_{};
 };
 

@@ -5,14 +5,13 @@
 #include "relay/store/claim_board.hpp"
 #include "worker/crash_mark.hpp"
 #include "relay/lane/lane_display.hpp"
+#include "worker/notes.hpp"
 #include "worker/registry.hpp"
 #include "worker/server_log.hpp"
 #include "worker/worker.hpp"
 #include "stats/lane_stats.hpp"
 
 #include <algorithm>
-#include <map>
-#include <utility>
 
 extern "C" {
 #include "utils/timestamp.h"
@@ -114,13 +113,13 @@ std::optional<TimestampTz> next_start(const Crashes &crashes)
 // Tells outbox.stats() and, once a crash, the log.
 void show_crashes(int slot, const Relay &relay, int lane, const Crashes &crashes, TimestampTz next_start)
 {
-    static std::map<std::pair<int, int>, TimestampTz> told;
     const auto count = static_cast<long long>(crashes.in_a_row);
     const std::string next = pg::call([&] { return timestamptz_to_str(next_start); });
     stats::show_failing(slot, ("crashed " + std::to_string(count) + " times in a row: is started again at " + next +
                                ", or when the relay is paused and resumed")
                                   .c_str());
-    if (std::exchange(told[{relay.relay_id, lane}], crashes.last_at) == crashes.last_at)
+    if (!notes::add("logged crashes of slot " + std::to_string(slot), well_after,
+                    static_cast<std::uint64_t>(crashes.last_at)))
         return;
     pg::call([&] {
         ereport(WARNING,
@@ -238,12 +237,12 @@ void release_place(int relay_id, int lane)
     release_slot(lane_entry(slot));
 }
 
-bool has_place(int relay_id)
+bool has_dropped_lane(const std::vector<Relay> &relays)
 {
     const RegistryLock lock;
     bool found = false;
     for_each_slot(WorkerKind::lane, MyDatabaseId,
-                  [&](const WorkerSlot &entry, int) { found |= entry.key.id == relay_id; });
+                  [&](const WorkerSlot &entry, int) { found |= relay_of(relays, entry.key.id, 0) == nullptr; });
     return found;
 }
 

@@ -18,8 +18,8 @@ void forget_crashes_of(const Relay &relay);
 void release_places(const std::vector<Relay> &relays);
 // That of one lane, unless its worker runs.
 void release_place(int relay_id, int lane);
-// Has the relay a lane, running or not?
-bool has_place(int relay_id);
+// Whether a lane whose relay is not among these still has its place.
+bool has_dropped_lane(const std::vector<Relay> &relays);
 // Has it one that runs? None that was started before comes up later.
 bool has_running_lane(int relay_id);
 

@@ -9,6 +9,7 @@ import pytest
 
 from harness import handlers, jobs
 from harness.consumer import read_queue
+from harness.proxy import Proxy
 from harness.receiver import create_webhook, first_arrivals, in_order, wait_webhook
 from harness.waiting import wait_until
 
@@ -42,6 +43,11 @@ def evict(pg, relay):
     pg.execute("SELECT outbox.emit('e0', '{}')")
     wait_until(lambda: pg.value("SELECT bool_and((relay = 'r0') = (pid IS NOT NULL)) FROM outbox.stats() WHERE relay IN ('r0', %s)",
                                 (relay,)) or not pg.execute("SELECT outbox.emit('e0', '{}')"), interval=0.3)
+
+
+def recall_workers(pg):
+    """Any change of a relay gives every worker another turn."""
+    pg.execute("SELECT outbox.alter_relay('r0', '{}')")
 
 
 @DEFAULT
@@ -179,6 +185,78 @@ def test_max_rate_holds_across_turns(stage, receiver):
         pg.execute("SELECT outbox.emit('e0', '{}')")
         times = [request.at for request in receiver.wait(count)]
     assert times[-1] - times[0] > 3.5
+
+
+@pytest.mark.server(max_worker_processes=4, outbox_relay__retention="1s")
+def test_a_keeper_that_yields_goes_on_forgetting_event_ids(stage):
+    pg = stage.pg
+    # A page of 10,000 IDs then takes longer than the keeper spends on them in one go.
+    pg.execute("""SELECT outbox.drop_relay('default');
+                  CREATE FUNCTION slow() RETURNS trigger LANGUAGE plpgsql
+                      AS 'BEGIN PERFORM pg_sleep(1) FROM gone HAVING count(*) = 10000; RETURN NULL; END';
+                  CREATE TRIGGER slow AFTER DELETE ON outbox.emitted REFERENCING OLD TABLE AS gone EXECUTE FUNCTION slow();
+                  SELECT count(outbox.emit('t', '{}', event_id => gen_random_uuid())) FROM generate_series(1, 10001)""")
+    wait_until(lambda: pg.execute("SELECT pid FROM pg_stat_activity WHERE wait_event = 'PgSleep'"))
+    pg.execute("CREATE DATABASE other")     # its keeper needs the slot
+    wait_until(lambda: pg.value("SELECT count(*) FROM outbox.emitted") == 0, 15)
+
+
+@ONE_SLOT
+def test_a_keeper_without_a_process_removes_the_progress_of_a_dropped_relay(stage):
+    pg = stage.pg
+    pg.execute("SELECT outbox.drop_relay('default')")
+    create_sinks(pg, 2)
+    pg.execute("SELECT outbox.emit('e1', '{}')")
+    wait_until(lambda: pg.value("SELECT count(*) FROM sunk") and not pg.pids("outbox_relay keeper"))
+    # A lane can record its progress once more while its relay is dropped.
+    pg.execute("""CREATE TEMP TABLE late AS SELECT p.* FROM outbox.progress AS p JOIN outbox.relay USING (relay_id)
+                                             WHERE name = 'r1';
+                  SELECT outbox.drop_relay('r1'); INSERT INTO outbox.progress TABLE late""")
+    wait_until(lambda: not pg.execute("SELECT relay_id FROM outbox.progress EXCEPT SELECT relay_id FROM outbox.relay"), 10)
+
+
+@ONE_SLOT
+def test_turns_neither_repeat_nor_omit_lines_of_the_server_log(stage):
+    pg = stage.pg
+    pg.set(outbox_relay__amqp_url="amqp://guest:guest@127.0.0.1:1/%2f")
+    create_sinks(pg, 2)
+    pg.execute("SELECT outbox.pause('r1'), outbox.emit('t', '{}')")
+    for _ in range(2):
+        failed_at = stage.stats()["last_error_at"]
+        recall_workers(pg)
+        wait_until(lambda: stage.stats()["last_error_at"] != failed_at)
+        evict(pg, "default")
+    pg.execute("SELECT outbox.resume('r1')")
+    wait_until(lambda: '"r1" was resumed' in pg.log_text(), 10)
+    assert [pg.log_text().count(line) for line in ('"r1" is paused', "WARNING:  outbox_relay: relay default/0")] == [1, 1]
+
+
+@pytest.mark.server(max_worker_processes=4, connected=False)
+@pytest.mark.extended
+def test_a_message_that_kills_the_connection_is_found_across_turns_and_only_one_is_dead_lettered(stage):
+    pg, proxy = stage.pg, Proxy(stage.broker.port)
+    proxy.poison = b"poison"
+    try:
+        create_sinks(pg, 1)
+        pg.execute("""SELECT outbox.emit('t', '"poison"') FROM generate_series(1, 2)""")
+        pg.set(outbox_relay__amqp_url=f"amqp://guest:guest@127.0.0.1:{proxy.port}/%2f")
+        wait_until(lambda: recall_workers(pg) or pg.value("SELECT count(*) FROM outbox.parked") == 2, 60, interval=0.4)
+    finally:
+        proxy.close()
+    assert pg.execute("SELECT state::text FROM outbox.parked ORDER BY id") == [("dead",), ("parked",)]
+
+
+@ONE_SLOT
+@pytest.mark.extended
+def test_max_rate_of_a_job_holds_across_turns(stage):
+    pg = stage.pg
+    pg.execute("SELECT outbox.drop_relay('default');" + OLD_ROWS.format(100))
+    create_sinks(pg, 1)
+    pg.execute("SELECT outbox.alter_relay('r0', '{\"event_types\": \"old.*\"}')")
+    job = jobs.backfill(pg, "old", relay="r0", max_rate=1)
+    wait_until(lambda: recall_workers(pg) or jobs.show(pg, job, "emitted") >= 5, interval=0.1)
+    assert pg.value("""SELECT min(gap) > '0.8 s'
+                         FROM (SELECT created_at - lag(created_at) OVER (ORDER BY id) AS gap FROM outbox.event) AS gaps""")
 
 
 @ONE_SLOT
