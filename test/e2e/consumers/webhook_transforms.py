@@ -206,6 +206,6 @@ def test_a_result_far_above_the_limit_is_refused_in_little_memory(pg, receiver, 
     create_webhook(pg, receiver, "a", **SHAPE | {"transform": "app.huge"})
     emit(pg, 1, 1)
     wait_webhook(pg, "a", "failed > 0")
-    assert "16777216 bytes" in pg.value("SELECT error FROM outbox.webhook_attempt")
+    assert pg.value("SELECT last_error FROM outbox.webhooks") == "transform failed (SQLSTATE 54000)"
     status = Path(f"/proc/{pg.value('SELECT pid FROM outbox.stats()')}/status").read_text(encoding="utf-8")
     assert int(re.search(r"VmHWM:\s*(\d+) kB", status).group(1)) < 100_000
