@@ -5,6 +5,7 @@
 #include "log/utf8.hpp"
 #include "pg/attempt.hpp"
 #include "pg/guard.hpp"
+#include "pg/jsonb_size.hpp"
 #include "pg/modules.hpp"
 #include "pg/text_view.hpp"
 
@@ -60,30 +61,12 @@ void check_interrupts()
         pg::call([] { CHECK_FOR_INTERRUPTS(); });
 }
 
-// Whether the text is sure to exceed the limit. Printing it could take a gigabyte, because a number such as 1e100000
-// is small only in jsonb. Server regime.
-bool is_too_large_to_print(Jsonb *schema)
-{
-    std::size_t size = 0;
-    JsonbValue value;
-    JsonbIterator *iterator = JsonbIteratorInit(&schema->root);
-    while (const JsonbIteratorToken token = JsonbIteratorNext(&iterator, &value, false)) {
-        const bool is_scalar = token == WJB_KEY || token == WJB_VALUE || token == WJB_ELEM;
-        if (is_scalar && value.type == jbvNumeric)
-            size += strlen(DatumGetCString(DirectFunctionCall1(numeric_out, NumericGetDatum(value.val.numeric))));
-        else
-            size += is_scalar && value.type == jbvString ? value.val.string.len + 1 : 1;
-        if (size > Validator::max_schema_kilobytes * 1024)
-            return true;
-    }
-    return false;
-}
-
 std::unique_ptr<Validator> compile(Jsonb *schema, bool is_registering)
 {
     const auto create = reinterpret_cast<Validator::Factory>(pg::load_module("schema"));
     try {
-        if (pg::call([&] { return is_too_large_to_print(schema); }))
+        constexpr std::size_t limit = Validator::max_schema_kilobytes * 1024;
+        if (pg::call([&] { return pg::least_text_size(schema, limit); }) > limit)
             throw std::invalid_argument("it is larger than " + std::to_string(Validator::max_schema_kilobytes) + " kB");
         const std::string_view json = pg::call([&] { return log::to_utf8(JsonbToCString(nullptr, &schema->root, 0)); });
         return std::unique_ptr<Validator>(create(json, {matches, pattern_problem, check_interrupts, is_registering}));

@@ -15,6 +15,7 @@
 #include "log/write/append.hpp"
 #include "log/header_names.hpp"
 #include "pg/extension.hpp"
+#include "pg/jsonb_size.hpp"
 #include "pg/settings.hpp"
 
 #include <charconv>
@@ -30,6 +31,8 @@ namespace {
 
 constexpr std::size_t event_type_limit = 255; // bytes: an AMQP routing key
 constexpr int header_name_limit = 128;        // bytes
+constexpr const char *large_payload_hint =
+    "Emit a reference to the data, or raise this setting and the broker's limit.";
 
 // The arguments' places, in the order of the SQL signature.
 enum Argument : int {
@@ -76,7 +79,7 @@ void check_payload(const text *json)
     if (size > limit)
         ereport(ERROR, errcode(ERRCODE_PROGRAM_LIMIT_EXCEEDED),
                 errmsg("payload of %zu bytes exceeds outbox_relay.max_message_size (%zu bytes)", size, limit),
-                errhint("Emit a reference to the data, or raise this setting and the broker's limit."));
+                errhint("%s", large_payload_hint));
 }
 
 // A number travels as a 64-bit integer or as a double.
@@ -118,8 +121,16 @@ void check_header(const JsonbValue &name, const JsonbValue &value)
 
 constexpr Size max_headers_size = 4096;
 
+// A larger payload is measured before it is printed. The text of a smaller one is at most a few megabytes.
+constexpr Size harmless_jsonb_size = 1024;
+
 text *json_text(Jsonb *json)
 {
+    const std::size_t limit = pg::settings::kilobytes(pg::settings::max_message_size);
+    if (VARSIZE(json) > harmless_jsonb_size && pg::least_text_size(json, limit) > limit)
+        ereport(ERROR, errcode(ERRCODE_PROGRAM_LIMIT_EXCEEDED),
+                errmsg("payload exceeds outbox_relay.max_message_size (%zu bytes)", limit),
+                errhint("%s", large_payload_hint));
     StringInfoData out;
     start_text(&out, VARSIZE(json));
     JsonbToCString(&out, &json->root, VARSIZE(json));

@@ -2,13 +2,13 @@
 
 #include "log/utf8.hpp"
 #include "pg/array.hpp"
+#include "pg/jsonb_size.hpp"
 #include "relay/message/transform.hpp"
 
 extern "C" {
 #include "access/detoast.h"
 #include "catalog/pg_type_d.h"
 #include "utils/builtins.h"
-#include "utils/jsonb.h"
 }
 
 namespace outbox::relay {
@@ -26,32 +26,12 @@ void require_room(std::size_t size, std::size_t room)
                 errhint("Return less data for one event."));
 }
 
-std::size_t least_text_size(const JsonbValue &value)
-{
-    if (value.type == jbvString)
-        return value.val.string.len + strlen(R"("")");
-    if (value.type != jbvNumeric)
-        return 1;
-    char *number = DatumGetCString(DirectFunctionCall1(numeric_out, NumericGetDatum(value.val.numeric)));
-    const std::size_t size = strlen(number);
-    pfree(number);
-    return size;
-}
-
-// The stored size is no bound for the text: the number 1e100000 takes a few bytes. And the server's function for the
-// text can neither be limited nor cancelled, so the values are measured first.
 const char *text_of_jsonb(Datum datum, std::size_t room)
 {
     require_room(toast_raw_datum_size(datum) / densest_text, room + VARHDRSZ);
     Jsonb *json = DatumGetJsonbP(datum);
-    JsonbIterator *values = JsonbIteratorInit(&json->root);
-    std::size_t size = 0;
-    JsonbValue value;
-    while (const JsonbIteratorToken token = JsonbIteratorNext(&values, &value, false)) {
-        CHECK_FOR_INTERRUPTS();
-        if (token == WJB_KEY || token == WJB_VALUE || token == WJB_ELEM)
-            require_room(size += least_text_size(value), room);
-    }
+    const std::size_t size = pg::least_text_size(json, room);
+    require_room(size, room);
     return JsonbToCString(nullptr, &json->root, static_cast<int>(size));
 }
 

@@ -27,3 +27,11 @@ def test_oversized_options_are_refused(with_roles):
                 with pytest.raises(psycopg.errors.InvalidParameterValue, match="more than"):
                     session.execute("SELECT outbox." + call.format(f"jsonb_build_object('{key}', {value})"))
         assert memory.finish() < 150 * 2 ** 20
+
+
+def test_an_oversized_payload_is_refused_before_it_is_printed(brokerless):
+    with brokerless.connect() as session:
+        memory = PeakMemory(session.info.backend_pid)
+        with pytest.raises(psycopg.errors.ProgramLimitExceeded, match="exceeds outbox_relay.max_message_size"):
+            session.execute("SELECT outbox.emit('a.b', (SELECT jsonb_agg(1e131000) FROM generate_series(1, 3000)))")
+        assert memory.finish() < 50 * 2 ** 20
