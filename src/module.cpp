@@ -1,5 +1,5 @@
 // The front door: the server loads the library here, and the parts are hooked up.
-#include "capture/ddl/before_ddl.hpp"
+#include "capture/utility/before_ddl.hpp"
 #include "capture/event/trace_context.hpp"
 #include "log/write/append.hpp"
 #include "log/write/clock.hpp"

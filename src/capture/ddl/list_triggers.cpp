@@ -68,17 +68,30 @@ void drop_list_triggers(Oid oid, Oid parent)
     CommandCounterIncrement();
 }
 
+// The copies on partitions do not count.
+bool is_list_trigger(HeapTuple row)
+{
+    const auto *trigger = reinterpret_cast<Form_pg_trigger>(GETSTRUCT(row));
+    return !trigger->tgisinternal && !OidIsValid(trigger->tgparentid) &&
+           trigger->tgfoid == pg::function_oid(list_trigger_function);
+}
+
 } // namespace
 
 List *tables_reporting_to(Oid parent)
 {
     List *tables = scan_catalog(TriggerRelationId, Anum_pg_trigger_tgconstrrelid, parent, [](HeapTuple row) {
-        const auto *trigger = reinterpret_cast<Form_pg_trigger>(GETSTRUCT(row));
-        const bool reports = !trigger->tgisinternal && !OidIsValid(trigger->tgparentid) &&
-                             trigger->tgfoid == pg::function_oid(list_trigger_function);
-        return reports ? trigger->tgrelid : InvalidOid;
+        return is_list_trigger(row) ? reinterpret_cast<Form_pg_trigger>(GETSTRUCT(row))->tgrelid : InvalidOid;
     });
     return list_delete_oid(tables, InvalidOid);
+}
+
+List *parents_of_list_table(Oid table)
+{
+    List *parents = scan_catalog(TriggerRelationId, Anum_pg_trigger_tgrelid, table, [](HeapTuple row) {
+        return is_list_trigger(row) ? reinterpret_cast<Form_pg_trigger>(GETSTRUCT(row))->tgconstrrelid : InvalidOid;
+    });
+    return list_delete_oid(parents, InvalidOid);
 }
 
 void resolve_lists(const Rule &rule)

@@ -8,6 +8,8 @@ namespace outbox::capture {
 
 // The OIDs of the tables that have a trigger for the lists of `parent`. Locks none of them.
 List *tables_reporting_to(Oid parent);
+// The reverse: the tables whose lists this one has a trigger for.
+List *parents_of_list_table(Oid table);
 
 // Checks that the caller owns the tables that become lists, and spells their columns as the tables do.
 void resolve_lists(const Rule &rule);

@@ -1,8 +1,9 @@
-#include "capture/ddl/before_ddl.hpp"
+#include "capture/utility/before_ddl.hpp"
 
 #include "capture/ddl/meaning_guard.hpp"
 #include "capture/ddl/trigger_guard.hpp"
 #include "capture/queue/commit_queue.hpp"
+#include "capture/utility/entity_locks.hpp"
 #include "pg/before_commit.hpp"
 
 extern "C" {
@@ -63,6 +64,7 @@ void on_utility(PlannedStmt *planned, const char *text, bool read_only_tree, Pro
                 ParamListInfo parameters, QueryEnvironment *environment, DestReceiver *receiver,
                 QueryCompletion *completion)
 {
+    lock_entities(planned->utilityStmt, context);
     const bool endangers_queue = needs_flush(planned->utilityStmt, context);
     if (endangers_queue && has_pending_events())
         (void)flush_pending_events();
