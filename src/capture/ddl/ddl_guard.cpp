@@ -13,6 +13,7 @@
 #include "capture/ddl/ddl_report.hpp"
 #include "capture/ddl/deferred_list_checks.hpp"
 #include "capture/ddl/deferred_renames.hpp"
+#include "capture/ddl/former_names.hpp"
 #include "capture/ddl/list_edit.hpp"
 #include "capture/ddl/list_triggers.hpp"
 #include "capture/ddl/meaning_guard.hpp"
@@ -157,8 +158,11 @@ void guard(List *changes)
                 break;
         if (meaning != nullptr)
             check_meaning(meaning, *stored, first.is_of_column() || first.renames_relation() ? ERROR : WARNING);
-        if (edited)
+        if (edited) {
             store_rule(*stored);
+            foreach (change, changes)
+                remember_former_name(*stored, *static_cast<SchemaChange *>(lfirst(change)));
+        }
         if (stored->rule.lists.size() < list_count) // the rule no longer names the table that was dropped
             guard_contract(*stored);
     }
@@ -255,7 +259,9 @@ Datum outbox_guard_rules(PG_FUNCTION_ARGS)
     } else if (IsA(call->parsetree, CreateTrigStmt)) {
         guard_new_triggers();
     } else {
-        guard(altered_objects(call->parsetree));
+        List *changes = altered_objects(call->parsetree);
+        guard(changes);
+        guard_former_names(call->parsetree, changes);
         guard_renamed_schema(call->parsetree);
         guard_new_constraints(call->parsetree);
         if (IsA(call->parsetree, AlterTableStmt))

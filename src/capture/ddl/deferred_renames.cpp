@@ -1,5 +1,6 @@
 #include "capture/ddl/deferred_renames.hpp"
 
+#include "capture/ddl/former_names.hpp"
 #include "capture/ddl/meaning_guard.hpp"
 #include "capture/ddl/rule_edit.hpp"
 #include "capture/schema/contract.hpp"
@@ -24,13 +25,14 @@ struct Rename {
 pg::TransactionList<Oid> waiting_triggers;
 pg::TransactionList<Rename> renames;
 
-// The new name is looked up, because the rename may have been repeated or rolled back.
-bool follow(StoredRule *stored, const Rename &rename)
+// The new name is looked up, because the rename may have been repeated or rolled back. It is null if there is none.
+SchemaChange as_it_is_now(const Rename &rename)
 {
     SchemaChange change = rename.change;
-    change.new_name =
+    const char *name =
         change.is_of_column() ? get_attname(change.object, rename.column, true) : get_rel_name(change.object);
-    return change.new_name != nullptr && strcmp(change.name, change.new_name) != 0 && rename_in_sql(stored, change);
+    change.new_name = name != nullptr && strcmp(name, change.name) != 0 ? name : nullptr;
+    return change;
 }
 
 void follow_all(StoredRule *stored)
@@ -42,7 +44,8 @@ void follow_all(StoredRule *stored)
     for (; rounds < round_limit; rounds++) {
         bool edited = false;
         for (int i = 0; i < renames.size(); i++)
-            edited |= follow(stored, renames.at(i));
+            if (const SchemaChange change = as_it_is_now(renames.at(i)); change.new_name != nullptr)
+                edited |= rename_in_sql(stored, change);
         if (!edited)
             break;
     }
@@ -57,6 +60,8 @@ void follow_all(StoredRule *stored)
     else if (rounds > 0)
         pg::despite_read_only([&] {
             store_rule(*stored);
+            for (int i = 0; i < renames.size(); i++)
+                remember_former_name(*stored, as_it_is_now(renames.at(i)));
             record_contract(stored->rule); // a renamed column can rename a member of the payload
         });
 }

@@ -147,6 +147,15 @@ const ListRule *find_affected_list(const Rule &rule, const SchemaChange &change)
     return found != rule.lists.end() ? &*found : nullptr;
 }
 
+bool is_in_lists(const Rule &rule, const SchemaChange &change)
+{
+    return std::ranges::any_of(rule.lists, [&](const ListRule &list) {
+        return is_column_of(rule, list, change) &&
+               (list.key.has(change.name) || list.value.has(change.name) ||
+                mentions_any(condition_rule(rule, list, change.object), lappend(NIL, pstrdup(change.name))));
+    });
+}
+
 bool rename_schema_in_lists(Rule *rule, const char *schema, const char *new_name)
 {
     bool changed = false;

@@ -11,6 +11,9 @@ namespace outbox::capture {
 bool follow_in_lists(Rule *rule, const SchemaChange &change);
 bool rename_schema_in_lists(Rule *rule, const char *schema, const char *new_name);
 
+// Whether a list names the column that the change is about.
+bool is_in_lists(const Rule &rule, const SchemaChange &change);
+
 // A list that the change may have broken; null: none.
 const ListRule *find_affected_list(const Rule &rule, const SchemaChange &change);
 

@@ -78,6 +78,11 @@ bool rename_at_error(Rule *rule, const ErrorData *error, const SchemaChange &cha
     return false;
 }
 
+bool is_in_keys(const Rule &rule, const char *column)
+{
+    return for_each_use(rule, column, [](const ColumnKey &, int) {});
+}
+
 bool rename_in_keys(Rule *rule, const char *column, const char *new_name)
 {
     for (const ColumnDefault &key : column_defaults)

@@ -7,6 +7,8 @@
 
 namespace outbox::capture {
 
+bool is_in_keys(const Rule &rule, const char *column);
+
 // For a column of the rule's own table.
 bool rename_in_keys(Rule *rule, const char *column, const char *new_name);
 

@@ -1,0 +1,145 @@
+"""Migrations of several steps on the tables of a rule with lists, beside the application's writes."""
+
+import json
+import random
+import threading
+from concurrent.futures import ThreadPoolExecutor
+
+import psycopg
+import pytest
+
+from harness import seeds
+from harness.waiting import wait_until
+
+SCHEMA = """
+    CREATE EXTENSION outbox_relay;
+    CREATE TABLE parent (id int PRIMARY KEY, name text, rank int);
+    CREATE TABLE tags (parent_id int, tag text, gone bool);
+    CREATE TABLE notes (parent_id int, note text) PARTITION BY HASH (parent_id);
+    CREATE TABLE notes_0 PARTITION OF notes FOR VALUES WITH (MODULUS 1, REMAINDER 0);
+    CREATE TABLE kinds (id int, label text);
+    CREATE INDEX tags_index ON tags (parent_id);
+    CREATE INDEX ON notes (parent_id);
+    INSERT INTO parent VALUES (1);
+"""
+LISTS = {"tags": {"table": "tags", "key": "parent_id", "value": "tag", "condition": "gone IS NULL"},
+         "notes": {"table": "notes", "key": "parent_id", "value": "note"}}
+RULE = {"lists": LISTS, "watch": ["name"], "enrich": {"kind": "(SELECT max(k.label) FROM kinds AS k)"}}
+WRITES = {"parent": "UPDATE parent SET name = random()", "tags": "INSERT INTO tags VALUES (1, 'a')",
+          "notes": "INSERT INTO notes VALUES (1, 'a')", "notes_0": "INSERT INTO notes_0 VALUES (1, 'a')"}
+
+
+@pytest.fixture
+def pg(make_server):
+    server = make_server(outbox_relay__databases="none").start()
+    server.execute(SCHEMA)
+    server.execute("SELECT outbox.track('parent', %s)", (json.dumps(RULE),))
+    return server
+
+
+def warnings_of(pg, *transactions):
+    """Runs each in a session of its own."""
+    found = []
+    for sql in transactions:
+        with pg.connect() as session:
+            session.add_notice_handler(lambda notice: notice.severity == "WARNING" and found.append(notice.message_primary))
+            session.execute(sql)
+    return found
+
+
+def swap(table, column, kind):
+    return [f"ALTER TABLE {table} ADD fresh {kind}; CREATE INDEX ON {table} (fresh)", f"UPDATE {table} SET fresh = {column}",
+            f"ALTER TABLE {table} RENAME {column} TO was_{len(column)}", f"ALTER TABLE {table} RENAME fresh TO {column}"]
+
+
+LIST_COLUMNS = [("tags", "parent_id", "int"), ("tags", "tag", "text"), ("tags", "gone", "bool")]
+
+
+def test_swapping_a_column_of_a_list_in_one_transaction_needs_the_list_again(pg):
+    for column in LIST_COLUMNS:
+        with pytest.raises(psycopg.errors.DependentObjectsStillExist, match=f"new column public.tags.{column[1]}"):
+            pg.execute("; ".join(swap(*column)))
+        again = f"SELECT outbox.alter_rule('parent', '{json.dumps({'lists': LISTS})}')"
+        assert warnings_of(pg, "; ".join([*swap(*column), again])) == []
+    pg.execute(WRITES["tags"])
+    assert pg.execute("SELECT payload -> 'data' -> 'tags' FROM outbox.event") == [(["a"],)]
+
+
+def test_swapping_a_column_that_a_rule_uses_is_reported_across_sessions(pg):
+    for column in [*LIST_COLUMNS, ("parent", "name", "text"), ("kinds", "label", "text")]:
+        assert warnings_of(pg, *swap(*column)) == [
+            f'the rule of table "parent" does not use the new column public.{column[0]}.{column[1]}']
+
+
+def test_swapping_a_table_that_a_rule_reads_is_reported_across_sessions(pg):
+    for table in ("tags", "kinds"):
+        assert warnings_of(pg, f"ALTER TABLE {table} RENAME TO old_{table}", f"CREATE TABLE {table} (LIKE old_{table})") == [
+            f'the rule of table "parent" does not use the new table public.{table}']
+
+
+def test_renames_that_swap_nothing_are_not_reported(pg):
+    assert warnings_of(pg, "ALTER TABLE tags RENAME tag TO label", "ALTER TABLE tags RENAME label TO tag",
+                       "ALTER TABLE tags RENAME TO labels", "ALTER TABLE labels RENAME TO tags",
+                       *swap("parent", "rank", "int"), "ALTER TABLE notes ADD tag text") == []
+    pg.execute("""COMMENT ON TRIGGER "!outbox_capture" ON parent IS 'mine'; ALTER TABLE tags RENAME tag TO word""")
+    assert pg.value("SELECT count(*) FROM pg_description WHERE description = 'mine'") == 1
+
+
+def is_waiting(pg, session):
+    return pg.value("SELECT cardinality(pg_blocking_pids(%s)) > 0", (session.info.backend_pid,))
+
+
+def test_a_migration_of_two_tables_does_not_deadlock_with_a_write_in_between(pg):
+    pairs = [("parent", "tags"), ("tags", "parent"), ("tags", "notes"), ("notes_0", "tags"), ("parent", "notes_0")]
+    cases = [(f"ALTER TABLE {first} DISABLE ROW LEVEL SECURITY", second) for first, second in pairs]
+    cases += [(first, "parent") for first in ("TRUNCATE tags", "ALTER TABLE tags RENAME gone TO left_at", "DROP INDEX tags_index",
+                                              "LOCK tags")]
+    for first, second in cases:
+        with pg.connect(autocommit=False) as migration, pg.connect() as application, ThreadPoolExecutor() as pool:
+            migration.execute(first)
+            write = pool.submit(application.execute, WRITES[second])
+            wait_until(lambda: is_waiting(pg, application), 10, "the write waits", interval=0.01)
+            migration.execute(f"ALTER TABLE {second} DISABLE ROW LEVEL SECURITY")
+            migration.commit()
+            assert write.result().rowcount == 1, first
+
+
+def test_a_migration_of_one_table_lets_the_others_be_read(pg):
+    with pg.connect(autocommit=False) as migration:
+        migration.execute("ALTER TABLE tags ADD weight int")
+        pg.execute("SET lock_timeout = '1s'; TABLE parent; TABLE notes")
+
+
+def test_migrations_do_not_deadlock_with_transactions_that_write_the_tables_in_any_order(pg):
+    stop, seed = threading.Event(), seeds.chosen()
+    pg.execute("INSERT INTO parent SELECT generate_series(2, 4)")
+
+    def write(number):
+        chance = random.Random(seed + number)
+        statements = [f"UPDATE parent SET name = random() WHERE id = {number}", f"DELETE FROM tags WHERE parent_id = {number}",
+                      f"INSERT INTO tags VALUES ({number}, 'a')", f"INSERT INTO notes VALUES ({number}, 'a')"]
+        with pg.connect() as session:
+            while not stop.is_set():
+                with session.transaction():
+                    for statement in chance.sample(statements, chance.randint(1, 3)):
+                        session.execute(statement)
+
+    chance = random.Random(seed)
+    with ThreadPoolExecutor() as pool:
+        writers = [pool.submit(write, number) for number in range(1, 5)]
+        try:
+            for _ in range(15):
+                tables = chance.sample(["parent", "tags", "notes"], 3)
+                assert warnings_of(pg, "; ".join(f"ALTER TABLE {table} DISABLE ROW LEVEL SECURITY" for table in tables)) == []
+        finally:
+            stop.set()
+        for writer in writers:
+            writer.result()
+
+
+def test_the_checks_of_a_migration_wait_for_its_commit_despite_close_all(pg):
+    again = f"SELECT outbox.alter_rule('parent', '{json.dumps({'lists': LISTS})}')"
+    steps = ["BEGIN", *swap(*LIST_COLUMNS[0]), "SAVEPOINT s", "CLOSE ALL", "ROLLBACK TO s"]
+    with pytest.raises(psycopg.errors.DependentObjectsStillExist):
+        pg.execute("; ".join([*steps, "COMMIT"]))
+    assert warnings_of(pg, "; ".join([*steps, again, "COMMIT"])) == []
