@@ -12,6 +12,7 @@ try {
     return pg::call([&] {
         const pg::Caller worker = relay::enter_sandbox(backfill.owner, 0);
         // In a conflict with a migration, the backfill yields before the migration checks for deadlocks.
+        (void)NewGUCNestLevel(); // the role's own settings are on the sandbox's level, which ends this one too
         pg::set_nested({{"lock_timeout", "100ms"}, {"deadlock_timeout", "10ms"}});
         const capture::Snapshots snapshots = capture::emit_snapshots(&backfill, size);
         relay::leave_sandbox(worker);
