@@ -172,9 +172,11 @@ class Postgres:
     def _write_settings(self):
         own = {"port": str(self.port), "unix_socket_directories": str(self.directory)}
         lines = [f"{name} = '{value}'" for name, value in {**self.settings, **own}.items()]
-        conf = self.data / "postgresql.auto.conf"
+        # A process that is still handling the previous reload must not read half a file.
+        conf = self.data / "postgresql.auto.conf.new"
         conf.write_text("\n".join(lines) + "\n", encoding="utf-8")
         processes.own(conf)
+        conf.replace(conf.with_suffix(""))
 
     # Clients
 
