@@ -5,14 +5,16 @@ complete server: `make install` into it takes no rights, and the system's own se
 
 The build directory is kept, so the next build compiles only what has changed.
 
-    python3 -m harness.build                builds and prints the path of the pg_config to use
-    python3 -m harness.build --directory    prints the build directory
+    python3 -m harness.build                    builds and prints the path of the pg_config to use
+    python3 -m harness.build --directory        prints the build directory
+    python3 -m harness.build --major-version    prints that of the server
 """
 
 import fcntl
 import filecmp
 import hashlib
 import os
+import re
 import shutil
 import subprocess
 import sys
@@ -35,6 +37,10 @@ def system_pg_config():
 
 def ask(pg_config, what):
     return subprocess.run([pg_config, f"--{what}"], check=True, stdout=subprocess.PIPE, text=True).stdout.strip()
+
+
+def major_version():
+    return re.search(r"\d+", ask(system_pg_config(), "version")).group()
 
 
 def directory(source=SOURCE):
@@ -121,4 +127,4 @@ def build(source=SOURCE, progress=None, modules=None):
 
 
 if __name__ == "__main__":
-    print(directory() if sys.argv[1:] == ["--directory"] else build())
+    print({"": build, "--directory": directory, "--major-version": major_version}["".join(sys.argv[1:])]())

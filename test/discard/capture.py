@@ -1,0 +1,75 @@
+"""Each feature of capture, while every lock acquisition invalidates all plans and cached catalog entries."""
+
+import json
+
+import pytest
+
+SCHEMA = """
+    CREATE TYPE mood AS ENUM ('fine');
+    CREATE FUNCTION positive(n int) RETURNS bool IMMUTABLE LANGUAGE plpgsql AS 'BEGIN RETURN n > 0; END';
+    CREATE TABLE t (id int PRIMARY KEY, name text, mood mood, updated_at timestamptz DEFAULT now()) {partitioned};
+    CREATE TABLE tags (t_id int, tag text);
+    CREATE INDEX ON tags (t_id);
+"""
+PLAIN = SCHEMA.format(partitioned="")
+PARTITIONED = SCHEMA.format(partitioned="PARTITION BY RANGE (id)") + "CREATE TABLE rest PARTITION OF t DEFAULT;"
+LISTS = {"lists": {"tags": {"table": "tags", "key": "t_id", "value": "tag", "condition": "positive(t_id)"}}}
+ENRICH = {"enrich": {"tags": "ARRAY(SELECT tag FROM tags WHERE t_id = $1.id)"}}
+
+
+def track(**rule):
+    return f"SELECT outbox.track('t', $${json.dumps({'columns': ['id', 'name', 'mood']} | rule)}$$);"
+
+
+def events(pg):
+    return pg.execute("SELECT event_type, payload -> 'data' ->> 'name', payload -> 'data' -> 'tags' FROM outbox.event ORDER BY id")
+
+
+WRITERS = {"plain": (PLAIN + track(condition="positive(id)", mask={"mood": "redact"}), None),
+           "enrich": (PLAIN + track(**ENRICH), []),
+           "at commit": (PARTITIONED + track(serialize="commit", **ENRICH), ["x"]),
+           "coalesce": (PLAIN + track(coalesce=True, on_failure="record", **ENRICH), ["x"]),
+           "lists": (PARTITIONED + track(**LISTS), ["x"])}
+
+
+@pytest.mark.parametrize("rule", WRITERS)
+def test_a_write_makes_its_event(discarding, brokerless, rule):
+    setup, tags = WRITERS[rule]
+    session = discarding(setup)
+    with session.transaction():
+        session.execute("INSERT INTO t VALUES (1, 'a', 'fine'); SAVEPOINT s; INSERT INTO tags VALUES (1, 'x')")
+    assert events(brokerless) == [("t.created", "a", tags)]
+
+
+def test_a_batch_of_rule_queries_survives(discarding, brokerless):
+    discarding(PLAIN + track(serialize="commit", **ENRICH)).execute("INSERT INTO t SELECT generate_series(1, 4), 'a'")
+    assert events(brokerless) == [("t.created", "a", [])] * 4
+
+
+def test_a_failure_is_recorded_at_commit_and_reconciled(discarding, brokerless):
+    session = discarding(PLAIN + track(coalesce=True, on_failure="record", enrich={"n": "1 / (SELECT count(*) FROM tags)"}))
+    with session.transaction():
+        session.execute("INSERT INTO t VALUES (1, 'a')")
+    brokerless.execute("INSERT INTO tags VALUES (1, 'x')")
+    session.execute("SELECT outbox.reconcile('t')")
+    assert events(brokerless) == [("t.created", "a", None)]
+
+
+def test_emit_preview_and_capture_off_work(discarding, brokerless):
+    session = discarding(PLAIN + track(**LISTS))
+    assert session.execute("""SELECT event_type FROM outbox.preview('t', 'insert', NULL, '{"id": 1}')""").fetchall() == [
+        ("t.created",)]
+    session.execute("SELECT outbox.emit('a.b', '{}', event_id => gen_random_uuid()), outbox.capture_off(); INSERT INTO t VALUES (1)")
+    assert [event_type for event_type, *_ in events(brokerless)] == ["a.b", "outbox.uncaptured"]
+
+
+def test_a_rule_follows_a_migration(discarding, brokerless):
+    session = discarding(PLAIN + track(**ENRICH))
+    with session.transaction():
+        session.execute("ALTER TABLE tags RENAME TO labels")
+    assert "labels" in brokerless.value("SELECT rule #>> '{enrich,tags}' FROM outbox.rules")
+
+
+def test_a_list_is_tracked_and_follows_a_migration(discarding, brokerless):
+    discarding(PLAIN).execute(track(**LISTS) + "ALTER TABLE tags RENAME tag TO label")
+    assert brokerless.value("SELECT rule #>> '{lists,tags,value}' FROM outbox.rules") == "label"
