@@ -1,6 +1,7 @@
 #include "relay/flow/claims.hpp"
 
 #include <gtest/gtest.h>
+#include <malloc.h>
 
 namespace outbox::relay {
 namespace {
@@ -59,6 +60,22 @@ TEST_F(ClaimsTest, OfOneKeySeveralMayBeOutInOneMessageAndComeBackInOrder)
     EXPECT_EQ(publish_all(), Ids({2}));
     claims_.confirmed(second);
     EXPECT_EQ(publish_all(), Ids({3}));
+}
+
+// A handler's lane chooses its claims in this way, and never asks for the next ready one.
+TEST_F(ClaimsTest, ClaimsThatAreFoundAtRestAndSettledLeaveNoMemoryBehind)
+{
+    const auto allocated = [] { return mallinfo2().uordblks + mallinfo2().hblkhd; };
+    const std::size_t before = allocated();
+    for (std::int64_t id = 1; id < 100'000; id += 2) {
+        add(id, key_a);
+        add(id + 1, key_a);
+        for (const Seq seq : claims_.find_at_rest([](const Claim &) { return true; })) {
+            claims_.published(seq);
+            claims_.confirmed(seq);
+        }
+    }
+    EXPECT_LT(allocated(), before + 50'000);
 }
 
 TEST_F(ClaimsTest, AGatheredOneMayBeSettledAndTheNextOfItsKeyIsReady)

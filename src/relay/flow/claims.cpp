@@ -170,6 +170,9 @@ void Claims::drop_settled_prefix()
         claims_.pop_front();
         ++first_;
     }
+    // A handler's lane never calls next_ready(), so nothing else would remove its entries.
+    while (!ready_.empty() && ready_.top() < first_)
+        ready_.pop();
 }
 
 log::IdRanges Claims::outstanding() const
