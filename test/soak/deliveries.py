@@ -1,0 +1,110 @@
+"""The destinations of the soak test: a queue, an inbox behind a second queue, a handler and three webhooks."""
+
+import json
+
+from copies import Copy
+from harness import roles
+from harness.receiver import create_webhook
+from tracked_tables import Table, seen_by_rule
+
+EXCHANGE = "plane.event_stream"
+QUEUE, INBOX_QUEUE = "soak", "soak.inbox"
+HANDLER_ROLES = {"handler": "auditor", "inbox": "clerk"}
+TRANSFORM_ROLES = ("ann", "bob")
+STORED_ENTITY = "state"     # only its events get the large stored body
+
+# The handler also writes to a tracked table, so a rule runs inside a worker, and calls the same function as the handler.
+TALLY = Table("tally", "tally", {}, data=f"to_jsonb(t) || jsonb_build_object('seen', '{seen_by_rule('shop')}')", owner="shop")
+TABLES = """
+    CREATE TABLE handled (place bigint GENERATED ALWAYS AS IDENTITY, role text, seen text, event jsonb);
+    CREATE TABLE tally (id text PRIMARY KEY, events int, deleted_at timestamptz);
+    CREATE TABLE stored AS SELECT jsonb_agg(md5(i::text)) AS body FROM generate_series(1, 1000) AS i;
+    GRANT SELECT, INSERT, UPDATE ON handled, tally, stored TO users;
+    SELECT outbox.track('tally', '{"coalesce": true, "enrich": {"seen": "seen()"}}')"""
+FUNCTIONS = [
+    """CREATE OR REPLACE FUNCTION public.handle(event jsonb) RETURNS void LANGUAGE plpgsql AS $$
+       BEGIN
+           IF current_user = 'auditor' AND event ->> 'entity_type' LIKE 'mixed%' THEN
+               INSERT INTO tally VALUES (event ->> 'entity_type', 1) ON CONFLICT (id) DO UPDATE SET events = tally.events + 1;
+           END IF;
+           INSERT INTO handled (role, seen, event) VALUES (current_user, seen(), event);
+       END $$""",
+    """CREATE OR REPLACE FUNCTION public.with_seen(event jsonb, destination text) RETURNS jsonb STABLE LANGUAGE plpgsql
+           AS $$ BEGIN RETURN jsonb_build_object('event', event, 'seen', visible()); END $$""",
+    """CREATE OR REPLACE FUNCTION public.stored_body(event jsonb, destination text) RETURNS jsonb STABLE LANGUAGE sql
+           AS 'SELECT body FROM stored'""",
+]
+# A transform may have to wait for VACUUM FULL. If one fails, a quick retry keeps that fault from also stalling the run.
+WEBHOOK = {"transform_timeout": 5000, "retry_schedule": [1] * 100}
+
+TAKE_HANDLED = "WITH taken AS (DELETE FROM handled RETURNING *) SELECT role, seen, event FROM taken ORDER BY place"
+FAILURES = """
+    SELECT 'relay ' || relay, last_error FROM outbox.stats() WHERE refused > 0
+    UNION ALL SELECT 'inbox', last_error FROM outbox.inbox_stats() WHERE failed > 0
+    UNION ALL SELECT 'webhook ' || name,
+                     concat_ws(': ', last_error, (SELECT max(response) FROM outbox.webhook_attempts WHERE name = w.name))
+                FROM outbox.webhooks AS w WHERE failed + dropped > 0
+    UNION ALL SELECT kind || ' ' || name, error FROM outbox.dead_letters
+    UNION ALL SELECT 'capture', f::text FROM outbox.capture_failure AS f"""
+
+
+def create(pg, receiver):
+    roles.run(pg, "shop", ";".join([TABLES, *FUNCTIONS]))
+    pg.execute("SELECT outbox.create_relay('handler', %s)", (json.dumps({"handler": "public.handle", "role": "auditor"}),))
+    pg.execute("SELECT outbox.create_inbox('inbox', %s)",
+               (json.dumps({"queue": INBOX_QUEUE, "handler": "public.handle", "role": "clerk", "dedup_retention": 60}),))
+    for role in TRANSFORM_ROLES:
+        create_webhook(pg, receiver, role, transform="public.with_seen", role=role, **WEBHOOK)
+    create_webhook(pg, receiver, "stored", transform="public.stored_body", role="ann", entities=STORED_ENTITY, **WEBHOOK)
+
+
+class Deliveries:
+    """Moves what has arrived into one copy per destination, and keeps no bodies."""
+
+    def __init__(self, session, consumer, receiver, findings):
+        self._session = session
+        self._consumer = consumer
+        self._receiver = receiver
+        self._findings = findings
+        self.copies = {name: Copy(name, findings, exactly_once=name in HANDLER_ROLES)
+                       for name in ("queue", *HANDLER_ROLES, *TRANSFORM_ROLES)}
+        self._stored_body = session.execute("SELECT body FROM stored").fetchone()[0]
+        self._stored_due, self._stored_arrived = set(), set()
+
+    def collect(self, _=None):
+        for message in self._consumer.messages():
+            self.copies["queue"].apply(message.envelope)
+            if message.key[0] == STORED_ENTITY and not message.event_type.endswith(".snapshot"):
+                self._stored_due.add(message.event_id)
+        handled = self._session.execute(TAKE_HANDLED)
+        names = {role: name for name, role in HANDLER_ROLES.items()}
+        for role, seen, event in handled:
+            self._check_seen("a handler", seen, role)
+            self.copies[names[role]].apply(event)
+        while self._receiver.requests:
+            self._take_request(self._receiver.requests.pop(0))
+
+    def _take_request(self, request):
+        name = request.path.lstrip("/")
+        if name == "stored":
+            self._stored_arrived.add(request.headers["webhook-id"])
+            self._findings.expect("a stored body was damaged", request.json == self._stored_body, True, "equal")
+            self._findings.count("stored bodies")
+        else:
+            self._check_seen("a transform", request.json["seen"], name)
+            self.copies[name].apply(request.json["event"])
+
+    def _check_seen(self, who, seen, expected):
+        self._findings.expect(f"{who} saw the wrong rows", seen, expected, expected)
+        self._findings.count("row security checks")
+
+    def differences(self, tables, snapshots):
+        """What is still wrong, by kind, given the data of all rows and the number of snapshots for each destination."""
+        changes = set().union(*(copy.changes for copy in self.copies.values()))
+        found = {"the webhook with the stored body differs from the queue": sorted(self._stored_due ^ self._stored_arrived)}
+        for name, copy in self.copies.items():
+            found[f"the copy of {name} differs from the tables"] = copy.differences(tables)
+            found[f"{name} lacks an event that others got"] = sorted(changes - copy.changes)
+            if len(copy.snapshots) != snapshots[name]:
+                found[f"{name} did not get its backfills"] = [f"{len(copy.snapshots)} of {snapshots[name]} snapshots"]
+        return {kind: examples for kind, examples in found.items() if examples}

@@ -1,0 +1,62 @@
+"""Whether the extension's tables and the memory of the server's processes level off."""
+
+import statistics
+import time
+from collections import defaultdict
+
+from harness import processes
+
+# The slices of a partitioned table count together, because they fill and empty in turn.
+TABLE_SIZES = """
+    SELECT 'table ' || coalesce(pg_partition_root(oid), oid::regclass), sum(pg_total_relation_size(oid))::bigint
+      FROM pg_class WHERE relnamespace = 'outbox'::regnamespace AND relkind = 'r' GROUP BY 1"""
+# Workers that take turns get a new process each time, so a series follows a name and not a process ID.
+PROCESSES = """
+    SELECT 'process ' || coalesce(nullif(application_name, ''), backend_type), pid FROM pg_stat_activity
+     WHERE backend_type LIKE 'outbox%' OR application_name LIKE 'soak %'"""
+
+# Sizes fluctuate, most of all those of workers that have only just started. So a series counts as growing only if its lower
+# quartile in the last third of the run exceeds its upper quartile in the middle third. The first third fills caches and the log.
+#
+# Steady growth from zero gives these a ratio of 1.29. Tables also follow the load, which depends on the machine.
+TABLE_GROWTH = 1.15
+# Memory starts at several megabytes, so a ratio would hide a leak. The slack allows for allocators that grow in steps.
+SLACK = 256 * 1024
+
+
+class Levels:
+    def __init__(self, session):
+        self._session = session
+        self._began = time.monotonic()
+        self._samples = defaultdict(list)
+
+    def sample(self, _=None):
+        sizes = self._session.execute(TABLE_SIZES).fetchall()
+        sizes += [(name, processes.anonymous_memory(pid)) for name, pid in self._session.execute(PROCESSES)]
+        for name, size in sizes:
+            if size:
+                self._samples[name].append((time.monotonic() - self._began, size))
+
+    def _quartiles(self, seconds):
+        """For each series, its three quartiles in the middle third of the run, and those in the last third."""
+        def in_third(samples, number):
+            return [size for at, size in samples if number <= 3 * at / seconds < number + 1]
+
+        parts = {name: (in_third(samples, 1), in_third(samples, 2)) for name, samples in sorted(self._samples.items())}
+        return {name: [statistics.quantiles(part) for part in both] for name, both in parts.items() if min(map(len, both)) > 1}
+
+    def check(self, seconds, findings):
+        for name, (middle, last) in self._quartiles(seconds).items():
+            medians = f"{middle[1] / 1024:.0f} kB, then {last[1] / 1024:.0f} kB"
+            print(f"{name}: {medians}")
+            if last[0] > middle[2] * (TABLE_GROWTH if name.startswith("table") else 1) + SLACK:
+                findings.fault(f"{name} does not level off", medians)
+
+    def summary(self, seconds):
+        quartiles = self._quartiles(seconds)
+
+        def total(kind, part):
+            return sum(both[part][1] for name, both in quartiles.items() if name.startswith(kind)) / 2**20
+
+        return (f"tables {total('table', 0):.1f} then {total('table', 1):.1f} MB, "
+                f"memory {total('process', 0):.1f} then {total('process', 1):.1f} MB")
