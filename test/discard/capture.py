@@ -63,6 +63,14 @@ def test_emit_preview_and_capture_off_work(discarding, brokerless):
     assert [event_type for event_type, *_ in events(brokerless)] == ["a.b", "outbox.uncaptured"]
 
 
+def test_a_rule_is_altered_and_its_list_is_written_without_capture(discarding, brokerless):
+    session = discarding(PLAIN + track(entity="thing", **LISTS))
+    session.execute("""SELECT outbox.alter_rule('t', '{"watch": ["name"]}')""")
+    session.execute("SELECT outbox.capture_off(); INSERT INTO tags VALUES (1, 'x')")
+    assert brokerless.execute("SELECT event_type, entity_type FROM outbox.event") == [("outbox.uncaptured", "thing")]
+    assert brokerless.value("SELECT rule -> 'watch' FROM outbox.rules") == ["name"]
+
+
 def test_a_rule_follows_a_migration(discarding, brokerless):
     session = discarding(PLAIN + track(**ENRICH))
     with session.transaction():

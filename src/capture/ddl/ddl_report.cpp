@@ -52,13 +52,13 @@ bool has_subcommand(Node *command, AlterTableType type)
     return false;
 }
 
-List *scan_catalog(Oid catalog, AttrNumber column, Oid value, Oid (*oid_of)(HeapTuple))
+List *scan_catalog(Oid catalog, AttrNumber column, Oid value, Oid (*oid_of)(HeapTuple), Oid index)
 {
     List *oids = NIL;
     ScanKeyData key;
     ScanKeyInit(&key, column, BTEqualStrategyNumber, F_OIDEQ, ObjectIdGetDatum(value));
     Relation rows = table_open(catalog, AccessShareLock);
-    SysScanDesc scan = systable_beginscan(rows, InvalidOid, false, nullptr, 1, &key);
+    SysScanDesc scan = systable_beginscan(rows, index, OidIsValid(index), nullptr, 1, &key);
     while (HeapTuple tuple = systable_getnext(scan))
         oids = list_append_unique_oid(oids, oid_of(tuple));
     systable_endscan(scan);

@@ -31,6 +31,6 @@ List *reported_tables();
 bool has_subcommand(Node *command, AlterTableType type);
 
 // What oid_of gives for each row of a catalog whose column (of type oid) has the value.
-List *scan_catalog(Oid catalog, AttrNumber column, Oid value, Oid (*oid_of)(HeapTuple));
+List *scan_catalog(Oid catalog, AttrNumber column, Oid value, Oid (*oid_of)(HeapTuple), Oid index = InvalidOid);
 
 } // namespace outbox::capture

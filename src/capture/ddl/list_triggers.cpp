@@ -88,9 +88,12 @@ List *tables_reporting_to(Oid parent)
 
 List *parents_of_list_table(Oid table)
 {
-    List *parents = scan_catalog(TriggerRelationId, Anum_pg_trigger_tgrelid, table, [](HeapTuple row) {
-        return is_list_trigger(row) ? reinterpret_cast<Form_pg_trigger>(GETSTRUCT(row))->tgconstrrelid : InvalidOid;
-    });
+    List *parents = scan_catalog(
+        TriggerRelationId, Anum_pg_trigger_tgrelid, table,
+        [](HeapTuple row) {
+            return is_list_trigger(row) ? reinterpret_cast<Form_pg_trigger>(GETSTRUCT(row))->tgconstrrelid : InvalidOid;
+        },
+        TriggerRelidNameIndexId);
     return list_delete_oid(parents, InvalidOid);
 }
 

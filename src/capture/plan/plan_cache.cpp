@@ -170,11 +170,11 @@ CapturePlan *compile_for(const TriggerData *call, MemoryContext context)
 
 } // namespace
 
-CapturePlan *find_plan(const TriggerData *call)
+CapturePlan *find_plan(Oid trigger)
 {
     if (cached_plans == nullptr)
         create_cache();
-    const CachedPlan *cached = find(call->tg_trigger->tgoid);
+    const CachedPlan *cached = find(trigger);
     return likely(cached != nullptr && !cached->stale) ? cached->plan : nullptr;
 }
 

@@ -18,7 +18,7 @@ extern "C" {
 namespace outbox::capture {
 
 // The plan that is there; null: it is to be made.
-CapturePlan *find_plan(const TriggerData *call);
+CapturePlan *find_plan(Oid trigger);
 
 // Makes the plan. Raises what is wrong with the rule in the trigger's argument.
 CapturePlan *make_plan(const TriggerData *call);

@@ -33,16 +33,13 @@ void for_each_field(Change &change, Number &&number, Bytes &&bytes)
 
 CapturePlan *cached_plan(Relation table)
 {
-    const Trigger *named = find_trigger(table, row_trigger_name);
-    if (named == nullptr)
-        return nullptr;
-    TriggerData call{.tg_event = TRIGGER_EVENT_ROW, .tg_relation = table, .tg_trigger = const_cast<Trigger *>(named)};
-    CapturePlan *plan = find_plan(&call);
-    const Oid oid = named->tgoid;
+    const Oid trigger = trigger_oid(table, row_trigger_name);
+    CapturePlan *plan = OidIsValid(trigger) ? find_plan(trigger) : nullptr;
     ListCell *cell = nullptr;
-    foreach (cell, plan == nullptr ? capture_triggers(table) : NIL) { // copies, which outlast an invalidation
-        call.tg_trigger = static_cast<Trigger *>(lfirst(cell));
-        if (call.tg_trigger->tgoid == oid)
+    foreach (cell, plan == nullptr && OidIsValid(trigger) ? capture_triggers(table) : NIL) {
+        const TriggerData call{
+            .tg_event = TRIGGER_EVENT_ROW, .tg_relation = table, .tg_trigger = static_cast<Trigger *>(lfirst(cell))};
+        if (call.tg_trigger->tgoid == trigger)
             plan = make_checked_plan(&call);
     }
     return plan != nullptr && plan->entity != nullptr ? plan : nullptr;

@@ -10,6 +10,7 @@ extern "C" {
 #include "catalog/pg_class.h"
 #include "catalog/pg_inherits.h"
 #include "catalog/pg_trigger.h"
+#include "commands/trigger.h"
 #include "utils/acl.h"
 #include "utils/builtins.h"
 #include "utils/lsyscache.h"
@@ -43,6 +44,16 @@ List *find_partitions(Relation table)
                            RelationGetRelid(table));
 }
 
+// The next invalidation frees the result, and any catalog lookup can process one.
+Trigger *find_cached_trigger(Relation table, const char *name)
+{
+    const TriggerDesc *triggers = table->trigdesc;
+    for (int i = 0; triggers != nullptr && i < triggers->numtriggers; i++)
+        if (strcmp(triggers->triggers[i].tgname, name) == 0)
+            return &triggers->triggers[i];
+    return nullptr;
+}
+
 // The name of a trigger that is no copy of a partitioned table's; null: there is none.
 const char *find_own_capture(Relation partition)
 {
@@ -50,7 +61,7 @@ const char *find_own_capture(Relation partition)
     const TriggerDesc *triggers = partition->trigdesc;
     for (int i = 0; triggers != nullptr && i < triggers->numtriggers; i++)
         if (triggers->triggers[i].tgfoid == capture && !triggers->triggers[i].tgisclone)
-            return triggers->triggers[i].tgname;
+            return pstrdup(triggers->triggers[i].tgname);
     return nullptr;
 }
 
@@ -94,13 +105,16 @@ Relation open_target(Oid table)
     return relation;
 }
 
+Oid trigger_oid(Relation table, const char *name)
+{
+    const Trigger *trigger = find_cached_trigger(table, name);
+    return trigger != nullptr ? trigger->tgoid : InvalidOid;
+}
+
 const Trigger *find_trigger(Relation table, const char *name)
 {
-    const TriggerDesc *triggers = table->trigdesc;
-    for (int i = 0; triggers != nullptr && i < triggers->numtriggers; i++)
-        if (strcmp(triggers->triggers[i].tgname, name) == 0)
-            return &triggers->triggers[i];
-    return nullptr;
+    TriggerDesc only{.triggers = find_cached_trigger(table, name), .numtriggers = 1};
+    return only.triggers != nullptr ? CopyTriggerDesc(&only)->triggers : nullptr;
 }
 
 void refuse_tracked_partition(Relation table)
@@ -151,7 +165,7 @@ void refuse_captured_partitions(Relation table)
 
 void warn_of_earlier_triggers(Relation table)
 {
-    const TriggerDesc *triggers = table->trigdesc;
+    const TriggerDesc *triggers = CopyTriggerDesc(table->trigdesc);
     for (int i = 0; triggers != nullptr && i < triggers->numtriggers; i++) {
         const Trigger &trigger = triggers->triggers[i];
         if (strcmp(trigger.tgname, row_trigger_name) >= 0)

@@ -35,8 +35,10 @@ void refuse_captured_partitions(Relation table);
 // AFTER ROW triggers that fire before ours see and make changes out of order.
 void warn_of_earlier_triggers(Relation table);
 
-// Null if there is none. Valid until the table's triggers change.
+// Null if there is none. It is a copy, because any invalidation of the table frees the relation cache's triggers.
 const Trigger *find_trigger(Relation table, const char *name);
+// InvalidOid if there is none.
+Oid trigger_oid(Relation table, const char *name);
 
 // Schema and name, quoted.
 const char *qualified_name(Relation table);

@@ -1,6 +1,7 @@
 #include "capture/utility/entity_locks.hpp"
 
 #include "capture/ddl/list_triggers.hpp"
+#include "capture/rule/target.hpp"
 #include "pg/array.hpp"
 #include "pg/compat.hpp"
 
@@ -10,6 +11,7 @@ extern "C" {
 #include "catalog/namespace.h"
 #include "catalog/partition.h"
 #include "catalog/pg_inherits.h"
+#include "commands/trigger.h"
 #include "storage/lmgr.h"
 #include "utils/lsyscache.h"
 }
@@ -85,8 +87,11 @@ List *tables_of_entities(Oid table)
 {
     List *parents = NIL;
     ListCell *cell = nullptr;
-    foreach (cell, lcons_oid(table, get_partition_ancestors(table)))
-        parents = list_concat(lappend_oid(parents, lfirst_oid(cell)), parents_of_list_table(lfirst_oid(cell)));
+    foreach (cell, lcons_oid(table, get_partition_ancestors(table))) {
+        parents = list_concat(parents, parents_of_list_table(lfirst_oid(cell)));
+        if (OidIsValid(get_trigger_oid(lfirst_oid(cell), row_trigger_name, true)))
+            parents = lappend_oid(parents, lfirst_oid(cell));
+    }
     List *tables = NIL;
     foreach (cell, parents)
         if (List *children = tables_reporting_to(lfirst_oid(cell)))

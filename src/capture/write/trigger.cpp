@@ -146,7 +146,7 @@ const ErrorData *try_plan(FunctionCallInfo fcinfo, const TriggerData *call, Capt
 // Null: the rule cannot be compiled, which is recorded.
 CapturePlan *plan_of_trigger(FunctionCallInfo fcinfo, const TriggerData *call)
 {
-    CapturePlan *plan = find_plan(call);
+    CapturePlan *plan = find_plan(call->tg_trigger->tgoid);
     if (likely(plan != nullptr))
         return plan;
 
