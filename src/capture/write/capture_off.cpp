@@ -6,6 +6,7 @@
 #include "capture/queue/commit_queue.hpp"
 #include "log/write/append.hpp"
 #include "pg/attempt.hpp"
+#include "pg/before_commit.hpp"
 #include "pg/extension.hpp"
 #include "pg/read_only.hpp"
 
@@ -14,7 +15,6 @@ extern "C" {
 #include "utils/builtins.h"
 #include "utils/lsyscache.h"
 #include "utils/memutils.h"
-#include "utils/snapmgr.h"
 }
 
 namespace outbox::capture {
@@ -133,11 +133,9 @@ void hand_over(int place, SubTransactionId parent)
     remove(place);
 }
 
-// All subtransactions have ended: a table has one entry. A long reason goes into a TOAST table, which takes a snapshot,
-// and at this point of a commit there is none.
+// All subtransactions have ended: a table has one entry.
 void write_events()
 {
-    PushActiveSnapshot(GetTransactionSnapshot());
     ListCell *cell = nullptr;
     foreach (cell, off->tables) {
         const auto *table = static_cast<Uncaptured *>(lfirst(cell));
@@ -149,7 +147,15 @@ void write_events()
         event.headers = with_depth_header(nullptr);
         pg::despite_read_only([&] { log::append(event); });
     }
-    PopActiveSnapshot();
+    off->tables = NIL;
+}
+
+// Whoever has dropped the extension in this transaction has dropped the log.
+void write_at_commit()
+{
+    flush_unless_flushing(); // those events come first
+    if (off != nullptr && OidIsValid(pg::extension_oid()))
+        write_events();
 }
 
 // The other events of the handler's transaction are captured again.
@@ -162,21 +168,8 @@ void end_with_call()
 
 void on_transaction(XactEvent event, void *)
 {
-    switch (event) {
-    case XACT_EVENT_PRE_COMMIT:
-    case XACT_EVENT_PRE_PREPARE:
-        // Whoever has dropped the extension in this transaction has dropped the log.
-        if (off != nullptr && off->tables != NIL && OidIsValid(pg::extension_oid()))
-            write_events();
-        break;
-    case XACT_EVENT_COMMIT:
-    case XACT_EVENT_PREPARE:
-    case XACT_EVENT_ABORT:
+    if (event == XACT_EVENT_COMMIT || event == XACT_EVENT_PREPARE || event == XACT_EVENT_ABORT)
         off = nullptr;
-        break;
-    default:
-        break;
-    }
 }
 
 // Subtransactions are numbered as they start, so those inside of one have higher numbers.
@@ -239,8 +232,10 @@ bool capture_is_off()
 void count_uncaptured(Oid table, const Trigger &trigger, Operation operation)
 {
     Uncaptured *entry = find(table, GetCurrentSubTransactionId(), list_length(off->tables));
-    if (entry == nullptr)
+    if (entry == nullptr) {
         entry = add(table, trigger);
+        pg::before_commit(write_at_commit);
+    }
     entry->changes[static_cast<int>(operation)]++;
 }
 
