@@ -20,6 +20,7 @@ extern "C" {
 #include "access/xlog.h"
 #include "executor/tuptable.h"
 #include "utils/rel.h"
+#include "utils/snapmgr.h"
 #include "utils/timestamp.h"
 #include "utils/xid8.h"
 }
@@ -190,6 +191,11 @@ EventId take_id()
 EventId append(const NewEvent &event, pg_uuid_t *event_id_out)
 {
     require_writable();
+    // Storing a value out of line needs a snapshot, and so do triggers on the log. Between its queries, a worker has
+    // none.
+    const bool had_snapshot = ActiveSnapshotSet();
+    if (unlikely(!had_snapshot))
+        PushActiveSnapshot(GetTransactionSnapshot());
     const WriteTarget *target = nullptr;
     Relation slice = open_write_target(&target);
     const EventId id = event.id.value != 0 ? event.id : next_id();
@@ -202,6 +208,8 @@ EventId append(const NewEvent &event, pg_uuid_t *event_id_out)
     ExecClearTuple(row);
     fire_after_insert(slice, stored);
     table_close(slice, NoLock);
+    if (unlikely(!had_snapshot))
+        PopActiveSnapshot();
 
     note_event_written(event);
     if (event_id_out != nullptr)

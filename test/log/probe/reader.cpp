@@ -13,5 +13,6 @@
 #include "log/read/window_query.cpp"
 #include "pg/extension.cpp"
 #include "pg/guard.cpp"
+#include "pg/jsonb_size.cpp"
 #include "pg/option_limits.cpp"
 #include "pg/query.cpp"
