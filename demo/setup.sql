@@ -1,5 +1,5 @@
 -- The superuser's part, once per database: after Plane's tables exist (tables.sql), and before its rules (plane.sql).
-CREATE EXTENSION outbox_relay;
+CREATE EXTENSION IF NOT EXISTS outbox_relay;
 
 SELECT outbox.alter_relay('default', '{"exchange": "plane.event_stream", "exchange_type": "fanout"}');
 

@@ -64,6 +64,18 @@ def template(workdir, pg_config):
 
 
 @pytest.fixture(scope="session")
+def installed_template(workdir, pg_config, template):
+    """The same with the extension. Creating it costs more than most tests do. No worker has run in it."""
+    server = Postgres(workdir / "installed_template", pg_config, {"outbox_relay.databases": "none"}).create(template)
+    try:
+        server.start().install().stop()
+    finally:
+        server.destroy()
+    server.preinstalled = True
+    return server
+
+
+@pytest.fixture(scope="session")
 def session_broker(workdir):
     broker = Broker(workdir / "broker").create()
     try:
@@ -80,20 +92,31 @@ def broker(session_broker):
 
 @pytest.fixture
 def make_server(request, workdir, pg_config, template):
-    """make_server(**settings): a server that is not started yet; removed after the test, which fails if it logged a fault."""
+    """make_server(**settings): a server that is not started yet; removed after the test, which fails if it logged a fault.
+
+    With installed=True, the server's install() may have nothing left to do. That holds for only one server of a test,
+    because the copies of a template have the same log ID.
+    """
     made = []
 
-    def make(**settings):
+    def make(installed=False, **settings):
         directory = Path(tempfile.mkdtemp(prefix="pg.", dir=workdir))
         directory.chmod(0o755)
         server = Postgres(directory, pg_config, {name.replace("__", "."): value for name, value in settings.items()})
-        made.append(server.create(template))
+        is_first = installed and not any(other.preinstalled for other in made)
+        made.append(server.create(request.getfixturevalue("installed_template") if is_first else template))
         return server
 
     yield make
     for server in made:
         server.remove()
     assert [fault for server in made for fault in server.faults] == []
+
+
+@pytest.fixture
+def start_installed(make_server):
+    """start_installed(**settings): a running server with the extension."""
+    return lambda **settings: make_server(installed=True, **settings).start().install()
 
 
 @pytest.fixture
@@ -106,7 +129,7 @@ def stage(request, broker, make_server):
     bound, connected = settings.pop("bound", True), settings.pop("connected", True)
     if connected:
         settings.setdefault("outbox_relay__amqp_url", broker.url())
-    opened = Stage(make_server(**settings), broker)
+    opened = Stage(make_server(installed=True, **settings), broker)
     try:
         yield opened.open(bind=bound)
     finally:
@@ -155,10 +178,10 @@ def receiver():
 
 
 @pytest.fixture
-def brokerless(make_server):
+def brokerless(start_installed):
     """A running server without the relay `default`, whose webhooks may reach loopback."""
-    server = make_server(outbox_relay__webhook_allowed_networks="127.0.0.1/32").start()
-    server.execute("CREATE EXTENSION outbox_relay; SELECT outbox.drop_relay('default')")
+    server = start_installed(outbox_relay__webhook_allowed_networks="127.0.0.1/32")
+    server.execute("SELECT outbox.drop_relay('default')")
     return server
 
 

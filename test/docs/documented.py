@@ -8,10 +8,8 @@ from harness.pages import blocks, section, sections
 
 
 @pytest.fixture
-def pg(make_server):
-    server = make_server().start()
-    server.execute("CREATE EXTENSION outbox_relay")
-    return server
+def pg(start_installed):
+    return start_installed()
 
 
 def run(pg, dbname, file, sql):

@@ -47,9 +47,8 @@ SPELLINGS = (
 
 
 @pytest.fixture
-def catalog(make_server):
-    pg = make_server().start()
-    pg.execute("CREATE EXTENSION outbox_relay")
+def catalog(start_installed):
+    pg = start_installed()
     return pg.execute(CATALOG)
 
 

@@ -20,9 +20,8 @@ def event_of(session, type, value):
 
 @pytest.mark.parametrize("path, rows", [(DOCS / "reference/types.md", 15), (Path(__file__).with_name("more_types.md"), 80)],
                          ids=["manual", "more"])
-def test_every_line_of_the_page_is_what_an_event_holds(make_server, note, path, rows):
-    pg = make_server().start()
-    pg.execute("CREATE EXTENSION outbox_relay")
+def test_every_line_of_the_page_is_what_an_event_holds(start_installed, note, path, rows):
+    pg = start_installed()
     page = path.read_text(encoding="utf-8")
     wrong = []
     with pg.connect() as session:

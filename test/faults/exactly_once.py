@@ -37,9 +37,9 @@ def prepare(pg, events):
 
 
 @pytest.mark.parametrize("events", [10_000, FULL])
-def test_a_handler_relay_takes_effect_exactly_once(make_server, note, events):
-    pg = make_server(wal_writer_delay="10ms").start()
-    pg.execute("CREATE EXTENSION outbox_relay; SELECT outbox.drop_relay('default')")
+def test_a_handler_relay_takes_effect_exactly_once(start_installed, note, events):
+    pg = start_installed(wal_writer_delay="10ms")
+    pg.execute("SELECT outbox.drop_relay('default')")
     prepare(pg, events)
     handlers.create_relay(pg, lanes=2, max_rate=5000)
     handlers.emit(pg, KEYS, events // KEYS)

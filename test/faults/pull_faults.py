@@ -38,8 +38,8 @@ def wire(source):
 
 
 def make_puller(make_server, port):
-    pg = make_server().start()
-    pg.execute("CREATE EXTENSION outbox_relay; SELECT outbox.drop_relay('default');" + handlers.SCHEMA)
+    pg = make_server(installed=True).start().install()
+    pg.execute("SELECT outbox.drop_relay('default');" + handlers.SCHEMA)
     handlers.create_relay(pg)
     import_tables(pg, port)
     adopt(pg)

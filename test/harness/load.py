@@ -82,7 +82,7 @@ class Load(Stage):
         settings.setdefault("outbox_relay__max_in_flight", MAX_IN_FLIGHT)
         settings.setdefault("outbox_relay__stop_timeout", "20s")        # all confirms come in time on a busy machine, too
         self.pg_settings = settings
-        self.pg = self.make_server(**settings)
+        self.pg = self.make_server(installed=True, **settings)
         if self.moved_to:
             self.pg.move(self.moved_to)
         self.pg.environment = self.environment
@@ -100,8 +100,8 @@ class Load(Stage):
         self.broker.declare(self.place(relay), self.place(relay), self.exchange_type, self.binding, **self.queue_arguments)
 
     def install(self, session):
-        """Extension, relays and table, in a database without them."""
-        session.execute("CREATE EXTENSION outbox_relay")
+        """Extension, relays and table."""
+        session.execute("CREATE EXTENSION IF NOT EXISTS outbox_relay")
         for relay, options in self.relays.items():
             create = "alter_relay" if relay == "default" else "create_relay"
             session.execute(f"SELECT outbox.{create}(%s, %s::jsonb)",

@@ -42,6 +42,7 @@ class Postgres:
         self.settings = {**DEFAULTS, **(settings or {})}
         self.environment = {}       # variables that the server is started with
         self.process = None
+        self.preinstalled = False   # its template had the extension
         self.faults = []            # what its log showed when it was removed
 
     # Life
@@ -55,8 +56,15 @@ class Postgres:
                            "-E", "UTF8", "--locale=C.UTF-8", "--data-checksums", "--no-sync"], timeout=120)
         else:
             processes.run(["cp", "-a", str(template.data), str(self.data)], timeout=120)
+            self.preinstalled = template.preinstalled
         self.log.touch()
         processes.own(self.log)
+        return self
+
+    def install(self):
+        """Creates the extension in the database postgres, unless the template had it."""
+        if not self.preinstalled:
+            self.execute("CREATE EXTENSION outbox_relay")
         return self
 
     def move(self, directory):

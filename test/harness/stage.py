@@ -18,8 +18,7 @@ class Stage:
         """Declares the queue, starts the server and creates the extension."""
         if bind:
             self.broker.declare(self.queue)
-        self.pg.start()
-        self.pg.execute("CREATE EXTENSION outbox_relay")
+        self.pg.start().install()
         return self
 
     def connect_broker(self):

@@ -19,9 +19,8 @@ def probe_sql(pg_config):
 
 
 @pytest.fixture
-def log(make_server, probe_sql):
+def log(start_installed, probe_sql):
     """A running server with the extension and the probe. No worker's transactions are in the way of those looked at."""
-    server = make_server(autovacuum="off", outbox_relay__databases="none").start()
-    server.execute("CREATE EXTENSION outbox_relay")
+    server = start_installed(autovacuum="off", outbox_relay__databases="none")
     server.execute(probe_sql)
     return server

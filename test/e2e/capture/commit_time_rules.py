@@ -27,7 +27,7 @@ def queries():
 
 @pytest.fixture
 def pg(make_server, queries):
-    return tracker.install(make_server(outbox_relay__databases="none").start(), queries)
+    return tracker.install(make_server(installed=True, outbox_relay__databases="none").start(), queries)
 
 
 def assign_then_rename(chance, issues):

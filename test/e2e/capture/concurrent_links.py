@@ -26,7 +26,7 @@ LINKS = {"issue_assignees": ("assignee_id", PEOPLE), "issue_labels": ("label_id"
 @pytest.fixture
 def pg(make_server):
     """Plane, with a few issues, and rules that lock a key when its row changes. commit_time_rules.py has the others."""
-    server = tracker.install(make_server().start(), queries=True)
+    server = tracker.install(make_server(installed=True).start(), queries=True)
     tracker.set_serialize(server, "null")
     server.execute("INSERT INTO labels (id, name) SELECT unnest(%s::uuid[]), 'a label'", (LABELS,))
     server.execute("INSERT INTO issues (id, name) SELECT unnest(%s::uuid[]), 'an issue'", (issues(),))

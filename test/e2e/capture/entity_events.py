@@ -15,7 +15,6 @@ from harness.waiting import wait_until
 
 ORDERS = 6
 SCHEMA = """
-    CREATE EXTENSION outbox_relay;
     CREATE TABLE orders (id int PRIMARY KEY, status int NOT NULL DEFAULT 0);
     CREATE TABLE tags (id serial PRIMARY KEY, order_id int REFERENCES orders ON DELETE CASCADE, tag int, hidden bool);
     CREATE INDEX ON tags (order_id);
@@ -49,8 +48,8 @@ CHANGES = {
 
 
 @pytest.fixture
-def pg(make_server):
-    server = make_server(outbox_relay__databases="none", deadlock_timeout="10ms").start()
+def pg(start_installed):
+    server = start_installed(outbox_relay__databases="none", deadlock_timeout="10ms")
     server.execute(SCHEMA)
     return server
 
@@ -189,7 +188,7 @@ def test_lists_survive_a_dump_and_restore(pg, jobs):
 @pytest.mark.parametrize("version", ["1.0", "1.1"])
 def test_an_older_catalog_coalesces_and_gets_lists_with_its_update(make_server, version):
     pg = make_server(outbox_relay__databases="none").start()
-    tables, lists = SCHEMA.replace("outbox_relay;", f"outbox_relay VERSION '{version}';").split("SELECT outbox.track")
+    tables, lists = f"CREATE EXTENSION outbox_relay VERSION '{version}'; {SCHEMA}".split("SELECT outbox.track")
     pg.execute(tables + """SELECT outbox.track('orders', '{"coalesce": true}')""")
     pg.execute("INSERT INTO orders VALUES (1); UPDATE orders SET status = 1")
     with pytest.raises(psycopg.errors.ObjectNotInPrerequisiteState, match="needs version 1.2"):

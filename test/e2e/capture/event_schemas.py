@@ -36,7 +36,7 @@ def accepts(session, payload):
 
 @pytest.mark.extended
 def test_a_wrong_type_or_a_missing_column_does_not_validate(make_server, note):
-    pg = tracker.install(make_server().start())
+    pg = tracker.install(make_server(installed=True).start())
     pg.execute("INSERT INTO issues (name) VALUES ('a');"
                " INSERT INTO issue_assignees (issue_id, assignee_id) SELECT id, id FROM issues")
     damaged = 0

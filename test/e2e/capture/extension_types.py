@@ -6,10 +6,8 @@ import pytest
 
 
 @pytest.fixture
-def pg(make_server):
-    server = make_server().start()
-    server.execute("CREATE EXTENSION outbox_relay")
-    return server
+def pg(start_installed):
+    return start_installed()
 
 
 def data(pg):

@@ -40,7 +40,7 @@ def test_a_commit_survives_what_other_sessions_do_to_the_catalog(pg, rule):
 
 
 def test_a_commit_under_planes_rules_survives_an_analyze(make_server):
-    pg = tracker.install(make_server(outbox_relay__databases="none").start())
+    pg = tracker.install(make_server(installed=True, outbox_relay__databases="none").start())
     with pg.connect(autocommit=False) as session:
         issue, = session.execute("INSERT INTO issues (name) VALUES ('a') RETURNING id::text").fetchone()
         pg.execute("ANALYZE issues")

@@ -12,7 +12,6 @@ from harness import seeds
 from harness.waiting import wait_until
 
 SCHEMA = """
-    CREATE EXTENSION outbox_relay;
     CREATE TABLE parent (id int PRIMARY KEY, name text, rank int);
     CREATE TABLE tags (parent_id int, tag text, gone bool);
     CREATE TABLE notes (parent_id int, note text) PARTITION BY HASH (parent_id);
@@ -30,8 +29,8 @@ WRITES = {"parent": "UPDATE parent SET name = random()", "tags": "INSERT INTO ta
 
 
 @pytest.fixture
-def pg(make_server):
-    server = make_server(outbox_relay__databases="none").start()
+def pg(start_installed):
+    server = start_installed(outbox_relay__databases="none")
     server.execute(SCHEMA)
     server.execute("SELECT outbox.track('parent', %s)", (json.dumps(RULE),))
     return server

@@ -12,10 +12,9 @@ EVENTS = "SELECT event_type, payload->'data'->>'name', headers IS NOT NULL FROM 
 
 
 @pytest.fixture
-def pg(make_server):
+def pg(start_installed):
     """A tracked table with a recorded failure of row 1, whose cause is gone."""
-    server = make_server(max_prepared_transactions=5).start()
-    server.execute("CREATE EXTENSION outbox_relay")
+    server = start_installed(max_prepared_transactions=5)
     server.execute("CREATE TABLE divisor AS SELECT 0 AS n")
     server.execute("CREATE TABLE t (id int PRIMARY KEY, name text, updated_at timestamptz DEFAULT clock_timestamp())")
     server.execute(f"SELECT outbox.track('t', {RULE})")

@@ -14,7 +14,7 @@ NEWEST = "SELECT event_type, entity_id, project_id, payload -> 'data' FROM outbo
 
 @pytest.fixture
 def pg(make_server):
-    return tracker.install(make_server(outbox_relay__databases="none").start())
+    return tracker.install(make_server(installed=True, outbox_relay__databases="none").start())
 
 
 def test_a_rule_follows_django_migrations(pg):
@@ -53,7 +53,7 @@ def test_a_rule_follows_django_migrations(pg):
 
 @pytest.mark.parametrize("queries", [False, True], ids=["lists", "queries"])
 def test_planes_rules_follow_renames_in_an_open_session(make_server, queries):
-    pg = tracker.install(make_server(outbox_relay__databases="none").start(), queries)
+    pg = tracker.install(make_server(installed=True, outbox_relay__databases="none").start(), queries)
     with pg.connect() as app:
         app.execute("INSERT INTO issues (name) VALUES ('one')")
         (who,) = app.execute("INSERT INTO issue_assignees (issue_id, assignee_id) SELECT id, id FROM issues"

@@ -10,9 +10,8 @@ EVENTS = ("SELECT split_part(event_type, '.', 2), payload->'data', payload->'pre
 
 
 @pytest.fixture
-def pg(make_server):
-    server = make_server().start()
-    server.execute("CREATE EXTENSION outbox_relay")
+def pg(start_installed):
+    server = start_installed()
     server.execute("CREATE TABLE t (id int PRIMARY KEY, a text, n int); SELECT outbox.track('t');"
                    " INSERT INTO t VALUES (1, 'x', 0)")
     return server

@@ -9,9 +9,9 @@ from harness.waiting import wait_until
 
 
 @pytest.fixture
-def pg(make_server):
-    server = make_server().start()
-    server.execute("CREATE EXTENSION outbox_relay; SELECT outbox.drop_relay('default');" + handlers.SCHEMA)
+def pg(start_installed):
+    server = start_installed()
+    server.execute("SELECT outbox.drop_relay('default');" + handlers.SCHEMA)
     return server
 
 

@@ -17,7 +17,7 @@ NAME = 'Zoë "😀"\x7f\\u0041\n\t, :'
 
 @pytest.fixture
 def pg(make_server):
-    return tracker.install(make_server(outbox_relay__webhook_allowed_networks="127.0.0.1").start())
+    return tracker.install(make_server(installed=True, outbox_relay__webhook_allowed_networks="127.0.0.1").start())
 
 
 @pytest.fixture

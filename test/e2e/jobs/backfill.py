@@ -131,7 +131,7 @@ def test_a_job_waits_for_a_locked_row_without_holding_others(pg):
 
 @pytest.mark.parametrize("queries", [False, True], ids=["lists", "queries"])
 def test_a_snapshot_waits_for_the_key_of_a_rule_that_reads_tables(make_server, queries):
-    pg = tracker.install(make_server().start(), queries)
+    pg = tracker.install(make_server(installed=True).start(), queries)
     pg.execute(handlers.SCHEMA + "INSERT INTO issues (name) SELECT i FROM generate_series(1, 600) AS i")
     handlers.create_relay(pg)
     with pg.connect(autocommit=False) as application:

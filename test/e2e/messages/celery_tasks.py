@@ -47,9 +47,8 @@ def test_a_worker_runs_the_named_task_whatever_the_headers_say(stage):
     assert second["kwargs"]["body"]["event_id"] == shipped
 
 
-def test_options_that_could_make_a_malformed_task_are_refused(make_server):
-    pg = make_server().start()
-    pg.execute("CREATE EXTENSION outbox_relay")
+def test_options_that_could_make_a_malformed_task_are_refused(start_installed):
+    pg = start_installed()
     for change, message in [({"task": None}, "needs option"), ({"task": ""}, "empty"), ({"task": "{entity_type}"}, "empty"),
                             ({"task": "app.{headers.task}"}, "headers"), ({"body": "batch"}, "need body"),
                             ({"task_keyword": 'a"b'}, "invalid value"), ({"task_keyword": ""}, "invalid value")]:

@@ -36,10 +36,10 @@ def run(pg, step, **variables):
 
 
 @pytest.fixture
-def pg(make_server):
+def pg(start_installed):
     """Its database `postgres` has one of everything, and `empty` has only the handler."""
-    pg = make_server(outbox_relay__databases="none", **LOOPBACK).start()
-    pg.execute("CREATE EXTENSION outbox_relay;" + handlers.SCHEMA)
+    pg = start_installed(outbox_relay__databases="none", **LOOPBACK)
+    pg.execute(handlers.SCHEMA)
     pg.execute("CREATE DATABASE empty TEMPLATE postgres", dbname="template1")
     handlers.create_relay(pg, lanes=2)
     handlers.create_inbox(pg, "work")
