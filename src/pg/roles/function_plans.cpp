@@ -1,14 +1,17 @@
 #include "pg/roles/function_plans.hpp"
 
+#include "pg/array.hpp"
 #include "pg/compat.hpp"
 #include "pg/roles/own_rows.hpp"
 #include "pg/roles/policies.hpp"
 
 extern "C" {
+#include "access/relation.h"
 #include "access/xact.h"
 #include "executor/executor.h"
 #include "lib/ilist.h"
 #include "tcop/tcopprot.h"
+#include "utils/rel.h"
 }
 
 namespace outbox::pg {
@@ -32,6 +35,11 @@ struct Substitute {
     SubTransactionId subtransaction;
 };
 
+struct Table {
+    Oid oid;
+    TupleDesc columns; // when the query was parsed
+};
+
 // Lives in the memory context of the function's call site.
 struct FunctionPlan {
     dlist_node link; // first, so that its address is that of the whole
@@ -40,6 +48,7 @@ struct FunctionPlan {
     Viewer viewer;
     bool made_in_user_code;
     Query *query; // rewritten, but without policies
+    Vector<Table> tables;
     int options;
     Substitute substitute;
 };
@@ -60,6 +69,44 @@ bool selects_from_user_function(Node *node, void *context)
     return compat::walk_tree(node, selects_from_user_function, context);
 }
 
+bool collect_tables(Node *node, void *tables)
+{
+    if (node == nullptr)
+        return false;
+    ListCell *cell = nullptr;
+    foreach (cell, IsA(node, Query) ? castNode(Query, node)->rtable : NIL)
+        if (const auto *entry = lfirst_node(RangeTblEntry, cell); entry->rtekind == RTE_RELATION) {
+            Relation table = relation_open(entry->relid, AccessShareLock);
+            static_cast<Vector<Table> *>(tables)->push_back(
+                {entry->relid, CreateTupleDescCopy(RelationGetDescr(table))});
+            relation_close(table, NoLock);
+        }
+    return compat::walk_tree(node, collect_tables, tables);
+}
+
+bool has_same_columns(const Table &table)
+{
+    Relation relation = try_relation_open(table.oid, AccessShareLock);
+    if (relation == nullptr)
+        return false;
+    TupleDesc now = RelationGetDescr(relation);
+    bool is_same = now->natts >= table.columns->natts;
+    for (int i = 0; is_same && i < table.columns->natts; i++)
+        is_same = TupleDescAttr(now, i)->atttypid == TupleDescAttr(table.columns, i)->atttypid;
+    relation_close(relation, NoLock);
+    return is_same;
+}
+
+// The transaction itself may have altered a table since. The executor checks the types of an old plan, but the planner
+// trusts those of its query, and would apply an operator to the statistics of another type.
+void require_same_columns(const FunctionPlan &function)
+{
+    if (!std::ranges::all_of(function.tables, has_same_columns))
+        ereport(ERROR, errcode(ERRCODE_DATATYPE_MISMATCH),
+                errmsg("a table has changed since this transaction first called the SQL function"),
+                errhint("Alter the table before the function's first call, or in a transaction of its own."));
+}
+
 // A call site runs one statement at a time, so the previous substitute is no longer in use.
 PlannedStmt *substitute_for(FunctionPlan *function, const char *text)
 {
@@ -68,6 +115,7 @@ PlannedStmt *substitute_for(FunctionPlan *function, const char *text)
         SubTransactionIsActive(substitute.subtransaction))
         return substitute.plan;
     substitute.plan = nullptr;
+    require_same_columns(*function);
     if (substitute.memory == nullptr)
         substitute.memory =
             AllocSetContextCreate(GetMemoryChunkContext(function), "outbox function plan", ALLOCSET_DEFAULT_SIZES);
@@ -132,6 +180,7 @@ void watch_function_plan(PlannedStmt *plan, Query *copy, int options)
                                                                      .options = options};
     function->at_end = {.func = [](void *link) { dlist_delete(static_cast<dlist_node *>(link)); },
                         .arg = &function->link};
+    (void)collect_tables(reinterpret_cast<Node *>(copy), &function->tables);
     dlist_push_head(&watched, &function->link);
     MemoryContextRegisterResetCallback(CurrentMemoryContext, &function->at_end);
 }

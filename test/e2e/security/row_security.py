@@ -153,3 +153,12 @@ def test_a_bulk_write_needs_no_memory_per_row_to_keep_the_callers_apart(pg):
         session.execute(load.format("101..2100"))
         assert processes.anonymous_memory(session.info.backend_pid) - before < 2 << 20
     assert {row["n"] for row in roles.data(pg)} == {2}
+
+
+def test_a_sql_function_whose_table_was_altered_in_between_raises_an_error(pg):
+    roles.run(pg, "bob", """CREATE TABLE coded AS SELECT (1000 + i % 3)::text AS code FROM generate_series(1, 30) AS i;
+                            ALTER TABLE coded ENABLE ROW LEVEL SECURITY""")
+    roles.run(pg, "bob", WRAPPER.format(body="AS $$SELECT count(*) FROM coded WHERE code <> 'x'$$"))
+    roles.track(pg, "bob", "item", enrich={"n": "wrapper()"})
+    with pytest.raises(psycopg.errors.DatatypeMismatch, match="a table has changed"):
+        roles.run(pg, "bob", f"INSERT INTO item VALUES (1); ALTER TABLE coded ALTER code TYPE int USING 1; ANALYZE coded; {CALL}")
