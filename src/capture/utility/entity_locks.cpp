@@ -1,9 +1,11 @@
 #include "capture/utility/entity_locks.hpp"
 
 #include "capture/ddl/list_triggers.hpp"
-#include "capture/rule/target.hpp"
+#include "capture/ddl/rule_dependency.hpp"
+#include "capture/ddl/stored_rule.hpp"
 #include "pg/array.hpp"
 #include "pg/compat.hpp"
+#include "pg/extension.hpp"
 
 extern "C" {
 #include "access/xact.h"
@@ -11,7 +13,6 @@ extern "C" {
 #include "catalog/namespace.h"
 #include "catalog/partition.h"
 #include "catalog/pg_inherits.h"
-#include "commands/trigger.h"
 #include "storage/lmgr.h"
 #include "utils/lsyscache.h"
 }
@@ -20,9 +21,14 @@ namespace outbox::capture {
 
 namespace {
 
-// Writers of the other tables wait for this long in each attempt that fails. Ordinary transactions end much sooner.
-constexpr int patience = 50; // milliseconds
-constexpr int attempt_limit = 40;
+using namespace std::chrono_literals;
+using Clock = std::chrono::steady_clock;
+
+constexpr auto time_limit = 1s;
+// Most attempts give up at once, and succeed at a moment without writers. Steady writers leave no such moment, so now
+// and then an attempt keeps the tables that it has for a while, until the transactions on the others have ended.
+constexpr int attempts_between_patient_ones = 16;
+constexpr auto patience = 25ms;
 
 List *dropped_from(const DropStmt &drop)
 {
@@ -38,7 +44,8 @@ List *dropped_from(const DropStmt &drop)
     return names;
 }
 
-// The RangeVars on which the statement takes ACCESS EXCLUSIVE. An index stands for its table.
+// The RangeVars on which the statement takes ACCESS EXCLUSIVE. An index stands for its table. LOCK is left out,
+// because it says exactly which locks it wants.
 List *exclusive_targets(Node *statement)
 {
     const auto only_if = [](bool condition, RangeVar *name) {
@@ -64,10 +71,6 @@ List *exclusive_targets(Node *statement)
         return dropped_from(*castNode(DropStmt, statement));
     case T_TruncateStmt:
         return castNode(TruncateStmt, statement)->relations;
-    case T_LockStmt:
-        return castNode(LockStmt, statement)->mode == AccessExclusiveLock && !castNode(LockStmt, statement)->nowait
-                   ? castNode(LockStmt, statement)->relations
-                   : NIL;
     default:
         return NIL;
     }
@@ -79,27 +82,55 @@ Oid owned_table(const RangeVar *name)
     Oid table = RangeVarGetRelid(name, NoLock, true);
     if (const char kind = get_rel_relkind(table); kind == RELKIND_INDEX || kind == RELKIND_PARTITIONED_INDEX)
         table = IndexGetRelation(table, true);
-    return get_rel_relkind(table) != '\0' && pg::compat::owns_table(table, GetUserId()) ? table : InvalidOid;
+    return get_rel_relkind(table) != '\0' && get_rel_persistence(table) != RELPERSISTENCE_TEMP &&
+                   pg::compat::owns_table(table, GetUserId())
+               ? table
+               : InvalidOid;
 }
 
-// The tables whose writers take a lock on this one, with their partitions; NIL if it belongs to no rule with lists.
-List *tables_of_entities(Oid table)
+// The tracked tables whose rules read this table, or that have it as their own.
+List *tracked_near(Oid table)
 {
-    List *parents = NIL;
+    List *tracked = parents_of_list_table(table);
+    SchemaChange removal{.kind = SchemaChange::Kind::object_gone,
+                         .object = table,
+                         .name = get_rel_name(table),
+                         .schema = get_namespace_name(get_rel_namespace(table))};
     ListCell *cell = nullptr;
-    foreach (cell, lcons_oid(table, get_partition_ancestors(table))) {
-        parents = list_concat(parents, parents_of_list_table(lfirst_oid(cell)));
-        if (OidIsValid(get_trigger_oid(lfirst_oid(cell), row_trigger_name, true)))
-            parents = lappend_oid(parents, lfirst_oid(cell));
-    }
+    foreach (cell, removal.name != nullptr ? rules_near(lappend(NIL, &removal)) : NIL)
+        if (const Rule &rule = static_cast<StoredRule *>(lfirst(cell))->rule;
+            rule.table == table ? !rule.lists.empty() : sql_dependency(rule, removal) != Dependency::none)
+            tracked = lappend_oid(tracked, rule.table);
+    return tracked;
+}
+
+// The tables whose writers take a lock on this one, with their partitions; NIL if there are none but its own.
+List *tables_of_writers(Oid table)
+{
+    List *tracked = NIL;
+    ListCell *cell = nullptr;
+    foreach (cell, lcons_oid(table, get_partition_ancestors(table)))
+        tracked = list_concat_unique_oid(tracked, tracked_near(lfirst_oid(cell)));
     List *tables = NIL;
-    foreach (cell, parents)
-        if (List *children = tables_reporting_to(lfirst_oid(cell)))
-            tables = list_concat(lappend_oid(tables, lfirst_oid(cell)), children);
+    foreach (cell, tracked)
+        tables = list_concat(lappend_oid(tables, lfirst_oid(cell)), tables_reporting_to(lfirst_oid(cell)));
     List *with_partitions = NIL;
     foreach (cell, tables)
         with_partitions = list_concat(with_partitions, find_all_inheritors(lfirst_oid(cell), NoLock, nullptr));
     return with_partitions;
+}
+
+// Then an earlier command has the locks, or it is too late for them, because writers may already be waiting.
+bool holds_any_exclusively(List *tables)
+{
+    ListCell *cell = nullptr;
+    foreach (cell, tables) {
+        LOCKTAG tag;
+        SET_LOCKTAG_RELATION(tag, MyDatabaseId, lfirst_oid(cell));
+        if (pg::compat::holds_lock(tag, AccessExclusiveLock))
+            return true;
+    }
+    return false;
 }
 
 struct Request {
@@ -107,29 +138,32 @@ struct Request {
     LOCKMODE mode;
 };
 
-// A session that polls is in no queue, so it cannot be part of a deadlock.
-bool poll_for(const Request &request, int *milliseconds_left)
+void pause_briefly()
 {
-    while (!ConditionalLockRelationOid(request.table, request.mode)) {
-        if ((*milliseconds_left)-- <= 0)
+    (void)WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, 1, PG_WAIT_EXTENSION);
+    ResetLatch(MyLatch);
+    CHECK_FOR_INTERRUPTS();
+}
+
+// A session that polls is in no queue. So it is part of no deadlock, and nobody waits behind it for a VACUUM.
+bool poll_for(const Request &request, Clock::time_point deadline)
+{
+    for (; !ConditionalLockRelationOid(request.table, request.mode); pause_briefly())
+        if (Clock::now() >= deadline)
             return false;
-        (void)WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, 1, PG_WAIT_EXTENSION);
-        ResetLatch(MyLatch);
-        CHECK_FOR_INTERRUPTS();
-    }
     return true;
 }
 
-// Takes all of the locks or none. Waiting for one while holding another would itself deadlock with a transaction that
-// writes to both tables. So only the first is waited for. If another stays busy, all are released, and the next attempt
-// waits for that one first.
+// Keeping some of the locks would block a transaction that writes to two of the tables, and so never free the second.
+// After a failed attempt, the busy table goes first, so the order adapts to that of the application.
 bool lock_all(std::span<Request> requests)
 {
-    for (int attempt = 0; attempt < attempt_limit; attempt++) {
-        LockRelationOid(requests.front().table, requests.front().mode);
-        int milliseconds_left = patience;
-        const auto busy = std::ranges::find_if_not(
-            requests.subspan(1), [&](const Request &request) { return poll_for(request, &milliseconds_left); });
+    const auto give_up_at =
+        Clock::now() + (LockTimeout > 0 ? std::min<Clock::duration>(time_limit, LockTimeout * 1ms) : time_limit);
+    for (int attempt = 0; Clock::now() < give_up_at; attempt++, pause_briefly()) {
+        const auto deadline = Clock::now() + (attempt % attempts_between_patient_ones == 0 ? patience : 0ms);
+        const auto busy =
+            std::ranges::find_if_not(requests, [&](const Request &request) { return poll_for(request, deadline); });
         if (busy == requests.end())
             return true;
         for (const Request &request : std::span(requests.begin(), busy))
@@ -146,23 +180,22 @@ void lock_entities(Node *statement, ProcessUtilityContext context)
     List *names = context != PROCESS_UTILITY_SUBCOMMAND ? exclusive_targets(statement) : NIL;
     // A command on one table that is a transaction by itself waits for no second table.
     const bool is_alone = context == PROCESS_UTILITY_TOPLEVEL && !IsTransactionBlock() && list_length(names) == 1;
-    if (is_alone || XactReadOnly)
+    if (names == NIL || is_alone || XactReadOnly || !OidIsValid(pg::function_oid("capture")))
         return;
     List *targets = NIL;
     List *tables = NIL;
     ListCell *cell = nullptr;
     foreach (cell, names) {
         const Oid target = owned_table(lfirst_node(RangeVar, cell));
-        if (List *related = OidIsValid(target) ? tables_of_entities(target) : NIL) {
+        if (List *related = OidIsValid(target) ? tables_of_writers(target) : NIL;
+            related != NIL && !holds_any_exclusively(related)) {
             targets = lappend_oid(targets, target);
             tables = list_concat_unique_oid(tables, related);
         }
     }
     if (targets == NIL)
         return;
-    // All migrations ask in the same order. The statement's own locks are part of the attempt, because they wait for
-    // readers, and those may want to write next.
-    list_sort(tables, list_oid_cmp);
+    // The statement's own locks are among them, because it waits for readers, and those may want to write next.
     pg::Vector<Request> requests;
     foreach (cell, tables)
         requests.push_back({lfirst_oid(cell), ShareRowExclusiveLock});
@@ -170,13 +203,11 @@ void lock_entities(Node *statement, ProcessUtilityContext context)
         requests.push_back({lfirst_oid(cell), AccessExclusiveLock});
     if (!lock_all({requests.begin(), requests.end()}))
         ereport(
-            WARNING,
-            errmsg("could not lock the tables that share a rule with table \"%s\"",
-                   get_rel_name(linitial_oid(targets))),
+            NOTICE,
+            errmsg("the tables that share a rule with table \"%s\" are busy", get_rel_name(linitial_oid(targets))),
             errdetail(
-                "They were never free at the same time. The command continues, but changing another of them in this "
-                "transaction can deadlock with a writer."),
-            errhint("Change one of the tables per transaction."));
+                "The command continues. If this transaction alters another of them, it can deadlock with a writer."),
+            errhint("Alter each of these tables in a transaction of its own."));
 }
 
 } // namespace outbox::capture

@@ -1,9 +1,13 @@
-// Keeps a migration that changes several tables of one entity from deadlocking with the application.
+// Keeps a migration that changes several tables of one rule from deadlocking with the application.
 //
-// A write to one table of a rule with lists also takes ACCESS SHARE on the others, in its trigger. If a migration holds
-// one of them exclusively, the writer waits with its own table locked, and the migration's next command then waits for
-// the writer. So before the first such command, the migration takes SHARE ROW EXCLUSIVE on all tables of the entity.
-// Writers then wait before they hold anything, as they would have had to anyway. Readers of the other tables continue.
+// A write to a tracked table also takes ACCESS SHARE on the other tables of its rule: those of its lists, and those
+// that its SQL reads. If a migration holds one of them exclusively, the writer waits with its own table locked, and the
+// migration's next command then waits for the writer. So before the first such command, the migration takes SHARE ROW
+// EXCLUSIVE on the tables that those writers write. They then wait before they hold anything, as they would have had to
+// anyway. Readers continue.
+//
+// The migration has not asked for these locks, so they must do no harm. It takes all of them or none, never queues for
+// one, and continues without them after a second.
 //
 // Server regime.
 #pragma once
