@@ -43,6 +43,7 @@ class Postgres:
         self.environment = {}       # variables that the server is started with
         self.process = None
         self.preinstalled = False   # its template had the extension
+        self.provoked = []          # texts of the faults that its test causes on purpose
         self.faults = []            # what its log showed when it was removed
 
     # Life
@@ -142,7 +143,7 @@ class Postgres:
     def remove(self):
         self.destroy()
         if self.log.exists():
-            self.faults = faults_in(self.log_text())
+            self.faults = [line for line in faults_in(self.log_text()) if not any(text in line for text in self.provoked)]
         shutil.rmtree(self.directory, ignore_errors=True)
 
     def running(self):

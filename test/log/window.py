@@ -222,6 +222,7 @@ def test_text_is_utf8_whatever_the_encoding_and_no_byte_stops_the_reader(log, pr
 
 
 def test_a_position_that_cannot_be_read_is_an_error(log):
+    log.provoked = ["invalid snapshot", "invalid range of ids"]
     with log.connect() as session:
         for wrong in ("", "1:2", "5:3:", "1:5:7", "1:9:4,4", "x"):
             with pytest.raises(psycopg.errors.InternalError, match="invalid snapshot"):
