@@ -148,6 +148,8 @@ void guard(List *changes)
         auto *stored = static_cast<StoredRule *>(lfirst(rule));
         Meaning *meaning = recorded_meaning(*stored);
         const std::size_t list_count = stored->rule.lists.size();
+        foreach (change, changes)
+            remember_former_name(*stored, *static_cast<SchemaChange *>(lfirst(change)));
         bool edited = false;
         foreach (change, changes)
             edited |= follow_in_lists(&stored->rule, *static_cast<SchemaChange *>(lfirst(change)));
@@ -158,11 +160,8 @@ void guard(List *changes)
                 break;
         if (meaning != nullptr)
             check_meaning(meaning, *stored, first.is_of_column() || first.renames_relation() ? ERROR : WARNING);
-        if (edited) {
+        if (edited)
             store_rule(*stored);
-            foreach (change, changes)
-                remember_former_name(*stored, *static_cast<SchemaChange *>(lfirst(change)));
-        }
         if (stored->rule.lists.size() < list_count) // the rule no longer names the table that was dropped
             guard_contract(*stored);
     }

@@ -1,6 +1,5 @@
 #include "capture/ddl/deferred_renames.hpp"
 
-#include "capture/ddl/former_names.hpp"
 #include "capture/ddl/meaning_guard.hpp"
 #include "capture/ddl/rule_edit.hpp"
 #include "capture/schema/contract.hpp"
@@ -60,8 +59,6 @@ void follow_all(StoredRule *stored)
     else if (rounds > 0)
         pg::despite_read_only([&] {
             store_rule(*stored);
-            for (int i = 0; i < renames.size(); i++)
-                remember_former_name(*stored, as_it_is_now(renames.at(i)));
             record_contract(stored->rule); // a renamed column can rename a member of the payload
         });
 }

@@ -5,19 +5,16 @@
 #include "capture/ddl/list_triggers.hpp"
 #include "capture/ddl/rule_dependency.hpp"
 #include "capture/ddl/rule_edit.hpp"
+#include "capture/plan/capture_triggers.hpp"
 #include "pg/before_commit.hpp"
 #include "pg/transaction_list.hpp"
 
 extern "C" {
-#include "access/genam.h"
-#include "access/htup_details.h"
-#include "access/table.h"
+#include "access/relation.h"
 #include "access/xact.h"
-#include "catalog/pg_description.h"
 #include "catalog/pg_trigger.h"
 #include "commands/comment.h"
 #include "utils/builtins.h"
-#include "utils/fmgroids.h"
 #include "utils/lsyscache.h"
 }
 
@@ -27,8 +24,8 @@ namespace {
 
 using Kind = SchemaChange::Kind;
 
-// Each further line of the comment is a qualified name.
-constexpr std::string_view heading = "outbox_relay: former names of what this rule reads\n";
+// Each line after it is one name.
+constexpr const char *heading = "outbox_relay: former names of what this rule uses\n";
 
 // A relation, or one of its columns.
 struct Object {
@@ -36,117 +33,187 @@ struct Object {
     const char *column; // null: the relation itself
 };
 
-struct Use {
+// A former name, and what has it now.
+struct Reuse {
     Oid trigger;
-    const char *name; // qualified
-    Object object;    // that has the name now, or had it
+    const char *name;
+    Object object;
 };
 
-pg::TransactionList<Use> left_behind; // by lists
-pg::TransactionList<Use> reused;
+struct RenamedTable {
+    Oid schema;
+    const char *name;
+};
 
-const char *full_name(const Object &object, const char *relation_name)
+pg::TransactionList<Reuse> renamed_in_lists; // these have no object
+pg::TransactionList<Reuse> reuses;
+pg::TransactionList<RenamedTable> renamed_tracked_tables;
+
+const char *kept(const char *text)
 {
-    const char *schema = get_namespace_name(get_rel_namespace(object.relation));
-    const char *name = quote_qualified_identifier(schema, relation_name);
-    return MemoryContextStrdup(TopTransactionContext, object.column != nullptr
-                                                          ? psprintf("%s.%s", name, quote_identifier(object.column))
-                                                          : name);
+    return text != nullptr ? MemoryContextStrdup(TopTransactionContext, text) : nullptr;
 }
 
-bool has_line(const char *comment, const char *name)
+const char *schema_of(Oid relation)
 {
-    return std::string_view(comment).starts_with(heading) && strstr(comment, psprintf("\n%s\n", name)) != nullptr;
+    return get_namespace_name(get_rel_namespace(relation));
 }
 
-bool is_list_table(const Rule &rule, Oid relation)
+const char *name_of_table(const char *schema, const char *table)
 {
-    return !rule.lists.empty() && list_member_oid(tables_reporting_to(rule.table), relation);
+    return psprintf("table %s", quote_qualified_identifier(schema, table));
 }
 
-bool reads(const Rule &rule, const Object &object)
+// As the comment and the messages have it. A column goes by the part that its table has in the rule, which stays the
+// same when that table is renamed.
+const char *name_in(const Rule &rule, const Object &object)
 {
-    const SchemaChange removal{.kind = object.column != nullptr ? Kind::column_dropped : Kind::object_gone,
-                               .object = object.relation,
-                               .name = object.column != nullptr ? object.column : get_rel_name(object.relation),
-                               .schema = get_namespace_name(get_rel_namespace(object.relation))};
-    if (sql_dependency(rule, removal) != Dependency::none)
-        return true;
+    const char *table = name_of_table(schema_of(object.relation), get_rel_name(object.relation));
     if (object.column == nullptr)
-        return is_list_table(rule, object.relation);
-    return (object.relation == rule.table && is_in_keys(rule, object.column)) || is_in_lists(rule, removal);
+        return table;
+    const char *column = psprintf("column %s", quote_identifier(object.column));
+    if (object.relation == rule.table)
+        return column;
+    const ListRule *list = find_list_of_table(rule, object.relation);
+    return psprintf("%s of %s", column, list != nullptr ? psprintf("list %s", quote_identifier(list->name)) : table);
 }
 
-bool still_has_name(const Use &use)
+bool has_name(const char *comment, const char *name)
 {
-    const auto &[relation, column] = use.object;
-    return get_rel_name(relation) != nullptr &&
-           (column == nullptr || get_attnum(relation, column) != InvalidAttrNumber) &&
-           strcmp(full_name(use.object, get_rel_name(relation)), use.name) == 0;
+    const char *names = strstr(comment, heading);
+    return names != nullptr && strstr(names, psprintf("\n%s\n", name)) != nullptr;
 }
 
-bool is_listed(const pg::TransactionList<Use> &uses, const Use &use)
+const char *comment_of(const StoredRule &stored)
 {
-    return uses.find([&](const Use &other) {
-        return other.trigger == use.trigger && strcmp(other.name, use.name) == 0;
-    }) != nullptr;
+    const char *comment = GetComment(stored.trigger.tgoid, TriggerRelationId, 0);
+    return comment != nullptr ? comment : "";
+}
+
+// A user's own comment stays in front.
+void store_name(const StoredRule &stored, const char *name)
+{
+    const char *comment = comment_of(stored);
+    if (has_name(comment, name))
+        return;
+    if (strstr(comment, heading) == nullptr)
+        comment = psprintf("%s%s%s", comment, comment[0] != '\0' ? "\n" : "", heading);
+    CreateComments(stored.trigger.tgoid, TriggerRelationId, 0, psprintf("%s%s\n", comment, name));
+    CommandCounterIncrement();
+}
+
+// Whether the rule names what the change is about.
+bool uses(const Rule &rule, const SchemaChange &change)
+{
+    if (sql_dependency(rule, change) != Dependency::none)
+        return true;
+    if (!change.is_of_column())
+        return !rule.lists.empty() && list_member_oid(tables_reporting_to(rule.table), change.object);
+    return (change.object == rule.table && is_in_keys(rule, change.name)) || is_in_lists(rule, change);
+}
+
+SchemaChange removal_of(const Object &object)
+{
+    return {.kind = object.column != nullptr ? Kind::column_dropped : Kind::object_gone,
+            .object = object.relation,
+            .name = object.column != nullptr ? object.column : get_rel_name(object.relation),
+            .schema = schema_of(object.relation)};
+}
+
+bool exists(const Object &object)
+{
+    return get_rel_name(object.relation) != nullptr &&
+           (object.column == nullptr || get_attnum(object.relation, object.column) != InvalidAttrNumber);
 }
 
 // Within one transaction, the swap of a list's column can still be refused as a whole. Otherwise the old column may
 // have been renamed long ago, and the new one may be unrelated.
-void report(const StoredRule &stored, const Use &use)
+void report(const StoredRule &stored, const Reuse &reuse)
 {
-    const bool refuses = is_listed(left_behind, use);
+    const bool refuses = renamed_in_lists.find([&](const Reuse &renamed) {
+        return renamed.trigger == reuse.trigger && strcmp(renamed.name, reuse.name) == 0;
+    }) != nullptr;
     ereport(refuses ? ERROR : WARNING, errcode(ERRCODE_DEPENDENT_OBJECTS_STILL_EXIST),
-            errmsg("the rule of table \"%s\" does not use the new %s %s", get_rel_name(stored.rule.table),
-                   use.object.column != nullptr ? "column" : "table", use.name),
-            errdetail("The rule followed the previous holder of that name when it was renamed."),
-            refuses ? errhint("Define the list again with outbox.alter_rule() before the commit. If the new column is "
-                              "unrelated, give it the name in a later transaction.")
-                    : errhint("If the new one replaces it, name it in the rule with outbox.alter_rule()."));
+            errmsg("the rule of table \"%s\" does not use the new %s", get_rel_name(stored.rule.table), reuse.name),
+            errdetail("The rule used an earlier one of that name, which was renamed or dropped."),
+            refuses
+                ? errhint("Run the migration again, and define the list with outbox.alter_rule() at its end. If the "
+                          "new column is unrelated, give it the name in a later transaction.")
+                : errhint("If the new one replaces it, name it in the rule with outbox.alter_rule()."));
 }
 
-void report_unread()
+void report_unused()
 {
     ListCell *cell = nullptr;
-    foreach (cell, stored_rules()) {
+    foreach (cell, rules_with_comment(heading)) {
         const auto &stored = *static_cast<StoredRule *>(lfirst(cell));
-        for (int i = 0; i < reused.size(); i++)
-            if (const Use &use = reused.at(i);
-                use.trigger == stored.trigger.tgoid && still_has_name(use) && !reads(stored.rule, use.object))
-                report(stored, use);
+        for (int i = 0; i < reuses.size(); i++)
+            if (const Reuse &reuse = reuses.at(i); reuse.trigger == stored.trigger.tgoid && exists(reuse.object) &&
+                                                   strcmp(name_in(stored.rule, reuse.object), reuse.name) == 0 &&
+                                                   !uses(stored.rule, removal_of(reuse.object)))
+                report(stored, reuse);
     }
-}
-
-// Calls visit(trigger, comment). The index skips the thousands of comments on built-in objects.
-template <typename F>
-void for_each_trigger_comment(F &&visit)
-{
-    ScanKeyData key;
-    ScanKeyInit(&key, Anum_pg_description_objoid, BTGreaterEqualStrategyNumber, F_OIDGE,
-                ObjectIdGetDatum(FirstNormalObjectId));
-    Relation catalog = table_open(DescriptionRelationId, AccessShareLock);
-    SysScanDesc scan = systable_beginscan(catalog, DescriptionObjIndexId, true, nullptr, 1, &key);
-    while (HeapTuple tuple = systable_getnext(scan)) {
-        bool is_null = false;
-        if (const auto *form = reinterpret_cast<Form_pg_description>(GETSTRUCT(tuple));
-            form->classoid == TriggerRelationId)
-            visit(form->objoid, TextDatumGetCString(heap_getattr(tuple, Anum_pg_description_description,
-                                                                 RelationGetDescr(catalog), &is_null)));
-    }
-    systable_endscan(scan);
-    table_close(catalog, AccessShareLock);
 }
 
 void check_at_commit(const Object &object)
 {
-    const char *name = full_name(object, get_rel_name(object.relation));
-    for_each_trigger_comment([&](Oid trigger, const char *comment) {
-        if (const Use use{trigger, name, object}; has_line(comment, name) && !is_listed(reused, use)) {
-            reused.add(use);
-            pg::before_commit(report_unread);
+    if (get_rel_persistence(object.relation) == RELPERSISTENCE_TEMP)
+        return;
+    ListCell *cell = nullptr;
+    foreach (cell, rules_with_comment(quote_identifier(removal_of(object).name))) {
+        const auto &stored = *static_cast<StoredRule *>(lfirst(cell));
+        if (const char *name = name_in(stored.rule, object); has_name(comment_of(stored), name)) {
+            const Reuse reuse{stored.trigger.tgoid, kept(name), {object.relation, kept(object.column)}};
+            const auto is_same = [&](const Reuse &other) {
+                return other.trigger == reuse.trigger && other.object.relation == object.relation &&
+                       strcmp(other.name, name) == 0;
+            };
+            if (reuses.find(is_same) == nullptr)
+                reuses.add(reuse);
+            pg::before_commit(report_unused);
         }
-    });
+    }
+}
+
+// The rule has gone with the old table, which the migration may even have dropped. So this needs no comment.
+void report_untracked_replacements()
+{
+    for (int i = 0; i < renamed_tracked_tables.size(); i++) {
+        const auto &[schema, name] = renamed_tracked_tables.at(i);
+        const Oid oid = get_relname_relid(name, schema);
+        if (const char kind = get_rel_relkind(oid); kind != RELKIND_RELATION && kind != RELKIND_PARTITIONED_TABLE)
+            continue;
+        Relation table = relation_open(oid, AccessShareLock);
+        if (capture_triggers(table) == NIL)
+            ereport(WARNING, errmsg("the new table \"%s\" is not tracked", name),
+                    errdetail("This transaction gave it the name of a tracked table."),
+                    errhint("Call outbox.track() if its changes should make events."));
+        relation_close(table, NoLock);
+    }
+}
+
+void remember_column(const StoredRule &stored, const SchemaChange &change)
+{
+    if (!uses(stored.rule, removal_of({change.object, change.name})))
+        return;
+    const char *name = name_in(stored.rule, {change.object, change.name});
+    store_name(stored, name);
+    if (change.kind == Kind::column_renamed && find_list_of_table(stored.rule, change.object) != nullptr)
+        renamed_in_lists.add({.trigger = stored.trigger.tgoid, .name = kept(name)});
+}
+
+// A table that was moved without naming its schema is assumed to have been beside the rule's own.
+void remember_table(const StoredRule &stored, const SchemaChange &change)
+{
+    if (change.object != stored.rule.table) {
+        const Oid neighbor = change.renames_relation() ? change.object : stored.rule.table;
+        if (uses(stored.rule, change))
+            store_name(stored,
+                       name_of_table(change.schema != nullptr ? change.schema : schema_of(neighbor), change.name));
+    } else if (change.renames_relation()) {
+        renamed_tracked_tables.add({get_rel_namespace(change.object), kept(change.name)});
+        pg::before_commit(report_untracked_replacements);
+    }
 }
 
 bool names_a_table(const Node *command)
@@ -159,21 +226,12 @@ bool names_a_table(const Node *command)
 
 void remember_former_name(const StoredRule &stored, const SchemaChange &change)
 {
-    const bool of_column = change.kind == Kind::column_renamed && change.new_name != nullptr;
-    const bool of_other_table = change.renames_relation() && change.object != stored.rule.table;
-    if ((!of_column && !of_other_table) || !reads(stored.rule, {change.object, of_column ? change.new_name : nullptr}))
+    if (get_rel_name(change.object) == nullptr)
         return;
-    const Object object{change.object, of_column ? change.name : nullptr};
-    const char *name = full_name(object, of_column ? get_rel_name(change.object) : change.name);
-    if (of_column && is_list_table(stored.rule, change.object))
-        left_behind.add({.trigger = stored.trigger.tgoid, .name = name});
-    const char *comment = GetComment(stored.trigger.tgoid, TriggerRelationId, 0);
-    if (comment == nullptr)
-        comment = heading.data();
-    if (!std::string_view(comment).starts_with(heading) || has_line(comment, name))
-        return;
-    CreateComments(stored.trigger.tgoid, TriggerRelationId, 0, psprintf("%s%s\n", comment, name));
-    CommandCounterIncrement();
+    if (change.kind == Kind::column_renamed || change.kind == Kind::column_dropped)
+        remember_column(stored, change);
+    else if (change.kind == Kind::object_gone)
+        remember_table(stored, change);
 }
 
 void guard_former_names(Node *command, List *changes)
@@ -182,9 +240,7 @@ void guard_former_names(Node *command, List *changes)
     foreach (cell, changes)
         if (const auto &change = *static_cast<SchemaChange *>(lfirst(cell));
             change.kind == Kind::column_added || change.kind == Kind::column_renamed)
-            check_at_commit(
-                {change.object, MemoryContextStrdup(TopTransactionContext,
-                                                    change.new_name != nullptr ? change.new_name : change.name)});
+            check_at_commit({change.object, change.new_name != nullptr ? change.new_name : change.name});
     foreach (cell, names_a_table(command) ? reported_tables() : NIL)
         check_at_commit({.relation = lfirst_oid(cell)});
 }

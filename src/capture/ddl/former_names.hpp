@@ -1,8 +1,8 @@
 // Notices a migration that swaps a column or a table: it renames the old one away, and gives its name to a new one.
 //
 // A rule follows the first step, and would then silently keep reading the old one. The steps may be in different
-// transactions or sessions, so the names that a rule has left behind are stored, as the comment of its trigger. A dump
-// keeps that, and the rule itself stays as its owner wrote it. A comment that a user wrote is left alone.
+// transactions or sessions, so the names that a rule has left behind are stored, in the comment of its trigger. A dump
+// keeps that, and the rule itself stays as its owner wrote it.
 //
 // Server regime.
 #pragma once
@@ -12,7 +12,7 @@
 
 namespace outbox::capture {
 
-// Takes the rule after it has followed the change.
+// Takes the rule before it follows the change.
 void remember_former_name(const StoredRule &stored, const SchemaChange &change);
 
 // In ddl_command_end. If the command has given a former name to something else, the commit warns unless the rule reads

@@ -147,6 +147,13 @@ const ListRule *find_affected_list(const Rule &rule, const SchemaChange &change)
     return found != rule.lists.end() ? &*found : nullptr;
 }
 
+const ListRule *find_list_of_table(const Rule &rule, Oid table)
+{
+    const auto found =
+        std::ranges::find_if(rule.lists, [&](const ListRule &list) { return table_of(rule, list) == table; });
+    return found != rule.lists.end() ? &*found : nullptr;
+}
+
 bool is_in_lists(const Rule &rule, const SchemaChange &change)
 {
     return std::ranges::any_of(rule.lists, [&](const ListRule &list) {

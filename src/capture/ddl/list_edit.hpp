@@ -11,6 +11,8 @@ namespace outbox::capture {
 bool follow_in_lists(Rule *rule, const SchemaChange &change);
 bool rename_schema_in_lists(Rule *rule, const char *schema, const char *new_name);
 
+// The first list that reads the table; null: none.
+const ListRule *find_list_of_table(const Rule &rule, Oid table);
 // Whether a list names the column that the change is about.
 bool is_in_lists(const Rule &rule, const SchemaChange &change);
 

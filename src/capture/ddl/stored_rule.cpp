@@ -13,6 +13,7 @@ extern "C" {
 #include "catalog/indexing.h"
 #include "catalog/pg_inherits.h"
 #include "catalog/pg_trigger.h"
+#include "commands/comment.h"
 #include "storage/lmgr.h"
 #include "utils/builtins.h"
 #include "utils/fmgroids.h"
@@ -47,13 +48,13 @@ void for_each_trigger(LOCKMODE mode, F &&visit)
     table_close(catalog, mode);
 }
 
-// is_wanted(table, argument) decides before the rule is parsed.
+// is_wanted(form, argument) decides before the rule is parsed.
 template <typename F>
 List *rules_if(F &&is_wanted)
 {
     List *rules = NIL;
     for_each_trigger(AccessShareLock, [&](Relation, HeapTuple, const FormData_pg_trigger &form, const char *argument) {
-        if (OidIsValid(form.tgparentid) || !TRIGGER_FOR_ROW(form.tgtype) || !is_wanted(form.tgrelid, argument))
+        if (OidIsValid(form.tgparentid) || !TRIGGER_FOR_ROW(form.tgtype) || !is_wanted(form, argument))
             return;
         auto *stored = static_cast<StoredRule *>(palloc(sizeof(StoredRule)));
         stored->trigger = {.tgoid = form.oid,
@@ -81,19 +82,27 @@ bool may_contain(const char *argument, const char *name)
 
 List *stored_rules()
 {
-    return rules_if([](Oid, const char *) { return true; });
+    return rules_if([](const FormData_pg_trigger &, const char *) { return true; });
 }
 
 List *stored_rules(List *tables, List *names)
 {
     if (tables == NIL && names == NIL)
         return NIL;
-    return rules_if([&](Oid table, const char *argument) {
+    return rules_if([&](const FormData_pg_trigger &form, const char *argument) {
         ListCell *cell = nullptr;
         foreach (cell, names)
             if (may_contain(argument, static_cast<const char *>(lfirst(cell))))
                 return true;
-        return list_member_oid(tables, table);
+        return list_member_oid(tables, form.tgrelid);
+    });
+}
+
+List *rules_with_comment(const char *text)
+{
+    return rules_if([&](const FormData_pg_trigger &form, const char *) {
+        const char *comment = GetComment(form.oid, TriggerRelationId, 0);
+        return comment != nullptr && strstr(comment, text) != nullptr;
     });
 }
 

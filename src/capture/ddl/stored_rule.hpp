@@ -23,6 +23,8 @@ List *stored_rules();
 // Only those of the tables (OIDs), and those whose text may contain one of the names (strings). This skips the parsing
 // of all others.
 List *stored_rules(List *tables, List *names);
+// Only those whose trigger has a comment that contains the text.
+List *rules_with_comment(const char *text);
 
 // Writes stored.rule to its trigger, the trigger's TRUNCATE twin and its copies on partitions. Unlike CREATE OR REPLACE
 // TRIGGER, this needs no privilege on the extension and keeps everything else about the triggers.
