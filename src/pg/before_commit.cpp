@@ -55,12 +55,19 @@ void run_tasks()
         suspend_statement_timeout();
 }
 
-// Also called when the transaction aborts.
+void open_portal();
+
+// Also called when the transaction aborts, or when somebody closes the portal by its name. Inside a savepoint, the work
+// of the tasks could then still be rolled back, so they keep waiting.
 void on_portal_cleanup(Portal portal)
 {
     portal->cleanup = nullptr;
     tasks.portal = nullptr;
-    if (IsTransactionState() && !tasks.is_held)
+    if (!IsTransactionState() || tasks.is_held)
+        return;
+    if (IsSubTransaction())
+        open_portal();
+    else
         run_tasks();
 }
 

@@ -37,7 +37,7 @@ void flush_at_commit()
 void on_transaction(XactEvent event, void *)
 {
     if (event == XACT_EVENT_PRE_COMMIT || event == XACT_EVENT_PRE_PREPARE) {
-        (void)flush_pending_events(); // there are some only if a client has closed the portal of before_commit()
+        (void)flush_pending_events(); // there are some only if another extension's callback has written
         for (Spool *spool : queue.spools())
             spool->close();
     }
