@@ -80,6 +80,7 @@ def test_the_asyncapi_document_describes_what_the_queue_receives(stage, options)
     assert node.call(CHECK, [document, "t.created", bodies]) == [[], [True, False]]
 
 
+@pytest.mark.extended
 def test_the_asyncapi_document_describes_handlers_and_webhooks(brokerless, receiver):
     pg = brokerless
     pg.execute(handlers.SCHEMA + "CREATE TABLE t (id int PRIMARY KEY); SELECT outbox.track('t')")
