@@ -59,7 +59,8 @@ def test_emit_preview_and_capture_off_work(discarding, brokerless):
     session = discarding(PLAIN + track(**LISTS))
     assert session.execute("""SELECT event_type FROM outbox.preview('t', 'insert', NULL, '{"id": 1}')""").fetchall() == [
         ("t.created",)]
-    session.execute("SELECT outbox.emit('a.b', '{}', event_id => gen_random_uuid()), outbox.capture_off(); INSERT INTO t VALUES (1)")
+    session.execute("SELECT outbox.emit('a.b', '{}', event_id => gen_random_uuid())")
+    session.execute("SELECT outbox.capture_off(); INSERT INTO t VALUES (1)")
     assert [event_type for event_type, *_ in events(brokerless)] == ["a.b", "outbox.uncaptured"]
 
 

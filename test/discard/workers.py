@@ -8,7 +8,8 @@ SCHEMA = """
     CREATE TABLE copy (id int PRIMARY KEY);
     INSERT INTO t VALUES (1);
     SELECT outbox.track('t', '{"enrich": {"n": "1"}}'), outbox.track('copy', '{"coalesce": true, "enrich": {"n": "2"}}');
-    CREATE FUNCTION handle(event jsonb) RETURNS void LANGUAGE sql AS $$ INSERT INTO public.copy VALUES ((event ->> 'entity_id')::int) $$;
+    CREATE FUNCTION handle(event jsonb) RETURNS void LANGUAGE sql
+        AS $$ INSERT INTO public.copy VALUES ((event ->> 'entity_id')::int) $$;
     CREATE FUNCTION shape(event jsonb, text) RETURNS jsonb LANGUAGE sql AS $$ SELECT event #> '{payload,data}' $$;
     SELECT outbox.create_relay('h', '{"handler": "public.handle", "entities": ["t"], "handler_timeout": 60000}');
 """
