@@ -100,7 +100,7 @@ void before_commit(Task task)
     static bool registered = false;
     if (!std::exchange(registered, true))
         RegisterXactCallback(on_transaction, nullptr);
-    const auto place =
+    auto *const place =
         std::ranges::find_if(tasks.waiting, [&](Task other) { return other == task || other == nullptr; });
     if (place == tasks.waiting.end())
         elog(ERROR, "too many tasks wait for the commit");
