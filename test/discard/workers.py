@@ -1,5 +1,7 @@
 """The workers that run users' code, on a server whose every process discards its caches."""
 
+import pytest
+
 from harness.receiver import create_webhook
 from harness.waiting import wait_until
 
@@ -15,6 +17,7 @@ SCHEMA = """
 """
 
 
+@pytest.mark.long
 def test_a_backfill_reaches_a_handler_whose_write_reaches_a_webhook(discarding, brokerless, receiver):
     brokerless.execute(SCHEMA)
     create_webhook(brokerless, receiver, "w", event_types=["copy.*"], transform="public.shape", transform_timeout=5000)
