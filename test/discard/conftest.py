@@ -5,16 +5,14 @@ import pytest
 
 @pytest.fixture
 def discarding(brokerless):
-    """discarding(setup, workers=False): runs the setup, and returns a session that discards its caches at every chance.
+    """discarding(setup): runs the setup, and returns a session that discards its caches at every chance.
 
-    With `workers`, the whole server does. A statement then takes up to a second, so the setup comes first.
+    A statement then takes up to a second, so the setup comes first.
     """
     sessions = []
 
-    def start(setup, workers=False):
+    def start(setup):
         brokerless.execute(setup)
-        if workers:
-            brokerless.set(debug_discard_caches=1)
         sessions.append(brokerless.connect())
         sessions[-1].execute("SET debug_discard_caches = 1")
         return sessions[-1]

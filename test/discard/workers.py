@@ -1,7 +1,5 @@
 """The workers that run users' code, on a server whose every process discards its caches."""
 
-import pytest
-
 from harness.receiver import create_webhook
 from harness.waiting import wait_until
 
@@ -17,12 +15,11 @@ SCHEMA = """
 """
 
 
-@pytest.mark.long
-def test_a_backfill_reaches_a_handler_whose_write_reaches_a_webhook(discarding, brokerless, receiver):
+def test_a_backfill_reaches_a_handler_whose_write_reaches_a_webhook(brokerless, receiver):
     brokerless.execute(SCHEMA)
     create_webhook(brokerless, receiver, "w", event_types=["copy.*"], transform="public.shape", transform_timeout=5000)
-    discarding("SELECT", workers=True)
     with brokerless.connect(options="-c debug_discard_caches=0") as session:
+        brokerless.set(debug_discard_caches=1, autovacuum="off")
         session.execute("""SELECT outbox.backfill('t', '{"relay": "h"}')""")
-    wait_until(receiver.accepted, 120, "the webhook gets the handler's event")
+    wait_until(receiver.accepted, 300, "the webhook gets the handler's event")
     assert [request.json for request in receiver.accepted()] == [{"id": 1, "n": 2}]

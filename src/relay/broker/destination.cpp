@@ -166,9 +166,4 @@ std::unique_ptr<Destination> make_destination()
     return std::make_unique<BrokerDestination>();
 }
 
-std::uint32_t destination_changes()
-{
-    return server_changes();
-}
-
 } // namespace outbox::relay

@@ -51,7 +51,4 @@ class Destination {
 
 std::unique_ptr<Destination> make_destination();
 
-// Counts up when a foreign server or user mapping may have changed.
-std::uint32_t destination_changes();
-
 } // namespace outbox::relay

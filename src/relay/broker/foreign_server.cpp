@@ -11,8 +11,6 @@ extern "C" {
 #include "catalog/pg_user_mapping.h"
 #include "commands/defrem.h"
 #include "miscadmin.h"
-#include "utils/inval.h"
-#include "utils/syscache.h"
 }
 
 OUTBOX_SQL_FUNCTION(outbox_check_server_options)
@@ -46,13 +44,6 @@ std::vector<pg::Row> find_server(const std::string &name)
 std::string unknown_server(const std::string &name)
 {
     return "there is no foreign server \"" + name + "\" of outbox_relay";
-}
-
-std::uint32_t changes;
-
-void count_change(Datum, int, std::uint32_t)
-{
-    ++changes;
 }
 
 std::vector<Option> options_of(List *definitions)
@@ -138,16 +129,6 @@ const Protocol &require_server(const std::string &name)
         throw pg::Error("permission denied for foreign server " + name, ERRCODE_INSUFFICIENT_PRIVILEGE,
                         "Use GRANT USAGE ON FOREIGN SERVER to allow access.");
     return protocol_named(found.front()[2].value_or("amqp"));
-}
-
-std::uint32_t server_changes()
-{
-    static const bool registered = pg::call([] {
-        CacheRegisterSyscacheCallback(FOREIGNSERVEROID, count_change, 0);
-        CacheRegisterSyscacheCallback(USERMAPPINGOID, count_change, 0);
-        return true;
-    });
-    return registered ? changes : 0;
 }
 
 } // namespace outbox::relay

@@ -15,8 +15,4 @@ ServerOptions load_server(const std::string &name, const transport::Tls &tls);
 // Whoever gives a relay a broker must have USAGE on the server. Throws pg::Error.
 const Protocol &require_server(const std::string &name);
 
-// Counts up when a foreign server or a user mapping of this database may have changed. This process learns of it at the
-// start of its next transaction.
-std::uint32_t server_changes();
-
 } // namespace outbox::relay

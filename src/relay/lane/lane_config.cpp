@@ -4,6 +4,7 @@
 #include "pg/extension.hpp"
 #include "pg/guard.hpp"
 #include "pg/settings.hpp"
+#include "relay/broker/server_changes.hpp"
 #include "relay/store/installation.hpp"
 #include "worker/registry.hpp"
 #include "relay/store/relay_table.hpp"
@@ -35,7 +36,7 @@ void require_extension(const LaneIdentity &identity)
 
 std::uint32_t config_changes()
 {
-    return relay_changes() + destination_changes();
+    return relay_changes() + server_changes();
 }
 
 void hear_of_changes()

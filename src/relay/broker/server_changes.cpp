@@ -1,0 +1,80 @@
+// An invalidation alone is no change: the server also resets all caches of a process that has missed too many
+// invalidations, as during a large migration. A worker discards what it has just read when the count goes up, so
+// repeated resets would stop its delivery. The catalogs are therefore compared with what they were.
+#include "relay/broker/server_changes.hpp"
+
+#include "pg/guard.hpp"
+#include "worker/worker.hpp"
+
+extern "C" {
+#include "access/genam.h"
+#include "access/htup_details.h"
+#include "access/table.h"
+#include "access/xact.h"
+#include "catalog/pg_foreign_server.h"
+#include "catalog/pg_user_mapping.h"
+#include "common/hashfn.h"
+#include "utils/inval.h"
+#include "utils/syscache.h"
+}
+
+namespace outbox::relay {
+
+namespace {
+
+bool is_invalidated = true;
+
+void on_invalidation(Datum, int, std::uint32_t)
+{
+    is_invalidated = true;
+}
+
+// Of the transactions that wrote the rows, in any order. Server regime.
+std::uint64_t hash_of_writers(Oid catalog)
+{
+    std::uint64_t hash = 0;
+    Relation rows = table_open(catalog, AccessShareLock);
+    SysScanDesc scan = systable_beginscan(rows, InvalidOid, false, nullptr, 0, nullptr);
+    while (HeapTuple row = systable_getnext(scan))
+        hash += hash_bytes_uint32_extended(HeapTupleHeaderGetRawXmin(row->t_data), catalog);
+    systable_endscan(scan);
+    table_close(rows, AccessShareLock);
+    return hash;
+}
+
+std::uint64_t catalog_hash()
+{
+    std::uint64_t hash = 0;
+    const auto read = [&] {
+        hash =
+            pg::call([] { return hash_of_writers(ForeignServerRelationId) + hash_of_writers(UserMappingRelationId); });
+    };
+    if (IsTransactionState())
+        read();
+    else
+        in_transaction("looking for changes", read);
+    return hash;
+}
+
+} // namespace
+
+std::uint32_t server_changes()
+{
+    static std::uint32_t changes = 0;
+    static std::optional<std::uint64_t> known_hash;
+    static bool registered = false;
+    if (!std::exchange(registered, true))
+        pg::call([] {
+            CacheRegisterSyscacheCallback(FOREIGNSERVEROID, on_invalidation, 0);
+            CacheRegisterSyscacheCallback(USERMAPPINGOID, on_invalidation, 0);
+        });
+    if (std::exchange(is_invalidated, false) || !known_hash) {
+        // If the reading fails, the hash stays unknown, and the next call counts a change.
+        const std::optional<std::uint64_t> before = std::exchange(known_hash, std::nullopt);
+        known_hash = catalog_hash();
+        changes += known_hash != before ? 1 : 0;
+    }
+    return changes;
+}
+
+} // namespace outbox::relay
