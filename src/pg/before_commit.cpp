@@ -57,8 +57,8 @@ void run_tasks()
 
 void open_portal();
 
-// Also called when the transaction aborts, or when somebody closes the portal by its name. Inside a savepoint, the work
-// of the tasks could then still be rolled back, so they keep waiting.
+// Also called when the transaction aborts, or when the session closes the portal by its name. Inside a savepoint, the
+// work of the tasks could then still be rolled back, so they keep waiting.
 void on_portal_cleanup(Portal portal)
 {
     portal->cleanup = nullptr;

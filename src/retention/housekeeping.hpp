@@ -26,7 +26,7 @@ class Housekeeping {
     static void discard_dead();
 
     Clock::time_point kept_at_{};
-    bool has_locked_slice_ = false; // somebody's lock has kept a slice from being truncated
+    bool has_locked_slice_ = false; // another session's lock has kept a slice from being truncated
 };
 
 } // namespace outbox::relay

@@ -15,9 +15,9 @@ namespace outbox::relay {
 
 namespace {
 
-// The server looks for a deadlock only once per wait, and fails whoever finds it. A new wait is checked within a tick,
-// because the other party's check may be almost due. If the other party closes the cycle later, its check is a whole
-// deadlock_timeout away. A check blocks all locking for a moment, so those are rarer.
+// The server looks for a deadlock only once per wait, and fails the session that finds it. A new wait is checked within
+// a tick, because the other party's check may be almost due. If the other party closes the cycle later, its check is a
+// whole deadlock_timeout away. A check blocks all locking for a moment, so those are rarer.
 constexpr int tick_milliseconds = 1;
 constexpr unsigned ticks_between_checks = 20;
 

@@ -24,14 +24,13 @@ struct Rename {
 pg::TransactionList<Oid> waiting_triggers;
 pg::TransactionList<Rename> renames;
 
-// The new name is looked up, because the rename may have been repeated or rolled back. It is null if there is none.
-SchemaChange as_it_is_now(const Rename &rename)
+// The new name is looked up, because the rename may have been repeated or rolled back.
+bool follow(StoredRule *stored, const Rename &rename)
 {
     SchemaChange change = rename.change;
-    const char *name =
+    change.new_name =
         change.is_of_column() ? get_attname(change.object, rename.column, true) : get_rel_name(change.object);
-    change.new_name = name != nullptr && strcmp(name, change.name) != 0 ? name : nullptr;
-    return change;
+    return change.new_name != nullptr && strcmp(change.name, change.new_name) != 0 && rename_in_sql(stored, change);
 }
 
 void follow_all(StoredRule *stored)
@@ -43,8 +42,7 @@ void follow_all(StoredRule *stored)
     for (; rounds < round_limit; rounds++) {
         bool edited = false;
         for (int i = 0; i < renames.size(); i++)
-            if (const SchemaChange change = as_it_is_now(renames.at(i)); change.new_name != nullptr)
-                edited |= rename_in_sql(stored, change);
+            edited |= follow(stored, renames.at(i));
         if (!edited)
             break;
     }

@@ -63,7 +63,8 @@ std::int64_t write_round()
     MemoryContext memory = AllocSetContextCreate(CurrentMemoryContext, "outbox pending events", ALLOCSET_DEFAULT_SIZES);
     MemoryContext caller = MemoryContextSwitchTo(memory);
     CommandCounterIncrement();
-    // Taking the changes compiles the rules whose plans are outdated. The events get a later snapshot.
+    // Taking the changes compiles the rules whose plans are outdated, and a transaction callback has no snapshot. The
+    // events get a later one.
     PushActiveSnapshot(GetTransactionSnapshot());
     RecordSort changes = queue.changes.take();
     PopActiveSnapshot();
