@@ -19,14 +19,17 @@ VALUES = ["(SELECT jsonb_agg(1) FROM generate_series(1, 300000))", "to_jsonb(rep
 
 @pytest.mark.extended
 def test_oversized_options_are_refused(with_roles):
+    with_roles.execute("""CREATE TABLE t (id int PRIMARY KEY); CREATE TABLE old (type text, payload json);
+                          SELECT outbox.track('t'), outbox.create_webhook('hook', 'http://127.0.0.1:1')""")
+    # Another session makes the values, which takes more memory than refusing them.
+    with_roles.execute("CREATE TABLE big AS " + " UNION ALL ".join(f"SELECT {n} AS n, {value} AS value"
+                                                                   for n, value in enumerate(VALUES)))
     with with_roles.connect() as session:
-        session.execute("""CREATE TABLE t (id int PRIMARY KEY); CREATE TABLE old (type text, payload json);
-                           SELECT outbox.track('t'), outbox.create_webhook('hook', 'http://127.0.0.1:1')""")
         memory = PeakMemory(session.info.backend_pid)
         for call, key in CALLS.items():
-            for value in VALUES:
+            for n in range(len(VALUES)):
                 with pytest.raises(psycopg.errors.InvalidParameterValue, match="more than"):
-                    session.execute("SELECT outbox." + call.format(f"jsonb_build_object('{key}', {value})"))
+                    session.execute(f"""SELECT outbox.{call.format(f"jsonb_build_object('{key}', value)")} FROM big WHERE n = {n}""")
         assert memory.finish() < 150 * 2 ** 20
 
 
