@@ -1,7 +1,6 @@
 """A throw-away PostgreSQL server: trusts everybody, and listens on loopback and in its own directory only."""
 
 import os
-import select
 import shutil
 import signal
 import subprocess
@@ -11,6 +10,7 @@ from pathlib import Path
 import psycopg
 
 from harness import processes
+from harness.kept_connection import KeptConnection, is_closed, is_plain
 from harness.server_faults import faults_in
 from harness.waiting import poll_connections, wait_until
 
@@ -30,6 +30,7 @@ DEFAULTS = {
     "restart_after_crash": "on",
     "outbox_relay.crash_limit": "0",     # tests kill lanes as often as they like
 }
+ENVIRONMENT = {"LD_BIND_NOW": "1"}      # the postmaster resolves the libraries' symbols once, for all backends
 
 
 class Postgres:
@@ -45,6 +46,7 @@ class Postgres:
         self.preinstalled = False   # its template had the extension
         self.provoked = []          # texts of the faults that its test causes on purpose
         self.faults = []            # what its log showed when it was removed
+        self._kept = KeptConnection(lambda: self.connect(prepare_threshold=None))
 
     # Life
 
@@ -56,7 +58,7 @@ class Postgres:
             processes.run([str(self.bin / "initdb"), "-D", str(self.data), "-U", "postgres", "-A", "trust",
                            "-E", "UTF8", "--locale=C.UTF-8", "--data-checksums", "--no-sync"], timeout=120)
         else:
-            processes.run(["cp", "-a", str(template.data), str(self.data)], timeout=120)
+            processes.run(["cp", "-a", "--sparse=always", str(template.data), str(self.data)], timeout=120)
             self.preinstalled = template.preinstalled
         self.log.touch()
         processes.own(self.log)
@@ -96,9 +98,10 @@ class Postgres:
 
     def launch(self):
         """Starts it without waiting for what it does first: recovery."""
+        self._kept.close()
         self._write_settings()
         command = [str(self.bin / "postgres"), "-D", str(self.data)]
-        self.process = processes.start(command, self.log, processes.environment(**self.environment))
+        self.process = processes.start(command, self.log, processes.environment(**ENVIRONMENT | self.environment))
         return self
 
     def wait_accepting(self, timeout=60):
@@ -107,6 +110,7 @@ class Postgres:
 
     def stop(self, mode="fast", timeout=60):
         """Stops as pg_ctl does (smart, fast, immediate) and waits for the end of the whole server."""
+        self._kept.close()
         if not self.running():
             return
         family = [self.process.pid, *processes.children(self.process.pid)]
@@ -175,6 +179,7 @@ class Postgres:
             else:
                 self.settings[name] = str(value)
         self._write_settings()
+        self._kept.close()
         if self.running():
             self.process.send_signal(signal.SIGHUP)
 
@@ -202,16 +207,21 @@ class Postgres:
         shared, dsn = poll_connections.get(), self.dsn(dbname)
         if shared is None:
             return self.connect(dbname)
-        # An idle connection is readable when the server has closed it.
-        if dsn in shared and (shared[dsn].closed or select.select([shared[dsn]], [], [], 0)[0]):
+        if dsn in shared and is_closed(shared[dsn]):
             shared.pop(dsn).close()
         if dsn not in shared:
             shared[dsn] = self.connect(dbname, prepare_threshold=None)
         return nullcontext(shared[dsn])
 
+    def _connection_for(self, sql, dbname):
+        if dbname == "postgres" and is_plain(sql):
+            return self._kept.borrow()
+        self._kept.close()      # the statement may need a database for itself, or change the defaults of new sessions
+        return self.session(dbname)
+
     def execute(self, sql, parameters=None, dbname="postgres"):
         """Runs one statement; returns its rows, if it has any."""
-        with self.session(dbname) as session:
+        with self._connection_for(sql, dbname) as session:
             cursor = session.execute(sql, parameters)
             return cursor.fetchall() if cursor.description else None
 
@@ -220,6 +230,7 @@ class Postgres:
 
     def psql(self, *arguments, dbname="postgres", timeout=120, check=True):
         """Output of psql, which stops at the first error."""
+        self._kept.close()
         command = [str(self.bin / "psql"), "-X", "-v", "ON_ERROR_STOP=1", "-h", "127.0.0.1", "-p", str(self.port),
                    "-U", "postgres", "-d", dbname, *arguments]
         return processes.run(command, timeout=timeout, check=check).stdout

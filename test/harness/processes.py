@@ -10,24 +10,28 @@ import subprocess
 from harness.waiting import wait_until
 
 
-def identity():
-    """Arguments of Popen that drop root's rights: neither server runs as root. Nothing for a plain user."""
+def server_user():
+    """The passwd entry of the user that servers run as, because none runs as root. None: they run as the current user."""
     if os.geteuid() != 0:
-        return {}
+        return None
     for name in ("postgres", "nobody"):
         try:
-            user = pwd.getpwnam(name)
+            return pwd.getpwnam(name)
         except KeyError:
             continue
-        return {"user": user.pw_uid, "group": user.pw_gid, "extra_groups": []}
     raise RuntimeError("running as root, and there is neither a user postgres nor nobody to run servers as")
+
+
+def as_server_user(command):
+    """Popen can also change the user, but it then has to copy this whole process."""
+    user = server_user()
+    return ["setpriv", f"--reuid={user.pw_uid}", f"--regid={user.pw_gid}", "--clear-groups", *command] if user else command
 
 
 def own(path):
     """Gives path to the user that servers run as."""
-    who = identity()
-    if who:
-        os.chown(path, who["user"], who["group"])
+    if user := server_user():
+        os.chown(path, user.pw_uid, user.pw_gid)
 
 
 def environment(**more):
@@ -39,8 +43,8 @@ def environment(**more):
 def run(command, timeout=60, check=True, **options):
     """Runs a command as the servers' user; returns its CompletedProcess with text output."""
     options = {"env": environment(), "cwd": "/", **options}
-    done = subprocess.run(command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
-                          text=True, timeout=timeout, **identity(), **options)
+    done = subprocess.run(as_server_user(command), stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
+                          text=True, timeout=timeout, **options)
     if check and done.returncode != 0:
         raise RuntimeError(f"{' '.join(command)} ended with {done.returncode}:\n{done.stdout}")
     return done
@@ -49,8 +53,8 @@ def run(command, timeout=60, check=True, **options):
 def start(command, log, env):
     """Starts a server as its user in a session of its own (Ctrl-C at the terminal is ours to handle)."""
     with open(log, "ab") as out:
-        return subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=out, stderr=subprocess.STDOUT, env=env,
-                                cwd="/", start_new_session=True, **identity())
+        return subprocess.Popen(as_server_user(command), stdin=subprocess.DEVNULL, stdout=out, stderr=subprocess.STDOUT,
+                                env=env, cwd="/", start_new_session=True)
 
 
 _reservations = []
