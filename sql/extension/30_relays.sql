@@ -1,0 +1,134 @@
+
+-- Relays and their lanes.
+
+CREATE OR REPLACE FUNCTION outbox.check_server_options(options text[], catalog oid) RETURNS void
+    LANGUAGE c STRICT SET search_path = pg_catalog, pg_temp
+    AS 'MODULE_PATHNAME', 'outbox_check_server_options';
+COMMENT ON FUNCTION outbox.check_server_options IS
+    'Internal. Validator of the foreign data wrapper outbox_relay. Errors: invalid_parameter_value.';
+
+CREATE OR REPLACE FUNCTION outbox.guard_handler_role() RETURNS trigger
+    LANGUAGE c SET search_path = pg_catalog, pg_temp
+    AS 'MODULE_PATHNAME', 'outbox_guard_handler_role';
+COMMENT ON FUNCTION outbox.guard_handler_role IS
+    'Internal. Trigger function: raises insufficient_privilege unless the current user can SET ROLE to the role of the handler.';
+
+-- The library has to serve older catalogs too, and uses is_kind() in src/relay/store/relay_table.cpp instead.
+CREATE OR REPLACE FUNCTION outbox.relay_kind(options jsonb) RETURNS text
+    LANGUAGE sql IMMUTABLE STRICT
+    RETURN CASE WHEN options ? 'handler' THEN 'handler' WHEN options ? 'webhooks' THEN 'webhooks' ELSE 'broker' END;
+COMMENT ON FUNCTION outbox.relay_kind IS
+    'Internal. Returns the kind of the relay that has these options: broker, handler or webhooks.';
+
+-- A relay that needs outbox_relay.amqp_url does not count as another destination, because it cannot deliver either.
+CREATE OR REPLACE FUNCTION outbox.is_dormant(relay_id integer) RETURNS boolean
+    LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+    SELECT EXISTS (SELECT FROM outbox.relay AS r WHERE r.relay_id = $1 AND unused AND options = '{}' AND NOT paused)
+       AND EXISTS (SELECT FROM outbox.relay WHERE options ?| '{handler, webhooks, server}')
+$$;
+COMMENT ON FUNCTION outbox.is_dormant IS
+    'Internal. Whether the relay is an unused "default" beside another destination. It then has no worker and holds no events '
+    'in the log.';
+
+CREATE OR REPLACE FUNCTION outbox.find_relay(relay text) RETURNS integer
+    LANGUAGE c STABLE STRICT SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+    AS 'MODULE_PATHNAME', 'outbox_find_relay';
+COMMENT ON FUNCTION outbox.find_relay IS 'Internal. The relay_id of a relay. Errors: undefined_object.';
+
+CREATE OR REPLACE FUNCTION outbox.create_relay(name text, options jsonb DEFAULT '{}') RETURNS jsonb
+    LANGUAGE c SET search_path = pg_catalog, pg_temp
+    AS 'MODULE_PATHNAME', 'outbox_create_relay';
+COMMENT ON FUNCTION outbox.create_relay IS
+    'Creates a relay and returns its options. It starts at commit, with the event that the option start selects: now (the '
+    'default), beginning or a timestamp. Errors: duplicate_object, invalid_name, invalid_parameter_value.';
+
+CREATE OR REPLACE FUNCTION outbox.alter_relay(name text, options jsonb) RETURNS jsonb
+    LANGUAGE c SET search_path = pg_catalog, pg_temp
+    AS 'MODULE_PATHNAME', 'outbox_alter_relay';
+COMMENT ON FUNCTION outbox.alter_relay IS
+    'Changes the given options of a relay at commit; null resets one. Returns all options that are set. Errors: '
+    'undefined_object, invalid_parameter_value.';
+
+CREATE OR REPLACE FUNCTION outbox.drop_relay(name text) RETURNS void
+    LANGUAGE c SET search_path = pg_catalog, pg_temp
+    AS 'MODULE_PATHNAME', 'outbox_drop_relay';
+COMMENT ON FUNCTION outbox.drop_relay IS
+    'Removes a relay and its position at commit. The events stay in the log. Errors: undefined_object, object_in_use if it has '
+    'parked or dead events.';
+
+CREATE OR REPLACE FUNCTION outbox.pause(name text, reason text DEFAULT NULL) RETURNS void
+    LANGUAGE c SET search_path = pg_catalog, pg_temp
+    AS 'MODULE_PATHNAME', 'outbox_pause';
+COMMENT ON FUNCTION outbox.pause IS
+    'Pauses a relay at commit. Its lanes wait for outstanding confirms and exit, and events wait in the log. outbox.stats() '
+    'shows who paused it, when and why. Errors: undefined_object.';
+
+CREATE OR REPLACE FUNCTION outbox.resume(name text) RETURNS void
+    LANGUAGE c SET search_path = pg_catalog, pg_temp
+    AS 'MODULE_PATHNAME', 'outbox_resume';
+COMMENT ON FUNCTION outbox.resume IS
+    'Resumes a relay that was paused manually or by a restore. outbox.relay records who resumed it and when. Errors: '
+    'undefined_object.';
+
+CREATE OR REPLACE FUNCTION outbox.declare_queue(relay text, queue text, options jsonb DEFAULT '{}') RETURNS jsonb
+    LANGUAGE c SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+    AS 'MODULE_PATHNAME', 'outbox_declare_queue';
+COMMENT ON FUNCTION outbox.declare_queue IS
+    'Declares a durable queue and its dead-letter queue on the relay''s broker. Takes effect immediately and is idempotent. See '
+    'docs/reference/functions.md.';
+
+CREATE OR REPLACE FUNCTION outbox.reclaim(older_than interval DEFAULT '5 minutes', relay text DEFAULT NULL) RETURNS bigint
+    LANGUAGE c SET search_path = pg_catalog, pg_temp
+    AS 'MODULE_PATHNAME', 'outbox_reclaim';
+COMMENT ON FUNCTION outbox.reclaim IS
+    'Makes lanes with a claim older than older_than reconnect and reread their unsettled events. A null relay means all. '
+    'Returns the number of their claimed events. Errors: undefined_object, null_value_not_allowed.';
+
+CREATE OR REPLACE FUNCTION outbox.lane_of(
+    relay_id       integer,
+    id             bigint,
+    event_type     text,
+    entity_type    text,
+    entity_id      text,
+    ordering_key   text,
+    initiator_type text
+) RETURNS smallint
+    LANGUAGE c STABLE PARALLEL SAFE
+    AS 'MODULE_PATHNAME', 'outbox_lane_of';
+COMMENT ON FUNCTION outbox.lane_of IS
+    'Internal. Returns the lane of the relay that delivers such an event. Null if the relay''s filter rejects the event, or if '
+    'the relay does not exist.';
+
+CREATE OR REPLACE FUNCTION outbox.lane_of_key(
+    lanes          integer,
+    id             bigint,
+    entity_type    text,
+    entity_id      text,
+    ordering_key   text
+) RETURNS smallint
+    LANGUAGE c IMMUTABLE SET search_path = pg_catalog, pg_temp
+    AS 'MODULE_PATHNAME', 'outbox_lane_of_key';
+COMMENT ON FUNCTION outbox.lane_of_key IS
+    'Internal. Returns the lane that delivers such an event, given the number of lanes. It applies no filter.';
+
+CREATE OR REPLACE FUNCTION outbox.unsettled(
+    relay          text,
+    committed_in   pg_snapshot,
+    most           integer DEFAULT 10000,
+    OUT event_type text,
+    OUT events     bigint
+) RETURNS SETOF record
+    LANGUAGE c SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off
+    SET enable_seqscan = off SET enable_bitmapscan = off
+    AS 'MODULE_PATHNAME', 'outbox_unsettled';
+COMMENT ON FUNCTION outbox.unsettled IS
+    'Internal. Counts, by event type, the events in the snapshot that the relay has not settled. It stops counting at the given '
+    'limit. Used by outbox.drain().';
+
+-- Without a SET clause: a procedure that has one cannot end its transactions.
+CREATE OR REPLACE PROCEDURE outbox.drain(relay text, timeout interval DEFAULT '1 minute')
+    LANGUAGE c AS 'MODULE_PATHNAME', 'outbox_drain';
+COMMENT ON PROCEDURE outbox.drain IS
+    'Waits until the relay has settled every event that was committed before the call. Parked and dead events count as settled. '
+    'It holds no snapshot while it waits. Errors: object_not_in_prerequisite_state on timeout, active_sql_transaction inside a '
+    'transaction block or function, undefined_object, null_value_not_allowed.';

@@ -1,0 +1,168 @@
+
+-- Webhooks.
+
+CREATE OR REPLACE FUNCTION outbox.check_webhook(name text, url text, options jsonb) RETURNS void
+    LANGUAGE c SET search_path = pg_catalog, pg_temp
+    AS 'MODULE_PATHNAME', 'outbox_check_webhook';
+COMMENT ON FUNCTION outbox.check_webhook IS 'Internal. Raises an error unless these make a valid webhook.';
+
+-- Standard Webhooks libraries decode a secret that starts with "whsec_". Any other secret is its own key.
+CREATE OR REPLACE FUNCTION outbox.webhook_key(secret jsonb) RETURNS bytea
+    LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    given CONSTANT text := secret #>> '{}';
+    digits CONSTANT text := substring(given FROM '^whsec_([A-Za-z0-9+/]+)={0,2}$');
+    key CONSTANT bytea := CASE WHEN length(digits) % 4 <> 1 THEN decode(rpad(digits, (length(digits) + 3) / 4 * 4, '='), 'base64')
+                               ELSE convert_to(given, 'UTF8') END;
+BEGIN
+    IF jsonb_typeof(secret) <> 'string' OR length(key) NOT BETWEEN 1 AND 1024 OR given ~ '[\x01-\x1f\x7f]' THEN
+        RAISE invalid_parameter_value USING MESSAGE = 'invalid secret',
+              HINT = 'Use a string of 1 to 1024 bytes without line breaks. outbox.rotate_webhook_secret() generates one.';
+    END IF;
+    RETURN key;
+END
+$$;
+COMMENT ON FUNCTION outbox.webhook_key IS 'Internal. Checks an imported secret, and returns its key for Standard Webhooks.';
+
+CREATE OR REPLACE FUNCTION outbox.passes_webhook_filter(options jsonb, event_type text, entity_type text, initiator_type text) RETURNS boolean
+    LANGUAGE c STABLE SET search_path = pg_catalog, pg_temp
+    AS 'MODULE_PATHNAME', 'outbox_passes_webhook_filter';
+COMMENT ON FUNCTION outbox.passes_webhook_filter IS
+    'Internal. Whether the filter patterns in the options of a webhook let such an event through.';
+
+CREATE OR REPLACE FUNCTION outbox.start_webhooks() RETURNS bigint
+    LANGUAGE c SET search_path = pg_catalog, pg_temp
+    AS 'MODULE_PATHNAME', 'outbox_start_webhooks';
+COMMENT ON FUNCTION outbox.start_webhooks IS
+    'Internal. Creates the relay for webhooks, or resumes it after a restore. Returns an unused webhook_id.';
+
+CREATE OR REPLACE FUNCTION outbox.lock_webhook(name text, retry boolean DEFAULT false) RETURNS bigint
+    LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    target bigint := (SELECT webhook_id FROM outbox.webhook AS w WHERE w.name = $1 FOR UPDATE);
+BEGIN
+    IF target IS NULL THEN
+        RAISE undefined_object USING MESSAGE = format('webhook "%s" does not exist', name), HINT = 'outbox.webhooks lists the webhooks.';
+    END IF;
+    INSERT INTO outbox.webhook_change VALUES (target, retry);
+    PERFORM outbox.wake_workers();
+    RETURN target;
+END
+$$;
+COMMENT ON FUNCTION outbox.lock_webhook IS
+    'Internal. Returns the webhook_id, and makes the worker reload the webhook after the commit.';
+
+-- This function and alter_webhook() must know their caller, so they are not SECURITY DEFINER. They become the owner to
+-- write the tables.
+CREATE OR REPLACE FUNCTION outbox.create_webhook(name text, url text, options jsonb DEFAULT '{}') RETURNS jsonb
+    LANGUAGE c SET search_path = pg_catalog, pg_temp
+    AS 'MODULE_PATHNAME', 'outbox_create_webhook';
+COMMENT ON FUNCTION outbox.create_webhook IS
+    'Sends new events to the URL. Returns the name and the signing secret. Errors: duplicate_object, invalid_parameter_value.';
+
+CREATE OR REPLACE FUNCTION outbox.alter_webhook(name text, options jsonb) RETURNS jsonb
+    LANGUAGE c SET search_path = pg_catalog, pg_temp
+    AS 'MODULE_PATHNAME', 'outbox_alter_webhook';
+COMMENT ON FUNCTION outbox.alter_webhook IS
+    'Changes the given options, "url" or "secret"; null resets an option. Returns the options without headers.';
+
+CREATE OR REPLACE FUNCTION outbox.drop_webhook(name text) RETURNS void
+    LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    target bigint := outbox.lock_webhook(name);
+BEGIN
+    DELETE FROM outbox.webhook WHERE webhook_id = target;
+    IF EXISTS (SELECT FROM outbox.webhook) OR current_setting('transaction_isolation') <> 'read committed' THEN
+        RETURN;
+    END IF;
+    -- The last webhook takes the worker with it, unless another is being created.
+    LOCK outbox.webhook IN SHARE MODE;
+    IF NOT EXISTS (SELECT FROM outbox.webhook) THEN
+        PERFORM outbox.drop_relay(r.name) FROM outbox.relay AS r WHERE outbox.relay_kind(options) = 'webhooks';
+        DELETE FROM outbox.webhook_delivery;
+        DELETE FROM outbox.webhook_state;
+        DELETE FROM outbox.webhook_attempt;
+        DELETE FROM outbox.webhook_change;
+    END IF;
+END
+$$;
+COMMENT ON FUNCTION outbox.drop_webhook IS 'Removes a webhook with its pending and dead deliveries.';
+
+CREATE OR REPLACE FUNCTION outbox.pause_webhook(name text, reason text DEFAULT NULL) RETURNS void
+    LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+    SELECT outbox.lock_webhook($1);
+    UPDATE outbox.webhook SET paused_at = clock_timestamp(), pause_reason = $2 WHERE name = $1;
+$$;
+COMMENT ON FUNCTION outbox.pause_webhook IS 'Stops sending. Deliveries collect up to max_backlog.';
+
+CREATE OR REPLACE FUNCTION outbox.resume_webhook(name text) RETURNS void
+    LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+    SELECT outbox.lock_webhook($1, retry => true), outbox.start_webhooks();
+    UPDATE outbox.webhook SET paused_at = NULL, pause_reason = NULL, log_id = (SELECT log_id FROM outbox.installation) WHERE name = $1;
+$$;
+COMMENT ON FUNCTION outbox.resume_webhook IS 'Resumes a paused, restored or disabled webhook, and retries its backlog now.';
+
+CREATE OR REPLACE FUNCTION outbox.rotate_webhook_secret(name text, overlap interval DEFAULT '1 day') RETURNS jsonb
+    LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+    SELECT outbox.lock_webhook($1);
+    UPDATE outbox.webhook
+       SET secret = DEFAULT, secret_text = NULL, old_secret = secret, old_secret_until = clock_timestamp() + least(greatest($2, '0'), '1 year')
+     WHERE name = $1
+    RETURNING jsonb_build_object('name', name, 'secret', 'whsec_' || encode(secret, 'base64'));
+$$;
+COMMENT ON FUNCTION outbox.rotate_webhook_secret IS
+    'Returns a new secret. During the overlap, requests are also signed with the previous one.';
+
+CREATE OR REPLACE FUNCTION outbox.ping_webhook(name text) RETURNS uuid
+    LANGUAGE c SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+    AS 'MODULE_PATHNAME', 'outbox_ping_webhook';
+COMMENT ON FUNCTION outbox.ping_webhook IS 'Sends a test event to this webhook only. Returns its message_id.';
+
+CREATE OR REPLACE FUNCTION outbox.redrive_webhook(name text) RETURNS bigint
+    LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+    SELECT outbox.lock_webhook($1, retry => true);
+    WITH changed AS (UPDATE outbox.webhook_delivery SET dead = false
+                      WHERE dead AND webhook_id = (SELECT webhook_id FROM outbox.webhook WHERE name = $1) RETURNING 1)
+    SELECT count(*) FROM changed;
+$$;
+COMMENT ON FUNCTION outbox.redrive_webhook IS
+    'Resends the dead deliveries of a webhook and retries its backlog now. Returns the number of dead ones.';
+
+CREATE OR REPLACE FUNCTION outbox.discard_webhook(name text) RETURNS bigint
+    LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+    SELECT outbox.lock_webhook($1);
+    WITH changed AS (DELETE FROM outbox.webhook_delivery
+                      WHERE dead AND webhook_id = (SELECT webhook_id FROM outbox.webhook WHERE name = $1) RETURNING 1)
+    SELECT count(*) FROM changed;
+$$;
+COMMENT ON FUNCTION outbox.discard_webhook IS 'Deletes the dead deliveries of a webhook. Returns their number.';
+
+-- A URL can have secrets anywhere but in its host. With a volatile function such as clock_timestamp(), every join with this
+-- view would compute all of its rows.
+CREATE OR REPLACE VIEW outbox.webhooks AS
+    SELECT w.webhook_id, w.name, substring(w.url FROM '://(?:[^/?#]*@)?([^/?#]*)') AS host,
+           w.options ->> 'workspace_id' AS workspace_id, w.options ->> 'project_id' AS project_id,
+           w.options - 'headers' AS options,
+           CASE WHEN w.paused_at IS NOT NULL OR restored THEN 'paused'
+                WHEN w.webhook_id IN (SELECT webhook_id FROM outbox.webhook_change WHERE retry) THEN 'active'
+                WHEN s.disabled_at IS NOT NULL THEN 'disabled'
+                WHEN s.failing_since IS NOT NULL THEN 'failing'
+                ELSE 'active' END AS state,
+           coalesce(w.paused_at, s.disabled_at, s.failing_since) AS since,
+           CASE WHEN restored THEN 'restored or copied' ELSE w.pause_reason END AS pause_reason,
+           CASE WHEN s.not_before > statement_timestamp() THEN s.not_before END AS backoff_until,
+           coalesce(s.backlog, 0) AS backlog, coalesce(s.dead, 0) AS dead, coalesce(s.delivered, 0) AS delivered,
+           coalesce(s.failed, 0) AS failed, coalesce(s.dropped, 0) AS dropped, s.dropped_at,
+           (SELECT error FROM outbox.webhook_attempt AS a
+             WHERE a.webhook_id = w.webhook_id AND error IS NOT NULL ORDER BY finished_at DESC LIMIT 1) AS last_error,
+           coalesce(s.filtered, 0) AS filtered
+      FROM outbox.webhook AS w
+     CROSS JOIN (SELECT log_id FROM outbox.installation LIMIT 1) AS i
+      LEFT JOIN outbox.webhook_state AS s USING (webhook_id)
+     CROSS JOIN LATERAL (SELECT w.log_id <> i.log_id AND w.paused_at IS NULL AND s.disabled_at IS NULL) AS r (restored);
+COMMENT ON VIEW outbox.webhooks IS 'The state and counters of each webhook, without secrets.';
+
+CREATE OR REPLACE VIEW outbox.webhook_attempts AS
+    SELECT name, message_id, event_type, finished_at, duration, status, error, response, request_headers, request_body
+      FROM outbox.webhook_attempt JOIN outbox.webhook USING (webhook_id);
+COMMENT ON VIEW outbox.webhook_attempts IS 'The last 10 successful and 20 failed requests of each webhook.';

@@ -1,0 +1,84 @@
+
+-- Inboxes.
+
+CREATE OR REPLACE FUNCTION outbox.lock_inbox(name text) RETURNS integer
+    LANGUAGE c SET search_path = pg_catalog, pg_temp
+    AS 'MODULE_PATHNAME', 'outbox_lock_inbox';
+COMMENT ON FUNCTION outbox.lock_inbox IS
+    'Internal. Returns the inbox_id. The worker waits until the transaction ends, and then reloads.';
+
+CREATE OR REPLACE FUNCTION outbox.create_inbox(name text, options jsonb) RETURNS jsonb
+    LANGUAGE c SET search_path = pg_catalog, pg_temp
+    AS 'MODULE_PATHNAME', 'outbox_create_inbox';
+COMMENT ON FUNCTION outbox.create_inbox IS
+    'Starts consuming a queue with a handler, and returns the options. Errors: duplicate_object, invalid_parameter_value, '
+    'undefined_function.';
+
+CREATE OR REPLACE FUNCTION outbox.alter_inbox(name text, options jsonb) RETURNS jsonb
+    LANGUAGE c SET search_path = pg_catalog, pg_temp
+    AS 'MODULE_PATHNAME', 'outbox_alter_inbox';
+COMMENT ON FUNCTION outbox.alter_inbox IS 'Changes the given options of an inbox; null resets one. Returns the options.';
+
+CREATE OR REPLACE FUNCTION outbox.drop_inbox(name text) RETURNS void
+    LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    target integer := outbox.lock_inbox(name);
+BEGIN
+    IF current_setting('transaction_isolation') <> 'read committed' THEN
+        RAISE invalid_transaction_state USING MESSAGE = 'outbox.drop_inbox() needs a READ COMMITTED transaction',
+              DETAIL = 'Events parked after the transaction''s snapshot would be lost.';
+    END IF;
+    IF EXISTS (SELECT FROM outbox.inbox_parked WHERE inbox_id = target) THEN
+        RAISE object_in_use USING MESSAGE = format('inbox "%s" has events that are parked or dead', name),
+              HINT = 'Handle them with outbox.redrive_inbox(), or delete them with outbox.discard_inbox().';
+    END IF;
+    DELETE FROM outbox.inbox_seen WHERE inbox_id = target;
+    DELETE FROM outbox.inbox WHERE inbox_id = target;
+END
+$$;
+COMMENT ON FUNCTION outbox.drop_inbox IS 'Removes an inbox and its deduplication IDs, but not its queue. Errors: object_in_use.';
+
+CREATE OR REPLACE FUNCTION outbox.pause_inbox(name text, reason text DEFAULT NULL) RETURNS void
+    LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+    SELECT outbox.lock_inbox($1);
+    UPDATE outbox.inbox SET paused_at = clock_timestamp(), paused_by = session_user, pause_reason = $2 WHERE name = $1;
+$$;
+COMMENT ON FUNCTION outbox.pause_inbox IS 'Stops an inbox. Messages wait in its queue.';
+
+CREATE OR REPLACE FUNCTION outbox.resume_inbox(name text) RETURNS void
+    LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+    SELECT outbox.lock_inbox($1);
+    UPDATE outbox.inbox SET paused_at = NULL, resumed_by = session_user, log_id = (SELECT log_id FROM outbox.installation) WHERE name = $1;
+$$;
+COMMENT ON FUNCTION outbox.resume_inbox IS 'Resumes an inbox that was paused manually or by a restore.';
+
+CREATE OR REPLACE FUNCTION outbox.redrive_inbox(name text, id bigint DEFAULT NULL) RETURNS bigint
+    LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    target integer := outbox.lock_inbox(name);
+    events bigint;
+BEGIN
+    -- The worker schedules the oldest event of each key.
+    UPDATE outbox.inbox_parked AS p SET state = 'parked', attempts = 0, next_attempt_at = NULL
+     WHERE inbox_id = target AND attempts > 0 AND p.id = coalesce($2, p.id);
+    GET DIAGNOSTICS events = ROW_COUNT;
+    RETURN events;
+END
+$$;
+COMMENT ON FUNCTION outbox.redrive_inbox IS
+    'Retries the failed events of an inbox now, dead or parked, or the one with that id. Returns their number.';
+
+CREATE OR REPLACE FUNCTION outbox.discard_inbox(name text, id bigint DEFAULT NULL) RETURNS bigint
+    LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    target integer := outbox.lock_inbox(name);
+    events bigint;
+BEGIN
+    DELETE FROM outbox.inbox_parked AS p WHERE inbox_id = target AND coalesce(p.id = $2, state = 'dead');
+    GET DIAGNOSTICS events = ROW_COUNT;
+    RAISE LOG 'outbox_relay: % events of inbox "%" were discarded by %', events, name, session_user;
+    RETURN events;
+END
+$$;
+COMMENT ON FUNCTION outbox.discard_inbox IS
+    'Deletes the dead letters of an inbox, or the event with that id. Returns their number.';

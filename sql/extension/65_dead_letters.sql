@@ -1,0 +1,216 @@
+
+-- All kinds of destination together, and their dead letters.
+
+CREATE OR REPLACE VIEW outbox.destinations AS
+    -- A relay shows the lane that is furthest from working.
+    SELECT 'relay' AS kind, relay AS name, (array_agg(state ORDER BY rank, lane))[1] AS state, (array_agg(detail ORDER BY rank, lane))[1] AS detail,
+           sum(backlog + parked)::bigint AS backlog,
+           least(min(oldest_pending), (SELECT min(p.created_at) FROM outbox.parked AS p JOIN outbox.relay AS r USING (relay_id)
+                                        WHERE r.name = s.relay AND p.state = 'parked')) AS oldest_pending,
+           sum(dead)::bigint AS dead,
+           sum(confirmed) FILTER (WHERE relay <> 'outbox.webhooks')::bigint AS delivered, -- each webhook counts its own
+           (array_agg(last_error ORDER BY last_error_at DESC NULLS LAST))[1] AS last_error
+      FROM outbox.stats() AS s, LATERAL (SELECT CASE state WHEN 'failing' THEN 0 WHEN 'relaying' THEN 2 WHEN 'idle' THEN 3 ELSE 1 END) AS l (rank)
+     GROUP BY relay
+    UNION ALL
+    SELECT 'webhook', name, state, pause_reason, backlog,
+           CASE WHEN backlog > 0 THEN (SELECT min(queued_at) FROM outbox.webhook_delivery AS d WHERE d.webhook_id = w.webhook_id AND NOT d.dead) END,
+           dead, delivered, last_error
+      FROM outbox.webhooks AS w
+    UNION ALL
+    SELECT 'inbox', inbox, state, detail, parked, oldest_parked, dead, handled, last_error FROM outbox.inbox_stats()
+    UNION ALL
+    SELECT 'pull', source, state, detail, NULL, NULL, dead, pulled, last_error FROM outbox.pull_stats();
+COMMENT ON VIEW outbox.destinations IS 'The state, backlog and dead letters of each relay, webhook, inbox and pull.';
+
+-- event_id is never null, because outbox.resend() would take that for "all". The barrier keeps a caller's functions
+-- from seeing events that are not dead. The outer query lets the planner omit the payloads if nobody asks for them.
+CREATE OR REPLACE VIEW outbox.dead_letters WITH (security_barrier) AS
+    SELECT * FROM (
+        SELECT 'relay' AS kind, r.name, p.event_id::text, p.event_type, p.attempts, coalesce(p.last_error, p.reason) AS error,
+               p.since AS died_at, p.payload::text
+          FROM outbox.parked AS p JOIN outbox.relay AS r USING (relay_id)
+         WHERE p.state = 'dead'
+        UNION ALL
+        SELECT 'webhook', w.name, coalesce(d.event_id, d.message_id)::text, d.event_type, d.attempts, d.last_error, d.died_at, d.body
+          FROM outbox.webhook_delivery AS d JOIN outbox.webhook AS w USING (webhook_id)
+         WHERE d.dead
+        UNION ALL
+        SELECT 'inbox', i.name, coalesce(p.message_id, '#' || p.id), p.event ->> 'event_type', p.attempts, p.last_error, p.failed_at,
+               coalesce(p.event::text, encode(p.body, 'escape'))
+          FROM outbox.inbox_parked AS p JOIN outbox.inbox AS i USING (inbox_id)
+         WHERE p.state = 'dead'
+        UNION ALL
+        -- A cast of the table to text would depend on the reader's search_path. The rows outlive their pull.
+        SELECT 'pull', coalesce((pg_identify_object('pg_class'::regclass, p.target, 0)).identity, d.source), d.id::text, NULL, 1, d.error,
+               d.failed_at, d.fields::text
+          FROM outbox.pull_dead AS d LEFT JOIN outbox.pull AS p USING (pull_id)) AS letters;
+COMMENT ON VIEW outbox.dead_letters IS
+    'The dead letters of all relays, webhooks, inboxes and pulls, with their payloads. See outbox.resend() and '
+    'outbox.discard_dead().';
+
+CREATE OR REPLACE FUNCTION outbox.lock_destination(kind text, name text) RETURNS bigint
+    LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    IF kind IS NULL OR name IS NULL THEN
+        RAISE null_value_not_allowed USING MESSAGE = 'kind and name must not be null', HINT = 'outbox.destinations lists both.';
+    END IF;
+    CASE kind
+        WHEN 'relay' THEN
+            PERFORM FROM outbox.relay AS r WHERE r.name = $2 FOR UPDATE;
+            RETURN outbox.find_relay(name);
+        WHEN 'webhook' THEN
+            RETURN outbox.lock_webhook(name);
+        WHEN 'inbox' THEN
+            RETURN outbox.lock_inbox(name);
+        WHEN 'pull' THEN
+            -- Its worker only adds dead letters, so there is nothing to lock.
+            IF NOT EXISTS (SELECT FROM outbox.pull WHERE target::text = name)
+               AND NOT EXISTS (SELECT FROM outbox.dead_letters AS d WHERE d.kind = 'pull' AND d.name = $2) THEN
+                RAISE undefined_object USING MESSAGE = format('pull "%s" does not exist', name),
+                      HINT = 'Give the foreign table with its schema, as outbox.destinations shows it.';
+            END IF;
+            RETURN NULL;
+        ELSE
+            RAISE invalid_parameter_value USING MESSAGE = format('unknown kind of destination "%s"', kind),
+                  HINT = 'Use relay, webhook, inbox or pull, followed by the name, as outbox.destinations shows them.';
+    END CASE;
+END
+$$;
+COMMENT ON FUNCTION outbox.lock_destination IS
+    'Internal. Locks a destination for a change of its dead letters, and returns its ID. A pull has neither lock nor ID.';
+
+CREATE OR REPLACE FUNCTION outbox.event_uuid(event_id text) RETURNS uuid
+    LANGUAGE plpgsql IMMUTABLE STRICT SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    RETURN event_id::uuid;
+EXCEPTION WHEN invalid_text_representation THEN
+    RAISE invalid_parameter_value USING MESSAGE = format('invalid event ID "%s"', left(event_id, 100)),
+          HINT = 'Use the UUID in the column event_id of outbox.dead_letters.';
+END
+$$;
+COMMENT ON FUNCTION outbox.event_uuid IS 'Internal. Casts an event ID to uuid, with a hint if it is none.';
+
+-- This is no error, because an event can have several rows in outbox.dead_letters, and the first call handles them all.
+CREATE OR REPLACE FUNCTION outbox.warn_of_no_dead_letter(kind text, name text, event_id text) RETURNS void
+    LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    RAISE WARNING '% "%" has no matching dead letter for event %', kind, name, left(event_id, 100)
+          USING HINT = 'outbox.dead_letters lists the dead letters, and outbox.trace_event() shows where an event is.';
+END
+$$;
+COMMENT ON FUNCTION outbox.warn_of_no_dead_letter IS
+    'Internal. The warning of outbox.resend() and outbox.discard_dead() for an event that is not dead.';
+
+-- It only changes rows. The workers send them, so no handler or transform runs with the rights of this function.
+CREATE OR REPLACE FUNCTION outbox.resend(kind text, name text, event_id text DEFAULT NULL) RETURNS bigint
+    LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off AS $$
+DECLARE
+    destination CONSTANT bigint := outbox.lock_destination(kind, name);
+    only_event CONSTANT uuid := CASE WHEN kind IN ('relay', 'webhook') THEN outbox.event_uuid(event_id) END;
+    letters bigint;
+    room bigint;
+    resting text;
+BEGIN
+    IF kind = 'pull' THEN
+        RAISE feature_not_supported USING MESSAGE = 'the dead letters of a pull cannot be resent', DETAIL = 'They are rows that make no valid event.',
+              HINT = 'Insert corrected rows at the source, and delete these with outbox.discard_dead().';
+    ELSIF kind = 'relay' AND event_id IS NULL THEN
+        letters := outbox.redrive(name);
+    ELSIF kind = 'relay' THEN
+        SELECT count(outbox.redrive($2, p.id)) INTO letters
+          FROM outbox.parked AS p WHERE p.relay_id = destination AND p.state = 'dead' AND p.event_id = only_event;
+    ELSIF kind = 'webhook' THEN
+        -- Resent deliveries count toward max_backlog, so all of them at once could make the webhook drop new events.
+        SELECT greatest(ceil(coalesce((w.options ->> 'max_backlog')::numeric, 100000) / 2)
+                        - (SELECT count(*) FROM outbox.webhook_delivery AS d WHERE d.webhook_id = destination AND NOT d.dead), 0)
+          INTO room FROM outbox.webhook AS w WHERE w.webhook_id = destination AND only_event IS NULL;
+        -- Here and for an inbox, the worker schedules the oldest event of each key when it reloads. With its old queued_at, a
+        -- delivery would overtake the backlog of all keys, and outbox.health() would report it as late.
+        UPDATE outbox.webhook_delivery AS d SET dead = false, queued_at = now(), attempts = 0, first_failed_at = NULL, last_error = NULL
+         WHERE d.webhook_id = destination AND d.id IN (
+                   SELECT o.id FROM outbox.webhook_delivery AS o
+                    WHERE o.webhook_id = destination AND o.dead AND (only_event IS NULL OR only_event IN (o.message_id, o.event_id))
+                    ORDER BY o.id LIMIT room);
+        GET DIAGNOSTICS letters = ROW_COUNT;
+        IF letters = room AND EXISTS (SELECT FROM outbox.webhook_delivery AS d WHERE d.webhook_id = destination AND d.dead) THEN
+            RAISE WARNING 'webhook "%" has further dead letters, which would fill more than half of its max_backlog', name
+                  USING HINT = 'Resend them when its backlog has been delivered.';
+        END IF;
+    ELSE
+        UPDATE outbox.inbox_parked AS p SET state = 'parked', attempts = 0, next_attempt_at = NULL
+         WHERE p.inbox_id = destination AND p.state = 'dead' AND ($3 IS NULL OR $3 = coalesce(p.message_id, '#' || p.id));
+        GET DIAGNOSTICS letters = ROW_COUNT;
+    END IF;
+
+    IF letters = 0 THEN
+        PERFORM outbox.warn_of_no_dead_letter(kind, name, event_id) WHERE event_id IS NOT NULL;
+        RETURN 0;
+    END IF;
+    RAISE LOG 'outbox_relay: % events of % "%" were resent by %', letters, kind, name, session_user;
+    resting := CASE kind
+        WHEN 'relay' THEN (SELECT 'paused' FROM outbox.relay AS r, outbox.installation AS here
+                            WHERE r.relay_id = destination AND (r.paused OR r.log_id <> here.log_id))
+        WHEN 'inbox' THEN (SELECT 'paused' FROM outbox.inbox AS i, outbox.installation AS here
+                            WHERE i.inbox_id = destination AND (i.paused_at IS NOT NULL OR i.log_id <> here.log_id))
+        ELSE (SELECT w.state FROM outbox.webhooks AS w WHERE w.webhook_id = destination AND w.state IN ('paused', 'disabled')) END;
+    IF resting IS NOT NULL THEN
+        RAISE WARNING '% "%" is %, so the events wait', kind, name, resting
+              USING HINT = format('Call outbox.resume%s() to send them.', '_' || nullif(kind, 'relay'));
+    END IF;
+    RETURN letters;
+END
+$$;
+COMMENT ON FUNCTION outbox.resend IS
+    'Resends the dead letters of a relay, webhook or inbox with fresh attempts: those of one event, or all but skipped ones. '
+    'Returns their number. Errors: undefined_object, invalid_parameter_value, feature_not_supported for a pull.';
+
+-- outbox.discard() is the released function for relays. A second signature would make grants by its name ambiguous.
+CREATE OR REPLACE FUNCTION outbox.discard_dead(kind text, name text, event_id text DEFAULT NULL, reason text DEFAULT NULL, older_than interval DEFAULT NULL)
+    RETURNS bigint
+    LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off AS $$
+DECLARE
+    destination CONSTANT bigint := outbox.lock_destination(kind, name);
+    only_event CONSTANT uuid := CASE WHEN kind <> 'inbox' THEN outbox.event_uuid(event_id) END;
+    cutoff CONSTANT timestamptz := coalesce(clock_timestamp() - older_than, 'infinity');
+    letters bigint;
+BEGIN
+    -- A subquery that finds no ID must not delete everything.
+    IF event_id IS NULL AND older_than IS NULL THEN
+        RAISE null_value_not_allowed USING MESSAGE = 'event_id or older_than is required',
+              HINT = 'To discard all dead letters of the destination, pass older_than => ''0''.';
+    END IF;
+    IF older_than < '0' THEN
+        RAISE invalid_parameter_value USING MESSAGE = 'older_than must not be negative', HINT = 'Use an age, such as ''30 days''.';
+    END IF;
+    IF kind = 'relay' AND event_id IS NULL THEN
+        letters := outbox.discard(name, NULL, reason, older_than);
+    ELSIF kind = 'relay' THEN
+        SELECT count(outbox.discard($2, p.id, $4)) INTO letters
+          FROM outbox.parked AS p WHERE p.relay_id = destination AND p.state = 'dead' AND p.event_id = only_event AND p.since < cutoff;
+    ELSE
+        IF kind = 'webhook' THEN
+            DELETE FROM outbox.webhook_delivery AS d
+             WHERE d.webhook_id = destination AND d.dead AND d.died_at < cutoff AND (only_event IS NULL OR only_event IN (d.message_id, d.event_id));
+        ELSIF kind = 'inbox' THEN
+            DELETE FROM outbox.inbox_parked AS p
+             WHERE p.inbox_id = destination AND p.state = 'dead' AND p.failed_at < cutoff AND ($3 IS NULL OR $3 = coalesce(p.message_id, '#' || p.id));
+        ELSE
+            DELETE FROM outbox.pull_dead AS d
+             WHERE d.id::text IN (SELECT l.event_id FROM outbox.dead_letters AS l WHERE l.kind = 'pull' AND l.name = $2)
+               AND d.failed_at < cutoff AND (only_event IS NULL OR only_event = d.id);
+        END IF;
+        GET DIAGNOSTICS letters = ROW_COUNT;
+        IF letters > 0 THEN
+            RAISE LOG 'outbox_relay: % events of % "%" were discarded by %', letters, kind, name, session_user
+                  USING DETAIL = coalesce(reason, 'No reason was given.');
+        END IF;
+    END IF;
+    PERFORM outbox.warn_of_no_dead_letter(kind, name, event_id) WHERE letters = 0 AND event_id IS NOT NULL;
+    RETURN letters;
+END
+$$;
+COMMENT ON FUNCTION outbox.discard_dead IS
+    'Deletes the dead letters of a relay, webhook, inbox or pull: those of one event, or those that have been dead for longer '
+    'than older_than. Logs the caller and reason, and returns their number. Errors: undefined_object, invalid_parameter_value, '
+    'null_value_not_allowed.';

@@ -1,0 +1,182 @@
+
+-- Following an event, an entity or a row to all destinations.
+
+-- A webhook stores only the deliveries that it has not finished. Any other event that it subscribes to is therefore as far
+-- as the relay for webhooks has got with it, which the caller passes as `queuing`.
+CREATE OR REPLACE FUNCTION outbox.trace_webhooks(event_id uuid, id bigint, queuing text, queuing_detail text)
+    RETURNS TABLE (name text, state text, since timestamptz, detail text, attempts integer, next_attempt_at timestamptz, last_error text)
+    LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+    -- The part of a transformed event that is furthest from done stands for the others. A delivery's id is never below its event's.
+    WITH unfinished AS (
+        SELECT DISTINCT ON (webhook_id) webhook_id, message_id, dead, died_at, queued_at, attempts, next_attempt_at, last_error
+          FROM outbox.webhook_delivery AS d
+         WHERE dead AND d.message_id = $1 OR dead AND d.event_id = $1 OR NOT dead AND d.id >= coalesce($2, 0) AND $1 IN (d.message_id, d.event_id)
+         ORDER BY webhook_id, dead DESC, d.id
+    )
+    SELECT w.name, CASE WHEN d.dead THEN 'dead' ELSE 'parked' END, CASE WHEN d.dead THEN d.died_at ELSE d.queued_at END,
+           CASE WHEN d.dead THEN NULL
+                WHEN w.state IN ('paused', 'disabled') THEN format('a call of outbox.resume_webhook(), because the webhook is %s', w.state)
+                WHEN d.next_attempt_at IS NULL THEN 'an earlier event of its key'
+                WHEN d.attempts > 0 OR w.backoff_until IS NOT NULL THEN 'its next attempt'
+                ELSE 'its turn' END,
+           d.attempts,
+           CASE WHEN d.next_attempt_at IS NOT NULL AND w.state IN ('active', 'failing') THEN greatest(d.next_attempt_at, w.backoff_until) END,
+           coalesce(CASE WHEN d.dead THEN d.last_error END, (SELECT error FROM outbox.webhook_attempt AS a
+                                    WHERE (a.webhook_id, a.message_id) = (d.webhook_id, d.message_id) ORDER BY finished_at DESC LIMIT 1))
+      FROM unfinished AS d JOIN outbox.webhooks AS w USING (webhook_id)
+    UNION ALL
+    SELECT w.name, CASE WHEN NOT passes THEN 'left out' ELSE $3 END, NULL,
+           CASE WHEN NOT passes THEN 'the webhook''s filter does not let it through'
+                WHEN $3 <> 'processed' THEN $4
+                -- Resuming a webhook forgets when it has dropped events.
+                WHEN coalesce(w.dropped_at >= e.created_at, w.dropped > 0) THEN 'the webhook has dropped events, and this may be one of them'
+                WHEN w.options ? 'transform' THEN 'it was delivered, or the webhook''s transform has skipped it' END,
+           NULL, NULL, NULL
+      FROM outbox.event AS e
+      JOIN outbox.webhooks AS w ON coalesce(e.headers ->> 'outbox-to-webhook' = w.webhook_id::text, w.webhook_id < e.id)
+     CROSS JOIN LATERAL (SELECT e.event_type = 'outbox.webhook.ping' AND e.headers ? 'outbox-to-webhook'
+                                OR outbox.passes_webhook_filter(w.options, e.event_type, e.entity_type, e.initiator_type)) AS f (passes)
+     WHERE e.id = $2 AND e.event_id = $1 AND $3 IS NOT NULL AND w.webhook_id NOT IN (SELECT webhook_id FROM unfinished)
+       AND (w.workspace_id IS NULL OR w.workspace_id = e.workspace_id) AND (w.project_id IS NULL OR w.project_id = e.project_id)
+$$;
+COMMENT ON FUNCTION outbox.trace_webhooks IS 'Internal. The part of outbox.trace_event() that concerns webhooks.';
+
+CREATE OR REPLACE FUNCTION outbox.trace_event(event_id uuid)
+    RETURNS TABLE (kind text, name text, state text, since timestamptz, detail text, attempts integer, next_attempt_at timestamptz, last_error text)
+    LANGUAGE plpgsql STRICT SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off AS $$
+#variable_conflict use_column
+DECLARE
+    undecided CONSTANT text := 'a call of outbox.resend() or outbox.discard_dead()';
+    digits CONSTANT text := replace(event_id::text, '-', '');
+    -- A UUIDv7 of the log has the milliseconds of its id before the version, and the microseconds after it.
+    event_number CONSTANT bigint := coalesce(
+        (SELECT id FROM outbox.emitted AS e WHERE e.event_id = $1),
+        CASE substr(digits, 13, 1) WHEN '7' THEN ('x' || left(digits, 12))::bit(48)::bigint * 1000 + ('x' || substr(digits, 14, 3))::bit(12)::integer END);
+    in_log boolean;
+    only_relay text;
+    step record;
+    queuing text;
+    queuing_detail text;
+BEGIN
+    -- A ping or the event of a backfill is addressed to one relay, and the others pass over it.
+    SELECT true, headers ->> 'outbox-to-relay' INTO in_log, only_relay FROM outbox.event AS e WHERE e.id = event_number AND e.event_id = $1;
+    FOR step IN SELECT t.*, r.relay_id, r.options FROM outbox.trace($1) AS t LEFT JOIN outbox.relay AS r ON r.name = t.relay
+                 WHERE coalesce(only_relay = r.relay_id::text, true)
+    LOOP
+        -- An event that was skipped in the relay for webhooks has reached none of them, and is a dead letter of that relay.
+        IF outbox.relay_kind(step.options) = 'webhooks'
+           AND NOT EXISTS (SELECT FROM outbox.parked AS p WHERE (p.relay_id, p.id) = (step.relay_id, event_number)) THEN
+            -- If any webhook has a delivery, the event was queued for all of them.
+            queuing := CASE WHEN step.state IN ('parked', 'dead') THEN 'processed' ELSE step.state END;
+            queuing_detail := step.detail;
+        ELSIF NOT outbox.is_dormant(step.relay_id) THEN
+            -- outbox.trace() omits the message of a handler's error unless the caller can read the log.
+            RETURN QUERY
+            SELECT CASE WHEN step.relay IS NOT NULL THEN 'relay' END, step.relay, step.state, step.since,
+                   CASE step.state WHEN 'dead' THEN undecided ELSE step.detail END, step.attempts, step.next_attempt_at,
+                   coalesce((SELECT p.last_error FROM outbox.parked AS p WHERE (p.relay_id, p.id, p.event_id) = (step.relay_id, event_number, $1)), step.last_error);
+        END IF;
+    END LOOP;
+
+    -- This statement has a later snapshot, so it sees the deliveries of an event that was found queued above.
+    RETURN QUERY
+    SELECT kind, name, state, since, CASE state WHEN 'dead' THEN undecided ELSE detail END, attempts, next_attempt_at, last_error
+      FROM (SELECT 'webhook' AS kind, * FROM outbox.trace_webhooks($1, CASE WHEN in_log THEN event_number END, queuing, queuing_detail)
+            UNION ALL
+            SELECT 'inbox', i.name, coalesce(p.state, 'processed'), coalesce(p.failed_at, p.parked_at, s.seen_at),
+                   CASE WHEN p.next_attempt_at IS NOT NULL THEN 'its next attempt' WHEN p.state = 'parked' THEN 'an earlier event of its key' END,
+                   p.attempts, p.next_attempt_at, p.last_error
+              FROM (SELECT * FROM outbox.inbox_seen WHERE message_id IN ($1::text, upper($1::text))) AS s
+              FULL JOIN (SELECT * FROM outbox.inbox_parked WHERE message_id IN ($1::text, upper($1::text))) AS p USING (inbox_id)
+              JOIN outbox.inbox AS i USING (inbox_id)) AS others
+     ORDER BY kind DESC, name;
+END
+$$;
+COMMENT ON FUNCTION outbox.trace_event IS
+    'Returns the state of an event at each relay, at each webhook of its tenant, and at each inbox that has received it. kind '
+    'is null if no relay knows the event.';
+
+CREATE OR REPLACE FUNCTION outbox.trace_entity(entity_type text, entity_id text, since timestamptz DEFAULT NULL, max_events integer DEFAULT 10)
+    RETURNS TABLE (event_id uuid, event_type text, created_at timestamptz, kind text, name text, state text, detail text, attempts integer, last_error text)
+    LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off AS $$
+#variable_conflict use_column
+DECLARE
+    -- The log has an index on id, which is a clock in microseconds.
+    first_id CONSTANT bigint := extract(epoch FROM least(greatest(since, 'epoch'), clock_timestamp())) * 1000000;
+BEGIN
+    IF $1 IS NULL OR $2 IS NULL THEN
+        RAISE null_value_not_allowed USING MESSAGE = 'entity_type and entity_id must not be null', HINT = 'Give both as the events have them.';
+    END IF;
+    IF max_events BETWEEN 1 AND 1000 IS NOT TRUE THEN
+        RAISE invalid_parameter_value USING MESSAGE = 'max_events must be from 1 to 1000', HINT = 'Query outbox.event for a longer history.';
+    END IF;
+    RETURN QUERY
+    WITH latest AS MATERIALIZED (
+        -- A replayed copy has the event_id of its original. Parked events outlive the log.
+        SELECT event_id, min(id) AS id, min(event_type) AS event_type, min(created_at) AS created_at
+          FROM ((SELECT id, event_id, event_type, created_at FROM outbox.event
+                  WHERE entity_type = $1 AND entity_id = $2 AND id >= first_id AND headers ? 'outbox-replay' IS NOT TRUE
+                  ORDER BY id DESC LIMIT max_events)
+                UNION ALL
+                SELECT id, event_id, event_type, created_at FROM outbox.parked WHERE entity_type = $1 AND entity_id = $2 AND id >= first_id) AS found
+         GROUP BY event_id ORDER BY 2 DESC LIMIT max_events
+    )
+    SELECT e.event_id, e.event_type, e.created_at, t.kind, t.name, coalesce(t.state, 'left out'),
+           CASE WHEN t.state IS NULL THEN 'no destination takes it' ELSE t.detail END, t.attempts, t.last_error
+      FROM latest AS e LEFT JOIN LATERAL outbox.trace_event(e.event_id) WITH ORDINALITY AS t ON true
+     ORDER BY e.id, t.ordinality;
+END
+$$;
+COMMENT ON FUNCTION outbox.trace_entity IS
+    'Returns outbox.trace_event() for the latest events of an entity, oldest first. It scans the log back to since. Errors: '
+    'invalid_parameter_value, null_value_not_allowed.';
+
+-- The key is never cast to the type of its column, which could run a user's code with the rights of this function.
+CREATE OR REPLACE FUNCTION outbox.trace_row(target regclass, key text, since timestamptz DEFAULT NULL, max_events integer DEFAULT 10)
+    RETURNS TABLE (event_id uuid, event_type text, created_at timestamptz, kind text, name text, state text, detail text, attempts integer, last_error text)
+    LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off AS $$
+DECLARE
+    entity text;
+    columns text[];
+    is_uuid boolean[];
+    given jsonb;
+BEGIN
+    IF target IS NULL OR key IS NULL THEN
+        RAISE null_value_not_allowed USING MESSAGE = 'target and key must not be null', HINT = 'Give a tracked table and the key of a row.';
+    END IF;
+    -- A trigger that was written manually may leave the entity and its key to their defaults.
+    SELECT coalesce(r.rule ->> 'entity', c.relname), k.names, k.is_uuid INTO entity, columns, is_uuid
+      FROM outbox.rules AS r JOIN pg_class AS c ON c.oid = r.target,
+           LATERAL (SELECT array_agg(n.name #>> '{}' ORDER BY place), array_agg('uuid'::regtype IN (t.oid, t.typbasetype) ORDER BY place)
+                      FROM jsonb_path_query(nullif(r.rule -> 'entity_id', 'null'), '$[*]') WITH ORDINALITY AS n (name, place)
+                      LEFT JOIN pg_attribute AS a ON a.attrelid = c.oid AND a.attname = n.name #>> '{}'
+                      LEFT JOIN pg_type AS t ON t.oid = a.atttypid) AS k (names, is_uuid)
+     WHERE r.target = $1 OR r.target IN (SELECT relid FROM pg_partition_ancestors($1))
+     LIMIT 1;
+    IF NOT FOUND THEN
+        RAISE undefined_object USING MESSAGE = format('table %s is not tracked', target),
+              HINT = 'For custom events, and those of adopted or formerly tracked tables, use outbox.trace_entity().';
+    END IF;
+
+    BEGIN
+        IF cardinality(columns) > 1 THEN
+            given := key;
+            IF jsonb_array_length(given) <> cardinality(columns) THEN
+                RAISE invalid_parameter_value;
+            END IF;
+            SELECT '[' || string_agg(CASE WHEN is_uuid[place] THEN to_jsonb((value #>> '{}')::uuid) ELSE value END::text, ',' ORDER BY place) || ']'
+              INTO key FROM jsonb_array_elements(given) WITH ORDINALITY AS e (value, place);
+        ELSIF is_uuid[1] THEN
+            key := key::uuid;
+        END IF;
+    EXCEPTION WHEN data_exception THEN
+        RAISE invalid_parameter_value USING MESSAGE = format('invalid key for table %s: %s', target, left(key, 100)),
+              HINT = CASE cardinality(columns) WHEN 1 THEN format('Give the UUID in column "%s".', columns[1])
+                          ELSE format('Give a JSON array with the values of the columns %s.', to_jsonb(columns)) END;
+    END;
+    RETURN QUERY SELECT * FROM outbox.trace_entity(entity, key, since, max_events);
+END
+$$;
+COMMENT ON FUNCTION outbox.trace_row IS
+    'Returns outbox.trace_entity() for a row of a tracked table. A composite key is a JSON array. Errors: undefined_object, '
+    'invalid_parameter_value.';

@@ -1,0 +1,235 @@
+
+-- Problems and health. Each subject has a function that returns its part of outbox.problems().
+
+CREATE OR REPLACE FUNCTION outbox.relay_problems(max_delay interval) RETURNS SETOF outbox.problem
+    LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
+    WITH lanes AS MATERIALIZED (
+        -- The delay does not count from before the relay was created or resumed.
+        SELECT s.*, coalesce(greatest(s.oldest_pending, r.created_at, r.resumed_at) < clock_timestamp() - max_delay, false)
+                    AND s.oldest_pending IS NOT NULL AS late, outbox.relay_kind(r.options) AS kind
+          FROM outbox.stats() AS s LEFT JOIN outbox.relay AS r ON r.name = s.relay
+         WHERE NOT pg_is_in_recovery()
+    )
+    SELECT CASE WHEN l.state = 'failing' OR l.late AND l.state <> 'paused' THEN 'failing' ELSE 'degraded' END,
+           CASE WHEN l.state = 'backing off' AND (l.kind <> 'broker' OR l.detail LIKE 'transform failed%') THEN 'handler unavailable'
+                ELSE coalesce(trouble.problem, 'behind') END,
+           l.relay, l.lane,
+           concat_ws('; ', l.detail, CASE WHEN l.backlog > 0
+                                          THEN format('%s events wait, the oldest since %s', l.backlog, l.oldest_pending) END)
+      FROM lanes AS l
+      LEFT JOIN (VALUES ('unconfigured',      'no broker'),
+                        ('connecting',        'broker away'),
+                        ('backing off',       'broker away'),
+                        ('waiting for lease', 'no lease'),
+                        ('blocked',           'broker blocks'),
+                        ('waiting for queue', 'consumers behind'),
+                        ('holding',           'held'),
+                        ('probing',           'held'),
+                        ('paused',            'paused'),
+                        ('stopped',           'no worker'),
+                        ('failing',           'lane fails')) AS trouble (state, problem) USING (state)
+     WHERE l.late
+        OR CASE l.state WHEN 'connecting' THEN l.last_error_at > l.since - interval '1 minute' -- not the first try
+                        WHEN 'stopped' THEN l.backlog > 0
+                        ELSE trouble.problem IS NOT NULL END
+    UNION ALL
+    SELECT 'degraded', 'dead events', l.relay, NULL, format('%s: see outbox.dead_letters', l.dead)
+      FROM lanes AS l
+     WHERE l.dead > 0
+    UNION ALL
+    SELECT 'degraded', 'parked events', r.name, NULL, format('%s, the oldest since %s: see outbox.parked', count(*), min(p.parked_at))
+      FROM outbox.parked AS p
+      JOIN outbox.relay AS r USING (relay_id)
+     WHERE p.state = 'parked'
+     GROUP BY r.name
+    HAVING min(p.parked_at) < clock_timestamp() - max_delay
+$$;
+COMMENT ON FUNCTION outbox.relay_problems IS
+    'Internal. The part of outbox.problems() that concerns lanes and their parked events.';
+
+CREATE OR REPLACE FUNCTION outbox.database_problems() RETURNS SETOF outbox.problem
+    LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
+    SELECT 'degraded', 'capture failures', NULL, NULL::smallint, format('%s changes went on without their events: outbox.reconcile() emits them', count(*))
+      FROM outbox.capture_failure
+    HAVING count(*) > 0
+    UNION ALL
+    SELECT 'degraded', 'archive fails', NULL, NULL,
+           string_agg(format('slice %s, %s times in a row: %s', slice, failures, error), '; ' ORDER BY slice)
+      FROM outbox.archiving
+     WHERE failures > 0 AND done_at IS NULL AND outbox.kept_by(slice) @> '{archive}'
+    HAVING count(*) > 0
+    UNION ALL
+    SELECT 'degraded', 'log full', NULL, NULL, 'no slice is free, so the log grows where it is: outbox.slices says what keeps each'
+     WHERE outbox.turn_due() AND NOT EXISTS (SELECT FROM outbox.slice WHERE until IS NULL AND NOT writing)
+    UNION ALL
+    SELECT 'degraded', 'events soon lost', r.name, NULL::smallint,
+           format('the log has %s, and above %s the relay loses what it has not settled', pg_size_pretty(outbox.log_size()),
+                  pg_size_pretty(outbox.max_retained(r.options)))
+      FROM outbox.relay AS r
+     WHERE outbox.log_size() > 0.7 * outbox.max_retained(r.options)
+       AND EXISTS (SELECT FROM outbox.slice AS s CROSS JOIN LATERAL outbox.unsettled_in(s.slice) AS u
+                    WHERE s.until IS NOT NULL AND u.relay_id = r.relay_id)
+    UNION ALL
+    SELECT 'failing', 'disk full', NULL, NULL, format('%s are free on the disk of the log, which has %s', pg_size_pretty(free), pg_size_pretty(outbox.log_size()))
+      FROM outbox.free_disk_space('outbox.event_0') AS free
+     WHERE free < 4 * 1024 * 1024
+$$;
+COMMENT ON FUNCTION outbox.database_problems IS 'Internal. The part of outbox.problems() that concerns capture and retention.';
+
+CREATE OR REPLACE FUNCTION outbox.inbox_problems(max_delay interval) RETURNS SETOF outbox.problem
+    LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
+    SELECT CASE WHEN p.failing THEN 'failing' ELSE 'degraded' END, p.problem, s.inbox, NULL::smallint, p.detail
+      FROM outbox.inbox_stats() AS s
+      JOIN outbox.inbox AS i ON i.name = s.inbox
+     CROSS JOIN LATERAL (SELECT clock_timestamp() - greatest(s.since, i.created_at, pg_postmaster_start_time())) AS state (age)
+     CROSS JOIN LATERAL (VALUES
+           ('inbox stalled', s.state NOT IN ('idle', 'relaying', 'paused') AND (s.state NOT IN ('stopped', 'starting', 'holding') OR age > '2 seconds'),
+                             s.state = 'failing' OR age > max_delay, concat_ws(': ', s.state, s.detail)),
+           ('inbox behind', s.state = 'relaying' AND age > max_delay, false, format('the queue has not been empty since %s', s.since)),
+           ('inbox paused', s.state = 'paused', false, s.detail),
+           ('inbox failures', s.dead > 0 OR s.oldest_parked < clock_timestamp() - max_delay, false,
+                              format('%s dead and %s parked events: see outbox.inbox_parked', s.dead, s.parked))
+           ) AS p (problem, present, failing, detail)
+     WHERE p.present AND NOT pg_is_in_recovery()
+$$;
+COMMENT ON FUNCTION outbox.inbox_problems IS 'Internal. The part of outbox.problems() that concerns inboxes.';
+
+CREATE OR REPLACE FUNCTION outbox.webhook_problems(max_delay interval) RETURNS SETOF outbox.problem
+    LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
+    -- One tenant's endpoint must not page the operator, unless its option "critical" says so.
+    SELECT CASE WHEN bool_or(p.failing) THEN 'failing' ELSE 'degraded' END, p.problem, NULL, NULL::smallint,
+           format('%s of the webhooks in outbox.webhooks, such as "%s"', count(*), coalesce(min(w.name) FILTER (WHERE p.failing), min(w.name)))
+      FROM outbox.webhooks AS w
+     CROSS JOIN LATERAL (VALUES
+           ('webhook failures', w.state = 'disabled' OR w.dead > 0 OR w.state = 'failing' AND w.since < clock_timestamp() - max_delay, false),
+           ('webhook behind', w.backlog > 0 AND (SELECT true FROM outbox.webhook_delivery AS d
+                                                  WHERE d.webhook_id = w.webhook_id AND NOT d.dead
+                                                    AND d.queued_at < clock_timestamp() - max_delay LIMIT 1),
+                              w.state <> 'paused' AND coalesce((w.options ->> 'critical')::boolean, w.workspace_id IS NULL AND w.project_id IS NULL)),
+           ('webhook backlog high', w.backlog > coalesce((w.options ->> 'max_backlog')::numeric, 100000) / 2, false),
+           ('webhooks restored', w.pause_reason = 'restored or copied', false),
+           ('webhook overflow', w.dropped_at IS NOT NULL, false)) AS p (problem, present, failing)
+     WHERE p.present AND NOT (p.problem = 'webhook behind' AND pg_is_in_recovery())
+     GROUP BY p.problem
+$$;
+COMMENT ON FUNCTION outbox.webhook_problems IS 'Internal. The part of outbox.problems() that concerns webhooks.';
+
+-- A later job with the same table and receiver replaces a failed one, whatever its filter, which may have been the fault.
+CREATE OR REPLACE FUNCTION outbox.job_problems() RETURNS SETOF outbox.problem
+    LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
+    SELECT 'degraded', 'job failed', NULL, NULL::smallint, format('%s of the jobs in outbox.jobs, such as job %s', count(*), min(job_id))
+      FROM outbox.job AS j
+     WHERE state = 'failed' AND dismissed_at IS NULL
+       AND NOT EXISTS (SELECT FROM outbox.job AS later
+                        WHERE later.job_id > j.job_id AND later.relay_id = j.relay_id
+                          AND later.state <> 'cancelled'
+                          AND (later.target, later.webhook_id) IS NOT DISTINCT FROM (j.target, j.webhook_id))
+    HAVING count(*) > 0
+$$;
+COMMENT ON FUNCTION outbox.job_problems IS 'Internal. The part of outbox.problems() that concerns backfills and replays.';
+
+CREATE OR REPLACE FUNCTION outbox.trigger_problems() RETURNS SETOF outbox.problem
+    LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
+    WITH triggers AS (
+        -- Rows lie in the partitions, which have their own copies of a trigger.
+        SELECT tgrelid::regclass AS target, tgenabled
+          FROM pg_trigger JOIN pg_class AS c ON c.oid = tgrelid
+         WHERE tgfoid IN ('outbox.capture'::regproc, 'outbox.capture_list'::regproc, 'outbox.adopted_row'::regproc)
+           AND tgtype & 1 = 1 AND relkind <> 'p'
+    ), subscribed AS (
+        SELECT srrelid FROM pg_subscription_rel JOIN pg_subscription AS s ON s.oid = srsubid WHERE subenabled
+    )
+    SELECT 'degraded', 'capture disabled', NULL, NULL::smallint,
+           format('%s of the tracked or adopted tables, such as %s', count(DISTINCT target), min(target::text))
+      FROM triggers WHERE tgenabled = 'D'
+    HAVING count(*) > 0
+    UNION ALL
+    SELECT 'degraded', 'capture disabled', NULL, NULL, format('DDL is not checked against the rules: event trigger %s is disabled', min(evtname::text))
+      FROM pg_event_trigger WHERE evtfoid = 'outbox.guard_rules'::regproc AND evtenabled = 'D'
+    HAVING count(*) > 0
+    UNION ALL
+    -- Several lists may share a table, and so a trigger.
+    SELECT 'degraded', 'capture disabled', NULL, NULL, format('the lists of table %s do not match the triggers on their tables', min(parent::text))
+      FROM (SELECT tgconstrrelid::regclass, count(*),
+                   bool_and(EXISTS (SELECT FROM pg_trigger AS twin WHERE (twin.tgrelid, twin.tgfoid, twin.tgconstrrelid) = (t.tgrelid, t.tgfoid, 0)))
+              FROM pg_trigger AS t WHERE tgfoid = 'outbox.capture_list'::regproc AND tgconstrrelid <> 0 AND tgparentid = 0
+             GROUP BY 1) AS found (parent, triggers, sees_truncate)
+      FULL JOIN (SELECT target, count(*), count(DISTINCT translate(regexp_replace(name #>> '{}', '.*[.]', ''), '"', ''))
+                   FROM outbox.rules, jsonb_path_query(rule, '$.lists.*.table') AS name GROUP BY 1) AS wanted (parent, lists, tables) USING (parent)
+     WHERE (sees_truncate AND triggers BETWEEN tables AND lists) IS NOT TRUE
+    HAVING count(*) > 0
+    UNION ALL
+    SELECT 'degraded', 'subscription not captured', NULL, NULL,
+           format('replicated changes make no events in %s of the tracked or adopted tables, such as %s', count(DISTINCT target), min(target::text))
+      FROM triggers
+     WHERE tgenabled = 'O' AND EXISTS (SELECT FROM subscribed)
+       AND (target IN (TABLE subscribed) OR EXISTS (SELECT FROM pg_partition_ancestors(target) WHERE relid IN (TABLE subscribed)))
+    HAVING count(*) > 0
+$$;
+COMMENT ON FUNCTION outbox.trigger_problems IS 'Internal. The part of outbox.problems() that concerns triggers that do not fire.';
+
+CREATE OR REPLACE FUNCTION outbox.worker_problems(max_delay interval) RETURNS SETOF outbox.problem
+    LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
+    SELECT 'degraded', 'no keeper', NULL, NULL::smallint,
+           'no lane is started in this database: see outbox_relay.databases, outbox_relay.max_lanes and the server''s log'
+     WHERE NOT pg_is_in_recovery() AND NOT EXISTS (SELECT FROM outbox.workers() WHERE kind = 'keeper' AND NOT failed)
+    UNION ALL
+    -- Short waits are normal while workers take turns.
+    SELECT CASE WHEN max(waited) > max_delay THEN 'failing' ELSE 'degraded' END, 'no worker slot', NULL, NULL,
+           format('%s of the workers, such as %s, waited for up to %s: set max_worker_processes to at least %s',
+                  count(*), min(concat(kind, ' ' || name, '/' || lane)), date_trunc('second', max(waited)), max(processes_needed))
+      FROM outbox.workers()
+     WHERE waited > least(max_delay, '30 seconds')
+    HAVING count(*) > 0
+$$;
+COMMENT ON FUNCTION outbox.worker_problems IS
+    'Internal. The part of outbox.problems() that concerns the keeper and worker slots.';
+
+CREATE OR REPLACE FUNCTION outbox.pull_problems(max_delay interval) RETURNS SETOF outbox.problem
+    LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
+    SELECT CASE WHEN p.failing THEN 'failing' ELSE 'degraded' END, p.problem, s.source, NULL::smallint, p.detail
+      FROM outbox.pull_stats() AS s
+     CROSS JOIN LATERAL (VALUES
+           ('pull stalled', s.state IN ('backing off', 'failing') OR s.state <> 'paused' AND s.lag > max_delay,
+                            s.state = 'failing' OR s.lag > max_delay,
+                            format('not caught up for %s: %s', date_trunc('second', s.lag), concat_ws(': ', s.state, s.detail))),
+           ('pull paused', s.state = 'paused', false, s.detail),
+           ('pull failures', s.dead > 0, false, format('%s invalid rows: see outbox.dead_letters', s.dead))
+           ) AS p (problem, present, failing, detail)
+     WHERE p.present AND NOT pg_is_in_recovery()
+$$;
+COMMENT ON FUNCTION outbox.pull_problems IS 'Internal. The part of outbox.problems() that concerns adopted foreign tables.';
+
+CREATE OR REPLACE FUNCTION outbox.problems(
+    max_delay    interval DEFAULT '5 minutes',
+    OUT severity text,
+    OUT problem  text,
+    OUT relay    text,
+    OUT lane     smallint,
+    OUT detail   text
+) RETURNS SETOF record
+    LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off
+    AS $$
+    SELECT * FROM outbox.relay_problems(max_delay)
+    UNION ALL SELECT * FROM outbox.database_problems()
+    UNION ALL SELECT * FROM outbox.inbox_problems(max_delay)
+    UNION ALL SELECT * FROM outbox.pull_problems(max_delay)
+    UNION ALL SELECT * FROM outbox.webhook_problems(max_delay)
+    UNION ALL SELECT * FROM outbox.job_problems()
+    UNION ALL SELECT * FROM outbox.trigger_problems()
+    UNION ALL SELECT * FROM outbox.worker_problems(max_delay)
+    $$;
+COMMENT ON FUNCTION outbox.problems IS
+    'Returns the current problems, with the severity failing or degraded. docs/how-to/troubleshooting.md has a section for '
+    'each.';
+
+CREATE OR REPLACE FUNCTION outbox.health(
+    max_delay   interval DEFAULT '5 minutes',
+    OUT status  text,
+    OUT reasons text[]
+) RETURNS record
+    LANGUAGE c SET search_path = pg_catalog, pg_temp
+    AS 'MODULE_PATHNAME', 'outbox_health';
+COMMENT ON FUNCTION outbox.health IS
+    'Returns the status ok, degraded or failing, and the reasons, worst first. Events that have waited longer than max_delay '
+    'are late. The status is failing if the library is not preloaded. Errors: null_value_not_allowed.';

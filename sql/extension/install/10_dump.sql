@@ -1,0 +1,18 @@
+
+-- The tables that pg_dump includes. The log and everything that refers to positions in it are left out, because
+-- transaction IDs mean nothing on another server.
+--
+-- The sequence outbox.relay_id is left out too. pg_dump would read it even with --schema-only, which fails for a role
+-- without privileges on it. outbox.create_relay() skips the IDs of restored relays instead.
+DO $$
+DECLARE
+    target regclass;
+BEGIN
+    FOREACH target IN ARRAY '{outbox.relay, outbox.dropped_default, outbox.parked, outbox.archive,
+                              outbox.inbox, outbox.inbox_seen, outbox.inbox_parked,
+                              outbox.webhook, outbox.webhook_change, outbox.webhook_state, outbox.webhook_attempt,
+                              outbox.webhook_delivery, outbox.schema_history, outbox.pull, outbox.pull_dead}'::regclass[] LOOP
+        PERFORM pg_catalog.pg_extension_config_dump(target, '');
+    END LOOP;
+END
+$$;

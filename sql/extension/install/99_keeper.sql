@@ -1,0 +1,2 @@
+
+SELECT outbox.start_keeper();

@@ -1,0 +1,20 @@
+\echo Use "CREATE EXTENSION outbox_relay" to load this file. \quit
+
+-- The library refers to the objects of this schema by name, so the extension cannot be relocated.
+CREATE SCHEMA outbox;
+
+CREATE TABLE outbox.installation (
+    log_id       uuid    PRIMARY KEY DEFAULT gen_random_uuid(),
+    database_oid oid     NOT NULL,
+    restored     boolean NOT NULL DEFAULT false
+);
+CREATE UNIQUE INDEX installation_single ON outbox.installation ((true));
+INSERT INTO outbox.installation (database_oid) SELECT oid FROM pg_database WHERE datname = current_database();
+COMMENT ON TABLE outbox.installation IS 'One row, which identifies the log of this database.';
+COMMENT ON COLUMN outbox.installation.log_id IS
+    'The UUID of the log, and the first part of the header outbox-epoch. A physical copy of the server keeps it. A template '
+    'copy gets a new one.';
+COMMENT ON COLUMN outbox.installation.database_oid IS
+    'The database that owns this UUID. A copy with another OID generates a new UUID.';
+COMMENT ON COLUMN outbox.installation.restored IS
+    'The database was restored from a dump, and has had no subscription or configuration since.';

@@ -1,0 +1,47 @@
+
+-- What capture stores besides events. A rule itself is the argument of its trigger.
+
+CREATE TABLE outbox.capture_failure (
+    id        bigint      PRIMARY KEY,
+    failed_at timestamptz NOT NULL,
+    xid       xid8        NOT NULL,
+    target    regclass    NOT NULL,
+    operation text        NOT NULL,
+    row_key   jsonb,
+    row_data  jsonb,
+    sqlstate  text        NOT NULL,
+    message   text        NOT NULL,
+    detail    text,
+    hint      text,
+    context   text
+);
+COMMENT ON TABLE outbox.capture_failure IS
+    'Changes whose event could not be built, under rules with "on_failure": "record". outbox.reconcile() emits the events and '
+    'removes these rows.';
+COMMENT ON COLUMN outbox.capture_failure.id IS 'Taken from the clock of event IDs, which orders a failure among the events.';
+COMMENT ON COLUMN outbox.capture_failure.failed_at IS 'The time of the last attempt to build the event.';
+COMMENT ON COLUMN outbox.capture_failure.xid IS 'Top-level transaction of the change.';
+COMMENT ON COLUMN outbox.capture_failure.target IS 'The changed table or partition.';
+COMMENT ON COLUMN outbox.capture_failure.operation IS
+    'insert, update or delete. An update counts as an insert if the row starts to match the rule''s condition, and as a delete '
+    'if it stops matching.';
+COMMENT ON COLUMN outbox.capture_failure.row_key IS 'The key columns of the row, as text. Null if they could not be read.';
+COMMENT ON COLUMN outbox.capture_failure.row_data IS
+    'The unmasked columns that the event needs, as text. For a delete, they are those of the old row. Null if they could not be '
+    'read or are too large.';
+COMMENT ON COLUMN outbox.capture_failure.sqlstate IS 'The code of the error. Its texts are in message, detail, hint and context.';
+
+CREATE TABLE outbox.schema_history (
+    source      text        CHECK (source IN ('rule', 'emit')),
+    name        text,
+    version     integer,
+    target      text,
+    event_types jsonb       NOT NULL,
+    schema      jsonb,
+    created_at  timestamptz NOT NULL DEFAULT clock_timestamp(),
+    PRIMARY KEY (source, name, version)
+);
+COMMENT ON TABLE outbox.schema_history IS
+    'The schema versions of rules with a contract, by prefix, and of registered event types.';
+COMMENT ON COLUMN outbox.schema_history.event_types IS 'Maps each event type to its operation.';
+COMMENT ON COLUMN outbox.schema_history.schema IS 'Null if the event type was unregistered.';

@@ -1,0 +1,113 @@
+
+-- Webhooks and their deliveries.
+
+CREATE TABLE outbox.webhook (
+    webhook_id       bigint PRIMARY KEY,
+    name             text   NOT NULL UNIQUE,
+    url              text   NOT NULL,
+    options          jsonb  NOT NULL,
+    -- gen_random_uuid() uses the strong random source. Three have more than 256 random bits.
+    secret           bytea  NOT NULL DEFAULT sha256(uuid_send(gen_random_uuid()) || uuid_send(gen_random_uuid()) || uuid_send(gen_random_uuid())),
+    old_secret       bytea,
+    old_secret_until timestamptz,
+    log_id           uuid   NOT NULL,
+    paused_at        timestamptz,
+    pause_reason     text,
+    secret_text      text
+);
+COMMENT ON TABLE outbox.webhook IS 'Webhooks with their secrets. The view outbox.webhooks shows them without.';
+COMMENT ON COLUMN outbox.webhook.webhook_id IS 'From the clock of event ids. The webhook receives events with higher ids.';
+COMMENT ON COLUMN outbox.webhook.log_id IS
+    'If it differs from outbox.installation, the webhook was restored or copied, and is paused.';
+COMMENT ON COLUMN outbox.webhook.secret_text IS
+    'An imported secret as it was given. Null stands for "whsec_" and the column secret in base64.';
+
+CREATE TABLE outbox.webhook_change (
+    webhook_id bigint  NOT NULL,
+    retry      boolean NOT NULL
+);
+-- Without a replica identity, a publication FOR ALL TABLES would make deletes fail.
+ALTER TABLE outbox.webhook_change REPLICA IDENTITY FULL;
+COMMENT ON TABLE outbox.webhook_change IS
+    'Webhooks that the worker has to reload. With retry, it also enables them and makes their deliveries due.';
+
+-- These two tables are updated in place, and the free space keeps the updates HOT.
+CREATE TABLE outbox.webhook_state (
+    webhook_id    bigint PRIMARY KEY,
+    last_id       bigint NOT NULL,
+    backlog       bigint NOT NULL,
+    dead          bigint NOT NULL,
+    delivered     bigint NOT NULL,
+    failed        bigint NOT NULL,
+    dropped       bigint NOT NULL,
+    dropped_at    timestamptz,
+    failing_since timestamptz,
+    disabled_at   timestamptz,
+    not_before    timestamptz,
+    outage_since  timestamptz,
+    filtered      bigint NOT NULL DEFAULT 0
+) WITH (fillfactor = 45);
+COMMENT ON TABLE outbox.webhook_state IS 'The counters and health of each webhook. Only the worker writes them.';
+COMMENT ON COLUMN outbox.webhook_state.outage_since IS
+    'When a second delivery failed, without a success since the first. Meaningless if failing_since is null.';
+
+CREATE TABLE outbox.webhook_attempt (
+    webhook_id      bigint,
+    finished_at     timestamptz NOT NULL,
+    duration        interval    NOT NULL,
+    message_id      uuid        NOT NULL,
+    slot            integer,
+    status          integer,
+    event_type      text        NOT NULL,
+    error           text,
+    response        text        NOT NULL,
+    request_headers jsonb,
+    request_body    text,
+    PRIMARY KEY (webhook_id, slot)
+) WITH (fillfactor = 70);
+COMMENT ON TABLE outbox.webhook_attempt IS 'The last 10 successful and 20 failed requests of each webhook.';
+
+-- The worker plans its queries while this table is still empty. So the primary key does not start with webhook_id, and
+-- the other indexes are partial: only one index suits each query.
+CREATE TABLE outbox.webhook_delivery (
+    webhook_id       bigint,
+    id               bigint,
+    key_hash         bigint      NOT NULL,
+    queued_at        timestamptz NOT NULL DEFAULT now(),
+    next_attempt_at  timestamptz,
+    message_id       uuid        NOT NULL,
+    attempts         integer     NOT NULL,
+    dead             boolean     NOT NULL,
+    event_type       text        NOT NULL,
+    content_type     text        NOT NULL,
+    body             text        NOT NULL,
+    first_failed_at  timestamptz,
+    headers          text,
+    awaits_transform boolean     NOT NULL DEFAULT false,
+    event_id         uuid,
+    -- The default gives dead deliveries from the dump of an older version their whole dead_retention.
+    died_at          timestamptz NOT NULL DEFAULT now(),
+    last_error       text,
+    job_id           bigint,
+    PRIMARY KEY (id, webhook_id)
+) WITH (autovacuum_vacuum_scale_factor = 0.02);
+CREATE INDEX webhook_delivery_key ON outbox.webhook_delivery (webhook_id, key_hash, id) WHERE NOT dead;
+CREATE INDEX webhook_delivery_due ON outbox.webhook_delivery (webhook_id, next_attempt_at) WHERE next_attempt_at IS NOT NULL;
+CREATE INDEX webhook_delivery_dead ON outbox.webhook_delivery (webhook_id, died_at) WHERE dead;
+-- For traces. Pending deliveries are left out, so that sending them costs no more.
+CREATE INDEX webhook_delivery_dead_message ON outbox.webhook_delivery (message_id) WHERE dead;
+CREATE INDEX webhook_delivery_dead_event ON outbox.webhook_delivery (event_id) WHERE dead AND event_id IS NOT NULL;
+COMMENT ON TABLE outbox.webhook_delivery IS 'Pending and dead webhook deliveries.';
+COMMENT ON COLUMN outbox.webhook_delivery.next_attempt_at IS 'Null if the delivery is dead, or waits behind another of its key.';
+COMMENT ON COLUMN outbox.webhook_delivery.first_failed_at IS 'The start of its retry schedule. Resuming the webhook clears it.';
+COMMENT ON COLUMN outbox.webhook_delivery.headers IS
+    'The expanded header templates, one per line. The character U+0001 stands for message_id.';
+COMMENT ON COLUMN outbox.webhook_delivery.awaits_transform IS
+    'The body is still the envelope. The first result will replace it, and each further one gets the next id, which is '
+    'reserved.';
+COMMENT ON COLUMN outbox.webhook_delivery.event_id IS
+    'Set only for the second and later results of a transform, whose message_id differs from it.';
+COMMENT ON COLUMN outbox.webhook_delivery.died_at IS 'When it became dead. Meaningless unless it is dead.';
+COMMENT ON COLUMN outbox.webhook_delivery.last_error IS
+    'The error that made it dead. outbox.webhook_attempt keeps only the latest errors of a webhook.';
+COMMENT ON COLUMN outbox.webhook_delivery.job_id IS 'The backfill or replay that wrote the event.';

@@ -1,0 +1,25 @@
+
+-- Adopted foreign tables, which a worker pulls.
+
+CREATE TABLE outbox.pull (
+    pull_id    integer     PRIMARY KEY DEFAULT nextval('outbox.relay_id'),
+    target     regclass    NOT NULL UNIQUE,
+    options    jsonb       NOT NULL,
+    log_id     uuid        NOT NULL,
+    created_at timestamptz NOT NULL DEFAULT now()
+);
+COMMENT ON TABLE outbox.pull IS
+    'The foreign tables whose rows a worker moves into the log. Change them with outbox.adopt() and outbox.untrack().';
+COMMENT ON COLUMN outbox.pull.log_id IS 'If it differs from outbox.installation, the pull was restored or copied, and is paused.';
+
+CREATE TABLE outbox.pull_dead (
+    id        uuid        PRIMARY KEY,
+    pull_id   integer     NOT NULL,
+    source    text        NOT NULL,
+    fields    json        NOT NULL,
+    error     text        NOT NULL,
+    failed_at timestamptz NOT NULL DEFAULT now()
+);
+COMMENT ON TABLE outbox.pull_dead IS
+    'Pulled rows that make no valid event. Insert a corrected row at the source, and delete this one.';
+COMMENT ON COLUMN outbox.pull_dead.fields IS 'The key of the row, and the values of its mapped columns as text.';
