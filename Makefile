@@ -3,10 +3,10 @@
 EXTENSION = outbox_relay
 MODULE_big = outbox_relay
 DATA = outbox_relay--1.0.sql
-DATA_built = outbox_relay--1.0--1.1.sql outbox_relay--1.1--1.2.sql
+DATA_built = outbox_relay--1.0--1.1.sql outbox_relay--1.1--1.2.sql outbox_relay--1.2--1.3.sql outbox_relay--1.3.sql
 SOURCES = $(sort $(wildcard src/*.cpp src/*/*.cpp src/*/*/*.cpp))
 OBJS = $(patsubst %.cpp,%.o,$(filter-out %_module.cpp,$(SOURCES)))
-REGRESS = $(patsubst sql/%.sql,%,$(filter-out sql/catalog.sql,$(sort $(wildcard sql/*.sql))))
+REGRESS = $(patsubst sql/%.sql,%,$(sort $(wildcard sql/*.sql)))
 REGRESS_OPTS = --inputdir=.
 PCH = src/base/precompiled.hpp
 
@@ -37,9 +37,13 @@ PG_CONFIG ?= pg_config
 PGXS := $(shell $(PG_CONFIG) --pgxs)
 include $(PGXS)
 
-# An update script is the concatenation of one file per subject, in name order.
-outbox_relay--1.0--1.1.sql: sql/updates/1.1 $(sort $(wildcard sql/updates/1.1/*.sql))
-outbox_relay--1.1--1.2.sql: sql/updates/1.2 $(sort $(wildcard sql/updates/1.2/*.sql))
+# A script is the concatenation of the files of some folders, each in name order (CONTRIBUTING.md). It also depends on the
+# folders themselves, so that removing a file builds it again.
+files_of = $(foreach folder,$(wildcard $1),$(folder) $(sort $(wildcard $(folder)/*.sql)))
+outbox_relay--1.0--1.1.sql: $(call files_of,sql/updates/1.1)
+outbox_relay--1.1--1.2.sql: $(call files_of,sql/updates/1.2)
+outbox_relay--1.2--1.3.sql: $(call files_of,sql/updates/1.3/before sql/extension sql/updates/1.3/after)
+outbox_relay--1.3.sql: $(call files_of,sql/extension/tables sql/extension sql/extension/install)
 $(DATA_built):
 	cat $(filter %.sql,$^) > $@
 

@@ -5,6 +5,7 @@ ARG BASE=postgres:18
 
 FROM scratch AS source
 COPY LICENSE Makefile outbox_relay.control outbox_relay--1.0.sql /
+COPY sql/extension /sql/extension
 COPY sql/updates /sql/updates
 COPY src /src
 

@@ -1,4 +1,4 @@
-// The C part of the inbox functions. The rest is in SQL: see sql/catalog.sql.
+// The C part of the inbox functions. The rest is in SQL: see sql/extension/45_inboxes.sql.
 #include "relay/broker/foreign_server.hpp"
 #include "relay/handler/lookup.hpp"
 #include "inbox/inbox_options.hpp"

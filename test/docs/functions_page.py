@@ -8,19 +8,6 @@ from harness.pages import DOCS, blocks, section
 
 PAGE = "reference/functions.md"
 
-# These support the views, triggers and workers, and are left out of the manual.
-INTERNAL = set("""
-    adopted_row any_schema_of apply_config_entry apply_config_to_default apply_webhook_secrets body_schema breaking_changes
-    capture_list captured_types captured_types_of check_preload check_schema check_server_options check_webhook claim_count
-    claimed_at commit_time config_differences config_entries database_problems decode_message embed_schema event_uuid
-    find_relay free_disk_space guard_handler_role guard_rules inbox_problems inbox_worker_stats inflate is_dormant
-    job_problems kept_by lane_of lane_of_key lock_destination lock_inbox lock_webhook max_retained may_publish message_text
-    passes_webhook_filter payload_columns payload_schema processed_at pull_problems pull_worker_stats record_contract
-    refuse_foreign_row relay_kind relay_problems retention_size rule_of schema_or_warning skip_replicated_row start_keeper
-    start_webhooks state_of trace_webhooks trigger_problems tuples_in_draft_07 turn_due unsettled unsettled_in value_schema
-    wake_workers warn_of_no_dead_letter webhook_key webhook_problems worker_problems workers
-""".split())
-
 # One row per routine and view: name, signature, result columns, and whether pg_monitor has access.
 CATALOG = """
     SELECT proname::text,
@@ -58,10 +45,13 @@ def entries():
     return {name: section(PAGE, f"### {heading}") for heading in headings for name in heading.split(", ")}
 
 
-def test_every_function_and_view_is_documented_or_listed_as_internal(catalog):
+def test_every_function_and_view_is_documented_or_marked_as_internal(start_installed):
+    pg = start_installed()
     public = set(entries())
-    assert public | INTERNAL == {name for name, *_ in catalog}
-    assert not public & INTERNAL
+    internal = {name for name, in pg.execute("""SELECT proname FROM pg_proc WHERE pronamespace = 'outbox'::regnamespace
+                                                   AND starts_with(obj_description(oid, 'pg_proc'), 'Internal. ')""")}
+    assert public | internal == {name for name, *_ in pg.execute(CATALOG)}
+    assert not public & internal
 
 
 def test_every_entry_has_its_signature_columns_and_privileges(catalog):

@@ -1,4 +1,4 @@
-// The C part of the webhook functions. The rest is in SQL: see sql/catalog.sql.
+// The C part of the webhook functions. The rest is in SQL: see sql/extension/40_webhooks.sql.
 #include "pg/encoding.hpp"
 #include "pg/extension.hpp"
 #include "pg/option_sql.hpp"

@@ -6,6 +6,7 @@ from concurrent.futures import ThreadPoolExecutor
 import psycopg
 import pytest
 
+from harness.releases import CURRENT
 from harness.waiting import wait_until
 
 UPDATE = "ALTER EXTENSION outbox_relay UPDATE"
@@ -26,7 +27,7 @@ def wait_blocked(pg, session, by):
     wait_until(lambda: pg.value("SELECT %s = ANY (pg_blocking_pids(%s))", (by.info.backend_pid, session.info.backend_pid)))
 
 
-@pytest.mark.parametrize("ddl, version", [(UPDATE, "1.2"), (DROP, None), ("DROP OWNED BY admin CASCADE", None)])
+@pytest.mark.parametrize("ddl, version", [(UPDATE, CURRENT), (DROP, None), ("DROP OWNED BY admin CASCADE", None)])
 def test_monitoring_and_tracked_writes_do_not_deadlock_with_ddl_that_waits_for_them(pg, ddl, version):
     transactions = [("TABLE outbox.relay", MONITORS)]
     if ddl != UPDATE:       # which locks no tracked table
@@ -62,7 +63,7 @@ def test_an_update_finishes_while_monitoring_is_queried_without_a_pause(pg):
         finally:
             done.set()
         list(queries)
-    assert pg.value(VERSION) == "1.2"
+    assert pg.value(VERSION) == CURRENT
 
 
 def test_a_drop_that_waits_obeys_lock_timeout_and_logs_no_flood(pg):

@@ -20,7 +20,7 @@ def test_the_pgxn_metadata_has_what_its_specification_demands_and_names_this_ver
     assert meta["meta-spec"]["version"] == "1.0.0" and meta["license"] == "postgresql"
     extension = meta["provides"]["outbox_relay"]
     assert meta["version"] == extension["version"] == f"{VERSION}.0"     # they must be semantic versions
-    assert extension["file"] == "outbox_relay--1.0.sql"      # later versions are update scripts
+    assert extension["file"] == "sql/extension/tables/00_schema.sql"      # the installation script starts with it
     assert (TOP / "sql" / "updates" / VERSION).is_dir()
     assert (TOP / extension["file"]).is_file() and (TOP / extension["docfile"]).is_file()
 

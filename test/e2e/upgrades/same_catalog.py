@@ -1,0 +1,99 @@
+"""A fresh installation and an update from each release are made by different scripts, and must give the same catalog."""
+
+import re
+
+import pytest
+
+from harness import processes
+from harness.releases import RELEASES, update
+
+# What differs between any two databases: OIDs, transaction IDs, the sequence's value, the key of psql's restricted mode,
+# and a column's default for the rows that are older than the column.
+INCIDENTAL = re.compile(r"^(--.*|\\(un)?restrict .*|SELECT pg_catalog\.setval.*"
+                        r"|SELECT pg_catalog\.binary_upgrade_(set_next|set_missing|create_empty).*"
+                        r"|UPDATE pg_catalog\.pg_class\nSET relfrozenxid.*\n.*|)\n", re.MULTILINE)
+DUMPED_TABLES = """SELECT target::regclass::text, condition
+                     FROM pg_extension, unnest(extconfig, extcondition) AS dumped (target, condition) ORDER BY 1"""
+INITIAL_ROWS = """SELECT slice::text, writing FROM outbox.slice
+                  UNION ALL SELECT 'installation', restored FROM outbox.installation ORDER BY 1"""
+
+ADMINISTRATION = """
+    CREATE ROLE app;
+    GRANT USAGE ON SCHEMA outbox TO app;
+    GRANT EXECUTE ON FUNCTION outbox.emit, outbox.health TO app;
+    GRANT SELECT (target) ON outbox.rules TO app;
+    REVOKE EXECUTE ON FUNCTION outbox.metrics FROM pg_monitor;
+    REVOKE SELECT ON outbox.slices FROM pg_monitor;
+    CREATE VIEW lanes AS SELECT relay, lane, backlog FROM outbox.stats();
+    CREATE VIEW tracked AS SELECT target, rule FROM outbox.rules;
+"""
+
+
+def dump(pg, *options):
+    return processes.run([str(pg.bin / "pg_dump"), *options, pg.dsn()]).stdout
+
+
+def catalog(pg):
+    """For pg_upgrade, pg_dump describes the members of an extension too, with their privileges and comments."""
+    statements = INCIDENTAL.sub("", dump(pg, "--binary-upgrade", "--schema-only")).split(";\n")
+    return {*statements, *pg.execute(DUMPED_TABLES), *pg.execute(INITIAL_ROWS)}
+
+
+@pytest.fixture
+def install(make_server):
+    def start(version=None):
+        pg = make_server(outbox_relay__databases="none").start()
+        pg.execute("CREATE EXTENSION outbox_relay" + (f" VERSION '{version}'" if version else ""))
+        return pg
+
+    return start
+
+
+@pytest.mark.parametrize("release", RELEASES)
+def test_an_update_equals_a_fresh_installation_with_the_same_grants_revocations_and_views(install, release):
+    fresh, updated = install(), install(release)
+    for pg in (fresh, updated):
+        pg.execute(ADMINISTRATION)
+    update(updated)
+    expected = catalog(fresh)
+    assert sum("CREATE FUNCTION outbox." in entry for entry in expected) > 100
+    assert sorted(map(str, catalog(updated) ^ expected)) == []
+
+
+CONFIGURATION = {
+    "1.0": """CREATE TABLE t (id int PRIMARY KEY); SELECT outbox.track('t'), outbox.create_relay('second', '{"lanes": 2}');
+              SELECT outbox.archive_to('{"command": "cat"}');
+              INSERT INTO outbox.parked (relay_id, id, xid, event_id, event_type, payload, initiator_type, created_at,
+                                         routing_key, state, reason, since)
+              VALUES (2, 1, '1', gen_random_uuid(), 'a.b', '{}', 'USER', now(), 'a.b', 'dead', 'refused', now());""",
+    "1.1": """CREATE FUNCTION handle(jsonb) RETURNS void LANGUAGE sql AS '';
+              SELECT outbox.create_inbox('in', '{"queue": "q", "handler": "handle"}'), outbox.register_schema('a.b', '{}'),
+                     outbox.create_webhook('hook', 'https://example.com');
+              INSERT INTO outbox.webhook_delivery (webhook_id, id, key_hash, message_id, attempts, dead, event_type,
+                                                   content_type, body)
+              SELECT webhook_id, 1, 0, gen_random_uuid(), 1, true, 'a.b', 'application/json', '{}' FROM outbox.webhook;""",
+    "1.2": "INSERT INTO outbox.pull_dead VALUES (gen_random_uuid(), 9, 'source', '{}', 'no type', now());",
+}
+
+
+@pytest.mark.parametrize("release", RELEASES)
+def test_a_dump_of_a_release_restores_into_a_fresh_installation(install, make_server, release):
+    old = install(release)
+    old.execute(ADMINISTRATION + "".join(sql for version, sql in CONFIGURATION.items() if version <= release))
+    file = old.directory / "dump.sql"
+    dump(old, "--file", str(file))
+    new = make_server(outbox_relay__databases="none").start()
+    new.psql("-c", "CREATE ROLE app", "-f", str(file))
+
+    rows = 0
+    for table, _ in old.execute(DUMPED_TABLES):
+        if table != "outbox.relay_id":      # a sequence
+            before = [row for row, in old.execute(f"SELECT to_jsonb(t) FROM {table} AS t ORDER BY t::text")]
+            after = [row for row, in new.execute(f"SELECT to_jsonb(t) FROM {table} AS t ORDER BY t::text")]
+            assert len(after) == len(before) and all(b.items() <= a.items() for b, a in zip(before, after)), table
+            rows += len(before)
+    assert rows >= 3
+    assert new.value("SELECT target::text FROM tracked") == "t"
+    update(old)
+    new.execute("UPDATE outbox.installation SET restored = false")
+    assert sorted(map(str, catalog(new) ^ catalog(old))) == []
