@@ -51,6 +51,7 @@ ROLLBACK TO a;
 INSERT INTO t VALUES (3);
 SAVEPOINT b;
 SAVEPOINT c;
+SET debug_discard_caches = 0; -- too many rows for slow_discard
 INSERT INTO t SELECT i, repeat('x', 1500) FROM generate_series(100, 4099) AS i;
 RELEASE c;
 SELECT outbox.flush();

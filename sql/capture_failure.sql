@@ -48,6 +48,7 @@ SELECT row_key FROM failures OFFSET 4;
 SELECT events, failures FROM outbox.capture_stats() WHERE target = 'lax'::regclass;
 
 -- A large update uses no transaction id for each of its rows, whether their events fail or not. (Others may use some.)
+SET debug_discard_caches = 0; -- too many rows for slow_discard
 CREATE TABLE many (id int PRIMARY KEY, n int);
 INSERT INTO many SELECT i, 0 FROM generate_series(1, 2000) AS i;
 SELECT outbox.track('many', '{"on_failure": "record", "enrich": {"q": "100 / $1.n"}}') IS NOT NULL AS tracked;
@@ -59,6 +60,7 @@ COMMIT;
 SELECT pg_current_xact_id()::text::bigint - :'before' < 100 AS few_used;
 SELECT count(DISTINCT xmin::text) AS transactions FROM outbox.event WHERE id > :start AND entity_type = 'many';
 SELECT events, failures FROM outbox.capture_stats() WHERE target = 'many'::regclass;
+RESET debug_discard_caches;
 
 -- A rule that does not fit its table any more is a failure as well, if its text can be read.
 CREATE TABLE by_hand (id int PRIMARY KEY);

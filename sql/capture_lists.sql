@@ -117,6 +117,7 @@ INSERT INTO votes VALUES (1, 5);
 SELECT outbox.reconcile('votes');
 
 -- The limit of a list, in both states.
+SET debug_discard_caches = 0; -- too many rows for slow_discard
 CREATE TABLE groups (id int PRIMARY KEY);
 CREATE TABLE members (id int, group_id int, PRIMARY KEY (group_id, id));
 INSERT INTO groups VALUES (1);
@@ -132,6 +133,7 @@ INSERT INTO members VALUES (1, 1), (2, 1);
 SELECT news();
 SELECT outbox.alter_rule('groups', '{"on_oversize": "block"}') -> 'on_oversize';
 INSERT INTO members SELECT i, 1 FROM generate_series(3, 10001) AS i;
+RESET debug_discard_caches;
 
 -- Keys: composite, in another spelling, and of a table's own rows.
 CREATE EXTENSION citext SCHEMA capture_lists;

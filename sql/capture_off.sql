@@ -75,6 +75,7 @@ $$;
 SELECT type, data -> 'inserted' AS inserted, data ->> 'reason' AS reason FROM written OFFSET 6;
 
 -- Nothing is kept of subtransactions that have ended: only the server's own list of their transaction ids grows.
+SET debug_discard_caches = 0; -- too many rows for slow_discard
 DO $$
 BEGIN
     PERFORM outbox.capture_off('many blocks');
@@ -93,6 +94,7 @@ BEGIN
     END IF;
 END
 $$;
+RESET debug_discard_caches;
 SELECT data -> 'inserted' AS inserted FROM written WHERE data ->> 'reason' = 'many blocks';
 -- Nested ones, each with changes of two tables; what is rolled back from the middle on does not count.
 BEGIN;

@@ -6,6 +6,7 @@ CREATE TEMP VIEW seen AS SELECT * FROM outbox.event WHERE id > :start;
 
 CREATE SCHEMA par;
 SET search_path = par;
+SET debug_discard_caches = 0; -- too many rows for slow_discard
 CREATE TABLE source AS SELECT i AS id, i % 10 AS n FROM generate_series(1, 20000) i;
 ANALYZE source;
 CREATE TABLE t (id int PRIMARY KEY, n int);

@@ -105,6 +105,7 @@ SELECT lastval(), currval('numbered_id_seq');
 SELECT outbox.emit('x.y', '{}') IS NOT NULL AS emitted, lastval(), currval('numbered_id_seq');
 
 -- Many rows in one statement: in the order the triggers fired.
+SET debug_discard_caches = 0; -- too many rows for slow_discard
 CREATE TABLE many (id int PRIMARY KEY);
 SELECT outbox.track('many') IS NOT NULL AS tracked;
 INSERT INTO many SELECT generate_series(1, 5000);

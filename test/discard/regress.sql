@@ -1,4 +1,4 @@
--- Prepares a database for `bash test/run slow_discard`. Each script of pg_regress creates and drops the extension, which
+-- Prepares a database for `bash test/run slow_discard`. The scripts of pg_regress create and drop the extension, which
 -- takes minutes with discarded caches. So those two statements keep their caches, and all others discard them.
 DROP EXTENSION outbox_relay;
 
