@@ -129,17 +129,19 @@ CREATE OR REPLACE FUNCTION outbox.config_differences(config jsonb, prune boolean
     )
     SELECT section, name, old, new
       FROM given FULL JOIN outbox.config_entries() AS present USING (section, name),
-           -- A handler keeps its role, which would otherwise default to the superuser who calls this.
+           -- A handler or transform keeps its role, which would otherwise default to the superuser who calls this.
            LATERAL (SELECT CASE WHEN section <> 'schemas' AND present.entry ? 'role' AND given.entry ->> 'role' IS NULL
-                                THEN jsonb_build_object('role', present.entry -> 'role') ELSE '{}' END) AS r (kept_role),
+                                     AND coalesce(given.entry ->> 'handler', given.entry ->> 'transform') IS NOT NULL
+                                THEN given.entry || jsonb_build_object('role', present.entry -> 'role')
+                                ELSE given.entry END) AS r (wanted),
            -- Secrets that the entry lacks are kept. An old secret belongs to its successor.
            LATERAL (SELECT present.entry || present.secrets,
-                           CASE WHEN present.entry IS NULL THEN given.entry
-                                WHEN section = 'archive' AND given.entry <> '{}' THEN given.entry
-                                WHEN section IN ('relays', 'inboxes') THEN given.entry - 'start' || kept_role
-                                WHEN given.entry -> 'secret' <> present.secrets -> 'secret'
-                                THEN present.secrets - '{old_secret, old_secret_until}'::text[] || given.entry
-                                ELSE present.secrets || given.entry END) AS e (old, new)
+                           CASE WHEN present.entry IS NULL THEN wanted
+                                WHEN section = 'archive' AND wanted <> '{}' THEN wanted
+                                WHEN section IN ('relays', 'inboxes') THEN wanted - 'start'
+                                WHEN wanted -> 'secret' <> present.secrets -> 'secret'
+                                THEN present.secrets - '{old_secret, old_secret_until}'::text[] || wanted
+                                ELSE present.secrets || wanted END) AS e (old, new)
      WHERE (given.entry IS NOT NULL OR prune AND config ? section)
        AND CASE section WHEN 'schemas' THEN old IS DISTINCT FROM new ELSE old - 'paused' IS DISTINCT FROM new - 'paused' END
      ORDER BY new IS NULL, array_position('{schemas, relays, webhooks, inboxes, archive}', section), name

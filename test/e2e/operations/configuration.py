@@ -96,6 +96,19 @@ def test_a_handler_keeps_its_role(pg):
     assert apply(pg, config) == [("relays", "audit", "altered", ["lanes"])]
 
 
+@pytest.mark.parametrize("section, entry", [("webhooks", {"url": "http://127.0.0.1:1"}), ("relays", {})])
+def test_a_transform_keeps_its_role_and_both_go_with_the_transform(pg, section, entry):
+    pg.execute("CREATE ROLE tenant; CREATE FUNCTION shape(jsonb, text) RETURNS jsonb LANGUAGE sql AS 'SELECT $1'")
+    transformed = entry | {"transform": "public.shape"}
+    apply(pg, {section: {"x": transformed | {"role": "tenant"}}})
+    assert apply(pg, {section: {"x": transformed}}) == []
+    changed = apply(pg, {section: {"x": transformed | {"transform_timeout": 50}}})
+    assert changed == [(section, "x", "altered", ["transform_timeout"])]
+    assert export(pg)[section]["x"]["role"] == "tenant"
+    assert apply(pg, {section: {"x": entry}}) == [(section, "x", "altered", ["role", "transform", "transform_timeout"])]
+    assert apply(pg, {section: {"x": transformed | {"role": "tenant"}}}) == [(section, "x", "altered", ["role", "transform"])]
+
+
 def test_a_paused_default_is_copied_paused_but_only_once(pg):
     config = {"relays": {"default": {"paused": "hold", "exchange": "x"}}}
     assert [row[2:] for row in apply(pg, config, "empty")] == [("paused", None), ("altered", ["exchange"])]
