@@ -79,11 +79,16 @@ CREATE OR REPLACE FUNCTION outbox.may_publish(relay_id integer, event_type text,
 COMMENT ON FUNCTION outbox.may_publish IS
     'Internal. Whether some events of this type can pass the filter of the relay. A null entity_type is unknown.';
 
+CREATE OR REPLACE FUNCTION outbox.routing_key_of(relay_id integer) RETURNS text
+    LANGUAGE c SET search_path = pg_catalog, pg_temp
+    AS 'MODULE_PATHNAME', 'outbox_routing_key_of';
+COMMENT ON FUNCTION outbox.routing_key_of IS 'Internal. Returns the template of the relay''s routing key, or its default.';
+
 CREATE OR REPLACE FUNCTION outbox.asyncapi(relay text DEFAULT 'default') RETURNS jsonb
     LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off AS $$
     WITH destination AS MATERIALIZED (
         -- Only a broker has addresses. Each webhook chooses its own body.
-        SELECT id, CASE WHEN kind = 'broker' THEN coalesce(options ->> 'routing_key', '{event_type}') END AS template,
+        SELECT id, CASE WHEN kind = 'broker' THEN outbox.routing_key_of(id) END AS template,
                CASE kind WHEN 'webhooks' THEN ARRAY(SELECT DISTINCT jsonb_build_object('body', lower(btrim(w.options ->> 'body')), 'transform', w.options -> 'transform')
                                                   FROM outbox.webhook AS w)
                          ELSE ARRAY[coalesce(options, '{}')] END AS formats

@@ -64,7 +64,8 @@ def test_masked_oversized_and_truncate_events_validate(brokerless):
     assert schemas.validate_log(brokerless) == 5
 
 
-@pytest.mark.parametrize("options", [{}, {"body": "batch"}, {"body": "cloudevents"}, {"body": "celery", "task": "a"}], ids=str)
+@pytest.mark.parametrize("options", [{"routing_key": "{entity_type}.all"}, {"body": "batch"}, {"body": "cloudevents"},
+                                     {"body": " Celery", "task": "a"}], ids=str)
 def test_the_asyncapi_document_describes_what_the_queue_receives(stage, options):
     pg = stage.pg
     register(pg, ORDER | {"discriminator": {"propertyName": "kind"}}, "order/paid é")
@@ -73,8 +74,9 @@ def test_the_asyncapi_document_describes_what_the_queue_receives(stage, options)
     pg.execute("CREATE TABLE t (id int PRIMARY KEY, at timestamptz, until timestamptz); SELECT outbox.track('t');"
                " INSERT INTO t VALUES (1, now(), 'infinity')")
     with messages(stage.broker, stage.queue) as reader:
-        body = next(reader).body
-    document = pg.value("SELECT outbox.asyncapi()")
+        message = next(reader)
+    body, document = message.body, pg.value("SELECT outbox.asyncapi()")
+    assert document["channels"]["t.created"]["address"] == message.routing_key
     assert len(document["channels"]) == 5 and "t.deleted" not in document["channels"]
     bodies = [json.loads(body), json.loads(body.replace(b"infinity", b"never"))]
     assert node.call(CHECK, [document, "t.created", bodies]) == [[], [True, False]]

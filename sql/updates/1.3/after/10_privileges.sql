@@ -1,0 +1,5 @@
+
+-- The privileges on the objects that are new in 1.3. Those on older objects belong to the administrator.
+REVOKE ALL ON FUNCTION
+    outbox.routing_key_of
+    FROM PUBLIC;
