@@ -24,3 +24,9 @@ CREATE OR REPLACE FUNCTION outbox.workers()
     AS 'MODULE_PATHNAME', 'outbox_workers';
 COMMENT ON FUNCTION outbox.workers IS
     'Internal. Lists the workers of this database for outbox.problems(), with the time that each has waited for a worker slot.';
+
+CREATE OR REPLACE FUNCTION outbox.lanes_without_transform() RETURNS TABLE (relay text, lane smallint)
+    LANGUAGE c SET search_path = pg_catalog, pg_temp
+    AS 'MODULE_PATHNAME', 'outbox_lanes_without_transform';
+COMMENT ON FUNCTION outbox.lanes_without_transform IS
+    'Internal. Lists the lanes whose last backoff began because their transform, its role or a privilege was missing.';

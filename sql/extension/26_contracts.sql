@@ -1,7 +1,8 @@
 
 -- Schema versions: the contracts of rules, and registered schemas.
 
-CREATE OR REPLACE FUNCTION outbox.breaking_changes(old jsonb, new jsonb, path text DEFAULT NULL) RETURNS SETOF text
+CREATE OR REPLACE FUNCTION outbox.schema_breaks(old jsonb, new jsonb, path text DEFAULT NULL)
+    RETURNS TABLE (member text, change text, becomes_nullable boolean)
     LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     compared CONSTANT text[] := '{type, enum, properties, required, else, items}';
@@ -9,23 +10,35 @@ DECLARE
     new_types jsonb := '[]' || (new -> 'type');
 BEGIN
     IF new IS NULL THEN
-        RETURN NEXT format('%s is removed', path);
-    ELSIF old_types - 'null' IS DISTINCT FROM new_types - 'null' OR old - compared <> new - compared OR old ? 'enum' AND NOT new ? 'enum' THEN
-        RETURN NEXT format('%s changes from %s to %s', VARIADIC path || ARRAY(
+        RETURN QUERY SELECT path, 'is removed', false;
+    ELSIF old_types - 'null' IS DISTINCT FROM new_types - 'null' OR old - compared <> new - compared
+          OR old ? 'enum' AND NOT new ? 'enum' THEN
+        RETURN QUERY SELECT path, format('changes from %s to %s', VARIADIC ARRAY(
             SELECT coalesce(CASE WHEN s ? 'enum' THEN 'enum' END, s ->> 'format', s ->> 'description', s -> 'type' ->> 0, 'any JSON')
-              FROM unnest(ARRAY[old, new]) AS s));
+              FROM unnest(ARRAY[old, new]) AS s)), false;
     ELSIF new_types ? 'null' AND NOT old_types ? 'null' THEN
-        RETURN NEXT format('%s becomes nullable', path);
+        RETURN QUERY SELECT path, 'becomes nullable', true;
     ELSIF old ? 'items' THEN
-        RETURN QUERY SELECT outbox.breaking_changes(old #> '{items, anyOf, 0}', new #> '{items, anyOf, 0}', path || '[]');
+        RETURN QUERY SELECT * FROM outbox.schema_breaks(old #> '{items, anyOf, 0}', new #> '{items, anyOf, 0}', path || '[]');
     ELSE
-        RETURN QUERY SELECT format('%s loses the value "%s"', path, value) FROM jsonb_array_elements_text(old -> 'enum') WHERE NOT new -> 'enum' ? value
-           UNION ALL SELECT outbox.breaking_changes(value, new -> 'properties' -> key, concat_ws('.', path, key)) FROM jsonb_each(old -> 'properties');
+        RETURN QUERY
+        SELECT path, format('loses the value "%s"', value), false
+          FROM jsonb_array_elements_text(old -> 'enum') WHERE NOT new -> 'enum' ? value
+        UNION ALL
+        SELECT below.*
+          FROM jsonb_each(old -> 'properties'),
+               outbox.schema_breaks(value, new -> 'properties' -> key, concat_ws('.', path, key)) AS below;
     END IF;
 END
 $$;
-COMMENT ON FUNCTION outbox.breaking_changes IS
-    'Internal. Compares two results of outbox.payload_schema(), and describes what could break a consumer.';
+COMMENT ON FUNCTION outbox.schema_breaks IS
+    'Internal. Compares two results of outbox.payload_schema(), and lists the changes that could break a consumer.';
+
+CREATE OR REPLACE FUNCTION outbox.breaking_changes(old jsonb, new jsonb, path text DEFAULT NULL) RETURNS SETOF text
+    LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+    SELECT format('%s %s', member, change) FROM outbox.schema_breaks($1, $2, $3)
+$$;
+COMMENT ON FUNCTION outbox.breaking_changes IS 'Internal. Returns the rows of outbox.schema_breaks() as sentences.';
 
 -- The library reads the error's CONSTRAINT: while a transaction has only dropped NOT NULL, rows without nulls can be captured.
 CREATE OR REPLACE FUNCTION outbox.record_contract(tracked regclass) RETURNS void
@@ -70,10 +83,18 @@ BEGIN
                              AND NOT EXISTS (SELECT FROM outbox.breaking_changes(baseline.schema, new.schema));
     END LOOP;
     IF level = 'compatible' AND old.version IS NOT NULL AND NOT is_net_compatible THEN
-        WITH changes AS (SELECT outbox.breaking_changes(old.schema, new.schema) AS change UNION ALL
-                         SELECT format('event type %s is removed', type) FROM jsonb_object_keys(old.event_types) AS type WHERE NOT new.event_types ? type)
-        SELECT string_agg(change, '; '), bool_and(change LIKE '% becomes nullable') INTO problem, only_nullability FROM changes
-         WHERE NOT EXISTS (SELECT FROM changes AS same WHERE same.change = 'data' || substring(changes.change FROM '^previous_attributes(.*)'));
+        WITH changes AS (
+            SELECT * FROM outbox.schema_breaks(old.schema, new.schema) WITH ORDINALITY
+            UNION ALL
+            SELECT 'event type ' || type, 'is removed', false, NULL
+              FROM jsonb_object_keys(old.event_types) AS type WHERE NOT new.event_types ? type
+        )
+        -- A column is in both data and previous_attributes, and is reported once.
+        SELECT string_agg(format('%s %s', member, change), '; ' ORDER BY ordinality, member),
+               bool_and(becomes_nullable) INTO problem, only_nullability
+          FROM changes AS c
+         WHERE NOT EXISTS (SELECT FROM changes AS same
+                            WHERE same.member = 'data' || substring(c.member FROM '^previous_attributes(.*)') AND same.change = c.change);
     END IF;
     IF problem IS NOT NULL THEN
         RAISE dependent_objects_still_exist USING MESSAGE = format('this change would break consumers of table %s: %s', tracked, problem),

@@ -11,7 +11,9 @@ CREATE OR REPLACE FUNCTION outbox.relay_problems(max_delay interval) RETURNS SET
          WHERE NOT pg_is_in_recovery()
     )
     SELECT CASE WHEN l.state = 'failing' OR l.late AND l.state <> 'paused' THEN 'failing' ELSE 'degraded' END,
-           CASE WHEN l.state = 'backing off' AND (l.kind <> 'broker' OR l.detail LIKE 'transform failed%') THEN 'handler unavailable'
+           CASE WHEN l.state = 'backing off'
+                     AND (l.kind <> 'broker' OR (l.relay, l.lane) IN (SELECT * FROM outbox.lanes_without_transform()))
+                THEN 'handler unavailable'
                 ELSE coalesce(trouble.problem, 'behind') END,
            l.relay, l.lane,
            concat_ws('; ', l.detail, CASE WHEN l.backlog > 0
@@ -107,7 +109,8 @@ CREATE OR REPLACE FUNCTION outbox.webhook_problems(max_delay interval) RETURNS S
                                                     AND d.queued_at < clock_timestamp() - max_delay LIMIT 1),
                               w.state <> 'paused' AND coalesce((w.options ->> 'critical')::boolean, w.workspace_id IS NULL AND w.project_id IS NULL)),
            ('webhook backlog high', w.backlog > coalesce((w.options ->> 'max_backlog')::numeric, 100000) / 2, false),
-           ('webhooks restored', w.pause_reason = 'restored or copied', false),
+           -- A webhook that no user has paused can only be paused because it comes from another database.
+           ('webhooks restored', w.state = 'paused' AND (SELECT paused_at IS NULL FROM outbox.webhook WHERE webhook_id = w.webhook_id), false),
            ('webhook overflow', w.dropped_at IS NOT NULL, false)) AS p (problem, present, failing)
      WHERE p.present AND NOT (p.problem = 'webhook behind' AND pg_is_in_recovery())
      GROUP BY p.problem

@@ -1,6 +1,9 @@
 // The text that reports a failed handler or transform: "handler failed: MESSAGE (SQLSTATE 22P02)". The message can
 // quote rows, so monitoring shows it only to roles that can read them. The functions accept any text that contains such
 // a report, and leave other text unchanged. Plain C++.
+//
+// This text is a storage format, and must not be reworded: the parked events and saved statistics of released versions
+// have nothing else that marks the message. Only this file writes and reads it.
 #pragma once
 
 #include <algorithm>

@@ -6,6 +6,7 @@
 #include "worker/turns.hpp"
 
 OUTBOX_SQL_FUNCTION(outbox_workers)
+OUTBOX_SQL_FUNCTION(outbox_lanes_without_transform)
 OUTBOX_SQL_FUNCTION(outbox_wake_workers)
 
 namespace outbox::relay {
@@ -41,20 +42,41 @@ std::vector<pg::Row> list_workers()
     return rows;
 }
 
+std::vector<pg::Row> list_lanes_without_transform()
+{
+    std::vector<pg::Row> rows;
+    const RegistryLock lock;
+    for_each_slot(WorkerKind::lane, MyDatabaseId, [&](const WorkerSlot &entry, int) {
+        if (entry.lacks_transform)
+            rows.push_back({entry.name, std::to_string(entry.key.shard)});
+    });
+    return rows;
+}
+
+// Server regime.
+Datum return_rows(FunctionCallInfo fcinfo, std::vector<pg::Row> (*list)())
+{
+    pg::require_preload();
+    pg::compat::init_materialized_srf(fcinfo);
+    pg::entry([&] {
+        for (const pg::Row &row : list())
+            pg::store_row(fcinfo, row);
+    });
+    PG_RETURN_VOID();
+}
+
 } // namespace
 
 } // namespace outbox::relay
 
 Datum outbox_workers(PG_FUNCTION_ARGS)
 {
-    using namespace outbox;
-    pg::require_preload();
-    pg::compat::init_materialized_srf(fcinfo);
-    pg::entry([&] {
-        for (const pg::Row &row : relay::list_workers())
-            pg::store_row(fcinfo, row);
-    });
-    PG_RETURN_VOID();
+    return outbox::relay::return_rows(fcinfo, outbox::relay::list_workers);
+}
+
+Datum outbox_lanes_without_transform(PG_FUNCTION_ARGS)
+{
+    return outbox::relay::return_rows(fcinfo, outbox::relay::list_lanes_without_transform);
 }
 
 Datum outbox_wake_workers(PG_FUNCTION_ARGS)

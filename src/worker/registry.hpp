@@ -92,7 +92,8 @@ struct WorkerSlot {
     // Of a lane.
     char name[NAMEDATALEN] = {}; // its relay's
     LaneKind lane_kind = LaneKind::relay;
-    std::atomic<bool> counts_crash; // crash_mark.hpp
+    std::atomic<bool> counts_crash;    // crash_mark.hpp
+    std::atomic<bool> lacks_transform; // that is why it last backed off
     std::atomic<std::uint32_t> reclaim_requests;
     std::atomic<Clock::time_point> caught_up_at; // of a pull: when its source last had no backlog
 

@@ -11,6 +11,7 @@
 #include "pg/guard.hpp"
 #include "pg/modules.hpp"
 #include "pg/settings.hpp"
+#include "relay/message/transform.hpp"
 #include "transport/amqp/lost_leases.hpp"
 #include "transport/module_target.hpp"
 #include "worker/worker.hpp"
@@ -121,7 +122,7 @@ std::unique_ptr<transport::Publisher> BrokerDestination::connect_module(const Wa
 
 Retry BrokerDestination::failed(const std::exception &error, LeaseAge lease_age)
 {
-    Retry retry{.problem = error.what()};
+    Retry retry{.problem = error.what(), .lacks_transform = dynamic_cast<const UnusableTransform *>(&error) != nullptr};
     if (const auto *held = dynamic_cast<const transport::LeaseHeld *>(&error))
         retry = await_lease(*held, lease_age);
     else if (const auto *invalid = dynamic_cast<const OptionError *>(&error))

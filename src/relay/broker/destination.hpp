@@ -17,6 +17,7 @@ struct Retry {
     std::string hint{};
     std::optional<std::chrono::milliseconds> delay{}; // nullopt: the lane's backoff
     bool awaits_lease = false;
+    bool lacks_transform = false;
     bool expected = false; // not worth a warning
 };
 

@@ -113,7 +113,7 @@ void BrokerSession::transform()
     TransformResults results = run_transforms(calls, transform_use(options));
     // That is no event's fault, so it must not use up attempts.
     if (const auto &failure = results.failure; failure && failure->kind == TransformFailure::Kind::unusable)
-        throw OptionError(failure->error, failure->hint);
+        throw UnusableTransform(*failure);
     transforms_.apply(std::move(results), wall_now());
 }
 

@@ -186,6 +186,7 @@ void Lane::back_off(const Retry &retry)
         return;
     }
     problem_ = retry.problem + std::exchange(host_problems_, {});
+    own_slot().lacks_transform = retry.lacks_transform;
     context_.display.enter(retry.awaits_lease ? stats::LaneState::waiting_for_lease : stats::LaneState::backing_off,
                            problem_);
     // A new process starts a new backoff, so the pause between turns has to grow as well.

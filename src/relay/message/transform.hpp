@@ -1,6 +1,7 @@
 // What the lanes exchange with a transform, a user's SQL function that makes the body of a message. Plain C++.
 #pragma once
 
+#include "base/option_error.hpp"
 #include "relay/message/options.hpp"
 
 namespace outbox::relay {
@@ -22,6 +23,11 @@ struct TransformFailure {
     Kind kind;
     std::string error; // UTF-8; base/handler_error.hpp
     std::string hint;
+};
+
+// Ends the session of a lane whose transform is unusable.
+struct UnusableTransform : OptionError {
+    explicit UnusableTransform(const TransformFailure &failure) : OptionError(failure.error, failure.hint) {}
 };
 
 // The calls run in order until one fails or time is up. The remaining calls were not made.
