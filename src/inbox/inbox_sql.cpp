@@ -1,4 +1,5 @@
 // The C part of the inbox functions. The rest is in SQL: see sql/extension/45_inboxes.sql.
+#include "pg/catalog_version.hpp"
 #include "relay/broker/foreign_server.hpp"
 #include "relay/handler/lookup.hpp"
 #include "inbox/inbox_options.hpp"
@@ -37,9 +38,8 @@ std::string checked_options(const std::string &options, const std::string &chang
     require_object(changes);
     const std::string json = pg::select_value("SELECT jsonb_strip_nulls($1::jsonb || $2::jsonb)", {options, changes});
     const InboxOptions parsed = with_sql_errors([&] { return parse_inbox_options(options_of_json(json)); });
-    if ((!parsed.id_header.empty() || parsed.include_headers) && !pg::call([] { return pg::has_catalog_1_2(); }))
-        throw pg::Error(R"(options "id_header" and "include_headers" need version 1.2 of the extension)",
-                        ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE, "Run ALTER EXTENSION outbox_relay UPDATE.");
+    if (!parsed.id_header.empty() || parsed.include_headers)
+        pg::require_catalog(pg::Catalog::v1_2, R"(options "id_header" and "include_headers" need)");
     if (!parsed.shared.server.empty())
         with_sql_errors([&] { require_amqp(require_server(parsed.shared.server), "an inbox"); });
     warn_of_likely_mistakes(changes);

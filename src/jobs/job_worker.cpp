@@ -1,7 +1,7 @@
 // The job worker runs the backfills and replays of a database in turn, one chunk at a time. It exits when none is left.
 #include "jobs/job.hpp"
 #include "jobs/send_window.hpp"
-#include "pg/extension.hpp"
+#include "pg/catalog_version.hpp"
 #include "worker/notes.hpp"
 #include "worker/turns.hpp"
 #include "worker/worker.hpp"
@@ -148,7 +148,7 @@ class JobRunner {
             show("running", room <= 0 && !job.receiver.webhook_id()
                                 ? "waiting for parked or dead events: see outbox.parked"
                                 : "waiting for the receiver to catch up: see outbox.health()");
-            due_ = now + (job.receiver.is_paused() && has_catalog_1_2()
+            due_ = now + (job.receiver.is_paused() && pg::has_catalog(pg::Catalog::v1_2)
                               ? paused_interval
                               : std::clamp<Clock::duration>((now - stalled_since_) / 4, 250ms, 5s));
         } else if (size == 0) {
@@ -186,12 +186,8 @@ class JobRunner {
         if (of_user == nullptr)
             return show(state, error.what());
         const std::string sqlstate = unpack_sql_state(of_user->sqlstate());
-        show(state, has_catalog_1_2() ? error.what() : "backfill failed (SQLSTATE " + sqlstate + ")", sqlstate);
-    }
-
-    static bool has_catalog_1_2()
-    {
-        return pg::call([] { return pg::has_catalog_1_2(); });
+        show(state, pg::has_catalog(pg::Catalog::v1_2) ? error.what() : "backfill failed (SQLSTATE " + sqlstate + ")",
+             sqlstate);
     }
 
     void show(const char *state, const std::string &detail, const pg::Value &sqlstate = {}) const
@@ -202,7 +198,7 @@ class JobRunner {
                               WHERE job_id = $1 AND state = 'running' AND (state, detail) IS DISTINCT FROM ($2, $3)
                                 FOR UPDATE SKIP LOCKED))sql",
                                                 {id_, state, detail});
-        if (changed > 0 && has_catalog_1_2())
+        if (changed > 0 && pg::has_catalog(pg::Catalog::v1_2))
             pg::change("UPDATE outbox.job SET sqlstate = $2 WHERE job_id = $1", {id_, sqlstate});
     }
 

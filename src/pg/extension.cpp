@@ -35,16 +35,6 @@ Oid function_oid(const char *name)
                            ObjectIdGetDatum(get_namespace_oid("outbox", true)));
 }
 
-bool has_catalog_1_1()
-{
-    return OidIsValid(function_oid("guard_handler_role"));
-}
-
-bool has_catalog_1_2()
-{
-    return OidIsValid(function_oid("database_problems"));
-}
-
 void mark_preloaded()
 {
     is_preloaded = true;

@@ -14,10 +14,6 @@ Oid table_oid(const char *name);
 // The OID of a function of schema outbox that takes no arguments, whoever asks; InvalidOid if there is none.
 Oid function_oid(const char *name);
 
-// False until ALTER EXTENSION UPDATE has run on an older catalog. Inside a transaction.
-bool has_catalog_1_1();
-bool has_catalog_1_2();
-
 // From _PG_init: this server has the library in shared_preload_libraries. Every process of it inherits that.
 void mark_preloaded();
 bool preloaded();

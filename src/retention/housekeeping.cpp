@@ -1,7 +1,7 @@
 #include "retention/housekeeping.hpp"
 
 #include "log/ring.hpp"
-#include "pg/extension.hpp"
+#include "pg/catalog_version.hpp"
 #include "pg/query.hpp"
 #include "pg/settings.hpp"
 #include "retention/archive.hpp"
@@ -73,7 +73,7 @@ void tell_of(const Loss &loss)
 void discard_dead_deliveries()
 {
     in_transaction("discarding dead webhook deliveries", [] {
-        if (pg::call([] { return pg::has_catalog_1_2(); }))
+        if (pg::has_catalog(pg::Catalog::v1_2))
             pg::query(R"sql(
                 SELECT outbox.discard_dead('webhook', name, reason => 'older than its dead_retention', older_than => retention)
                   FROM (SELECT name, retention

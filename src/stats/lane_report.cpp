@@ -1,6 +1,6 @@
 #include "stats/lane_report.hpp"
 
-#include "pg/extension.hpp"
+#include "pg/catalog_version.hpp"
 #include "pg/typed_query.hpp"
 
 namespace outbox::stats {
@@ -97,7 +97,7 @@ LaneReport report_of(const pg::Row &row, bool is_dormant)
 std::vector<LaneReport> report_lanes()
 {
     const bool default_is_dormant =
-        pg::call([] { return pg::has_catalog_1_2(); }) && pg::select_value<bool>("SELECT outbox.is_dormant(1)");
+        pg::has_catalog(pg::Catalog::v1_2) && pg::select_value<bool>("SELECT outbox.is_dormant(1)");
     std::vector<LaneReport> reports;
     for (const pg::Row &row : pg::query(lanes_query))
         reports.push_back(report_of(row, default_is_dormant && row[1] == "1"));

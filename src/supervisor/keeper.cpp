@@ -5,6 +5,7 @@
 //
 // A lane is started once there is something to relay: a database whose log is empty costs one worker, not two. One
 // whose relay is paused ends by itself, and is started again when the relay is resumed.
+#include "pg/catalog_version.hpp"
 #include "pg/extension.hpp"
 #include "pg/guard.hpp"
 #include "pg/query.hpp"
@@ -143,7 +144,7 @@ void Keeper::learn()
         has_jobs_ = has_running_jobs();
         relays_ = load_supervised();
         const int workers = workers_needed(relays_);
-        const bool is_old = !pg::call([] { return pg::has_catalog_1_2(); });
+        const bool is_old = !pg::has_catalog(pg::Catalog::v1_2);
         const RegistryLock lock;
         own_slot().workers_needed = workers;
         own_slot().prefers_to_stay = is_old;

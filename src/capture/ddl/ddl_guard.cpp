@@ -24,7 +24,9 @@
 #include "capture/ddl/trigger_guard.hpp"
 #include "capture/reconcile/owed_events.hpp"
 #include "log/log_owner.hpp"
+#include "pg/catalog_version.hpp"
 #include "pg/extension.hpp"
+#include "pg/guard.hpp"
 #include "pg/query.hpp"
 
 extern "C" {
@@ -214,7 +216,7 @@ void forget_dropped_pulls()
 {
     List *tables = reported("SELECT objid, object_identity FROM pg_catalog.pg_event_trigger_dropped_objects()"
                             " WHERE object_type = 'foreign table'");
-    if (tables == NIL || !OidIsValid(pg::table_oid("pull")))
+    if (tables == NIL || !pg::entry([] { return pg::has_catalog(pg::Catalog::v1_2); }))
         return;
     const log::CallerIdentity caller = log::become_log_owner();
     const int nest_level = pg::enter_own_statement();

@@ -6,8 +6,10 @@
 #include "capture/rule/column_names.hpp"
 #include "capture/rule/target.hpp"
 #include "pg/attempt.hpp"
+#include "pg/catalog_version.hpp"
 #include "pg/compat.hpp"
 #include "pg/extension.hpp"
+#include "pg/guard.hpp"
 
 extern "C" {
 #include "access/htup_details.h"
@@ -99,9 +101,8 @@ List *parents_of_list_table(Oid table)
 
 void resolve_lists(const Rule &rule)
 {
-    if (!rule.lists.empty() && !OidIsValid(pg::function_oid(list_trigger_function)))
-        ereport(ERROR, errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-                errmsg("rule key \"lists\" needs version 1.2"), errhint("Run ALTER EXTENSION outbox_relay UPDATE."));
+    if (!rule.lists.empty())
+        pg::entry([] { pg::require_catalog(pg::Catalog::v1_2, R"(rule key "lists" needs)"); });
     for (ListRule &list : rule.lists) {
         Relation table = open_list_table(rule, list);
         if (find_list_trigger(table, rule.table) == nullptr &&

@@ -3,7 +3,9 @@
 #include "capture/ddl/ddl_report.hpp"
 #include "capture/plan/trigger_rule.hpp"
 #include "log/log_owner.hpp"
+#include "pg/catalog_version.hpp"
 #include "pg/compat.hpp"
+#include "pg/guard.hpp"
 
 extern "C" {
 #include "access/relation.h"
@@ -48,7 +50,7 @@ void check_author(Oid trigger, Relation table)
 
 void require_capture_privilege(const CreateTrigStmt &statement)
 {
-    const bool granted_to_public = OidIsValid(pg::function_oid("flush")); // both came with version 1.1
+    const bool granted_to_public = pg::entry([] { return pg::has_catalog(pg::Catalog::v1_1); });
     if (!granted_to_public || superuser() ||
         LookupFuncName(statement.funcname, 0, nullptr, true) != pg::function_oid("capture"))
         return;

@@ -5,6 +5,8 @@
 #include "capture/rule/schema_history.hpp"
 #include "log/log_owner.hpp"
 #include "pg/attempt.hpp"
+#include "pg/catalog_version.hpp"
+#include "pg/guard.hpp"
 #include "pg/query.hpp"
 #include "pg/transaction_list.hpp"
 
@@ -33,9 +35,7 @@ pg::TransactionList<Oid> breached;
 
 void record_version(Oid table)
 {
-    if (!pg::has_catalog_1_1())
-        ereport(ERROR, errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-                errmsg("rule key \"contract\" needs version 1.1"), errhint("Run ALTER EXTENSION outbox_relay UPDATE."));
+    pg::entry([] { pg::require_catalog(pg::Catalog::v1_1, R"(rule key "contract" needs)"); });
     const log::CallerIdentity caller = log::become_log_owner();
     const int nest_level = pg::enter_own_statement();
     SPI_connect();

@@ -1,5 +1,6 @@
 #include "relay/handler/lookup.hpp"
 
+#include "pg/catalog_version.hpp"
 #include "pg/compat.hpp"
 #include "pg/encoding.hpp"
 #include "pg/extension.hpp"
@@ -107,9 +108,7 @@ std::string register_function(const std::string &noun, const std::string &json, 
 Handler find_handler(const HandlerOptions &options)
 {
     // The 1.0 catalog lacks the trigger that guards the role.
-    if (!pg::call([] { return pg::has_catalog_1_1(); }))
-        throw pg::Error("handlers need version 1.1 of the extension", ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
-                        "Run ALTER EXTENSION outbox_relay UPDATE.");
+    pg::require_catalog(pg::Catalog::v1_1, "handlers need");
     const Function found = find_function(handler_signature, options);
     if (!found.is_plain || found.returns_set)
         throw pg::Error("handler " + in_database(options.function) + " is not a plain function",
@@ -120,9 +119,7 @@ Handler find_handler(const HandlerOptions &options)
 Handler find_transform(const HandlerOptions &options, TransformUse use)
 {
     // Older catalogs lack the triggers that guard the role.
-    if (!pg::call([] { return pg::has_catalog_1_2(); }))
-        throw pg::Error("transforms need version 1.2 of the extension", ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
-                        "Run ALTER EXTENSION outbox_relay UPDATE.");
+    pg::require_catalog(pg::Catalog::v1_2, "transforms need");
     const Function found = find_function(transform_signature, options);
     const auto require = [&](bool condition, const std::string &problem, const char *hint) {
         if (!condition)

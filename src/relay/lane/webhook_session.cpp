@@ -1,11 +1,11 @@
 // The session of the relay that sends all webhooks of a database. An event is settled once it is fanned out. Each
 // checkpoint stores the deliveries that are still pending together with the progress, so no endpoint holds back the
 // log.
+#include "pg/catalog_version.hpp"
 #include "relay/lane/session.hpp"
 
 #include "log/owned_event.hpp"
 #include "log/read/standby_gate.hpp"
-#include "pg/extension.hpp"
 #include "pg/settings.hpp"
 #include "relay/handler/transform_runner.hpp"
 #include "relay/store/parked_table.hpp"
@@ -119,7 +119,7 @@ void WebhookSession::start(bool /*unfinished*/)
 {
     in_transaction("reading the webhooks", [&] {
         webhook::load_all_endpoints(router_);
-        hears_of_changes_ = pg::call([] { return pg::has_catalog_1_2(); });
+        hears_of_changes_ = pg::has_catalog(pg::Catalog::v1_2);
     });
 }
 

@@ -1,6 +1,7 @@
 #include "relay/store/migration_guard.hpp"
 
 #include "log/as_owner.hpp"
+#include "pg/catalog_version.hpp"
 #include "pg/typed_query.hpp"
 #include "relay/store/relay_table.hpp"
 #include "worker/commit_actions.hpp"
@@ -8,11 +9,6 @@
 namespace outbox::relay {
 
 namespace {
-
-bool has_catalog()
-{
-    return pg::call([] { return OidIsValid(pg::extension_oid()) && pg::has_catalog_1_2(); });
-}
 
 // outbox.apply_config() recognizes this pause by `paused_by`.
 void pause_fresh_default()
@@ -34,7 +30,7 @@ void pause_fresh_default()
 
 void note_restore()
 {
-    if (!has_catalog())
+    if (!pg::has_catalog(pg::Catalog::v1_2))
         return;
     log::as_owner([] {
         pg::query("UPDATE outbox.installation SET restored = true");
@@ -45,7 +41,7 @@ void note_restore()
 
 void note_subscription()
 {
-    if (has_catalog())
+    if (pg::has_catalog(pg::Catalog::v1_2))
         log::as_owner(pause_fresh_default);
 }
 

@@ -1,6 +1,6 @@
 #include "relay/store/relay_table.hpp"
 
-#include "pg/extension.hpp"
+#include "pg/catalog_version.hpp"
 #include "pg/settings.hpp"
 #include "pg/typed_query.hpp"
 #include "relay/store/installation.hpp"
@@ -8,11 +8,6 @@
 namespace outbox::relay {
 
 namespace {
-
-bool has_unused_flag()
-{
-    return pg::call([] { return pg::has_catalog_1_2(); });
-}
 
 Relay relay_of(const pg::Row &row)
 {
@@ -54,7 +49,7 @@ std::vector<Relay> load_relays_where(const std::string &condition, const std::ve
 
 void ensure_default_relay()
 {
-    const bool unused = !pg::settings::amqp_url_was_given() && has_unused_flag();
+    const bool unused = !pg::settings::amqp_url_was_given() && pg::has_catalog(pg::Catalog::v1_2);
     pg::query(std::string("INSERT INTO outbox.relay (relay_id, name, log_id") +
                   (unused ? ", unused) SELECT 1, $1, $2::uuid, true" : ") SELECT 1, $1, $2::uuid") +
                   " WHERE NOT EXISTS (SELECT FROM outbox.dropped_default) ON CONFLICT DO NOTHING",
@@ -63,14 +58,14 @@ void ensure_default_relay()
 
 void mark_default_relay_used()
 {
-    if (has_unused_flag() && !pg::query("SELECT FROM outbox.relay WHERE unused").empty())
+    if (pg::has_catalog(pg::Catalog::v1_2) && !pg::query("SELECT FROM outbox.relay WHERE unused").empty())
         pg::query("UPDATE outbox.relay SET unused = false WHERE unused");
 }
 
 // The same as outbox.is_dormant(), which a caller may have no right to execute.
 std::string dormant_condition()
 {
-    if (!has_unused_flag())
+    if (!pg::has_catalog(pg::Catalog::v1_2))
         return "false";
     return "(unused AND options = '{}' AND NOT paused"
            " AND EXISTS (SELECT FROM outbox.relay AS other WHERE other.options ?| '{handler, webhooks, server}'))";
@@ -116,7 +111,7 @@ std::vector<Relay> load_relays()
 std::vector<Relay> load_inboxes()
 {
     std::vector<Relay> inboxes;
-    if (!pg::call([] { return pg::has_catalog_1_1(); }))
+    if (!pg::has_catalog(pg::Catalog::v1_1))
         return inboxes;
     for (const pg::Row &row :
          pg::query("SELECT inbox_id, name, log_id = (SELECT log_id FROM outbox.installation), 1, 1, NULL,"
@@ -129,7 +124,7 @@ std::vector<Relay> load_supervised()
 {
     std::vector<Relay> relays = load_relays();
     std::ranges::move(load_inboxes(), std::back_inserter(relays));
-    if (!pg::call([] { return pg::has_catalog_1_2(); }))
+    if (!pg::has_catalog(pg::Catalog::v1_2))
         return relays;
     for (const auto &[id, name, at_home] : pg::select<int, std::string, std::optional<bool>>(
              "SELECT pull_id, target::text::name, log_id = (SELECT log_id FROM outbox.installation) FROM outbox.pull"))
@@ -144,7 +139,7 @@ std::vector<Relay> load_supervised()
 
 bool has_running_jobs()
 {
-    return pg::call([] { return pg::has_catalog_1_1(); }) &&
+    return pg::has_catalog(pg::Catalog::v1_1) &&
            !pg::query("SELECT FROM outbox.job WHERE state = 'running' LIMIT 1").empty();
 }
 

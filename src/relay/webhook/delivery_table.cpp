@@ -3,7 +3,7 @@
 #include "relay/webhook/delivery_table.hpp"
 
 #include "log/utf8.hpp"
-#include "pg/extension.hpp"
+#include "pg/catalog_version.hpp"
 #include "pg/typed_query.hpp"
 #include "relay/store/parked_table.hpp"
 
@@ -42,7 +42,7 @@ void insert(std::vector<Delivery> &deliveries)
 {
     static pg::Query<> insert_1_1(insert_statement(""));
     static pg::Query<> insert_1_2(insert_statement(", first_failed_at, job_id, headers, awaits_transform, event_id"));
-    pg::Query<> &statement = has_new_columns() ? insert_1_2 : insert_1_1;
+    pg::Query<> &statement = pg::has_catalog(pg::Catalog::v1_2) ? insert_1_2 : insert_1_1;
     std::ranges::sort(deliveries, {}, &Delivery::id);
     std::set<std::pair<WebhookId, std::int64_t>> keys;
     pg::Batch rows;
@@ -125,11 +125,6 @@ std::string due_deliveries(const char *new_columns)
 
 } // namespace
 
-bool has_new_columns()
-{
-    return pg::call([] { return pg::has_catalog_1_2(); });
-}
-
 void write_deliveries(Changes &changes)
 {
     static pg::Query<> erase(R"sql(
@@ -163,7 +158,7 @@ void write_deliveries(Changes &changes)
     rows.run(update);
     keys.run(schedule);
     insert(changes.inserted);
-    if (has_new_columns()) {
+    if (pg::has_catalog(pg::Catalog::v1_2)) {
         write_first_failures(changes.updated);
         write_deaths(changes.deaths);
     }
@@ -173,7 +168,7 @@ void load_deliveries(Scheduler &scheduler)
 {
     static DueQuery select_1_1(due_deliveries("NULL::timestamptz, '', false, NULL::bigint"));
     static DueQuery select_1_2(due_deliveries("first_failed_at, coalesce(headers, ''), awaits_transform, job_id"));
-    DueQuery &select = has_new_columns() ? select_1_2 : select_1_1;
+    DueQuery &select = pg::has_catalog(pg::Catalog::v1_2) ? select_1_2 : select_1_1;
     static pg::Query<WallTime> next(R"sql(
         SELECT next_attempt_at FROM outbox.webhook_delivery
          WHERE webhook_id = $1 AND next_attempt_at IS NOT NULL AND key_hash <> ALL ($2)
@@ -227,7 +222,7 @@ void retry_deliveries(WebhookId id)
     static pg::Query<> forget(R"sql(
         UPDATE outbox.webhook_delivery SET first_failed_at = NULL WHERE webhook_id = $1 AND NOT dead AND first_failed_at IS NOT NULL)sql");
     update({id});
-    if (has_new_columns())
+    if (pg::has_catalog(pg::Catalog::v1_2))
         forget({id});
 }
 

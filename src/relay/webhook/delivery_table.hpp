@@ -6,9 +6,6 @@
 
 namespace outbox::webhook {
 
-// Version 1.2 added columns to all tables of webhooks.
-bool has_new_columns();
-
 void write_deliveries(Changes &changes);
 
 // Gives the next endpoint that needs a refill its due deliveries, except those of keys that it has in memory.

@@ -1,6 +1,6 @@
 #include "relay/webhook/delivery_trace.hpp"
 
-#include "pg/extension.hpp"
+#include "pg/catalog_version.hpp"
 #include "pg/typed_query.hpp"
 #include "relay/store/relay_table.hpp"
 #include "relay/webhook/delivery_table.hpp"
@@ -42,7 +42,7 @@ constexpr const char *find_drops = R"sql(
 template <typename... Columns>
 std::vector<std::tuple<Columns...>> with_relay(const std::string &query, const pg::Arguments &arguments)
 {
-    if (!pg::call([] { return pg::has_catalog_1_1(); }))
+    if (!pg::has_catalog(pg::Catalog::v1_1))
         return {};
     return pg::select<Columns...>(
         "WITH r AS (SELECT * FROM outbox.relay WHERE " + is_kind(relay::RelayKind::webhooks) + ")" + query, arguments);
@@ -53,7 +53,7 @@ std::vector<std::tuple<Columns...>> with_relay(const std::string &query, const p
 std::optional<PendingDelivery> pending_delivery(const std::string &event_id, std::int64_t id)
 {
     using Text = std::string;
-    const Text of_event = has_new_columns() ? of_event_1_2 : of_event_1_1;
+    const Text of_event = pg::has_catalog(pg::Catalog::v1_2) ? of_event_1_2 : of_event_1_1;
     for (const auto &[relay, state, since, detail, attempts, next_attempt_at, last_error] :
          with_relay<Text, Text, Text, Text, int, pg::Value, pg::Value>(find_delivery + of_event + worst_first,
                                                                        {event_id, id}))

@@ -1,6 +1,7 @@
 #include "relay/webhook/endpoint_table.hpp"
 
 #include "base/handler_error.hpp"
+#include "pg/catalog_version.hpp"
 #include "pg/encoding.hpp"
 #include "pg/json_options.hpp"
 #include "pg/typed_query.hpp"
@@ -68,7 +69,7 @@ void load_endpoint(Router &router, WebhookId id)
     }
     const auto &[name, url, json, secret, key, old_key, old_key_until, paused] = rows.front();
     Options options = options_of(json);
-    if (!options.log_requests && has_new_columns())
+    if (!options.log_requests && pg::has_catalog(pg::Catalog::v1_2))
         forget_requests({id});
     router.configure({id, name, pg::utf8(url), std::move(options), pg::utf8(secret), from_hex(key), from_hex(old_key),
                       old_key_until, paused.value_or(false)},
@@ -106,7 +107,7 @@ void write_attempts(const Changes &changes)
                  printable(response.excerpt), request ? pg::Value(request->headers) : std::nullopt,
                  request ? pg::Value(printable(request->body)) : std::nullopt);
     }
-    rows.run(has_new_columns() ? upsert_1_2 : upsert_1_1);
+    rows.run(pg::has_catalog(pg::Catalog::v1_2) ? upsert_1_2 : upsert_1_1);
 }
 
 // Without outage_since, a reload restarts the outage, which only delays disabling the endpoint.
@@ -129,9 +130,8 @@ void write_new_state_columns(const Changes &changes, const Scheduler::Endpoints 
 Options options_of(const std::string &json)
 {
     Options options = webhook::parse_options(relay::options_of_json(json));
-    if (options.needs_catalog_1_2() && !has_new_columns())
-        throw pg::Error("these webhook options need version 1.2 of the extension",
-                        ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE, "Run ALTER EXTENSION outbox_relay UPDATE.");
+    if (options.needs_catalog_1_2())
+        pg::require_catalog(pg::Catalog::v1_2, "these webhook options need");
     return options;
 }
 
@@ -193,7 +193,7 @@ void write_endpoints(const Changes &changes, const Scheduler::Endpoints &endpoin
     }
     rows.run(upsert);
     write_attempts(changes);
-    if (has_new_columns())
+    if (pg::has_catalog(pg::Catalog::v1_2))
         write_new_state_columns(changes, endpoints);
 }
 
