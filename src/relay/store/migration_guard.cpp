@@ -10,19 +10,22 @@ namespace outbox::relay {
 
 namespace {
 
-// outbox.apply_config() recognizes this pause by `paused_by`.
+// outbox.apply_config() recognizes this pause by outbox.installation.guarded_at, and in version 1.2 by `paused_by`.
 void pause_fresh_default()
 {
     if (pg::change("UPDATE outbox.installation SET restored = false WHERE restored", {}) == 0)
         return;
     ensure_default_relay();
-    pg::query(R"sql(
+    const std::int64_t paused = pg::change(R"sql(
         UPDATE outbox.relay AS r
            SET paused_at = clock_timestamp(), paused_by = 'the migration guard',
                pause_reason = 'the dump had no relays, webhooks or inboxes: use outbox.apply_config() or outbox.resume()'
          WHERE name = 'default' AND options = '{}' AND paused_at IS NULL AND resumed_at IS NULL AND NOT outbox.is_dormant(relay_id)
            AND log_id = (SELECT log_id FROM outbox.installation)
-           AND NOT EXISTS (SELECT FROM outbox.progress WHERE relay_id = r.relay_id))sql");
+           AND NOT EXISTS (SELECT FROM outbox.progress WHERE relay_id = r.relay_id))sql",
+                                           {});
+    if (paused > 0 && pg::has_catalog(pg::Catalog::v1_3))
+        pg::query("UPDATE outbox.installation SET guarded_at = paused_at FROM outbox.relay WHERE name = 'default'");
     pg::call([] { announce_relay_change_at_commit(); });
 }
 

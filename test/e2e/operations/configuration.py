@@ -11,6 +11,7 @@ from harness import handlers, processes
 from harness.consumer import read_queue
 from harness.pages import section
 from harness.receiver import create_webhook, verified
+from harness.releases import CURRENT, update
 from harness.waiting import wait_until
 
 LOOPBACK = {"outbox_relay__webhook_allowed_networks": "127.0.0.1"}
@@ -204,3 +205,17 @@ def test_only_a_restored_database_with_a_subscription_waits(stage, restored, sub
     if restored and subscribed:
         pg.execute("SELECT outbox.resume('default')", dbname="copy")
     assert len(read_queue(stage.broker, stage.queue, {event_id}, 30)) == 1
+
+
+@pytest.mark.parametrize("version, paused_again", [("1.2", False), (CURRENT, False), (CURRENT, True)])
+def test_a_configuration_ends_the_pause_of_the_guard_but_not_that_of_a_user(make_server, version, paused_again):
+    pg = make_server(outbox_relay__amqp_url="amqp://127.0.0.1:1").start()
+    pg.execute(f"CREATE EXTENSION outbox_relay VERSION '{version}'; UPDATE outbox.installation SET restored = true")
+    pg.execute("CREATE SUBSCRIPTION s CONNECTION '' PUBLICATION p WITH (connect = false, slot_name = NONE)")
+    if version != CURRENT:
+        update(pg)
+    if paused_again:
+        pg.execute('CREATE ROLE "the migration guard" SUPERUSER LOGIN')
+        with pg.connect(user="'the migration guard'") as user:
+            user.execute("SELECT outbox.pause('default')")
+    assert apply(pg, {"relays": {"default": {}}}) == ([] if paused_again else [("relays", "default", "resumed", None)])

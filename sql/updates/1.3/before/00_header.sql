@@ -2,3 +2,6 @@
 
 -- Assembled by make: the files of sql/updates/1.3/before, then all functions and views, then the files of
 -- sql/updates/1.3/after.
+
+-- Wait for a VACUUM before taking any lock that blocks other sessions. List each table that the script alters.
+LOCK outbox.installation IN SHARE UPDATE EXCLUSIVE MODE;
