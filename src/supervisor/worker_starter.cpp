@@ -13,14 +13,25 @@ namespace {
 using namespace std::chrono_literals;
 using Time = Clock::time_point;
 
-// A lane must pass over the events that it does not want, or it holds the log. The keeper then rotates the slices.
-constexpr auto rest_with_events = 1min;
+// A worker that has yielded gets a turn after this long even without work. A lane must pass over the events that it
+// does not want, or it holds the log, so it returns sooner if there are some.
 constexpr auto longest_rest = 5min;
+constexpr auto rest_with_events = 1min;
+// Counting the processes of others visits every backend, so the result is kept for a moment.
 constexpr auto limit_lifetime = 1s;
-constexpr auto exit_time = 200ms; // from detaching until the postmaster can reuse the process's slot
-constexpr auto yield_time = 1s;   // a worker that takes longer to yield is not counted on
+// From a worker's detaching until the postmaster can reuse its slot.
+constexpr auto exit_time = 200ms;
+// A worker that takes longer to yield may be stalled, so another one is asked too.
+constexpr auto yield_time = 1s;
+// Well above a normal wait for a turn, so that the spare process is rarely taken.
 constexpr auto keeper_patience = 5s;
-constexpr auto check_interval = 20ms;
+// While workers wait. Nothing announces that a running worker has become idle or has used up its turn.
+constexpr auto shortage_poll = 20ms;
+// For the other things that nothing announces: a failed start, missed events, and a subscription that takes a process.
+constexpr auto normal_poll = 1s;
+// The warning of a shortage is repeated sooner if the value that it recommends has changed.
+constexpr auto warning_interval = 1h;
+constexpr auto changed_warning_interval = 1min;
 
 struct Worker {
     WorkerSlot *entry;
@@ -97,12 +108,26 @@ RunningWorker::Role role_of(const WorkerSlot &entry)
 
 } // namespace
 
+// The workers at the start of a round, and what the round has done about them.
 struct WorkerStarter::Census {
     std::vector<WorkerSlot *> running; // or starting
     std::vector<Worker> waiting;       // the longest first
-    Time next = Time::max();
+    int started = 0;                   // the first so many of `waiting`
+    Time next_due = Time::max();       // when a resting worker may begin to wait
+
+    int used() const { return static_cast<int>(running.size()) + started; }
+    std::span<const Worker> still_waiting() const { return std::span(waiting).subspan(started); }
 };
 
+void WorkerStarter::refresh_limit(Time now)
+{
+    if (now < limit_expires_at_)
+        return;
+    limit_ = available_processes() + (serves_older_catalog() ? spare_processes() : 0);
+    limit_expires_at_ = now + limit_lifetime;
+}
+
+// Also records since when each worker has been waiting. The workers of a database that DDL holds are left out.
 WorkerStarter::Census WorkerStarter::take_census(Time now) const
 {
     std::set<Oid> held;
@@ -118,8 +143,9 @@ WorkerStarter::Census WorkerStarter::take_census(Time now) const
         else if (entry.enabled && !held.contains(entry.key.database))
             others.push_back({&entry, slot});
         if (entry.pid == 0)
-            census.next = std::min(census.next, now + 1s); // nothing announces a failed start, or missed events
+            census.next_due = std::min(census.next_due, now + normal_poll);
     });
+    // Without a shortage, a worker that has yielded earlier need not have work to get its process back.
     const bool all_fit = std::ssize(census.running) + std::ssize(others) <= limit_;
     for (const Worker &worker : others) {
         const Time due = all_fit ? worker.entry->not_before : due_at(*worker.entry);
@@ -128,15 +154,39 @@ WorkerStarter::Census WorkerStarter::take_census(Time now) const
         if (since)
             census.waiting.push_back(worker);
         else
-            census.next = std::min(census.next, due);
+            census.next_due = std::min(census.next_due, due);
     }
     std::ranges::stable_sort(census.waiting, {}, [](const Worker &worker) { return worker.entry->turn.waiting_since; });
     return census;
 }
 
+// Stops at the first worker for which the server has no room, so that no later one overtakes it.
+void WorkerStarter::start_waiting_workers(Census &census) const
+{
+    while (!census.still_waiting().empty() && census.used() < limit_ && start(census.still_waiting().front()))
+        ++census.started;
+}
+
+// Workers are waiting, or the limit has fallen below the number of running ones.
+void WorkerStarter::make_room(const Census &census, Time now)
+{
+    // A start has failed below the limit. Unless a worker is just exiting, parallel queries have taken the rest.
+    if (census.used() < limit_ && now - last_detached_at() > exit_time)
+        limit_ = census.used();
+    const std::span<const Worker> waiting = census.still_waiting();
+    ask_to_yield(census, static_cast<int>(waiting.size()) + census.used() - limit_, now);
+    // At most one worker runs above the limit.
+    const auto keeper =
+        std::ranges::find_if(waiting, [&](const Worker &worker) { return needs_spare_process(worker, now); });
+    if (keeper != waiting.end() && census.used() == limit_)
+        (void)start(*keeper);
+}
+
+// `wanted` is the number of processes that are missing. Workers that were just asked count toward it.
 void WorkerStarter::ask_to_yield(const Census &census, int wanted, Time now) const
 {
-    int may_stay = limit_ > 1 ? (limit_ + 1) / 2 : 0; // or keepers of older catalogs could leave no room for lanes
+    // The keepers of older catalogs may keep only half of the processes, or they could leave none for lanes.
+    int may_stay = limit_ > 1 ? (limit_ + 1) / 2 : 0;
     std::vector<RunningWorker> candidates;
     for (std::size_t i = 0; i < census.running.size(); ++i) {
         const WorkerSlot &entry = *census.running[i];
@@ -144,7 +194,7 @@ void WorkerStarter::ask_to_yield(const Census &census, int wanted, Time now) con
         const Time ready_at = entry.turn.ready_at;
         const Time idle_since = entry.turn.idle_since;
         if (entry.pid == 0 || ready_at == Time{})
-            continue;
+            continue; // its turn has not begun
         if (asked_at != Time{})
             wanted -= now - asked_at < yield_time ? 1 : 0;
         else if (!entry.prefers_to_stay || may_stay-- <= 0)
@@ -157,39 +207,34 @@ void WorkerStarter::ask_to_yield(const Census &census, int wanted, Time now) con
     }
 }
 
+// When nothing waits. A worker that was just started may fail to come up. And at the limit, a new subscription takes
+// the spare process, so that one of ours has to yield for the next.
+Time WorkerStarter::next_check(const Census &census, Time now) const
+{
+    const bool must_poll = census.started > 0 || census.used() == limit_;
+    return must_poll ? std::min(census.next_due, now + normal_poll) : census.next_due;
+}
+
 Time WorkerStarter::run()
 {
     const Time now = Clock::now();
-    if (now >= limit_expires_at_) {
-        limit_ = available_processes() + (serves_older_catalog() ? spare_processes() : 0);
-        limit_expires_at_ = now + limit_lifetime;
-    }
+    refresh_limit(now);
     {
         const RegistryLock lock;
-        const Census census = take_census(now);
-        auto used = static_cast<int>(census.running.size());
-        auto waiting = census.waiting.begin();
-        for (; waiting != census.waiting.end() && used < limit_ && start(*waiting); ++waiting)
-            ++used;
-        const auto left = static_cast<int>(census.waiting.end() - waiting);
-        // Nothing announces a failed start, or that a subscription has taken the spare process.
-        if (left == 0 && used <= limit_)
-            return used == limit_ || used > std::ssize(census.running) ? std::min(census.next, now + 1s) : census.next;
-        if (used < limit_ && now - last_detached_at() > exit_time)
-            limit_ = used; // parallel queries have taken the rest
-        ask_to_yield(census, left + used - limit_, now);
-        const auto keeper = std::find_if(waiting, census.waiting.end(),
-                                         [&](const Worker &worker) { return needs_spare_process(worker, now); });
-        if (keeper != census.waiting.end() && used == limit_)
-            (void)start(*keeper);
+        Census census = take_census(now);
+        start_waiting_workers(census);
+        if (census.still_waiting().empty() && census.used() <= limit_)
+            return next_check(census, now);
+        make_room(census, now);
     }
     warn_of_shortage(now);
-    return now + (limit_ > 0 ? check_interval : limit_lifetime);
+    return now + (limit_ > 0 ? shortage_poll : limit_lifetime); // without any process, no worker can yield one
 }
 
+// A shortage that a higher max_worker_processes would not end, such as one by parallel queries, gets no warning.
 void WorkerStarter::warn_of_shortage(Time now)
 {
-    if (warned_of_ > 0 && now - warned_at_ < 1min)
+    if (warned_of_ > 0 && now - warned_at_ < changed_warning_interval)
         return;
     int workers = 0;
     {
@@ -197,7 +242,7 @@ void WorkerStarter::warn_of_shortage(Time now)
         workers = workers_needed_except(InvalidOid);
     }
     const int needed = processes_for(std::max(workers, 1));
-    if (needed <= max_worker_processes || (needed == warned_of_ && now - warned_at_ < 1h))
+    if (needed <= max_worker_processes || (needed == warned_of_ && now - warned_at_ < warning_interval))
         return;
     warned_of_ = needed;
     warned_at_ = now;

@@ -1,6 +1,14 @@
-// The launcher's part in sharing the server's worker processes (worker/turns.hpp): it starts the enabled workers of all
-// databases in the order in which they got work, and asks running ones to yield while any waits. If there are enough
-// processes, every enabled worker runs.
+// Shares the server's background worker slots among the workers of all databases. The launcher calls it in every round,
+// and it talks to the workers only through their entries in the registry. The workers' side is in worker/turns.hpp.
+//
+// Each running worker takes one of max_worker_processes. The limit is what other extensions and logical replication
+// leave of those. If all enabled workers fit, they all run all the time. Otherwise they take turns:
+//
+//   1. A worker without a process waits as soon as it has work.
+//   2. Waiting workers start in the order in which they began to wait, while there is room.
+//   3. For each one that is left, a running worker is asked to yield. turn_policy.hpp chooses which.
+//
+// The code says "process" for a slot of max_worker_processes, because a WorkerSlot is an entry of the registry.
 #pragma once
 
 #include "worker/registry.hpp"
@@ -15,8 +23,12 @@ class WorkerStarter {
   private:
     struct Census;
 
+    void refresh_limit(Clock::time_point now);
     Census take_census(Clock::time_point now) const;
+    void start_waiting_workers(Census &census) const;
+    void make_room(const Census &census, Clock::time_point now);
     void ask_to_yield(const Census &census, int wanted, Clock::time_point now) const;
+    Clock::time_point next_check(const Census &census, Clock::time_point now) const;
     void warn_of_shortage(Clock::time_point now);
 
     int limit_ = 0; // of processes
