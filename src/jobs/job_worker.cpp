@@ -1,5 +1,9 @@
-// The job worker runs the backfills and replays of a database in turn, one chunk at a time. It exits when none is left.
+// The job worker runs the backfills and replays of a database in turn, one chunk at a time. The keeper has it started
+// when there is a job, and it exits when none is left. It only appends events to the log, and watches how fast the
+// receiver's lanes settle them, so that a job never gets far ahead of live events.
+#include "jobs/chunk_size.hpp"
 #include "jobs/job.hpp"
+#include "jobs/job_status.hpp"
 #include "jobs/send_window.hpp"
 #include "pg/catalog_version.hpp"
 #include "worker/notes.hpp"
@@ -24,11 +28,17 @@ using namespace std::chrono_literals;
 using relay::Clock;
 using relay::in_transaction;
 
-constexpr int min_chunk_size = 16; // unless a row is locked
-constexpr int max_chunk_size = 1000;
-constexpr auto chunk_time = 50ms; // how long the application should wait for a row at most
-constexpr auto chunk_timeout = 1min;
-constexpr auto paused_interval = 1min; // with the catalog of 1.2, resuming the receiver wakes the worker
+constexpr auto chunk_timeout = 1min; // a user's filter or rule may never return
+
+// Nothing announces that a receiver has settled events, so a job that waits for it polls.
+constexpr auto window_poll = 50ms; // the receiver is working, and will soon have room
+// During a stall, the interval is a quarter of the time so far. So a long stall is cheap, and its end is noticed soon.
+constexpr auto shortest_stall_poll = 250ms;
+constexpr auto longest_stall_poll = 5s;
+constexpr auto paused_poll = 1min; // since version 1.2, resuming the receiver wakes the worker
+
+constexpr auto lock_retry = 100ms;
+constexpr auto failure_retry = 1s; // matters only if the job's row was locked, so that it could not be marked as failed
 
 // Concurrent jobs could overflow the backlog of a webhook.
 constexpr const char *runnable_jobs = R"sql(
@@ -62,12 +72,12 @@ class JobRunner {
     // Until a chunk has run in this turn, the size is that of the last turn.
     int window_size() const { return has_begun_ ? window_.size() : relay::own_slot().turn.last_chunk.window_size; }
     // Something has changed, so waiting for the receiver may be over.
-    void wake() { due_ = is_stalled_ ? Clock::time_point{} : due_; }
+    void wake() { due_ = stalled_since_ ? Clock::time_point{} : due_; }
 
     // A change or another job can bring the worker back before max_rate allows the next chunk.
     void prepare_to_yield() const
     {
-        if (!is_stalled_)
+        if (!stalled_since_)
             relay::notes::add_time(rate_note(), due_);
     }
 
@@ -97,7 +107,7 @@ class JobRunner {
         const relay::StatementLimit limit(chunk_timeout);
         in_transaction("running a job", [&] {
             Job job = load_job(id_);
-            const int size = next_size(job, started);
+            const int size = size_or_wait(job, started);
             if (size == 0)
                 return;
             const Progress progress = OidIsValid(job.table) ? backfill_chunk(job, size) : replay_chunk(job, size);
@@ -105,9 +115,7 @@ class JobRunner {
             chunk.last = progress.last_event;
             chunk.xid = U64FromFullTransactionId(GetTopFullTransactionIdIfAny());
             chunk.events = progress.emitted;
-            filtered_ = progress.scanned - progress.emitted;
-            size_ = std::clamp<int>(static_cast<int>(size * chunk_time / (Clock::now() - started + 1us)),
-                                    std::min(2 * size_, min_chunk_size), std::min(2 * size_, max_chunk_size));
+            size_.adapt(size, progress.scanned - progress.emitted, Clock::now() - started);
             if (job.options.max_rate > 0)
                 due_ = started + Clock::duration(1s) * progress.emitted / job.options.max_rate;
         });
@@ -128,8 +136,7 @@ class JobRunner {
         for_each_absent_lane(job.receiver.relay_id(), relay::request_worker); // the chunk may be another job's
     }
 
-    // 0: the receiver is behind.
-    int next_size(const Job &job, Clock::time_point now)
+    void update_window(const Job &job, Clock::time_point now)
     {
         if (!std::exchange(has_begun_, true))
             resume_window(job, now);
@@ -139,77 +146,64 @@ class JobRunner {
         });
         window_.settle(now,
                        [&](const SendWindow::Chunk &sent) { return job.receiver.has_settled(sent.xid, sent.last); });
-        const int room = job.receiver.room(id_);
-        const int allowed = window_.allowance(now, room);
-        const int size = allowed > 0 ? std::min({size_, allowed + filtered_, room}) : 0;
-        const bool was_stalled = std::exchange(is_stalled_, room <= 0 || window_.is_late(now));
-        if (is_stalled_) {
-            stalled_since_ = was_stalled ? stalled_since_ : now;
-            show("running", room <= 0 && !job.receiver.webhook_id()
-                                ? "waiting for parked or dead events: see outbox.parked"
-                                : "waiting for the receiver to catch up: see outbox.health()");
-            due_ = now + (job.receiver.is_paused() && pg::has_catalog(pg::Catalog::v1_2)
-                              ? paused_interval
-                              : std::clamp<Clock::duration>((now - stalled_since_) / 4, 250ms, 5s));
-        } else if (size == 0) {
-            due_ = now + 50ms;
-        }
-        return job.options.max_rate > 0
-                   ? std::min(size, job.options.max_rate / 10 + 1 + std::min(filtered_, job.options.max_rate))
-                   : size;
     }
 
-    // Smaller chunks get past the rows before a locked one, and a chunk of one row waits for it.
+    // Returns the size of the next chunk. If the receiver is behind, it returns 0 and sets the time of the next look.
+    int size_or_wait(const Job &job, Clock::time_point now)
+    {
+        update_window(job, now);
+        const int room = job.receiver.room(id_);
+        if (room <= 0 || window_.is_late(now)) {
+            report_stall(job, room <= 0, now);
+            return 0;
+        }
+        stalled_since_.reset();
+        const int size = size_.next(window_.allowance(now, room), room, job.options.max_rate);
+        if (size == 0)
+            due_ = now + window_poll; // a full window is normal, and is not reported
+        return size;
+    }
+
+    void report_stall(const Job &job, bool receiver_is_full, Clock::time_point now)
+    {
+        const Clock::time_point since = stalled_since_.value_or(now);
+        stalled_since_ = since;
+        show_waiting(id_, receiver_is_full && !job.receiver.webhook_id()
+                              ? "waiting for parked or dead events: see outbox.parked"
+                              : "waiting for the receiver to catch up: see outbox.health()");
+        if (job.receiver.is_paused() && pg::has_catalog(pg::Catalog::v1_2))
+            due_ = now + paused_poll;
+        else
+            due_ = now + std::clamp<Clock::duration>((now - since) / 4, shortest_stall_poll, longest_stall_poll);
+    }
+
+    // A smaller chunk is tried immediately. Only a chunk of one row waits.
     void back_off(const pg::Error &error)
     {
-        if (std::exchange(size_, (size_ + 3) / 4) > 1)
+        if (size_.shrink())
             return;
-        due_ = Clock::now() + 100ms;
+        due_ = Clock::now() + lock_retry;
         in_transaction("running a job", [&] {
-            error.sqlstate() == ERRCODE_LOCK_NOT_AVAILABLE ? show("running", "waiting for a lock")
-                                                           : show_error("running", error);
+            if (error.sqlstate() == ERRCODE_LOCK_NOT_AVAILABLE)
+                show_waiting(id_, "waiting for a lock");
+            else
+                show_error(id_, error);
         });
     }
 
     void fail(const std::exception &error)
     {
-        due_ = Clock::now() + 1s;
-        in_transaction("running a job", [&] { show_error("failed", error); });
+        due_ = Clock::now() + failure_retry;
+        in_transaction("running a job", [&] { mark_failed(id_, error); });
         pg::warn("outbox_relay: job " + std::to_string(id_) + " failed: " + error.what());
-    }
-
-    // The view shows an error of user code to most roles as its SQLSTATE. An older view cannot hide the message, so
-    // only the server log has it then.
-    void show_error(const char *state, const std::exception &error) const
-    {
-        const auto *of_user = dynamic_cast<const UserCodeError *>(&error);
-        if (of_user == nullptr)
-            return show(state, error.what());
-        const std::string sqlstate = unpack_sql_state(of_user->sqlstate());
-        show(state, pg::has_catalog(pg::Catalog::v1_2) ? error.what() : "backfill failed (SQLSTATE " + sqlstate + ")",
-             sqlstate);
-    }
-
-    void show(const char *state, const std::string &detail, const pg::Value &sqlstate = {}) const
-    {
-        const std::int64_t changed = pg::change(R"sql(
-            UPDATE outbox.job SET state = $2, detail = $3, finished_at = CASE $2 WHEN 'failed' THEN clock_timestamp() END
-             WHERE job_id = (SELECT job_id FROM outbox.job
-                              WHERE job_id = $1 AND state = 'running' AND (state, detail) IS DISTINCT FROM ($2, $3)
-                                FOR UPDATE SKIP LOCKED))sql",
-                                                {id_, state, detail});
-        if (changed > 0 && pg::has_catalog(pg::Catalog::v1_2))
-            pg::change("UPDATE outbox.job SET sqlstate = $2 WHERE job_id = $1", {id_, sqlstate});
     }
 
     JobId id_;
     SendWindow window_;
-    int size_ = min_chunk_size;
-    int filtered_ = 0; // rows of the last chunk that made no event
+    ChunkSize size_;
     Clock::time_point due_;
     bool has_begun_ = false;
-    bool is_stalled_ = false;
-    Clock::time_point stalled_since_;
+    std::optional<Clock::time_point> stalled_since_;
 };
 
 relay::End run_jobs()
@@ -242,9 +236,7 @@ relay::End run_jobs()
             return relay::End::yielded;
         }
         if (!relay::stop_requested())
-            relay::wait_for_latch(
-                std::max(std::chrono::ceil<std::chrono::milliseconds>(due - Clock::now()), 0ms).count(),
-                relay::Wait::room);
+            relay::wait_for_latch(due, relay::Wait::room);
     }
     return relay::End::obsolete;
 }

@@ -206,8 +206,7 @@ void Launcher::run()
             if (!release_unknown_databases())
                 next_scan_ = Clock::now() + retry_interval;
         }
-        const auto left = std::min(starter_.run(), next_scan_) - Clock::now();
-        wait_for_latch(std::max<long>(std::chrono::ceil<std::chrono::milliseconds>(left).count(), 0), Wait::databases);
+        wait_for_latch(std::min(starter_.run(), next_scan_), Wait::databases);
     }
 }
 

@@ -190,6 +190,12 @@ bool attend_server()
     });
 }
 
+void wait_for_latch(std::chrono::steady_clock::time_point deadline, Wait wait)
+{
+    const auto left = std::chrono::ceil<std::chrono::milliseconds>(deadline - std::chrono::steady_clock::now());
+    wait_for_latch(std::max<long>(left.count(), 0), wait);
+}
+
 void wait_for_latch(long milliseconds, Wait wait)
 {
     const std::uint32_t event = wait_event(wait);

@@ -39,6 +39,7 @@ bool attend_server();
 
 // Waits for the latch, at most `milliseconds`; ends the process if the postmaster has died.
 void wait_for_latch(long milliseconds, Wait wait);
+void wait_for_latch(std::chrono::steady_clock::time_point deadline, Wait wait);
 
 // What pg_stat_activity shows between transactions.
 void set_resting_activity(const std::string &activity);
