@@ -20,6 +20,38 @@ WebhookId pop(std::deque<WebhookId> &ids)
     return id;
 }
 
+bool is_full(const Endpoint &endpoint, const Delivery &delivery)
+{
+    const int extra_room = delivery.content->event_type == ping_type ? room_for_pings : 0;
+    return endpoint.state.backlog >= endpoint.config.options.max_backlog + extra_room;
+}
+
+// An event for a transform also reserves the IDs of its further results, so that they stay in its place in the order.
+void assign_id(State &state, Delivery &delivery)
+{
+    delivery.id = state.last_id = std::max(state.last_id + 1, delivery.id);
+    if (delivery.awaits_transform)
+        state.last_id += std::int64_t{relay::max_transform_results} - 1;
+}
+
+// When both the endpoint's backoff and its max_rate allow the next request.
+WallTime earliest_request(const Endpoint &endpoint, const Now &now)
+{
+    const auto rate_delay = std::chrono::ceil<WallTime::duration>(endpoint.rate.next() - now.steady);
+    return std::max(endpoint.state.not_before, now.wall + rate_delay);
+}
+
+bool may_use_reserved_request(const Endpoint &endpoint)
+{
+    return endpoint.busy_keys.empty() && endpoint.state.failing_since == WallTime{};
+}
+
+// Counts the attempt, and returns its place in the endpoint's log.
+std::int64_t next_log_slot(State &state, bool succeeded)
+{
+    return succeeded ? state.delivered++ % logged_successes : logged_successes + state.failed++ % logged_failures;
+}
+
 } // namespace
 
 std::size_t Scheduler::size_of(const Delivery &delivery)
@@ -63,24 +95,28 @@ void Scheduler::loaded(WebhookId id, std::vector<Delivery> deliveries, WallTime 
     list(endpoint);
 }
 
+// A delivery that cannot be sent soon would only take memory. And one must not overtake those that are in the table.
+bool Scheduler::may_keep_in_memory(const Endpoint &endpoint, WallTime now) const
+{
+    const std::size_t memory_limit = endpoint.queue.empty() ? hard_memory_limit : soft_memory_limit;
+    const bool has_room = endpoint.queue.size() < max_queue && bytes_ < memory_limit;
+    const bool is_sending = endpoint.active() && now >= endpoint.state.not_before;
+    return has_room && is_sending && endpoint.all_in_memory();
+}
+
 void Scheduler::add(Delivery delivery, WallTime now)
 {
     Endpoint &endpoint = endpoints_.at(delivery.webhook);
     State &state = endpoint.state;
     changes_.touched.insert(delivery.webhook);
-    const int extra_room = delivery.content->event_type == ping_type ? room_for_pings : 0;
-    if (state.backlog >= endpoint.config.options.max_backlog + extra_room) {
+    if (is_full(endpoint, delivery)) {
         ++state.dropped;
         ++counts_.discarded;
         return notify({Notice::Kind::dropping, delivery.webhook}, now);
     }
-    delivery.id = state.last_id = std::max(state.last_id + 1, delivery.id);
-    if (delivery.awaits_transform)
-        state.last_id += std::int64_t{relay::max_transform_results} - 1;
+    assign_id(state, delivery);
     delivery.next_attempt = now;
-    const bool has_room =
-        endpoint.queue.size() < max_queue && bytes_ < (endpoint.queue.empty() ? hard_memory_limit : soft_memory_limit);
-    if (has_room && endpoint.active() && endpoint.all_in_memory() && now >= state.not_before) {
+    if (may_keep_in_memory(endpoint, now)) {
         bytes_ += size_of(endpoint.queue.emplace_back(std::move(delivery)));
         ++unstored_;
     } else {
@@ -104,11 +140,12 @@ void Scheduler::set_timer(Endpoint &endpoint, WallTime at)
         timers_.emplace(at, endpoint.config.id);
 }
 
+// Endpoints that have waited for a shared request go first, or the ready ones would always take it.
 void Scheduler::dispatch(const Now &now)
 {
     while (next_timer() <= now.wall)
         list(endpoints_.at(timers_.extract(timers_.begin()).value().second));
-    while (!at_request_limit_.empty() && in_flight() < max_requests_ / 2) {
+    while (!at_request_limit_.empty() && !shared_requests_are_taken()) {
         Endpoint &endpoint = endpoints_.at(pop(at_request_limit_));
         endpoint.at_request_limit = false;
         serve(endpoint, now);
@@ -120,42 +157,52 @@ void Scheduler::dispatch(const Now &now)
     }
 }
 
-// Sends one request, or notes what the endpoint waits for.
+// Sends one request, or notes what the endpoint waits for. It gets back into the ready list after a request, so a busy
+// endpoint cannot delay the others. Without a note, a response, a new delivery or a user's change will list it again.
 void Scheduler::serve(Endpoint &endpoint, const Now &now)
 {
-    std::vector<std::int64_t> &busy = endpoint.busy_keys;
+    const std::vector<std::int64_t> &busy = endpoint.busy_keys;
     if (!endpoint.active() || endpoint.state.backlog == 0 || std::ssize(busy) >= endpoint.window)
         return;
-    const WallTime allowed = std::max(
-        endpoint.state.not_before, now.wall + std::chrono::ceil<WallTime::duration>(endpoint.rate.next() - now.steady));
-    if (allowed > now.wall)
-        return set_timer(endpoint, allowed);
+    if (const WallTime earliest = earliest_request(endpoint, now); earliest > now.wall)
+        return set_timer(endpoint, earliest);
     const auto next = std::ranges::find_if(
         endpoint.queue, [&](const Delivery &each) { return std::ranges::count(busy, each.key) == 0; });
-    if (next == endpoint.queue.end()) {
-        if (endpoint.all_in_memory())
-            return;
-        if (endpoint.load_at > now.wall)
-            return set_timer(endpoint, endpoint.load_at);
-        if (!std::exchange(endpoint.needs_refill, true))
-            needs_refill_.push_back(endpoint.config.id);
-        return;
-    }
+    if (next == endpoint.queue.end())
+        return await_table(endpoint, now.wall);
     if (endpoint.must_transform(*next))
         return await_transform(endpoint, *next, now.wall);
-    // Half of the requests are reserved for the first request of healthy endpoints, so hanging ones cannot take all.
-    if (in_flight() >= max_requests_ / 2 && (!busy.empty() || endpoint.state.failing_since != WallTime{})) {
-        if (!std::exchange(endpoint.at_request_limit, true))
-            at_request_limit_.push_back(endpoint.config.id);
+    if (shared_requests_are_taken() && !may_use_reserved_request(endpoint))
+        return await_shared_request(endpoint);
+    send(endpoint, next, now);
+}
+
+// Every key in memory has a request in flight, but the table may have other keys.
+void Scheduler::await_table(Endpoint &endpoint, WallTime now)
+{
+    if (endpoint.all_in_memory())
         return;
-    }
+    if (endpoint.load_at > now)
+        set_timer(endpoint, endpoint.load_at);
+    else if (!std::exchange(endpoint.needs_refill, true))
+        needs_refill_.push_back(endpoint.config.id);
+}
+
+void Scheduler::await_shared_request(Endpoint &endpoint)
+{
+    if (!std::exchange(endpoint.at_request_limit, true))
+        at_request_limit_.push_back(endpoint.config.id);
+}
+
+void Scheduler::send(Endpoint &endpoint, Position next, const Now &now)
+{
     transport::HttpRequest request = make_request(endpoint.config, *next, now.wall);
     requests_[++last_token_] = {
         endpoint.config.id, next,
         endpoint.config.options.log_requests ? std::optional(log_request(endpoint.config, request)) : std::nullopt};
     http_.post(std::move(request), last_token_);
     next->in_flight = true;
-    busy.push_back(next->key);
+    endpoint.busy_keys.push_back(next->key);
     endpoint.rate.published(1, now.steady);
     ++counts_.published;
     counts_.bytes += std::ssize(next->content->body);
@@ -172,39 +219,56 @@ void Scheduler::take_responses(WallTime now)
     }
 }
 
+// After an attempt, the delivery leaves memory in any case. One that has failed comes back from the table when it is
+// due.
 void Scheduler::finish(Endpoint &endpoint, Position position, Attempt attempt)
 {
-    const WallTime now = attempt.at;
-    State &state = endpoint.state;
     Delivery delivery = take(endpoint, position);
     if (!attempt.transform_failure)
         std::erase(endpoint.busy_keys, delivery.key);
-    bool keep = !attempt.response.succeeded();
-    const std::int64_t slot =
-        keep ? logged_successes + state.failed++ % logged_failures : state.delivered++ % logged_successes;
-    ++(keep ? counts_.refused : counts_.confirmed);
-    if (keep) {
+    const bool succeeded = attempt.response.succeeded();
+    const std::int64_t slot = next_log_slot(endpoint.state, succeeded);
+    if (succeeded)
+        succeed(endpoint, attempt.at);
+    else
         fail(endpoint, delivery, attempt);
-    } else {
-        if (state.failing_since != WallTime{})
-            notify({Notice::Kind::recovered, delivery.webhook}, now);
-        apply_success(endpoint);
-    }
-    state.backlog -= !keep || delivery.dead ? 1 : 0;
-    if (delivery.dead) {
-        keep = state.dead < endpoint.config.options.max_backlog;
-        ++(keep ? state.dead : state.dropped);
-        if (keep)
-            changes_.deaths.push_back({delivery.webhook, delivery.id, now, attempt.response.problem()});
-    }
+    if (succeeded || delivery.dead)
+        --endpoint.state.backlog;
+    const bool keep = delivery.dead ? keep_as_dead(endpoint, delivery, attempt) : !succeeded;
     changes_.touched.insert(delivery.webhook);
     log_attempt(delivery, slot, std::move(attempt));
+    write_behind(std::move(delivery), keep);
+    endpoint.load_at = {};
+    list(endpoint);
+}
+
+void Scheduler::succeed(Endpoint &endpoint, WallTime now)
+{
+    ++counts_.confirmed;
+    if (endpoint.state.failing_since != WallTime{})
+        notify({Notice::Kind::recovered, endpoint.config.id}, now);
+    apply_success(endpoint);
+}
+
+// max_backlog also limits the dead letters, or an endpoint that rejects everything could fill the disk.
+bool Scheduler::keep_as_dead(Endpoint &endpoint, const Delivery &delivery, const Attempt &attempt)
+{
+    if (endpoint.state.dead >= endpoint.config.options.max_backlog) {
+        ++endpoint.state.dropped;
+        return false;
+    }
+    ++endpoint.state.dead;
+    changes_.deaths.push_back({delivery.webhook, delivery.id, attempt.at, attempt.response.problem()});
+    return true;
+}
+
+// Notes what the next checkpoint has to do with the delivery's row. An existing row already has the content.
+void Scheduler::write_behind(Delivery delivery, bool keep)
+{
     if (delivery.stored)
         (keep ? changes_.updated : changes_.deleted).emplace_back(std::move(delivery)).content.reset();
     else if (keep)
         spill(std::move(delivery));
-    endpoint.load_at = {};
-    list(endpoint);
 }
 
 void Scheduler::log_attempt(const Delivery &delivery, std::int64_t slot, Attempt attempt)
@@ -222,6 +286,7 @@ void Scheduler::fail(Endpoint &endpoint, Delivery &delivery, const Attempt &atte
 {
     const transport::HttpResponse &response = attempt.response;
     const WallTime now = attempt.at;
+    ++counts_.refused;
     const bool timed_out = attempt.transform_failure == relay::TransformFailure::Kind::timeout;
     const bool is_first = endpoint.state.failing_since == WallTime{};
     if (attempt.transform_failure ? apply_transform_failure(endpoint, delivery, timed_out, now)
@@ -233,7 +298,10 @@ void Scheduler::fail(Endpoint &endpoint, Delivery &delivery, const Attempt &atte
         notify(
             {Notice::Kind::dead, delivery.webhook, "event " + delivery.content->message_id + ": " + response.problem()},
             now);
-    evict(endpoint, endpoint.active() && endpoint.state.not_before <= now ? std::optional(delivery.key) : std::nullopt);
+    // The later deliveries of its key must not overtake it. If the whole endpoint waits, the others free their memory
+    // too.
+    const bool other_keys_continue = endpoint.active() && endpoint.state.not_before <= now;
+    evict(endpoint, other_keys_continue ? std::optional(delivery.key) : std::nullopt);
 }
 
 void Scheduler::notify(Notice notice, WallTime now)

@@ -4,6 +4,9 @@
 // The table is written behind: a delivery that succeeds before the next checkpoint never gets a row. One that fails, or
 // finds no room, leaves memory. While an endpoint has such deliveries, its new ones follow them through the table.
 //
+// Half of the concurrent requests are shared by all. The other half is reserved for the first request of each healthy
+// endpoint, so that endpoints which hang cannot delay the others.
+//
 // An event for a transform is queued as its envelope. When its turn is near, the results replace it, and must be
 // committed before the next dispatch(), so that every attempt sends the same bytes.
 #pragma once
@@ -86,17 +89,29 @@ class Scheduler {
         Position position;
         std::optional<LoggedRequest> logged;
     };
+    // Of one endpoint's deliveries in memory. It bounds the search for the next key without a request.
     static constexpr std::size_t max_queue = 2000;
-    static constexpr std::size_t soft_memory_limit = 16 << 20; // above it, an endpoint gets one delivery at a time
+    // Of all deliveries in memory. Above the soft limit, an endpoint gets one delivery at a time, so that all still
+    // make progress. Above the hard limit, it gets none.
+    static constexpr std::size_t soft_memory_limit = 16 << 20;
     static constexpr std::size_t hard_memory_limit = 48 << 20;
+    // Of deliveries that only wait for the next checkpoint. It is about one INSERT.
     static constexpr std::size_t max_spilled_bytes = 1 << 20;
 
     static std::size_t size_of(const Delivery &delivery);
     WallTime next_timer() const { return timers_.empty() ? WallTime::max() : timers_.begin()->first; }
     void list(Endpoint &endpoint);
     void set_timer(Endpoint &endpoint, WallTime at);
+    bool may_keep_in_memory(const Endpoint &endpoint, WallTime now) const;
+    bool shared_requests_are_taken() const { return in_flight() >= max_requests_ / 2; }
     void serve(Endpoint &endpoint, const Now &now);
+    void await_table(Endpoint &endpoint, WallTime now);
+    void await_shared_request(Endpoint &endpoint);
+    void send(Endpoint &endpoint, Position next, const Now &now);
     void finish(Endpoint &endpoint, Position position, Attempt attempt);
+    void succeed(Endpoint &endpoint, WallTime now);
+    bool keep_as_dead(Endpoint &endpoint, const Delivery &delivery, const Attempt &attempt);
+    void write_behind(Delivery delivery, bool keep);
     void log_attempt(const Delivery &delivery, std::int64_t slot, Attempt attempt);
     void fail(Endpoint &endpoint, Delivery &delivery, const Attempt &attempt);
     void notify(Notice notice, WallTime now);

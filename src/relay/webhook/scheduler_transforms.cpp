@@ -117,8 +117,7 @@ void Scheduler::skip(Endpoint &endpoint, Position position, WallTime now)
     ++counts_.filtered;
     if (apply_skip(endpoint))
         notify({Notice::Kind::recovered, delivery.webhook}, now);
-    if (delivery.stored)
-        changes_.deleted.emplace_back(std::move(delivery)).content.reset();
+    write_behind(std::move(delivery), false);
     endpoint.load_at = {};
 }
 
