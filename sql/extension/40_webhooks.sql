@@ -30,6 +30,14 @@ CREATE OR REPLACE FUNCTION outbox.passes_webhook_filter(options jsonb, event_typ
 COMMENT ON FUNCTION outbox.passes_webhook_filter IS
     'Internal. Whether the filter patterns in the options of a webhook let such an event through.';
 
+-- The library has the same default, in src/relay/webhook/webhook_options.hpp.
+CREATE OR REPLACE FUNCTION outbox.half_max_backlog(options jsonb) RETURNS numeric
+    LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
+    SELECT coalesce((options ->> 'max_backlog')::numeric, 100000) / 2
+$$;
+COMMENT ON FUNCTION outbox.half_max_backlog IS
+    'Internal. Returns the backlog above which outbox.health() warns of a webhook, and up to which outbox.resend() fills it.';
+
 CREATE OR REPLACE FUNCTION outbox.start_webhooks() RETURNS bigint
     LANGUAGE c SET search_path = pg_catalog, pg_temp
     AS 'MODULE_PATHNAME', 'outbox_start_webhooks';

@@ -122,7 +122,7 @@ BEGIN
           FROM outbox.parked AS p WHERE p.relay_id = destination AND p.state = 'dead' AND p.event_id = only_event;
     ELSIF kind = 'webhook' THEN
         -- Resent deliveries count toward max_backlog, so all of them at once could make the webhook drop new events.
-        SELECT greatest(ceil(coalesce((w.options ->> 'max_backlog')::numeric, 100000) / 2)
+        SELECT greatest(ceil(outbox.half_max_backlog(w.options))
                         - (SELECT count(*) FROM outbox.webhook_delivery AS d WHERE d.webhook_id = destination AND NOT d.dead), 0)
           INTO room FROM outbox.webhook AS w WHERE w.webhook_id = destination AND only_event IS NULL;
         -- Here and for an inbox, the worker schedules the oldest event of each key when it reloads. With its old queued_at, a

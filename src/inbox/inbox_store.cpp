@@ -1,5 +1,6 @@
 #include "inbox/inbox_store.hpp"
 
+#include "relay/flow/retry_delay.hpp"
 #include "relay/store/parked_table.hpp"
 
 namespace outbox::relay {
@@ -83,15 +84,19 @@ void InboxStore::remove(const Parked &parked) const
 
 void InboxStore::charge(std::int64_t row, KeyHash key_hash, const HandlerFailure &failure) const
 {
-    static pg::Query<> update(R"sql(
-        UPDATE outbox.inbox_parked
-           SET attempts = attempts + 1, last_error = $4, failed_at = clock_timestamp(),
-               state = CASE WHEN attempts + 1 < $3 THEN 'parked' ELSE 'dead' END,
-               next_attempt_at = CASE WHEN attempts + 1 < $3
-                   THEN clock_timestamp() + least(2 ^ least(attempts, 30), $5) * interval '1 second' END
+    static pg::Query<int> count(R"sql(
+        UPDATE outbox.inbox_parked SET attempts = attempts + 1, last_error = $3, failed_at = clock_timestamp()
+         WHERE inbox_id = $1 AND id = $2 RETURNING attempts)sql");
+    static pg::Query<> retry(R"sql(
+        UPDATE outbox.inbox_parked SET state = 'parked', next_attempt_at = failed_at + $3 * interval '1 second'
          WHERE inbox_id = $1 AND id = $2)sql");
-    update({inbox_, row, failure.permanent ? 1 : max_attempts_, in_database(failure.error),
-            Parking::longest_wait.count()});
+    static pg::Query<> give_up(
+        "UPDATE outbox.inbox_parked SET state = 'dead', next_attempt_at = NULL WHERE inbox_id = $1 AND id = $2");
+    for (const auto &[attempts] : count({inbox_, row, in_database(failure.error)}))
+        if (failure.permanent || attempts >= max_attempts_)
+            give_up({inbox_, row});
+        else
+            retry({inbox_, row, retry_delay(attempts).count()});
     schedule_head(key_hash);
 }
 

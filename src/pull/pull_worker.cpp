@@ -30,7 +30,7 @@ using namespace relay;
 using stats::LaneState;
 using std::chrono::milliseconds;
 
-// The pause between reads is a quarter of the time since the last row, within these bounds.
+// The bounds of the pause between two reads.
 constexpr milliseconds shortest_pause = 10ms;
 constexpr milliseconds longest_pause = 250ms;
 constexpr milliseconds plan_interval = 1s;
@@ -49,6 +49,20 @@ struct Stopping {};
     throw SourceError(
         "rows stay pending at the source after they were marked or deleted",
         "Check \"pending_status\". A trigger, rule or policy of the table may also undo or skip the change.");
+}
+
+// A source that has just had a row is likely to get another, and an idle one should not be polled for nothing.
+milliseconds pause_after(Clock::duration idle_time)
+{
+    return std::clamp(std::chrono::floor<milliseconds>(idle_time) / 4, shortest_pause, longest_pause);
+}
+
+// How long the worker can do without a process, if workers take turns.
+milliseconds rest_between_turns(bool is_connected, milliseconds pause)
+{
+    if (!is_connected)
+        return failed_rest;
+    return pause >= longest_pause ? idle_rest : 0s;
 }
 
 class PullWorker {
@@ -90,7 +104,7 @@ try {
         const milliseconds pause = work_or_report();
         const auto until = Clock::now() + pause;
         const std::uint32_t changes = config_changes();
-        report_next_work(Clock::now() + (!source_ ? failed_rest : pause >= longest_pause ? idle_rest : 0s));
+        report_next_work(Clock::now() + rest_between_turns(source_.has_value(), pause));
         do {
             attend();
             if (yield_requested())
@@ -166,7 +180,7 @@ milliseconds PullWorker::work()
     if (!batch.is_all)
         return 0ms;
     caught_up();
-    return std::clamp(std::chrono::floor<milliseconds>(Clock::now() - last_row_at_) / 4, shortest_pause, longest_pause);
+    return pause_after(Clock::now() - last_row_at_);
 }
 
 void PullWorker::move(const std::vector<SourceRow> &rows)

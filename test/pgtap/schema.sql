@@ -40,7 +40,7 @@ SELECT functions_are('outbox', ARRAY[
     'apply_config', 'apply_config_entry', 'apply_config_to_default', 'apply_webhook_secrets', 'config_differences', 'config_entries', 'export_config',
     'discard_dead', 'event_uuid', 'lock_destination', 'resend', 'warn_of_no_dead_letter',
     'passes_webhook_filter', 'trace_entity', 'trace_event', 'trace_row', 'trace_webhooks',
-    'routing_key_of', 'lanes_without_transform', 'schema_breaks',
+    'half_max_backlog', 'routing_key_of', 'lanes_without_transform', 'schema_breaks',
     'is_dormant', 'trigger_problems', 'wake_workers', 'worker_problems', 'workers',
     'database_problems', 'inflate', 'inbox_problems', 'job_problems', 'message_text', 'pull_problems', 'pull_stats', 'pull_worker_stats', 'relay_kind', 'relay_problems', 'webhook_problems']);
 

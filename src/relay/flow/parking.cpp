@@ -12,12 +12,6 @@ using log::EventId;
 constexpr std::chrono::seconds first_wait{1};
 constexpr WallTime at_once = WallTime::min();
 
-// Doubles with each attempt.
-std::chrono::seconds wait_after(int attempts)
-{
-    return attempts > 16 ? Parking::longest_wait : std::min(first_wait * (1 << (attempts - 1)), Parking::longest_wait);
-}
-
 } // namespace
 
 // Rows and entries
@@ -312,7 +306,7 @@ Parking::Fate Parking::refused(const Event &event, const std::string &error, Wal
         keys_.at(*event.key).flowing = false;
     if (!full && ++entry.attempts >= rules_.max_attempts)
         return give_up(event.id, entry, is_new, error, now);
-    entry.next = full ? now : now + wait_after(entry.attempts);
+    entry.next = full ? now : now + retry_delay(entry.attempts);
     keep(event.id, entry, is_new, error, now);
     return Fate::parked;
 }

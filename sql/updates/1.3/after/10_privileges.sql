@@ -3,5 +3,6 @@
 REVOKE ALL ON FUNCTION
     outbox.routing_key_of,
     outbox.schema_breaks,
-    outbox.lanes_without_transform
+    outbox.lanes_without_transform,
+    outbox.half_max_backlog
     FROM PUBLIC;
