@@ -2,6 +2,7 @@
 
 #include "relay/message/audience.hpp"
 #include "relay/store/relay_table.hpp"
+#include "worker/registry.hpp"
 
 #include <climits>
 
@@ -27,12 +28,11 @@ Receiver::Receiver(int relay_id, WebhookId webhook_id) : relay_id_(relay_id), we
 
 Receiver Receiver::named(const pg::Value &relay, const pg::Value &webhook)
 {
-    constexpr const char *webhook_relay = "outbox.webhooks";
-    const std::string name = relay.value_or(webhook ? webhook_relay : relay::default_relay);
+    const std::string name = relay.value_or(webhook ? relay::webhook_relay : relay::default_relay);
     const bool names_webhook =
         !pg::query("SELECT name FROM outbox.webhook WHERE name = $1 EXCEPT SELECT name FROM outbox.relay", {relay})
              .empty();
-    if (names_webhook || webhook.has_value() != (name == webhook_relay))
+    if (names_webhook || webhook.has_value() != (name == relay::webhook_relay))
         throw pg::Error("a job needs exactly one relay or one webhook", ERRCODE_INVALID_PARAMETER_VALUE,
                         R"(For a webhook, use the relay "outbox.webhooks" with the option "webhook".)");
     const auto rows = pg::select<WebhookId>("SELECT webhook_id FROM outbox.webhook WHERE name = $1", {webhook});

@@ -2,6 +2,7 @@
 
 #include "base/json_text.hpp"
 #include "capture/write/emit.hpp"
+#include "log/derived_uuid.hpp"
 #include "pg/attempt.hpp"
 #include "pg/nested_settings.hpp"
 #include "pg/typed_query.hpp"
@@ -44,8 +45,7 @@ pg_uuid_t derived_id(const Plan &plan, const SourceRow &row)
         throw std::runtime_error("could not derive an event ID");
     pg_uuid_t id{};
     std::copy_n(digest.begin(), UUID_LEN, std::begin(id.data));
-    id.data[6] = static_cast<unsigned char>((id.data[6] & 0x0FU) | 0x80U); // version
-    id.data[8] = static_cast<unsigned char>((id.data[8] & 0x3FU) | 0x80U); // variant
+    log::make_uuid_version_8(id.data);
     return id;
 }
 

@@ -39,7 +39,7 @@ void grant(bool committed)
         announce_relay_change();
     if (committed && wishes.wakes_webhooks_and_jobs)
         for_each_worker(MyDatabaseId, [](WorkerSlot &entry, int) {
-            if (entry.key.kind == WorkerKind::jobs || std::strcmp(entry.name, "outbox.webhooks") == 0)
+            if (entry.key.kind == WorkerKind::jobs || std::strcmp(entry.name, webhook_relay) == 0)
                 request_worker(entry);
         });
     if ((committed && wishes.databases_changed) || OidIsValid(wishes.held))

@@ -29,6 +29,9 @@ inline const char *noun_of(LaneKind kind)
     return std::array{"relay", "inbox", "pull"}.at(static_cast<std::size_t>(kind));
 }
 
+// The name of the relay whose lane sends all webhooks.
+inline constexpr const char *webhook_relay = "outbox.webhooks";
+
 // How a worker ended.
 enum class End : std::uint8_t {
     failed,   // on an error, or without a word: it is started again after a while

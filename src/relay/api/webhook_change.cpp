@@ -13,12 +13,11 @@
 #include "relay/store/worker_demand.hpp"
 #include "relay/webhook/endpoint_table.hpp"
 #include "transport/http/address_policy.hpp"
+#include "worker/registry.hpp"
 
 namespace outbox::relay {
 
 namespace {
-
-constexpr const char *relay_name = "outbox.webhooks";
 
 void warn_of_uppercase_uuid(const std::string &options)
 {
@@ -101,12 +100,12 @@ std::int64_t start_webhooks()
     if (find().empty())
         pg::query("LOCK outbox.webhook IN SHARE UPDATE EXCLUSIVE MODE"); // against a concurrent first webhook
     if (const auto found = find(); found.empty()) {
-        create_relay(relay_name, "{}");
-        pg::query("UPDATE outbox.relay SET options = '{\"webhooks\": true}' WHERE name = $1", {relay_name});
+        create_relay(webhook_relay, "{}");
+        pg::query("UPDATE outbox.relay SET options = '{\"webhooks\": true}' WHERE name = $1", {webhook_relay});
         warn_of_unused_default();
         warn_if_slots_are_short();
     } else if (found.front().front() != own_the_log()) {
-        resume_relay(relay_name); // restored webhooks stay paused individually
+        resume_relay(webhook_relay); // restored webhooks stay paused individually
     }
     return pg::call([] { return log::take_id().value; });
 }

@@ -1,6 +1,7 @@
 #include "relay/message/cloud_event.hpp"
 
 #include "base/json_text.hpp"
+#include "base/percent_encoding.hpp"
 
 #include <algorithm>
 #include <optional>
@@ -39,9 +40,8 @@ std::string without_control_characters(string_view text)
             encoded += character;
             continue;
         }
-        constexpr string_view digits = "0123456789ABCDEF";
         for (const char c : character)
-            encoded += {'%', digits[static_cast<unsigned char>(c) / 16], digits[static_cast<unsigned char>(c) % 16]};
+            append_percent_encoded(encoded, static_cast<unsigned char>(c));
     }
     return encoded;
 }

@@ -1,5 +1,7 @@
 #include "relay/message/ordering_key.hpp"
 
+#include "base/fnv1a.hpp"
+
 #include <string_view>
 
 namespace outbox::relay {
@@ -9,17 +11,11 @@ namespace {
 // FNV-1a, with a byte between the parts that no UTF-8 text contains.
 class KeyHash {
   public:
-    void add(std::string_view text)
-    {
-        for (const char c : text)
-            add(static_cast<unsigned char>(c));
-        add(0xFF);
-    }
+    void add(std::string_view text) { value_ = fnv1a("\xFF", fnv1a(text, value_)); }
     std::uint64_t value() const { return value_; }
 
   private:
-    void add(unsigned char byte) { value_ = (value_ ^ byte) * 0x100000001b3ULL; }
-    std::uint64_t value_ = 0xcbf29ce484222325ULL;
+    std::uint64_t value_ = fnv1a_start;
 };
 
 // The low bits of FNV-1a follow the last bytes of the text, and ids are often a multiple of something: the finalizer

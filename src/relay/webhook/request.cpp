@@ -1,6 +1,7 @@
 #include "relay/webhook/request.hpp"
 
 #include "base/json_text.hpp"
+#include "base/percent_encoding.hpp"
 #include "relay/webhook/signature.hpp"
 
 namespace outbox::webhook {
@@ -13,13 +14,12 @@ constexpr std::size_t max_logged_body = 16'384;
 // Percent-encodes what is not visible ASCII, so that an event's text can neither inject a header nor be misread.
 std::string header_value(std::string_view text)
 {
-    constexpr std::string_view digits = "0123456789ABCDEF";
     std::string value;
     for (const unsigned char byte : text)
         if (byte > ' ' && byte <= '~' && byte != '%')
             value += static_cast<char>(byte);
         else
-            value += {'%', digits[byte / 16], digits[byte % 16]};
+            append_percent_encoded(value, byte);
     return value;
 }
 

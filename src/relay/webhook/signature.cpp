@@ -1,5 +1,8 @@
 #include "relay/webhook/signature.hpp"
 
+#include "log/derived_uuid.hpp"
+#include "log/uuid_text.hpp"
+
 #include <array>
 #include <stdexcept>
 
@@ -57,11 +60,9 @@ std::string sign_body(const SignatureHeader &header, std::string_view secret, st
 std::string derived_message_id(std::string_view event_id, std::size_t part)
 {
     Digest digest = hmac_sha256(event_id, std::to_string(part));
-    digest[6] = static_cast<unsigned char>((digest[6] & 0x0FU) | 0x80U); // version
-    digest[8] = static_cast<unsigned char>((digest[8] & 0x3FU) | 0x80U); // variant
-    std::string id = hex(digest).substr(0, 32);
-    for (const std::size_t position : {20, 16, 12, 8})
-        id.insert(position, 1, '-');
+    log::make_uuid_version_8(digest);
+    std::string id(log::uuid_text_size, '\0');
+    log::write_uuid_text(id.data(), digest.data());
     return id;
 }
 

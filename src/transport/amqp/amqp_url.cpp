@@ -3,6 +3,7 @@
 #include "transport/amqp/amqp_url.hpp"
 
 #include "base/option_grammar.hpp"
+#include "base/percent_encoding.hpp"
 #include "transport/amqp/url_parameters.hpp"
 
 #include <algorithm>
@@ -73,15 +74,13 @@ std::string decode(std::string_view text, const std::string &part)
 
 std::string encode(std::string_view text)
 {
-    constexpr std::string_view digits = "0123456789ABCDEF";
     std::string encoded;
     for (const char c : text) {
         if (is_unreserved(c)) {
             encoded.push_back(c);
             continue;
         }
-        const auto byte = static_cast<unsigned char>(c);
-        encoded.append({'%', digits[byte >> 4], digits[byte & 15]});
+        append_percent_encoded(encoded, static_cast<unsigned char>(c));
     }
     return encoded;
 }

@@ -2,6 +2,7 @@
 // This is a header because the modules `http` and `sqs` each compile it, and the main library must not need libcurl.
 #pragma once
 
+#include "base/deleter.hpp"
 #include "base/descriptor.hpp"
 #include "transport/http/http_client.hpp"
 #include "base/module.hpp"
@@ -22,11 +23,6 @@ constexpr std::size_t excerpt_size = 256;
 constexpr long buffer_size = 16'384;
 // The status decides. The body is read only for the excerpt and to reuse the connection, so a slow one is abandoned.
 constexpr std::chrono::seconds body_patience{1};
-
-template <auto Release>
-struct Deleter {
-    void operator()(auto *object) const { Release(object); }
-};
 
 // An easy handle and its current request. Handles are reused.
 struct Transfer {

@@ -1,4 +1,5 @@
 // SqlConnection on libpq's asynchronous interface.
+#include "base/deleter.hpp"
 #include "base/module.hpp"
 #include "transport/postgres/sql_connection.hpp"
 
@@ -11,11 +12,6 @@
 namespace outbox::transport {
 
 namespace {
-
-template <auto Release>
-struct Deleter {
-    void operator()(auto *object) const { Release(object); }
-};
 
 bool is_keyword(const std::string &name)
 {

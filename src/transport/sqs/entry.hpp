@@ -1,6 +1,7 @@
 // A message as an entry of SendMessageBatch, within the limits of SQS on attributes, characters and size.
 #pragma once
 
+#include "base/fnv1a.hpp"
 #include "transport/fields.hpp"
 #include "transport/sqs/queue_name.hpp"
 #include "transport/sqs/text.hpp"
@@ -75,10 +76,7 @@ inline std::string fifo_id(std::string_view text)
 {
     if (text.size() <= 128 && is_visible_ascii(text))
         return std::string(text);
-    std::uint64_t hash = 0xcbf29ce484222325;
-    for (const char c : text)
-        hash = (hash ^ static_cast<unsigned char>(c)) * 0x100000001b3;
-    return "hash-" + std::to_string(hash);
+    return "hash-" + std::to_string(fnv1a(text));
 }
 
 // Throws Unfit.
