@@ -15,12 +15,12 @@
 #include "relay/store/relay_table.hpp"
 #include "relay/store/worker_demand.hpp"
 #include "stats/lane_stats.hpp"
+#include "stats/shown_values.hpp"
 #include "stats/visible_error.hpp"
 #include "relay/lane/lane_keeping.hpp"
 #include "worker/commit_actions.hpp"
 
 extern "C" {
-#include "utils/timestamp.h"
 }
 
 OUTBOX_SQL_FUNCTION(outbox_create_inbox)
@@ -93,16 +93,20 @@ std::string alter_inbox(const std::string &name, const std::string &changes)
 // An inbox counts in a lane's entry: published is received, confirmed is handled, and republished is duplicates.
 pg::Row worker_stats(const stats::LaneStats &shown)
 {
-    const auto text = [](const char *value) { return *value == '\0' ? pg::Value{} : value; };
-    const auto time = [&](TimestampTz value) { return text(value == 0 ? "" : timestamptz_to_str(value)); };
     using std::to_string;
-    return {stats::name_of(shown.state), time(shown.since),
-            text(shown.detail),          shown.pid == 0 ? pg::Value{} : to_string(shown.pid),
-            text(shown.broker),          to_string(shown.published),
-            to_string(shown.confirmed),  to_string(shown.republished),
-            to_string(shown.filtered),   to_string(shown.refused),
-            to_string(shown.memory),     text(stats::visible_error(shown.last_error, "inbox_parked").c_str()),
-            time(shown.last_error_at)};
+    return {stats::name_of(shown.state),
+            stats::time_or_null(shown.since),
+            stats::text_or_null(shown.detail),
+            stats::pid_or_null(shown.pid),
+            stats::text_or_null(shown.broker),
+            to_string(shown.published),
+            to_string(shown.confirmed),
+            to_string(shown.republished),
+            to_string(shown.filtered),
+            to_string(shown.refused),
+            to_string(shown.memory),
+            stats::text_or_null(stats::visible_error(shown.last_error, "inbox_parked")),
+            stats::time_or_null(shown.last_error_at)};
 }
 
 } // namespace

@@ -5,18 +5,18 @@
 #include "pg/nested_settings.hpp"
 #include "pg/option_sql.hpp"
 #include "pg/typed_query.hpp"
-#include "pull/source_table.hpp"
+#include "pull/pulled_rows.hpp"
 #include "relay/api/relay_change.hpp"
 #include "relay/lane/lane_display.hpp"
 #include "relay/lane/lane_keeping.hpp"
 #include "relay/store/installation.hpp"
 #include "relay/store/parked_table.hpp"
 #include "relay/store/worker_demand.hpp"
+#include "stats/shown_values.hpp"
 #include "worker/commit_actions.hpp"
 
 extern "C" {
 #include "utils/lsyscache.h"
-#include "utils/timestamp.h"
 
 // For local tables. Older catalogs call these directly.
 Datum outbox_adopt(PG_FUNCTION_ARGS);
@@ -42,14 +42,6 @@ bool is_own_foreign_table(FunctionCallInfo fcinfo)
     return true;
 }
 
-std::string json_array(const std::vector<std::string> &names)
-{
-    std::string json;
-    for (const std::string &name : names)
-        relay::append_json_string(json.append(json.empty() ? "" : ","), relay::in_database(name));
-    return "[" + json + "]";
-}
-
 // Runs the worker's statements on no rows, which checks the columns and privileges. Returns members of a JSON object.
 std::string try_source(const Plan &plan)
 {
@@ -60,7 +52,8 @@ std::string try_source(const Plan &plan)
         source.settle({});
         for (const SourceTable::Advice &advice : source.advise())
             pg::warn(relay::in_database(advice.message), relay::in_database(advice.hint));
-        return "\"key\":" + json_array(source.key()) + ",\"order_by\":" + json_array(source.order());
+        return relay::in_database("\"key\":" + json_array(source.key()) +
+                                  ",\"order_by\":" + json_array(source.order()));
     } catch (const SourceError &error) {
         failure = error; // the server must not be called inside a catch block
     }
@@ -73,12 +66,8 @@ std::string try_source(const Plan &plan)
 // The detected columns are stored, so that a column that is added later changes nothing.
 std::string with_all_columns(const std::string &options, const ColumnMap &map)
 {
-    std::string members;
-    for (int field = 0; field < ColumnMap::field_count; field++)
-        relay::append_json_member(members, ColumnMap::name_of(field),
-                                  map.columns[field] != nullptr ? std::optional(map.columns[field]) : std::nullopt);
     return pg::select_value("SELECT $1::jsonb || jsonb_build_object('columns', $2::jsonb)",
-                            {options, "{" + members.substr(1) + "}"});
+                            {options, capture::describe_columns(map, capture::Unmapped::null)});
 }
 
 std::string start_pull(Oid table, const std::string &options)
@@ -97,7 +86,7 @@ std::string start_pull(Oid table, const std::string &options)
     });
     pg::call([] { relay::announce_relay_change_at_commit(); });
     relay::warn_if_slots_are_short();
-    return "{\"columns\":" + capture::describe_columns(adoption.map) + "," + found + "}";
+    return "{\"columns\":" + capture::describe_columns(adoption.map, capture::Unmapped::omit) + "," + found + "}";
 }
 
 void end_pull(Oid table, bool if_exists)
@@ -121,18 +110,16 @@ pg::Row worker_stats(int pull_id)
             caught_up_at = relay::lane_entry(slot).caught_up_at;
     }
     const stats::LaneStats shown = stats::shown_by(pull_id, 0);
-    const auto text = [](const char *value) { return *value == '\0' ? pg::Value{} : value; };
-    const auto time = [&](TimestampTz value) { return text(value == 0 ? "" : timestamptz_to_str(value)); };
     return {stats::name_of(shown.state),
-            time(shown.since),
-            text(shown.detail),
-            shown.pid == 0 ? pg::Value{} : std::to_string(shown.pid),
-            time(caught_up_at == relay::Clock::time_point{} ? 0 : relay::timestamp_of(caught_up_at)),
+            stats::time_or_null(shown.since),
+            stats::text_or_null(shown.detail),
+            stats::pid_or_null(shown.pid),
+            stats::time_or_null(caught_up_at == relay::Clock::time_point{} ? 0 : relay::timestamp_of(caught_up_at)),
             std::to_string(shown.published),
             std::to_string(shown.republished),
             std::to_string(shown.reconnects),
-            text(shown.last_error),
-            time(shown.last_error_at)};
+            stats::text_or_null(shown.last_error),
+            stats::time_or_null(shown.last_error_at)};
 }
 
 } // namespace

@@ -25,10 +25,7 @@ namespace {
 // The fields of the row and its key, as JSON.
 std::string describe(const SourceRow &row)
 {
-    std::string json = "{\"key\":[";
-    for (const std::string &value : row.key)
-        relay::append_json_string(json.append(json.ends_with('[') ? "" : ","), value);
-    json += ']';
+    std::string json = "{\"key\":" + json_array(row.key);
     for (int field = 0; field < ColumnMap::field_count; field++)
         if (row.fields[field])
             relay::append_json_member(json, ColumnMap::name_of(field), row.fields[field]);
@@ -82,6 +79,14 @@ bool add_dead_letter(int pull_id, const std::string &name, const Plan &plan, con
 }
 
 } // namespace
+
+std::string json_array(const std::vector<std::string> &texts)
+{
+    std::string json = "[";
+    for (const std::string &text : texts)
+        relay::append_json_string(json.append(json.size() == 1 ? "" : ","), text);
+    return json + "]";
+}
 
 Appended append_rows(int pull_id, const std::string &name, const Plan &plan, std::span<const SourceRow> rows)
 {

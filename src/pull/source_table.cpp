@@ -1,6 +1,7 @@
 #include "pull/source_table.hpp"
 
 #include "base/option_grammar.hpp"
+#include "pg/typed_query.hpp"
 
 namespace outbox::pull {
 
@@ -41,14 +42,6 @@ bool is_marker(int field)
 void append_item(std::string &list, const std::string &item)
 {
     list.append(list.empty() ? "" : ", ").append(item);
-}
-
-void append_array_element(std::string &array, const std::string &text)
-{
-    array += array.empty() ? "\"" : ",\"";
-    for (const char c : text)
-        array.append(c == '"' || c == '\\' ? "\\" : "") += c;
-    array += '"';
 }
 
 } // namespace
@@ -208,14 +201,16 @@ SourceTable::Batch SourceTable::read(std::size_t most)
 
 std::string SourceTable::settle(std::span<const SourceRow> rows)
 {
-    std::vector<std::string> arrays(1 + key_.size());
+    std::vector<std::vector<std::string_view>> columns(1 + key_.size());
     for (const SourceRow &row : rows) {
-        append_array_element(arrays.front(), row.xmin);
+        columns.front().emplace_back(row.xmin);
         for (std::size_t i = 0; i < key_.size(); ++i)
-            append_array_element(arrays[i + 1], row.key[i]);
+            columns[i + 1].emplace_back(row.key[i]);
     }
-    for (std::string &array : arrays)
-        array.insert(0, "{").append("}");
+    std::vector<std::string> arrays;
+    arrays.reserve(columns.size());
+    for (const auto &column : columns)
+        arrays.push_back(pg::Argument(column).text.value_or(""));
     const auto marked = session_.select(settle_, arrays);
     return marked.empty() || plan_.marker_assignments.empty() ? "" : marked.front().front().value_or("");
 }

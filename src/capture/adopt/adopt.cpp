@@ -94,7 +94,8 @@ std::string adopt(Adoption adoption, const std::string &options)
         create_triggers(adoption);
         return settle_backlog(adoption);
     });
-    return "{\"carried_over\":" + std::to_string(rows) + ",\"columns\":" + describe_columns(adoption.map) + "}";
+    return "{\"carried_over\":" + std::to_string(rows) +
+           ",\"columns\":" + describe_columns(adoption.map, Unmapped::omit) + "}";
 }
 
 } // namespace

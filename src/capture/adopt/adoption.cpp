@@ -77,12 +77,14 @@ void configure_adoption(Adoption &adoption, const std::string &options)
     pg::call([&] { map.check(adoption.columns); });
 }
 
-std::string describe_columns(const ColumnMap &map)
+std::string describe_columns(const ColumnMap &map, Unmapped unmapped)
 {
     std::string members;
     for (int field = 0; field < ColumnMap::field_count; field++)
         if (map.columns[field] != nullptr)
             relay::append_json_member(members, ColumnMap::name_of(field), map.columns[field]);
+        else if (unmapped == Unmapped::null)
+            relay::append_json_member(members, ColumnMap::name_of(field), std::nullopt);
     return "{" + members.substr(1) + "}";
 }
 

@@ -14,7 +14,8 @@ struct Adoption : Backlog {
 // Applies the options (JSON) to the detected columns, and checks the result. Throws OptionError, pg::Error.
 void configure_adoption(Adoption &adoption, const std::string &options);
 
-// The mapped columns as a JSON object.
-std::string describe_columns(const ColumnMap &map);
+// The column of each field, as a JSON object.
+enum class Unmapped : std::uint8_t { omit, null };
+std::string describe_columns(const ColumnMap &map, Unmapped unmapped);
 
 } // namespace outbox::capture
