@@ -26,6 +26,9 @@ struct ModuleTarget {
     // OptionError.
     std::function<std::string()> read_credentials{};
 
+    // Empty if it is not set.
+    std::string option(const std::string &name) const { return options.contains(name) ? options.at(name) : ""; }
+
     std::string size_problem(const Message &message) const
     {
         return message.body.size() <= max_message_size ? ""

@@ -99,12 +99,12 @@ ServerOptions load_server(const std::string &name, const transport::Tls &tls)
                                    " WHERE umserver = $1::oid AND extname = 'outbox_relay' AND umuser IN (extowner, 0)"
                                    " ORDER BY umuser DESC LIMIT 1) AS m, pg_options_to_table(umoptions) AS o",
                                    {server});
-    if (mapping.empty() && (loaded.protocol->is_amqp() || loaded.protocol->uses_aws_keys() ||
+    if (mapping.empty() && (loaded.protocol->is_amqp() || loaded.protocol->uses_aws_keys ||
                             loaded.protocol_options.contains("sasl_mechanism")))
         throw OptionError("foreign server \"" + name + "\" has no user mapping for the extension's owner or PUBLIC",
                           "Use CREATE USER MAPPING FOR PUBLIC SERVER ... OPTIONS (user ..., password ...).");
     MappingOptions credentials = mapping.empty() ? MappingOptions{} : parse_mapping_options(options_of(mapping));
-    if (!loaded.protocol->uses_aws_keys() && (credentials.source.is_set() || !credentials.session_token.empty()))
+    if (!loaded.protocol->uses_aws_keys && (credentials.source.is_set() || !credentials.session_token.empty()))
         throw OptionError("the user mapping of foreign server \"" + name + "\" has an option that is only for SQS",
                           R"(Use the options "user" and "password".)");
     // The server's owner can change its endpoint, and so would receive requests that are signed with those keys.

@@ -79,7 +79,7 @@ constexpr Protocol protocols[] = {
      .check = nullptr},
     {.name = "kafka", .port = 9092, .tls_port = 9092, .server_options = kafka_options, .check = check_kafka},
     {.name = "redis", .port = 6379, .tls_port = 6379, .server_options = redis_options, .check = nullptr},
-    {.name = "sqs", .server_options = sqs_options, .check = check_sqs, .locate = locate_sqs},
+    {.name = "sqs", .uses_aws_keys = true, .server_options = sqs_options, .check = check_sqs, .locate = locate_sqs},
 };
 
 [[noreturn]] void refuse(const Protocol &protocol, const std::string &feature, const char *hint)

@@ -20,13 +20,13 @@ struct Protocol {
     std::string_view name;
     std::uint16_t port;
     std::uint16_t tls_port;
+    bool uses_aws_keys = false; // its user mapping may have a session token, or name a file or command
     std::span<const ProtocolOption> server_options;
     void (*check)(const RelayOptions &); // throws OptionError for what it cannot send; null: no limits
     // For a service whose own options replace "host", "port" and the TLS options. It may complete them.
     transport::Endpoint (*locate)(ProtocolOptions &) = nullptr;
 
     bool is_amqp() const { return name == "amqp"; }
-    bool uses_aws_keys() const { return name == "sqs"; }
 };
 
 // All throw OptionError.

@@ -96,7 +96,8 @@ void Checkpoint::join_transaction()
 void Checkpoint::committed()
 {
     mark_recorded(lane_.place, true);
-    lane_.place.uncommitted = locked_out_ = disk_full_ = false;
+    lane_.place.uncommitted = false;
+    obstacle_ = Obstacle::none;
     written_at_ = transport::Clock::now();
 }
 
@@ -118,12 +119,13 @@ void Checkpoint::write()
     written_at_ = transport::Clock::now();
     const bool is_last = ledger_.claims().unsettled() == 0 && !position_.open;
     try {
-        locked_out_ = !record(lane_.identity, lane_.place, is_last ? DiskNeed::last_record : DiskNeed::delivery);
-        disk_full_ = false;
+        const bool wrote_all =
+            record(lane_.identity, lane_.place, is_last ? DiskNeed::last_record : DiskNeed::delivery);
+        obstacle_ = wrote_all ? Obstacle::none : Obstacle::lock;
     } catch (const pg::Error &error) {
         if (!is_disk_full(error))
             throw;
-        locked_out_ = disk_full_ = true;
+        obstacle_ = Obstacle::full_disk;
     }
 }
 
@@ -137,21 +139,21 @@ void Checkpoint::write_if_due(Time now)
 
 bool Checkpoint::write_parked()
 {
-    if (!lane_.place.changes.empty() && !locked_out_) // while locked out, write_if_due() keeps trying
+    if (!lane_.place.changes.empty() && !locked_out()) // while locked out, write_if_due() keeps trying
         write();
-    return !locked_out_;
+    return !locked_out();
 }
 
 bool Checkpoint::write_all()
 {
-    if (!lane_.place.recorded() && !locked_out_)
+    if (!lane_.place.recorded() && !locked_out())
         write();
-    return !locked_out_;
+    return !locked_out();
 }
 
 bool Checkpoint::buffer_full() const
 {
-    return lane_.place.changes.size() >= (locked_out_ ? lane_.config.parking.max_parked : lane_.config.batch_size);
+    return lane_.place.changes.size() >= (locked_out() ? lane_.config.parking.max_parked : lane_.config.batch_size);
 }
 
 Checkpoint::Time Checkpoint::next_deadline() const
@@ -159,7 +161,7 @@ Checkpoint::Time Checkpoint::next_deadline() const
     if (lane_.place.recorded())
         return Time::max();
     const Time regular = written_at_ + std::chrono::milliseconds(pg::settings::progress_interval);
-    if (locked_out_) // each record lists all events yet to be parked
+    if (locked_out()) // each record lists all events yet to be parked
         return std::max(regular, written_at_ + static_cast<long>(lane_.place.changes.size()) * time_per_change);
     if (buffer_full())
         return written_at_;

@@ -45,12 +45,14 @@ class Checkpoint {
     void replace_writer(std::function<void()> writer) { writer_ = std::move(writer); }
 
     // The last write failed on a user's lock, or on a full disk. The lane keeps delivering, and tries again.
-    bool locked_out() const { return locked_out_; }
-    bool disk_full() const { return disk_full_; }
+    bool locked_out() const { return obstacle_ != Obstacle::none; }
+    bool disk_full() const { return obstacle_ == Obstacle::full_disk; }
     // So many changes of parked events are buffered that reading must pause.
     bool buffer_full() const;
 
   private:
+    enum class Obstacle : std::uint8_t { none, lock, full_disk };
+
     void write();
 
     LaneContext &lane_;
@@ -60,8 +62,7 @@ class Checkpoint {
     Time written_at_{};
     Time settled_at_{};
     std::int64_t settled_ = 0;
-    bool locked_out_ = false;
-    bool disk_full_ = false;
+    Obstacle obstacle_ = Obstacle::none; // of the last write
 };
 
 } // namespace outbox::relay

@@ -23,6 +23,7 @@ constexpr std::size_t excerpt_size = 256;
 constexpr long buffer_size = 16'384;
 // The status decides. The body is read only for the excerpt and to reuse the connection, so a slow one is abandoned.
 constexpr std::chrono::seconds body_patience{1};
+constexpr const char *not_allowed = "address is not public, and not in outbox_relay.webhook_allowed_networks";
 
 // An easy handle and its current request. Handles are reused.
 struct Transfer {
@@ -185,8 +186,6 @@ class CurlClient final : public HttpClient {
     Clock::time_point next_deadline() const override;
 
   private:
-    static constexpr const char *not_allowed =
-        "address is not public, and not in outbox_relay.webhook_allowed_networks";
     static int watch(CURL *, curl_socket_t socket, int what, CurlClient *client, void *) noexcept;
     void start(Transfer &transfer, Token token, bool ask_first);
     void finish(CURL *easy, CURLcode result);
@@ -290,6 +289,21 @@ inline void CurlClient::abandon_slow_bodies()
             finish(transfer.easy.get(), CURLE_OPERATION_TIMEDOUT);
 }
 
+// Why a request has no complete response. libcurl reports our own refusals as general errors, so those come first.
+inline std::string error_of(const Transfer &transfer, CURLcode result, const HttpClient::Config &config)
+{
+    if (transfer.refused && !transfer.permitted)
+        return not_allowed;
+    if (const long status = transfer.info(CURLINFO_HTTP_CONNECTCODE); status != 0 && status / 100 != 2)
+        return "the proxy refused to connect, with HTTP status " + std::to_string(status);
+    if (result == CURLE_OK)
+        return "the response ended within its headers";
+    if (transfer.received > max_response)
+        return config.needs_body ? "the response is too large" : "response headers are too large";
+    // The details of a proxy error may quote its password.
+    return transfer.error[0] != '\0' && config.proxy.empty() ? transfer.error.data() : curl_easy_strerror(result);
+}
+
 inline void CurlClient::finish(CURL *easy, CURLcode result)
 {
     Transfer *transfer = nullptr;
@@ -307,23 +321,13 @@ inline void CurlClient::finish(CURL *easy, CURLcode result)
     curl_easy_getinfo(easy, CURLINFO_TOTAL_TIME_T, &duration);
     HttpResponse &response = finished_.emplace_back(std::move(transfer->response));
     response.duration = std::chrono::microseconds(duration);
-    const long proxy_status = transfer->info(CURLINFO_HTTP_CONNECTCODE);
     const bool cut_off =
         result != CURLE_OK && (config_.needs_body || (transfer->may_be_reading() && !transfer->uploaded()));
     if (std::exchange(transfer->answered_at, std::nullopt) && !cut_off) {
         response.status = static_cast<int>(transfer->info(CURLINFO_RESPONSE_CODE));
         response.retry_after = std::chrono::seconds(retry_after);
-    } else if (transfer->refused && !transfer->permitted) {
-        response.error = not_allowed;
-    } else if (proxy_status != 0 && proxy_status / 100 != 2) {
-        response.error = "the proxy refused to connect, with HTTP status " + std::to_string(proxy_status);
-    } else if (result == CURLE_OK) {
-        response.error = "the response ended within its headers";
-    } else if (transfer->received > max_response) {
-        response.error = config_.needs_body ? "the response is too large" : "response headers are too large";
-    } else { // the details of a proxy error may quote its password
-        response.error =
-            transfer->error[0] != '\0' && config_.proxy.empty() ? transfer->error.data() : curl_easy_strerror(result);
+    } else {
+        response.error = error_of(*transfer, result, config_);
     }
     curl_multi_remove_handle(multi_.get(), easy);
     transfer->request = {};

@@ -83,10 +83,9 @@ class KeyStore {
 
     AccessKeys read() const
     {
-        const auto token = target_.options.find("session_token");
-        AccessKeys keys = target_.read_credentials ? parse_keys(target_.read_credentials())
-                                                   : AccessKeys{target_.user, target_.password,
-                                                                token != target_.options.end() ? token->second : ""};
+        AccessKeys keys = target_.read_credentials
+                              ? parse_keys(target_.read_credentials())
+                              : AccessKeys{target_.user, target_.password, target_.option("session_token")};
         if (!is_visible_ascii(keys.key_id + keys.secret + keys.session_token)) // two of them go into headers
             throw relay::OptionError("the AWS credentials contain a space, a line break or a non-ASCII character",
                                      "Check that they were copied correctly.");

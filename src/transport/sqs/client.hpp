@@ -21,9 +21,9 @@ struct Reply {
 
 class Client {
   public:
-    explicit Client(ModuleTarget &target)
-        : region_(target.options["region"]), url_(target.options["endpoint"] + "/"), key_store_(target),
-          http_({.ca_file = target.options["tls_ca_file"],
+    explicit Client(const ModuleTarget &target)
+        : region_(target.option("region")), url_(target.option("endpoint") + "/"), key_store_(target),
+          http_({.ca_file = target.option("tls_ca_file"),
                  .permits = [](const std::string &, const std::string &) { return true; }, // as for any broker
                  .max_connections = max_requests,
                  .needs_body = true})

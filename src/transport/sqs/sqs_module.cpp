@@ -111,8 +111,8 @@ class SqsPublisher final : public Publisher {
     Queue &queue_named(const std::string &name)
     {
         const auto [found, added] = queues_.try_emplace(name);
-        if (const std::string &account = target_.options["account"]; added && !account.empty())
-            found->second.url = target_.options["endpoint"] + "/" + account + "/" + name;
+        if (const std::string account = target_.option("account"); added && !account.empty())
+            found->second.url = target_.option("endpoint") + "/" + account + "/" + name;
         return found->second;
     }
 
