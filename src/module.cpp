@@ -118,7 +118,7 @@ void _PG_init()
 
     outbox::log::on_events_committed = outbox::relay::wake_lanes;
     outbox::log::install_truncate_guard();
-    outbox::pg::install_planner_hook();
+    outbox::pg::install_planner_and_function_hooks();
     outbox::pg::install_executor_hook();
     outbox::capture::install_ddl_hook();
     outbox::relay::install_utility_hook();

@@ -12,6 +12,9 @@ extern "C" {
 
 namespace outbox::pg {
 
+// A stored value can be larger than its JSON text, as an array of short elements is, but not by this factor.
+inline constexpr std::size_t densest_text = 8;
+
 // The digits of a number, or the bytes of a string; otherwise 0.
 std::size_t content_size(const JsonbValue &value);
 

@@ -67,6 +67,7 @@ template <typename F>
 void for_each_event(const Backfill &backfill, const Source &source, Relation table, List *rows, F &&visit)
 {
     CapturePlan *plan = source.plan;
+    WhenClause when(*source.trigger);
     MemoryContext memory = AllocSetContextCreate(CurrentMemoryContext, "outbox snapshot", ALLOCSET_DEFAULT_SIZES);
     MemoryContext caller = MemoryContextSwitchTo(memory);
     ListCell *cell = nullptr;
@@ -76,8 +77,7 @@ void for_each_event(const Backfill &backfill, const Source &source, Relation tab
         const RowVersions inserted{.after = static_cast<TupleTableSlot *>(lfirst(cell))};
         Change change;
         log::NewEvent event;
-        if (!passes_when(*source.trigger, inserted) || !find_change(*plan, inserted, &change) ||
-            is_soft_deleted(*plan, change.row))
+        if (!when.passes(inserted) || !find_change(*plan, inserted, &change) || is_soft_deleted(*plan, change.row))
             continue;
         change.before_unknown = true;
         if (make_event(plan, change, table, Purpose::commit, &event) &&
@@ -86,6 +86,7 @@ void for_each_event(const Backfill &backfill, const Source &source, Relation tab
     }
     MemoryContextSwitchTo(caller);
     MemoryContextDelete(memory);
+    when.end();
 }
 
 void emit_rows(const Backfill &backfill, const Source &source, Relation table, List *rows, Snapshots *result)

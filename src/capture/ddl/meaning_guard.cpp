@@ -1,6 +1,7 @@
 #include "capture/ddl/meaning_guard.hpp"
 
 #include "capture/ddl/rule_dependency.hpp"
+#include "capture/rule/rule_sql.hpp"
 #include "pg/transaction_list.hpp"
 
 extern "C" {
@@ -16,9 +17,7 @@ pg::TransactionList<Meaning> meanings;
 const char *all_sql(const Rule &rule)
 {
     StringInfo all = makeStringInfo();
-    for (const Value &value : rule.sql())
-        for (const char *sql : std::span(value.items, value.count))
-            appendStringInfo(all, "%s\n", sql);
+    for_each_sql(rule, [&](int, const char *sql) { appendStringInfo(all, "%s\n", sql); });
     return MemoryContextStrdup(TopTransactionContext, all->data);
 }
 

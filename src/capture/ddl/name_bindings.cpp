@@ -4,6 +4,7 @@
 #include "capture/plan/trigger_rule.hpp"
 #include "capture/rule/condition.hpp"
 #include "capture/rule/rule_context.hpp"
+#include "capture/rule/rule_sql.hpp"
 #include "capture/rule/sql_tokens.hpp"
 #include "capture/rule/target.hpp"
 #include "pg/attempt.hpp"
@@ -128,16 +129,6 @@ class Collector {
     int natural_joins_ = 0;
     std::optional<int> natural_token_;
 };
-
-// Calls visit(number, sql), which may replace the string.
-template <typename F>
-void for_each_sql(const Rule &rule, F &&visit)
-{
-    int number = 0;
-    for (const Value &value : rule.sql())
-        for (const char *&sql : std::span(value.items, value.count))
-            visit(number++, sql);
-}
 
 void collect_bindings(StoredRule stored, StringInfo bindings)
 {

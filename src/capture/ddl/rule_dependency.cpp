@@ -2,6 +2,7 @@
 
 #include "capture/ddl/stored_rule.hpp"
 #include "capture/json/canonical_settings.hpp"
+#include "capture/rule/rule_sql.hpp"
 #include "capture/rule/search_path.hpp"
 #include "capture/rule/sql_tokens.hpp"
 
@@ -18,14 +19,13 @@ namespace {
 template <typename F>
 bool any_token(const Rule &rule, F &&matches)
 {
-    for (const Value &value : rule.sql())
-        for (const char *sql : std::span(value.items, value.count)) {
-            const auto tokens = tokens_of(sql);
-            for (std::size_t i = 0; i < tokens.size(); i++)
-                if (matches(tokens[i], i + 1 < tokens.size() ? tokens[i + 1] : Token{}))
-                    return true;
-        }
-    return false;
+    bool found = false;
+    for_each_sql(rule, [&](int, const char *sql) {
+        const auto tokens = tokens_of(sql);
+        for (std::size_t i = 0; i < tokens.size() && !found; i++)
+            found = matches(tokens[i], i + 1 < tokens.size() ? tokens[i + 1] : Token{});
+    });
+    return found;
 }
 
 bool mentions(const Rule &rule, const char *name)

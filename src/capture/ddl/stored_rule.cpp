@@ -4,6 +4,7 @@
 #include "capture/rule/target.hpp"
 #include "pg/attempt.hpp"
 #include "pg/extension.hpp"
+#include "pg/table_owner.hpp"
 
 extern "C" {
 #include "access/genam.h"
@@ -18,7 +19,6 @@ extern "C" {
 #include "utils/builtins.h"
 #include "utils/fmgroids.h"
 #include "utils/inval.h"
-#include "utils/syscache.h"
 }
 
 namespace outbox::capture {
@@ -65,7 +65,7 @@ List *rules_if(F &&is_wanted)
         if (pg::attempt([&] { stored->rule = parse_trigger_rule(stored->trigger); }) != nullptr)
             return; // it never worked
         stored->rule.table = form.tgrelid;
-        stored->rule.owner = GetSysCacheOid1(RELOID, Anum_pg_class_relowner, ObjectIdGetDatum(form.tgrelid));
+        stored->rule.owner = pg::table_owner(form.tgrelid);
         rules = lappend(rules, stored);
     });
     return rules;

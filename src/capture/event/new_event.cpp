@@ -147,7 +147,7 @@ bool make_event(CapturePlan *plan, const Change &change, Relation table, Purpose
             event->id = log::take_id(); // before it reads: what is committed meanwhile has a later one
         Answers answers{};
         if (plan->queries != nullptr) {
-            const pg::Caller context = enter_rule_context(plan->queries->owner, plan->queries->search_path);
+            const pg::Caller context = enter_rule_context(plan->owner, plan->queries->search_path);
             found = ask_queries(*plan, change, nullptr, event, &answers);
             pg::leave_user_code(context);
         }

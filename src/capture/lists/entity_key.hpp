@@ -1,5 +1,5 @@
 // The columns that identify an entity. A row of a list may spell a key differently from the row that it refers to, as
-// 1.0 and 1.00 or two citext values do. Equal keys get the same identity all the same. Server regime.
+// 1.0 and 1.00 or two citext values do. Equal keys nevertheless get the same identity. Server regime.
 #pragma once
 
 #include "capture/json/columns.hpp"

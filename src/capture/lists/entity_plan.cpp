@@ -36,16 +36,10 @@ void for_each_partition(Relation table, EntityPlan *entity, F &&visit)
     }
 }
 
-Form_pg_attribute require_column(Relation table, const ListRule &list, const char *key, const char *name)
+Form_pg_attribute list_column(Relation table, const ListRule &list, const char *key, const char *name)
 {
-    TupleDesc columns = RelationGetDescr(table);
-    const int place = find_column(columns, name);
-    if (place < 0)
-        ereport(ERROR, errcode(ERRCODE_UNDEFINED_COLUMN),
-                errmsg("table \"%s\" has no column \"%s\" to capture", RelationGetRelationName(table), name),
-                errdetail("The rule's key \"lists.%s.%s\" names it.", list.name, key),
-                errhint("Columns that can be captured: %s.", list_columns(columns)));
-    return TupleDescAttr(columns, place);
+    const int place = require_column(table, name, psprintf("lists.%s.%s", list.name, key));
+    return TupleDescAttr(RelationGetDescr(table), place);
 }
 
 void check_key(const Rule &rule, const ListRule &list, Relation table, const EntityKey &key)
@@ -56,7 +50,7 @@ void check_key(const Rule &rule, const ListRule &list, Relation table, const Ent
                 errdetail("\"key\" has %d columns, and \"entity_id\" has %d.", list.key.count, rule.entity_id.count),
                 errhint("Name one column for each column of \"entity_id\", in the same order."));
     for (int i = 0; i < list.key.count; i++) {
-        const Oid type = getBaseType(require_column(table, list, "key", list.key.items[i])->atttypid);
+        const Oid type = getBaseType(list_column(table, list, "key", list.key.items[i])->atttypid);
         if (!are_comparable_keys(type, key.columns[i].type))
             ereport(ERROR, errcode(ERRCODE_DATATYPE_MISMATCH),
                     errmsg("column \"%s\" of list \"%s\" cannot refer to column \"%s\"", list.key.items[i], list.name,
@@ -96,7 +90,7 @@ void compile_values(const Rule &rule, const ListRule &list, Relation table, List
     for (const KeyColumn &column : entity->key.columns)
         appendStringInfo(signature, "%u,", column.type);
     for (int i = 0; i < count; i++) {
-        Form_pg_attribute attribute = require_column(table, list, "value", list.value.items[i]);
+        Form_pg_attribute attribute = list_column(table, list, "value", list.value.items[i]);
         TupleDescCopyEntry(plan->attributes, static_cast<AttrNumber>(i + 1), RelationGetDescr(table),
                            attribute->attnum);
         TupleDescAttr(plan->attributes, i)->attnotnull = attribute->attnotnull;

@@ -1,5 +1,7 @@
 #include "capture/lists/list_items.hpp"
 
+#include "pg/jsonb_size.hpp"
+
 extern "C" {
 #include "utils/datum.h"
 #include "utils/memutils.h"
@@ -9,9 +11,6 @@ extern "C" {
 namespace outbox::capture {
 
 namespace {
-
-// A stored value can be larger than its JSON, but not by this factor.
-constexpr std::size_t densest_json = 8;
 
 struct Item {
     Row row; // only the columns that sort are set
@@ -209,7 +208,7 @@ void ListEdit::add(std::string_view item, std::int64_t count, std::size_t payloa
 {
     pg::Vector<std::string_view> &items = count > 0 ? added : removed;
     bytes += item.size();
-    is_too_large |= items.size() + std::abs(count) > max_list_items || bytes / densest_json > payload_limit;
+    is_too_large |= items.size() + std::abs(count) > max_list_items || bytes / pg::densest_text > payload_limit;
     if (is_too_large || item.empty())
         return;
     const std::string_view copy = pg::copy_of(item);

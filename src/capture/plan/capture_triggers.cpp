@@ -3,6 +3,7 @@
 #include "capture/lists/list_table.hpp"
 #include "capture/plan/trigger_rule.hpp"
 #include "pg/extension.hpp"
+#include "pg/table_owner.hpp"
 
 extern "C" {
 #include "catalog/pg_trigger.h"
@@ -10,7 +11,6 @@ extern "C" {
 #include "executor/executor.h"
 #include "nodes/makefuncs.h"
 #include "rewrite/rewriteManip.h"
-#include "utils/syscache.h"
 }
 
 namespace outbox::capture {
@@ -49,7 +49,7 @@ const Trigger &main_trigger(Relation table)
 
 Oid owner_of_rule(const Trigger &trigger, Relation table)
 {
-    return GetSysCacheOid1(RELOID, Anum_pg_class_relowner, ObjectIdGetDatum(table_of_rule(trigger, table)));
+    return pg::table_owner(table_of_rule(trigger, table));
 }
 
 bool when_needs_old_row(const Trigger &trigger)
@@ -58,19 +58,38 @@ bool when_needs_old_row(const Trigger &trigger)
            rangeTableEntry_used(static_cast<Node *>(stringToNode(trigger.tgqual)), PRS2_OLD_VARNO, 0);
 }
 
-bool passes_when(const Trigger &trigger, const RowVersions &rows)
+WhenClause::WhenClause(const Trigger &trigger) : text_(trigger.tgqual), needs_old_row_(when_needs_old_row(trigger)) {}
+
+bool WhenClause::passes(const RowVersions &rows)
 {
-    if (trigger.tgqual == nullptr || (rows.before == nullptr && when_needs_old_row(trigger)))
+    if (text_ == nullptr || (rows.before == nullptr && needs_old_row_))
         return true;
-    auto *when = static_cast<Node *>(stringToNode(trigger.tgqual));
-    ChangeVarNodes(when, PRS2_OLD_VARNO, INNER_VAR, 0);
-    ChangeVarNodes(when, PRS2_NEW_VARNO, OUTER_VAR, 0);
-    EState *state = CreateExecutorState();
-    ExprContext *context = GetPerTupleExprContext(state);
+    if (state_ == nullptr) {
+        MemoryContext caller = MemoryContextSwitchTo(memory_);
+        auto *when = static_cast<Node *>(stringToNode(text_));
+        ChangeVarNodes(when, PRS2_OLD_VARNO, INNER_VAR, 0);
+        ChangeVarNodes(when, PRS2_NEW_VARNO, OUTER_VAR, 0);
+        state_ = CreateExecutorState();
+        clause_ = ExecPrepareQual(make_ands_implicit(reinterpret_cast<Expr *>(when)), state_);
+        MemoryContextSwitchTo(caller);
+    }
+    ExprContext *context = GetPerTupleExprContext(state_);
     context->ecxt_innertuple = rows.before;
     context->ecxt_outertuple = rows.after;
-    const bool passes = ExecQual(ExecPrepareQual(make_ands_implicit(reinterpret_cast<Expr *>(when)), state), context);
-    FreeExecutorState(state);
+    return ExecQualAndReset(clause_, context);
+}
+
+void WhenClause::end()
+{
+    if (state_ != nullptr)
+        FreeExecutorState(std::exchange(state_, nullptr));
+}
+
+bool passes_when(const Trigger &trigger, const RowVersions &rows)
+{
+    WhenClause when(trigger);
+    const bool passes = when.passes(rows);
+    when.end();
     return passes;
 }
 

@@ -5,6 +5,7 @@
 #include "capture/plan/change.hpp"
 
 extern "C" {
+#include "nodes/execnodes.h"
 #include "utils/reltrigger.h"
 }
 
@@ -26,7 +27,23 @@ Oid owner_of_rule(const Trigger &trigger, Relation table);
 // Whether the WHEN clause needs an old row, and so says nothing about an existing one.
 bool when_needs_old_row(const Trigger &trigger);
 
-// True without a WHEN clause, and if that needs an old row and there is none. Needs the rule's context.
+// A trigger's WHEN clause, prepared at its first use. It needs the rule's context.
+class WhenClause {
+  public:
+    explicit WhenClause(const Trigger &trigger);
+    // True without a clause, and if that needs an old row and there is none.
+    bool passes(const RowVersions &rows);
+    void end();
+
+  private:
+    const char *text_;
+    bool needs_old_row_;
+    MemoryContext memory_ = CurrentMemoryContext;
+    EState *state_ = nullptr;
+    ExprState *clause_ = nullptr;
+};
+
+// The same for a single row.
 bool passes_when(const Trigger &trigger, const RowVersions &rows);
 
 } // namespace outbox::capture

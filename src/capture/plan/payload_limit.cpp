@@ -6,6 +6,7 @@
 #include "capture/plan/payload.hpp"
 #include "capture/plan/queries.hpp"
 #include "pg/attempt.hpp"
+#include "pg/jsonb_size.hpp"
 #include "pg/settings.hpp"
 
 extern "C" {
@@ -19,9 +20,6 @@ namespace {
 
 // From here on values are looked at before they are written. Less than that fits into a value, however it is written.
 constexpr std::size_t giant_size = std::size_t{128} * 1024 * 1024;
-
-// A jsonb, or an array, of very short elements is larger than its text, by less than this.
-constexpr std::size_t densest_text = 8;
 
 // Without fetching what is stored outside of the row. Values of fixed size and short ones do not matter.
 std::size_t stored_size(const Column &column, const Row &row)
@@ -121,7 +119,7 @@ Payload limited_payload(CapturePlan *plan, const Change &change, const Answers *
     text *json = nullptr;
     if (likely(stored < giant_size))
         json = write_payload(plan, change, answers);
-    else if (stored / densest_text <= limit)
+    else if (stored / pg::densest_text <= limit)
         json = try_giant(plan, change, answers);
     if (unlikely(json == nullptr))
         return truncate(*plan, change, table, stored);

@@ -153,6 +153,7 @@ CapturePlan *empty_plan(const Rule &rule)
 {
     auto *plan = static_cast<CapturePlan *>(palloc0(sizeof(CapturePlan)));
     plan->payload_size = first_payload_size;
+    plan->table = rule.table;
     plan->owner = rule.owner;
     plan->relations = list_make1_oid(rule.table);
     return plan;

@@ -60,6 +60,7 @@ struct CapturePlan {
     bool truncate_oversize;
     bool record_failures; // a change of a row goes on without its event if that cannot be made
 
+    Oid table;             // that has the rule. The trigger may be on one of its partitions
     Oid owner;             // of the rule
     SettingsMask settings; // what any value's text depends on
     List *relations;       // what was looked into beside the table itself: the rule's table, composite types

@@ -319,14 +319,13 @@ Queries *compile_in_path(const Rule &rule, Relation table, const char *search_pa
     queries->has_variant = rule.variant.count > 0;
     queries->numbers_as_strings = rule.numbers.is("string");
     queries->table = pstrdup(RelationGetRelationName(table));
-    queries->owner = rule.owner;
     queries->search_path = search_path;
     queries->context = CurrentMemoryContext;
 
     const Oid row_type = get_rel_type_id(rule.table);
     if (rule.table != RelationGetRelid(table))
         prepare_conversion(RelationGetDescr(table), row_type, queries);
-    const pg::Caller context = enter_rule_context(queries->owner, queries->search_path);
+    const pg::Caller context = enter_rule_context(rule.owner, queries->search_path);
     SPI_connect();
     if (queries->has_variant || rule.enrich.count > 0)
         compile_values(rule, row_type, queries);

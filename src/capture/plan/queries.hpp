@@ -31,7 +31,6 @@ struct Queries {
     bool reads_tables; // not only the two rows
     bool numbers_as_strings;
     const char *table;
-    Oid owner;
     const char *search_path;
     MemoryContext context; // the plan's
     // Of a partition: makes its rows those of the table that the rule was written for, which may have other places for

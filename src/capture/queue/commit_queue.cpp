@@ -125,7 +125,7 @@ void queue_event(PendingEvent pending)
 
 void queue_change(const CapturePlan &plan, EntityChange change)
 {
-    change.table = linitial_oid(plan.relations);
+    change.table = plan.table;
     push(&queue.changes.fresh, &change, encode_change);
     if (plan.serialize)
         queue.keys.add(key_of(plan.entity_type, change.identity));

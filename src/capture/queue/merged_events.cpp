@@ -5,7 +5,7 @@
 #include "capture/plan/capture_triggers.hpp"
 #include "capture/plan/queries.hpp"
 #include "capture/queue/net_change.hpp"
-#include "capture/rule/rule_context.hpp"
+#include "capture/queue/rule_scope.hpp"
 #include "pg/attempt.hpp"
 
 extern "C" {
@@ -52,29 +52,26 @@ void set_context(const NetChange &net, Operation operation, log::NewEvent *event
 // Builds the events of one table.
 class Builder {
   public:
-    Builder(Oid table, RecordSort *events)
-        : table_(table_open(table, NoLock)), plan_(require_coalescing_plan(table_)), events_(events),
-          before_(MakeSingleTupleTableSlot(RelationGetDescr(table_), &TTSOpsHeapTuple)),
-          after_(MakeSingleTupleTableSlot(RelationGetDescr(table_), &TTSOpsHeapTuple))
+    Builder(Relation table, RecordSort *events)
+        : rule_(RuleScope::enter(require_coalescing_plan(table), table, CurrentMemoryContext)), events_(events)
     {
-        if (plan_->queries != nullptr)
-            context_ = enter_rule_context(plan_->queries->owner, plan_->queries->search_path);
     }
 
-    const CapturePlan &plan() const { return *plan_; }
+    const CapturePlan &plan() const { return *rule_.plan; }
 
     void build(const NetChange &net)
     {
         if (!net.before.has_value() && !net.after.has_value() && net.key.empty())
             return;
-        if (plan_->serialize)
-            lock_key(key_of(plan_->entity_type, net.last->identity));
+        if (rule_.plan->serialize)
+            lock_key(key_of(rule_.plan->entity_type, net.last->identity));
         const RowVersions rows = rows_of(net);
         if (rows.before == nullptr && rows.after == nullptr)
             return;
-        PendingEvent pending{.plan = plan_, .table = RelationGetRelid(table_), .position = net.first_position};
+        PendingEvent pending{
+            .plan = rule_.plan, .table = RelationGetRelid(rule_.table), .position = net.first_position};
         bool made = false;
-        if (!plan_->record_failures)
+        if (!rule_.plan->record_failures)
             made = make(net, rows, ++count_ > events_before_batch ? &batch_ : nullptr, &pending.event);
         else if (const ErrorData *error = pg::attempt([&] { made = make(net, rows, nullptr, &pending.event); }))
             record(rows, *error);
@@ -85,43 +82,40 @@ class Builder {
     void end()
     {
         batch_.end();
-        if (plan_->queries != nullptr)
-            pg::leave_user_code(context_);
-        ExecDropSingleTupleTableSlot(before_);
-        ExecDropSingleTupleTableSlot(after_);
-        table_close(table_, NoLock);
+        rule_.leave();
     }
 
   private:
-    RowVersions rows_of(const NetChange &net)
+    RowVersions rows_of(const NetChange &net) const
     {
         if (net.before.has_value() || net.after.has_value())
-            return {.before = net.before.has_value() ? store_content(net.before->content, before_) : nullptr,
-                    .after = net.after.has_value() ? store_content(net.after->content, after_) : nullptr};
-        TupleTableSlot *unchanged = find_entity_row(*plan_, net.key, after_);
+            return {.before = net.before.has_value() ? store_content(net.before->content, rule_.before) : nullptr,
+                    .after = net.after.has_value() ? store_content(net.after->content, rule_.after) : nullptr};
+        TupleTableSlot *unchanged = find_entity_row(*rule_.plan, net.key, rule_.after);
         return {.before = unchanged, .after = unchanged};
     }
 
-    bool make(const NetChange &net, const RowVersions &rows, QueryBatch *batch, log::NewEvent *event)
+    bool make(const NetChange &net, const RowVersions &rows, QueryBatch *batch, log::NewEvent *event) const
     {
         if (net.has_several_rows)
-            refuse_several_rows(table_);
+            refuse_several_rows(rule_.table);
         Change change;
         change.list_edits = net.list_edits;
-        if (!find_net_change(*plan_, rows, !net.key.empty(), &change) ||
-            !make_event(plan_, change, table_, Purpose::commit, event))
+        if (!find_net_change(*rule_.plan, rows, !net.key.empty(), &change) ||
+            !make_event(rule_.plan, change, rule_.table, Purpose::commit, event))
             return false;
-        if (plan_->broken_queries != nullptr)
-            ReThrowError(plan_->broken_queries);
+        if (rule_.plan->broken_queries != nullptr)
+            ReThrowError(rule_.plan->broken_queries);
         set_context(net, change.operation, event);
-        return event->payload != nullptr || complete_event(plan_, change, table_, batch, event);
+        return event->payload != nullptr || complete_event(rule_.plan, change, rule_.table, batch, event);
     }
 
-    void record(const RowVersions &rows, const ErrorData &error)
+    void record(const RowVersions &rows, const ErrorData &error) const
     {
-        const TriggerData call{.tg_relation = table_, .tg_trigger = const_cast<Trigger *>(&main_trigger(table_))};
-        (void)record_failure(call, plan_, rows, error);
-        warn_once(RelationGetRelid(table_), error);
+        const TriggerData call{.tg_relation = rule_.table,
+                               .tg_trigger = const_cast<Trigger *>(&main_trigger(rule_.table))};
+        (void)record_failure(call, rule_.plan, rows, error);
+        warn_once(RelationGetRelid(rule_.table), error);
     }
 
     void add_to_sort(const PendingEvent &pending)
@@ -134,12 +128,8 @@ class Builder {
         events_->add({record.data, static_cast<std::size_t>(record.len)});
     }
 
-    Relation table_;
-    CapturePlan *plan_;
+    RuleScope rule_;
     RecordSort *events_;
-    TupleTableSlot *before_;
-    TupleTableSlot *after_;
-    pg::Caller context_{};
     QueryBatch batch_;
     std::int64_t count_ = 0;
 };
@@ -162,7 +152,7 @@ struct Cursor {
 void build_table(Cursor *cursor, RecordSort *events)
 {
     const Oid table = cursor->change.table;
-    Builder builder(table, events);
+    Builder builder(table_open(table, NoLock), events);
     MemoryContext memory = AllocSetContextCreate(CurrentMemoryContext, "outbox merged event", ALLOCSET_DEFAULT_SIZES);
     MemoryContext caller = MemoryContextSwitchTo(memory);
     while (cursor->change.table == table) {

@@ -63,7 +63,7 @@ void NetChange::end_list_item()
     const std::span<ListPlan> lists = plan_.entity->lists;
     const auto list = std::ranges::find(lists, run_->list, &ListPlan::signature);
     if (list == lists.end())
-        raise_rule_was_replaced(linitial_oid(plan_.relations));
+        raise_rule_was_replaced(plan_.table);
     list_edits[list - lists.begin()].add(run_->content, run_sum_, payload_limit(plan_));
     if (key.empty())
         key = pg::copy_of(run_->key);

@@ -7,7 +7,7 @@
 #include "capture/plan/diff.hpp"
 #include "capture/plan/queries.hpp"
 #include "capture/queue/pending_event.hpp"
-#include "capture/rule/rule_context.hpp"
+#include "capture/queue/rule_scope.hpp"
 #include "pg/attempt.hpp"
 #include "stats/capture_counts.hpp"
 
@@ -30,7 +30,7 @@ void record_late_failure(const PendingEvent &pending, Relation table, const Chan
         if (triggers->triggers[i].tgoid == pending.trigger) {
             const TriggerData call{.tg_relation = table, .tg_trigger = &triggers->triggers[i]};
             (void)record_failure(call, pending.plan, {.before = change.old_row, .after = change.new_row}, error);
-            return warn_once(linitial_oid(pending.plan->relations), error);
+            return warn_once(pending.plan->table, error);
         }
     elog(ERROR, "could not find trigger %u of a pending event", pending.trigger);
 }
@@ -59,7 +59,7 @@ class Writer {
     void end()
     {
         batch_.end();
-        leave();
+        rule_.leave();
     }
 
   private:
@@ -80,26 +80,10 @@ class Writer {
 
     void enter(const PendingEvent &pending)
     {
-        if (pending.plan == plan_)
+        if (pending.plan == rule_.plan)
             return;
-        leave();
-        plan_ = pending.plan;
-        table_ = table_open(pending.table, AccessShareLock);
-        context_ = enter_rule_context(plan_->queries->owner, plan_->queries->search_path);
-        MemoryContext row = MemoryContextSwitchTo(memory_);
-        old_row_ = MakeSingleTupleTableSlot(RelationGetDescr(table_), &TTSOpsHeapTuple);
-        new_row_ = MakeSingleTupleTableSlot(RelationGetDescr(table_), &TTSOpsHeapTuple);
-        MemoryContextSwitchTo(row);
-    }
-
-    void leave()
-    {
-        if (plan_ == nullptr)
-            return;
-        ExecDropSingleTupleTableSlot(old_row_);
-        ExecDropSingleTupleTableSlot(new_row_);
-        pg::leave_user_code(context_);
-        table_close(table_, NoLock);
+        rule_.leave();
+        rule_ = RuleScope::enter(pending.plan, table_open(pending.table, AccessShareLock), memory_);
     }
 
     bool complete(PendingEvent *pending)
@@ -108,17 +92,18 @@ class Writer {
         const auto stored = [](HeapTuple row, TupleTableSlot *slot) {
             return row != nullptr ? ExecStoreHeapTuple(row, slot, false) : nullptr;
         };
-        Change change = change_of_rows(*plan_, stored(pending->old_row, old_row_), stored(pending->new_row, new_row_));
+        Change change =
+            change_of_rows(*rule_.plan, stored(pending->old_row, rule_.before), stored(pending->new_row, rule_.after));
         change.operation = pending->operation;
         if (change.old_row != nullptr && change.new_row != nullptr)
-            change.changed_count = find_changes(*plan_, change.before, change.row, change.changed);
-        if (!plan_->record_failures)
-            return complete_event(plan_, change, table_, batched_ ? &batch_ : nullptr, &pending->event);
+            change.changed_count = find_changes(*rule_.plan, change.before, change.row, change.changed);
+        if (!rule_.plan->record_failures)
+            return complete_event(rule_.plan, change, rule_.table, batched_ ? &batch_ : nullptr, &pending->event);
 
         bool made = false;
         if (const ErrorData *error =
-                pg::attempt([&] { made = complete_event(plan_, change, table_, nullptr, &pending->event); }))
-            record_late_failure(*pending, table_, change, *error);
+                pg::attempt([&] { made = complete_event(rule_.plan, change, rule_.table, nullptr, &pending->event); }))
+            record_late_failure(*pending, rule_.table, change, *error);
         return made;
     }
 
@@ -126,11 +111,7 @@ class Writer {
     QueryBatch batch_;
     MemoryContext memory_ = CurrentMemoryContext;
     MemoryContext row_memory_;
-    CapturePlan *plan_ = nullptr;
-    Relation table_ = nullptr;
-    pg::Caller context_{};
-    TupleTableSlot *old_row_ = nullptr;
-    TupleTableSlot *new_row_ = nullptr;
+    RuleScope rule_;
 };
 
 } // namespace

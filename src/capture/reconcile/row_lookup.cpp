@@ -72,11 +72,6 @@ const char *whole_row(Relation table)
     return psprintf("t.*::%s", qualified_name(table));
 }
 
-const char *from_clause(Relation table)
-{
-    return psprintf("FROM %s", from_item(table, "t"));
-}
-
 RowLookup prepare_lookup(Relation table, const CapturePlan &plan)
 {
     RowLookup lookup{.table = table};
@@ -88,7 +83,7 @@ RowLookup prepare_lookup(Relation table, const CapturePlan &plan)
         types[i] = column_at(lookup, i)->atttypid;
         parameters[i] = psprintf("$%d", i + 1);
     }
-    const char *sql = psprintf("SELECT %s %s WHERE %s FOR UPDATE OF t", whole_row(table), from_clause(table),
+    const char *sql = psprintf("SELECT %s FROM %s WHERE %s FOR UPDATE OF t", whole_row(table), from_item(table, "t"),
                                identifies(lookup, {parameters, static_cast<std::size_t>(lookup.count)}));
     lookup.plan = SPI_prepare(sql, lookup.count, types);
     if (lookup.plan == nullptr)

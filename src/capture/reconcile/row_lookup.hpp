@@ -25,9 +25,6 @@ RowLookup prepare_lookup(Relation table, const CapturePlan &plan);
 // row is meant.
 TupleTableSlot *find_and_lock(const RowLookup &lookup, Jsonb *image);
 
-// What to read rows of the table from: schema, name and alias t. Children by inheritance are not captured by its rule.
-const char *from_clause(Relation table);
-
 // The row t as one value of the table's type.
 const char *whole_row(Relation table);
 

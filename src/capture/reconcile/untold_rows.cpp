@@ -82,8 +82,8 @@ Portal open_rows(Relation table, const ChangedRows &rows)
     Oid types[] = {TIMESTAMPTZOID};
     Datum values[] = {TimestampTzGetDatum(rows.since)};
     const char *is_new = rows.created_at != nullptr ? psprintf("coalesce(%s >= $1, false)", rows.created_at) : "false";
-    const char *sql = psprintf("SELECT %s, %s, %s %s %s WHERE %s >= $1", whole_row(table), rows.updated_at, is_new,
-                               from_clause(table), rows.joins, rows.updated_at);
+    const char *sql = psprintf("SELECT %s, %s, %s FROM %s %s WHERE %s >= $1", whole_row(table), rows.updated_at, is_new,
+                               from_item(table, "t"), rows.joins, rows.updated_at);
     return SPI_cursor_open_with_args(nullptr, sql, 1, types, values, nullptr, true, 0);
 }
 

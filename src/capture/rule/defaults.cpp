@@ -205,20 +205,25 @@ void complete_rule(Rule *rule, Relation table, const char *entity_name)
     check_search_path(*rule);
 }
 
-void check_columns(const Rule &rule, Relation table)
+int require_column(Relation table, const char *name, const char *key)
 {
     TupleDesc columns = RelationGetDescr(table);
+    const int place = find_column(columns, name);
+    if (place < 0)
+        ereport(ERROR, errcode(ERRCODE_UNDEFINED_COLUMN),
+                errmsg("table \"%s\" has no column \"%s\" to capture", RelationGetRelationName(table), name),
+                errdetail("The rule's key \"%s\" names it.", key),
+                errhint("Columns that can be captured: %s.", list_columns(columns)));
+    return place;
+}
+
+void check_columns(const Rule &rule, Relation table)
+{
     ColumnKey keys[column_key_count];
     const int count = column_keys(rule, keys);
     for (int i = 0; i < count; i++)
-        for (int item = 0; item < keys[i].count; item++) {
-            const char *name = keys[i].columns[item];
-            if (find_column(columns, name) < 0)
-                ereport(ERROR, errcode(ERRCODE_UNDEFINED_COLUMN),
-                        errmsg("table \"%s\" has no column \"%s\" to capture", RelationGetRelationName(table), name),
-                        errdetail("The rule's key \"%s\" names it.", keys[i].name),
-                        errhint("Columns that can be captured: %s.", list_columns(columns)));
-        }
+        for (int item = 0; item < keys[i].count; item++)
+            (void)require_column(table, keys[i].columns[item], keys[i].name);
 }
 
 } // namespace outbox::capture

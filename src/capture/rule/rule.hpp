@@ -167,6 +167,8 @@ bool can_capture(Form_pg_attribute column);
 
 // The names of those that can be, for a hint.
 const char *list_columns(TupleDesc columns);
+// The place of the column that the rule's key names. Raises undefined_column.
+int require_column(Relation table, const char *name, const char *key);
 
 // The zero-based place of a column that can be captured; -1: there is none of this name.
 int find_column(TupleDesc columns, const char *name);

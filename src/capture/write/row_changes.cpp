@@ -23,7 +23,7 @@ using Side = RowChange::Side;
 void refuse_null_key(const CapturePlan &plan, std::string_view content)
 {
     TupleTableSlot *row = store_content(content, MakeSingleTupleTableSlot(plan.entity->columns, &TTSOpsHeapTuple));
-    Relation table = table_open(linitial_oid(plan.relations), NoLock);
+    Relation table = table_open(plan.table, NoLock);
     if (meets_condition(plan, row))
         (void)entity_id_of(plan, row_of(plan, row), table);
     table_close(table, NoLock);
@@ -78,7 +78,7 @@ const CapturePlan &entity_plan_of(const CapturePlan &trigger_plan)
 {
     if (trigger_plan.entity != nullptr && !trigger_plan.has_lists)
         return trigger_plan;
-    const Oid oid = linitial_oid(trigger_plan.relations);
+    const Oid oid = trigger_plan.table;
     if (trigger_plan.entity == nullptr)
         pg::lock_until_end(oid, AccessShareLock);
     Relation table = table_open(oid, NoLock);

@@ -150,7 +150,7 @@ void on_function(FmgrHookEventType event, FmgrInfo *function, Datum *argument)
 
 } // namespace
 
-void install_planner_hook()
+void install_planner_and_function_hooks()
 {
     previous_function_hook = std::exchange(fmgr_hook, on_function);
     previous_planner = planner_hook;

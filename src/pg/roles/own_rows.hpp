@@ -15,7 +15,7 @@ namespace outbox::pg {
 // A cursor option for a kept plan that always runs under the same exemption, and so need not be made again.
 inline constexpr int always_exempt_plan = 1 << 30;
 
-void install_planner_hook();
+void install_planner_and_function_hooks();
 
 // InvalidOid: nobody is exempt. The abort of a (sub)transaction pops what it pushed.
 void push_exempt_role(Oid role);

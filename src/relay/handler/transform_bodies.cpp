@@ -15,9 +15,6 @@ namespace outbox::relay {
 
 namespace {
 
-// A jsonb of very short elements is larger than its text, by less than this factor.
-constexpr std::size_t densest_text = 8;
-
 void require_room(std::size_t size, std::size_t room)
 {
     if (size > room)
@@ -28,7 +25,7 @@ void require_room(std::size_t size, std::size_t room)
 
 const char *text_of_jsonb(Datum datum, std::size_t room)
 {
-    require_room(toast_raw_datum_size(datum) / densest_text, room + VARHDRSZ);
+    require_room(toast_raw_datum_size(datum) / pg::densest_text, room + VARHDRSZ);
     Jsonb *json = DatumGetJsonbP(datum);
     const std::size_t size = pg::least_text_size(json, room);
     require_room(size, room);
