@@ -41,10 +41,11 @@ shmem_startup_hook_type previous_shmem_startup;
 
 auto shared_areas()
 {
-    return std::array{
-        outbox::log::clock_area(),           outbox::log::commit_times_area(),    outbox::log::slice_writers_area(),
-        outbox::relay::registry_area(),      outbox::relay::claim_board_area(),   outbox::stats::lane_stats_area(),
-        outbox::stats::capture_stats_area(), outbox::relay::ignored_kinds_area(), outbox::relay::notes::shared_area()};
+    return std::array{outbox::log::clock_area(),           outbox::log::commit_times_area(),
+                      outbox::log::slice_writers_area(),   outbox::relay::registry_area(),
+                      outbox::relay::claim_board_area(),   outbox::stats::lane_stats_area(),
+                      outbox::stats::capture_stats_area(), outbox::worker::ignored_kinds_area(),
+                      outbox::worker::notes::shared_area()};
 }
 
 void request_shmem()
@@ -116,7 +117,7 @@ void _PG_init()
     previous_shmem_startup = shmem_startup_hook;
     shmem_startup_hook = attach_shmem;
 
-    outbox::log::on_events_committed = outbox::relay::wake_lanes;
+    outbox::log::on_events_committed = outbox::worker::wake_lanes;
     outbox::log::install_truncate_guard();
     outbox::pg::install_planner_and_function_hooks();
     outbox::pg::install_executor_hook();

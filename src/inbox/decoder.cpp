@@ -9,7 +9,7 @@ extern "C" {
 #include "utils/builtins.h"
 }
 
-namespace outbox::relay {
+namespace outbox::inbox {
 
 namespace {
 
@@ -30,7 +30,7 @@ std::string storable(const std::string &bytes)
 {
     if (std::ranges::all_of(bytes, [](unsigned char byte) { return byte > 0 && byte < 0x80; }))
         return bytes;
-    const pg::Value text = in_database(bytes.substr(0, bytes.find('\0')));
+    const pg::Value text = relay::in_database(bytes.substr(0, bytes.find('\0')));
     return in_utf8(text) == bytes ? *text : bytea_literal(bytes);
 }
 
@@ -41,16 +41,16 @@ RawMessage raw_message(const transport::Incoming &message)
     std::string json = "{\"size\":" + std::to_string(message.size);
     if (message.timestamp != 0)
         json += ",\"timestamp\":" + std::to_string(message.timestamp);
-    append_json_member(json, "routing_key", storable(message.routing_key));
+    relay::append_json_member(json, "routing_key", storable(message.routing_key));
     for (const auto &[name, value] :
          {std::pair("message_id", &message.message_id), std::pair("type", &message.type),
           std::pair("content_type", &message.content_type), std::pair("content_encoding", &message.content_encoding)})
         if (!value->empty())
-            append_json_member(json, name, storable(*value));
+            relay::append_json_member(json, name, storable(*value));
     json += ",\"headers\":{";
     for (const auto &[name, value] : message.headers) {
-        append_json_string(json.append(json.back() == '{' ? "" : ","), storable(name));
-        append_json_string(json.append(":"), storable(value));
+        relay::append_json_string(json.append(json.back() == '{' ? "" : ","), storable(name));
+        relay::append_json_string(json.append(":"), storable(value));
     }
     return {bytea_literal(message.body), json + "}}"};
 }
@@ -63,18 +63,18 @@ std::vector<InboxItem> decode(RawMessage message, const InboxOptions &options)
           FROM outbox.decode_message($1::bytea, $2::jsonb || jsonb_build_object('id_header', $5, 'include_headers', $6),
                                      string_to_array(nullif($3, ''), '.'), string_to_array(nullif($4, ''), '.')))sql");
     std::vector<InboxItem> items;
-    for (auto &[id, envelope, event_type, entity_type, ordering_key, initiator_type, key_hash, depth, error] :
-         select({message.body, message.properties, in_database(options.id_path), in_database(options.key_path),
-                 in_database(options.id_header), options.include_headers})) {
+    for (auto &[id, envelope, event_type, entity_type, ordering_key, initiator_type, key_hash, depth, error] : select(
+             {message.body, message.properties, relay::in_database(options.id_path),
+              relay::in_database(options.key_path), relay::in_database(options.id_header), options.include_headers})) {
         if (const auto problem = in_utf8(error))
             return {{.kind = InboxItem::Kind::invalid,
-                     .failure = HandlerFailure{.error = std::string(*problem), .permanent = true},
+                     .failure = relay::HandlerFailure{.error = std::string(*problem), .permanent = true},
                      .raw = std::move(message)}};
         const log::EventView event{.event_type = in_utf8(event_type).value_or(""),
                                    .entity_type = in_utf8(entity_type),
                                    .ordering_key = in_utf8(ordering_key),
                                    .initiator_type = in_utf8(initiator_type).value_or("")};
-        if (const OrderingKey key = ordering_key_of(event); key && !key_hash)
+        if (const relay::OrderingKey key = relay::ordering_key_of(event); key && !key_hash)
             key_hash = static_cast<std::int64_t>(*key);
         items.push_back(!options.shared.filter.passes(event)
                             ? InboxItem{.kind = InboxItem::Kind::filtered}
@@ -86,4 +86,4 @@ std::vector<InboxItem> decode(RawMessage message, const InboxOptions &options)
     return items;
 }
 
-} // namespace outbox::relay
+} // namespace outbox::inbox

@@ -7,7 +7,7 @@
 #include "pg/typed_query.hpp"
 #include "transport/amqp/amqp_consumer.hpp"
 
-namespace outbox::relay {
+namespace outbox::inbox {
 
 // A message as it is stored in a dead letter.
 struct RawMessage {
@@ -25,9 +25,9 @@ struct InboxItem {
     KeyHash key_hash;
     std::string envelope;
     int depth = 0;
-    std::optional<HandlerFailure> failure;     // of the first attempt; or why it is invalid
-    RawMessage raw;                            // if it is invalid
-    std::optional<transport::Receipt> receipt; // on the last item of a message
+    std::optional<relay::HandlerFailure> failure; // of the first attempt; or why it is invalid
+    RawMessage raw;                               // if it is invalid
+    std::optional<transport::Receipt> receipt;    // on the last item of a message
 };
 
 RawMessage raw_message(const transport::Incoming &message);
@@ -35,4 +35,4 @@ RawMessage raw_message(const transport::Incoming &message);
 // Returns at least one item.
 std::vector<InboxItem> decode(RawMessage message, const InboxOptions &options);
 
-} // namespace outbox::relay
+} // namespace outbox::inbox

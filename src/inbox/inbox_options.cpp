@@ -2,52 +2,53 @@
 
 #include <climits>
 
-namespace outbox::relay {
+namespace outbox::inbox {
 
 namespace {
 
-void set_shared(InboxOptions &options, const Option &option)
+void set_shared(InboxOptions &options, const relay::Option &option)
 {
-    set_relay_option(options.shared, option);
+    relay::set_relay_option(options.shared, option);
 }
 
-void set_queue(InboxOptions &options, const Option &option)
+void set_queue(InboxOptions &options, const relay::Option &option)
 {
-    check_length(option, option.text);
+    relay::check_length(option, option.text);
     options.queue = option.text;
 }
 
-void set_id_header(InboxOptions &options, const Option &option)
+void set_id_header(InboxOptions &options, const relay::Option &option)
 {
-    check_length(option, option.text);
+    relay::check_length(option, option.text);
     options.id_header = option.text;
 }
 
-void set_dedup_retention(InboxOptions &options, const Option &option)
+void set_dedup_retention(InboxOptions &options, const relay::Option &option)
 {
-    options.dedup_retention = whole_number(option, "seconds", 1, INT_MAX);
+    options.dedup_retention = relay::whole_number(option, "seconds", 1, INT_MAX);
 }
 
 template <std::string InboxOptions::*Path>
-void set_path(InboxOptions &options, const Option &option)
+void set_path(InboxOptions &options, const relay::Option &option)
 {
     const std::string path = option.text.substr(option.text.starts_with("$.") ? 2 : 0);
     if (('.' + path + '.').find("..") != std::string::npos)
-        throw OptionError("invalid value for option \"" + option.key + "\": \"" + option.text + "\"",
-                          "Use field names separated by dots, such as order.id.");
+        throw relay::OptionError("invalid value for option \"" + option.key + "\": \"" + option.text + "\"",
+                                 "Use field names separated by dots, such as order.id.");
     options.*Path = path;
 }
 
-constexpr KnownOption<InboxOptions> known_options[] = {
+constexpr relay::KnownOption<InboxOptions> known_options[] = {
     {"dedup_retention", "number", set_dedup_retention},
-    {"entities", text_or_list, set_shared},
-    {"event_types", text_or_list, set_shared},
+    {"entities", relay::text_or_list, set_shared},
+    {"event_types", relay::text_or_list, set_shared},
     {"handler", "string", set_shared},
     {"handler_timeout", "number", set_shared},
     {"id_header", "string", set_id_header},
     {"id_path", "string", set_path<&InboxOptions::id_path>},
-    {"include_headers", "boolean", [](InboxOptions &to, const Option &from) { to.include_headers = truth(from); }},
-    {"initiator_types", text_or_list, set_shared},
+    {"include_headers", "boolean",
+     [](InboxOptions &to, const relay::Option &from) { to.include_headers = relay::truth(from); }},
+    {"initiator_types", relay::text_or_list, set_shared},
     {"key_path", "string", set_path<&InboxOptions::key_path>},
     {"max_attempts", "number", set_shared},
     {"max_parked", "number", set_shared},
@@ -59,14 +60,14 @@ constexpr KnownOption<InboxOptions> known_options[] = {
 
 } // namespace
 
-InboxOptions parse_inbox_options(const std::vector<Option> &options)
+InboxOptions parse_inbox_options(const std::vector<relay::Option> &options)
 {
     InboxOptions parsed;
-    set_options(known_options, options, parsed);
+    relay::set_options(known_options, options, parsed);
     if (parsed.queue.empty() || parsed.shared.handler.function.empty())
-        throw OptionError("an inbox needs the options \"queue\" and \"handler\"",
-                          "For example: {\"queue\": \"events\", \"handler\": \"app.on_event\"}.");
+        throw relay::OptionError("an inbox needs the options \"queue\" and \"handler\"",
+                                 "For example: {\"queue\": \"events\", \"handler\": \"app.on_event\"}.");
     return parsed;
 }
 
-} // namespace outbox::relay
+} // namespace outbox::inbox

@@ -3,7 +3,7 @@
 
 #include "relay/message/options.hpp"
 
-namespace outbox::relay {
+namespace outbox::inbox {
 
 struct InboxOptions {
     std::string queue;
@@ -12,11 +12,11 @@ struct InboxOptions {
     std::string id_header;
     bool include_headers = false;
     int dedup_retention = 7 * 24 * 3600; // seconds
-    RelayOptions shared;                 // handler, filters, server and retry limits
+    relay::RelayOptions shared;          // handler, filters, server and retry limits
     bool operator==(const InboxOptions &) const = default;
 };
 
 // Throws OptionError.
-InboxOptions parse_inbox_options(const std::vector<Option> &options);
+InboxOptions parse_inbox_options(const std::vector<relay::Option> &options);
 
-} // namespace outbox::relay
+} // namespace outbox::inbox

@@ -28,22 +28,22 @@ OUTBOX_SQL_FUNCTION(outbox_alter_inbox)
 OUTBOX_SQL_FUNCTION(outbox_lock_inbox)
 OUTBOX_SQL_FUNCTION(outbox_inbox_worker_stats)
 
-namespace outbox::relay {
+namespace outbox::inbox {
 
 namespace {
 
 // Merges the changes into the options, and checks the result with the caller's rights.
 std::string checked_options(const std::string &options, const std::string &changes)
 {
-    require_object(changes);
+    relay::require_object(changes);
     const std::string json = pg::select_value("SELECT jsonb_strip_nulls($1::jsonb || $2::jsonb)", {options, changes});
-    const InboxOptions parsed = with_sql_errors([&] { return parse_inbox_options(options_of_json(json)); });
+    const InboxOptions parsed = relay::with_sql_errors([&] { return parse_inbox_options(pg::options_of_json(json)); });
     if (!parsed.id_header.empty() || parsed.include_headers)
         pg::require_catalog(pg::Catalog::v1_2, R"(options "id_header" and "include_headers" need)");
     if (!parsed.shared.server.empty())
-        with_sql_errors([&] { require_amqp(require_server(parsed.shared.server), "an inbox"); });
-    warn_of_likely_mistakes(changes);
-    return register_handler(json, parsed.shared.handler);
+        relay::with_sql_errors([&] { relay::require_amqp(relay::require_server(parsed.shared.server), "an inbox"); });
+    relay::warn_of_likely_mistakes(changes);
+    return relay::register_handler(json, parsed.shared.handler);
 }
 
 int lock_inbox(const std::string &name)
@@ -53,27 +53,27 @@ int lock_inbox(const std::string &name)
         throw pg::Error("inbox \"" + name + "\" does not exist", ERRCODE_UNDEFINED_OBJECT,
                         "outbox.inbox_stats() lists the inboxes.");
     const int inbox_id = std::get<0>(rows.front());
-    own_the_log();
-    lock_parked_against_lanes(inbox_id);
-    forget_crashes_of({.relay_id = inbox_id, .lanes = 1}); // the user may be fixing their cause
-    announce_relay_change_at_commit();
+    relay::own_the_log();
+    relay::lock_parked_against_lanes(inbox_id);
+    relay::forget_crashes_of({.relay_id = inbox_id, .lanes = 1}); // the user may be fixing their cause
+    relay::announce_relay_change_at_commit();
     return inbox_id;
 }
 
 std::string create_inbox(const std::string &name, const std::string &given)
 {
-    require_valid_name("inbox", name);
+    relay::require_valid_name("inbox", name);
     std::string options = checked_options("{}", given);
-    skip_restored_ids();
+    relay::skip_restored_ids();
     log::as_owner([&] {
         if (pg::change("INSERT INTO outbox.inbox (name, options, log_id) VALUES ($1, $2::jsonb, $3::uuid) ON CONFLICT "
                        "(name) DO NOTHING",
-                       {name, options, own_the_log()}) == 0)
+                       {name, options, relay::own_the_log()}) == 0)
             throw pg::Error("inbox \"" + name + "\" already exists", ERRCODE_DUPLICATE_OBJECT,
                             "Use outbox.alter_inbox() to change its options.");
     });
-    announce_relay_change_at_commit();
-    warn_if_slots_are_short();
+    relay::announce_relay_change_at_commit();
+    relay::warn_if_slots_are_short();
     return options;
 }
 
@@ -84,7 +84,7 @@ std::string alter_inbox(const std::string &name, const std::string &changes)
         lock_inbox(name);
         options = pg::select_value("SELECT options FROM outbox.inbox WHERE name = $1", {name});
     });
-    require_role_of(options);
+    relay::require_role_of(options);
     options = checked_options(options, changes);
     log::as_owner([&] { pg::query("UPDATE outbox.inbox SET options = $2::jsonb WHERE name = $1", {name, options}); });
     return options;
@@ -111,31 +111,31 @@ pg::Row worker_stats(const stats::LaneStats &shown)
 
 } // namespace
 
-} // namespace outbox::relay
+} // namespace outbox::inbox
 
 using namespace outbox;
 
 Datum outbox_create_inbox(PG_FUNCTION_ARGS)
 {
-    return relay::change_options(fcinfo, relay::create_inbox);
+    return relay::change_options(fcinfo, inbox::create_inbox);
 }
 
 Datum outbox_alter_inbox(PG_FUNCTION_ARGS)
 {
-    return relay::change_options(fcinfo, relay::alter_inbox);
+    return relay::change_options(fcinfo, inbox::alter_inbox);
 }
 
 Datum outbox_lock_inbox(PG_FUNCTION_ARGS)
 {
     pg::require_preload();
     pg::require_arguments(fcinfo, {"name"});
-    PG_RETURN_INT32(pg::entry([&] { return relay::lock_inbox(pg::text_argument(fcinfo, 0)); }));
+    PG_RETURN_INT32(pg::entry([&] { return inbox::lock_inbox(pg::text_argument(fcinfo, 0)); }));
 }
 
 Datum outbox_inbox_worker_stats(PG_FUNCTION_ARGS)
 {
     pg::require_preload();
     pg::compat::init_materialized_srf(fcinfo);
-    pg::entry([&] { pg::store_row(fcinfo, relay::worker_stats(stats::shown_by(PG_GETARG_INT32(0), 0))); });
+    pg::entry([&] { pg::store_row(fcinfo, inbox::worker_stats(stats::shown_by(PG_GETARG_INT32(0), 0))); });
     PG_RETURN_VOID();
 }

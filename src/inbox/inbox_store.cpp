@@ -3,7 +3,7 @@
 #include "relay/flow/retry_delay.hpp"
 #include "relay/store/parked_table.hpp"
 
-namespace outbox::relay {
+namespace outbox::inbox {
 
 // Scalar subqueries probe the index for each row. EXISTS could be planned as a hash of the whole table.
 std::vector<InboxStore::Known> InboxStore::look_up(std::span<const InboxItem> items) const
@@ -82,7 +82,7 @@ void InboxStore::remove(const Parked &parked) const
     schedule_head(parked.item.key_hash);
 }
 
-void InboxStore::charge(std::int64_t row, KeyHash key_hash, const HandlerFailure &failure) const
+void InboxStore::charge(std::int64_t row, KeyHash key_hash, const relay::HandlerFailure &failure) const
 {
     static pg::Query<int> count(R"sql(
         UPDATE outbox.inbox_parked SET attempts = attempts + 1, last_error = $3, failed_at = clock_timestamp()
@@ -92,11 +92,11 @@ void InboxStore::charge(std::int64_t row, KeyHash key_hash, const HandlerFailure
          WHERE inbox_id = $1 AND id = $2)sql");
     static pg::Query<> give_up(
         "UPDATE outbox.inbox_parked SET state = 'dead', next_attempt_at = NULL WHERE inbox_id = $1 AND id = $2");
-    for (const auto &[attempts] : count({inbox_, row, in_database(failure.error)}))
+    for (const auto &[attempts] : count({inbox_, row, relay::in_database(failure.error)}))
         if (failure.permanent || attempts >= max_attempts_)
             give_up({inbox_, row});
         else
-            retry({inbox_, row, retry_delay(attempts).count()});
+            retry({inbox_, row, relay::retry_delay(attempts).count()});
     schedule_head(key_hash);
 }
 
@@ -156,4 +156,4 @@ void InboxStore::expire_dead(int seconds) const
         reschedule();
 }
 
-} // namespace outbox::relay
+} // namespace outbox::inbox

@@ -6,7 +6,7 @@
 #include "inbox/decoder.hpp"
 #include "relay/flow/parking.hpp"
 
-namespace outbox::relay {
+namespace outbox::inbox {
 
 class InboxStore {
   public:
@@ -19,7 +19,7 @@ class InboxStore {
         InboxItem item;
     };
 
-    InboxStore(int inbox_id, const ParkingRules &rules)
+    InboxStore(int inbox_id, const relay::ParkingRules &rules)
         : inbox_(inbox_id), max_attempts_(rules.max_attempts), dead_blocks_(rules.dead_blocks)
     {
     }
@@ -34,7 +34,7 @@ class InboxStore {
     std::optional<std::chrono::milliseconds> time_to_next_attempt() const;
     void remove(const Parked &parked) const;
     // Schedules the next attempt, or dead-letters the event.
-    void charge(std::int64_t row, KeyHash key_hash, const HandlerFailure &failure) const;
+    void charge(std::int64_t row, KeyHash key_hash, const relay::HandlerFailure &failure) const;
     // Restores the schedule after a user has redriven or discarded events.
     void reschedule() const;
     std::size_t count_parked() const;
@@ -53,4 +53,4 @@ class InboxStore {
     bool dead_blocks_;
 };
 
-} // namespace outbox::relay
+} // namespace outbox::inbox

@@ -13,7 +13,7 @@ extern "C" {
 PGDLLEXPORT void outbox_inbox_main(Datum argument);
 }
 
-namespace outbox::relay {
+namespace outbox::inbox {
 
 namespace {
 
@@ -28,32 +28,32 @@ constexpr auto failed_rest = 10s;
 
 struct InboxConfig {
     InboxOptions options;
-    ParkingRules rules;
-    std::optional<RelayBroker> broker;
+    relay::ParkingRules rules;
+    std::optional<relay::RelayBroker> broker;
     bool operator==(const InboxConfig &) const = default;
 };
 
-Relay find_inbox(const LaneIdentity &identity)
+relay::Relay find_inbox(const relay::LaneIdentity &identity)
 {
-    require_extension(identity);
-    const std::vector<Relay> inboxes = load_inboxes();
-    const auto inbox = std::ranges::find(inboxes, identity.relay_id, &Relay::relay_id);
+    relay::require_extension(identity);
+    const std::vector<relay::Relay> inboxes = relay::load_inboxes();
+    const auto inbox = std::ranges::find(inboxes, identity.relay_id, &relay::Relay::relay_id);
     if (inbox == inboxes.end() || inbox->name != identity.relay_name || !inbox->at_home)
-        throw Gone("the inbox was dropped");
+        throw relay::Gone("the inbox was dropped");
     return *inbox;
 }
 
-InboxConfig load_inbox_config(const LaneIdentity &identity)
+InboxConfig load_inbox_config(const relay::LaneIdentity &identity)
 {
     if (find_inbox(identity).pause)
-        throw Dismissed("the inbox is paused");
+        throw relay::Dismissed("the inbox is paused");
     InboxConfig config;
-    config.options = parse_inbox_options(
-        options_of("SELECT options FROM outbox.inbox WHERE inbox_id = $1::int", std::to_string(identity.relay_id)));
-    config.rules = parking_rules(config.options.shared);
-    config.broker = load_broker(config.options.shared);
+    config.options = parse_inbox_options(relay::options_of("SELECT options FROM outbox.inbox WHERE inbox_id = $1::int",
+                                                           std::to_string(identity.relay_id)));
+    config.rules = relay::parking_rules(config.options.shared);
+    config.broker = relay::load_broker(config.options.shared);
     if (config.broker)
-        require_amqp(*config.broker->protocol, "an inbox");
+        relay::require_amqp(*config.broker->protocol, "an inbox");
     if (config.broker) {
         transport::Target &target = config.broker->target;
         target.exchange.clear();
@@ -73,8 +73,8 @@ transport::AmqpConsumer::Options consumer_options(const InboxConfig &config)
 
 class InboxWorker {
   public:
-    InboxWorker(int slot, const LaneIdentity &identity) : slot_(slot), identity_(identity) {}
-    End run();
+    InboxWorker(int slot, const relay::LaneIdentity &identity) : slot_(slot), identity_(identity) {}
+    relay::End run();
 
   private:
     void run_round();
@@ -87,8 +87,8 @@ class InboxWorker {
     void process(bool may_handle);
 
     int slot_;
-    const LaneIdentity &identity_;
-    LaneDisplay display_{slot_, identity_};
+    const relay::LaneIdentity &identity_;
+    relay::LaneDisplay display_{slot_, identity_};
     std::uint32_t changes_seen_ = 0;
     bool stale_ = true; // the configuration and the parked events must be read again
     bool yielding_ = false;
@@ -98,38 +98,38 @@ class InboxWorker {
     std::optional<Subscription> subscription_;
 };
 
-End InboxWorker::run()
+relay::End InboxWorker::run()
 {
     std::exception_ptr paused;
     try {
-        while (!stop_requested() && !yielded_ && !exceeds_memory_limit(slot_, display_))
+        while (!relay::stop_requested() && !yielded_ && !relay::exceeds_memory_limit(slot_, display_))
             run_round();
-    } catch (const Dismissed &) {
+    } catch (const relay::Dismissed &) {
         paused = std::current_exception();
     }
     release_messages();
     if (paused)
         std::rethrow_exception(paused);
-    if (!stop_requested() && !yielded_)
-        log_memory_restart(display_);
-    return yielded_ ? End::yielded : End::in_order;
+    if (!relay::stop_requested() && !yielded_)
+        relay::log_memory_restart(display_);
+    return yielded_ ? relay::End::yielded : relay::End::in_order;
 }
 
 void InboxWorker::run_round()
 {
-    outlive_crashes();
+    relay::outlive_crashes();
     display_.moved(2 * std::chrono::milliseconds(config_.options.shared.handler.timeout));
     display_.show();
-    yielding_ = yield_requested();
+    yielding_ = worker::yield_requested();
     const Clock::time_point deadline = work_or_report();
-    report_next_work(next_work());
+    worker::report_next_work(next_work());
     yielded_ = yielding_ && !(subscription_ && (subscription_->connected() || subscription_->holds_messages()));
     if (yielded_)
         return;
     if (subscription_)
         subscription_->wait(deadline);
     else
-        wait_for_latch(deadline <= Clock::now() ? 0 : error_delay.count(), Wait::retry);
+        relay::wait_for_latch(deadline <= Clock::now() ? 0 : error_delay.count(), relay::Wait::retry);
 }
 
 Clock::time_point InboxWorker::next_work() const
@@ -151,8 +151,8 @@ void InboxWorker::release_messages()
     const auto deadline = Clock::now() + std::chrono::milliseconds(pg::settings::stop_timeout);
     std::string problem;
     try {
-        changes_seen_ = config_changes();
-        in_transaction("looking for the inbox", [&] { find_inbox(identity_); });
+        changes_seen_ = relay::config_changes();
+        relay::in_transaction("looking for the inbox", [&] { find_inbox(identity_); });
         while ((subscription_->holds_messages() || subscription_->consuming()) && Clock::now() < deadline) {
             subscription_->exchange(false);
             subscription_->holds_messages() ? process(false) : subscription_->wait(Clock::now() + 10ms);
@@ -167,12 +167,12 @@ void InboxWorker::release_messages()
 // A database error keeps the connection, because a queue may limit the number of redeliveries.
 Clock::time_point InboxWorker::work_or_report()
 {
-    Retry retry;
+    relay::Retry retry;
     try {
         return work();
     } catch (const pg::Error &error) {
         retry = {.problem = error.what(), .hint = error.hint()};
-    } catch (const OptionError &error) {
+    } catch (const relay::OptionError &error) {
         retry = {.problem = error.what(), .hint = error.hint()};
     }
     display_.error(retry.problem, retry.hint);
@@ -183,14 +183,14 @@ Clock::time_point InboxWorker::work_or_report()
 
 void InboxWorker::configure()
 {
-    stale_ |= attend_server();
-    hear_of_changes();
-    const std::uint32_t changes = config_changes();
+    stale_ |= relay::attend_server();
+    relay::hear_of_changes();
+    const std::uint32_t changes = relay::config_changes();
     stale_ |= std::exchange(changes_seen_, changes) != changes;
     if (!stale_)
         return;
     InboxConfig config;
-    in_transaction("reading the inbox's options", [&] { config = load_inbox_config(identity_); });
+    relay::in_transaction("reading the inbox's options", [&] { config = load_inbox_config(identity_); });
     if (config != config_ || (subscription_ && subscription_->failed() && !subscription_->holds_messages() &&
                               !subscription_->awaits_standby())) {
         release_messages();
@@ -262,11 +262,12 @@ Clock::time_point InboxWorker::work()
 
 } // namespace
 
-} // namespace outbox::relay
+} // namespace outbox::inbox
 
 void outbox_inbox_main(Datum argument)
 {
-    using namespace outbox::relay;
-    run_lane_process(argument, "inbox",
-                     [](int slot, const LaneIdentity &identity) { return InboxWorker(slot, identity).run(); });
+    using namespace outbox;
+    relay::run_lane_process(argument, "inbox", [](int slot, const relay::LaneIdentity &identity) {
+        return inbox::InboxWorker(slot, identity).run();
+    });
 }

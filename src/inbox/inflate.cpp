@@ -11,7 +11,7 @@ extern "C" {
 
 OUTBOX_SQL_FUNCTION(outbox_inflate)
 
-namespace outbox::relay {
+namespace outbox::inbox {
 
 namespace {
 
@@ -47,7 +47,7 @@ std::string inflated(std::string_view compressed, std::size_t limit)
 
 } // namespace
 
-} // namespace outbox::relay
+} // namespace outbox::inbox
 
 Datum outbox_inflate(PG_FUNCTION_ARGS)
 {
@@ -55,7 +55,7 @@ Datum outbox_inflate(PG_FUNCTION_ARGS)
     const bytea *compressed = PG_GETARG_BYTEA_PP(0);
     PG_RETURN_BYTEA_P(pg::entry([&] {
         const std::string body =
-            relay::inflated({VARDATA_ANY(compressed), VARSIZE_ANY_EXHDR(compressed)}, PG_GETARG_INT64(1));
+            inbox::inflated({VARDATA_ANY(compressed), VARSIZE_ANY_EXHDR(compressed)}, PG_GETARG_INT64(1));
         return pg::call([&] { return cstring_to_text_with_len(body.data(), static_cast<int>(body.size())); });
     }));
 }

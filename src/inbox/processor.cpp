@@ -11,9 +11,10 @@ extern "C" {
 #include "access/xact.h"
 }
 
-namespace outbox::relay {
+namespace outbox::inbox {
 
 using namespace std::chrono_literals;
+using relay::in_transaction;
 using transport::Clock;
 using Kind = InboxItem::Kind;
 
@@ -23,7 +24,7 @@ constexpr auto retry_time = 100ms; // then new messages get their turn
 constexpr auto expire_interval = 10s;
 constexpr std::size_t parking_batch = 1000;
 
-HandlerCall call_of(const InboxItem &item)
+relay::HandlerCall call_of(const InboxItem &item)
 {
     return {pg::call([&] { return log::to_utf8(item.envelope); }), item.depth};
 }
@@ -33,9 +34,9 @@ HandlerCall call_of(const InboxItem &item)
 // Keeps users from changing the inbox during the transaction. False: one has just done so.
 bool InboxProcessor::lock() const
 {
-    require_extension(identity_);
-    wait_for_parked(identity_.relay_id);
-    return config_changes() == changes_seen_;
+    relay::require_extension(identity_);
+    relay::wait_for_parked(identity_.relay_id);
+    return relay::config_changes() == changes_seen_;
 }
 
 void InboxProcessor::reload()
@@ -53,7 +54,7 @@ void InboxProcessor::accept(std::vector<transport::Incoming> &messages)
     std::vector<InboxItem> items;
     auto next = messages.begin();
     in_transaction("decoding messages", [&] {
-        require_extension(identity_);
+        relay::require_extension(identity_);
         // An event can be far larger than its message.
         const std::size_t limit = pg::settings::kilobytes(pg::settings::batch_bytes);
         for (std::size_t bytes = 0; next != messages.end() && bytes < limit; ++next) {
@@ -113,7 +114,7 @@ std::vector<transport::Receipt> InboxProcessor::process(bool may_handle)
         if (!lock())
             return;
         std::vector<Action> actions = plan(batch, may_handle);
-        std::vector<HandlerCall> calls;
+        std::vector<relay::HandlerCall> calls;
         for (std::size_t i = 0; i < batch.size(); ++i)
             if (actions[i] == Action::handle) {
                 called.push_back(i);
@@ -153,7 +154,7 @@ void InboxProcessor::count(Action action, const InboxItem &item)
         report(item, *item.failure);
 }
 
-void InboxProcessor::report(const InboxItem &item, const HandlerFailure &failure)
+void InboxProcessor::report(const InboxItem &item, const relay::HandlerFailure &failure)
 {
     ++display_.counts().refused;
     if (item.kind == Kind::invalid)
@@ -199,7 +200,8 @@ void InboxProcessor::maintain()
 {
     const Time start = Clock::now();
     if (start >= retry_at_) {
-        while (Clock::now() >= retry_at_ && Clock::now() < start + retry_time && config_changes() == changes_seen_)
+        while (Clock::now() >= retry_at_ && Clock::now() < start + retry_time &&
+               relay::config_changes() == changes_seen_)
             retry_next();
         if (full())
             in_transaction("reading parked events", [&] { parked_ = store_.count_parked(); });
@@ -218,4 +220,4 @@ void InboxProcessor::maintain()
     });
 }
 
-} // namespace outbox::relay
+} // namespace outbox::inbox

@@ -5,15 +5,15 @@
 #include "inbox/inbox_store.hpp"
 #include "relay/lane/lane_display.hpp"
 
-namespace outbox::relay {
+namespace outbox::inbox {
 
 class InboxProcessor {
   public:
     using Time = transport::Clock::time_point;
 
     // `changes_seen`: config_changes() when the options were last found unchanged.
-    InboxProcessor(const LaneIdentity &identity, const InboxOptions &options, const ParkingRules &rules,
-                   LaneDisplay &display, const std::uint32_t &changes_seen)
+    InboxProcessor(const relay::LaneIdentity &identity, const InboxOptions &options, const relay::ParkingRules &rules,
+                   relay::LaneDisplay &display, const std::uint32_t &changes_seen)
         : identity_(identity), options_(options), max_parked_(rules.max_parked), display_(display),
           changes_seen_(changes_seen), store_(identity.relay_id, rules), runner_(options.shared.handler)
     {
@@ -46,15 +46,15 @@ class InboxProcessor {
     void store(std::span<const InboxItem> items, std::span<const Action> actions);
     void count(Action action, const InboxItem &item);
     void retry_next();
-    void report(const InboxItem &item, const HandlerFailure &failure);
+    void report(const InboxItem &item, const relay::HandlerFailure &failure);
 
-    const LaneIdentity &identity_;
+    const relay::LaneIdentity &identity_;
     const InboxOptions &options_;
     std::size_t max_parked_;
-    LaneDisplay &display_;
+    relay::LaneDisplay &display_;
     const std::uint32_t &changes_seen_;
     InboxStore store_;
-    HandlerRunner runner_;
+    relay::HandlerRunner runner_;
     std::vector<InboxItem> items_;
     std::size_t parked_ = 0; // an upper bound, which is corrected when it reaches the limit
     bool catching_up_ = false;
@@ -62,4 +62,4 @@ class InboxProcessor {
     Time expire_at_{};
 };
 
-} // namespace outbox::relay
+} // namespace outbox::inbox

@@ -3,7 +3,7 @@
 #include "pg/settings.hpp"
 #include "worker/worker.hpp"
 
-namespace outbox::relay {
+namespace outbox::inbox {
 
 using namespace std::chrono_literals;
 using stats::LaneState;
@@ -16,7 +16,8 @@ constexpr auto longest_hold = 10s;
 
 } // namespace
 
-Subscription::Subscription(RelayBroker broker, transport::AmqpConsumer::Options options, LaneDisplay &display)
+Subscription::Subscription(relay::RelayBroker broker, transport::AmqpConsumer::Options options,
+                           relay::LaneDisplay &display)
     : options_(std::move(options)), display_(display), backoff_(250ms, 10s, static_cast<unsigned>(MyProcPid))
 {
     hosts_.broker = std::move(broker);
@@ -24,7 +25,7 @@ Subscription::Subscription(RelayBroker broker, transport::AmqpConsumer::Options 
 
 void Subscription::guarded(const std::function<void()> &action)
 {
-    Retry retry;
+    relay::Retry retry;
     try {
         return action();
     } catch (const transport::Error &error) {
@@ -35,7 +36,7 @@ void Subscription::guarded(const std::function<void()> &action)
             retry.hint = "Create the queue, for example with outbox.declare_queue().";
         else if (hosts_.next())
             retry.delay = 0ms;
-    } catch (const OptionError &error) {
+    } catch (const relay::OptionError &error) {
         retry = {.problem = error.what(), .hint = error.hint()};
     }
     disconnect();
@@ -57,7 +58,7 @@ void Subscription::disconnect()
 void Subscription::connect()
 {
     guarded([&] {
-        const ShownWait shown(Wait::connection);
+        const relay::ShownWait shown(relay::Wait::connection);
         const transport::Target target = hosts_.prepare();
         display_.broker(target.url.redacted(hosts_.endpoint()));
         consumer_.emplace(target, hosts_.endpoint(), options_);
@@ -150,9 +151,9 @@ void Subscription::wait(Time deadline)
         deadline = std::min(deadline, connect_at_);
     const long milliseconds = std::chrono::ceil<std::chrono::milliseconds>(deadline - now).count();
     if (connected() && !buffer_full_)
-        wait_set_->wait(false, milliseconds, Wait::events);
+        wait_set_->wait(false, milliseconds, relay::Wait::events);
     else
-        wait_for_latch(milliseconds, connected() ? Wait::room : Wait::retry);
+        relay::wait_for_latch(milliseconds, connected() ? relay::Wait::room : relay::Wait::retry);
 }
 
-} // namespace outbox::relay
+} // namespace outbox::inbox

@@ -12,13 +12,13 @@
 #include "transport/amqp/amqp_consumer.hpp"
 #include "worker/wait_set.hpp"
 
-namespace outbox::relay {
+namespace outbox::inbox {
 
 class Subscription {
   public:
     using Time = transport::Clock::time_point;
 
-    Subscription(RelayBroker broker, transport::AmqpConsumer::Options options, LaneDisplay &display);
+    Subscription(relay::RelayBroker broker, transport::AmqpConsumer::Options options, relay::LaneDisplay &display);
 
     bool connected() const { return consumer_.has_value(); }
     bool connect_due() const
@@ -57,14 +57,14 @@ class Subscription {
     void watch_held_messages();
     void disconnect();
 
-    BrokerHosts hosts_;
+    relay::BrokerHosts hosts_;
     transport::AmqpConsumer::Options options_;
-    LaneDisplay &display_;
-    Backoff backoff_;
+    relay::LaneDisplay &display_;
+    relay::Backoff backoff_;
     Time connect_at_{};
     Time heartbeat_at_{};
     std::optional<transport::AmqpConsumer> consumer_;
-    std::optional<WaitSet> wait_set_;
+    std::optional<relay::WaitSet> wait_set_;
     std::vector<transport::Incoming> received_;
     bool buffer_full_ = false;
     std::vector<transport::Receipt> receipts_;
@@ -79,4 +79,4 @@ class Subscription {
     bool failed_ = false;
 };
 
-} // namespace outbox::relay
+} // namespace outbox::inbox

@@ -11,7 +11,7 @@ Job load_job(JobId id)
                scan_key, scan_after, scan_last
           FROM outbox.job WHERE job_id = $1)sql");
     const auto [json, relay_id, webhook_id, table, owner, filter, key, after, last] = select({id}).at(0);
-    const auto given = relay::options_of_json(json);
+    const auto given = pg::options_of_json(json);
     const Options options = OidIsValid(table) ? parse_backfill_options(given) : parse_replay_options(given);
     return {id, options, {relay_id, webhook_id}, table, owner, filter, key, after, last};
 }

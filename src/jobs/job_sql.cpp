@@ -29,7 +29,7 @@ class GivenOptions {
         if (!json_.starts_with('{'))
             throw pg::Error("options must be a JSON object", ERRCODE_INVALID_PARAMETER_VALUE,
                             R"(For example: {"max_rate": 1000}.)");
-        relay::with_sql_errors([&] { parse(relay::options_of_json(json_)); });
+        relay::with_sql_errors([&] { parse(pg::options_of_json(json_)); });
         relay::warn_of_likely_mistakes(json_);
     }
 

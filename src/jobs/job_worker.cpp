@@ -64,9 +64,9 @@ void for_each_absent_lane(int relay_id, F &&visit)
 
 class JobRunner {
   public:
-    explicit JobRunner(JobId id) : id_(id), due_(relay::notes::find_time(rate_note()).value_or(Clock::time_point{}))
+    explicit JobRunner(JobId id) : id_(id), due_(worker::notes::find_time(rate_note()).value_or(Clock::time_point{}))
     {
-        relay::notes::remove(rate_note());
+        worker::notes::remove(rate_note());
     }
 
     // Until a chunk has run in this turn, the size is that of the last turn.
@@ -78,7 +78,7 @@ class JobRunner {
     void prepare_to_yield() const
     {
         if (!stalled_since_)
-            relay::notes::add_time(rate_note(), due_);
+            worker::notes::add_time(rate_note(), due_);
     }
 
     // Returns when to call it again.
@@ -228,8 +228,8 @@ relay::End run_jobs()
                 due = std::min(due, runner.step());
             window_size = std::min(window_size, runner.window_size());
         }
-        relay::report_next_work(due);
-        if (relay::yield_requested()) {
+        worker::report_next_work(due);
+        if (worker::yield_requested()) {
             relay::own_slot().turn.last_chunk.window_size = window_size;
             for (const auto &[id, runner] : runners)
                 runner.prepare_to_yield();

@@ -21,7 +21,7 @@ Receiver::Receiver(int relay_id, WebhookId webhook_id) : relay_id_(relay_id), we
                     : pg::select<std::string>("SELECT options FROM outbox.relay WHERE relay_id = $1", {relay_id_});
     if (rows.empty())
         throw pg::Error(webhook_id_ ? "webhook was dropped" : "relay was dropped", ERRCODE_UNDEFINED_OBJECT);
-    const auto given = relay::options_of_json(std::get<0>(rows.front()));
+    const auto given = pg::options_of_json(std::get<0>(rows.front()));
     options_ =
         webhook_id_ ? webhook::parse_options(given) : webhook::Options{.filter = relay::parse_options(given).filter};
 }

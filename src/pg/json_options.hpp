@@ -3,9 +3,9 @@
 
 #include "base/option_grammar.hpp"
 
-namespace outbox::relay {
+namespace outbox::pg {
 
 // The members of a JSON object in key order, with their direct items. Values are in UTF-8. Throws pg::Error.
-std::vector<Option> options_of_json(const std::string &json);
+std::vector<relay::Option> options_of_json(const std::string &json);
 
-} // namespace outbox::relay
+} // namespace outbox::pg

@@ -104,10 +104,10 @@ try {
         const milliseconds pause = work_or_report();
         const auto until = Clock::now() + pause;
         const std::uint32_t changes = config_changes();
-        report_next_work(Clock::now() + rest_between_turns(source_.has_value(), pause));
+        worker::report_next_work(Clock::now() + rest_between_turns(source_.has_value(), pause));
         do {
             attend();
-            if (yield_requested())
+            if (worker::yield_requested())
                 return End::yielded;
             if (const auto left = std::chrono::ceil<milliseconds>(until - Clock::now()); left > 0ms)
                 wait_for_latch(std::min<milliseconds>(left, 1s).count(), source_ ? Wait::events : Wait::retry);

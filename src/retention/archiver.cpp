@@ -374,8 +374,8 @@ void outbox_archiver_main(Datum argument)
         relay::end_statements_on_stop();
         relay::act_as_log_owner();
         std::vector<int> busy;
-        relay::report_next_work(relay::Clock::now());
-        while (!relay::stop_requested() && !relay::yield_requested() && relay::archive_next(busy)) {
+        worker::report_next_work(relay::Clock::now());
+        while (!relay::stop_requested() && !worker::yield_requested() && relay::archive_next(busy)) {
             // The keeper truncates what is archived while the next slice is on its way.
             relay::wake_keeper(database);
         }

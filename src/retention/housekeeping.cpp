@@ -95,7 +95,7 @@ std::chrono::milliseconds Housekeeping::rest() const
 std::chrono::milliseconds Housekeeping::rest_between_turns() const
 {
     constexpr int looks_skipped = 30;
-    const bool has_unfinished_work = has_locked_slice_ || !notes::find(emitted_is_clean);
+    const bool has_unfinished_work = has_locked_slice_ || !worker::notes::find(emitted_is_clean);
     return has_unfinished_work ? rest() : looks_skipped * interval();
 }
 
@@ -105,8 +105,8 @@ void Housekeeping::keep()
         return;
     kept_at_ = Clock::now();
     truncate();
-    with_disk_reserve(DiskNeed::truncation, [&] { turn(); });
-    refill_disk_reserve();
+    worker::with_disk_reserve(worker::DiskNeed::truncation, [&] { turn(); });
+    worker::refill_disk_reserve();
     archive();
     forget_emitted();
     if (pg::settings::dead_retention > 0)
@@ -121,7 +121,7 @@ void Housekeeping::turn()
         log::repair_ring();
         turn = log::turn_ring();
     });
-    if (turn != log::Turn::no_slice_free || !notes::add("warned of no free slice", warning_interval))
+    if (turn != log::Turn::no_slice_free || !worker::notes::add("warned of no free slice", warning_interval))
         return;
     pg::call([] {
         ereport(WARNING, errmsg("outbox_relay: event log has no free slice"),
@@ -137,16 +137,16 @@ void Housekeeping::truncate()
     has_locked_slice_ = false;
     for (const int slice : slices) {
         const std::string is_locked = "locked slice " + std::to_string(slice);
-        if (notes::find(is_locked)) {
+        if (worker::notes::find(is_locked)) {
             has_locked_slice_ = true;
             continue;
         }
         try {
-            with_disk_reserve(DiskNeed::truncation, [&] { truncate(slice); });
+            worker::with_disk_reserve(worker::DiskNeed::truncation, [&] { truncate(slice); });
         } catch (const pg::Error &error) {
             if (!passes_by_itself(error))
                 throw;
-            notes::add(is_locked, lock_retry);
+            worker::notes::add(is_locked, lock_retry);
             has_locked_slice_ = true;
         }
     }
@@ -175,7 +175,7 @@ void Housekeeping::truncate(int slice)
     });
     if (!truncated)
         return;
-    notes::remove(emitted_is_clean);
+    worker::notes::remove(emitted_is_clean);
     for (const Loss &loss : losses)
         tell_of(loss);
 }
@@ -200,7 +200,7 @@ void Housekeeping::archive()
 void Housekeeping::forget_emitted()
 {
     const auto until = Clock::now() + 1s; // the keeper has other work
-    while (!notes::find(emitted_is_clean) && Clock::now() < until) {
+    while (!worker::notes::find(emitted_is_clean) && Clock::now() < until) {
         int deleted = 0;
         in_transaction("forgetting event ids", [&] {
             const auto rows =
@@ -212,7 +212,7 @@ void Housekeeping::forget_emitted()
             deleted = std::stoi(rows.front().front().value());
         });
         if (deleted < page)
-            notes::add(emitted_is_clean);
+            worker::notes::add(emitted_is_clean);
     }
 }
 

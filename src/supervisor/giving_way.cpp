@@ -11,7 +11,7 @@ extern "C" {
 #include "utils/timestamp.h"
 }
 
-namespace outbox::relay {
+namespace outbox::supervisor {
 
 namespace {
 
@@ -159,4 +159,4 @@ void detail::run_giving_way(void (*statement)(void *), void *context)
     }
 }
 
-} // namespace outbox::relay
+} // namespace outbox::supervisor

@@ -12,7 +12,7 @@
 
 #include <type_traits>
 
-namespace outbox::relay {
+namespace outbox::supervisor {
 
 namespace detail {
 void run_giving_way(void (*statement)(void *), void *context);
@@ -25,4 +25,4 @@ void run_giving_way(F &&statement)
     detail::run_giving_way([](void *context) { (*static_cast<std::remove_reference_t<F> *>(context))(); }, &statement);
 }
 
-} // namespace outbox::relay
+} // namespace outbox::supervisor

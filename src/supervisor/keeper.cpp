@@ -55,7 +55,7 @@ void detach(int, Datum slot)
 
 void warn_of_full_disk()
 {
-    if (notes::add("warned of a full disk", std::chrono::minutes(1)))
+    if (worker::notes::add("warned of a full disk", std::chrono::minutes(1)))
         pg::warn("outbox_relay: cannot clean up the log because the disk is full", "Free a few megabytes on the disk.");
 }
 
@@ -110,7 +110,7 @@ bool Keeper::attempt(F &&body)
         body();
         return true;
     } catch (const pg::Error &error) {
-        disk_full = is_disk_full(error);
+        disk_full = worker::is_disk_full(error);
         if (!passes_by_itself(error) && !disk_full)
             throw;
     }
@@ -123,7 +123,7 @@ bool Keeper::attempt(F &&body)
 void Keeper::learn()
 {
     own_slot().requested = false;
-    ignore_commits();
+    worker::ignore_commits();
     in_transaction("looking at the relays", [&] {
         const Oid extension = pg::call([] { return pg::extension_oid(); });
         const Oid known = std::exchange(own_slot().extension, extension);
@@ -155,10 +155,10 @@ bool Keeper::log_is_used() const
 {
     if (log_is_used_ && !awaits_default_relay())
         return true;
-    await_commits();
+    worker::await_commits();
     if (pg::query("SELECT FROM outbox.event LIMIT 1").empty())
         return false;
-    ignore_commits();
+    worker::ignore_commits();
     ensure_default_relay();
     return true;
 }
@@ -172,15 +172,15 @@ void Keeper::tidy()
         ids.append(std::to_string(relay.relay_id)).append(" ");
     constexpr const char *tidied = "relays when their progress was tidied";
     const std::uint64_t relays = std::hash<std::string>()(ids);
-    if (notes::find(tidied) == relays || has_dropped_lane(relays_))
+    if (worker::notes::find(tidied) == relays || has_dropped_lane(relays_))
         return;
     in_transaction("removing progress of dropped relays", [] { pg::query(delete_orphaned_progress); });
-    notes::add(tidied, notes::forever, relays);
+    worker::notes::add(tidied, worker::notes::forever, relays);
 }
 
 void Keeper::warn_of_foreign_relay(const Relay &relay)
 {
-    if (!notes::add(logged("the origin", relay)))
+    if (!worker::notes::add(logged("the origin", relay)))
         return;
     constexpr std::array details{"The original database may already have published its events.",
                                  "It would take messages away from the original database.",
@@ -203,7 +203,7 @@ void Keeper::warn_of_foreign_relay(const Relay &relay)
 void Keeper::warn_of_lock(const Relay &relay)
 {
     const bool changes = relay.lanes_change || relay.wanted_lanes != relay.lanes;
-    if (!changes || !notes::add(logged("a lock", relay)))
+    if (!changes || !worker::notes::add(logged("a lock", relay)))
         return;
     pg::call([&] {
         ereport(WARNING,
@@ -219,7 +219,7 @@ void Keeper::note_pause(const Relay &relay)
 {
     const std::string topic = logged("the pause", relay);
     if (!relay.pause) {
-        if (notes::remove(topic))
+        if (worker::notes::remove(topic))
             pg::call([&] {
                 ereport(LOG, errmsg("outbox_relay: %s \"%s\" was resumed", relay.noun(), relay.name.c_str()),
                         errdetail("Resumed by %s.", relay.resumed_by.c_str()));
@@ -227,7 +227,8 @@ void Keeper::note_pause(const Relay &relay)
         return;
     }
     const Pause &pause = *relay.pause;
-    if (notes::add(topic, notes::forever, std::hash<std::string>()(pause.by + pause.since + pause.reason))) {
+    if (worker::notes::add(topic, worker::notes::forever,
+                           std::hash<std::string>()(pause.by + pause.since + pause.reason))) {
         pg::call([&] {
             ereport(LOG, errmsg("outbox_relay: %s \"%s\" is paused", relay.noun(), relay.name.c_str()),
                     errdetail("By %s, since %s%s%s.", pause.by.c_str(), pause.since.c_str(),
@@ -315,7 +316,7 @@ End Keeper::run()
         }
         for (const Relay &relay : relays_)
             if (attempt([&] { settled &= tend(relay); })) {
-                notes::remove(logged("a lock", relay));
+                worker::notes::remove(logged("a lock", relay));
             } else {
                 settled = false;
                 warn_of_lock(relay);
@@ -328,11 +329,11 @@ End Keeper::run()
         set_resting_activity(anything_to_relay_ ? "looking after lanes and slices" : "waiting for the first event");
         // A keeper is always idle: what it waits for needs another process.
         constexpr std::chrono::milliseconds shortest_rest{2 * retry_interval};
-        report_next_work(Clock::now() +
-                         (settled ? std::max(housekeeping_.rest_between_turns(), shortest_rest) : shortest_rest));
+        worker::report_next_work(
+            Clock::now() + (settled ? std::max(housekeeping_.rest_between_turns(), shortest_rest) : shortest_rest));
         wait_for_latch(std::min<long>(settled ? watch_interval() : retry_interval, housekeeping_.rest().count()),
                        Wait::lanes);
-        if (yield_requested() && !stop_requested())
+        if (worker::yield_requested() && !stop_requested())
             return End::yielded;
     }
     stop_workers();

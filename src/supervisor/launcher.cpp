@@ -112,7 +112,7 @@ class Launcher {
     bool release_unknown_databases();
     bool wants_unknown_database();
 
-    WorkerStarter starter_;
+    supervisor::WorkerStarter starter_;
     std::set<Oid> databases_; // as the last scan found them
     std::set<Oid> looked_at_; // databases whose keeper was wanted once; what became of it is the keeper's business
     Clock::time_point next_scan_{};

@@ -10,7 +10,7 @@
 #include <tuple>
 #include <vector>
 
-namespace outbox::relay {
+namespace outbox::supervisor {
 
 constexpr std::chrono::milliseconds least_turn{200};
 constexpr std::chrono::seconds time_slice{2};
@@ -49,4 +49,4 @@ inline std::vector<std::size_t> choose_to_yield(std::vector<RunningWorker> worke
     return chosen;
 }
 
-} // namespace outbox::relay
+} // namespace outbox::supervisor

@@ -207,12 +207,12 @@ void on_utility(PlannedStmt *planned, const char *text, bool read_only_tree, Pro
             planned, text, keeps_tree, context, parameters, environment, receiver, completion);
     };
     if ((may_drop || updates_extension(statement)) && OidIsValid(pg::extension_oid()))
-        run_giving_way([&] { run(true); });
+        supervisor::run_giving_way([&] { run(true); });
     else
         run(read_only_tree);
 
     if (wakes_lanes)
-        wake_lanes({});
+        worker::wake_lanes({});
     if (restores)
         pg::entry(note_restore);
 }

@@ -6,7 +6,11 @@
 
 #include <set>
 
-namespace outbox::relay {
+namespace outbox::supervisor {
+
+using relay::LaneKind;
+using relay::WorkerKind;
+using relay::WorkerSlot;
 
 namespace {
 
@@ -41,7 +45,7 @@ struct Worker {
 // When a worker without a process has work.
 Time due_at(const WorkerSlot &entry)
 {
-    const Turn &turn = entry.turn;
+    const relay::Turn &turn = entry.turn;
     if (!turn.yielded_at || entry.requested || entry.has_events)
         return entry.not_before;
     const Time latest = *turn.yielded_at + (entry.missed_events ? rest_with_events : longest_rest);
@@ -52,14 +56,14 @@ BackgroundWorker describe(const WorkerSlot &entry)
 {
     const auto named = [](const std::string &kind, const std::string &suffix = {}) {
         const std::string type = "outbox_relay " + kind;
-        return describe_worker(("outbox_" + kind + "_main").c_str(), type.c_str(), type + suffix);
+        return relay::describe_worker(("outbox_" + kind + "_main").c_str(), type.c_str(), type + suffix);
     };
     const std::string name = std::string(" ").append(entry.name);
     switch (entry.key.kind) {
     case WorkerKind::keeper:
         return named("keeper");
     case WorkerKind::lane:
-        return entry.lane_kind != LaneKind::relay ? named(noun_of(entry.lane_kind), name)
+        return entry.lane_kind != LaneKind::relay ? named(relay::noun_of(entry.lane_kind), name)
                                                   : named("lane", name + "/" + std::to_string(entry.key.shard));
     case WorkerKind::archiver:
         return named("archiver");
@@ -75,7 +79,7 @@ bool start(const Worker &worker)
     BackgroundWorker description = describe(*worker.entry);
     description.bgw_main_arg = Int32GetDatum(worker.slot);
     description.bgw_notify_pid = MyProcPid;
-    std::memcpy(description.bgw_extra, &worker.entry->key, sizeof(WorkerKey));
+    std::memcpy(description.bgw_extra, &worker.entry->key, sizeof(relay::WorkerKey));
     if (!pg::call([&] { return RegisterDynamicBackgroundWorker(&description, nullptr); }))
         return false;
     worker.entry->started_at = Clock::now();
@@ -94,8 +98,8 @@ bool needs_spare_process(const Worker &worker, Time now)
 bool serves_older_catalog()
 {
     bool found = false;
-    for_each_slot(WorkerKind::keeper, InvalidOid,
-                  [&](const WorkerSlot &keeper, int) { found |= keeper.prefers_to_stay; });
+    relay::for_each_slot(WorkerKind::keeper, InvalidOid,
+                         [&](const WorkerSlot &keeper, int) { found |= keeper.prefers_to_stay; });
     return found;
 }
 
@@ -123,7 +127,7 @@ void WorkerStarter::refresh_limit(Time now)
 {
     if (now < limit_expires_at_)
         return;
-    limit_ = available_processes() + (serves_older_catalog() ? spare_processes() : 0);
+    limit_ = worker::available_processes() + (serves_older_catalog() ? worker::spare_processes() : 0);
     limit_expires_at_ = now + limit_lifetime;
 }
 
@@ -131,13 +135,13 @@ void WorkerStarter::refresh_limit(Time now)
 WorkerStarter::Census WorkerStarter::take_census(Time now) const
 {
     std::set<Oid> held;
-    for_each_slot(WorkerKind::keeper, InvalidOid, [&](const WorkerSlot &keeper, int) {
+    relay::for_each_slot(WorkerKind::keeper, InvalidOid, [&](const WorkerSlot &keeper, int) {
         if (keeper.held_by != 0)
             held.insert(keeper.key.database);
     });
     Census census;
     std::vector<Worker> others;
-    for_each_worker(InvalidOid, [&](WorkerSlot &entry, int slot) {
+    relay::for_each_worker(InvalidOid, [&](WorkerSlot &entry, int slot) {
         if (entry.occupies_process())
             census.running.push_back(&entry);
         else if (entry.enabled && !held.contains(entry.key.database))
@@ -171,7 +175,7 @@ void WorkerStarter::start_waiting_workers(Census &census) const
 void WorkerStarter::make_room(const Census &census, Time now)
 {
     // A start has failed below the limit. Unless a worker is just exiting, parallel queries have taken the rest.
-    if (census.used() < limit_ && now - last_detached_at() > exit_time)
+    if (census.used() < limit_ && now - relay::last_detached_at() > exit_time)
         limit_ = census.used();
     const std::span<const Worker> waiting = census.still_waiting();
     ask_to_yield(census, static_cast<int>(waiting.size()) + census.used() - limit_, now);
@@ -203,7 +207,7 @@ void WorkerStarter::ask_to_yield(const Census &census, int wanted, Time now) con
     }
     for (const std::size_t i : choose_to_yield(std::move(candidates), wanted, now)) {
         census.running[i]->turn.asked_to_yield_at = now;
-        wake_worker(*census.running[i]);
+        relay::wake_worker(*census.running[i]);
     }
 }
 
@@ -220,7 +224,7 @@ Time WorkerStarter::run()
     const Time now = Clock::now();
     refresh_limit(now);
     {
-        const RegistryLock lock;
+        const relay::RegistryLock lock;
         Census census = take_census(now);
         start_waiting_workers(census);
         if (census.still_waiting().empty() && census.used() <= limit_)
@@ -238,10 +242,10 @@ void WorkerStarter::warn_of_shortage(Time now)
         return;
     int workers = 0;
     {
-        const RegistryLock lock;
-        workers = workers_needed_except(InvalidOid);
+        const relay::RegistryLock lock;
+        workers = worker::workers_needed_except(InvalidOid);
     }
-    const int needed = processes_for(std::max(workers, 1));
+    const int needed = worker::processes_for(std::max(workers, 1));
     if (needed <= max_worker_processes || (needed == warned_of_ && now - warned_at_ < warning_interval))
         return;
     warned_of_ = needed;
@@ -255,4 +259,4 @@ void WorkerStarter::warn_of_shortage(Time now)
     });
 }
 
-} // namespace outbox::relay
+} // namespace outbox::supervisor

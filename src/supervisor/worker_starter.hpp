@@ -13,7 +13,9 @@
 
 #include "worker/registry.hpp"
 
-namespace outbox::relay {
+namespace outbox::supervisor {
+
+using relay::Clock;
 
 class WorkerStarter {
   public:
@@ -37,4 +39,4 @@ class WorkerStarter {
     Clock::time_point warned_at_{};
 };
 
-} // namespace outbox::relay
+} // namespace outbox::supervisor

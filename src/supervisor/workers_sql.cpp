@@ -9,7 +9,11 @@ OUTBOX_SQL_FUNCTION(outbox_workers)
 OUTBOX_SQL_FUNCTION(outbox_lanes_without_transform)
 OUTBOX_SQL_FUNCTION(outbox_wake_workers)
 
-namespace outbox::relay {
+namespace outbox::supervisor {
+
+using relay::LaneKind;
+using relay::WorkerKind;
+using relay::WorkerSlot;
 
 namespace {
 
@@ -19,8 +23,8 @@ pg::Row describe(const WorkerSlot &entry, int processes)
     const bool is_lane = entry.key.kind == WorkerKind::lane;
     pg::Value waited;
     if (const auto since = entry.turn.waiting_since; since && !entry.occupies_process())
-        waited = std::to_string((Clock::now() - *since) / std::chrono::milliseconds(1)) + " ms";
-    return {entry.lane_kind != LaneKind::relay ? noun_of(entry.lane_kind)
+        waited = std::to_string((relay::Clock::now() - *since) / std::chrono::milliseconds(1)) + " ms";
+    return {entry.lane_kind != LaneKind::relay ? relay::noun_of(entry.lane_kind)
                                                : kinds.at(static_cast<std::size_t>(entry.key.kind)),
             is_lane ? pg::Value(entry.name) : std::nullopt,
             is_lane && entry.lane_kind == LaneKind::relay ? pg::Value(std::to_string(entry.key.shard)) : std::nullopt,
@@ -31,11 +35,11 @@ pg::Row describe(const WorkerSlot &entry, int processes)
 
 std::vector<pg::Row> list_workers()
 {
-    const int overhead = processes_for(0);
+    const int overhead = worker::processes_for(0);
     std::vector<pg::Row> rows;
-    const RegistryLock lock;
-    const int processes = overhead + std::max(workers_needed_except(InvalidOid), 1);
-    for_each_worker(MyDatabaseId, [&](const WorkerSlot &entry, int) {
+    const relay::RegistryLock lock;
+    const int processes = overhead + std::max(worker::workers_needed_except(InvalidOid), 1);
+    relay::for_each_worker(MyDatabaseId, [&](const WorkerSlot &entry, int) {
         if (entry.enabled)
             rows.push_back(describe(entry, processes));
     });
@@ -45,8 +49,8 @@ std::vector<pg::Row> list_workers()
 std::vector<pg::Row> list_lanes_without_transform()
 {
     std::vector<pg::Row> rows;
-    const RegistryLock lock;
-    for_each_slot(WorkerKind::lane, MyDatabaseId, [&](const WorkerSlot &entry, int) {
+    const relay::RegistryLock lock;
+    relay::for_each_slot(WorkerKind::lane, MyDatabaseId, [&](const WorkerSlot &entry, int) {
         if (entry.lacks_transform)
             rows.push_back({entry.name, std::to_string(entry.key.shard)});
     });
@@ -67,16 +71,16 @@ Datum return_rows(FunctionCallInfo fcinfo, std::vector<pg::Row> (*list)())
 
 } // namespace
 
-} // namespace outbox::relay
+} // namespace outbox::supervisor
 
 Datum outbox_workers(PG_FUNCTION_ARGS)
 {
-    return outbox::relay::return_rows(fcinfo, outbox::relay::list_workers);
+    return outbox::supervisor::return_rows(fcinfo, outbox::supervisor::list_workers);
 }
 
 Datum outbox_lanes_without_transform(PG_FUNCTION_ARGS)
 {
-    return outbox::relay::return_rows(fcinfo, outbox::relay::list_lanes_without_transform);
+    return outbox::supervisor::return_rows(fcinfo, outbox::supervisor::list_lanes_without_transform);
 }
 
 Datum outbox_wake_workers(PG_FUNCTION_ARGS)

@@ -2,7 +2,7 @@
 
 #include "worker/registry.hpp"
 
-namespace outbox::relay {
+namespace outbox::worker {
 
 namespace {
 
@@ -40,11 +40,11 @@ class IgnoredKinds {
 
 IgnoredKinds *ignored; // by lane slot
 
-void notify(WorkerSlot &entry, bool is_wanted)
+void notify(relay::WorkerSlot &entry, bool is_wanted)
 {
     if (is_wanted && entry.sleeping.exchange(false)) {
         entry.has_events = true;
-        wake_worker(entry);
+        relay::wake_worker(entry);
     } else if (!entry.missed_events) {
         entry.missed_events = true;
     }
@@ -55,14 +55,15 @@ void notify(WorkerSlot &entry, bool is_wanted)
 pg::SharedArea ignored_kinds_area()
 {
     const auto attach = [](void *memory, bool, LWLockPadded *) { ignored = static_cast<IgnoredKinds *>(memory); };
-    return {"outbox_relay ignored kinds", mul_size(sizeof(IgnoredKinds), static_cast<Size>(registry_capacity())),
+    return {"outbox_relay ignored kinds", mul_size(sizeof(IgnoredKinds), static_cast<Size>(relay::registry_capacity())),
             attach, 0};
 }
 
 void wake_lanes(std::span<const std::uint32_t> kinds)
 {
-    for_each_slot(WorkerKind::keeper, MyDatabaseId, [](WorkerSlot &entry, int) { notify(entry, true); });
-    for_each_slot(WorkerKind::lane, MyDatabaseId, [&](WorkerSlot &entry, int slot) {
+    relay::for_each_slot(relay::WorkerKind::keeper, MyDatabaseId,
+                         [](relay::WorkerSlot &entry, int) { notify(entry, true); });
+    relay::for_each_slot(relay::WorkerKind::lane, MyDatabaseId, [&](relay::WorkerSlot &entry, int slot) {
         const auto is_ignored = [&](std::uint32_t kind) { return ignored[slot].contains(kind); };
         notify(entry, kinds.empty() || !std::ranges::all_of(kinds, is_ignored));
     });
@@ -70,14 +71,14 @@ void wake_lanes(std::span<const std::uint32_t> kinds)
 
 void await_commits()
 {
-    WorkerSlot &own = own_slot();
+    relay::WorkerSlot &own = relay::own_slot();
     own.has_events = own.missed_events = false;
     own.sleeping = true;
 }
 
 void ignore_commits()
 {
-    WorkerSlot &own = own_slot();
+    relay::WorkerSlot &own = relay::own_slot();
     own.sleeping = false;
     own.has_events = own.missed_events = false;
 }
@@ -92,4 +93,4 @@ void ignore_kind(int slot, std::uint32_t kind)
     ignored[slot].add(kind);
 }
 
-} // namespace outbox::relay
+} // namespace outbox::worker

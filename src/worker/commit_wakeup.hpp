@@ -9,7 +9,7 @@
 
 #include <span>
 
-namespace outbox::relay {
+namespace outbox::worker {
 
 pg::SharedArea ignored_kinds_area();
 
@@ -25,4 +25,4 @@ void ignore_commits();
 void use_filter(int slot, std::size_t filter_hash);
 void ignore_kind(int slot, std::uint32_t kind);
 
-} // namespace outbox::relay
+} // namespace outbox::worker

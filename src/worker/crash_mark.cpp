@@ -103,8 +103,8 @@ void outlive_crashes()
     const WorkerSlot &own = own_slot();
     // A lane that takes turns may never keep one process for that long.
     static const Clock::time_point first_turn_at = [&] {
-        const Clock::time_point time = notes::find_time("first turn").value_or(own.attached_at);
-        notes::add_time("first turn", time);
+        const Clock::time_point time = worker::notes::find_time("first turn").value_or(own.attached_at);
+        worker::notes::add_time("first turn", time);
         return time;
     }();
     if (forgotten || Clock::now() - first_turn_at < well_after)

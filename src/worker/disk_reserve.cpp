@@ -8,7 +8,7 @@ extern "C" {
 #include "catalog/pg_tablespace_d.h"
 }
 
-namespace outbox::relay {
+namespace outbox::worker {
 
 namespace {
 
@@ -57,4 +57,4 @@ bool spend_disk_reserve(DiskNeed need)
     return !failed;
 }
 
-} // namespace outbox::relay
+} // namespace outbox::worker

@@ -5,7 +5,7 @@
 
 #include "pg/guard.hpp"
 
-namespace outbox::relay {
+namespace outbox::worker {
 
 // Each use leaves enough of the reserve for the next ones.
 enum class DiskNeed { delivery, last_record, truncation };
@@ -34,4 +34,4 @@ void with_disk_reserve(DiskNeed need, F &&transaction)
         }
 }
 
-} // namespace outbox::relay
+} // namespace outbox::worker

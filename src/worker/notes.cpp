@@ -4,7 +4,9 @@
 
 #include <map>
 
-namespace outbox::relay::notes {
+namespace outbox::worker::notes {
+
+using relay::Clock;
 
 namespace {
 
@@ -14,7 +16,7 @@ struct Note {
 };
 
 struct SharedNote {
-    const WorkerSlot *owner; // null: unused
+    const relay::WorkerSlot *owner; // null: unused
     std::size_t topic;
     Note note;
 };
@@ -81,7 +83,7 @@ pg::SharedArea shared_area()
     return {"outbox_relay notes", capacity * sizeof(SharedNote), attach};
 }
 
-void hand_over(const WorkerSlot &slot)
+void hand_over(const relay::WorkerSlot &slot)
 {
     remove_expired(Clock::now());
     auto next = own.begin();
@@ -96,7 +98,7 @@ void hand_over(const WorkerSlot &slot)
     }
 }
 
-void take_over(const WorkerSlot &slot)
+void take_over(const relay::WorkerSlot &slot)
 {
     const bool is_next_turn = slot.turn.yielded_at.has_value();
     for (SharedNote &place : shared) {
@@ -108,4 +110,4 @@ void take_over(const WorkerSlot &slot)
     }
 }
 
-} // namespace outbox::relay::notes
+} // namespace outbox::worker::notes

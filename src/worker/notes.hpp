@@ -15,10 +15,10 @@ struct SharedArea;
 }
 
 namespace outbox::relay {
-
 struct WorkerSlot;
+}
 
-namespace notes {
+namespace outbox::worker::notes {
 
 using Duration = std::chrono::steady_clock::duration;
 constexpr Duration forever = Duration::max();
@@ -35,9 +35,7 @@ std::optional<std::chrono::steady_clock::time_point> find_time(std::string_view 
 
 pg::SharedArea shared_area();
 // Under the registry's lock, when a worker yields and when one starts.
-void hand_over(const WorkerSlot &slot);
-void take_over(const WorkerSlot &slot);
+void hand_over(const relay::WorkerSlot &slot);
+void take_over(const relay::WorkerSlot &slot);
 
-} // namespace notes
-
-} // namespace outbox::relay
+} // namespace outbox::worker::notes

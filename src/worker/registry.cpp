@@ -294,7 +294,7 @@ std::optional<WorkerKey> attach_worker(WorkerKind kind, int slot)
     const WorkerSlot *keeper = keeper_of(entry.key.database);
     if (keeper == nullptr || keeper->held_by != 0)
         return std::nullopt;
-    notes::take_over(entry);
+    worker::notes::take_over(entry);
     attached = &entry;
     entry.pid = MyProcPid;
     entry.proc_number = pg::compat::my_proc_number();
@@ -321,7 +321,7 @@ void detach_worker(WorkerKind kind, int slot, End end)
         const RegistryLock guard;
         note_end(entry, end);
         if (end == End::yielded)
-            notes::hand_over(entry);
+            worker::notes::hand_over(entry);
         registry->last_detached_at = Clock::now();
         if (is_keeper && end == End::obsolete && !entry.requested)
             release_slots(database);

@@ -6,7 +6,7 @@ extern "C" {
 #include "storage/proc.h"
 }
 
-namespace outbox::relay {
+namespace outbox::worker {
 
 namespace {
 
@@ -31,7 +31,7 @@ int processes_of_others()
 
 void report_next_work(Clock::time_point time)
 {
-    Turn &turn = own_slot().turn;
+    relay::Turn &turn = relay::own_slot().turn;
     const auto now = Clock::now();
     turn.next_work = time;
     if (time <= now + shortest_idle_time)
@@ -44,18 +44,18 @@ void report_next_work(Clock::time_point time)
 
 bool is_idle()
 {
-    return own_slot().turn.idle_since.load() != Clock::time_point{};
+    return relay::own_slot().turn.idle_since.load() != Clock::time_point{};
 }
 
 bool yield_requested()
 {
-    return own_slot().turn.asked_to_yield_at.load() != Clock::time_point{};
+    return relay::own_slot().turn.asked_to_yield_at.load() != Clock::time_point{};
 }
 
 void forbid_turn_before(Clock::time_point time)
 {
-    const RegistryLock lock;
-    own_slot().not_before = time;
+    const relay::RegistryLock lock;
+    relay::own_slot().not_before = time;
 }
 
 int spare_processes()
@@ -73,7 +73,7 @@ int available_processes()
 int workers_needed_except(Oid database)
 {
     int needed = 0;
-    for_each_slot(WorkerKind::keeper, InvalidOid, [&](const WorkerSlot &keeper, int) {
+    relay::for_each_slot(relay::WorkerKind::keeper, InvalidOid, [&](const relay::WorkerSlot &keeper, int) {
         needed += keeper.key.database == database ? 0 : keeper.workers_needed;
     });
     return needed;
@@ -86,4 +86,4 @@ int processes_for(int workers)
     return workers + own_launcher + logical_launcher + spare_processes() + processes_of_others();
 }
 
-} // namespace outbox::relay
+} // namespace outbox::worker

@@ -7,7 +7,9 @@
 
 #include "worker/registry.hpp"
 
-namespace outbox::relay {
+namespace outbox::worker {
+
+using relay::Clock;
 
 // In a worker, once per round of its loop. It is not asked to yield before the first call.
 void report_next_work(Clock::time_point time);
@@ -28,4 +30,4 @@ int workers_needed_except(Oid database);
 // The value of max_worker_processes at which so many workers need not take turns.
 int processes_for(int workers);
 
-} // namespace outbox::relay
+} // namespace outbox::worker

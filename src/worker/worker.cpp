@@ -250,7 +250,7 @@ StatementLimit::~StatementLimit()
 
 void warn_of_max_lanes(const char *what)
 {
-    if (!notes::add("warned of max_lanes", std::chrono::minutes(1)))
+    if (!worker::notes::add("warned of max_lanes", std::chrono::minutes(1)))
         return;
     pg::call([&] {
         ereport(WARNING, errcode(ERRCODE_CONFIGURATION_LIMIT_EXCEEDED),

@@ -33,7 +33,7 @@ std::vector<relay::Option> options_of(const std::string &text)
 
 const std::array<std::function<void(const std::string &)>, 10> parsers{
     [](const std::string &text) { relay::parse_options(options_of(text)); },
-    [](const std::string &text) { relay::parse_inbox_options(options_of(text)); },
+    [](const std::string &text) { inbox::parse_inbox_options(options_of(text)); },
     [](const std::string &text) { relay::parse_server_options(options_of(text), {}); },
     [](const std::string &text) { relay::parse_mapping_options(options_of(text)); },
     [](const std::string &text) { relay::declare_options("queue", {}, options_of(text)); },

@@ -2,7 +2,7 @@
 
 #include <gtest/gtest.h>
 
-namespace outbox::relay {
+namespace outbox::supervisor {
 namespace {
 
 using namespace std::chrono_literals;
@@ -35,4 +35,4 @@ TEST(TurnPolicy, ABusyWorkerIsNotInterruptedIfAnIdleOneWillSoonYield)
 }
 
 } // namespace
-} // namespace outbox::relay
+} // namespace outbox::supervisor

@@ -67,7 +67,7 @@ constexpr relay::KnownOption<Adoption> known_options[] = {
 
 void configure_adoption(Adoption &adoption, const std::string &options)
 {
-    relay::set_options(known_options, relay::options_of_json(options), adoption);
+    relay::set_options(known_options, pg::options_of_json(options), adoption);
     const ColumnMap &map = adoption.map;
     if ((adoption.has_pending_status || map.processed_status != nullptr) &&
         (!adoption.has_pending_status || map.processed_status == nullptr || map.columns[ColumnMap::status] == nullptr))

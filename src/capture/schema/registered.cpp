@@ -25,6 +25,8 @@ namespace outbox::capture {
 
 namespace {
 
+using schema::Validator;
+
 const char *from_utf8(const std::string &text)
 {
     return pstrdup(pg_any_to_server(text.c_str(), static_cast<int>(text.size()), PG_UTF8));

@@ -4,7 +4,7 @@
 #include "base/module.hpp"
 #include "capture/schema/compiler.hpp"
 
-namespace outbox {
+namespace outbox::schema {
 
 namespace {
 
@@ -13,18 +13,18 @@ constexpr std::size_t max_payload_kilobytes = 4096;
 class CompiledSchema : public Validator {
   public:
     CompiledSchema(std::string_view text, const Host &host)
-        : host_(host), document_(schema::parse(text, max_schema_kilobytes)), compiled_(document_, host)
+        : host_(host), document_(parse(text, max_schema_kilobytes)), compiled_(document_, host)
     {
     }
 
     std::optional<Violation> validate(std::string_view document) const override
     try {
-        const schema::Json payload = schema::parse(document, max_payload_kilobytes);
-        schema::Run quick(host_, false);
-        if (schema::Visit::validate(compiled_.root(), payload, quick))
+        const Json payload = parse(document, max_payload_kilobytes);
+        Run quick(host_, false);
+        if (Visit::validate(compiled_.root(), payload, quick))
             return std::nullopt;
-        schema::Run explaining(host_, true);
-        schema::Visit::validate(compiled_.root(), payload, explaining);
+        Run explaining(host_, true);
+        Visit::validate(compiled_.root(), payload, explaining);
         const auto &[path, reason] = explaining.violation;
         return Violation{path.empty() ? "/" : path, reason};
     } catch (const std::invalid_argument &limit) {
@@ -35,8 +35,8 @@ class CompiledSchema : public Validator {
 
   private:
     Host host_;
-    schema::Json document_;
-    schema::Compiler compiled_;
+    Json document_;
+    Compiler compiled_;
 };
 
 } // namespace
@@ -46,4 +46,4 @@ OUTBOX_MODULE_EXPORT Validator *OUTBOX_MODULE_ENTRY(std::string_view schema, con
     return new CompiledSchema(schema, host);
 }
 
-} // namespace outbox
+} // namespace outbox::schema

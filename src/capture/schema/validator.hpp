@@ -5,7 +5,7 @@
 #include <string>
 #include <string_view>
 
-namespace outbox {
+namespace outbox::schema {
 
 class Validator {
   public:
@@ -33,4 +33,4 @@ class Validator {
     virtual bool ignores_keywords() const = 0;
 };
 
-} // namespace outbox
+} // namespace outbox::schema

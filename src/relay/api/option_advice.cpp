@@ -42,7 +42,7 @@ void check_list(const Option &option, std::string_view foreign_wildcards)
 
 void warn_of_likely_mistakes(const std::string &json, const std::string &exchange_type)
 {
-    for (const Option &option : options_of_json(json)) {
+    for (const Option &option : pg::options_of_json(json)) {
         if (is_one_of(option.key, {"event_types", "entities", "initiator_types"}))
             check_list(option, "#%");
         else if (option.key == "binding_keys" && is_one_of(exchange_type, {"fanout", "headers"}) &&

@@ -57,11 +57,11 @@ void check_protocol(const Protocol &protocol, const RelayOptions &options, const
 // json: an object without nulls. Before it is stored: what is, everybody reads.
 RelayOptions require_valid_options(const std::string &json)
 {
-    RelayOptions options = with_sql_errors([&] { return parse_options(options_of_json(json)); });
+    RelayOptions options = with_sql_errors([&] { return parse_options(pg::options_of_json(json)); });
     if (options.kind == RelayKind::webhooks)
         refuse_webhook_relay();
     if (!options.server.empty())
-        with_sql_errors([&] { check_protocol(require_server(options.server), options, options_of_json(json)); });
+        with_sql_errors([&] { check_protocol(require_server(options.server), options, pg::options_of_json(json)); });
     return options;
 }
 
@@ -130,7 +130,7 @@ void warn_of_unused_default()
 
 void require_object(const std::string &options)
 {
-    (void)options_of_json(options);
+    (void)pg::options_of_json(options);
 }
 
 std::string merge_options(const std::string &options, const std::string &changes)

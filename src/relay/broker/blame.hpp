@@ -22,7 +22,7 @@ class Blame {
     {
         alone_.reset();
         if (outcome.kind == transport::Outcome::Kind::confirmed && std::exchange(blamed_, false))
-            notes::remove(blamed_note);
+            worker::notes::remove(blamed_note);
     }
     void connected() { alone_.reset(); }
 
@@ -32,13 +32,13 @@ class Blame {
         if (!alone_)
             return std::nullopt;
         const bool is_new_suspect =
-            notes::add(suspect_note, notes::forever, std::hash<std::string>()(alone_->message_id));
-        const std::uint64_t failures = is_new_suspect ? 1 : notes::find(failures_note).value_or(0) + 1;
-        notes::add(failures_note, notes::forever, failures);
+            worker::notes::add(suspect_note, worker::notes::forever, std::hash<std::string>()(alone_->message_id));
+        const std::uint64_t failures = is_new_suspect ? 1 : worker::notes::find(failures_note).value_or(0) + 1;
+        worker::notes::add(failures_note, worker::notes::forever, failures);
         if (failures < failures_to_blame)
             return std::nullopt;
         // A broker that fails on every message must not dead-letter the whole backlog.
-        notes::add(blamed_note);
+        worker::notes::add(blamed_note);
         using Kind = transport::Outcome::Kind;
         return transport::Outcome{std::exchange(blamed_, true) ? Kind::refused : Kind::unfit, alone_->token, problem,
                                   hint};
@@ -54,8 +54,9 @@ class Blame {
         std::string message_id;
         transport::Token token;
     };
-    std::optional<Sent> alone_;                          // the message in flight, if it has always been the only one
-    bool blamed_ = notes::find(blamed_note).has_value(); // a message was dead-lettered, and none was confirmed since
+    std::optional<Sent> alone_; // the message in flight, if it has always been the only one
+    bool blamed_ =
+        worker::notes::find(blamed_note).has_value(); // a message was dead-lettered, and none was confirmed since
 };
 
 } // namespace outbox::relay

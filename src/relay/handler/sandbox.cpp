@@ -63,7 +63,7 @@ bool is_ignored(const char *setting)
 // As at login, an invalid setting is skipped. Only the first transaction of the worker warns of it.
 void apply_role_settings(Oid role)
 {
-    const int level = pg::entry([] { return notes::add("warned of role settings"); }) ? WARNING : DEBUG1;
+    const int level = pg::entry([] { return worker::notes::add("warned of role settings"); }) ? WARNING : DEBUG1;
     Relation catalog = table_open(DbRoleSettingRelationId, AccessShareLock);
     for (const Oid database : {InvalidOid, MyDatabaseId})
         for (const Datum setting : settings_of(catalog, database, role)) {

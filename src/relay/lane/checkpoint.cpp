@@ -65,12 +65,12 @@ LanePlace load_place(const LaneIdentity &identity)
             place.progress_recorded = progress->timeline == log::current_timeline();
         }
     });
-    if (!place.progress_recorded && notes::add("logged the earlier timeline"))
+    if (!place.progress_recorded && worker::notes::add("logged the earlier timeline"))
         say_restored(identity, place.progress);
     return place;
 }
 
-bool record(const LaneIdentity &identity, LanePlace &place, DiskNeed need)
+bool record(const LaneIdentity &identity, LanePlace &place, worker::DiskNeed need)
 {
     bool all = false;
     bool some = false;
@@ -81,7 +81,7 @@ bool record(const LaneIdentity &identity, LanePlace &place, DiskNeed need)
         if (some)
             write_place(identity, place, all);
     };
-    with_disk_reserve(need, [&] { in_transaction("recording progress", write); });
+    worker::with_disk_reserve(need, [&] { in_transaction("recording progress", write); });
     if (some)
         mark_recorded(place, all);
     return all;
@@ -120,10 +120,10 @@ void Checkpoint::write()
     const bool is_last = ledger_.claims().unsettled() == 0 && !position_.open;
     try {
         const bool wrote_all =
-            record(lane_.identity, lane_.place, is_last ? DiskNeed::last_record : DiskNeed::delivery);
+            record(lane_.identity, lane_.place, is_last ? worker::DiskNeed::last_record : worker::DiskNeed::delivery);
         obstacle_ = wrote_all ? Obstacle::none : Obstacle::lock;
     } catch (const pg::Error &error) {
-        if (!is_disk_full(error))
+        if (!worker::is_disk_full(error))
             throw;
         obstacle_ = Obstacle::full_disk;
     }

@@ -14,7 +14,7 @@ LanePlace load_place(const LaneIdentity &identity);
 // Records the progress and the changes of parked events, in one transaction that does not wait for the flush: so an
 // event is passed only where it is stored as parked. False: somebody is changing the parked events, so their changes
 // are yet to be recorded. Throws pg::Error, Gone.
-bool record(const LaneIdentity &identity, LanePlace &place, DiskNeed need);
+bool record(const LaneIdentity &identity, LanePlace &place, worker::DiskNeed need);
 
 class Checkpoint {
   public:

@@ -144,9 +144,9 @@ End Lane::run()
         } catch (const Busy &error) {
             retry = {.problem = error.what(), .delay = first_backoff}; // nothing announces the end of that transaction
         } catch (const std::exception &error) {
-            if (!is_disk_full(error))
+            if (!worker::is_disk_full(error))
                 retry = context_.destination->failed(error, context_.display.lease_age());
-            else if (!spend_disk_reserve(DiskNeed::delivery))
+            else if (!worker::spend_disk_reserve(worker::DiskNeed::delivery))
                 retry = {.problem = error.what()};
         }
         record_place();
@@ -168,7 +168,7 @@ void Lane::record_place()
         return;
     std::string problem;
     try {
-        record(context_.identity, context_.place, DiskNeed::last_record);
+        record(context_.identity, context_.place, worker::DiskNeed::last_record);
     } catch (const pg::Error &error) {
         problem = error.what();
     }
@@ -202,10 +202,10 @@ void Lane::rest(Backoff::Duration duration, Clock::time_point next_turn)
 {
     const auto until = Clock::now() + duration;
     const std::uint32_t reclaims = lane_entry(context_.slot).reclaim_requests;
-    ignore_commits();
-    report_next_work(next_turn);
+    worker::ignore_commits();
+    worker::report_next_work(next_turn);
     while (!stop_requested() && Clock::now() < until) {
-        yielded_ = yield_requested() && (context_.place.recorded() || context_.place.uncommitted);
+        yielded_ = worker::yield_requested() && (context_.place.recorded() || context_.place.uncommitted);
         if (yielded_)
             return;
         const auto left = std::chrono::ceil<std::chrono::milliseconds>(until - Clock::now());

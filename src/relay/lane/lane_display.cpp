@@ -93,7 +93,8 @@ void LaneDisplay::error(const std::string &utf8_message, const std::string &hint
     const std::string message = for_display(utf8_message);
     copy_text(stats_.last_error, message);
     stats_.last_error_at = GetCurrentTimestamp();
-    if (!notes::add("last logged error", repeat_error_after, std::hash<std::string>()(topic.empty() ? message : topic)))
+    if (!worker::notes::add("last logged error", repeat_error_after,
+                            std::hash<std::string>()(topic.empty() ? message : topic)))
         return;
     pg::call([&] {
         ereport(WARNING, errmsg("outbox_relay: %s: %s", name_.c_str(), message.c_str()),

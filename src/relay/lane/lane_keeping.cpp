@@ -118,8 +118,8 @@ void show_crashes(int slot, const Relay &relay, int lane, const Crashes &crashes
     stats::show_failing(slot, ("crashed " + std::to_string(count) + " times in a row: is started again at " + next +
                                ", or when the relay is paused and resumed")
                                   .c_str());
-    if (!notes::add("logged crashes of slot " + std::to_string(slot), well_after,
-                    static_cast<std::uint64_t>(crashes.last_at)))
+    if (!worker::notes::add("logged crashes of slot " + std::to_string(slot), well_after,
+                            static_cast<std::uint64_t>(crashes.last_at)))
         return;
     pg::call([&] {
         ereport(WARNING,

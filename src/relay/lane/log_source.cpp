@@ -16,7 +16,7 @@ namespace settings = pg::settings;
 LogSource::LogSource(LaneContext &lane, Ledger &ledger, Intake &intake)
     : lane_(lane), ledger_(ledger), intake_(intake), reader_(lane.place.progress.position, lane.config.limit)
 {
-    use_filter(lane.slot, lane.config.options.filter.hash());
+    worker::use_filter(lane.slot, lane.config.options.filter.hash());
 }
 
 // Outstanding events are reread in any case, because no parked event is retried before them.
@@ -52,7 +52,7 @@ bool LogSource::filter_is_current()
 
 bool LogSource::read(std::size_t room)
 {
-    await_commits();
+    worker::await_commits();
     const Now now = Now::read();
     const log::WindowReader::Limits limits{static_cast<std::int64_t>(room), settings::kilobytes(settings::batch_bytes)};
     // The reader advances only after its claims are added: an error in between would skip a chunk.
@@ -76,8 +76,8 @@ bool LogSource::read(std::size_t room)
             else
                 filtered.add(event.id, event.event_type);
             if (!passes)
-                ignore_kind(lane_.slot,
-                            log::kind_of(event.event_type, event.entity_type.value_or(""), event.initiator_type));
+                worker::ignore_kind(
+                    lane_.slot, log::kind_of(event.event_type, event.entity_type.value_or(""), event.initiator_type));
         });
         if (filtered.total() > 0 && !filter_is_current())
             lane_.changes_seen = config_changes() - 1; // a direct UPDATE announces nothing

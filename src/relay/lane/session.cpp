@@ -80,15 +80,16 @@ SessionEnd Session::loop()
         checkpoint_.write_if_due(now.steady);
         if (log_.reader().at_limit() && claims_.unsettled() == 0 && lane_.place.recorded())
             throw Dismissed("everything up to the change of the number of lanes is settled");
-        report_next_work(next_work(now));
+        worker::report_next_work(next_work(now));
         if (yielding_ && !in_flight() && checkpoint_.write_all()) {
-            if (is_idle() && lane_.display.counts().state == stats::LaneState::relaying)
+            if (worker::is_idle() && lane_.display.counts().state == stats::LaneState::relaying)
                 lane_.display.enter(stats::LaneState::idle);
-            forbid_turn_before(rate_limited_until());
+            worker::forbid_turn_before(rate_limited_until());
             return SessionEnd::yielded;
         }
         wait(now);
-        yielding_ = yield_requested() && !checkpoint_.locked_out(); // an unrecorded place would cause duplicates
+        yielding_ =
+            worker::yield_requested() && !checkpoint_.locked_out(); // an unrecorded place would cause duplicates
     }
 }
 

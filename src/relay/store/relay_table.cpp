@@ -152,7 +152,7 @@ std::optional<Relay> load_relay(int relay_id)
 std::vector<Option> options_of(const std::string &source, const std::string &argument)
 {
     const auto rows = pg::query(source, {argument});
-    return options_of_json(rows.empty() ? "{}" : rows.front().front().value());
+    return pg::options_of_json(rows.empty() ? "{}" : rows.front().front().value());
 }
 
 std::vector<Option> load_options(int relay_id)

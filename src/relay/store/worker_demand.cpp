@@ -35,12 +35,12 @@ void warn_if_slots_are_short(int workers)
     int lanes = workers - 1; // at most
     {
         const RegistryLock lock;
-        workers += workers_needed_except(MyDatabaseId);
+        workers += worker::workers_needed_except(MyDatabaseId);
         for_each_slot(WorkerKind::keeper, InvalidOid, [&](const WorkerSlot &keeper, int) {
             lanes += keeper.key.database == MyDatabaseId ? 0 : std::max(keeper.workers_needed - 1, 0);
         });
     }
-    const int needed = processes_for(workers);
+    const int needed = worker::processes_for(workers);
     pg::call([&] {
         if (lanes > registry_capacity())
             ereport(WARNING, errcode(ERRCODE_CONFIGURATION_LIMIT_EXCEEDED),

@@ -51,9 +51,9 @@ void write_to_log(const Notice &notice)
         pg::warn("outbox_relay: " + std::to_string(notice.omitted) + " messages about webhooks were omitted",
                  "outbox.webhooks shows the state of each.");
     // The scheduler's own limit starts afresh with every turn of the worker.
-    if (!relay::notes::add("logged notice " + std::to_string(static_cast<int>(notice.kind)) + " of webhook " +
-                               std::to_string(notice.webhook),
-                           NoticeLimit::period))
+    if (!worker::notes::add("logged notice " + std::to_string(static_cast<int>(notice.kind)) + " of webhook " +
+                                std::to_string(notice.webhook),
+                            NoticeLimit::period))
         return;
     const auto rows =
         pg::select<std::string>("SELECT name FROM outbox.webhook WHERE webhook_id = $1", {notice.webhook});

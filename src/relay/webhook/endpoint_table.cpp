@@ -129,7 +129,7 @@ void write_new_state_columns(const Changes &changes, const Scheduler::Endpoints 
 
 Options options_of(const std::string &json)
 {
-    Options options = webhook::parse_options(relay::options_of_json(json));
+    Options options = webhook::parse_options(pg::options_of_json(json));
     if (options.needs_catalog_1_2())
         pg::require_catalog(pg::Catalog::v1_2, "these webhook options need");
     return options;

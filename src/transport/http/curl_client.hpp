@@ -16,7 +16,7 @@
 #include <netdb.h>
 #include <sys/epoll.h>
 
-namespace outbox::transport::curl {
+namespace outbox::transport::http {
 
 constexpr std::size_t max_response = 65'536; // bytes of headers and body
 constexpr std::size_t excerpt_size = 256;
@@ -344,4 +344,4 @@ inline Clock::time_point CurlClient::next_deadline() const
     return Clock::now() + std::chrono::milliseconds(milliseconds);
 }
 
-} // namespace outbox::transport::curl
+} // namespace outbox::transport::http

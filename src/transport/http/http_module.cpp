@@ -5,7 +5,7 @@ namespace outbox::transport {
 
 OUTBOX_MODULE_EXPORT HttpClient *OUTBOX_MODULE_ENTRY(const HttpClient::Config &config)
 {
-    return new curl::CurlClient(config);
+    return new http::CurlClient(config);
 }
 
 } // namespace outbox::transport

@@ -123,7 +123,7 @@ class Client {
     std::string region_;
     std::string url_;
     KeyStore key_store_;
-    curl::CurlClient http_;
+    http::CurlClient http_;
     Descriptor timer_{timerfd_create(CLOCK_MONOTONIC, TFD_NONBLOCK | TFD_CLOEXEC)};
     Descriptor epoll_{epoll_create1(EPOLL_CLOEXEC)};
 };

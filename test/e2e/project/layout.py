@@ -58,3 +58,11 @@ def test_no_file_includes_a_higher_folder():
 def test_the_code_that_runs_in_a_writer_includes_no_delivery_code():
     assert [f"{path} includes {header}" for path in FILES if path.parts[0] in ("capture", "log", "stats")
             for header in includes_of(path) if header.startswith(("transport/", "worker/"))] == []
+
+
+def test_the_namespace_of_a_new_file_follows_its_folder():
+    older = (SRC.parent / "test/lint/exempt.txt").read_text(encoding="utf-8").splitlines()
+    for path in FILES:
+        opened = re.findall(r"^} // namespace (outbox[\w:]*)$", (SRC / path).read_text(encoding="utf-8"), re.MULTILINE)
+        allowed = {"outbox", "base", path.stem} if path.parts[0] == "base" else {*path.parent.parts, path.stem}
+        assert f"src/{path}" in older or all(name.split("::")[-1] in allowed for name in opened), path
