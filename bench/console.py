@@ -1,18 +1,13 @@
 """How long the console's pages take with 100,000 dead letters and 10,000 webhooks."""
 
 import re
-import subprocess
-import sys
 import time
-from collections.abc import Iterator
-from contextlib import contextmanager
 from statistics import median
 from urllib.parse import urlencode
 from urllib.request import HTTPCookieProcessor, ProxyHandler, build_opener
 
-from harness import build, processes
+from harness.console import running_console
 from harness.postgres import Postgres
-from harness.waiting import wait_until
 
 WEBHOOKS = 10_000
 DEAD = 100_000
@@ -45,21 +40,6 @@ SETUP = [
         DELETE FROM outbox.webhook_change""",
     "VACUUM ANALYZE",
 ]
-
-
-@contextmanager
-def console(pg: Postgres) -> Iterator[str]:
-    """Yields its URL."""
-    port, log = processes.free_port(), pg.directory / "console.log"
-    command = [sys.executable, "-m", "outbox_relay.cli", "console", f"host=127.0.0.1 port={pg.port} dbname={DATABASE}",
-               "--port", str(port)]
-    with log.open("wb") as output:
-        process = subprocess.Popen(command, stderr=output, env=processes.environment(PYTHONPATH=str(build.SOURCE / "python/src")))
-    try:
-        wait_until(lambda: b"Serving on" in log.read_bytes(), what=f"the console starts (see {log})")
-        yield f"http://127.0.0.1:{port}"
-    finally:
-        processes.end(process)
 
 
 class Client:
@@ -104,7 +84,7 @@ def run(pg: Postgres, rounds: int) -> None:
         pg.execute(statement, dbname=DATABASE)
     assert pg.value("SELECT count(*) FROM outbox.dead_letters", dbname=DATABASE) == DEAD
     letters = pg.execute("SELECT event_id FROM outbox.dead_letters WHERE name = 'tenant-42' ORDER BY died_at", dbname=DATABASE)
-    with console(pg) as url:
+    with running_console(pg, DATABASE, pg.directory / "console.log") as url:
         client = Client(url)
         client.time("/login")
         client.time("/login", {"role": "console", "password": PASSWORD})

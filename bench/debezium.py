@@ -12,7 +12,7 @@ from pathlib import Path
 from statistics import median
 
 from cost import time_on_cpu
-from debezium_sides import WORKLOADS, Side, Workload, debezium, frozen, outbox_relay
+from debezium_sides import WORKLOADS, Side, Workload, debezium, outbox_relay
 from harness import processes
 from harness.kafka_cluster import KafkaCluster
 from harness.memory import PeakMemory
@@ -63,7 +63,7 @@ class Trial:
         """Events per second from the reader's release to Kafka's last write, and the CPU time of delivery per event in µs."""
         pids = self.side.workers() + self.side.outside()
         start = self.begin()
-        with frozen(self.side.reader()):
+        with processes.frozen(self.side.reader()):
             self.write(events, rows=ROWS_PER_TRANSACTION, keys=keys)
             cpu, began = cpu_seconds(pids), time.time()
         self.topic.wait_for(start, events)
@@ -116,7 +116,7 @@ class Trial:
         """The application's rate. With the reader frozen, it shows the cost of capture without competition for the cores."""
         delivering = self.deliver(FLAT_OUT_EVENTS)
         start = self.begin()
-        with frozen(self.side.reader()):
+        with processes.frozen(self.side.reader()):
             capturing = self.write(FLAT_OUT_EVENTS)
         self.topic.wait_for(start, FLAT_OUT_EVENTS)
         return {"Transactions/s, delivering": delivering, "Transactions/s, delivery stopped": capturing}
@@ -157,7 +157,7 @@ def compare(model: Postgres, cluster: KafkaCluster, workload: Workload, rounds: 
                 measure(trials[0])      # also a warm-up
                 for _ in range(rounds):
                     for number, trial in enumerate(trials):
-                        with frozen(*trials[1 - number].side.outside()):    # an idle Kafka Connect keeps polling
+                        with processes.frozen(*trials[1 - number].side.outside()):    # an idle Kafka Connect keeps polling
                             figures = measure(trial)
                         for name, value in figures.items():
                             samples[goal, name][number].append(value)

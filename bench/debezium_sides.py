@@ -1,8 +1,6 @@
 """The two sides of `bench/run debezium`, each with a server of its own, and all of their settings."""
 
 import json
-import os
-import signal
 from abc import ABC, abstractmethod
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
@@ -114,17 +112,6 @@ class RelaySide(Side):
 
     def workers(self) -> list[int]:
         return list(self.pg.pids("outbox_relay %"))
-
-
-@contextmanager
-def frozen(*pids: int) -> Iterator[None]:
-    for pid in pids:
-        os.kill(pid, signal.SIGSTOP)
-    try:
-        yield
-    finally:
-        for pid in pids:
-            os.kill(pid, signal.SIGCONT)
 
 
 @contextmanager

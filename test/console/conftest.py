@@ -2,19 +2,16 @@
 
 import os
 import shutil
-import subprocess
 import sys
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack
 
 import pytest
 from selenium import webdriver
 from selenium.webdriver.chrome.service import Service
 
-from harness import build, processes
+from harness.console import PACKAGE, running_console
 from harness.pages import blocks, section
-from harness.waiting import wait_until
 
-PACKAGE = build.SOURCE / "python" / "src"
 sys.path.insert(0, str(PACKAGE))
 
 PASSWORD = "correct 'horse' \\ é"
@@ -39,24 +36,11 @@ def pg(brokerless):
 @pytest.fixture
 def start_console(pg, tmp_path):
     """start_console(*options, **variables) returns the URL. The output goes to console.log in tmp_path."""
-    @contextmanager
-    def running(*options, **variables):
-        port, log = processes.free_port(), tmp_path / "console.log"
-        command = [sys.executable, "-m", "outbox_relay.cli", "console", f"host=127.0.0.1 port={pg.port} dbname=postgres",
-                   "--port", str(port), *options]
-        with log.open("wb") as output:
-            process = subprocess.Popen(command, stdout=output, stderr=output,
-                                       env=processes.environment(PYTHONPATH=str(PACKAGE), **variables))
-        try:
-            wait_until(lambda: b"Serving on" in log.read_bytes() or process.poll() is not None)
-            assert process.poll() is None, log.read_text(encoding="utf-8")
-            yield f"http://127.0.0.1:{port}"
-        finally:
-            processes.end(process)
-            print(log.read_text(encoding="utf-8"))
-
+    log = tmp_path / "console.log"
     with ExitStack() as stack:
-        yield lambda *options, **variables: stack.enter_context(running(*options, **variables))
+        yield lambda *options, **variables: stack.enter_context(running_console(pg, "postgres", log, *options, **variables))
+    if log.exists():
+        print(log.read_text(encoding="utf-8"))
 
 
 @pytest.fixture(scope="session")

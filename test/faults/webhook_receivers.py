@@ -1,21 +1,14 @@
 """Webhooks lose nothing and keep their order while receivers misbehave and the sender is killed."""
 
 import random
-import socket
-import struct
 import time
 
 import pytest
 
 from harness import transforms
 from harness.handlers import emit
-from harness.receiver import create_webhook, first_arrivals, hang, in_order, verified
+from harness.receiver import create_webhook, first_arrivals, hang, in_order, reset, verified
 from harness.waiting import wait_until
-
-
-def reset(connection):
-    connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
-    socket.close(connection.detach())
 
 
 def drip(connection):

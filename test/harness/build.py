@@ -115,6 +115,17 @@ def locked(path):
         yield path
 
 
+def installed_once(name, install):
+    """A directory beside the builds, which install(directory) fills the first time."""
+    path = directory().parent / name
+    path.mkdir(exist_ok=True)
+    with locked(path):
+        if not (path / "installed").exists():
+            install(path)
+            (path / "installed").touch()
+    return path
+
+
 def build(source=SOURCE, progress=None, modules=None):
     """Copies sources and server into the build directory, builds and installs there; returns the path of pg_config.
 

@@ -53,13 +53,8 @@ class Destination:
         options = {"server": "d", "routing_key": self.routing_key} | options
         pg.execute("SELECT outbox.create_relay('r', %s)", (json.dumps(options),))
 
-    @contextmanager
     def frozen(self):
-        self.process.send_signal(signal.SIGSTOP)
-        try:
-            yield
-        finally:
-            self.process.send_signal(signal.SIGCONT)
+        return processes.frozen(self.process.pid)
 
 
 class Amqp(Destination):

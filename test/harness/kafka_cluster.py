@@ -29,13 +29,7 @@ JAAS = {"plain": f'org.apache.kafka.common.security.plain.PlainLoginModule requi
 
 def installed(name, command):
     """Runs command(directory) once to fill a directory beside the builds."""
-    directory = build.directory().parent / name
-    directory.mkdir(exist_ok=True)
-    with build.locked(directory):
-        if not (directory / "installed").exists():
-            subprocess.run(command(directory), check=True)
-            (directory / "installed").touch()
-    return directory
+    return build.installed_once(name, lambda directory: subprocess.run(command(directory), check=True))
 
 
 def maven_libraries(name, project, **versions):

@@ -12,13 +12,12 @@ MANIFEST = build.SOURCE / "test" / "node"
 
 
 def environment():
-    directory = build.directory().parent / f"node-{hashlib.sha256((MANIFEST / 'package-lock.json').read_bytes()).hexdigest()[:12]}"
-    directory.mkdir(exist_ok=True)
-    with build.locked(directory):
-        if not (directory / "installed").exists():
-            shutil.copytree(MANIFEST, directory, dirs_exist_ok=True)
-            subprocess.run(["npm", "ci", "--ignore-scripts", "--no-audit", "--no-fund"], cwd=directory, check=True)
-            (directory / "installed").touch()
+    def install(directory):
+        shutil.copytree(MANIFEST, directory, dirs_exist_ok=True)
+        subprocess.run(["npm", "ci", "--ignore-scripts", "--no-audit", "--no-fund"], cwd=directory, check=True)
+
+    key = hashlib.sha256((MANIFEST / "package-lock.json").read_bytes()).hexdigest()[:12]
+    directory = build.installed_once(f"node-{key}", install)
     return {**os.environ, "NODE_PATH": str(directory / "node_modules")}
 
 

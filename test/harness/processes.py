@@ -6,6 +6,7 @@ import random
 import signal
 import socket
 import subprocess
+from contextlib import contextmanager
 
 from harness.waiting import wait_until
 
@@ -120,6 +121,18 @@ def end(process, sig=signal.SIGTERM, timeout=30):
         except subprocess.TimeoutExpired:
             process.kill()
             process.wait(10)
+
+
+@contextmanager
+def frozen(*pids):
+    """kill -STOP: the processes keep their connections, but answer nothing."""
+    for pid in pids:
+        os.kill(pid, signal.SIGSTOP)
+    try:
+        yield
+    finally:
+        for pid in pids:
+            os.kill(pid, signal.SIGCONT)
 
 
 def cpu_seconds(pid):

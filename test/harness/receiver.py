@@ -1,7 +1,9 @@
 """An HTTP server on loopback that records webhook requests."""
 
 import json
+import socket
 import ssl
+import struct
 import threading
 import time
 from dataclasses import dataclass
@@ -90,6 +92,11 @@ class Receiver(ThreadingHTTPServer):
     def close(self):
         self.shutdown()
         self.server_close()
+
+
+def reset(connection):
+    connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+    socket.close(connection.detach())
 
 
 def hang(connection):

@@ -1,7 +1,5 @@
 """Webhooks whose receivers fail, and what the operator learns of it."""
 
-import socket
-import struct
 import time
 from contextlib import closing
 
@@ -10,7 +8,7 @@ import pytest
 from harness import jobs, releases
 from harness.certificates import Authority
 from harness.handlers import emit
-from harness.receiver import Handler, Receiver, create_webhook, first_arrivals, hang, in_order, wait_webhook
+from harness.receiver import Handler, Receiver, create_webhook, first_arrivals, hang, in_order, reset, wait_webhook
 from harness.waiting import wait_until
 
 
@@ -129,11 +127,6 @@ def test_an_error_in_announcing_a_disabled_endpoint_undoes_no_progress(pg, recei
     expected = ["outbox.webhook.disabled"] * (refusal == "schema") + ["t", "t"]
     assert sorted(request.json["event_type"] for request in receiver.wait(len(expected), "/healthy")) == expected
     assert ("not this one" in pg.log_text()) == (refusal == "trigger")
-
-
-def reset(connection):
-    connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
-    socket.close(connection.detach())
 
 
 def ok_then(rest):

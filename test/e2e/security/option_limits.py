@@ -28,8 +28,9 @@ def test_oversized_options_are_refused(with_roles):
         memory = PeakMemory(session.info.backend_pid)
         for call, key in CALLS.items():
             for n in range(len(VALUES)):
+                argument = f"jsonb_build_object('{key}', value)"
                 with pytest.raises(psycopg.errors.InvalidParameterValue, match="more than"):
-                    session.execute(f"""SELECT outbox.{call.format(f"jsonb_build_object('{key}', value)")} FROM big WHERE n = {n}""")
+                    session.execute(f"SELECT outbox.{call.format(argument)} FROM big WHERE n = {n}")
         assert memory.finish() < 150 * 2 ** 20
 
 

@@ -193,8 +193,9 @@ def resend() -> ResponseReturnValue:
 @blueprint.get("/discard")
 def confirm_discard() -> str:
     given = {"kind": request.args["kind"], "name": request.args["name"], "event_id": request.args.get("event_id")}
-    # The form carries this time, so that letters which die before it is submitted are kept.
-    (found,) = query(f"SELECT count(*), now() AS seen_at FROM outbox.dead_letters WHERE {OF_DESTINATION}", **given)
+    # The form carries this time, so that letters which die before it is submitted are kept. One letter needs no count.
+    (found,) = query(f"""SELECT count(*), now() AS seen_at FROM outbox.dead_letters
+                          WHERE {OF_DESTINATION} AND %(event_id)s::text IS NULL""", **given)
     return render_template("discard.html", **given, **found)
 
 

@@ -1,0 +1,27 @@
+"""The console of the Python package, as a process of its own."""
+
+import subprocess
+import sys
+from contextlib import contextmanager
+
+from harness import build, processes
+from harness.waiting import wait_until
+
+PACKAGE = build.SOURCE / "python" / "src"
+
+
+@contextmanager
+def running_console(pg, dbname, log, *options, **variables):
+    """Yields its URL. Its output goes to the file `log`."""
+    port = processes.free_port()
+    command = [sys.executable, "-m", "outbox_relay.cli", "console", f"host=127.0.0.1 port={pg.port} dbname={dbname}",
+               "--port", str(port), *options]
+    with log.open("wb") as output:
+        process = subprocess.Popen(command, stdout=output, stderr=output,
+                                   env=processes.environment(PYTHONPATH=str(PACKAGE), **variables))
+    try:
+        wait_until(lambda: b"Serving on" in log.read_bytes() or process.poll() is not None)
+        assert process.poll() is None, log.read_text(encoding="utf-8")
+        yield f"http://127.0.0.1:{port}"
+    finally:
+        processes.end(process)
