@@ -8,6 +8,7 @@ import pytest
 from harness import handlers
 from harness.destinations import Amqp, MockKafka, RealKafka, Redis, compare_with_log, wait_relay
 from harness.sqs import Sqs
+from harness.waiting import wait_until
 
 DESTINATIONS = {
     "amqp": lambda fixture: Amqp(fixture("broker")),
@@ -19,6 +20,8 @@ DESTINATIONS = {
 }
 MARKS = {"amqp": pytest.mark.extended,      # the other files of this folder test RabbitMQ more thoroughly
          "real kafka": pytest.mark.kafka, "sqs": pytest.mark.extended, "sqs fifo": pytest.mark.extended}
+RECORDED = "SELECT id FROM outbox.events('r') WHERE processed_at IS NOT NULL"
+MAX_IN_FLIGHT = 60      # G6: a lost connection duplicates at most these. It is fewer than the keys of a backlog.
 
 
 @pytest.fixture
@@ -46,7 +49,7 @@ def judge(pg, destination, note):
 
 def start_draining(pg, destination, **options):
     events = 100 * destination.events_per_key
-    destination.attach(pg, max_rate=events // 3, **options)
+    destination.attach(pg, max_rate=events // 3, max_in_flight=MAX_IN_FLIGHT, **options)
     handlers.emit(pg, 100, destination.events_per_key)
     wait_relay(pg, f"confirmed > {events // 30}")
 
@@ -67,7 +70,7 @@ def test_an_outage_loses_nothing_and_uses_no_attempts(pg, destination, judge):
     with destination.down():
         handlers.emit(pg, 100)
         wait_relay(pg, "state IN ('backing off', 'connecting')")
-    judge()
+    assert judge() <= MAX_IN_FLIGHT
 
 
 def test_a_silent_broker_confirms_nothing(pg, destination, judge):
@@ -75,7 +78,7 @@ def test_a_silent_broker_confirms_nothing(pg, destination, judge):
     with destination.frozen():
         handlers.emit(pg, 100)
         wait_relay(pg, "state IN ('backing off', 'connecting') AND backlog >= 100")
-    judge()
+    assert judge() <= MAX_IN_FLIGHT
 
 
 def test_a_rejected_route_is_parked_while_others_flow(pg, destination, judge):
@@ -108,11 +111,16 @@ def test_a_wrong_password_is_reported_but_not_shown(pg, destination, judge):
     assert judge() == 0
 
 
-def test_a_database_crash_loses_nothing(pg, destination, judge):
+def test_a_database_crash_loses_nothing_and_repeats_nothing_that_was_recorded(pg, destination, note):
     start_draining(pg, destination)
+    recorded = wait_until(lambda: {number for number, in pg.execute(RECORDED)}, 30, "progress is recorded")
+    pg.execute("CHECKPOINT")        # a lane does not wait for the flush of its records
     pg.crash()
     pg.start()
-    judge()
+    result = compare_with_log(pg, destination)
+    note(result)
+    assert result.duplicated_ids & recorded == set()
+    assert result.duplicates == len(result.duplicated_ids)      # one crash makes one more copy at most
 
 
 @pytest.mark.deadline
@@ -124,4 +132,4 @@ def test_shutdown_does_not_wait_for_a_frozen_broker(pg, destination, judge, note
         pg.stop(timeout=5)
         note(f"stopped in {time.monotonic() - started:.1f} s")
     pg.start()
-    judge()
+    assert judge() <= MAX_IN_FLIGHT

@@ -3,7 +3,7 @@
 import json
 import signal
 import uuid
-from collections import namedtuple
+from collections import Counter, namedtuple
 from contextlib import closing, contextmanager
 from functools import cached_property
 
@@ -229,7 +229,7 @@ class RealKafka(Destination):
         """Its topics go with the cluster."""
 
 
-class Comparison(namedtuple("Comparison", "events lost out_of_order duplicates")):
+class Comparison(namedtuple("Comparison", "events lost out_of_order duplicates duplicated_ids")):
     def __str__(self):
         return "{} events, {} lost, {} out of order, {} duplicates".format(*self)
 
@@ -244,7 +244,9 @@ def compare_with_log(pg, destination, *other_routes):
     for number, key in first_arrivals.items():
         out_of_order += number < newest.get(key, 0)
         newest[key] = number
-    result = Comparison(len(committed), len(committed - set(first_arrivals)), out_of_order, len(events) - len(first_arrivals))
+    duplicated_ids = {number for number, copies in Counter(int(event["id"]) for event in events).items() if copies > 1}
+    result = Comparison(len(committed), len(committed - set(first_arrivals)), out_of_order, len(events) - len(first_arrivals),
+                        duplicated_ids)
     assert committed and set(first_arrivals) == committed and not (out_of_order and destination.keeps_order), str(result)
     return result
 

@@ -11,6 +11,7 @@ from harness import handlers, jobs
 from harness.consumer import read_queue
 from harness.proxy import Proxy
 from harness.receiver import create_webhook, first_arrivals, in_order, wait_webhook
+from harness.releases import CURRENT
 from harness.waiting import wait_until
 
 DEFAULT = pytest.mark.server(max_worker_processes=8, outbox_relay__webhook_allowed_networks="127.0.0.1")
@@ -23,7 +24,7 @@ SINK = """
         AS $$ INSERT INTO sunk (event_type, n) VALUES (event ->> 'event_type', (event #>> '{payload,n}')::int) $$"""
 
 
-def create_databases(pg, count, version="1.2"):
+def create_databases(pg, count, version=CURRENT):
     names = [f"db{number}" for number in range(count)]
     for name in names:
         pg.execute(f"CREATE DATABASE {name}")
@@ -51,7 +52,7 @@ def recall_workers(pg):
 
 
 @DEFAULT
-@pytest.mark.parametrize("version", ["1.2", pytest.param("1.1", marks=pytest.mark.extended)])
+@pytest.mark.parametrize("version", [CURRENT, pytest.param("1.1", marks=pytest.mark.extended)])
 def test_more_databases_than_slots_all_deliver_once_and_are_healthy(stage, version):
     names = create_databases(stage.pg, 8, version)
     sent = []
@@ -62,7 +63,9 @@ def test_more_databases_than_slots_all_deliver_once_and_are_healthy(stage, versi
     assert sorted(message.event_id for message in stage.received) == sorted(sent)
     for name in names:
         wait_until(lambda: stage.pg.execute("SELECT state, confirmed FROM outbox.stats()", dbname=name) == [("idle", 3)])
-        assert version == "1.1" or stage.pg.value("SELECT reasons FROM outbox.health()", dbname=name) == []
+        # The catalog of 1.1 does not know that a keeper may have yielded its process.
+        problems = stage.pg.execute("SELECT problem FROM outbox.problems()", dbname=name)
+        assert problems in ([[], [("no keeper",)]] if version == "1.1" else [[]])
     stage.pg.execute("DROP DATABASE db0")
 
 
@@ -371,7 +374,7 @@ def test_a_commit_wakes_only_the_lanes_that_can_want_its_events(make_server):
 
 
 @pytest.mark.extended
-@pytest.mark.parametrize("version", ["1.1", "1.2"])
+@pytest.mark.parametrize("version", ["1.1", CURRENT])
 def test_a_backfill_continues_when_its_webhook_is_resumed(make_server, receiver, version):
     pg = make_server(outbox_relay__webhook_allowed_networks="127.0.0.1").start()
     pg.execute(f"CREATE EXTENSION outbox_relay VERSION '{version}';" + OLD_ROWS.format(200))
