@@ -1,13 +1,12 @@
-# The same sources as the Makefile, for development: unit tests, sanitizers, compile_commands.json, clang-tidy.
-# The Makefile is what installs the extension.
+# For development: unit tests, benchmark programs, sanitizers and compile_commands.json. The Makefile builds the extension.
 #
-#   cmake -B build -DSANITIZE=address,undefined && cmake --build build && ctest --test-dir build
+#   cmake -S . -B build -DSANITIZE=address,undefined && cmake --build build && ctest --test-dir build
 cmake_minimum_required(VERSION 3.20)
 project(outbox_relay LANGUAGES CXX)
 
 set(PG_CONFIG pg_config CACHE STRING "pg_config of the server to build for")
 set(SANITIZE "" CACHE STRING "Sanitizers for the unit tests and benchmarks, separated by commas: address,undefined")
-option(BUILD_MODULE "Build the module, too (needs the server's headers)" ON)
+message(STATUS "CMake builds only the unit tests and benchmark programs. Run make to build the extension")
 
 set(CMAKE_CXX_STANDARD 20)
 set(CMAKE_CXX_STANDARD_REQUIRED ON)
@@ -25,8 +24,6 @@ endif()
 find_package(PkgConfig REQUIRED)
 pkg_check_modules(RABBITMQ REQUIRED IMPORTED_TARGET librabbitmq)
 find_package(OpenSSL REQUIRED)
-find_package(GTest REQUIRED)
-find_package(Threads REQUIRED)
 
 add_library(warnings INTERFACE)
 target_compile_options(warnings INTERFACE -Wall -Wextra -Werror -Wno-missing-field-initializers)
@@ -63,36 +60,47 @@ if(SANITIZE)
     target_link_options(plain PUBLIC -fsanitize=${SANITIZE})
 endif()
 
-enable_testing()
-include(GoogleTest)
-file(GLOB UNIT_TESTS CONFIGURE_DEPENDS test/unit/*.cpp)
-add_executable(unit_tests ${UNIT_TESTS})
-target_include_directories(unit_tests PRIVATE test/unit)
-# Compiling the tests takes longer than running them.
-target_precompile_headers(unit_tests PRIVATE <gtest/gtest.h> src/base/precompiled.hpp)
-target_compile_options(unit_tests PRIVATE -O0 -g1)
-target_link_libraries(unit_tests PRIVATE plain warnings GTest::gtest_main Threads::Threads)
-gtest_discover_tests(unit_tests DISCOVERY_TIMEOUT 60 PROPERTIES TIMEOUT 600)
+find_package(GTest QUIET)
+if(GTest_FOUND)
+    find_package(Threads REQUIRED)
+    enable_testing()
+    include(GoogleTest)
+    file(GLOB UNIT_TESTS CONFIGURE_DEPENDS test/unit/*.cpp)
+    add_executable(unit_tests ${UNIT_TESTS})
+    target_include_directories(unit_tests PRIVATE test/unit)
+    # Compiling the tests takes longer than running them.
+    target_precompile_headers(unit_tests PRIVATE <gtest/gtest.h> src/base/precompiled.hpp)
+    target_compile_options(unit_tests PRIVATE -O0 -g1)
+    target_link_libraries(unit_tests PRIVATE plain warnings GTest::gtest_main Threads::Threads)
+    gtest_discover_tests(unit_tests DISCOVERY_TIMEOUT 60 PROPERTIES TIMEOUT 600)
+else()
+    message(STATUS "Skipped the unit tests, which need GoogleTest (libgtest-dev)")
+endif()
 
-file(GLOB BENCHMARKS CONFIGURE_DEPENDS bench/*.cpp)
-foreach(source ${BENCHMARKS})
-    get_filename_component(name ${source} NAME_WE)
-    add_executable(${name} ${source})
-    target_link_libraries(${name} PRIVATE plain warnings)
-endforeach()
-target_link_libraries(bare_http PRIVATE curl)
-target_link_libraries(bare_destinations PRIVATE hiredis rdkafka)
+# Further arguments are the pkg-config packages that the program needs.
+function(add_benchmark name)
+    pkg_check_modules(${name} QUIET IMPORTED_TARGET librabbitmq ${ARGN})
+    if(NOT ${name}_FOUND)
+        message(STATUS "Skipped the benchmark program ${name}, which needs ${ARGN}")
+        return()
+    endif()
+    add_executable(${name} bench/${name}.cpp)
+    target_link_libraries(${name} PRIVATE plain warnings PkgConfig::${name})
+endfunction()
+add_benchmark(bare_publisher)
+add_benchmark(bare_consumer)
+add_benchmark(bare_http libcurl)
+add_benchmark(bare_destinations hiredis rdkafka)
 
-if(BUILD_MODULE)
-    execute_process(COMMAND ${PG_CONFIG} --includedir-server
-        OUTPUT_VARIABLE PG_INCLUDE OUTPUT_STRIP_TRAILING_WHITESPACE COMMAND_ERROR_IS_FATAL ANY)
-    file(GLOB_RECURSE MODULE_SOURCES CONFIGURE_DEPENDS src/*.cpp)
-    list(FILTER MODULE_SOURCES EXCLUDE REGEX "_module\\.cpp$") # the Makefile builds these as separate libraries
-    add_library(outbox_relay MODULE ${MODULE_SOURCES})
-    set_target_properties(outbox_relay PROPERTIES PREFIX "" CXX_VISIBILITY_PRESET hidden)
-    target_include_directories(outbox_relay PRIVATE src)
-    target_include_directories(outbox_relay SYSTEM PRIVATE ${PG_INCLUDE})
-    target_compile_definitions(outbox_relay PRIVATE _GNU_SOURCE)
-    target_compile_options(outbox_relay PRIVATE -Wno-register -Wno-unused-parameter)
-    target_link_libraries(outbox_relay PRIVATE warnings PkgConfig::RABBITMQ OpenSSL::SSL resolv z)
+# This target is not built by default. It puts the extension's other sources into compile_commands.json.
+execute_process(COMMAND ${PG_CONFIG} --includedir-server
+    OUTPUT_VARIABLE PG_INCLUDE OUTPUT_STRIP_TRAILING_WHITESPACE ERROR_QUIET)
+if(PG_INCLUDE)
+    file(GLOB_RECURSE SERVER_SOURCES CONFIGURE_DEPENDS src/*.cpp)
+    add_library(server_code OBJECT EXCLUDE_FROM_ALL ${SERVER_SOURCES})
+    target_include_directories(server_code PRIVATE src)
+    target_include_directories(server_code SYSTEM PRIVATE ${PG_INCLUDE})
+    target_compile_definitions(server_code PRIVATE _GNU_SOURCE)
+    target_compile_options(server_code PRIVATE -Wno-register -Wno-unused-parameter)
+    target_link_libraries(server_code PRIVATE warnings)
 endif()

@@ -45,7 +45,7 @@ PROGRAMS = ["bare_publisher", "bare_consumer", "bare_http", "bare_destinations"]
 def build_programs():
     """The bare publisher and consumer, by CMake; returns their paths by name."""
     source, target = build.SOURCE, build.directory() / "bench"
-    for command in (["cmake", "-S", str(source), "-B", str(target), "-DCMAKE_BUILD_TYPE=Release", "-DBUILD_MODULE=OFF"],
+    for command in (["cmake", "-S", str(source), "-B", str(target), "-DCMAKE_BUILD_TYPE=Release"],
                     ["cmake", "--build", str(target), "--target", *PROGRAMS, "-j", str(os.cpu_count())]):
         subprocess.run(command, check=True, stdout=subprocess.DEVNULL)
     return {name: target / name for name in PROGRAMS}
