@@ -10,6 +10,7 @@ from pathlib import Path
 import psycopg
 
 from harness import processes
+from harness.data_directories import DataCopies
 from harness.kept_connection import KeptConnection, is_closed, is_plain
 from harness.server_faults import faults_in
 from harness.waiting import poll_connections, wait_until
@@ -46,6 +47,8 @@ class Postgres:
         self.preinstalled = False   # its template had the extension
         self.provoked = []          # texts of the faults that its test causes on purpose
         self.faults = []            # what its log showed when it was removed
+        self.copies = DataCopies(self.data)     # if it serves as a template
+        self._template = None
         self._kept = KeptConnection(lambda: self.connect(prepare_threshold=None))
 
     # Life
@@ -58,7 +61,8 @@ class Postgres:
             processes.run([str(self.bin / "initdb"), "-D", str(self.data), "-U", "postgres", "-A", "trust",
                            "-E", "UTF8", "--locale=C.UTF-8", "--data-checksums", "--no-sync"], timeout=120)
         else:
-            processes.run(["cp", "-a", "--sparse=always", str(template.data), str(self.data)], timeout=120)
+            template.copies.take(self.data)
+            self._template = template
             self.preinstalled = template.preinstalled
         self.log.touch()
         processes.own(self.log)
@@ -145,9 +149,12 @@ class Postgres:
                 pass
 
     def remove(self):
+        was_running = self.running()        # otherwise another program, such as Patroni, may be using the directory
         self.destroy()
         if self.log.exists():
             self.faults = [line for line in faults_in(self.log_text()) if not any(text in line for text in self.provoked)]
+        if self._template and was_running:
+            self._template.copies.give_back(self.directory / "data")
         shutil.rmtree(self.directory, ignore_errors=True)
 
     def running(self):

@@ -37,8 +37,8 @@ def own(path):
 
 def environment(**more):
     """This process's environment without what would lead a client to somebody else's server."""
-    kept = {k: v for k, v in os.environ.items() if not k.startswith(("PG", "RABBITMQ_", "ERL_"))}
-    return {**kept, "LC_ALL": "C.UTF-8", "TZ": "UTC", **more}
+    kept = {k: v for k, v in os.environ.items() if not k.startswith(("PG", "RABBITMQ_", "ERL_", "PYTHONPYCACHEPREFIX"))}
+    return {**kept, "LC_ALL": "C.UTF-8", "TZ": "UTC", "PYTHONDONTWRITEBYTECODE": "1", **more}
 
 
 def run(command, timeout=60, check=True, **options):
