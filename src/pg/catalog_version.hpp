@@ -9,7 +9,7 @@ namespace outbox::pg {
 
 enum class Catalog : std::uint8_t { v1_0, v1_1, v1_2, v1_3 };
 
-// Whether the extension is installed in this version or a later one.
+// Whether the catalog has this version or a later one. The caller must know that the extension is installed.
 bool has_catalog(Catalog version);
 
 // Otherwise throws object_not_in_prerequisite_state. `needs` starts the message, as in "handlers need".

@@ -180,7 +180,7 @@ void lock_entities(Node *statement, ProcessUtilityContext context)
     List *names = context != PROCESS_UTILITY_SUBCOMMAND ? exclusive_targets(statement) : NIL;
     // A command on one table that is a transaction by itself waits for no second table.
     const bool is_alone = context == PROCESS_UTILITY_TOPLEVEL && !IsTransactionBlock() && list_length(names) == 1;
-    if (names == NIL || is_alone || XactReadOnly || !OidIsValid(pg::function_oid("capture")))
+    if (names == NIL || is_alone || XactReadOnly || !OidIsValid(pg::extension_oid()))
         return;
     List *targets = NIL;
     List *tables = NIL;

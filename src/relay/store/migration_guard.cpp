@@ -2,6 +2,7 @@
 
 #include "log/as_owner.hpp"
 #include "pg/catalog_version.hpp"
+#include "pg/extension.hpp"
 #include "pg/typed_query.hpp"
 #include "relay/store/relay_table.hpp"
 #include "worker/commit_actions.hpp"
@@ -9,6 +10,12 @@
 namespace outbox::relay {
 
 namespace {
+
+// The hooks also run in databases without the extension, where any role may own a schema "outbox".
+bool has_guard()
+{
+    return pg::call([] { return OidIsValid(pg::extension_oid()); }) && pg::has_catalog(pg::Catalog::v1_2);
+}
 
 // outbox.apply_config() recognizes this pause by outbox.installation.guarded_at, and in version 1.2 by `paused_by`.
 void pause_fresh_default()
@@ -33,7 +40,7 @@ void pause_fresh_default()
 
 void note_restore()
 {
-    if (!pg::has_catalog(pg::Catalog::v1_2))
+    if (!has_guard())
         return;
     log::as_owner([] {
         pg::query("UPDATE outbox.installation SET restored = true");
@@ -44,7 +51,7 @@ void note_restore()
 
 void note_subscription()
 {
-    if (pg::has_catalog(pg::Catalog::v1_2))
+    if (has_guard())
         log::as_owner(pause_fresh_default);
 }
 

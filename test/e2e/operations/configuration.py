@@ -219,3 +219,10 @@ def test_a_configuration_ends_the_pause_of_the_guard_but_not_that_of_a_user(make
         with pg.connect(user="'the migration guard'") as user:
             user.execute("SELECT outbox.pause('default')")
     assert apply(pg, {"relays": {"default": {}}}) == ([] if paused_again else [("relays", "default", "resumed", None)])
+
+
+def test_the_guard_ignores_a_schema_named_outbox_in_a_database_without_the_extension(make_server):
+    pg = make_server().start()
+    pg.execute("CREATE SCHEMA outbox; CREATE FUNCTION outbox.database_problems() RETURNS int RETURN 1")
+    pg.execute("CREATE SUBSCRIPTION s CONNECTION '' PUBLICATION p WITH (connect = false, slot_name = NONE)")
+    assert pg.value("SELECT count(*) FROM pg_subscription") == 1
