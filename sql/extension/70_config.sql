@@ -154,7 +154,8 @@ CREATE OR REPLACE FUNCTION outbox.apply_config_to_default(paused jsonb) RETURNS 
     LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     relay CONSTANT outbox.relay := (SELECT r FROM outbox.relay AS r WHERE name = 'default');
-    is_guarded CONSTANT boolean := relay.paused AND EXISTS (SELECT FROM outbox.installation WHERE guarded_at = relay.paused_at);
+    -- A row from a dump of 1.2 has no guarded_at, so it is read as the update script reads it.
+    is_guarded CONSTANT boolean := relay.paused AND coalesce(relay.guarded_at = relay.paused_at, relay.paused_by = 'the migration guard');
     is_untouched CONSTANT boolean := CASE WHEN relay.relay_id IS NULL THEN NOT EXISTS (SELECT FROM outbox.dropped_default)
                                           ELSE relay.options = '{}' AND relay.paused_at IS NULL AND relay.resumed_at IS NULL
                                                AND NOT EXISTS (SELECT FROM outbox.progress WHERE relay_id = relay.relay_id) END;

@@ -6,8 +6,7 @@ CREATE SCHEMA outbox;
 CREATE TABLE outbox.installation (
     log_id       uuid    PRIMARY KEY DEFAULT gen_random_uuid(),
     database_oid oid     NOT NULL,
-    restored     boolean NOT NULL DEFAULT false,
-    guarded_at   timestamptz
+    restored     boolean NOT NULL DEFAULT false
 );
 CREATE UNIQUE INDEX installation_single ON outbox.installation ((true));
 INSERT INTO outbox.installation (database_oid) SELECT oid FROM pg_database WHERE datname = current_database();
@@ -19,5 +18,3 @@ COMMENT ON COLUMN outbox.installation.database_oid IS
     'The database that owns this UUID. A copy with another OID generates a new UUID.';
 COMMENT ON COLUMN outbox.installation.restored IS
     'The database was restored from a dump, and has had no subscription or configuration since.';
-COMMENT ON COLUMN outbox.installation.guarded_at IS
-    'When the migration guard paused the relay "default". It equals the relay''s paused_at until a user pauses it again.';

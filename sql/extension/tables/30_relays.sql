@@ -23,7 +23,8 @@ CREATE TABLE outbox.relay (
     resumed_at   timestamptz,
     resumed_by   text,
     paused       boolean     NOT NULL GENERATED ALWAYS AS (paused_at IS NOT NULL AND resumed_at IS NULL) STORED,
-    unused       boolean     NOT NULL DEFAULT false
+    unused       boolean     NOT NULL DEFAULT false,
+    guarded_at   timestamptz
 );
 COMMENT ON TABLE outbox.relay IS 'Relays and their options: change them with outbox.alter_relay().';
 COMMENT ON COLUMN outbox.relay.lanes IS 'The current number of lanes. The option of the same name has the requested number.';
@@ -41,6 +42,8 @@ COMMENT ON COLUMN outbox.relay.paused_at IS
 COMMENT ON COLUMN outbox.relay.resumed_at IS 'When resumed_by ended the last pause. Null if it has not ended.';
 COMMENT ON COLUMN outbox.relay.paused IS 'Whether the last pause is still in effect.';
 COMMENT ON COLUMN outbox.relay.unused IS 'This is the automatic relay "default", and it was never altered or given a URL.';
+COMMENT ON COLUMN outbox.relay.guarded_at IS
+    'When the migration guard paused this relay. It equals paused_at until a user pauses the relay again.';
 
 CREATE TABLE outbox.dropped_default (
     dropped_at timestamptz NOT NULL DEFAULT clock_timestamp()

@@ -17,7 +17,7 @@ bool has_guard()
     return pg::call([] { return OidIsValid(pg::extension_oid()); }) && pg::has_catalog(pg::Catalog::v1_2);
 }
 
-// outbox.apply_config() recognizes this pause by outbox.installation.guarded_at, and in version 1.2 by `paused_by`.
+// outbox.apply_config() recognizes this pause by `guarded_at`, and in version 1.2 by `paused_by`.
 void pause_fresh_default()
 {
     if (pg::change("UPDATE outbox.installation SET restored = false WHERE restored", {}) == 0)
@@ -32,7 +32,7 @@ void pause_fresh_default()
            AND NOT EXISTS (SELECT FROM outbox.progress WHERE relay_id = r.relay_id))sql",
                                            {});
     if (paused > 0 && pg::has_catalog(pg::Catalog::v1_3))
-        pg::query("UPDATE outbox.installation SET guarded_at = paused_at FROM outbox.relay WHERE name = 'default'");
+        pg::query("UPDATE outbox.relay SET guarded_at = paused_at WHERE name = 'default'");
     pg::call([] { announce_relay_change_at_commit(); });
 }
 

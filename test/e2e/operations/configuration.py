@@ -207,18 +207,22 @@ def test_only_a_restored_database_with_a_subscription_waits(stage, restored, sub
     assert len(read_queue(stage.broker, stage.queue, {event_id}, 30)) == 1
 
 
-@pytest.mark.parametrize("version, paused_again", [("1.2", False), (CURRENT, False), (CURRENT, True)])
-def test_a_configuration_ends_the_pause_of_the_guard_but_not_that_of_a_user(make_server, version, paused_again):
+@pytest.mark.parametrize("version, then", [("1.2", "update"), ("1.2", "restore"), (CURRENT, "restore"), (CURRENT, "pause")])
+def test_a_configuration_ends_the_pause_of_the_guard_but_not_that_of_a_user(make_server, version, then):
     pg = make_server(outbox_relay__amqp_url="amqp://127.0.0.1:1").start()
     pg.execute(f"CREATE EXTENSION outbox_relay VERSION '{version}'; UPDATE outbox.installation SET restored = true")
     pg.execute("CREATE SUBSCRIPTION s CONNECTION '' PUBLICATION p WITH (connect = false, slot_name = NONE)")
-    if version != CURRENT:
+    if then == "update":
         update(pg)
-    if paused_again:
+    elif then == "restore":
+        pg.execute("CREATE DATABASE copy")
+        run(pg, 'pg_dump --no-subscriptions "$OLD" | psql "$NEW"', OLD=pg.dsn(), NEW=pg.dsn("copy"))
+    else:
         pg.execute('CREATE ROLE "the migration guard" SUPERUSER LOGIN')
         with pg.connect(user="'the migration guard'") as user:
             user.execute("SELECT outbox.pause('default')")
-    assert apply(pg, {"relays": {"default": {}}}) == ([] if paused_again else [("relays", "default", "resumed", None)])
+    changes = apply(pg, {"relays": {"default": {}}}, "copy" if then == "restore" else "postgres")
+    assert changes == ([] if then == "pause" else [("relays", "default", "resumed", None)])
 
 
 def test_the_guard_ignores_a_schema_named_outbox_in_a_database_without_the_extension(make_server):

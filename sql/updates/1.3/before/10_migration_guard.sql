@@ -1,7 +1,7 @@
 
-ALTER TABLE outbox.installation ADD guarded_at timestamptz;
-COMMENT ON COLUMN outbox.installation.guarded_at IS
-    'When the migration guard paused the relay "default". It equals the relay''s paused_at until a user pauses it again.';
+ALTER TABLE outbox.relay ADD guarded_at timestamptz;
+COMMENT ON COLUMN outbox.relay.guarded_at IS
+    'When the migration guard paused this relay. It equals paused_at until a user pauses the relay again.';
 
 -- Version 1.2 marks the guard's pause only with this text.
-UPDATE outbox.installation SET guarded_at = paused_at FROM outbox.relay WHERE name = 'default' AND paused_by = 'the migration guard';
+UPDATE outbox.relay SET guarded_at = paused_at WHERE paused_by = 'the migration guard';
