@@ -14,6 +14,7 @@ extern "C" {
 #include "catalog/pg_foreign_server.h"
 #include "catalog/pg_user_mapping.h"
 #include "common/hashfn.h"
+#include "storage/lmgr.h"
 #include "utils/inval.h"
 #include "utils/syscache.h"
 }
@@ -29,26 +30,28 @@ void on_invalidation(Datum, int, std::uint32_t)
     is_invalidated = true;
 }
 
-// Of the transactions that wrote the rows, in any order. Server regime.
-std::uint64_t hash_of_writers(Oid catalog)
+// Of the transactions that wrote the rows, in any order. nullopt: a catalog is locked, and waiting could end the worker
+// with a lock timeout. Server regime.
+std::optional<std::uint64_t> hash_of_writers()
 {
     std::uint64_t hash = 0;
-    Relation rows = table_open(catalog, AccessShareLock);
-    SysScanDesc scan = systable_beginscan(rows, InvalidOid, false, nullptr, 0, nullptr);
-    while (HeapTuple row = systable_getnext(scan))
-        hash += hash_bytes_uint32_extended(HeapTupleHeaderGetRawXmin(row->t_data), catalog);
-    systable_endscan(scan);
-    table_close(rows, AccessShareLock);
+    for (const Oid catalog : {ForeignServerRelationId, UserMappingRelationId}) {
+        if (!ConditionalLockRelationOid(catalog, AccessShareLock))
+            return std::nullopt;
+        Relation rows = table_open(catalog, NoLock);
+        SysScanDesc scan = systable_beginscan(rows, InvalidOid, false, nullptr, 0, nullptr);
+        while (HeapTuple row = systable_getnext(scan))
+            hash += hash_bytes_uint32_extended(HeapTupleHeaderGetRawXmin(row->t_data), catalog);
+        systable_endscan(scan);
+        table_close(rows, AccessShareLock);
+    }
     return hash;
 }
 
-std::uint64_t catalog_hash()
+std::optional<std::uint64_t> catalog_hash()
 {
-    std::uint64_t hash = 0;
-    const auto read = [&] {
-        hash =
-            pg::call([] { return hash_of_writers(ForeignServerRelationId) + hash_of_writers(UserMappingRelationId); });
-    };
+    std::optional<std::uint64_t> hash;
+    const auto read = [&] { hash = pg::call([] { return hash_of_writers(); }); };
     if (IsTransactionState())
         read();
     else
@@ -68,11 +71,13 @@ std::uint32_t server_changes()
             CacheRegisterSyscacheCallback(FOREIGNSERVEROID, on_invalidation, 0);
             CacheRegisterSyscacheCallback(USERMAPPINGOID, on_invalidation, 0);
         });
-    if (std::exchange(is_invalidated, false) || !known_hash) {
-        // If the reading fails, the hash stays unknown, and the next call counts a change.
+    if (std::exchange(is_invalidated, false)) {
+        // It counts as a change unless the catalogs are known to be the same, also if reading them throws.
+        ++changes;
         const std::optional<std::uint64_t> before = std::exchange(known_hash, std::nullopt);
         known_hash = catalog_hash();
-        changes += known_hash != before ? 1 : 0;
+        if (known_hash && known_hash == before)
+            --changes;
     }
     return changes;
 }

@@ -5,7 +5,8 @@
 
 namespace outbox::relay {
 
-// Counts up with each change. A process learns of one at the start of its next transaction. Throws pg::Error.
+// Counts up if they differ from the last call. A process learns of that at the start of its next transaction. After an
+// invalidation, this reads the catalogs, in a transaction of its own if there is none. Throws pg::Error.
 std::uint32_t server_changes();
 
 } // namespace outbox::relay

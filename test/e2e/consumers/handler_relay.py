@@ -170,3 +170,17 @@ def test_a_handler_needs_the_update_and_a_user_without_a_broker_is_told_about_de
     pg.execute("SELECT outbox.alter_relay('default', '{}')")
     output = pg.psql("-c", """SELECT outbox.create_relay('a', '{"handler": "app.on_event"}')""")
     assert "outbox.drop_relay('default')" in output and "will run as a superuser" in output
+
+
+def test_a_lane_outlasts_a_lock_on_the_catalogs_of_foreign_servers(pg):
+    pg.execute("CREATE FOREIGN DATA WRAPPER other; CREATE SERVER x FOREIGN DATA WRAPPER other")
+    create_relay(pg)
+    emit(pg, 1)
+    wait_calls(pg, 1)
+    lane = pg.value("SELECT pid FROM outbox.stats() WHERE relay = 'audit'")
+    with pg.connect(autocommit=False) as holder:
+        holder.execute("LOCK pg_user_mapping")
+        pg.execute("ALTER SERVER x OPTIONS (a 'b')")
+        emit(pg, 1, first=2)
+        wait_calls(pg, 2, 30)
+    assert pg.value("SELECT pid FROM outbox.stats() WHERE relay = 'audit'") == lane
