@@ -34,8 +34,9 @@ $$;
 COMMENT ON FUNCTION outbox.schema_breaks IS
     'Internal. Compares two results of outbox.payload_schema(), and lists the changes that could break a consumer.';
 
+-- It reads only its arguments. It is SECURITY DEFINER so that a grant on it needs none on outbox.schema_breaks().
 CREATE OR REPLACE FUNCTION outbox.breaking_changes(old jsonb, new jsonb, path text DEFAULT NULL) RETURNS SETOF text
-    LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+    LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     SELECT format('%s %s', member, change) FROM outbox.schema_breaks($1, $2, $3)
 $$;
 COMMENT ON FUNCTION outbox.breaking_changes IS 'Internal. Returns the rows of outbox.schema_breaks() as sentences.';
@@ -84,13 +85,13 @@ BEGIN
     END LOOP;
     IF level = 'compatible' AND old.version IS NOT NULL AND NOT is_net_compatible THEN
         WITH changes AS (
-            SELECT * FROM outbox.schema_breaks(old.schema, new.schema) WITH ORDINALITY
+            SELECT *, 1 AS part FROM outbox.schema_breaks(old.schema, new.schema) WITH ORDINALITY
             UNION ALL
-            SELECT 'event type ' || type, 'is removed', false, NULL
-              FROM jsonb_object_keys(old.event_types) AS type WHERE NOT new.event_types ? type
+            SELECT 'event type ' || type, 'is removed', false, place, 2
+              FROM jsonb_object_keys(old.event_types) WITH ORDINALITY AS t (type, place) WHERE NOT new.event_types ? type
         )
         -- A column is in both data and previous_attributes, and is reported once.
-        SELECT string_agg(format('%s %s', member, change), '; ' ORDER BY ordinality, member),
+        SELECT string_agg(format('%s %s', member, change), '; ' ORDER BY part, ordinality),
                bool_and(becomes_nullable) INTO problem, only_nullability
           FROM changes AS c
          WHERE NOT EXISTS (SELECT FROM changes AS same

@@ -108,7 +108,7 @@ CREATE OR REPLACE FUNCTION outbox.webhook_problems(max_delay interval) RETURNS S
                                                   WHERE d.webhook_id = w.webhook_id AND NOT d.dead
                                                     AND d.queued_at < clock_timestamp() - max_delay LIMIT 1),
                               w.state <> 'paused' AND coalesce((w.options ->> 'critical')::boolean, w.workspace_id IS NULL AND w.project_id IS NULL)),
-           ('webhook backlog high', w.backlog > 0 AND w.backlog > outbox.half_max_backlog(w.options), false),
+           ('webhook backlog high', w.backlog > outbox.half_max_backlog(w.options), false),
            -- A webhook that no user has paused can only be paused because it comes from another database.
            ('webhooks restored', w.state = 'paused' AND (SELECT paused_at IS NULL FROM outbox.webhook WHERE webhook_id = w.webhook_id), false),
            ('webhook overflow', w.dropped_at IS NOT NULL, false)) AS p (problem, present, failing)
