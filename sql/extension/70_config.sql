@@ -130,7 +130,7 @@ CREATE OR REPLACE FUNCTION outbox.config_differences(config jsonb, prune boolean
     SELECT section, name, old, new
       FROM given FULL JOIN outbox.config_entries() AS present USING (section, name),
            -- A handler or transform keeps its role, which would otherwise default to the superuser who calls this.
-           LATERAL (SELECT CASE WHEN section <> 'schemas' AND present.entry ? 'role' AND given.entry ->> 'role' IS NULL
+           LATERAL (SELECT CASE WHEN section <> 'schemas' AND present.entry ? 'role' AND coalesce(given.entry ->> 'role', '') = ''
                                      AND coalesce(given.entry ->> 'handler', given.entry ->> 'transform') IS NOT NULL
                                 THEN given.entry || jsonb_build_object('role', present.entry -> 'role')
                                 ELSE given.entry END) AS r (wanted),

@@ -102,7 +102,8 @@ def test_a_transform_keeps_its_role_and_both_go_with_the_transform(pg, section, 
     pg.execute("CREATE ROLE tenant; CREATE FUNCTION shape(jsonb, text) RETURNS jsonb LANGUAGE sql AS 'SELECT $1'")
     transformed = entry | {"transform": "public.shape"}
     apply(pg, {section: {"x": transformed | {"role": "tenant"}}})
-    assert apply(pg, {section: {"x": transformed}}) == []
+    for no_role in ({}, {"role": None}, {"role": ""}):
+        assert apply(pg, {section: {"x": transformed | no_role}}) == []
     changed = apply(pg, {section: {"x": transformed | {"transform_timeout": 50}}})
     assert changed == [(section, "x", "altered", ["transform_timeout"])]
     assert export(pg)[section]["x"]["role"] == "tenant"
