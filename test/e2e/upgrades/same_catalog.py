@@ -60,6 +60,20 @@ def test_an_update_equals_a_fresh_installation_with_the_same_grants_revocations_
     assert sorted(map(str, catalog(updated) ^ expected)) == []
 
 
+@pytest.mark.parametrize("release", RELEASES)
+def test_every_grant_is_still_dumped_after_an_update(install, release):
+    def grants():
+        return {line for line in dump(pg, "--schema-only").splitlines() if line.endswith(" TO app;")}
+
+    pg = install(release)
+    pg.execute("CREATE ROLE app; GRANT EXECUTE ON FUNCTION outbox.capture TO PUBLIC")
+    for kind in ("ROUTINES", "TABLES", "SEQUENCES"):
+        pg.execute(f"GRANT ALL ON ALL {kind} IN SCHEMA outbox TO app")
+    before = grants()
+    update(pg)
+    assert len(before) > 50 and grants() == before
+
+
 CONFIGURATION = {
     "1.0": """CREATE TABLE t (id int PRIMARY KEY); SELECT outbox.track('t'), outbox.create_relay('second', '{"lanes": 2}');
               SELECT outbox.archive_to('{"command": "cat"}');
