@@ -20,9 +20,6 @@
 #include "relay/lane/lane_keeping.hpp"
 #include "worker/commit_actions.hpp"
 
-extern "C" {
-}
-
 OUTBOX_SQL_FUNCTION(outbox_create_inbox)
 OUTBOX_SQL_FUNCTION(outbox_alter_inbox)
 OUTBOX_SQL_FUNCTION(outbox_lock_inbox)

@@ -35,11 +35,13 @@ class ChunkSize {
     bool shrink() { return std::exchange(size_, (size_ + 3) / 4) > 1; }
 
   private:
-    static constexpr std::chrono::milliseconds target_time{
-        50};                                     // the longest that the application should wait for a row
-    static constexpr int smallest = 16;          // below it, a chunk's own cost exceeds that of its rows
-    static constexpr int largest = 1000;         // bounds the memory for the rows
-    static constexpr int chunks_per_second = 10; // under max_rate, so that events flow evenly
+    // The longest that the application should wait for a row.
+    static constexpr std::chrono::milliseconds target_time{50};
+    // Below the smallest size, a chunk's own cost exceeds that of its rows. The largest bounds the memory for them.
+    static constexpr int smallest = 16;
+    static constexpr int largest = 1000;
+    // Under max_rate, so that events flow evenly.
+    static constexpr int chunks_per_second = 10;
 
     int size_ = smallest;
     int filtered_ = 0; // rows of the last chunk that made no event

@@ -2,6 +2,7 @@
 //
 // Idle workers go before busy ones. Starting a worker costs some 20 ms of CPU, so even an idle one keeps its process
 // for `least_turn`, which bounds that cost per process. A busy one gets `time_slice`, so that it mostly works.
+// An idle keeper yields immediately, because it rests for long afterwards.
 #pragma once
 
 #include <algorithm>
@@ -43,6 +44,7 @@ inline std::vector<std::size_t> choose_to_yield(std::vector<RunningWorker> worke
                                  : std::tuple(1, RunningWorker::Role::other, worker.ready_at);
     });
     std::vector<std::size_t> chosen;
+    // A worker that may not be asked yet counts too, so that no busier one is asked in its place.
     for (const RunningWorker &worker : workers)
         if (wanted-- > 0 && worker.may_yield_at() <= now)
             chosen.push_back(worker.index);

@@ -87,14 +87,16 @@ bool start(const Worker &worker)
     return true;
 }
 
-// Lanes that are stalled, or cannot record their progress on a full disk, do not yield. Only their keeper can help.
+// Lanes that are stalled, or cannot record their progress on a full disk, do not yield. Only their keeper can help, so
+// it may borrow the process that is kept spare for a subscription.
 bool needs_spare_process(const Worker &worker, Time now)
 {
     const WorkerSlot &entry = *worker.entry;
     return entry.key.kind == WorkerKind::keeper && now - entry.turn.waiting_since.value_or(now) > keeper_patience;
 }
 
-// Catalogs before 1.2 keep their keepers running, so a server that had just enough processes for them still has.
+// The keepers of catalogs before 1.2 stay running, and those releases left no process spare. So the spare one is then
+// used too, or installing this library could cause a shortage.
 bool serves_older_catalog()
 {
     bool found = false;
@@ -175,6 +177,7 @@ void WorkerStarter::start_waiting_workers(Census &census) const
 void WorkerStarter::make_room(const Census &census, Time now)
 {
     // A start has failed below the limit. Unless a worker is just exiting, parallel queries have taken the rest.
+    // The lower limit lasts until refresh_limit() counts again.
     if (census.used() < limit_ && now - relay::last_detached_at() > exit_time)
         limit_ = census.used();
     const std::span<const Worker> waiting = census.still_waiting();
@@ -211,8 +214,9 @@ void WorkerStarter::ask_to_yield(const Census &census, int wanted, Time now) con
     }
 }
 
-// When nothing waits. A worker that was just started may fail to come up. And at the limit, a new subscription takes
-// the spare process, so that one of ours has to yield for the next.
+// When nothing waits. Two things then need a poll. A worker that was just started may fail to come up. And if a new
+// subscription takes the spare process while we are at the limit, one of our workers has to yield to make another
+// spare.
 Time WorkerStarter::next_check(const Census &census, Time now) const
 {
     const bool must_poll = census.started > 0 || census.used() == limit_;

@@ -4,9 +4,11 @@
 // Each running worker takes one of max_worker_processes. The limit is what other extensions and logical replication
 // leave of those. If all enabled workers fit, they all run all the time. Otherwise they take turns:
 //
-//   1. A worker without a process waits as soon as it has work.
-//   2. Waiting workers start in the order in which they began to wait, while there is room.
+//   1. A worker without a process joins the queue when it has work.
+//   2. The workers in the queue start in that order, while there is room.
 //   3. For each one that is left, a running worker is asked to yield. turn_policy.hpp chooses which.
+//
+// One process is kept spare for a new subscription. A keeper that has waited for long may borrow it.
 //
 // The code says "process" for a slot of max_worker_processes, because a WorkerSlot is an entry of the registry.
 #pragma once

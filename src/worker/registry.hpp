@@ -73,11 +73,11 @@ struct WorkerSlot {
     WorkerKey key;
     pid_t pid = 0; // 0: not running
     int proc_number = -1;
-    std::atomic<bool> sleeping;      // wants to be woken by a commit that wrote events
-    std::atomic<bool> has_events;    // such a commit has come since it last read the log
-    std::atomic<bool> missed_events; // a commit has written events since then without waking it
-    std::atomic<bool> requested;     // something has changed. A keeper comes back even if it exits as obsolete
-    bool enabled = false;            // the launcher may start it
+    std::atomic<bool> sleeping;                  // wants to be woken by a commit that wrote events
+    std::atomic<bool> has_events;                // such a commit has come since it last read the log
+    std::atomic<bool> missed_events;             // a commit has written events since then without waking it
+    std::atomic<bool> requested;                 // a change needs it, so it is started again even if it is just exiting
+    bool enabled = false;                        // the launcher may start it
     std::optional<Clock::time_point> started_at; // when it was handed to the postmaster; none: not expected
     Clock::time_point attached_at;
     std::optional<Clock::time_point> asked_at; // when it was asked to stop because it was stalled

@@ -16,13 +16,14 @@ void report_next_work(Clock::time_point time);
 // It has reported no work for the next second.
 bool is_idle();
 bool yield_requested();
-// Before it yields. A rate limit lives in the process, so a new one would start with a fresh allowance.
+// Keeps the launcher from starting this worker again before that time. A worker with a rate limit calls it before it
+// yields, because a new process would start with a fresh allowance.
 void forbid_turn_before(Clock::time_point time);
 
 // How many worker processes the extension may use besides the launcher. This leaves out those of other extensions and
 // of logical replication, and the spare one.
 int available_processes();
-// How many more stay free for a new subscription: 0 or 1.
+// How many more stay free for a new subscription: 0 or 1. A keeper may borrow it (supervisor/worker_starter.hpp).
 int spare_processes();
 
 // Under the registry's lock. How many workers the other databases need; InvalidOid: all of them.

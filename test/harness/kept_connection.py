@@ -10,7 +10,7 @@ SESSION_STATE = re.compile(r"set_config|_setting|advisory|pg_stat|pg_backend|pg_
 
 
 def is_plain(sql):
-    """Whether this is one statement that neither changes its session nor can tell it from a new one."""
+    """Whether this is one query that names no state of its session. A test whose functions keep such state must connect()."""
     return isinstance(sql, str) and bool(PLAIN_STATEMENT.fullmatch(sql)) and not SESSION_STATE.search(sql)
 
 

@@ -21,6 +21,8 @@ bool any_token(const Rule &rule, F &&matches)
 {
     bool found = false;
     for_each_sql(rule, [&](int, const char *sql) {
+        if (found)
+            return;
         const auto tokens = tokens_of(sql);
         for (std::size_t i = 0; i < tokens.size() && !found; i++)
             found = matches(tokens[i], i + 1 < tokens.size() ? tokens[i + 1] : Token{});

@@ -1,5 +1,7 @@
 #include "relay/flow/parking.hpp"
 
+#include "relay/flow/retry_delay.hpp"
+
 #include <algorithm>
 
 namespace outbox::relay {

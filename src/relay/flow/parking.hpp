@@ -14,7 +14,6 @@
 
 #include "relay/flow/circuit_breaker.hpp"
 #include "relay/flow/parked_row.hpp"
-#include "relay/flow/retry_delay.hpp"
 
 #include <set>
 #include <string_view>
@@ -42,7 +41,6 @@ class Parking {
     };
     enum class Fate : std::uint8_t { parked, dead };
 
-    static constexpr std::chrono::seconds longest_wait = longest_retry_delay; // between two attempts
     static constexpr std::chrono::seconds longest_probe_wait{60};
 
     Parking(const ParkingRules &rules, ParkedChanges &changes) : rules_(rules), changes_(&changes) {}

@@ -1,5 +1,6 @@
 // Which parked events are tried when: heads of keys, probes of routing keys, and what flows behind a delivery.
 #include "relay/flow/parking.hpp"
+#include "relay/flow/retry_delay.hpp"
 
 #include <algorithm>
 
@@ -164,13 +165,13 @@ void Parking::mark_unloaded(Entry &entry)
         ++keys_.at(*entry.key).unloaded;
 }
 
-// The next in turn, and when. Nobody has to wait for longer than longest_wait: a later time was told by a clock that
-// has been set back since.
+// The next in turn, and when. Nobody has to wait for longer than longest_retry_delay: a later time was told by a clock
+// that has been set back since.
 std::optional<std::pair<WallTime, EventId>> Parking::next(WallTime now) const
 {
     if (due_.empty())
         return std::nullopt;
-    if (const auto &last = *due_.rbegin(); last.first > now + longest_wait)
+    if (const auto &last = *due_.rbegin(); last.first > now + longest_retry_delay)
         return std::pair(now, last.second);
     return *due_.begin();
 }

@@ -157,8 +157,9 @@ void Scheduler::dispatch(const Now &now)
     }
 }
 
-// Sends one request, or notes what the endpoint waits for. It gets back into the ready list after a request, so a busy
-// endpoint cannot delay the others. Without a note, a response, a new delivery or a user's change will list it again.
+// Sends one request, or arranges for the endpoint to be served again. After a request, it goes to the end of the ready
+// list, so a busy endpoint cannot delay the others. One that is inactive, empty or at its window needs no arrangement,
+// because whatever changes that also lists it.
 void Scheduler::serve(Endpoint &endpoint, const Now &now)
 {
     const std::vector<std::int64_t> &busy = endpoint.busy_keys;
