@@ -85,6 +85,9 @@ class InboxWorker {
     Clock::time_point work_or_report();
     void exchange();
     void process(bool may_handle);
+    bool should_connect() const;
+    bool can_process() const;
+    void show_state();
 
     int slot_;
     const relay::LaneIdentity &identity_;
@@ -219,6 +222,32 @@ void InboxWorker::process(bool may_handle)
 }
 
 // Returns when there is more to do.
+// The messages are safer in the queue while the worker is about to leave, or has to get through parked events first.
+bool InboxWorker::should_connect() const
+{
+    return subscription_->connect_due() && !yielding_ && !processor_->full() && !processor_->catching_up();
+}
+
+// New messages wait while a standby has not confirmed the last batch, unless the broker would take them back.
+bool InboxWorker::can_process() const
+{
+    return subscription_->holds_messages() && (!subscription_->awaits_standby() || subscription_->overdue());
+}
+
+// A subscription that has failed shows its own state.
+void InboxWorker::show_state()
+{
+    const bool is_active = can_process() || (yielding_ ? subscription_->is_busy() : !subscription_->connected());
+    if (processor_->full())
+        display_.enter(LaneState::holding, "too many events are parked (max_parked)");
+    else if (subscription_->awaits_standby())
+        display_.enter(LaneState::holding, "waiting for a synchronous standby (synchronous_standby_names)");
+    else if (processor_->catching_up())
+        display_.enter(LaneState::relaying, "handling parked events before it takes more messages");
+    else if (!subscription_->failed())
+        display_.enter(is_active ? LaneState::relaying : LaneState::idle);
+}
+
 Clock::time_point InboxWorker::work()
 {
     configure();
@@ -231,33 +260,18 @@ Clock::time_point InboxWorker::work()
         display_.enter(LaneState::unconfigured, "no broker is set: set outbox_relay.amqp_url or the option \"server\"");
         return processor_->next_deadline();
     }
-    const auto should_connect = [&] {
-        return subscription_->connect_due() && !yielding_ && !processor_->full() && !processor_->catching_up();
-    };
-    const auto has_work = [&] {
-        return subscription_->holds_messages() && (!subscription_->awaits_standby() || subscription_->overdue());
-    };
     if (should_connect()) {
         processor_->check_handler();
         subscription_->connect();
     }
     exchange();
-    if (has_work()) {
+    if (can_process()) {
         if (display_.counts().state == LaneState::idle)
             display_.enter(LaneState::relaying);
         process(!subscription_->overdue());
     }
-    if (processor_->full())
-        display_.enter(LaneState::holding, "too many events are parked (max_parked)");
-    else if (subscription_->awaits_standby())
-        display_.enter(LaneState::holding, "waiting for a synchronous standby (synchronous_standby_names)");
-    else if (processor_->catching_up())
-        display_.enter(LaneState::relaying, "handling parked events before it takes more messages");
-    else if (!subscription_->failed())
-        display_.enter(has_work() || (yielding_ ? subscription_->is_busy() : !subscription_->connected())
-                           ? LaneState::relaying
-                           : LaneState::idle);
-    return has_work() || should_connect() ? Clock::now() : processor_->next_deadline();
+    show_state();
+    return can_process() || should_connect() ? Clock::now() : processor_->next_deadline();
 }
 
 } // namespace

@@ -90,6 +90,8 @@ bool Receiver::is_paused() const
         {relay_id_, webhook_id_});
 }
 
+// A job may fill half of a webhook's backlog, so that live events are not dropped. A relay has no such limit. But it
+// parks what it cannot deliver, and a job that went on would fill max_parked, which stops live events too.
 int Receiver::room(JobId job_id) const
 {
     if (webhook_id_)
@@ -99,8 +101,9 @@ int Receiver::room(JobId job_id) const
                    {webhook_id_});
     static pg::Query<> many_failed(
         "SELECT FROM outbox.parked WHERE relay_id = $1 AND"
-        " $2::text IN (headers ->> 'outbox-backfill', headers ->> 'outbox-replay') OFFSET 24 LIMIT 1");
-    return many_failed({relay_id_, job_id}).empty() ? INT_MAX : 0;
+        " $2::text IN (headers ->> 'outbox-backfill', headers ->> 'outbox-replay') OFFSET $3 - 1 LIMIT 1");
+    constexpr int parked_that_stop_a_job = 25; // a few bad rows must not
+    return many_failed({relay_id_, job_id, parked_that_stop_a_job}).empty() ? INT_MAX : 0;
 }
 
 } // namespace outbox::jobs

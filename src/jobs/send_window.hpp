@@ -63,7 +63,9 @@ class SendWindow {
     bool is_late(Time now) const { return !chunks_.empty() && now - chunks_.front().sent_at > std::chrono::seconds(1); }
 
   private:
+    // Two chunks of the smallest size, so that one can be written while the other is delivered.
     static constexpr int smallest = 32;
+    // It bounds the delay of live events if a fast receiver suddenly slows down.
     static constexpr int largest = 20'000;
 
     std::deque<Chunk> chunks_;

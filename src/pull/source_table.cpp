@@ -34,6 +34,16 @@ constexpr const char *find_unique_column = R"sql(
     SELECT FROM pg_attribute WHERE attrelid = $1::regclass AND quote_ident(attname) = $2
        AND (atthasdef OR EXISTS (SELECT FROM pg_index WHERE indrelid = attrelid AND indisunique AND indnkeyatts = 1 AND indkey[0] = attnum)))sql";
 
+// The source sends all rows of a query, also those that are dropped for lack of memory. So after a batch that was too
+// large, the next one asks only for what has fitted. It doubles again when twice the bytes would fit.
+std::size_t next_batch_size(std::size_t size, std::size_t rows_read, std::size_t bytes)
+{
+    if (bytes >= max_batch_bytes)
+        return rows_read;
+    const bool has_room = rows_read == size && bytes < max_batch_bytes / 2;
+    return has_room ? std::min(2 * size, SourceTable::max_rows) : size;
+}
+
 bool is_marker(int field)
 {
     return std::ranges::count(ColumnMap::markers, field) > 0;
@@ -192,10 +202,7 @@ SourceTable::Batch SourceTable::read(std::size_t most)
         row.xmin = value->value_or("0");
     });
     batch.is_all = batch.rows.size() < limit && bytes < max_batch_bytes;
-    if (bytes >= max_batch_bytes)
-        rows_that_fit_ = batch.rows.size();
-    else if (batch.rows.size() == rows_that_fit_ && bytes < max_batch_bytes / 2)
-        rows_that_fit_ = std::min(2 * rows_that_fit_, max_rows);
+    rows_that_fit_ = next_batch_size(rows_that_fit_, batch.rows.size(), bytes);
     return batch;
 }
 

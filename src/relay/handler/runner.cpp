@@ -19,6 +19,12 @@ constexpr std::chrono::milliseconds batch_time{50}; // no event starts later in 
 constexpr int follower_timeout = 1000;              // milliseconds, for all events but the first together
 constexpr int follower_lock_timeout = 20;
 
+// A batch that ran out of time shows how many events fit. Twice as many are offered, in case the handler gets faster.
+std::size_t next_limit(std::size_t limit, std::size_t offered, std::size_t handled, std::size_t most)
+{
+    return std::clamp<std::size_t>(2 * (handled < offered ? handled : limit), 1, most);
+}
+
 } // namespace
 
 void HandlerRunner::check() const
@@ -62,7 +68,7 @@ std::size_t HandlerRunner::run(std::span<const HandlerCall> calls)
         });
         retry_with_.reset();
     }
-    limit_ = std::clamp<std::size_t>(2 * (handled_ < calls.size() ? handled_ : limit_), 1, max_batch);
+    limit_ = next_limit(limit_, calls.size(), handled_, max_batch);
     return handled_;
 }
 

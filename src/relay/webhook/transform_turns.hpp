@@ -28,9 +28,11 @@ class TransformTurns {
 
     WallTime next_deadline(bool lane_is_busy) const
     {
-        return std::min(suspects_.empty() ? WallTime::max() : suspects_resume_at_, others_.empty() ? WallTime::max()
-                                                                                   : lane_is_busy  ? others_resume_at_
-                                                                                                   : WallTime{});
+        const WallTime of_suspects = suspects_.empty() ? WallTime::max() : suspects_resume_at_;
+        if (others_.empty())
+            return of_suspects;
+        // The others rest only to leave time for the lane's other work.
+        return std::min(of_suspects, lane_is_busy ? others_resume_at_ : WallTime{});
     }
 
     // Requires that next_deadline() has come.
