@@ -64,6 +64,7 @@ SELECT outbox.track('item', '{"condition": "guarded.looks_pure(n) AND guarded.lo
 SELECT DISTINCT who FROM noted;
 
 -- A name never comes to mean a temporary object.
+SET debug_discard_caches = 0; -- the error's context is that of a cached rule
 SET ROLE rule_owner;
 CREATE TABLE kind (id int, name text);
 SELECT outbox.track('item', '{"enrich": {"kind": "(SELECT name FROM kind WHERE id = $1.n)"}}') IS NOT NULL AS tracked;
@@ -77,6 +78,7 @@ INSERT INTO item VALUES (5);
 \echo :LAST_ERROR_SQLSTATE
 RESET ROLE;
 DROP VIEW pg_temp.kind;
+RESET debug_discard_caches;
 
 -- Settings: the session's do not change what the rule means, the rule's do not stay in the session.
 SET ROLE rule_owner;
