@@ -42,7 +42,7 @@ def includes(file: str) -> list[str]:
 
 def tidy(file: str, header_filter: str) -> bool:
     """clang-tidy takes seconds per file, so a pass is remembered until the file, its headers or the checks change."""
-    inputs = b"".join(Path(path).read_bytes() for path in [".clang-tidy", __file__, *includes(file)])
+    inputs = b"".join(Path(path).read_bytes() for path in [".clang-tidy", *includes(file)]) + " ".join(compiler_flags()).encode()
     stamp = build.directory().parent / "tidy" / hashlib.sha256(inputs).hexdigest()
     if not stamp.exists() and check(["clang-tidy", "--quiet", f"--header-filter={header_filter}", file, "--"], compiler_flags()):
         stamp.parent.mkdir(exist_ok=True)
@@ -80,10 +80,10 @@ def main() -> int:
     lone_headers = [header for header in headers if not any(header in includes(source) for source in sources)]
 
     results = [check([sys.executable, "-m", "flake8", "--max-line-length=132"], python), check(["shellcheck"], shell)]
-    # Imported files of 1.0 have no annotations and are not checked.
+    # Imported files of 1.0 have no annotations and are not checked. With a cache of older sources, mypy 1.0 reports false errors.
     results.append(check(["env", "MYPYPATH=test:python/src", sys.executable, "-m", "mypy", "--strict",
                           "--allow-untyped-calls", "--allow-subclassing-any",
-                          "--follow-imports=silent", "--ignore-missing-imports", f"--cache-dir={build.directory() / 'mypy'}"],
+                          "--follow-imports=silent", "--ignore-missing-imports", f"--cache-dir={os.devnull}"],
                          [file for file in python if not file.startswith("test/") and not file.endswith("/tests.py")]))
     results.append(check_javascript([file for file in files if file.endswith(".js")]))
     results.append(check_workflows())
