@@ -123,11 +123,8 @@ class Broker:
     @contextmanager
     def suspended(self):
         """kill -STOP: a broker that stops reading, and answers nobody."""
-        self.process.send_signal(signal.SIGSTOP)
-        try:
+        with processes.frozen(self.process.pid):
             yield
-        finally:
-            self.process.send_signal(signal.SIGCONT)
 
     def recover(self):
         """Whatever was done to it: the broker runs again, and takes messages."""
