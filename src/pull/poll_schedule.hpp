@@ -1,0 +1,42 @@
+// How long a pull waits between two reads that leave no row pending. Plain C++.
+//
+// A source that has just had a row is likely to get another, so the pause is a quarter of the idle time, up to the
+// option max_poll_delay. A read can also be expensive although it finds nothing: it skips every row that was deleted
+// since the oldest snapshot at the source. The pause then grows, so that reads take about 2.5% of a core there.
+#pragma once
+
+#include <algorithm>
+#include <array>
+#include <chrono>
+
+namespace outbox::pull {
+
+class PollSchedule {
+  public:
+    using milliseconds = std::chrono::milliseconds;
+    static constexpr milliseconds shortest_pause{10};
+    static constexpr milliseconds default_longest_pause{250};
+
+    void note_search(std::chrono::microseconds time) { searches_[count_++ % searches_.size()] = time; }
+
+    static milliseconds pause_after(std::chrono::nanoseconds idle_time, milliseconds longest)
+    {
+        return std::clamp(std::chrono::floor<milliseconds>(idle_time) / 4, shortest_pause, longest);
+    }
+
+    // Only the fastest of the last searches counts, because one may have waited for a lock.
+    milliseconds pause_for_cost() const
+    {
+        const std::chrono::microseconds search = std::ranges::min(searches_);
+        return search < ordinary_search ? milliseconds(0) : std::chrono::ceil<milliseconds>(search * pause_per_search);
+    }
+
+  private:
+    static constexpr milliseconds ordinary_search{5}; // 2% of the default pause
+    static constexpr int pause_per_search = 40;
+
+    std::array<std::chrono::microseconds, 3> searches_{};
+    std::size_t count_ = 0;
+};
+
+} // namespace outbox::pull
