@@ -4,6 +4,7 @@
 #include "base/values.hpp"
 #include "pg/encoding.hpp"
 #include "pg/typed_query.hpp"
+#include "pull/poll_schedule.hpp"
 
 extern "C" {
 #include "access/relation.h"
@@ -57,21 +58,22 @@ void add_connection(Plan &plan, Oid table, Oid server_id)
     const ForeignServer *server = pg::call([&] { return GetForeignServer(server_id); });
     const UserMapping *mapping = pg::call([&] { return GetUserMapping(owner, server_id); });
     plan.server = pg::utf8(server->servername);
-    plan.parameters = {{"fallback_application_name", "outbox_relay"}, {"target_session_attrs", "read-write"}};
+    auto &parameters = plan.login.target.parameters;
+    parameters = {{"fallback_application_name", "outbox_relay"}, {"target_session_attrs", "read-write"}};
     for (List *options : {server->options, mapping->options}) {
         ListCell *cell = nullptr;
         foreach (cell, options) {
             DefElem *option = lfirst_node(DefElem, cell);
-            plan.parameters.emplace_back(option->defname, pg::call([&] { return defGetString(option); }));
+            parameters.emplace_back(option->defname, pg::call([&] { return defGetString(option); }));
         }
     }
-    plan.parameters.emplace_back("client_encoding", "UTF8");
+    parameters.emplace_back("client_encoding", "UTF8");
     const auto mapped = [&](const char *name) {
         return pg::call([&] { return option_or(mapping->options, name, ""); });
     };
-    plan.requires_password =
+    plan.login.requires_password =
         !pg::call([&] { return superuser_arg(owner); }) && parse_boolean(mapped("password_required")).value_or(true);
-    if (plan.requires_password && *mapped("password") == '\0')
+    if (plan.login.requires_password && *mapped("password") == '\0')
         throw pg::Error("the user mapping of the foreign table's owner has no password",
                         ERRCODE_S_R_E_PROHIBITED_SQL_STATEMENT_ATTEMPTED,
                         "Add the option password, or let a superuser set password_required to false.");
@@ -132,6 +134,7 @@ Plan make_plan(const capture::Adoption &adoption)
     plan.order = quoted_remote_columns(table, adoption.order);
     if (List *column = pg::call([&] { return capture::insertion_order(table, adoption.map); }))
         plan.time_of_insert = quoted_remote_columns(table, column).front();
+    plan.max_poll_delay = adoption.max_poll_delay.value_or(PollSchedule::default_longest_pause);
     return plan;
 }
 

@@ -3,7 +3,7 @@
 #pragma once
 
 #include "capture/adopt/adoption.hpp"
-#include "transport/postgres/sql_connection.hpp"
+#include "pull/source_session.hpp"
 
 namespace outbox::pull {
 
@@ -12,8 +12,7 @@ using capture::ColumnMap;
 // All text is in UTF-8. Names are those at the source, quoted for SQL.
 struct Plan {
     std::string server; // the local name
-    transport::SqlConnection::Parameters parameters;
-    bool requires_password = true;
+    SourceLogin login;
     std::string table;
     std::array<std::string, ColumnMap::field_count> columns; // "": the table has none
     bool payload_is_json = false;
@@ -22,6 +21,7 @@ struct Plan {
     std::string marker_assignments; // "": rows are deleted
     std::vector<std::string> order; // from the option
     std::string time_of_insert;     // orders the rows if the source has nothing better; "": none
+    std::chrono::milliseconds max_poll_delay{};
     bool operator==(const Plan &) const = default;
 };
 

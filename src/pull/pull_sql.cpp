@@ -50,10 +50,10 @@ std::string try_source(const Plan &plan)
         SourceTable source(plan, [] { pg::call([] { CHECK_FOR_INTERRUPTS(); }); });
         source.read(0);
         source.settle({});
-        for (const SourceTable::Advice &advice : source.advise())
+        for (const Advice &advice : source.advise())
             pg::warn(relay::in_database(advice.message), relay::in_database(advice.hint));
-        return relay::in_database("\"key\":" + json_array(source.key()) +
-                                  ",\"order_by\":" + json_array(source.order()));
+        return relay::in_database("\"key\":" + json_array(source.shape().key) +
+                                  ",\"order_by\":" + json_array(source.shape().order));
     } catch (const SourceError &error) {
         failure = error; // the server must not be called inside a catch block
     }
@@ -89,6 +89,7 @@ std::string start_pull(Oid table, const std::string &options)
     return "{\"columns\":" + capture::describe_columns(adoption.map, capture::Unmapped::omit) + "," + found + "}";
 }
 
+// The DELETE waits for a batch that is being stored, and the worker stores no further one.
 void end_pull(Oid table, bool if_exists)
 {
     std::int64_t ended = 0;
@@ -107,7 +108,7 @@ pg::Row worker_stats(int pull_id)
     {
         const relay::RegistryLock lock;
         if (const int slot = relay::find_lane(MyDatabaseId, pull_id, 0); slot >= 0)
-            caught_up_at = relay::lane_entry(slot).caught_up_at;
+            caught_up_at = std::min(relay::lane_entry(slot).caught_up_at.load(), relay::Clock::now());
     }
     const stats::LaneStats shown = stats::shown_by(pull_id, 0);
     return {stats::name_of(shown.state),

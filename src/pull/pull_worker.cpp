@@ -6,10 +6,14 @@
 #include "base/backoff.hpp"
 #include "log/read/standby_gate.hpp"
 #include "pg/typed_query.hpp"
+#include "pull/log_room.hpp"
+#include "pull/poll_schedule.hpp"
 #include "pull/pulled_rows.hpp"
+#include "pull/source_lease.hpp"
 #include "relay/lane/lane_process.hpp"
 #include "relay/store/parked_table.hpp"
 #include "worker/crash_mark.hpp"
+#include "worker/notes.hpp"
 #include "worker/turns.hpp"
 #include "worker/worker.hpp"
 
@@ -30,11 +34,14 @@ using namespace relay;
 using stats::LaneState;
 using std::chrono::milliseconds;
 
-// The bounds of the pause between two reads.
-constexpr milliseconds shortest_pause = 10ms;
-constexpr milliseconds longest_pause = 250ms;
 constexpr milliseconds plan_interval = 1s;
-constexpr milliseconds lock_interval = 1s;
+constexpr milliseconds lease_interval = 1s;
+constexpr milliseconds room_interval = 1s;
+// The table is checked again after this time, or after ten pauses if those are long, because a check costs a few reads.
+constexpr milliseconds check_interval = 5s;
+constexpr int pauses_per_check = 10;
+// An idle pull disconnects for a pause of this length, because an open connection can keep the source from sleeping.
+constexpr milliseconds shortest_sleep = 5s;
 // No commit announces a row, so a pull that has yielded returns to look at its source.
 constexpr auto idle_rest = 2s;
 constexpr auto failed_rest = 10s;
@@ -51,19 +58,8 @@ struct Stopping {};
         "Check \"pending_status\". A trigger, rule or policy of the table may also undo or skip the change.");
 }
 
-// A source that has just had a row is likely to get another, and an idle one should not be polled for nothing.
-milliseconds pause_after(Clock::duration idle_time)
-{
-    return std::clamp(std::chrono::floor<milliseconds>(idle_time) / 4, shortest_pause, longest_pause);
-}
-
-// How long the worker can do without a process, if workers take turns.
-milliseconds rest_between_turns(bool is_connected, milliseconds pause)
-{
-    if (!is_connected)
-        return failed_rest;
-    return pause >= longest_pause ? idle_rest : 0s;
-}
+// The topic of a note, so that the pauses keep growing while workers take turns.
+constexpr const char *last_row_note = "last pulled row";
 
 class PullWorker {
   public:
@@ -74,22 +70,38 @@ class PullWorker {
     milliseconds work_or_report();
     milliseconds work();
     void load_plan();
+    void connect();
+    void disconnect();
+    void check_table();
+    bool log_has_room();
     milliseconds watch_other_puller();
+    milliseconds wait_for_room();
+    milliseconds rest();
+    milliseconds rest_between_turns(milliseconds pause);
     void move(const std::vector<SourceRow> &rows);
     void store(const std::vector<SourceRow> &rows);
     void await_standby();
     void attend();
-    void caught_up() const { lane_entry(slot_).caught_up_at = Clock::now(); }
+    bool has_failed() { return display_.counts().state == LaneState::backing_off; }
+    void caught_up(milliseconds planned_sleep = {}) const
+    {
+        lane_entry(slot_).caught_up_at = Clock::now() + planned_sleep;
+    }
 
     int slot_;
     const LaneIdentity &identity_;
     LaneDisplay display_{slot_, identity_};
     Backoff backoff_{250ms, 10s, static_cast<unsigned>(MyProcPid)};
+    PollSchedule schedule_;
     Plan plan_;
     Clock::time_point plan_loaded_at_{};
     std::optional<SourceTable> source_;
-    bool has_lock_ = false;
-    Clock::time_point last_row_at_{};
+    std::optional<SourceLease> lease_;
+    Clock::time_point checked_at_{};
+    Advice hidden_rows_; // from the last check
+    Clock::time_point has_room_until_{};
+    std::string log_limit_; // that the pull waits at
+    Clock::time_point last_row_at_ = worker::notes::find_time(last_row_note).value_or(Clock::now());
     std::vector<std::string> first_key_; // of the last read
     std::string marked_by_;              // the source's transaction that marked the last batch
     std::set<std::vector<std::string>> marked_keys_;
@@ -104,19 +116,30 @@ try {
         const milliseconds pause = work_or_report();
         const auto until = Clock::now() + pause;
         const std::uint32_t changes = config_changes();
-        worker::report_next_work(Clock::now() + rest_between_turns(source_.has_value(), pause));
+        worker::report_next_work(Clock::now() + rest_between_turns(pause));
         do {
             attend();
-            if (worker::yield_requested())
+            if (worker::yield_requested()) {
+                worker::notes::add_time(last_row_note, last_row_at_);
                 return End::yielded;
+            }
             if (const auto left = std::chrono::ceil<milliseconds>(until - Clock::now()); left > 0ms)
-                wait_for_latch(std::min<milliseconds>(left, 1s).count(), source_ ? Wait::events : Wait::retry);
+                wait_for_latch(std::min<milliseconds>(left, 1s).count(), has_failed() ? Wait::retry : Wait::events);
         } while (Clock::now() < until && changes == config_changes());
     }
     log_memory_restart(display_);
     return End::in_order;
 } catch (const Stopping &) {
     return End::in_order;
+}
+
+// How long the worker can do without a process, if workers take turns.
+milliseconds PullWorker::rest_between_turns(milliseconds pause)
+{
+    if (has_failed())
+        return failed_rest;
+    const bool is_idle = pause >= std::min(plan_.max_poll_delay, PollSchedule::default_longest_pause);
+    return is_idle ? std::max<milliseconds>(pause, idle_rest) : 0s;
 }
 
 void PullWorker::attend()
@@ -142,7 +165,7 @@ milliseconds PullWorker::work_or_report()
     } catch (const OptionError &error) {
         retry = {.problem = error.what(), .hint = error.hint()};
     }
-    source_.reset();
+    disconnect();
     plan_loaded_at_ = {};
     ++display_.counts().reconnects;
     if (!retry.hint.empty())
@@ -157,30 +180,91 @@ milliseconds PullWorker::work()
     if (Clock::now() - plan_loaded_at_ >= plan_interval)
         load_plan();
     if (!source_) {
-        if (display_.counts().state != LaneState::backing_off)
-            display_.enter(LaneState::connecting);
-        source_.emplace(plan_, [this] { attend(); });
-        has_lock_ = false;
+        connect();
+    } else if (Clock::now() - checked_at_ >= std::max(check_interval, pauses_per_check * schedule_.pause_for_cost())) {
+        source_->refresh_shape();
+        check_table();
     }
-    has_lock_ = has_lock_ || source_->try_lock();
-    if (!has_lock_)
+    if (!lease_->hold(source_->shape().oid))
         return watch_other_puller();
 
     if (display_.counts().state == LaneState::connecting)
         display_.enter(LaneState::relaying);
+    if (!log_limit_.empty() && !log_has_room())
+        return wait_for_room();
     const SourceTable::Batch batch = source_->read(SourceTable::max_rows);
+    schedule_.note_search(batch.search_time);
     if (batch.rows.empty())
         rereads_ = 0;
-    else
+    else if (log_has_room())
         move(batch.rows);
+    else
+        return wait_for_room();
     if (rereads_ > 0)
-        return shortest_pause; // that was no progress
+        return PollSchedule::shortest_pause; // that was no progress
     backoff_.reset();
-    display_.enter(batch.is_all ? LaneState::idle : LaneState::relaying);
-    if (!batch.is_all)
-        return 0ms;
-    caught_up();
-    return pause_after(Clock::now() - last_row_at_);
+    // outbox.problems() takes a detail in these two states for the cause of an incomplete pull.
+    display_.enter(batch.is_all ? LaneState::idle : LaneState::relaying, hidden_rows_.message);
+    if (batch.is_all)
+        return rest();
+    has_room_until_ = {}; // a backlog can fill the log quickly
+    return 0ms;
+}
+
+void PullWorker::connect()
+{
+    if (!has_failed() && display_.counts().state != LaneState::idle)
+        display_.enter(LaneState::connecting);
+    source_.emplace(plan_, [this] { attend(); });
+    check_table();
+    lease_.emplace(plan_.login, [this] { attend(); });
+}
+
+void PullWorker::disconnect()
+{
+    source_.reset();
+    lease_.reset();
+}
+
+void PullWorker::check_table()
+{
+    const Advice found = source_->find_hidden_rows().value_or(Advice{});
+    if (std::exchange(hidden_rows_, found) != found && !found.message.empty())
+        display_.error(found.message, found.hint);
+    checked_at_ = Clock::now();
+}
+
+bool PullWorker::log_has_room()
+{
+    if (Clock::now() < has_room_until_)
+        return true;
+    in_transaction("checking the size of the log", [&] {
+        require_extension(identity_);
+        log_limit_ = nearby_log_limit();
+    });
+    if (log_limit_.empty())
+        has_room_until_ = Clock::now() + room_interval;
+    return log_limit_.empty();
+}
+
+milliseconds PullWorker::wait_for_room()
+{
+    backoff_.reset();
+    display_.enter(LaneState::holding, log_limit_);
+    return room_interval;
+}
+
+// No row is pending. A sleep is what the user has asked for, so it does not count as lag.
+milliseconds PullWorker::rest()
+{
+    const milliseconds idle_pause = PollSchedule::pause_after(Clock::now() - last_row_at_, plan_.max_poll_delay);
+    const milliseconds pause =
+        std::max(idle_pause, std::min<milliseconds>(schedule_.pause_for_cost(), SourceLease::longest_gap));
+    const bool sleeps = idle_pause >= shortest_sleep;
+    if (sleeps)
+        disconnect();
+    caught_up(sleeps ? pause : 0ms);
+    return pause;
 }
 
 void PullWorker::move(const std::vector<SourceRow> &rows)
@@ -219,7 +303,7 @@ void PullWorker::load_plan()
     plan_loaded_at_ = Clock::now();
     if (plan == plan_)
         return;
-    source_.reset();
+    disconnect();
     plan_ = std::move(plan);
 }
 
@@ -227,19 +311,24 @@ void PullWorker::load_plan()
 milliseconds PullWorker::watch_other_puller()
 {
     const SourceTable::Batch batch = source_->read(1);
+    schedule_.note_search(batch.search_time);
     if (batch.rows.empty() || std::exchange(first_key_, batch.rows.front().key) != batch.rows.front().key)
         caught_up();
     backoff_.reset();
     display_.enter(LaneState::waiting_for_lease, "another session has the table's advisory lock at the source");
-    return lock_interval;
+    return std::clamp<milliseconds>(schedule_.pause_for_cost(), lease_interval, SourceLease::longest_gap);
 }
 
 // The commit is flushed before it is visible, so a duplicate is durable too.
 void PullWorker::store(const std::vector<SourceRow> &rows)
 {
+    // With this lock, no event is stored after outbox.untrack() has returned.
+    static pg::Query<> lock_pull("SELECT FROM outbox.pull WHERE pull_id = $1 FOR KEY SHARE");
     Appended appended;
     in_transaction("appending pulled rows", [&] {
         require_extension(identity_);
+        if (lock_pull({identity_.relay_id}).empty())
+            throw Gone("the pull has ended");
         pg::call([] {
             set_config_option("synchronous_commit", "local", PGC_USERSET, PGC_S_SESSION, GUC_ACTION_LOCAL, true, 0,
                               false);

@@ -50,6 +50,9 @@ pg_uuid_t derived_id(const Plan &plan, const SourceRow &row)
 // table are only a claim about the source. Server regime.
 log::NewEvent checked_event(const Plan &plan, const SourceRow &row)
 {
+    if (!row.error.empty())
+        ereport(ERROR, errcode(ERRCODE_DATA_EXCEPTION),
+                errmsg("%s", pg_any_to_server(row.error.c_str(), static_cast<int>(row.error.size()), PG_UTF8)));
     ColumnMap::Values values{};
     for (int field = 0; field < ColumnMap::field_count; field++)
         if (const std::optional<std::string> &text = row.fields[field])

@@ -17,103 +17,138 @@ using namespace std::chrono_literals;
 using Clock = std::chrono::steady_clock;
 
 // For how long the source may be silent. It cancels a statement itself before that.
-constexpr auto connect_patience = 10s;
 constexpr auto query_patience = 30s;
 constexpr auto lookup_patience = 2s;
 
 // - As in postgres_fdw, no function of another role is on the search path.
 // - A source without an encoding would fail a whole read for one invalid byte, so those are checked here.
-// - The source ends a session whose puller has vanished, which releases its advisory lock.
+// - The source ends the transaction of a puller that has vanished, which releases its lease.
 // - A mark that a crash loses only makes a duplicate, which the log refuses.
 // - The statistics of a queue are always stale, and only an index scan skips its dead rows from then on.
 constexpr const char *configure = R"sql(
-    SELECT pg_catalog.set_config(name, value, false)
+    SELECT pg_catalog.set_config(name, value, true)
       FROM (VALUES ('search_path', 'pg_catalog, pg_temp'), ('lock_timeout', '5s'),
                    ('client_encoding', CASE WHEN pg_catalog.getdatabaseencoding() OPERATOR(pg_catalog.=) 'SQL_ASCII'
                                             THEN 'SQL_ASCII' ELSE 'UTF8' END),
-                   ('statement_timeout', '25s'), ('idle_session_timeout', '30s'), ('tcp_keepalives_idle', '15'),
-                   ('tcp_keepalives_interval', '5'), ('tcp_keepalives_count', '3'), ('tcp_user_timeout', '30s'),
-                   ('synchronous_commit', 'off'), ('default_transaction_isolation', 'read committed'),
+                   ('statement_timeout', '25s'), ('transaction_timeout', '0'),
+                   ('idle_in_transaction_session_timeout', '30s'), ('tcp_user_timeout', '30s'),
+                   ('synchronous_commit', 'off'),
                    ('enable_seqscan', 'off'), ('enable_bitmapscan', 'off'), ('enable_hashjoin', 'off'),
                    ('enable_mergejoin', 'off'), ('jit', 'off'), ('max_parallel_workers_per_gather', '0'),
                    ('TimeZone', 'UTC'), ('DateStyle', 'ISO'), ('IntervalStyle', 'postgres'), ('extra_float_digits', '3'),
                    ('bytea_output', 'hex')) AS wanted (name, value)
      WHERE pg_catalog.current_setting(name, true) IS NOT NULL)sql";
 
+// A data exception, a value above a size limit, or damaged data. Other errors would hit any row.
+bool concerns_one_value(const transport::SqlError &error)
+{
+    return error.sqlstate.starts_with("22") || error.sqlstate == "54000" || error.sqlstate.starts_with("XX");
+}
+
 template <typename F>
-auto with_source_errors(const char *prefix, F &&call)
+auto with_source_errors(const std::string &prefix, F &&call)
 {
     try {
         return call();
-    } catch (const transport::SqlDataError &error) {
-        throw SourceError(prefix + ("SQLSTATE " + error.sqlstate), std::string("The source said: ") + error.what());
+    } catch (const transport::SqlError &error) {
+        const std::string message = prefix + (error.may_quote_row ? "SQLSTATE " + error.sqlstate : error.what());
+        const std::string hint = std::string("The source said: ") + error.what();
+        if (concerns_one_value(error))
+            throw UnreadableValue(message, hint);
+        throw SourceError(message, error.may_quote_row ? hint : "");
     } catch (const std::runtime_error &error) {
-        throw SourceError(prefix + std::string(error.what()));
+        throw SourceError(prefix + error.what());
     }
 }
 
+constexpr const char *query_failed = "a query failed at the source: ";
+
 } // namespace
 
-SourceSession::SourceSession(const Plan &plan, Attend attend) : attend_(std::move(attend))
+SourceSession::SourceSession(const SourceLogin &login, Attend attend) : attend_(std::move(attend))
 {
-    connect(plan);
-    if (plan.requires_password && !connection_->used_password())
+    connect(login.target);
+    if (login.requires_password && !connection_->used_password())
         throw SourceError("the source did not ask for the password",
                           "Require a password at the source, or let a superuser set password_required to false.");
-    select(configure);
 }
 
-void SourceSession::connect(const Plan &plan)
+void SourceSession::connect(const transport::SqlConnection::Target &target)
 {
     const auto create = reinterpret_cast<transport::SqlConnection::Factory>(pg::load_module("libpq"));
     const auto step = [](const auto &call) {
         const transport::BoundResolver bounds(Clock::now() + lookup_patience);
         return with_source_errors("could not connect to the source: ", call);
     };
-    connection_.reset(step([&] { return create(plan.parameters); }));
-    for (Wants wants = Wants::writing; wants != Wants::nothing; wants = step([&] { return connection_->connect(); }))
-        wait(wants, connect_patience);
+    connection_.reset(step([&] { return create(target); }));
+    for (Wants wants = Wants::writing; wants != Wants::nothing;)
+        if (wait(wants, connection_->connect_deadline())) {
+            wants = step([&] { return connection_->connect(); });
+        } else {
+            step([&] { connection_->skip_address(); });
+            wants = Wants::writing;
+        }
 }
 
-void SourceSession::run(const std::string &statement, const std::vector<std::string> &arguments,
-                        const std::function<void(Row)> &take)
+void SourceSession::begin(std::vector<Statement> statements)
 {
-    constexpr const char *prefix = "a query failed at the source: ";
-    with_source_errors(prefix, [&] { connection_->send(statement, arguments); });
-    for (;;) {
-        const Wants wants = with_source_errors(prefix, [&] { return connection_->receive(take); });
-        if (wants == Wants::nothing)
-            return;
-        wait(wants, query_patience);
+    statements.insert(statements.begin(), {{"BEGIN ISOLATION LEVEL READ COMMITTED"}, {configure}});
+    exchange(std::move(statements));
+}
+
+void SourceSession::run(std::vector<Statement> statements)
+{
+    statements.push_back({"COMMIT"});
+    std::exception_ptr failure; // the server must not be called inside a catch block
+    try {
+        return begin(std::move(statements));
+    } catch (const UnreadableValue &) {
+        failure = std::current_exception();
     }
+    exchange({{"ROLLBACK"}});
+    std::rethrow_exception(failure);
 }
 
 std::vector<SourceSession::Row> SourceSession::select(const std::string &statement,
                                                       const std::vector<std::string> &arguments)
 {
     std::vector<Row> rows;
-    run(statement, arguments, [&](Row row) { rows.push_back(std::move(row)); });
+    run({{statement, arguments, [&](Row row) { rows.push_back(std::move(row)); }}});
     return rows;
 }
 
-void SourceSession::wait(Wants wants, std::chrono::seconds patience)
+void SourceSession::exchange(std::vector<Statement> statements)
+{
+    with_source_errors(query_failed, [&] { connection_->send(std::move(statements)); });
+    for (;;) {
+        const Wants wants = with_source_errors(query_failed, [&] { return connection_->receive(); });
+        if (wants == Wants::nothing)
+            return;
+        if (!wait(wants, Clock::now() + query_patience))
+            throw SourceError("the source did not answer for " + std::to_string(query_patience.count()) + " seconds");
+    }
+}
+
+// False: the deadline has passed.
+bool SourceSession::wait(Wants wants, Clock::time_point deadline)
 {
     const int ready =
         (wants != Wants::writing ? WL_SOCKET_READABLE : 0) | (wants != Wants::reading ? WL_SOCKET_WRITEABLE : 0);
     const std::uint32_t shown = relay::wait_event(relay::Wait::connection);
     const int socket = connection_->socket();
-    for (const auto deadline = Clock::now() + patience; Clock::now() < deadline;) {
+    do {
+        const long timeout = std::clamp<long>(transport::time_left(deadline).count(), 1, 1000);
         const int events = pg::call([&] {
             const int happened = WaitLatchOrSocket(MyLatch, ready | WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH,
-                                                   socket, 1000, shown);
+                                                   socket, timeout, shown);
             ResetLatch(MyLatch);
             return happened;
         });
         attend_();
         if ((events & ready) != 0)
-            return;
-    }
-    throw SourceError("the source did not answer for " + std::to_string(patience.count()) + " seconds");
+            return true;
+    } while (Clock::now() < deadline);
+    return false;
 }
 
 } // namespace outbox::pull

@@ -1,7 +1,12 @@
-// A session on the source. It waits on the process's latch, so a source that hangs delays no signal. C++ regime.
+// A connection to the source. It waits on the process's latch, so a source that hangs delays no signal. C++ regime.
+//
+// A pooler may run each transaction in another session, and lend that session to the application in between. So
+// nothing here outlasts a transaction: no setting, lock or prepared statement.
 #pragma once
 
-#include "pull/pull_plan.hpp"
+#include "transport/postgres/sql_connection.hpp"
+
+#include <memory>
 
 namespace outbox::pull {
 
@@ -18,22 +23,39 @@ class SourceError : public std::runtime_error {
     std::string hint_;
 };
 
+// The source cannot send a value, for example because it is damaged or has no UTF-8 form. The session remains usable.
+class UnreadableValue : public SourceError {
+  public:
+    using SourceError::SourceError;
+};
+
+struct SourceLogin {
+    transport::SqlConnection::Target target;
+    bool requires_password = true;
+    bool operator==(const SourceLogin &) const = default;
+};
+
 class SourceSession {
   public:
     using Row = transport::SqlConnection::Row;
+    using Statement = transport::SqlConnection::Statement;
     // Called after each wait, at least once a second. It may throw to give up.
     using Attend = std::function<void()>;
 
     // All throw SourceError, pg::Error, and what `attend` throws.
-    SourceSession(const Plan &plan, Attend attend);
-    void run(const std::string &statement, const std::vector<std::string> &arguments,
-             const std::function<void(Row)> &take);
+    SourceSession(const SourceLogin &login, Attend attend);
+    // Runs the statements in a transaction of their own.
+    void run(std::vector<Statement> statements);
     std::vector<Row> select(const std::string &statement, const std::vector<std::string> &arguments = {});
+    // Starts a transaction with the statements, and leaves it open.
+    void begin(std::vector<Statement> statements);
+    // Continues or ends that transaction.
+    void exchange(std::vector<Statement> statements);
 
   private:
     using Wants = transport::SqlConnection::Wants;
-    void connect(const Plan &plan);
-    void wait(Wants wants, std::chrono::seconds patience);
+    void connect(const transport::SqlConnection::Target &target);
+    bool wait(Wants wants, std::chrono::steady_clock::time_point deadline);
 
     Attend attend_;
     std::unique_ptr<transport::SqlConnection> connection_;

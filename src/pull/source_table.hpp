@@ -5,7 +5,7 @@
 // addressed by key, because a ctid is not unique in a partitioned table, and by xmin, because a key can be reused.
 #pragma once
 
-#include "pull/source_session.hpp"
+#include "pull/source_checks.hpp"
 
 #include <span>
 
@@ -15,49 +15,44 @@ struct SourceRow {
     std::array<std::optional<std::string>, ColumnMap::field_count> fields; // without the markers
     std::vector<std::string> key;
     std::string xmin;
+    std::string error; // why the source cannot send one of the fields; "": it can
 };
 
 class SourceTable {
   public:
     static constexpr std::size_t max_rows = 1000;
 
-    // Connects, and finds the table's key and order.
+    // Connects, and finds the table's shape.
     SourceTable(const Plan &plan, SourceSession::Attend attend);
 
-    const std::vector<std::string> &key() const { return key_; }
-    // Empty: the order of insertion is unknown.
-    const std::vector<std::string> &order() const { return order_; }
-    // What the user should know before the pull begins.
-    struct Advice {
-        std::string message;
-        std::string hint;
-    };
-    std::vector<Advice> advise();
-
-    // Takes the advisory lock that admits one puller, until the session ends. False: another has it.
-    bool try_lock();
+    const TableShape &shape() const { return shape_; }
+    // Finds it again, in case the table has changed.
+    void refresh_shape();
+    std::vector<Advice> advise() { return pull::advise(session_, plan_, shape_, read_); }
+    std::optional<Advice> find_hidden_rows() { return pull::find_hidden_rows(session_, plan_, shape_); }
 
     struct Batch {
         std::vector<SourceRow> rows;
         bool is_all = false; // no further row was pending
+        // How long the source took to find the first row, or that there is none.
+        std::chrono::microseconds search_time{};
     };
-    // Returns fewer than `most` rows if they are large.
+    // Returns fewer than `most` rows if they are large, or if one is unreadable.
     Batch read(std::size_t most);
-    // Marks or deletes those that nobody has changed since they were read. Returns the xmin of the marked rows, or "".
+    // Marks or deletes those that have not changed since they were read. Returns the xmin of the marked rows, or "".
     std::string settle(std::span<const SourceRow> rows);
 
   private:
-    void find_key_and_order();
-    std::optional<std::string> missing_index();
-    std::string read_statement() const;
-    std::string settle_statement() const;
+    bool is_read(int field) const;
+    std::string read_statement(bool with_fields) const;
+    std::string with_given_rows(const std::string &start) const;
+    std::vector<std::string> arrays_of(std::span<const SourceRow> rows) const;
+    SourceRow row_of(SourceSession::Row values) const;
+    std::vector<SourceRow> salvage_first_row();
 
     const Plan &plan_;
     SourceSession session_;
-    std::vector<std::string> key_;
-    std::vector<std::string> key_types_;
-    std::vector<std::string> order_;
-    bool ordered_by_time_ = false;
+    TableShape shape_;
     std::string read_;
     std::string settle_;
     std::size_t rows_that_fit_ = 16;

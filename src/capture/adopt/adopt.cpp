@@ -88,6 +88,9 @@ std::int64_t settle_backlog(Adoption adoption)
 std::string adopt(Adoption adoption, const std::string &options)
 {
     configure_adoption(adoption, options);
+    if (adoption.max_poll_delay)
+        throw relay::OptionError("option \"max_poll_delay\" applies only to a foreign table",
+                                 "Omit it: a local table is not polled.");
     const std::int64_t rows = pg::call([&] {
         check_markers(adoption.table, adoption.map, true);
         advise(adoption);

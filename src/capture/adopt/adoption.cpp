@@ -54,10 +54,17 @@ void set_processed(Adoption &adoption, const Option &option)
     adoption.map.processed_status = pg::call([&] { return in_server_encoding(option.text); });
 }
 
+void set_max_poll_delay(Adoption &adoption, const Option &option)
+{
+    constexpr int one_day = 86'400'000;
+    adoption.max_poll_delay.emplace(relay::whole_number(option, "milliseconds", 10, one_day));
+}
+
 constexpr relay::KnownOption<Adoption> known_options[] = {
     {"carry_over", "boolean", [](Adoption &to, const Option &from) { to.carry_over = relay::truth(from); }},
     {"columns", "object", set_columns},
     {"keep_rows", "boolean", [](Adoption &to, const Option &from) { to.map.keep_rows = relay::truth(from); }},
+    {"max_poll_delay", "number", set_max_poll_delay},
     {"order_by", relay::text_or_list, set_order},
     {"pending_status", "string or number or array", set_pending},
     {"processed_status", "string or number", set_processed},

@@ -9,6 +9,7 @@ struct Adoption : Backlog {
     bool is_repeated; // the table was adopted before
     bool has_pending_status;
     std::optional<bool> carry_over;
+    std::optional<std::chrono::milliseconds> max_poll_delay; // of a foreign table
 };
 
 // Applies the options (JSON) to the detected columns, and checks the result. Throws OptionError, pg::Error.

@@ -1,11 +1,19 @@
-// SqlConnection on libpq's asynchronous interface.
+// SqlConnection on libpq's asynchronous interface, in pipeline mode.
+//
+// That interface ignores connect_timeout, and cannot be told to try the next address. So after a timeout, the
+// connection starts again with the addresses that are left.
 #include "base/deleter.hpp"
 #include "base/module.hpp"
+#include "transport/postgres/host_list.hpp"
 #include "transport/postgres/sql_connection.hpp"
 
 #include <algorithm>
+#include <climits>
+#include <exception>
 #include <memory>
+#include <sstream>
 #include <stdexcept>
+#include <utility>
 
 #include <libpq-fe.h>
 
@@ -13,119 +21,223 @@ namespace outbox::transport {
 
 namespace {
 
-bool is_keyword(const std::string &name)
+using Clock = std::chrono::steady_clock;
+using Options = std::unique_ptr<PQconninfoOption, Deleter<PQconninfoFree>>;
+
+// libpq's default is to wait indefinitely.
+constexpr std::chrono::seconds default_connect_timeout{10};
+
+// Null: libpq has no such option.
+const PQconninfoOption *find_option(const Options &options, const std::string &name)
 {
-    static const std::unique_ptr<PQconninfoOption, Deleter<PQconninfoFree>> options(PQconninfoParse("", nullptr));
     if (!options)
         throw std::bad_alloc();
     for (const PQconninfoOption *option = options.get(); option->keyword != nullptr; ++option)
         if (name == option->keyword)
-            return true;
-    return false;
+            return option;
+    return nullptr;
 }
 
-// Data exceptions quote values, and so may any error that a function raises.
-void raise_error_of(const PGresult *result)
+bool is_keyword(const std::string &name)
+{
+    static const Options options(PQconninfoParse("", nullptr));
+    return find_option(options, name) != nullptr;
+}
+
+// Data exceptions quote values, and so may any error that a function raises. Null: the error is libpq's own.
+std::exception_ptr server_error_of(const PGresult *result)
 {
     const char *message = PQresultErrorField(result, PG_DIAG_MESSAGE_PRIMARY);
     const char *sqlstate = PQresultErrorField(result, PG_DIAG_SQLSTATE);
     if (message == nullptr || sqlstate == nullptr)
-        return;
+        return nullptr;
     const std::string_view code = sqlstate;
     const bool is_timeout = code == "55P03" || code == "57014"; // these have a context outside functions too
-    if (code.starts_with("22") || (PQresultErrorField(result, PG_DIAG_CONTEXT) != nullptr && !is_timeout))
-        throw SqlDataError(message, sqlstate);
-    throw std::runtime_error(message);
+    const bool is_from_function = PQresultErrorField(result, PG_DIAG_CONTEXT) != nullptr && !is_timeout;
+    return std::make_exception_ptr(SqlError(message, sqlstate, code.starts_with("22") || is_from_function));
+}
+
+// libpq's message has a line for each address that it has tried, and indented lines with advice.
+std::string causes_in(const std::string &message)
+{
+    std::istringstream lines(message);
+    std::string causes;
+    for (std::string line; std::getline(lines, line);)
+        if (!line.empty() && !line.starts_with('\t'))
+            causes.append(causes.empty() ? "" : "; ").append(line);
+    return causes;
+}
+
+SqlConnection::Row row_of(const PGresult *result)
+{
+    SqlConnection::Row row(PQnfields(result));
+    for (int column = 0; column < std::ssize(row); ++column)
+        if (PQgetisnull(result, 0, column) == 0)
+            row[column].emplace(PQgetvalue(result, 0, column), PQgetlength(result, 0, column));
+    return row;
 }
 
 class LibpqConnection final : public SqlConnection {
   public:
-    explicit LibpqConnection(const Parameters &parameters);
+    explicit LibpqConnection(Target target) : target_(std::move(target)) { start(); }
 
     Wants connect() override;
+    Clock::time_point connect_deadline() const override { return deadline_; }
+    void skip_address() override;
     bool used_password() const override { return PQconnectionUsedPassword(connection_.get()) != 0; }
-    void send(const std::string &statement, const std::vector<std::string> &arguments) override;
-    Wants receive(const std::function<void(Row)> &take) override;
+    void send(std::vector<Statement> statements) override;
+    Wants receive() override;
     int socket() const override { return PQsocket(connection_.get()); }
 
   private:
+    void start();
+    void time_current_address();
+    std::string option(const char *name) const;
     void require(bool succeeded) const;
 
+    Target target_;
     std::unique_ptr<PGconn, Deleter<PQfinish>> connection_;
+    HostEntry trying_;
+    Clock::time_point deadline_;
+    std::string earlier_failures_; // of the addresses that have timed out, and those before them
+    std::vector<Statement> statements_;
+    std::size_t finished_ = 0; // of those statements
+    std::exception_ptr error_; // of the first that has failed
 };
 
-LibpqConnection::LibpqConnection(const Parameters &parameters)
+void LibpqConnection::start()
 {
-    std::vector<const char *> keywords;
-    std::vector<const char *> values;
-    for (const auto &[keyword, value] : parameters)
+    // Only the first dbname is read as a connection string.
+    std::vector<const char *> keywords{"dbname"};
+    std::vector<const char *> values{target_.connection_string.c_str()};
+    for (const auto &[keyword, value] : target_.parameters)
         if (is_keyword(keyword)) {
             keywords.push_back(keyword.c_str());
             values.push_back(value.c_str());
         }
     keywords.push_back(nullptr);
     values.push_back(nullptr);
-    connection_.reset(PQconnectStartParams(keywords.data(), values.data(), 0));
+    connection_.reset(PQconnectStartParams(keywords.data(), values.data(), 1));
     require(PQstatus(connection_.get()) != CONNECTION_BAD);
     // The default writes the notices of the source's triggers to the server's log, unformatted.
     PQsetNoticeProcessor(
         connection_.get(), [](void *, const char *) {}, nullptr);
+    trying_ = {};
+    time_current_address();
 }
 
-// libpq's message has several lines, of which the first says what happened.
+std::string LibpqConnection::option(const char *name) const
+{
+    const Options options(PQconninfo(connection_.get()));
+    const char *value = find_option(options, name)->val;
+    return value != nullptr ? value : "";
+}
+
+void LibpqConnection::time_current_address()
+{
+    const HostEntry current{PQhost(connection_.get()), PQhostaddr(connection_.get()), PQport(connection_.get())};
+    if (std::exchange(trying_, current) == current)
+        return;
+    const std::chrono::seconds timeout(std::strtol(option("connect_timeout").c_str(), nullptr, 10));
+    deadline_ = Clock::now() + (timeout.count() > 0 && timeout.count() <= INT_MAX ? timeout : default_connect_timeout);
+}
+
+void LibpqConnection::skip_address()
+{
+    // libpq has already written "connection to server at ... failed: ".
+    earlier_failures_ += PQerrorMessage(connection_.get()) + std::string("timeout expired\n");
+    std::vector<HostEntry> left;
+    for (const HostEntry &entry : parse_hosts({option("host"), option("hostaddr"), option("port")}))
+        std::ranges::copy(resolved(entry), std::back_inserter(left));
+    const auto current = std::ranges::find_if(left, [&](const HostEntry &entry) {
+        return (entry.address.empty() ? entry.host == trying_.host : entry.address == trying_.address) &&
+               (entry.port.empty() || entry.port == trying_.port);
+    });
+    if (current == left.end() || left.size() == 1)
+        throw std::runtime_error(causes_in(earlier_failures_));
+    // The addresses before it have failed, unless load_balance_hosts has shuffled them. They get another try, last.
+    std::rotate(left.begin(), current + 1, left.end());
+    left.pop_back();
+    const HostEntry lists = join_hosts(left);
+    std::erase_if(target_.parameters, [](const auto &parameter) { // an empty value would not override them
+        return parameter.first == "host" || parameter.first == "hostaddr" || parameter.first == "port";
+    });
+    target_.parameters.insert(target_.parameters.end(),
+                              {{"host", lists.host}, {"hostaddr", lists.address}, {"port", lists.port}});
+    start();
+}
+
 void LibpqConnection::require(bool succeeded) const
 {
     if (succeeded)
         return;
-    const std::string message = PQerrorMessage(connection_.get());
-    throw std::runtime_error(message.substr(0, message.find('\n')));
+    if (error_) // the server has said why it closes the connection
+        std::rethrow_exception(error_);
+    throw std::runtime_error(causes_in(earlier_failures_ + PQerrorMessage(connection_.get())));
 }
 
 SqlConnection::Wants LibpqConnection::connect()
 {
     const PostgresPollingStatusType status = PQconnectPoll(connection_.get());
     require(status != PGRES_POLLING_FAILED);
-    if (status != PGRES_POLLING_OK)
+    if (status != PGRES_POLLING_OK) {
+        time_current_address();
         return status == PGRES_POLLING_READING ? Wants::reading : Wants::writing;
-    require(PQsetnonblocking(connection_.get(), 1) == 0);
+    }
+    earlier_failures_.clear();
+    require(PQsetnonblocking(connection_.get(), 1) == 0 && PQenterPipelineMode(connection_.get()) != 0);
     return Wants::nothing;
 }
 
-void LibpqConnection::send(const std::string &statement, const std::vector<std::string> &arguments)
+void LibpqConnection::send(std::vector<Statement> statements)
 {
-    std::vector<const char *> values(arguments.size());
-    std::ranges::transform(arguments, values.begin(), &std::string::c_str);
-    require(PQsendQueryParams(connection_.get(), statement.c_str(), static_cast<int>(values.size()), nullptr,
-                              values.data(), nullptr, nullptr, 0) != 0 &&
-            PQsetSingleRowMode(connection_.get()) != 0);
+    statements_ = std::move(statements);
+    finished_ = 0;
+    error_ = nullptr;
+    for (const Statement &statement : statements_) {
+        std::vector<const char *> values(statement.arguments.size());
+        std::ranges::transform(statement.arguments, values.begin(), &std::string::c_str);
+        require(PQsendQueryParams(connection_.get(), statement.text.c_str(), static_cast<int>(values.size()), nullptr,
+                                  values.data(), nullptr, nullptr, 0) != 0);
+    }
+    require(PQpipelineSync(connection_.get()) != 0 && PQsetSingleRowMode(connection_.get()) != 0);
 }
 
-SqlConnection::Wants LibpqConnection::receive(const std::function<void(Row)> &take)
+SqlConnection::Wants LibpqConnection::receive()
 {
     const int unsent = PQflush(connection_.get());
     require(unsent >= 0 && PQconsumeInput(connection_.get()) != 0);
     while (PQisBusy(connection_.get()) == 0) {
         const std::unique_ptr<PGresult, Deleter<PQclear>> result(PQgetResult(connection_.get()));
-        if (!result)
-            return Wants::nothing;
-        raise_error_of(result.get());
-        require(PQresultStatus(result.get()) != PGRES_FATAL_ERROR);
-        if (PQntuples(result.get()) == 0)
+        if (!result) {
+            require(++finished_ <= statements_.size());
+            (void)PQsetSingleRowMode(connection_.get()); // fails if no statement is left to run
             continue;
-        Row row(PQnfields(result.get()));
-        for (int column = 0; column < std::ssize(row); ++column)
-            if (PQgetisnull(result.get(), 0, column) == 0)
-                row[column].emplace(PQgetvalue(result.get(), 0, column), PQgetlength(result.get(), 0, column));
-        take(std::move(row));
+        }
+        switch (PQresultStatus(result.get())) {
+        case PGRES_SINGLE_TUPLE:
+            if (const auto &take = statements_.at(finished_).take)
+                take(row_of(result.get()));
+            break;
+        case PGRES_FATAL_ERROR:
+            error_ = error_ ? error_ : server_error_of(result.get());
+            require(error_ && PQstatus(connection_.get()) == CONNECTION_OK);
+            break;
+        case PGRES_PIPELINE_SYNC:
+            require(!error_);
+            return Wants::nothing;
+        default:
+            require(PQntuples(result.get()) == 0);
+        }
     }
     return unsent > 0 ? Wants::either : Wants::reading;
 }
 
 } // namespace
 
-OUTBOX_MODULE_EXPORT SqlConnection *OUTBOX_MODULE_ENTRY(const SqlConnection::Parameters &parameters)
+OUTBOX_MODULE_EXPORT SqlConnection *OUTBOX_MODULE_ENTRY(const SqlConnection::Target &target)
 {
-    return new LibpqConnection(parameters);
+    return new LibpqConnection(target);
 }
 
 } // namespace outbox::transport

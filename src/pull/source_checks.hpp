@@ -1,0 +1,35 @@
+// What a pull asks the source about its table. outbox.adopt() asks all of it, and the worker repeats what can make it
+// miss rows. C++ regime; throws what a SourceSession throws.
+#pragma once
+
+#include "pull/pull_plan.hpp"
+
+namespace outbox::pull {
+
+struct TableShape {
+    std::string oid;
+    std::vector<std::string> key;
+    std::vector<std::string> key_types;
+    std::vector<std::string> order; // empty: the order of insertion is unknown
+    bool is_ordered_by_time = false;
+};
+
+// Throws SourceError if the table cannot be pulled.
+TableShape find_shape(SourceSession &session, const Plan &plan);
+
+struct Advice {
+    std::string message;
+    std::string hint;
+    bool operator==(const Advice &) const = default;
+};
+
+// What the user should know before the pull begins. `read` is the statement that reads pending rows.
+std::vector<Advice> advise(SourceSession &session, const Plan &plan, const TableShape &shape, const std::string &read);
+
+// Why a running pull may not see new rows. Throws SourceError if it can see none.
+std::optional<Advice> find_hidden_rows(SourceSession &session, const Plan &plan, const TableShape &shape);
+
+// The items, each after the prefix, with commas between them.
+std::string sql_list(const std::vector<std::string> &items, const std::string &prefix = {});
+
+} // namespace outbox::pull
