@@ -8,11 +8,11 @@ from harness.waiting import wait_until
 
 
 @contextmanager
-def pgbouncer(pg, user, pool_size):
+def pgbouncer(pg, user, pool_size, password=""):
     """Yields its port. It resets nothing between transactions, so a session-level setting reaches the next client."""
     port = processes.free_port()
     users, config, log = (pg.directory / name for name in ("pgbouncer.users", "pgbouncer.ini", "pgbouncer.log"))
-    users.write_text(f'"{user}" ""\n', encoding="utf-8")
+    users.write_text(f'"{user}" "{password}"\n', encoding="utf-8")
     config.write_text(f"""\
 [databases]
 * = host=127.0.0.1 port={pg.port}
@@ -21,7 +21,7 @@ def pgbouncer(pg, user, pool_size):
 listen_addr = 127.0.0.1
 listen_port = {port}
 unix_socket_dir =
-auth_type = trust
+auth_type = {"scram-sha-256" if password else "trust"}
 auth_file = {users}
 pool_mode = transaction
 default_pool_size = {pool_size}

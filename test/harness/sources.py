@@ -41,8 +41,11 @@ def insert(source, keys, per_key=1, first=1):
     source.execute(INSERT, {"keys": keys, "per_key": per_key, "first": first})
 
 
-def import_tables(pg, port, dbname="postgres"):
-    """Makes the source's tables foreign tables in the schema `remote`, which the ordinary role `puller` owns."""
+def import_tables(pg, port, dbname="postgres", pooler=None):
+    """Makes the source's tables foreign tables in the schema `remote`, which the ordinary role `puller` owns.
+
+    The port of a pooler applies only afterwards, because postgres_fdw changes the settings of its session.
+    """
     pg.execute(f"""
         CREATE EXTENSION postgres_fdw;
         CREATE SERVER source FOREIGN DATA WRAPPER postgres_fdw OPTIONS (host '127.0.0.1', port '{port}', dbname 'postgres');
@@ -52,6 +55,13 @@ def import_tables(pg, port, dbname="postgres"):
     with pg.connect(dbname, "puller") as session:
         session.execute(f"CREATE USER MAPPING FOR puller SERVER source OPTIONS (user 'plane', password '{PASSWORD}');"
                         " IMPORT FOREIGN SCHEMA public FROM SERVER source INTO remote")
+    if pooler:
+        pg.execute(f"ALTER SERVER source OPTIONS (SET port '{pooler}')", dbname=dbname)
+
+
+def prepare(pg, source, tables=PLANE):
+    as_owner(source, tables)
+    import_tables(pg, source.port)
 
 
 def adopt(pg, table="remote.outbox", dbname="postgres", **options):
@@ -64,8 +74,20 @@ def wait_pull(pg, condition, timeout=60, dbname="postgres"):
                f"the pull has {condition}")
 
 
+def pending(source):
+    return source.value("SELECT count(*) FROM outbox WHERE processed_at IS NULL")
+
+
 def wait_drained(source, timeout=60):
-    wait_until(lambda: source.value("SELECT count(*) FROM outbox WHERE processed_at IS NULL") == 0, timeout, "no row is pending")
+    wait_until(lambda: pending(source) == 0, timeout, "no row is pending")
+
+
+def payloads(pg):
+    return [row[0] for row in pg.execute("SELECT payload::text FROM outbox.event ORDER BY id")]
+
+
+def problems(pg, max_delay="1 hour", dbname="postgres"):
+    return dict(pg.execute("SELECT problem, severity FROM outbox.problems(%s)", (max_delay,), dbname))
 
 
 class Wire:

@@ -8,7 +8,8 @@ import pytest
 
 from harness import build, handlers, processes, sources
 from harness.pages import blocks, section
-from harness.sources import PASSWORD, PLANE, adopt, as_owner, import_tables, insert, wait_drained, wait_pull
+from harness.sources import (PASSWORD, PLANE, adopt, as_owner, import_tables, insert, payloads, prepare, problems, wait_drained,
+                             wait_pull)
 from harness.waiting import wait_until
 
 FIELDS = """event_id::text, event_type::text, entity_type::text, entity_id::text, payload::text, workspace_id::text,
@@ -23,19 +24,6 @@ def source(make_server):
 @pytest.fixture
 def pg(brokerless):
     return brokerless
-
-
-def prepare(pg, source, tables=PLANE):
-    as_owner(source, tables)
-    import_tables(pg, source.port)
-
-
-def payloads(pg):
-    return [row[0] for row in pg.execute("SELECT payload::text FROM outbox.event ORDER BY id")]
-
-
-def problems(pg, max_delay="1 hour", dbname="postgres"):
-    return dict(pg.execute("SELECT problem, severity FROM outbox.problems(%s)", (max_delay,), dbname))
 
 
 def test_pending_rows_become_the_same_events_and_are_marked(pg, source):
@@ -91,7 +79,7 @@ def test_the_guide_runs(pg, source):
     for heading, server in ("## Pull an outbox table", pg), ("## Capture changes at the source", None):
         for _, sql in blocks(section("how-to/managed.md", heading)):
             sql = sql.replace("'db.example.com', sslmode 'verify-full'", f"'127.0.0.1', port '{source.port}', sslmode 'disable'")
-            sql = sql.replace("dbname 'app'", "dbname 'postgres'")
+            sql = sql.replace("dbname 'app'", "dbname 'postgres'").replace("TO relay", "TO plane")
             sql = sql.replace("'relay', password '…'", f"'plane', password '{PASSWORD}'")
             (server or (source if "TRIGGER" in sql else pg)).psql("-c", sql)
     insert(source, 1)

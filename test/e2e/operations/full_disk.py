@@ -9,7 +9,7 @@ from contextlib import contextmanager, suppress
 import psycopg
 import pytest
 
-from harness import handlers, processes
+from harness import handlers, processes, sources
 from harness.consumer import read_queue
 from harness.pages import blocks, section
 from harness.waiting import wait_until
@@ -99,3 +99,13 @@ def test_a_full_disk_uses_up_no_attempts_of_a_handler(pg):
     subprocess.run(["mount", "-o", "remount,size=160m", pg.data / "base"], check=True)
     wait_until(lambda: pg.value("SELECT count(*) FROM app.handled") == len(committed))
     assert pg.execute("SELECT refused, dead FROM outbox.stats() WHERE relay = 'audit'") == [(0, 0)]
+
+
+def test_a_pull_leaves_its_rows_at_the_source_while_the_disk_is_almost_full(pg, make_server):
+    source = sources.open_source(make_server(shared_preload_libraries=""))
+    sources.prepare(pg, source)
+    sources.insert(source, 10)
+    sources.adopt(pg)
+    sources.wait_pull(pg, "(state, pulled) = ('holding', 0) AND detail ~ 'disk'")
+    subprocess.run(["mount", "-o", "remount,size=256m", pg.data / "base"], check=True)
+    sources.wait_drained(source)
