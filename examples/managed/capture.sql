@@ -1,5 +1,6 @@
 -- Captures row changes on a server that cannot load outbox_relay, such as RDS, Cloud SQL or Neon. It needs PostgreSQL 13.
--- Run this file as the owner of the tables. It creates outbox_events and outbox_capture() in the current schema.
+-- Run this file as the owner of the tables. It creates outbox_events and outbox_capture() in the current schema. Run it again
+-- to update an installation: the rows and triggers stay.
 --
 --   CREATE TRIGGER "!outbox" AFTER INSERT OR UPDATE OR DELETE ON issues
 --       FOR EACH ROW EXECUTE FUNCTION outbox_capture('{"exclude": ["secret"]}');
@@ -12,12 +13,18 @@
 -- the function in CREATE TRIGGER, so a mistake in the rule fails the first write. If the rule has an "entity", give the
 -- TRUNCATE trigger the same one.
 
+-- One block is one transaction, so no other role can use the table before the end of this file has revoked its privileges.
+DO $install$
+DECLARE
+    excess record;
+BEGIN
+
 -- An AFTER trigger takes its id while the transaction holds the row lock, so the ids of one row ascend in commit order.
 -- That needs CACHE 1. Ids of different rows can commit in any order, so a reader must delete exactly the rows it has read.
 --
 -- The table is a queue that is usually almost empty. Vacuum therefore starts after a fixed number of deleted rows, and does
 -- not shrink the file, which would lock out the writers.
-CREATE TABLE outbox_events (
+CREATE TABLE IF NOT EXISTS outbox_events (
     id             bigint GENERATED ALWAYS AS IDENTITY (CACHE 1) PRIMARY KEY,
     event_id       uuid NOT NULL DEFAULT gen_random_uuid(),
     event_type     text NOT NULL,
@@ -33,27 +40,28 @@ CREATE TABLE outbox_events (
         vacuum_index_cleanup = on, vacuum_truncate = off, toast.vacuum_truncate = off);
 
 -- The function is SECURITY DEFINER so that writers need no privilege on outbox_events. Its search path must not contain a
--- schema that others can write to, so this block writes the table's schema into the function. The other settings make
+-- schema that others can write to, so replace() writes the table's schema into the function. The other settings make
 -- to_json() independent of the writer's session.
-DO $install$ BEGIN EXECUTE replace($function$
-CREATE FUNCTION outbox_capture() RETURNS trigger LANGUAGE plpgsql SECURITY DEFINER
+EXECUTE replace($function$
+CREATE OR REPLACE FUNCTION outbox_capture() RETURNS trigger LANGUAGE plpgsql SECURITY DEFINER
     SET search_path = pg_catalog, pg_temp SET TimeZone = 'UTC' SET DateStyle = 'ISO' SET IntervalStyle = 'postgres'
     SET extra_float_digits = 1 SET bytea_output = 'hex' SET lc_monetary = 'C' SET quote_all_identifiers = off
     SET plan_cache_mode = force_generic_plan
 AS $body$
 DECLARE
     rule_keys CONSTANT text[] :=
-        '{entity, entity_id, exclude, soft_delete, workspace_id, project_id, initiator_id, initiator_type_setting}';
+        '{entity, entity_id, exclude, ignore, soft_delete, workspace_id, project_id, initiator_id, initiator_id_setting,
+          initiator_type_setting}';
     live CONSTANT int := 0; uncertain CONSTANT int := 1; deleted CONSTANT int := 2;     -- states of a soft_delete value
     verb text := CASE TG_OP WHEN 'INSERT' THEN 'created' WHEN 'UPDATE' THEN 'updated' WHEN 'DELETE' THEN 'deleted'
                             ELSE 'truncated' END;
     rule jsonb; rule_key text; rule_value jsonb; expected text;
-    tracked oid := TG_RELID; entity text; is_trusted boolean;
+    tracked oid := TG_RELID; entity text; is_trusted boolean; serialize text;
     row_json text; old_json text; has_escapes boolean;
     names text[]; row_values text[]; old_values text[];     -- the columns, and their values as JSON text
     column_name text; place int; comparisons text; changed_invisibly text[];
     old_state int; row_state int;
-    data text[] := '{}'; previous text[] := '{}'; key_values text[]; initiator text;
+    data text[] := '{}'; previous text[] := '{}'; is_news boolean := false; key_values text[]; initiator text;
 BEGIN
     IF TG_WHEN <> 'AFTER' OR (TG_LEVEL = 'ROW') = (TG_OP = 'TRUNCATE') THEN
         RAISE 'trigger "%" of table "%" cannot call outbox_capture()', TG_NAME, TG_TABLE_NAME USING
@@ -66,14 +74,10 @@ BEGIN
         tracked := coalesce((SELECT tgrelid FROM pg_partition_ancestors(TG_RELID) JOIN pg_trigger ON tgrelid = relid
                               WHERE tgname = TG_NAME AND tgparentid = 0 LIMIT 1), TG_RELID);
     END IF;
-    -- to_json() runs casts to json as the owner of this function, and a table's owner can add a column with any cast.
     SELECT relname, pg_has_role(relowner, current_user, 'MEMBER') INTO entity, is_trusted FROM pg_class WHERE oid = tracked;
     IF NOT FOUND THEN
         RAISE 'table "%" is newer than the snapshot of this transaction', TG_TABLE_NAME USING
             ERRCODE = 'serialization_failure', HINT = 'Retry the transaction.';
-    ELSIF NOT is_trusted THEN
-        RAISE 'table "%" does not belong to role "%", which owns outbox_capture()', entity, current_user USING
-            ERRCODE = 'insufficient_privilege', HINT = 'Install capture.sql as the owner of the table, in a schema of that role.';
     END IF;
 
     BEGIN
@@ -93,8 +97,27 @@ BEGIN
         IF TG_OP = 'UPDATE' AND OLD *= NEW THEN
             RETURN NULL;
         END IF;
-        row_json := CASE TG_OP WHEN 'DELETE' THEN to_json(OLD) ELSE to_json(NEW) END;
-        old_json := CASE TG_OP WHEN 'UPDATE' THEN to_json(OLD) END;
+        IF is_trusted THEN
+            row_json := CASE TG_OP WHEN 'DELETE' THEN to_json(OLD) ELSE to_json(NEW) END;
+            old_json := CASE TG_OP WHEN 'UPDATE' THEN to_json(OLD) END;
+        ELSE
+            -- to_json() would run the casts of another role's types as the owner of this function. So only built-in types
+            -- and their domains reach it, and other values become strings. The type is tested on the value itself, because
+            -- an old snapshot shows an old catalog. A column that has vanished since could resolve to the whole row.
+            SELECT 'SELECT to_json(safe.*) FROM (SELECT ' || string_agg(format($$
+                       CASE WHEN pg_typeof(coalesce(%1$I, NULL))::oid < 10000 AND pg_typeof(%1$I) <> 'record'::regtype THEN to_json(%1$I)
+                            WHEN num_nulls(%1$I) = 0 THEN to_json(concat(%1$I)) END AS %1$I$$, attname), ',' ORDER BY attnum)
+                   || ' FROM (SELECT ($1).*) AS changed) AS safe'
+              INTO serialize FROM pg_attribute WHERE attrelid = TG_RELID AND attnum > 0 AND NOT attisdropped;
+            IF TG_OP = 'DELETE' THEN
+                EXECUTE serialize INTO row_json USING OLD;
+            ELSE
+                EXECUTE serialize INTO row_json USING NEW;
+            END IF;
+            IF TG_OP = 'UPDATE' THEN
+                EXECUTE serialize INTO old_json USING OLD;
+            END IF;
+        END IF;
         -- A json column can hold \u0000 or half a surrogate pair, which json_each() rejects. Hide these escapes from it.
         has_escapes := strpos(row_json, $$\u$$) > 0 OR strpos(old_json, $$\u$$) > 0;
         IF has_escapes THEN
@@ -115,14 +138,15 @@ BEGIN
     FOREACH rule_key IN ARRAY rule_keys LOOP
         rule_value := rule -> rule_key;
         CONTINUE WHEN rule_value IS NULL OR (rule_value = 'null' AND rule_key NOT IN ('entity', 'entity_id'))
-                   OR (rule_value = '[]' AND rule_key = 'exclude');
-        expected := CASE WHEN rule_key IN ('entity_id', 'exclude', 'initiator_id') THEN 'a name or an array of names'
+                   OR (rule_value = '[]' AND rule_key IN ('exclude', 'ignore'));
+        expected := CASE WHEN rule_key IN ('entity_id', 'exclude', 'ignore', 'initiator_id') THEN 'a name or an array of names'
                          ELSE 'a name' END;
         IF rule_value IN ('""', '[]') OR NOT (jsonb_typeof(rule_value) = 'string'
                                               OR jsonb_typeof(rule_value) = 'array' AND expected <> 'a name') THEN
             RAISE 'invalid value for key "%" in the rule of table "%"', rule_key, entity USING
                 ERRCODE = 'invalid_parameter_value', HINT = format('Give it %s.', expected);
-        ELSIF TG_LEVEL = 'ROW' AND rule_key NOT IN ('entity', 'initiator_type_setting') AND NOT to_jsonb(names) @> rule_value THEN
+        ELSIF TG_LEVEL = 'ROW' AND rule_key NOT IN ('entity', 'initiator_id_setting', 'initiator_type_setting')
+              AND NOT to_jsonb(names) @> rule_value THEN
             SELECT c INTO column_name FROM jsonb_array_elements('[]' || rule_value) c
              WHERE NOT to_jsonb(names) @> jsonb_build_array(c);
             RAISE 'table "%" has no column % to capture', entity, column_name USING
@@ -131,8 +155,8 @@ BEGIN
         END IF;
     END LOOP;
     -- A default that names a missing column has no effect.
-    rule := '{"exclude": [], "soft_delete": "deleted_at", "workspace_id": "workspace_id", "project_id": "project_id",
-              "initiator_id": "initiator_id"}' || rule;
+    rule := '{"exclude": [], "ignore": [], "soft_delete": "deleted_at", "workspace_id": "workspace_id",
+              "project_id": "project_id", "initiator_id": "initiator_id"}' || rule;
 
     IF TG_LEVEL = 'ROW' THEN
         -- Only a plausible value means "deleted". A value such as 'infinity' or -1 could be a marker for live rows, and so
@@ -182,9 +206,10 @@ BEGIN
             data := data || (to_json(names[i])::text || ':' || row_values[i]);
             IF row_values[i] <> old_values[i] OR names[i] = ANY (changed_invisibly) THEN
                 previous := previous || (to_json(names[i])::text || ':' || old_values[i]);
+                is_news := is_news OR NOT rule -> 'ignore' ? names[i];
             END IF;
         END LOOP;
-        IF verb = 'updated' AND previous = '{}' THEN
+        IF verb = 'updated' AND NOT is_news THEN
             RETURN NULL;
         END IF;
 
@@ -218,11 +243,35 @@ BEGIN
             format('{"data":{%s},"previous_attributes":{%s}}', array_to_string(data, ','), array_to_string(previous, ','))::json,
             row_values[array_position(names, rule ->> 'workspace_id')]::json #>> '{}',
             row_values[array_position(names, rule ->> 'project_id')]::json #>> '{}',
-            initiator, coalesce(nullif(current_setting(rule ->> 'initiator_type_setting', true), ''), 'USER'));
+            coalesce(nullif(current_setting(rule ->> 'initiator_id_setting', true), ''), initiator),
+            coalesce(nullif(current_setting(rule ->> 'initiator_type_setting', true), ''), 'USER'));
     RETURN NULL;
 END $body$
 $function$, '@schema@', quote_ident(current_schema()));
 
--- Only CREATE TRIGGER checks this privilege. Writers do not need it.
-REVOKE ALL ON FUNCTION outbox_capture() FROM PUBLIC;
+-- Default privileges may have opened the table, its sequence and the function to other roles. On Supabase, these include the
+-- roles of the public API, which could then read and forge events. Writers need no privilege: only CREATE TRIGGER checks EXECUTE.
+-- Other roles keep their grants, and so does a role with exactly the puller's SELECT and DELETE.
+FOR excess IN
+    WITH objects (kind, name, acl, owner) AS (
+        SELECT CASE relkind WHEN 'S' THEN 'SEQUENCE' ELSE 'TABLE' END, oid::regclass::text, relacl, relowner FROM pg_class
+         WHERE oid IN (format('%I.outbox_events', current_schema())::regclass,
+                       pg_get_serial_sequence(format('%I.outbox_events', current_schema()), 'id')::regclass)
+        UNION ALL
+        SELECT 'FUNCTION', oid::regprocedure::text, coalesce(proacl, acldefault('f', proowner)), proowner FROM pg_proc
+         WHERE oid = format('%I.outbox_capture()', current_schema())::regprocedure)
+    SELECT kind, name, CASE grantee WHEN 0 THEN 'PUBLIC' ELSE grantee::regrole::text END AS role
+      FROM objects, aclexplode(acl)
+     WHERE grantee <> owner
+       AND (grantee = 0 OR grantee::regrole::text IN ('anon', 'authenticated')
+            OR grantee IN (SELECT (aclexplode(defaclacl)).grantee FROM pg_default_acl WHERE defaclrole = owner))
+     GROUP BY kind, name, grantee
+    HAVING grantee = 0 OR array_agg(privilege_type ORDER BY privilege_type) <> '{DELETE,SELECT}'
+LOOP
+    EXECUTE format('REVOKE ALL ON %s %s FROM %s CASCADE', excess.kind, excess.name, excess.role);
+    IF excess.kind = 'TABLE' THEN
+        RAISE WARNING 'revoked the privileges of % on table %', excess.role, excess.name
+              USING HINT = 'If the puller connects as this role, grant it SELECT and DELETE again.';
+    END IF;
+END LOOP;
 END $install$;

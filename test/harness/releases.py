@@ -32,6 +32,12 @@ def update(pg):
     assert installed(pg) == CURRENT
 
 
+def file_of(version, path):
+    """Its text in that release, or "" if the checkout has no history."""
+    return subprocess.run(["git", "show", f"{RELEASES[version].commit}:{path}"], cwd=build.SOURCE, text=True, capture_output=True,
+                          check=False).stdout
+
+
 def programs(version):
     """Builds a release from the git history, and returns the directory of a server that has it."""
     commit = RELEASES[version].commit

@@ -79,3 +79,18 @@ class Migration(migrations.Migration):
                       dbname="tracker") == [("issue.created", "42", "SYSTEM.IMPORT", {"id": 1, "title": "Login fails"}),
                                             ("import.finished", "42", "SYSTEM.IMPORT", None),
                                             ("issue.created", None, "USER", {"id": 2, "title": "Login fails"})]
+
+
+def test_the_middleware_names_the_user_in_a_database_without_the_extension(make_server, python, install, wheel):
+    pg = make_server(outbox_relay__databases="none").start()
+    project = DjangoProject(EXAMPLE, pg, python, install(wheel))
+    project.manage("migrate")
+    pg.execute("DROP EXTENSION outbox_relay CASCADE", dbname="tracker")
+    (settings,) = re.findall(r'`("initiator_id_setting": .*)`', section("how-to/managed.md", "## Capture changes at the source"))
+    with pg.connect("tracker", "tracker") as session:
+        session.execute((build.SOURCE / "examples/managed/capture.sql").read_text(encoding="utf-8"))
+        session.execute(f"""CREATE TRIGGER "!outbox" AFTER INSERT OR UPDATE ON tracker_issue
+                                FOR EACH ROW EXECUTE FUNCTION outbox_capture('{{"ignore": ["updated_at"], {settings}}}')""")
+    project.manage("shell", "-c", POST_AS_USER_42 + "from tracker.models import Issue; Issue.objects.get().save()")
+    assert pg.execute("SELECT event_type, initiator_id, initiator_type FROM outbox_events", dbname="tracker") == [
+        ("tracker_issue.created", "42", "USER")]

@@ -20,15 +20,17 @@ ISSUE_CHANGES = r"""
     INSERT INTO {0} VALUES (1, 'a "b"', 's', 1.0, NULL, '{{1}}', NULL, gen_random_uuid(), 7, 'ann', NULL);
     INSERT INTO {0} (id, doc) VALUES (2, '["\u0000", "\ud834", "\/u0000", "\\u0000", "\//"]');
     UPDATE {0} SET name = name; UPDATE {0} SET secret = 't'; UPDATE {0} SET point = 1.00; UPDATE {0} SET editor = 'bob';
-    SET app.kind = 'SYSTEM.IMPORT';
+    SET app.kind = 'SYSTEM.IMPORT'; SET app.person = 'cy'; UPDATE {0} SET name = 'both', editor = 'dan';
     UPDATE {0} SET doc = 'null' WHERE id = 1; UPDATE {0} SET doc = NULL; UPDATE {0} SET tags = '[0:0]={{1}}';
     UPDATE {0} SET deleted_at = now(); UPDATE {0} SET name = 'gone'; UPDATE {0} SET deleted_at = NULL WHERE id = 2;
     UPDATE {0} SET id = 3 WHERE id = 2; DELETE FROM {0}; TRUNCATE {0};
-    SET app.kind = ''; INSERT INTO {0} (id) VALUES (4)
+    SET app.kind = ''; SET app.person = ''; INSERT INTO {0} (id) VALUES (4)
 """
 RULES = [
     {},
     {"exclude": ["secret"], "initiator_id": ["editor", "initiator_id"], "initiator_type_setting": "app.kind"},
+    {"ignore": ["editor", "doc", "deleted_at"], "initiator_id_setting": "app.person", "exclude": ["secret"]},
+    {"ignore": [], "initiator_id": None, "initiator_id_setting": "app.person"},
     {"entity": "work.item", "exclude": ["id", "deleted_at", "workspace_id", "doc"], "initiator_id": "editor"},
     {"soft_delete": None, "workspace_id": None, "project_id": None, "initiator_id": None, "exclude": None},
     {"soft_delete": "editor", "workspace_id": "name", "project_id": "deleted_at", "entity_id": ["id"], "exclude": []},
@@ -182,9 +184,6 @@ def test_writers_need_no_privilege_and_gain_none(managed):
         bob.execute("CREATE TABLE own (id int PRIMARY KEY)")
         with pytest.raises(psycopg.errors.InsufficientPrivilege):
             add_triggers(bob, "own")
-        ann.execute("GRANT EXECUTE ON FUNCTION outbox_capture TO bob")     # as default privileges might
-        add_triggers(bob, "own")
-        assert 'does not belong to role "ann"' in error_of(bob, "INSERT INTO own VALUES (1)").message_primary
 
 
 def test_mistakes_fail_the_write_with_a_hint(managed):
@@ -201,7 +200,7 @@ def test_mistakes_fail_the_write_with_a_hint(managed):
         (row, """'{"exclude": ["number", "Secret"]}'""", "42703", 'no column "Secret"'),
         (row, """'{"exclude": [["secret"]]}'""", "42703", 'no column ["secret"]'),
         *((row, f"""'{{"{key}": "gone"}}'""", "42703", 'no column "gone"')
-          for key in ("entity_id", "soft_delete", "workspace_id", "project_id", "initiator_id")),
+          for key in ("entity_id", "ignore", "soft_delete", "workspace_id", "project_id", "initiator_id")),
         (row, "", "42P16", "no primary key"),
         (row, """'{"entity_id": "secret"}'""", "23502", "is null"),
         ("BEFORE INSERT ON t FOR EACH ROW", "", "39P01", "cannot call"),
