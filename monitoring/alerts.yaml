@@ -17,7 +17,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: 'outbox_relay is degraded in {{ $labels.database }}: {{ $labels.kind }}{{ with $labels.relay }} ({{ if match "^inbox " $labels.kind }}inbox{{ else if match "^pull " $labels.kind }}pull{{ else }}relay{{ end }} {{ . }}){{ end }}'
+          summary: 'outbox_relay is degraded in {{ $labels.database }}: {{ $labels.kind }}{{ with $labels.relay }} ({{ if match "^inbox " $labels.kind }}inbox{{ else if match "^pull " $labels.kind }}pull{{ else if match "^subscription " $labels.kind }}subscription{{ else }}relay{{ end }} {{ . }}){{ end }}'
           description: 'For details, run SELECT * FROM outbox.problems().'
 
       # Before events are late, which is failing: more come in than go out.

@@ -12,6 +12,7 @@
 #include "pg/roles/own_rows.hpp"
 #include "pg/settings.hpp"
 #include "relay/store/claim_board.hpp"
+#include "replica/apply_errors.hpp"
 #include "supervisor/utility_hook.hpp"
 #include "supervisor/launcher.hpp"
 #include "worker/commit_wakeup.hpp"
@@ -41,11 +42,11 @@ shmem_startup_hook_type previous_shmem_startup;
 
 auto shared_areas()
 {
-    return std::array{outbox::log::clock_area(),           outbox::log::commit_times_area(),
-                      outbox::log::slice_writers_area(),   outbox::relay::registry_area(),
-                      outbox::relay::claim_board_area(),   outbox::stats::lane_stats_area(),
-                      outbox::stats::capture_stats_area(), outbox::worker::ignored_kinds_area(),
-                      outbox::worker::notes::shared_area()};
+    return std::array{
+        outbox::log::clock_area(),           outbox::log::commit_times_area(),     outbox::log::slice_writers_area(),
+        outbox::relay::registry_area(),      outbox::relay::claim_board_area(),    outbox::stats::lane_stats_area(),
+        outbox::stats::capture_stats_area(), outbox::worker::ignored_kinds_area(), outbox::worker::notes::shared_area(),
+        outbox::replica::apply_errors_area()};
 }
 
 void request_shmem()
@@ -123,6 +124,7 @@ void _PG_init()
     outbox::pg::install_executor_hook();
     outbox::capture::install_ddl_hook();
     outbox::relay::install_utility_hook();
+    outbox::replica::install_apply_hooks();
 
     // pg_upgrade starts both servers with the library: nothing may be relayed there.
     if (!IsBinaryUpgrade)

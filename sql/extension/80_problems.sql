@@ -171,6 +171,59 @@ CREATE OR REPLACE FUNCTION outbox.trigger_problems() RETURNS SETOF outbox.proble
 $$;
 COMMENT ON FUNCTION outbox.trigger_problems IS 'Internal. The part of outbox.problems() that concerns triggers that do not fire.';
 
+-- A subscription matters if its changes make events. Its worker exits at an error, and starts again after a few seconds. So an
+-- error counts until a worker has committed, or has stayed connected with nothing to apply.
+CREATE OR REPLACE FUNCTION outbox.subscription_problems(max_delay interval) RETURNS SETOF outbox.problem
+    LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
+    WITH captured AS (
+        SELECT DISTINCT tgrelid FROM pg_trigger
+         WHERE tgfoid IN ('outbox.capture'::regproc, 'outbox.capture_list'::regproc, 'outbox.adopted_row'::regproc)
+           AND tgenabled IN ('A', 'R')
+    ), subscriptions AS (
+        SELECT oid AS subid, subname::text, subenabled FROM pg_subscription
+         WHERE oid IN (SELECT srsubid FROM pg_subscription_rel
+                        WHERE srrelid IN (TABLE captured) OR (SELECT captures_replicated FROM outbox.installation))
+           AND NOT pg_is_in_recovery()
+    ), errors AS MATERIALIZED (
+        SELECT *, has_lost_slot OR since < clock_timestamp() - max_delay AS failing FROM outbox.subscription_errors()
+    )
+    SELECT CASE WHEN p.failing THEN 'failing' ELSE 'degraded' END,
+           CASE WHEN s.subenabled THEN 'subscription stalled' ELSE 'subscription disabled' END, s.subname, NULL::smallint, p.detail
+      FROM subscriptions AS s
+      LEFT JOIN errors AS e ON (e.subid, e.relid) = (s.subid, 0)
+     CROSS JOIN LATERAL (
+           SELECT count(*) > 0, max(last_msg_receipt_time), min(l.waitstart), min(array_to_string(pg_blocking_pids(l.pid), ', ')),
+                  bool_or(received_lsn IS NOT NULL AND backend_xid IS NULL AND backend_start < clock_timestamp() - interval '3 seconds')
+             FROM pg_stat_subscription AS w JOIN pg_stat_activity AS a USING (pid)
+             LEFT JOIN pg_locks AS l ON l.pid = w.pid AND NOT l.granted
+            WHERE w.subid = s.subid AND w.relid IS NULL) AS w (runs, heard_at, blocked_since, blockers, is_at_rest)
+     CROSS JOIN LATERAL (
+           SELECT * FROM (VALUES
+                  (1, NOT s.subenabled, e.failing, concat_ws('; ', 'the source keeps its WAL until the subscription is enabled', e.cause)),
+                  (2, blocked_since < clock_timestamp() - max_delay, true, format('its worker waits for a lock of process %s', blockers)),
+                  (3, e.cause IS NOT NULL AND is_at_rest IS NOT TRUE, e.failing, e.cause),
+                  -- An idle source answers twice in each wal_receiver_timeout, which is a minute by default.
+                  (4, heard_at < clock_timestamp() - greatest(max_delay, '1 minute'), true,
+                      format('its worker has received nothing since %s', heard_at)),
+                  (5, NOT runs, false, 'its worker is not running: see max_logical_replication_workers and the server''s log')
+                  ) AS causes (rank, present, failing, detail)
+            WHERE present ORDER BY rank LIMIT 1) AS p
+    UNION ALL
+    SELECT CASE WHEN e.failing THEN 'failing' ELSE 'degraded' END, 'subscription stalled', s.subname, NULL,
+           format('the initial copy of table %s fails: %s', e.relid::regclass, e.cause)
+      FROM subscriptions AS s JOIN errors AS e USING (subid) JOIN pg_subscription_rel ON (srsubid, srrelid) = (e.subid, e.relid)
+     WHERE s.subenabled AND srsubstate IN ('i', 'd', 'f')
+    UNION ALL
+    -- A subscription has either a partitioned table or its partitions.
+    SELECT 'degraded', 'table not replicated', NULL, NULL,
+           format('no subscription has %s of the tracked or adopted tables, such as %s', count(*), min(tgrelid::regclass::text))
+      FROM captured JOIN pg_class AS c ON c.oid = tgrelid
+     WHERE relkind <> 'p' AND (SELECT captures_replicated FROM outbox.installation)
+       AND NOT EXISTS (SELECT FROM pg_subscription_rel WHERE srrelid = tgrelid OR srrelid IN (SELECT pg_partition_ancestors(tgrelid)))
+    HAVING count(*) > 0
+$$;
+COMMENT ON FUNCTION outbox.subscription_problems IS 'Internal. The part of outbox.problems() that concerns logical replicas.';
+
 CREATE OR REPLACE FUNCTION outbox.worker_problems(max_delay interval) RETURNS SETOF outbox.problem
     LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
     SELECT 'degraded', 'no keeper', NULL, NULL::smallint,
@@ -193,9 +246,10 @@ CREATE OR REPLACE FUNCTION outbox.pull_problems(max_delay interval) RETURNS SETO
     SELECT CASE WHEN p.failing THEN 'failing' ELSE 'degraded' END, p.problem, s.source, NULL::smallint, p.detail
       FROM outbox.pull_stats() AS s
      CROSS JOIN LATERAL (VALUES
-           ('pull stalled', s.state IN ('backing off', 'failing') OR s.state <> 'paused' AND s.lag > max_delay,
+           ('pull stalled', s.state IN ('backing off', 'failing', 'holding') OR s.state <> 'paused' AND s.lag > max_delay,
                             s.state = 'failing' OR s.lag > max_delay,
                             format('not caught up for %s: %s', date_trunc('second', s.lag), concat_ws(': ', s.state, s.detail))),
+           ('pull incomplete', s.state IN ('idle', 'relaying') AND s.detail IS NOT NULL, false, s.detail),
            ('pull paused', s.state = 'paused', false, s.detail),
            ('pull failures', s.dead > 0, false, format('%s invalid rows: see outbox.dead_letters', s.dead))
            ) AS p (problem, present, failing, detail)
@@ -220,6 +274,7 @@ CREATE OR REPLACE FUNCTION outbox.problems(
     UNION ALL SELECT * FROM outbox.webhook_problems(max_delay)
     UNION ALL SELECT * FROM outbox.job_problems()
     UNION ALL SELECT * FROM outbox.trigger_problems()
+    UNION ALL SELECT * FROM outbox.subscription_problems(max_delay)
     UNION ALL SELECT * FROM outbox.worker_problems(max_delay)
     $$;
 COMMENT ON FUNCTION outbox.problems IS

@@ -11,13 +11,17 @@ extern "C" {
 
 namespace outbox::stats {
 
-// The error as the session's role may see it, also from inside a SECURITY DEFINER function. `events` is the table of
-// schema outbox that holds what the handler was given.
+// Whether the session's role may read this table of schema outbox, also from inside a SECURITY DEFINER function.
+inline bool may_read(const char *table)
+{
+    return pg::call(
+        [&] { return pg_class_aclcheck(pg::table_oid(table), GetOuterUserId(), ACL_SELECT) == ACLCHECK_OK; });
+}
+
+// The error as that role may see it. `events` is the table that holds what the handler was given.
 inline std::string visible_error(std::string error, const char *events = "event")
 {
-    const bool may_read =
-        pg::call([&] { return pg_class_aclcheck(pg::table_oid(events), GetOuterUserId(), ACL_SELECT) == ACLCHECK_OK; });
-    return may_read ? error : without_handler_message(std::move(error));
+    return may_read(events) ? error : without_handler_message(std::move(error));
 }
 
 } // namespace outbox::stats

@@ -6,7 +6,7 @@ from contextlib import contextmanager
 import psycopg
 import pytest
 
-from harness import handlers, jobs, processes, sources
+from harness import handlers, jobs, processes, replicas, sources
 from harness.consumer import read_queue
 from harness.pages import DOCS, blocks, section
 from harness.receiver import create_webhook
@@ -106,6 +106,7 @@ def subscription_not_captured(stage):
     publisher.execute(table + "CREATE PUBLICATION p FOR TABLE t")
     stage.pg.execute(table + "SELECT outbox.track('t')")
     stage.pg.execute(f"CREATE SUBSCRIPTION s CONNECTION '{publisher.dsn()}' PUBLICATION p")
+    wait_until(lambda: stage.pg.value("SELECT srsubstate = 'r' FROM pg_subscription_rel"))
     yield
 
 
@@ -212,6 +213,22 @@ def webhook_paused(stage):
     yield
 
 
+def replica_with(change, fix="SELECT"):
+    """Both statements run on the replica."""
+    @contextmanager
+    def provoke(stage):
+        source = stage.make_server(**replicas.SOURCE).start()
+        for server in source, stage.pg:
+            server.execute("CREATE TABLE t (id int PRIMARY KEY)")
+        stage.pg.execute("SELECT outbox.track('t')")
+        replicas.subscribe(source, stage.pg)
+        stage.pg.execute(change)
+        source.execute("INSERT INTO t VALUES (1)")
+        yield
+        stage.pg.execute(fix)
+    return provoke
+
+
 def pull_with(change, fix="SELECT"):
     """Both statements run at the source."""
     @contextmanager
@@ -256,6 +273,10 @@ CASES = {
     "no worker slot": (no_worker_slot, {"max_worker_processes": 2}),
     "capture disabled": (capture_disabled, {}),
     "subscription not captured": (subscription_not_captured, {}),
+    "subscription stalled": (replica_with("ALTER TABLE t RENAME TO gone", "ALTER TABLE gone RENAME TO t"), replicas.REPLICA),
+    "subscription disabled": (replica_with("ALTER SUBSCRIPTION app DISABLE"), replicas.REPLICA),
+    "table not replicated": (replica_with("CREATE TABLE own (id int PRIMARY KEY); SELECT outbox.track('own')",
+                                          "ALTER TABLE own ENABLE TRIGGER USER"), replicas.REPLICA),
     "behind": (behind, {}),
     "parked events": (unroutable, {"bound": False}),
     "dead events": (unroutable, UNBOUND),
@@ -265,6 +286,8 @@ CASES = {
     "inbox failures": (inbox_with("SELECT 1 / 0", max_attempts=1), {}),
     "inbox paused": (inbox_with(then="SELECT outbox.pause_inbox('in')"), {}),
     "pull stalled": (pull_with("ALTER TABLE outbox RENAME TO gone", "ALTER TABLE gone RENAME TO outbox"), {}),
+    "pull incomplete": (pull_with("ALTER TABLE outbox ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY;"
+                                  " CREATE POLICY few ON outbox USING (id < 0)", "CREATE POLICY every ON outbox USING (true)"), {}),
     "pull failures": (pull_with("INSERT INTO outbox DEFAULT VALUES"), {}),
     "pull paused": (pull_restored, {}),
     "webhook failures": (webhook_gone, LOOPBACK),

@@ -4,9 +4,10 @@
 CREATE SCHEMA outbox;
 
 CREATE TABLE outbox.installation (
-    log_id       uuid    PRIMARY KEY DEFAULT gen_random_uuid(),
-    database_oid oid     NOT NULL,
-    restored     boolean NOT NULL DEFAULT false
+    log_id              uuid    PRIMARY KEY DEFAULT gen_random_uuid(),
+    database_oid        oid     NOT NULL,
+    restored            boolean NOT NULL DEFAULT false,
+    captures_replicated boolean NOT NULL DEFAULT false
 );
 CREATE UNIQUE INDEX installation_single ON outbox.installation ((true));
 INSERT INTO outbox.installation (database_oid) SELECT oid FROM pg_database WHERE datname = current_database();
@@ -18,3 +19,5 @@ COMMENT ON COLUMN outbox.installation.database_oid IS
     'The database that owns this UUID. A copy with another OID generates a new UUID.';
 COMMENT ON COLUMN outbox.installation.restored IS
     'The database was restored from a dump, and has had no subscription or configuration since.';
+COMMENT ON COLUMN outbox.installation.captures_replicated IS
+    'Set by outbox.capture_replicated(). New capture triggers then also fire for replicated changes.';

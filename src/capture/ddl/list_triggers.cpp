@@ -153,23 +153,26 @@ ListTriggers::ListTriggers(Oid parent, const EntityPlan *entity, bool lists_chan
 void ListTriggers::require(Relation table, Disabled disabled)
 {
     const char *name = qualified_name(table);
-    const auto ensure = [&](const Trigger *trigger, char *create) {
+    const auto ensure = [&](const Trigger *trigger, const char *new_name, const char *create) {
+        const auto add = [&](const char *command, const char *trigger_name) {
+            commands_ = lappend(commands_, pstrdup(with_default_mode(command, name, trigger_name)));
+        };
         if (trigger == nullptr)
-            commands_ = lappend(commands_, create);
+            add(create, new_name);
         else if (trigger->tgenabled == TRIGGER_DISABLED && disabled == Disabled::enable)
-            commands_ = lappend(commands_,
-                                psprintf("ALTER TABLE %s ENABLE TRIGGER %s", name, quote_identifier(trigger->tgname)));
+            add(psprintf("ALTER TABLE %s ENABLE TRIGGER %s", name, quote_identifier(trigger->tgname)), trigger->tgname);
     };
+    const char *row_name = choose_name(table, parent_);
     char *for_rows =
         psprintf("CREATE CONSTRAINT TRIGGER %s AFTER INSERT OR UPDATE OR DELETE ON %s FROM %s"
                  " FOR EACH ROW EXECUTE FUNCTION outbox.%s()",
-                 quote_identifier(choose_name(table, parent_)), name,
+                 quote_identifier(row_name), name,
                  quote_qualified_identifier(get_namespace_name(get_rel_namespace(parent_)), get_rel_name(parent_)),
                  list_trigger_function);
-    ensure(find_list_trigger(table, parent_), for_rows);
+    ensure(find_list_trigger(table, parent_), row_name, for_rows);
     char *for_truncate = psprintf("CREATE TRIGGER %s BEFORE TRUNCATE ON %s EXECUTE FUNCTION outbox.%s()",
                                   quote_identifier(list_truncate_name), name, list_trigger_function);
-    ensure(find_truncate_trigger(table), for_truncate);
+    ensure(find_truncate_trigger(table), list_truncate_name, for_truncate);
 }
 
 void ListTriggers::lock() const

@@ -1,6 +1,9 @@
 #include "capture/rule/trigger_modes.hpp"
 
 #include "capture/rule/target.hpp"
+#include "log/as_owner.hpp"
+#include "pg/catalog_version.hpp"
+#include "pg/typed_query.hpp"
 
 extern "C" {
 #include "access/relation.h"
@@ -29,7 +32,25 @@ const char *clause_of(char mode, Disabled disabled)
     }
 }
 
+bool captures_replicated()
+{
+    return pg::entry([] {
+        bool is_on = false;
+        if (pg::has_catalog(pg::Catalog::v1_3))
+            log::as_owner(
+                [&] { is_on = !pg::select<>("SELECT FROM outbox.installation WHERE captures_replicated").empty(); });
+        return is_on;
+    });
+}
+
 } // namespace
+
+const char *with_default_mode(const char *command, const char *table, const char *trigger)
+{
+    return captures_replicated()
+               ? psprintf("%s; ALTER TABLE %s ENABLE ALWAYS TRIGGER %s", command, table, quote_identifier(trigger))
+               : command;
+}
 
 void replace_trigger(const char *command, Oid table, const char *trigger, Disabled disabled)
 {
@@ -37,6 +58,8 @@ void replace_trigger(const char *command, Oid table, const char *trigger, Disabl
     foreach (cell, find_all_inheritors(table, AccessShareLock, nullptr)) {
         Relation relation = relation_open(lfirst_oid(cell), AccessShareLock);
         const Trigger *found = find_trigger(relation, trigger);
+        if (lfirst_oid(cell) == table && (found == nullptr || found->tgenabled == TRIGGER_DISABLED))
+            command = with_default_mode(command, qualified_name(relation), trigger);
         if (found != nullptr && (found->tgisclone || lfirst_oid(cell) == table))
             if (const char *clause = clause_of(found->tgenabled, disabled))
                 command = psprintf("%s; ALTER TABLE ONLY %s %s TRIGGER %s", command, qualified_name(relation), clause,

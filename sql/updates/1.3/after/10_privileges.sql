@@ -4,5 +4,8 @@ REVOKE ALL ON FUNCTION
     outbox.routing_key_of,
     outbox.schema_breaks,
     outbox.lanes_without_transform,
-    outbox.half_max_backlog
+    outbox.half_max_backlog,
+    outbox.capture_replicated,
+    outbox.subscription_errors,
+    outbox.subscription_problems
     FROM PUBLIC;

@@ -1,0 +1,81 @@
+
+-- Capture on a logical replica.
+
+CREATE OR REPLACE FUNCTION outbox.capture_replicated(enabled boolean DEFAULT true) RETURNS integer
+    LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    functions CONSTANT regproc[] := '{outbox.capture, outbox.capture_list, outbox.adopted_row}';
+    other_modes CONSTANT "char"[] := CASE WHEN enabled THEN '{O}' ELSE '{A,R}' END;
+    copying text := (SELECT min(srrelid::regclass::text) FROM pg_subscription_rel WHERE srsubstate <> 'r');
+    applies_early name := (SELECT min(subname::text) FROM pg_subscription
+                            WHERE oid IN (SELECT srsubid FROM pg_subscription_rel) AND (subtwophasestate <> 'd' OR substream::text = 'p'));
+    tables regclass[];
+    busy regclass;
+    is_waiting boolean;
+    target regclass;
+    trigger_name name;
+BEGIN
+    IF enabled IS NULL THEN
+        RAISE null_value_not_allowed USING MESSAGE = 'argument "enabled" must not be null', HINT = 'Pass true or false.';
+    END IF;
+    -- Rules lock ordering keys, which the source does not. The apply worker would wait forever for such a lock of a transaction
+    -- whose commit it has yet to read.
+    IF enabled AND applies_early IS NOT NULL THEN
+        RAISE object_not_in_prerequisite_state USING
+              MESSAGE = format('subscription "%s" applies transactions before they have committed', applies_early),
+              HINT = 'Give it streaming = on instead of parallel, and create it without two_phase.';
+    END IF;
+    -- An initial copy would make an event for every row. Later copies are meant to, so that a new table loses no change.
+    IF enabled AND NOT (SELECT captures_replicated FROM outbox.installation) THEN
+        IF NOT EXISTS (SELECT FROM pg_subscription_rel) THEN
+            RAISE object_not_in_prerequisite_state USING MESSAGE = 'no subscription replicates a table into this database',
+                  HINT = 'Run CREATE SUBSCRIPTION first, with a publication that has tables.';
+        ELSIF copying IS NOT NULL THEN
+            RAISE object_not_in_prerequisite_state USING MESSAGE = format('the initial copy of table %s has not finished', copying),
+                  DETAIL = coalesce((SELECT 'The last error was: ' || cause FROM outbox.subscription_errors()
+                                      WHERE (subid, relid) IN (SELECT srsubid, unnest(ARRAY[srrelid, 0::oid]) FROM pg_subscription_rel
+                                                                WHERE srsubstate <> 'r') LIMIT 1), 'No error has occurred.'),
+                  HINT = 'Call the function again when srsubstate is "r" in all rows of pg_subscription_rel.';
+        END IF;
+    END IF;
+    UPDATE outbox.installation SET captures_replicated = enabled;
+
+    -- The apply worker locks tables in any order. To avoid a deadlock, this waits for a lock only while it holds no other.
+    tables := ARRAY(SELECT DISTINCT tgrelid FROM pg_trigger WHERE tgfoid = ANY (functions) AND tgenabled = ANY (other_modes));
+    busy := tables[1];
+    WHILE busy IS NOT NULL LOOP
+        BEGIN
+            is_waiting := true;
+            EXECUTE format('LOCK ONLY %s IN SHARE ROW EXCLUSIVE MODE', busy);
+            is_waiting := false;
+            FOREACH busy IN ARRAY tables LOOP
+                EXECUTE format('LOCK ONLY %s IN SHARE ROW EXCLUSIVE MODE NOWAIT', busy);
+            END LOOP;
+            busy := NULL;
+        EXCEPTION WHEN lock_not_available THEN
+            IF is_waiting THEN
+                RAISE;      -- the caller's lock_timeout
+            END IF;
+        END;
+    END LOOP;
+
+    FOR target, trigger_name IN SELECT tgrelid, tgname FROM pg_trigger
+                                 WHERE tgfoid = ANY (functions) AND tgenabled = ANY (other_modes) LOOP
+        EXECUTE format('ALTER TABLE ONLY %s ENABLE %s TRIGGER %I', target, CASE WHEN enabled THEN 'ALWAYS' END, trigger_name);
+    END LOOP;
+    RETURN cardinality(tables);
+END
+$$;
+COMMENT ON FUNCTION outbox.capture_replicated IS
+    'Makes all present and future rules capture the changes that subscriptions apply, or with false ends that. Returns the number '
+    'of tables whose triggers it has changed. Errors: object_not_in_prerequisite_state until the initial copy has finished, '
+    'and for a subscription with two_phase or parallel streaming.';
+
+CREATE OR REPLACE FUNCTION outbox.subscription_errors() RETURNS TABLE (
+    subid oid, relid oid, since timestamptz, cause text, has_lost_slot boolean
+)
+    LANGUAGE c ROWS 1 SET search_path = pg_catalog, pg_temp
+    AS 'MODULE_PATHNAME', 'outbox_subscription_errors';
+COMMENT ON FUNCTION outbox.subscription_errors IS
+    'Internal. Returns the last error of each apply worker (relid 0) and table copy that has not committed since. It may ask '
+    'the source for the cause.';
