@@ -1,0 +1,171 @@
+"""The steps of docs/how-to/logical-replica.md, and what health() says when a subscription fails."""
+
+import re
+import textwrap
+
+import psycopg
+import pytest
+
+from harness import processes, replicas, sources
+from harness.pages import section
+from harness.replicas import catch_up, wait_healthy, wait_problem
+from harness.waiting import wait_until
+
+TABLES = """CREATE TABLE issues (id int PRIMARY KEY, name text, updated_at timestamptz DEFAULT now());
+            CREATE TABLE issue_labels (issue_id int REFERENCES issues, label_id int, PRIMARY KEY (issue_id, label_id));
+            INSERT INTO issues VALUES (1, 'old', '2020-01-01'), (2, 'old', '2020-01-01'); INSERT INTO issue_labels VALUES (1, 7)"""
+
+
+def steps(heading):
+    found = re.findall(r"^( *)```(?:sql|sh)\n(.*?)^\1```$", section("how-to/logical-replica.md", heading), re.MULTILINE | re.DOTALL)
+    return [textwrap.dedent(code) for _, code in found]
+
+
+class Pair:
+    """The source has no extension. Its tables belong to `plane`, which has the attributes of the master user on RDS."""
+
+    def __init__(self, source, replica):
+        self.source, self.replica = source, replica
+        source.execute("ALTER ROLE plane CREATEROLE CREATEDB; GRANT CREATE ON DATABASE postgres TO plane;"
+                       " CREATE ROLE rds_replication; GRANT rds_replication TO plane WITH ADMIN OPTION")
+        sources.as_owner(source, TABLES)
+        publish, copy, self.subscribe, _ = steps("## Set up")
+        sources.as_owner(source, publish)
+        source.execute("ALTER ROLE relay REPLICATION")      # what rds_replication stands for
+        environment = processes.environment(PATH=f"{source.bin}:/usr/bin:/bin", REPLICA=replica.dsn(),
+                                            SOURCE=f"{source.dsn(user='plane')} password={sources.PASSWORD}")
+        processes.run(["bash", "-eo", "pipefail", "-c", copy], env=environment, cwd=source.directory)
+
+    def on_replica(self, sql):
+        script = self.replica.directory / "step.sql"
+        address = f"127.0.0.1 port={self.source.port} dbname=postgres"
+        script.write_text(sql.replace("db.example.com sslmode=require dbname=app", address), encoding="utf-8")
+        self.replica.psql("-f", str(script))
+
+    def start(self):
+        self.on_replica(self.subscribe)
+        replicas.start_capture(self.source, self.replica)
+        return self
+
+    def events(self):
+        catch_up(self.source)
+        return self.replica.execute("SELECT event_type, entity_id, payload -> 'previous_attributes' FROM outbox.event ORDER BY id")
+
+
+@pytest.fixture
+def prepared(make_server, start_installed):
+    source = sources.open_source(make_server(**replicas.SOURCE, shared_preload_libraries=""))
+    replica = start_installed(**replicas.REPLICA)
+    replica.execute("SELECT outbox.drop_relay('default')")
+    return Pair(source, replica)
+
+
+@pytest.fixture
+def pair(prepared):
+    return prepared.start()
+
+
+def test_the_copy_makes_no_events_but_a_backfill_does(pair):
+    pair.source.execute("INSERT INTO issue_labels VALUES (1, 8)")
+    assert pair.events() == [("issues.updated", "1", {"label_ids": [7]})]
+    wait_healthy(pair.replica)
+    pair.replica.execute("""CREATE TABLE seen (event jsonb); CREATE FUNCTION see(event jsonb) RETURNS void LANGUAGE sql
+                                AS 'INSERT INTO public.seen VALUES (event)';
+                            SELECT outbox.create_relay('copy', '{"handler": "public.see"}')""")
+    pair.replica.execute("SELECT outbox.backfill('issues', %s)", ('{"relay": "copy"}',))
+    wait_until(lambda: pair.replica.value("SELECT count(*) FROM seen WHERE event ->> 'entity_type' = 'issues'") == 2)
+
+
+def test_capture_does_not_start_before_the_copy_has_finished(prepared):
+    source, replica = prepared.source, prepared.replica
+    with pytest.raises(psycopg.errors.ObjectNotInPrerequisiteState, match="no subscription"):
+        replica.execute("SELECT outbox.capture_replicated()")
+    source.execute("ALTER TABLE issues ENABLE ROW LEVEL SECURITY")
+    prepared.on_replica(prepared.subscribe)
+    wait_until(lambda: "row-level security" in replica.log_text())
+    with pytest.raises(psycopg.errors.ObjectNotInPrerequisiteState, match="(?s)has not finished.*row-level security"):
+        replica.execute("SELECT outbox.capture_replicated()")
+
+
+def test_a_table_that_joins_later_loses_no_row(pair):
+    track, publish, refresh = steps("### Add a table")
+    sources.as_owner(pair.source, "CREATE TABLE comments (id int PRIMARY KEY, body text); INSERT INTO comments VALUES (1)")
+    pair.on_replica(track)
+    wait_problem(pair.replica, "table not replicated", "public.comments")
+    sources.as_owner(pair.source, publish + "INSERT INTO comments VALUES (2); REVOKE SELECT ON comments FROM relay")
+    pair.on_replica(refresh)
+    wait_problem(pair.replica, "subscription stalled", "copy of table public.comments fails: .*permission denied")
+    sources.as_owner(pair.source, publish.splitlines()[0])
+    for number in range(3, 40):
+        pair.source.execute("INSERT INTO comments VALUES (%s)", (number,))
+    wait_healthy(pair.replica)
+    wait_until(lambda: pair.replica.value("SELECT bool_and(srsubstate = 'r') FROM pg_subscription_rel"))
+    assert pair.events() == [("comments.created", str(number), {}) for number in range(1, 40)]
+
+
+def test_health_names_the_statement_for_a_new_column(pair):
+    pair.source.execute("""ALTER TABLE issues ADD "Due by" varchar(9) NOT NULL DEFAULT 'it''s', ADD tags int[] DEFAULT '{1,2}';
+                           ALTER TABLE issues ALTER "Due by" DROP DEFAULT; ALTER TABLE issue_labels ADD weight numeric(4, 1);
+                           UPDATE issues SET name = 'new' WHERE id = 1""")
+    severity, detail = wait_problem(pair.replica, "subscription stalled", "missing replicated column.*run this here")
+    assert severity == "degraded" and wait_problem(pair.replica, "subscription stalled", max_delay="0")[0] == "failing"
+    assert detail in pair.replica.psql("-Atc", "SET ROLE pg_monitor; SELECT unnest(reasons) FROM outbox.health()")
+    pair.replica.execute(detail.partition("run this here:")[2])
+    pair.source.execute("UPDATE issue_labels SET weight = 1")
+    assert pair.events() == [("issues.updated", "1", {"name": "old"})]
+    wait_healthy(pair.replica)
+
+
+def test_health_names_a_failing_rule_but_shows_no_value_to_a_monitor(pair):
+    pair.replica.execute("""SELECT outbox.alter_rule('issues', '{"enrich": {"n": "SELECT ($1).name::int"}}')""")
+    pair.source.execute("UPDATE issues SET name = 'private' WHERE id = 1")
+    wait_problem(pair.replica, "subscription stalled", "invalid input syntax.*private")
+    shown = pair.replica.psql("-Atc", "SET ROLE pg_monitor; SELECT outbox.health(), outbox.metrics()")
+    assert "SQLSTATE 22P02" in shown and "private" not in shown
+    pair.replica.execute("""SELECT outbox.alter_rule('issues', '{"on_failure": "record"}')""")
+    wait_problem(pair.replica, "capture failures")
+    assert pair.replica.execute("SELECT problem FROM outbox.problems()") == [("capture failures",)]
+
+
+def test_health_names_an_unreachable_source_a_lock_and_a_disabled_subscription(pair):
+    source, replica = pair.source, pair.replica
+    source.stop()
+    wait_problem(replica, "subscription stalled", "could not connect.*refused")
+    source.start()
+    wait_healthy(replica)
+
+    with replica.connect(autocommit=False) as blocker:
+        blocker.execute("SELECT FROM issues FOR UPDATE")
+        source.execute("UPDATE issues SET name = 'new'")
+        assert wait_problem(replica, "subscription stalled", f"lock of process {blocker.info.backend_pid}", "0")[0] == "failing"
+
+    replica.execute("ALTER SUBSCRIPTION app SET (disable_on_error = true); INSERT INTO issues VALUES (3)")
+    source.execute("INSERT INTO issues VALUES (3)")
+    wait_problem(replica, "subscription disabled", "duplicate key")
+    replica.execute("DELETE FROM issues WHERE id = 3; ALTER SUBSCRIPTION app ENABLE")
+    wait_healthy(replica)
+
+
+@pytest.mark.parametrize("loss", ["dropped", pytest.param("invalidated", marks=pytest.mark.extended)])
+def test_a_lost_slot_is_reported_and_the_guide_recovers_from_it(pair, loss):
+    source, replica = pair.source, pair.replica
+    replica.stop()
+    source.execute("UPDATE issues SET name = 'missed', updated_at = now() WHERE id = 2; INSERT INTO issues VALUES (3)")
+    wait_until(lambda: not source.value("SELECT active FROM pg_replication_slots"))
+    if loss == "dropped":
+        source.execute("SELECT pg_drop_replication_slot('app')")
+    else:
+        source.set(max_slot_wal_keep_size="1MB")
+        wait_until(lambda: source.execute("SELECT pg_logical_emit_message(true, 'test', ''), pg_switch_wal(); CHECKPOINT")
+                   and source.value("SELECT wal_status = 'lost' FROM pg_replication_slots"))
+        source.set(max_slot_wal_keep_size=None)
+    replica.start()
+    assert wait_problem(replica, "subscription stalled", "slot at the source is lost")[0] == "failing"
+
+    source.execute("SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots")
+    reset, reconcile = steps("## Recover from a lost slot")
+    pair.on_replica(reset)
+    pair.start().on_replica(reconcile)
+    source.execute("DELETE FROM issue_labels")
+    assert sorted(event[:2] for event in pair.events()) == [("issues.updated", key) for key in "123"]
+    wait_healthy(replica)
