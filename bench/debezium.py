@@ -1,4 +1,7 @@
-"""Debezium's outbox router and table capture against outbox_relay, into one Apache Kafka. See debezium_sides.py for settings."""
+"""Debezium's outbox router and table capture against outbox_relay, at the source and on a logical replica, into one Apache Kafka.
+
+See debezium_sides.py for settings.
+"""
 
 import re
 import subprocess
@@ -12,7 +15,7 @@ from pathlib import Path
 from statistics import median
 
 from cost import time_on_cpu
-from debezium_sides import WORKLOADS, Side, Workload, debezium, outbox_relay
+from debezium_sides import WORKLOADS, Side, Workload, debezium, logical_replica, outbox_relay
 from harness import processes
 from harness.kafka_cluster import KafkaCluster
 from harness.memory import PeakMemory
@@ -87,12 +90,12 @@ class Trial:
             def counters() -> Figures:
                 assert pg.process is not None
                 application = reaped_cpu(pg.process.pid)
-                connect = cpu_seconds(outside)
-                total = application + cpu_seconds(processes.children(pg.process.pid)) + connect
+                source = application + cpu_seconds(processes.children(pg.process.pid))
+                elsewhere = cpu_seconds(outside)
                 (wal,), = session.execute("SELECT pg_current_wal_insert_lsn() - '0/0'")
-                return {"total CPU, µs": total * 1e6, "application's backends, µs": application * 1e6,
-                        "walsender or workers, µs": cpu_seconds(workers) * 1e6, "Kafka Connect, µs": connect * 1e6,
-                        "WAL, bytes": float(wal)}
+                return {"total CPU, µs": (source + elsewhere) * 1e6, "source's CPU, µs": source * 1e6,
+                        "application's backends, µs": application * 1e6, "walsender or workers, µs": cpu_seconds(workers) * 1e6,
+                        "Kafka Connect or replica, µs": elsewhere * 1e6, "source's WAL, bytes": float(wal)}
 
             start = self.begin()
             self.topic.seek(dict(enumerate(start)))
@@ -143,12 +146,12 @@ def compiler_seconds(thread: Path) -> float:
         return 0.0
 
 
-def compare(model: Postgres, cluster: KafkaCluster, workload: Workload, rounds: int) -> dict[tuple[str, str], tuple[float, float]]:
-    """The medians of Debezium and of outbox_relay, by tuning and figure."""
-    samples: dict[tuple[str, str], tuple[list[float], list[float]]] = defaultdict(lambda: ([], []))
+def compare(model: Postgres, cluster: KafkaCluster, workload: Workload, rounds: int) -> dict[tuple[str, str], list[float]]:
+    """The medians of the three sides, by tuning and figure."""
+    samples: dict[tuple[str, str], list[list[float]]] = defaultdict(lambda: [[], [], []])
     with (closing(Topic(cluster, workload.topic)) as topic, debezium(model, cluster, workload) as theirs,
-          outbox_relay(model, cluster, workload) as ours):
-        trials = [Trial(side, workload, topic) for side in (theirs, ours)]
+          outbox_relay(model, cluster, workload) as ours, logical_replica(model, cluster, workload) as replica):
+        trials = [Trial(side, workload, topic) for side in (theirs, ours, replica)]
         for goal, measurements in MEASUREMENTS.items():
             theirs.tune(goal)
             for events, rows in WARM_UP[goal]:
@@ -157,21 +160,23 @@ def compare(model: Postgres, cluster: KafkaCluster, workload: Workload, rounds: 
                 measure(trials[0])      # also a warm-up
                 for _ in range(rounds):
                     for number, trial in enumerate(trials):
-                        with processes.frozen(*trials[1 - number].side.outside()):    # an idle Kafka Connect keeps polling
+                        with processes.frozen(*(theirs.outside() if number > 0 else [])):   # an idle Kafka Connect keeps polling
                             figures = measure(trial)
                         for name, value in figures.items():
                             samples[goal, name][number].append(value)
-    return {case: (median(first), median(second)) for case, (first, second) in samples.items()}
+    return {case: [median(values) for values in sides] for case, sides in samples.items()}
 
 
-def cells(pair: tuple[float, float] | None) -> list[str]:
-    if pair is None:
-        return ["", "", ""]
-    values = [f"{value:,.0f}" if value >= 10 else f"{value:.1f}" if value else "" for value in pair]
-    if not all(pair):
-        return [*values, ""]
-    ratio = pair[1] / pair[0]
-    return [*values, f"{ratio:.2f}" if ratio >= 0.01 else f"{ratio:.3f}"]
+def cells(sides: list[float] | None) -> list[str]:
+    """Debezium's figure, and each other side's with its ratio to that."""
+    def number(value: float) -> str:
+        return f"{value:,.0f}" if value >= 10 else f"{value:.1f}" if value else ""
+
+    def ratio(value: float) -> str:
+        return "" if not value or not theirs else f"{value / theirs:.{2 if value / theirs >= 0.01 else 3}f}"
+
+    theirs, *others = sides or [0.0, 0.0, 0.0]
+    return [number(theirs), *(cell for value in others for cell in (number(value), ratio(value)))]
 
 
 def run(pg: Postgres, rounds: int) -> None:
@@ -180,8 +185,9 @@ def run(pg: Postgres, rounds: int) -> None:
         results = [compare(pg, cluster, workload, rounds) for workload in WORKLOADS.values()]
     print(f"Debezium and outbox_relay with fsync on; CPU and WAL are per event; medians of {rounds} alternating rounds\n")
     for goal in MEASUREMENTS:
-        print(f"| Debezium tuned for {goal} |" + "".join(f" Debezium, {name} | outbox_relay | Ratio |" for name in WORKLOADS))
-        print("|---|" + "---:|" * 3 * len(WORKLOADS))
+        columns = "".join(f" Debezium, {name} | outbox_relay | Ratio | Replica | Ratio |" for name in WORKLOADS)
+        print(f"| Debezium tuned for {goal} |{columns}")
+        print("|---|" + "---:|" * 5 * len(WORKLOADS))
         for name in (name for tuning, name in results[0] if tuning == goal):
             print(f"| {name} | {' | '.join(cell for result in results for cell in cells(result.get((goal, name))))} |")
         print(flush=True)

@@ -1,4 +1,4 @@
-"""The two sides of `bench/run debezium`, each with a server of its own, and all of their settings."""
+"""The three sides of `bench/run debezium`, each with a source server of its own, and all of their settings."""
 
 import json
 from abc import ABC, abstractmethod
@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from dataclasses import dataclass
 
+from harness import replicas
 from harness.debezium import OUTBOX_ROUTER, Debezium
 from harness.destinations import wait_relay
 from harness.kafka_cluster import KafkaCluster
@@ -14,6 +15,7 @@ from harness.waiting import wait_until
 
 CONNECTOR = "shop"
 DURABLE = {"fsync": "on", "synchronous_commit": "on", "track_commit_timestamp": "on"}
+LOGICAL_SOURCE = {"wal_level": "logical", "shared_preload_libraries": ""}
 
 # With half this heap, garbage collection takes up to a quarter of the CPU time of a drain. The compiler's threads must not exit,
 # so that their CPU time can be subtracted.
@@ -78,10 +80,10 @@ class Side(ABC):
 
     @abstractmethod
     def workers(self) -> list[int]:
-        """All processes that PostgreSQL runs for delivery."""
+        """All processes that the source runs for delivery."""
 
     def outside(self) -> list[int]:
-        """Those that run outside PostgreSQL."""
+        """Those that run outside the source."""
         return []
 
 
@@ -114,6 +116,23 @@ class RelaySide(Side):
         return list(self.pg.pids("outbox_relay %"))
 
 
+class ReplicaSide(Side):
+    """A logical replica with the default settings captures and delivers. Its source is set up like Debezium's."""
+
+    def __init__(self, pg: Postgres, replica: Postgres) -> None:
+        super().__init__(pg)
+        self.replica = replica
+
+    def reader(self) -> int:
+        return int(self.pg.pids("walsender")[0])
+
+    def workers(self) -> list[int]:
+        return [self.reader()]
+
+    def outside(self) -> list[int]:
+        return [pid for pid, in self.replica.execute("SELECT pid FROM pg_stat_activity WHERE backend_type <> 'client backend'")]
+
+
 @contextmanager
 def server(model: Postgres, name: str, workload: Workload, settings: dict[str, str]) -> Iterator[Postgres]:
     pg = Postgres(model.directory.parent / name, model.bin / "pg_config", model.settings | DURABLE | settings)
@@ -126,19 +145,34 @@ def server(model: Postgres, name: str, workload: Workload, settings: dict[str, s
 
 @contextmanager
 def debezium(model: Postgres, cluster: KafkaCluster, workload: Workload) -> Iterator[DebeziumSide]:
-    with server(model, "debezium", workload, {"wal_level": "logical", "shared_preload_libraries": ""}) as pg:
+    with server(model, "debezium", workload, LOGICAL_SOURCE) as pg:
         connectors = {CONNECTOR: workload.connector | LEAN}
         with closing(Debezium(pg.directory / "connect", pg, cluster, connectors, JVM, CONNECT_OFFSET_INTERVAL_MS)) as connect:
             yield DebeziumSide(pg, connect.start())
 
 
+def install_relay(pg: Postgres, cluster: KafkaCluster, workload: Workload) -> None:
+    pg.execute(f"""CREATE EXTENSION outbox_relay; SELECT outbox.drop_relay('default');
+        CREATE SERVER kafka FOREIGN DATA WRAPPER outbox_relay OPTIONS (protocol 'kafka', host '{cluster.address()}')""")
+    pg.execute("SELECT outbox.create_relay('r', %s)", (json.dumps({"server": "kafka"} | workload.relay),))
+    pg.execute(workload.capture)
+
+
 @contextmanager
 def outbox_relay(model: Postgres, cluster: KafkaCluster, workload: Workload) -> Iterator[Side]:
     with server(model, "outbox_relay", workload, {"wal_level": "replica"}) as pg:
-        pg.execute(f"""CREATE EXTENSION outbox_relay; SELECT outbox.drop_relay('default');
-            CREATE SERVER kafka FOREIGN DATA WRAPPER outbox_relay OPTIONS (protocol 'kafka', host '{cluster.address()}')""")
-        pg.execute("SELECT outbox.create_relay('r', %s)", (json.dumps({"server": "kafka"} | workload.relay),))
-        pg.execute(workload.capture)
+        install_relay(pg, cluster, workload)
         pg.execute(workload.insert(rows=1))     # a lane starts with its first event
         wait_relay(pg, "confirmed = 1")
         yield RelaySide(pg)
+
+
+@contextmanager
+def logical_replica(model: Postgres, cluster: KafkaCluster, workload: Workload) -> Iterator[Side]:
+    with (server(model, "source", workload, LOGICAL_SOURCE) as pg,
+          server(model, "replica", workload, {"wal_level": "replica"}) as replica):
+        install_relay(replica, cluster, workload)
+        replicas.subscribe(pg, replica)
+        pg.execute(workload.insert(rows=1))
+        wait_relay(replica, "confirmed = 1")
+        yield ReplicaSide(pg, replica)
