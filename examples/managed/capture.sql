@@ -78,6 +78,9 @@ BEGIN
     IF NOT FOUND THEN
         RAISE 'table "%" is newer than the snapshot of this transaction', TG_TABLE_NAME USING
             ERRCODE = 'serialization_failure', HINT = 'Retry the transaction.';
+    ELSIF NOT is_trusted AND TG_TABLE_SCHEMA LIKE 'pg\_temp%' THEN
+        RAISE 'temporary table "%" does not belong to role "%", which owns outbox_capture()', entity, current_user USING
+            ERRCODE = 'insufficient_privilege', HINT = 'Drop its trigger. Any role can create such a table, and could forge events.';
     END IF;
 
     BEGIN
@@ -273,5 +276,16 @@ LOOP
         RAISE WARNING 'revoked the privileges of % on table %', excess.role, excess.name
               USING HINT = 'If the puller connects as this role, grant it SELECT and DELETE again.';
     END IF;
+END LOOP;
+
+-- Revoking a privilege does not remove the triggers that it has allowed.
+FOR excess IN
+    SELECT tgname, tgrelid::regclass AS name FROM pg_trigger JOIN pg_class AS c ON c.oid = tgrelid JOIN pg_proc AS p ON p.oid = tgfoid
+     WHERE relowner <> proowner AND NOT tgisinternal AND tgparentid = 0
+       AND (tgfoid = format('%I.outbox_capture()', current_schema())::regprocedure
+            OR tgrelid = format('%I.outbox_events', current_schema())::regclass)
+LOOP
+    RAISE WARNING 'trigger % of table % lets another role make or read events', quote_ident(excess.tgname), excess.name
+          USING HINT = 'Have it dropped unless you created it.';
 END LOOP;
 END $install$;

@@ -36,7 +36,7 @@ using std::chrono::milliseconds;
 
 constexpr milliseconds plan_interval = 1s;
 constexpr milliseconds lease_interval = 1s;
-constexpr milliseconds room_interval = 1s;
+constexpr milliseconds room_interval = 200ms; // between two checks of the log's size
 // The table is checked again after this time, or after ten pauses if those are long, because a check costs a few reads.
 constexpr milliseconds check_interval = 5s;
 constexpr int pauses_per_check = 10;

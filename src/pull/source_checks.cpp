@@ -31,6 +31,11 @@ constexpr const char *find_unique_column = R"sql(
     SELECT FROM pg_attribute WHERE attrelid = $1::regclass AND quote_ident(attname) = $2
        AND (atthasdef OR EXISTS (SELECT FROM pg_index WHERE indrelid = attrelid AND indisunique AND indnkeyatts = 1 AND indkey[0] = attnum)))sql";
 
+constexpr const char *find_index_on = R"sql(
+    SELECT FROM pg_index JOIN pg_attribute ON (attrelid, attnum) = (indrelid, indkey[0])
+     WHERE indrelid = $1::regclass AND quote_ident(attname) = $2 AND indisvalid AND indpred IS NULL
+       AND pg_index_column_has_property(indexrelid, 1, 'orderable') IS NOT FALSE)sql";
+
 // A row is visible if any permissive policy and all restrictive ones allow it.
 constexpr const char *find_visible_rows = R"sql(
     SELECT CASE WHEN NOT row_security_active($1::regclass) THEN 'all'
@@ -55,13 +60,12 @@ std::string sample_of(const Plan &plan)
     return "(SELECT * FROM " + plan.table + " LIMIT 100000) AS sample";
 }
 
-std::string newest_row_of(const Plan &plan, const TableShape &shape)
+// "": finding it would take a scan of the table.
+std::string newest_row_of(SourceSession &session, const Plan &plan, const TableShape &shape)
 {
-    if (shape.order.empty())
-        return sample_of(plan);
-    const bool has_index = shape.order == shape.key;
-    return "(SELECT * FROM " + (has_index ? plan.table : sample_of(plan)) + " ORDER BY " + shape.order.front() +
-           " DESC NULLS FIRST LIMIT 1) AS newest";
+    if (shape.order.empty() || session.select(find_index_on, {plan.table, shape.order.front()}).empty())
+        return {};
+    return "(SELECT * FROM " + plan.table + " ORDER BY " + shape.order.front() + " DESC LIMIT 1) AS newest";
 }
 
 bool has_other_status(SourceSession &session, const Plan &plan, const std::string &rows)
@@ -161,7 +165,8 @@ std::optional<Advice> find_hidden_rows(SourceSession &session, const Plan &plan,
         throw SourceError("row security hides all rows of table " + plan.table + " at the source", policy_hint);
     if (visible == "some")
         return Advice{"row security can hide rows of table " + plan.table + " at the source", policy_hint};
-    if (has_other_status(session, plan, newest_row_of(plan, shape)))
+    const std::string newest = plan.has_other_status.empty() ? "" : newest_row_of(session, plan, shape);
+    if (!newest.empty() && has_other_status(session, plan, newest))
         return Advice{"the newest row has a status that is neither pending nor processed", status_hint};
     return std::nullopt;
 }

@@ -42,7 +42,7 @@ constexpr const char *configure = R"sql(
 // A data exception, a value above a size limit, or damaged data. Other errors would hit any row.
 bool concerns_one_value(const transport::SqlError &error)
 {
-    return error.sqlstate.starts_with("22") || error.sqlstate == "54000" || error.sqlstate.starts_with("XX");
+    return error.sqlstate.starts_with("22") || error.sqlstate == "54000" || error.sqlstate == "XX001";
 }
 
 template <typename F>
@@ -125,7 +125,8 @@ void SourceSession::exchange(std::vector<Statement> statements)
         if (wants == Wants::nothing)
             return;
         if (!wait(wants, Clock::now() + query_patience))
-            throw SourceError("the source did not answer for " + std::to_string(query_patience.count()) + " seconds");
+            throw SourceError("the source did not answer for " + std::to_string(query_patience.count()) + " seconds",
+                              "A pooler needs one connection for each pulled table, and at least one more.");
     }
 }
 

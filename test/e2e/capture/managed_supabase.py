@@ -53,8 +53,13 @@ def test_the_file_updates_an_installation_of_1_2(source):
     run_as(source, "project", released + NOTES)
     run_as(source, "project", "GRANT SELECT, DELETE ON outbox_events TO plane; INSERT INTO notes VALUES (1)")
     assert len(run_as(source, "anon", "SELECT 1 FROM outbox_events")) == 1
-    for _ in range(2):
-        run_as(source, "project", CAPTURE)
+    with source.connect(user="authenticator") as anon:
+        anon.execute("SET ROLE anon; CREATE TEMP TABLE early (id int PRIMARY KEY);" + TRIGGER.format("early", "{}"))
+        for _ in range(2):
+            run_as(source, "project", CAPTURE)
+        assert "early lets another role make or read events" in source.log_text()
+        with pytest.raises(psycopg.errors.InsufficientPrivilege):
+            anon.execute("INSERT INTO early VALUES (1)")
     assert_closed_to_the_api(source)
     run_as(source, "authenticated", "INSERT INTO notes VALUES (2)")
     for privilege in "SELECT", "DELETE":

@@ -2,7 +2,6 @@
 
 import re
 import threading
-import time
 
 import pytest
 
@@ -159,17 +158,11 @@ def test_after_the_guides_steps_each_row_is_delivered_or_still_at_the_source(pg,
 def test_a_pull_waits_before_a_relay_would_lose_events(pg, source):
     prepare(pg, source)
     pg.execute(handlers.SCHEMA)
-    handlers.create_relay(pg, max_retained=12)
+    handlers.create_relay(pg, max_retained=3)
     pg.execute("SELECT outbox.pause(name) FROM outbox.relay")
+    insert(source, 100, 150)
     adopt(pg)
-    rounds = 0
-    while not pg.value("SELECT state = 'holding' FROM outbox.pull_stats()"):
-        insert(source, 100, 10, first=1 + 10 * rounds)
-        rounds += 1
-        wait_until(lambda: pending(source) == 0 or pg.value("SELECT state = 'holding' FROM outbox.pull_stats()"))
-        assert pg.value("SELECT outbox.log_size()") < 12 * 2 ** 20
-        time.sleep(0.1)
     wait_problem(pg, "pull stalled", "max_retained")
-    assert pending(source) > 0
+    assert pending(source) > 0 and pg.value("SELECT outbox.log_size()") < 3 * 2 ** 20
     pg.execute("SELECT outbox.resume(name) FROM outbox.relay")
-    handlers.assert_exact(pg, rounds * 1000)
+    handlers.assert_exact(pg, 15_000)
