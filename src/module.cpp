@@ -12,7 +12,7 @@
 #include "pg/roles/own_rows.hpp"
 #include "pg/settings.hpp"
 #include "relay/store/claim_board.hpp"
-#include "replica/apply_errors.hpp"
+#include "replica/apply_status.hpp"
 #include "supervisor/utility_hook.hpp"
 #include "supervisor/launcher.hpp"
 #include "worker/commit_wakeup.hpp"
@@ -46,7 +46,7 @@ auto shared_areas()
         outbox::log::clock_area(),           outbox::log::commit_times_area(),     outbox::log::slice_writers_area(),
         outbox::relay::registry_area(),      outbox::relay::claim_board_area(),    outbox::stats::lane_stats_area(),
         outbox::stats::capture_stats_area(), outbox::worker::ignored_kinds_area(), outbox::worker::notes::shared_area(),
-        outbox::replica::apply_errors_area()};
+        outbox::replica::apply_status_area()};
 }
 
 void request_shmem()

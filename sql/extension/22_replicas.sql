@@ -32,9 +32,11 @@ BEGIN
                   HINT = 'Run CREATE SUBSCRIPTION first, with a publication that has tables.';
         ELSIF copying IS NOT NULL THEN
             RAISE object_not_in_prerequisite_state USING MESSAGE = format('the initial copy of table %s has not finished', copying),
-                  DETAIL = coalesce((SELECT 'The last error was: ' || cause FROM outbox.subscription_errors()
-                                      WHERE (subid, relid) IN (SELECT srsubid, unnest(ARRAY[srrelid, 0::oid]) FROM pg_subscription_rel
-                                                                WHERE srsubstate <> 'r') LIMIT 1), 'No error has occurred.'),
+                  DETAIL = coalesce((SELECT 'The last error was: ' || detail
+                                       FROM (SELECT srsubid, array_agg(srrelid) FROM pg_subscription_rel
+                                              WHERE srsubstate <> 'r' GROUP BY 1) AS unfinished (subid, relids),
+                                            outbox.subscription_findings(subid)
+                                      WHERE finding = 'error' AND (relid = 0 OR relid = ANY (relids)) LIMIT 1), 'No error has occurred.'),
                   HINT = 'Call the function again when srsubstate is "r" in all rows of pg_subscription_rel.';
         END IF;
     END IF;
@@ -71,11 +73,9 @@ COMMENT ON FUNCTION outbox.capture_replicated IS
     'of tables whose triggers it has changed. Errors: object_not_in_prerequisite_state until the initial copy has finished, '
     'and for a subscription with two_phase or parallel streaming.';
 
-CREATE OR REPLACE FUNCTION outbox.subscription_errors() RETURNS TABLE (
-    subid oid, relid oid, since timestamptz, cause text, has_lost_slot boolean
-)
-    LANGUAGE c ROWS 1 SET search_path = pg_catalog, pg_temp
-    AS 'MODULE_PATHNAME', 'outbox_subscription_errors';
-COMMENT ON FUNCTION outbox.subscription_errors IS
-    'Internal. Returns the last error of each apply worker (relid 0) and table copy that has not committed since. It may ask '
-    'the source for the cause.';
+CREATE OR REPLACE FUNCTION outbox.subscription_findings(subid oid) RETURNS TABLE (finding text, relid oid, since timestamptz, detail text)
+    LANGUAGE c STRICT ROWS 1 SET search_path = pg_catalog, pg_temp
+    AS 'MODULE_PATHNAME', 'outbox_subscription_findings';
+COMMENT ON FUNCTION outbox.subscription_findings IS
+    'Internal. Returns the errors of the apply worker (relid 0) and of table copies since their last commit, the delay of the '
+    'changes, and how the source differs from this server. It asks the source every 10 seconds.';

@@ -1,4 +1,4 @@
-#include "replica/apply_errors.hpp"
+#include "replica/apply_status.hpp"
 
 extern "C" {
 #include "access/xact.h"
@@ -18,24 +18,44 @@ constexpr int follow_up_ms = 1000;
 // A source without writes causes no commit that would clear an error, so one after this long starts a new series.
 constexpr int series_gap_ms = 10 * 60 * 1000;
 
-ApplyErrors *shared;
+struct Shared {
+    ApplyErrors errors;
+    SubscriptionStatuses statuses;
+};
+
+Shared *shared;
 LWLock *lock;
 emit_log_hook_type previous_hook;
+bool has_failed; // with disable_on_error, the worker still commits after its error
 
-ApplyError *find(Oid subscription, Oid table)
+ApplyError *find_error(Oid subscription, Oid table)
 {
-    auto *found = std::ranges::find_if(
-        *shared, [&](const ApplyError &error) { return error.subscription == subscription && error.table == table; });
-    return found != shared->end() ? found : nullptr;
+    auto *found = std::ranges::find_if(shared->errors, [&](const ApplyError &error) {
+        return error.subscription == subscription && error.table == table;
+    });
+    return found != shared->errors.end() ? found : nullptr;
 }
 
-// The server's own errors of these kinds name objects, but no values.
+// Under the exclusive lock.
+SubscriptionStatus &entry_of(Oid subscription)
+{
+    auto *entry = std::ranges::find(shared->statuses, subscription, &SubscriptionStatus::subscription);
+    if (entry != shared->statuses.end())
+        return *entry;
+    entry = std::ranges::min_element(shared->statuses, {}, [](const SubscriptionStatus &status) {
+        return std::max(status.applied_at, status.report.made_at);
+    });
+    return *entry = {.subscription = subscription};
+}
+
+// The server's own errors of these kinds name objects, but no values. A protocol violation repeats any error of the
+// source.
 bool may_quote_row(const ErrorData &report)
 {
     const int category = ERRCODE_TO_CATEGORY(report.sqlerrcode);
-    const bool names_objects = category == ERRCODE_CONNECTION_EXCEPTION || category == ERRCODE_INSUFFICIENT_RESOURCES ||
-                               category == ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE ||
-                               report.sqlerrcode == ERRCODE_INSUFFICIENT_PRIVILEGE;
+    const bool names_objects =
+        category == ERRCODE_INSUFFICIENT_RESOURCES || category == ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE ||
+        report.sqlerrcode == ERRCODE_CONNECTION_FAILURE || report.sqlerrcode == ERRCODE_INSUFFICIENT_PRIVILEGE;
     return !names_objects || report.domain == nullptr || strcmp(report.domain, PG_TEXTDOMAIN("postgres")) != 0;
 }
 
@@ -50,23 +70,21 @@ decltype(ApplyError::message) first_line_of(const char *text)
 
 void record(const ErrorData &report)
 {
-    ApplyError error{.database = MyLogicalRepWorker->dbid,
-                     .subscription = MyLogicalRepWorker->subid,
+    ApplyError error{.subscription = MyLogicalRepWorker->subid,
                      .table = MyLogicalRepWorker->relid,
                      .sqlstate = report.sqlerrcode,
                      .may_quote_row = may_quote_row(report),
                      .last_at = GetCurrentTimestamp(),
                      .message = first_line_of(report.message != nullptr ? report.message : "")};
     error.since = error.last_at;
+    has_failed = true;
     LWLockAcquire(lock, LW_EXCLUSIVE);
-    ApplyError *entry = find(error.subscription, error.table);
+    ApplyError *entry = find_error(error.subscription, error.table);
     if (entry == nullptr) {
-        *std::ranges::min_element(*shared, {}, &ApplyError::last_at) = error;
+        *std::ranges::min_element(shared->errors, {}, &ApplyError::last_at) = error;
     } else if (TimestampDifferenceExceeds(entry->last_at, error.last_at, follow_up_ms)) {
         if (!TimestampDifferenceExceeds(entry->last_at, error.last_at, series_gap_ms))
             error.since = entry->since;
-        if (entry->message == error.message)
-            error.diagnosis = entry->diagnosis;
         *entry = error;
     }
     LWLockRelease(lock);
@@ -80,29 +98,34 @@ void on_log(ErrorData *report)
         previous_hook(report);
 }
 
-// Any error ends the process, so only its first commit of replicated changes has something to clear.
+// The origin's position is set by the worker's first commit of replicated changes. Earlier commits prove nothing.
 void on_transaction(XactEvent event, void *)
 {
-    static bool has_cleared = false;
-    if (likely(MyLogicalRepWorker == nullptr) || has_cleared || replorigin_session_origin_lsn == InvalidXLogRecPtr ||
+    if (likely(MyLogicalRepWorker == nullptr) || has_failed || replorigin_session_origin_lsn == InvalidXLogRecPtr ||
         (event != XACT_EVENT_COMMIT && event != XACT_EVENT_PREPARE))
         return;
-    has_cleared = true;
+    const TimestampTz now = GetCurrentTimestamp();
     LWLockAcquire(lock, LW_EXCLUSIVE);
-    if (ApplyError *entry = find(MyLogicalRepWorker->subid, MyLogicalRepWorker->relid))
-        *entry = {};
+    if (ApplyError *error = find_error(MyLogicalRepWorker->subid, MyLogicalRepWorker->relid))
+        *error = {};
+    // The worker also commits transactions of its own, which leave the origin's time as it is.
+    if (SubscriptionStatus &status = entry_of(MyLogicalRepWorker->subid);
+        !OidIsValid(MyLogicalRepWorker->relid) && status.committed_at != replorigin_session_origin_timestamp) {
+        status.committed_at = replorigin_session_origin_timestamp;
+        status.applied_at = now;
+    }
     LWLockRelease(lock);
 }
 
 } // namespace
 
-pg::SharedArea apply_errors_area()
+pg::SharedArea apply_status_area()
 {
     const auto attach = [](void *memory, bool, LWLockPadded *locks) {
-        shared = static_cast<ApplyErrors *>(memory);
+        shared = static_cast<Shared *>(memory);
         lock = &locks->lock;
     };
-    return {"outbox_relay apply errors", sizeof(ApplyErrors), attach, 1};
+    return {"outbox_relay subscriptions", sizeof(Shared), attach, 1};
 }
 
 void install_apply_hooks()
@@ -114,15 +137,22 @@ void install_apply_hooks()
 void copy_apply_errors(ApplyErrors *errors)
 {
     LWLockAcquire(lock, LW_SHARED);
-    *errors = *shared;
+    *errors = shared->errors;
     LWLockRelease(lock);
 }
 
-void store_diagnosis(const ApplyError &error)
+SubscriptionStatus status_of(Oid subscription)
 {
     LWLockAcquire(lock, LW_EXCLUSIVE);
-    if (ApplyError *entry = find(error.subscription, error.table); entry != nullptr && entry->message == error.message)
-        entry->diagnosis = error.diagnosis;
+    const SubscriptionStatus status = entry_of(subscription);
+    LWLockRelease(lock);
+    return status;
+}
+
+void store_report(Oid subscription, const SourceReport &report)
+{
+    LWLockAcquire(lock, LW_EXCLUSIVE);
+    entry_of(subscription).report = report;
     LWLockRelease(lock);
 }
 

@@ -1,5 +1,5 @@
-// The last error of each subscription's workers. PostgreSQL only logs and counts these errors, and the worker exits, so
-// a hook keeps them in shared memory for outbox.problems(). Server regime.
+// What outbox.problems() must know of subscriptions, but PostgreSQL does not keep: the last error of each worker, which
+// it only logs, and how late changes are applied. Hooks write both into shared memory. Server regime.
 #pragma once
 
 #include "pg/shared_area.hpp"
@@ -10,15 +10,7 @@ extern "C" {
 
 namespace outbox::replica {
 
-// What the source says about an error (source_diagnosis.hpp).
-struct Diagnosis {
-    TimestampTz made_at; // 0: the source was not asked
-    bool has_lost_slot;
-    std::array<char, 1024> advice;
-};
-
 struct ApplyError {
-    Oid database;
     Oid subscription; // InvalidOid: the entry is free
     Oid table;        // whose initial copy has failed; InvalidOid: the error is the apply worker's
     int sqlstate;
@@ -26,18 +18,34 @@ struct ApplyError {
     TimestampTz since; // of the first error since the last commit
     TimestampTz last_at;
     std::array<char, 512> message;
-    Diagnosis diagnosis;
 };
 
-// With more failing workers, the oldest error is forgotten.
-using ApplyErrors = std::array<ApplyError, 32>;
+// The result of comparing this server with the source (source_report.hpp). An empty text means that all is well.
+struct SourceReport {
+    TimestampTz made_at; // 0: never
+    bool has_lost_slot;
+    std::array<char, 1024> missing_columns; // the statements that add them
+    std::array<char, 256> unpublished_table;
+    std::array<char, 512> other_type;
+};
 
-pg::SharedArea apply_errors_area();
+struct SubscriptionStatus {
+    Oid subscription;         // InvalidOid: the entry is free
+    TimestampTz committed_at; // at the source, of the last transaction that was applied
+    TimestampTz applied_at;
+    SourceReport report;
+};
+
+// Beyond these numbers, the entry that is longest unchanged is forgotten.
+using ApplyErrors = std::array<ApplyError, 32>;
+using SubscriptionStatuses = std::array<SubscriptionStatus, 32>;
+
+pg::SharedArea apply_status_area();
 void install_apply_hooks();
 
-// Of all databases, including the free entries.
+// Of all subscriptions, including the free entries.
 void copy_apply_errors(ApplyErrors *errors);
-// Stores the diagnosis of this error, unless the worker has had another one meanwhile.
-void store_diagnosis(const ApplyError &error);
+SubscriptionStatus status_of(Oid subscription);
+void store_report(Oid subscription, const SourceReport &report);
 
 } // namespace outbox::replica

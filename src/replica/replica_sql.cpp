@@ -1,46 +1,71 @@
-// outbox.subscription_errors().
+// outbox.subscription_findings().
 #include "pg/compat.hpp"
-#include "replica/source_diagnosis.hpp"
+#include "replica/source_report.hpp"
 #include "stats/shown_values.hpp"
 #include "stats/visible_error.hpp"
 
-OUTBOX_SQL_FUNCTION(outbox_subscription_errors)
+OUTBOX_SQL_FUNCTION(outbox_subscription_findings)
 
 namespace outbox::replica {
 
 namespace {
 
-std::string cause_of(const ApplyError &error)
+// Monitors call outbox.health() often, and each report costs the source a connection.
+constexpr int report_interval_ms = 10'000;
+// The delay of the last transaction says nothing about a worker that has been idle since.
+constexpr int delay_lifetime_ms = 10'000;
+
+// The source has refused to stream, or a table here does not fit its changes.
+bool needs_explanation(const ApplyError &error, const SourceReport &report)
 {
-    const std::string cause = error.may_quote_row && !stats::may_read("event")
-                                  ? std::string("SQLSTATE ") + unpack_sql_state(error.sqlstate) + ", see the server log"
-                                  : error.message.data();
-    return error.diagnosis.advice.front() == '\0' ? cause : cause + "; " + error.diagnosis.advice.data();
+    return report.made_at < error.since &&
+           (error.sqlstate == ERRCODE_PROTOCOL_VIOLATION || error.sqlstate == ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE);
 }
 
-void list_errors(FunctionCallInfo fcinfo)
+std::string visible_message(const ApplyError &error)
 {
+    if (error.may_quote_row && !stats::may_read("event"))
+        return std::string("SQLSTATE ") + unpack_sql_state(error.sqlstate) + ", see the server log";
+    return error.message.data();
+}
+
+void list_findings(FunctionCallInfo fcinfo, Oid subscription)
+{
+    const auto add = [&](const char *finding, const std::string &detail, TimestampTz since = 0,
+                         Oid table = InvalidOid) {
+        if (!detail.empty() || since != 0)
+            pg::store_row(fcinfo, {finding, std::to_string(table), stats::time_or_null(since), detail});
+    };
+    const SubscriptionStatus status = pg::call([&] { return status_of(subscription); });
+    const TimestampTz now = GetCurrentTimestamp();
+    if (status.committed_at != 0 && !TimestampDifferenceExceeds(status.applied_at, now, delay_lifetime_ms))
+        add("delay", {}, now - (status.applied_at - status.committed_at));
+
+    bool is_outdated = TimestampDifferenceExceeds(status.report.made_at, now, report_interval_ms);
     const auto errors = std::make_unique<ApplyErrors>();
     pg::call([&] { copy_apply_errors(errors.get()); });
-    for (ApplyError &error : *errors) {
-        if (error.database != MyDatabaseId)
-            continue;
-        refresh_diagnosis(error);
-        pg::store_row(fcinfo,
-                      {std::to_string(error.subscription), std::to_string(error.table),
-                       stats::time_or_null(error.since), cause_of(error), error.diagnosis.has_lost_slot ? "t" : "f"});
-    }
+    for (const ApplyError &error : *errors)
+        if (error.subscription == subscription) {
+            add("error", visible_message(error), error.since, error.table);
+            is_outdated |= needs_explanation(error, status.report);
+        }
+
+    const SourceReport report = is_outdated ? renew_report(subscription, status.report) : status.report;
+    add("lost slot", {}, report.has_lost_slot ? report.made_at : 0);
+    add("missing columns", report.missing_columns.data());
+    add("unpublished table", report.unpublished_table.data());
+    add("other type", report.other_type.data());
 }
 
 } // namespace
 
 } // namespace outbox::replica
 
-Datum outbox_subscription_errors(PG_FUNCTION_ARGS)
+Datum outbox_subscription_findings(PG_FUNCTION_ARGS)
 {
     using namespace outbox;
     pg::require_preload();
     pg::compat::init_materialized_srf(fcinfo);
-    pg::entry([&] { replica::list_errors(fcinfo); });
+    pg::entry([&] { replica::list_findings(fcinfo, PG_GETARG_OID(0)); });
     PG_RETURN_VOID();
 }

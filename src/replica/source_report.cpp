@@ -1,4 +1,4 @@
-#include "replica/source_diagnosis.hpp"
+#include "replica/source_report.hpp"
 
 #include "pg/encoding.hpp"
 #include "pg/typed_query.hpp"
@@ -13,8 +13,7 @@ namespace outbox::replica {
 
 namespace {
 
-// A monitor calls outbox.health() often, and must not wait long for it.
-constexpr int diagnosis_interval_ms = 10'000;
+// A monitor must not wait long for outbox.health().
 constexpr std::chrono::seconds patience{2};
 
 constexpr const char *select_subscription = R"sql(
@@ -30,32 +29,33 @@ constexpr const char *select_usable_slot =
 constexpr const char *select_published_columns = R"sql(
     SELECT json_agg(json_build_object(
                'schema', nspname, 'relation', relname, 'name', attname,
-               'definition', format_type(atttypid, atttypmod)
-                             || coalesce(' DEFAULT ' || quote_literal(array_to_string(attmissingval, '')), '')))
+               'type', format_type(atttypid, atttypmod), 'value', array_to_string(attmissingval, '')))
       FROM pg_publication_tables AS p
       JOIN pg_namespace AS n ON nspname = schemaname
       JOIN pg_class AS c ON (relnamespace, relname) = (n.oid, tablename)
       JOIN pg_attribute ON attrelid = c.oid AND attnum > 0 AND NOT attisdropped AND attgenerated = ''
      WHERE pubname = ANY ($1::text[]) AND coalesce(to_jsonb(p) -> 'attnames' ? attname, true))sql";
 
+// $1 is the result of that query.
+constexpr const char *with_published = R"sql(
+    WITH published AS (SELECT *, to_regclass(format('%I.%I', schema, relation)) AS target
+                         FROM json_to_recordset($1::json) AS (schema text, relation text, name text, type text, value text)))sql";
+
 constexpr const char *select_missing_columns = R"sql(
-    SELECT format('ALTER TABLE %s %s;', target, string_agg(DISTINCT format('ADD %I %s', name, definition), ', '))
-      FROM json_to_recordset($1::json) AS published (schema text, relation text, name text, definition text),
-           to_regclass(format('%I.%I', schema, relation)) AS target
+    SELECT format('ALTER TABLE %s %s;', target,
+                  string_agg(DISTINCT concat(format('ADD %I %s', name, type), ' DEFAULT ' || quote_literal(value)), ', '))
+      FROM published
      WHERE target IS NOT NULL AND NOT EXISTS (SELECT FROM pg_attribute WHERE attrelid = target AND attname = name)
      GROUP BY target ORDER BY 1)sql";
 
-// The source has refused to stream, or a table here does not fit its changes.
-bool source_can_explain(int sqlstate)
-{
-    return sqlstate == ERRCODE_PROTOCOL_VIOLATION || sqlstate == ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE;
-}
+constexpr const char *select_unpublished_table = R"sql(
+    SELECT srrelid::regclass FROM pg_subscription_rel
+     WHERE srsubid = $2 AND NOT EXISTS (SELECT FROM published WHERE target = srrelid) ORDER BY 1 LIMIT 1)sql";
 
-bool is_outdated(const ApplyError &error)
-{
-    return error.diagnosis.made_at == 0 ||
-           TimestampDifferenceExceeds(error.diagnosis.made_at, error.last_at, diagnosis_interval_ms);
-}
+constexpr const char *select_other_type = R"sql(
+    SELECT format('column %I of table %s has the type %s at the source, but %s here', name, target, type, here)
+      FROM published JOIN pg_attribute ON attrelid = target AND attname = name, format_type(atttypid, atttypmod) AS here
+     WHERE here <> type ORDER BY 1 LIMIT 1)sql";
 
 struct SourceState {
     bool has_slot = true;
@@ -90,34 +90,33 @@ std::optional<SourceState> ask_source(Oid subscription)
     }
 }
 
-// A statement that is cut off must not be run, so those that do not fit are left for the next diagnosis.
-std::string advice_for(const SourceState &source)
+// A statement that is cut off must not be run, so rows that do not fit are left for a later report.
+template <std::size_t Size>
+void store_rows(std::array<char, Size> &field, const char *query, const pg::Arguments &arguments)
 {
-    if (!source.has_slot)
-        return "the slot at the source is lost, and so are the changes since: subscribe again, and reconcile";
-    const std::string start = "unless a column was renamed, run this here:";
-    std::string advice = start;
-    for (const auto &[statement] :
-         pg::select<std::string>(select_missing_columns, {relay::in_database(source.columns.value_or("[]"))}))
-        if (advice.size() + 1 + statement.size() < sizeof(Diagnosis::advice))
-            advice += " " + statement;
-    return advice == start ? "" : advice;
+    std::string text;
+    for (const auto &[row] : pg::select<std::string>(std::string(with_published) + query, arguments))
+        if (text.size() + 1 + row.size() < Size)
+            text.append(text.empty() ? "" : " ").append(row);
+    strlcpy(field.data(), text.c_str(), Size);
 }
 
 } // namespace
 
-void refresh_diagnosis(ApplyError &error)
+SourceReport renew_report(Oid subscription, SourceReport last)
 {
-    if (!source_can_explain(error.sqlstate) || !is_outdated(error))
-        return;
-    error.diagnosis.made_at = error.last_at;
-    pg::call([&] { store_diagnosis(error); }); // so that other sessions do not ask as well
-    const std::optional<SourceState> source = ask_source(error.subscription);
+    last.made_at = GetCurrentTimestamp();
+    pg::call([&] { store_report(subscription, last); }); // so that other sessions do not ask as well
+    const std::optional<SourceState> source = ask_source(subscription);
     if (!source)
-        return;
-    error.diagnosis.has_lost_slot = !source->has_slot;
-    strlcpy(error.diagnosis.advice.data(), advice_for(*source).c_str(), error.diagnosis.advice.size());
-    pg::call([&] { store_diagnosis(error); });
+        return last;
+    SourceReport report{.made_at = last.made_at, .has_lost_slot = !source->has_slot};
+    const std::string columns = relay::in_database(source->columns.value_or("[]"));
+    store_rows(report.missing_columns, select_missing_columns, {columns});
+    store_rows(report.unpublished_table, select_unpublished_table, {columns, subscription});
+    store_rows(report.other_type, select_other_type, {columns});
+    pg::call([&] { store_report(subscription, report); });
+    return report;
 }
 
 } // namespace outbox::replica

@@ -1,13 +1,13 @@
-// An apply worker's error does not say whether the slot is lost, nor which type a missing column has. Only the source
-// knows, so this asks it through the subscription's own connection string. C++ regime, inside a transaction.
+// Compares this server with a subscription's source, through the subscription's own connection string. Only the source
+// knows that the slot is lost, that a table has left the publication, or which type a missing column has. C++ regime,
+// inside a transaction.
 #pragma once
 
-#include "replica/apply_errors.hpp"
+#include "replica/apply_status.hpp"
 
 namespace outbox::replica {
 
-// Asks the source if that can explain the error and the last answer is outdated. It waits for a few seconds at most,
-// and leaves the diagnosis as it is if the source does not answer. Throws pg::Error.
-void refresh_diagnosis(ApplyError &error);
+// Waits for a few seconds at most, and returns the last report if the source does not answer. Throws pg::Error.
+SourceReport renew_report(Oid subscription, SourceReport last);
 
 } // namespace outbox::replica

@@ -15,7 +15,8 @@ namespace {
 
 constexpr const char *health_query =
     "SELECT CASE WHEN bool_or(severity = 'failing') THEN 'failing' WHEN count(*) > 0 THEN 'degraded' ELSE 'ok' END,"
-    "       coalesce(array_agg(concat_ws(': ', coalesce(substring(problem FROM '^(inbox |pull )'), 'relay ')"
+    "       coalesce(array_agg(concat_ws(': ', coalesce(substring(problem FROM '^(inbox |pull |subscription )'), "
+    "'relay ')"
     "                                    || relay || coalesce('/' || lane, ''), problem, detail)"
     "                          ORDER BY severity DESC, relay, lane, problem), '{}')"
     "  FROM outbox.problems($1::interval)";

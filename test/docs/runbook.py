@@ -275,6 +275,8 @@ CASES = {
     "subscription not captured": (subscription_not_captured, {}),
     "subscription stalled": (replica_with("ALTER TABLE t RENAME TO gone", "ALTER TABLE gone RENAME TO t"), replicas.REPLICA),
     "subscription disabled": (replica_with("ALTER SUBSCRIPTION app DISABLE"), replicas.REPLICA),
+    "subscription mismatch": (replica_with("ALTER TABLE t ALTER id TYPE bigint", "ALTER TABLE t ALTER id TYPE int"),
+                              replicas.REPLICA),
     "table not replicated": (replica_with("CREATE TABLE own (id int PRIMARY KEY); SELECT outbox.track('own')",
                                           "ALTER TABLE own ENABLE TRIGGER USER"), replicas.REPLICA),
     "behind": (behind, {}),

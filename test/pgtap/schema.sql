@@ -41,7 +41,7 @@ SELECT functions_are('outbox', ARRAY[
     'discard_dead', 'event_uuid', 'lock_destination', 'resend', 'warn_of_no_dead_letter',
     'passes_webhook_filter', 'trace_entity', 'trace_event', 'trace_row', 'trace_webhooks',
     'half_max_backlog', 'routing_key_of', 'lanes_without_transform', 'schema_breaks',
-    'capture_replicated', 'subscription_errors', 'subscription_problems',
+    'capture_replicated', 'subscription_findings', 'subscription_problems',
     'is_dormant', 'trigger_problems', 'wake_workers', 'worker_problems', 'workers',
     'database_problems', 'inflate', 'inbox_problems', 'job_problems', 'message_text', 'pull_problems', 'pull_stats', 'pull_worker_stats', 'relay_kind', 'relay_problems', 'webhook_problems']);
 

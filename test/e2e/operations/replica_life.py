@@ -109,11 +109,26 @@ def test_health_names_the_statement_for_a_new_column(pair):
                            UPDATE issues SET name = 'new' WHERE id = 1""")
     severity, detail = wait_problem(pair.replica, "subscription stalled", "missing replicated column.*run this here")
     assert severity == "degraded" and wait_problem(pair.replica, "subscription stalled", max_delay="0")[0] == "failing"
-    assert detail in pair.replica.psql("-Atc", "SET ROLE pg_monitor; SELECT unnest(reasons) FROM outbox.health()")
+    assert f"subscription app: subscription stalled: {detail}" in pair.replica.psql(
+        "-Atc", "SET ROLE pg_monitor; SELECT unnest(reasons) FROM outbox.health()")
     pair.replica.execute(detail.partition("run this here:")[2])
     pair.source.execute("UPDATE issue_labels SET weight = 1")
     assert pair.events() == [("issues.updated", "1", {"name": "old"})]
     wait_healthy(pair.replica)
+
+
+@pytest.mark.extended
+def test_health_reports_what_stalls_nothing(pair):
+    source, replica = pair.source, pair.replica
+    source.execute("ALTER TABLE issues ALTER updated_at TYPE date; ALTER PUBLICATION outbox DROP TABLE issue_labels")
+    assert wait_problem(replica, "subscription mismatch", "no longer publishes table public.issue_labels")[0] == "failing"
+    wait_problem(replica, "subscription mismatch", "updated_at of table public.issues has the type date at the source")
+
+    replica.execute("""CREATE FUNCTION slow() RETURNS text STABLE RETURN pg_sleep(0.1)::text;
+                       SELECT outbox.alter_rule('issues', '{"enrich": {"slow": "SELECT public.slow()"}}')""")
+    for number in range(3, 40):
+        source.execute("INSERT INTO issues VALUES (%s)", (number,))
+    wait_problem(replica, "subscription stalled", "changes arrive .* after their commit", "1 s")
 
 
 def test_health_names_a_failing_rule_but_shows_no_value_to_a_monitor(pair):

@@ -6,6 +6,6 @@ REVOKE ALL ON FUNCTION
     outbox.lanes_without_transform,
     outbox.half_max_backlog,
     outbox.capture_replicated,
-    outbox.subscription_errors,
+    outbox.subscription_findings,
     outbox.subscription_problems
     FROM PUBLIC;
