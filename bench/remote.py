@@ -80,14 +80,14 @@ def latencies(pg: Postgres, source: Postgres, broker: Broker, method: str, consu
 
 
 def idle_queries(pg: Postgres, source: Postgres, broker: Broker) -> float:
-    """Per second, as the source logs them."""
+    """Reads of the table per second, as the source logs them."""
     seconds = 10
     source.execute("ALTER ROLE plane SET log_statement = 'all'")
     with pull(pg, source, broker):
         time.sleep(3)
-        before = source.log_text().count("LOG:  execute")
+        before = source.log_text().count(" AS source WHERE ")
         time.sleep(seconds)
-        count = source.log_text().count("LOG:  execute") - before
+        count = source.log_text().count(" AS source WHERE ") - before
     source.execute("ALTER ROLE plane RESET log_statement")
     return float(count / seconds)
 
@@ -111,7 +111,7 @@ def measure(pg: Postgres, source: Postgres, broker: Broker, programs: dict[str, 
     for method, rate in zip(METHODS, (ours, theirs)):
         delays = latencies(pg, source, broker, method, programs["bare_consumer"])
         print(f"| {method} | {rate:,.0f} | {median(delays):.0f} ms | {quantiles(delays, n=100)[98]:.0f} ms |", flush=True)
-    print(f"\nRatio of the rates: {ours / theirs:.1f}. Idle: {idle_queries(pg, source, broker):.1f} queries/s.", flush=True)
+    print(f"\nRatio of the rates: {ours / theirs:.1f}. Idle: {idle_queries(pg, source, broker):.1f} reads/s.", flush=True)
     for rows in BACKLOG, 10 * BACKLOG:
         print(f"Worker memory with a backlog of {rows:,}: {peak_memory(pg, source, broker, rows):.1f} MB", flush=True)
 
