@@ -6,6 +6,7 @@ from pathlib import Path
 TOP = Path(__file__).parents[2]
 PAGE = (TOP / "docs" / "how-to/troubleshooting.md").read_text(encoding="utf-8")
 STRING = re.compile(r'"((?:[^"\\\n]|\\.)*)"')
+SQL = re.compile(r"ALTER |\w+ = \w+$")
 
 
 def said():
@@ -17,8 +18,8 @@ def said():
 
 
 def quotes():
-    """What the page quotes of details and log lines: code of more than two words."""
-    return [quote for quote in re.findall(r"`([^`\n]+)`", PAGE) if quote.count(" ") > 1]
+    """What the page quotes of details and log lines: code of more than two words that is no statement or setting."""
+    return [quote for quote in re.findall(r"`([^`\n]+)`", PAGE) if quote.count(" ") > 1 and not SQL.match(quote)]
 
 
 def is_said(piece, messages):
