@@ -2,7 +2,7 @@
 
 import pytest
 
-from harness import handlers
+from harness import handlers, processes
 from harness.handlers import wait_calls
 from harness.waiting import wait_until
 
@@ -16,6 +16,20 @@ def worker_faults(pg, backend_type):
 
     return [lambda: pg.kill(worker()), lambda: pg.execute("SELECT pg_terminate_backend(%s)", (worker(),)),
             lambda: (pg.crash(), pg.start()), lambda: pg.restart("immediate")]
+
+
+def restart_broker(stage):
+    """A quorum queue accepts a new consumer before it has taken back the messages of the old one. G4 excludes that, so the
+    worker stays away until then. The confirm of a duplicate shows that the queue has applied its log."""
+    duplicate = stage.pg.value("SELECT event::text FROM app.handled LIMIT 1")
+    worker, = stage.pg.pids("outbox_relay inbox")
+    stage.broker.kill()
+    with processes.frozen(worker), stage.broker.start().connect() as connection:
+        channel = connection.channel()
+        channel.confirm_delivery()
+        channel.basic_publish("", stage.queue, duplicate)
+        wait_until(lambda: (found := channel.queue_declare(stage.queue, passive=True).method).message_count > 0
+                   and found.consumer_count == 0)
 
 
 def run_through(pg, faults, events):
@@ -64,7 +78,7 @@ def test_an_inbox_takes_effect_exactly_once(stage, note, events, queue_type):
         pg.execute(f"CALL outbox.drain('{relay}')")
     pg.execute("SELECT outbox.drop_relay(name) FROM outbox.relay")
     handlers.create_inbox(pg, stage.queue)
-    report = run_through(pg, [lambda: (broker.kill(), broker.start()), *worker_faults(pg, "outbox_relay inbox")], events)
+    report = run_through(pg, [lambda: restart_broker(stage), *worker_faults(pg, "outbox_relay inbox")], events)
     pg.execute("SELECT outbox.redrive_inbox('in')")
     wait_until(lambda: broker.depth(stage.queue) == 0, 300, interval=0.3)
     handlers.wait_inbox(pg, "state = 'idle'")
