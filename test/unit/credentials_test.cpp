@@ -44,6 +44,35 @@ TEST(CredentialsText, ASettingIsNeverTakenForTheUser)
         EXPECT_EQ(credentials_of_lines(user + "\npass=word\n").user, user);
 }
 
+TEST(CredentialsText, IsReadAsEditorsSaveIt)
+{
+    for (const char *text :
+         {"\nrelay\n\n#p w\n \n", "# the broker\nrelay \n#p w\n", "relay\r#p w\r",
+          "RABBITMQ_USER=relay\t# ours\rRABBITMQ_PASSWORD='#p w'\r", "MQ_USER=relay\nMQ_PASS='#p w'"}) {
+        const Credentials read = credentials_of_lines(text);
+        EXPECT_EQ(read.user, "relay") << text;
+        EXPECT_EQ(read.password, "#p w") << text;
+    }
+}
+
+TEST(CredentialsText, NamesTheCauseAndNeverUsesThoseOfAnotherService)
+{
+    using namespace std::string_literals;
+    const std::pair<std::string, const char *> cases[] = {
+        {"POSTGRES_USER=app\nPOSTGRES_PASSWORD=s3cret\n", "another service"},
+        {"RABBITMQ_USER=relay\nOTHER_USER=app\nOTHER_PASSWORD=s3cret\n", "missing or empty"},
+        {"RABBITMQ_USER=\nRABBITMQ_PASSWORD=s3cret\n", "missing or empty"},
+        {"\xFF\xFEr\0\n\0s\0\n\0"s, "UTF-16"}};
+    for (const auto &[text, cause] : cases) {
+        try {
+            credentials_of_lines(text);
+            ADD_FAILURE() << "accepted: " << text;
+        } catch (const OptionError &error) {
+            EXPECT_NE((error.what() + error.hint()).find(cause), std::string::npos) << error.what();
+        }
+    }
+}
+
 TEST(CredentialsText, IsJsonIfItBeginsWithABrace)
 {
     EXPECT_TRUE(looks_like_json(" \n{\"user\": \"a\"}"));

@@ -1,5 +1,6 @@
 #include "relay/broker/credentials.hpp"
 
+#include "base/typed_text.hpp"
 #include "pg/guard.hpp"
 #include "base/command_output.hpp"
 #include "relay/broker/credentials_text.hpp"
@@ -101,7 +102,7 @@ Credentials from_json(const std::string &text)
         });
     } catch (const pg::Error &) {
         // Its text might quote what was read.
-        throw OptionError("the broker's credentials are not valid JSON", credentials_form);
+        throw OptionError("the broker's credentials are not valid JSON", hint_with_cause(text, credentials_form));
     }
     if (members.password == nullptr && members.nested != nullptr)
         return from_text(members.nested);
@@ -115,7 +116,7 @@ Credentials from_text(std::string text)
     if (constexpr std::string_view byte_order_mark = "\xEF\xBB\xBF"; text.starts_with(byte_order_mark))
         text.erase(0, byte_order_mark.size());
     Credentials read;
-    if (!looks_like_json(text))
+    if (!looks_like_json(text) || is_utf16(text))
         read = credentials_of_lines(text);
     else if (IsTransactionState())
         read = from_json(text);

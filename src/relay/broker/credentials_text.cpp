@@ -1,9 +1,12 @@
 #include "relay/broker/credentials_text.hpp"
 
 #include "base/option_grammar.hpp"
+#include "base/typed_text.hpp"
 
 #include <algorithm>
+#include <array>
 #include <map>
+#include <optional>
 
 namespace outbox::relay {
 namespace {
@@ -11,7 +14,8 @@ namespace {
 // Takes the first line off the text.
 std::string_view take_line(std::string_view *text)
 {
-    const std::size_t end = std::min(text->find('\n'), text->size());
+    const char separator = text->find('\n') == std::string_view::npos ? '\r' : '\n';
+    const std::size_t end = std::min(text->find(separator), text->size());
     std::string_view line = text->substr(0, end);
     text->remove_prefix(std::min(end + 1, text->size()));
     if (line.ends_with('\r'))
@@ -23,7 +27,7 @@ std::string_view take_line(std::string_view *text)
 std::string env_value(std::string_view text)
 {
     if (!text.starts_with('"') && !text.starts_with('\''))
-        return std::string(trimmed(text.substr(0, text.find(" #"))));
+        return std::string(trimmed(text.substr(0, std::min(text.find(" #"), text.find("\t#")))));
     std::string value;
     for (std::size_t i = 1; i < text.size() && text[i] != text[0]; ++i) {
         const bool escape = text[0] == '"' && text[i] == '\\' && text.find_first_of("\"\\$", i + 1) == i + 1;
@@ -32,7 +36,7 @@ std::string env_value(std::string_view text)
     return value;
 }
 
-// The pairs of PREFIXuser and PREFIXpassword, by prefix.
+// The values of PREFIXuser and PREFIXpassword, by prefix. One of the two may be empty.
 std::map<std::string, Credentials> env_pairs(std::string_view text)
 {
     std::map<std::string, Credentials> pairs;
@@ -50,20 +54,41 @@ std::map<std::string, Credentials> env_pairs(std::string_view text)
                 (ending.starts_with("user") ? pair.user : pair.password) = env_value(trimmed(line.substr(equals + 1)));
             }
     }
-    std::erase_if(pairs, [](const auto &pair) { return pair.second.user.empty() || pair.second.password.empty(); });
     return pairs;
 }
 
-// An application's .env file also has the credentials of other services.
-Credentials broker_pair(const std::map<std::string, Credentials> &pairs)
+// An application's .env file also has the credentials of other services, which must not be sent to the broker.
+std::optional<Credentials> broker_pair(std::map<std::string, Credentials> pairs)
 {
-    for (const char *prefix : {"rabbitmq_", "amqp_", "celery_broker_", "broker_", "rabbitmq_default_", ""})
-        if (pairs.contains(prefix))
-            return pairs.at(prefix);
+    constexpr std::array broker_prefixes{"rabbitmq_", "amqp_", "celery_broker_", "broker_", "rabbitmq_default_"};
+    const auto is_given = [&](const char *prefix) { return pairs.contains(prefix); };
+    const bool names_broker = std::ranges::any_of(broker_prefixes, is_given);
+    std::erase_if(pairs, [](const auto &pair) { return pair.second.user.empty() || pair.second.password.empty(); });
+    if (const auto *prefix = std::ranges::find_if(broker_prefixes, is_given); prefix != broker_prefixes.end())
+        return pairs.at(*prefix);
+    if (pairs.contains(""))
+        return pairs.at("");
+    constexpr const char *hint = "Name the variables RABBITMQ_USER and RABBITMQ_PASSWORD, and give each a value.";
+    if (names_broker)
+        throw OptionError("the broker's user or password is missing or empty in its credentials", hint);
+    if (pairs.empty())
+        return std::nullopt;
     if (pairs.size() > 1)
-        throw OptionError("the broker's credentials have several users",
-                          "Name the variables RABBITMQ_USER and RABBITMQ_PASSWORD.");
+        throw OptionError("the broker's credentials have several users", hint);
+    if (is_one_of(pairs.begin()->first, {"postgres_", "pg", "db_", "database_", "mysql_", "email_host_", "smtp_"}))
+        throw OptionError("the broker's credentials have only the user of another service", hint);
     return pairs.begin()->second;
+}
+
+// Skips blank lines. A password can look like a comment, so only the user may follow one.
+std::string_view take_filled_line(std::string_view *text, bool skips_comments)
+{
+    while (!text->empty()) {
+        const std::string_view line = take_line(text);
+        if (!trimmed(line).empty() && !(skips_comments && line.starts_with("# ")))
+            return line;
+    }
+    return {};
 }
 
 // Whether a line is a setting or a URL, and so may hold a secret. A user name such as CN=relay,O=acme is neither, and
@@ -94,11 +119,13 @@ bool looks_like_json(std::string_view text)
 
 Credentials credentials_of_lines(std::string_view text)
 {
-    if (const auto pairs = env_pairs(text); !pairs.empty())
-        return broker_pair(pairs);
-    const std::string_view user = take_line(&text);
-    const std::string_view password = take_line(&text);
-    if (user.empty() || password.empty() || text.find_first_not_of("\r\n") != std::string_view::npos)
+    if (is_utf16(text))
+        throw OptionError("the broker's credentials are not UTF-8", hint_with_cause(text, credentials_form));
+    if (const auto pair = broker_pair(env_pairs(text)))
+        return *pair;
+    const std::string_view user = trimmed(take_filled_line(&text, true));
+    const std::string_view password = take_filled_line(&text, false);
+    if (user.empty() || password.empty() || !trimmed(text).empty())
         throw OptionError("the broker's credentials are not two lines", credentials_form);
     if (is_setting(user)) // the broker logs the user name of a failed login
         throw OptionError("the broker's credentials have settings, but no pair of user and password", credentials_form);

@@ -1,5 +1,6 @@
 #include "relay/broker/server_options.hpp"
 
+#include "base/typed_text.hpp"
 #include "transport/amqp/amqp_url.hpp"
 
 #include <array>
@@ -24,9 +25,14 @@ void set_host(Server &server, const Option &option)
     if (option.text.find("://") != std::string::npos) // it may hold a password
         throw OptionError("option \"host\" must not be a URL",
                           R"(Give host:port, the options "protocol" and "tls", and a user mapping.)");
-    server.hosts = option.text;
+    if (option.text.find_first_of("@=") != std::string::npos)
+        throw OptionError("option \"host\" must not have a user or settings",
+                          "Give host:port, and put the credentials in a user mapping.");
+    server.hosts = trimmed(option.text);
     for (std::size_t comma = 0; (comma = server.hosts.find(", ")) != std::string::npos;)
         server.hosts.erase(comma + 1, 1);
+    for (std::size_t space = 0; (space = server.hosts.find(" ,")) != std::string::npos;)
+        server.hosts.erase(space, 1);
 }
 
 void set_port(Server &server, const Option &option)
@@ -131,8 +137,10 @@ std::vector<transport::Endpoint> endpoints_of(const Server &server)
     try {
         return transport::parse_endpoints(server.hosts, static_cast<std::uint16_t>(port));
     } catch (const transport::UrlError &) {
-        throw OptionError("invalid value for option \"host\": \"" + server.hosts + "\"",
-                          "Use a comma-separated list of hosts with optional ports, such as mq1,mq2:5673,[::1].");
+        throw OptionError(
+            "invalid value for option \"host\": \"" + server.hosts + "\"",
+            hint_with_cause(server.hosts,
+                            "Use a comma-separated list of hosts with optional ports, such as mq1,mq2:5673,[::1]."));
     }
 }
 

@@ -3,6 +3,7 @@
 #pragma once
 
 #include "base/option_error.hpp"
+#include "base/typed_text.hpp"
 #include "transport/module_target.hpp"
 #include "transport/sqs/text.hpp"
 
@@ -39,14 +40,34 @@ inline WallClock::time_point parse_expiration(const std::string &text)
     return WallClock::from_time_t(std::clamp<std::time_t>(timegm(&fields) - offset, 0, latest));
 }
 
+inline nlohmann::json with_lowercase_names(const nlohmann::json &json)
+{
+    nlohmann::json members = nlohmann::json::object();
+    if (json.is_object())
+        for (const auto &[name, value] : json.items()) {
+            std::string lower = name;
+            std::ranges::transform(lower, lower.begin(),
+                                   [](char c) { return c >= 'A' && c <= 'Z' ? c - 'A' + 'a' : c; });
+            members[lower] = value;
+        }
+    return members;
+}
+
+// AWS's other outputs have the same members in another case, or within "Credentials".
 inline AccessKeys parse_keys(const std::string &text)
 {
-    const auto json = nlohmann::json::parse(text, nullptr, false);
-    AccessKeys keys{text_of(json, "AccessKeyId"), text_of(json, "SecretAccessKey"), text_of(json, "SessionToken")};
+    auto json = with_lowercase_names(nlohmann::json::parse(text, nullptr, false));
+    if (!json.contains("accesskeyid") && json.contains("credentials"))
+        json = with_lowercase_names(json["credentials"]);
+    AccessKeys keys{text_of(json, "accesskeyid"), text_of(json, "secretaccesskey"),
+                    text_of(json, json.contains("sessiontoken") ? "sessiontoken" : "token")};
     if (keys.key_id.empty() || keys.secret.empty())
-        throw relay::OptionError("the AWS credentials are not in the format of credential_process", keys_form);
-    if (json.contains("Expiration") && !json["Expiration"].is_null())
-        keys.expires_at = parse_expiration(text_of(json, "Expiration"));
+        throw relay::OptionError(
+            std::string("the AWS credentials are not in the format of credential_process: ") +
+                (json.empty() ? "they are not a JSON object with members" : "a key is missing or empty"),
+            hint_with_cause(text, keys_form));
+    if (json.contains("expiration") && !json["expiration"].is_null())
+        keys.expires_at = parse_expiration(text_of(json, "expiration"));
     if (keys.expires_at <= WallClock::now())
         throw relay::OptionError("the AWS credentials have expired",
                                  "Check the program that renews them, and this machine's clock.");

@@ -70,6 +70,15 @@ def test_temporary_keys_are_replaced_before_they_expire(pg, sqs, moto, source, h
     assert max(request.at for request in sqs.gateway.requests if old["AccessKeyId"] in request.headers["authorization"]) < end
 
 
+def test_the_other_outputs_of_aws_keep_their_session_token(pg, sqs, moto):
+    file, keys = pg.directory / "keys.json", moto.assume_role()
+    file.write_text("\ufeff" + json.dumps({"Credentials": {
+        "accessKeyId": keys["AccessKeyId"], "secretAccessKey": keys["SecretAccessKey"], "Token": keys["SessionToken"]}}))
+    attach(pg, sqs, credentials_file=file)
+    wait_relay(pg, "confirmed = 1")
+    assert sqs.gateway.requests[-1].headers["x-amz-security-token"] == keys["SessionToken"]
+
+
 def test_a_failed_refresh_is_a_warning_until_the_keys_expire(pg, sqs, moto):
     file = pg.directory / "keys.json"
     write_keys(file, moto.assume_role(), 10)

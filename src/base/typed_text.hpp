@@ -1,0 +1,43 @@
+// What editors, web pages and shells do to text without showing it. No result quotes the text, which may be a secret.
+#pragma once
+
+#include <algorithm>
+#include <initializer_list>
+#include <string>
+#include <string_view>
+
+namespace outbox {
+
+inline bool contains_any(std::string_view text, std::initializer_list<std::string_view> parts)
+{
+    return std::ranges::any_of(parts, [&](std::string_view part) { return text.find(part) != std::string_view::npos; });
+}
+
+// A no-break space, a zero-width space or a byte order mark, in UTF-8.
+inline bool has_invisible_character(std::string_view text)
+{
+    return contains_any(text, {"\xC2\xA0", "\xE2\x80\xAF", "\xE2\x80\x8B", "\xEF\xBB\xBF"});
+}
+
+inline bool is_utf16(std::string_view text)
+{
+    return text.starts_with("\xFF\xFE") || text.starts_with("\xFE\xFF") || text.find('\0') != std::string_view::npos;
+}
+
+// The hint for text that a parser has refused, after a sentence on the likely cause if there is one.
+inline std::string hint_with_cause(std::string_view text, const std::string &hint)
+{
+    if (is_utf16(text))
+        return "The text seems to be UTF-16: save it as UTF-8. " + hint;
+    if (has_invisible_character(text))
+        return "The text has an invisible character, such as a no-break space: type it again. " + hint;
+    if (contains_any(text, {"\xE2\x80\x98", "\xE2\x80\x99", "\xE2\x80\x9C", "\xE2\x80\x9D"}))
+        return "The text has typographic quotes. " + hint;
+    if (text.size() > 1 && text.find_first_of("\"'<`") == 0 && text.find_last_of("\"'>`") == text.size() - 1)
+        return "Remove the quotes or brackets around the text. " + hint;
+    if (contains_any(text, {"${", "{{"}))
+        return "The text has a variable that was not replaced. " + hint;
+    return hint;
+}
+
+} // namespace outbox
