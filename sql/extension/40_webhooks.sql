@@ -19,6 +19,10 @@ BEGIN
         RAISE invalid_parameter_value USING MESSAGE = 'invalid secret',
               HINT = 'Use a string of 1 to 1024 bytes without line breaks. outbox.rotate_webhook_secret() generates one.';
     END IF;
+    IF given ~ '^["'' ]|["'' ]$' THEN
+        RAISE WARNING 'the secret begins or ends with a space or a quote, which is part of it'
+              USING HINT = 'If it was copied by mistake, give the secret again.';
+    END IF;
     RETURN key;
 END
 $$;
@@ -36,7 +40,30 @@ CREATE OR REPLACE FUNCTION outbox.half_max_backlog(options jsonb) RETURNS numeri
     SELECT coalesce((options ->> 'max_backlog')::numeric, 100000) / 2
 $$;
 COMMENT ON FUNCTION outbox.half_max_backlog IS
-    'Internal. Returns the backlog above which outbox.health() warns of a webhook, and up to which outbox.resend() fills it.';
+    'Internal. Returns the backlog above which outbox.health() warns of a webhook.';
+
+CREATE OR REPLACE FUNCTION outbox.is_critical(options jsonb) RETURNS boolean
+    LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
+    SELECT coalesce((options ->> 'critical')::boolean, options ->> 'workspace_id' IS NULL AND options ->> 'project_id' IS NULL)
+$$;
+COMMENT ON FUNCTION outbox.is_critical IS 'Internal. Returns the option "critical" of a webhook, whose default is that it has no tenant.';
+
+-- A tenant's endpoint must not be able to fill the disk, and neither must a dead one. A short failure or pause does not count, or
+-- one lost request could cost all events beyond the retention before outbox.health() has warned.
+CREATE OR REPLACE FUNCTION outbox.holds_log(options jsonb, state text, since timestamptz) RETURNS boolean
+    LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
+    SELECT outbox.is_critical(options)
+       AND (state = 'active' OR since > clock_timestamp() - least(current_setting('outbox_relay.retention')::interval, '5 minutes'))
+$$;
+COMMENT ON FUNCTION outbox.holds_log IS
+    'Internal. Whether the log keeps the deferred events of a row of outbox.webhooks beyond its retention.';
+
+CREATE OR REPLACE FUNCTION outbox.has_pending_since(webhook_id bigint, queued_by timestamptz) RETURNS boolean
+    LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+    SELECT EXISTS (SELECT FROM outbox.webhook_delivery WHERE webhook_id = $1 AND NOT dead AND queued_at < $2)
+        OR coalesce((SELECT queued_at < $2 FROM outbox.webhook_deferred WHERE webhook_id = $1 ORDER BY page LIMIT 1), false)
+$$;
+COMMENT ON FUNCTION outbox.has_pending_since IS 'Internal. Whether a pending event of the webhook was queued or deferred before that time.';
 
 CREATE OR REPLACE FUNCTION outbox.start_webhooks() RETURNS bigint
     LANGUAGE c SET search_path = pg_catalog, pg_temp
@@ -88,6 +115,7 @@ BEGIN
     IF NOT EXISTS (SELECT FROM outbox.webhook) THEN
         PERFORM outbox.drop_relay(r.name) FROM outbox.relay AS r WHERE outbox.relay_kind(options) = 'webhooks';
         DELETE FROM outbox.webhook_delivery;
+        DELETE FROM outbox.webhook_deferred;
         DELETE FROM outbox.webhook_state;
         DELETE FROM outbox.webhook_attempt;
         DELETE FROM outbox.webhook_change;
@@ -101,7 +129,7 @@ CREATE OR REPLACE FUNCTION outbox.pause_webhook(name text, reason text DEFAULT N
     SELECT outbox.lock_webhook($1);
     UPDATE outbox.webhook SET paused_at = clock_timestamp(), pause_reason = $2 WHERE name = $1;
 $$;
-COMMENT ON FUNCTION outbox.pause_webhook IS 'Stops sending. Deliveries collect up to max_backlog.';
+COMMENT ON FUNCTION outbox.pause_webhook IS 'Stops sending. Deliveries collect up to max_backlog, and further events wait in the log.';
 
 CREATE OR REPLACE FUNCTION outbox.resume_webhook(name text) RETURNS void
     LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
@@ -126,22 +154,44 @@ CREATE OR REPLACE FUNCTION outbox.ping_webhook(name text) RETURNS uuid
     AS 'MODULE_PATHNAME', 'outbox_ping_webhook';
 COMMENT ON FUNCTION outbox.ping_webhook IS 'Sends a test event to this webhook only. Returns its message_id.';
 
+-- The worker schedules the oldest delivery of each key when it reloads. With its old queued_at, a delivery would overtake the
+-- backlog of all keys, and outbox.health() would report it as late.
+CREATE OR REPLACE FUNCTION outbox.revive_deliveries(webhook_id bigint, event_id uuid) RETURNS bigint
+    LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
+    WITH revived AS (
+        UPDATE outbox.webhook_delivery AS d
+           SET dead = false, skipped = false, queued_at = now(), attempts = 0, first_failed_at = NULL, last_error = NULL, envelope = NULL,
+               body = CASE WHEN w.options ? 'transform' THEN coalesce(envelope, body) ELSE body END,
+               awaits_transform = awaits_transform OR w.options ? 'transform' AND envelope IS NOT NULL
+          FROM outbox.webhook AS w
+         WHERE w.webhook_id = $1 AND d.webhook_id = $1 AND dead AND CASE WHEN $2 IS NULL THEN NOT skipped ELSE $2 IN (message_id, d.event_id) END
+        RETURNING 1)
+    SELECT count(*) FROM revived
+$$;
+COMMENT ON FUNCTION outbox.revive_deliveries IS
+    'Internal. Makes the dead deliveries of an event pending, or with null all but skipped ones. A transform then runs again.';
+
+CREATE OR REPLACE FUNCTION outbox.discard_deliveries(webhook_id bigint, event_id uuid, died_before timestamptz, job_id bigint) RETURNS bigint
+    LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
+    WITH gone AS (DELETE FROM outbox.webhook_delivery AS d
+                   WHERE d.webhook_id = $1 AND dead AND died_at < $3 AND ($2 IS NULL OR $2 IN (message_id, d.event_id))
+                     AND ($4 IS NULL OR d.job_id = $4)
+                  RETURNING coalesce(d.event_id, message_id) AS event_id)
+    SELECT outbox.record_undelivered($1, 'discarded', array_agg(outbox.event_number(event_id))) FROM gone
+$$;
+COMMENT ON FUNCTION outbox.discard_deliveries IS
+    'Internal. Deletes dead deliveries of a webhook, records them for traces, and returns their number. A null event or job means any.';
+
 CREATE OR REPLACE FUNCTION outbox.redrive_webhook(name text) RETURNS bigint
     LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-    SELECT outbox.lock_webhook($1, retry => true);
-    WITH changed AS (UPDATE outbox.webhook_delivery SET dead = false
-                      WHERE dead AND webhook_id = (SELECT webhook_id FROM outbox.webhook WHERE name = $1) RETURNING 1)
-    SELECT count(*) FROM changed;
+    SELECT outbox.revive_deliveries(outbox.lock_webhook($1, retry => true), NULL);
 $$;
 COMMENT ON FUNCTION outbox.redrive_webhook IS
     'Resends the dead deliveries of a webhook and retries its backlog now. Returns the number of dead ones.';
 
 CREATE OR REPLACE FUNCTION outbox.discard_webhook(name text) RETURNS bigint
     LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-    SELECT outbox.lock_webhook($1);
-    WITH changed AS (DELETE FROM outbox.webhook_delivery
-                      WHERE dead AND webhook_id = (SELECT webhook_id FROM outbox.webhook WHERE name = $1) RETURNING 1)
-    SELECT count(*) FROM changed;
+    SELECT outbox.discard_deliveries(outbox.lock_webhook($1), NULL, 'infinity', NULL);
 $$;
 COMMENT ON FUNCTION outbox.discard_webhook IS 'Deletes the dead deliveries of a webhook. Returns their number.';
 
@@ -159,11 +209,11 @@ CREATE OR REPLACE VIEW outbox.webhooks AS
            coalesce(w.paused_at, s.disabled_at, s.failing_since) AS since,
            CASE WHEN restored THEN 'restored or copied' ELSE w.pause_reason END AS pause_reason,
            CASE WHEN s.not_before > statement_timestamp() THEN s.not_before END AS backoff_until,
-           coalesce(s.backlog, 0) AS backlog, coalesce(s.dead, 0) AS dead, coalesce(s.delivered, 0) AS delivered,
+           coalesce(s.backlog + s.deferred, 0) AS backlog, coalesce(s.dead, 0) AS dead, coalesce(s.delivered, 0) AS delivered,
            coalesce(s.failed, 0) AS failed, coalesce(s.dropped, 0) AS dropped, s.dropped_at,
            (SELECT error FROM outbox.webhook_attempt AS a
              WHERE a.webhook_id = w.webhook_id AND error IS NOT NULL ORDER BY finished_at DESC LIMIT 1) AS last_error,
-           coalesce(s.filtered, 0) AS filtered
+           coalesce(s.filtered, 0) AS filtered, coalesce(s.deferred, 0) AS deferred
       FROM outbox.webhook AS w
      CROSS JOIN (SELECT log_id FROM outbox.installation LIMIT 1) AS i
       LEFT JOIN outbox.webhook_state AS s USING (webhook_id)

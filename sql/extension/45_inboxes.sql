@@ -59,7 +59,7 @@ DECLARE
     events bigint;
 BEGIN
     -- The worker schedules the oldest event of each key.
-    UPDATE outbox.inbox_parked AS p SET state = 'parked', attempts = 0, next_attempt_at = NULL
+    UPDATE outbox.inbox_parked AS p SET state = 'parked', skipped = false, attempts = 0, next_attempt_at = NULL
      WHERE inbox_id = target AND attempts > 0 AND p.id = coalesce($2, p.id);
     GET DIAGNOSTICS events = ROW_COUNT;
     RETURN events;
@@ -68,14 +68,23 @@ $$;
 COMMENT ON FUNCTION outbox.redrive_inbox IS
     'Retries the failed events of an inbox now, dead or parked, or the one with that id. Returns their number.';
 
+CREATE OR REPLACE FUNCTION outbox.discard_parked(inbox_id integer, ids bigint[]) RETURNS bigint
+    LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
+    WITH gone AS (DELETE FROM outbox.inbox_parked AS p WHERE p.inbox_id = $1 AND id = ANY ($2) RETURNING message_id),
+         noted AS (UPDATE outbox.inbox_seen AS s SET discarded_at = clock_timestamp()
+                     FROM gone WHERE s.inbox_id = $1 AND s.message_id = gone.message_id)
+    SELECT count(*) FROM gone
+$$;
+COMMENT ON FUNCTION outbox.discard_parked IS 'Internal. Deletes these events of an inbox, records that for traces, and returns their number.';
+
 CREATE OR REPLACE FUNCTION outbox.discard_inbox(name text, id bigint DEFAULT NULL) RETURNS bigint
     LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     target integer := outbox.lock_inbox(name);
     events bigint;
 BEGIN
-    DELETE FROM outbox.inbox_parked AS p WHERE inbox_id = target AND coalesce(p.id = $2, state = 'dead');
-    GET DIAGNOSTICS events = ROW_COUNT;
+    events := outbox.discard_parked(target, ARRAY(SELECT p.id FROM outbox.inbox_parked AS p
+                                                   WHERE inbox_id = target AND coalesce(p.id = $2, state = 'dead')));
     RAISE LOG 'outbox_relay: % events of inbox "%" were discarded by %', events, name, session_user;
     RETURN events;
 END

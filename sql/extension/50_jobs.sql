@@ -26,8 +26,8 @@ BEGIN
     -- Live events of the same keys wait behind these.
     PERFORM outbox.discard(name, id, format('job %s was cancelled', $1)) FROM outbox.parked JOIN outbox.relay USING (relay_id)
       WHERE $1::text IN (headers ->> 'outbox-backfill', headers ->> 'outbox-replay') AND reason <> 'skipped';
-    PERFORM outbox.lock_webhook(w.name) FROM outbox.webhook AS w JOIN outbox.job AS j USING (webhook_id) WHERE j.job_id = $1;
-    DELETE FROM outbox.webhook_delivery AS d USING outbox.job AS j WHERE j.job_id = $1 AND (d.webhook_id, d.job_id) = (j.webhook_id, $1) AND dead;
+    PERFORM outbox.discard_deliveries(outbox.lock_webhook(w.name), NULL, 'infinity', $1)
+       FROM outbox.webhook AS w JOIN outbox.job AS j USING (webhook_id) WHERE j.job_id = $1;
     PERFORM outbox.wake_workers();
     RETURN was_running;
 END

@@ -140,8 +140,9 @@ CREATE OR REPLACE FUNCTION outbox.pull_stats() RETURNS TABLE (
     pulled bigint, duplicates bigint, dead bigint, errors bigint, last_error text, last_error_at timestamptz
 )
     LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off AS $$
-    SELECT p.target::text, CASE WHEN restored THEN 'paused' ELSE w.state END, w.since,
-           CASE WHEN restored THEN 'restored or copied: call outbox.adopt() again' ELSE w.detail END, w.pid,
+    SELECT p.target::text, CASE WHEN restored OR p.paused_at IS NOT NULL THEN 'paused' ELSE w.state END, coalesce(p.paused_at, w.since),
+           CASE WHEN p.paused_at IS NOT NULL THEN concat_ws(': ', 'paused by ' || p.paused_by, p.pause_reason)
+                WHEN restored THEN 'restored or copied: call outbox.resume_destination()' ELSE w.detail END, w.pid,
            clock_timestamp() - coalesce(w.caught_up_at, greatest(p.created_at, pg_postmaster_start_time())),
            w.pulled, w.duplicates, (SELECT count(*) FROM outbox.pull_dead AS d WHERE d.pull_id = p.pull_id),
            w.errors, w.last_error, w.last_error_at

@@ -14,7 +14,9 @@ CREATE OR REPLACE VIEW outbox.destinations AS
      GROUP BY relay
     UNION ALL
     SELECT 'webhook', name, state, pause_reason, backlog,
-           CASE WHEN backlog > 0 THEN (SELECT min(queued_at) FROM outbox.webhook_delivery AS d WHERE d.webhook_id = w.webhook_id AND NOT d.dead) END,
+           CASE WHEN backlog > 0 THEN least(
+               (SELECT min(queued_at) FROM outbox.webhook_delivery AS d WHERE d.webhook_id = w.webhook_id AND NOT d.dead),
+               (SELECT queued_at FROM outbox.webhook_deferred AS d WHERE d.webhook_id = w.webhook_id ORDER BY page LIMIT 1)) END,
            dead, delivered, last_error
       FROM outbox.webhooks AS w
     UNION ALL
@@ -78,7 +80,7 @@ BEGIN
 END
 $$;
 COMMENT ON FUNCTION outbox.lock_destination IS
-    'Internal. Locks a destination for a change of its dead letters, and returns its ID. A pull has neither lock nor ID.';
+    'Internal. Locks a destination for an operator''s change, and returns its ID. A pull has neither lock nor ID.';
 
 CREATE OR REPLACE FUNCTION outbox.event_uuid(event_id text) RETURNS uuid
     LANGUAGE plpgsql IMMUTABLE STRICT SET search_path = pg_catalog, pg_temp AS $$
@@ -95,12 +97,41 @@ COMMENT ON FUNCTION outbox.event_uuid IS 'Internal. Casts an event ID to uuid, w
 CREATE OR REPLACE FUNCTION outbox.warn_of_no_dead_letter(kind text, name text, event_id text) RETURNS void
     LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
-    RAISE WARNING '% "%" has no matching dead letter for event %', kind, name, left(event_id, 100)
-          USING HINT = 'outbox.dead_letters lists the dead letters, and outbox.trace_event() shows where an event is.';
+    IF event_id IS NULL THEN
+        RAISE NOTICE '% "%" has no matching dead letters', kind, name
+              USING HINT = 'outbox.dead_letters lists them. For pending events, use outbox.retry_now() or outbox.skip_event().';
+    ELSE
+        RAISE WARNING '% "%" has no matching dead letter for event %', kind, name, left(event_id, 100)
+              USING HINT = 'outbox.dead_letters lists the dead letters, and outbox.trace_event() shows where an event is.';
+    END IF;
 END
 $$;
 COMMENT ON FUNCTION outbox.warn_of_no_dead_letter IS
-    'Internal. The warning of outbox.resend() and outbox.discard_dead() for an event that is not dead.';
+    'Internal. The message of outbox.resend() and outbox.discard_dead() when they change nothing.';
+
+CREATE OR REPLACE FUNCTION outbox.resting_state(kind text, name text) RETURNS text
+    LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
+    SELECT CASE kind
+        WHEN 'relay' THEN (SELECT 'paused' FROM outbox.relay AS r WHERE r.name = $2 AND (r.paused OR r.log_id <> here.log_id))
+        WHEN 'inbox' THEN (SELECT 'paused' FROM outbox.inbox AS i WHERE i.name = $2 AND (i.paused_at IS NOT NULL OR i.log_id <> here.log_id))
+        WHEN 'pull' THEN (SELECT 'paused' FROM outbox.pull AS p WHERE p.target::text = $2 AND (p.paused_at IS NOT NULL OR p.log_id <> here.log_id))
+        ELSE (SELECT w.state FROM outbox.webhooks AS w WHERE w.name = $2 AND w.state IN ('paused', 'disabled')) END
+      FROM outbox.installation AS here
+$$;
+COMMENT ON FUNCTION outbox.resting_state IS 'Internal. Returns paused or disabled for a destination that waits to be resumed, or else null.';
+
+CREATE OR REPLACE FUNCTION outbox.warn_if_resting(kind text, name text) RETURNS void
+    LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    state CONSTANT text := outbox.resting_state(kind, name);
+BEGIN
+    IF state IS NOT NULL THEN
+        RAISE WARNING '% "%" is %, so the events wait', kind, name, state
+              USING HINT = format('Call outbox.resume_destination(%L, %L) to send them.', kind, name);
+    END IF;
+END
+$$;
+COMMENT ON FUNCTION outbox.warn_if_resting IS 'Internal. Warns that a call has no effect until the destination is resumed.';
 
 -- It only changes rows. The workers send them, so no handler or transform runs with the rights of this function.
 CREATE OR REPLACE FUNCTION outbox.resend(kind text, name text, event_id text DEFAULT NULL) RETURNS bigint
@@ -109,8 +140,6 @@ DECLARE
     destination CONSTANT bigint := outbox.lock_destination(kind, name);
     only_event CONSTANT uuid := CASE WHEN kind IN ('relay', 'webhook') THEN outbox.event_uuid(event_id) END;
     letters bigint;
-    room bigint;
-    resting text;
 BEGIN
     IF kind = 'pull' THEN
         RAISE feature_not_supported USING MESSAGE = 'the dead letters of a pull cannot be resent', DETAIL = 'They are rows that make no valid event.',
@@ -121,43 +150,20 @@ BEGIN
         SELECT count(outbox.redrive($2, p.id)) INTO letters
           FROM outbox.parked AS p WHERE p.relay_id = destination AND p.state = 'dead' AND p.event_id = only_event;
     ELSIF kind = 'webhook' THEN
-        -- Resent deliveries count toward max_backlog, so all of them at once could make the webhook drop new events.
-        SELECT greatest(ceil(outbox.half_max_backlog(w.options))
-                        - (SELECT count(*) FROM outbox.webhook_delivery AS d WHERE d.webhook_id = destination AND NOT d.dead), 0)
-          INTO room FROM outbox.webhook AS w WHERE w.webhook_id = destination AND only_event IS NULL;
-        -- Here and for an inbox, the worker schedules the oldest event of each key when it reloads. With its old queued_at, a
-        -- delivery would overtake the backlog of all keys, and outbox.health() would report it as late.
-        UPDATE outbox.webhook_delivery AS d SET dead = false, queued_at = now(), attempts = 0, first_failed_at = NULL, last_error = NULL
-         WHERE d.webhook_id = destination AND d.id IN (
-                   SELECT o.id FROM outbox.webhook_delivery AS o
-                    WHERE o.webhook_id = destination AND o.dead AND (only_event IS NULL OR only_event IN (o.message_id, o.event_id))
-                    ORDER BY o.id LIMIT room);
-        GET DIAGNOSTICS letters = ROW_COUNT;
-        IF letters = room AND EXISTS (SELECT FROM outbox.webhook_delivery AS d WHERE d.webhook_id = destination AND d.dead) THEN
-            RAISE WARNING 'webhook "%" has further dead letters, which would fill more than half of its max_backlog', name
-                  USING HINT = 'Resend them when its backlog has been delivered.';
-        END IF;
+        letters := outbox.revive_deliveries(destination, only_event);
     ELSE
-        UPDATE outbox.inbox_parked AS p SET state = 'parked', attempts = 0, next_attempt_at = NULL
-         WHERE p.inbox_id = destination AND p.state = 'dead' AND ($3 IS NULL OR $3 = coalesce(p.message_id, '#' || p.id));
+        -- The worker schedules the oldest event of each key when it reloads.
+        UPDATE outbox.inbox_parked AS p SET state = 'parked', skipped = false, attempts = 0, next_attempt_at = NULL
+         WHERE p.inbox_id = destination AND p.state = 'dead' AND coalesce($3 = coalesce(p.message_id, '#' || p.id), NOT p.skipped);
         GET DIAGNOSTICS letters = ROW_COUNT;
     END IF;
 
     IF letters = 0 THEN
-        PERFORM outbox.warn_of_no_dead_letter(kind, name, event_id) WHERE event_id IS NOT NULL;
-        RETURN 0;
+        PERFORM outbox.warn_of_no_dead_letter(kind, name, event_id);
+    ELSE
+        RAISE LOG 'outbox_relay: % events of % "%" were resent by %', letters, kind, name, session_user;
     END IF;
-    RAISE LOG 'outbox_relay: % events of % "%" were resent by %', letters, kind, name, session_user;
-    resting := CASE kind
-        WHEN 'relay' THEN (SELECT 'paused' FROM outbox.relay AS r, outbox.installation AS here
-                            WHERE r.relay_id = destination AND (r.paused OR r.log_id <> here.log_id))
-        WHEN 'inbox' THEN (SELECT 'paused' FROM outbox.inbox AS i, outbox.installation AS here
-                            WHERE i.inbox_id = destination AND (i.paused_at IS NOT NULL OR i.log_id <> here.log_id))
-        ELSE (SELECT w.state FROM outbox.webhooks AS w WHERE w.webhook_id = destination AND w.state IN ('paused', 'disabled')) END;
-    IF resting IS NOT NULL THEN
-        RAISE WARNING '% "%" is %, so the events wait', kind, name, resting
-              USING HINT = format('Call outbox.resume%s() to send them.', '_' || nullif(kind, 'relay'));
-    END IF;
+    PERFORM outbox.warn_if_resting(kind, name);
     RETURN letters;
 END
 $$;
@@ -190,23 +196,24 @@ BEGIN
           FROM outbox.parked AS p WHERE p.relay_id = destination AND p.state = 'dead' AND p.event_id = only_event AND p.since < cutoff;
     ELSE
         IF kind = 'webhook' THEN
-            DELETE FROM outbox.webhook_delivery AS d
-             WHERE d.webhook_id = destination AND d.dead AND d.died_at < cutoff AND (only_event IS NULL OR only_event IN (d.message_id, d.event_id));
+            letters := outbox.discard_deliveries(destination, only_event, cutoff, NULL);
         ELSIF kind = 'inbox' THEN
-            DELETE FROM outbox.inbox_parked AS p
-             WHERE p.inbox_id = destination AND p.state = 'dead' AND p.failed_at < cutoff AND ($3 IS NULL OR $3 = coalesce(p.message_id, '#' || p.id));
+            letters := outbox.discard_parked(destination::integer, ARRAY(
+                SELECT p.id FROM outbox.inbox_parked AS p
+                 WHERE p.inbox_id = destination AND p.state = 'dead' AND p.failed_at < cutoff
+                   AND ($3 IS NULL OR $3 = coalesce(p.message_id, '#' || p.id))));
         ELSE
             DELETE FROM outbox.pull_dead AS d
              WHERE d.id::text IN (SELECT l.event_id FROM outbox.dead_letters AS l WHERE l.kind = 'pull' AND l.name = $2)
                AND d.failed_at < cutoff AND (only_event IS NULL OR only_event = d.id);
+            GET DIAGNOSTICS letters = ROW_COUNT;
         END IF;
-        GET DIAGNOSTICS letters = ROW_COUNT;
         IF letters > 0 THEN
             RAISE LOG 'outbox_relay: % events of % "%" were discarded by %', letters, kind, name, session_user
                   USING DETAIL = coalesce(reason, 'No reason was given.');
         END IF;
     END IF;
-    PERFORM outbox.warn_of_no_dead_letter(kind, name, event_id) WHERE letters = 0 AND event_id IS NOT NULL;
+    PERFORM outbox.warn_of_no_dead_letter(kind, name, event_id) WHERE letters = 0;
     RETURN letters;
 END
 $$;

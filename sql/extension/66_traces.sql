@@ -1,7 +1,7 @@
 
 -- Following an event, an entity or a row to all destinations.
 
--- A webhook stores only the deliveries that it has not finished. Any other event that it subscribes to is therefore as far
+-- A webhook records only the events that it has not delivered. Any other event that it subscribes to is therefore as far
 -- as the relay for webhooks has got with it, which the caller passes as `queuing`.
 CREATE OR REPLACE FUNCTION outbox.trace_webhooks(event_id uuid, id bigint, queuing text, queuing_detail text)
     RETURNS TABLE (name text, state text, since timestamptz, detail text, attempts integer, next_attempt_at timestamptz, last_error text)
@@ -12,10 +12,22 @@ CREATE OR REPLACE FUNCTION outbox.trace_webhooks(event_id uuid, id bigint, queui
           FROM outbox.webhook_delivery AS d
          WHERE dead AND d.message_id = $1 OR dead AND d.event_id = $1 OR NOT dead AND d.id >= coalesce($2, 0) AND $1 IN (d.message_id, d.event_id)
          ORDER BY webhook_id, dead DESC, d.id
+    ), unsent AS (
+        -- A deferred event that has left the log is lost, even if the worker has not counted it yet.
+        SELECT DISTINCT ON (webhook_id) *
+          FROM (SELECT webhook_id, CASE WHEN $2 IS NULL THEN 'dropped' ELSE 'parked' END, queued_at
+                  FROM outbox.webhook_deferred, outbox.event_number($1) AS number WHERE lowest_id <= number AND number = ANY (ids)
+                UNION ALL
+                SELECT * FROM outbox.undelivered_at(outbox.event_number($1))) AS found (webhook_id, state, since)
+         WHERE webhook_id NOT IN (SELECT webhook_id FROM unfinished)
     )
+    SELECT w.name, u.state, u.since, CASE WHEN u.state = 'parked' THEN concat('room in the backlog', ' of the webhook, which is ' || nullif(w.state, 'active')) END,
+           NULL::integer, NULL::timestamptz, NULL
+      FROM unsent AS u JOIN outbox.webhooks AS w USING (webhook_id)
+    UNION ALL
     SELECT w.name, CASE WHEN d.dead THEN 'dead' ELSE 'parked' END, CASE WHEN d.dead THEN d.died_at ELSE d.queued_at END,
            CASE WHEN d.dead THEN NULL
-                WHEN w.state IN ('paused', 'disabled') THEN format('a call of outbox.resume_webhook(), because the webhook is %s', w.state)
+                WHEN w.state IN ('paused', 'disabled') THEN format('a call of outbox.resume_destination(), because the webhook is %s', w.state)
                 WHEN d.next_attempt_at IS NULL THEN 'an earlier event of its key'
                 WHEN d.attempts > 0 OR w.backoff_until IS NOT NULL THEN 'its next attempt'
                 ELSE 'its turn' END,
@@ -28,15 +40,16 @@ CREATE OR REPLACE FUNCTION outbox.trace_webhooks(event_id uuid, id bigint, queui
     SELECT w.name, CASE WHEN NOT passes THEN 'left out' ELSE $3 END, NULL,
            CASE WHEN NOT passes THEN 'the webhook''s filter does not let it through'
                 WHEN $3 <> 'processed' THEN $4
-                -- Resuming a webhook forgets when it has dropped events.
-                WHEN coalesce(w.dropped_at >= e.created_at, w.dropped > 0) THEN 'the webhook has dropped events, and this may be one of them'
+                -- Versions before 1.3 did not record which.
+                WHEN w.dropped_at >= e.created_at AND NOT EXISTS (SELECT FROM outbox.undelivered WHERE destination_id = w.webhook_id)
+                THEN 'the webhook has dropped events, and this may be one of them'
                 WHEN w.options ? 'transform' THEN 'it was delivered, or the webhook''s transform has skipped it' END,
            NULL, NULL, NULL
       FROM outbox.event AS e
       JOIN outbox.webhooks AS w ON coalesce(e.headers ->> 'outbox-to-webhook' = w.webhook_id::text, w.webhook_id < e.id)
      CROSS JOIN LATERAL (SELECT e.event_type = 'outbox.webhook.ping' AND e.headers ? 'outbox-to-webhook'
                                 OR outbox.passes_webhook_filter(w.options, e.event_type, e.entity_type, e.initiator_type)) AS f (passes)
-     WHERE e.id = $2 AND e.event_id = $1 AND $3 IS NOT NULL AND w.webhook_id NOT IN (SELECT webhook_id FROM unfinished)
+     WHERE e.id = $2 AND e.event_id = $1 AND $3 IS NOT NULL AND w.webhook_id NOT IN (SELECT webhook_id FROM unfinished UNION ALL SELECT webhook_id FROM unsent)
        AND (w.workspace_id IS NULL OR w.workspace_id = e.workspace_id) AND (w.project_id IS NULL OR w.project_id = e.project_id)
 $$;
 COMMENT ON FUNCTION outbox.trace_webhooks IS 'Internal. The part of outbox.trace_event() that concerns webhooks.';
@@ -47,11 +60,7 @@ CREATE OR REPLACE FUNCTION outbox.trace_event(event_id uuid)
 #variable_conflict use_column
 DECLARE
     undecided CONSTANT text := 'a call of outbox.resend() or outbox.discard_dead()';
-    digits CONSTANT text := replace(event_id::text, '-', '');
-    -- A UUIDv7 of the log has the milliseconds of its id before the version, and the microseconds after it.
-    event_number CONSTANT bigint := coalesce(
-        (SELECT id FROM outbox.emitted AS e WHERE e.event_id = $1),
-        CASE substr(digits, 13, 1) WHEN '7' THEN ('x' || left(digits, 12))::bit(48)::bigint * 1000 + ('x' || substr(digits, 14, 3))::bit(12)::integer END);
+    event_number CONSTANT bigint := outbox.event_number(event_id);
     in_log boolean;
     only_relay text;
     step record;
@@ -60,9 +69,14 @@ DECLARE
 BEGIN
     -- A ping or the event of a backfill is addressed to one relay, and the others pass over it.
     SELECT true, headers ->> 'outbox-to-relay' INTO in_log, only_relay FROM outbox.event AS e WHERE e.id = event_number AND e.event_id = $1;
-    FOR step IN SELECT t.*, r.relay_id, r.options FROM outbox.trace($1) AS t LEFT JOIN outbox.relay AS r ON r.name = t.relay
-                 WHERE coalesce(only_relay = r.relay_id::text, true)
+    FOR step IN SELECT t.*, r.relay_id, r.options, u.since AS discarded_at
+                  FROM outbox.trace($1) WITH ORDINALITY AS t LEFT JOIN outbox.relay AS r ON r.name = t.relay
+                  LEFT JOIN outbox.undelivered_at(event_number) AS u ON u.destination_id = r.relay_id AND t.state = 'processed'
+                 WHERE coalesce(only_relay = r.relay_id::text, true) ORDER BY t.ordinality
     LOOP
+        IF step.discarded_at IS NOT NULL THEN
+            SELECT 'discarded', step.discarded_at, NULL INTO step.state, step.since, step.detail;
+        END IF;
         -- An event that was skipped in the relay for webhooks has reached none of them, and is a dead letter of that relay.
         IF outbox.relay_kind(step.options) = 'webhooks'
            AND NOT EXISTS (SELECT FROM outbox.parked AS p WHERE (p.relay_id, p.id) = (step.relay_id, event_number)) THEN
@@ -83,7 +97,8 @@ BEGIN
     SELECT kind, name, state, since, CASE state WHEN 'dead' THEN undecided ELSE detail END, attempts, next_attempt_at, last_error
       FROM (SELECT 'webhook' AS kind, * FROM outbox.trace_webhooks($1, CASE WHEN in_log THEN event_number END, queuing, queuing_detail)
             UNION ALL
-            SELECT 'inbox', i.name, coalesce(p.state, 'processed'), coalesce(p.failed_at, p.parked_at, s.seen_at),
+            SELECT 'inbox', i.name, coalesce(p.state, CASE WHEN s.discarded_at IS NULL THEN 'processed' ELSE 'discarded' END),
+                   coalesce(p.failed_at, p.parked_at, s.discarded_at, s.seen_at),
                    CASE WHEN p.next_attempt_at IS NOT NULL THEN 'its next attempt' WHEN p.state = 'parked' THEN 'an earlier event of its key' END,
                    p.attempts, p.next_attempt_at, p.last_error
               FROM (SELECT * FROM outbox.inbox_seen WHERE message_id IN ($1::text, upper($1::text))) AS s

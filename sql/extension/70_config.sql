@@ -67,7 +67,7 @@ DECLARE
     options CONSTANT jsonb := new - no_options;
     -- An option that the entry lacks returns to its default.
     changes CONSTANT jsonb := (SELECT coalesce(jsonb_object_agg(key, NULL), '{}') FROM jsonb_object_keys(old - no_options) AS key) || options;
-    starts_paused CONSTANT boolean := old IS NULL AND new -> 'paused' NOT IN ('null', 'false');
+    starts_paused CONSTANT boolean := old IS NULL AND new -> 'paused' NOT IN ('null', 'false', '"false"');
     pause_reason CONSTANT text := nullif(nullif(new -> 'paused', 'true') #>> '{}', '');
     undelivered bigint;
 BEGIN
@@ -161,7 +161,7 @@ DECLARE
                                                AND NOT EXISTS (SELECT FROM outbox.progress WHERE relay_id = relay.relay_id) END;
 BEGIN
     UPDATE outbox.installation SET restored = false WHERE restored;
-    IF paused NOT IN ('null', 'false') AND (is_guarded OR is_untouched) THEN
+    IF paused NOT IN ('null', 'false', '"false"') AND (is_guarded OR is_untouched) THEN
         PERFORM outbox.pause('default', nullif(nullif(paused, 'true') #>> '{}', ''));
         RETURN 'paused';
     ELSIF is_guarded THEN

@@ -98,16 +98,28 @@ COMMENT ON FUNCTION outbox.inbox_problems IS 'Internal. The part of outbox.probl
 
 CREATE OR REPLACE FUNCTION outbox.webhook_problems(max_delay interval) RETURNS SETOF outbox.problem
     LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
+    -- The highest id that has used half of the log's retention, by time or by size, and the same for max_retained.
+    WITH older_half (of_retention, of_limit) AS MATERIALIZED (
+        SELECT greatest((extract(epoch FROM clock_timestamp() - current_setting('outbox_relay.retention')::interval / 2) * 1000000)::bigint,
+                        max(highest) FILTER (WHERE size_from_here > outbox.retention_size() / 2)),
+               max(highest) FILTER (WHERE size_from_here > outbox.max_retained('{}') / 2)
+          FROM (SELECT highest, sum(pg_total_relation_size(format('outbox.event_%s', s.slice))) OVER (ORDER BY s.until DESC NULLS FIRST)
+                  FROM outbox.slice AS s, LATERAL (SELECT max(id) FROM outbox.event AS e WHERE e.slice = s.slice) AS e (highest)
+                 WHERE highest IS NOT NULL) AS slices (highest, size_from_here)
+    )
     -- One tenant's endpoint must not page the operator, unless its option "critical" says so.
     SELECT CASE WHEN bool_or(p.failing) THEN 'failing' ELSE 'degraded' END, p.problem, NULL, NULL::smallint,
            format('%s of the webhooks in outbox.webhooks, such as "%s"', count(*), coalesce(min(w.name) FILTER (WHERE p.failing), min(w.name)))
       FROM outbox.webhooks AS w
      CROSS JOIN LATERAL (VALUES
            ('webhook failures', w.state = 'disabled' OR w.dead > 0 OR w.state = 'failing' AND w.since < clock_timestamp() - max_delay, false),
-           ('webhook behind', w.backlog > 0 AND (SELECT true FROM outbox.webhook_delivery AS d
-                                                  WHERE d.webhook_id = w.webhook_id AND NOT d.dead
-                                                    AND d.queued_at < clock_timestamp() - max_delay LIMIT 1),
-                              w.state <> 'paused' AND coalesce((w.options ->> 'critical')::boolean, w.workspace_id IS NULL AND w.project_id IS NULL)),
+           ('webhook behind', w.backlog > 0 AND outbox.has_pending_since(w.webhook_id, clock_timestamp() - max_delay),
+                              w.state <> 'paused' AND outbox.is_critical(w.options)),
+           ('webhook events soon lost', w.deferred > 0
+                                        AND (SELECT lowest_id FROM outbox.webhook_deferred AS d WHERE d.webhook_id = w.webhook_id ORDER BY page LIMIT 1)
+                                            <= CASE WHEN outbox.is_critical(w.options) AND w.state = 'active' THEN (SELECT of_limit FROM older_half)
+                                                    ELSE (SELECT greatest(of_retention, of_limit) FROM older_half) END,
+                                        outbox.is_critical(w.options)),
            ('webhook backlog high', w.backlog > outbox.half_max_backlog(w.options), false),
            -- A webhook that no user has paused can only be paused because it comes from another database.
            ('webhooks restored', w.state = 'paused' AND (SELECT paused_at IS NULL FROM outbox.webhook WHERE webhook_id = w.webhook_id), false),

@@ -11,7 +11,8 @@ BEGIN
     FOREACH target IN ARRAY '{outbox.relay, outbox.dropped_default, outbox.parked, outbox.archive,
                               outbox.inbox, outbox.inbox_seen, outbox.inbox_parked,
                               outbox.webhook, outbox.webhook_change, outbox.webhook_state, outbox.webhook_attempt,
-                              outbox.webhook_delivery, outbox.schema_history, outbox.pull, outbox.pull_dead}'::regclass[] LOOP
+                              outbox.webhook_delivery, outbox.schema_history, outbox.pull, outbox.pull_dead,
+                              outbox.webhook_deferred}'::regclass[] LOOP
         PERFORM pg_catalog.pg_extension_config_dump(target, '');
     END LOOP;
 END

@@ -9,7 +9,7 @@ REVOKE ALL ON ALL TABLES IN SCHEMA outbox FROM PUBLIC;
 GRANT EXECUTE ON FUNCTION outbox.capture, outbox.capture_list TO PUBLIC;
 
 GRANT USAGE ON SCHEMA outbox TO pg_monitor;
-GRANT EXECUTE ON PROCEDURE outbox.drain TO pg_monitor;
+GRANT EXECUTE ON PROCEDURE outbox.drain, outbox.drain_destination TO pg_monitor;
 GRANT EXECUTE ON FUNCTION
     outbox.capture_stats,
     outbox.claim_count,

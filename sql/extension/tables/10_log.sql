@@ -72,3 +72,18 @@ CREATE TABLE outbox.emitted (
 );
 COMMENT ON TABLE outbox.emitted IS
     'Maps the UUIDs that callers have supplied to the IDs of their events, so that a repeated UUID makes no second event.';
+
+CREATE TABLE outbox.undelivered (
+    destination_id bigint      NOT NULL,
+    lowest_id      bigint      NOT NULL,
+    highest_id     bigint      NOT NULL,
+    since          timestamptz NOT NULL DEFAULT clock_timestamp(),
+    state          text        NOT NULL CHECK (state IN ('discarded', 'dropped')),
+    ids            bigint[]    NOT NULL
+);
+CREATE INDEX undelivered_highest ON outbox.undelivered (highest_id);
+-- Without a replica identity, a publication FOR ALL TABLES would make deletes fail.
+ALTER TABLE outbox.undelivered REPLICA IDENTITY FULL;
+COMMENT ON TABLE outbox.undelivered IS
+    'The IDs of events that a relay or webhook will never deliver, for traces. A row stays until the log has moved past it.';
+COMMENT ON COLUMN outbox.undelivered.destination_id IS 'A relay_id or a webhook_id.';

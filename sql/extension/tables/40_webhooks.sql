@@ -24,12 +24,17 @@ COMMENT ON COLUMN outbox.webhook.secret_text IS
 
 CREATE TABLE outbox.webhook_change (
     webhook_id bigint  NOT NULL,
-    retry      boolean NOT NULL
+    retry      boolean NOT NULL,
+    retry_now  boolean,
+    skip       uuid,
+    reason     text
 );
 -- Without a replica identity, a publication FOR ALL TABLES would make deletes fail.
 ALTER TABLE outbox.webhook_change REPLICA IDENTITY FULL;
 COMMENT ON TABLE outbox.webhook_change IS
     'Webhooks that the worker has to reload. With retry, it also enables them and makes their deliveries due.';
+COMMENT ON COLUMN outbox.webhook_change.retry_now IS 'Makes its deliveries due, without fresh attempts.';
+COMMENT ON COLUMN outbox.webhook_change.skip IS 'An event whose pending deliveries become dead, with reason as their error.';
 
 -- These two tables are updated in place, and the free space keeps the updates HOT.
 CREATE TABLE outbox.webhook_state (
@@ -45,11 +50,13 @@ CREATE TABLE outbox.webhook_state (
     disabled_at   timestamptz,
     not_before    timestamptz,
     outage_since  timestamptz,
-    filtered      bigint NOT NULL DEFAULT 0
+    filtered      bigint NOT NULL DEFAULT 0,
+    deferred      bigint NOT NULL DEFAULT 0
 ) WITH (fillfactor = 45);
 COMMENT ON TABLE outbox.webhook_state IS 'The counters and health of each webhook. Only the worker writes them.';
 COMMENT ON COLUMN outbox.webhook_state.outage_since IS
     'When a second delivery failed, without a success since the first. Meaningless if failing_since is null.';
+COMMENT ON COLUMN outbox.webhook_state.deferred IS 'The number of IDs in outbox.webhook_deferred. They are not in backlog.';
 
 CREATE TABLE outbox.webhook_attempt (
     webhook_id      bigint,
@@ -89,6 +96,10 @@ CREATE TABLE outbox.webhook_delivery (
     died_at          timestamptz NOT NULL DEFAULT now(),
     last_error       text,
     job_id           bigint,
+    envelope         text,
+    part             integer     NOT NULL DEFAULT 0,
+    has_next_part    boolean     NOT NULL DEFAULT false,
+    skipped          boolean     NOT NULL DEFAULT false,
     PRIMARY KEY (id, webhook_id)
 ) WITH (autovacuum_vacuum_scale_factor = 0.02);
 CREATE INDEX webhook_delivery_key ON outbox.webhook_delivery (webhook_id, key_hash, id) WHERE NOT dead;
@@ -111,3 +122,20 @@ COMMENT ON COLUMN outbox.webhook_delivery.died_at IS 'When it became dead. Meani
 COMMENT ON COLUMN outbox.webhook_delivery.last_error IS
     'The error that made it dead. outbox.webhook_attempt keeps only the latest errors of a webhook.';
 COMMENT ON COLUMN outbox.webhook_delivery.job_id IS 'The backfill or replay that wrote the event.';
+COMMENT ON COLUMN outbox.webhook_delivery.envelope IS
+    'What the transform has made the body from, once the delivery has had to wait. outbox.resend() transforms it again.';
+COMMENT ON COLUMN outbox.webhook_delivery.part IS 'Its place among the results of the transform, from 0. Set with envelope.';
+COMMENT ON COLUMN outbox.webhook_delivery.has_next_part IS 'It was not the last result. Set with envelope.';
+COMMENT ON COLUMN outbox.webhook_delivery.skipped IS 'outbox.skip_event() has made it dead.';
+
+-- The last page of a webhook is updated in place, and the free space keeps the updates HOT.
+CREATE TABLE outbox.webhook_deferred (
+    webhook_id bigint,
+    page       bigint,
+    lowest_id  bigint      NOT NULL,
+    queued_at  timestamptz NOT NULL DEFAULT now(),
+    ids        bigint[]    NOT NULL,
+    PRIMARY KEY (webhook_id, page)
+) WITH (fillfactor = 70, autovacuum_vacuum_scale_factor = 0.02);
+COMMENT ON TABLE outbox.webhook_deferred IS
+    'The IDs of events that wait in the log for room in the backlog of a webhook, in the order in which they will be queued.';

@@ -19,9 +19,10 @@ COMMENT ON COLUMN outbox.inbox.log_id IS
 -- A worker plans its queries while these tables are still empty. So no primary key starts with inbox_id, and the other
 -- indexes are partial: only one index suits each query.
 CREATE TABLE outbox.inbox_seen (
-    seen_at    timestamptz DEFAULT now() CHECK (seen_at IS NOT NULL),
-    inbox_id   integer,
-    message_id text        COLLATE "C",
+    seen_at      timestamptz DEFAULT now() CHECK (seen_at IS NOT NULL),
+    inbox_id     integer,
+    message_id   text        COLLATE "C",
+    discarded_at timestamptz,
     PRIMARY KEY (message_id, inbox_id)
 );
 CREATE INDEX inbox_seen_expiry ON outbox.inbox_seen (inbox_id, seen_at) WHERE seen_at IS NOT NULL;
@@ -42,6 +43,7 @@ CREATE TABLE outbox.inbox_parked (
     failed_at       timestamptz,
     next_attempt_at timestamptz,
     last_error      text,
+    skipped         boolean     NOT NULL DEFAULT false,
     PRIMARY KEY (id, inbox_id)
 );
 CREATE INDEX inbox_parked_key ON outbox.inbox_parked (inbox_id, key_hash, id) WHERE key_hash IS NOT NULL;
@@ -50,3 +52,4 @@ COMMENT ON TABLE outbox.inbox_parked IS
     'Events that wait for a retry, and dead letters. Change them with outbox.redrive_inbox() and outbox.discard_inbox().';
 COMMENT ON COLUMN outbox.inbox_parked.event IS 'The envelope. Null if the message could not be decoded: see body and properties.';
 COMMENT ON COLUMN outbox.inbox_parked.next_attempt_at IS 'Null if the event is dead, or waits behind another of its key.';
+COMMENT ON COLUMN outbox.inbox_parked.skipped IS 'outbox.skip_event() has made it dead.';

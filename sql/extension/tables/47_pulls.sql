@@ -2,11 +2,14 @@
 -- Adopted foreign tables, which a worker pulls.
 
 CREATE TABLE outbox.pull (
-    pull_id    integer     PRIMARY KEY DEFAULT nextval('outbox.relay_id'),
-    target     regclass    NOT NULL UNIQUE,
-    options    jsonb       NOT NULL,
-    log_id     uuid        NOT NULL,
-    created_at timestamptz NOT NULL DEFAULT now()
+    pull_id      integer     PRIMARY KEY DEFAULT nextval('outbox.relay_id'),
+    target       regclass    NOT NULL UNIQUE,
+    options      jsonb       NOT NULL,
+    log_id       uuid        NOT NULL,
+    created_at   timestamptz NOT NULL DEFAULT now(),
+    paused_at    timestamptz,
+    paused_by    text,
+    pause_reason text
 );
 COMMENT ON TABLE outbox.pull IS
     'The foreign tables whose rows a worker moves into the log. Change them with outbox.adopt() and outbox.untrack().';

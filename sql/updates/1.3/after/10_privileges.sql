@@ -7,5 +7,25 @@ REVOKE ALL ON FUNCTION
     outbox.half_max_backlog,
     outbox.capture_replicated,
     outbox.subscription_findings,
-    outbox.subscription_problems
+    outbox.subscription_problems,
+    outbox.event_number,
+    outbox.record_undelivered,
+    outbox.undelivered_at,
+    outbox.is_critical,
+    outbox.holds_log,
+    outbox.has_pending_since,
+    outbox.revive_deliveries,
+    outbox.discard_deliveries,
+    outbox.discard_parked,
+    outbox.resting_state,
+    outbox.warn_if_resting,
+    outbox.pause_destination,
+    outbox.resume_destination,
+    outbox.retry_now,
+    outbox.skip_event,
+    outbox.relay_to_drain
     FROM PUBLIC;
+REVOKE ALL ON PROCEDURE outbox.drain_destination FROM PUBLIC;
+REVOKE ALL ON outbox.undelivered, outbox.webhook_deferred FROM PUBLIC;
+
+GRANT EXECUTE ON PROCEDURE outbox.drain_destination TO pg_monitor;

@@ -1,0 +1,160 @@
+
+-- One set of calls for all kinds of destination. They have new names, because an overload of outbox.pause() or outbox.drain()
+-- would capture existing calls and make grants by name ambiguous. They only change rows, so no handler or transform runs with
+-- their rights.
+
+CREATE OR REPLACE FUNCTION outbox.pause_destination(kind text, name text, reason text DEFAULT NULL) RETURNS void
+    LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    PERFORM outbox.lock_destination(kind, name);
+    IF outbox.resting_state(kind, name) = 'paused' THEN
+        RAISE NOTICE '% "%" was already paused', kind, name;
+    END IF;
+    CASE kind
+        WHEN 'relay' THEN PERFORM outbox.pause(name, reason);
+        WHEN 'webhook' THEN
+            PERFORM outbox.pause_webhook(name, reason);
+            IF (SELECT deferred > 0 FROM outbox.webhooks AS w WHERE w.name = $2) THEN
+                RAISE WARNING 'webhook "%" has deferred events, which are dropped if the log''s retention ends during the pause', name
+                      USING HINT = 'Raise its max_backlog to store them.';
+            END IF;
+        WHEN 'inbox' THEN PERFORM outbox.pause_inbox(name, reason);
+        WHEN 'pull' THEN
+            UPDATE outbox.pull SET paused_at = clock_timestamp(), paused_by = session_user, pause_reason = reason WHERE target::text = name;
+            PERFORM outbox.wake_workers();
+    END CASE;
+END
+$$;
+COMMENT ON FUNCTION outbox.pause_destination IS
+    'Pauses a relay, webhook, inbox or pull at commit. Its events wait. Errors: undefined_object, invalid_parameter_value.';
+
+CREATE OR REPLACE FUNCTION outbox.resume_destination(kind text, name text) RETURNS void
+    LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    PERFORM outbox.lock_destination(kind, name);
+    IF outbox.resting_state(kind, name) IS NULL THEN
+        RAISE NOTICE '% "%" was not paused', kind, name;
+    END IF;
+    CASE kind
+        WHEN 'relay' THEN PERFORM outbox.resume(name);
+        WHEN 'webhook' THEN PERFORM outbox.resume_webhook(name);
+        WHEN 'inbox' THEN PERFORM outbox.resume_inbox(name);
+        WHEN 'pull' THEN
+            UPDATE outbox.pull SET paused_at = NULL, paused_by = NULL, pause_reason = NULL, log_id = (SELECT log_id FROM outbox.installation)
+             WHERE target::text = name;
+            PERFORM outbox.wake_workers();
+    END CASE;
+END
+$$;
+COMMENT ON FUNCTION outbox.resume_destination IS
+    'Resumes a relay, webhook, inbox or pull that was paused, restored or disabled. Errors: undefined_object, '
+    'invalid_parameter_value.';
+
+CREATE OR REPLACE FUNCTION outbox.retry_now(kind text, name text) RETURNS bigint
+    LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off AS $$
+DECLARE
+    destination CONSTANT bigint := outbox.lock_destination(kind, name);
+    due bigint;
+BEGIN
+    CASE kind
+        WHEN 'relay' THEN
+            due := outbox.retry(name);
+        WHEN 'webhook' THEN
+            INSERT INTO outbox.webhook_change (webhook_id, retry, retry_now) VALUES (destination, false, true);
+            due := (SELECT count(*) FROM outbox.webhook_delivery WHERE webhook_id = destination AND next_attempt_at IS NOT NULL);
+        WHEN 'inbox' THEN
+            UPDATE outbox.inbox_parked SET next_attempt_at = least(next_attempt_at, clock_timestamp())
+             WHERE inbox_id = destination AND next_attempt_at IS NOT NULL;
+            GET DIAGNOSTICS due = ROW_COUNT;
+        WHEN 'pull' THEN
+            PERFORM outbox.wake_workers();      -- that ends its backoff or its sleep
+    END CASE;
+    IF due = 0 THEN
+        RAISE NOTICE '% "%" has no event that waits for a retry', kind, name USING HINT = 'Use outbox.resend() for dead letters.';
+    END IF;
+    PERFORM outbox.warn_if_resting(kind, name);
+    RETURN due;
+END
+$$;
+COMMENT ON FUNCTION outbox.retry_now IS
+    'Makes the events of a relay, webhook or inbox that wait for a retry due now, and returns their number, without those that '
+    'wait behind another. A pull reads its source now, and returns null. Errors: undefined_object, invalid_parameter_value.';
+
+CREATE OR REPLACE FUNCTION outbox.skip_event(kind text, name text, event_id text, reason text DEFAULT NULL) RETURNS boolean
+    LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off AS $$
+DECLARE
+    destination CONSTANT bigint := outbox.lock_destination(kind, name);
+    event CONSTANT uuid := CASE WHEN kind IN ('relay', 'webhook') THEN outbox.event_uuid(event_id) END;
+    error CONSTANT text := concat_ws(': ', 'skipped by ' || session_user, reason);
+    number bigint := outbox.event_number(event);
+    is_skipped boolean := false;
+BEGIN
+    IF event_id IS NULL THEN
+        RAISE null_value_not_allowed USING MESSAGE = 'event_id must not be null', HINT = 'outbox.trace_row() finds the events of a row.';
+    END IF;
+    CASE kind
+        WHEN 'relay' THEN
+            number := coalesce((SELECT min(id) FROM outbox.parked AS p
+                                 WHERE relay_id = destination AND p.event_id = event AND (state = 'parked' OR blocking)),
+                               (SELECT id FROM outbox.event AS e WHERE id = number AND e.event_id = event));
+            BEGIN
+                PERFORM outbox.skip(name, number, coalesce(reason, 'no reason was given')) WHERE number IS NOT NULL;
+                is_skipped := FOUND;
+            EXCEPTION WHEN object_not_in_prerequisite_state THEN
+                NULL;   -- it is delivered or dead
+            END;
+        WHEN 'webhook' THEN
+            -- Only the worker changes a pending delivery, so that no open transaction can stall it.
+            INSERT INTO outbox.webhook_change (webhook_id, retry, skip, reason)
+            SELECT destination, false, event, error FROM outbox.webhook_delivery AS d
+             WHERE webhook_id = destination AND NOT dead AND event IN (message_id, d.event_id) LIMIT 1;
+            is_skipped := FOUND;
+            IF NOT is_skipped AND EXISTS (SELECT FROM outbox.webhook_deferred WHERE webhook_id = destination AND number = ANY (ids)) THEN
+                RAISE object_not_in_prerequisite_state USING MESSAGE = format('event %s still waits for room in the backlog of webhook "%s"', event, name),
+                      HINT = 'Skip the event that blocks the backlog, or raise max_backlog first.';
+            END IF;
+        WHEN 'inbox' THEN
+            UPDATE outbox.inbox_parked AS p SET state = 'dead', skipped = true, failed_at = clock_timestamp(), next_attempt_at = NULL, last_error = error
+             WHERE inbox_id = destination AND state = 'parked' AND $3 = coalesce(message_id, '#' || id);
+            is_skipped := FOUND;
+        WHEN 'pull' THEN
+            RAISE feature_not_supported USING MESSAGE = 'a pull has no pending events to skip', DETAIL = 'Its pending rows are at the source.',
+                  HINT = 'Mark or delete the row there.';
+    END CASE;
+    IF NOT is_skipped THEN
+        RAISE WARNING '% "%" has no pending event %', kind, name, left(event_id, 100) USING HINT = 'outbox.trace_event() shows where an event is.';
+    ELSIF kind <> 'relay' THEN      -- outbox.skip() logs it
+        RAISE LOG 'outbox_relay: event % of % "%" was skipped by %', event_id, kind, name, session_user
+              USING DETAIL = coalesce(reason, 'No reason was given.');
+    END IF;
+    RETURN is_skipped;
+END
+$$;
+COMMENT ON FUNCTION outbox.skip_event IS
+    'Makes a pending event of a relay, webhook or inbox a dead letter, and releases its key. One that is in flight may still '
+    'arrive. Returns false if it is not pending. Errors: undefined_object, invalid_parameter_value, null_value_not_allowed, '
+    'feature_not_supported for a pull.';
+
+CREATE OR REPLACE FUNCTION outbox.relay_to_drain(kind text, name text) RETURNS text
+    LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    IF kind = 'relay' THEN
+        RETURN name;
+    ELSIF kind <> 'webhook' THEN
+        RAISE invalid_parameter_value USING MESSAGE = format('a destination of kind "%s" cannot be drained', kind),
+              HINT = 'Use relay or webhook. The pending events of an inbox or pull are on another server.';
+    ELSIF NOT EXISTS (SELECT FROM outbox.webhook AS w WHERE w.name = $2) THEN
+        RAISE undefined_object USING MESSAGE = format('webhook "%s" does not exist', name), HINT = 'outbox.webhooks lists the webhooks.';
+    END IF;
+    RETURN (SELECT r.name FROM outbox.relay AS r WHERE outbox.relay_kind(options) = 'webhooks');
+END
+$$;
+COMMENT ON FUNCTION outbox.relay_to_drain IS 'Internal. Returns the relay that reads the log for a destination.';
+
+-- Without a SET clause: a procedure that has one cannot end its transactions.
+CREATE OR REPLACE PROCEDURE outbox.drain_destination(kind text, name text, timeout interval DEFAULT '1 minute')
+    LANGUAGE c AS 'MODULE_PATHNAME', 'outbox_drain_destination';
+COMMENT ON PROCEDURE outbox.drain_destination IS
+    'Waits until every event that was committed before the call is delivered or dead at a webhook, or settled at a relay. '
+    'Errors: object_not_in_prerequisite_state on timeout, active_sql_transaction inside a transaction block or function, '
+    'undefined_object, invalid_parameter_value.';
