@@ -47,6 +47,7 @@ list(APPEND PLAIN_SOURCES
     src/relay/webhook/request.cpp
     src/relay/webhook/retry_policy.cpp
     src/relay/webhook/scheduler.cpp
+    src/relay/webhook/scheduler_deferral.cpp
     src/relay/webhook/scheduler_transforms.cpp
     src/relay/webhook/signature.cpp)
 add_library(plain STATIC ${PLAIN_SOURCES})

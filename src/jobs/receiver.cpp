@@ -1,5 +1,6 @@
 #include "jobs/receiver.hpp"
 
+#include "pg/catalog_version.hpp"
 #include "relay/message/audience.hpp"
 #include "relay/store/relay_table.hpp"
 #include "worker/registry.hpp"
@@ -79,7 +80,10 @@ bool Receiver::has_settled(std::uint64_t xid, log::EventId id) const
          UNION ALL
         SELECT FROM outbox.webhook_delivery WHERE webhook_id = $4 AND next_attempt_at IS NOT NULL AND attempts = 0 AND id + 0 <= $2
          LIMIT 1)sql");
-    return unsettled({relay_id_, id.value, std::to_string(xid), webhook_id_}).empty();
+    static pg::Query<> deferred(
+        "SELECT FROM outbox.webhook_deferred WHERE webhook_id = $1 AND lowest_id <= $2 ORDER BY page LIMIT 1");
+    return unsettled({relay_id_, id.value, std::to_string(xid), webhook_id_}).empty() &&
+           (!webhook_id_ || !pg::has_catalog(pg::Catalog::v1_3) || deferred({webhook_id_, id.value}).empty());
 }
 
 bool Receiver::is_paused() const
@@ -90,7 +94,7 @@ bool Receiver::is_paused() const
         {relay_id_, webhook_id_});
 }
 
-// A job may fill half of a webhook's backlog, so that live events are not dropped. A relay has no such limit. But it
+// A job may fill half of a webhook's backlog, so that live events are not deferred. A relay has no such limit. But it
 // parks what it cannot deliver, and a job that went on would fill max_parked, which stops live events too.
 int Receiver::room(JobId job_id) const
 {

@@ -1,5 +1,6 @@
 #include "pull/log_room.hpp"
 
+#include "pg/catalog_version.hpp"
 #include "pg/encoding.hpp"
 #include "pg/typed_query.hpp"
 
@@ -25,7 +26,13 @@ std::string nearby_log_limit()
          WHERE outbox.log_size() > pg_size_bytes(current_setting('outbox_relay.retention_size'))
            AND EXISTS (SELECT FROM outbox.database_problems() WHERE problem = 'log full')
          LIMIT 1)sql");
-    const auto limits = select();
+    static pg::Query<std::string> select_for_webhooks(R"sql(
+        SELECT 'the log is near max_retained, and a critical webhook has deferred events'
+         WHERE outbox.log_size() > outbox.max_retained('{}') / 2
+           AND EXISTS (SELECT FROM outbox.webhooks WHERE deferred > 0 AND outbox.holds_log(options, state, since)))sql");
+    auto limits = select();
+    if (limits.empty() && pg::has_catalog(pg::Catalog::v1_3))
+        limits = select_for_webhooks();
     return limits.empty() ? "" : pg::utf8(std::get<0>(limits.front()));
 }
 

@@ -290,14 +290,18 @@ void PullWorker::move(const std::vector<SourceRow> &rows)
 // Nothing announces a change of the foreign table, so the plan is compared regularly.
 void PullWorker::load_plan()
 {
-    static pg::Query<Oid, std::string, std::optional<bool>> select(R"sql(
-        SELECT target::oid, options, log_id = (SELECT log_id FROM outbox.installation) FROM outbox.pull WHERE pull_id = $1)sql");
+    // to_jsonb() reads the column of version 1.3 where it exists.
+    static pg::Query<Oid, std::string, std::optional<bool>, bool> select(R"sql(
+        SELECT target::oid, options, log_id = (SELECT log_id FROM outbox.installation), to_jsonb(p) ->> 'paused_at' IS NOT NULL
+          FROM outbox.pull AS p WHERE pull_id = $1)sql");
     Plan plan;
     in_transaction("reading the pull's options", [&] {
         require_extension(identity_);
         const auto rows = select({identity_.relay_id});
         if (rows.empty() || !std::get<2>(rows.front()).value_or(false))
             throw Gone("the pull has ended");
+        if (std::get<3>(rows.front()))
+            throw Dismissed("the pull is paused");
         plan = make_plan(examine_foreign_table(std::get<0>(rows.front()), std::get<1>(rows.front())));
     });
     plan_loaded_at_ = Clock::now();

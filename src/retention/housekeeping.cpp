@@ -68,6 +68,29 @@ void tell_of(const Loss &loss)
     });
 }
 
+// Their worker counts the deferred events that they have lost when it reloads them.
+void tell_webhooks_of_truncation()
+{
+    if (pg::has_catalog(pg::Catalog::v1_3))
+        pg::query(R"sql(
+            WITH told AS (INSERT INTO outbox.webhook_change (webhook_id, retry)
+                          SELECT DISTINCT webhook_id, false FROM outbox.webhook_deferred
+                           WHERE lowest_id <= (SELECT max(highest_id) FROM outbox.slice) RETURNING 1)
+            SELECT outbox.wake_workers() FROM told LIMIT 1)sql");
+}
+
+// A record outlives its events until the log has no event from before it was made. A dropped event can thus be traced
+// for about another retention.
+void forget_undelivered()
+{
+    in_transaction("forgetting undelivered events", [] {
+        if (pg::has_catalog(pg::Catalog::v1_3))
+            pg::query(R"sql(
+                DELETE FROM outbox.undelivered USING (SELECT min(id) FROM outbox.event) AS log (oldest)
+                 WHERE highest_id < oldest AND since < to_timestamp(oldest / 1000000.0))sql");
+    });
+}
+
 // outbox_relay.dead_retention does not apply to webhooks: it was released without them, and an update must delete
 // nothing. The keeper has other work, so it takes a limited number of webhooks, and none that a user is changing.
 void discard_dead_deliveries()
@@ -172,10 +195,12 @@ void Housekeeping::truncate(int slice)
             pg::query("UPDATE outbox.relay SET discarded = discarded + $2::bigint WHERE relay_id = $1::integer",
                       {loss.relay_id, loss.events});
         log::truncate_slice(slice);
+        tell_webhooks_of_truncation();
     });
     if (!truncated)
         return;
     worker::notes::remove(emitted_is_clean);
+    forget_undelivered();
     for (const Loss &loss : losses)
         tell_of(loss);
 }

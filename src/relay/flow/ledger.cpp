@@ -7,7 +7,8 @@ using transport::Outcome;
 namespace {
 
 constexpr std::size_t max_warned_routes = 100;
-constexpr const char *dead_hint = "Use outbox.redrive() to resend dead events or outbox.discard() to delete them.";
+constexpr const char *dead_hint =
+    "Use outbox.resend() to send dead events again, or outbox.discard_dead() to delete them.";
 
 } // namespace
 
@@ -139,6 +140,7 @@ void Ledger::unroutable(Seq seq, const Outcome &outcome, WallTime now)
                outcome.error);
     if (discard) {
         ++counts_.discarded;
+        place_.tally.note_discarded(claim.id);
         if (!claim.parked)
             place_.tally.add(claim.id, claim.message.type);
         parking_.delivered(event_of(seq), now); // releases the events behind it

@@ -14,6 +14,7 @@
 #include <string>
 #include <string_view>
 #include <tuple>
+#include <vector>
 
 namespace outbox::relay {
 
@@ -40,6 +41,9 @@ class Tally {
         last_ = std::max(last_, more.last_);
     }
 
+    // For traces. It does not count the event.
+    void note_discarded(log::EventId id) { discarded_.push_back(id.value); }
+
     std::int64_t total() const { return total_; }
     // The highest id of them.
     log::EventId last() const { return last_; }
@@ -59,6 +63,7 @@ class Tally {
     std::map<std::tuple<std::int64_t, std::string>, std::int64_t, Less> events_;
     std::int64_t total_ = 0;
     log::EventId last_;
+    std::vector<std::int64_t> discarded_;
     friend void record_tally(int relay_id, int lane, const Tally &tally);
 };
 

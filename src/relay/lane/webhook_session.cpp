@@ -1,6 +1,6 @@
 // The session of the relay that sends all webhooks of a database. An event is settled once it is fanned out. Each
-// checkpoint stores the deliveries that are still pending together with the progress, so no endpoint holds back the
-// log.
+// checkpoint stores the deliveries that are still pending and the IDs of deferred events together with the
+// progress, so no endpoint holds back the lane.
 #include "pg/catalog_version.hpp"
 #include "relay/lane/session.hpp"
 
@@ -9,6 +9,7 @@
 #include "pg/settings.hpp"
 #include "relay/handler/transform_runner.hpp"
 #include "relay/store/parked_table.hpp"
+#include "relay/webhook/deferred_table.hpp"
 #include "transport/http/address_policy.hpp"
 #include "relay/store/relay_table.hpp"
 #include "relay/webhook/announce.hpp"
@@ -97,6 +98,7 @@ class WebhookSession final : public Session {
     }
     void fan_out(const Now &now);
     void transform();
+    void catch_up();
     Time store_deadline() const;
     void store(bool reload = false);
 
@@ -109,6 +111,7 @@ class WebhookSession final : public Session {
     webhook::Router router_{scheduler_, lane_.config.log};
     bool replicated_ = false;
     bool hears_of_changes_ = false;
+    bool fan_out_is_next_ = false; // rather than deferred events
     std::size_t in_round_ = 0;
     Time round_began_{};
     Time stored_at_{};
@@ -118,7 +121,8 @@ class WebhookSession final : public Session {
 void WebhookSession::start(bool /*unfinished*/)
 {
     in_transaction("reading the webhooks", [&] {
-        webhook::load_all_endpoints(router_);
+        webhook::load_all_endpoints(scheduler_, router_);
+        scheduler_.allow_deferral(pg::has_catalog(pg::Catalog::v1_3));
         hears_of_changes_ = pg::has_catalog(pg::Catalog::v1_2);
     });
 }
@@ -188,8 +192,9 @@ void WebhookSession::read_events_and_endpoints()
         return;
     bool changed = false;
     in_transaction("looking for changes", [&] {
+        require_relay(); // first, because ALTER EXTENSION UPDATE locks the tables in this order
         changed = webhook::endpoints_changed();
-        require_relay();
+        scheduler_.allow_deferral(pg::has_catalog(pg::Catalog::v1_3)); // the update does not restart the lane
     });
     if (changed)
         store(true);
@@ -216,7 +221,8 @@ void WebhookSession::fan_out(const Now &now)
     while (may_fan_out()) {
         const Seq seq = claims_.next_ready().value();
         lane_.place.uncommitted = true;
-        in_round_ += router_.fan_out(*claims_[seq].event, now.wall);
+        in_round_ += router_.fan_out(*claims_[seq].event, claims_[seq].parked, now.wall);
+        fan_out_is_next_ = false;
         claims_.published(seq);
         ledger_.apply({transport::Outcome::Kind::confirmed, seq}, {&seq, 1}, now.wall);
     }
@@ -241,12 +247,26 @@ void WebhookSession::transform()
     pg::call([] { XLogFlush(XactLastCommitEnd); });
 }
 
+// Deferred events fill the same round as new ones. So the two take turns, or endpoints that are behind would keep all
+// others waiting.
+void WebhookSession::catch_up()
+{
+    if (yielding() || (fan_out_is_next_ && replicated_ && claims_.unsettled() > 0))
+        return;
+    const Now now = Now::read();
+    for (std::size_t left = scheduler_.catching_up();
+         left > 0 && !scheduler_.must_write() && Clock::now() < now.steady + load_interval; --left) {
+        webhook::load_deferred(scheduler_, router_, now.wall);
+        fan_out_is_next_ = true;
+    }
+}
+
 // When to store earlier than the regular checkpoint.
 Intake::Time WebhookSession::store_deadline() const
 {
     if (scheduler_.must_write())
         return {};
-    if (scheduler_.wants_load())
+    if (scheduler_.wants_load() || (scheduler_.catching_up() > 0 && !yielding()))
         return stored_at_ + load_interval;
     return claims_.unsettled() > 0 && scheduler_.unstored() > 0 ? std::max(round_began_, stored_at_) + round_time
                                                                 : Time::max();
@@ -264,9 +284,10 @@ void WebhookSession::store(bool reload)
         webhook::announce(changes);
         checkpoint().join_transaction();
         if (reload)
-            webhook::load_changed_endpoints(router_);
+            webhook::load_changed_endpoints(scheduler_, router_);
         for (const Time until = Clock::now() + load_interval; scheduler_.wants_load() && Clock::now() < until;)
             webhook::load_deliveries(scheduler_);
+        catch_up();
     });
     checkpoint().committed();
     stored_at_ = Clock::now();

@@ -1,5 +1,7 @@
 #include "relay/store/tally_table.hpp"
 
+#include "log/as_owner.hpp"
+#include "pg/catalog_version.hpp"
 #include "pg/typed_query.hpp"
 #include "relay/store/parked_table.hpp"
 
@@ -15,6 +17,14 @@ void record_tally(int relay_id, int lane, const Tally &tally)
     for (const auto &[kind, events] : tally.events_)
         rows.add(relay_id, lane, std::get<0>(kind), in_database(std::get<1>(kind)), events);
     rows.run(insert);
+    record_discarded(relay_id, tally.discarded_);
+}
+
+// As the owner, because the released grants for outbox.discard() do not cover that table.
+void record_discarded(int relay_id, const std::vector<std::int64_t> &ids)
+{
+    if (!ids.empty() && pg::has_catalog(pg::Catalog::v1_3))
+        log::as_owner([&] { pg::select<>("SELECT outbox.record_undelivered($1, 'discarded', $2)", {relay_id, ids}); });
 }
 
 } // namespace outbox::relay

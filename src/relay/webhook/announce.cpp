@@ -32,7 +32,7 @@ void announce_disabled(WebhookId id)
     for (const auto &[name, error, payload, workspace_id, project_id] : rows) {
         const std::string subject = "outbox_relay: webhook \"" + name + "\"";
         pg::warn(subject + " was disabled: " + error.value_or(""),
-                 "Fix the endpoint or its transform, and then call outbox.resume_webhook().");
+                 "Fix the endpoint or its transform, and then call outbox.resume_destination().");
         const log::NewEvent event{.event_type = as_text(disabled_type),
                                   .entity_type = as_text("outbox.webhook"),
                                   .entity_id = as_text(name),
@@ -66,10 +66,9 @@ void write_to_log(const Notice &notice)
         return pg::warn(subject + " is failing: " + detail, "Its requests are retried. See outbox.webhook_attempts.");
     case Notice::Kind::dead:
         return pg::warn(subject + " has a dead delivery: " + detail,
-                        "Use outbox.redrive_webhook() to resend it, or outbox.discard_webhook() to delete it.");
+                        "Use outbox.resend() to send it again, or outbox.discard_dead() to delete it.");
     case Notice::Kind::dropping:
-        return pg::warn(subject + " drops events, because it has reached max_backlog",
-                        "Fix the endpoint, or raise the option.");
+        return pg::warn(subject + " drops events, because " + detail, "Fix the endpoint, or raise max_backlog.");
     case Notice::Kind::recovered:
         return pg::call([&] { ereport(LOG, errmsg("%s has recovered", subject.c_str())); });
     }
@@ -90,7 +89,7 @@ pg_uuid_t ping(const std::string &name)
             .at(0);
     if (state == "paused" || state == "disabled")
         throw pg::Error("webhook \"" + name + "\" is " + state, ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
-                        "Call outbox.resume_webhook() first.");
+                        "Call outbox.resume_destination() first.");
     const log::NewEvent event{.event_type = as_text(ping_type),
                               .payload = as_text(payload),
                               .workspace_id = as_text(workspace_id),

@@ -26,16 +26,17 @@ std::string_view from_utf8(std::string_view text)
 std::string insert_statement(const std::string &new_columns)
 {
     return R"sql(
-        INSERT INTO outbox.webhook_delivery (webhook_id, id, key_hash, attempts, dead, message_id, event_type, content_type, body, next_attempt_at)sql" +
+        INSERT INTO outbox.webhook_delivery (webhook_id, id, key_hash, attempts, dead, message_id, event_type, content_type, body, queued_at,
+                                             next_attempt_at)sql" +
            new_columns + R"sql()
-        SELECT webhook, id, key, attempts, dead, message_id, event_type, content_type, body,
+        SELECT webhook, id, key, attempts, dead, message_id, event_type, content_type, body, coalesce(queued_at, now()),
                CASE WHEN due IS NOT NULL AND (SELECT id FROM outbox.webhook_delivery
                                                WHERE webhook_id = c.webhook AND key_hash = c.key AND NOT dead ORDER BY id LIMIT 1) IS NULL
                     THEN due END)sql" +
            new_columns + R"sql(
-          FROM unnest($1, $2, $3, $4, $5, $6::uuid[], $7, $8, $9, $10, $11, $12, $13, $14, $15::uuid[])
+          FROM unnest($1, $2, $3, $4, $5, $6::uuid[], $7, $8, $9, $10, $11, $12, $13, $14, $15::uuid[], $16)
                AS c (webhook, id, key, attempts, dead, message_id, event_type, content_type, body, due, first_failed_at, job_id, headers,
-                     awaits_transform, event_id))sql";
+                     awaits_transform, event_id, queued_at))sql";
 }
 
 void insert(std::vector<Delivery> &deliveries)
@@ -54,7 +55,7 @@ void insert(std::vector<Delivery> &deliveries)
                  relay::in_database(content.event_type), content.content_type, from_utf8(content.body),
                  first ? each.next_attempt : WallTime{}, each.first_failed_at, content.job,
                  each.headers.empty() ? std::nullopt : std::optional(from_utf8(each.headers)), each.awaits_transform,
-                 content.event_id);
+                 content.event_id, each.queued_at);
         if ((bytes += content.body.size()) > statement_bytes) {
             rows.run(statement);
             bytes = 0;
@@ -91,6 +92,19 @@ void write_first_failures(const std::vector<Delivery> &deliveries)
     rows.run(update);
 }
 
+void write_envelopes(const std::vector<Delivery> &deliveries)
+{
+    static pg::Query<> update(R"sql(
+        UPDATE outbox.webhook_delivery AS d SET envelope = c.envelope, part = c.part, has_next_part = c.has_next_part
+          FROM unnest($1, $2, $3, $4, $5) AS c (webhook, id, envelope, part, has_next_part),
+               LATERAL (SELECT ctid FROM outbox.webhook_delivery WHERE webhook_id = c.webhook AND id = c.id LIMIT 1) AS found
+         WHERE d.ctid = found.ctid)sql");
+    pg::Batch rows;
+    for (const Delivery &each : deliveries)
+        rows.add(each.webhook, each.id, from_utf8(each.envelope->body), each.part, each.has_next_part);
+    rows.run(update);
+}
+
 void write_deaths(const std::vector<Death> &deaths)
 {
     static pg::Query<> update(R"sql(
@@ -105,7 +119,7 @@ void write_deaths(const std::vector<Death> &deaths)
 }
 
 using DueQuery = pg::Query<std::int64_t, std::int64_t, int, std::string, std::string, std::string, std::string,
-                           WallTime, std::string, bool, std::optional<std::int64_t>>;
+                           WallTime, WallTime, std::string, bool, std::optional<std::int64_t>, pg::Value, int, bool>;
 
 std::string due_deliveries(const char *new_columns)
 {
@@ -113,7 +127,7 @@ std::string due_deliveries(const char *new_columns)
         WITH keys AS (SELECT key_hash FROM outbox.webhook_delivery
                        WHERE webhook_id = $1 AND next_attempt_at <= now() AND key_hash <> ALL ($2)
                        ORDER BY next_attempt_at LIMIT $3)
-        SELECT id, key_hash, attempts, message_id, event_type, content_type, body, )sql")
+        SELECT id, key_hash, attempts, message_id, event_type, content_type, body, queued_at, )sql")
         .append(new_columns)
         .append(R"sql(
           FROM (SELECT d.*, sum(octet_length(body)) OVER (ORDER BY id) - octet_length(body) AS bytes_before
@@ -162,13 +176,20 @@ void write_deliveries(Changes &changes)
         write_first_failures(changes.updated);
         write_deaths(changes.deaths);
     }
+    if (pg::has_catalog(pg::Catalog::v1_3))
+        write_envelopes(changes.envelopes);
 }
 
 void load_deliveries(Scheduler &scheduler)
 {
-    static DueQuery select_1_1(due_deliveries("NULL::timestamptz, '', false, NULL::bigint"));
-    static DueQuery select_1_2(due_deliveries("first_failed_at, coalesce(headers, ''), awaits_transform, job_id"));
-    DueQuery &select = pg::has_catalog(pg::Catalog::v1_2) ? select_1_2 : select_1_1;
+    static DueQuery select_1_1(due_deliveries("NULL::timestamptz, '', false, NULL::bigint, NULL, 0, false"));
+    static DueQuery select_1_2(
+        due_deliveries("first_failed_at, coalesce(headers, ''), awaits_transform, job_id, event_id, 0, false"));
+    static DueQuery select_1_3(due_deliveries(
+        "first_failed_at, coalesce(headers, ''), awaits_transform, job_id, event_id, part, has_next_part"));
+    DueQuery &select = pg::has_catalog(pg::Catalog::v1_3)   ? select_1_3
+                       : pg::has_catalog(pg::Catalog::v1_2) ? select_1_2
+                                                            : select_1_1;
     static pg::Query<WallTime> next(R"sql(
         SELECT next_attempt_at FROM outbox.webhook_delivery
          WHERE webhook_id = $1 AND next_attempt_at IS NOT NULL AND key_hash <> ALL ($2)
@@ -183,16 +204,20 @@ void load_deliveries(Scheduler &scheduler)
     const int limit = endpoint.window * (scheduler.memory_is_tight() || endpoint.failures > 0 ? 1 : rows_per_request);
 
     std::vector<Delivery> deliveries;
-    for (const auto &[delivery_id, key, attempts, message_id, event_type, content_type, body, first_failed_at, headers,
-                      awaits_transform, job] : select({id, in_memory, limit}))
+    for (const auto &[delivery_id, key, attempts, message_id, event_type, content_type, body, queued_at,
+                      first_failed_at, headers, awaits_transform, job, event_id, part, has_next_part] :
+         select({id, in_memory, limit}))
         deliveries.push_back({.webhook = id,
                               .id = delivery_id,
                               .key = key,
                               .content = std::make_shared<Content>(
-                                  Content{message_id, in_utf8(event_type), content_type, in_utf8(body), job}),
+                                  Content{message_id, in_utf8(event_type), content_type, in_utf8(body), job, event_id}),
                               .headers = in_utf8(headers),
                               .attempts = attempts,
                               .first_failed_at = first_failed_at,
+                              .queued_at = queued_at,
+                              .part = part,
+                              .has_next_part = has_next_part,
                               .awaits_transform = awaits_transform,
                               .stored = true});
     if (!deliveries.empty())
@@ -210,6 +235,25 @@ void schedule_resent(WebhookId id)
                                    FROM outbox.webhook_delivery WHERE webhook_id = $1 AND NOT dead) AS c
                 WHERE is_head = (next_attempt_at IS NULL))))sql");
     update({id});
+}
+
+void make_deliveries_due(WebhookId id)
+{
+    static pg::Query<> update(R"sql(
+        UPDATE outbox.webhook_delivery SET next_attempt_at = now() WHERE webhook_id = $1 AND next_attempt_at > now();
+        UPDATE outbox.webhook_state SET not_before = NULL WHERE webhook_id = $1)sql");
+    update({id});
+}
+
+std::vector<std::string> skip_deliveries(WebhookId id, const std::string &event_id, const std::string &reason)
+{
+    std::vector<std::string> messages;
+    for (auto &[message_id] : pg::select<std::string>(R"sql(
+            UPDATE outbox.webhook_delivery SET dead = true, skipped = true, died_at = now(), next_attempt_at = NULL, last_error = $3
+             WHERE webhook_id = $1 AND NOT dead AND $2::uuid IN (message_id, event_id) RETURNING message_id)sql",
+                                                      {id, event_id, reason}))
+        messages.push_back(std::move(message_id));
+    return messages;
 }
 
 void retry_deliveries(WebhookId id)

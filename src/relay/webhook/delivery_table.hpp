@@ -15,6 +15,11 @@ void load_deliveries(Scheduler &scheduler);
 // oldest.
 void schedule_resent(WebhookId id);
 
+// Ends the waits of the webhook and its keys. Their attempts keep counting. These two need version 1.3.
+void make_deliveries_due(WebhookId id);
+// Makes the pending deliveries of the event dead, and returns their message IDs. schedule_resent() must follow.
+std::vector<std::string> skip_deliveries(WebhookId id, const std::string &event_id, const std::string &reason);
+
 // Makes every key of the webhook due now, with fresh attempts.
 void retry_deliveries(WebhookId id);
 

@@ -38,6 +38,11 @@ constexpr const char *find_drops = R"sql(
        AND (w.workspace_id IS NULL OR w.workspace_id = e.workspace_id) AND (w.project_id IS NULL OR w.project_id = e.project_id)
      ORDER BY w.dropped_at >= e.created_at IS NOT TRUE, w.name LIMIT 1)sql";
 
+constexpr const char *find_deferred = R"sql(
+    SELECT r.name, d.queued_at, format('room in the backlog (webhook "%s")', w.name)
+      FROM r, outbox.webhook_deferred AS d JOIN outbox.webhook AS w USING (webhook_id)
+     WHERE d.lowest_id <= $1 AND $1 = ANY (d.ids) AND EXISTS (SELECT FROM outbox.event WHERE id = $1) ORDER BY w.name LIMIT 1)sql";
+
 // Runs a query in which `r` is the relay for webhooks.
 template <typename... Columns>
 std::vector<std::tuple<Columns...>> with_relay(const std::string &query, const pg::Arguments &arguments)
@@ -58,6 +63,9 @@ std::optional<PendingDelivery> pending_delivery(const std::string &event_id, std
          with_relay<Text, Text, Text, Text, int, pg::Value, pg::Value>(find_delivery + of_event + worst_first,
                                                                        {event_id, id}))
         return PendingDelivery{relay, state, since, detail, attempts, next_attempt_at, last_error};
+    if (pg::has_catalog(pg::Catalog::v1_3))
+        for (const auto &[relay, since, detail] : with_relay<Text, Text, Text>(find_deferred, {id}))
+            return PendingDelivery{relay, "parked", since, detail, 0};
     return std::nullopt;
 }
 

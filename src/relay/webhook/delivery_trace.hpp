@@ -16,7 +16,8 @@ struct PendingDelivery {
     pg::Value last_error;
 };
 
-// Of the event's deliveries, a dead one, or else the one with the most attempts. `id` is the event's, or a lower one.
+// Of the event's deliveries, a dead one, or else the one with the most attempts, or else a deferred one. `id` is the
+// event's, or a lower one.
 std::optional<PendingDelivery> pending_delivery(const std::string &event_id, std::int64_t id);
 
 // A warning if the relay sends webhooks, and one of the event's tenant has dropped events since the event was written,

@@ -25,7 +25,7 @@ struct Content {
     std::string content_type;
     std::string body;
     std::optional<std::int64_t> job{};     // the backfill or replay
-    std::optional<std::string> event_id{}; // if message_id is derived from it; not loaded again once it is stored
+    std::optional<std::string> event_id{}; // if message_id is derived from it
 };
 
 struct Delivery {
@@ -37,6 +37,11 @@ struct Delivery {
     int attempts = 0;
     WallTime next_attempt{};
     WallTime first_failed_at{};
+    WallTime queued_at{}; // WallTime{}: when it is stored
+    // Of a transform's result, until it is stored: the event, so that it can be transformed again if it is resent.
+    std::shared_ptr<const Content> envelope{};
+    int part = 0; // its place among the transform's results
+    bool has_next_part = false;
     bool awaits_transform = false; // the body is the envelope, and the following IDs are reserved for the results
     bool dead = false;
     bool stored = false; // it has a row in outbox.webhook_delivery
@@ -67,8 +72,10 @@ struct State {
     WallTime failing_since{};
     WallTime disabled_at{};
     WallTime not_before{};
-    WallTime outage_since{};   // when a second delivery failed, without a success since the first
-    std::int64_t filtered = 0; // skipped by the transform
+    WallTime outage_since{};    // when a second delivery failed, without a success since the first
+    std::int64_t filtered = 0;  // skipped by the transform
+    std::int64_t deferred = 0;  // events that wait in the log for room in the backlog
+    std::int64_t next_page = 0; // of their IDs; not a column
 };
 
 // What the option log_requests keeps.
@@ -100,9 +107,11 @@ struct Endpoint {
     WallTime transform_hung_at{};
     bool transform_failed_last = false; // the last of the failures is not a request's
     bool transform_was_slow = false;    // in its last run
-    bool ready = false;                 // these three: it is in the scheduler's list of that name
+    int ids_in_page = 0;                // state.next_page has so many
+    bool ready = false;                 // these four: it is in the scheduler's list of that name
     bool at_request_limit = false;
     bool needs_refill = false;
+    bool needs_deferred = false;
 
     bool active() const { return !config.paused && state.disabled_at == WallTime{}; }
     // A delivery from before the transform was removed is sent as it is.
@@ -110,6 +119,7 @@ struct Endpoint {
     {
         return delivery.awaits_transform && config.options.has_transform();
     }
+    std::int64_t room() const { return config.options.max_backlog - state.backlog; }
     bool all_in_memory() const { return state.backlog == std::ssize(queue); }
 };
 

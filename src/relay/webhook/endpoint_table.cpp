@@ -6,6 +6,7 @@
 #include "pg/json_options.hpp"
 #include "pg/typed_query.hpp"
 #include "relay/store/parked_table.hpp"
+#include "relay/webhook/deferred_table.hpp"
 #include "relay/webhook/delivery_table.hpp"
 
 extern "C" {
@@ -30,24 +31,36 @@ std::string printable(std::string bytes)
     return relay::in_database(std::move(bytes));
 }
 
-// to_jsonb() reads the columns of version 1.2 where they exist.
+// to_jsonb() reads the columns of later versions where they exist.
 State load_state(WebhookId id)
 {
     using Count = std::int64_t;
-    static pg::Query<Count, Count, Count, Count, Count, Count, WallTime, WallTime, WallTime, WallTime, Count> select(
-        R"sql(
+    static pg::Query<Count, Count, Count, Count, Count, Count, WallTime, WallTime, WallTime, WallTime, Count, Count>
+        select(
+            R"sql(
         SELECT last_id, backlog, dead, delivered, failed, dropped, failing_since, disabled_at, not_before,
                CASE WHEN failing_since IS NOT NULL THEN (to_jsonb(s) ->> 'outage_since')::timestamptz END,
-               coalesce((to_jsonb(s) ->> 'filtered')::bigint, 0)
+               coalesce((to_jsonb(s) ->> 'filtered')::bigint, 0), coalesce((to_jsonb(s) ->> 'deferred')::bigint, 0)
           FROM outbox.webhook_state AS s WHERE webhook_id = $1)sql");
     for (const auto &[last_id, backlog, dead, delivered, failed, dropped, failing_since, disabled_at, not_before,
-                      outage_since, filtered] : select({id}))
-        return {last_id,       backlog,     dead,       delivered,    failed,  dropped,
-                failing_since, disabled_at, not_before, outage_since, filtered};
+                      outage_since, filtered, deferred] : select({id}))
+        return {last_id,
+                backlog,
+                dead,
+                delivered,
+                failed,
+                dropped,
+                failing_since,
+                disabled_at,
+                not_before,
+                outage_since,
+                filtered,
+                deferred,
+                deferred > 0 ? unused_page(id) : 0};
     return {};
 }
 
-void load_endpoint(Router &router, WebhookId id)
+void load_endpoint(Scheduler &scheduler, Router &router, WebhookId id)
 {
     using Text = std::string;
     static pg::Query<Text, Text, Text, Text, pg::Value, pg::Value, WallTime, std::optional<bool>> select(R"sql(
@@ -65,15 +78,20 @@ void load_endpoint(Router &router, WebhookId id)
     const auto rows = select({id});
     if (rows.empty()) {
         erase({id});
+        if (pg::has_catalog(pg::Catalog::v1_3))
+            pg::change("DELETE FROM outbox.webhook_deferred WHERE webhook_id = $1", {id});
         return router.remove(id);
     }
     const auto &[name, url, json, secret, key, old_key, old_key_until, paused] = rows.front();
     Options options = options_of(json);
     if (!options.log_requests && pg::has_catalog(pg::Catalog::v1_2))
         forget_requests({id});
+    const State state = load_state(id);
+    const std::int64_t lost = state.deferred > 0 ? expire_deferred(id) : 0;
     router.configure({id, name, pg::utf8(url), std::move(options), pg::utf8(secret), from_hex(key), from_hex(old_key),
                       old_key_until, paused.value_or(false)},
-                     load_state(id));
+                     lost > 0 ? load_state(id) : state);
+    scheduler.note_lost(id, lost, relay::wall_now());
 }
 
 std::string upsert_attempts(const std::string &new_columns, const std::string &new_assignments)
@@ -125,6 +143,47 @@ void write_new_state_columns(const Changes &changes, const Scheduler::Endpoints 
     rows.run(update);
 }
 
+void write_deferred_counts(const Changes &changes, const Scheduler::Endpoints &endpoints)
+{
+    static pg::Query<> update(R"sql(
+        UPDATE outbox.webhook_state AS s SET deferred = c.deferred
+          FROM unnest($1, $2) AS c (id, deferred),
+               LATERAL (SELECT ctid FROM outbox.webhook_state WHERE webhook_id = c.id LIMIT 1) AS found
+         WHERE s.ctid = found.ctid)sql");
+    std::set<WebhookId> changed;
+    for (const auto &[page, ids] : changes.deferred)
+        changed.insert(page.first);
+    for (const TakenIds &taken : changes.taken)
+        changed.insert(taken.webhook);
+    pg::Batch rows;
+    for (const WebhookId id : changed)
+        rows.add(id, endpoints.at(id).state.deferred);
+    rows.run(update);
+}
+
+// What the rows of outbox.webhook_change ask of one webhook, besides a reload.
+struct Request {
+    bool resumes = false;
+    bool retries_now = false;
+    std::vector<std::pair<std::string, std::string>> skips; // event IDs with their reasons
+};
+
+std::map<WebhookId, Request> take_requests()
+{
+    static pg::Query<WebhookId, bool, std::optional<bool>, pg::Value, pg::Value> take(R"sql(
+        DELETE FROM outbox.webhook_change AS c
+        RETURNING webhook_id, retry, (to_jsonb(c) ->> 'retry_now')::boolean, to_jsonb(c) ->> 'skip', to_jsonb(c) ->> 'reason')sql");
+    std::map<WebhookId, Request> requests;
+    for (const auto &[id, retry, retry_now, skip, reason] : take()) {
+        Request &request = requests[id];
+        request.resumes |= retry;
+        request.retries_now |= retry_now.value_or(false);
+        if (skip)
+            request.skips.emplace_back(*skip, reason.value_or(""));
+    }
+    return requests;
+}
+
 } // namespace
 
 Options options_of(const std::string &json)
@@ -135,11 +194,11 @@ Options options_of(const std::string &json)
     return options;
 }
 
-void load_all_endpoints(Router &router)
+void load_all_endpoints(Scheduler &scheduler, Router &router)
 {
     for (const auto &[id] : pg::select<WebhookId>(
              "SELECT webhook_id FROM outbox.webhook UNION SELECT webhook_id FROM outbox.webhook_state"))
-        load_endpoint(router, id);
+        load_endpoint(scheduler, router, id);
 }
 
 bool endpoints_changed()
@@ -148,10 +207,8 @@ bool endpoints_changed()
     return !select().empty();
 }
 
-void load_changed_endpoints(Router &router)
+void load_changed_endpoints(Scheduler &scheduler, Router &router)
 {
-    static pg::Query<WebhookId, bool> take(R"sql(
-        WITH taken AS (DELETE FROM outbox.webhook_change RETURNING *) SELECT webhook_id, bool_or(retry) FROM taken GROUP BY 1)sql");
     static pg::Query<> recount(R"sql(
         UPDATE outbox.webhook_state
            SET backlog = (SELECT count(*) FROM outbox.webhook_delivery WHERE webhook_id = $1 AND NOT dead),
@@ -160,15 +217,20 @@ void load_changed_endpoints(Router &router)
     static pg::Query<> enable(R"sql(
         UPDATE outbox.webhook_state SET failing_since = NULL, disabled_at = NULL, not_before = NULL, dropped_at = NULL
          WHERE webhook_id = $1)sql");
-    for (const auto &[id, retry] : take()) {
-        if (retry) {
+    for (const auto &[id, request] : take_requests()) {
+        for (const auto &[event_id, reason] : request.skips)
+            for (const std::string &message_id : skip_deliveries(id, event_id, reason))
+                scheduler.abandon(id, message_id);
+        if (request.retries_now)
+            make_deliveries_due(id);
+        if (request.resumes) {
             enable({id});
             retry_deliveries(id);
         } else {
             schedule_resent(id);
         }
         recount({id});
-        load_endpoint(router, id);
+        load_endpoint(scheduler, router, id);
     }
 }
 
@@ -195,6 +257,10 @@ void write_endpoints(const Changes &changes, const Scheduler::Endpoints &endpoin
     write_attempts(changes);
     if (pg::has_catalog(pg::Catalog::v1_2))
         write_new_state_columns(changes, endpoints);
+    if (pg::has_catalog(pg::Catalog::v1_3)) {
+        write_deferred(changes);
+        write_deferred_counts(changes, endpoints);
+    }
 }
 
 } // namespace outbox::webhook

@@ -13,6 +13,16 @@ std::string_view tenant_of(const Config &config)
     return config.options.workspace_id.empty() ? config.options.project_id : config.options.workspace_id;
 }
 
+Delivery delivery_of(const Config &config, const log::EventView &event, std::shared_ptr<const Content> content)
+{
+    return {.webhook = config.id,
+            .id = event.id.value,
+            .key = static_cast<std::int64_t>(relay::ordering_key_of(event).value_or(event.id.value)),
+            .content = std::move(content),
+            .headers = expand_header_templates(config.options.headers, event),
+            .awaits_transform = config.options.has_transform()};
+}
+
 } // namespace
 
 void Router::configure(Config config, const State &state)
@@ -67,26 +77,29 @@ std::shared_ptr<const Content> Router::encode(const log::EventView &event, relay
                                              std::move(message.content_type), std::move(message.body), job});
 }
 
-std::size_t Router::fan_out(const log::EventView &event, WallTime now)
+std::size_t Router::fan_out(const log::EventView &event, bool was_parked, WallTime now)
 {
     const std::vector<const Config *> configs = receivers(event);
-    const auto key = static_cast<std::int64_t>(relay::ordering_key_of(event).value_or(event.id.value));
     std::array<std::shared_ptr<const Content>, relay::body_names.size()> contents;
     for (const Config *config : configs) {
         if (event.event_type == disabled_type && !scheduler_.endpoints().at(config->id).active())
             continue; // it would arrive when it is no longer true
+        if (!was_parked && !scheduler_.admit(config->id, event, now))
+            continue;
         auto &content = contents[static_cast<std::size_t>(config->options.body)];
         if (!content)
             content = encode(event, config->options.body);
-        scheduler_.add({.webhook = config->id,
-                        .id = event.id.value,
-                        .key = key,
-                        .content = content,
-                        .headers = expand_header_templates(config->options.headers, event),
-                        .awaits_transform = config->options.has_transform()},
-                       now);
+        scheduler_.add(delivery_of(*config, event, content), now);
     }
     return configs.size();
+}
+
+void Router::catch_up(WebhookId id, const log::EventView &event, WallTime queued_at, WallTime now)
+{
+    const Config &config = scheduler_.endpoints().at(id).config;
+    Delivery delivery = delivery_of(config, event, encode(event, config.options.body));
+    delivery.queued_at = queued_at;
+    scheduler_.add(std::move(delivery), now);
 }
 
 } // namespace outbox::webhook

@@ -14,8 +14,10 @@ class Router {
     void configure(Config config, const State &state);
     void remove(WebhookId id);
 
-    // Returns the number of deliveries.
-    std::size_t fan_out(const log::EventView &event, WallTime now);
+    // Returns the number of deliveries. An event that was parked is never deferred, because it may have left the log.
+    std::size_t fan_out(const log::EventView &event, bool was_parked, WallTime now);
+    // Adds an event that fan_out() has deferred.
+    void catch_up(WebhookId id, const log::EventView &event, WallTime queued_at, WallTime now);
 
   private:
     void unlist(WebhookId id);

@@ -7,8 +7,6 @@ namespace outbox::webhook {
 
 namespace {
 
-// Above max_backlog. A successful ping ends the retries of an event that blocks the whole backlog.
-constexpr int room_for_pings = 10;
 // An endpoint's log has two rings, so that successes do not push out failures.
 constexpr int logged_successes = 10;
 constexpr int logged_failures = 20;
@@ -18,12 +16,6 @@ WebhookId pop(std::deque<WebhookId> &ids)
     const WebhookId id = ids.front();
     ids.pop_front();
     return id;
-}
-
-bool is_full(const Endpoint &endpoint, const Delivery &delivery)
-{
-    const int extra_room = delivery.content->event_type == ping_type ? room_for_pings : 0;
-    return endpoint.state.backlog >= endpoint.config.options.max_backlog + extra_room;
 }
 
 // An event for a transform also reserves the IDs of its further results, so that they stay in its place in the order.
@@ -56,7 +48,8 @@ std::int64_t next_log_slot(State &state, bool succeeded)
 
 std::size_t Scheduler::size_of(const Delivery &delivery)
 {
-    return sizeof(Delivery) + sizeof(Content) + delivery.content->body.capacity() + delivery.headers.size();
+    const std::size_t envelope = delivery.envelope ? delivery.envelope->body.size() : 0;
+    return sizeof(Delivery) + sizeof(Content) + delivery.content->body.capacity() + delivery.headers.size() + envelope;
 }
 
 void Scheduler::configure(Config config, const State &state)
@@ -68,6 +61,7 @@ void Scheduler::configure(Config config, const State &state)
     if (endpoint.state.failing_since != WallTime{} && state.failing_since == WallTime{})
         restart_retries(endpoint); // a user has resumed it
     endpoint.state = state;
+    endpoint.ids_in_page = 0;
     endpoint.window = 1;
     evict(endpoint, std::nullopt);
     list(endpoint);
@@ -82,8 +76,22 @@ void Scheduler::remove(WebhookId id)
         bytes_ -= size_of(delivery);
     set_timer(node.mapped(), {});
     transform_turns_.remove(id);
-    for (auto *ids : {&ready_, &at_request_limit_, &needs_refill_})
+    for (auto *ids : {&ready_, &at_request_limit_, &needs_refill_, &needs_deferred_})
         std::erase(*ids, id);
+}
+
+void Scheduler::abandon(WebhookId id, const std::string &message_id)
+{
+    if (!endpoints_.contains(id))
+        return;
+    const auto request = std::ranges::find_if(requests_, [&](const auto &each) {
+        return each.second.webhook == id && each.second.position->content->message_id == message_id;
+    });
+    if (request == requests_.end())
+        return;
+    Endpoint &endpoint = endpoints_.at(id);
+    std::erase(endpoint.busy_keys, take(endpoint, request->second.position).key);
+    request->second.webhook = 0; // as for a removed endpoint, the response is ignored
 }
 
 void Scheduler::loaded(WebhookId id, std::vector<Delivery> deliveries, WallTime next)
@@ -109,13 +117,10 @@ void Scheduler::add(Delivery delivery, WallTime now)
     Endpoint &endpoint = endpoints_.at(delivery.webhook);
     State &state = endpoint.state;
     changes_.touched.insert(delivery.webhook);
-    if (is_full(endpoint, delivery)) {
-        ++state.dropped;
-        ++counts_.discarded;
-        return notify({Notice::Kind::dropping, delivery.webhook}, now);
-    }
     assign_id(state, delivery);
     delivery.next_attempt = now;
+    if (delivery.queued_at == WallTime{})
+        delivery.queued_at = now; // the results of a transform inherit it
     if (may_keep_in_memory(endpoint, now)) {
         bytes_ += size_of(endpoint.queue.emplace_back(std::move(delivery)));
         ++unstored_;
@@ -131,6 +136,7 @@ void Scheduler::list(Endpoint &endpoint)
 {
     if (!std::exchange(endpoint.ready, true))
         ready_.push_back(endpoint.config.id);
+    await_deferred(endpoint);
 }
 
 void Scheduler::set_timer(Endpoint &endpoint, WallTime at)
@@ -256,6 +262,10 @@ bool Scheduler::keep_as_dead(Endpoint &endpoint, const Delivery &delivery, const
 {
     if (endpoint.state.dead >= endpoint.config.options.max_backlog) {
         ++endpoint.state.dropped;
+        ++counts_.discarded;
+        changes_.dropped.emplace_back(delivery.webhook,
+                                      delivery.content->event_id.value_or(delivery.content->message_id));
+        notify({Notice::Kind::dropping, delivery.webhook, "it has max_backlog dead letters"}, attempt.at);
         return false;
     }
     ++endpoint.state.dead;
@@ -266,6 +276,8 @@ bool Scheduler::keep_as_dead(Endpoint &endpoint, const Delivery &delivery, const
 // Notes what the next checkpoint has to do with the delivery's row. An existing row already has the content.
 void Scheduler::write_behind(Delivery delivery, bool keep)
 {
+    if (keep)
+        store_envelope(delivery);
     if (delivery.stored)
         (keep ? changes_.updated : changes_.deleted).emplace_back(std::move(delivery)).content.reset();
     else if (keep)
@@ -322,6 +334,7 @@ Delivery Scheduler::take(Endpoint &endpoint, Position position)
 
 void Scheduler::spill(Delivery delivery)
 {
+    store_envelope(delivery);
     if (!delivery.stored)
         spilled_bytes_ += size_of(changes_.inserted.emplace_back(std::move(delivery)));
 }
@@ -339,8 +352,12 @@ Changes Scheduler::take_changes()
 {
     for (const WebhookId id : changes_.touched)
         for (Delivery &delivery : endpoints_.at(id).queue)
-            if (!std::exchange(delivery.stored, true))
+            if (!std::exchange(delivery.stored, true)) {
                 changes_.inserted.push_back(delivery);
+            } else if (delivery.envelope) {
+                bytes_ -= delivery.envelope->body.size();
+                store_envelope(delivery);
+            }
     unstored_ = spilled_bytes_ = 0;
     return std::exchange(changes_, {});
 }

@@ -7,6 +7,9 @@
 // Half of the concurrent requests are shared by all. The other half is reserved for the first request of each healthy
 // endpoint, so that endpoints which hang cannot delay the others.
 //
+// An endpoint stores at most max_backlog deliveries. Beyond that, its events are deferred: it notes only their IDs, and
+// reads them from the log again as its backlog drains. New events follow the deferred ones, so the order holds.
+//
 // An event for a transform is queued as its envelope. When its turn is near, the results replace it, and must be
 // committed before the next dispatch(), so that every attempt sends the same bytes.
 #pragma once
@@ -27,13 +30,25 @@ struct Death {
     std::string error;
 };
 
+// The first IDs of an endpoint's oldest page of deferred events, which are deliveries now.
+struct TakenIds {
+    WebhookId webhook = 0;
+    std::int64_t page = 0;
+    int count = 0;
+    std::vector<std::int64_t> lost; // those that were no longer in the log
+};
+
 // What the next checkpoint has to write.
 struct Changes {
     std::vector<Delivery> inserted;
     std::vector<Delivery> transformed; // stored envelopes that their first result replaces
     std::vector<Delivery> updated;
     std::vector<Delivery> deleted;
-    std::vector<Death> deaths; // of deliveries that are inserted or updated
+    std::vector<Death> deaths;                              // of deliveries that are inserted or updated
+    std::vector<Delivery> envelopes;                        // whose row gets their envelope
+    std::vector<std::pair<WebhookId, std::string>> dropped; // the event_id of those that found no room as dead letters
+    std::map<std::pair<WebhookId, std::int64_t>, std::vector<std::int64_t>> deferred; // event IDs, by their page
+    std::vector<TakenIds> taken;
     std::set<WebhookId> touched;
     std::map<std::pair<WebhookId, std::int64_t>, Attempt> attempts; // by their slot in the endpoint's log
     std::vector<WebhookId> disabled;
@@ -42,6 +57,8 @@ struct Changes {
 
 class Scheduler {
   public:
+    // Of deferred events. A page of this size is not stored out of line, and is about one round of requests.
+    static constexpr int ids_per_page = 200;
     using Endpoints = std::unordered_map<WebhookId, Endpoint>;
 
     Scheduler(transport::HttpClient &http, std::size_t max_requests, stats::LaneCounts &counts)
@@ -56,7 +73,22 @@ class Scheduler {
     // `next`: when to look into the table again.
     void loaded(WebhookId id, std::vector<Delivery> deliveries, WallTime next);
 
+    // Forgets the request for this message, if one is in flight. Same requirement.
+    void abandon(WebhookId id, const std::string &message_id);
+
+    // Catalogs before 1.3 cannot store deferred events, so a full endpoint drops them.
+    void allow_deferral(bool allowed) { may_defer_ = allowed; }
+    // Whether the event may be added now. Otherwise it is deferred.
+    bool admit(WebhookId id, const log::EventView &event, WallTime now);
     void add(Delivery delivery, WallTime now);
+    // The next endpoint with room for deferred events. The caller adds some, and calls took_deferred(). It must not
+    // call this more often than catching_up() has said before the changes are written.
+    const Endpoint &next_to_catch_up();
+    // If the endpoint has room, a count of 0 means that it has no deferred events.
+    void took_deferred(TakenIds taken, WallTime now);
+    // Reports deferred events that the caller has found lost, and has counted in the endpoint's state.
+    void note_lost(WebhookId id, std::int64_t events, WallTime now);
+
     void dispatch(const Now &now);
     void take_responses(WallTime now);
     // No other method may be called between these two. Returns whether there are new bodies to commit.
@@ -69,6 +101,7 @@ class Scheduler {
 
     bool has_changes() const { return !changes_.touched.empty(); }
     bool wants_load() const { return !needs_refill_.empty() && bytes_ < hard_memory_limit; }
+    std::size_t catching_up() const { return needs_deferred_.size(); }
     bool memory_is_tight() const { return bytes_ >= soft_memory_limit; }
     std::size_t unstored() const { return unstored_; } // in the queues
     // So much waits only to be written that no more should be added.
@@ -77,7 +110,8 @@ class Scheduler {
     // It has work that waits for no timer.
     bool is_busy() const
     {
-        return in_flight() > 0 || !ready_.empty() || !at_request_limit_.empty() || !needs_refill_.empty();
+        return in_flight() > 0 || !ready_.empty() || !at_request_limit_.empty() || !needs_refill_.empty() ||
+               catching_up() > 0;
     }
     WallTime next_transform() const { return transform_turns_.next_deadline(is_busy()); }
     WallTime next_deadline() const { return std::min(next_timer(), next_transform()); }
@@ -119,7 +153,11 @@ class Scheduler {
     void spill(Delivery delivery);
     void evict(Endpoint &endpoint, std::optional<std::int64_t> key);
 
+    // scheduler_deferral.cpp
+    void await_deferred(Endpoint &endpoint);
+
     // scheduler_transforms.cpp
+    void store_envelope(Delivery &delivery);
     void await_transform(const Endpoint &endpoint, const Delivery &next, WallTime now);
     void select_for_transform(Endpoint &endpoint, WallTime now);
     void skip(Endpoint &endpoint, Position position, WallTime now);
@@ -132,6 +170,8 @@ class Scheduler {
     std::deque<WebhookId> ready_;
     std::deque<WebhookId> at_request_limit_; // wait for the shared half of the requests
     std::deque<WebhookId> needs_refill_;
+    std::deque<WebhookId> needs_deferred_;
+    bool may_defer_ = true;
     std::set<std::pair<WallTime, WebhookId>> timers_;
     std::unordered_map<transport::Token, Request> requests_;
     transport::Token last_token_ = 0;

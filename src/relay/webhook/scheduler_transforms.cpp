@@ -10,12 +10,25 @@ namespace {
 constexpr std::chrono::milliseconds slow_run{50}; // well above the time after which a run starts no further call
 constexpr std::chrono::minutes suspect_for{2};    // after a timeout; longer than the endpoint's longest backoff
 
+// Each result that fails stores its own copy of the envelope. Above this size for all of them, none does.
+constexpr std::size_t max_envelope_copies = 16 << 20;
+
+// A resent result is replaced only by the new one in its place, because the others have their own deliveries. The last
+// result also takes those that the transform has not made before.
+void keep_own_part(const Delivery &delivery, std::vector<std::string> &bodies)
+{
+    bodies.erase(bodies.begin(), bodies.begin() + std::min<std::ptrdiff_t>(delivery.part, std::ssize(bodies)));
+    if (delivery.has_next_part && bodies.size() > 1)
+        bodies.resize(1);
+}
+
 // The first result keeps the ID of the event.
 std::shared_ptr<const Content> content_of_part(const Content &event, std::size_t part, std::string body)
 {
-    return std::make_shared<Content>(Content{part == 0 ? event.message_id : derived_message_id(event.message_id, part),
-                                             event.event_type, event.content_type, std::move(body), event.job,
-                                             part == 0 ? std::nullopt : std::optional(event.message_id)});
+    return std::make_shared<Content>(
+        Content{part == 0 ? event.message_id : derived_message_id(event.message_id, part), event.event_type,
+                event.content_type, std::move(body), event.job,
+                part == 0 ? event.event_id : std::optional(event.event_id.value_or(event.message_id))});
 }
 
 } // namespace
@@ -80,6 +93,7 @@ bool Scheduler::end_transforms(relay::TransformResults results, WallTime began, 
     for (std::vector<std::string> &bodies : results.bodies) {
         const auto [endpoint, position] = *next++;
         note_served(endpoint);
+        keep_own_part(*position, bodies);
         has_new_bodies |= !bodies.empty();
         apply_transform_success(*endpoint);
         if (bodies.empty())
@@ -109,6 +123,19 @@ bool Scheduler::end_transforms(relay::TransformResults results, WallTime began, 
     return has_new_bodies;
 }
 
+// Most results are delivered within one checkpoint, so the envelope is written only for those that take longer.
+void Scheduler::store_envelope(Delivery &delivery)
+{
+    if (!delivery.envelope)
+        return;
+    spilled_bytes_ += delivery.envelope->body.size();
+    changes_.envelopes.push_back({.webhook = delivery.webhook,
+                                  .id = delivery.id,
+                                  .envelope = std::exchange(delivery.envelope, nullptr),
+                                  .part = delivery.part,
+                                  .has_next_part = delivery.has_next_part});
+}
+
 void Scheduler::skip(Endpoint &endpoint, Position position, WallTime now)
 {
     Delivery delivery = take(endpoint, position);
@@ -126,6 +153,7 @@ void Scheduler::replace(Endpoint &endpoint, Position position, std::vector<std::
 {
     const auto following = std::next(position);
     const Delivery event = take(endpoint, position);
+    const bool keeps_envelope = event.content->body.size() * bodies.size() <= max_envelope_copies;
     for (std::size_t part = 0; part < bodies.size(); ++part) {
         const Delivery &delivery = *endpoint.queue.insert(
             following, {.webhook = event.webhook,
@@ -134,6 +162,10 @@ void Scheduler::replace(Endpoint &endpoint, Position position, std::vector<std::
                         .content = content_of_part(*event.content, part, std::move(bodies[part])),
                         .headers = event.headers,
                         .next_attempt = event.next_attempt,
+                        .queued_at = event.queued_at,
+                        .envelope = keeps_envelope ? event.content : nullptr,
+                        .part = event.part + static_cast<int>(part),
+                        .has_next_part = event.has_next_part || part + 1 < bodies.size(),
                         .stored = event.stored && part == 0});
         bytes_ += size_of(delivery);
         if (delivery.stored)

@@ -1,5 +1,7 @@
 #include "relay/webhook/webhook_options.hpp"
 
+#include "base/typed_text.hpp"
+
 #include <climits>
 
 namespace outbox::webhook {
@@ -102,9 +104,10 @@ Options parse_options(const std::vector<Option> &options)
 // Only for early errors. libcurl parses the URL again, and the address policy applies to its result.
 std::string host_of_url(const std::string &url)
 {
-    const auto require = [](bool condition, const std::string &problem) {
+    const auto require = [&](bool condition, const std::string &problem) {
         if (!condition)
-            throw OptionError("invalid webhook URL: " + problem, "Use a URL such as https://example.com/hooks.");
+            throw OptionError("invalid webhook URL: " + problem,
+                              hint_with_cause(url, "Use a URL such as https://example.com/hooks."));
     };
     const std::size_t scheme = url.find("://");
     require(scheme != std::string::npos && relay::is_one_of(relay::lowercase(url.substr(0, scheme)), {"http", "https"}),
