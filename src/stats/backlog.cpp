@@ -19,7 +19,8 @@ SELECT count(*) FILTER (WHERE counts),
        count(*), (extract(epoch FROM min(since) FILTER (WHERE unsettled) - '2000-01-01 00:00:00+00') * 1000000)::bigint
   FROM (SELECT coalesce(outbox.commit_time(xid), created_at) AS since, unsettled,
                unsettled AND ($3::boolean OR outbox.lane_of($1::integer, id, event_type, entity_type, entity_id,
-                                                            ordering_key, initiator_type) = $2::smallint) AS counts
+                                                            ordering_key, initiator_type) = $2::smallint)
+                         AND coalesce(headers ->> 'outbox-to-relay' = $1::integer::text, true) AS counts
           FROM ((SELECT *, true AS unsettled FROM outbox.event
                   WHERE xid = ANY (ARRAY(SELECT pg_snapshot_xip(coalesce($5, $4)::pg_snapshot)))
                   LIMIT $8::integer)
@@ -49,6 +50,7 @@ SELECT (100 / (SELECT percent FROM sample) * count(*))::bigint
   FROM outbox.event TABLESAMPLE SYSTEM ((SELECT percent FROM sample))
  WHERE outbox.state_of($1::integer, $2::smallint, id, xid) <> 'processed'
    AND outbox.lane_of($1::integer, id, event_type, entity_type, entity_id, ordering_key, initiator_type) = $2::smallint
+   AND coalesce(headers ->> 'outbox-to-relay' = $1::integer::text, true)
 )sql";
 
 } // namespace

@@ -17,7 +17,8 @@ SCHEMA = """
 
 def test_a_backfill_reaches_a_handler_whose_write_reaches_a_webhook(brokerless, receiver):
     brokerless.execute(SCHEMA)
-    create_webhook(brokerless, receiver, "w", event_types=["copy.*"], transform="public.shape", transform_timeout=5000)
+    create_webhook(brokerless, receiver, "w", event_types=["copy.*"], transform="public.shape", transform_timeout=5000,
+                   max_backlog=1)
     with brokerless.connect(options="-c debug_discard_caches=0") as session:
         brokerless.set(debug_discard_caches=1, autovacuum="off")
         session.execute("""SELECT outbox.backfill('t', '{"relay": "h"}')""")

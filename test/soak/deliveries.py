@@ -35,7 +35,8 @@ FUNCTIONS = [
            AS 'SELECT body FROM stored'""",
 ]
 # A transform may have to wait for VACUUM FULL. If one fails, a quick retry keeps that fault from also stalling the run.
-WEBHOOK = {"transform_timeout": 5000, "retry_schedule": [1] * 100}
+# The small backlog makes the webhooks defer events.
+WEBHOOK = {"transform_timeout": 5000, "max_backlog": 20, "retry_schedule": [1] * 100}
 
 TAKE_HANDLED = "WITH taken AS (DELETE FROM handled RETURNING *) SELECT role, seen, event FROM taken ORDER BY place"
 FAILURES = """

@@ -1,6 +1,7 @@
-// outbox.drain(): waits until a relay has settled what was committed before the call. A procedure, for only that may
-// end the caller's transaction: a snapshot held for minutes would keep vacuum from its work, and a transaction that
-// repeats its reads would never see the lanes' progress.
+// outbox.drain() and drain_destination(): wait until a relay or webhook has settled what was committed before the call.
+// A procedure, for only that may end the caller's transaction: a snapshot held for minutes would keep vacuum from its
+// work, and a transaction that repeats its reads would never see the lanes' progress.
+#include "log/as_owner.hpp"
 #include "pg/extension.hpp"
 #include "pg/query.hpp"
 #include "worker/registry.hpp"
@@ -15,6 +16,7 @@ extern "C" {
 }
 
 OUTBOX_SQL_FUNCTION(outbox_drain)
+OUTBOX_SQL_FUNCTION(outbox_drain_destination)
 
 namespace outbox::relay {
 
@@ -55,12 +57,12 @@ void request_lanes(const std::string &relay)
     });
 }
 
-Left wait_until_settled(const std::string &relay, TimestampTz deadline)
+// False: the deadline has passed first.
+bool wait_until(const std::function<bool()> &is_done, const std::string &relay, TimestampTz deadline)
 {
-    const std::string snapshot = *pg::query("SELECT pg_catalog.pg_current_snapshot()").front().front();
-    for (long wait = first_wait; !is_settled(relay, snapshot); wait = std::min(2 * wait, longest_wait)) {
+    for (long wait = first_wait; !is_done(); wait = std::min(2 * wait, longest_wait)) {
         if (GetCurrentTimestamp() >= deadline)
-            return describe_left(relay, snapshot);
+            return false;
         if (wait == first_wait)
             request_lanes(relay);
         pg::call([&] {
@@ -70,7 +72,59 @@ Left wait_until_settled(const std::string &relay, TimestampTz deadline)
         wait_for_latch(wait, Wait::drain);
         pg::call([] { CHECK_FOR_INTERRUPTS(); });
     }
-    return {};
+    return true;
+}
+
+Left wait_until_settled(const std::string &relay, TimestampTz deadline)
+{
+    const std::string snapshot = *pg::query("SELECT pg_catalog.pg_current_snapshot()").front().front();
+    return wait_until([&] { return is_settled(relay, snapshot); }, relay, deadline) ? Left{}
+                                                                                    : describe_left(relay, snapshot);
+}
+
+// A procedure that commits cannot be SECURITY DEFINER, so each query becomes the owner.
+std::string value_as_owner(const std::string &query, const std::vector<pg::Value> &arguments)
+{
+    pg::Value value;
+    log::as_owner([&] { value = pg::query(query, arguments).front().front(); });
+    return value.value_or("");
+}
+
+// An event of a webhook first waits for the lane. Once that has passed it, it is queued or deferred.
+void drain_destination(const std::string &kind, const std::string &name, TimestampTz deadline)
+{
+    const std::string relay = value_as_owner("SELECT outbox.relay_to_drain($1, $2)", {kind, name});
+    const std::string snapshot = *pg::query("SELECT pg_catalog.pg_current_snapshot()").front().front();
+    const auto lane_has_passed = [&] {
+        return value_as_owner("SELECT EXISTS (SELECT FROM outbox.unsettled($1, $2::pg_snapshot, 1))",
+                              {relay, snapshot}) == "f";
+    };
+    bool is_drained = wait_until(lane_has_passed, relay, deadline);
+    if (is_drained && kind == "webhook") {
+        const std::string queued_by = value_as_owner("SELECT to_json(clock_timestamp()) #>> '{}'", {});
+        const auto has_delivered = [&] {
+            return value_as_owner("SELECT bool_or(outbox.has_pending_since(webhook_id, $2::timestamptz)) FROM "
+                                  "outbox.webhook WHERE name = $1",
+                                  {name, queued_by}) != "t";
+        };
+        is_drained = wait_until(has_delivered, relay, deadline);
+    }
+    if (!is_drained)
+        throw pg::Error(kind + " \"" + name + "\" still has pending events that were committed before the call",
+                        ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE, "outbox.destinations shows its state and backlog.");
+}
+
+TimestampTz deadline_after(Datum timeout)
+{
+    return DatumGetTimestampTz(
+        DirectFunctionCall2(timestamptz_pl_interval, TimestampTzGetDatum(GetCurrentTimestamp()), timeout));
+}
+
+// The memory is that of one look; what SPI has given us holds more than that.
+void connect_for_commits()
+{
+    SPI_connect_ext(SPI_OPT_NONATOMIC);
+    MemoryContextSwitchTo(AllocSetContextCreate(CurrentMemoryContext, "outbox drain", ALLOCSET_DEFAULT_SIZES));
 }
 
 void require_no_transaction(FunctionCallInfo fcinfo)
@@ -93,18 +147,30 @@ Datum outbox_drain(PG_FUNCTION_ARGS)
     pg::require_preload();
     pg::require_arguments(fcinfo, {"relay", "timeout"});
     relay::require_no_transaction(fcinfo);
-    const TimestampTz deadline = DatumGetTimestampTz(
-        DirectFunctionCall2(timestamptz_pl_interval, TimestampTzGetDatum(GetCurrentTimestamp()), PG_GETARG_DATUM(1)));
+    const TimestampTz deadline = relay::deadline_after(PG_GETARG_DATUM(1));
     char *relay = text_to_cstring(PG_GETARG_TEXT_PP(0));
-    SPI_connect_ext(SPI_OPT_NONATOMIC);
-    // Of one look; what SPI has given us holds more than that.
-    MemoryContextSwitchTo(AllocSetContextCreate(CurrentMemoryContext, "outbox drain", ALLOCSET_DEFAULT_SIZES));
+    relay::connect_for_commits();
     const relay::Left left = pg::entry([&] { return relay::wait_until_settled(relay, deadline); });
     if (left.events > 0)
         ereport(ERROR, errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
                 errmsg("relay \"%s\" has yet to settle %lld events that were committed before the call", relay,
                        static_cast<long long>(left.events)),
                 errdetail("Pending event types: %s.", left.types), errhint("Check the lane states in outbox.stats()."));
+    SPI_finish();
+    PG_RETURN_VOID();
+}
+
+Datum outbox_drain_destination(PG_FUNCTION_ARGS)
+{
+    using namespace outbox;
+    pg::require_preload();
+    pg::require_arguments(fcinfo, {"kind", "name", "timeout"});
+    relay::require_no_transaction(fcinfo);
+    const TimestampTz deadline = relay::deadline_after(PG_GETARG_DATUM(2));
+    const char *kind = text_to_cstring(PG_GETARG_TEXT_PP(0));
+    const char *name = text_to_cstring(PG_GETARG_TEXT_PP(1));
+    relay::connect_for_commits();
+    pg::entry([&] { relay::drain_destination(kind, name, deadline); });
     SPI_finish();
     PG_RETURN_VOID();
 }

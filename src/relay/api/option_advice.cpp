@@ -1,10 +1,18 @@
 #include "relay/api/option_advice.hpp"
 
 #include "base/json_text.hpp"
+#include "log/as_owner.hpp"
+#include "pg/catalog_version.hpp"
+#include "pg/encoding.hpp"
 #include "pg/guard.hpp"
 #include "pg/json_options.hpp"
+#include "pg/typed_query.hpp"
 #include "relay/message/options.hpp"
 #include "relay/store/parked_table.hpp"
+
+extern "C" {
+#include "utils/varlena.h"
+}
 
 namespace outbox::relay {
 
@@ -24,7 +32,7 @@ void check_list(const Option &option, std::string_view foreign_wildcards)
         std::ranges::replace_if(
             text, [&](char c) { return foreign_wildcards.find(c) != std::string_view::npos; }, '*');
         for (std::size_t begin = 0, end = 0; end != std::string::npos; begin = end + 1) {
-            end = text.find_first_of(",|", begin);
+            end = text.find_first_of(",|;", begin);
             meant.emplace_back(trimmed(std::string_view(text).substr(begin, end - begin)));
         }
     }
@@ -38,7 +46,69 @@ void check_list(const Option &option, std::string_view foreign_wildcards)
          "You probably mean \"" + option.key + "\": [" + array + "].");
 }
 
+// Those of the rules, and those that have a registered schema. Empty if there is no rule.
+std::vector<std::string> known_types()
+{
+    std::vector<std::string> types;
+    if (pg::has_catalog(pg::Catalog::v1_2))
+        log::as_owner([&] {
+            for (const auto &[type] : pg::select<std::string>(R"sql(
+                    SELECT event_type FROM outbox.rules, outbox.captured_types_of(target)
+                     UNION SELECT jsonb_object_keys(event_types) FROM outbox.schema_history WHERE EXISTS (TABLE outbox.rules)
+                     ORDER BY 1)sql"))
+                types.push_back(pg::utf8(type));
+        });
+    return types;
+}
+
+// Characters at the end of the type cost nothing if the pattern ends with a wildcard.
+int distance(const std::string &pattern, const std::string &type)
+{
+    const int length = static_cast<int>(pattern.size()) - (pattern.ends_with('*') ? 1 : 0);
+    const auto to_start = [&](int size) {
+        return varstr_levenshtein(pattern.data(), length, type.data(), size, 1, 1, 1, true);
+    };
+    const std::size_t last_dot = type.rfind('.');
+    const int whole = to_start(static_cast<int>(type.size()));
+    return pattern.ends_with('*') && last_dot != std::string::npos
+               ? std::min(whole, to_start(static_cast<int>(last_dot) + 1))
+               : whole;
+}
+
 } // namespace
+
+void notice_unmatched_types(const std::string &json)
+{
+    constexpr std::size_t longest_type = 255;
+    constexpr int most_notices = 3;
+    const std::vector<Option> options = pg::options_of_json(json);
+    const auto option = std::ranges::find(options, "event_types", &Option::key);
+    if (option == options.end() || option->json_type == "null")
+        return;
+    const std::vector<std::string> types = known_types();
+    int notices = 0;
+    for (const std::string &pattern : text_list(*option)) {
+        pg::call([] { CHECK_FOR_INTERRUPTS(); });
+        if (types.empty() || notices == most_notices || pattern.starts_with('!') || pattern.starts_with("outbox.") ||
+            pattern.size() > longest_type)
+            continue;
+        const PatternList list(option->key, {pattern});
+        if (std::ranges::any_of(types, [&](const std::string &type) { return list.passes(type); }))
+            continue;
+        const std::string shown = in_database(pattern);
+        const std::string nearest = in_database(std::ranges::min(types, {}, [&](const std::string &type) {
+            const std::string local = in_database(type);
+            return pg::call([&] { return distance(shown, local); });
+        }));
+        ++notices;
+        pg::call([&] {
+            ereport(NOTICE, errmsg("no rule makes events that match \"%s\"", shown.c_str()),
+                    errhint("The nearest type is \"%s\". Ignore this if the events come from outbox.emit(), an outbox "
+                            "table or a later rule.",
+                            nearest.c_str()));
+        });
+    }
+}
 
 void warn_of_likely_mistakes(const std::string &json, const std::string &exchange_type)
 {

@@ -99,14 +99,18 @@ std::int64_t redrive(const std::string &relay, const Id &id)
 std::int64_t discard(const std::string &relay, const Id &id, const pg::Value &reason, const pg::Value &older_than)
 {
     const std::string relay_id = begin_decision(relay);
-    const auto rows =
-        pg::query("WITH gone AS (DELETE FROM outbox.parked AS p WHERE relay_id = $1::integer"
-                  " AND CASE WHEN $2::bigint IS NULL THEN state = 'dead' ELSE id = $2::bigint END"
-                  " AND ($3::interval IS NULL OR since < clock_timestamp() - $3::interval)"
-                  " AND NOT " OUTBOX_AWAITED
-                  " RETURNING id, event_type), tally AS (" OUTBOX_TALLY("gone") ") SELECT count(*) FROM gone",
-                  {relay_id, text_of(id), older_than});
-    const std::int64_t count = std::stoll(*rows.front().front());
+    const auto rows = pg::query("WITH gone AS (DELETE FROM outbox.parked AS p WHERE relay_id = $1::integer"
+                                " AND CASE WHEN $2::bigint IS NULL THEN state = 'dead' ELSE id = $2::bigint END"
+                                " AND ($3::interval IS NULL OR since < clock_timestamp() - $3::interval)"
+                                " AND NOT " OUTBOX_AWAITED
+                                " RETURNING id, event_type), tally AS (" OUTBOX_TALLY("gone") ") SELECT id FROM gone",
+                                {relay_id, text_of(id), older_than});
+    std::vector<std::int64_t> ids;
+    ids.reserve(rows.size());
+    for (const pg::Row &row : rows)
+        ids.push_back(std::stoll(*row.front()));
+    record_discarded(std::stoi(relay_id), ids);
+    const std::int64_t count = std::ssize(ids);
     if (id && count == 0)
         refuse_unchanged(
             relay, relay_id, *id, "true", "is not parked or dead",

@@ -10,8 +10,10 @@
 #include "relay/api/option_advice.hpp"
 #include "relay/api/relay_change.hpp"
 #include "relay/store/relay_table.hpp"
+#include "worker/commit_actions.hpp"
 
 extern "C" {
+#include "access/xact.h"
 #include "mb/pg_wchar.h"
 #include "utils/fmgrprotos.h"
 }
@@ -83,6 +85,18 @@ void declare(RelayBroker broker, transport::Declarations &declarations)
     throw pg::Error(in_database(problem), ERRCODE_CONNECTION_FAILURE);
 }
 
+// The new queue may be the one that they wait for.
+void retry_unroutable(const std::string &relay)
+{
+    const std::string is_waiting = " WHERE relay_id = $1::integer AND state = 'parked' AND reason = 'unroutable'";
+    const std::string relay_id = std::to_string(find_relay(relay));
+    if (XactReadOnly || pg::query("SELECT FROM outbox.parked" + is_waiting + " LIMIT 1", {relay_id}).empty())
+        return;
+    lock_relay_and_parked(relay);
+    pg::query("UPDATE outbox.parked SET next_attempt_at = clock_timestamp()" + is_waiting, {relay_id});
+    pg::call([] { announce_relay_change_at_commit(); });
+}
+
 std::string declare_queue(const std::string &relay, const std::string &queue, const std::string &options)
 {
     require_object(options);
@@ -103,6 +117,7 @@ std::string declare_queue(const std::string &relay, const std::string &queue, co
                         "Set outbox_relay.amqp_url and reload, or give the relay a server.");
     broker->target.connection_name = "outbox_relay " + pg::utf8(relay);
     declare(std::move(*broker), declarations);
+    retry_unroutable(relay);
     return json_of(declarations);
 }
 

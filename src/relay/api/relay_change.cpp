@@ -169,6 +169,7 @@ std::string create_relay(const std::string &name, const std::string &options)
     const int lanes = parsed.lanes;
     kept = stored_form(kept, parsed);
     warn_of_likely_mistakes(kept);
+    notice_unmatched_types(kept);
     skip_restored_ids();
     const auto rows = pg::query("INSERT INTO outbox.relay (name, options, lanes, log_id)"
                                 " VALUES ($1, $2::jsonb, $3::smallint, $4::uuid) RETURNING relay_id",
@@ -195,6 +196,7 @@ std::string alter_relay(const std::string &name, const std::string &changes)
     std::string options = merge_options(old_options, changes);
     options = stored_form(options, require_valid_options(options));
     warn_of_likely_mistakes(changes);
+    notice_unmatched_types(changes);
     pg::query("UPDATE outbox.relay SET options = $2::jsonb WHERE relay_id = $1::int", {relay_id, options});
     if (name == default_relay)
         mark_default_relay_used();

@@ -2,6 +2,7 @@
 // views show apart: the event's state and its row in outbox.parked, its relay, and what the lane shows of itself.
 #include "log/event_id.hpp"
 #include "log/read/open_writer.hpp"
+#include "pg/catalog_version.hpp"
 #include "pg/compat.hpp"
 #include "pg/extension.hpp"
 #include "pg/query.hpp"
@@ -121,6 +122,20 @@ std::string waiting_detail(const std::string &id, const Relay &relay, const pg::
     return "event " + *before.front().front() + ", which is before it in its key";
 }
 
+// The state stays "processed", because programs written for version 1.0 know no other.
+pg::Value undelivered_detail(const Relay &relay, const std::string &id)
+{
+    if (!pg::has_catalog(pg::Catalog::v1_3))
+        return std::nullopt;
+    const auto rows = pg::query(R"sql(
+        SELECT concat('it was ', u.state, ' at webhook "' || w.name || '"')
+          FROM outbox.relay AS r, outbox.undelivered_at($2::bigint) AS u LEFT JOIN outbox.webhook AS w ON w.webhook_id = u.destination_id
+         WHERE r.relay_id = $1::integer AND (u.destination_id = r.relay_id OR outbox.relay_kind(r.options) = 'webhooks' AND w.name IS NOT NULL)
+         ORDER BY w.name LIMIT 1)sql",
+                                {std::to_string(relay.relay_id), id});
+    return rows.empty() ? std::nullopt : rows.front().front();
+}
+
 Trace trace_for(const Relay &relay, const std::string &id)
 {
     const auto rows = pg::query(standing, {id, std::to_string(relay.relay_id)});
@@ -143,6 +158,8 @@ Trace trace_for(const Relay &relay, const std::string &id)
         trace.detail = parked_detail(row);
     } else if (trace.state != "processed") {
         trace.detail = waiting_detail(id, relay, row);
+    } else if (pg::Value undelivered = undelivered_detail(relay, id)) {
+        trace.detail = std::move(undelivered);
     } else if (!parse_options(load_options(relay.relay_id)).transform.function.empty()) {
         trace.detail = "it was delivered, or the relay's transform has skipped it";
     } else {

@@ -1,7 +1,9 @@
 #include "relay/api/webhook_change.hpp"
 
+#include "base/typed_text.hpp"
 #include "log/as_owner.hpp"
 #include "log/write/append.hpp"
+#include "pg/encoding.hpp"
 #include "pg/modules.hpp"
 #include "pg/settings.hpp"
 #include "pg/typed_query.hpp"
@@ -87,6 +89,9 @@ void check_webhook(const std::string &name, const std::string &url, const std::s
     webhook::options_of(options);
     warn_of_likely_mistakes(options);
     const std::string host = webhook::host_of_url(url);
+    if (const std::string typed = pg::utf8(url); has_invisible_character(typed) || contains_any(typed, {"${", "{{"}))
+        pg::warn("the URL of webhook \"" + name + "\" is probably not what you meant",
+                 hint_with_cause(typed, "Correct it with outbox.alter_webhook()."));
     if (!transport::AddressPolicy::parse(pg::settings::webhook_allowed_networks)->permits(host))
         pg::warn("requests to " + host + " will be refused, because the address is not public",
                  "If you trust it, add it to outbox_relay.webhook_allowed_networks.");
@@ -117,6 +122,7 @@ std::string create_webhook(const std::string &name, const std::string &url, cons
     std::string kept = pg::select_value("SELECT $1::jsonb - 'secret'", {options});
     check_webhook(name, trimmed_url, kept);
     warn_of_uppercase_uuid(kept);
+    notice_unmatched_types(kept);
     kept = stored_form(kept);
     std::string result;
     log::as_owner([&] {
@@ -151,6 +157,7 @@ std::string alter_webhook(const std::string &name, const std::string &changes)
     std::string options =
         pg::select_value("SELECT $1::jsonb - '{url, secret, overlap}'::text[]", {merge_options(old_options, changes)});
     check_webhook(name, url, options);
+    notice_unmatched_types(changes);
     options = stored_form(options);
     if (pg::select_value<bool>(R"sql(
             SELECT ($1::jsonb ->> 'workspace_id', $1::jsonb ->> 'project_id')

@@ -268,6 +268,13 @@ std::optional<EventId> read_parked(int relay_id, const std::vector<EventId> &ids
     return result.limited ? std::optional(result.last) : std::nullopt;
 }
 
+std::optional<EventId> read_from_log(const std::vector<EventId> &ids, std::size_t bytes,
+                                     const std::function<void(const log::EventView &)> &sink)
+{
+    const log::StreamResult result = read(&log_rows, 1, ids, bytes, sink);
+    return result.limited ? std::optional(result.last) : std::nullopt;
+}
+
 bool read_from_log(EventId id, const std::function<void(const log::EventView &)> &sink)
 {
     return read(&log_rows, 1, {id}, 1, sink).shown > 0;

@@ -1,5 +1,6 @@
 #include "relay/store/relay_table.hpp"
 
+#include "log/as_owner.hpp"
 #include "pg/catalog_version.hpp"
 #include "pg/settings.hpp"
 #include "pg/typed_query.hpp"
@@ -79,12 +80,29 @@ bool awaits_default_relay()
                 .empty();
 }
 
+std::string hint_for_missing_relay(const std::string &name)
+{
+    std::vector<pg::Row> others;
+    if (pg::has_catalog(pg::Catalog::v1_3))
+        log::as_owner([&] {
+            others = pg::query("SELECT 'webhook' FROM outbox.webhook WHERE name = $1"
+                               " UNION ALL SELECT 'inbox' FROM outbox.inbox WHERE name = $1"
+                               " UNION ALL SELECT 'pull' FROM outbox.pull WHERE target::text = $1",
+                               {name});
+        });
+    if (others.empty())
+        return "outbox.relay lists the relays.";
+    return "Its kind is '" + *others.front().front() +
+           "'. Pass that and the name to outbox.pause_destination(), resume_destination(), retry_now(), skip_event(), "
+           "resend() or drain_destination().";
+}
+
 int find_relay_by(const std::string &query, const std::string &name)
 {
     const auto rows = pg::query(query, {name});
     if (rows.empty())
         throw pg::Error("relay \"" + name + "\" does not exist", ERRCODE_UNDEFINED_OBJECT,
-                        "outbox.relay lists the relays.");
+                        hint_for_missing_relay(name));
     return std::stoi(*rows.front().front());
 }
 
@@ -126,14 +144,12 @@ std::vector<Relay> load_supervised()
     std::ranges::move(load_inboxes(), std::back_inserter(relays));
     if (!pg::has_catalog(pg::Catalog::v1_2))
         return relays;
-    for (const auto &[id, name, at_home] : pg::select<int, std::string, std::optional<bool>>(
-             "SELECT pull_id, target::text::name, log_id = (SELECT log_id FROM outbox.installation) FROM outbox.pull"))
-        relays.push_back({.relay_id = id,
-                          .name = name,
-                          .at_home = at_home.value_or(false),
-                          .lanes = 1,
-                          .wanted_lanes = 1,
-                          .kind = LaneKind::pull});
+    // to_jsonb() reads the columns of version 1.3 where they exist.
+    for (const pg::Row &row : pg::query(R"sql(
+            SELECT pull_id, target::text::name, log_id = (SELECT log_id FROM outbox.installation), 1, 1, NULL,
+                   pull ->> 'paused_at', pull ->> 'paused_by', pull ->> 'pause_reason', NULL, NULL, NULL, false
+              FROM outbox.pull AS p, to_jsonb(p) AS pull)sql"))
+        relays.emplace_back(relay_of(row)).kind = LaneKind::pull;
     return relays;
 }
 

@@ -37,6 +37,7 @@ SELECT event_type, count(*)
          WHERE pg_visible_in_snapshot(e.xid, $2::pg_snapshot)
            AND l.lane = outbox.lane_of($1::integer, e.id, e.event_type, e.entity_type, e.entity_id, e.ordering_key,
                                        e.initiator_type)
+           AND coalesce(e.headers ->> 'outbox-to-relay' = $1::integer::text, true)
            AND outbox.state_of($1::integer, l.lane::smallint, e.id, e.xid) <> 'processed'
          LIMIT $3::integer) AS e
  GROUP BY event_type

@@ -99,18 +99,17 @@ def test_every_kind_is_listed_resent_and_discarded_in_the_same_way(stage, receiv
     assert f'1 events of {kind} "{failing.name}" were discarded by oncall' in pg.log_text() and "a test" in pg.log_text()
     assert wait_dead(pg, 1) == [third]
 
-    suffix = "" if kind == "relay" else f"_{kind}"
-    pg.execute(f"SELECT outbox.pause{suffix}(%s)", (failing.name,))
-    assert roles.warnings(pg, "oncall", "SELECT outbox.resend(%s, %s)", (kind, failing.name)) == [
-        f'{kind} "{failing.name}" is paused, so the events wait']
+    failing.call("pause_destination")
+    paused = f'{kind} "{failing.name}" is paused, so the events wait'
+    assert roles.warnings(pg, "oncall", "SELECT outbox.resend(%s, %s)", (kind, failing.name)) == [paused]
     failing.wait_counts(1, 0, 1)
     wait_until(lambda: ask(pg, "SELECT kind FROM outbox.destinations WHERE state = 'paused' AND oldest_pending < now()")
                == [(kind,)])
     for function in ("resend", "discard_dead"):       # neither touches an event that is not dead
         assert roles.warnings(pg, "oncall", f"SELECT outbox.{function}(%s, %s, %s)", (kind, failing.name, third)) == [
-            f'{kind} "{failing.name}" has no matching dead letter for event {third}']
+            f'{kind} "{failing.name}" has no matching dead letter for event {third}', *[paused] * (function == "resend")]
         assert failing.call(function, *([None, None, "0"] if function == "discard_dead" else [])) == 0
-    pg.execute(f"SELECT outbox.resume{suffix}(%s)", (failing.name,))
+    failing.call("resume_destination")
     failing.wait_counts(0, 0, 2)
     assert failing.arrived() == [2, 3]
 
@@ -137,7 +136,7 @@ def test_an_old_delivery_is_not_late_when_it_is_resent(pg, receiver):
     assert ask(pg, "SELECT problem FROM outbox.problems()") == []
 
 
-def test_the_dead_parts_of_a_transformed_event_are_resent_unchanged(pg, receiver):
+def test_the_dead_parts_of_a_transformed_event_are_resent_with_their_ids(pg, receiver):
     pg.execute(transforms.SCHEMA)
     receiver.answer = lambda request: 200 if request.json["part"] == 2 else 400
     create_webhook(pg, receiver, "a", retry_schedule=[1], **transforms.PARTS)
@@ -145,10 +144,11 @@ def test_the_dead_parts_of_a_transformed_event_are_resent_unchanged(pg, receiver
     event_id = pg.value("SELECT event_id::text FROM outbox.event")
     assert wait_dead(pg, 2) == [event_id] * 2
     assert ask(pg, "SELECT name, state FROM outbox.trace_event(%s)", event_id) == [("a", "dead")]
-    refused = {request.json["part"]: (request.headers["webhook-id"], request.body) for request in receiver.requests}
+    refused = {request.json["part"]: request.headers["webhook-id"] for request in receiver.requests}
     receiver.answer = lambda request: 200
     assert ask(pg, "SELECT outbox.resend(kind, name, event_id) FROM outbox.dead_letters") == [(2,), (0,)]
-    assert [(request.headers["webhook-id"], request.body) for request in receiver.wait(3)[1:]] == [refused[1], refused[3]]
+    assert [(request.json["part"], request.headers["webhook-id"]) for request in receiver.wait(3)[1:]] == [
+        (1, refused[1]), (3, refused[3])]
 
 
 def test_an_event_whose_transform_failed_is_transformed_when_it_is_resent(pg, receiver):
@@ -268,10 +268,9 @@ def test_an_event_that_only_gets_429_stays_pending_and_is_reported(pg, receiver)
     assert ("failing", "webhook behind") in ask(pg, "SELECT severity, problem FROM outbox.problems('2 seconds')")
 
 
-def test_resending_leaves_a_webhook_room_for_new_events(pg, receiver):
+def test_resending_makes_a_webhook_drop_no_new_events(pg, receiver):
     kill_deliveries(pg, receiver, 2, max_backlog=2)
     pg.execute("SELECT outbox.pause_webhook('a')")
-    assert [call(pg, "resend('webhook', 'a')") for _ in range(2)] == [1, 0]
-    assert "has further dead letters" in pg.log_text()
+    assert [call(pg, "resend('webhook', 'a')") for _ in range(2)] == [2, 0]
     emit(pg, 1, first=3)
-    wait_webhook(pg, "a", "(backlog, dead, dropped) = (2, 1, 0)")
+    wait_webhook(pg, "a", "(backlog, deferred, dead, dropped) = (3, 1, 0, 0)")

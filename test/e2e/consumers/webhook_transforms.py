@@ -70,10 +70,11 @@ def test_a_rejected_part_keeps_its_bytes_and_dies_alone(pg, receiver):
     wait_webhook(pg, "a", "(delivered, dead, backlog) = (2, 1, 0)")
     for request in receiver.requests[:2]:     # the ID of the event, and that of the part
         assert pg.value("SELECT state FROM outbox.trace(%s)", (request.headers["webhook-id"],)) == "dead"
+    assert len(receiver.requests) == 4 and len({request.body for request in receiver.requests}) == 3
     receiver.answer = lambda request: 200
     pg.execute("SELECT outbox.redrive_webhook('a')")
     assert [body["part"] for body in bodies(receiver.wait(3))] == [1, 3, 2]
-    assert len({(request.headers["webhook-id"], request.body) for request in receiver.requests}) == 3
+    assert len({request.headers["webhook-id"] for request in receiver.requests}) == 3
 
 
 def test_an_error_delays_only_the_rest_of_its_key_and_monitoring_does_not_quote_it(pg, receiver):

@@ -111,7 +111,7 @@ def test_a_hanging_endpoint_holds_back_neither_others_nor_the_log_and_its_backlo
         emit(pg, 100, 30)
         assert first_arrivals(receiver.wait(3000)) == in_order(100, 30)
         pg.execute("CALL outbox.drain('outbox.webhooks')")
-        wait_webhook(pg, "slow", "(backlog, dropped, failed) = (2500, 500, 0)")
+        wait_webhook(pg, "slow", "(backlog, deferred, dropped, failed) = (3000, 500, 0, 0)")
     wait_until(lambda: pg.value("SELECT count(*) FROM outbox.webhook_delivery") == 0)
 
 

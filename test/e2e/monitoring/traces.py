@@ -44,7 +44,7 @@ def test_one_call_shows_the_events_of_a_row_at_every_destination(stage, receiver
     wait_until(lambda: ask(pg, "SELECT event_type, kind, name, state FROM outbox.trace_row('issues', '7')") == expected)
     assert ask(pg, "SELECT DISTINCT detail FROM outbox.trace_row('issues', '7') WHERE state IN ('dead', 'parked') ORDER BY 1") == [
         ("a call of outbox.resend() or outbox.discard_dead()",),
-        ("a call of outbox.resume_webhook(), because the webhook is paused",)]
+        ("a call of outbox.resume_destination(), because the webhook is paused",)]
 
 
 @pytest.mark.parametrize("columns, row, other, key", [
@@ -104,11 +104,9 @@ def test_an_event_that_no_webhook_got_does_not_look_delivered(pg, receiver):
 
     create_webhook(pg, receiver, "a", max_backlog=1)
     pg.execute("SELECT outbox.pause_webhook('a')")
-    _, dropped = (pg.value("SELECT outbox.emit('t', '{}')") for _ in range(2))
-    wait_webhook(pg, "a", "dropped = 1")
-    pg.execute("SELECT outbox.resume_webhook('a')")
-    wait_webhook(pg, "a", "delivered = 1 AND dropped_at IS NULL")
-    assert trace(dropped) == [("webhook", "processed", "the webhook has dropped events, and this may be one of them")]
+    _, deferred = (pg.value("SELECT outbox.emit('t', '{}')") for _ in range(2))
+    wait_webhook(pg, "a", "deferred = 1")
+    assert trace(deferred) == [("webhook", "parked", "room in the backlog of the webhook, which is paused")]
 
     pg.execute("SELECT outbox.pause('outbox.webhooks')")
     skipped = pg.value("SELECT outbox.emit('t', '{}')")

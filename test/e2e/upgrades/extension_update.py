@@ -53,9 +53,10 @@ def test_an_update_beside_writers_and_the_relay_loses_and_repeats_nothing_and_ol
     assert written.unknown == 0 and stage.lane_pid() == lane
 
 
-def test_tracked_writes_go_on_while_the_update_waits_for_a_vacuum(make_server):
+@pytest.mark.parametrize("old, new", [("1.1", "1.2"), ("1.2", "1.3")])
+def test_tracked_writes_go_on_while_the_update_waits_for_a_vacuum(make_server, old, new):
     pg = make_server(autovacuum="off").start()
-    pg.execute("CREATE EXTENSION outbox_relay VERSION '1.1'; CREATE TABLE t (id int PRIMARY KEY); SELECT outbox.track('t')")
+    pg.execute(f"CREATE EXTENSION outbox_relay VERSION '{old}'; CREATE TABLE t (id int PRIMARY KEY); SELECT outbox.track('t')")
     with ThreadPoolExecutor() as pool, pg.connect() as vacuum, pg.connect() as updater:
         tables = vacuum.execute("""SELECT oid, oid::regclass::text FROM pg_class
                                     WHERE relnamespace = 'outbox'::regnamespace AND relkind = 'r' AND NOT relispartition""")
@@ -63,7 +64,7 @@ def test_tracked_writes_go_on_while_the_update_waits_for_a_vacuum(make_server):
         waited_for = []
         for oid, table in tables.fetchall():
             vacuum.execute(f"BEGIN; LOCK {table} IN SHARE UPDATE EXCLUSIVE MODE")
-            updating = pool.submit(updater.execute, "BEGIN; ALTER EXTENSION outbox_relay UPDATE; ROLLBACK")
+            updating = pool.submit(updater.execute, f"BEGIN; ALTER EXTENSION outbox_relay UPDATE TO '{new}'; ROLLBACK")
             try:
                 wait_until(lambda: updating.done() or pg.execute(f"{locks} AND relation = {oid} AND NOT granted"), 30)
                 if not updating.done():

@@ -26,8 +26,8 @@ STORED = ("SELECT jsonb_strip_nulls(to_jsonb(w)) FROM outbox.webhook AS w ORDER 
           "SELECT name, state, backlog, dead FROM outbox.webhooks ORDER BY 1",
           "SELECT webhook_id, id, message_id, dead, body FROM outbox.webhook_delivery ORDER BY 1, 2",
           "SELECT * FROM outbox.inbox",
-          "SELECT * FROM outbox.inbox_seen ORDER BY message_id",
-          "SELECT * FROM outbox.inbox_parked",
+          "SELECT seen_at, inbox_id, message_id FROM outbox.inbox_seen ORDER BY message_id",
+          "SELECT to_jsonb(p) - 'skipped' FROM outbox.inbox_parked AS p",
           "SELECT to_jsonb(h) FROM outbox.schema_history AS h ORDER BY name, version",
           "SELECT job_id, options, state, total FROM outbox.job",
           "SELECT * FROM outbox.problems() ORDER BY 1, 2, 3")

@@ -8,7 +8,7 @@ from typing import Any
 
 NOTHING = "–"
 TONES = {"good": {"ok", "active", "idle", "relaying", "processed", "done"},
-         "bad": {"failing", "disabled", "dead", "failed"},
+         "bad": {"failing", "disabled", "dead", "failed", "discarded", "dropped"},
          "quiet": {"unused", "left out", "cancelled", "gone", "unknown", "running"}}
 JSON_TOKEN = re.compile(r'''"(?:[^"\\]|\\.)*"|\{\s*\}|\[\s*\]|[][{},:]|[^][{},:"\s]+''')
 MAX_INDENT = 20
