@@ -9,7 +9,7 @@ import pytest
 from harness import handlers, jobs, processes, replicas, sources
 from harness.consumer import read_queue
 from harness.pages import DOCS, blocks, section
-from harness.receiver import create_webhook
+from harness.receiver import create_webhook, wait_webhook
 from harness.waiting import wait_until
 
 
@@ -197,6 +197,23 @@ def webhook_gone(stage):
 
 
 @contextmanager
+def webhook_loses_events(stage):
+    with webhook_gone(stage):
+        wait_webhook(stage.pg, "a", "deferred = 1")
+        stage.pg.set(outbox_relay__retention="1s")
+        yield
+
+
+@contextmanager
+def webhook_far_behind(stage):
+    create_webhook(stage.pg, stage.receiver, "a", max_backlog=1, event_types="t")
+    stage.pg.execute("SELECT outbox.pause_webhook('a')")
+    handlers.emit(stage.pg, 2)
+    stage.pg.set(outbox_relay__retention="6s")
+    yield
+
+
+@contextmanager
 def webhooks_restored(stage):
     create_webhook(stage.pg, stage.receiver, "a")
     create_webhook(stage.pg, stage.receiver, "unpaid")
@@ -297,7 +314,8 @@ CASES = {
     "webhook backlog high": (webhook_paused, LOOPBACK),
     "job failed": (job_failed, {}),
     "webhooks restored": (webhooks_restored, LOOPBACK),
-    "webhook overflow": (webhook_gone, LOOPBACK),
+    "webhook events soon lost": (webhook_far_behind, LOOPBACK),
+    "webhook overflow": (webhook_loses_events, LOOPBACK),
     "paused": (paused, {}),
     "capture failures": (capture_failures, {}),
     "archive fails": (archive_fails, {"outbox_relay__retention": "1s"}),

@@ -1,0 +1,182 @@
+"""Pausing, resuming, retrying, skipping and draining any destination, by an operator who has only EXECUTE."""
+
+import psycopg
+import pytest
+
+from harness import handlers, jobs, roles, sources, transforms
+from harness.handlers import emit
+from harness.receiver import create_webhook, wait_webhook
+from harness.subjects import SUBJECTS
+from harness.waiting import wait_until
+
+
+@pytest.fixture
+def pg(brokerless):
+    return roles.with_operator(brokerless)
+
+
+def messages(pg, sql, role="oncall"):
+    """The notices and warnings of a statement, each with its hint."""
+    found = []
+    with pg.connect(user=role) as session:
+        session.add_notice_handler(lambda notice: found.append(f"{notice.message_primary}. {notice.message_hint or ''}"))
+        session.execute(sql)
+    return "\n".join(found)
+
+
+@pytest.mark.server(outbox_relay__webhook_allowed_networks="127.0.0.1")
+@pytest.mark.parametrize("kind", SUBJECTS)
+def test_every_kind_is_paused_retried_and_skipped_in_the_same_way(stage, receiver, kind):
+    subject = SUBJECTS[kind](stage, receiver)
+    pg = subject.pg
+    assert "was not paused" in messages(pg, f"SELECT outbox.resume_destination('{kind}', 'a')")
+    assert "no event that waits" in messages(pg, f"SELECT outbox.retry_now('{kind}', 'a')")
+    subject.call("pause_destination", "a test")
+    wait_until(lambda: subject.row("state") == ("paused",))
+    assert "was already paused" in messages(pg, f"SELECT outbox.pause_destination('{kind}', 'a')")
+    subject.call("resume_destination")
+
+    subject.fail()
+    blocker, _ = subject.emit(1), subject.emit(2)
+    wait_until(lambda: subject.trace(blocker, "attempts > 0"))
+    assert subject.call("skip_event", blocker, "a test") is True
+    wait_until(lambda: subject.row("dead") == (1,))
+    assert "has no pending event" in messages(pg, f"SELECT outbox.skip_event('{kind}', 'a', '{blocker}')")
+    subject.repair()
+    wait_until(lambda: subject.call("retry_now") is not None and subject.arrived() == [2], interval=0.5)
+
+    assert subject.call("resend") == 0
+    assert subject.call("resend", blocker) == 1
+    wait_until(lambda: subject.arrived() == [2, 1])
+
+
+def test_retrying_now_does_not_wait_for_the_schedule(pg, receiver):
+    receiver.answer = lambda request: 500
+    create_webhook(pg, receiver, "a", retry_schedule=[3600])
+    emit(pg, 1, 2)
+    wait_webhook(pg, "a", "failed = 1")
+    with pytest.raises(psycopg.errors.ObjectNotInPrerequisiteState, match='webhook "a" still has pending events'):
+        roles.run(pg, "oncall", "CALL outbox.drain_destination('webhook', 'a', '0.3 s')")
+    receiver.answer = lambda request: 200
+    assert roles.run(pg, "oncall", "SELECT outbox.retry_now('webhook', 'a')") == [(1,)]
+    roles.run(pg, "oncall", "CALL outbox.drain_destination('webhook', 'a')")
+    assert len(receiver.accepted()) == 2
+
+
+def test_a_pull_is_paused_and_resumed(pg, make_server):
+    source = sources.open_source(make_server())
+    sources.prepare(pg, source)
+    sources.adopt(pg)
+    sources.wait_pull(pg, "pid IS NOT NULL")
+    roles.run(pg, "oncall", "SELECT outbox.pause_destination('pull', 'remote.outbox', 'a test')")
+    wait_until(lambda: not pg.pids("outbox_relay pull"))
+    sources.insert(source, 3)
+    assert pg.execute("SELECT state, detail FROM outbox.destinations") == [("paused", "paused by oncall: a test")]
+    assert sources.problems(pg) == {"pull paused": "degraded"}
+    assert "is paused" in messages(pg, "SELECT outbox.retry_now('pull', 'remote.outbox')")
+    assert sources.pending(source) == 3
+    roles.run(pg, "oncall", "SELECT outbox.resume_destination('pull', 'remote.outbox')")
+    sources.wait_drained(source)
+
+
+def test_bad_calls_name_the_right_one(pg, receiver):
+    create_webhook(pg, receiver, "a")
+    hints = {**dict.fromkeys(("SELECT outbox.pause('a')", "SELECT outbox.resume('a')", "SELECT outbox.retry('a')",
+                              "CALL outbox.drain('a')"), "Its kind is 'webhook'"),
+             "SELECT outbox.pause_destination('hook', 'a')": "webhook",
+             "SELECT outbox.retry_now('relay', 'a')": "outbox.",
+             "SELECT outbox.skip_event('webhook', 'a', NULL)": "trace_row",
+             "CALL outbox.drain_destination('webhook', 'b')": "outbox.webhooks",
+             "CALL outbox.drain_destination('inbox', 'a')": "relay or webhook"}
+    for statement, hint in hints.items():
+        with pytest.raises(psycopg.Error) as raised:
+            pg.execute(statement)
+        assert hint in raised.value.diag.message_hint, statement
+
+
+def test_resending_to_a_disabled_webhook_says_to_resume_it(pg, receiver):
+    receiver.answer = lambda request: 410
+    create_webhook(pg, receiver, "a", event_types="t")
+    emit(pg, 1)
+    wait_webhook(pg, "a", "state = 'disabled'")
+    assert "outbox.resume_destination('webhook', 'a')" in messages(pg, "SELECT outbox.resend('webhook', 'a')")
+
+
+@pytest.mark.parametrize("call", ["resend('webhook', 'a')", "redrive_webhook('a')"])
+def test_a_dead_event_is_transformed_again_but_a_retry_keeps_its_bytes(pg, receiver, call):
+    pg.execute(transforms.SCHEMA)
+    receiver.answer = lambda request: 400
+    create_webhook(pg, receiver, "a", retry_schedule=[1], **transforms.PARTS)
+    emit(pg, 1)
+    wait_webhook(pg, "a", "dead = 1")
+    assert len(receiver.requests) > 1 and len({request.body for request in receiver.requests}) == 1
+    pg.execute("CREATE OR REPLACE FUNCTION app.parts(event jsonb, destination text) RETURNS SETOF jsonb LANGUAGE sql"
+               " AS $$ SELECT jsonb_build_object('fixed', event -> 'payload') $$")
+    receiver.answer = lambda request: 200
+    pg.execute(f"SELECT outbox.{call}")
+    resent, = receiver.wait(1)
+    assert resent.json == {"fixed": {"n": 1}}
+    assert resent.headers["webhook-id"] == receiver.requests[0].headers["webhook-id"]
+
+
+def test_resending_one_result_of_a_transform_repeats_no_other(pg, receiver):
+    pg.execute(transforms.SCHEMA)
+    receiver.answer = lambda request: 400 if request.json["part"] == 2 else 200
+    create_webhook(pg, receiver, "a", retry_schedule=[1], **transforms.PARTS)
+    emit(pg, 1, first=3)
+    wait_webhook(pg, "a", "(delivered, dead) = (2, 1)")
+    receiver.answer = lambda request: 200
+    pg.execute("SELECT outbox.resend('webhook', 'a')")
+    pg.execute("CALL outbox.drain_destination('webhook', 'a')")
+    assert [request.json["part"] for request in receiver.accepted()] == [1, 3, 2]
+
+
+def test_a_fixed_transform_may_make_more_results(pg, receiver):
+    pg.execute(transforms.SCHEMA)
+    receiver.answer = lambda request: 400 if request.json["part"] == 2 else 200
+    create_webhook(pg, receiver, "a", retry_schedule=[1], **transforms.PARTS)
+    emit(pg, 1, first=2)
+    wait_webhook(pg, "a", "(delivered, dead) = (1, 1)")
+    pg.execute("CREATE OR REPLACE FUNCTION app.parts(event jsonb, destination text) RETURNS SETOF jsonb LANGUAGE sql"
+               " AS $$ SELECT jsonb_build_object('part', generate_series(11, 14)) $$")
+    pg.execute("SELECT outbox.resend('webhook', 'a')")
+    pg.execute("CALL outbox.drain_destination('webhook', 'a')")
+    assert [request.json["part"] for request in receiver.accepted()] == [1, 12, 13, 14]
+    assert len({request.headers["webhook-id"] for request in receiver.accepted()}) == 4
+
+
+def test_a_backfill_is_not_in_the_backlog_of_another_relay(with_roles):
+    pg = with_roles
+    pg.execute("""SELECT outbox.create_relay('other', '{"handler": "public.ignore"}'), outbox.pause('other');
+                  CREATE TABLE t AS SELECT generate_series(1, 500) AS id; ALTER TABLE t ADD PRIMARY KEY (id);
+                  SELECT outbox.track('t')""")
+    jobs.wait(pg, pg.value("""SELECT outbox.backfill('t', '{"relay": "sink"}')"""))
+    pg.execute("INSERT INTO t VALUES (0)")
+    assert pg.value("SELECT backlog FROM outbox.destinations WHERE name = 'other'") == 1
+
+
+@pytest.mark.server(bound=False)
+def test_declaring_a_queue_retries_unroutable_events(stage):
+    stage.broker.delete(queues=[stage.queue])
+    emit(stage.pg, 1)
+    wait_until(lambda: stage.pg.value("SELECT count(*) FROM outbox.parked"))
+    stage.pause()
+    stage.pg.execute("UPDATE outbox.parked SET next_attempt_at = now() + '1 hour'; SELECT outbox.resume('default')")
+    try:
+        stage.pg.execute("SELECT outbox.declare_queue('default', 'late')")
+        wait_until(lambda: stage.broker.depth("late") == 1, 30)
+    finally:
+        stage.broker.delete(queues=["late", "late.dlq"])
+
+
+def test_a_filter_that_matches_no_rule_gets_a_notice_with_the_nearest_type(pg, receiver):
+    def filter_by(types):
+        return messages(pg, f"""SELECT outbox.alter_webhook('a', '{{"event_types": {types}}}')""", "postgres")
+
+    pg.execute("CREATE TABLE issues (id int PRIMARY KEY); CREATE TABLE projects (id int PRIMARY KEY);"
+               " SELECT outbox.track('issues'), outbox.track('projects')")
+    create_webhook(pg, receiver, "a")
+    assert 'match "issue.*". The nearest type is "issues.created"' in filter_by('"issue.*"')
+    assert '"projects.deleted"' in filter_by('["issues.*", "project.deleted"]')
+    assert filter_by('["issues.*", "!other.*", "outbox.webhook.disabled"]') == ""
+    assert "nearest" in messages(pg, """SELECT outbox.create_relay('r', '{"event_types": "issue.*"}')""", "postgres")
