@@ -13,26 +13,26 @@ namespace outbox::pull {
 
 class PollSchedule {
   public:
-    using milliseconds = std::chrono::milliseconds;
-    static constexpr milliseconds shortest_pause{10};
-    static constexpr milliseconds default_longest_pause{250};
+    using Milliseconds = std::chrono::milliseconds;
+    static constexpr Milliseconds shortest_pause{10};
+    static constexpr Milliseconds default_longest_pause{250};
 
     void note_search(std::chrono::microseconds time) { searches_[count_++ % searches_.size()] = time; }
 
-    static milliseconds pause_after(std::chrono::nanoseconds idle_time, milliseconds longest)
+    static Milliseconds pause_after(std::chrono::nanoseconds idle_time, Milliseconds longest)
     {
-        return std::clamp(std::chrono::floor<milliseconds>(idle_time) / 4, shortest_pause, longest);
+        return std::clamp(std::chrono::floor<Milliseconds>(idle_time) / 4, shortest_pause, longest);
     }
 
     // Only the fastest of the last searches counts, because one may have waited for a lock.
-    milliseconds pause_for_cost() const
+    Milliseconds pause_for_cost() const
     {
         const std::chrono::microseconds search = std::ranges::min(searches_);
-        return search < ordinary_search ? milliseconds(0) : std::chrono::ceil<milliseconds>(search * pause_per_search);
+        return search < ordinary_search ? Milliseconds(0) : std::chrono::ceil<Milliseconds>(search * pause_per_search);
     }
 
   private:
-    static constexpr milliseconds ordinary_search{5}; // 2% of the default pause
+    static constexpr Milliseconds ordinary_search{5}; // 2% of the default pause
     static constexpr int pause_per_search = 40;
 
     std::array<std::chrono::microseconds, 3> searches_{};

@@ -57,7 +57,7 @@ def test_delivered_filtered_failing_waiting_dead_and_discarded(stage, receiver, 
     subject.call("resend", failing)
     subject.call("discard_dead", waiting)
     agree(subject, {delivered: "processed", failing: "processed", waiting: "discarded"}, [1, 2])
-    assert subject.pg.execute("SELECT count(*) FROM outbox.trace_entity('thing', '1') WHERE name = 'a' AND state = 'discarded'") == [(1,)]
+    assert subject.pg.value("SELECT count(*) FROM outbox.trace_entity('thing', '1') WHERE (name, state) = ('a', 'discarded')") == 1
     if kind != "inbox":
         relay = "a" if kind == "relay" else "outbox.webhooks"
         (state, detail), = subject.pg.execute("SELECT state, detail FROM outbox.trace(%s::uuid) WHERE relay = %s", (waiting, relay))

@@ -3,7 +3,7 @@
 import psycopg
 import pytest
 
-from harness import handlers, jobs, roles, sources, transforms
+from harness import jobs, roles, sources, transforms
 from harness.handlers import emit
 from harness.receiver import create_webhook, wait_webhook
 from harness.subjects import SUBJECTS
