@@ -1,6 +1,26 @@
 
 -- Following an event, an entity or a row to all destinations.
 
+CREATE OR REPLACE FUNCTION outbox.note_filter_change() RETURNS trigger
+    LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    IF EXISTS (SELECT FROM unnest('{entities, event_types, initiator_types, workspace_id, project_id}'::text[]) AS key
+                WHERE new.options -> key IS DISTINCT FROM old.options -> key) THEN
+        new.filter_changed_at := clock_timestamp();
+    END IF;
+    RETURN new;
+END
+$$;
+COMMENT ON FUNCTION outbox.note_filter_change IS 'Internal. Sets filter_changed_at of a relay or webhook, for traces.';
+
+-- Neither a delivered nor a filtered event leaves a record, so only the current filter can tell them apart.
+CREATE OR REPLACE FUNCTION outbox.filter_caveat(state text, id bigint, filter_changed_at timestamptz) RETURNS text
+    LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+    SELECT 'the filter has changed since this event, so it may have been delivered or left out'
+     WHERE state IN ('processed', 'left out') AND to_timestamp(id / 1000000.0) < filter_changed_at
+$$;
+COMMENT ON FUNCTION outbox.filter_caveat IS 'Internal. Returns the detail of a trace whose state follows from a newer filter, or else null.';
+
 -- A webhook records only the events that it has not delivered. Any other event that it subscribes to is therefore as far
 -- as the relay for webhooks has got with it, which the caller passes as `queuing`.
 CREATE OR REPLACE FUNCTION outbox.trace_webhooks(event_id uuid, id bigint, queuing text, queuing_detail text)
@@ -38,7 +58,8 @@ CREATE OR REPLACE FUNCTION outbox.trace_webhooks(event_id uuid, id bigint, queui
       FROM unfinished AS d JOIN outbox.webhooks AS w USING (webhook_id)
     UNION ALL
     SELECT w.name, CASE WHEN NOT passes THEN 'left out' ELSE $3 END, NULL,
-           CASE WHEN NOT passes THEN 'the webhook''s filter does not let it through'
+           CASE WHEN caveat IS NOT NULL THEN caveat
+                WHEN NOT passes THEN 'the webhook''s filter does not let it through'
                 WHEN $3 <> 'processed' THEN $4
                 -- Versions before 1.3 did not record which.
                 WHEN w.dropped_at >= e.created_at AND NOT EXISTS (SELECT FROM outbox.undelivered WHERE destination_id = w.webhook_id)
@@ -49,6 +70,7 @@ CREATE OR REPLACE FUNCTION outbox.trace_webhooks(event_id uuid, id bigint, queui
       JOIN outbox.webhooks AS w ON coalesce(e.headers ->> 'outbox-to-webhook' = w.webhook_id::text, w.webhook_id < e.id)
      CROSS JOIN LATERAL (SELECT e.event_type = 'outbox.webhook.ping' AND e.headers ? 'outbox-to-webhook'
                                 OR outbox.passes_webhook_filter(w.options, e.event_type, e.entity_type, e.initiator_type)) AS f (passes)
+     CROSS JOIN LATERAL outbox.filter_caveat($3, $2, (SELECT filter_changed_at FROM outbox.webhook WHERE webhook_id = w.webhook_id)) AS caveat
      WHERE e.id = $2 AND e.event_id = $1 AND $3 IS NOT NULL AND w.webhook_id NOT IN (SELECT webhook_id FROM unfinished UNION ALL SELECT webhook_id FROM unsent)
        AND (w.workspace_id IS NULL OR w.workspace_id = e.workspace_id) AND (w.project_id IS NULL OR w.project_id = e.project_id)
 $$;
@@ -69,7 +91,7 @@ DECLARE
 BEGIN
     -- A ping or the event of a backfill is addressed to one relay, and the others pass over it.
     SELECT true, headers ->> 'outbox-to-relay' INTO in_log, only_relay FROM outbox.event AS e WHERE e.id = event_number AND e.event_id = $1;
-    FOR step IN SELECT t.*, r.relay_id, r.options, u.since AS discarded_at
+    FOR step IN SELECT t.*, r.relay_id, r.options, r.filter_changed_at, u.since AS discarded_at
                   FROM outbox.trace($1) WITH ORDINALITY AS t LEFT JOIN outbox.relay AS r ON r.name = t.relay
                   LEFT JOIN outbox.undelivered_at(event_number) AS u ON u.destination_id = r.relay_id AND t.state = 'processed'
                  WHERE coalesce(only_relay = r.relay_id::text, true) ORDER BY t.ordinality
@@ -87,7 +109,9 @@ BEGIN
             -- outbox.trace() omits the message of a handler's error unless the caller can read the log.
             RETURN QUERY
             SELECT CASE WHEN step.relay IS NOT NULL THEN 'relay' END, step.relay, step.state, step.since,
-                   CASE step.state WHEN 'dead' THEN undecided ELSE step.detail END, step.attempts, step.next_attempt_at,
+                   CASE step.state WHEN 'dead' THEN undecided
+                                   ELSE coalesce(outbox.filter_caveat(step.state, event_number, step.filter_changed_at), step.detail) END,
+                   step.attempts, step.next_attempt_at,
                    coalesce((SELECT p.last_error FROM outbox.parked AS p WHERE (p.relay_id, p.id, p.event_id) = (step.relay_id, event_number, $1)), step.last_error);
         END IF;
     END LOOP;

@@ -48,3 +48,6 @@ ALTER TABLE outbox.inbox ENABLE ALWAYS TRIGGER guard_handler_role;
 CREATE TRIGGER guard_transform_role AFTER INSERT OR UPDATE OF url, options ON outbox.webhook
     FOR EACH ROW WHEN (new.options ? 'transform') EXECUTE FUNCTION outbox.guard_handler_role();
 ALTER TABLE outbox.webhook ENABLE ALWAYS TRIGGER guard_transform_role;
+
+CREATE TRIGGER note_filter_change BEFORE UPDATE OF options ON outbox.relay FOR EACH ROW EXECUTE FUNCTION outbox.note_filter_change();
+CREATE TRIGGER note_filter_change BEFORE UPDATE OF options ON outbox.webhook FOR EACH ROW EXECUTE FUNCTION outbox.note_filter_change();

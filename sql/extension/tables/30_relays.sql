@@ -5,26 +5,27 @@ CREATE SEQUENCE outbox.relay_id AS integer START 2;
 COMMENT ON SEQUENCE outbox.relay_id IS 'Numbers the relays. An ID is never reused, and 1 belongs to the relay "default".';
 
 CREATE TABLE outbox.relay (
-    relay_id     integer     PRIMARY KEY DEFAULT nextval('outbox.relay_id'),
-    name         text        NOT NULL UNIQUE CHECK (name <> '' AND octet_length(name) <= 63),
+    relay_id          integer     PRIMARY KEY DEFAULT nextval('outbox.relay_id'),
+    name              text        NOT NULL UNIQUE CHECK (name <> '' AND octet_length(name) <= 63),
     -- One query reads these two options of all relays, so an invalid value would stop every relay.
-    options      jsonb       NOT NULL DEFAULT '{}'
+    options           jsonb       NOT NULL DEFAULT '{}'
         CHECK ((options ->> 'lanes')::integer BETWEEN 1 AND 32 AND (options ->> 'max_retained')::bigint > 0),
-    lanes        smallint    NOT NULL DEFAULT 1,
-    lanes_change pg_snapshot,
-    log_id       uuid        NOT NULL,
-    created_at   timestamptz NOT NULL DEFAULT now(),
-    start        pg_snapshot,
-    start_id     bigint,
-    discarded    bigint      NOT NULL DEFAULT 0,
-    paused_at    timestamptz,
-    paused_by    text,
-    pause_reason text,
-    resumed_at   timestamptz,
-    resumed_by   text,
-    paused       boolean     NOT NULL GENERATED ALWAYS AS (paused_at IS NOT NULL AND resumed_at IS NULL) STORED,
-    unused       boolean     NOT NULL DEFAULT false,
-    guarded_at   timestamptz
+    lanes             smallint    NOT NULL DEFAULT 1,
+    lanes_change      pg_snapshot,
+    log_id            uuid        NOT NULL,
+    created_at        timestamptz NOT NULL DEFAULT now(),
+    start             pg_snapshot,
+    start_id          bigint,
+    discarded         bigint      NOT NULL DEFAULT 0,
+    paused_at         timestamptz,
+    paused_by         text,
+    pause_reason      text,
+    resumed_at        timestamptz,
+    resumed_by        text,
+    paused            boolean     NOT NULL GENERATED ALWAYS AS (paused_at IS NOT NULL AND resumed_at IS NULL) STORED,
+    unused            boolean     NOT NULL DEFAULT false,
+    guarded_at        timestamptz,
+    filter_changed_at timestamptz
 );
 COMMENT ON TABLE outbox.relay IS 'Relays and their options: change them with outbox.alter_relay().';
 COMMENT ON COLUMN outbox.relay.lanes IS 'The current number of lanes. The option of the same name has the requested number.';

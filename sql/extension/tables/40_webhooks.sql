@@ -2,18 +2,19 @@
 -- Webhooks and their deliveries.
 
 CREATE TABLE outbox.webhook (
-    webhook_id       bigint PRIMARY KEY,
-    name             text   NOT NULL UNIQUE,
-    url              text   NOT NULL,
-    options          jsonb  NOT NULL,
+    webhook_id        bigint PRIMARY KEY,
+    name              text   NOT NULL UNIQUE,
+    url               text   NOT NULL,
+    options           jsonb  NOT NULL,
     -- gen_random_uuid() uses the strong random source. Three have more than 256 random bits.
-    secret           bytea  NOT NULL DEFAULT sha256(uuid_send(gen_random_uuid()) || uuid_send(gen_random_uuid()) || uuid_send(gen_random_uuid())),
-    old_secret       bytea,
-    old_secret_until timestamptz,
-    log_id           uuid   NOT NULL,
-    paused_at        timestamptz,
-    pause_reason     text,
-    secret_text      text
+    secret            bytea  NOT NULL DEFAULT sha256(uuid_send(gen_random_uuid()) || uuid_send(gen_random_uuid()) || uuid_send(gen_random_uuid())),
+    old_secret        bytea,
+    old_secret_until  timestamptz,
+    log_id            uuid   NOT NULL,
+    paused_at         timestamptz,
+    pause_reason      text,
+    secret_text       text,
+    filter_changed_at timestamptz
 );
 COMMENT ON TABLE outbox.webhook IS 'Webhooks with their secrets. The view outbox.webhooks shows them without.';
 COMMENT ON COLUMN outbox.webhook.webhook_id IS 'From the clock of event ids. The webhook receives events with higher ids.';

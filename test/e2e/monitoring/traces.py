@@ -112,3 +112,24 @@ def test_an_event_that_no_webhook_got_does_not_look_delivered(pg, receiver):
     skipped = pg.value("SELECT outbox.emit('t', '{}')")
     pg.execute("SELECT outbox.skip('outbox.webhooks', id, 'wrong') FROM outbox.event WHERE event_id = %s", (skipped,))
     assert [row[:2] for row in trace(skipped)] == [("relay", "dead")]
+
+
+@pytest.mark.server(outbox_relay__webhook_allowed_networks="127.0.0.1")
+def test_a_trace_says_when_the_filter_has_changed_since_the_event(pg, receiver):
+    def trace(event_id):
+        return ask(pg, "SELECT state, coalesce(detail ~ 'filter has changed', false) FROM outbox.trace_event(%s)"
+                       " WHERE name IN ('a', 'sink')", event_id)
+
+    def alter(options):
+        pg.execute("SELECT outbox.alter_relay('sink', %(json)s), outbox.alter_webhook('a', %(json)s)", {"json": options})
+
+    create_webhook(pg, receiver, "a")
+    alter('{"event_types": "typo"}')
+    missed = pg.value("SELECT outbox.emit('t', '{}')")
+    pg.execute("CALL outbox.drain_destination('webhook', 'a')")
+    alter('{"event_types": "typo"}')
+    wait_until(lambda: trace(missed) == [("left out", False)] * 2)
+    alter('{"event_types": "t"}')
+    sent = pg.value("SELECT outbox.emit('t', '{}')")
+    wait_until(lambda: trace(sent) == [("processed", False)] * 2)
+    assert trace(missed) == [("processed", True)] * 2

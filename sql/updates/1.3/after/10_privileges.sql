@@ -11,6 +11,8 @@ REVOKE ALL ON FUNCTION
     outbox.event_number,
     outbox.record_undelivered,
     outbox.undelivered_at,
+    outbox.note_filter_change,
+    outbox.filter_caveat,
     outbox.is_critical,
     outbox.holds_log,
     outbox.has_pending_since,

@@ -5,4 +5,4 @@
 
 -- Wait for a VACUUM before taking any lock that blocks other sessions. List each table that the script alters.
 LOCK outbox.installation, outbox.relay, outbox.pull, outbox.inbox_seen, outbox.inbox_parked, outbox.webhook_delivery,
-     outbox.webhook_state, outbox.webhook_change IN SHARE UPDATE EXCLUSIVE MODE;
+     outbox.webhook, outbox.webhook_state, outbox.webhook_change IN SHARE UPDATE EXCLUSIVE MODE;

@@ -1,4 +1,7 @@
 
+ALTER TABLE outbox.relay ADD filter_changed_at timestamptz;
+ALTER TABLE outbox.webhook ADD filter_changed_at timestamptz;
+
 ALTER TABLE outbox.pull ADD paused_at timestamptz, ADD paused_by text, ADD pause_reason text;
 
 ALTER TABLE outbox.inbox_seen ADD discarded_at timestamptz;
