@@ -88,7 +88,7 @@ BEGIN
     RETURN event_id::uuid;
 EXCEPTION WHEN invalid_text_representation THEN
     RAISE invalid_parameter_value USING MESSAGE = format('invalid event ID "%s"', left(event_id, 100)),
-          HINT = 'Use the UUID in the column event_id of outbox.dead_letters.';
+          HINT = 'Use the UUID in the column event_id of outbox.dead_letters or outbox.trace_row().';
 END
 $$;
 COMMENT ON FUNCTION outbox.event_uuid IS 'Internal. Casts an event ID to uuid, with a hint if it is none.';
@@ -99,7 +99,10 @@ CREATE OR REPLACE FUNCTION outbox.warn_of_no_dead_letter(kind text, name text, e
 BEGIN
     IF event_id IS NULL THEN
         RAISE NOTICE '% "%" has no matching dead letters', kind, name
-              USING HINT = 'outbox.dead_letters lists them. For pending events, use outbox.retry_now() or outbox.skip_event().';
+              USING HINT = 'outbox.dead_letters lists them. A skipped event is resent only if you name it. '
+                           'For pending events, use outbox.retry_now() or outbox.skip_event().';
+    ELSIF kind = 'webhook' AND EXISTS (SELECT FROM outbox.webhook_change WHERE skip::text = lower(event_id)) THEN
+        RAISE WARNING 'the worker has not yet applied the skip of event %', event_id USING HINT = 'Commit, and call again in a second.';
     ELSE
         RAISE WARNING '% "%" has no matching dead letter for event %', kind, name, left(event_id, 100)
               USING HINT = 'outbox.dead_letters lists the dead letters, and outbox.trace_event() shows where an event is.';
@@ -129,9 +132,13 @@ BEGIN
         RAISE WARNING '% "%" is %, so the events wait', kind, name, state
               USING HINT = format('Call outbox.resume_destination(%L, %L) to send them.', kind, name);
     END IF;
+    IF kind = 'webhook' THEN
+        PERFORM outbox.warn_if_resting('relay', r.name) FROM outbox.relay AS r WHERE outbox.relay_kind(options) = 'webhooks';
+    END IF;
 END
 $$;
-COMMENT ON FUNCTION outbox.warn_if_resting IS 'Internal. Warns that a call has no effect until the destination is resumed.';
+COMMENT ON FUNCTION outbox.warn_if_resting IS
+    'Internal. Warns that a call has no effect until the destination is resumed, or the relay that serves all webhooks.';
 
 -- It only changes rows. The workers send them, so no handler or transform runs with the rights of this function.
 CREATE OR REPLACE FUNCTION outbox.resend(kind text, name text, event_id text DEFAULT NULL) RETURNS bigint

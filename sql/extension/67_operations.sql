@@ -9,6 +9,9 @@ BEGIN
     PERFORM outbox.lock_destination(kind, name);
     IF outbox.resting_state(kind, name) = 'paused' THEN
         RAISE NOTICE '% "%" was already paused', kind, name;
+        IF reason IS NULL THEN
+            RETURN;     -- that keeps the earlier reason
+        END IF;
     END IF;
     CASE kind
         WHEN 'relay' THEN PERFORM outbox.pause(name, reason);
@@ -44,6 +47,9 @@ BEGIN
              WHERE target::text = name;
             PERFORM outbox.wake_workers();
     END CASE;
+    IF kind = 'webhook' THEN    -- its own state changes only when the worker has reloaded it
+        PERFORM outbox.warn_if_resting('relay', outbox.relay_to_drain(kind, name));
+    END IF;
 END
 $$;
 COMMENT ON FUNCTION outbox.resume_destination IS
@@ -98,7 +104,7 @@ BEGIN
                                  WHERE relay_id = destination AND p.event_id = event AND (state = 'parked' OR blocking)),
                                (SELECT id FROM outbox.event AS e WHERE id = number AND e.event_id = event));
             BEGIN
-                PERFORM outbox.skip(name, number, coalesce(reason, 'no reason was given')) WHERE number IS NOT NULL;
+                PERFORM outbox.skip(name, number, coalesce(reason, 'no reason was given')) WHERE number IS NOT NULL AND NOT outbox.is_dormant(destination::integer);
                 is_skipped := FOUND;
             EXCEPTION WHEN object_not_in_prerequisite_state THEN
                 NULL;   -- it is delivered or dead

@@ -127,12 +127,12 @@ void connect_for_commits()
     MemoryContextSwitchTo(AllocSetContextCreate(CurrentMemoryContext, "outbox drain", ALLOCSET_DEFAULT_SIZES));
 }
 
-void require_no_transaction(FunctionCallInfo fcinfo)
+void require_no_transaction(FunctionCallInfo fcinfo, const char *procedure)
 {
     if (fcinfo->context == nullptr || !IsA(fcinfo->context, CallContext) ||
         castNode(CallContext, fcinfo->context)->atomic)
         ereport(ERROR, errcode(ERRCODE_ACTIVE_SQL_TRANSACTION),
-                errmsg("outbox.drain cannot run inside a transaction block or a function"),
+                errmsg("outbox.%s cannot run inside a transaction block or a function", procedure),
                 errdetail("The procedure commits repeatedly to avoid holding a snapshot while it waits."),
                 errhint("Commit first, then run CALL as a separate statement."));
 }
@@ -146,7 +146,7 @@ Datum outbox_drain(PG_FUNCTION_ARGS)
     using namespace outbox;
     pg::require_preload();
     pg::require_arguments(fcinfo, {"relay", "timeout"});
-    relay::require_no_transaction(fcinfo);
+    relay::require_no_transaction(fcinfo, "drain");
     const TimestampTz deadline = relay::deadline_after(PG_GETARG_DATUM(1));
     char *relay = text_to_cstring(PG_GETARG_TEXT_PP(0));
     relay::connect_for_commits();
@@ -165,7 +165,7 @@ Datum outbox_drain_destination(PG_FUNCTION_ARGS)
     using namespace outbox;
     pg::require_preload();
     pg::require_arguments(fcinfo, {"kind", "name", "timeout"});
-    relay::require_no_transaction(fcinfo);
+    relay::require_no_transaction(fcinfo, "drain_destination");
     const TimestampTz deadline = relay::deadline_after(PG_GETARG_DATUM(2));
     const char *kind = text_to_cstring(PG_GETARG_TEXT_PP(0));
     const char *name = text_to_cstring(PG_GETARG_TEXT_PP(1));

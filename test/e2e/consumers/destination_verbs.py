@@ -50,6 +50,31 @@ def test_every_kind_is_paused_retried_and_skipped_in_the_same_way(stage, receive
     wait_until(lambda: subject.arrived() == [2, 1])
 
 
+def test_a_second_pause_keeps_the_reason(pg, receiver):
+    create_webhook(pg, receiver, "a")
+    pg.execute("SELECT outbox.pause_destination('webhook', 'a', 'moving'); SELECT outbox.pause_destination('webhook', 'a')")
+    assert pg.value("SELECT pause_reason FROM outbox.webhook") == "moving"
+
+
+def test_calls_for_a_webhook_say_that_the_relay_of_all_webhooks_is_paused(pg, receiver):
+    receiver.answer = lambda request: 500
+    create_webhook(pg, receiver, "a", retry_schedule=[3600])
+    event_id = pg.value("SELECT outbox.emit('t', '{}')")
+    wait_webhook(pg, "a", "failed = 1")
+    pg.execute("SELECT outbox.pause_destination('relay', 'outbox.webhooks')")
+    for verb in "resume_destination", "retry_now", "resend":
+        assert "resume_destination('relay', 'outbox.webhooks')" in messages(pg, f"SELECT outbox.{verb}('webhook', 'a')")
+    assert "not yet applied the skip" in messages(
+        pg, f"SELECT outbox.skip_event('webhook', 'a', '{event_id}'), outbox.resend('webhook', 'a', '{event_id}')")
+
+
+def test_an_unused_default_relay_has_nothing_to_skip(pg, receiver):
+    create_webhook(pg, receiver, "a")
+    event_id = pg.value("SELECT outbox.emit('t', '{}')")
+    assert "has no pending event" in messages(pg, f"SELECT outbox.skip_event('relay', 'default', '{event_id}')")
+    assert pg.execute("TABLE outbox.dead_letters") == []
+
+
 def test_retrying_now_does_not_wait_for_the_schedule(pg, receiver):
     receiver.answer = lambda request: 500
     create_webhook(pg, receiver, "a", retry_schedule=[3600])
