@@ -109,7 +109,7 @@ def test_an_action_needs_a_post_with_its_token_a_selection_and_the_privilege(pg,
 
     pg.execute("SELECT outbox.pause_webhook('a')")
     assert operator.post("/resend", **form) == 200
-    assert "Resent 1 dead letter." in operator.text and "Call outbox.resume_webhook()" in operator.text
+    assert "Resent 1 dead letter." in operator.text and "Call outbox.resume_destination(" in operator.text
 
 
 def test_unknown_host_names_are_refused_and_every_response_has_the_policy(start_console, password):
