@@ -68,8 +68,11 @@ def test_calls_for_a_webhook_say_that_the_relay_of_all_webhooks_is_paused(pg, re
         pg, f"SELECT outbox.skip_event('webhook', 'a', '{event_id}'), outbox.resend('webhook', 'a', '{event_id}')")
 
 
-def test_an_unused_default_relay_has_nothing_to_skip(pg, receiver):
+def test_an_unused_default_relay_has_nothing_to_skip(make_server, receiver):
+    pg = make_server(outbox_relay__webhook_allowed_networks="127.0.0.1").start()
+    pg.execute("CREATE EXTENSION outbox_relay")
     create_webhook(pg, receiver, "a")
+    roles.with_operator(pg)
     event_id = pg.value("SELECT outbox.emit('t', '{}')")
     assert "has no pending event" in messages(pg, f"SELECT outbox.skip_event('relay', 'default', '{event_id}')")
     assert pg.execute("TABLE outbox.dead_letters") == []
