@@ -61,8 +61,8 @@ CREATE OR REPLACE FUNCTION outbox.trace_webhooks(event_id uuid, id bigint, queui
            CASE WHEN caveat IS NOT NULL THEN caveat
                 WHEN NOT passes THEN 'the webhook''s filter does not let it through'
                 WHEN $3 <> 'processed' THEN $4
-                -- Versions before 1.3 did not record which.
-                WHEN w.dropped_at >= e.created_at AND NOT EXISTS (SELECT FROM outbox.undelivered WHERE destination_id = w.webhook_id)
+                WHEN EXISTS (SELECT FROM outbox.undelivered
+                              WHERE destination_id = w.webhook_id AND ids = '{}' AND highest_id >= e.id AND since >= e.created_at)
                 THEN 'the webhook has dropped events, and this may be one of them'
                 WHEN w.options ? 'transform' THEN 'it was delivered, or the webhook''s transform has skipped it' END,
            NULL, NULL, NULL

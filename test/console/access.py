@@ -1,5 +1,6 @@
 """Who gets in, and what a request must have to change anything."""
 
+import html
 import re
 from http.cookiejar import CookieJar
 from urllib.error import HTTPError
@@ -109,7 +110,8 @@ def test_an_action_needs_a_post_with_its_token_a_selection_and_the_privilege(pg,
 
     pg.execute("SELECT outbox.pause_webhook('a')")
     assert operator.post("/resend", **form) == 200
-    assert "Resent 1 dead letter." in operator.text and "Call outbox.resume_destination(" in operator.text
+    assert "Resent 1 dead letter." in operator.text
+    assert "Call outbox.resume_destination('webhook', 'a')" in html.unescape(operator.text)
 
 
 def test_unknown_host_names_are_refused_and_every_response_has_the_policy(start_console, password):

@@ -87,3 +87,4 @@ ALTER TABLE outbox.undelivered REPLICA IDENTITY FULL;
 COMMENT ON TABLE outbox.undelivered IS
     'The IDs of events that a relay or webhook will never deliver, for traces. A row stays until the log has moved past it.';
 COMMENT ON COLUMN outbox.undelivered.destination_id IS 'A relay_id or a webhook_id.';
+COMMENT ON COLUMN outbox.undelivered.ids IS 'Empty for events that a version before 1.3 has dropped, without recording which.';

@@ -28,10 +28,6 @@ def stored(pg):
     return pg.value("SELECT count(*) FROM outbox.webhook_delivery")
 
 
-def problems(pg):
-    return dict(pg.execute("SELECT problem, severity FROM outbox.problems()"))
-
-
 def test_a_bulk_write_reaches_a_slow_receiver_whole_and_in_order(pg, receiver):
     receiver.answer = answer_after(0.002)
     create_webhook(pg, receiver, "a", max_backlog=200)
@@ -64,7 +60,7 @@ def test_deferred_events_survive_a_crash_and_a_changed_filter(pg, receiver):
     emit(pg, 10, 50)
     wait_webhook(pg, "a", "(backlog, deferred) = (500, 490)")
     assert pg.execute("SELECT backlog, oldest_pending < now() FROM outbox.destinations WHERE name = 'a'") == [(500, True)]
-    assert problems(pg) == {"webhook backlog high": "degraded"}
+    assert sources.problems(pg) == {"webhook backlog high": "degraded"}
     pg.execute("""SELECT outbox.alter_webhook('a', '{"event_types": "none"}'), outbox.resume_destination('webhook', 'a')""")
     receiver.wait(100)
     pg.crash()
@@ -91,10 +87,10 @@ def test_the_log_is_not_held_beyond_its_retention_and_the_loss_is_announced(pg, 
     create_webhook(pg, receiver, "a", max_backlog=2, event_types="t", **options)
     pg.set(outbox_relay__retention="4s")
     last = pg.execute("SELECT outbox.emit('t', '{}', workspace_id => 'w') FROM generate_series(1, 100)")[-1][0]
-    wait_until(lambda: "webhook events soon lost" in problems(pg), 10)
+    wait_until(lambda: "webhook events soon lost" in sources.problems(pg), 10)
     assert pg.value("SELECT dropped FROM outbox.webhooks") == 0
     wait_webhook(pg, "a", "deferred = 0 AND dropped > 50 AND delivered + backlog + dropped = 100")
-    assert "webhook overflow" in problems(pg)
+    assert "webhook overflow" in sources.problems(pg)
     assert pg.execute("SELECT state FROM outbox.trace_event(%s) WHERE name = 'a'", (last,)) == [("dropped",)]
     wait_until(lambda: 'webhook "a" drops events' in pg.log_text())
 
@@ -104,7 +100,7 @@ def test_a_critical_webhook_that_delivers_holds_the_log(pg, receiver):
     pg.set(outbox_relay__retention="1s")
     emit(pg, 10, 10)
     wait_until(lambda: pg.value("""SELECT count(*) FROM outbox.slices WHERE kept_by = ARRAY['webhook "a"']"""), 30)
-    assert "webhook events soon lost" not in problems(pg)
+    assert "webhook events soon lost" not in sources.problems(pg)
     pg.execute("""SELECT outbox.alter_webhook('a', '{"max_rate": null}')""")
     assert first_arrivals(receiver.wait(100)) == in_order(10, 10)
     wait_until(lambda: pg.value("SELECT count(*) FROM outbox.event") == 0, 30)
@@ -117,7 +113,7 @@ def test_near_max_retained_health_warns_and_a_pull_waits(pg, receiver, make_serv
     emit(pg, 100, 300)
     wait_webhook(pg, "a", "deferred > 29000")
     pg.set(outbox_relay__max_retained=f"{pg.value('SELECT ceil(outbox.log_size() / 2 ^ 20)::int + 1')}MB")
-    wait_until(lambda: problems(pg).get("webhook events soon lost") == "failing")
+    wait_until(lambda: sources.problems(pg).get("webhook events soon lost") == "failing")
     sources.insert(source, 1)
     sources.adopt(pg)
     sources.wait_pull(pg, "detail ~ 'critical webhook'", 20)
@@ -145,6 +141,26 @@ def test_deliveries_of_an_older_catalog_arrive_before_and_after_the_update(make_
     wait_webhook(pg, "after", "(backlog, deferred, dropped) = (10, 5, 0)")
     pg.execute("SELECT outbox.resend('webhook', 'after'), outbox.resume_destination('webhook', 'after')")
     assert first_arrivals(receiver.wait(11, "/after")) == in_order(1, 11)
+
+
+@pytest.mark.parametrize("version", ["1.1", "1.2"])
+def test_an_older_catalog_still_drops_and_traces_say_so_after_the_update(make_server, receiver, version):
+    pg = make_server(outbox_relay__webhook_allowed_networks="127.0.0.1").start()
+    pg.execute(f"CREATE EXTENSION outbox_relay VERSION '{version}'")
+    create_webhook(pg, receiver, "a", max_backlog=1)
+    pg.execute("SELECT outbox.pause_webhook('a')")
+    _, dropped = (pg.value("SELECT outbox.emit('t', '{}')") for _ in range(2))
+    wait_webhook(pg, "a", "(backlog, dropped) = (1, 1)")
+    assert 'webhook "a" drops events' in pg.log_text()
+    pg.execute("SELECT outbox.resume_webhook('a')")
+    wait_webhook(pg, "a", "delivered = 1 AND dropped_at IS NULL")
+
+    releases.update(pg)
+    delivered = pg.value("SELECT outbox.emit('t', '{}')")
+    pg.execute("CALL outbox.drain_destination('webhook', 'a')")
+    trace = "SELECT detail FROM outbox.trace_event(%s) WHERE name = 'a'"
+    assert pg.value(trace, (dropped,)) == "the webhook has dropped events, and this may be one of them"
+    assert pg.value(trace, (delivered,)) is None
 
 
 def test_a_restored_webhook_reports_the_deferred_events_that_the_dump_lacks(pg, receiver):

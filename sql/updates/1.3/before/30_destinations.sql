@@ -51,6 +51,12 @@ ALTER TABLE outbox.undelivered REPLICA IDENTITY FULL;
 COMMENT ON TABLE outbox.undelivered IS
     'The IDs of events that a relay or webhook will never deliver, for traces. A row stays until the log has moved past it.';
 COMMENT ON COLUMN outbox.undelivered.destination_id IS 'A relay_id or a webhook_id.';
+COMMENT ON COLUMN outbox.undelivered.ids IS 'Empty for events that a version before 1.3 has dropped, without recording which.';
 CREATE TRIGGER skip_replicated_row BEFORE INSERT OR UPDATE OR DELETE ON outbox.undelivered
     FOR EACH ROW EXECUTE FUNCTION outbox.skip_replicated_row();
 ALTER TABLE outbox.undelivered ENABLE REPLICA TRIGGER skip_replicated_row;
+
+INSERT INTO outbox.undelivered (destination_id, lowest_id, highest_id, since, state, ids)
+SELECT webhook_id, webhook_id, newest, coalesce(dropped_at, now()), 'dropped', '{}'
+  FROM outbox.webhook_state, (SELECT max(id) FROM outbox.event) AS log (newest)
+ WHERE dropped > 0 AND newest IS NOT NULL;
