@@ -98,3 +98,22 @@ SELECT news();
 
 SET client_min_messages = warning;
 DROP SCHEMA rule_changes CASCADE;
+
+-- Of several settings, the first that is not empty wins.
+CREATE TABLE several_settings (id int PRIMARY KEY, author text);
+SELECT outbox.track('several_settings', '{"initiator_id_setting": ["app.a", "app.a"]}');
+SELECT outbox.track('several_settings', '{"initiator_id_setting": []}');
+SELECT outbox.track('several_settings', '{"initiator_type_setting": ["app.a", "data_directory"]}');
+SELECT rule -> 'initiator_id_setting' AS id, rule -> 'initiator_type_setting' AS type
+  FROM outbox.track('several_settings', '{"initiator_id": "author", "initiator_id_setting": ["app.a", "app.b"],
+                                          "initiator_type_setting": ["app.b", "app.a"]}') AS rule;
+BEGIN;
+INSERT INTO several_settings VALUES (1, 'column');
+SET LOCAL app.a = '';
+SET LOCAL app.b = 'b';
+INSERT INTO several_settings VALUES (2, 'column');
+SET LOCAL app.a = 'a';
+INSERT INTO several_settings VALUES (3, 'column');
+SELECT entity_id, initiator_id, initiator_type FROM outbox.event WHERE entity_type = 'several_settings' ORDER BY id;
+ROLLBACK;
+DROP TABLE several_settings;

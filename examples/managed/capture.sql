@@ -61,7 +61,8 @@ DECLARE
     names text[]; row_values text[]; old_values text[];     -- the columns, and their values as JSON text
     column_name text; place int; comparisons text; changed_invisibly text[];
     old_state int; row_state int;
-    data text[] := '{}'; previous text[] := '{}'; is_news boolean := false; key_values text[]; initiator text;
+    data text[] := '{}'; previous text[] := '{}'; is_news boolean := false; key_values text[];
+    initiator text; initiator_kind text;
 BEGIN
     IF TG_WHEN <> 'AFTER' OR (TG_LEVEL = 'ROW') = (TG_OP = 'TRUNCATE') THEN
         RAISE 'trigger "%" of table "%" cannot call outbox_capture()', TG_NAME, TG_TABLE_NAME USING
@@ -142,8 +143,8 @@ BEGIN
         rule_value := rule -> rule_key;
         CONTINUE WHEN rule_value IS NULL OR (rule_value = 'null' AND rule_key NOT IN ('entity', 'entity_id'))
                    OR (rule_value = '[]' AND rule_key IN ('exclude', 'ignore'));
-        expected := CASE WHEN rule_key IN ('entity_id', 'exclude', 'ignore', 'initiator_id') THEN 'a name or an array of names'
-                         ELSE 'a name' END;
+        expected := CASE WHEN rule_key IN ('entity', 'soft_delete', 'workspace_id', 'project_id') THEN 'a name'
+                         ELSE 'a name or an array of names' END;
         IF rule_value IN ('""', '[]') OR NOT (jsonb_typeof(rule_value) = 'string'
                                               OR jsonb_typeof(rule_value) = 'array' AND expected <> 'a name') THEN
             RAISE 'invalid value for key "%" in the rule of table "%"', rule_key, entity USING
@@ -237,6 +238,14 @@ BEGIN
         END LOOP;
     END IF;
 
+    -- The first setting that is not empty wins, also over the columns. Index -1 of a single name is that name.
+    FOR i IN 1 .. jsonb_array_length('[]' || coalesce(rule -> 'initiator_id_setting', '[]')) LOOP
+        initiator := coalesce(nullif(current_setting(rule -> 'initiator_id_setting' ->> -i, true), ''), initiator);
+    END LOOP;
+    FOR i IN 1 .. jsonb_array_length('[]' || coalesce(rule -> 'initiator_type_setting', '[]')) LOOP
+        initiator_kind := coalesce(nullif(current_setting(rule -> 'initiator_type_setting' ->> -i, true), ''), initiator_kind);
+    END LOOP;
+
     entity := coalesce(rule ->> 'entity', entity);
     INSERT INTO @schema@.outbox_events
         (event_type, entity_type, entity_id, payload, workspace_id, project_id, initiator_id, initiator_type)
@@ -246,8 +255,7 @@ BEGIN
             format('{"data":{%s},"previous_attributes":{%s}}', array_to_string(data, ','), array_to_string(previous, ','))::json,
             row_values[array_position(names, rule ->> 'workspace_id')]::json #>> '{}',
             row_values[array_position(names, rule ->> 'project_id')]::json #>> '{}',
-            coalesce(nullif(current_setting(rule ->> 'initiator_id_setting', true), ''), initiator),
-            coalesce(nullif(current_setting(rule ->> 'initiator_type_setting', true), ''), 'USER'));
+            initiator, coalesce(initiator_kind, 'USER'));
     RETURN NULL;
 END $body$
 $function$, '@schema@', quote_ident(current_schema()));

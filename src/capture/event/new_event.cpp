@@ -17,11 +17,15 @@ namespace outbox::capture {
 
 namespace {
 
-// A setting that is not set, or is empty, leaves the default.
-text *value_of_setting(const char *name)
+// The first that is neither unset nor empty; null leaves the default.
+text *value_of_settings(const List *names)
 {
-    const char *value = name != nullptr ? GetConfigOption(name, true, true) : nullptr;
-    return value != nullptr && *value != '\0' ? cstring_to_text(value) : nullptr;
+    ListCell *cell = nullptr;
+    foreach (cell, names)
+        if (const char *value = GetConfigOption(static_cast<const char *>(lfirst(cell)), true, true);
+            value != nullptr && *value != '\0')
+            return cstring_to_text(value);
+    return nullptr;
 }
 
 void set_initiator(const Initiator &initiator, log::NewEvent *event)
@@ -100,8 +104,9 @@ KeyHash key_to_lock(const CapturePlan &plan, const Row &row, const log::NewEvent
 
 Initiator initiator_of(const CapturePlan &plan, const ColumnList &columns, const Row &row)
 {
-    text *id = value_of_setting(plan.initiator_id_setting);
-    return {.id = id != nullptr ? id : first_text(columns, row), .type = value_of_setting(plan.initiator_type_setting)};
+    text *id = value_of_settings(plan.initiator_id_settings);
+    return {.id = id != nullptr ? id : first_text(columns, row),
+            .type = value_of_settings(plan.initiator_type_settings)};
 }
 
 const ListMembers *lists_of(const CapturePlan &plan, const Change &change, Purpose purpose)

@@ -77,22 +77,27 @@ void refuse_enriched_columns(const Rule &rule, Relation table, const CapturePlan
 }
 
 // A setting that only superusers may read must not reach an event, whoever makes the change.
-const char *compile_setting(const Value &setting, const char *field)
+void check_setting(const char *name, const char *field)
 {
-    if (setting.count == 0)
-        return nullptr;
-    if ((GetConfigOptionFlags(setting.text(), true) & GUC_SUPERUSER_ONLY) != 0)
-        ereport(ERROR, errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
-                errmsg("setting \"%s\" cannot be used in a rule", setting.text()),
+    if ((GetConfigOptionFlags(name, true) & GUC_SUPERUSER_ONLY) != 0)
+        ereport(ERROR, errcode(ERRCODE_INSUFFICIENT_PRIVILEGE), errmsg("setting \"%s\" cannot be used in a rule", name),
                 errdetail("Its value may be read by superusers only; events are read by others."),
                 errhint("Name a setting of your own for \"%s_setting\", such as \"app.%s\".", field, field));
     // Version 1.0 accepted any name for initiator_type.
-    if (strcmp(field, "initiator_id") == 0 && strchr(setting.text(), '.') == nullptr &&
-        GetConfigOption(setting.text(), true, false) == nullptr)
-        ereport(ERROR, errcode(ERRCODE_INVALID_PARAMETER_VALUE),
-                errmsg("setting \"%s\" does not exist", setting.text()),
-                errhint("A custom setting needs a prefix, such as \"app.%s\".", setting.text()));
-    return pstrdup(setting.text());
+    if (strcmp(field, "initiator_id") == 0 && strchr(name, '.') == nullptr &&
+        GetConfigOption(name, true, false) == nullptr)
+        ereport(ERROR, errcode(ERRCODE_INVALID_PARAMETER_VALUE), errmsg("setting \"%s\" does not exist", name),
+                errhint("A custom setting needs a prefix, such as \"app.%s\".", name));
+}
+
+List *compile_settings(const Value &settings, const char *field)
+{
+    List *names = NIL;
+    for (int i = 0; i < settings.count; i++) {
+        check_setting(settings.items[i], field);
+        names = lappend(names, pstrdup(settings.items[i]));
+    }
+    return names;
 }
 
 text *optional_text(const Value &value)
@@ -113,8 +118,8 @@ void compile_names(const Rule &rule, CapturePlan *plan)
     plan->prefix = pstrdup(rule.prefix.text());
     plan->schema_version = rule.contract.count > 0 ? newest_version("rule", rule.prefix.text()).as_text()
                                                    : optional_text(rule.schema_version);
-    plan->initiator_type_setting = compile_setting(rule.initiator_type_setting, "initiator_type");
-    plan->initiator_id_setting = compile_setting(rule.initiator_id_setting, "initiator_id");
+    plan->initiator_type_settings = compile_settings(rule.initiator_type_setting, "initiator_type");
+    plan->initiator_id_settings = compile_settings(rule.initiator_id_setting, "initiator_id");
 }
 
 // True if the ordering key is the table's primary key, and not also a reference to a row of another table.

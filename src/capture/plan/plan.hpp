@@ -39,9 +39,9 @@ struct CapturePlan {
     text *entity_type;
     const char *prefix;
     text *schema_version;
-    const Breach *breach; // of the contract (schema/contract.hpp); null: none
-    const char *initiator_id_setting;
-    const char *initiator_type_setting;
+    const Breach *breach;        // of the contract (schema/contract.hpp); null: none
+    List *initiator_id_settings; // their names
+    List *initiator_type_settings;
     Queries *queries;      // null: the event is made of the row alone
     bool serialize;        // the ordering key is locked before the event has an id
     bool at_commit;        // and that happens at commit (commit_queue.hpp)

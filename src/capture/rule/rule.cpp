@@ -38,6 +38,8 @@ struct Shape {
 
 constexpr Shape a_string{string, Holds::text, "It takes a string that is not empty.", {}};
 constexpr Shape string_or_null{string | null, Holds::text, "It takes a string that is not empty, or null.", {}};
+constexpr Shape settings_or_null{
+    string | array | null, Holds::text, "It takes the name of a setting, an array of such names, or null.", {}};
 constexpr Shape version{
     string | number | null, Holds::text, "It takes a string that is not empty, a number, or null.", {}};
 constexpr Shape sql_or_null{string | null, Holds::text, "It takes SQL as a string, or null.", {}};
@@ -93,8 +95,8 @@ constexpr KeyDefinition key_definitions[] = {
     {"workspace_id", &Rule::workspace_id, &column_or_null},
     {"project_id", &Rule::project_id, &column_or_null},
     {"initiator_id", &Rule::initiator_id, &columns_or_null},
-    {"initiator_id_setting", &Rule::initiator_id_setting, &string_or_null},
-    {"initiator_type_setting", &Rule::initiator_type_setting, &string_or_null},
+    {"initiator_id_setting", &Rule::initiator_id_setting, &settings_or_null},
+    {"initiator_type_setting", &Rule::initiator_type_setting, &settings_or_null},
     {"schema_version", &Rule::schema_version, &version},
     {"contract", &Rule::contract, &contract_level},
     {"enrich", &Rule::enrich, &sql_by_name},
@@ -195,14 +197,15 @@ Value parse_array(JsonbContainer *json, const char *key, const Shape &shape)
     if (count == 0 && !takes(shape, empty_array))
         refuse_value(key, shape.expectation);
 
+    const char *item = shape.holds == Holds::columns ? "column" : "setting";
     Value value = room_for(count, false);
     for (int i = 0; i < count; i++) {
         add_item(&value, *getIthJsonbValueFromContainer(json, i), key, shape);
         for (int earlier = 0; earlier < i; earlier++)
             if (strcmp(value.items[earlier], value.items[i]) == 0)
                 ereport(ERROR, errcode(ERRCODE_INVALID_PARAMETER_VALUE),
-                        errmsg("rule key \"%s\" names column \"%s\" twice", key, value.items[i]),
-                        errhint("Name each column once."));
+                        errmsg("rule key \"%s\" names %s \"%s\" twice", key, item, value.items[i]),
+                        errhint("Name each %s once.", item));
     }
     return value;
 }

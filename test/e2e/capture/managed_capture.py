@@ -31,6 +31,8 @@ RULES = [
     {"exclude": ["secret"], "initiator_id": ["editor", "initiator_id"], "initiator_type_setting": "app.kind"},
     {"ignore": ["editor", "doc", "deleted_at"], "initiator_id_setting": "app.person", "exclude": ["secret"]},
     {"ignore": [], "initiator_id": None, "initiator_id_setting": "app.person"},
+    {"initiator_id_setting": ["app.unset", "app.person", "app.kind"], "initiator_type_setting": ["app.kind", "app.person"]},
+    {"initiator_id_setting": None, "initiator_type_setting": ["app.kind"]},
     {"entity": "work.item", "exclude": ["id", "deleted_at", "workspace_id", "doc"], "initiator_id": "editor"},
     {"soft_delete": None, "workspace_id": None, "project_id": None, "initiator_id": None, "exclude": None},
     {"soft_delete": "editor", "workspace_id": "name", "project_id": "deleted_at", "entity_id": ["id"], "exclude": []},
