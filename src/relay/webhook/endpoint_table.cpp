@@ -88,8 +88,8 @@ void load_endpoint(Scheduler &scheduler, Router &router, WebhookId id)
         forget_requests({id});
     const State state = load_state(id);
     const std::int64_t lost = state.deferred > 0 ? expire_deferred(id) : 0;
-    router.configure({id, name, pg::utf8(url), std::move(options), pg::utf8(secret), from_hex(key), from_hex(old_key),
-                      old_key_until, paused.value_or(false)},
+    router.configure({id, name, encoded_url(pg::utf8(url)), std::move(options), pg::utf8(secret), from_hex(key),
+                      from_hex(old_key), old_key_until, paused.value_or(false)},
                      lost > 0 ? load_state(id) : state);
     scheduler.note_lost(id, lost, relay::wall_now());
 }

@@ -1,5 +1,6 @@
 #include "relay/webhook/webhook_options.hpp"
 
+#include "base/percent_encoding.hpp"
 #include "base/typed_text.hpp"
 
 #include <climits>
@@ -99,6 +100,18 @@ Options parse_options(const std::vector<Option> &options)
         throw OptionError("a transform replaces the envelope, which this \"body\" does not have",
                           "Omit the option \"body\", or set it to null.");
     return parsed;
+}
+
+std::string encoded_url(std::string_view url)
+{
+    const std::size_t path = std::min(url.find_first_of("/?#", url.find("://") + 3), url.size());
+    std::string encoded(url.substr(0, path));
+    for (const unsigned char byte : url.substr(path))
+        if (byte < 0x80)
+            encoded += static_cast<char>(byte);
+        else
+            append_percent_encoded(encoded, byte);
+    return encoded;
 }
 
 // Only for early errors. libcurl parses the URL again, and the address policy applies to its result.

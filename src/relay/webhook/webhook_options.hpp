@@ -39,4 +39,7 @@ struct Options {
 Options parse_options(const std::vector<relay::Option> &options);
 std::string host_of_url(const std::string &url);
 
+// Percent-encodes the UTF-8 after the host. libcurl would send that of a query as it is, which servers refuse.
+std::string encoded_url(std::string_view url);
+
 } // namespace outbox::webhook

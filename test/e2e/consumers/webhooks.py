@@ -58,6 +58,12 @@ def test_an_endpoint_gets_only_its_tenants_events_and_its_own_pings(pg, receiver
     assert handlers.calls(pg) == 6
 
 
+def test_characters_outside_ascii_in_a_url_are_percent_encoded(pg, receiver):
+    pg.execute("SELECT outbox.create_webhook('a', %s)", (receiver.url + "/é%20?team=é&mood=😀&done=%C3%A9",))
+    emit(pg, 1)
+    assert receiver.wait(1)[0].path == "/%C3%A9%20?team=%C3%A9&mood=%F0%9F%98%80&done=%C3%A9"
+
+
 def test_redirects_fail_and_retry_after_and_the_rate_limit_are_honored(pg, receiver):
     answers = [(307, {"location": "/elsewhere"}, b""), (429, {"retry-after": 2}, b"\xff\x00"), (200, {}, b"x" * 5_000_000)]
     receiver.answer = lambda request: answers.pop(0) if answers else 204
