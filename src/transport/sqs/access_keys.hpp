@@ -74,7 +74,7 @@ inline AccessKeys parse_keys(const std::string &text)
     return keys;
 }
 
-// Holds valid keys, and replaces temporary ones before they expire.
+// Holds valid keys. It reads them again before temporary ones expire, and after SQS has denied them access.
 class KeyStore {
   public:
     // Throws OptionError.
@@ -82,6 +82,14 @@ class KeyStore {
 
     const AccessKeys &keys() const { return keys_; }
     bool refresh_due() const { return WallClock::now() >= refresh_at_; }
+
+    // The administrator's answer to a denial may be other keys. A queue that stays denied must not keep the lane
+    // running the command, so reads are spaced out.
+    void suspect()
+    {
+        if (target_.read_credentials)
+            refresh_at_ = std::min(refresh_at_, read_at_ + pause_after_denial);
+    }
 
     // Blocks while a command runs. A failure is only a warning until the current keys expire.
     void refresh()
@@ -91,7 +99,8 @@ class KeyStore {
         } catch (const relay::OptionError &error) {
             if (WallClock::now() >= keys_.expires_at)
                 throw;
-            target_.warn(std::string("could not refresh the AWS credentials, which expire soon: ") + error.what(),
+            target_.warn(std::string("could not refresh the AWS credentials, so the old ones stay in use: ") +
+                             error.what(),
                          error.hint());
         }
         schedule();
@@ -101,6 +110,7 @@ class KeyStore {
     // The instance roles of EC2 offer new keys at least five minutes before the old ones expire.
     static constexpr std::chrono::minutes refresh_margin{5};
     static constexpr std::chrono::seconds shortest_pause{1};
+    static constexpr std::chrono::seconds pause_after_denial{10};
 
     AccessKeys read() const
     {
@@ -116,13 +126,14 @@ class KeyStore {
     // Within the margin, the source may fail or return the same keys. It is asked again after half the time left.
     void schedule()
     {
-        const auto now = WallClock::now();
-        const auto left = keys_.expires_at - now;
-        refresh_at_ = now + std::max<WallClock::duration>({left - refresh_margin, left / 2, shortest_pause});
+        read_at_ = WallClock::now();
+        const auto left = keys_.expires_at - read_at_;
+        refresh_at_ = read_at_ + std::max<WallClock::duration>({left - refresh_margin, left / 2, shortest_pause});
     }
 
     const ModuleTarget &target_;
     AccessKeys keys_;
+    WallClock::time_point read_at_;
     WallClock::time_point refresh_at_;
 };
 

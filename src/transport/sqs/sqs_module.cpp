@@ -265,6 +265,8 @@ class SqsPublisher final : public Publisher {
 
     bool reject(const Pending &message, const Failure &failure)
     {
+        if (failure.concerns_queue()) // with the keys of another account, the queue is missing
+            client_.key_store().suspect();
         const auto [kind, hint] = outcome_of(failure.cause);
         outcomes_.push_back({kind, message.token, describe(message.queue, failure), hint});
         return true;

@@ -70,6 +70,17 @@ def test_temporary_keys_are_replaced_before_they_expire(pg, sqs, moto, source, h
     assert max(request.at for request in sqs.gateway.requests if old["AccessKeyId"] in request.headers["authorization"]) < end
 
 
+@pytest.mark.parametrize("code", ["AccessDeniedException", "QueueDoesNotExist"])
+def test_keys_that_are_denied_access_are_read_again(pg, sqs, moto, code):
+    file, old, new = pg.directory / "keys.json", moto.assume_role(), moto.assume_role()
+    write_keys(file, old, 3600)
+    sqs.script = lambda request: error(400, code) if old["AccessKeyId"] in request.headers["authorization"] else None
+    attach(pg, sqs, credentials_file=file)
+    wait_relay(pg, "parked = 1")
+    write_keys(file, new, 3600)
+    wait_relay(pg, "(confirmed, parked, reconnects) = (1, 0, 0)")
+
+
 def test_the_other_outputs_of_aws_keep_their_session_token(pg, sqs, moto):
     file, keys = pg.directory / "keys.json", moto.assume_role()
     file.write_text("\ufeff" + json.dumps({"Credentials": {
