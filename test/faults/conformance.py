@@ -5,21 +5,29 @@ from contextlib import closing
 
 import pytest
 
-from harness import handlers
+from harness import handlers, kafka_cluster
 from harness.destinations import Amqp, MockKafka, RealKafka, Redis, compare_with_log, wait_relay
 from harness.sqs import Sqs
 from harness.waiting import wait_until
+
+
+def with_current_librdkafka(fixture):
+    kafka_cluster.use_librdkafka(fixture("pg"), "current")
+    return RealKafka(fixture("real_kafka"))
+
 
 DESTINATIONS = {
     "amqp": lambda fixture: Amqp(fixture("broker")),
     "kafka": lambda fixture: MockKafka(),
     "redis": lambda fixture: Redis(fixture("pg").directory),
     "real kafka": lambda fixture: RealKafka(fixture("real_kafka")),
+    "current librdkafka": with_current_librdkafka,
     "sqs": lambda fixture: Sqs(fixture("moto"), fifo=False),
     "sqs fifo": lambda fixture: Sqs(fixture("moto")),
 }
 MARKS = {"amqp": pytest.mark.extended,      # the other files of this folder test RabbitMQ more thoroughly
-         "real kafka": pytest.mark.kafka, "sqs": pytest.mark.extended, "sqs fifo": pytest.mark.extended}
+         "real kafka": pytest.mark.kafka, "current librdkafka": [pytest.mark.kafka, pytest.mark.long],
+         "sqs": pytest.mark.extended, "sqs fifo": pytest.mark.extended}
 RECORDED = "SELECT id FROM outbox.events('r') WHERE processed_at IS NOT NULL"
 MAX_IN_FLIGHT = 60      # G6: a lost connection duplicates at most these. It is fewer than the keys of a backlog.
 

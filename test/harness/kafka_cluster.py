@@ -53,7 +53,7 @@ def write_properties(path, settings):
     return path
 
 
-def current_librdkafka(version="2.14.0"):
+def current_librdkafka(version="2.16.2"):
     """A directory for LD_LIBRARY_PATH."""
     directory = installed(f"librdkafka-{version}", lambda target: [
         sys.executable, "-m", "pip", "install", "-q", "--no-deps", "--only-binary=:all:", f"--target={target}",
@@ -61,6 +61,13 @@ def current_librdkafka(version="2.14.0"):
     if not (directory / "librdkafka.so.1").exists():
         (directory / "librdkafka.so.1").symlink_to(next(directory.glob("librdkafka-*")))
     return directory
+
+
+def use_librdkafka(pg, library):
+    """library: "system" or "current"."""
+    if library == "current":
+        pg.environment = {"LD_LIBRARY_PATH": str(current_librdkafka())}
+        pg.restart()
 
 
 class Node:

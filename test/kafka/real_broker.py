@@ -29,12 +29,6 @@ def kafka(pg, real_kafka):
         pg.stop()
 
 
-def use(pg, library):
-    if library == "current":
-        pg.environment = {"LD_LIBRARY_PATH": str(kafka_cluster.current_librdkafka())}
-        pg.restart()
-
-
 @contextmanager
 def writing(pg, suffix):
     """Commits an event every two milliseconds. suffix() completes its topic, which is also part of its key."""
@@ -77,7 +71,7 @@ def test_tls_checks_the_authority_and_presents_a_certificate(pg, kafka, real_kaf
 @LIBRARIES
 @pytest.mark.parametrize("mechanism", ["SCRAM-SHA-256", "SCRAM-SHA-512"])
 def test_scram_works_or_the_error_names_the_library_version(pg, kafka, library, mechanism, note):
-    use(pg, library)
+    kafka_cluster.use_librdkafka(pg, library)
     kafka.attach(pg, {"sasl_mechanism": mechanism}, user=SCRAM_USER, password=SCRAM_PASSWORD)
     handlers.emit(pg, 10)
     too_old = "last_error ~ 'SCRAM needs librdkafka 2.6.1 or later, and this is (1|2\\.[0-6])\\.'"
@@ -87,7 +81,7 @@ def test_scram_works_or_the_error_names_the_library_version(pg, kafka, library, 
 
 @LIBRARIES
 def test_a_compacted_topic_kills_only_the_events_without_a_key(pg, kafka, library):
-    use(pg, library)
+    kafka_cluster.use_librdkafka(pg, library)
     kafka.create_topic(kafka.route + ".compacted", {"cleanup.policy": "compact"})
     kafka.attach(pg, routing_key=kafka.route + ".compacted")
     pg.execute("SELECT outbox.emit('t', '{}', 'thing', CASE WHEN i % 5 > 0 THEN i::text END) FROM generate_series(1, 1000) AS i")
@@ -96,8 +90,10 @@ def test_a_compacted_topic_kills_only_the_events_without_a_key(pg, kafka, librar
     assert pg.value("SELECT reconnects FROM outbox.stats()") == 0
 
 
+@LIBRARIES
 @pytest.mark.parametrize("size, error", [(1_200_000, "too large"), (MAX_REQUEST, "repeatedly closed the connection")])
-def test_an_event_above_a_limit_of_the_broker_is_dead_and_the_others_arrive(pg, kafka, size, error):
+def test_an_event_above_a_limit_of_the_broker_is_dead_and_the_others_arrive(pg, kafka, size, error, library):
+    kafka_cluster.use_librdkafka(pg, library)
     kafka.attach(pg)
     pg.execute(f"SELECT outbox.emit('t', to_jsonb(repeat('x', (i = 20)::int * {size})), 'thing', i::text)"
                " FROM generate_series(1, 40) AS i")
@@ -141,7 +137,7 @@ def fill_new_topics(pg, kafka, count, pause):
 
 @LIBRARIES
 def test_topics_that_are_created_automatically_under_load_lose_nothing(pg, kafka, library, note):
-    use(pg, library)
+    kafka_cluster.use_librdkafka(pg, library)
     kafka.attach(pg)
     note(compare_with_log(pg, kafka, *fill_new_topics(pg, kafka, 40, 0.15)))
 

@@ -13,6 +13,7 @@
 
 #include <librdkafka/rdkafka.h>
 #include <sys/eventfd.h>
+#include <syslog.h>
 
 namespace outbox::transport {
 namespace {
@@ -24,7 +25,7 @@ Owned<rd_kafka_t> make_producer(const ModuleTarget &target, KafkaResolver &resol
 {
     std::array<char, 512> error{};
     Owned<rd_kafka_conf_t> config(rd_kafka_conf_new(), rd_kafka_conf_destroy);
-    rd_kafka_conf_set_events(config.get(), RD_KAFKA_EVENT_DR | RD_KAFKA_EVENT_ERROR);
+    rd_kafka_conf_set_events(config.get(), RD_KAFKA_EVENT_DR | RD_KAFKA_EVENT_ERROR | RD_KAFKA_EVENT_LOG);
     rd_kafka_conf_set_log_cb(config.get(), [](const rd_kafka_t *, int, const char *, const char *) {});
 #if RD_KAFKA_VERSION >= 0x02000000
     rd_kafka_conf_set_opaque(config.get(), &resolver);
@@ -38,7 +39,8 @@ Owned<rd_kafka_t> make_producer(const ModuleTarget &target, KafkaResolver &resol
     rd_kafka_t *producer = valid ? rd_kafka_new(RD_KAFKA_PRODUCER, config.get(), error.data(), error.size()) : nullptr;
     if (producer == nullptr)
         throw Error(Error::Kind::unreachable, std::string("could not configure the Kafka client: ") + error.data());
-    std::ignore = config.release(); // the producer owns it now
+    std::ignore = config.release();            // the producer owns it now
+    rd_kafka_set_log_queue(producer, nullptr); // the main queue
     return {producer, rd_kafka_destroy};
 }
 
@@ -200,16 +202,34 @@ class KafkaPublisher final : public Publisher {
                 silent_since_ = Clock::now();
                 disconnected_ = hung_up_ = false;
                 last_error_.clear();
+            } else if (rd_kafka_event_type(event.get()) == RD_KAFKA_EVENT_LOG) {
+                read_log_line(event.get());
             } else if (rd_kafka_event_error(event.get()) == RD_KAFKA_RESP_ERR__ALL_BROKERS_DOWN) {
                 disconnected_ = true;
             } else {
-                last_error_ = rd_kafka_event_error_string(event.get());
-                hung_up_ = rd_kafka_event_error(event.get()) == RD_KAFKA_RESP_ERR__TRANSPORT &&
-                           last_error_.find("in state UP") != std::string::npos;
+                note_error(rd_kafka_event_error(event.get()), rd_kafka_event_error_string(event.get()));
                 if (rd_kafka_event_error_is_fatal(event.get()) != 0)
                     failure_ = "Kafka producer failed: " + last_error_;
             }
         }
+    }
+
+    // From version 2.11.1, a connection that the broker closes is only logged, below the level of an error.
+    void read_log_line(rd_kafka_event_t *event)
+    {
+        const char *facility = nullptr;
+        const char *text = nullptr;
+        int level = 0;
+        if (rd_kafka_event_log(event, &facility, &text, &level) == 0 && level > LOG_ERR &&
+            std::string_view(facility) == "FAIL")
+            note_error(RD_KAFKA_RESP_ERR__TRANSPORT, text);
+    }
+
+    // Only the text tells a working connection from one that was still being set up.
+    void note_error(rd_kafka_resp_err_t code, const char *text)
+    {
+        last_error_ = text;
+        hung_up_ = code == RD_KAFKA_RESP_ERR__TRANSPORT && last_error_.find("in state UP") != std::string::npos;
     }
 
     // It names the broker's address, which shows a wrong advertised listener.

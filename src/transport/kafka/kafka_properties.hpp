@@ -18,6 +18,8 @@ inline std::map<std::string, std::string> kafka_properties(const ModuleTarget &t
         {"max.in.flight.requests.per.connection", "1"},
         {"partitioner", "murmur2_random"}, // as in the Java client
         {"client.id", "outbox_relay"},
+        {"log.queue", "true"},
+        {"log.thread.name", "false"},
         // Records still form batches while a request is in flight. A delay would add to the latency of each event, and
         // limit a key to one event per delay under strict ordering.
         {"linger.ms", "0"},
