@@ -4,12 +4,16 @@ The answer is kept in a context variable, which follows a request through sync_t
 separate for each thread and asyncio task. It reaches the database only when a statement writes: see writes.py.
 """
 
+import warnings
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager
 from contextvars import ContextVar
-from typing import NamedTuple
+from functools import wraps
+from inspect import isasyncgenfunction, isgeneratorfunction
+from typing import Any, NamedTuple, TypeVar, cast
 from uuid import UUID
 
+from asgiref.sync import iscoroutinefunction
 from django.apps import apps
 from django.core.exceptions import ImproperlyConfigured
 
@@ -17,6 +21,7 @@ ID_SETTING = "outbox.initiator_id"
 TYPE_SETTING = "outbox.initiator_type"
 
 Identifier = str | int | UUID
+Function = TypeVar("Function", bound=Callable[..., Any])
 
 
 class Initiator(NamedTuple):
@@ -64,14 +69,42 @@ def require_app() -> None:
         raise ImproperlyConfigured('Add "outbox_relay.django" to INSTALLED_APPS.')
 
 
-@contextmanager
-def initiator(initiator_id: Identifier | None = None, initiator_type: str | None = None) -> Iterator[None]:
-    """Names the initiator of the block's writes, in all databases. It starts no transaction.
+class InitiatorBlock:
+    """A context manager and decorator. That of contextlib would end before a coroutine has started to run."""
+
+    def __init__(self, who: Initiator) -> None:
+        self.who = who
+        self.entered: list[AbstractContextManager[None]] = []
+
+    def __enter__(self) -> None:
+        require_app()
+        self.entered.append(using_source(lambda: self.who))
+        self.entered[-1].__enter__()
+
+    def __exit__(self, *error: Any) -> None:
+        self.entered.pop().__exit__(*error)
+
+    def __call__(self, function: Function) -> Function:
+        """Each call gets its own block, because calls can overlap."""
+        @wraps(function)
+        def call(*args: Any, **kwargs: Any) -> Any:
+            with InitiatorBlock(self.who):
+                return function(*args, **kwargs)
+
+        @wraps(function)
+        async def call_async(*args: Any, **kwargs: Any) -> Any:
+            with InitiatorBlock(self.who):
+                return await function(*args, **kwargs)
+
+        if isgeneratorfunction(function) or isasyncgenfunction(function):
+            warnings.warn("@initiator has no effect on a generator. Use `with initiator()` around its writes.", stacklevel=2)
+        return cast(Function, call_async if iscoroutinefunction(function) else call)
+
+
+def initiator(initiator_id: Identifier | None = None, initiator_type: str | None = None) -> InitiatorBlock:
+    """Names the initiator of the writes of a block or decorated function, in all databases. It starts no transaction.
 
     Both values replace those of an enclosing block or request. With None, the ID comes from the rule's `initiator_id`
     columns and the type is USER.
     """
-    require_app()
-    named = Initiator("" if initiator_id is None else str(initiator_id), initiator_type or "")
-    with using_source(lambda: named):
-        yield
+    return InitiatorBlock(Initiator("" if initiator_id is None else str(initiator_id), initiator_type or ""))
