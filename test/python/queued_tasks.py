@@ -8,6 +8,7 @@ import pytest
 
 from harness import processes
 from harness.pgbouncer import pgbouncer
+from harness.waiting import wait_until
 
 REQUESTS = 200
 CLIENTS = 4
@@ -30,9 +31,9 @@ def test_no_task_misses_its_row_and_no_request_inherits_a_user(make_server, brok
         urlopen(Request(f"http://127.0.0.1:{port}/{path}/item-{number}", b"", headers), timeout=60).close()
         return f"item-{number}", initiator
 
-    def initiators(event_type, initiator_type):
-        return dict(pg.execute("SELECT payload #>> '{data,name}', initiator_id FROM outbox.event"
-                               " WHERE event_type = %s AND initiator_type = %s", (event_type, initiator_type), "tracker"))
+    def initiators(event_type):
+        return dict(pg.execute("SELECT payload #>> '{data,name}', initiator_id FROM outbox.event WHERE event_type = %s",
+                               (event_type,), "tracker"))
 
     arguments, ready, max_age = SERVERS[server]
     pg = make_server(outbox_relay__databases="none").start()
@@ -52,9 +53,39 @@ def test_no_task_misses_its_row_and_no_request_inherits_a_user(make_server, brok
     finally:
         broker.delete(queues=["celery"])
 
-    created, updated = initiators("item.created", "USER"), initiators("item.updated", "SYSTEM.TASK")
+    created, updated = initiators("item.created"), initiators("item.updated")
     missed = REQUESTS - sum(file.read_text(encoding="utf-8") == "found" for file in results.iterdir())
     wrong = sum(created.get(name, "no event") != initiator for name, initiator in expected.items())
     note(f"{missed} of {REQUESTS} tasks missed their row, and {wrong} of {REQUESTS} requests named a wrong user")
     assert (missed, wrong) == (0, 0)
     assert updated == expected
+
+
+QUEUE_TASKS = """
+from outbox_relay.django import initiator
+from shop.tasks import create
+with initiator(7, "SYSTEM.IMPORT"):
+    create.delay("parent", then="child")
+    (create.si("first") | create.si("second")).delay()
+    create.delay("retried", retry=True)
+    create.apply(["eager"])
+    create.delay("failing")
+create.delay("anonymous")
+"""
+
+
+@pytest.mark.parametrize("protocol", [1, 2])
+def test_the_initiator_reaches_every_task_that_follows_and_no_other(make_server, broker, make_project, protocol):
+    pg = make_server(outbox_relay__databases="none").start()
+    project = make_project(pg, CELERY_BROKER_URL=broker.url(), TASK_PROTOCOL=str(protocol))
+    project.manage("migrate")
+    try:
+        with project.celery_worker("shop.tasks"):
+            project.manage("shell", "-c", QUEUE_TASKS)
+            wait_until(lambda: pg.value("SELECT count(*) FROM outbox.event", dbname="tracker") == 8)
+    finally:
+        broker.delete(queues=["celery"])
+    found = pg.execute("SELECT payload #>> '{data,name}', concat(initiator_id, ' ', initiator_type) FROM outbox.event",
+                       dbname="tracker")
+    assert dict(found) == {"anonymous": " USER", **dict.fromkeys(
+        ["parent", "child", "first", "second", "retried", "eager", "failing"], "7 SYSTEM.IMPORT")}

@@ -1,3 +1,5 @@
+from importlib.util import find_spec
+
 from django.apps import AppConfig
 from django.db import connections
 from django.db.backends.signals import connection_created
@@ -16,3 +18,6 @@ class OutboxRelayConfig(AppConfig):
             writes.install(connection)
         pre_migrate.connect(notices.start_printing)
         post_migrate.connect(notices.stop_printing)
+        if find_spec("celery") is not None:
+            from outbox_relay.django import tasks
+            tasks.connect()

@@ -8,6 +8,7 @@ from outbox_relay.django import initiator
 
 os.environ.setdefault("DJANGO_SETTINGS_MODULE", "shop.settings")
 app = Celery()
+app.conf.task_protocol = int(os.environ.get("TASK_PROTOCOL", "2"))
 
 
 def result_file(item_id):
@@ -15,7 +16,18 @@ def result_file(item_id):
 
 
 @app.task
-def check(item_id, user_id):
-    with initiator(user_id, "SYSTEM.TASK"):
-        found = apps.get_model("shop.Item").objects.filter(pk=item_id).update(checked=True)
+def check(item_id):
+    found = apps.get_model("shop.Item").objects.filter(pk=item_id).update(checked=True)
     result_file(item_id).write_text("found" if found else "missed", encoding="utf-8")
+
+
+@app.task(bind=True)
+def create(task, name, retry=False, then=None):
+    if retry and not task.request.retries:
+        with initiator("not the first attempt's"):
+            raise task.retry(countdown=0)
+    apps.get_model("shop.Item").objects.create(name=name)
+    if then:
+        create.delay(then)
+    if name == "failing":
+        raise ValueError(name)
