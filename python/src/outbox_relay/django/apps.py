@@ -1,11 +1,13 @@
 from importlib.util import find_spec
 
 from django.apps import AppConfig
+from django.core import checks
 from django.db import connections
 from django.db.backends.signals import connection_created
 from django.db.models.signals import post_migrate, pre_migrate
 
 from outbox_relay.django import notices, writes
+from outbox_relay.django.checks import check_inheritance
 
 
 class OutboxRelayConfig(AppConfig):
@@ -18,6 +20,7 @@ class OutboxRelayConfig(AppConfig):
             writes.install(connection)
         pre_migrate.connect(notices.start_printing)
         post_migrate.connect(notices.stop_printing)
+        checks.register(check_inheritance, checks.Tags.models)
         if find_spec("celery") is not None:
             from outbox_relay.django import tasks
             tasks.connect()

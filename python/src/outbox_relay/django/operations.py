@@ -78,10 +78,14 @@ class _RuleOperation(Operation):
                 "Reverse it with --fake, and set the rule with outbox.track() or outbox.untrack().")
         schema_editor.execute(_RESTORE, key)
 
+    def label(self, app_label: str) -> str:
+        """The model's `label_lower`, in a migration of that app."""
+        other_app, _, name = self.model_name.rpartition(".")
+        return f"{other_app or app_label}.{name.lower()}"
+
     def _table(self, app_label: str, schema_editor: BaseDatabaseSchemaEditor, state: ProjectState) -> str | None:
         """The quoted name of the model's table, or None if the operation does not apply to this database."""
-        other_app, _, name = self.model_name.rpartition(".")
-        model = state.apps.get_model(other_app or app_label, name)
+        model = state.apps.get_model(self.label(app_label))
         connection = schema_editor.connection
         if model._meta.proxy or not model._meta.managed:    # Django would skip it, and nobody would notice the missing events
             raise ValueError(f"{self.model_name} is a proxy or unmanaged model. Name the concrete model, or use RunSQL.")
