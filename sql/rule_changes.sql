@@ -96,9 +96,6 @@ INSERT INTO hand VALUES (1);
 UPDATE hand SET removed_at = '2024-01-01';
 SELECT news();
 
-SET client_min_messages = warning;
-DROP SCHEMA rule_changes CASCADE;
-
 -- Of several settings, the first that is not empty wins.
 CREATE TABLE several_settings (id int PRIMARY KEY, author text);
 SELECT outbox.track('several_settings', '{"initiator_id_setting": ["app.a", "app.a"]}');
@@ -116,4 +113,6 @@ SET LOCAL app.a = 'a';
 INSERT INTO several_settings VALUES (3, 'column');
 SELECT entity_id, initiator_id, initiator_type FROM outbox.event WHERE entity_type = 'several_settings' ORDER BY id;
 ROLLBACK;
-DROP TABLE several_settings;
+
+SET client_min_messages = warning;
+DROP SCHEMA rule_changes CASCADE;

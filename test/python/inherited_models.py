@@ -2,6 +2,8 @@
 
 import re
 
+from harness import processes
+
 MODELS = """
 
 class Place(models.Model):
@@ -41,6 +43,7 @@ def test_a_tracked_model_with_an_untracked_parent_or_child_gets_a_warning(make_s
     shop = project.directory / "shop"
     with open(shop / "models.py", "a", encoding="utf-8") as models:
         models.write(MODELS)
+    processes.own(shop / "migrations")
     project.manage("makemigrations", "shop", "--name=places")
 
     assert warnings('Track("Place")') == [("Place", "Restaurant (cuisine)")]
