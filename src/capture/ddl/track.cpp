@@ -196,9 +196,9 @@ Tracking examine(Relation table, Jsonb *rule_json, Disabled disabled)
 void establish_triggers(Oid table, const Tracking &tracking, Disabled disabled = Disabled::enable)
 {
     SPI_connect();
+    tracking.lists.establish(); // first, because the row trigger is checked when it is created
     establish_trigger(table, tracking.table, tracking.row, tracking.rule_text, disabled);
     establish_trigger(table, tracking.table, tracking.truncate, tracking.rule_text, disabled);
-    tracking.lists.establish();
     SPI_finish();
 }
 

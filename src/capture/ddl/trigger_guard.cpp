@@ -1,6 +1,7 @@
 #include "capture/ddl/trigger_guard.hpp"
 
 #include "capture/ddl/ddl_report.hpp"
+#include "capture/ddl/trigger_advice.hpp"
 #include "capture/plan/trigger_rule.hpp"
 #include "log/log_owner.hpp"
 #include "pg/catalog_version.hpp"
@@ -27,23 +28,28 @@ Oid table_of_trigger(Oid trigger)
     return HeapTupleIsValid(tuple) ? reinterpret_cast<Form_pg_trigger>(GETSTRUCT(tuple))->tgrelid : InvalidOid;
 }
 
-// SQL of a rule runs as the table's owner, but making a trigger takes no more than the privilege TRIGGER, and the
-// server does not keep who made it.
-void check_author(Oid trigger, Relation table)
+// Null if the trigger has another function, or is the copy on a partition.
+const Trigger *find_capture_trigger(Oid oid, Relation table)
 {
-    if (pg::compat::owns_table(RelationGetRelid(table), GetUserId()))
-        return;
     const Oid capture = pg::function_oid("capture");
     const TriggerDesc *triggers = CopyTriggerDesc(table->trigdesc);
     for (int i = 0; triggers != nullptr && i < triggers->numtriggers; i++)
-        // A rule that cannot be read now may be read later: this raises why.
-        if (const Trigger &made = triggers->triggers[i];
-            made.tgoid == trigger && made.tgfoid == capture && !made.tgisclone && parse_trigger_rule(made).has_sql())
-            ereport(ERROR, errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
-                    errmsg("only the owner of table \"%s\" can capture it by a rule with SQL",
-                           RelationGetRelationName(table)),
-                    errdetail("The SQL would run with the owner's privileges."),
-                    errhint("Let the owner create the trigger, or leave the SQL out."));
+        if (const Trigger &made = triggers->triggers[i]; made.tgoid == oid && made.tgfoid == capture && !made.tgisclone)
+            return &made;
+    return nullptr;
+}
+
+// SQL of a rule runs as the table's owner, but making a trigger takes no more than the privilege TRIGGER, and the
+// server does not keep who made it.
+void check_author(const Trigger &trigger, Relation table)
+{
+    // A rule that cannot be read now may be read later: this raises why.
+    if (!pg::compat::owns_table(RelationGetRelid(table), GetUserId()) && parse_trigger_rule(trigger).has_sql())
+        ereport(
+            ERROR, errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
+            errmsg("only the owner of table \"%s\" can capture it by a rule with SQL", RelationGetRelationName(table)),
+            errdetail("The SQL would run with the owner's privileges."),
+            errhint("Let the owner create the trigger, or leave the SQL out."));
 }
 
 } // namespace
@@ -73,7 +79,10 @@ void guard_new_triggers()
     foreach (cell, created) {
         const Oid oid = static_cast<Reported *>(lfirst(cell))->object;
         Relation table = relation_open(table_of_trigger(oid), AccessShareLock);
-        check_author(oid, table);
+        if (const Trigger *trigger = find_capture_trigger(oid, table)) {
+            check_author(*trigger, table);
+            advise_on_trigger(*trigger, table);
+        }
         relation_close(table, AccessShareLock);
     }
 }

@@ -14,7 +14,8 @@ namespace outbox::capture {
 // role, or EXECUTE on outbox.track().
 void require_capture_privilege(const CreateTrigStmt &statement);
 
-// After CREATE TRIGGER, in the event trigger: refuses a rule with SQL unless the table's owner wrote it.
+// After CREATE TRIGGER, in the event trigger: refuses a rule with SQL unless the table's owner wrote it, and warns
+// of one that does not fit its table.
 void guard_new_triggers();
 
 } // namespace outbox::capture

@@ -106,17 +106,6 @@ CachedPlan *find(Oid trigger)
     return static_cast<CachedPlan *>(hash_search(cached_plans, &trigger, HASH_FIND, nullptr));
 }
 
-// Merging needs every change of a row, and the triggers of lists find the rule by this name.
-void require_tracking_trigger(const Trigger &trigger)
-{
-    if (strcmp(trigger.tgname, row_trigger_name) != 0 || !TRIGGER_FOR_INSERT(trigger.tgtype) ||
-        !TRIGGER_FOR_UPDATE(trigger.tgtype) || !TRIGGER_FOR_DELETE(trigger.tgtype) || trigger.tgqual != nullptr ||
-        trigger.tgnattr > 0)
-        ereport(ERROR, errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
-                errmsg("a coalescing rule needs the triggers that outbox.track() creates"),
-                errhint("Drop trigger \"%s\", and pass its rule to outbox.track().", trigger.tgname));
-}
-
 // A migration that holds the table of a list edits the rule without waiting for the writers of this table. So the rule
 // is read again until all the tables that it names are locked.
 Rule rule_under_locks(Rule rule, const Trigger &trigger, Relation table)

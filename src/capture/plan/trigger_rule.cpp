@@ -1,5 +1,6 @@
 #include "capture/plan/trigger_rule.hpp"
 
+#include "capture/rule/target.hpp"
 #include "pg/attempt.hpp"
 
 extern "C" {
@@ -49,6 +50,16 @@ Oid table_of_rule(const Trigger &trigger, Relation relation)
     }
     table_close(triggers, AccessShareLock);
     return table;
+}
+
+void require_tracking_trigger(const Trigger &trigger)
+{
+    if (strcmp(trigger.tgname, row_trigger_name) != 0 || !TRIGGER_FOR_INSERT(trigger.tgtype) ||
+        !TRIGGER_FOR_UPDATE(trigger.tgtype) || !TRIGGER_FOR_DELETE(trigger.tgtype) || trigger.tgqual != nullptr ||
+        trigger.tgnattr > 0)
+        ereport(ERROR, errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
+                errmsg("a coalescing rule needs the triggers that outbox.track() creates"),
+                errhint("Drop trigger \"%s\", and pass its rule to outbox.track().", trigger.tgname));
 }
 
 CapturePlan *compile_trigger_rule(Rule *rule, const Trigger &trigger, Relation table)

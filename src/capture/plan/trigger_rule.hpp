@@ -15,6 +15,9 @@ Rule parse_trigger_rule(const Trigger &trigger);
 // The table that the trigger was created on: a partition's trigger is a copy of its parent's.
 Oid table_of_rule(const Trigger &trigger, Relation relation);
 
+// Merging needs every change of a row, and the triggers of lists find the rule by this name.
+void require_tracking_trigger(const Trigger &trigger);
+
 // Completes and compiles it for the table that the trigger is on, in the current memory context: a partition's trigger
 // speaks for the table it was created on, and one for TRUNCATE for no row.
 CapturePlan *compile_trigger_rule(Rule *rule, const Trigger &trigger, Relation table);

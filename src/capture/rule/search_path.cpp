@@ -4,9 +4,11 @@
 
 extern "C" {
 #include "access/transam.h"
+#include "catalog/namespace.h"
 #include "catalog/pg_type.h"
 #include "miscadmin.h"
 #include "utils/builtins.h"
+#include "utils/lsyscache.h"
 #include "utils/syscache.h"
 #include "utils/varlena.h"
 }
@@ -58,6 +60,21 @@ bool names_schema(const Rule &rule, const char *schema)
             return true;
     }
     return false;
+}
+
+const char *schema_with_namesake(const Rule &rule, Relation table)
+{
+    List *schemas = NIL;
+    if (rule.search_path.count == 0 || !split(rule, &schemas))
+        return nullptr;
+    ListCell *cell = nullptr;
+    foreach (cell, schemas) {
+        const auto *name = static_cast<const char *>(lfirst(cell));
+        if (const Oid found = get_relname_relid(RelationGetRelationName(table), get_namespace_oid(name, true));
+            OidIsValid(found))
+            return found != RelationGetRelid(table) ? name : nullptr;
+    }
+    return nullptr;
 }
 
 const char *effective_search_path(const Rule &rule, List *tables)

@@ -1,0 +1,64 @@
+#include "capture/ddl/trigger_advice.hpp"
+
+#include "capture/lists/entity_plan.hpp"
+#include "capture/rule/search_path.hpp"
+#include "capture/rule/target.hpp"
+#include "pg/attempt.hpp"
+
+extern "C" {
+#include "catalog/pg_trigger.h"
+#include "utils/builtins.h"
+#include "utils/guc.h"
+#include "utils/lsyscache.h"
+}
+
+namespace outbox::capture {
+
+namespace {
+
+// A stored rule has its search_path filled in, so its copy would publish the data of the original's schema.
+bool warn_of_other_schema(const Rule &rule, Relation table)
+{
+    const char *other = rule.has_queries() || !rule.lists.empty() ? schema_with_namesake(rule, table) : nullptr;
+    if (other == nullptr)
+        return false;
+    const char *name = qualified_name(table);
+    ereport(WARNING, errmsg("rule of table %s reads the tables of schema \"%s\"", name, other),
+            errdetail("Its \"search_path\" finds another table of the same name there, so the rule may be a copy."),
+            errhint(R"(To use the table's own schema, run SELECT outbox.alter_rule(%s, '{"search_path": null}').)",
+                    quote_literal_cstr(name)));
+    return true;
+}
+
+// Raises what the first write would.
+void try_trigger(const Trigger &trigger, Relation table)
+{
+    Rule rule = parse_trigger_rule(trigger);
+    const CapturePlan *plan = compile_trigger_rule(&rule, trigger, table);
+    if (rule.coalesces())
+        require_tracking_trigger(trigger);
+    if (plan->has_lists)
+        require_list_triggers(*plan->entity, RelationGetRelid(table));
+}
+
+} // namespace
+
+void advise_on_trigger(const Trigger &trigger, Relation table)
+{
+    // The trigger for TRUNCATE has the same rule, and runs no SQL.
+    if (!TRIGGER_FOR_ROW(trigger.tgtype))
+        return;
+    Rule rule{};
+    if (pg::attempt([&] { rule = parse_trigger_rule(trigger); }) == nullptr && warn_of_other_schema(rule, table))
+        return;
+    // pg_dump turns this off, because a restore can create the trigger before something that its rule needs.
+    if (!check_function_bodies)
+        return;
+    if (const ErrorData *error = pg::attempt([&] { try_trigger(trigger, table); }))
+        ereport(WARNING,
+                errmsg("rule of trigger \"%s\" on table %s does not work: %s", trigger.tgname, qualified_name(table),
+                       error->message),
+                errhint("%s", error->hint != nullptr ? error->hint : "Correct it before the table is written to."));
+}
+
+} // namespace outbox::capture
