@@ -224,3 +224,8 @@ CREATE OR REPLACE VIEW outbox.webhook_attempts AS
     SELECT name, message_id, event_type, finished_at, duration, status, error, response, request_headers, request_body
       FROM outbox.webhook_attempt JOIN outbox.webhook USING (webhook_id);
 COMMENT ON VIEW outbox.webhook_attempts IS 'The last 10 successful and 20 failed requests of each webhook.';
+
+CREATE OR REPLACE FUNCTION outbox.ascii_json(value jsonb) RETURNS text
+    LANGUAGE c IMMUTABLE STRICT PARALLEL SAFE SET search_path = pg_catalog, pg_temp
+    AS 'MODULE_PATHNAME', 'outbox_ascii_json';
+COMMENT ON FUNCTION outbox.ascii_json IS 'Returns the text of the value, with every character outside printable ASCII escaped.';

@@ -25,7 +25,8 @@ REVOKE ALL ON FUNCTION
     outbox.resume_destination,
     outbox.retry_now,
     outbox.skip_event,
-    outbox.relay_to_drain
+    outbox.relay_to_drain,
+    outbox.ascii_json
     FROM PUBLIC;
 REVOKE ALL ON PROCEDURE outbox.drain_destination FROM PUBLIC;
 REVOKE ALL ON outbox.undelivered, outbox.webhook_deferred FROM PUBLIC;
