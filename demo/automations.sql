@@ -2,10 +2,14 @@
 CREATE FUNCTION request_automation(event jsonb) RETURNS uuid LANGUAGE sql
     RETURN outbox.emit('automation.requested', event, event ->> 'entity_type', event ->> 'entity_id');
 
+-- The task gets the original event, not the request that wraps it.
+CREATE FUNCTION automation_argument(request jsonb, destination text) RETURNS jsonb LANGUAGE sql
+    RETURN request -> 'payload';
+
 -- The requests go to Celery, at least once, and not to the event stream.
 SELECT outbox.alter_relay('default', '{"event_types": "!automation.requested"}');
 SELECT outbox.create_relay('automation_tasks', '{
-    "event_types": "automation.requested",
+    "event_types": "automation.requested", "transform": "public.automation_argument",
     "body": "celery", "task": "tasks.execute_automation_task", "exchange": "", "routing_key": "celery"}');
 
 -- Each event makes exactly one request, however often the queue delivers it.

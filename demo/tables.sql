@@ -297,7 +297,12 @@ CREATE TABLE module_issues (
     updated_by_id uuid
 );
 
--- These two make no events. The webhook example in examples/plane reads them.
+-- The remaining tables make no events. The webhook example in examples/plane reads them.
+CREATE TABLE workspaces (
+    id   uuid PRIMARY KEY DEFAULT gen_random_uuid(),
+    slug varchar(48) NOT NULL UNIQUE
+);
+
 CREATE TABLE users (
     id              uuid PRIMARY KEY DEFAULT gen_random_uuid(),
     email           varchar(255),
@@ -319,5 +324,23 @@ CREATE TABLE webhooks (
     module        boolean NOT NULL DEFAULT false,
     cycle         boolean NOT NULL DEFAULT false,
     issue_comment boolean NOT NULL DEFAULT false,
-    deleted_at    timestamptz
+    deleted_at    timestamptz,
+    created_by_id uuid
+);
+
+CREATE TABLE webhook_logs (
+    id               uuid PRIMARY KEY DEFAULT gen_random_uuid(),
+    workspace_id     uuid NOT NULL,
+    webhook          uuid NOT NULL,
+    event_type       varchar(255),
+    request_method   varchar(10),
+    request_headers  text,
+    request_body     text,
+    response_status  text,
+    response_headers text,
+    response_body    text,
+    retry_count      smallint NOT NULL DEFAULT 0,
+    created_at       timestamptz NOT NULL DEFAULT now(),
+    updated_at       timestamptz NOT NULL DEFAULT now(),
+    deleted_at       timestamptz
 );

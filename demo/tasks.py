@@ -10,7 +10,6 @@ app = Celery()
 
 
 @app.task  # type: ignore[misc]
-def execute_automation_task(request: dict[str, Any]) -> None:
-    event = request["payload"]
+def execute_automation_task(event: dict[str, Any]) -> None:
     with open(os.environ["TASK_LOG"], "a", encoding="utf-8") as log:
         print(json.dumps(event), file=log)
