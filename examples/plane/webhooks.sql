@@ -3,15 +3,25 @@
 BEGIN;
 
 -- A row becomes one webhook per kind of entity that it subscribes to, because each kind has its own X-Plane-Event.
+CREATE OR REPLACE FUNCTION plane_webhook_names(row_id uuid) RETURNS text[] LANGUAGE sql STABLE AS $$
+    SELECT ARRAY(SELECT format('plane/%s/%s', row_id, kind) FROM unnest('{project, issue, cycle, module, issue_comment}'::text[]) AS kind)
+$$;
+
 CREATE OR REPLACE FUNCTION plane_mirror_webhook(row_id uuid) RETURNS void LANGUAGE plpgsql SET search_path = public, pg_temp AS $$
 DECLARE
-    hook CONSTANT webhooks := (SELECT w FROM webhooks AS w WHERE id = row_id AND is_active AND deleted_at IS NULL);
+    hook CONSTANT webhooks := (SELECT w FROM webhooks AS w WHERE id = row_id AND deleted_at IS NULL);
+    deactivated CONSTANT text[] :=
+        ARRAY(SELECT name FROM outbox.webhooks WHERE name = ANY (plane_webhook_names(row_id)) AND pause_reason = 'deactivated');
     kind text;
     entity text;
     wanted boolean;
     webhook_name text;
     options jsonb;
 BEGIN
+    -- If failures have switched the row off, its events wait until a user switches it on again.
+    IF NOT hook.is_active AND deactivated <> '{}' THEN
+        RETURN;
+    END IF;
     FOR kind, entity, wanted IN
         VALUES ('project', 'project', hook.project), ('issue', 'workitem', hook.issue), ('cycle', 'cycle', hook.cycle),
                ('module', 'module', hook.module), ('issue_comment', 'workitem.comment', hook.issue_comment)
@@ -23,11 +33,12 @@ BEGIN
             'headers', jsonb_build_object('User-Agent', 'Autopilot', 'X-Plane-Event', kind),
             'header_templates', jsonb_build_object('X-Plane-Delivery', '{delivery_id}')));
         IF NOT EXISTS (SELECT FROM outbox.webhooks WHERE name = webhook_name) THEN
-            PERFORM outbox.create_webhook(webhook_name, hook.url, options || '{"transform_timeout": "1s", "timeout": "30s", "log_requests": true}')
-              WHERE wanted;
-        ELSIF wanted THEN
+            PERFORM outbox.create_webhook(webhook_name, hook.url, options || '{"transform_timeout": "5s", "timeout": "30s", "log_requests": true}')
+              WHERE wanted AND hook.is_active;
+        ELSIF wanted AND hook.is_active THEN
             -- Setting the URL also enables a webhook that failures have disabled, and retries its backlog.
             PERFORM outbox.alter_webhook(webhook_name, options || jsonb_build_object('url', hook.url, 'overlap', '0'));
+            PERFORM outbox.resume_destination('webhook', webhook_name) WHERE webhook_name = ANY (deactivated);
         ELSE
             PERFORM outbox.drop_webhook(webhook_name);
         END IF;
@@ -44,7 +55,45 @@ BEGIN
     RETURN NULL;
 END
 $$;
-REVOKE ALL ON FUNCTION plane_mirror_webhook, plane_webhook_changed FROM PUBLIC;
+
+-- For the task deactivate_webhook. Returns the row only the first time, and not if a user has saved it since.
+CREATE OR REPLACE FUNCTION plane_deactivate_webhook(webhook_name text) RETURNS SETOF webhooks
+    LANGUAGE plpgsql SET search_path = public, pg_temp AS $$
+DECLARE
+    row_id CONSTANT uuid := substring(webhook_name FROM '^plane/([-0-9a-f]{36})/');
+BEGIN
+    PERFORM FROM webhooks WHERE id = row_id AND is_active FOR NO KEY UPDATE;
+    IF FOUND AND EXISTS (SELECT FROM outbox.webhooks WHERE name = webhook_name AND state = 'disabled') THEN
+        PERFORM outbox.pause_destination('webhook', name, 'deactivated') FROM unnest(plane_webhook_names(row_id)) AS name
+          JOIN outbox.webhooks USING (name) WHERE state <> 'paused';
+        RETURN QUERY UPDATE webhooks SET is_active = false WHERE id = row_id RETURNING *;
+    END IF;
+END
+$$;
+
+-- For the endpoint webhook-logs: the recent requests, and the rows that Plane's own sender has left.
+CREATE OR REPLACE FUNCTION plane_webhook_logs(slug text, row_id uuid) RETURNS SETOF webhook_logs
+    LANGUAGE sql STABLE SET search_path = public, pg_temp AS $$
+    SELECT log.*
+      FROM webhooks AS w JOIN workspaces ON workspaces.id = w.workspace_id,
+           LATERAL (SELECT l AS entry FROM webhook_logs AS l WHERE webhook = w.id AND deleted_at IS NULL
+                    UNION ALL
+                    SELECT jsonb_populate_record(NULL::webhook_logs, jsonb_build_object(
+                               'id', md5(concat(name, message_id, extract(epoch FROM finished_at))),
+                               'workspace_id', w.workspace_id, 'webhook', w.id, 'created_at', finished_at, 'updated_at', finished_at,
+                               'event_type', split_part(name, '/', 3),
+                               'request_method', substring(request_body FROM '"action": "(\w+)"'),
+                               'request_headers', request_headers::text, 'request_body', request_body,
+                               'response_status', coalesce(status, 500), 'response_headers', '',
+                               -- Without a status, the response can be an error of the transform, which is not for tenants.
+                               'response_body', CASE WHEN status IS NULL THEN error ELSE response END,
+                               'retry_count', row_number() OVER (PARTITION BY name, message_id ORDER BY finished_at) - 1))
+                      FROM outbox.webhook_attempts WHERE name = ANY (plane_webhook_names(row_id))) AS entries,
+           LATERAL (SELECT (entry).*) AS log
+     WHERE w.id = row_id AND workspaces.slug = $1
+     ORDER BY log.created_at DESC
+$$;
+REVOKE ALL ON FUNCTION plane_mirror_webhook, plane_webhook_changed, plane_deactivate_webhook, plane_webhook_logs FROM PUBLIC;
 
 CREATE OR REPLACE TRIGGER mirror AFTER INSERT OR UPDATE OR DELETE ON webhooks FOR EACH ROW EXECUTE FUNCTION plane_webhook_changed();
 SELECT count(plane_mirror_webhook(id)) AS mirrored FROM webhooks;

@@ -1,16 +1,26 @@
 -- A transform that turns the events of demo/plane.sql into the requests of Plane's webhooks. The owner of the tables runs
 -- this file. README.md lists what differs from Plane's own sender.
 
--- Python's json.dumps(), because some receivers parse the body and serialize it again before they verify it. The text of
--- jsonb has the same spaces, so only characters outside printable ASCII need escapes.
+-- Python's json.dumps(), because some receivers parse the body and serialize it again before they verify it.
 CREATE OR REPLACE FUNCTION plane_json(value jsonb) RETURNS text LANGUAGE sql IMMUTABLE AS $$
-    SELECT string_agg(CASE WHEN code < 127 THEN piece
-                           WHEN code < 65536 THEN '\u' || lpad(to_hex(code), 4, '0') || substr(piece, 2)
-                           ELSE '\u' || to_hex(55296 + (code - 65536) / 1024) || '\u' || to_hex(56320 + code % 1024) || substr(piece, 2) END,
-                      '' ORDER BY place)
-      -- Each piece but the first begins with one such character.
-      FROM regexp_replace(coalesce(value, 'null')::text, '[^ -~]', E'\n\\&', 'g') AS marked,
-           string_to_table(marked, E'\n') WITH ORDINALITY AS pieces (piece, place), ascii(piece) AS code
+    SELECT outbox.ascii_json(coalesce(value, 'null'))
+$$;
+
+-- The same for an object that must fit into `room` bytes. Long values become null until it does, and HTML is the last to go.
+CREATE OR REPLACE FUNCTION plane_json_within(object jsonb, room bigint) RETURNS text
+    LANGUAGE plpgsql IMMUTABLE SET search_path = public, pg_temp AS $$
+DECLARE
+    whole CONSTANT text := plane_json(object);
+BEGIN
+    IF octet_length(whole) <= room THEN
+        RETURN whole;
+    END IF;
+    RETURN plane_json(object || (
+        SELECT jsonb_object_agg(key, NULL::jsonb)
+          FROM (SELECT key, sum(size) OVER (ORDER BY size > 1000, key NOT LIKE '%html', size, key) AS used
+                  FROM (SELECT key, octet_length(key) + 6 + octet_length(plane_json(value)) FROM jsonb_each(object)) AS s (key, size)) AS f
+         WHERE used > room));
+END
 $$;
 
 -- A column's value as Django REST framework shows it.
@@ -72,7 +82,9 @@ DECLARE
     captured CONSTANT jsonb := jsonb_build_object('id', event -> 'entity_id') || (event #> '{payload,data}');
     -- Plane derives these columns from others, and reports no change of them.
     previous CONSTANT jsonb := (event #> '{payload,previous_attributes}')
-                               - '{updated_at, updated_by_id, completed_at, edited_at, comment_stripped, description_id}'::text[];
+                               - '{updated_at, updated_by_id, created_by_id, completed_at, edited_at, comment_stripped, description_id}'::text[];
+    changes jsonb;
+    room bigint;
     data jsonb;
     head text;
     tail text;
@@ -81,17 +93,23 @@ BEGIN
         RETURN;
     END IF;
     data := CASE action WHEN 'deleted' THEN jsonb_build_object('id', event -> 'entity_id') ELSE plane_data(kind, captured) END;
-    head := format('{"event": "%s", "action": "%s", "webhook_id": "%s", "workspace_id": %s, "data": %s, "activity": {',
-                   kind, action, split_part(destination, '/', 2), event -> 'workspace_id', plane_json(data));
+    changes := CASE WHEN action <> 'updated' THEN '[[null, null, null]]'
+                    -- The rule for issues watches the description, but does not capture it.
+                    WHEN kind = 'issue' AND previous = '{}'
+                    THEN jsonb_build_array(jsonb_build_array('description_html', data -> 'description_html', NULL))
+                    ELSE (SELECT jsonb_agg(jsonb_build_array(key, plane_value(key, captured -> key), plane_value(key, value)) ORDER BY key)
+                            FROM jsonb_each(previous)) END;
+    IF changes IS NULL THEN
+        RETURN;
+    END IF;
     tail := format('"actor": %s, "old_identifier": null, "new_identifier": null}}', plane_json(plane_user((event ->> 'initiator_id')::uuid)));
+    -- The bodies of one event may have 16 MB together. Each repeats the entity, in which a description occurs several times.
+    room := 16000000 / jsonb_array_length(changes) - octet_length(tail);
+    head := format('{"event": "%s", "action": "%s", "webhook_id": "%s", "workspace_id": %s, "data": %s, "activity": {',
+                   kind, action, split_part(destination, '/', 2), event -> 'workspace_id', plane_json_within(data, room - 10000));
     RETURN QUERY
-    SELECT format('%s"field": %s, "new_value": %s, "old_value": %s, %s', head, plane_json(to_jsonb(field)), plane_json(new), plane_json(old), tail)
-      FROM (SELECT key, plane_value(key, captured -> key), plane_value(key, value) FROM jsonb_each(previous) WHERE action = 'updated'
-            UNION ALL
-            -- The rule for issues watches the description, but does not capture it.
-            SELECT 'description_html', data -> 'description_html', NULL WHERE action = 'updated' AND kind = 'issue' AND previous = '{}'
-            UNION ALL
-            SELECT NULL, NULL, NULL WHERE action <> 'updated') AS changes (field, new, old)
-     ORDER BY field;
+    SELECT format('%s"field": %s, %s, %s', head, change -> 0, substr(left(pair, -1), 2), tail)
+      FROM jsonb_array_elements(changes) AS change,
+           plane_json_within(jsonb_build_object('new_value', change -> 1, 'old_value', change -> 2), room - octet_length(head)) AS pair;
 END
 $$;

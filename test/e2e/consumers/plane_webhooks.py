@@ -8,7 +8,9 @@ import uuid
 
 import pytest
 
-from harness import build, tracker
+from harness import plane_guide, replicas, tracker
+from harness.pages import blocks, section
+from harness.receiver import wait_webhook
 from harness.waiting import wait_until
 
 WORKSPACE = str(uuid.uuid4())
@@ -27,14 +29,7 @@ def plane(pg):
 
 
 def switch(pg):
-    steps = (build.SOURCE / "examples/plane/README.md").read_text(encoding="utf-8")
-    commands = re.findall(r"psql .*-U (\w+) (.*examples/plane.*)", steps)
-    assert len(commands) == 2
-    for user, files in commands:
-        with pg.connect(user=user) as session:
-            for file in files.split()[1::2]:
-                session.execute((build.SOURCE / file).read_text(encoding="utf-8"))
-    pg.execute("""SELECT outbox.alter_webhook(name, '{"transform_timeout": "5s"}') FROM outbox.webhooks""")    # for a busy machine
+    plane_guide.take(pg, 5)
 
 
 def verifier(secret):
@@ -96,8 +91,55 @@ def test_an_existing_receiver_gets_planes_requests(pg, plane, receiver, note):
 
 def test_a_large_description_with_few_escapes_is_formatted_as_python_does(pg, plane):
     switch(pg)
-    for value in {"html": "é" + "x" * 2_000_000 + NAME}, NAME, "", "é", None, [1.5, {}]:
+    for value in {"html": "é" + "x" * 2_000_000 + NAME}, NAME, "", "é\uffff\U00010000\U0010ffff", None, [1.5, {}]:
         assert plane("SELECT plane_json(%s)", json.dumps(value)).fetchone()[0] == json.dumps(value)
+
+
+@pytest.mark.parametrize("text, is_whole", [("漢" * 600_000, True), ("漢" * 1_747_000, False), ("ж" * 2_621_000, False)],
+                         ids=["1.8 MB", "5 MB", "5 MB that triple"])
+def test_a_description_of_up_to_five_megabytes_is_delivered_and_blocks_nothing(pg, plane, receiver, text, is_whole):
+    plane("INSERT INTO webhooks (workspace_id, url, secret_key, issue) VALUES (%s, %s, 's', true)", WORKSPACE, receiver.url)
+    receiver.answer = verifier("s")
+    switch(pg)
+    plane("INSERT INTO issues (workspace_id, name, description_html, description_stripped) VALUES (%s, 'a', %s, %s)",
+          WORKSPACE, f"<p>{text}</p>", text)
+    (created,) = settled(pg, receiver)
+    assert created.json["data"]["description_html"] == f"<p>{text}</p>"
+    assert created.json["data"]["description_stripped"] == (text if is_whole else None)
+    plane("UPDATE issues SET description_html = %s", f"<b>{text}</b>")
+    plane("UPDATE issues SET name = 'b', priority = 'high', point = 3")
+    described, *others = (request.json for request in settled(pg, receiver))
+    assert described["data"]["description_html"] == f"<b>{text}</b>"
+    assert described["activity"]["new_value"] == (f"<b>{text}</b>" if is_whole else None)
+    assert [(body["data"]["name"], body["activity"]["new_value"]) for body in others] == [("b", "b"), ("b", 3), ("b", "high")]
+
+
+def test_failures_switch_the_row_off_once_and_its_events_wait_for_the_user(pg, plane, receiver):
+    def deactivate(kind):
+        return plane("SELECT is_active FROM plane_deactivate_webhook(%s)", f"plane/{webhook}/{kind}").fetchall()
+
+    (webhook,) = plane("INSERT INTO webhooks (workspace_id, url, issue, cycle) VALUES (%s, %s, true, true) RETURNING id",
+                       WORKSPACE, receiver.url).fetchone()
+    switch(pg)
+    assert deactivate("issue") == []
+    receiver.answer = lambda request: 410
+    plane("INSERT INTO issues (workspace_id, name) VALUES (%s, 'n')", WORKSPACE)
+    wait_webhook(pg, f"plane/{webhook}/issue", "state = 'disabled'")
+    assert (deactivate("issue"), deactivate("issue")) == ([(False,)], [])
+    assert plane("SELECT FROM plane_deactivate_webhook('another')").fetchall() == []
+
+    receiver.answer = lambda request: 200
+    plane("INSERT INTO cycles (workspace_id, name) VALUES (%s, 'n')", WORKSPACE)
+    wait_webhook(pg, f"plane/{webhook}/cycle", "(state, backlog) = ('paused', 1)")
+    plane("UPDATE webhooks SET is_active = true")
+    assert sorted(request.json["event"] for request in receiver.wait(2)) == ["cycle", "issue"]
+
+    plane("INSERT INTO workspaces VALUES (%s, 'acme'), (DEFAULT, 'other')", WORKSPACE)
+    plane("INSERT INTO webhook_logs (workspace_id, webhook, event_type) VALUES (%s, %s, 'old')", WORKSPACE, webhook)
+    logs = "SELECT event_type, request_method, response_status, retry_count FROM plane_webhook_logs(%s, %s) ORDER BY 1, 4"
+    wait_until(lambda: plane(logs, "acme", webhook).fetchall() == [
+        ("cycle", "created", "200", 0), ("issue", "created", "410", 0), ("issue", "created", "200", 1), ("old", None, None, 0)])
+    assert plane(logs, "other", webhook).fetchall() == []
 
 
 def test_the_mirror_follows_planes_table(pg, plane, receiver):
@@ -120,3 +162,18 @@ def test_the_mirror_follows_planes_table(pg, plane, receiver):
         assert paths_after(f"UPDATE webhooks SET {on}") == ["/b"]
     assert paths_after("DELETE FROM webhooks") == []
     assert pg.execute("SELECT name FROM outbox.webhooks") == [("another",)]
+
+
+@pytest.mark.extended
+def test_a_logical_replica_mirrors_and_sends_the_webhooks_of_its_source(pg, make_server, receiver):
+    source = make_server(shared_preload_libraries="", **replicas.SOURCE).start()
+    source.execute((tracker.DEMO / "tables.sql").read_text(encoding="utf-8"))
+    pg.set(**replicas.REPLICA)
+    replicas.subscribe(source, pg)
+    switch(pg)
+    pg.execute(dict(blocks(section(plane_guide.PAGE, "## On RDS")))["sql"])
+    receiver.answer = verifier("s")
+    source.execute("INSERT INTO webhooks (workspace_id, url, secret_key, issue) VALUES (%s, %s, 's', true)",
+                   (WORKSPACE, receiver.url))
+    source.execute("INSERT INTO issues (workspace_id, name) VALUES (%s, 'at the source')", (WORKSPACE,))
+    assert receiver.wait(1)[0].json["data"]["name"] == "at the source"
