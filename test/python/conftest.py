@@ -9,7 +9,7 @@ import pytest
 from harness import build, virtualenvs
 from harness.django_project import DjangoProject, pip
 
-collect_ignore = ["project"]    # Django's test runner runs those tests: see django_suite.py
+collect_ignore = ["project", "tracker"]     # applications. Django's test runner runs the tests of the first: see django_suite.py
 
 TOOLS = ["celery==5.7.0", "gunicorn==27.0.1", "hatchling==1.33.0", "uvicorn==0.58.0"]
 DRIVERS = {"psycopg2": "psycopg2-binary==2.9.13", "psycopg3": "psycopg[binary,pool]==3.3.11"}
