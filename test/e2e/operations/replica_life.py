@@ -156,7 +156,7 @@ def test_health_names_an_unreachable_source_a_lock_and_a_disabled_subscription(p
 
     replica.execute("ALTER SUBSCRIPTION app SET (disable_on_error = true); INSERT INTO issues VALUES (3)")
     source.execute("INSERT INTO issues VALUES (3)")
-    wait_problem(replica, "subscription disabled", "duplicate key")
+    wait_problem(replica, "subscription disabled", "duplicate key|insert_exists")     # the second from PostgreSQL 18
     replica.execute("DELETE FROM issues WHERE id = 3; ALTER SUBSCRIPTION app ENABLE")
     wait_healthy(replica)
 
