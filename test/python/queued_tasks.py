@@ -63,12 +63,13 @@ def test_no_task_misses_its_row_and_no_request_inherits_a_user(make_server, brok
 
 QUEUE_TASKS = """
 from outbox_relay.django import initiator
-from shop.tasks import create
+from shop.tasks import create, mix_initiators
 with initiator(7, "SYSTEM.IMPORT"):
     create.delay("parent", then="child")
     (create.si("first") | create.si("second")).delay()
     create.delay("retried", retry=True)
     create.apply(["eager"])
+    mix_initiators.delay()
     create.delay("failing")
 create.delay("anonymous")
 """
@@ -82,10 +83,11 @@ def test_the_initiator_reaches_every_task_that_follows_and_no_other(make_server,
     try:
         with project.celery_worker("shop.tasks"):
             project.manage("shell", "-c", QUEUE_TASKS)
-            wait_until(lambda: pg.value("SELECT count(*) FROM outbox.event", dbname="tracker") == 8)
+            wait_until(lambda: pg.value("SELECT count(*) FROM outbox.event", dbname="tracker") == 12)
     finally:
         broker.delete(queues=["celery"])
     found = pg.execute("SELECT payload #>> '{data,name}', concat(initiator_id, ' ', initiator_type) FROM outbox.event",
                        dbname="tracker")
-    assert dict(found) == {"anonymous": " USER", **dict.fromkeys(
-        ["parent", "child", "first", "second", "retried", "eager", "failing"], "7 SYSTEM.IMPORT")}
+    assert dict(found) == {"anonymous": " USER", "with its setting": "7 SYSTEM.OWN", "in its block": "8 USER", **dict.fromkeys(
+        ["parent", "child", "first", "second", "retried", "eager", "failing", "before its setting", "after its block"],
+        "7 SYSTEM.IMPORT")}

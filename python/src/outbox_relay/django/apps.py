@@ -1,4 +1,4 @@
-from importlib.util import find_spec
+from contextlib import suppress
 
 from django.apps import AppConfig
 from django.core import checks
@@ -21,6 +21,6 @@ class OutboxRelayConfig(AppConfig):
         pre_migrate.connect(notices.start_printing)
         post_migrate.connect(notices.stop_printing)
         checks.register(check_inheritance, checks.Tags.models)
-        if find_spec("celery") is not None:
+        with suppress(ImportError):     # Celery is optional
             from outbox_relay.django import tasks
             tasks.connect()

@@ -18,8 +18,8 @@ def check_inheritance(app_configs: Sequence[AppConfig] | None = None, **_: objec
              for parent in model._meta.get_parent_list() if not parent._meta.proxy]
     tracked = _tracked_models() if pairs else set()     # loading the migrations takes time
     return [_warning(model, other) for pair in pairs for model, other in (pair, pair[::-1])
-            if model._meta.label_lower in tracked and other._meta.label_lower not in tracked and _own_fields(other)
-            and (app_configs is None or model._meta.app_config in app_configs)]
+            if model._meta.label_lower in tracked and other._meta.label_lower not in tracked
+            and other._meta.managed and _own_fields(other) and (app_configs is None or model._meta.app_config in app_configs)]
 
 
 def _own_fields(model: type[Model]) -> list[str]:

@@ -6,7 +6,7 @@ separate for each thread and asyncio task. It reaches the database only when a s
 
 import warnings
 from collections.abc import Callable, Iterator
-from contextlib import AbstractContextManager, contextmanager
+from contextlib import contextmanager
 from contextvars import ContextVar
 from functools import wraps
 from inspect import isasyncgenfunction, isgeneratorfunction
@@ -29,6 +29,10 @@ class Initiator(NamedTuple):
 
     id: str = ""
     type: str = ""
+
+
+class Inherited(Initiator):
+    """That of the code that has queued a task. Settings that the task makes with SQL take precedence."""
 
 
 NOBODY = Initiator()
@@ -74,15 +78,14 @@ class InitiatorBlock:
 
     def __init__(self, who: Initiator) -> None:
         self.who = who
-        self.entered: list[AbstractContextManager[None]] = []
+        self.block = using_source(lambda: who)      # it refuses a second use
 
     def __enter__(self) -> None:
         require_app()
-        self.entered.append(using_source(lambda: self.who))
-        self.entered[-1].__enter__()
+        self.block.__enter__()
 
     def __exit__(self, *error: Any) -> None:
-        self.entered.pop().__exit__(*error)
+        self.block.__exit__(*error)
 
     def __call__(self, function: Function) -> Function:
         """Each call gets its own block, because calls can overlap."""

@@ -1,11 +1,13 @@
 """Passes the initiator from the code that queues a Celery task to that task, in a header of its message."""
 
+import warnings
 from contextlib import ExitStack
 from typing import Any
 
 from celery.signals import before_task_publish, task_postrun, task_prerun
+from django.core.exceptions import SynchronousOnlyOperation
 
-from outbox_relay.django.context import NOBODY, current_initiator, initiator
+from outbox_relay.django.context import NOBODY, Inherited, current_initiator, using_source
 
 HEADER = "outbox_initiator"
 
@@ -18,8 +20,11 @@ def connect() -> None:
 
 def _add_header(headers: dict[str, Any], **_: object) -> None:
     """A retry already has the header of the first attempt."""
-    if HEADER not in headers and (who := current_initiator()) != NOBODY:
-        headers[HEADER] = who._asdict()
+    try:
+        if HEADER not in headers and (who := current_initiator()) != NOBODY:
+            headers[HEADER] = who._asdict()
+    except SynchronousOnlyOperation:
+        warnings.warn("A task has no initiator, because an async view cannot load the user. Use sync_to_async(task.delay).")
 
 
 def _enter_task(task: Any, **_: object) -> None:
@@ -28,7 +33,7 @@ def _enter_task(task: Any, **_: object) -> None:
     who = request.get(HEADER) or (request.headers or {}).get(HEADER)    # where protocols 2 and 1 put it
     if who is not None:
         request.outbox_block = ExitStack()
-        request.outbox_block.enter_context(initiator(who["id"], who["type"]))
+        request.outbox_block.enter_context(using_source(lambda: Inherited(who["id"], who["type"])))
 
 
 def _leave_task(task: Any, **_: object) -> None:

@@ -13,10 +13,12 @@ from django.db import Error
 from django.db.backends.base.base import BaseDatabaseWrapper
 
 from outbox_relay.django import driver
-from outbox_relay.django.context import ID_SETTING, NOBODY, TYPE_SETTING, Initiator, current_initiator, current_source
+from outbox_relay.django.context import ID_SETTING, NOBODY, TYPE_SETTING, Inherited, Initiator, current_initiator, current_source
 from outbox_relay.django.statements import Effect, effect_of
 
 _SET_LOCAL = f"SET LOCAL {ID_SETTING} = %s; SET LOCAL {TYPE_SETTING} = %s"
+_SET_LOCAL_IF_EMPTY = "SELECT " + ", ".join(
+    f"set_config('{name}', coalesce(nullif(current_setting('{name}', true), ''), %s), true)" for name in (ID_SETTING, TYPE_SETTING))
 
 
 def install(connection: BaseDatabaseWrapper, **_: object) -> None:
@@ -46,6 +48,8 @@ class InitiatorSetter:
         # Whether the open transaction may hold an initiator, which a write without one must clear. The value itself
         # is not remembered, because a rollback to a savepoint changes it.
         self.set_in_transaction = False
+        # Whether that may be one of a block or request, and so not the application's own setting.
+        self.named_in_transaction = False
 
     def __call__(self, execute: Callable[..., Any], sql: Any, params: Any, many: bool, context: dict[str, Any]) -> Any:
         connection = context["connection"]
@@ -54,7 +58,7 @@ class InitiatorSetter:
 
         status = driver.transaction_status(connection)
         if status == driver.IDLE:
-            self.set_in_transaction = False
+            self.set_in_transaction = self.named_in_transaction = False
         # In a failed transaction or on a closed connection, the statement raises its usual error.
         usable = (status in (driver.IDLE, driver.IN_TRANSACTION) and not connection.needs_rollback
                   and not driver.in_pipeline(connection))
@@ -70,7 +74,8 @@ class InitiatorSetter:
             return execute(sql, params, many, context)
         if not autocommit:
             self.set_in_transaction = True
-            driver.run(connection, _SET_LOCAL, who)
+            self.named_in_transaction |= not isinstance(who, Inherited)
+            driver.run(connection, _SET_LOCAL if self.named_in_transaction else _SET_LOCAL_IF_EMPTY, who)
             return execute(sql, params, many, context)
         if many and driver.EXECUTEMANY_COMMITS_EACH_ROW:
             with closing(_each_in_own_transaction(connection, who, params)) as rows:
@@ -86,7 +91,7 @@ def _own_transaction(connection: BaseDatabaseWrapper, who: Initiator) -> Iterato
     atomic() would take another round trip, and apply the `isolation_level` option, which psycopg 3 ignores in autocommit.
     """
     try:
-        driver.run(connection, f"BEGIN; {_SET_LOCAL}", who)
+        driver.run(connection, f"BEGIN; {_SET_LOCAL_IF_EMPTY if isinstance(who, Inherited) else _SET_LOCAL}", who)
         yield
         driver.run(connection, "COMMIT")
     finally:

@@ -3,6 +3,7 @@ from pathlib import Path
 
 from celery import Celery
 from django.apps import apps
+from django.db import connection, transaction
 
 from outbox_relay.django import initiator
 
@@ -31,3 +32,15 @@ def create(task, name, retry=False, then=None):
         create.delay(then)
     if name == "failing":
         raise ValueError(name)
+
+
+@app.task
+def mix_initiators():
+    items = apps.get_model("shop.Item").objects
+    with transaction.atomic(), connection.cursor() as cursor:
+        items.create(name="before its setting")
+        cursor.execute("SET LOCAL outbox.initiator_type = 'SYSTEM.OWN'")
+        items.create(name="with its setting")
+        with initiator(8):
+            items.create(name="in its block")
+        items.create(name="after its block")

@@ -37,3 +37,8 @@ class DecoratorTests(CommittingTestCase):
             @initiator(7)
             def items():
                 yield Item.objects.create(name="a")
+
+    def test_a_block_cannot_be_shared(self):
+        block = initiator(7)
+        with block, self.assertRaises((AttributeError, RuntimeError)), block:
+            pass
