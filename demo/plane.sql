@@ -38,16 +38,18 @@ SELECT outbox.track(target, '{
             "entity": "workitem.attachment",
             "condition": "entity_type = ''ISSUE_ATTACHMENT'' AND is_uploaded AND deleted_at IS NULL",
             "verbs": {"update": null, "truncate": null}}'),
-        -- Ordered by the issue: it leaves one cycle before it joins the next.
+        -- Ordered by the issue: it leaves one cycle before it joins the next. Coalescing could swap the two.
         ('cycle_issues', '{
             "entity": "workitem.cycle",
             "ordering_key": "issue_id",
+            "coalesce": false,
             "verbs": {"insert": "added", "update": "moved", "delete": "removed", "truncate": null},
             "condition": "deleted_at IS NULL",
             "watch": ["cycle_id", "issue_id"]}'),
         ('module_issues', '{
             "entity": "workitem.module",
             "ordering_key": "issue_id",
+            "coalesce": false,
             "verbs": {"insert": "added", "update": "moved", "delete": "removed", "truncate": null},
             "condition": "deleted_at IS NULL",
             "watch": ["module_id", "issue_id"]}'),

@@ -238,7 +238,7 @@ BEGIN
         END LOOP;
     END IF;
 
-    -- The first setting that is not empty wins, also over the columns. Index -1 of a single name is that name.
+    -- The loops run backwards, so the first setting that is not empty wins, also over the columns. A single name has index -1.
     FOR i IN 1 .. jsonb_array_length('[]' || coalesce(rule -> 'initiator_id_setting', '[]')) LOOP
         initiator := coalesce(nullif(current_setting(rule -> 'initiator_id_setting' ->> -i, true), ''), initiator);
     END LOOP;

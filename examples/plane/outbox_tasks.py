@@ -1,5 +1,6 @@
 """Plane's side of the switch. Copy this file into Plane's package, as plane/outbox_tasks.py. See README.md."""
 
+from contextvars import copy_context
 from typing import Any
 
 from celery import current_app, shared_task
@@ -9,7 +10,8 @@ from django.db import connection, transaction
 
 def delay_on_commit(task: Any, *args: Any, **kwargs: Any) -> None:
     """Replaces Task.delay(). In an atomic request, a task that is queued immediately would not see the request's rows."""
-    transaction.on_commit(lambda: task.apply_async(args, kwargs))
+    context = copy_context()    # has the initiator, whose block may end before the commit
+    transaction.on_commit(lambda: context.run(task.apply_async, args, kwargs))
 
 
 @shared_task  # type: ignore[misc]

@@ -29,11 +29,11 @@ BEGIN
         webhook_name := format('plane/%s/%s', row_id, kind);
         options := jsonb_strip_nulls(jsonb_build_object(
             'workspace_id', hook.workspace_id, 'entities', entity, 'secret', nullif(hook.secret_key, ''),
-            'transform', 'public.plane_webhook_bodies', 'signature_header', 'X-Plane-Signature',
+            'transform', 'public.plane_webhook_bodies', 'transform_timeout', '5s', 'signature_header', 'X-Plane-Signature',
             'headers', jsonb_build_object('User-Agent', 'Autopilot', 'X-Plane-Event', kind),
             'header_templates', jsonb_build_object('X-Plane-Delivery', '{delivery_id}')));
         IF NOT EXISTS (SELECT FROM outbox.webhooks WHERE name = webhook_name) THEN
-            PERFORM outbox.create_webhook(webhook_name, hook.url, options || '{"transform_timeout": "5s", "timeout": "30s", "log_requests": true}')
+            PERFORM outbox.create_webhook(webhook_name, hook.url, options || '{"timeout": "30s", "log_requests": true}')
               WHERE wanted AND hook.is_active;
         ELSIF wanted AND hook.is_active THEN
             -- Setting the URL also enables a webhook that failures have disabled, and retries its backlog.

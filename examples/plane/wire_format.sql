@@ -78,11 +78,13 @@ CREATE OR REPLACE FUNCTION plane_webhook_bodies(event jsonb, destination text) R
 DECLARE
     kind CONSTANT text := split_part(destination, '/', 3);
     action CONSTANT text := substring(event ->> 'event_type' FROM '\.(created|updated|deleted)$');
-    -- An event above the rule's max_event_size may lack even its key.
+    -- An event above the rule's max_event_size names no changed field, and may lack even its key.
     captured CONSTANT jsonb := jsonb_build_object('id', event -> 'entity_id') || (event #> '{payload,data}');
     -- Plane derives these columns from others, and reports no change of them.
     previous CONSTANT jsonb := (event #> '{payload,previous_attributes}')
                                - '{updated_at, updated_by_id, created_by_id, completed_at, edited_at, comment_stripped, description_id}'::text[];
+    -- Code can name any text as the initiator.
+    user_id CONSTANT uuid := substring(event ->> 'initiator_id' FROM '(?i)^[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}$');
     changes jsonb;
     room bigint;
     data jsonb;
@@ -93,7 +95,7 @@ BEGIN
         RETURN;
     END IF;
     data := CASE action WHEN 'deleted' THEN jsonb_build_object('id', event -> 'entity_id') ELSE plane_data(kind, captured) END;
-    changes := CASE WHEN action <> 'updated' THEN '[[null, null, null]]'
+    changes := CASE WHEN action <> 'updated' OR event -> 'payload' ? 'truncated' THEN '[[null, null, null]]'
                     -- The rule for issues watches the description, but does not capture it.
                     WHEN kind = 'issue' AND previous = '{}'
                     THEN jsonb_build_array(jsonb_build_array('description_html', data -> 'description_html', NULL))
@@ -102,7 +104,7 @@ BEGIN
     IF changes IS NULL THEN
         RETURN;
     END IF;
-    tail := format('"actor": %s, "old_identifier": null, "new_identifier": null}}', plane_json(plane_user((event ->> 'initiator_id')::uuid)));
+    tail := format('"actor": %s, "old_identifier": null, "new_identifier": null}}', plane_json(plane_user(user_id)));
     -- The bodies of one event may have 16 MB together. Each repeats the entity, in which a description occurs several times.
     room := 16000000 / jsonb_array_length(changes) - octet_length(tail);
     head := format('{"event": "%s", "action": "%s", "webhook_id": "%s", "workspace_id": %s, "data": %s, "activity": {',

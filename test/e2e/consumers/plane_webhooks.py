@@ -114,6 +114,18 @@ def test_a_description_of_up_to_five_megabytes_is_delivered_and_blocks_nothing(p
     assert [(body["data"]["name"], body["activity"]["new_value"]) for body in others] == [("b", "b"), ("b", 3), ("b", "high")]
 
 
+def test_an_initiator_that_is_no_user_and_a_truncated_event_are_sent(pg, plane, receiver):
+    plane("INSERT INTO webhooks (workspace_id, url, issue_comment) VALUES (%s, %s, true)", WORKSPACE, receiver.url)
+    (issue,) = plane("INSERT INTO issues (name) VALUES ('n') RETURNING id").fetchone()
+    switch(pg)
+    plane("SET outbox.initiator_id = 'github-import'")
+    plane("INSERT INTO issue_comments (workspace_id, issue_id, comment_html, comment_stripped) VALUES (%s, %s, %s, %s)",
+          WORKSPACE, issue, *["a" * 5_000_000] * 2)
+    plane("UPDATE issue_comments SET comment_html = upper(comment_html), comment_stripped = upper(comment_stripped)")
+    assert [(request.json["action"], request.json["data"]["comment_html"][0], request.json["activity"]["actor"])
+            for request in settled(pg, receiver)] == [("created", "a", None), ("updated", "A", None)]
+
+
 def test_failures_switch_the_row_off_once_and_its_events_wait_for_the_user(pg, plane, receiver):
     def deactivate(kind):
         return plane("SELECT is_active FROM plane_deactivate_webhook(%s)", f"plane/{webhook}/{kind}").fetchall()
