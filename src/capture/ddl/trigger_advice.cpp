@@ -1,5 +1,6 @@
 #include "capture/ddl/trigger_advice.hpp"
 
+#include "capture/ddl/stored_rule.hpp"
 #include "capture/lists/entity_plan.hpp"
 #include "capture/rule/search_path.hpp"
 #include "capture/rule/target.hpp"
@@ -19,12 +20,13 @@ namespace {
 // A stored rule has its search_path filled in, so its copy would publish the data of the original's schema.
 bool warn_of_other_schema(const Rule &rule, Relation table)
 {
-    const char *other = rule.has_queries() || !rule.lists.empty() ? schema_with_namesake(rule, table) : nullptr;
-    if (other == nullptr)
+    const Oid original = rule.has_sql() ? namesake_in_path(rule, table) : InvalidOid;
+    if (!OidIsValid(original) || stored_rules(list_make1_oid(original), NIL) == NIL)
         return false;
+    const char *other = get_namespace_name(get_rel_namespace(original));
     const char *name = qualified_name(table);
     ereport(WARNING, errmsg("rule of table %s reads the tables of schema \"%s\"", name, other),
-            errdetail("Its \"search_path\" finds another table of the same name there, so the rule may be a copy."),
+            errdetail("Its \"search_path\" finds a tracked table of the same name there, so the rule may be a copy."),
             errhint(R"(To use the table's own schema, run SELECT outbox.alter_rule(%s, '{"search_path": null}').)",
                     quote_literal_cstr(name)));
     return true;

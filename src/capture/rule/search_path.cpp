@@ -62,19 +62,19 @@ bool names_schema(const Rule &rule, const char *schema)
     return false;
 }
 
-const char *schema_with_namesake(const Rule &rule, Relation table)
+Oid namesake_in_path(const Rule &rule, Relation table)
 {
     List *schemas = NIL;
     if (rule.search_path.count == 0 || !split(rule, &schemas))
-        return nullptr;
+        return InvalidOid;
     ListCell *cell = nullptr;
     foreach (cell, schemas) {
         const auto *name = static_cast<const char *>(lfirst(cell));
         if (const Oid found = get_relname_relid(RelationGetRelationName(table), get_namespace_oid(name, true));
             OidIsValid(found))
-            return found != RelationGetRelid(table) ? name : nullptr;
+            return found != RelationGetRelid(table) ? found : InvalidOid;
     }
-    return nullptr;
+    return InvalidOid;
 }
 
 const char *effective_search_path(const Rule &rule, List *tables)

@@ -12,8 +12,8 @@ void check_search_path(const Rule &rule);
 // of the table is taken, whatever its name.
 bool names_schema(const Rule &rule, const char *schema);
 
-// The schema in which the path would find another relation by the name of the table. Null: there is none.
-const char *schema_with_namesake(const Rule &rule, Relation table);
+// The other relation that the path finds by the name of the table. InvalidOid: it finds that table first, or none.
+Oid namesake_in_path(const Rule &rule, Relation table);
 
 // The rule's search_path, followed by the schemas of the extension types in the columns of `tables` (OIDs). Without its
 // own operators, a type such as citext is silently compared as text. The empty path stays empty.
