@@ -1,14 +1,14 @@
 -- Plane's rules. The owner of the tables runs this file as a migration, after a superuser has run setup.sql.
 -- By default, a rule finds the primary key, workspace_id, project_id and deleted_at. A soft delete is the deleted event.
 
--- Plane saves many rows twice in a request, such as a new comment, so each entity makes one event per transaction.
--- It sets updated_at after almost every action, and a task that saves a row clears its author and editor. An event
--- for that would make an automation trigger itself.
+-- Plane saves some rows twice in a transaction, such as a new comment, so each entity makes one event per transaction.
+-- It sets updated_at after almost every action, and created_at after an insert through the v1 API. A task that saves a row
+-- clears its author and editor. An event for any of that would make an automation trigger itself.
 -- The Django package sets the outbox.* settings. The columns can name an earlier editor, so they are only the fallback.
 SELECT outbox.track(target, '{
            "verbs": {"truncate": null},
            "coalesce": true,
-           "ignore": ["updated_at", "updated_by_id", "created_by_id"],
+           "ignore": ["created_at", "created_by_id", "updated_at", "updated_by_id"],
            "initiator_id": ["updated_by_id", "created_by_id"],
            "initiator_id_setting": "outbox.initiator_id",
            "initiator_type_setting": ["outbox.initiator_type", "plane.initiator_type"],
@@ -25,7 +25,7 @@ SELECT outbox.track(target, '{
             -- Editing the excluded description makes an event too. Run this file again after adding a column to issues.
             || (SELECT jsonb_build_object('watch', jsonb_agg(attname ORDER BY attnum)) FROM pg_attribute
                  WHERE attrelid = 'issues'::regclass AND attnum > 0 AND NOT attisdropped
-                   AND attname NOT IN ('updated_at', 'updated_by_id', 'created_by_id'))),
+                   AND attname NOT IN ('created_at', 'created_by_id', 'updated_at', 'updated_by_id'))),
         ('issue_comments', '{"entity": "workitem.comment"}'),
         ('issue_links', '{"entity": "workitem.link"}'),
         -- These have no updated event. With the condition, restoring a soft-deleted row is a created event.

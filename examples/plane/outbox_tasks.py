@@ -1,17 +1,10 @@
-"""Plane's side of the switch. Copy this file into Plane's package, as plane/outbox_tasks.py. See README.md."""
+"""A task for Plane. Copy this file into Plane's package, as plane/outbox_tasks.py. See README.md."""
 
-from contextvars import copy_context
 from typing import Any
 
 from celery import current_app, shared_task
 from django.conf import settings
-from django.db import connection, transaction
-
-
-def delay_on_commit(task: Any, *args: Any, **kwargs: Any) -> None:
-    """Replaces Task.delay(). In an atomic request, a task that is queued immediately would not see the request's rows."""
-    context = copy_context()    # has the initiator, whose block may end before the commit
-    transaction.on_commit(lambda: context.run(task.apply_async, args, kwargs))
+from django.db import connection
 
 
 @shared_task  # type: ignore[misc]

@@ -7,6 +7,20 @@ CREATE OR REPLACE FUNCTION plane_webhook_names(row_id uuid) RETURNS text[] LANGU
     SELECT ARRAY(SELECT format('plane/%s/%s', row_id, kind) FROM unnest('{project, issue, cycle, module, issue_comment}'::text[]) AS kind)
 $$;
 
+CREATE OR REPLACE FUNCTION plane_recent_requests(hook webhooks, names text[]) RETURNS SETOF webhook_logs
+    LANGUAGE sql STABLE SET search_path = public, pg_temp AS $$
+    SELECT jsonb_populate_record(NULL::webhook_logs, jsonb_build_object(
+               'id', md5(concat(name, message_id, extract(epoch FROM finished_at))),
+               'workspace_id', hook.workspace_id, 'webhook', hook.id, 'created_at', finished_at, 'updated_at', finished_at,
+               'event_type', kind, 'request_method', substring(request_body FROM '"action": "(\w+)"'),
+               'request_headers', jsonb_build_object('User-Agent', 'Autopilot', 'X-Plane-Event', kind, 'X-Plane-Delivery', message_id)::text,
+               'request_body', request_body, 'response_status', coalesce(status, 500), 'response_headers', '',
+               -- Without a status, the response can be an error of the transform, which is not for tenants.
+               'response_body', CASE WHEN status IS NULL THEN error ELSE response END,
+               'retry_count', row_number() OVER (PARTITION BY name, message_id ORDER BY finished_at) - 1))
+      FROM outbox.webhook_attempts, split_part(name, '/', 3) AS kind WHERE name = ANY (names)
+$$;
+
 CREATE OR REPLACE FUNCTION plane_mirror_webhook(row_id uuid) RETURNS void LANGUAGE plpgsql SET search_path = public, pg_temp AS $$
 DECLARE
     hook CONSTANT webhooks := (SELECT w FROM webhooks AS w WHERE id = row_id AND deleted_at IS NULL);
@@ -40,6 +54,7 @@ BEGIN
             PERFORM outbox.alter_webhook(webhook_name, options || jsonb_build_object('url', hook.url, 'overlap', '0'));
             PERFORM outbox.resume_destination('webhook', webhook_name) WHERE webhook_name = ANY (deactivated);
         ELSE
+            INSERT INTO webhook_logs SELECT * FROM plane_recent_requests(hook, ARRAY[webhook_name]) WHERE hook.id IS NOT NULL;
             PERFORM outbox.drop_webhook(webhook_name);
         END IF;
     END LOOP;
@@ -71,29 +86,19 @@ BEGIN
 END
 $$;
 
--- For the endpoint webhook-logs: the recent requests, and the rows that Plane's own sender has left.
+-- For the endpoint webhook-logs. The table has the requests of Plane's own sender, and of webhooks that were switched off.
 CREATE OR REPLACE FUNCTION plane_webhook_logs(slug text, row_id uuid) RETURNS SETOF webhook_logs
     LANGUAGE sql STABLE SET search_path = public, pg_temp AS $$
     SELECT log.*
       FROM webhooks AS w JOIN workspaces ON workspaces.id = w.workspace_id,
-           LATERAL (SELECT l AS entry FROM webhook_logs AS l WHERE webhook = w.id AND deleted_at IS NULL
+           LATERAL (SELECT * FROM webhook_logs WHERE webhook = w.id AND deleted_at IS NULL
                     UNION ALL
-                    SELECT jsonb_populate_record(NULL::webhook_logs, jsonb_build_object(
-                               'id', md5(concat(name, message_id, extract(epoch FROM finished_at))),
-                               'workspace_id', w.workspace_id, 'webhook', w.id, 'created_at', finished_at, 'updated_at', finished_at,
-                               'event_type', split_part(name, '/', 3),
-                               'request_method', substring(request_body FROM '"action": "(\w+)"'),
-                               'request_headers', request_headers::text, 'request_body', request_body,
-                               'response_status', coalesce(status, 500), 'response_headers', '',
-                               -- Without a status, the response can be an error of the transform, which is not for tenants.
-                               'response_body', CASE WHEN status IS NULL THEN error ELSE response END,
-                               'retry_count', row_number() OVER (PARTITION BY name, message_id ORDER BY finished_at) - 1))
-                      FROM outbox.webhook_attempts WHERE name = ANY (plane_webhook_names(row_id))) AS entries,
-           LATERAL (SELECT (entry).*) AS log
+                    SELECT * FROM plane_recent_requests(w, plane_webhook_names(w.id))) AS log
      WHERE w.id = row_id AND workspaces.slug = $1
      ORDER BY log.created_at DESC
 $$;
-REVOKE ALL ON FUNCTION plane_mirror_webhook, plane_webhook_changed, plane_deactivate_webhook, plane_webhook_logs FROM PUBLIC;
+REVOKE ALL ON FUNCTION plane_mirror_webhook, plane_webhook_changed, plane_deactivate_webhook, plane_recent_requests, plane_webhook_logs
+    FROM PUBLIC;
 
 CREATE OR REPLACE TRIGGER mirror AFTER INSERT OR UPDATE OR DELETE ON webhooks FOR EACH ROW EXECUTE FUNCTION plane_webhook_changed();
 SELECT count(plane_mirror_webhook(id)) AS mirrored FROM webhooks;

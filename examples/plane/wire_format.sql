@@ -82,7 +82,7 @@ DECLARE
     captured CONSTANT jsonb := jsonb_build_object('id', event -> 'entity_id') || (event #> '{payload,data}');
     -- Plane derives these columns from others, and reports no change of them.
     previous CONSTANT jsonb := (event #> '{payload,previous_attributes}')
-                               - '{updated_at, updated_by_id, created_by_id, completed_at, edited_at, comment_stripped, description_id}'::text[];
+                               - '{created_at, created_by_id, updated_at, updated_by_id, completed_at, edited_at, comment_stripped, description_id}'::text[];
     -- Code can name any text as the initiator.
     user_id CONSTANT uuid := substring(event ->> 'initiator_id' FROM '(?i)^[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}$');
     changes jsonb;

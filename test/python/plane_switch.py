@@ -2,6 +2,7 @@
 
 import json
 import shutil
+import textwrap
 from pathlib import Path
 from urllib.request import Request, urlopen
 from uuid import UUID
@@ -56,8 +57,10 @@ def project(pg, broker, python, install, wheel):
     copy = DjangoProject(Path(__file__).with_name("tracker"), pg, python, install(wheel), CELERY_BROKER_URL=broker.url(),
                          DJANGO_SETTINGS_MODULE="plane.settings")
     shutil.copy(build.SOURCE / "examples/plane/outbox_tasks.py", copy.directory / "plane")
-    with open(copy.directory / "plane/settings.py", "a", encoding="utf-8") as settings:
-        settings.write(plane_guide.code(2, "python")[0])
+    settings, method = plane_guide.code(2, "python")
+    for name, addition in ("settings.py", settings), ("serializers.py", textwrap.indent(method, "    ")):
+        with open(copy.directory / "plane" / name, "a", encoding="utf-8") as file:
+            file.write(addition)
     return copy
 
 

@@ -446,6 +446,6 @@ def test_all_tables_but_types_and_lists_are_tracked_and_truncation_makes_no_even
     tables = {row[0] for row in plane.do("SELECT relname FROM pg_class WHERE relkind = 'r' AND relnamespace ="
                                          " 'public'::regnamespace")}
     assert {row[0] for row in plane.do("SELECT target::text FROM outbox.rules")} == tables - {
-        "issue_types", "issue_assignees", "issue_labels", "module_members", "users", "webhooks"}
+        "issue_types", "issue_assignees", "issue_labels", "module_members", "users", "webhooks", "workspaces", "webhook_logs"}
     plane.do("TRUNCATE issue_relations")
     assert plane.events() == []

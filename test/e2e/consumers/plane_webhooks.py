@@ -152,6 +152,8 @@ def test_failures_switch_the_row_off_once_and_its_events_wait_for_the_user(pg, p
     wait_until(lambda: plane(logs, "acme", webhook).fetchall() == [
         ("cycle", "created", "200", 0), ("issue", "created", "410", 0), ("issue", "created", "200", 1), ("old", None, None, 0)])
     assert plane(logs, "other", webhook).fetchall() == []
+    plane("UPDATE webhooks SET is_active = false")
+    assert len(plane(logs, "acme", webhook).fetchall()) == 4
 
 
 def test_the_mirror_follows_planes_table(pg, plane, receiver):

@@ -1,7 +1,6 @@
 import json
 
 from celery import shared_task
-from django.db import transaction
 from django.utils.timezone import now
 
 from outbox_relay.django import initiator
@@ -25,7 +24,7 @@ def delete_comments(issue_id):
 def execute_automation_task(event):
     """Each of its edits would trigger it again."""
     if event["event_type"] in ("workitem.created", "workitem.updated") and event["payload"]["data"]["name"].startswith("auto"):
-        with transaction.atomic(), initiator(None, "SYSTEM.AUTOMATION"):
+        with initiator(None, "SYSTEM.AUTOMATION"):
             Issue.objects.filter(pk=event["entity_id"]).update(name=event["payload"]["data"]["name"] + "!")
             exclaim.delay(event["entity_id"])
 
