@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
 from functools import wraps
-from inspect import isasyncgenfunction, isgeneratorfunction
+from inspect import isasyncgenfunction, isfunction, isgeneratorfunction
 from typing import Any, NamedTuple, TypeVar, cast
 from uuid import UUID
 
@@ -110,4 +110,6 @@ def initiator(initiator_id: Identifier | None = None, initiator_type: str | None
     Both values replace those of an enclosing block or request. With None, the ID comes from the rule's `initiator_id`
     columns and the type is USER.
     """
+    if isfunction(initiator_id):
+        raise TypeError("@initiator needs arguments, such as @initiator(None, 'SYSTEM.IMPORT').")
     return InitiatorBlock(Initiator("" if initiator_id is None else str(initiator_id), initiator_type or ""))

@@ -42,3 +42,6 @@ class DecoratorTests(CommittingTestCase):
         block = initiator(7)
         with block, self.assertRaises((AttributeError, RuntimeError)), block:
             pass
+
+    def test_the_decorator_needs_its_parentheses(self):
+        self.assertRaisesRegex(TypeError, "needs arguments", initiator, lambda: None)
