@@ -32,8 +32,9 @@ def _enter_task(task: Any, **_: object) -> None:
     request = task.request
     who = request.get(HEADER) or (request.headers or {}).get(HEADER)    # where protocols 2 and 1 put it
     if who is not None:
+        inherited = Inherited(who["id"], who["type"])
         request.outbox_block = ExitStack()
-        request.outbox_block.enter_context(using_source(lambda: Inherited(who["id"], who["type"])))
+        request.outbox_block.enter_context(using_source(lambda: inherited))
 
 
 def _leave_task(task: Any, **_: object) -> None:
