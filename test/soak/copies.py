@@ -5,12 +5,13 @@ A later event would hide a lost or wrong one from a comparison at the end. So ea
 
 CREATING = {"created", "added"}
 DELETING = {"deleted", "removed"}
-# Some rules ignore changes of this column, so a copy may have an older value.
-IGNORED = "updated_at"
+# Some rules ignore changes of these columns, so a copy may have an older value. created_at changes when one transaction
+# deletes a row and inserts it again, which coalesces into an update.
+IGNORED = {"created_at", "updated_at"}
 
 
 def compared(data):
-    return {name: value for name, value in data.items() if name != IGNORED}
+    return {name: value for name, value in data.items() if name not in IGNORED}
 
 
 def difference(found, expected):
