@@ -5,6 +5,7 @@ DECLARE
 BEGIN
     EXECUTE format('GRANT EXECUTE ON FUNCTION outbox.create_webhook, outbox.alter_webhook, outbox.drop_webhook TO %s', owner);
     EXECUTE format('GRANT EXECUTE ON FUNCTION outbox.pause_destination, outbox.resume_destination, outbox.ascii_json TO %s', owner);
+    EXECUTE format('GRANT EXECUTE ON FUNCTION outbox.retry_now, outbox.resend, outbox.discard_dead TO %s', owner);
     EXECUTE format('GRANT SELECT ON outbox.webhooks, outbox.webhook_attempts TO %s', owner);
 END
 $$;
