@@ -39,10 +39,13 @@ class ModuleConnection final : public transport::Publisher {
         blame_.in_doubt = error.kind() == transport::Error::Kind::hung_up;
         constexpr const char *problem =
             "the broker repeatedly closed the connection over it, probably because of its size";
-        if (const auto outcome = blame_.in_doubt
-                                     ? blame_.broken(problem, "Check the broker's limit on the size of a request.")
-                                     : std::nullopt)
+        const auto outcome = blame_.in_doubt
+                                 ? blame_.broken(problem, "Check the broker's limit on the size of a request.")
+                                 : std::nullopt;
+        if (outcome) {
+            client_.reset(); // the sink frees the message, which a thread of the client may be sending again
             sink(*outcome);
+        }
         throw;
     }
 
