@@ -4,7 +4,7 @@
 #include <csignal>
 
 // Change the number with any type that crosses the boundary, so that a running server refuses the files of an upgrade.
-#define OUTBOX_MODULE_ENTRY outbox_module_entry_5
+#define OUTBOX_MODULE_ENTRY outbox_module_entry_6
 #define OUTBOX_MODULE_EXPORT extern "C" __attribute__((visibility("default")))
 
 namespace outbox {

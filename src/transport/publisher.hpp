@@ -7,6 +7,8 @@
 #include <chrono>
 #include <cstdint>
 #include <functional>
+#include <span>
+#include <stdexcept>
 #include <string>
 #include <vector>
 
@@ -20,17 +22,22 @@ using Token = std::uint64_t;
 struct Outcome {
     enum class Kind : std::uint8_t {
         confirmed,
-        refused,    // no room for it now
-        failed,     // its handler raised an error, which says nothing about other messages
-        unroutable, // nobody receives its route
-        denied,     // the user may not write to its route
-        unfit,      // it will never be accepted
+        refused,     // no room for it now
+        failed,      // its handler raised an error, which says nothing about other messages
+        unroutable,  // nobody receives its route
+        denied,      // the user may not write to its route
+        unfit,       // it will never be accepted
+        interrupted, // a run was delivered only in part, or not at all
     };
     Kind kind;
     Token token;
     std::string error{};
     const char *hint = "";
+    std::size_t delivered = 0; // of an interrupted run: how many of its first messages are confirmed
 };
+
+// Consecutive messages of one ordering key and one route.
+using Run = std::span<const Message *const>;
 
 struct Status {
     enum class Flow : std::uint8_t { open, blocked, queue_full };
@@ -56,6 +63,12 @@ class Publisher {
     virtual bool ready() = 0;
     // Requires ready(). The message must stay valid until its outcome, or until the publisher is destroyed.
     virtual void publish(const Message &message, Token token) = 0;
+    // Whether publish_run() may be called now. A publisher that first has to ask the broker is not ready() until it
+    // has the answer. Only a protocol in which a failed message also stops those behind it can send runs.
+    virtual bool prepare_run() { return false; }
+    // Like publish(), but with one outcome for all messages: confirmed or interrupted. No message is delivered unless
+    // all before it are.
+    virtual void publish_run(Run /*run*/, Token /*token*/) { throw std::logic_error("this protocol has no runs"); }
     // Ends a burst of publish() calls.
     virtual void flush() = 0;
     // Does pending I/O and reports outcomes. Call it when the socket is ready, and at least once a second.

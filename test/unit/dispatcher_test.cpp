@@ -30,6 +30,11 @@ struct FakePublisher : transport::Publisher {
     bool suspects(const Message &, bool) const override { return false; }
     bool ready() override { return true; }
     void publish(const Message &message, transport::Token token) override { in_flight.emplace_back(&message, token); }
+    bool prepare_run() override { return takes_runs; }
+    void publish_run(transport::Run run, transport::Token token) override
+    {
+        runs.emplace_back(std::vector(run.begin(), run.end()), token);
+    }
     void flush() override {}
     void close(std::chrono::milliseconds) noexcept override {}
     int socket() const override { return -1; }
@@ -43,12 +48,28 @@ struct FakePublisher : transport::Publisher {
                 std::ranges::copy(ids_in(*message), std::back_inserter(delivered));
             sink({kind, token});
         }
+        if (!runs_are_stuck)
+            for (const auto &[run, token] : std::exchange(runs, {}))
+                sink(answer_run(run, token));
+    }
+
+    transport::Outcome answer_run(transport::Run run, transport::Token token)
+    {
+        run_lengths.push_back(run.size());
+        std::size_t count = 0;
+        for (; count < run.size() && answer(*run[count]) == Kind::confirmed; ++count)
+            delivered.push_back(ids_in(*run[count]).front());
+        return {.kind = count == run.size() ? Kind::confirmed : Kind::interrupted, .token = token, .delivered = count};
     }
 
     std::function<Kind(const Message &)> answer = [](const Message &message) {
         return message.routing_key.starts_with("full") ? Kind::refused : Kind::confirmed;
     };
     std::vector<std::pair<const Message *, transport::Token>> in_flight;
+    bool takes_runs = false;
+    bool runs_are_stuck = false;
+    std::vector<std::pair<std::vector<const Message *>, transport::Token>> runs; // in flight
+    std::vector<std::size_t> run_lengths;
     std::vector<int> delivered;
     transport::Status open;
 };
@@ -233,6 +254,94 @@ TEST_P(DispatcherTest, RoutesThatFailAtRandomDeliverEverythingOnceAndInOrder)
     std::map<OrderingKey, int> newest;
     for (const int id : publisher_.delivered)
         ASSERT_LT(std::exchange(newest[event(id).key], id), id);
+}
+
+class RunTest : public DispatcherTest {
+  protected:
+    RunTest() { publisher_.takes_runs = true; }
+
+    void expect_once_and_in_order(std::size_t events) const
+    {
+        ASSERT_EQ(publisher_.delivered.size(), events);
+        std::map<OrderingKey, int> newest;
+        for (const int id : publisher_.delivered)
+            ASSERT_LT(std::exchange(newest[event(id).key], id), id);
+    }
+};
+
+INSTANTIATE_TEST_SUITE_P(Runs, RunTest, testing::Values(Body::envelope));
+
+using Lengths = std::vector<std::size_t>;
+
+TEST_P(RunTest, ARunFollowsAConfirmAndEndsWithItsRouteOrHalfOfTheWindow)
+{
+    emit("a", 21, 1);
+    emit("b", 5, 1);
+    emit("a", 3, 1);
+    work();
+    EXPECT_EQ(publisher_.run_lengths, (Lengths{16, 4, 5}));
+    expect_once_and_in_order(29);
+    EXPECT_EQ(counts_.published, 29);
+    EXPECT_EQ(counts_.confirmed, 29);
+}
+
+TEST_P(RunTest, AKeyOnABrokenRouteStartsNoRun)
+{
+    emit("full", 100, 1);
+    work();
+    EXPECT_EQ(publisher_.run_lengths, Lengths());
+}
+
+TEST_P(RunTest, StuckRunsLeaveRoomForOtherKeys)
+{
+    publisher_.runs_are_stuck = true;
+    for (std::uint64_t key = 1; key <= 5; ++key)
+        emit("a", 100, key);
+    for (int turn = 0; turn < 200; ++turn) {
+        dispatcher_.step(now_);
+        dispatcher_.take_outcomes(now_.wall);
+    }
+    EXPECT_EQ(publisher_.delivered.size(), 401U);
+}
+
+TEST_P(RunTest, RunsTakeHalfOfTheBytesInFlight)
+{
+    emit("a", 11, 1, 99'000);
+    work();
+    EXPECT_EQ(publisher_.run_lengths, (Lengths{5, 5}));
+}
+
+TEST_P(RunTest, ARunIsNoLargerThanABurstOfMaxRate)
+{
+    config_.max_rate = 250;
+    emit("a", 11, 1);
+    work();
+    EXPECT_EQ(publisher_.run_lengths, (Lengths{5, 5}));
+}
+
+TEST_P(RunTest, TheRestOfAnInterruptedRunGoesOneByOne)
+{
+    publisher_.answer = [](const Message &message) { return message.body == "6" ? Kind::unfit : Kind::confirmed; };
+    emit("a", 25, 1);
+    work();
+    EXPECT_EQ(publisher_.run_lengths, (Lengths{16, 8}));
+    EXPECT_EQ(dead_, 1);
+    expect_once_and_in_order(24);
+}
+
+TEST_P(RunTest, MessagesThatFailAtRandomArriveOnceAndInOrder)
+{
+    std::seed_seq seed{1};
+    std::minstd_rand random(seed);
+    publisher_.answer = [&](const Message &) { return random() % 40 == 0 ? Kind::unroutable : Kind::confirmed; };
+    for (int second = 0; second < 500; second++) {
+        emit(std::to_string(random() % 3), static_cast<int>(random() % 30), random() % 5);
+        run(1s);
+    }
+    make_room();
+    run(10min);
+    EXPECT_GT(publisher_.run_lengths.size(), 100U);
+    expect_once_and_in_order(log_.size());
 }
 
 } // namespace

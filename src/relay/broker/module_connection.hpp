@@ -28,6 +28,13 @@ class ModuleConnection final : public transport::Publisher {
         client_->publish(message, token);
     }
 
+    void publish_run(transport::Run run, transport::Token token) override
+    {
+        ++in_flight_;
+        blame_.published(*run.front(), token, false);
+        client_->publish_run(run, token);
+    }
+
     void advance(const Sink &sink) override
     try {
         client_->advance([&](const transport::Outcome &outcome) {
@@ -54,6 +61,7 @@ class ModuleConnection final : public transport::Publisher {
         return client_->unfit_reason(message);
     }
     bool ready() override { return client_->ready(); }
+    bool prepare_run() override { return client_->prepare_run(); }
     void flush() override { client_->flush(); }
     void close(std::chrono::milliseconds limit) noexcept override { client_->close(limit); }
     int socket() const override { return client_->socket(); }

@@ -163,6 +163,12 @@ bool Claims::overtaken(Seq seq) const
     return key && chains_.find(*key)->second.newest_confirmed > seq;
 }
 
+bool Claims::follows_a_confirm(Seq seq) const
+{
+    const auto &key = claim(seq).key;
+    return key && chains_.find(*key)->second.newest_confirmed != 0;
+}
+
 void Claims::drop_settled_prefix()
 {
     while (!claims_.empty() && claims_.front().state == Claim::State::settled) {

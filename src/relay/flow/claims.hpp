@@ -1,7 +1,7 @@
 // The events a lane has read and not yet settled, in reading order. Plain C++.
 //
-// Strict order: of each ordering key one message is out at a time; the others wait behind it. Pipelined: none waits,
-// the claims of a key are only known to belong together. A claim is
+// Strict order: of each ordering key one message or run (runs.hpp) is out at a time; the others wait behind it.
+// Pipelined: none waits, the claims of a key are only known to belong together. A claim is
 //
 //   waiting    another of its key is before it
 //   ready      may be published
@@ -101,7 +101,7 @@ class Claims {
     bool gathered_still(Seq seq) const { return seq >= first_ && claim(seq).state == Claim::State::gathered; }
 
     void gathered(Seq seq);  // ready -> gathered
-    void published(Seq seq); // ready or gathered, or waiting behind one in the same message -> in flight
+    void published(Seq seq); // ready or gathered, or waiting behind one in the same message or run -> in flight
     void came_back(Seq seq); // gathered or in flight -> ready, or waiting behind one of its key that came back
     void settled(Seq seq);   // any -> settled; the next of its key becomes ready
     void confirmed(Seq seq); // in flight -> settled: a delivery that earlier ones of its key may come behind of
@@ -110,6 +110,8 @@ class Claims {
     std::vector<Seq> with_followers(Seq seq) const;
     // A later one of its key was confirmed.
     bool overtaken(Seq seq) const;
+    // Its key has had a confirm, and has had unsettled claims ever since.
+    bool follows_a_confirm(Seq seq) const;
     template <typename Each>
     void for_each_unsettled(Each &&each) const
     {

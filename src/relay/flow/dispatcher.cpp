@@ -44,6 +44,8 @@ WaitReason Dispatcher::step(const Now &now)
             return WaitReason::events;
         if (!rate_.allows(now.steady))
             return WaitReason::rate;
+        if (!batching() && send_run(now))
+            continue;
         select(now);
         if (!selected_.empty() && !send(now) && batching())
             batches_.put_back(selected_);
@@ -160,6 +162,27 @@ bool Dispatcher::send(const Now &now)
     return true;
 }
 
+// False: the next claim has to go as a single message.
+bool Dispatcher::send_run(const Now &now)
+{
+    const Seq first = claims_.next_ready().value();
+    if (!runs_.begins_at(first, window_, in_flight_))
+        return false;
+    if (!publisher_.prepare_run())
+        return !publisher_.ready(); // it is asking the broker
+    const std::span<const Seq> run = runs_.select();
+    for (const Seq seq : run) {
+        counts_.bytes += static_cast<std::int64_t>(claims_[seq].bytes);
+        claims_.published(seq);
+    }
+    counts_.published += std::ssize(run);
+    rate_.published(run.size(), now.steady);
+    in_flight_ += run.size();
+    isolating_ = false;
+    runs_.publish();
+    return true;
+}
+
 void Dispatcher::take_outcomes(WallTime now)
 {
     publisher_.advance([this, now](const Outcome &outcome) { take_outcome(outcome, now); });
@@ -174,8 +197,20 @@ void Dispatcher::grow_window(const std::string &route)
     window_ = std::min(window_ + 1, config_.max_in_flight);
 }
 
+void Dispatcher::take_run_outcome(const Outcome &outcome, std::span<const Seq> run, WallTime now)
+{
+    const std::size_t delivered = outcome.kind == Outcome::Kind::confirmed ? run.size() : outcome.delivered;
+    in_flight_ -= run.size();
+    counts_.confirmed += static_cast<std::int64_t>(delivered);
+    window_ = std::min(window_ + delivered, config_.max_in_flight);
+    ledger_.apply({Outcome::Kind::confirmed}, run.first(delivered), now);
+    ledger_.apply({Outcome::Kind::interrupted}, run.subspan(delivered), now);
+}
+
 void Dispatcher::take_outcome(const Outcome &outcome, WallTime now)
 {
+    if (const std::span<const Seq> run = runs_.finish(outcome.token); !run.empty())
+        return take_run_outcome(outcome, run, now);
     --in_flight_;
     if (probe_ == outcome.token)
         probe_.reset();

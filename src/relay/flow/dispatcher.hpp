@@ -5,6 +5,7 @@
 #include "relay/flow/intake.hpp"
 #include "relay/flow/ledger.hpp"
 #include "relay/flow/rate_limit.hpp"
+#include "relay/flow/runs.hpp"
 
 namespace outbox::relay {
 
@@ -18,7 +19,8 @@ class Dispatcher final : public Intake {
   public:
     Dispatcher(const FlowConfig &config, Ledger &ledger, transport::Publisher &publisher, stats::LaneCounts &counts)
         : config_(config), ledger_(ledger), claims_(ledger.claims()), publisher_(publisher), counts_(counts),
-          batches_(config.batch), rate_(config.max_rate), window_(config.max_in_flight)
+          batches_(config.batch), runs_(config, ledger, publisher), rate_(config.max_rate),
+          window_(config.max_in_flight)
     {
     }
 
@@ -52,6 +54,8 @@ class Dispatcher final : public Intake {
     bool admit(Seq seq, WallTime now);
     void select(const Now &now);
     bool send(const Now &now);
+    bool send_run(const Now &now);
+    void take_run_outcome(const transport::Outcome &outcome, std::span<const Seq> run, WallTime now);
     void grow_window(const std::string &route);
     void take_outcome(const transport::Outcome &outcome, WallTime now);
 
@@ -61,6 +65,7 @@ class Dispatcher final : public Intake {
     transport::Publisher &publisher_;
     stats::LaneCounts &counts_;
     Batches batches_;
+    Runs runs_;
     RateLimit rate_;
     std::size_t window_;
     std::size_t confirms_ = 0; // since the window last grew

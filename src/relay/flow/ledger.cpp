@@ -103,6 +103,8 @@ void Ledger::apply(const Outcome &outcome, std::span<const Seq> message, WallTim
             settle(seq);
         else if (outcome.kind == Outcome::Kind::refused || outcome.kind == Outcome::Kind::failed)
             refused(seq, outcome, message.size(), now);
+        else if (outcome.kind == Outcome::Kind::interrupted)
+            claims_.came_back(seq);
         else if (outcome.kind == Outcome::Kind::unfit)
             unfit(seq, outcome, message.size(), now);
         else

@@ -90,6 +90,7 @@ void BrokerSession::deliver()
     };
     reason_ = step();
     if (reason_ == WaitReason::events) {
+        publisher_->flush(); // the broker works while the log is read
         if (read())
             standby_.close(Clock::now());
         reason_ = step();
