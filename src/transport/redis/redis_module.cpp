@@ -1,109 +1,36 @@
-// Redis Streams: pipelined XADD. hiredis parses the replies. The connection is ours, because hiredis 0.14 has no TLS.
+// Redis Streams: one XADD per message, pipelined.
+//
+// Runs go between MULTI and EXEC. If Redis refuses a command while it queues it, it discards the whole transaction.
+// What it refuses during EXEC, such as a key of another type, is the same for all commands on one stream. The XADDs are
+// sent only after the reply to MULTI, because Redis would execute them one by one if it had refused that.
 #include "base/module.hpp"
 #include "transport/fields.hpp"
-#include "transport/error.hpp"
 #include "transport/module_target.hpp"
+#include "transport/redis/pipeline.hpp"
+#include "transport/run_pause.hpp"
 
 #include <deque>
-
-#include <hiredis/hiredis.h>
 
 namespace outbox::transport {
 namespace {
 
-// Commands and replies over one connection.
-class Pipeline {
-  public:
-    explicit Pipeline(std::unique_ptr<ByteStream> stream) : stream_(std::move(stream))
-    {
-        if (!reader_)
-            throw std::bad_alloc();
-    }
+// The reply to XADD is the ID of the new entry.
+bool is_added(const redisReply &reply)
+{
+    return reply.type == REDIS_REPLY_STRING;
+}
 
-    void add(std::initializer_list<std::string_view> arguments)
-    {
-        for (const std::string_view argument : arguments)
-            append_count(command_, '$', argument.size()).append(argument).append("\r\n");
-        arguments_ += arguments.size();
-    }
-
-    void end_command()
-    {
-        append_count(output_, '*', std::exchange(arguments_, 0)).append(command_);
-        command_.clear();
-    }
-
-    void write()
-    try {
-        for (std::size_t bytes = 1; bytes > 0 && unwritten() > 0; written_ += bytes)
-            bytes = stream_->write(std::span(output_).subspan(written_));
-        if (written_ >= unwritten())
-            output_.erase(0, std::exchange(written_, 0));
-    } catch (const Error &) {
-        broken_ = std::current_exception(); // Redis may have replied with the reason
-    }
-
-    // The error text of the next reply, which is empty on success. nullopt: it has not arrived.
-    std::optional<std::string> next_reply()
-    {
-        for (;;) {
-            void *object = nullptr;
-            if (redisReaderGetReply(reader_.get(), &object) != REDIS_OK)
-                throw Error(Error::Kind::lost, std::string("invalid reply from Redis: ") + reader_->errstr);
-            if (const std::unique_ptr<redisReply, void (*)(void *)> reply{static_cast<redisReply *>(object),
-                                                                          freeReplyObject})
-                return reply->type == REDIS_REPLY_STRING || reply->type == REDIS_REPLY_STATUS ? ""
-                       : reply->type == REDIS_REPLY_ERROR && reply->len > 0 ? std::string(reply->str, reply->len)
-                                                                            : "unexpected reply";
-            const std::size_t bytes = stream_->read(input_);
-            if (bytes == 0 && broken_)
-                std::rethrow_exception(broken_);
-            if (bytes == 0)
-                return std::nullopt;
-            if (reader_->len - reader_->pos > input_.size() ||
-                redisReaderFeed(reader_.get(), input_.data(), bytes) != REDIS_OK)
-                throw Error(Error::Kind::lost, "reply from Redis is too large");
-        }
-    }
-
-    // Blocks until the reply.
-    std::string call(std::initializer_list<std::string_view> arguments, Clock::time_point deadline)
-    {
-        add(arguments);
-        end_command();
-        for (;; stream_->wait(unwritten() > 0, deadline)) {
-            write();
-            if (const auto error = next_reply())
-                return *error;
-        }
-    }
-
-    std::size_t unwritten() const { return output_.size() - written_; }
-    int socket() const { return stream_->socket(); }
-
-  private:
-    static std::string &append_count(std::string &out, char kind, std::size_t count)
-    {
-        std::array<char, 24> line{kind};
-        char *end = std::copy_n("\r\n", 2, std::to_chars(&line[1], &line[21], count).ptr);
-        return out.append(line.data(), static_cast<std::size_t>(end - line.data()));
-    }
-
-    std::unique_ptr<ByteStream> stream_;
-    std::unique_ptr<redisReader, decltype(&redisReaderFree)> reader_{redisReaderCreate(), redisReaderFree};
-    std::array<char, 16384> input_{};
-    std::string command_;
-    std::size_t arguments_ = 0;
-    std::string output_;
-    std::size_t written_ = 0;
-    std::exception_ptr broken_;
-};
+std::string problem_of(const redisReply &reply)
+{
+    return std::string(error_of(reply).empty() ? "unexpected reply" : error_of(reply));
+}
 
 // Other errors, such as OOM, READONLY and LOADING, concern the server. They end the connection and use no attempt.
-Outcome outcome_of(Token token, const std::string &error)
+Outcome outcome_of(Token token, const redisReply &reply)
 {
-    if (error.empty())
+    if (is_added(reply))
         return {Outcome::Kind::confirmed, token};
+    const std::string error = problem_of(reply);
     const std::string problem = "Redis refused XADD: " + error;
     if (error.starts_with("NOPERM"))
         return {Outcome::Kind::denied, token, problem,
@@ -139,41 +66,66 @@ class RedisPublisher final : public Publisher {
                                            : target_.size_problem(message);
     }
     bool suspects(const Message &, bool) const override { return false; }
-    bool ready() override { return pipeline_.unwritten() < burst_bytes; }
+    bool ready() override { return transaction_ != Transaction::requested && pipeline_.unwritten() < burst_bytes; }
 
+    // Inside a transaction, a single message would share the fate of the runs.
     void publish(const Message &message, Token token) override
     {
-        pipeline_.add({"XADD", message.routing_key});
-        if (!max_length_.empty())
-            pipeline_.add({"MAXLEN", "~", max_length_});
-        pipeline_.add({"*", "body", message.body});
-        if (message.key)
-            pipeline_.add({"key", *message.key});
-        for_each_field(message, [&](std::string_view name, std::string_view value) { pipeline_.add({name, value}); });
-        send(token);
+        if (transaction_ == Transaction::open) {
+            deferred_.emplace_back(&message, token);
+            return;
+        }
+        add_xadd(message);
+        send({Awaited::Kind::xadd, token});
+    }
+
+    bool prepare_run() override
+    {
+        if (transaction_ == Transaction::none && !pause_.is_on()) {
+            transaction_ = Transaction::requested;
+            pipeline_.add({"MULTI"});
+            send({Awaited::Kind::multi});
+        }
+        return transaction_ == Transaction::open;
+    }
+
+    void publish_run(Run run, Token token) override
+    {
+        runs_.push_back({token, run.size()});
+        for (const Message *message : run) {
+            add_xadd(*message);
+            send({Awaited::Kind::queued});
+        }
+    }
+
+    void flush() override
+    {
+        if (transaction_ == Transaction::open)
+            end_transaction();
+        pipeline_.write();
     }
 
     void advance(const Sink &sink) override
     {
         const auto now = Clock::now();
-        while (const auto error = pipeline_.next_reply()) {
+        while (const Pipeline::Reply reply = pipeline_.next_reply()) {
             if (awaited_.empty())
                 throw Error(Error::Kind::lost, "unexpected reply from Redis");
-            if (awaited_.front())
-                sink(outcome_of(*awaited_.front(), *error));
+            const Awaited awaited = awaited_.front();
             awaited_.pop_front();
             silent_since_ = now;
+            take_reply(awaited, *reply, sink);
         }
         if (!awaited_.empty() && now - silent_since_ > target_.confirm_timeout)
             throw Error(Error::Kind::lost, "Redis did not reply within confirm_timeout");
-        if (awaited_.empty() && now - silent_since_ > target_.heartbeat) {
+        if (awaited_.empty() && transaction_ == Transaction::none && now - silent_since_ > target_.heartbeat) {
             pipeline_.add({"PING"});
-            send(std::nullopt);
+            send({Awaited::Kind::ping});
         }
-        flush();
+        status_.detail = pause_.warning();
+        pipeline_.write();
     }
 
-    void flush() override { pipeline_.write(); }
     void close(std::chrono::milliseconds) noexcept override {}
     int socket() const override { return pipeline_.socket(); }
     bool wants_write() const override { return pipeline_.unwritten() > 0; }
@@ -182,20 +134,113 @@ class RedisPublisher final : public Publisher {
   private:
     static constexpr std::size_t burst_bytes = 65536;
 
-    void send(std::optional<Token> token)
+    enum class Transaction : std::uint8_t { none, requested, open };
+
+    // The command that a reply belongs to.
+    struct Awaited {
+        enum class Kind : std::uint8_t { xadd, multi, queued, exec, ping };
+        Kind kind;
+        Token token = 0; // of an xadd
+    };
+
+    struct SentRun {
+        Token token;
+        std::size_t messages;
+    };
+
+    void add_xadd(const Message &message)
+    {
+        pipeline_.add({"XADD", message.routing_key});
+        if (!max_length_.empty())
+            pipeline_.add({"MAXLEN", "~", max_length_});
+        pipeline_.add({"*", "body", message.body});
+        if (message.key)
+            pipeline_.add({"key", *message.key});
+        for_each_field(message, [&](std::string_view name, std::string_view value) { pipeline_.add({name, value}); });
+    }
+
+    void send(Awaited awaited)
     {
         pipeline_.end_command();
         if (awaited_.empty())
             silent_since_ = Clock::now();
-        awaited_.push_back(token);
-        if (!ready())
-            flush();
+        awaited_.push_back(awaited);
+        if (pipeline_.unwritten() >= burst_bytes)
+            pipeline_.write();
+    }
+
+    void end_transaction()
+    {
+        pipeline_.add({"EXEC"});
+        send({Awaited::Kind::exec});
+        transaction_ = Transaction::none;
+        for (const auto &[message, token] : deferred_)
+            publish(*message, token);
+        deferred_.clear();
+    }
+
+    void take_reply(Awaited awaited, const redisReply &reply, const Sink &sink)
+    {
+        switch (awaited.kind) {
+        case Awaited::Kind::xadd:
+            return sink(outcome_of(awaited.token, reply));
+        case Awaited::Kind::multi:
+            transaction_ = reply.type == REDIS_REPLY_STATUS ? Transaction::open : Transaction::none;
+            if (transaction_ == Transaction::none)
+                pause_runs(reply);
+            return;
+        case Awaited::Kind::queued:
+            if (reply.type != REDIS_REPLY_STATUS)
+                pause_runs(reply);
+            return;
+        case Awaited::Kind::exec:
+            return take_results(reply, sink);
+        case Awaited::Kind::ping:
+            return;
+        }
+    }
+
+    // The reply to EXEC is an array with the reply to each command, or an error if none was executed.
+    void take_results(const redisReply &reply, const Sink &sink)
+    {
+        std::span<redisReply *const> results;
+        if (reply.type == REDIS_REPLY_ARRAY)
+            results = {reply.element, reply.elements};
+        else if (error_of(reply).starts_with("EXECABORT"))
+            pause_runs(reply);
+        else // the transaction may still be open
+            throw Error(Error::Kind::closed, "Redis refused EXEC: " + problem_of(reply));
+        for (const SentRun &run : std::exchange(runs_, {})) {
+            const auto own = results.first(std::min(run.messages, results.size()));
+            results = results.subspan(own.size());
+            const auto refused = std::ranges::find_if(own, [](const redisReply *result) { return !is_added(*result); });
+            if (refused != own.end())
+                pause_runs(**refused);
+            const auto delivered = static_cast<std::size_t>(refused - own.begin());
+            sink({.kind = delivered == run.messages ? Outcome::Kind::confirmed : Outcome::Kind::interrupted,
+                  .token = run.token,
+                  .delivered = delivered});
+        }
+    }
+
+    // The first error is the cause.
+    void pause_runs(const redisReply &reply)
+    {
+        const bool is_denied = error_of(reply).find("NOPERM") != std::string_view::npos;
+        if (!pause_.is_on())
+            pause_.begin(std::string("Redis refused a transaction") +
+                         (is_denied ? ", which needs +multi, +exec and +xadd: " : ": ") + problem_of(reply));
     }
 
     ModuleTarget target_;
     std::string max_length_;
     Pipeline pipeline_;
-    std::deque<std::optional<Token>> awaited_; // nullopt: a heartbeat
+    std::deque<Awaited> awaited_;
+    Transaction transaction_ = Transaction::none;
+    // Those of one transaction: the next opens only with the reply to its MULTI, which follows that to EXEC.
+    std::vector<SentRun> runs_;
+    std::vector<std::pair<const Message *, Token>> deferred_; // until the open transaction ends
+    RunPause pause_;
     Clock::time_point silent_since_ = Clock::now();
     Status status_;
 };

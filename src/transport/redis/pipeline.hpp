@@ -1,0 +1,111 @@
+// Commands and replies over one connection to Redis. hiredis parses the replies. The connection is ours, because
+// hiredis 0.14 has no TLS.
+#pragma once
+
+#include "transport/byte_stream.hpp"
+#include "transport/error.hpp"
+#include "transport/publisher.hpp"
+
+#include <charconv>
+
+#include <hiredis/hiredis.h>
+
+namespace outbox::transport {
+
+// The text of an error reply, or else empty.
+inline std::string_view error_of(const redisReply &reply)
+{
+    return reply.type == REDIS_REPLY_ERROR ? std::string_view(reply.str, reply.len) : std::string_view();
+}
+
+class Pipeline {
+  public:
+    using Reply = std::unique_ptr<redisReply, void (*)(void *)>;
+
+    explicit Pipeline(std::unique_ptr<ByteStream> stream) : stream_(std::move(stream))
+    {
+        if (!reader_)
+            throw std::bad_alloc();
+    }
+
+    void add(std::initializer_list<std::string_view> arguments)
+    {
+        for (const std::string_view argument : arguments)
+            append_count(command_, '$', argument.size()).append(argument).append("\r\n");
+        arguments_ += arguments.size();
+    }
+
+    void end_command()
+    {
+        append_count(output_, '*', std::exchange(arguments_, 0)).append(command_);
+        command_.clear();
+    }
+
+    void write()
+    try {
+        for (std::size_t bytes = 1; bytes > 0 && unwritten() > 0; written_ += bytes)
+            bytes = stream_->write(std::span(output_).subspan(written_));
+        if (written_ >= unwritten())
+            output_.erase(0, std::exchange(written_, 0));
+    } catch (const Error &) {
+        broken_ = std::current_exception(); // Redis may have replied with the reason
+    }
+
+    // Null: it has not arrived.
+    Reply next_reply()
+    {
+        for (;;) {
+            void *object = nullptr;
+            if (redisReaderGetReply(reader_.get(), &object) != REDIS_OK)
+                throw Error(Error::Kind::lost, std::string("invalid reply from Redis: ") + reader_->errstr);
+            if (object != nullptr || !read())
+                return {static_cast<redisReply *>(object), freeReplyObject};
+        }
+    }
+
+    // Blocks until the reply, and returns its error.
+    std::string call(std::initializer_list<std::string_view> arguments, Clock::time_point deadline)
+    {
+        add(arguments);
+        end_command();
+        for (;; stream_->wait(unwritten() > 0, deadline)) {
+            write();
+            if (const Reply reply = next_reply())
+                return std::string(error_of(*reply));
+        }
+    }
+
+    std::size_t unwritten() const { return output_.size() - written_; }
+    int socket() const { return stream_->socket(); }
+
+  private:
+    // False: nothing has arrived.
+    bool read()
+    {
+        const std::size_t bytes = stream_->read(input_);
+        if (bytes == 0 && broken_)
+            std::rethrow_exception(broken_);
+        if (bytes > 0 && (reader_->len - reader_->pos > input_.size() ||
+                          redisReaderFeed(reader_.get(), input_.data(), bytes) != REDIS_OK))
+            throw Error(Error::Kind::lost, "reply from Redis is too large");
+        return bytes > 0;
+    }
+
+    static std::string &append_count(std::string &out, char kind, std::size_t count)
+    {
+        std::array<char, 24> line{kind};
+        char *end = std::copy_n("\r\n", 2, std::to_chars(&line[1], &line[21], count).ptr);
+        return out.append(line.data(), static_cast<std::size_t>(end - line.data()));
+    }
+
+    std::unique_ptr<ByteStream> stream_;
+    std::unique_ptr<redisReader, decltype(&redisReaderFree)> reader_{redisReaderCreate(), redisReaderFree};
+    std::array<char, 16384> input_{};
+    std::string command_;
+    std::size_t arguments_ = 0;
+    std::string output_;
+    std::size_t written_ = 0;
+    std::exception_ptr broken_;
+};
+
+} // namespace outbox::transport
