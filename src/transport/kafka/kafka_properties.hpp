@@ -7,10 +7,12 @@
 
 namespace outbox::transport {
 
-inline std::map<std::string, std::string> kafka_properties(const ModuleTarget &target)
+using KafkaProperties = std::map<std::string, std::string>;
+
+inline KafkaProperties kafka_properties(const ModuleTarget &target)
 {
     const auto timeout = target.confirm_timeout.count();
-    std::map<std::string, std::string> properties{
+    KafkaProperties properties{
         {"enable.idempotence", "true"},
         {"acks", "all"},
         // A partition accepts any sequence number from a new producer. If a first request failed while a second was in
