@@ -95,7 +95,7 @@ class Redis(Destination):
         self.client = redis.Redis(self.host, self.port)
         self.command = ["redis-server", "--bind", self.host, "--port", self.port, "--dir", directory, "--save", "",
                         "--appendonly", "yes", "--appendfsync", "always", "--appenddirname", self.port,
-                        "--user", USER, "on", f">{PASSWORD}", "~*", "+xadd", "+select"]
+                        "--user", USER, "on", f">{PASSWORD}", "~*", "+xadd", "+select", "+multi", "+exec"]
         if certificate:
             self.port = processes.free_port()
             self.command += ["--tls-port", self.port, "--tls-cert-file", certificate.cert_file,
@@ -125,6 +125,12 @@ class Redis(Destination):
     @contextmanager
     def rejecting(self, route):
         self.client.execute_command("ACL SETUSER", USER, "resetkeys", f"~{self.route}")
+        yield
+        self.client.execute_command("ACL SETUSER", USER, f"~{route}")
+
+    @contextmanager
+    def denying(self, route):
+        self.client.execute_command("ACL SETUSER", USER, "resetkeys")
         yield
         self.client.execute_command("ACL SETUSER", USER, f"~{route}")
 
@@ -215,8 +221,22 @@ class RealKafka(Destination):
             self.cluster.start()
 
     @contextmanager
+    def without_automatic_creation(self):
+        node, = self.cluster.nodes
+        with self.down():
+            node.settings["auto.create.topics.enable"] = "false"
+        try:
+            yield
+        finally:
+            with self.down():
+                del node.settings["auto.create.topics.enable"]
+
     def rejecting(self, route):
         self.create_topic(route)
+        return self.denying(route)
+
+    @contextmanager
+    def denying(self, route):
         rule = (f"User:{USER}", "*", kafka.admin.ACLOperation.WRITE, kafka.admin.ACLPermissionType.DENY,
                 kafka.admin.ResourcePattern(kafka.admin.ResourceType.TOPIC, route))
         with self.cluster.admin() as admin:

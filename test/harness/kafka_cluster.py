@@ -162,6 +162,14 @@ class KafkaCluster:
         with self.admin() as admin:
             return admin.describe_topics([topic])[0]["partitions"]
 
+    def wait_in_sync(self, topic):
+        """Returns the partitions by number."""
+        def in_sync():
+            partitions = {each["partition"]: each for each in self.partitions(topic)}
+            return all(len(each["isr"]) == len(self.nodes) for each in partitions.values()) and partitions
+
+        return wait_until(in_sync, 120, "all replicas are in sync", interval=0.3)
+
     def close(self):
         for node in self.nodes:
             node.kill()

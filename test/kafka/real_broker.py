@@ -109,19 +109,13 @@ def test_a_wrong_advertised_listener_is_named(pg, kafka, real_kafka):
     wait_relay(pg, f"concat(detail, last_error) ~ '127.0.0.1:{real_kafka.nodes[0].ports['unused']}'", 30)
 
 
-def test_without_automatic_creation_the_events_of_a_missing_topic_wait_for_it(pg, kafka, real_kafka):
-    node, = real_kafka.nodes
-    with kafka.down():
-        node.settings["auto.create.topics.enable"] = "false"
-    try:
+def test_without_automatic_creation_the_events_of_a_missing_topic_wait_for_it(pg, kafka):
+    with kafka.without_automatic_creation():
         kafka.attach(pg, routing_key=kafka.route + ".late")
         handlers.emit(pg, 5, 4)
         wait_relay(pg, "parked = 20")
         kafka.create_topic(kafka.route + ".late")
         assert compare_with_log(pg, kafka, kafka.route + ".late").duplicates == 0
-    finally:
-        with kafka.down():
-            del node.settings["auto.create.topics.enable"]
 
 
 def fill_new_topics(pg, kafka, count, pause):
@@ -158,18 +152,13 @@ def test_200_new_topics_on_three_brokers_lose_nothing(pg, three_brokers, note):
 @pytest.mark.long
 def test_20_killed_leaders_lose_and_reorder_nothing(pg, three_brokers, note):
     cluster, topic = three_brokers.cluster, three_brokers.route
-
-    def in_sync():
-        partitions = cluster.partitions(topic)
-        return all(len(partition["isr"]) == 3 for partition in partitions) and partitions
-
     three_brokers.attach(pg, max_attempts=1)
     with writing(pg, lambda: ""):
         for turn in range(20):
-            leader = wait_until(in_sync, 120, "all replicas are in sync", interval=0.3)[turn % 4]["leader"]
+            leader = cluster.wait_in_sync(topic)[turn % 4]["leader"]
             cluster.nodes[leader].kill()
             written = pg.value("SELECT count(*) FROM outbox.event")
             wait_relay(pg, f"confirmed > {written} + 500 AND backlog < 500", 120)   # through the new leader
             cluster.start()
-            assert wait_until(in_sync, 120, "the killed broker is back", interval=0.3)
+            cluster.wait_in_sync(topic)
     note(compare_with_log(pg, three_brokers))
