@@ -26,7 +26,7 @@ from latency import delays, percentiles
 from live import CLIENTS, reaped_cpu
 
 BACKLOG, ROWS_PER_TRANSACTION = 100_000, 100
-FEW_KEYS, FEW_KEYS_BACKLOG = 10, 6000
+FEW_KEYS = 10
 RATE, STEADY_EVENTS = 500, 4000
 FLAT_OUT_EVENTS = 3000
 # Events and rows per transaction that Debezium handles before it is measured, by tuning. They also warm the broker up.
@@ -82,7 +82,7 @@ class Trial:
     def few_keys(self) -> Figures:
         if self.workload.key == "id":       # inserts cannot repeat a primary key
             return {}
-        return {f"Backlog on {FEW_KEYS} keys, events/s": self.drain(FEW_KEYS_BACKLOG, keys=FEW_KEYS)[0]}
+        return {f"Backlog on {FEW_KEYS} keys, events/s": self.drain(BACKLOG, keys=FEW_KEYS)[0]}
 
     def steady(self) -> Figures:
         pg, workers, outside = self.side.pg, self.side.workers(), self.side.outside()

@@ -1,5 +1,6 @@
 """Drains a backlog into Apache Kafka and Redis, against bare clients that send the same messages, and RabbitMQ."""
 
+import json
 import subprocess
 import time
 from contextlib import closing
@@ -19,10 +20,11 @@ WINDOW = 4096
 RESET = "DROP TABLE IF EXISTS bench_event; DROP EXTENSION outbox_relay CASCADE; CREATE EXTENSION outbox_relay"
 
 
-def drain(pg: Postgres, destination: Destination, events: int) -> tuple[float, float]:
+def drain(pg: Postgres, destination: Destination, events: int, one_key: bool = False) -> tuple[float, float]:
     """Events per second over an open connection, and the lane's peak memory in MB."""
     pg.execute(RESET + """; SELECT outbox.drop_relay('default');
-        CREATE TABLE bench_event (id bigint PRIMARY KEY, name text, body text); SELECT outbox.track('bench_event')""")
+        CREATE TABLE bench_event (id bigint PRIMARY KEY, name text, body text)""")
+    pg.execute("SELECT outbox.track('bench_event', %s)", (json.dumps({"ordering_key": "name"} if one_key else {}),))
     destination.attach(pg, {"max_length": 10_000} if isinstance(destination, Redis) else {}, routing_key=destination.route)
     pg.execute("TRUNCATE bench_event")
     wait_relay(pg, "confirmed = 1")
@@ -46,8 +48,8 @@ def bare(program: Path, destination: RealKafka | Redis, sample: Record) -> float
 def run(pg: Postgres, broker: Broker, programs: dict[str, Path], rounds: int) -> None:
     with closing(Amqp(broker)) as amqp:
         reference = median(drain(pg, amqp, EVENTS)[0] for _ in range(rounds))
-    print("| Destination | Events/s | Bare client | Ratio | Times RabbitMQ | Memory, MB | At 10 times the backlog |")
-    print(f"|---|---|---|---|---|---|---|\n| amqp | {reference:,.0f} | | | | | |")
+    print("| Destination | Events/s | Bare client | Ratio | Times RabbitMQ | One key | Ratio | Memory, MB | At 10 times the backlog |")
+    print(f"|{'---|' * 9}\n| amqp | {reference:,.0f} |{' |' * 7}")
     with closing(KafkaCluster(pg.directory / "kafka", flags=[])) as cluster, closing(Redis(pg.directory)) as redis:
         kafka = RealKafka(cluster.start())
         kafka.host, kafka.port, kafka.needs_login = "127.0.0.1", cluster.nodes[0].ports["OPEN"], False
@@ -58,9 +60,10 @@ def run(pg: Postgres, broker: Broker, programs: dict[str, Path], rounds: int) ->
             sample = next(record for record in destination.read(destination.route) if record.key)
             for _ in range(3):  # warms the JVM up
                 bare(programs["bare_destinations"], destination, sample)
-            results = [(*drain(pg, destination, EVENTS), bare(programs["bare_destinations"], destination, sample))
-                       for _ in range(rounds)]
-            rate, memory, floor = (median(column) for column in zip(*results))
+            results = [(*drain(pg, destination, EVENTS), bare(programs["bare_destinations"], destination, sample),
+                        drain(pg, destination, EVENTS, one_key=True)[0]) for _ in range(rounds)]
+            rate, memory, floor, one_key = (median(column) for column in zip(*results))
             print(f"| {destination.protocol} | {rate:,.0f} | {floor:,.0f} | {rate / floor:.2f} | {rate / reference:.1f} |"
+                  f" {one_key:,.0f} | {one_key / rate:.2f} |"
                   f" {memory:.0f} | {drain(pg, destination, 10 * EVENTS)[1]:.0f} |", flush=True)
     pg.execute(RESET)
