@@ -3,6 +3,7 @@
 #include <array>
 #include <chrono>
 #include <cstdio>
+#include <cstring>
 
 namespace outbox::relay {
 
@@ -38,13 +39,30 @@ void append_escaped(std::string &json, char c)
     }
 }
 
-// Exactly `width` decimal digits of a value that has no more.
-void append_digits(std::string &text, std::int64_t value, std::size_t width)
+// Tests eight bytes at a time. Subtracting n from a byte below n sets its high bit.
+bool is_plain(std::string_view text)
 {
-    const std::size_t end = text.size() + width;
-    text.resize(end);
+    constexpr std::uint64_t ones = 0x0101010101010101;
+    const auto has_byte_below = [](std::uint64_t word, unsigned char limit) {
+        return ((word - ones * limit) & ~word & ones * 0x80) != 0;
+    };
+    for (std::uint64_t word = 0; text.size() >= sizeof word; text.remove_prefix(sizeof word)) {
+        std::memcpy(&word, text.data(), sizeof word);
+        if (has_byte_below(word, 0x20) || has_byte_below(word ^ ones * '"', 1) || has_byte_below(word ^ ones * '\\', 1))
+            return false;
+    }
+    return std::ranges::none_of(text, [](char c) { return needs_escape(c); });
+}
+
+// Exactly `width` decimal digits of a value that has no more.
+template <std::size_t width>
+void put_digits(TextWriter &writer, std::string_view before, std::int64_t value)
+{
+    std::array<char, width> digits{};
     for (std::size_t i = 1; i <= width; ++i, value /= 10)
-        text[end - i] = static_cast<char>('0' + value % 10);
+        digits[width - i] = static_cast<char>('0' + value % 10);
+    writer.put(before);
+    writer.put({digits.data(), width});
 }
 
 } // namespace
@@ -75,7 +93,18 @@ void append_json_member(std::string &json, std::string_view name, std::optional<
         json += "null";
 }
 
-std::string timestamp_text(std::int64_t microseconds)
+void put_json_string(TextWriter &json, std::optional<std::string_view> text)
+{
+    if (!text)
+        return json.put("null");
+    if (!is_plain(*text))
+        return append_json_string(json.flush(), *text);
+    json.put("\"");
+    json.put(*text);
+    json.put("\"");
+}
+
+void put_timestamp(TextWriter &writer, std::int64_t microseconds)
 {
     using namespace std::chrono;
     const sys_time<std::chrono::microseconds> time{std::chrono::microseconds{microseconds}};
@@ -84,19 +113,26 @@ std::string timestamp_text(std::int64_t microseconds)
     const hh_mm_ss clock{time - day};
     const int year = static_cast<int>(date.year());
 
-    std::string text;
-    text.reserve(sizeof("2026-01-31T09:30:00.123456+00:00"));
     if (year < 0 || year > 9999)
-        text += std::to_string(year);
+        writer.put_number(year);
     else
-        append_digits(text, year, 4);
-    append_digits(text += '-', static_cast<unsigned>(date.month()), 2);
-    append_digits(text += '-', static_cast<unsigned>(date.day()), 2);
-    append_digits(text += 'T', clock.hours().count(), 2);
-    append_digits(text += ':', clock.minutes().count(), 2);
-    append_digits(text += ':', clock.seconds().count(), 2);
-    append_digits(text += '.', clock.subseconds().count(), 6);
-    return text += "+00:00";
+        put_digits<4>(writer, "", year);
+    put_digits<2>(writer, "-", static_cast<unsigned>(date.month()));
+    put_digits<2>(writer, "-", static_cast<unsigned>(date.day()));
+    put_digits<2>(writer, "T", clock.hours().count());
+    put_digits<2>(writer, ":", clock.minutes().count());
+    put_digits<2>(writer, ":", clock.seconds().count());
+    put_digits<6>(writer, ".", clock.subseconds().count());
+    writer.put("+00:00");
+}
+
+std::string timestamp_text(std::int64_t microseconds)
+{
+    std::string text;
+    TextWriter writer(text);
+    put_timestamp(writer, microseconds);
+    writer.flush();
+    return text;
 }
 
 } // namespace outbox::relay

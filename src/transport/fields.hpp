@@ -8,16 +8,29 @@
 
 namespace outbox::transport {
 
+using Field = std::pair<std::string_view, std::string_view>;
+
+// An empty one is not sent.
+inline std::array<Field, 5> properties_of(const Message &message)
+{
+    return {{{"id", message.message_id},
+             {"type", message.type},
+             {"content-type", message.content_type},
+             {"app-id", message.app_id},
+             {"correlation-id", message.correlation_id}}};
+}
+
+inline std::size_t count_fields(const Message &message)
+{
+    const auto is_sent = [](const Field &property) { return !property.second.empty(); };
+    return static_cast<std::size_t>(std::ranges::count_if(properties_of(message), is_sent)) + message.headers.size();
+}
+
 // Calls visit(name, value) with views that last for the call.
 template <typename F>
 void for_each_field(const Message &message, F &&visit)
 {
-    using Field = std::pair<std::string_view, std::string_view>;
-    const Field properties[] = {{"id", message.message_id},
-                                {"type", message.type},
-                                {"content-type", message.content_type},
-                                {"app-id", message.app_id},
-                                {"correlation-id", message.correlation_id}};
+    const auto properties = properties_of(message);
     for (const auto &[name, value] : properties)
         if (!value.empty())
             visit(name, value);

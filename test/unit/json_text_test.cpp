@@ -15,6 +15,23 @@ std::string json_string(std::string_view text)
     return json.substr(6);
 }
 
+TEST(JsonTextTest, AWriterEscapesEveryByteAtEveryPlace)
+{
+    std::string expected;
+    std::string written;
+    TextWriter writer(written);
+    for (int byte = 0; byte < 256; ++byte)
+        for (std::size_t place = 0; place < 19; ++place) {
+            std::string text(19, byte % 2 == 0 ? 'a' : '\xC3');
+            text[place] = static_cast<char>(byte);
+            append_json_string(expected, text);
+            put_json_string(writer, text);
+            expected += std::to_string(INT64_MIN + byte);
+            writer.put_number(INT64_MIN + byte);
+        }
+    EXPECT_EQ(writer.flush(), expected);
+}
+
 TEST(JsonTextTest, AStringIsQuotedAndOnlyWhatMustBeIsEscaped)
 {
     const std::pair<std::string_view, std::string_view> cases[] = {

@@ -7,30 +7,43 @@
 namespace outbox::relay {
 
 namespace {
-constexpr std::string_view envelope_version = "1.0";
-constexpr std::size_t envelope_overhead = 512; // more than keys and short fields need
 
-void append_members(std::string &json, const log::EventView &event)
+void append_members(std::string &text, const log::EventView &event)
 {
-    json.reserve(json.size() + event.payload.size() + envelope_overhead);
-    json += "{\"version\":";
-    append_json_string(json, envelope_version);
-    append_json_member(json, "id", std::to_string(event.id.value));
-    append_json_member(json, "event_id", event.event_id);
-    append_json_member(json, "event_type", event.event_type);
-    append_json_member(json, "entity_type", event.entity_type);
-    append_json_member(json, "entity_id", event.entity_id);
-    json += ",\"payload\":";
-    json += event.payload;
-    append_json_member(json, "workspace_id", event.workspace_id);
-    append_json_member(json, "project_id", event.project_id);
-    append_json_member(json, "initiator_id", event.initiator_id);
-    append_json_member(json, "initiator_type", event.initiator_type);
-    append_json_member(json, "schema_version", event.schema_version);
-    append_json_member(json, "transaction_id", std::to_string(event.xid));
-    append_json_member(json, "created_at", timestamp_text(event.created_at));
-    if (const auto job = replay_of(event))
-        json.append(",\"replay\":").append(std::to_string(*job));
+    text.reserve(text.size() + event.payload.size() + envelope_overhead);
+    TextWriter json(text);
+    json.put(R"({"version":"1.0","id":")");
+    json.put_number(event.id.value);
+    json.put(R"(","event_id":)");
+    put_json_string(json, event.event_id);
+    json.put(R"(,"event_type":)");
+    put_json_string(json, event.event_type);
+    json.put(R"(,"entity_type":)");
+    put_json_string(json, event.entity_type);
+    json.put(R"(,"entity_id":)");
+    put_json_string(json, event.entity_id);
+    json.put(R"(,"payload":)");
+    json.flush().append(event.payload);
+    json.put(R"(,"workspace_id":)");
+    put_json_string(json, event.workspace_id);
+    json.put(R"(,"project_id":)");
+    put_json_string(json, event.project_id);
+    json.put(R"(,"initiator_id":)");
+    put_json_string(json, event.initiator_id);
+    json.put(R"(,"initiator_type":)");
+    put_json_string(json, event.initiator_type);
+    json.put(R"(,"schema_version":)");
+    put_json_string(json, event.schema_version);
+    json.put(R"(,"transaction_id":")");
+    json.put_number(event.xid);
+    json.put(R"(","created_at":")");
+    put_timestamp(json, event.created_at);
+    json.put("\"");
+    if (const auto job = replay_of(event)) {
+        json.put(R"(,"replay":)");
+        json.put_number(*job);
+    }
+    json.flush();
 }
 
 } // namespace

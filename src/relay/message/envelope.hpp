@@ -8,6 +8,9 @@
 
 namespace outbox::relay {
 
+// The bytes that an envelope adds to its payload, if all its IDs are UUIDs and its names are short.
+constexpr std::size_t envelope_overhead = 576;
+
 // The payload is in it byte for byte.
 void append_envelope(std::string &json, const log::EventView &event);
 

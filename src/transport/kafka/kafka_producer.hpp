@@ -66,7 +66,7 @@ class KafkaProducer {
     // that report, or until the producer is destroyed.
     rd_kafka_resp_err_t produce(const Message &message, void *context, std::int32_t partition = RD_KAFKA_PARTITION_UA)
     {
-        rd_kafka_headers_t *headers = rd_kafka_headers_new(message.headers.size() + 5);
+        rd_kafka_headers_t *headers = rd_kafka_headers_new(count_fields(message));
         for_each_field(message, [&](std::string_view name, std::string_view value) {
             rd_kafka_header_add(headers, name.data(), std::ssize(name), value.data(), std::ssize(value));
         });

@@ -2,11 +2,10 @@
 // hiredis 0.14 has no TLS.
 #pragma once
 
+#include "base/text_writer.hpp"
 #include "transport/byte_stream.hpp"
 #include "transport/error.hpp"
 #include "transport/publisher.hpp"
-
-#include <charconv>
 
 #include <hiredis/hiredis.h>
 
@@ -28,17 +27,23 @@ class Pipeline {
             throw std::bad_alloc();
     }
 
-    void add(std::initializer_list<std::string_view> arguments)
+    // Adds a command of `count` arguments. for_each_argument(add) calls add(text) for each.
+    template <typename F>
+    void add(std::size_t count, F &&for_each_argument)
     {
-        for (const std::string_view argument : arguments)
-            append_count(command_, '$', argument.size()).append(argument).append("\r\n");
-        arguments_ += arguments.size();
+        TextWriter writer(output_);
+        put_count(writer, "*", count);
+        for_each_argument([&writer](std::string_view argument) {
+            put_count(writer, "$", argument.size());
+            writer.put(argument);
+            writer.put("\r\n");
+        });
+        writer.flush();
     }
 
-    void end_command()
+    void add(std::initializer_list<std::string_view> arguments)
     {
-        append_count(output_, '*', std::exchange(arguments_, 0)).append(command_);
-        command_.clear();
+        add(arguments.size(), [&](const auto &add_argument) { std::ranges::for_each(arguments, add_argument); });
     }
 
     void write()
@@ -67,7 +72,6 @@ class Pipeline {
     std::string call(std::initializer_list<std::string_view> arguments, Clock::time_point deadline)
     {
         add(arguments);
-        end_command();
         for (;; stream_->wait(unwritten() > 0, deadline)) {
             write();
             if (const Reply reply = next_reply())
@@ -91,18 +95,16 @@ class Pipeline {
         return bytes > 0;
     }
 
-    static std::string &append_count(std::string &out, char kind, std::size_t count)
+    static void put_count(TextWriter &writer, std::string_view kind, std::size_t count)
     {
-        std::array<char, 24> line{kind};
-        char *end = std::copy_n("\r\n", 2, std::to_chars(&line[1], &line[21], count).ptr);
-        return out.append(line.data(), static_cast<std::size_t>(end - line.data()));
+        writer.put(kind);
+        writer.put_number(count);
+        writer.put("\r\n");
     }
 
     std::unique_ptr<ByteStream> stream_;
     std::unique_ptr<redisReader, decltype(&redisReaderFree)> reader_{redisReaderCreate(), redisReaderFree};
     std::array<char, 16384> input_{};
-    std::string command_;
-    std::size_t arguments_ = 0;
     std::string output_;
     std::size_t written_ = 0;
     std::exception_ptr broken_;

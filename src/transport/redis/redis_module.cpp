@@ -76,7 +76,7 @@ class RedisPublisher final : public Publisher {
             return;
         }
         add_xadd(message);
-        send({Awaited::Kind::xadd, token});
+        await_reply({Awaited::Kind::xadd, token});
     }
 
     bool prepare_run() override
@@ -84,7 +84,7 @@ class RedisPublisher final : public Publisher {
         if (transaction_ == Transaction::none && !pause_.is_on()) {
             transaction_ = Transaction::requested;
             pipeline_.add({"MULTI"});
-            send({Awaited::Kind::multi});
+            await_reply({Awaited::Kind::multi});
         }
         return transaction_ == Transaction::open;
     }
@@ -94,7 +94,7 @@ class RedisPublisher final : public Publisher {
         runs_.push_back({token, run.size()});
         for (const Message *message : run) {
             add_xadd(*message);
-            send({Awaited::Kind::queued});
+            await_reply({Awaited::Kind::queued});
         }
     }
 
@@ -120,7 +120,7 @@ class RedisPublisher final : public Publisher {
             throw Error(Error::Kind::lost, "Redis did not reply within confirm_timeout");
         if (awaited_.empty() && transaction_ == Transaction::none && now - silent_since_ > target_.heartbeat) {
             pipeline_.add({"PING"});
-            send({Awaited::Kind::ping});
+            await_reply({Awaited::Kind::ping});
         }
         status_.detail = pause_.warning();
         pipeline_.write();
@@ -150,18 +150,26 @@ class RedisPublisher final : public Publisher {
 
     void add_xadd(const Message &message)
     {
-        pipeline_.add({"XADD", message.routing_key});
-        if (!max_length_.empty())
-            pipeline_.add({"MAXLEN", "~", max_length_});
-        pipeline_.add({"*", "body", message.body});
-        if (message.key)
-            pipeline_.add({"key", *message.key});
-        for_each_field(message, [&](std::string_view name, std::string_view value) { pipeline_.add({name, value}); });
+        const std::size_t fields = 1 + (message.key ? 1 : 0) + count_fields(message);
+        pipeline_.add((max_length_.empty() ? 3 : 6) + 2 * fields, [&](const auto &add) {
+            const auto add_field = [&](std::string_view name, std::string_view value) {
+                add(name);
+                add(value);
+            };
+            add("XADD");
+            add(message.routing_key);
+            if (!max_length_.empty())
+                std::ranges::for_each(std::array<std::string_view, 3>{"MAXLEN", "~", max_length_}, add);
+            add("*");
+            add_field("body", message.body);
+            if (message.key)
+                add_field("key", *message.key);
+            for_each_field(message, add_field);
+        });
     }
 
-    void send(Awaited awaited)
+    void await_reply(Awaited awaited)
     {
-        pipeline_.end_command();
         if (awaited_.empty())
             silent_since_ = Clock::now();
         awaited_.push_back(awaited);
@@ -172,7 +180,7 @@ class RedisPublisher final : public Publisher {
     void end_transaction()
     {
         pipeline_.add({"EXEC"});
-        send({Awaited::Kind::exec});
+        await_reply({Awaited::Kind::exec});
         transaction_ = Transaction::none;
         for (const auto &[message, token] : deferred_)
             publish(*message, token);
