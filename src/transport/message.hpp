@@ -25,6 +25,7 @@ struct Message {
     std::vector<std::pair<std::string, HeaderValue>> headers;
     std::string body;
     std::optional<std::string> key{}; // the ordering key
+    bool operator==(const Message &) const = default;
 };
 
 } // namespace outbox::transport

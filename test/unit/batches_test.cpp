@@ -16,7 +16,7 @@ class BatchesTest : public testing::Test {
     {
         Claim claim;
         claim.bytes = bytes;
-        claim.message.routing_key = routing_key;
+        claim.message.edit().routing_key = routing_key;
         return claim;
     }
     void gather(Seq seq, const Claim &claim) { batches_.gather(seq, claim, now_); }
@@ -73,7 +73,7 @@ TEST_F(BatchesTest, PropertiesAreOnePerMessage)
 {
     const auto with = [&](auto &&change) {
         Claim changed = claim();
-        change(changed.message);
+        change(changed.message.edit());
         return changed;
     };
     const Claim claims[] = {claim(), with([](auto &m) { m.correlation_id = "x"; }),

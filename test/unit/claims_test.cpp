@@ -215,9 +215,9 @@ TEST_F(ClaimsTest, ASettledClaimKeepsItsPlaceButNotItsMessage)
     add(1);
     add(2);
     publish_all();
-    claims_[2].message.body = "large";
+    claims_[2].message.edit().body = "large";
     claims_.settled(2);
-    EXPECT_EQ(claims_[2].message.body, "");
+    EXPECT_EQ(claims_[2].message->body, "");
     EXPECT_EQ(claims_.span(), 2U);
     EXPECT_EQ(claims_.oldest()->id, log::EventId{1});
     claims_.settled(1);

@@ -79,13 +79,9 @@ class DispatcherTest : public testing::TestWithParam<Body> {
     void emit(const std::string &route, int count = 1, OrderingKey key = {}, std::size_t padding = 0)
     {
         while (count-- > 0) {
-            Claim &claim = log_.emplace_back();
-            claim.id.value = std::ssize(log_);
-            claim.key = key;
-            claim.message.routing_key = route;
-            claim.message.body = std::to_string(claim.id.value) + std::string(padding, ' ');
-            claim.bytes = claim.message.body.size();
-            dispatcher_.add(claim, now_.wall);
+            const std::string id = std::to_string(log_.size() + 1);
+            log_.emplace_back(key, Message{.routing_key = route, .body = id + std::string(padding, ' ')});
+            dispatcher_.add(event(std::ssize(log_)), now_.wall);
         }
     }
 
@@ -114,7 +110,11 @@ class DispatcherTest : public testing::TestWithParam<Body> {
     {
         publisher_.answer = [](const Message &) { return Kind::confirmed; };
     }
-    const Claim &event(std::int64_t id) const { return log_.at(static_cast<std::size_t>(id - 1)); }
+    Claim event(std::int64_t id) const
+    {
+        const auto &[key, message] = log_.at(static_cast<std::size_t>(id - 1));
+        return {.id = {id}, .key = key, .bytes = message.body.size(), .message = PooledMessage(message)};
+    }
 
     FlowConfig config_ = [] {
         FlowConfig config;
@@ -131,7 +131,7 @@ class DispatcherTest : public testing::TestWithParam<Body> {
                    [this](const DeliveryProblem &problem) { dead_ += problem.topic == "dead" ? 1 : 0; }};
     Dispatcher dispatcher_{config_, ledger_, publisher_, counts_};
     Now now_{Dispatcher::Time(1h), WallTime(1000h)};
-    std::vector<Claim> log_;
+    std::vector<std::pair<OrderingKey, Message>> log_;
 };
 
 INSTANTIATE_TEST_SUITE_P(Bodies, DispatcherTest, testing::Values(Body::envelope, Body::batch));

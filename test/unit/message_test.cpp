@@ -29,6 +29,52 @@ std::int64_t created_at_header(const transport::Message &message)
     return std::get<std::int64_t>(header->second);
 }
 
+TEST(MessageTest, AReusedMessageKeepsNothingOfThePreviousEvent)
+{
+    std::vector<EventView> events(4, sample_event());
+    events[1] = {.event_id = "bare", .event_type = "t", .payload = "1", .initiator_type = "SYSTEM"};
+    events[2].ordering_key = "key";
+    events[2].headers = R"({"n": 5, "CC": "secret", "outbox-message-id": "own"})";
+    events[3].workspace_id.reset();
+    events[3].headers = R"({"other": true})";
+    std::vector<RelayOptions> variants(body_names.size());
+    for (std::size_t body = 0; body < variants.size(); ++body)
+        variants[body].body = static_cast<Body>(body);
+    RelayOptions &templated = variants.emplace_back();
+    templated.correlation_id = templated.expiration = templated.priority = EventTemplate::parse("{headers.n}", "test");
+
+    std::vector<std::pair<EventView, RelayOptions>> cases;
+    for (const EventView &event : events)
+        for (const RelayOptions &options : variants)
+            cases.emplace_back(event, options);
+    for (const auto &[previous_event, previous_options] : cases)
+        for (const auto &[event, options] : cases) {
+            transport::Message message = made_of(previous_event, previous_options);
+            remake_message(message, event, options, log_identity);
+            ASSERT_EQ(message, made_of(event, options));
+        }
+}
+
+TEST(MessageTest, AReusedMessageKeepsItsMemoryUnlessThatIsTooLarge)
+{
+    const auto buffers = [](const transport::Message &message) {
+        std::vector<const void *> found{message.body.data(), message.message_id.data(), message.headers.data()};
+        for (const auto &[name, value] : message.headers)
+            found.push_back(value.index() == 0 ? std::get<0>(value).data() : nullptr);
+        return found;
+    };
+    EventView event = sample_event();
+    transport::Message message = made_of(event);
+    const auto before = buffers(message);
+    event.entity_id = "55555555-0000-4000-8000-000000000002";
+    remake_message(message, event, {}, log_identity);
+    EXPECT_EQ(buffers(message), before);
+
+    message.body.reserve(100'000);
+    remake_message(message, event, {}, log_identity);
+    EXPECT_LT(message.body.capacity(), 1000U);
+}
+
 TEST(MessageTest, PropertiesNameTheEvent)
 {
     const auto message = made_of(sample_event());

@@ -39,9 +39,9 @@ bool BatchRoom::take(const Claim &claim)
 
 bool share_a_message(const Claim &one, const Claim &other)
 {
-    return !one.late && !other.late && one.message.routing_key == other.message.routing_key &&
-           one.message.correlation_id == other.message.correlation_id &&
-           one.message.expiration == other.message.expiration && one.message.priority == other.message.priority;
+    return !one.late && !other.late && one.message->routing_key == other.message->routing_key &&
+           one.message->correlation_id == other.message->correlation_id &&
+           one.message->expiration == other.message->expiration && one.message->priority == other.message->priority;
 }
 
 Batches::Groups::iterator Batches::open(std::string name, Time now)
@@ -64,7 +64,7 @@ void Batches::gather(Seq seq, const Claim &claim, Time now)
         closed_.push_back({seq});
         return;
     }
-    std::string name = name_of(claim.message);
+    std::string name = name_of(*claim.message);
     const auto found = by_name_.find(name);
     auto group = found == by_name_.end() ? open(std::move(name), now) : found->second;
     if (!group->second.room.take(claim)) {
@@ -80,7 +80,7 @@ void Batches::gather(Seq seq, const Claim &claim, Time now)
 
 bool Batches::expect(const Claim &claim)
 {
-    const auto found = by_name_.find(name_of(claim.message));
+    const auto found = by_name_.find(name_of(*claim.message));
     if (found == by_name_.end())
         return false;
     const Groups::iterator group = found->second;

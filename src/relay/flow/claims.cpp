@@ -2,6 +2,13 @@
 
 namespace outbox::relay {
 
+// Spares a malloc per claim and key. It is never destroyed, so that it outlives all claims.
+std::pmr::memory_resource *Claims::memory()
+{
+    static auto *const pool = new std::pmr::unsynchronized_pool_resource;
+    return pool;
+}
+
 void Claims::add(Claim claim)
 {
     const Seq seq = first_ + claims_.size();
@@ -47,7 +54,7 @@ void Claims::transformed(Seq seq)
 {
     Claim &claim = (*this)[seq];
     claim.transform = Claim::Transform::done;
-    bytes_ += claim.message.body.size() - std::exchange(claim.bytes, claim.message.body.size());
+    bytes_ += claim.message->body.size() - std::exchange(claim.bytes, claim.message->body.size());
     if (untransformed_.erase(seq) > 0)
         ready_.push(seq);
 }

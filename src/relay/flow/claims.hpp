@@ -17,7 +17,7 @@
 #include "log/read/position.hpp"
 #include "relay/message/policies.hpp"
 #include "relay/message/ordering_key.hpp"
-#include "transport/message.hpp"
+#include "relay/flow/pooled_message.hpp"
 
 #include <algorithm>
 #include <chrono>
@@ -25,6 +25,7 @@
 #include <deque>
 #include <functional>
 #include <memory>
+#include <memory_resource>
 #include <optional>
 #include <queue>
 #include <set>
@@ -58,7 +59,7 @@ struct Claim {
     std::int64_t created_at = 0; // microseconds since 1970
     std::int64_t committed_at = 0;
     std::chrono::steady_clock::time_point claimed_at;
-    transport::Message message;
+    PooledMessage message;
     std::shared_ptr<const log::EventView> event; // only where the messages are made later
 };
 
@@ -66,7 +67,7 @@ struct Claim {
 inline void mark_late(Claim &claim)
 {
     if (!std::exchange(claim.late, true))
-        claim.message.headers.emplace_back("outbox-late", true);
+        claim.message.edit().headers.emplace_back("outbox-late", true);
 }
 
 class Claims {
@@ -150,6 +151,7 @@ class Claims {
         Seq newest_confirmed = 0;
     };
 
+    static std::pmr::memory_resource *memory();
     static bool at_rest(const Claim &claim)
     {
         return claim.state != Claim::State::in_flight && claim.state != Claim::State::settled;
@@ -161,11 +163,11 @@ class Claims {
 
     Ordering ordering_;
     Seq first_ = 1; // of claims_.front()
-    std::deque<Claim> claims_;
+    std::pmr::deque<Claim> claims_{memory()};
     // Holds every ready claim, and some that are not ready any more.
     std::priority_queue<Seq, std::vector<Seq>, std::greater<>> ready_;
     std::set<Seq> untransformed_;
-    std::unordered_map<std::uint64_t, Chain> chains_; // of every key with an unsettled claim
+    std::pmr::unordered_map<std::uint64_t, Chain> chains_{memory()}; // of every key with an unsettled claim
     std::size_t unsettled_ = 0;
     std::size_t bytes_ = 0;
     std::size_t bytes_in_flight_ = 0;

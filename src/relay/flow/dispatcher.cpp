@@ -8,7 +8,9 @@ using transport::Outcome;
 
 Claim Dispatcher::make_claim(const log::EventView &event, Time now) const
 {
-    Claim claim = claim_of(event, make_message(event, config_.options, config_.log), now);
+    PooledMessage message = PooledMessage::reuse();
+    remake_message(message.edit(), event, config_.options, config_.log);
+    Claim claim = claim_of(event, std::move(message), now);
     claim.out_before = ledger_.was_in_doubt(event.id);
     if (config_.options.transform.function.empty())
         isolate_if_suspect(claim);
@@ -19,14 +21,14 @@ Claim Dispatcher::make_claim(const log::EventView &event, Time now) const
 
 void Dispatcher::set_body(Seq seq, std::string result)
 {
-    set_transformed_body(claims_[seq].message, std::move(result), config_.options);
+    set_transformed_body(claims_[seq].message.edit(), std::move(result), config_.options);
     isolate_if_suspect(claims_[seq]);
     claims_.transformed(seq);
 }
 
 void Dispatcher::isolate_if_suspect(Claim &claim) const
 {
-    claim.alone = publisher_.suspects(claim.message, claim.out_before);
+    claim.alone = publisher_.suspects(*claim.message, claim.out_before);
     claim.at_most = claim.alone ? 1 : 0;
 }
 
@@ -137,10 +139,10 @@ bool Dispatcher::send(const Now &now)
     isolating_ = claims_[token].alone;
     if (isolating_ && in_flight_ > 0)
         return false;
-    const transport::Message *message = &claims_[token].message;
+    const transport::Message *message = &*claims_[token].message;
     if (batching()) {
         std::vector<const transport::Message *> parts(selected_.size());
-        std::ranges::transform(selected_, parts.begin(), [&](Seq seq) { return &claims_[seq].message; });
+        std::ranges::transform(selected_, parts.begin(), [&](Seq seq) { return &*claims_[seq].message; });
         message = &(sent_batches_[token] = {selected_, make_batch(parts, config_.log)}).message;
     }
     if (std::string reason = publisher_.unfit_reason(*message); !reason.empty()) {
@@ -214,7 +216,7 @@ void Dispatcher::take_outcome(const Outcome &outcome, WallTime now)
     --in_flight_;
     if (probe_ == outcome.token)
         probe_.reset();
-    const std::string &route = claims_[outcome.token].message.routing_key;
+    const std::string &route = claims_[outcome.token].message->routing_key;
     const bool full_route = ledger_.parking().is_full_route(route);
     if (outcome.kind == Outcome::Kind::confirmed) {
         ++counts_.confirmed;

@@ -23,9 +23,9 @@ class Intake {
     virtual void add(Claim claim, WallTime now) = 0;
 
   protected:
-    static Claim claim_of(const log::EventView &event, transport::Message message, Time now)
+    static Claim claim_of(const log::EventView &event, PooledMessage message, Time now)
     {
-        const std::size_t bytes = message.body.size();
+        const std::size_t bytes = message->body.size();
         return {.id = event.id,
                 .key = ordering_key_of(event),
                 .bytes = bytes,

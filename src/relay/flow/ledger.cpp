@@ -22,7 +22,7 @@ bool Ledger::add(Claim claim, WallTime now)
 {
     place_.progress.highest = std::max(place_.progress.highest, claim.id);
     if (!given_up(claim)) {
-        const std::string &route = claim.message.routing_key;
+        const std::string &route = claim.message->routing_key;
         if (!parking_.holds_key(claim.key) && !parking_.holds_route(claim.id, route)) {
             claims_.add(std::move(claim));
             return true;
@@ -119,15 +119,15 @@ void Ledger::confirmed(Seq seq, WallTime now)
     counts_.delays.add(now.time_since_epoch().count() - claim.created_at);
     counts_.commit_delays.add(now.time_since_epoch().count() - claim.committed_at);
     if (!claim.parked && !given_up(claim))
-        place_.tally.add(claim.id, claim.message.type);
+        place_.tally.add(claim.id, claim.message->type);
     if (!parking_.empty()) {
         parking_.delivered(event_of(seq), now);
         if (config_.ordering == Ordering::pipelined)
             parking_.overtaken(claim.key, claim.id);
     }
     reopeners_.erase(claim.id);
-    refusals_.confirmed(claim.message.routing_key);
-    place_.warned_of.erase(claim.message.routing_key);
+    refusals_.confirmed(claim.message->routing_key);
+    place_.warned_of.erase(claim.message->routing_key);
     count_settled(claim);
     claims_.confirmed(seq);
 }
@@ -136,7 +136,7 @@ void Ledger::unroutable(Seq seq, const Outcome &outcome, WallTime now)
 {
     const Claim &claim = claims_[seq];
     const bool discard = config_.on_unroutable == OnUnroutable::discard && outcome.kind != Outcome::Kind::denied;
-    if (place_.warned_of.size() < max_warned_routes && place_.warned_of.insert(claim.message.routing_key).second)
+    if (place_.warned_of.size() < max_warned_routes && place_.warned_of.insert(claim.message->routing_key).second)
         report(seq, ": " + outcome.error,
                discard ? "Events of this routing key are discarded (option on_unroutable)." : outcome.hint,
                outcome.error);
@@ -144,7 +144,7 @@ void Ledger::unroutable(Seq seq, const Outcome &outcome, WallTime now)
         ++counts_.discarded;
         place_.tally.note_discarded(claim.id);
         if (!claim.parked)
-            place_.tally.add(claim.id, claim.message.type);
+            place_.tally.add(claim.id, claim.message->type);
         parking_.delivered(event_of(seq), now); // releases the events behind it
         return settle(seq);
     }
@@ -156,7 +156,7 @@ void Ledger::unroutable(Seq seq, const Outcome &outcome, WallTime now)
 void Ledger::count_refusal(std::span<const Seq> message, WallTime now)
 {
     const Claim &first = claims_[message.front()];
-    const std::string &route = first.message.routing_key;
+    const std::string &route = first.message->routing_key;
     if (given_up(first) || parking_.is_full_route(route))
         return;
     const std::vector<std::string> tripped = refusals_.add(route, first.id, message.size());
@@ -168,7 +168,7 @@ void Ledger::count_refusal(std::span<const Seq> message, WallTime now)
 
 void Ledger::refused(Seq seq, const Outcome &outcome, std::size_t events, WallTime now)
 {
-    const transport::Message &message = claims_[seq].message;
+    const transport::Message &message = *claims_[seq].message;
     if (parking_.is_full_route(message.routing_key))
         last_refusal_ = "event " + message.message_id + ": " + outcome.error;
     else if (events > 1)
@@ -206,14 +206,14 @@ void Ledger::filter_out(Seq seq, WallTime now)
         if (claim.parked)
             parking_.skipped(event_of(seq), now);
         else
-            place_.tally.add(claim.id, claim.message.type);
+            place_.tally.add(claim.id, claim.message->type);
     }
     settle(seq);
 }
 
 bool Ledger::route_is_held(Seq seq) const
 {
-    return parking_.holds_route(claims_[seq].id, claims_[seq].message.routing_key);
+    return parking_.holds_route(claims_[seq].id, claims_[seq].message->routing_key);
 }
 
 void Ledger::hold_back(Seq seq, WallTime now)
@@ -242,7 +242,7 @@ bool Ledger::given_up(const Claim &claim) const
 Parking::Event Ledger::event_of(Seq seq) const
 {
     const Claim &claim = claims_[seq];
-    return {claim.id, claim.key, claim.message.routing_key, claim.late || claims_.overtaken(seq), claim.bytes};
+    return {claim.id, claim.key, claim.message->routing_key, claim.late || claims_.overtaken(seq), claim.bytes};
 }
 
 void Ledger::count_settled(const Claim &claim)
@@ -273,7 +273,7 @@ void Ledger::set_aside(Seq seq, WallTime now)
 
 void Ledger::report(Seq seq, const std::string &what, const std::string &hint, const std::string &topic) const
 {
-    const std::string &event_id = claims_[seq].message.message_id;
+    const std::string &event_id = claims_[seq].message->message_id;
     report_({event_id, "event " + event_id + what, hint, topic});
 }
 

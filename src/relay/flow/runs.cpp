@@ -56,17 +56,17 @@ void Runs::extend(std::size_t length)
 bool Runs::may_join(Seq seq) const
 {
     const Claim &claim = claims_[seq];
-    const transport::Message &first = claims_[selected_.front()].message;
-    return !claim.out_before && !claim.alone && claim.message.routing_key == first.routing_key &&
-           claim.message.key == first.key && !ledger_.route_is_held(seq) &&
-           publisher_.unfit_reason(claim.message).empty();
+    const transport::Message &first = *claims_[selected_.front()].message;
+    return !claim.out_before && !claim.alone && claim.message->routing_key == first.routing_key &&
+           claim.message->key == first.key && !ledger_.route_is_held(seq) &&
+           publisher_.unfit_reason(*claim.message).empty();
 }
 
 void Runs::publish()
 {
     messages_.clear();
     for (const Seq seq : selected_)
-        messages_.push_back(&claims_[seq].message);
+        messages_.push_back(&*claims_[seq].message);
     sent_[selected_.front()] = {selected_.size(), selected_bytes_};
     used_.messages += selected_.size();
     used_.bytes += selected_bytes_;

@@ -17,7 +17,7 @@ std::vector<TransformCall> TransformStage::next_calls(bool ahead, WallTime now)
     std::vector<TransformCall> calls;
     calls.reserve(selected_.size());
     for (const Seq seq : selected_)
-        calls.push_back({&config_.options.transform, claims_[seq].message.body, destination_});
+        calls.push_back({&config_.options.transform, claims_[seq].message->body, destination_});
     return calls;
 }
 

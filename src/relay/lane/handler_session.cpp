@@ -70,7 +70,7 @@ Claim HandlerSession::make_claim(const log::EventView &event, Time now) const
     if (event.headers)
         append_header_object(message.headers, *event.headers);
     append_envelope(message.body, as_original(event));
-    return claim_of(event, std::move(message), now);
+    return claim_of(event, PooledMessage(std::move(message)), now);
 }
 
 // Reading order is the order within each key. A failure ends the batch and parks the rest of its key.
@@ -88,7 +88,7 @@ void HandlerSession::handle(const std::vector<Seq> &batch)
     std::vector<HandlerCall> calls;
     calls.reserve(batch.size());
     for (const Seq seq : batch)
-        calls.push_back({claims_[seq].message.body, depth_of(claims_[seq].message)});
+        calls.push_back({claims_[seq].message->body, depth_of(*claims_[seq].message)});
     const auto failure = runner_.transaction([&] {
         require_extension(lane_.identity);
         // With this lock, the checkpoint cannot be turned away, and no user can skip an event that is being handled.

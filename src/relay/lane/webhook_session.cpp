@@ -211,7 +211,7 @@ void WebhookSession::require_relay() const
 
 Claim WebhookSession::make_claim(const log::EventView &event, Time now) const
 {
-    Claim claim = claim_of(event, {.type = std::string(event.event_type)}, now);
+    Claim claim = claim_of(event, PooledMessage({.type = std::string(event.event_type)}), now);
     claim.event = std::make_shared<log::OwnedEvent>(event);
     return claim;
 }

@@ -133,6 +133,14 @@ bool EventTemplate::uses_headers() const
 std::string EventTemplate::expand(const EventView &event, std::string (*escape)(std::string_view)) const
 {
     std::string expanded;
+    expand_into(expanded, event, escape);
+    return expanded;
+}
+
+void EventTemplate::expand_into(std::string &expanded, const EventView &event,
+                                std::string (*escape)(std::string_view)) const
+{
+    expanded.clear();
     const auto append = [&](std::string_view text) { escape != nullptr ? expanded += escape(text) : expanded += text; };
     std::optional<Headers> headers; // read only if a part asks for one
     for (const Part &part : parts_) {
@@ -150,7 +158,6 @@ std::string EventTemplate::expand(const EventView &event, std::string (*escape)(
             break;
         }
     }
-    return expanded;
 }
 
 } // namespace outbox::relay

@@ -26,6 +26,9 @@ class EventTemplate {
 
     // `escape` is applied to all text that comes from the event.
     std::string expand(const log::EventView &event, std::string (*escape)(std::string_view) = nullptr) const;
+    // The same into an existing string, whose memory is reused.
+    void expand_into(std::string &expanded, const log::EventView &event,
+                     std::string (*escape)(std::string_view) = nullptr) const;
     const std::string &text() const { return text_; }
     bool empty() const { return parts_.empty(); }
     bool constant() const; // the same for every event

@@ -3,7 +3,7 @@
 #include "relay/message/celery.hpp"
 #include "relay/message/cloud_event.hpp"
 #include "relay/message/envelope.hpp"
-#include "relay/message/header_object.hpp"
+#include "relay/message/header_writer.hpp"
 #include "relay/message/ordering_key.hpp"
 #include "relay/message/replayed.hpp"
 
@@ -47,16 +47,16 @@ void defuse(std::string &name, transport::HeaderValue &value)
     }
 }
 
-void add_headers(transport::Message &message, const EventView &event, const LogIdentity &log)
+void set_headers(Headers &headers, const EventView &event, const LogIdentity &log)
 {
-    auto &headers = message.headers;
     headers.reserve(10);
-    headers.emplace_back("outbox-id", event.id.value);
-    headers.emplace_back("outbox-epoch", log.epoch);
-    headers.emplace_back("created-at", floor_to_milliseconds(event.created_at));
-    const auto add = [&](const char *name, const std::optional<string_view> &value) {
+    HeaderWriter writer(headers);
+    writer.add("outbox-id", event.id.value);
+    writer.add("outbox-epoch", log.epoch);
+    writer.add("created-at", floor_to_milliseconds(event.created_at));
+    const auto add = [&](string_view name, const std::optional<string_view> &value) {
         if (value && value->size() <= longest_copied_header)
-            headers.emplace_back(name, std::string(*value));
+            writer.add(name, *value);
     };
     add("entity-type", event.entity_type);
     add("entity-id", event.entity_id);
@@ -65,8 +65,13 @@ void add_headers(transport::Message &message, const EventView &event, const LogI
     add("initiator-id", event.initiator_id);
     add("initiator-type", event.initiator_type);
     add("schema-version", event.schema_version);
-    if (event.ordering_key)
-        headers.emplace_back("outbox-key-hash", key_hash_text(ordering_key_of(event).value()));
+    if (event.ordering_key) {
+        std::array<char, 20> digits{};
+        const auto hash = static_cast<std::int64_t>(ordering_key_of(event).value());
+        writer.add("outbox-key-hash",
+                   string_view(digits.begin(), std::to_chars(digits.begin(), digits.end(), hash).ptr));
+    }
+    writer.finish();
     if (!event.headers)
         return;
     append_header_object(headers, *event.headers); // of other names: log/header_names.hpp
@@ -78,11 +83,11 @@ void add_headers(transport::Message &message, const EventView &event, const LogI
 // than its property.
 void set_properties_on_request(transport::Message &message, const EventView &event, const RelayOptions &options)
 {
-    if (!options.correlation_id.empty()) {
-        message.correlation_id = options.correlation_id.expand(event);
-        if (message.correlation_id.size() > longest_copied_header)
-            message.correlation_id.clear();
-    }
+    options.correlation_id.expand_into(message.correlation_id, event);
+    if (message.correlation_id.size() > longest_copied_header)
+        message.correlation_id = std::string();
+    message.expiration.clear();
+    message.priority.reset();
     if (!options.expiration.empty())
         if (const auto milliseconds = whole_number_of(options.expiration.expand(event), longest_expiration))
             message.expiration = std::to_string(*milliseconds);
@@ -91,10 +96,23 @@ void set_properties_on_request(transport::Message &message, const EventView &eve
             message.priority = static_cast<std::uint8_t>(*priority);
 }
 
+// Keeps the memory of the previous body if it fits. The limits of a lane count the size of a body, so its capacity must
+// not be much larger. The spare eighth lets it take a slightly larger body next time.
+void clear_body(std::string &body, std::size_t size)
+{
+    body.clear();
+    if (body.capacity() >= size && body.capacity() <= size + size / 2 + 64)
+        return;
+    std::string().swap(body);
+    body.reserve(size + std::min<std::size_t>(size / 8, 1024));
+}
+
 void set_body(transport::Message &message, const EventView &event, const RelayOptions &options, const LogIdentity &log)
 {
     const auto source = [&] { return options.source.empty() ? "urn:uuid:" + log.id : options.source; };
-    message.content_type = "application/json";
+    const bool is_bare = options.body == Body::payload || options.body == Body::cloudevents_binary;
+    clear_body(message.body, event.payload.size() + (is_bare ? 0 : envelope_overhead));
+    message.content_type = string_view("application/json");
     switch (options.body) {
     case Body::envelope:
         append_envelope(message.body, event);
@@ -125,19 +143,27 @@ void set_body(transport::Message &message, const EventView &event, const RelayOp
 
 transport::Message make_message(const EventView &logged, const RelayOptions &options, const LogIdentity &log)
 {
-    const EventView event = as_original(logged);
     transport::Message message;
-    message.routing_key = options.routing_key.expand(event);
-    message.message_id = message_id_of(event);
+    remake_message(message, logged, options, log);
+    return message;
+}
+
+void remake_message(transport::Message &message, const EventView &logged, const RelayOptions &options,
+                    const LogIdentity &log)
+{
+    const EventView event = as_original(logged);
+    options.routing_key.expand_into(message.routing_key, event);
+    set_message_id(message.message_id, event);
     message.key = event.ordering_key ? event.ordering_key : event.entity_id;
     message.type = event.event_type;
     message.app_id = options.app_id;
     message.timestamp = timestamp_property(event.created_at);
     set_properties_on_request(message, event, options);
-    if (options.body != Body::batch) // those of its parts are in their envelopes
-        add_headers(message, event, log);
+    if (options.body == Body::batch) // those of its parts are in their envelopes
+        message.headers.clear();
+    else
+        set_headers(message.headers, event, log);
     set_body(message, event, options, log);
-    return message;
 }
 
 void set_transformed_body(transport::Message &message, std::string result, const RelayOptions &options)

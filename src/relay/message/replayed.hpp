@@ -20,9 +20,10 @@ inline log::EventView as_original(log::EventView event)
     return event;
 }
 
-inline std::string message_id_of(const log::EventView &event)
+inline void set_message_id(std::string &message_id, const log::EventView &event)
 {
-    return find_header<std::string>(event, "outbox-message-id").value_or(std::string(event.event_id));
+    const std::optional<std::string> own = find_header<std::string>(event, "outbox-message-id");
+    message_id = own ? std::string_view(*own) : event.event_id;
 }
 
 } // namespace outbox::relay

@@ -4,6 +4,7 @@
 #include "transport/topic_name.hpp"
 
 #include <deque>
+#include <memory_resource>
 #include <unordered_map>
 
 namespace outbox::transport {
@@ -181,7 +182,8 @@ class KafkaPublisher final : public Publisher {
     Descriptor wakeup_{eventfd(0, EFD_NONBLOCK | EFD_CLOEXEC)};
     KafkaProducer producer_{kafka_properties(target_), wakeup_.fd()};
     KafkaRuns runs_{target_, wakeup_.fd()};
-    std::unordered_map<Token, const Message *> in_flight_;
+    std::pmr::unsynchronized_pool_resource memory_;
+    std::pmr::unordered_map<Token, const Message *> in_flight_{&memory_};
     std::vector<Outcome> outcomes_;
     std::deque<Sent> suspects_; // Kafka rejects a whole batch for one record, so its records are resent one at a time
     bool isolating_ = false;
