@@ -23,6 +23,14 @@ std::string header_value(std::string_view text)
     return value;
 }
 
+std::string header_line(std::string_view name, std::string_view value)
+{
+    std::string line;
+    line.reserve(name.size() + 2 + value.size());
+    line.append(name).append(": ").append(value);
+    return line;
+}
+
 // A header that is no longer a template is left out, because another option may set it now.
 void add_expanded_headers(std::vector<std::string> &lines, const HeaderOptions &options, const Delivery &delivery)
 {
@@ -72,15 +80,16 @@ transport::HttpRequest make_request(const Config &config, const Delivery &delive
                                    config.options.headers.literal,
                                    {delivery.content, &content.body},
                                    std::chrono::milliseconds(config.options.timeout)};
+    request.headers.reserve(request.headers.size() + config.options.headers.templates.size() + 6);
     add_expanded_headers(request.headers, config.options.headers, delivery);
     if (const SignatureHeader &header = config.options.headers.signature; !header.name.empty())
-        request.headers.push_back(header.name + ": " + sign_body(header, config.secret, content.body));
+        request.headers.push_back(header_line(header.name, sign_body(header, config.secret, content.body)));
     if (!config.options.headers.sets_content_type)
-        request.headers.push_back("content-type: " + content.content_type);
-    request.headers.push_back("webhook-id: " + content.message_id);
-    request.headers.push_back("webhook-event-type: " + header_value(content.event_type));
-    request.headers.push_back("webhook-timestamp: " + timestamp);
-    request.headers.push_back("webhook-signature: " + signatures);
+        request.headers.push_back(header_line("content-type", content.content_type));
+    request.headers.push_back(header_line("webhook-id", content.message_id));
+    request.headers.push_back(header_line("webhook-event-type", header_value(content.event_type)));
+    request.headers.push_back(header_line("webhook-timestamp", timestamp));
+    request.headers.push_back(header_line("webhook-signature", signatures));
     return request;
 }
 

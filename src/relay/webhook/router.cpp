@@ -59,11 +59,14 @@ std::vector<const Config *> Router::receivers(const log::EventView &event) const
             found.push_back(&endpoint->second.config);
         return found;
     }
-    for (const std::string_view tenant :
-         std::set<std::string_view>{"", event.workspace_id.value_or(""), event.project_id.value_or("")})
+    const std::array<std::string_view, 3> tenants{"", event.workspace_id.value_or(""), event.project_id.value_or("")};
+    for (const std::string_view &tenant : tenants) {
+        if (&tenant != std::ranges::find(tenants, tenant))
+            continue;
         for (auto [entry, end] = by_tenant_.equal_range(tenant); entry != end; ++entry)
             if (event.id.value > entry->second->id && entry->second->options.matches(event))
                 found.push_back(entry->second);
+    }
     return found;
 }
 
@@ -72,9 +75,9 @@ std::shared_ptr<const Content> Router::encode(const log::EventView &event, relay
     format_.body = body;
     const auto replay = relay::integer_header(event, "outbox-replay");
     const auto job = replay ? replay : relay::integer_header(event, "outbox-backfill");
-    transport::Message message = relay::make_message(event, format_, log_);
-    return std::make_shared<Content>(Content{std::move(message.message_id), std::move(message.type),
-                                             std::move(message.content_type), std::move(message.body), job});
+    relay::remake_message(message_, event, format_, log_);
+    return std::make_shared<Content>(
+        Content{message_.message_id, message_.type, message_.content_type, std::move(message_.body), job});
 }
 
 std::size_t Router::fan_out(const log::EventView &event, bool was_parked, WallTime now)

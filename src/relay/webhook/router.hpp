@@ -26,6 +26,7 @@ class Router {
 
     Scheduler &scheduler_;
     const relay::LogIdentity &log_;
+    transport::Message message_; // reused by encode()
     relay::RelayOptions format_;
     std::multimap<std::string_view, const Config *> by_tenant_; // the workspace, or else the project, or else ""
 };
