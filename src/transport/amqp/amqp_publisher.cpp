@@ -94,6 +94,9 @@ void AmqpPublisher::Impl::read(const Sink &sink)
             on_returned_body(frame);
         if (frames % frames_between_releases == 0)
             amqp_maybe_release_buffers(state());
+        // Finding that nothing else has arrived takes two system calls. If something has, the socket is still readable.
+        if (in_flight.empty() && !amqp_frames_enqueued(state()) && !amqp_data_in_buffer(state()))
+            break;
     }
     amqp_maybe_release_buffers(state());
 }
