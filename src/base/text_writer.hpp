@@ -4,8 +4,10 @@
 
 #include <array>
 #include <charconv>
+#include <concepts>
 #include <string>
 #include <string_view>
+#include <utility>
 
 namespace outbox {
 

@@ -27,17 +27,23 @@ struct Outcome {
         unroutable,  // nobody receives its route
         denied,      // the user may not write to its route
         unfit,       // it will never be accepted
-        interrupted, // a run was delivered only in part, or not at all
+        interrupted, // its run has ended before it
     };
     Kind kind;
     Token token;
     std::string error{};
     const char *hint = "";
-    std::size_t delivered = 0; // of an interrupted run: how many of its first messages are confirmed
+    std::size_t messages = 1; // of a run: the outcome is that of its next so many
 };
 
 // Consecutive messages of one ordering key and one route.
 using Run = std::span<const Message *const>;
+
+enum class RunAnswer : std::uint8_t {
+    yes,
+    no,     // send the first message alone
+    asking, // the publisher is not ready() until the broker has answered
+};
 
 struct Status {
     enum class Flow : std::uint8_t { open, blocked, queue_full };
@@ -63,12 +69,14 @@ class Publisher {
     virtual bool ready() = 0;
     // Requires ready(). The message must stay valid until its outcome, or until the publisher is destroyed.
     virtual void publish(const Message &message, Token token) = 0;
-    // Whether publish_run() may be called now. A publisher that first has to ask the broker is not ready() until it
-    // has the answer. Only a protocol in which a failed message also stops those behind it can send runs.
-    virtual bool prepare_run() { return false; }
-    // Like publish(), but with one outcome for all messages: confirmed or interrupted. No message is delivered unless
-    // all before it are.
+    // Whether publish_run() may be called now, with a run that begins with this message. Only a protocol in which a
+    // failed message also stops those behind it can send runs.
+    virtual RunAnswer prepare_run(const Message & /*first*/) { return RunAnswer::no; }
+    // No message is delivered unless all before it are. The outcomes come in order, and share the token: any number
+    // that confirm messages, and then one that interrupts all the rest, if there is a rest.
     virtual void publish_run(Run /*run*/, Token /*token*/) { throw std::logic_error("this protocol has no runs"); }
+    // Withdraws what runs have not sent yet, because the lane is about to stop.
+    virtual void shorten_runs() {}
     // Ends a burst of publish() calls.
     virtual void flush() = 0;
     // Does pending I/O and reports outcomes. Call it when the socket is ready, and at least once a second.

@@ -1,13 +1,16 @@
 """Faults while Kafka and Redis get the events of one ordering key in runs. No first copy may be lost or out of order."""
 
+import itertools
 import json
 import threading
+import time
 from contextlib import closing, contextmanager
 
 import pytest
+from kafka.admin import NewPartitions
 
 from harness import handlers, kafka_cluster
-from harness.destinations import RealKafka, Redis, compare_with_log, wait_relay
+from harness.destinations import MockKafka, RealKafka, Redis, compare_with_log, wait_relay
 from harness.kafka_cluster import USER, KafkaCluster
 from harness.waiting import wait_until
 
@@ -174,6 +177,50 @@ def test_a_topic_that_takes_only_small_batches_gets_every_event_and_the_lane_say
     emit_stretches(pg, (300, 5000, ""))
     wait_relay(pg, PAUSED + " AND detail ~ 'too large'")
     assert compare_with_log(pg, destination).duplicates == 0
+
+
+@pytest.fixture
+def slow_kafka(pg):
+    """It takes three events of 5 kB per request, and 30 ms for each request."""
+    with closing(MockKafka()) as kafka:
+        kafka.gateway.produce_error = lambda request: time.sleep(0.03) or 0
+        kafka.attach(pg, {"batch_size": 16384}, confirm_timeout="3s")
+        emit_stretches(pg, (500, 5000, ""))
+        wait_relay(pg, "in_flight > 100")
+        yield kafka
+        pg.stop()
+
+
+@pytest.mark.extended
+def test_a_run_may_outlast_confirm_timeout_while_kafka_confirms_it(pg, slow_kafka):
+    assert compare_with_log(pg, slow_kafka).duplicates == 0
+    assert pg.value("SELECT reconnects FROM outbox.stats()") == 0
+
+
+@pytest.mark.deadline
+def test_a_clean_restart_within_a_long_run_duplicates_nothing(pg, slow_kafka):
+    pg.stop()
+    assert len(slow_kafka.read(slow_kafka.route)) < 500
+    slow_kafka.gateway.produce_error = lambda request: 0
+    pg.start()
+    assert compare_with_log(pg, slow_kafka).duplicates == 0
+
+
+@on(*ON_KAFKA)
+def test_a_key_moves_only_once_when_its_topic_gets_more_partitions(pg, destination):
+    def partitions():
+        records = sorted(destination.read(destination.route), key=lambda record: json.loads(record.body)["id"])
+        return [partition for partition, _ in itertools.groupby(record.partition for record in records)]
+
+    destination.attach(pg)
+    handlers.emit(pg, 1)
+    time.sleep(3)       # the two producers then refresh their metadata at different times
+    with busy(pg), destination.cluster.admin() as admin:
+        admin.create_partitions({destination.route: NewPartitions(7)})
+        wait_until(lambda: len(partitions()) > 1, 30, interval=1)
+        time.sleep(4)
+    wait_relay(pg, "(backlog, parked) = (0, 0)")
+    assert len(partitions()) == 2
 
 
 def check_that_the_key_waits_for_its_other_route(pg, destination, unavailable):

@@ -30,7 +30,10 @@ struct FakePublisher : transport::Publisher {
     bool suspects(const Message &, bool) const override { return false; }
     bool ready() override { return true; }
     void publish(const Message &message, transport::Token token) override { in_flight.emplace_back(&message, token); }
-    bool prepare_run() override { return takes_runs; }
+    transport::RunAnswer prepare_run(const Message &) override
+    {
+        return takes_runs ? transport::RunAnswer::yes : transport::RunAnswer::no;
+    }
     void publish_run(transport::Run run, transport::Token token) override
     {
         runs.emplace_back(std::vector(run.begin(), run.end()), token);
@@ -50,16 +53,18 @@ struct FakePublisher : transport::Publisher {
         }
         if (!runs_are_stuck)
             for (const auto &[run, token] : std::exchange(runs, {}))
-                sink(answer_run(run, token));
+                answer_run(run, token, sink);
     }
 
-    transport::Outcome answer_run(transport::Run run, transport::Token token)
+    void answer_run(transport::Run run, transport::Token token, const Sink &sink)
     {
         run_lengths.push_back(run.size());
-        std::size_t count = 0;
-        for (; count < run.size() && answer(*run[count]) == Kind::confirmed; ++count)
-            delivered.push_back(ids_in(*run[count]).front());
-        return {.kind = count == run.size() ? Kind::confirmed : Kind::interrupted, .token = token, .delivered = count};
+        for (; !run.empty() && answer(*run.front()) == Kind::confirmed; run = run.subspan(1)) {
+            delivered.push_back(ids_in(*run.front()).front());
+            sink({Kind::confirmed, token});
+        }
+        if (!run.empty())
+            sink({.kind = Kind::interrupted, .token = token, .messages = run.size()});
     }
 
     std::function<Kind(const Message &)> answer = [](const Message &message) {

@@ -30,7 +30,7 @@ class ModuleConnection final : public transport::Publisher {
 
     void publish_run(transport::Run run, transport::Token token) override
     {
-        ++in_flight_;
+        in_flight_ += run.size();
         blame_.published(*run.front(), token, false);
         client_->publish_run(run, token);
     }
@@ -38,7 +38,7 @@ class ModuleConnection final : public transport::Publisher {
     void advance(const Sink &sink) override
     try {
         client_->advance([&](const transport::Outcome &outcome) {
-            --in_flight_;
+            in_flight_ -= outcome.messages;
             blame_.answered(outcome);
             sink(outcome);
         });
@@ -61,7 +61,8 @@ class ModuleConnection final : public transport::Publisher {
         return client_->unfit_reason(message);
     }
     bool ready() override { return client_->ready(); }
-    bool prepare_run() override { return client_->prepare_run(); }
+    transport::RunAnswer prepare_run(const transport::Message &first) override { return client_->prepare_run(first); }
+    void shorten_runs() override { client_->shorten_runs(); }
     void flush() override { client_->flush(); }
     void close(std::chrono::milliseconds limit) noexcept override { client_->close(limit); }
     int socket() const override { return client_->socket(); }

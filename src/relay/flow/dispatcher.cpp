@@ -46,7 +46,7 @@ WaitReason Dispatcher::step(const Now &now)
             return WaitReason::events;
         if (!rate_.allows(now.steady))
             return WaitReason::rate;
-        if (!batching() && send_run(now))
+        if (!batching() && send_run(now) != transport::RunAnswer::no)
             continue;
         select(now);
         if (!selected_.empty() && !send(now) && batching())
@@ -164,25 +164,17 @@ bool Dispatcher::send(const Now &now)
     return true;
 }
 
-// False: the next claim has to go as a single message.
-bool Dispatcher::send_run(const Now &now)
+transport::RunAnswer Dispatcher::send_run(const Now &now)
 {
-    const Seq first = claims_.next_ready().value();
-    if (!runs_.begins_at(first, window_, in_flight_))
-        return false;
-    if (!publisher_.prepare_run())
-        return !publisher_.ready(); // it is asking the broker
-    const std::span<const Seq> run = runs_.select();
-    for (const Seq seq : run) {
-        counts_.bytes += static_cast<std::int64_t>(claims_[seq].bytes);
-        claims_.published(seq);
+    const auto [answer, size] = runs_.send(claims_.next_ready().value(), window_, in_flight_);
+    if (answer == transport::RunAnswer::yes) {
+        counts_.published += static_cast<std::int64_t>(size.messages);
+        counts_.bytes += static_cast<std::int64_t>(size.bytes);
+        rate_.published(size.messages, now.steady);
+        in_flight_ += size.messages;
+        isolating_ = false;
     }
-    counts_.published += std::ssize(run);
-    rate_.published(run.size(), now.steady);
-    in_flight_ += run.size();
-    isolating_ = false;
-    runs_.publish();
-    return true;
+    return answer;
 }
 
 void Dispatcher::take_outcomes(WallTime now)
@@ -201,17 +193,17 @@ void Dispatcher::grow_window(const std::string &route)
 
 void Dispatcher::take_run_outcome(const Outcome &outcome, std::span<const Seq> run, WallTime now)
 {
-    const std::size_t delivered = outcome.kind == Outcome::Kind::confirmed ? run.size() : outcome.delivered;
     in_flight_ -= run.size();
-    counts_.confirmed += static_cast<std::int64_t>(delivered);
-    window_ = std::min(window_ + delivered, config_.max_in_flight);
-    ledger_.apply({Outcome::Kind::confirmed}, run.first(delivered), now);
-    ledger_.apply({Outcome::Kind::interrupted}, run.subspan(delivered), now);
+    if (outcome.kind == Outcome::Kind::confirmed) {
+        counts_.confirmed += std::ssize(run);
+        window_ = std::min(window_ + run.size(), config_.max_in_flight);
+    }
+    ledger_.apply(outcome, run, now);
 }
 
 void Dispatcher::take_outcome(const Outcome &outcome, WallTime now)
 {
-    if (const std::span<const Seq> run = runs_.finish(outcome.token); !run.empty())
+    if (const std::span<const Seq> run = runs_.take(outcome); !run.empty())
         return take_run_outcome(outcome, run, now);
     --in_flight_;
     if (probe_ == outcome.token)

@@ -9,7 +9,7 @@ using transport::Message;
 // One wave of confirms can free all messages in flight, and the next reads need as many.
 constexpr std::size_t max_spares = 4096;
 // Allocating a larger message costs little compared with sending it.
-constexpr std::size_t max_spare_size = 4096;
+constexpr std::size_t max_spare_size = 5000;
 
 // Plain data, so that it outlives every claim when the process exits.
 std::array<Message *, max_spares> spares;
@@ -19,9 +19,11 @@ std::size_t size_of(const Message &message)
 {
     std::size_t size = message.body.capacity() + message.routing_key.capacity() + message.type.capacity() +
                        (message.key ? message.key->capacity() : 0);
-    for (const auto &[name, value] : message.headers)
-        if (const auto *text = std::get_if<std::string>(&value))
-            size += text->capacity();
+    size += message.headers.capacity() * sizeof(message.headers.front());
+    for (const auto &[name, value] : message.headers) {
+        const auto *text = std::get_if<std::string>(&value);
+        size += name.capacity() + (text != nullptr ? text->capacity() : 0);
+    }
     return size;
 }
 

@@ -4,6 +4,8 @@
 
 namespace outbox::relay {
 
+using transport::RunAnswer;
+
 namespace {
 
 std::size_t left_of(std::size_t limit, std::size_t used)
@@ -20,70 +22,75 @@ std::size_t longest_at(double max_rate)
 
 } // namespace
 
-bool Runs::begins_at(Seq first, std::size_t window, std::size_t in_flight)
+Runs::Sent Runs::send(Seq first, std::size_t window, std::size_t in_flight)
 {
     if (!claims_.next_waiting(first) || !claims_.follows_a_confirm(first))
-        return false;
-    room_.messages =
-        std::min({longest_at(config_.max_rate), left_of(window, in_flight), left_of(window / 2, used_.messages)});
-    room_.bytes = std::min(left_of(config_.max_in_flight_bytes, claims_.bytes_in_flight()),
-                           left_of(config_.max_in_flight_bytes / 2, used_.bytes));
-    selected_.assign({first});
-    selected_bytes_ = claims_[first].bytes;
-    extend(std::min(room_.messages, shortest));
-    return selected_.size() == shortest && may_join(first);
-}
+        return {};
+    // It looks at only a few claims at first, because a publisher without runs is asked again for each message.
+    const Size limit = room(window, in_flight);
+    if (measure(first, {std::min(limit.messages, shortest), limit.bytes}).messages < shortest)
+        return {};
+    if (const RunAnswer answer = publisher_.prepare_run(*claims_[first].message); answer != RunAnswer::yes)
+        return {answer};
 
-std::span<const Seq> Runs::select()
-{
-    extend(room_.messages);
-    return selected_;
-}
-
-void Runs::extend(std::size_t length)
-{
-    while (selected_.size() < length) {
-        const std::optional<Seq> next = claims_.next_waiting(selected_.back());
-        if (!next || selected_bytes_ + claims_[*next].bytes > room_.bytes || !may_join(*next))
-            return;
-        selected_.push_back(*next);
-        selected_bytes_ += claims_[*next].bytes;
+    const Size size = measure(first, limit);
+    messages_.clear();
+    for (Seq seq = first; messages_.size() < size.messages; seq = claims_[seq].next_of_key) {
+        messages_.push_back(&*claims_[seq].message);
+        claims_.published(seq);
     }
+    unanswered_[first] = {first, size.messages};
+    used_.messages += size.messages;
+    used_.bytes += size.bytes;
+    publisher_.publish_run(messages_, first);
+    return {RunAnswer::yes, size};
+}
+
+Runs::Size Runs::room(std::size_t window, std::size_t in_flight) const
+{
+    return {std::min({longest_at(config_.max_rate), left_of(window, in_flight), left_of(window / 2, used_.messages)}),
+            std::min(left_of(config_.max_in_flight_bytes, claims_.bytes_in_flight()),
+                     left_of(config_.max_in_flight_bytes / 2, used_.bytes))};
+}
+
+// The longest run that begins with this claim and fits.
+Runs::Size Runs::measure(Seq first, Size room) const
+{
+    Size size;
+    for (std::optional<Seq> seq = first; seq && size.messages < room.messages; seq = claims_.next_waiting(*seq)) {
+        if (size.bytes + claims_[*seq].bytes > room.bytes || !may_join(*seq, *claims_[first].message))
+            break;
+        ++size.messages;
+        size.bytes += claims_[*seq].bytes;
+    }
+    return size;
 }
 
 // An event that was sent before goes alone, because it may be what ended a run or a connection. The keys are compared
 // because two of them can have the same hash.
-bool Runs::may_join(Seq seq) const
+bool Runs::may_join(Seq seq, const transport::Message &first) const
 {
     const Claim &claim = claims_[seq];
-    const transport::Message &first = *claims_[selected_.front()].message;
     return !claim.out_before && !claim.alone && claim.message->routing_key == first.routing_key &&
            claim.message->key == first.key && !ledger_.route_is_held(seq) &&
            publisher_.unfit_reason(*claim.message).empty();
 }
 
-void Runs::publish()
+std::span<const Seq> Runs::take(const transport::Outcome &outcome)
 {
-    messages_.clear();
-    for (const Seq seq : selected_)
-        messages_.push_back(&*claims_[seq].message);
-    sent_[selected_.front()] = {selected_.size(), selected_bytes_};
-    used_.messages += selected_.size();
-    used_.bytes += selected_bytes_;
-    publisher_.publish_run(messages_, selected_.front());
-}
-
-std::span<const Seq> Runs::finish(transport::Token token)
-{
-    const auto run = sent_.extract(token);
-    if (!run)
+    const auto run = unanswered_.find(outcome.token);
+    if (run == unanswered_.end())
         return {};
-    used_.messages -= run.mapped().messages;
-    used_.bytes -= run.mapped().bytes;
-    selected_.clear();
-    for (Seq seq = token; selected_.size() < run.mapped().messages; seq = claims_[seq].next_of_key)
-        selected_.push_back(seq);
-    return selected_;
+    Rest &rest = run->second;
+    for (answered_.clear(); answered_.size() < outcome.messages; rest.first = claims_[rest.first].next_of_key) {
+        answered_.push_back(rest.first);
+        used_.bytes -= claims_[rest.first].bytes;
+    }
+    used_.messages -= outcome.messages;
+    rest.messages -= outcome.messages;
+    if (rest.messages == 0)
+        unanswered_.erase(run);
+    return answered_;
 }
 
 } // namespace outbox::relay

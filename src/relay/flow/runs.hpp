@@ -13,43 +13,46 @@ class Runs {
   public:
     // Starting a run can cost a round trip of its own, so a shorter one gains nothing.
     static constexpr std::size_t shortest = 4;
-    // Redis serves no other client while it executes a run. This keeps that to a few milliseconds.
+    // Redis serves no other client while it executes a run. This keeps that to some milliseconds.
     static constexpr std::size_t longest = 1000;
 
-    Runs(const FlowConfig &config, const Ledger &ledger, transport::Publisher &publisher)
+    Runs(const FlowConfig &config, Ledger &ledger, transport::Publisher &publisher)
         : config_(config), ledger_(ledger), claims_(ledger.claims()), publisher_(publisher)
     {
     }
 
-    // Whether a run can begin with this ready claim. It looks only at the first few claims, because a lane whose
-    // publisher takes no runs asks for each message.
-    bool begins_at(Seq first, std::size_t window, std::size_t in_flight);
-    // The whole of that run.
-    std::span<const Seq> select();
-    // Publishes what select() has returned. Its first claim is its token.
-    void publish();
-    // The claims of the run that an outcome belongs to, which ends. Empty: the token is not that of a run.
-    std::span<const Seq> finish(transport::Token token);
-
-  private:
-    struct Room {
+    struct Size {
         std::size_t messages = 0;
         std::size_t bytes = 0;
     };
+    struct Sent {
+        transport::RunAnswer answer = transport::RunAnswer::no;
+        Size size{}; // if the answer is yes
+    };
 
-    void extend(std::size_t length);
-    bool may_join(Seq seq) const;
+    // Publishes the run that begins with this ready claim, if there is one and the publisher takes it.
+    Sent send(Seq first, std::size_t window, std::size_t in_flight);
+    // The claims that an outcome is for, until the next call. Empty: its token is not that of a run.
+    std::span<const Seq> take(const transport::Outcome &outcome);
+
+  private:
+    struct Rest {
+        Seq first;
+        std::size_t messages;
+    };
+
+    Size room(std::size_t window, std::size_t in_flight) const;
+    Size measure(Seq first, Size room) const;
+    bool may_join(Seq seq, const transport::Message &first) const;
 
     const FlowConfig &config_;
     const Ledger &ledger_;
-    const Claims &claims_;
+    Claims &claims_;
     transport::Publisher &publisher_;
-    Room room_; // for the selected run
-    std::vector<Seq> selected_;
-    std::size_t selected_bytes_ = 0;
-    std::vector<const transport::Message *> messages_;
-    std::unordered_map<Seq, Room> sent_; // by token
-    Room used_;                          // by all of sent_
+    std::unordered_map<transport::Token, Rest> unanswered_;
+    Size used_;                                        // by all of them
+    std::vector<const transport::Message *> messages_; // these two only spare allocations
+    std::vector<Seq> answered_;
 };
 
 } // namespace outbox::relay

@@ -62,7 +62,7 @@ std::vector<const Config *> Router::receivers(const log::EventView &event) const
     const std::array<std::string_view, 3> tenants{"", event.workspace_id.value_or(""), event.project_id.value_or("")};
     for (const std::string_view &tenant : tenants) {
         if (&tenant != std::ranges::find(tenants, tenant))
-            continue;
+            continue; // an earlier one is equal, and has found the same webhooks
         for (auto [entry, end] = by_tenant_.equal_range(tenant); entry != end; ++entry)
             if (event.id.value > entry->second->id && entry->second->options.matches(event))
                 found.push_back(entry->second);

@@ -83,7 +83,8 @@ class KafkaPublisher final : public Publisher {
         }
     }
 
-    bool prepare_run() override { return runs_.prepare(); }
+    RunAnswer prepare_run(const Message &first) override { return runs_.prepare(first); }
+    void shorten_runs() override { runs_.shorten(); }
     void publish_run(Run run, Token token) override { runs_.publish(run, token); }
 
     void advance(const Sink &sink) override
@@ -139,8 +140,12 @@ class KafkaPublisher final : public Publisher {
     {
         eventfd_t count = 0;
         eventfd_read(wakeup_.fd(), &count);
-        producer_.read_events(
-            [this](const rd_kafka_message_t &report) { finish(*static_cast<Sent *>(report._private), report.err); });
+        producer_.read_events([this](const rd_kafka_message_t &report) {
+            const Sent sent = *static_cast<Sent *>(report._private);
+            if (report.err == RD_KAFKA_RESP_ERR_NO_ERROR)
+                runs_.note_partition(*sent.second, report.partition);
+            finish(sent, report.err);
+        });
     }
 
     void update_status()
@@ -156,7 +161,7 @@ class KafkaPublisher final : public Publisher {
         if (is_stalled(producer_))
             return block(producer_, *in_flight_.begin()->second);
         if (const KafkaProducer *producer = runs_.busy_producer(); producer != nullptr && is_stalled(*producer))
-            return block(*producer, runs_.oldest_message());
+            return block(*producer, runs_.slowest_message());
         status_.flow = Status::Flow::open;
         status_.detail = runs_.warning();
     }

@@ -2,11 +2,12 @@
 //
 // - With enable.gapless.guarantee, a batch that fails for good stops the producer. Runs have a producer of their own,
 //   so that this does not affect single messages. It exists only in lanes that have had a run.
-// - That property does not cover a record that times out in the queue. So records have no timeout, and a run that
-//   exceeds confirm_timeout ends the connection.
+// - That property does not cover a record that times out in the queue. So records have no timeout, and a run that has
+//   had no confirm for confirm_timeout ends the connection.
 // - A stopped producer can still send a request that it has already built. The broker rejects that request for its
 //   sequence number, but only if the partition knows the producer. So the first record of a key goes ahead alone.
-// - The other records name the partition of the first, in case the topic gets more partitions in between.
+// - The two producers learn of new partitions at different times. So a run names the partition that the key's last
+//   single message has got, and a key moves only once.
 #pragma once
 
 #include "transport/kafka/kafka_producer.hpp"
@@ -20,34 +21,50 @@ class KafkaRuns {
   public:
     KafkaRuns(const ModuleTarget &target, int wakeup) : target_(target), wakeup_(wakeup) {}
 
-    bool prepare()
+    RunAnswer prepare(const Message &first)
     {
-        if (failed_ || pause_.is_on())
-            return false;
+        if (retiring_ || pause_.is_on())
+            return RunAnswer::no;
+        if (Clock::now() - partitions_since_ > partitions_lifetime || partitions_.size() > max_partitions) {
+            partitions_.clear();
+            partitions_since_ = Clock::now();
+        }
+        if (partitions_[name_of(first)].number == RD_KAFKA_PARTITION_UA)
+            return RunAnswer::no; // until note_partition()
         if (!producer_) {
             KafkaProperties properties = kafka_properties(target_);
             properties["enable.gapless.guarantee"] = "true";
             properties["message.timeout.ms"] = "0";
             producer_.emplace(properties, wakeup_);
         }
-        return true;
+        return RunAnswer::yes;
+    }
+
+    // For each single message that is confirmed.
+    void note_partition(const Message &message, std::int32_t number)
+    {
+        if (Partition *partition = find_partition(message); partition != nullptr && partition->number != number)
+            *partition = {number};
     }
 
     void publish(Run messages, Token token)
     {
-        const auto now = Clock::now();
-        SentRun &run = runs_.emplace_back(SentRun{.token = token, .sent_at = now, .delivered = messages.size()});
+        const Partition &partition = partitions_.at(name_of(*messages.front()));
+        SentRun &run =
+            runs_.emplace_back(SentRun{.token = token, .partition = partition.number, .moved_at = Clock::now()});
         run.records.reserve(messages.size());
         for (const Message *message : messages)
             run.records.push_back({&run, message});
-        if (now - partitions_since_ > partitions_lifetime) {
-            partitions_.clear();
-            partitions_since_ = now;
-        }
-        if (const auto known = partitions_.find(name_of(*messages.front())); known != partitions_.end())
-            produce(run, messages.size(), known->second);
-        else
-            produce(run, 1, RD_KAFKA_PARTITION_UA);
+        produce(run, partition.knows_producer ? messages.size() : 1);
+    }
+
+    // The requests in flight are still answered.
+    void shorten()
+    {
+        if (!producer_)
+            return;
+        retiring_ = true;
+        rd_kafka_purge(producer_->handle(), RD_KAFKA_PURGE_F_QUEUE | RD_KAFKA_PURGE_F_NON_BLOCKING);
     }
 
     void report(const Publisher::Sink &sink)
@@ -55,14 +72,17 @@ class KafkaRuns {
         if (!producer_)
             return;
         producer_->read_events([this](const rd_kafka_message_t &report) { take(report); });
-        if (!producer_->fatal_error().empty())
-            stop_after_fatal_error();
+        if (!producer_->fatal_error().empty()) {
+            if (!pause_.is_on())
+                pause_.begin(producer_->fatal_error());
+            shorten(); // librdkafka purges its queue once, but a request that fails later puts its records back
+        }
         for (auto run = runs_.begin(); run != runs_.end();)
-            run = run->unreported > 0 ? std::next(run) : finish(run, sink);
-        if (failed_ && runs_.empty()) {
+            run = report(*run, sink) ? runs_.erase(run) : std::next(run);
+        if (retiring_ && runs_.empty()) {
             producer_.reset();
             partitions_.clear();
-            failed_ = false;
+            retiring_ = false;
         }
     }
 
@@ -72,43 +92,63 @@ class KafkaRuns {
         if (runs_.empty())
             return;
         producer_->require_connection(target_.connect_timeout);
-        if (Clock::now() - runs_.front().sent_at > target_.confirm_timeout)
+        if (Clock::now() - slowest().moved_at > target_.confirm_timeout)
             producer_->fail(
-                producer_->with_last_error(write_problem(oldest_message(), RD_KAFKA_RESP_ERR__MSG_TIMED_OUT)));
+                producer_->with_last_error(write_problem(slowest_message(), RD_KAFKA_RESP_ERR__MSG_TIMED_OUT)));
     }
 
     // Null while there is no run.
     const KafkaProducer *busy_producer() const { return runs_.empty() ? nullptr : &*producer_; }
-    const Message &oldest_message() const { return *runs_.front().records.front().message; }
+    const Message &slowest_message() const { return *slowest().records.back().message; }
     const std::string &warning() { return pause_.warning(); }
 
   private:
-    // A key's runs follow each other closely, and then need no first record alone. This is far shorter than a
-    // partition remembers a producer.
-    static constexpr std::chrono::seconds partitions_lifetime{1};
+    // After this time, each key sends one single message again, which finds new partitions. It is also far shorter
+    // than a partition remembers a producer.
+    static constexpr std::chrono::seconds partitions_lifetime{5};
+    static constexpr std::size_t max_partitions = 10'000; // limits the memory if keys come and go
 
+    struct Partition {
+        std::int32_t number = RD_KAFKA_PARTITION_UA;
+        bool knows_producer = false;
+    };
     struct SentRun;
     struct Record {
         SentRun *run;
-        const Message *message;
+        const Message *message; // valid until its outcome is reported
     };
     struct SentRun {
         Token token;
-        Clock::time_point sent_at;
-        std::size_t delivered; // the records before the first that failed
-        std::size_t produced = 0;
-        std::size_t unreported = 0;
+        std::int32_t partition;
+        Clock::time_point moved_at;
         std::vector<Record> records{};
+        std::size_t in_flight = 0;
+        // These count records from the first on.
+        std::size_t produced = 0;
+        std::size_t confirmed = 0;
+        std::size_t reported = 0;
     };
 
-    // A topic's name has no space.
-    static std::string name_of(const Message &message) { return message.routing_key + ' ' + message.key.value_or(""); }
-
-    void produce(SentRun &run, std::size_t end, std::int32_t partition)
+    // Valid until the next call. A topic's name has no space.
+    const std::string &name_of(const Message &message)
     {
-        for (; run.produced < end; ++run.produced, ++run.unreported) {
+        return name_.assign(message.routing_key).append(" ").append(message.key ? std::string_view(*message.key) : "");
+    }
+
+    // Null unless the key has lately been about to send a run.
+    Partition *find_partition(const Message &message)
+    {
+        const auto found = partitions_.empty() ? partitions_.end() : partitions_.find(name_of(message));
+        return found == partitions_.end() ? nullptr : &found->second;
+    }
+
+    const SentRun &slowest() const { return *std::ranges::min_element(runs_, {}, &SentRun::moved_at); }
+
+    void produce(SentRun &run, std::size_t end)
+    {
+        for (; run.produced < end; ++run.produced, ++run.in_flight) {
             Record &record = run.records[run.produced];
-            if (const auto code = producer_->produce(*record.message, &record, partition); code != 0) {
+            if (const auto code = producer_->produce(*record.message, &record, run.partition); code != 0) {
                 fail(record, code);
                 eventfd_write(wakeup_, 1);
                 return;
@@ -120,58 +160,50 @@ class KafkaRuns {
     {
         const auto &record = *static_cast<Record *>(report._private);
         SentRun &run = *record.run;
-        --run.unreported;
-        if (report.err != RD_KAFKA_RESP_ERR_NO_ERROR) {
-            fail(record, report.err);
-        } else if (run.produced == 1 && !failed_) {
-            partitions_[name_of(*record.message)] = report.partition;
-            produce(run, run.records.size(), report.partition);
+        --run.in_flight;
+        if (report.err != RD_KAFKA_RESP_ERR_NO_ERROR)
+            return fail(record, report.err);
+        if (&record == &run.records[run.confirmed])
+            ++run.confirmed;
+        if (run.produced == 1 && !retiring_) {
+            if (Partition *partition = find_partition(*record.message); partition && partition->number == run.partition)
+                partition->knows_producer = true;
+            produce(run, run.records.size());
         }
     }
 
     // The first error is the cause. Those of a stopped producer say nothing.
     void fail(const Record &record, rd_kafka_resp_err_t code)
     {
-        SentRun &run = *record.run;
-        run.delivered = std::min(run.delivered, static_cast<std::size_t>(&record - run.records.data()));
-        failed_ = true;
+        retiring_ = true;
         if (pause_.is_on() || code == RD_KAFKA_RESP_ERR__FATAL || code == RD_KAFKA_RESP_ERR__PURGE_QUEUE)
             return;
         const bool is_too_large =
             code == RD_KAFKA_RESP_ERR_MSG_SIZE_TOO_LARGE || code == RD_KAFKA_RESP_ERR_RECORD_LIST_TOO_LARGE;
         pause_.begin(write_problem(*record.message, code) +
-                     (is_too_large ? ". Keep the server option batch_size below the topic's max.message.bytes" : ""));
+                     (is_too_large ? ". If no single event is too large, lower the server option batch_size" : ""));
     }
 
-    // librdkafka purges its queue once, but a request that fails later puts its records back.
-    void stop_after_fatal_error()
+    // True: the run has ended.
+    static bool report(SentRun &run, const Publisher::Sink &sink)
     {
-        failed_ = true;
-        if (!pause_.is_on())
-            pause_.begin(producer_->fatal_error());
-        rd_kafka_purge(producer_->handle(), RD_KAFKA_PURGE_F_QUEUE | RD_KAFKA_PURGE_F_NON_BLOCKING);
-    }
-
-    // Returns the next run.
-    std::list<SentRun>::iterator finish(std::list<SentRun>::iterator run, const Publisher::Sink &sink)
-    {
-        const std::size_t delivered = std::min(run->delivered, run->produced);
-        const Outcome outcome{.kind = delivered == run->records.size() ? Outcome::Kind::confirmed
-                                                                       : Outcome::Kind::interrupted,
-                              .token = run->token,
-                              .delivered = delivered};
-        const auto next = runs_.erase(run);
-        sink(outcome);
-        return next;
+        if (const std::size_t count = run.confirmed - std::exchange(run.reported, run.confirmed); count > 0) {
+            run.moved_at = Clock::now();
+            sink({.kind = Outcome::Kind::confirmed, .token = run.token, .messages = count});
+        }
+        if (const std::size_t rest = run.records.size() - run.confirmed; run.in_flight == 0 && rest > 0)
+            sink({.kind = Outcome::Kind::interrupted, .token = run.token, .messages = rest});
+        return run.in_flight == 0;
     }
 
     const ModuleTarget &target_;
     int wakeup_;
-    std::list<SentRun> runs_; // the oldest first
+    std::list<SentRun> runs_;
     std::optional<KafkaProducer> producer_;
-    bool failed_ = false;                                      // the producer is replaced when its runs have ended
-    std::unordered_map<std::string, std::int32_t> partitions_; // that have confirmed a record, by topic and key
+    bool retiring_ = false; // the producer gets no more records, and is destroyed when its runs have ended
+    std::unordered_map<std::string, Partition> partitions_; // by topic and key
     Clock::time_point partitions_since_;
+    std::string name_;
     RunPause pause_;
 };
 

@@ -79,19 +79,24 @@ class RedisPublisher final : public Publisher {
         await_reply({Awaited::Kind::xadd, token});
     }
 
-    bool prepare_run() override
+    RunAnswer prepare_run(const Message &) override
     {
+        if (transaction_ == Transaction::open && queued_ >= full_transaction)
+            end_transaction();
         if (transaction_ == Transaction::none && !pause_.is_on()) {
             transaction_ = Transaction::requested;
             pipeline_.add({"MULTI"});
             await_reply({Awaited::Kind::multi});
         }
-        return transaction_ == Transaction::open;
+        return transaction_ == Transaction::open        ? RunAnswer::yes
+               : transaction_ == Transaction::requested ? RunAnswer::asking
+                                                        : RunAnswer::no;
     }
 
     void publish_run(Run run, Token token) override
     {
         runs_.push_back({token, run.size()});
+        queued_ += run.size();
         for (const Message *message : run) {
             add_xadd(*message);
             await_reply({Awaited::Kind::queued});
@@ -133,6 +138,8 @@ class RedisPublisher final : public Publisher {
 
   private:
     static constexpr std::size_t burst_bytes = 65536;
+    // A transaction with so many commands takes no further run, because EXEC blocks all other clients.
+    static constexpr std::size_t full_transaction = 1000;
 
     enum class Transaction : std::uint8_t { none, requested, open };
 
@@ -182,6 +189,7 @@ class RedisPublisher final : public Publisher {
         pipeline_.add({"EXEC"});
         await_reply({Awaited::Kind::exec});
         transaction_ = Transaction::none;
+        queued_ = 0;
         for (const auto &[message, token] : deferred_)
             publish(*message, token);
         deferred_.clear();
@@ -214,7 +222,7 @@ class RedisPublisher final : public Publisher {
         std::span<redisReply *const> results;
         if (reply.type == REDIS_REPLY_ARRAY)
             results = {reply.element, reply.elements};
-        else if (error_of(reply).starts_with("EXECABORT"))
+        else if (error_of(reply).starts_with("EXECABORT") || error_of(reply).starts_with("CROSSSLOT"))
             pause_runs(reply);
         else // the transaction may still be open
             throw Error(Error::Kind::closed, "Redis refused EXEC: " + problem_of(reply));
@@ -224,10 +232,11 @@ class RedisPublisher final : public Publisher {
             const auto refused = std::ranges::find_if(own, [](const redisReply *result) { return !is_added(*result); });
             if (refused != own.end())
                 pause_runs(**refused);
-            const auto delivered = static_cast<std::size_t>(refused - own.begin());
-            sink({.kind = delivered == run.messages ? Outcome::Kind::confirmed : Outcome::Kind::interrupted,
-                  .token = run.token,
-                  .delivered = delivered});
+            const auto added = static_cast<std::size_t>(refused - own.begin());
+            if (added > 0)
+                sink({.kind = Outcome::Kind::confirmed, .token = run.token, .messages = added});
+            if (added < run.messages)
+                sink({.kind = Outcome::Kind::interrupted, .token = run.token, .messages = run.messages - added});
         }
     }
 
@@ -245,6 +254,7 @@ class RedisPublisher final : public Publisher {
     Pipeline pipeline_;
     std::deque<Awaited> awaited_;
     Transaction transaction_ = Transaction::none;
+    std::size_t queued_ = 0; // commands of the open transaction
     // Those of one transaction: the next opens only with the reply to its MULTI, which follows that to EXEC.
     std::vector<SentRun> runs_;
     std::vector<std::pair<const Message *, Token>> deferred_; // until the open transaction ends
