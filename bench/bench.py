@@ -17,6 +17,7 @@ import debezium
 import destinations
 import drain
 import hot_key
+import instructions
 import latency
 import live
 import pgbench
@@ -37,7 +38,7 @@ SETTINGS = {"autovacuum": "off", "shared_buffers": "512MB", "max_wal_size": "8GB
             "log_min_messages": "warning", "outbox_relay.amqp_url": ""}
 
 DELIVERY = {"drain": drain, "hot_key": hot_key, "latency": latency, "scale": scale, "consumers": consumers,
-            "destinations": destinations, "slots": slots, "remote": remote}
+            "destinations": destinations, "slots": slots, "remote": remote, "instructions": instructions}
 PARTS = [*DELIVERY, *live.PARTS, "debezium", "webhooks", "console", "backfill", "schemas", "capture", "plane", "pgbench"]
 PROGRAMS = ["bare_publisher", "bare_consumer", "bare_http", "bare_destinations"]
 

@@ -48,7 +48,8 @@ def bare(program: Path, destination: RealKafka | Redis, sample: Record) -> float
 def run(pg: Postgres, broker: Broker, programs: dict[str, Path], rounds: int) -> None:
     with closing(Amqp(broker)) as amqp:
         reference = median(drain(pg, amqp, EVENTS)[0] for _ in range(rounds))
-    print("| Destination | Events/s | Bare client | Ratio | Times RabbitMQ | One key | Ratio | Memory, MB | At 10 times the backlog |")
+    print("| Destination | Events/s | Bare client | Ratio | Times RabbitMQ | One key | Ratio | Memory, MB |"
+          " At 10 times the backlog |")
     print(f"|{'---|' * 9}\n| amqp | {reference:,.0f} |{' |' * 7}")
     with closing(KafkaCluster(pg.directory / "kafka", flags=[])) as cluster, closing(Redis(pg.directory)) as redis:
         kafka = RealKafka(cluster.start())

@@ -43,6 +43,7 @@ class Postgres:
         self.port = processes.free_port()
         self.settings = {**DEFAULTS, **(settings or {})}
         self.environment = {}       # variables that the server is started with
+        self.wrapper = []           # a command that runs the server, such as valgrind
         self.process = None
         self.preinstalled = False   # its template had the extension
         self.provoked = []          # texts of the faults that its test causes on purpose
@@ -104,7 +105,7 @@ class Postgres:
         """Starts it without waiting for what it does first: recovery."""
         self._kept.close()
         self._write_settings()
-        command = [str(self.bin / "postgres"), "-D", str(self.data)]
+        command = [*self.wrapper, str(self.bin / "postgres"), "-D", str(self.data)]
         self.process = processes.start(command, self.log, processes.environment(**ENVIRONMENT | self.environment))
         return self
 
