@@ -51,6 +51,27 @@ COMMENT ON VIEW outbox.dead_letters IS
     'The dead letters of all relays, webhooks, inboxes and pulls, with their payloads. See outbox.resend() and '
     'outbox.discard_dead().';
 
+-- Only the first event of a key fails. Those behind it would bury it.
+CREATE OR REPLACE VIEW outbox.retries WITH (security_barrier) AS
+    SELECT * FROM (
+        SELECT 'relay' AS kind, r.name, p.event_id::text, p.event_type, p.attempts, coalesce(p.last_error, p.reason) AS error, p.next_attempt_at
+          FROM outbox.parked AS p JOIN outbox.relay AS r USING (relay_id)
+         WHERE p.state = 'parked' AND p.reason <> 'waiting'
+        UNION ALL
+        SELECT 'webhook', w.name, coalesce(d.event_id, d.message_id)::text, d.event_type, d.attempts,
+               (SELECT error FROM outbox.webhook_attempt AS a
+                 WHERE (a.webhook_id, a.message_id) = (d.webhook_id, d.message_id) ORDER BY finished_at DESC LIMIT 1),
+               d.next_attempt_at
+          FROM outbox.webhook_delivery AS d JOIN outbox.webhook AS w USING (webhook_id)
+         WHERE d.next_attempt_at IS NOT NULL AND NOT d.dead AND d.first_failed_at IS NOT NULL
+        UNION ALL
+        SELECT 'inbox', i.name, coalesce(p.message_id, '#' || p.id), p.event ->> 'event_type', p.attempts, p.last_error, p.next_attempt_at
+          FROM outbox.inbox_parked AS p JOIN outbox.inbox AS i USING (inbox_id)
+         WHERE p.state = 'parked' AND p.attempts > 0) AS failed;
+COMMENT ON VIEW outbox.retries IS
+    'The events of all relays, webhooks and inboxes that have failed and wait for a retry. See outbox.retry_now() and '
+    'outbox.skip_event().';
+
 CREATE OR REPLACE FUNCTION outbox.lock_destination(kind text, name text) RETURNS bigint
     LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN

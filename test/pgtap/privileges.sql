@@ -43,6 +43,7 @@ SELECT throws_ok('SELECT * FROM outbox.parked', '42501', NULL, 'nor read parked 
 SELECT throws_ok('SELECT * FROM outbox.blocked_keys', '42501', NULL, 'nor the keys that wait');
 SELECT lives_ok('SELECT * FROM outbox.destinations', 'pg_monitor lists the destinations');
 SELECT throws_ok('SELECT * FROM outbox.dead_letters', '42501', NULL, 'but not their dead letters, which have payloads and errors');
+SELECT throws_ok('SELECT * FROM outbox.retries', '42501', NULL, 'nor the errors of events that wait for a retry');
 SELECT throws_ok(format('SELECT %s', call), '42501', NULL, format('nor call %s', call))
   FROM unnest(ARRAY[$$outbox.retry('default')$$, $$outbox.redrive('default')$$, $$outbox.discard('default')$$,
                     $$outbox.skip('default', 1, 'x')$$, 'outbox.reset_stats()',
@@ -52,12 +53,12 @@ RESET ROLE;
 
 CREATE ROLE outbox_test_operator;
 GRANT USAGE ON SCHEMA outbox TO outbox_test_operator;
-GRANT SELECT ON outbox.destinations, outbox.dead_letters TO outbox_test_operator;
+GRANT SELECT ON outbox.destinations, outbox.dead_letters, outbox.retries TO outbox_test_operator;
 GRANT EXECUTE ON FUNCTION outbox.stats, outbox.inbox_stats, outbox.pull_stats, outbox.resend, outbox.discard_dead, outbox.trace_event,
     outbox.trace_entity TO outbox_test_operator;
 SET ROLE outbox_test_operator;
 SELECT lives_ok(format('SELECT * FROM outbox.%s', call), format('an operator needs only grants for %s', call))
-  FROM unnest(ARRAY['destinations', 'dead_letters', $$resend('relay', 'default')$$, $$discard_dead('relay', 'default', older_than => '0')$$,
+  FROM unnest(ARRAY['destinations', 'dead_letters', 'retries', $$resend('relay', 'default')$$, $$discard_dead('relay', 'default', older_than => '0')$$,
                     'trace_event(gen_random_uuid())', $$trace_entity('a', '1')$$]) AS call;
 RESET ROLE;
 

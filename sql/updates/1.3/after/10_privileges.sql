@@ -29,6 +29,6 @@ REVOKE ALL ON FUNCTION
     outbox.ascii_json
     FROM PUBLIC;
 REVOKE ALL ON PROCEDURE outbox.drain_destination FROM PUBLIC;
-REVOKE ALL ON outbox.undelivered, outbox.webhook_deferred FROM PUBLIC;
+REVOKE ALL ON outbox.undelivered, outbox.webhook_deferred, outbox.retries FROM PUBLIC;
 
 GRANT EXECUTE ON PROCEDURE outbox.drain_destination TO pg_monitor;
