@@ -1,11 +1,14 @@
 """The parts of the console that need no server: sessions, the plot, formats and the command line."""
 
+import re
 import sys
 
 import pytest
 
+from harness.pages import DOCS
 from outbox_relay import cli
-from outbox_relay.console import formats, plot, sessions
+from outbox_relay.console import advice, formats, plot, sessions, throttle
+from outbox_relay.console.changes import Change, changes_in
 from outbox_relay.console.database import Credentials
 
 
@@ -41,6 +44,42 @@ def test_sessions_are_bounded_and_one_role_cannot_displace_the_others():
     assert (count_alive(other), count_alive(busy)) == (1, sessions.MAX_SESSIONS_PER_ROLE)
     many = [store.start(Credentials(str(number), "x")) for number in range(300)]
     assert count_alive(other + busy + many) == sessions.MAX_SESSIONS
+
+
+def test_failed_logins_are_limited_per_role_and_per_client_for_a_minute():
+    clock = Clock()
+    limit = throttle.Throttle(clock)
+    for _ in range(100):
+        limit.forgive(limit.begin("ann", "office"))
+    for number in range(throttle.MAX_PER_ROLE):
+        limit.begin("a" * 63 + str(number), str(number))
+    for number in range(throttle.MAX_PER_CLIENT):
+        limit.begin(str(number), "guesser")
+    clock.now = 45
+    for role, client in (("a" * 63, "office"), ("ann", "guesser")):
+        with pytest.raises(throttle.TooManyFailures, match="in 15 seconds"):
+            limit.begin(role, client)
+    limit.begin("ann", "office")
+    clock.now = 60
+    limit.begin("a" * 63, "guesser")
+
+
+def test_every_problem_of_the_manual_has_advice():
+    sections = re.findall(r"^## ([a-z].*)", (DOCS / "how-to/troubleshooting.md").read_text(encoding="utf-8"), re.MULTILINE)
+    assert sorted(problem for texts in advice.ADVICE.values() for problem in texts) == sorted(sections)
+
+
+def test_changes_keep_their_numbers_and_show_where_long_texts_differ():
+    long = "x" * 1000
+    number, text, order, missing, broken = changes_in(rf"""{{
+        "data": {{"n": 1.10000000000000000001, "text": "{long}new", "order": [2, 1], "half": "\ud800"}},
+        "previous_attributes": {{"n": 1e400, "text": "{long}old", "order": [1, 2], "gone": {{"a": null}}, "half": "é"}}}}""")
+    assert number == Change("n", "1e400", "1.10000000000000000001")
+    assert text == Change("text", f'…{"x" * 40}old"', f'…{"x" * 40}new"')
+    assert (order, missing) == (Change("order", "[1, 2]", "[2, 1]"), Change("gone", '{"a": null}', None))
+    assert broken == Change("half", '"é"', r'"\ud800"')
+    for other in (None, "[]", '{"data": 1, "previous_attributes": {}}', '{"data": {"cut', "[" * 100_000):
+        assert changes_in(other) == []
 
 
 def test_the_plot_has_gaps_for_a_reset_and_for_an_absence():

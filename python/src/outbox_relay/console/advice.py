@@ -1,0 +1,82 @@
+"""What to do about each problem of outbox.problems(). docs/how-to/troubleshooting.md has the long form."""
+
+import re
+
+from outbox_relay.console.database import Row
+
+# By what the problem concerns: a kind of destination, another page, or neither.
+ADVICE: dict[str | None, dict[str, str]] = {
+    "relay": {
+        "broker away": "Check the broker, its address and the login. The relay reconnects automatically.",
+        "no broker": "Set outbox_relay.amqp_url and reload the server, or drop the relay.",
+        "broker blocks": "Clear the broker's memory or disk alarm, or check the topic's leaders. The relay then continues.",
+        "consumers behind": "Fix the consumers of the watched queue, or raise max_depth.",
+        "held": "Make room in the full queue, bind the missing one, or start the synchronous standby. Then retry.",
+        "no lease": "Wait for three heartbeats. If another server holds the lease, stop that copy of this database.",
+        "lane fails": "Read the server log. To start the lane again now, pause and resume the relay.",
+        "no worker": "Read the server log, and check outbox_relay.databases and outbox_relay.max_lanes.",
+        "behind": "If the backlog is not falling, raise max_rate, or add batches or lanes.",
+        "parked events": "Fix the error of the failing events and retry, or skip them.",
+        "dead events": "Fix the cause, and resend the dead letters.",
+        "paused": "Resume the relay, unless this database is a copy that must not publish.",
+        "handler unavailable": "Restore the function, the role or its grant. The relay continues within 30 seconds.",
+        "events soon lost": "Restore delivery now, or raise max_retained. Beyond it, events are discarded.",
+    },
+    "inbox": {
+        "inbox stalled": "Check the broker, and that the queue exists and has no other consumer.",
+        "inbox behind": "Make the handler faster, or split the queue among several inboxes.",
+        "inbox failures": "Fix the handler. Then retry the failing events, and resend the dead letters.",
+        "inbox paused": "Resume the inbox, unless this database is a copy that must not consume.",
+    },
+    "pull": {
+        "pull stalled": "Check the source and its locks. The rows wait there, and the pull retries automatically.",
+        "pull incomplete": "Give the pull's user a policy that shows all rows, or add the new status to pending_status.",
+        "pull failures": "Insert corrected rows at the source, and discard the dead letters.",
+        "pull paused": "Resume the pull, unless this database is a copy.",
+    },
+    "webhook": {
+        "webhook failures": "Fix the receiver. Then resume the webhook if it is disabled, and resend its dead letters.",
+        "webhook behind": "Fix the receiver and retry, or skip an event that blocks others. For a slow one, raise max_in_flight.",
+        "webhook backlog high": "After a bulk write, this ends by itself. Otherwise fix the receiver, or raise max_backlog.",
+        "webhook events soon lost": "Fix the receiver and resume now, or raise max_backlog. The log's retention will drop events.",
+        "webhooks restored": "Resume the webhooks if this database replaces the original. Drop them in a test copy.",
+        "webhook overflow": "Events are lost. Fix the receiver, replay or backfill them, and then acknowledge the loss.",
+    },
+    "jobs": {
+        "job failed": "Fix the cause and start the job again, or dismiss it with outbox.cancel_job().",
+    },
+    "tables": {
+        "capture failures": "Fix the rule or the data, and call outbox.reconcile() for the table.",
+        "capture disabled": "Enable the triggers, and call outbox.reconcile() for the changes that were missed.",
+        "subscription not captured": "Call outbox.capture_replicated(), unless a migration is under way.",
+        "table not replicated": "Add the table to the publication, and refresh the subscription.",
+    },
+    None: {
+        "no keeper": "Read the server log, and check outbox_relay.databases and outbox_relay.max_lanes.",
+        "no worker slot": "Raise max_worker_processes, and restart the server.",
+        "disk full": "Add disk space, or restore delivery and shorten outbox_relay.retention.",
+        "log full": "Resolve the cause in the column kept_by of outbox.slices.",
+        "archive fails": "Fix the error in outbox.stat_archive. The log grows until a retry succeeds.",
+        "subscription stalled": "Fix the cause that the detail names. The source's WAL grows meanwhile.",
+        "subscription mismatch": "Make the publication, the tables and the subscription's options agree.",
+        "subscription disabled": "Fix its error, if it has one, and enable the subscription.",
+    },
+}
+DESTINATION_KINDS = ("relay", "inbox", "pull", "webhook")
+FOR_WEBHOOK_STATE = {
+    "disabled": "It is disabled, because the receiver answered 410 or kept failing. Its events wait. Fix the receiver and resume.",
+    "failing": "Its requests fail, and are retried automatically. Fix the receiver and retry, or skip an event that it rejects.",
+    "paused": "It is paused, and its events wait until you resume it.",
+}
+# A problem of webhooks has one row for all of them, and only its detail names one.
+EXAMPLE_WEBHOOK = re.compile(r'such as "(.*)"\Z', re.DOTALL)
+
+
+def explain(problem: Row) -> Row:
+    """Adds `advice` and `subject`, and the `kind` and `name` of the destination if the problem has one."""
+    subject, text = next(((subject, texts[problem["problem"]]) for subject, texts in ADVICE.items() if problem["problem"] in texts),
+                         (None, "See the page Troubleshooting of the manual."))
+    name = problem["relay"]
+    if subject == "webhook" and (example := EXAMPLE_WEBHOOK.search(problem["detail"])):
+        name = example.group(1)
+    return problem | {"advice": text, "subject": subject, "kind": subject if subject in DESTINATION_KINDS else None, "name": name}

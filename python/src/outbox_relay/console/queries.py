@@ -1,0 +1,69 @@
+"""What the pages share to query the database of the current request."""
+
+from dataclasses import dataclass
+from urllib.parse import urlencode
+
+from flask import g, request
+
+from outbox_relay.console.database import Connection, Row
+
+PAGE_SIZE = 50
+MAX_PAGE = 1_000_000
+MAX_PAYLOAD = 100_000       # characters that a page shows
+
+# An empty kind or name matches all. Each statement is planned with its values, so the planner drops those conditions.
+OF_DESTINATION = "(%(kind)s = '' OR kind = %(kind)s) AND (%(name)s = '' OR name = %(name)s)"
+
+# It reads the catalogs, because looking up a name would fail without USAGE on the schema, or in an older version.
+PRIVILEGES = """
+    SELECT proname AS name FROM pg_proc
+     WHERE pronamespace = to_regnamespace('outbox') AND has_function_privilege(oid, 'EXECUTE')
+    UNION ALL
+    SELECT relname FROM pg_class
+     WHERE relnamespace = to_regnamespace('outbox') AND relkind IN ('p', 'v') AND has_table_privilege(oid, 'SELECT')"""
+
+
+@dataclass(frozen=True)
+class Page:
+    rows: list[Row]
+    number: int
+    has_next: bool
+
+    def link(self, number: int) -> str:
+        return link_with(page=number)
+
+
+def link_with(**changes: object) -> str:
+    """The current page with other values of some arguments."""
+    return "?" + urlencode({**request.args.to_dict(), **changes})
+
+
+def query(sql: str, **values: object) -> list[Row]:
+    connection: Connection = g.connection
+    return connection.execute(sql, values).fetchall()
+
+
+def paged(sql: str, **values: object) -> Page:
+    """One row more than fits tells whether there is a next page, which is cheaper than counting."""
+    number = min(max(request.args.get("page", 1, type=int), 1), MAX_PAGE)
+    rows = query(f"{sql} LIMIT %(limit)s OFFSET %(offset)s", limit=PAGE_SIZE + 1, offset=(number - 1) * PAGE_SIZE, **values)
+    return Page(rows[:PAGE_SIZE], number, len(rows) > PAGE_SIZE)
+
+
+def arguments(*names: str) -> dict[str, str]:
+    return {name: request.args.get(name, "") for name in names}
+
+
+def may_use(name: str) -> bool:
+    """Whether the role may call this function, or read this view, of the schema outbox. It decides only what a page offers."""
+    if "privileges" not in g:
+        g.privileges = {row["name"] for row in query(PRIVILEGES)}
+    return name in g.privileges
+
+
+def latest_requests(condition: str, **values: object) -> list[Row]:
+    """These need a grant of their own, without which the rest of a page is still useful."""
+    if not may_use("webhook_attempts"):
+        return []
+    return query("SELECT name, message_id, event_type, finished_at, duration, status, error, response FROM outbox.webhook_attempts"
+                 f" WHERE {condition} ORDER BY finished_at DESC LIMIT {PAGE_SIZE}", **values)
