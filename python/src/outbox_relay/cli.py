@@ -18,7 +18,7 @@ def port_number(text: str) -> int:
 def make_parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(prog="outbox-relay", description="Tools for the PostgreSQL extension outbox_relay.")
     commands = parser.add_subparsers(dest="command", required=True)
-    summary = "serve web pages on health, destinations, jobs and dead letters"
+    summary = "serve web pages to watch and repair destinations, and to look at events"
     console = commands.add_parser("console", help=summary, description=f"{summary.capitalize()}. Log in with a database role.")
     console.add_argument("database", help="a connection string without user and password, such as 'host=localhost dbname=app'")
     console.add_argument("--host", default="127.0.0.1", help="the address to listen on (default: %(default)s)")

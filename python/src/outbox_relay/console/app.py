@@ -12,16 +12,17 @@ from flask import Flask, Response, abort, render_template, request
 from flask_wtf.csrf import CSRFError, CSRFProtect
 from werkzeug.exceptions import HTTPException
 
-from outbox_relay.console import formats, login, pages
+from outbox_relay.console import actions, events, formats, login, pages
 from outbox_relay.console.database import STATEMENT_TIMEOUT, Database, Unreachable
+from outbox_relay.console.queries import may_use
 from outbox_relay.console.sessions import Sessions
 
 log = logging.getLogger(__name__)
 
 MAX_REQUEST_SIZE = 64 * 1024
-# No script runs at all. The only frame is the plot, which reloads itself.
-POLICY = ("default-src 'none'; style-src 'self'; img-src 'self'; frame-src 'self'; form-action 'self'; base-uri 'none';"
-          " frame-ancestors {ancestors}")
+# The only script is static/refresh.js. The only frame is the plot, which reloads itself.
+POLICY = ("default-src 'none'; script-src 'self'; connect-src 'self'; style-src 'self'; img-src 'self'; frame-src 'self';"
+          " form-action 'self'; base-uri 'none'; frame-ancestors {ancestors}")
 
 
 @dataclass(frozen=True)
@@ -64,7 +65,7 @@ def explain_database_error(error: psycopg.Error) -> tuple[str, int]:
     if isinstance(error, errors.InsufficientPrivilege):
         return render_template("forbidden.html", title="Your role lacks a privilege", message=message), 403
     if isinstance(error, (errors.InvalidSchemaName, errors.UndefinedTable, errors.UndefinedFunction)):
-        return error_page(503, "This database needs outbox_relay 1.2", message,
+        return error_page(503, "This database needs a newer outbox_relay", message,
                           "Run CREATE EXTENSION outbox_relay, or ALTER EXTENSION outbox_relay UPDATE.")
     if isinstance(error, (errors.QueryCanceled, errors.LockNotAvailable)):
         return error_page(504, "The database took too long", message,
@@ -89,7 +90,7 @@ def create_app(settings: Settings) -> Flask:
         MAX_CONTENT_LENGTH=MAX_REQUEST_SIZE)
     database = Database(settings.database)
     app.jinja_env.filters.update(formats.FILTERS)
-    app.jinja_env.globals.update(database_name=database.name)
+    app.jinja_env.globals.update(database_name=database.name, may_use=may_use)
 
     @app.before_request
     def check_host() -> None:
@@ -98,7 +99,8 @@ def create_app(settings: Settings) -> Flask:
 
     CSRFProtect(app)
     app.register_blueprint(login.make_blueprint(database, Sessions()))
-    app.register_blueprint(pages.blueprint)
+    for module in (pages, events, actions):
+        app.register_blueprint(module.blueprint)
     app.after_request(add_headers)
     app.register_error_handler(psycopg.Error, explain_database_error)
     app.register_error_handler(Unreachable, lambda error: error_page(503, "No connection", str(error)))

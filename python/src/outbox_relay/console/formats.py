@@ -1,10 +1,13 @@
-"""Template filters. They return plain text, which Jinja then escapes."""
+"""Template filters. Except for labelled(), they return plain text, which Jinja then escapes."""
 
 import json
 import re
 from collections.abc import Callable
 from datetime import datetime, timedelta
 from typing import Any
+from uuid import UUID
+
+from markupsafe import Markup, escape
 
 NOTHING = "–"
 TONES = {"good": {"ok", "active", "idle", "relaying", "processed", "done"},
@@ -12,10 +15,15 @@ TONES = {"good": {"ok", "active", "idle", "relaying", "processed", "done"},
          "quiet": {"unused", "left out", "cancelled", "gone", "unknown", "running"}}
 JSON_TOKEN = re.compile(r'''"(?:[^"\\]|\\.)*"|\{\s*\}|\[\s*\]|[][{},:]|[^][{},:"\s]+''')
 MAX_INDENT = 20
+IDENTIFYING_COLUMNS = ("kind", "name", "event_id", "message_id", "finished_at", "problem", "lane", "job_id", "target")
 
 
 def number(value: float | None) -> str:
     return NOTHING if value is None else f"{value:,.0f}"
+
+
+def counted(count: int, noun: str) -> str:
+    return f"{count:,} {noun}{'' if count == 1 else 's'}"
 
 
 def duration(value: timedelta | None) -> str:
@@ -60,5 +68,28 @@ def indented(payload: str) -> str:
     return "".join(pieces)
 
 
-FILTERS: dict[str, Callable[[Any], str]] = {
+def as_uuid(text: str) -> UUID | None:
+    try:
+        return UUID(text.strip())
+    except ValueError:
+        return None
+
+
+def row_key(row: object) -> str:
+    """What tells a row from the others when its page is refreshed."""
+    return " ".join(str(row[column]) for column in IDENTIFYING_COLUMNS if column in row) if isinstance(row, dict) else ""
+
+
+def labelled(cells: Markup, headings: list[str]) -> Markup:
+    """Gives each cell its heading, which a narrow screen shows beside it. Values are escaped, so they contain no tag."""
+    def label(cell: re.Match[str]) -> str:
+        is_empty = Markup(cell.group()).striptags() in ("", NOTHING)
+        return f'<td data-label="{escape(next(labels).lstrip("#"))}"{" data-empty" * is_empty}{cell.group(1)}'
+
+    labels = iter(headings)
+    return Markup(re.sub("<td(.*?</td>)", label, str(cells), flags=re.DOTALL))
+
+
+FILTERS: dict[str, Callable[..., Any]] = {
+    "counted": counted, "as_uuid": as_uuid, "row_key": row_key, "labelled": labelled,
     "number": number, "duration": duration, "moment": moment, "tone": tone, "identifier": identifier, "indented": indented}

@@ -11,6 +11,7 @@ from flask.typing import ResponseReturnValue
 
 from outbox_relay.console.database import Credentials, Database, Refused
 from outbox_relay.console.sessions import Sessions
+from outbox_relay.console.throttle import Throttle, TooManyFailures
 
 LOCAL_PATH = re.compile(r"/[a-z/-]*(\?[!-~]*)?")
 
@@ -22,6 +23,7 @@ def local_target(path: str) -> str:
 
 def make_blueprint(database: Database, sessions: Sessions) -> Blueprint:
     blueprint = Blueprint("login", __name__)
+    throttle = Throttle()
 
     def end_session() -> None:
         sessions.end(session.get("token", ""))
@@ -33,9 +35,13 @@ def make_blueprint(database: Database, sessions: Sessions) -> Blueprint:
             return render_template("login.html")
         credentials = Credentials(request.form["role"], request.form["password"])
         try:
+            attempt = throttle.begin(credentials.role, request.remote_addr or "")
             database.connect(credentials, read_only=True).close()
+        except TooManyFailures as refusal:
+            return render_template("login.html", refusal=refusal), 429, {"Retry-After": str(refusal.seconds)}
         except Refused as refusal:
             return render_template("login.html", refusal=refusal), 403
+        throttle.forgive(attempt)
         end_session()       # also replaces the CSRF token
         session["token"] = sessions.start(credentials)
         return redirect(local_target(request.args.get("next", "")), 303)
@@ -49,9 +55,9 @@ def make_blueprint(database: Database, sessions: Sessions) -> Blueprint:
     def connect() -> ResponseReturnValue | None:
         if request.endpoint in (None, "static") or request.blueprint == blueprint.name:
             return None
-        # The plot reloads itself, which must not keep an abandoned session alive.
-        is_plot = request.endpoint == "pages.plot"
-        if found := sessions.find(session.get("token", ""), is_activity=not is_plot):
+        # Pages and the plot reload themselves, which must not keep an abandoned session alive.
+        g.is_refresh = request.endpoint == "pages.plot" or "X-Refresh" in request.headers
+        if found := sessions.find(session.get("token", ""), is_activity=not g.is_refresh):
             g.role, g.history = found.credentials.role, found.history
             try:
                 g.connection = database.connect(found.credentials, read_only=request.method != "POST")
@@ -59,7 +65,7 @@ def make_blueprint(database: Database, sessions: Sessions) -> Blueprint:
             except Refused as refusal:
                 end_session()
                 flash(str(refusal), "warning")
-        if is_plot:
+        if g.is_refresh:
             abort(403, "Your session has ended. Reload the page to log in.")
         return redirect(url_for("login.log_in", next=request.full_path.rstrip("?") if request.method == "GET" else None), 303)
 

@@ -1,0 +1,129 @@
+"""What the buttons do. Each calls one function of the extension, which also decides whether the role may."""
+
+from typing import Any
+
+from flask import Blueprint, flash, g, redirect, render_template, request, url_for
+from flask.typing import ResponseReturnValue
+from psycopg.errors import ObjectNotInPrerequisiteState
+
+from outbox_relay.console.database import Connection
+from outbox_relay.console.formats import as_uuid, counted
+from outbox_relay.console.queries import OF_DESTINATION, query
+
+blueprint = Blueprint("actions", __name__)
+
+DRAIN_SECONDS = 5
+MAX_NOTICES = 2     # they travel in the cookie
+
+
+def call(function: str, **values: object) -> tuple[Any, list[str]]:
+    """Calls it for the form's destination, and commits. Returns its result, and its notices and warnings."""
+    notices: list[str] = []
+    connection: Connection = g.connection
+    connection.add_notice_handler(lambda notice: notices.append(f"{notice.message_primary}. {notice.message_hint or ''}"))
+    result = query(f"SELECT outbox.{function} AS result", kind=request.form["kind"], name=request.form["name"],
+                   reason=request.form.get("reason") or None, **values)[0]["result"]
+    connection.commit()
+    return result, notices
+
+
+def report(message: str, notices: list[str], has_effect: bool = True) -> None:
+    flash(message, "good" if has_effect else "warning")
+    for notice in notices[:MAX_NOTICES]:
+        flash(notice, "warning")
+
+
+def redirect_to(endpoint: str) -> ResponseReturnValue:
+    return redirect(url_for(endpoint, kind=request.form["kind"], name=request.form["name"]), 303)
+
+
+def selected_event() -> str | None:
+    """None means all dead letters. A missing field must never mean that."""
+    return None if request.form.get("all") == "yes" else request.form["event_id"]
+
+
+@blueprint.get("/pause")
+def confirm_pause() -> str:
+    return render_template("pause.html", kind=request.args["kind"], name=request.args["name"])
+
+
+@blueprint.post("/pause")
+def pause() -> ResponseReturnValue:
+    _, notices = call("pause_destination(%(kind)s, %(name)s, %(reason)s)")
+    report("Paused. Its events wait until you resume it.", notices)
+    return redirect_to("pages.destination")
+
+
+@blueprint.post("/resume")
+def resume() -> ResponseReturnValue:
+    _, notices = call("resume_destination(%(kind)s, %(name)s)")
+    report("Resumed.", notices)
+    return redirect_to("pages.destination")
+
+
+@blueprint.post("/retry")
+def retry() -> ResponseReturnValue:
+    count, notices = call("retry_now(%(kind)s, %(name)s)")
+    report("The pull reads its source now." if count is None else f"Retrying {counted(count, 'event')} now.", notices, count != 0)
+    return redirect_to("pages.destination")
+
+
+@blueprint.post("/ping")
+def ping() -> ResponseReturnValue:
+    _, notices = call("ping_webhook(%(name)s)")
+    report("Queued a test event of the type outbox.webhook.ping.", notices)
+    return redirect_to("pages.destination")
+
+
+@blueprint.post("/drain")
+def drain() -> ResponseReturnValue:
+    connection: Connection = g.connection
+    connection.rollback()
+    connection.autocommit = True        # the procedure commits while it waits
+    try:
+        connection.execute("CALL outbox.drain_destination(%s::pg_catalog.text, %s::pg_catalog.text, %s::pg_catalog.interval)",
+                           (request.form["kind"], request.form["name"], f"{DRAIN_SECONDS} seconds"))
+        flash("Drained. No earlier event is still on its way.", "good")
+    except ObjectNotInPrerequisiteState as error:
+        flash(f"Not drained: {error.diag.message_primary}. {error.diag.message_detail or ''}"[:1000], "warning")
+    return redirect_to("pages.destination")
+
+
+@blueprint.get("/skip")
+def confirm_skip() -> str:
+    return render_template("skip.html", kind=request.args["kind"], name=request.args["name"], event_id=request.args["event_id"])
+
+
+@blueprint.post("/skip")
+def skip() -> ResponseReturnValue:
+    is_skipped, notices = call("skip_event(%(kind)s, %(name)s, %(event_id)s, %(reason)s)", event_id=request.form["event_id"])
+    report("Skipped the event. It becomes a dead letter." if is_skipped else "Nothing was skipped.", notices, is_skipped)
+    return redirect_to("pages.destination")
+
+
+@blueprint.post("/resend")
+def resend() -> ResponseReturnValue:
+    event_id = selected_event()
+    count, notices = call("resend(%(kind)s, %(name)s, %(event_id)s)", event_id=event_id)
+    report(f"Resent {counted(count, 'dead letter')}.", notices, count > 0)
+    if event := as_uuid(event_id or ""):
+        return redirect(url_for("events.event", id=event), 303)
+    return redirect_to("pages.destination")
+
+
+@blueprint.get("/discard")
+def confirm_discard() -> str:
+    given = {"kind": request.args["kind"], "name": request.args["name"], "event_id": request.args.get("event_id")}
+    # The form carries this time, so that letters which die before it is submitted are kept. One letter needs no count.
+    (found,) = query(f"""SELECT count(*), now() AS seen_at FROM outbox.dead_letters
+                          WHERE {OF_DESTINATION} AND %(event_id)s::text IS NULL""", **given)
+    return render_template("discard.html", **given, **found)
+
+
+@blueprint.post("/discard")
+def discard() -> ResponseReturnValue:
+    count, notices = call("discard_dead(%(kind)s, %(name)s, %(event_id)s, %(reason)s,"
+                          " clock_timestamp() - %(seen_at)s::timestamptz)",
+                          event_id=selected_event(), seen_at=request.form.get("seen_at"))
+    report(f"Discarded {counted(count, 'dead letter')}.", notices, count > 0)
+    return redirect_to("pages.dead_letters")

@@ -1,0 +1,107 @@
+"""The pages on events: the latest ones, one event with its state at each destination, and the events of a row."""
+
+import re
+from datetime import timedelta
+from uuid import UUID
+
+from flask import Blueprint, abort, render_template, request
+
+from outbox_relay.console.changes import changes_in
+from outbox_relay.console.database import Row
+from outbox_relay.console.formats import as_uuid
+from outbox_relay.console.queries import MAX_PAYLOAD, PAGE_SIZE, arguments, latest_requests, link_with, may_use, paged, query
+
+blueprint = Blueprint("events", __name__)
+
+# The log has an index only on id, so a filter has to read events. This many keep a page well below a second.
+SEARCHED_EVENTS = 200_000
+MAX_ID = 2 ** 63 - 1
+MAX_LISTED_PAYLOAD = 20_000         # characters, above which the list shows no changes
+MAX_COMPARED_PAYLOAD = 2_000_000    # and above which the event's own page shows none
+TRACED_EVENTS = 10
+PERIODS = {"hour": timedelta(hours=1), "day": timedelta(days=1), "week": timedelta(days=7)}
+
+COLUMNS = "id, event_id, event_type, entity_type, entity_id, workspace_id, project_id, initiator_id, initiator_type, created_at"
+MATCHES = """
+    (%(type)s = '' OR event_type LIKE %(pattern)s) AND (%(entity)s = '' OR entity_type = %(entity)s)
+    AND (%(key)s = '' OR entity_id = %(key)s) AND (%(tenant)s = '' OR %(tenant)s IN (workspace_id, project_id))"""
+
+
+def id_argument(name: str, default: int) -> int:
+    return min(max(request.args.get(name, default, type=int), 0), MAX_ID)
+
+
+def like_pattern(pattern: str) -> str:
+    """As in the filter of a relay, a star matches any text."""
+    return re.sub(r"[%_\\]", r"\\\g<0>", pattern).replace("*", "%")
+
+
+def end_of_search(before: int) -> Row | None:
+    """The oldest event that one page searches. None: it searches all the rest."""
+    found = query("SELECT id, to_timestamp(id / 1e6) AS at FROM outbox.event WHERE id < %(before)s ORDER BY id DESC"
+                  " OFFSET %(offset)s LIMIT 1", before=before, offset=SEARCHED_EVENTS - 1)
+    return found[0] if found else None
+
+
+@blueprint.get("/events")
+def events() -> str:
+    given = {name: value.strip() for name, value in arguments("type", "entity", "key", "tenant").items()}
+    before = id_argument("before", MAX_ID)
+    end = end_of_search(before) if any(given.values()) else None
+    # The first condition on the size spares fetching a large payload.
+    rows = query(f"""
+        SELECT {COLUMNS}, CASE WHEN pg_column_size(payload) <= %(size)s AND length(payload::text) <= %(size)s
+                               THEN payload::text END AS payload
+          FROM (SELECT * FROM outbox.event WHERE id < %(before)s AND id >= %(oldest)s AND {MATCHES}
+                 ORDER BY id DESC LIMIT {PAGE_SIZE + 1}) AS e ORDER BY id DESC""",
+                 before=before, oldest=end["id"] if end else 0, pattern=like_pattern(given["type"]), size=MAX_LISTED_PAYLOAD,
+                 **given)
+    is_full = len(rows) > PAGE_SIZE
+    last = rows[PAGE_SIZE - 1] if is_full else end
+    return render_template("events.html", rows=[row | {"changes": changes_in(row["payload"])} for row in rows[:PAGE_SIZE]],
+                           newest=link_with(before="") if before < MAX_ID else None, older=last and link_with(before=last["id"]),
+                           searched_until=end["at"] if end and not is_full else None)
+
+
+def encoded_id(event_id: UUID) -> int:
+    """The id that a generated event_id is made from: milliseconds in its first 48 bits, and microseconds after the version."""
+    return (event_id.int >> 80) * 1000 + (event_id.int >> 64 & 0xFFF)
+
+
+def find_event(event_id: UUID) -> Row | None:
+    """An event_id that the application has supplied says nothing about the id, so only a recent one is found without it."""
+    def find(first: int, last: int) -> list[Row]:
+        return query(f"SELECT {COLUMNS}, headers::text, left(payload::text, {MAX_COMPARED_PAYLOAD}) AS payload FROM outbox.event"
+                     " WHERE id BETWEEN %(first)s AND %(last)s AND event_id = %(event_id)s LIMIT 1",
+                     first=first, last=last, event_id=event_id)
+
+    number = id_argument("number", encoded_id(event_id))
+    found = find(number, number) or find((end_of_search(MAX_ID) or {"id": 0})["id"], MAX_ID)
+    return found[0] if found else None
+
+
+@blueprint.get("/event")
+def event() -> str:
+    event_id = as_uuid(request.args["id"]) or abort(400, "An event ID is a UUID, such as 019b2b1c-7a3e-7f41-9d0c-2f6b8a51c3e7.")
+    logged = find_event(event_id) if may_use("event") else None
+    # A role that may see neither part gets the page that explains the grants.
+    traces = may_use("trace_event") or not may_use("event")
+    states = paged("SELECT * FROM outbox.trace_event(%(id)s)", id=event_id) if traces else None
+    return render_template("event.html", event_id=event_id, event=logged, changes=changes_in(logged["payload"]) if logged else [],
+                           max_payload=MAX_PAYLOAD, page=states, requests=latest_requests("message_id = %(id)s", id=event_id))
+
+
+@blueprint.get("/trace")
+def trace() -> str:
+    given = arguments("table", "entity", "key", "period")
+    # An OID, unlike a name, needs no privilege on the table's schema.
+    tables = {row["name"]: row["oid"]
+              for row in query("SELECT target::text AS name, target::oid AS oid FROM outbox.rules ORDER BY 1")}
+    page = None
+    if given["key"]:
+        if not given["entity"] and given["table"] not in tables:
+            abort(404, "That table is not tracked. Search by entity type instead.")
+        call = "trace_entity(%(entity)s" if given["entity"] else "trace_row(%(oid)s::oid"
+        page = paged(f"SELECT * FROM outbox.{call}, %(key)s, now() - %(age)s::interval, {TRACED_EVENTS})",
+                     oid=tables.get(given["table"]), age=PERIODS.get(given["period"]), **given)
+    return render_template("trace.html", tables=tables, periods=PERIODS, page=page, limit=TRACED_EVENTS)
