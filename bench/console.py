@@ -1,4 +1,4 @@
-"""How long the console's pages take with 100,000 dead letters and 10,000 webhooks."""
+"""How long the console's pages take with 1,000,000 events, 100,000 dead letters and 10,000 webhooks."""
 
 import re
 import time
@@ -19,7 +19,7 @@ PASSWORD = "bench"
 SETUP = [
     f"""CREATE EXTENSION outbox_relay; SELECT outbox.drop_relay('default');
         CREATE ROLE console LOGIN PASSWORD '{PASSWORD}' IN ROLE pg_monitor;
-        GRANT SELECT ON outbox.dead_letters, outbox.webhook_attempts TO console;
+        GRANT SELECT ON outbox.dead_letters, outbox.webhook_attempts, outbox.retries, outbox.event TO console;
         GRANT EXECUTE ON FUNCTION outbox.resend, outbox.trace_event, outbox.trace_row TO console;
         CREATE TABLE issues (id int PRIMARY KEY, workspace_id int, name text); SELECT outbox.track('issues')""",
     f"INSERT INTO issues SELECT -i, 0, '' FROM generate_series(1, {LOG - DEAD}) AS i",
@@ -66,7 +66,10 @@ def measure(client: Client, event_ids: list[str], rounds: int) -> None:
         "Dead letters, search": "/dead-letters?search=status+400",
         "One dead letter": f"/dead-letter?{urlencode(tenant)}&event_id={event_ids[0]}", "One event": f"/event?id={event_ids[0]}",
         "A row with 10 events": "/trace?table=public.issues&key=42",
-        f"A row that needs all {LOG:,} events read": "/trace?table=public.issues&key=0", "Jobs": "/jobs"}
+        f"A row that needs all {LOG:,} events read": "/trace?table=public.issues&key=0", "Jobs": "/jobs",
+        "One relay": "/destination?kind=relay&name=outbox.webhooks", "Tables": "/tables", "Events": "/events",
+        "Events of a tenant": "/events?tenant=42", "Events, a filter that matches nothing": "/events?type=*.deleted",
+        "An event that is not in the log": "/event?id=00000000-0000-4000-8000-000000000000"}
     times = {label: [client.time(path) for _ in range(rounds)] for label, path in pages.items()}
     times["Resend one, and show the event"] = [client.time("/resend", tenant | {"event_id": each}) for each in event_ids[:rounds]]
     print(f"The console with {DEAD:,} dead letters and {WEBHOOKS:,} webhooks\n\n| Page | Median | Slowest |\n|---|---:|---:|")

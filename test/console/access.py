@@ -13,7 +13,7 @@ from itsdangerous import URLSafeTimedSerializer
 
 from harness.handlers import emit
 from harness.receiver import create_webhook, wait_webhook
-from outbox_relay.console import Settings, create_app, database, login
+from outbox_relay.console import Settings, create_app, database, events, login
 
 
 class Client:
@@ -46,6 +46,15 @@ class Client:
         return self.open("/jobs") == 200 and self.path == "/jobs"
 
 
+def logged_in(pg, password):
+    """A client of a console in this process."""
+    app = create_app(Settings(f"host=127.0.0.1 port={pg.port} dbname=postgres"))
+    app.config["WTF_CSRF_ENABLED"] = False
+    client = app.test_client()
+    client.post("/login", data={"role": "oncall", "password": password})
+    return client
+
+
 def test_only_the_right_password_gets_in_whatever_the_process_knows(pg, start_console, password, tmp_path):
     passfile = tmp_path / "pgpass"
     passfile.write_text("*:*:*:*:" + password.replace("\\", "\\\\"), encoding="utf-8")
@@ -63,6 +72,44 @@ def test_only_the_right_password_gets_in_whatever_the_process_knows(pg, start_co
     assert cookie.has_nonstandard_attr("HttpOnly") and cookie.get_nonstandard_attr("SameSite") == "Lax"
     log = (tmp_path / "console.log").read_text(encoding="utf-8")
     assert "password authentication failed" in log and "horse" not in log and "a wrong one" not in log
+
+
+def test_failed_logins_are_limited_even_for_the_right_password_but_sessions_continue(pg, start_console, password):
+    url = start_console()
+    operator, other = Client(url), Client(url)
+    operator.log_in("oncall", password)
+    assert [other.log_in("oncall", "wrong") for _ in range(6)] == [403] * 5 + [429]
+    assert other.log_in("oncall", password) == 429 and "Try again in" in other.text and 0 < int(other.headers["Retry-After"]) <= 60
+    assert pg.log_text().count("password authentication failed") == 5
+    assert operator.is_logged_in() and other.log_in("guest", password) == 403 and other.path == "/"     # it lacks only grants
+
+
+def test_a_refresh_without_a_session_is_not_sent_to_the_login(pg, start_console, password):
+    client = Client(start_console())
+    assert client.open("/jobs", **{"X-Refresh": "1"}) == 403 and "session has ended" in client.text
+
+
+def test_a_filter_searches_a_limited_part_of_the_log_and_offers_the_next(pg, password, monkeypatch):
+    monkeypatch.setattr(events, "SEARCHED_EVENTS", 100)
+    pg.execute("SELECT outbox.emit('rare_%', '{}', event_id => '11111111-1111-4111-8111-111111111111');"
+               " SELECT outbox.emit('rarely', '{}')")
+    emit(pg, 250)
+    client = logged_in(pg, password)
+    pages = [client.get("/events?type=rare_%25").text]
+    while older := re.search(r'rel="next"[^>]* href="(.*?)"', pages[-1]):
+        pages.append(client.get("/events" + html.unescape(older.group(1))).text)
+    assert [("Searched back to" in page, page.count('href="/event?')) for page in pages] == [(True, 0), (True, 0), (False, 1)]
+    link = html.unescape(re.search(r'href="(/event\?.*?)"', pages[-1]).group(1))
+    assert "<h1>rare_%</h1>" in client.get(link).text
+
+
+def test_the_pages_also_serve_version_1_2(pg, receiver, password):
+    pg.execute("DROP EXTENSION outbox_relay CASCADE; CREATE EXTENSION outbox_relay VERSION '1.2';"
+               " GRANT SELECT ON outbox.event TO oncall")
+    create_webhook(pg, receiver, "a")
+    client = logged_in(pg, password)
+    assert {client.get(path).status_code for path in ("/", "/destination?kind=webhook&name=a", "/events", "/tables")} == {200}
+    assert "ALTER EXTENSION outbox_relay UPDATE" in client.post("/resume", data={"kind": "webhook", "name": "a"}).text
 
 
 def test_a_session_ends_with_a_logout_or_a_new_password_but_survives_an_outage(pg, start_console, password):
@@ -105,6 +152,10 @@ def test_an_action_needs_a_post_with_its_token_a_selection_and_the_privilege(pg,
         assert operator.post(action, kind="webhook", name="a", event_id="") == 400
         assert guest.post(action, **form) == 403 and "permission denied for function" in guest.text
         assert (stranger.post(action, **form), stranger.path) == (200, "/login")
+    for action in ("/pause", "/resume", "/retry", "/ping", "/skip"):
+        form_of_event = form | {"event_id": pg.value("SELECT event_id FROM outbox.dead_letters")}
+        assert operator.open(action, form_of_event) == 400 and "form has expired" in operator.text
+        assert guest.post(action, **form_of_event) == 403 and "permission denied for function" in guest.text
     assert guest.open("/dead-letters") == 403 and guest.open("/destination?kind=webhook&name=a") == 200
     assert pg.value("SELECT count(*) FROM outbox.dead_letters") == 1
 
@@ -123,7 +174,7 @@ def test_unknown_host_names_are_refused_and_every_response_has_the_policy(start_
     for path in ("/", "/plot", "/missing", "/static/console.css"):
         client.open(path)
         policy = client.headers["Content-Security-Policy"]
-        assert policy.startswith("default-src 'none'") and "script" not in policy and "unsafe" not in policy
+        assert policy.startswith("default-src 'none'") and "script-src 'self';" in policy and "unsafe" not in policy
         assert ("frame-ancestors 'none'" in policy) == (path != "/plot")
         assert (client.headers["Cache-Control"] == "no-store") == ("static" not in path)
 
@@ -137,7 +188,8 @@ def test_bad_addresses_and_an_older_extension_get_a_clear_page(pg, start_console
             "/trace?table=gone&key=1": (404, "not tracked"), "/trace?entity=thing&key=1": (200, "has no event"),
             "/destination?kind=relay&name=gone": (404, "no such destination"), "/dead-letter": (404, "no such dead letter"),
             "/dead-letters?search=%00": (400, "NUL"), "/dead-letters?page=" + "9" * 30: (200, "No dead letters"),
-            "/destinations?page=-1&search=%25": (200, "No destination")}.items():
+            "/destinations?page=-1&search=%25": (200, "No destination"), "/events?type=%5C&before=" + "9" * 30: (200, "No event"),
+            "/event?id=ffffffff-ffff-4fff-8fff-ffffffffffff": (200, "not found in the log")}.items():
         assert client.open(path) == status and text in client.text, path
     pg.execute("DROP EXTENSION outbox_relay CASCADE; CREATE EXTENSION outbox_relay VERSION '1.1'")
     assert client.open("/") == 503 and "ALTER EXTENSION outbox_relay UPDATE" in client.text

@@ -1,66 +1,11 @@
-"""The console in headless Chromium. With SCREENSHOTS set to a folder, the tests save their pages there."""
+"""Dead letters, traces, jobs and logins in headless Chromium."""
 
 import json
-import os
-from pathlib import Path
-
-import pytest
-from selenium.common.exceptions import WebDriverException
-from selenium.webdriver.common.by import By
 
 from harness import handlers
+from harness.browser import MARKUP
 from harness.receiver import create_webhook, wait_webhook
 from harness.waiting import wait_until
-
-MARKUP = "<img src=x onerror=alert(1)><script>document.title = 1</script><b id=injected>bold</b>"
-
-
-class Visitor:
-    def __init__(self, driver, url):
-        self.driver, self.url = driver, url
-
-    def find(self, selector):
-        return self.driver.find_elements(By.CSS_SELECTOR, selector)
-
-    def text(self, selector="main"):
-        return "\n".join(element.text for element in self.find(selector))
-
-    def fill(self, **fields):
-        for name, value in fields.items():
-            self.driver.find_element(By.NAME, name).send_keys(value)
-
-    def click(self, label):
-        """Follows the first link or button with that label, and waits for the next page."""
-        def has_loaded():
-            try:
-                return self.driver.execute_script("return !window.leaving && document.readyState == 'complete'")
-            except WebDriverException:      # between the pages
-                return False
-
-        self.driver.execute_script("window.leaving = true")
-        self.driver.find_element(By.XPATH, f"(//a | //button)[normalize-space() = '{label}']").click()
-        wait_until(has_loaded, 10, f"{label} leads to a page")
-
-    def log_in(self, role, password, path="/"):
-        self.driver.get(self.url + path)
-        self.fill(role=role, password=password)
-        self.click("Log in")
-
-    def rate(self):
-        """What the plot shows, once it has drawn a line."""
-        return self.driver.execute_script("const plot = frames[0].document;"
-                                          " return plot.querySelector('polyline') && plot.getElementById('rate').textContent")
-
-    def screenshot(self, name):
-        if folder := os.environ.get("SCREENSHOTS"):
-            self.driver.save_screenshot(str(Path(folder) / f"{name}.png"))
-
-
-@pytest.fixture
-def visitor(chromium, start_console):
-    yield Visitor(chromium, start_console())
-    chromium.get("about:blank")
-    assert [entry for entry in chromium.get_log("browser") if entry["source"] == "security"] == []
 
 
 def test_an_operator_finds_a_dead_delivery_resends_it_and_sees_it_delivered(pg, receiver, visitor, password):
@@ -79,15 +24,15 @@ def test_an_operator_finds_a_dead_delivery_resends_it_and_sees_it_delivered(pg, 
     visitor.click("issues.created")
     visitor.screenshot("dead-letter")
     assert json.loads(visitor.text("pre"))["payload"]["data"]["name"] == MARKUP
-    assert not visitor.find("#injected, script, main img")
+    assert visitor.shows_markup_as_text()
 
     receiver.answer = lambda request: 200
     visitor.click("Resend")
     assert visitor.text(".notice") == "Resent 1 dead letter."
-    wait_until(lambda: visitor.click("Refresh") or "acme issues.created 200 delivered" in " ".join(visitor.text().split()))
+    visitor.wait_for("acme issues.created 200 delivered")
     visitor.screenshot("event")
     assert [request.json["entity_id"] for request in receiver.accepted("/acme")] == ["42"]
-    assert MARKUP in visitor.text() and not visitor.find("#injected, script, main img")     # in the responses
+    assert visitor.shows_markup_as_text()
 
     visitor.click("Trace")
     visitor.fill(key="42")
@@ -153,7 +98,7 @@ def test_a_wrong_password_and_a_missing_privilege_are_explained(pg, visitor, pas
     visitor.screenshot("forbidden")
     assert "permission denied for schema outbox" in visitor.text()
     pg.execute(visitor.text("pre"))
-    for page in ("Overview", "Destinations", "Dead letters", "Jobs", "Trace"):
+    for page in ("Overview", "Destinations", "Events", "Dead letters", "Tables", "Jobs", "Trace"):
         visitor.click(page)
         assert visitor.driver.title.startswith(page)
     visitor.click("Log out")

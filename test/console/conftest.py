@@ -9,6 +9,7 @@ import pytest
 from selenium import webdriver
 from selenium.webdriver.chrome.service import Service
 
+from harness.browser import Visitor
 from harness.console import PACKAGE, running_console
 from harness.pages import blocks, section
 
@@ -56,3 +57,12 @@ def chromium(tmp_path_factory):
     # With the path of a driver, Selenium does not try to download one.
     with webdriver.Chrome(service=Service(shutil.which("chromedriver")), options=options) as driver:
         yield driver
+
+
+@pytest.fixture
+def visitor(chromium, start_console):
+    opened = Visitor(chromium, start_console())
+    opened.emulate(1280, "light")
+    yield opened
+    chromium.get("about:blank")
+    assert [entry for entry in chromium.get_log("browser") if entry["source"] in ("security", "javascript")] == []
