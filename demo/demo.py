@@ -10,6 +10,7 @@ import time
 from pathlib import Path
 
 import automations
+import live_console
 import story
 import webhook
 from harness import build, processes, tracker
@@ -27,7 +28,7 @@ BOLD, DIM, GREEN, PLAIN = ("\033[1m", "\033[2m", "\033[32m", "\033[0m") if sys.s
 
 BY_HAND = """
 {bold}Go on by hand{plain}
-  The same servers, kept until Ctrl-C, with every event printed as it arrives:
+  The same servers, kept until Ctrl-C, with a console in the browser and a webhook to repair there:
       bash demo/run --keep
   Your own server (as root; PG_CONFIG=... chooses another one than the first on the path):
       make -j$(nproc) && make install
@@ -48,7 +49,7 @@ KEPT = """
       SELECT id, event_type, entity_id, created_at FROM outbox.event ORDER BY id DESC LIMIT 5;
       SELECT relay, state, confirmed, backlog, delay_p50 FROM outbox.stats();
   The broker is {url}, exchange {exchange}.
-  Events as they arrive:
+  Your events, as they arrive:
 """
 
 
@@ -112,11 +113,13 @@ class Demo:
 
     def follow(self):
         psql = self.pg.bin / "psql"
-        print(KEPT.format(bold=BOLD, plain=PLAIN, psql=psql, pg_port=self.pg.port, url=self.broker.url(),
-                          exchange=EXCHANGE))
-        while True:
-            for message in self.consumer.messages(1.0):
-                print_event(message, time.strftime("%H:%M:%S"))
+        with live_console.running(self.pg, self.receiver, BOLD, PLAIN):
+            print(KEPT.format(bold=BOLD, plain=PLAIN, psql=psql, pg_port=self.pg.port, url=self.broker.url(),
+                              exchange=EXCHANGE))
+            while True:
+                for message in self.consumer.messages(1.0):
+                    if live_console.is_from_the_user(message.envelope):
+                        print_event(message, time.strftime("%H:%M:%S"))
 
     def end(self):
         for client in (self.consumer, self.celery, self.receiver):
@@ -143,6 +146,8 @@ def print_event(message, when):
 
 def what_changed(event):
     """One line for a reader: the name of what there is, or the columns that changed."""
+    if not isinstance(event["payload"], dict) or "previous_attributes" not in event["payload"]:     # from outbox.emit()
+        return short(event["payload"])
     data, previous = event["payload"]["data"], event["payload"]["previous_attributes"]
     noise = ("updated_at", "updated_by_id", "edited_at")
     changes = [f"{column}: {short(old)} -> {short(data[column])}" for column, old in previous.items()
@@ -164,7 +169,7 @@ def short(value):
 
 def main():
     arguments = argparse.ArgumentParser(description=__doc__)
-    arguments.add_argument("--keep", action="store_true", help="keep the servers running until Ctrl-C")
+    arguments.add_argument("--keep", action="store_true", help="keep the servers running until Ctrl-C, and start a console")
     keep = arguments.parse_args().keep
 
     def interrupt(*_):
