@@ -1,7 +1,12 @@
 """The SQL in the README, the tutorial and the delivery guides runs as shown."""
 
+import subprocess
+import sys
+from contextlib import contextmanager
+
 import pytest
 
+from harness import processes
 from harness.consumer import read_queue
 from harness.pages import DOCS, blocks
 from harness.receiver import create_webhook, wait_webhook
@@ -61,15 +66,39 @@ def test_the_readme_example_needs_no_broker_and_its_events_are_delivered_later(f
     assert receiver.wait(1)[0].json == messages[1].envelope
 
 
-def test_the_tutorial_delivers_without_a_broker_and_then_to_its_queues(fresh, broker):
-    pg = fresh
-    steps = examples("tutorial/getting-started.md")
-    assert run_sql(pg, "".join(steps[:3])) in ("issues.created", "report.finished")
-    assert pg.value("SELECT count(*) FROM received") == 2
-    pg.set(outbox_relay__amqp_url=broker.url())
-    run_sql(pg, "".join(steps[3:]))
-    assert {message.event_type for message in received(pg, broker, "events")} == {
-        "issues.created", "issues.deleted", "report.finished"}
+@contextmanager
+def example_receiver(port):
+    """Yields a function that returns its next line."""
+    script = DOCS.parent / "examples/consumers/webhook_receiver.py"
+    with subprocess.Popen(["timeout", "60", sys.executable, script, str(port)], stdout=subprocess.PIPE, text=True) as process:
+        try:
+            assert "Listening" in process.stdout.readline()
+            yield process.stdout.readline
+        finally:
+            process.terminate()
+
+
+def test_the_tutorial_recovers_a_webhook_and_then_delivers_to_its_queues(make_server, fresh, broker):
+    def run(*steps):
+        script = pg.directory / "examples.sql"
+        script.write_text("".join(steps).replace(":8000", f":{port}"), encoding="utf-8")
+        printed = pg.psql("-f", str(script))
+        assert "null" not in printed and max(map(len, printed.splitlines())) < 160, printed
+
+    pg, port = make_server().start(), processes.free_port()
+    track, create, change, grant, retry, *to_rabbitmq = examples("tutorial/getting-started.md")
+    with example_receiver(port) as next_line:
+        run(track, create)
+        assert [next_line()] == examples("tutorial/getting-started.md", "text")
+    run(change, grant)
+    wait_webhook(pg, "first", "state = 'failing' AND backlog = 2")
+    with example_receiver(port) as next_line:
+        run("SET ROLE operator;", retry)
+        assert "Safari 17" in next_line() and "works again" in next_line()
+        pg.set(outbox_relay__amqp_url=broker.url())
+        run(*to_rabbitmq)
+    assert [message.event_type for message in received(pg, broker, "events")] == [
+        "issues.created", *["issues.updated"] * 3, "issues.deleted"]
     pg.execute("SELECT outbox.emit('workitem.comment.deleted', '{}')")
     assert [message.event_type for message in received(pg, broker, "events.deletes", "%.deleted")] == [
         "issues.deleted", "workitem.comment.deleted"]
