@@ -1,5 +1,7 @@
 #include "relay/flow/pooled_message.hpp"
 
+#include <array>
+
 namespace outbox::relay {
 
 namespace {
