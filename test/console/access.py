@@ -13,7 +13,8 @@ from itsdangerous import URLSafeTimedSerializer
 
 from harness.handlers import emit
 from harness.receiver import create_webhook, wait_webhook
-from outbox_relay.console import Settings, create_app, database, events, login
+from harness.waiting import wait_until
+from outbox_relay.console import Settings, actions, create_app, database, events, login
 
 
 class Client:
@@ -46,9 +47,9 @@ class Client:
         return self.open("/jobs") == 200 and self.path == "/jobs"
 
 
-def logged_in(pg, password):
+def logged_in(pg, password, dbname="postgres"):
     """A client of a console in this process."""
-    app = create_app(Settings(f"host=127.0.0.1 port={pg.port} dbname=postgres"))
+    app = create_app(Settings(f"host=127.0.0.1 port={pg.port} dbname={dbname}"))
     app.config["WTF_CSRF_ENABLED"] = False
     client = app.test_client()
     client.post("/login", data={"role": "oncall", "password": password})
@@ -103,6 +104,33 @@ def test_a_filter_searches_a_limited_part_of_the_log_and_offers_the_next(pg, pas
     assert "<h1>rare_%</h1>" in client.get(link).text
 
 
+def test_a_webhook_that_waits_for_a_pause_says_so_and_stays_paused(pg, receiver, password):
+    create_webhook(pg, receiver, "a")
+    pg.execute("SELECT outbox.pause_destination('relay', 'outbox.webhooks')")
+    client = logged_in(pg, password)
+    wait_until(lambda: "outbox.webhooks</a> is paused" in client.get("/destination?kind=webhook&name=a").text)
+    pg.execute("SELECT outbox.pause_destination('webhook', 'a')")
+    assert "Nothing was changed" in client.post("/acknowledge", data={"kind": "webhook", "name": "a"}, follow_redirects=True).text
+    assert pg.value("SELECT state FROM outbox.webhooks") == "paused"
+
+
+def test_waiting_for_a_drain_ends_even_behind_a_lock(pg, receiver, password, monkeypatch):
+    monkeypatch.setattr(actions, "DRAIN_SECONDS", 0)
+    create_webhook(pg, receiver, "a")
+    client = logged_in(pg, password)
+    with pg.connect(autocommit=False) as holder:
+        holder.execute("LOCK outbox.webhook")
+        assert client.post("/drain", data={"kind": "webhook", "name": "a"}).status_code == 504
+
+
+def test_a_payload_that_is_not_utf8_does_not_fail_the_list(pg, password):
+    pg.execute("CREATE DATABASE bytes TEMPLATE template0 ENCODING 'SQL_ASCII' LOCALE 'C'")
+    pg.execute("""CREATE EXTENSION outbox_relay; GRANT SELECT ON outbox.event TO oncall;
+                  CREATE TABLE t (id int PRIMARY KEY, name text); INSERT INTO t VALUES (1, 'old'); SELECT outbox.track('t');
+                  UPDATE t SET name = 'caf' || chr(233)""", dbname="bytes")
+    assert "caf\ufffd" in logged_in(pg, password, "bytes").get("/events?tenant=&type=t.*").text
+
+
 def test_the_pages_also_serve_version_1_2(pg, receiver, password):
     pg.execute("DROP EXTENSION outbox_relay CASCADE; CREATE EXTENSION outbox_relay VERSION '1.2';"
                " GRANT SELECT ON outbox.event TO oncall")
@@ -123,6 +151,8 @@ def test_a_session_ends_with_a_logout_or_a_new_password_but_survives_an_outage(p
     client.log_in("oncall", password)
     pg.stop()
     assert client.open("/") == 503 and "does not accept connections" in client.text
+    newcomer = Client(client.url)
+    assert [newcomer.log_in("oncall", password) for _ in range(6)] == [503] * 6       # these are not failed logins
     pg.start()
     assert client.is_logged_in()
     pg.execute("ALTER ROLE oncall PASSWORD 'another'")

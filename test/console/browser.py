@@ -28,7 +28,7 @@ def test_an_operator_finds_a_dead_delivery_resends_it_and_sees_it_delivered(pg, 
 
     receiver.answer = lambda request: 200
     visitor.click("Resend")
-    assert visitor.text(".notice") == "Resent 1 dead letter."
+    assert visitor.text("[role=status]") == "Resent 1 dead letter."
     visitor.wait_for("acme issues.created 200 delivered")
     visitor.screenshot("event")
     assert [request.json["entity_id"] for request in receiver.accepted("/acme")] == ["42"]
@@ -71,7 +71,7 @@ def test_lists_are_paged_and_discarding_asks_first(pg, visitor, password):
     handlers.emit(pg, 1)        # dies while the question is open
     wait_until(lambda: pg.value("SELECT count(*) FROM outbox.dead_letters") == 60)
     visitor.click("Discard")
-    assert visitor.text(".notice") == "Discarded 59 dead letters." and len(visitor.find("td code")) == 1
+    assert visitor.text("[role=status]") == "Discarded 59 dead letters." and len(visitor.find("td code")) == 1
 
 
 def test_the_plot_and_the_jobs_follow_a_backfill(pg, receiver, visitor, password):

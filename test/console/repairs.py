@@ -62,7 +62,11 @@ def test_a_relay_is_paused_and_resumed_and_its_failing_event_skipped(pg, visitor
     handlers.emit(pg, 2, 3)
     visitor.log_in("oncall", password, "/destination?kind=relay&name=r")
     visitor.wait_for(MARKUP, "#retries")
+    visitor.wait_for("idle 3 parked", "h1")
     assert len(visitor.find("#retries tbody tr")) == 1 and visitor.shows_markup_as_text()
+    assert not visitor.find("h1 .good")
+    visitor.click("Wait until drained")
+    assert visitor.text("[role=status]") == "Not drained: it has 3 parked events."
     visitor.click("Pause…")
     visitor.fill(reason="a new handler")
     visitor.click("Pause")
@@ -93,6 +97,7 @@ def test_lost_events_come_first_and_are_never_green(pg, receiver, visitor, passw
     visitor.click("lossy")
     assert "1 event will never be delivered" in visitor.words(".notice.bad")
     visitor.click("Acknowledge the loss")
+    assert visitor.text("[role=status]") == "Acknowledged."
     visitor.click("Overview")
     visitor.wait_for("Health ok 1 lost", "h1")
     assert not visitor.find("h1 .good, tr[data-key='webhook lossy'] .good")

@@ -1,14 +1,15 @@
 """What the buttons do. Each calls one function of the extension, which also decides whether the role may."""
 
+from threading import Timer
 from typing import Any
 
 from flask import Blueprint, flash, g, redirect, render_template, request, url_for
 from flask.typing import ResponseReturnValue
 from psycopg.errors import ObjectNotInPrerequisiteState
 
-from outbox_relay.console.database import Connection
+from outbox_relay.console.database import PREPARE_TRANSACTION, Connection
 from outbox_relay.console.formats import as_uuid, counted
-from outbox_relay.console.queries import OF_DESTINATION, query
+from outbox_relay.console.queries import OF_DESTINATION, may_use, query
 
 blueprint = Blueprint("actions", __name__)
 
@@ -75,23 +76,56 @@ def ping() -> ResponseReturnValue:
     return redirect_to("pages.destination")
 
 
-@blueprint.post("/drain")
-def drain() -> ResponseReturnValue:
+@blueprint.post("/acknowledge")
+def acknowledge() -> ResponseReturnValue:
+    """Resuming clears a webhook's report of lost events. It must not also end a pause that the page did not show."""
+    done = query("SELECT outbox.resume_destination('webhook', name) FROM outbox.webhooks"
+                 " WHERE name = %(name)s AND state IN ('active', 'failing')", name=request.form["name"])
+    g.connection.commit()
+    report("Acknowledged." if done else "Nothing was changed, because the webhook is now paused or disabled.", [], bool(done))
+    return redirect_to("pages.destination")
+
+
+def wait_until_settled(kind: str, name: str) -> None:
+    """The procedure commits while it waits, so it cannot run in the request's transaction, or under that one's timeout."""
     connection: Connection = g.connection
     connection.rollback()
-    connection.autocommit = True        # the procedure commits while it waits
+    connection.autocommit = True
+    timeout = Timer(DRAIN_SECONDS + 2, connection.cancel)       # for a lock that keeps it from starting
+    timeout.start()
     try:
         connection.execute("CALL outbox.drain_destination(%s::pg_catalog.text, %s::pg_catalog.text, %s::pg_catalog.interval)",
-                           (request.form["kind"], request.form["name"], f"{DRAIN_SECONDS} seconds"))
-        flash("Drained. No earlier event is still on its way.", "good")
+                           (kind, name, f"{DRAIN_SECONDS} seconds"))
+    finally:
+        timeout.cancel()
+    connection.autocommit = False
+    connection.execute(PREPARE_TRANSACTION)
+
+
+@blueprint.post("/drain")
+def drain() -> ResponseReturnValue:
+    kind, name = request.form["kind"], request.form["name"]
+    try:
+        wait_until_settled(kind, name)
     except ObjectNotInPrerequisiteState as error:
         flash(f"Not drained: {error.diag.message_primary}. {error.diag.message_detail or ''}"[:1000], "warning")
+        return redirect_to("pages.destination")
+    # A relay also counts a parked event as settled.
+    parked = query("SELECT sum(parked) FROM outbox.stats() WHERE %(kind)s = 'relay' AND relay = %(name)s",
+                   kind=kind, name=name)[0]["sum"]
+    if parked:
+        flash(f"Not drained: it has {counted(parked, 'parked event')}.", "warning")
+    else:
+        flash("Drained. No earlier event is still on its way.", "good")
     return redirect_to("pages.destination")
 
 
 @blueprint.get("/skip")
 def confirm_skip() -> str:
-    return render_template("skip.html", kind=request.args["kind"], name=request.args["name"], event_id=request.args["event_id"])
+    given = {name: request.args[name] for name in ("kind", "name", "event_id")}
+    failures = query(f"SELECT event_type, error FROM outbox.retries WHERE {OF_DESTINATION} AND event_id = %(event_id)s LIMIT 1",
+                     **given) if may_use("retries") else []
+    return render_template("skip.html", failures=failures, **given)
 
 
 @blueprint.post("/skip")

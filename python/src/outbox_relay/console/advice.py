@@ -36,8 +36,8 @@ ADVICE: dict[str | None, dict[str, str]] = {
     },
     "webhook": {
         "webhook failures": "Fix the receiver. Then resume the webhook if it is disabled, and resend its dead letters.",
-        "webhook behind": "Fix the receiver and retry, or skip an event that blocks others. For a slow one, raise max_in_flight.",
-        "webhook backlog high": "After a bulk write, this ends by itself. Otherwise fix the receiver, or raise max_backlog.",
+        "webhook behind": "Resume it, fix the receiver, or skip an event that blocks others. If it is slow, raise max_in_flight.",
+        "webhook backlog high": "Resume it if it is paused, or fix the receiver. After a bulk write, this ends by itself.",
         "webhook events soon lost": "Fix the receiver and resume now, or raise max_backlog. The log's retention will drop events.",
         "webhooks restored": "Resume the webhooks if this database replaces the original. Drop them in a test copy.",
         "webhook overflow": "Events are lost. Fix the receiver, replay or backfill them, and then acknowledge the loss.",
@@ -70,6 +70,11 @@ FOR_WEBHOOK_STATE = {
 }
 # A problem of webhooks has one row for all of them, and only its detail names one.
 EXAMPLE_WEBHOOK = re.compile(r'such as "(.*)"\Z', re.DOTALL)
+
+
+def for_webhook(webhook: Row) -> str | None:
+    for_dead_letters = "It has dead letters. Fix their cause and resend them, or discard them."
+    return FOR_WEBHOOK_STATE.get(webhook["state"], for_dead_letters if webhook["dead"] else None)
 
 
 def explain(problem: Row) -> Row:

@@ -5,6 +5,8 @@ from dataclasses import dataclass, field
 from typing import Any
 
 import psycopg
+from psycopg.abc import Buffer
+from psycopg.adapt import Loader
 from psycopg.conninfo import conninfo_to_dict, make_conninfo
 from psycopg.rows import dict_row
 
@@ -32,6 +34,18 @@ class Unreachable(Exception):
 class Credentials:
     role: str
     password: str = field(repr=False)
+
+
+class LenientText(Loader):
+    def load(self, data: Buffer) -> str:
+        return bytes(data).decode(errors="replace")
+
+
+def accept_any_bytes(connection: Connection) -> None:
+    """Such a database can hold text that is not UTF-8, and one such value would fail a whole page."""
+    connection.execute("SET LOCAL client_encoding = 'SQL_ASCII'")
+    for text_type in ("text", "name"):
+        connection.adapters.register_loader(text_type, LenientText)
 
 
 class Database:
@@ -70,6 +84,8 @@ class Database:
                               " connections a password method in pg_hba.conf, such as scram-sha-256, instead of trust or peer.")
             connection.read_only = read_only
             connection.execute(PREPARE_TRANSACTION)
+            if connection.info.parameter_status("server_encoding") == "SQL_ASCII":
+                accept_any_bytes(connection)
         except BaseException:
             connection.close()
             raise

@@ -14,7 +14,7 @@ from outbox_relay.console.queries import MAX_PAYLOAD, PAGE_SIZE, arguments, late
 blueprint = Blueprint("events", __name__)
 
 # The log has an index only on id, so a filter has to read events. This many keep a page well below a second.
-SEARCHED_EVENTS = 200_000
+SEARCHED_EVENTS = 100_000
 MAX_ID = 2 ** 63 - 1
 MAX_LISTED_PAYLOAD = 20_000         # characters, above which the list shows no changes
 MAX_COMPARED_PAYLOAD = 2_000_000    # and above which the event's own page shows none
@@ -88,7 +88,8 @@ def event() -> str:
     traces = may_use("trace_event") or not may_use("event")
     states = paged("SELECT * FROM outbox.trace_event(%(id)s)", id=event_id) if traces else None
     return render_template("event.html", event_id=event_id, event=logged, changes=changes_in(logged["payload"]) if logged else [],
-                           max_payload=MAX_PAYLOAD, page=states, requests=latest_requests("message_id = %(id)s", id=event_id))
+                           max_payload=MAX_PAYLOAD, searched=SEARCHED_EVENTS, page=states,
+                           requests=latest_requests("message_id = %(id)s", id=event_id))
 
 
 @blueprint.get("/trace")

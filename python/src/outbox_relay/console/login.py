@@ -9,7 +9,7 @@ import re
 from flask import Blueprint, abort, flash, g, redirect, render_template, request, session, url_for
 from flask.typing import ResponseReturnValue
 
-from outbox_relay.console.database import Credentials, Database, Refused
+from outbox_relay.console.database import Credentials, Database, Refused, Unreachable
 from outbox_relay.console.sessions import Sessions
 from outbox_relay.console.throttle import Throttle, TooManyFailures
 
@@ -41,6 +41,9 @@ def make_blueprint(database: Database, sessions: Sessions) -> Blueprint:
             return render_template("login.html", refusal=refusal), 429, {"Retry-After": str(refusal.seconds)}
         except Refused as refusal:
             return render_template("login.html", refusal=refusal), 403
+        except Unreachable:
+            throttle.forgive(attempt)
+            raise
         throttle.forgive(attempt)
         end_session()       # also replaces the CSRF token
         session["token"] = sessions.start(credentials)

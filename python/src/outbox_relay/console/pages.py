@@ -15,18 +15,22 @@ MAX_RETRIES_SHOWN = 10
 WEBHOOK_RELAY = "outbox.webhooks"
 
 # A webhook reports a loss as a problem until it is resumed. Its count of lost events stays.
+# A relay or inbox whose events are parked is still "idle", so its state alone does not show that they fail.
 DESTINATIONS = """
     SELECT kind, name, state, detail, backlog, now() - oldest_pending AS waiting, dead, delivered,
-           coalesce(lost, 0) AS lost, coalesce(reports_loss, false) AS reports_loss
+           coalesce(lost, 0) AS lost, coalesce(reports_loss, false) AS reports_loss,
+           CASE kind WHEN 'inbox' THEN backlog ELSE coalesce(parked, 0) END AS parked
       FROM outbox.destinations
-      LEFT JOIN (SELECT 'webhook', name, dropped, dropped_at IS NOT NULL FROM outbox.webhooks
+      LEFT JOIN (SELECT 'webhook', name, dropped, dropped_at IS NOT NULL, 0 FROM outbox.webhooks
                  UNION ALL
-                 SELECT 'relay', relay, sum(discarded)::bigint, false FROM outbox.stats() GROUP BY relay
-                ) AS losses (kind, name, lost, reports_loss) USING (kind, name)"""
+                 SELECT 'relay', relay, sum(discarded)::bigint, false, sum(parked)::bigint FROM outbox.stats() GROUP BY relay
+                ) AS more (kind, name, lost, reports_loss, parked) USING (kind, name)"""
+# First what loses events, then what delivers nothing, then what delivers only some or late, and then what a user has chosen or
+# has yet to clean up. Late is what outbox.problems() calls late.
 WORST_FIRST = """
     ORDER BY reports_loss DESC,
-             CASE WHEN state IN ('disabled', 'failing') THEN 1
-                  WHEN state NOT IN ('paused', 'active', 'idle', 'relaying', 'unused') THEN 2
+             CASE WHEN state NOT IN ('paused', 'active', 'idle', 'relaying', 'throttled', 'unused') THEN 1
+                  WHEN state <> 'paused' AND (parked > 0 OR waiting > '5 minutes') THEN 2
                   WHEN state = 'paused' OR dead > 0 OR lost > 0 THEN 3 ELSE 4 END,
              state = 'disabled' DESC, backlog DESC NULLS LAST, dead DESC, kind, name"""
 PROBLEMS = "SELECT *, max(severity) OVER () AS worst FROM outbox.problems() ORDER BY severity DESC, problem, relay, lane"
@@ -51,8 +55,9 @@ def overview() -> str:
     worst = query(f"""
         SELECT *, count(*) OVER () AS total, sum(backlog) OVER () AS total_backlog, sum(dead) OVER () AS total_dead,
                max(waiting) OVER () AS longest_wait,
-               sum(lost * (kind = 'relay' AND name <> %(relay)s)::int) OVER ()
-               + greatest(sum(lost * (kind = 'webhook')::int) OVER (), sum(lost * (name = %(relay)s)::int) OVER ()) AS total_lost
+               coalesce(sum(lost) FILTER (WHERE kind = 'relay' AND name <> %(relay)s) OVER (), 0)
+               + greatest(sum(lost) FILTER (WHERE kind = 'webhook') OVER (),
+                          sum(lost) FILTER (WHERE kind = 'relay' AND name = %(relay)s) OVER (), 0) AS total_lost
           FROM ({DESTINATIONS}) AS d {WORST_FIRST} LIMIT 8""", relay=WEBHOOK_RELAY)
     totals = worst[0] if worst else {"total": 0, "total_backlog": 0, "total_dead": 0, "longest_wait": None, "total_lost": 0}
     return render_template("overview.html", status=status, page=problems, problems=[advice.explain(row) for row in problems.rows],
@@ -85,11 +90,13 @@ def destination() -> str:
     # outbox.problems() names only one webhook per problem, so a webhook's page goes by its state.
     problems = [row for row in map(advice.explain, [] if is_webhook else query(PROBLEMS))
                 if (row["kind"], row["name"]) == (given["kind"], given["name"])]
-    retries = query(f"SELECT * FROM outbox.retries WHERE {OF_DESTINATION} ORDER BY attempts DESC, event_id"
+    retries = query(f"SELECT * FROM outbox.retries WHERE {OF_DESTINATION} ORDER BY error IS NULL, attempts DESC, event_id"
                     f" LIMIT {MAX_RETRIES_SHOWN}", **given) if may_use("retries") else []
+    stalled_relay = query("SELECT 'relay' AS kind, relay AS name, state FROM outbox.stats() WHERE relay = %(relay)s"
+                          " AND state NOT IN ('idle', 'relaying')", relay=WEBHOOK_RELAY) if is_webhook else []
     return render_template("destination.html", destination=add_last_errors(found)[0], problems=problems, retries=retries,
                            requests=latest_requests("name = %(name)s", **given) if is_webhook else [],
-                           webhook_advice=advice.FOR_WEBHOOK_STATE.get(found[0]["state"]) if is_webhook else None)
+                           stalled_relay=stalled_relay, webhook_advice=advice.for_webhook(found[0]) if is_webhook else None)
 
 
 @blueprint.get("/tables")

@@ -71,6 +71,8 @@ async function refresh(live) {
  */
 async function keepFresh(live, toggle, warning) {
   toggle.closest("label")?.removeAttribute("hidden");
+  toggle.checked = !sessionStorage.getItem("frozen");
+  toggle.onchange = () => sessionStorage.setItem("frozen", toggle.checked ? "" : "yes");
   let updatedAt = new Date();
   for (let took = 0; ; ) {
     await new Promise((resolve) => setTimeout(resolve, Math.max(INTERVAL, REST_FACTOR * took)));
