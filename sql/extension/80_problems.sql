@@ -111,19 +111,25 @@ CREATE OR REPLACE FUNCTION outbox.webhook_problems(max_delay interval) RETURNS S
     SELECT CASE WHEN bool_or(p.failing) THEN 'failing' ELSE 'degraded' END, p.problem, NULL, NULL::smallint,
            format('%s of the webhooks in outbox.webhooks, such as "%s"', count(*), coalesce(min(w.name) FILTER (WHERE p.failing), min(w.name)))
       FROM outbox.webhooks AS w
-     CROSS JOIN LATERAL (VALUES
-           ('webhook failures', w.state = 'disabled' OR w.dead > 0 OR w.state = 'failing' AND w.since < clock_timestamp() - max_delay, false),
-           ('webhook behind', w.backlog > 0 AND outbox.has_pending_since(w.webhook_id, clock_timestamp() - max_delay),
-                              w.state <> 'paused' AND outbox.is_critical(w.options)),
-           ('webhook events soon lost', w.deferred > 0
-                                        AND (SELECT lowest_id FROM outbox.webhook_deferred AS d WHERE d.webhook_id = w.webhook_id ORDER BY page LIMIT 1)
-                                            <= CASE WHEN outbox.is_critical(w.options) AND w.state = 'active' THEN (SELECT of_limit FROM older_half)
-                                                    ELSE (SELECT greatest(of_retention, of_limit) FROM older_half) END,
-                                        outbox.is_critical(w.options)),
-           ('webhook backlog high', w.backlog > outbox.half_max_backlog(w.options), false),
+     -- VALUES would set up its subqueries again for each webhook, which takes most of the time.
+     CROSS JOIN LATERAL (
+           SELECT 'webhook failures', w.state = 'disabled' OR w.dead > 0 OR w.state = 'failing' AND w.since < clock_timestamp() - max_delay, false
+           UNION ALL
+           SELECT 'webhook behind', w.backlog > 0 AND outbox.has_pending_since(w.webhook_id, clock_timestamp() - max_delay),
+                  w.state <> 'paused' AND outbox.is_critical(w.options)
+           UNION ALL
+           SELECT 'webhook events soon lost',
+                  w.deferred > 0 AND (SELECT lowest_id FROM outbox.webhook_deferred AS d WHERE d.webhook_id = w.webhook_id ORDER BY page LIMIT 1)
+                                     <= CASE WHEN outbox.is_critical(w.options) AND w.state = 'active' THEN (SELECT of_limit FROM older_half)
+                                             ELSE (SELECT greatest(of_retention, of_limit) FROM older_half) END,
+                  outbox.is_critical(w.options)
+           UNION ALL
+           SELECT 'webhook backlog high', w.backlog > outbox.half_max_backlog(w.options), false
+           UNION ALL
            -- A webhook that no user has paused can only be paused because it comes from another database.
-           ('webhooks restored', w.state = 'paused' AND (SELECT paused_at IS NULL FROM outbox.webhook WHERE webhook_id = w.webhook_id), false),
-           ('webhook overflow', w.dropped_at IS NOT NULL, false)) AS p (problem, present, failing)
+           SELECT 'webhooks restored', w.state = 'paused' AND (SELECT paused_at IS NULL FROM outbox.webhook WHERE webhook_id = w.webhook_id), false
+           UNION ALL
+           SELECT 'webhook overflow', w.dropped_at IS NOT NULL, false) AS p (problem, present, failing)
      WHERE p.present AND NOT (p.problem = 'webhook behind' AND pg_is_in_recovery())
      GROUP BY p.problem
 $$;

@@ -17,10 +17,14 @@ WEBHOOK_RELAY = "outbox.webhooks"
 # A webhook reports a loss as a problem until it is resumed. Its count of lost events stays.
 # A relay or inbox whose events are parked is still "idle", so its state alone does not show that they fail.
 DESTINATIONS = """
-    SELECT kind, name, state, detail, backlog, now() - oldest_pending AS waiting, dead, delivered,
+    SELECT kind, name, state, detail, backlog, now() - oldest_pending AS waiting, dead, delivered, last_error,
            coalesce(lost, 0) AS lost, coalesce(reports_loss, false) AS reports_loss,
            CASE kind WHEN 'inbox' THEN backlog ELSE coalesce(parked, 0) END AS parked
-      FROM outbox.destinations
+      FROM (SELECT kind, name, state, detail, backlog, oldest_pending, dead, delivered, last_error
+              FROM outbox.destinations WHERE kind <> 'webhook'
+            UNION ALL
+            SELECT kind, name, state, detail, backlog, oldest_pending, dead, delivered, NULL
+              FROM outbox.destinations WHERE kind = 'webhook') AS destinations
       LEFT JOIN (SELECT 'webhook', name, dropped, dropped_at IS NOT NULL, 0 FROM outbox.webhooks
                  UNION ALL
                  SELECT 'relay', relay, sum(discarded)::bigint, false, sum(parked)::bigint FROM outbox.stats() GROUP BY relay
@@ -37,11 +41,10 @@ PROBLEMS = "SELECT *, max(severity) OVER () AS worst FROM outbox.problems() ORDE
 
 
 def add_last_errors(rows: list[Row]) -> list[Row]:
-    """This column is by far the slowest, so it is not part of the query that sorts all destinations."""
-    found = query("SELECT kind, name, last_error FROM outbox.destinations WHERE kind = ANY (%(kinds)s) AND name = ANY (%(names)s)",
-                  kinds=[row["kind"] for row in rows], names=[row["name"] for row in rows])
-    errors = {(row["kind"], row["name"]): row["last_error"] for row in found}
-    return [row | {"last_error": errors.get((row["kind"], row["name"]))} for row in rows]
+    """That of a webhook is by far the slowest column, so it is not part of the query that sorts all destinations."""
+    errors = {row["name"]: row for row in query("SELECT name, last_error FROM outbox.webhooks WHERE name = ANY (%(names)s)",
+                                                names=[row["name"] for row in rows if row["kind"] == "webhook"])}
+    return [row | errors.get(row["name"], {}) if row["kind"] == "webhook" else row for row in rows]
 
 
 @blueprint.get("/")
