@@ -135,7 +135,8 @@ def test_a_database_crash_loses_nothing_and_repeats_nothing_that_was_recorded(pg
 def test_shutdown_does_not_wait_for_a_frozen_broker(pg, destination, judge, note):
     start_draining(pg, destination)
     with destination.frozen():
-        wait_relay(pg, "in_flight > 50")
+        # A lane that waits for the reply to Redis's MULTI sends nothing more.
+        wait_relay(pg, "claimed > 50" if destination.protocol == "redis" else "in_flight > 50")
         started = time.monotonic()
         pg.stop(timeout=5)
         note(f"stopped in {time.monotonic() - started:.1f} s")

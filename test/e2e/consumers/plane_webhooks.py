@@ -95,6 +95,7 @@ def test_a_large_description_with_few_escapes_is_formatted_as_python_does(pg, pl
         assert plane("SELECT plane_json(%s)", json.dumps(value)).fetchone()[0] == json.dumps(value)
 
 
+@pytest.mark.deadline       # the transform must end within its timeout
 @pytest.mark.parametrize("text, is_whole", [("漢" * 600_000, True), ("漢" * 1_747_000, False), ("ж" * 2_621_000, False)],
                          ids=["1.8 MB", "5 MB", "5 MB that triple"])
 def test_a_description_of_up_to_five_megabytes_is_delivered_and_blocks_nothing(pg, plane, receiver, text, is_whole):
