@@ -90,6 +90,7 @@ def test_the_tutorial_recovers_a_webhook_and_then_delivers_to_its_queues(make_se
     with example_receiver(port) as next_line:
         run(track, create)
         assert [next_line()] == examples("tutorial/getting-started.md", "text")
+        wait_webhook(pg, "first", "delivered = 1")      # the receiver prints an event before it responds
     run(change, grant)
     wait_webhook(pg, "first", "state = 'failing' AND backlog = 2")
     with example_receiver(port) as next_line:
