@@ -1,18 +1,14 @@
 #include "base/json_text.hpp"
 
+#include "base/json_escape.hpp"
+
 #include <array>
 #include <chrono>
 #include <cstdio>
-#include <cstring>
 
 namespace outbox::relay {
 
 namespace {
-
-bool needs_escape(char c)
-{
-    return static_cast<unsigned char>(c) < 0x20 || c == '"' || c == '\\';
-}
 
 void append_escaped(std::string &json, char c)
 {
@@ -39,21 +35,6 @@ void append_escaped(std::string &json, char c)
     }
 }
 
-// Tests eight bytes at a time. Subtracting n from a byte below n sets its high bit.
-bool is_plain(std::string_view text)
-{
-    constexpr std::uint64_t ones = 0x0101010101010101;
-    const auto has_byte_below = [](std::uint64_t word, unsigned char limit) {
-        return ((word - ones * limit) & ~word & ones * 0x80) != 0;
-    };
-    for (std::uint64_t word = 0; text.size() >= sizeof word; text.remove_prefix(sizeof word)) {
-        std::memcpy(&word, text.data(), sizeof word);
-        if (has_byte_below(word, 0x20) || has_byte_below(word ^ ones * '"', 1) || has_byte_below(word ^ ones * '\\', 1))
-            return false;
-    }
-    return std::ranges::none_of(text, [](char c) { return needs_escape(c); });
-}
-
 // Exactly `width` decimal digits of a value that has no more.
 template <std::size_t width>
 void put_digits(TextWriter &writer, std::string_view before, std::int64_t value)
@@ -72,7 +53,7 @@ void append_json_string(std::string &json, std::string_view text)
     json += '"';
     std::size_t plain = 0; // start of what needs no escape
     for (std::size_t i = 0; i < text.size(); ++i) {
-        if (!needs_escape(text[i]))
+        if (!needs_json_escape(text[i]))
             continue;
         json.append(text, plain, i - plain);
         append_escaped(json, text[i]);
@@ -97,7 +78,7 @@ void put_json_string(TextWriter &json, std::optional<std::string_view> text)
 {
     if (!text)
         return json.put("null");
-    if (!is_plain(*text))
+    if (plain_json_prefix(*text) < text->size())
         return append_json_string(json.flush(), *text);
     json.put("\"");
     json.put(*text);

@@ -19,7 +19,9 @@ const LogIdentity log_identity{.id = "6ba7b810-9dad-41d1-80b4-00c04fd430c8", .ep
 
 transport::Message made_of(const EventView &event, const RelayOptions &options = {})
 {
-    return make_message(event, options, log_identity);
+    transport::Message message;
+    remake_message(message, event, options, log_identity);
+    return message;
 }
 
 std::int64_t created_at_header(const transport::Message &message)

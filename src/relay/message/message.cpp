@@ -141,13 +141,6 @@ void set_body(transport::Message &message, const EventView &event, const RelayOp
 
 } // namespace
 
-transport::Message make_message(const EventView &logged, const RelayOptions &options, const LogIdentity &log)
-{
-    transport::Message message;
-    remake_message(message, logged, options, log);
-    return message;
-}
-
 void remake_message(transport::Message &message, const EventView &logged, const RelayOptions &options,
                     const LogIdentity &log)
 {

@@ -10,9 +10,8 @@
 
 namespace outbox::relay {
 
+// Overwrites the message. That allocates nothing, if its previous event was similar and this one has no headers.
 // With a transform, the body is the transform's argument until set_transformed_body() replaces it.
-transport::Message make_message(const log::EventView &logged, const RelayOptions &options, const LogIdentity &log);
-// The same in a message that was used before. That allocates nothing, if its event was similar and has no headers.
 void remake_message(transport::Message &message, const log::EventView &logged, const RelayOptions &options,
                     const LogIdentity &log);
 void set_transformed_body(transport::Message &message, std::string result, const RelayOptions &options);
