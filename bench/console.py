@@ -79,8 +79,7 @@ def measure(client: Client, event_ids: list[str], rounds: int) -> None:
 
 
 def run(pg: Postgres, rounds: int) -> None:
-    rules = pg.data / "pg_hba.conf"
-    rules.write_text("host all console 127.0.0.1/32 scram-sha-256\n" + rules.read_text(encoding="utf-8"), encoding="utf-8")
+    pg.require_password("console")
     pg.set(outbox_relay__webhook_allowed_networks="127.0.0.1")      # also reloads the rules
     pg.execute(f"CREATE DATABASE {DATABASE}")
     for statement in SETUP:

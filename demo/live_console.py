@@ -8,8 +8,7 @@ from contextlib import closing, contextmanager
 from typing import Any
 
 from harness import tracker
-from harness.console import running_console
-from harness.pages import blocks, section
+from harness.console import create_operator, running_console
 from harness.postgres import Postgres
 from harness.receiver import Receiver, Request, create_webhook, wait_webhook
 from story import PLACE, TODO, WORKSPACE
@@ -34,18 +33,6 @@ TEXT = """
 def is_from_the_user(event: dict[str, Any]) -> bool:
     """False for the traffic, and for the extension's own events, such as that a webhook is disabled."""
     return event["initiator_type"] != INITIATOR and not event["event_type"].startswith("outbox.")
-
-
-def create_operator(pg: Postgres) -> str:
-    """The role of the manual. Returns its password."""
-    password = secrets.token_hex(6)
-    for page, heading in (("dead-letters", "An operator role"), ("console", "Roles")):
-        pg.execute(blocks(section(f"how-to/{page}.md", f"## {heading}"))[0][1])
-    pg.execute(f"ALTER ROLE {ROLE} PASSWORD '{password}'")
-    rules = pg.data / "pg_hba.conf"
-    rules.write_text(f"host all {ROLE} 127.0.0.1/32 scram-sha-256\n" + rules.read_text(encoding="utf-8"), encoding="utf-8")
-    pg.execute("SELECT pg_reload_conf()")
-    return password
 
 
 def break_a_webhook(pg: Postgres, receiver: Receiver) -> None:
@@ -78,7 +65,9 @@ def change_issues(pg: Postgres, receivers: list[Receiver], stop: threading.Event
 @contextmanager
 def running(pg: Postgres, healthy: Receiver, bold: str, plain: str) -> Iterator[None]:
     """Prints how to log in."""
-    password = create_operator(pg)
+    password = secrets.token_hex(6)
+    create_operator(pg, password)
+    pg.execute("SELECT pg_reload_conf()")
     with closing(Receiver()) as receiver, running_console(pg, "postgres", pg.directory / "console.log") as url:
         break_a_webhook(pg, receiver)
         stop = threading.Event()

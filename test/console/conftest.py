@@ -10,8 +10,7 @@ from selenium import webdriver
 from selenium.webdriver.chrome.service import Service
 
 from harness.browser import Visitor
-from harness.console import PACKAGE, running_console
-from harness.pages import blocks, section
+from harness.console import PACKAGE, create_operator, running_console
 
 sys.path.insert(0, str(PACKAGE))
 
@@ -26,11 +25,9 @@ def password():
 @pytest.fixture
 def pg(brokerless):
     """`oncall` has the grants of the manual, and `guest` has none. Both need the password, and other roles are trusted."""
-    for page, heading in (("dead-letters", "An operator role"), ("console", "Roles")):
-        brokerless.execute(blocks(section(f"how-to/{page}.md", f"## {heading}"))[0][1])
-    brokerless.execute(f"ALTER ROLE oncall PASSWORD $${PASSWORD}$$; CREATE ROLE guest LOGIN PASSWORD $${PASSWORD}$$")
-    rules = brokerless.data / "pg_hba.conf"
-    rules.write_text("host all oncall,guest 127.0.0.1/32 scram-sha-256\n" + rules.read_text(encoding="utf-8"), encoding="utf-8")
+    create_operator(brokerless, PASSWORD)
+    brokerless.execute(f"CREATE ROLE guest LOGIN PASSWORD $${PASSWORD}$$")
+    brokerless.require_password("guest")
     return brokerless.restart()
 
 

@@ -5,9 +5,18 @@ import sys
 from contextlib import contextmanager
 
 from harness import build, processes
+from harness.pages import blocks, section
 from harness.waiting import wait_until
 
 PACKAGE = build.SOURCE / "python" / "src"
+
+
+def create_operator(pg, password):
+    """The role `oncall`, with the grants of the manual. It needs the password from the next reload on."""
+    for page, heading in (("dead-letters", "An operator role"), ("console", "Roles")):
+        pg.execute(blocks(section(f"how-to/{page}.md", f"## {heading}"))[0][1])
+    pg.execute(f"ALTER ROLE oncall PASSWORD $${password}$$")
+    pg.require_password("oncall")
 
 
 @contextmanager

@@ -191,6 +191,11 @@ class Postgres:
         if self.running():
             self.process.send_signal(signal.SIGHUP)
 
+    def require_password(self, role: str) -> None:
+        """From the next start or reload on. All other roles are trusted."""
+        rules = self.data / "pg_hba.conf"
+        rules.write_text(f"host all {role} 127.0.0.1/32 scram-sha-256\n" + rules.read_text(encoding="utf-8"), encoding="utf-8")
+
     def _write_settings(self):
         own = {"port": str(self.port), "unix_socket_directories": str(self.directory)}
         lines = [f"{name} = '{value}'" for name, value in {**self.settings, **own}.items()]

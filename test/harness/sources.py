@@ -25,8 +25,7 @@ INSERT = """
 
 def open_source(server):
     """Starts it. The ordinary role `plane` may create tables, and needs a password."""
-    rules = server.data / "pg_hba.conf"
-    rules.write_text("host all plane 127.0.0.1/32 scram-sha-256\n" + rules.read_text(encoding="utf-8"), encoding="utf-8")
+    server.require_password("plane")
     server.start().execute(f"CREATE ROLE plane LOGIN PASSWORD '{PASSWORD}'; GRANT CREATE ON SCHEMA public TO plane")
     return server
 

@@ -17,8 +17,7 @@ def test_the_console_runs_from_the_wheel(brokerless, wheel, tmp_path):
     pg, python, port = brokerless, virtualenvs.python_with(EXTRA), processes.free_port()
     pip(python, "install", "--target", tmp_path / "packages", wheel)
     pg.execute("CREATE ROLE viewer LOGIN PASSWORD 'secret' IN ROLE pg_monitor")
-    rules = pg.data / "pg_hba.conf"
-    rules.write_text("host all viewer 127.0.0.1/32 scram-sha-256\n" + rules.read_text(encoding="utf-8"), encoding="utf-8")
+    pg.require_password("viewer")
     pg.restart()
     log = tmp_path / "log"
     with log.open("wb") as output:
