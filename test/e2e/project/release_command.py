@@ -1,0 +1,82 @@
+"""test/release remembers what has passed, and resumes. The scripts that it calls are replaced by stubs."""
+
+import os
+import shutil
+import subprocess
+
+import pytest
+
+from harness import build, processes
+from harness.waiting import wait_until
+
+# Records its call. The file NAME.fail makes it fail, and NAME.hang makes it wait.
+STUB = """#!/bin/bash
+[[ $1 != --list ]] || { printf '%s\\n' unit patroni regress pgtap; exit; }
+name=${1:-$(basename "$(dirname "$0")")}
+echo "$name" >> calls
+[[ ! -e $name.hang ]] || { echo $$ > pid.new; mv pid.new pid; exec sleep 60; }
+[[ ! -e $name.fail ]]
+"""
+PARTS = ["unit", "regress", "pgtap", "faults", "monitor", "fuzz", "image", "git", "readme", "bookworm", "trixie", "forky"]
+
+
+class Checkout:
+    def __init__(self, top):
+        self.top = top
+        for name in ("run", "faults/all", "fuzz/run", "new-user", "platforms"):
+            self.write(f"test/{name}", STUB)
+        self.write("bin/id", "#!/bin/sh\necho 0\n")
+        self.write("bin/git", "#!/bin/sh\necho abc1234\n")
+        shutil.copy(build.SOURCE / "test/release", top / "test")
+
+    def write(self, name, text):
+        (self.top / name).parent.mkdir(parents=True, exist_ok=True)
+        (self.top / name).write_text(text, encoding="utf-8")
+        (self.top / name).chmod(0o755)
+
+    def start(self, *arguments):
+        self.write("calls", "")
+        environment = {"PATH": f"{self.top}/bin:{os.defpath}", "RELEASE_DIR": str(self.top / "results")}
+        return subprocess.Popen(["bash", self.top / "test/release", *arguments], env=environment, text=True,
+                                stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
+
+    def run(self, *arguments):
+        """The exit status, and the parts that ran."""
+        process = self.start(*arguments)
+        self.output = process.communicate(timeout=60)[0]
+        return process.returncode, (self.top / "calls").read_text(encoding="utf-8").split()
+
+
+@pytest.fixture
+def checkout(tmp_path):
+    return Checkout(tmp_path)
+
+
+def test_only_the_failed_part_is_repeated(checkout):
+    checkout.write("regress.fail", "")
+    assert checkout.run() == (1, PARTS)
+    assert "| regress | FAILED |" in checkout.output and "11 of 12 parts have passed" in checkout.output
+    (checkout.top / "regress.fail").unlink()
+    assert checkout.run("--status") == (1, [])
+    assert checkout.run() == (0, ["regress"])
+    assert checkout.run("unit", "image") == (0, ["unit", "image"])
+    assert checkout.run("--restart") == (0, PARTS)
+    assert checkout.run("unit", "misspelled") == (2, [])
+
+
+def test_an_interruption_stops_the_running_part_and_the_next_call_starts_with_it(checkout):
+    checkout.write("pgtap.hang", "")
+    process = checkout.start()
+    wait_until((checkout.top / "pid").exists)
+    process.terminate()
+    process.communicate(timeout=30)
+    assert process.returncode == 130
+    wait_until(lambda: not processes.alive(int((checkout.top / "pid").read_text(encoding="ascii"))))
+    (checkout.top / "pgtap.hang").unlink()
+    assert checkout.run() == (0, PARTS[2:])
+
+
+def test_a_part_that_cannot_run_here_is_named_and_does_not_count_as_passed(checkout):
+    checkout.write("bin/id", "#!/bin/sh\necho 1000\n")
+    assert checkout.run() == (1, PARTS[:6])
+    assert "| image | not run: needs root |" in checkout.output
