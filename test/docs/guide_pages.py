@@ -38,7 +38,7 @@ def fresh(make_server, broker):
     yield server
     server.remove()
     broker.delete(queues=[queue + suffix for queue in QUEUES for suffix in ("", ".dlq")],
-                  exchanges=["outbox", "plane.event_stream", "search", "replay", *(f"{queue}.dlx" for queue in QUEUES)])
+                  exchanges=["outbox", "app.events", "search", "replay", *(f"{queue}.dlx" for queue in QUEUES)])
 
 
 @pytest.fixture
