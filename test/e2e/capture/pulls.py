@@ -76,12 +76,12 @@ def test_the_guide_runs(pg, source):
     as_owner(source, "CREATE TABLE issues (id int PRIMARY KEY, name text, secret text)")
     as_owner(source, (build.SOURCE / "examples/managed/capture.sql").read_text(encoding="utf-8"))
     as_owner(source, PLANE)
-    for heading, server in ("## Pull an outbox table", pg), ("## Capture changes at the source", None):
+    for heading in "## Connect the second server", "## Pull an outbox table", "## Capture changes at the source":
         for _, sql in blocks(section("how-to/managed.md", heading)):
             sql = sql.replace("'db.example.com', sslmode 'verify-full'", f"'127.0.0.1', port '{source.port}', sslmode 'disable'")
             sql = sql.replace("dbname 'app'", "dbname 'postgres'").replace("TO relay", "TO plane")
             sql = sql.replace("'relay', password '…'", f"'plane', password '{PASSWORD}'")
-            (server or (source if "TRIGGER" in sql else pg)).psql("-c", sql)
+            (source if "TRIGGER" in sql else pg).psql("-c", sql)
     insert(source, 1)
     source.execute("INSERT INTO issues VALUES (1, 'n', 's')")
     wait_until(lambda: sorted(row[0] for row in pg.execute("SELECT event_type FROM outbox.event")) == ["issues.created", "t"])
