@@ -74,6 +74,20 @@ def test_every_grant_is_still_dumped_after_an_update(install, release):
     assert len(before) > 50 and grants() == before
 
 
+def test_an_update_replaces_the_released_comment_of_the_extension_and_keeps_any_other(install):
+    def comment(pg):
+        return pg.value("SELECT obj_description(oid, 'pg_extension') FROM pg_extension WHERE extname = 'outbox_relay'")
+
+    def comment_after_update(before):
+        pg = install("1.2")
+        pg.execute(f"COMMENT ON EXTENSION outbox_relay IS '{before}'")
+        update(pg)
+        return comment(pg)
+
+    assert comment_after_update("transactional outbox: captures row changes and relays them to RabbitMQ") == comment(install())
+    assert comment_after_update("Ask the platform team") == "Ask the platform team"
+
+
 CONFIGURATION = {
     "1.0": """CREATE TABLE t (id int PRIMARY KEY); SELECT outbox.track('t'), outbox.create_relay('second', '{"lanes": 2}');
               SELECT outbox.archive_to('{"command": "cat"}');
