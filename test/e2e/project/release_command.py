@@ -9,11 +9,14 @@ import pytest
 from harness import build, processes
 from harness.waiting import wait_until
 
+pytestmark = pytest.mark.extended       # that part installs git
+
 # Records its call. The file NAME.fail makes it fail, and NAME.hang makes it wait.
 STUB = """#!/bin/bash
 [[ $1 != --list ]] || { printf '%s\\n' unit patroni regress pgtap; exit; }
 name=${1:-$(basename "$(dirname "$0")")}
 echo "$name" >> calls
+[[ -z $ROOTS || -e $name.fail ]] || { mkdir -p "$ROOTS/$name"; touch "$ROOTS/$name/package.deb"; }
 [[ ! -e $name.hang ]] || { echo $$ > pid.new; mv pid.new pid; exec sleep 60; }
 [[ ! -e $name.fail ]]
 """
@@ -26,8 +29,11 @@ class Checkout:
         for name in ("run", "faults/all", "fuzz/run", "new-user", "platforms"):
             self.write(f"test/{name}", STUB)
         self.write("bin/id", "#!/bin/sh\necho 0\n")
-        self.write("bin/git", "#!/bin/sh\necho abc1234\n")
+        self.write("src/lane.cpp", "")
+        self.write("docs/page.md", "")
         shutil.copy(build.SOURCE / "test/release", top / "test")
+        for command in "init -q", "add src docs test", "-c user.name=test -c user.email=test@localhost commit -qm test":
+            subprocess.run(["git", *command.split()], cwd=top, check=True)
 
     def write(self, name, text):
         (self.top / name).parent.mkdir(parents=True, exist_ok=True)
@@ -62,6 +68,24 @@ def test_only_the_failed_part_is_repeated(checkout):
     assert checkout.run("unit", "image") == (0, ["unit", "image"])
     assert checkout.run("--restart") == (0, PARTS)
     assert checkout.run("unit", "misspelled") == (2, [])
+
+
+def test_a_change_of_the_product_outdates_the_results_and_a_change_of_the_manual_does_not(checkout):
+    assert checkout.run() == (0, PARTS)
+    checkout.write("docs/page.md", "changed")
+    assert checkout.run() == (0, [])
+    checkout.write("src/lane.cpp", "changed")
+    assert checkout.run("--status") == (1, [])
+    assert "| unit | passed (outdated) |" in checkout.output
+    assert checkout.run() == (0, PARTS)
+
+
+def test_a_platform_waits_for_the_package_that_it_upgrades_from(checkout):
+    checkout.write("bookworm.fail", "")
+    assert checkout.run() == (1, PARTS[:-2])
+    assert "| trixie | not run: needs the package of bookworm |" in checkout.output
+    (checkout.top / "bookworm.fail").unlink()
+    assert checkout.run() == (0, PARTS[-3:])
 
 
 def test_an_interruption_stops_the_running_part_and_the_next_call_starts_with_it(checkout):
