@@ -18,10 +18,11 @@ TESTS_RAN = re.compile(r"\d passed\b.* in [\d.]+s|\[  PASSED  \] [1-9]|All \d+ t
 
 
 def write_row(page, release, cells):
-    """Replaces the release's row, or adds it at the table's end."""
+    """Replaces the release's row, or adds it at the end of the page's first table."""
     row = "| " + " | ".join([release, *cells]) + " |"
     lines = page.read_text(encoding="utf-8").splitlines()
-    table = [i for i, line in enumerate(lines) if line.startswith("|")]
+    first = next(i for i, line in enumerate(lines) if line.startswith("|"))
+    table = range(first, [*lines, ""].index("", first))
     old = [i for i in table if lines[i].startswith(f"| {release} |")]
     lines[old[0] if old else table[-1] + 1:old[0] + 1 if old else table[-1] + 1] = [row]
     page.write_text("\n".join(lines) + "\n", encoding="utf-8")

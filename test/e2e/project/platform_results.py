@@ -20,3 +20,10 @@ def test_the_row_has_the_result_of_the_whole_run(tmp_path, monkeypatch, output, 
     monkeypatch.setattr(platform_table, "PAGE", page)
     assert platform_table.main(log, "bookworm") == (result == "fail")
     assert page.read_text(encoding="utf-8").splitlines()[2:] == [f"| bookworm | {result} |"]
+
+
+def test_a_new_release_is_added_to_the_first_table(tmp_path):
+    page = tmp_path / "platforms.md"
+    page.write_text("| Debian |\n| bookworm |\n\n| Image |\n", encoding="utf-8")
+    platform_table.write_row(page, "trixie", [])
+    assert page.read_text(encoding="utf-8") == "| Debian |\n| bookworm |\n| trixie |\n\n| Image |\n"
