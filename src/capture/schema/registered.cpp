@@ -76,9 +76,10 @@ std::unique_ptr<Validator> compile(Jsonb *schema, bool is_registering)
         throw;
     } catch (const std::exception &error) {
         const std::string reason = error.what();
-        throw pg::Error(std::string("invalid schema: ") + pg::call([&] { return from_utf8(reason); }),
-                        ERRCODE_INVALID_PARAMETER_VALUE,
-                        "Use JSON Schema draft-07, 2019-09 or 2020-12. See docs/how-to/schemas.md for the limits.");
+        throw pg::Error(
+            std::string("invalid schema: ") + pg::call([&] { return from_utf8(reason); }),
+            ERRCODE_INVALID_PARAMETER_VALUE,
+            "Use JSON Schema draft-07, 2019-09 or 2020-12. See docs/reference/event-schemas.md for the limits.");
     }
 }
 

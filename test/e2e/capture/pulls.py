@@ -86,6 +86,7 @@ def test_the_guide_runs(pg, source):
     source.execute("INSERT INTO issues VALUES (1, 'n', 's')")
     wait_until(lambda: sorted(row[0] for row in pg.execute("SELECT event_type FROM outbox.event")) == ["issues.created", "t"])
     wait_until(lambda: source.value("SELECT count(*) FROM outbox_events") == 0)
+    pg.psql("-c", blocks(section("how-to/managed.md", "## Let the source sleep"))[0][1])
 
 
 def test_a_pull_takes_turns_with_a_handler_in_one_worker_slot(make_server, source):

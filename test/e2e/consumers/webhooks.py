@@ -218,6 +218,15 @@ def test_a_copy_sends_nothing_until_it_is_resumed(pg, receiver, copy):
     assert verified(secret, receiver.wait(2, "/a")) == [True, True]
 
 
+def test_the_guides_python_function_verifies_a_request(pg, receiver):
+    (code,) = [code for language, code in blocks((DOCS / "how-to/webhooks.md").read_text(encoding="utf-8")) if language == "python"]
+    exec(code, names := {})
+    secret = create_webhook(pg, receiver, "a")
+    pg.execute("SELECT outbox.ping_webhook('a')")
+    (request,) = receiver.wait(1)
+    assert [names["is_authentic"](secret, request.headers, body) for body in (request.body, request.body + b" ")] == [True, False]
+
+
 def test_the_examples_of_the_guide_run(pg, receiver):
     for language, code in blocks((DOCS / "how-to/webhooks.md").read_text(encoding="utf-8")):
         if language == "sql":
