@@ -35,7 +35,7 @@ def test_after_an_immediate_stop_under_asynchronous_commits_nothing_is_on_the_qu
         # Without the server's own WAL writer, stopped while it has nothing to write and so holds no lock, only the lane
         # flushes; with both frozen, commits are in memory only.
         frozen = [stage.pg.value("SELECT pid FROM pg_stat_activity WHERE backend_type = 'walwriter'"), stage.lane_pid()]
-        os.kill(frozen[0], signal.SIGSTOP)
+        stage.pg.freeze(frozen[0])
         writers = Writers(stage.pg, count=12, duration=60, seed=round)
         time.sleep(2.5)
         os.kill(frozen[1], signal.SIGSTOP)

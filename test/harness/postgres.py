@@ -4,7 +4,7 @@ import os
 import shutil
 import signal
 import subprocess
-from contextlib import nullcontext, suppress
+from contextlib import contextmanager, nullcontext, suppress
 from pathlib import Path
 
 import psycopg
@@ -258,6 +258,33 @@ class Postgres:
         rows = self.execute("SELECT pid FROM pg_stat_activity WHERE backend_type LIKE %s"
                             " AND (%s::text IS NULL OR datname = %s) ORDER BY pid", (backend_type, dbname, dbname))
         return [pid for (pid,) in rows]
+
+    def freeze(self, pid):
+        """kill -STOP of a background process while it sleeps outside a transaction. At any other moment it may hold a
+        lock, for which the test would wait forever."""
+        def is_asleep():
+            return self.execute("SELECT 1 FROM pg_stat_activity WHERE pid = %s AND xact_start IS NULL"
+                                " AND wait_event_type IN ('Activity', 'Extension')", (pid,))
+
+        def stopped_while_asleep():
+            if not is_asleep():
+                return False
+            os.kill(pid, signal.SIGSTOP)
+            wait_until(lambda: processes.state(pid) == "T", interval=0.001)
+            if is_asleep():
+                return True
+            os.kill(pid, signal.SIGCONT)
+            return False
+
+        wait_until(stopped_while_asleep, what=f"process {pid} sleeps", interval=0.01)
+
+    @contextmanager
+    def frozen(self, pid):
+        self.freeze(pid)
+        try:
+            yield
+        finally:
+            os.kill(pid, signal.SIGCONT)
 
     def kill(self, pid):
         """kill -9 of one process of this server: the postmaster ends all others and starts anew. Returns when the

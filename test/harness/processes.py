@@ -82,13 +82,18 @@ def free_port():
     raise RuntimeError("no free port found on 127.0.0.1")
 
 
-def alive(pid):
-    """True while the process runs; one that only waits to be reaped has ended."""
+def state(pid):
+    """The letter that ps shows, such as T for a stopped process. X: it is gone."""
     try:
         with open(f"/proc/{pid}/stat", encoding="utf-8", errors="replace") as stat:
-            return stat.read().rpartition(")")[2].split()[0] not in "ZX"
+            return stat.read().rpartition(")")[2].split()[0]
     except (FileNotFoundError, ProcessLookupError):
-        return False
+        return "X"
+
+
+def alive(pid):
+    """True while the process runs; one that only waits to be reaped has ended."""
+    return state(pid) not in "ZX"
 
 
 def children(pid):

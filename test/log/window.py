@@ -1,7 +1,5 @@
 """The window reader: every committed event once, in order per key, whatever the writers and the limits are."""
 
-import os
-import signal
 from collections import Counter, defaultdict
 
 import psycopg
@@ -168,16 +166,13 @@ def test_commits_are_on_disk_before_their_events_are_shown(log):
     (walwriter,) = log.pids("walwriter")
     with log.connect() as session:
         session.execute("SET synchronous_commit = off")
-        os.kill(walwriter, signal.SIGSTOP)
-        try:
+        with log.frozen(walwriter):
             session.execute(EMIT, (1, 10))
             commit = session.execute("SELECT pg_current_wal_insert_lsn()").fetchone()[0]
             unflushed = "SELECT pg_current_wal_flush_lsn() < %s::pg_lsn"
             assert session.execute(unflushed, (commit,)).fetchone()[0], "the test shows nothing: already on disk"
             _, _, events = read(session, BEGINNING)
             assert not session.execute(unflushed, (commit,)).fetchone()[0]
-        finally:
-            os.kill(walwriter, signal.SIGCONT)
     log.crash()
     log.start()
     assert log.value("SELECT count(*) FROM outbox.event") == len(events) == 10

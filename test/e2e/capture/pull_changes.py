@@ -5,7 +5,7 @@ import threading
 
 import pytest
 
-from harness import handlers, processes, sources
+from harness import handlers, sources
 from harness.pages import blocks, section
 from harness.sources import PLANE, adopt, as_owner, insert, payloads, pending, prepare, problems, wait_drained, wait_pull
 from harness.waiting import wait_until
@@ -123,8 +123,9 @@ def test_no_row_is_pulled_after_untrack_has_returned(pg, source):
             # The worker has read its rows, and is slow to learn that it should stop.
             with source.connect(autocommit=False) as blocker:
                 blocker.execute("LOCK outbox")
-                wait_until(lambda: source.execute("SELECT 1 FROM pg_locks WHERE NOT granted"))
-                with processes.frozen(worker):
+                wait_until(lambda: source.execute("SELECT 1 FROM pg_stat_activity WHERE wait_event_type = 'Lock'"
+                                                  " AND usename = 'plane'"), what="the worker waits, not only the writer")
+                with pg.frozen(worker):
                     blocker.commit()
                     pg.execute("SELECT outbox.untrack('remote.outbox')")
                     final = len(payloads(pg))

@@ -1,8 +1,5 @@
 """Tools that rewrite, reindex, empty or dump every table of a database, and tools that add partitions."""
 
-import os
-import signal
-
 import psycopg
 import pytest
 
@@ -67,12 +64,9 @@ def test_a_lane_that_waits_for_a_rewrite_of_the_log_misses_no_event(stage):
     stage.wait_settled()
     lane = stage.lane_pid()
     with stage.pg.connect(autocommit=False) as rewriting:
-        os.kill(lane, signal.SIGSTOP)
-        try:
+        with stage.pg.frozen(lane):
             stage.write(10)
             rewriting.execute("ALTER TABLE outbox.event_0 SET UNLOGGED; ALTER TABLE outbox.event_0 SET LOGGED")
-        finally:
-            os.kill(lane, signal.SIGCONT)
         wait_until(lambda: stage.pg.execute("SELECT 1 FROM pg_locks WHERE pid = %s AND NOT granted", (lane,)),
                    what="the lane waits to read")
     report = stage.report(timeout=30)

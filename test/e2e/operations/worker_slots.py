@@ -1,8 +1,6 @@
 """With too few worker slots, workers take turns. With enough, they all run."""
 
 import json
-import os
-import signal
 import time
 
 import pytest
@@ -283,12 +281,9 @@ def test_a_keeper_gets_the_spare_slot_if_no_lane_yields(stage):
     pg.set(outbox_relay__claim_timeout="2s")
     stage.write(1)
     lane = wait_until(lambda: stage.stats()["confirmed"] and stage.stats()["pid"])
-    os.kill(lane, signal.SIGSTOP)
-    try:
+    with pg.frozen(lane):
         pg.set()
         wait_until(lambda: "has been stalled since" in pg.log_text())
-    finally:
-        os.kill(lane, signal.SIGCONT)
 
 
 @DEFAULT

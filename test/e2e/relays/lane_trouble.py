@@ -82,14 +82,11 @@ def test_a_lane_that_stands_still_is_replaced_and_one_that_does_not_end_is_faili
     stage.write(1)
     stage.wait_settled()
     pid = stage.lane_pid()
-    os.kill(pid, signal.SIGSTOP)
-    try:
+    with stage.pg.frozen(pid):
         stage.write(5)
         stats = stage.wait_state("failing")
         assert stats["detail"].startswith("stands still since ") and str(pid) in stats["detail"]
         assert stage.pg.pids("outbox_relay lane") == [pid]
-    finally:
-        os.kill(pid, signal.SIGCONT)
     wait_until(lambda: stage.stats()["pid"] not in (None, pid), 20, "the lane is replaced")
     stage.wait_settled()
     report = stage.report()
