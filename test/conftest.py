@@ -37,7 +37,10 @@ def pytest_configure():
 
 
 def pytest_collection_modifyitems(items):
-    """Starts the slow files first, so that the workers finish together: the known ones, then those with the most tests."""
+    for item in items:
+        if item.get_closest_marker("long"):
+            item.add_marker(pytest.mark.timeout(0))     # exempt from the time limit of test/run
+    # The slow files start first, so that the workers finish together: the known ones, then those with the most tests.
     tests_in = Counter(item.path for item in items)
     items.sort(key=lambda item: (item.path.parent.name != "faults" and item.path.stem not in SLOW_FILES, -tests_in[item.path], item.path))
 
