@@ -98,8 +98,9 @@ def test_unchanged_toast_values_truncate_and_the_rules_role(servers):
 @pytest.mark.parametrize("via_root", [True, False])
 def test_partitions(servers, via_root):
     source, replica = servers
-    if int(replica.value("SHOW server_version_num")) >= 180000:
-        replica.provoked.append('resource was not closed: relation "logs_')     # 18.6 logs it for any AFTER trigger
+    # PostgreSQL 15.18 and 18.6 log this for any AFTER trigger. 15.20 has the fix, so a leak of ours shows there.
+    if via_root and not 150020 <= int(replica.value("SHOW server_version_num")) < 160000:
+        replica.provoked += ['relcache reference leak: relation "logs_', 'resource was not closed: relation "logs_']
     on_both(servers, """CREATE TABLE logs (id int, day int, note text, PRIMARY KEY (id, day)) PARTITION BY LIST (day);
                         CREATE TABLE logs_1 PARTITION OF logs FOR VALUES IN (1); SELECT outbox.track('logs')""")
     replicas.subscribe(source, replica, via_root=via_root)
