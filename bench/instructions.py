@@ -1,4 +1,4 @@
-"""A lane's instructions per event in this build and two releases. Unlike CPU time, they do not vary with the machine's load.
+"""A lane's instructions per event in this build and two releases. They vary less than CPU time does.
 
 Cachegrind counts a whole process. So each figure is the difference between two lanes, of which one gets twice the events.
 Webhooks are left out: their lane stores deliveries that take long, which under Cachegrind is all of them.
