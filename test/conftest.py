@@ -38,8 +38,9 @@ def pytest_configure():
 
 def pytest_collection_modifyitems(items):
     for item in items:
-        if item.get_closest_marker("long"):
-            item.add_marker(pytest.mark.timeout(0))     # exempt from the time limit of test/run
+        # A test that hangs fails, with its name and its stack. The fuzzers and the images have no fixed duration.
+        if not item.get_closest_marker("long") and item.path.parent.name not in ("fuzz", "image"):
+            item.add_marker(pytest.mark.timeout(20 * 60))
     # The slow files start first, so that the workers finish together: the known ones, then those with the most tests.
     tests_in = Counter(item.path for item in items)
     items.sort(key=lambda item: (item.path.parent.name != "faults" and item.path.stem not in SLOW_FILES, -tests_in[item.path], item.path))
