@@ -4,6 +4,7 @@ import os
 import shutil
 import signal
 import subprocess
+import threading
 from contextlib import contextmanager, nullcontext, suppress
 from pathlib import Path
 
@@ -271,7 +272,15 @@ class Postgres:
                 return False
             os.kill(pid, signal.SIGSTOP)
             wait_until(lambda: processes.state(pid) == "T", interval=0.001)
-            if is_asleep():
+            # If the process woke up in between and took a lock, the next query would wait for it forever.
+            rescue = threading.Timer(5, os.kill, (pid, signal.SIGCONT))
+            rescue.start()
+            try:
+                still_asleep = is_asleep()
+            finally:
+                rescue.cancel()
+                rescue.join()
+            if still_asleep and processes.state(pid) == "T":
                 return True
             os.kill(pid, signal.SIGCONT)
             return False
