@@ -23,7 +23,7 @@ from harness.postgres import Postgres
 from harness.waiting import wait_until
 from kafka_topic import Topic
 from latency import delays, percentiles
-from live import CLIENTS, reaped_cpu
+from live import CLIENTS
 
 BACKLOG, ROWS_PER_TRANSACTION = 100_000, 100
 FEW_KEYS = 10
@@ -89,7 +89,7 @@ class Trial:
         with pg.connect() as session, ThreadPoolExecutor(1) as pool:
             def counters() -> Figures:
                 assert pg.process is not None
-                application = reaped_cpu(pg.process.pid)
+                application = processes.reaped_cpu_seconds(pg.process.pid)
                 source = application + cpu_seconds(processes.children(pg.process.pid))
                 elsewhere = cpu_seconds(outside)
                 (wal,), = session.execute("SELECT pg_current_wal_insert_lsn() - '0/0'")

@@ -1,7 +1,6 @@
 """Single-row transactions with fsync on: what each method of methods.py costs per event, and how fast it delivers."""
 
 import math
-import os
 import subprocess
 import time
 from collections import defaultdict
@@ -51,17 +50,11 @@ def write(rig: Rig, sessions: Sessions, rate: int, count: int) -> None:
         list(pool.map(client, range(CLIENTS)))
 
 
-def reaped_cpu(pid: int) -> float:
-    """The CPU seconds of a process's children that have exited."""
-    fields = Path(f"/proc/{pid}/stat").read_text(encoding="ascii").rpartition(")")[2].split()
-    return (int(fields[13]) + int(fields[14])) / os.sysconf("SC_CLK_TCK")
-
-
 def counters(rig: Rig, sessions: Sessions, daemons: list[int], lanes: list[int]) -> list[float]:
     """The running totals behind the last five COLUMNS."""
     assert rig.pg.process is not None
     postmaster = rig.pg.process.pid
-    exited = reaped_cpu(postmaster)     # pgbench's backends
+    exited = processes.reaped_cpu_seconds(postmaster)     # pgbench's backends
     cpu = [exited + sum(map(time_on_cpu, [*processes.children(postmaster), *daemons])),
            exited + sum(time_on_cpu(session.info.backend_pid) for session in sessions),
            sum(map(time_on_cpu, lanes)) if lanes else math.nan]

@@ -94,12 +94,8 @@ def suspend_broker(stage, seconds=5):
 
 
 def suspend_lane(stage, seconds=5):
-    pid = stage.lane_pid()
-    os.kill(pid, signal.SIGSTOP)
-    try:
+    with processes.frozen(stage.lane_pid()):
         time.sleep(seconds)
-    finally:
-        os.kill(pid, signal.SIGCONT)
 
 
 def reclaim(stage):

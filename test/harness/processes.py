@@ -82,11 +82,16 @@ def free_port():
     raise RuntimeError("no free port found on 127.0.0.1")
 
 
+def _stat_fields(pid):
+    """The fields of /proc/PID/stat after the command's name, which can contain spaces."""
+    with open(f"/proc/{pid}/stat", encoding="utf-8", errors="replace") as stat:
+        return stat.read().rpartition(")")[2].split()
+
+
 def state(pid):
     """The letter that ps shows, such as T for a stopped process. X: it is gone."""
     try:
-        with open(f"/proc/{pid}/stat", encoding="utf-8", errors="replace") as stat:
-            return stat.read().rpartition(")")[2].split()[0]
+        return _stat_fields(pid)[0]
     except (FileNotFoundError, ProcessLookupError):
         return "X"
 
@@ -142,9 +147,12 @@ def frozen(*pids):
 
 def cpu_seconds(pid):
     """User and system time the process has used."""
-    with open(f"/proc/{pid}/stat", encoding="utf-8", errors="replace") as stat:
-        fields = stat.read().rpartition(")")[2].split()
-    return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
+    return sum(map(int, _stat_fields(pid)[11:13])) / os.sysconf("SC_CLK_TCK")
+
+
+def reaped_cpu_seconds(pid):
+    """User and system time of the process's children that have exited."""
+    return sum(map(int, _stat_fields(pid)[13:15])) / os.sysconf("SC_CLK_TCK")
 
 
 def anonymous_memory(pid):
