@@ -14,6 +14,7 @@
 #include "pg/postgres.hpp"
 
 extern "C" {
+#include "nodes/parsenodes.h"
 #include "nodes/plannodes.h"
 }
 
