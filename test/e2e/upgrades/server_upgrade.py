@@ -63,12 +63,22 @@ def leave_work(stage):
     stage.write(300)
 
 
+def remove_unknown_column_option(old, new):
+    """PostgreSQL 17.12 gives every column the option pg_attver. 18.6 does not know it, and so cannot restore any table."""
+    if b"pg_attver" not in (new.bin / "postgres").read_bytes():
+        old.execute("""UPDATE pg_attribute
+                          SET attoptions = (SELECT array_agg(o) FROM unnest(attoptions) AS o WHERE o NOT LIKE 'pg_attver=%')
+                        WHERE attoptions IS NOT NULL""")
+
+
 def test_pg_upgrade_keeps_relays_positions_parked_events_and_rules_and_what_was_left_is_sent_once(stage, make_server):
     leave_work(stage)
     old, before = stage.pg, state(stage.pg)
     assert all(int(xid) >> 32 == EPOCH for _, xid, _ in before[-1])
+    new = make_server()
+    remove_unknown_column_option(old, new)
     old.stop()
-    stage.pg = make_server().upgrade(old).start()
+    stage.pg = new.upgrade(old).start()
     assert state(stage.pg) == before
 
     stage.broker.declare(stage.queue)
