@@ -105,7 +105,7 @@ def subscription_not_captured(stage):
     publisher = stage.make_server(wal_level="logical").start()
     publisher.execute(table + "CREATE PUBLICATION p FOR TABLE t")
     stage.pg.execute(table + "SELECT outbox.track('t')")
-    stage.pg.execute(f"CREATE SUBSCRIPTION s CONNECTION '{publisher.dsn()}' PUBLICATION p WITH (streaming = on)")
+    stage.pg.execute(f"CREATE SUBSCRIPTION s CONNECTION '{publisher.dsn()}' PUBLICATION p")
     wait_until(lambda: stage.pg.value("SELECT srsubstate = 'r' FROM pg_subscription_rel"))
     yield
 
