@@ -38,8 +38,8 @@ def pytest_configure():
 
 def pytest_collection_modifyitems(items):
     for item in items:
-        # A test that hangs fails, with its name and its stack. The fuzzers and the images have no fixed duration.
-        if not item.get_closest_marker("long") and item.path.parent.name not in ("fuzz", "image"):
+        # A test that hangs fails, with its name and its stack.
+        if not item.get_closest_marker("long") and not item.get_closest_marker("timeout"):
             item.add_marker(pytest.mark.timeout(20 * 60))
     # The slow files start first, so that the workers finish together: the known ones, then those with the most tests.
     tests_in = Counter(item.path for item in items)

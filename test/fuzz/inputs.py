@@ -4,10 +4,13 @@ import gzip
 import json
 
 import psycopg
+import pytest
 
 from harness import processes
 
 from fuzzing import expected, mutate
+
+pytestmark = pytest.mark.timeout(0)     # FUZZ_SECONDS decides the duration
 
 ENVELOPE = {"event_id": "1", "event_type": "t", "entity_type": "e", "entity_id": "7", "payload": {"a": [1, 2.5, "é"]}}
 BODIES = [ENVELOPE, [ENVELOPE, ENVELOPE], [[ENVELOPE], {}, {}], {"order": {"id": 1}},

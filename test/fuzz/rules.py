@@ -15,6 +15,8 @@ from harness.build import SOURCE
 
 from fuzzing import expected, mutate
 
+pytestmark = pytest.mark.timeout(0)     # FUZZ_SECONDS decides the duration
+
 TABLE = """
     CREATE TABLE sample (id bigint PRIMARY KEY, "an ""odd"" name" text, amount numeric, workspace_id uuid, project_id uuid,
                          initiator_id text, many int[], deleted_at timestamptz, "Ünïcode" jsonb, gone int);

@@ -1,10 +1,13 @@
 """Random and mutated values of all types, through the capture of a sanitized server, compared with to_json."""
 
 import psycopg
+import pytest
 
 from harness import session_settings, typed_table
 
 from fuzzing import mutate
+
+pytestmark = pytest.mark.timeout(0)     # FUZZ_SECONDS decides the duration
 
 ROUND = 40      # rows of one type before the next one's turn
 

@@ -11,6 +11,8 @@ import yaml
 from harness import build, processes
 from harness.waiting import wait_until
 
+pytestmark = pytest.mark.timeout(0)     # the first test on each Debian release also builds the images
+
 CONTAINER = build.SOURCE / "container"
 SERVICES = yaml.safe_load((CONTAINER / "compose.yaml").read_text(encoding="utf-8"))["services"]
 LIBRARIES = {"outbox_relay.so", *(f"outbox_relay_{path.name.removesuffix('_module.cpp')}.so"
