@@ -5,7 +5,7 @@ import shutil
 import signal
 import subprocess
 import threading
-from contextlib import contextmanager, nullcontext, suppress
+from contextlib import nullcontext, suppress
 from pathlib import Path
 
 import psycopg
@@ -242,6 +242,9 @@ class Postgres:
     def value(self, sql, parameters=None, dbname="postgres"):
         return self.execute(sql, parameters, dbname)[0][0]
 
+    def version_number(self):
+        return int(self.value("SHOW server_version_num"))
+
     def psql(self, *arguments, dbname="postgres", timeout=120, check=True):
         """Output of psql, which stops at the first error."""
         self._kept.close()
@@ -260,40 +263,38 @@ class Postgres:
                             " AND (%s::text IS NULL OR datname = %s) ORDER BY pid", (backend_type, dbname, dbname))
         return [pid for (pid,) in rows]
 
+    def _is_asleep(self, pid):
+        return bool(self.execute("SELECT 1 FROM pg_stat_activity WHERE pid = %s AND xact_start IS NULL"
+                                 " AND wait_event_type IN ('Activity', 'Extension')", (pid,)))
+
+    def _has_stopped_asleep(self, pid):
+        """A process that stopped while it held a lock would block the query forever, so a timer resumes it."""
+        rescue = threading.Timer(5, os.kill, (pid, signal.SIGCONT))
+        rescue.start()
+        try:
+            is_asleep = self._is_asleep(pid)
+        finally:
+            rescue.cancel()
+            rescue.join()
+        return is_asleep and processes.state(pid) == "T"
+
     def freeze(self, pid):
         """kill -STOP of a background process while it sleeps outside a transaction. At any other moment it may hold a
         lock, for which the test would wait forever."""
-        def is_asleep():
-            return self.execute("SELECT 1 FROM pg_stat_activity WHERE pid = %s AND xact_start IS NULL"
-                                " AND wait_event_type IN ('Activity', 'Extension')", (pid,))
-
         def stopped_while_asleep():
-            if not is_asleep():
+            if not self._is_asleep(pid):
                 return False
             os.kill(pid, signal.SIGSTOP)
             wait_until(lambda: processes.state(pid) == "T", interval=0.001)
-            # If the process woke up in between and took a lock, the next query would wait for it forever.
-            rescue = threading.Timer(5, os.kill, (pid, signal.SIGCONT))
-            rescue.start()
-            try:
-                still_asleep = is_asleep()
-            finally:
-                rescue.cancel()
-                rescue.join()
-            if still_asleep and processes.state(pid) == "T":
+            if self._has_stopped_asleep(pid):
                 return True
             os.kill(pid, signal.SIGCONT)
             return False
 
         wait_until(stopped_while_asleep, what=f"process {pid} sleeps", interval=0.01)
 
-    @contextmanager
     def frozen(self, pid):
-        self.freeze(pid)
-        try:
-            yield
-        finally:
-            os.kill(pid, signal.SIGCONT)
+        return processes.frozen(pid, stop=self.freeze)
 
     def kill(self, pid):
         """kill -9 of one process of this server: the postmaster ends all others and starts anew. Returns when the

@@ -134,10 +134,10 @@ def end(process, sig=signal.SIGTERM, timeout=30):
 
 
 @contextmanager
-def frozen(*pids):
+def frozen(*pids, stop=lambda pid: os.kill(pid, signal.SIGSTOP)):
     """kill -STOP: the processes keep their connections, but answer nothing."""
     for pid in pids:
-        os.kill(pid, signal.SIGSTOP)
+        stop(pid)
     try:
         yield
     finally:

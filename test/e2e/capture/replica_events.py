@@ -73,7 +73,7 @@ def test_streamed_and_prepared_transactions_make_events_only_if_they_commit(serv
 @pytest.mark.parametrize("option, since", [("two_phase = true", 150000), ("streaming = parallel", 160000)])
 def test_a_subscription_that_applies_open_transactions_is_refused(servers, option, since):
     source, replica = servers
-    if int(replica.value("SHOW server_version_num")) < since:
+    if replica.version_number() < since:
         pytest.skip("this server has no such option")
     on_both(servers, ISSUES)
     source.execute("CREATE PUBLICATION p FOR TABLE issues")
@@ -99,7 +99,7 @@ def test_unchanged_toast_values_truncate_and_the_rules_role(servers):
 def test_partitions(servers, via_root):
     source, replica = servers
     # PostgreSQL 15.18 and 18.6 log this for any AFTER trigger. 15.20 has the fix, so a leak of ours shows there.
-    if via_root and not 150020 <= int(replica.value("SHOW server_version_num")) < 160000:
+    if via_root and not 150020 <= replica.version_number() < 160000:
         replica.provoked += ['relcache reference leak: relation "logs_', 'resource was not closed: relation "logs_']
     on_both(servers, """CREATE TABLE logs (id int, day int, note text, PRIMARY KEY (id, day)) PARTITION BY LIST (day);
                         CREATE TABLE logs_1 PARTITION OF logs FOR VALUES IN (1); SELECT outbox.track('logs')""")

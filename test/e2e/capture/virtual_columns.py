@@ -6,7 +6,7 @@ import pytest
 
 @pytest.fixture
 def priced(stage):
-    if int(stage.pg.value("SHOW server_version_num")) < 180000:
+    if stage.pg.version_number() < 180000:
         pytest.skip("this server has none")
     stage.pg.execute("CREATE TABLE priced (id int PRIMARY KEY, a int, b int, total int GENERATED ALWAYS AS (a * b) VIRTUAL)")
     return stage.pg

@@ -160,7 +160,7 @@ def test_a_sql_function_whose_table_was_altered_in_between_raises_an_error(pg):
                             ALTER TABLE coded ENABLE ROW LEVEL SECURITY""")
     roles.run(pg, "bob", WRAPPER.format(body="AS $$SELECT count(*) FROM coded WHERE code <> 'x'$$"))
     roles.track(pg, "bob", "item", enrich={"n": "wrapper()"})
-    if int(pg.value("SHOW server_version_num")) < 180000:
+    if pg.version_number() < 180000:
         error = pytest.raises(psycopg.errors.DatatypeMismatch, match="a table has changed")
     else:       # the server itself parses the function again
         error = pytest.raises(psycopg.errors.InvalidTextRepresentation, match='type integer: "x"')
