@@ -29,6 +29,8 @@ def on_a_small_disk(load):
 
 
 def fill_the_disk(load):
+    # PostgreSQL aborts with a PANIC when it cannot write its WAL, and reports an internal error for its relation cache's file.
+    load.pg.provoked += ["No space left on device", "terminated by signal 6", "could not write init file"]
     ballast = load.moved_to / "ballast"
     with open(ballast, "wb", buffering=0) as file:
         try:
@@ -37,7 +39,6 @@ def fill_the_disk(load):
         except OSError:
             pass
     try:
-        load.pg.set()
         wait_until(lambda: "No space left on device" in load.pg.log_text(), 60, "the server has met the full disk")
         time.sleep(SHORT_WHILE)
     finally:
