@@ -38,6 +38,8 @@ def differing(session, table):
 
 
 def test_no_value_harms_the_server_or_looks_other_than_to_json_shows_it(server, fuzzing, note):
+    # In PostgreSQL 15, hstore rejects malformed input with the code of an internal error.
+    server.provoked += ['Syntax error near "', "Unexpected end of string"]
     server.execute("CREATE SCHEMA fidelity; CREATE ROLE \"An \"\"odd\"\" role\"")
     server.execute(typed_table.OWN_TYPES)
     given = written = 0
