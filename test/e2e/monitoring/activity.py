@@ -7,9 +7,13 @@ import pytest
 from harness.waiting import wait_until
 
 
+def shown_name(pg, event):
+    """Before PostgreSQL 17, the wait events of extensions have no names."""
+    return event if pg.version_number() >= 170000 else "Extension"
+
+
 def wait_shown(pg, worker, query, event):
-    """Until it shows that. Before PostgreSQL 17 the waits of extensions have no names."""
-    event = event if pg.version_number() >= 170000 else "Extension"
+    event = shown_name(pg, event)
     wait_until(lambda: pg.value("SELECT EXISTS (SELECT FROM pg_stat_activity WHERE backend_type = 'outbox_relay ' || %s"
                                 " AND starts_with(query, %s) AND wait_event_type = 'Extension' AND wait_event = %s)",
                                 (worker, query, event)),
@@ -40,7 +44,7 @@ def test_so_do_the_archiver_and_who_waits_in_drain(stage):
     stage.write(1)
     waiting = threading.Thread(target=lambda: stage.pg.psql("-c", "CALL outbox.drain('default', '30 seconds')", check=False))
     waiting.start()
-    event = "OutboxDrain" if stage.pg.version_number() >= 170000 else "Extension"
+    event = shown_name(stage.pg, "OutboxDrain")
     wait_until(lambda: stage.pg.value("SELECT EXISTS (SELECT FROM pg_stat_activity WHERE query LIKE 'CALL outbox.drain%%' AND wait_event = %s)",
                                       (event,)), 20, "the session shows that it drains")
     stage.connect_broker()
