@@ -34,6 +34,8 @@ file(GLOB_RECURSE PLAIN_SOURCES CONFIGURE_DEPENDS
 list(FILTER PLAIN_SOURCES EXCLUDE REGEX "_module\\.cpp$")
 list(APPEND PLAIN_SOURCES
     src/capture/event/trace_context.cpp
+    src/inbox/inbox_options.cpp
+    src/jobs/job_options.cpp
     src/relay/broker/credentials_text.cpp
     src/relay/broker/protocols.cpp
     src/relay/broker/queue_options.cpp
@@ -49,7 +51,8 @@ list(APPEND PLAIN_SOURCES
     src/relay/webhook/scheduler.cpp
     src/relay/webhook/scheduler_deferral.cpp
     src/relay/webhook/scheduler_transforms.cpp
-    src/relay/webhook/signature.cpp)
+    src/relay/webhook/signature.cpp
+    src/relay/webhook/webhook_options.cpp)
 add_library(plain STATIC ${PLAIN_SOURCES})
 target_include_directories(plain PUBLIC src)
 target_precompile_headers(plain PRIVATE src/base/precompiled.hpp)
@@ -57,7 +60,7 @@ target_link_libraries(plain PUBLIC PkgConfig::RABBITMQ OpenSSL::SSL resolv PRIVA
 if(SANITIZE)
     # GCC's maybe-uninitialized goes wrong on instrumented code (GCC bug 105562).
     target_compile_options(plain PUBLIC -fsanitize=${SANITIZE} -fno-sanitize-recover=all -fno-omit-frame-pointer
-        -Wno-maybe-uninitialized)
+        $<$<CXX_COMPILER_ID:GNU>:-Wno-maybe-uninitialized>)
     target_link_options(plain PUBLIC -fsanitize=${SANITIZE})
 endif()
 
