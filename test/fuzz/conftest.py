@@ -6,12 +6,13 @@ import pytest
 
 from fuzzing import Fuzzing
 
-REPORTS = re.compile(r"AddressSanitizer|runtime error:|terminated by signal|TRAP:|PANIC:")
+# In addition to the faults that fail every test (make_server). Any signal counts here, because no fuzzer sends one.
+REPORTS = re.compile(r"AddressSanitizer|runtime error:|terminated by signal")
 
 
 @pytest.fixture
 def server(make_server):
-    """Whatever else a test finds: it fails if a sanitizer or the server's own assertions had to speak."""
+    """A test fails if a sanitizer reported an error, or if a process crashed."""
     pg = make_server(log_min_messages="warning", shared_buffers="32MB", outbox_relay__mask_salt="salt").start()
     pg.execute("CREATE EXTENSION outbox_relay")
     yield pg
