@@ -1,6 +1,7 @@
 """What happens to the server, the database and the extension in the middle of load."""
 
 import os
+import re
 import subprocess
 import time
 
@@ -29,8 +30,8 @@ def on_a_small_disk(load):
 
 
 def fill_the_disk(load):
-    # PostgreSQL aborts with a PANIC when it cannot write its WAL, and reports an internal error for its relation cache's file.
-    load.pg.provoked += ["No space left on device", "terminated by signal 6", "could not write init file"]
+    # PostgreSQL reports an internal error for its relation cache's file, and aborts with a PANIC when it cannot write its WAL.
+    load.pg.provoked += ["No space left on device", "could not write init file"]
     ballast = load.moved_to / "ballast"
     with open(ballast, "wb", buffering=0) as file:
         try:
@@ -47,6 +48,8 @@ def fill_the_disk(load):
         load.pg.wait_accepting()
     else:
         load.pg.start()
+    panicked = re.findall(r"\[(\d+)\] .* PANIC: .*No space left on device", load.pg.log_text())
+    load.pg.provoked += [f"(PID {pid}) was terminated by signal 6" for pid in panicked]
 
 
 # The extension and its database
