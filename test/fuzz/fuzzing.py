@@ -18,9 +18,11 @@ class Fuzzing:
         self.seed = int(os.environ.get("FUZZ_SEED") or random.randrange(2**32))
         self.rng = random.Random(self.seed)
         self.last = None
-        self._end = time.monotonic() + SECONDS
+        self._end = None
 
     def goes_on(self):
+        """The time counts from the first call, so that a slow setup cannot use it up."""
+        self._end = self._end or time.monotonic() + SECONDS
         return time.monotonic() < self._end
 
     def say(self, given):
