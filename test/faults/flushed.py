@@ -1,7 +1,5 @@
 """G3: what is published is on disk. A crash takes back commits of synchronous_commit = off; none of them may be out."""
 
-import os
-import signal
 import time
 
 import pytest
@@ -38,7 +36,7 @@ def test_after_an_immediate_stop_under_asynchronous_commits_nothing_is_on_the_qu
         stage.pg.freeze(frozen[0])
         writers = Writers(stage.pg, count=12, duration=60, seed=round)
         time.sleep(2.5)
-        os.kill(frozen[1], signal.SIGSTOP)
+        stage.pg.freeze(frozen[1])
         before = count_last(stage.pg)
         commit_last(stage.pg, round)
         if way == "crash":
