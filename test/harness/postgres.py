@@ -211,6 +211,10 @@ class Postgres:
     def dsn(self, dbname="postgres", user="postgres"):
         return f"host=127.0.0.1 port={self.port} dbname={dbname} user={user}"
 
+    def client_variables(self, dbname="postgres"):
+        """The environment variables that lead a client program to this server."""
+        return {"PGHOST": "127.0.0.1", "PGPORT": str(self.port), "PGUSER": "postgres", "PGDATABASE": dbname}
+
     def connect(self, dbname="postgres", user="postgres", **options):
         options.setdefault("autocommit", True)
         options.setdefault("connect_timeout", 10)
@@ -248,9 +252,9 @@ class Postgres:
     def psql(self, *arguments, dbname="postgres", timeout=120, check=True):
         """Output of psql, which stops at the first error."""
         self._kept.close()
-        command = [str(self.bin / "psql"), "-X", "-v", "ON_ERROR_STOP=1", "-h", "127.0.0.1", "-p", str(self.port),
-                   "-U", "postgres", "-d", dbname, *arguments]
-        return processes.run(command, timeout=timeout, check=check).stdout
+        command = [str(self.bin / "psql"), "-X", "-v", "ON_ERROR_STOP=1", *arguments]
+        environment = processes.environment(**self.client_variables(dbname))
+        return processes.run(command, timeout=timeout, check=check, env=environment).stdout
 
     def log_text(self):
         return self.log.read_text(encoding="utf-8", errors="replace")

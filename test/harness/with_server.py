@@ -24,8 +24,7 @@ def main(pg_config, directory, *command):
     try:
         server.start()
         server.execute("CREATE EXTENSION outbox_relay")
-        where = {"PGHOST": "127.0.0.1", "PGPORT": str(server.port), "PGUSER": "postgres", "PGDATABASE": "postgres"}
-        status = subprocess.run(command, env={**os.environ, **where}, check=False).returncode
+        status = subprocess.run(command, env=os.environ | server.client_variables(), check=False).returncode
     finally:
         server.remove()
     for fault in server.faults:
