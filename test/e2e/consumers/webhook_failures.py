@@ -277,4 +277,5 @@ def test_cancel_job_removes_its_dead_deliveries(make_server, receiver, version):
     pg.execute("ALTER EXTENSION outbox_relay UPDATE")
     pg.execute("SELECT outbox.cancel_job(%s)", (job,))
     wait_webhook(pg, "a", "dead = 1", 20)
-    assert pg.execute("SELECT event_type FROM outbox.webhook_delivery") == [("t.created",)]
+    # The last events of the type "accepted" may still be pending.
+    assert pg.execute("SELECT event_type FROM outbox.webhook_delivery WHERE event_type <> 'accepted'") == [("t.created",)]
