@@ -40,15 +40,15 @@ class Checkout:
         (self.top / name).write_text(text, encoding="utf-8")
         (self.top / name).chmod(0o755)
 
-    def start(self, *arguments):
+    def start(self, *arguments, **variables):
         self.write("calls", "")
-        environment = {"PATH": f"{self.top}/bin:{os.defpath}", "RELEASE_DIR": str(self.top / "results")}
+        environment = {"PATH": f"{self.top}/bin:{os.defpath}", "RELEASE_DIR": str(self.top / "results"), **variables}
         return subprocess.Popen(["bash", self.top / "test/release", *arguments], env=environment, text=True,
                                 stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
 
-    def run(self, *arguments):
+    def run(self, *arguments, **variables):
         """The exit status, and the parts that ran."""
-        process = self.start(*arguments)
+        process = self.start(*arguments, **variables)
         self.output = process.communicate(timeout=60)[0]
         return process.returncode, (self.top / "calls").read_text(encoding="utf-8").split()
 
@@ -78,6 +78,13 @@ def test_a_change_of_the_product_outdates_the_results_and_a_change_of_the_manual
     assert checkout.run("--status") == (1, [])
     assert "| unit | passed (outdated) |" in checkout.output
     assert checkout.run() == (0, PARTS)
+
+
+def test_a_part_that_may_have_left_out_tests_does_not_count_as_passed(checkout):
+    assert checkout.run() == (0, PARTS)
+    assert checkout.run("fuzz", PYTEST_ADDOPTS="-k rule") == (1, ["fuzz"])
+    assert "| fuzz | passed with PYTEST_ADDOPTS |" in checkout.output
+    assert checkout.run() == (0, ["fuzz"])
 
 
 def test_a_platform_waits_for_the_package_that_it_upgrades_from(checkout):
