@@ -1,7 +1,5 @@
 """Switchovers, failovers and rewinds under Patroni, with a relay, a webhook, a handler and an inbox."""
 
-import os
-import signal
 import threading
 import time
 from contextlib import closing, contextmanager, suppress
@@ -61,7 +59,7 @@ def failover(primary, standby):
 def failover_with_rewind(primary, standby):
     """The primary dies with an event that its standby never gets."""
     (sender,) = primary.pg.pids("walsender")
-    os.kill(sender, signal.SIGSTOP)
+    primary.pg.freeze(sender)
     primary.pg.execute("SET synchronous_commit = local; SELECT outbox.emit('never replicated', '{}'); CHECKPOINT")
     time.sleep(0.5)
     primary.kill()
