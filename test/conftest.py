@@ -112,9 +112,11 @@ def make_server(request, workdir, pg_config, template):
         return server
 
     yield make
+    # Read the logs first: a subscriber can log an internal error when its publisher is removed.
+    faults = [fault for server in made for fault in server.faults()]
     for server in made:
         server.remove()
-    assert [fault for server in made for fault in server.faults] == []
+    assert faults == []
 
 
 @pytest.fixture

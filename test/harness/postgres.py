@@ -48,9 +48,9 @@ class Postgres:
         self.process = None
         self.preinstalled = False   # its template had the extension
         self.provoked = []          # texts of the faults that its test causes on purpose
-        self.faults = []            # what its log showed when it was removed
         self.copies = DataCopies(self.data)     # if it serves as a template
         self._template = None
+        self._faults = []           # what its log showed when it was removed
         self._kept = KeptConnection(lambda: self.connect(prepare_threshold=None))
 
     # Life
@@ -153,8 +153,7 @@ class Postgres:
     def remove(self):
         was_running = self.running()        # otherwise another program, such as Patroni, may be using the directory
         self.destroy()
-        if self.log.exists():
-            self.faults = [line for line in faults_in(self.log_text()) if not any(text in line for text in self.provoked)]
+        self._faults = self.faults()
         if self._template and was_running:
             self._template.copies.give_back(self.directory / "data")
         shutil.rmtree(self.directory, ignore_errors=True)
@@ -258,6 +257,12 @@ class Postgres:
 
     def log_text(self):
         return self.log.read_text(encoding="utf-8", errors="replace")
+
+    def faults(self):
+        """The lines of its log that a healthy server never writes, except those that its test has provoked."""
+        if not self.log.exists():
+            return self._faults
+        return [line for line in faults_in(self.log_text()) if not any(text in line for text in self.provoked)]
 
     # Processes
 

@@ -27,9 +27,9 @@ def main(pg_config, directory, *command):
         status = subprocess.run(command, env=os.environ | server.client_variables(), check=False).returncode
     finally:
         server.remove()
-    for fault in server.faults:
+    for fault in server.faults():
         print(f"The server logged: {fault}")
-    return status or int(bool(server.faults))
+    return status or int(bool(server.faults()))
 
 
 if __name__ == "__main__":
