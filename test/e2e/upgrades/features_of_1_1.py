@@ -9,6 +9,7 @@ import pytest
 
 from harness import handlers, jobs, releases
 from harness.receiver import create_webhook, first_arrivals, in_order, verified, wait_webhook
+from harness.waiting import wait_until
 
 ROWS = 500
 
@@ -29,14 +30,16 @@ STORED = ("SELECT jsonb_strip_nulls(to_jsonb(w)) FROM outbox.webhook AS w ORDER 
           "SELECT seen_at, inbox_id, message_id FROM outbox.inbox_seen ORDER BY message_id",
           "SELECT to_jsonb(p) - 'skipped' FROM outbox.inbox_parked AS p",
           "SELECT to_jsonb(h) FROM outbox.schema_history AS h ORDER BY name, version",
-          "SELECT job_id, options, state, total FROM outbox.job",
-          "SELECT * FROM outbox.problems() ORDER BY 1, 2, 3")
+          "SELECT job_id, options, state, total FROM outbox.job")
 
 
 def stored(pg):
-    rows = [pg.execute(query) for query in STORED]
-    rows[-1] = [row[:4] for row in rows[-1] if row[2] != "default"]     # without details, which hold times
-    return rows
+    return [pg.execute(query) for query in STORED]
+
+
+def problems(pg):
+    """Without their details, which hold times."""
+    return [row[:4] for row in pg.execute("SELECT * FROM outbox.problems()") if row[2] != "default"]
 
 
 def publish(stage, queue, ids):
@@ -122,5 +125,7 @@ def test_webhooks_inboxes_adopted_tables_contracts_and_jobs_are_kept(stage, rece
     if updated:
         releases.update(pg)
     assert all(before) and stored(pg) == before
+    # A lane that has waited a second for the update's locks backs off briefly, and counts as a problem until it retries.
+    wait_until(lambda: problems(pg) == [("degraded", "inbox failures", "in", None)], what="only the dead letter is reported")
     finish_work(stage, receiver, queue, secrets, job)
     assert releases.installed(pg) == (releases.CURRENT if updated else "1.1")
