@@ -278,4 +278,4 @@ def test_cancel_job_removes_its_dead_deliveries(make_server, receiver, version):
     pg.execute("SELECT outbox.cancel_job(%s)", (job,))
     wait_webhook(pg, "a", "dead = 1", 20)
     # The last events of the type "accepted" may still be pending.
-    assert pg.execute("SELECT event_type FROM outbox.webhook_delivery WHERE event_type <> 'accepted'") == [("t.created",)]
+    wait_until(lambda: pg.execute("SELECT event_type FROM outbox.webhook_delivery") == [("t.created",)])
