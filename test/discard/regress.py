@@ -26,7 +26,8 @@ def test_the_output_is_as_expected(make_server, pg_config, tmp_path, script):
     pg = make_server().start()
     pg.execute(KEEP_CACHES)
     pg_regress = Path(build.ask(pg_config, "pgxs")).parents[1] / "test/regress/pg_regress"
+    variables = pg.client_variables(user="postgres") | {"PGOPTIONS": "-c debug_discard_caches=1"}
     done = subprocess.run([pg_regress, f"--bindir={pg.bin}", "--use-existing", "--dbname=postgres",
                            f"--inputdir={build.SOURCE}", f"--outputdir={tmp_path}", script],
-                          env=os.environ | pg.client_variables() | {"PGOPTIONS": "-c debug_discard_caches=1"}, check=False)
+                          env=os.environ | variables, check=False)
     assert done.returncode == 0, (tmp_path / "regression.diffs").read_text(encoding="utf-8")

@@ -98,10 +98,9 @@ def copy_database(load):
 
 def restore_dump(load):
     load.pg.execute("CREATE DATABASE copy TEMPLATE template0")
-    server = ["-h", "127.0.0.1", "-p", str(load.pg.port), "-U", "postgres"]
-    dump = str(load.pg.directory / "dump")
-    processes.run([str(load.pg.bin / "pg_dump"), *server, "-Fc", "-f", dump, "postgres"])
-    processes.run([str(load.pg.bin / "pg_restore"), *server, "--exit-on-error", "-d", "copy", dump])
+    dump = load.pg.directory / "dump"
+    load.pg.run_client("pg_dump", "-Fc", "-f", dump)
+    load.pg.run_client("pg_restore", "--exit-on-error", "-d", "copy", dump)
     change_copy(load)
 
 

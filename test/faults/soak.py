@@ -7,7 +7,7 @@ import time
 
 import pytest
 
-from harness import processes, steady
+from harness import steady
 from harness.steady import SteadyWriters
 from harness.waiting import wait_until
 
@@ -67,7 +67,7 @@ class Watch:
 
     def _dumps(self):
         while not self._stop.wait(10):
-            processes.run([str(self.pg.bin / "pg_dump"), "-f", "/dev/null", "-d", self.pg.dsn()], timeout=300)
+            self.pg.run_client("pg_dump", "-f", "/dev/null")
             self.dumps += 1
 
     def _newcomers(self):

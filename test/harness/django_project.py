@@ -21,7 +21,7 @@ class DjangoProject:
     def __init__(self, source, pg, python, packages, **variables):
         self.directory = shutil.copytree(source, pg.directory / "project")
         self.python = str(python)
-        self.variables = {"PGHOST": "127.0.0.1", "PGPORT": str(pg.port), "PYTHONPATH": str(packages), **variables}
+        self.variables = {**pg.client_variables(), "PYTHONPATH": str(packages), **variables}
         pg.psql("-f", shutil.copy(build.SOURCE / "examples/django/setup.sql", str(pg.directory)))
 
     def manage(self, *arguments):

@@ -22,7 +22,7 @@ def run(pg, commands):
     for folder in "demo", "examples":
         if not (pg.directory / folder).exists():
             (pg.directory / folder).symlink_to(build.SOURCE / folder)
-    variables = {"PGHOST": "127.0.0.1", "PGPORT": str(pg.port), "PGDATABASE": "postgres", "PATH": f"{pg.bin}:{os.environ['PATH']}"}
+    variables = {**pg.client_variables(), "PATH": f"{pg.bin}:{os.environ['PATH']}"}
     done = subprocess.run(["bash", "-ec", commands], cwd=pg.directory, env=variables, capture_output=True, text=True, check=False)
     assert done.returncode == 0 and "ERROR" not in done.stderr, done.stderr
 

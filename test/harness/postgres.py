@@ -210,9 +210,9 @@ class Postgres:
     def dsn(self, dbname="postgres", user="postgres"):
         return f"host=127.0.0.1 port={self.port} dbname={dbname} user={user}"
 
-    def client_variables(self, dbname="postgres"):
-        """The environment variables that lead a client program to this server."""
-        return {"PGHOST": "127.0.0.1", "PGPORT": str(self.port), "PGUSER": "postgres", "PGDATABASE": dbname}
+    def client_variables(self, dbname="postgres", user=None):
+        """The environment variables that lead a client program to this server. Without a user, the program chooses one."""
+        return {"PGHOST": "127.0.0.1", "PGPORT": str(self.port), "PGDATABASE": dbname} | ({"PGUSER": user} if user else {})
 
     def connect(self, dbname="postgres", user="postgres", **options):
         options.setdefault("autocommit", True)
@@ -248,12 +248,16 @@ class Postgres:
     def version_number(self):
         return int(self.value("SHOW server_version_num"))
 
-    def psql(self, *arguments, dbname="postgres", timeout=120, check=True):
-        """Output of psql, which stops at the first error."""
+    def run_client(self, program, *arguments, dbname="postgres", user="postgres", timeout=300, check=True):
+        """Output of a client program such as pg_dump, run against this server."""
         self._kept.close()
-        command = [str(self.bin / "psql"), "-X", "-v", "ON_ERROR_STOP=1", *arguments]
-        environment = processes.environment(**self.client_variables(dbname))
+        command = [str(part) for part in (self.bin / program, *arguments)]
+        environment = processes.environment(**self.client_variables(dbname, user))
         return processes.run(command, timeout=timeout, check=check, env=environment).stdout
+
+    def psql(self, *arguments, **options):
+        """Output of psql, which stops at the first error."""
+        return self.run_client("psql", "-X", "-v", "ON_ERROR_STOP=1", *arguments, **options)
 
     def log_text(self):
         return self.log.read_text(encoding="utf-8", errors="replace")

@@ -24,7 +24,7 @@ def main(pg_config, directory, *command):
     try:
         server.start()
         server.execute("CREATE EXTENSION outbox_relay")
-        status = subprocess.run(command, env=os.environ | server.client_variables(), check=False).returncode
+        status = subprocess.run(command, env=os.environ | server.client_variables(user="postgres"), check=False).returncode
     finally:
         server.remove()
     for fault in server.faults():

@@ -8,7 +8,6 @@ from contextlib import contextmanager
 import pytest
 from psycopg import errors
 
-from harness import processes
 from harness.consumer import Consumer, read_queue
 from harness.waiting import wait_until
 
@@ -113,9 +112,8 @@ def test_who_gives_a_relay_its_server_must_be_allowed_to_use_it(stage):
 def test_a_dump_carries_the_server_with_its_mapping_and_the_relay_that_names_it(stage):
     create_server(stage)
     create_relay(stage)
-    tool = ["-h", "127.0.0.1", "-p", str(stage.pg.port), "-U", "postgres"]
-    dump = str(stage.pg.directory / "dump")
-    processes.run([str(stage.pg.bin / "pg_dump"), *tool, "-d", "postgres", "-f", dump])
+    dump = stage.pg.directory / "dump"
+    stage.pg.run_client("pg_dump", "-f", dump)
     stage.pg.execute("CREATE DATABASE copy TEMPLATE template0")
     stage.pg.psql("-f", dump, dbname="copy")
     assert stage.pg.value("SELECT options ->> 'server' FROM outbox.relay WHERE name = 'search'", dbname="copy") == "search"

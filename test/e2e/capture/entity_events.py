@@ -1,7 +1,6 @@
 """Coalescing rules with lists: the events of an entity form a chain of states that really existed."""
 
 import random
-import subprocess
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 
@@ -176,8 +175,8 @@ def test_lists_survive_a_dump_and_restore(pg, jobs):
     pg.execute("INSERT INTO orders VALUES (1); INSERT INTO tags (order_id, tag) VALUES (1, 1)")
     pg.execute("CREATE DATABASE copy")
     dump = pg.directory / "dump"
-    subprocess.run([pg.bin / "pg_dump", "-Fc", "-f", dump, pg.dsn()], check=True)
-    subprocess.run([pg.bin / "pg_restore", "--exit-on-error", "-j", jobs, "-d", pg.dsn("copy"), dump], check=True)
+    pg.run_client("pg_dump", "-Fc", "-f", dump)
+    pg.run_client("pg_restore", "--exit-on-error", "-j", jobs, "-d", "copy", dump)
     pg.execute("INSERT INTO tags (order_id, tag) VALUES (1, 2); TRUNCATE lines", dbname="copy")
     assert pg.execute(EVENTS, dbname="copy")[-1][3] == {
         "data": {"id": 1, "status": 0, "tags": [1, 2], "lines": []}, "previous_attributes": {"tags": [1]}}

@@ -6,7 +6,7 @@ import psycopg
 import pytest
 from jsonschema import Draft7Validator, Draft202012Validator
 
-from harness import handlers, node, processes, roles, schemas, tracker
+from harness import handlers, node, roles, schemas, tracker
 from harness.consumer import messages
 from harness.receiver import create_webhook
 
@@ -209,8 +209,8 @@ def test_the_history_survives_a_parallel_restore(brokerless):
                   ALTER TABLE t ADD a int""")
     pg.execute("CREATE DATABASE copy")
     dump = str(pg.directory / "dump")
-    processes.run([str(pg.bin / "pg_dump"), "-Fc", "-f", dump, pg.dsn()])
-    processes.run([str(pg.bin / "pg_restore"), "-j4", "-d", pg.dsn("copy"), dump])
+    pg.run_client("pg_dump", "-Fc", "-f", dump)
+    pg.run_client("pg_restore", "-j4", "-d", "copy", dump)
     assert pg.execute("TABLE outbox.schema_history", dbname="copy") == pg.execute("TABLE outbox.schema_history")
     with pg.connect("copy") as session:
         session.execute("INSERT INTO t VALUES (1); ALTER TABLE t ADD b int; INSERT INTO t VALUES (2)")

@@ -6,7 +6,7 @@ import re
 import psycopg
 import pytest
 
-from harness import build, handlers, processes, sources
+from harness import build, handlers, sources
 from harness.pages import blocks, section
 from harness.sources import (PASSWORD, PLANE, adopt, as_owner, import_tables, insert, payloads, prepare, problems, wait_drained,
                              wait_pull)
@@ -244,7 +244,7 @@ def test_a_copy_takes_no_rows_until_it_is_adopted_again(pg, source, copy):
     wait_until(lambda: not pg.pids("outbox_relay pull") + pg.pids("outbox_relay keeper"))
     pg.execute(f"CREATE DATABASE copy TEMPLATE {'postgres' if copy == 'template' else 'template0'}")
     if copy == "dump":
-        processes.run([str(pg.bin / "pg_dump"), "-f", str(pg.directory / "dump"), pg.dsn()])
+        pg.run_client("pg_dump", "-f", pg.directory / "dump")
         pg.psql("-f", str(pg.directory / "dump"), dbname="copy")
     insert(source, 1)
     pg.set(outbox_relay__databases="copy")

@@ -5,7 +5,7 @@ import json
 import psycopg
 import pytest
 
-from harness import handlers, processes
+from harness import handlers
 from harness.handlers import assert_exact, create_inbox, emit, trap, wait_calls, wait_inbox
 from harness.parked import alter
 from harness.waiting import wait_until
@@ -130,7 +130,7 @@ def test_a_restored_inbox_is_paused_and_remembers_its_ids(stage, pg, publish):
     publish({"n": 1}, message_id="1")
     wait_calls(pg, 1)
     dump = str(pg.directory / "dump.sql")
-    processes.run([str(pg.bin / "pg_dump"), "-f", dump, pg.dsn()])
+    pg.run_client("pg_dump", "-f", dump)
     pg.execute("DROP EXTENSION outbox_relay CASCADE; DROP SCHEMA app CASCADE")
     pg.psql("-f", dump)
     for n in 1, 2:

@@ -1,6 +1,5 @@
 """Events that a webhook has no room for wait in the log, and are lost only when its retention removes them."""
 
-import subprocess
 import time
 from statistics import quantiles
 
@@ -170,7 +169,7 @@ def test_a_restored_webhook_reports_the_deferred_events_that_the_dump_lacks(pg, 
     wait_webhook(pg, "a", "deferred = 3")
     pg.execute("CREATE DATABASE restored")
     dump = pg.directory / "dump.sql"
-    subprocess.run([pg.bin / "pg_dump", "-f", dump, pg.dsn()], check=True)
+    pg.run_client("pg_dump", "-f", dump)
     pg.psql("-f", str(dump), dbname="restored")
     pg.execute("SELECT outbox.resume_destination('webhook', 'a')", dbname="restored")
     wait_until(lambda: pg.execute("SELECT delivered, backlog, dropped FROM outbox.webhooks", dbname="restored") == [(2, 0, 3)])

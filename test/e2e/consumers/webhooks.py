@@ -208,7 +208,7 @@ def test_a_copy_sends_nothing_until_it_is_resumed(pg, receiver, copy):
     receiver.answer = lambda request: 200
     pg.execute(f"CREATE DATABASE copy TEMPLATE {'postgres' if copy == 'template' else 'template0'}")
     if copy == "dump":
-        processes.run([str(pg.bin / "pg_dump"), "-f", str(pg.directory / "dump"), pg.dsn()])
+        pg.run_client("pg_dump", "-f", pg.directory / "dump")
         pg.psql("-f", str(pg.directory / "dump"), dbname="copy")
     pg.set(outbox_relay__databases="copy")
     pg.execute("SELECT outbox.create_webhook('new', %s), outbox.emit('t', '{}')", (f"{receiver.url}/new",), "copy")

@@ -3,8 +3,6 @@ captured before is captured once after, whoever owns it."""
 
 import pytest
 
-from harness import processes
-
 # A plain table, odd names, partitions, a trigger by hand, generated and identity columns, triggers in every state.
 SCHEMA = r"""
 CREATE SCHEMA app AUTHORIZATION app_owner;
@@ -47,14 +45,10 @@ class Databases:
         self.pg = pg
         self.dumps = 0
 
-    def tool(self, name, *arguments, user="postgres"):
-        server = ["-h", "127.0.0.1", "-p", str(self.pg.port), "-U", user]
-        return processes.run([str(self.pg.bin / name), *server, *arguments])
-
     def dump(self, *options, user="postgres"):
         self.dumps += 1
         path = self.pg.directory / f"dump{self.dumps}"
-        self.tool("pg_dump", "-d", "source", "-f", str(path), *options, user=user)
+        self.pg.run_client("pg_dump", "-d", "source", "-f", str(path), *options, user=user)
         return str(path)
 
     def create(self, name, extension=False):
@@ -66,7 +60,7 @@ class Databases:
         return name
 
     def restore(self, dump, name, *options, user="postgres"):
-        self.tool("pg_restore", "--exit-on-error", "-d", name, *options, dump, user=user)
+        self.pg.run_client("pg_restore", "--exit-on-error", "-d", name, *options, dump, user=user)
 
     def rules(self, name):
         return self.pg.execute(RULES, dbname=name)

@@ -3,32 +3,27 @@
 import psycopg
 import pytest
 
-from harness import processes, steady
+from harness import steady
 from harness.steady import SteadyWriters
 from harness.waiting import wait_until
 
 
-def tool(pg, name, *arguments, user="postgres"):
-    return processes.run([str(pg.bin / name), "-h", "127.0.0.1", "-p", str(pg.port), "-U", user, "-d", "postgres", *arguments],
-                         timeout=300).stdout
-
-
 def pg_repack(pg):
     pg.execute("CREATE EXTENSION pg_repack")
-    tool(pg, "pg_repack")
+    pg.run_client("pg_repack")
 
 
 def vacuum_full(pg):
-    tool(pg, "vacuumdb", "--full")
+    pg.run_client("vacuumdb", "--full")
 
 
 def cluster(pg):
     pg.psql("-c", "ALTER TABLE steady CLUSTER ON steady_pkey", "-c", "ALTER TABLE outbox.event_0 CLUSTER ON event_0_id")
-    tool(pg, "clusterdb")
+    pg.run_client("clusterdb")
 
 
 def reindex_concurrently(pg):
-    tool(pg, "reindexdb", "--concurrently")
+    pg.run_client("reindexdb", "--concurrently")
 
 
 @pytest.mark.parametrize("relay", ["running", pytest.param("paused", marks=pytest.mark.long)])
@@ -165,7 +160,7 @@ def test_pg_partman_adds_captured_partitions_as_the_owner(pg):
 
 
 def test_the_owner_dumps_the_schema(pg):
-    dump = tool(pg, "pg_dump", "--schema-only", user="app")
+    dump = pg.run_client("pg_dump", "--schema-only", user="app")
     assert "CREATE EXTENSION IF NOT EXISTS outbox_relay" in dump and 'CREATE TRIGGER "!outbox_capture"' in dump
 
 
@@ -174,6 +169,6 @@ def test_a_new_relay_never_gets_the_id_of_a_restored_one(pg, first):
     pg.execute("SELECT outbox.create_relay('a'), outbox.create_relay('b')")
     pg.execute("CREATE DATABASE copy")
     dump = str(pg.directory / "dump.sql")
-    tool(pg, "pg_dump", "-f", dump)
+    pg.run_client("pg_dump", "-f", dump)
     pg.psql("-f", dump, "-c", first, "-c", "SELECT outbox.create_relay('c')", dbname="copy")
     assert pg.value("SELECT relay_id FROM outbox.relay WHERE name = 'c'", dbname="copy") == 4

@@ -11,13 +11,9 @@ from harness.waiting import wait_until
 PAUSED = "came with a dump or a copied database"
 
 
-def tool(pg, name, *arguments):
-    return processes.run([str(pg.bin / name), "-h", "127.0.0.1", "-p", str(pg.port), "-U", "postgres", *arguments])
-
-
 def dump(pg):
     path = pg.directory / "dump"
-    tool(pg, "pg_dump", "-d", "postgres", "-Fc", "-f", str(path))
+    pg.run_client("pg_dump", "-Fc", "-f", str(path))
     return str(path)
 
 
@@ -26,7 +22,7 @@ def test_a_dump_restored_on_another_server_publishes_nothing_until_it_is_resumed
     stage.wait_settled()
     stage.read()
     other = Stage(make_server(outbox_relay__amqp_url=stage.broker.url()).start(), stage.broker)
-    tool(other.pg, "pg_restore", "--exit-on-error", "-d", "postgres", dump(stage.pg))
+    other.pg.run_client("pg_restore", "--exit-on-error", "-d", "postgres", dump(stage.pg))
     database = "SELECT oid FROM pg_database WHERE datname = current_database()"
     assert stage.pg.value(database) == other.pg.value(database), "equal OIDs tell nothing"
 
@@ -46,7 +42,7 @@ def test_a_relay_that_was_dropped_does_not_come_back_with_a_dump(stage, make_ser
     stage.pg.execute("SELECT outbox.drop_relay('default')")
     stage.pg.execute("SELECT outbox.drop_relay('own')")
     copy = make_server().start()
-    tool(copy, "pg_restore", "--exit-on-error", "-d", "postgres", dump(stage.pg))
+    copy.run_client("pg_restore", "--exit-on-error", "-d", "postgres", dump(stage.pg))
     copy.execute("SELECT outbox.emit('t', '1')")
     wait_until(lambda: "outbox_relay keeper" in str(copy.execute("SELECT backend_type FROM pg_stat_activity")), 20, "its keeper is there")
     assert copy.execute("SELECT name FROM outbox.relay") == copy.execute("SELECT relay FROM outbox.stats()") == []
@@ -57,7 +53,7 @@ def test_a_dump_restored_over_its_own_database_publishes_nothing_until_it_is_res
     stage.wait_settled()
     stage.read()
     stage.received.clear()
-    tool(stage.pg, "pg_restore", "--exit-on-error", "--clean", "--if-exists", "-d", "postgres", dump(stage.pg))
+    stage.pg.run_client("pg_restore", "--exit-on-error", "--clean", "--if-exists", "-d", "postgres", dump(stage.pg))
     stage.pg.execute("UPDATE item SET version = version + 1")
     assert stage.wait_state("paused")["detail"].startswith(PAUSED)
     assert read_queue(stage.broker, stage.queue, (), quiet=2) == []

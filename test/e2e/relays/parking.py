@@ -5,7 +5,7 @@ import time
 import psycopg
 import pytest
 
-from harness import processes, workload
+from harness import workload
 from harness.consumer import read_queue
 from harness.parked import alter, emit, parked, types, wait_parked
 from harness.waiting import wait_until
@@ -278,8 +278,7 @@ def test_a_dump_carries_parked_events_and_the_restored_relay_sends_them_once_it_
     stage.pg.execute("SELECT outbox.skip('default', max(id), 'for the test') FROM outbox.parked")
     rows = parked(stage)
     dump = stage.pg.directory / "dump"
-    processes.run([str(stage.pg.bin / "pg_dump"), "-h", "127.0.0.1", "-p", str(stage.pg.port), "-U", "postgres",
-                   "-d", "postgres", "-f", str(dump)])
+    stage.pg.run_client("pg_dump", "-f", dump)
     stage.pg.execute("DROP EXTENSION outbox_relay CASCADE")
     stage.pg.execute("CREATE DATABASE copy TEMPLATE template0")
     stage.pg.psql("-f", str(dump), dbname="copy")

@@ -4,7 +4,6 @@ import re
 
 import pytest
 
-from harness import processes
 from harness.releases import RELEASES, update
 
 # What differs between any two databases: OIDs, transaction IDs, the sequence's value, the key of psql's restricted mode,
@@ -29,13 +28,9 @@ ADMINISTRATION = """
 """
 
 
-def dump(pg, *options):
-    return processes.run([str(pg.bin / "pg_dump"), *options, pg.dsn()]).stdout
-
-
 def catalog(pg):
     """For pg_upgrade, pg_dump describes the members of an extension too, with their privileges and comments."""
-    statements = INCIDENTAL.sub("", dump(pg, "--binary-upgrade", "--schema-only")).split(";\n")
+    statements = INCIDENTAL.sub("", pg.run_client("pg_dump", "--binary-upgrade", "--schema-only")).split(";\n")
     return {*statements, *pg.execute(DUMPED_TABLES), *pg.execute(INITIAL_ROWS)}
 
 
@@ -63,7 +58,7 @@ def test_an_update_equals_a_fresh_installation_with_the_same_grants_revocations_
 @pytest.mark.parametrize("release", RELEASES)
 def test_every_grant_is_still_dumped_after_an_update(install, release):
     def grants():
-        return {line for line in dump(pg, "--schema-only").splitlines() if line.endswith(" TO app;")}
+        return {line for line in pg.run_client("pg_dump", "--schema-only").splitlines() if line.endswith(" TO app;")}
 
     pg = install(release)
     pg.execute("CREATE ROLE app; GRANT EXECUTE ON FUNCTION outbox.capture TO PUBLIC")
@@ -109,7 +104,7 @@ def test_a_dump_of_a_release_restores_into_a_fresh_installation(install, make_se
     old = install(release)
     old.execute(ADMINISTRATION + "".join(sql for version, sql in CONFIGURATION.items() if version <= release))
     file = old.directory / "dump.sql"
-    dump(old, "--file", str(file))
+    old.run_client("pg_dump", "--file", str(file))
     new = make_server(outbox_relay__databases="none").start()
     new.psql("-c", "CREATE ROLE app", "-f", str(file))
 
