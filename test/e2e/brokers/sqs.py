@@ -86,7 +86,7 @@ def test_batches_are_full_up_to_the_size_limit(pg, sqs):
 def test_text_that_sqs_refuses_is_dead(pg, sqs, result, reason):
     pg.execute(f"""CREATE FUNCTION public.shape(event jsonb, destination text) RETURNS text LANGUAGE sql
                    RETURN CASE event ->> 'entity_id' WHEN '2' THEN {result} ELSE 'plain text' END""")
-    sqs.attach(pg, transform="public.shape")
+    sqs.attach(pg, transform="public.shape", transform_timeout="5s")
     handlers.emit(pg, 3)
     wait_relay(pg, f"(confirmed, dead) = (2, 1) AND last_error ~ '{reason}'")
     assert [record.body for record in sqs.read(sqs.route)] == [b"plain text"] * 2

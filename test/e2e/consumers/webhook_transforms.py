@@ -200,7 +200,7 @@ def test_webhooks_that_share_a_transform_each_get_the_rows_of_their_role(pg, rec
 
 
 @pytest.mark.parametrize("result", ["SETOF text AS 'SELECT repeat(''x'', 1000000) FROM generate_series(1, 900)'",
-                                    "jsonb AS 'SELECT jsonb_agg(1e100000) FROM generate_series(1, 5000)'"],
+                                    "jsonb AS $$ SELECT ('[' || repeat('1e100000,', 5000) || '0]')::jsonb $$"],
                          ids=["many rows", "long numbers"])
 def test_a_result_far_above_the_limit_is_refused_in_little_memory(pg, receiver, result):
     pg.execute(f"CREATE FUNCTION app.huge(jsonb, text) RETURNS {result} LANGUAGE sql")
