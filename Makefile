@@ -3,7 +3,8 @@
 EXTENSION = outbox_relay
 MODULE_big = outbox_relay
 DATA = outbox_relay--1.0.sql
-DATA_built = outbox_relay--1.0--1.1.sql outbox_relay--1.1--1.2.sql outbox_relay--1.2--1.3.sql outbox_relay--1.3.sql
+DATA_built = outbox_relay--1.0--1.1.sql outbox_relay--1.1--1.2.sql outbox_relay--1.2--1.3.sql \
+	outbox_relay--1.3--1.4.sql outbox_relay--1.4.sql
 SOURCES = $(sort $(wildcard src/*.cpp src/*/*.cpp src/*/*/*.cpp))
 OBJS = $(patsubst %.cpp,%.o,$(filter-out %_module.cpp,$(SOURCES)))
 REGRESS = $(patsubst sql/%.sql,%,$(sort $(wildcard sql/*.sql)))
@@ -42,8 +43,9 @@ include $(PGXS)
 files_of = $(foreach folder,$(wildcard $1),$(folder) $(sort $(wildcard $(folder)/*.sql)))
 outbox_relay--1.0--1.1.sql: $(call files_of,sql/updates/1.1)
 outbox_relay--1.1--1.2.sql: $(call files_of,sql/updates/1.2)
-outbox_relay--1.2--1.3.sql: $(call files_of,sql/updates/1.3/before sql/extension sql/updates/1.3/after)
-outbox_relay--1.3.sql: $(call files_of,sql/extension/tables sql/extension sql/extension/install)
+outbox_relay--1.2--1.3.sql: $(call files_of,sql/updates/1.3)
+outbox_relay--1.3--1.4.sql: $(call files_of,sql/updates/1.4/before sql/extension sql/updates/1.4/after)
+outbox_relay--1.4.sql: $(call files_of,sql/extension/tables sql/extension sql/extension/install)
 $(DATA_built):
 	cat $(filter %.sql,$^) > $@
 

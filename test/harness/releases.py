@@ -19,6 +19,7 @@ RELEASES = {
     "1.0": Release("ad197a5", "outbox_relay--1.0.sql", "3cc30133cdb5a7249b229767a16d7e48939acb508acf8045b702f3291268715d"),
     "1.1": Release("1470dd7", "sql/updates/1.1/*.sql", "42dca413a1a49bb5d33fa3d4b4cd2a31a9561bb38ee025c6e8786535739fe35a"),
     "1.2": Release("0e0fee0", "sql/updates/1.2/*.sql", "c8fb8c82da735ca95d4644fcda4a8fb1cb70450788b3e6bd6425ede045eb425a"),
+    "1.3": Release("3c25d48", "sql/updates/1.3/*.sql", "55e96677ff8e70321031e38d3a028d3439afa22c7fe832ebf7b3691c3482cc12"),
 }
 
 

@@ -96,6 +96,8 @@ CONFIGURATION = {
                                                    content_type, body)
               SELECT webhook_id, 1, 0, gen_random_uuid(), 1, true, 'a.b', 'application/json', '{}' FROM outbox.webhook;""",
     "1.2": "INSERT INTO outbox.pull_dead VALUES (gen_random_uuid(), 9, 'source', '{}', 'no type', now());",
+    "1.3": """INSERT INTO outbox.webhook_deferred (webhook_id, page, lowest_id, ids)
+              SELECT webhook_id, 0, 2, '{2, 3}' FROM outbox.webhook;""",
 }
 
 

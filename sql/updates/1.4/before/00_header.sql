@@ -1,0 +1,7 @@
+\echo Use "ALTER EXTENSION outbox_relay UPDATE" to load this file. \quit
+
+-- Assembled by make: the files of sql/updates/1.4/before, then all functions and views, then the files of
+-- sql/updates/1.4/after.
+
+-- Wait for a VACUUM before taking any lock that blocks other sessions. List each table that the script alters.
+-- LOCK outbox.relay IN SHARE UPDATE EXCLUSIVE MODE;
