@@ -1,5 +1,5 @@
 
--- Problems and health. Each subject has a function that returns its part of outbox.problems().
+-- Problems of delivery and retention. Each subject has a function that returns its part of outbox.problems().
 
 CREATE OR REPLACE FUNCTION outbox.relay_problems(max_delay interval) RETURNS SETOF outbox.problem
     LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
@@ -149,115 +149,6 @@ CREATE OR REPLACE FUNCTION outbox.job_problems() RETURNS SETOF outbox.problem
 $$;
 COMMENT ON FUNCTION outbox.job_problems IS 'Internal. The part of outbox.problems() that concerns backfills and replays.';
 
-CREATE OR REPLACE FUNCTION outbox.trigger_problems() RETURNS SETOF outbox.problem
-    LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
-    WITH triggers AS (
-        -- Rows lie in the partitions, which have their own copies of a trigger.
-        SELECT tgrelid::regclass AS target, tgenabled
-          FROM pg_trigger JOIN pg_class AS c ON c.oid = tgrelid
-         WHERE tgfoid IN ('outbox.capture'::regproc, 'outbox.capture_list'::regproc, 'outbox.adopted_row'::regproc)
-           AND tgtype & 1 = 1 AND relkind <> 'p'
-    ), subscribed AS (
-        SELECT srrelid FROM pg_subscription_rel JOIN pg_subscription AS s ON s.oid = srsubid WHERE subenabled
-    )
-    SELECT 'degraded', 'capture disabled', NULL, NULL::smallint,
-           format('%s of the tracked or adopted tables, such as %s', count(DISTINCT target), min(target::text))
-      FROM triggers WHERE tgenabled = 'D'
-    HAVING count(*) > 0
-    UNION ALL
-    SELECT 'degraded', 'capture disabled', NULL, NULL, format('DDL is not checked against the rules: event trigger %s is disabled', min(evtname::text))
-      FROM pg_event_trigger WHERE evtfoid = 'outbox.guard_rules'::regproc AND evtenabled = 'D'
-    HAVING count(*) > 0
-    UNION ALL
-    -- Several lists may share a table, and so a trigger.
-    SELECT 'degraded', 'capture disabled', NULL, NULL, format('the lists of table %s do not match the triggers on their tables', min(parent::text))
-      FROM (SELECT tgconstrrelid::regclass, count(*),
-                   bool_and(EXISTS (SELECT FROM pg_trigger AS twin WHERE (twin.tgrelid, twin.tgfoid, twin.tgconstrrelid) = (t.tgrelid, t.tgfoid, 0)))
-              FROM pg_trigger AS t WHERE tgfoid = 'outbox.capture_list'::regproc AND tgconstrrelid <> 0 AND tgparentid = 0
-             GROUP BY 1) AS found (parent, triggers, sees_truncate)
-      FULL JOIN (SELECT target, count(*), count(DISTINCT translate(regexp_replace(name #>> '{}', '.*[.]', ''), '"', ''))
-                   FROM outbox.rules, jsonb_path_query(rule, '$.lists.*.table') AS name GROUP BY 1) AS wanted (parent, lists, tables) USING (parent)
-     WHERE (sees_truncate AND triggers BETWEEN tables AND lists) IS NOT TRUE
-    HAVING count(*) > 0
-    UNION ALL
-    SELECT 'degraded', 'subscription not captured', NULL, NULL,
-           format('replicated changes make no events in %s of the tracked or adopted tables, such as %s', count(DISTINCT target), min(target::text))
-      FROM triggers
-     WHERE tgenabled = 'O' AND EXISTS (SELECT FROM subscribed)
-       AND (target IN (TABLE subscribed) OR EXISTS (SELECT FROM pg_partition_ancestors(target) WHERE relid IN (TABLE subscribed)))
-    HAVING count(*) > 0
-$$;
-COMMENT ON FUNCTION outbox.trigger_problems IS 'Internal. The part of outbox.problems() that concerns triggers that do not fire.';
-
--- A subscription matters if its changes make events. Its worker exits at an error, and starts again after a few seconds. So an
--- error counts until a worker has committed, or has stayed connected with nothing to apply.
-CREATE OR REPLACE FUNCTION outbox.subscription_problems(max_delay interval) RETURNS SETOF outbox.problem
-    LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
-    WITH triggers AS (
-        SELECT tgrelid, bool_or(tgenabled IN ('A', 'R')) AS fires FROM pg_trigger
-         WHERE tgfoid IN ('outbox.capture'::regproc, 'outbox.capture_list'::regproc, 'outbox.adopted_row'::regproc) GROUP BY 1
-    ), subscriptions AS MATERIALIZED (
-        SELECT s.oid AS subid, subname::text, subenabled, subtwophasestate <> 'd' OR substream::text = 'p' AS applies_early,
-               captures_replicated OR coalesce(fires, false) AS is_captured
-          FROM pg_subscription AS s, outbox.installation,
-               LATERAL (SELECT count(*), bool_or(fires) FROM pg_subscription_rel LEFT JOIN triggers ON tgrelid = srrelid
-                         WHERE srsubid = s.oid) AS subscribed (tables, fires)
-         WHERE tables > 0 AND (captures_replicated OR fires IS NOT NULL) AND NOT pg_is_in_recovery()
-    ), findings AS MATERIALIZED (
-        SELECT subid, f.*, since < clock_timestamp() - max_delay AS is_old FROM subscriptions, outbox.subscription_findings(subid) AS f
-    )
-    SELECT CASE WHEN p.failing THEN 'failing' ELSE 'degraded' END,
-           CASE WHEN s.subenabled THEN 'subscription stalled' ELSE 'subscription disabled' END, s.subname, NULL::smallint, p.detail
-      FROM subscriptions AS s
-      LEFT JOIN findings AS e ON (e.subid, e.finding, e.relid) = (s.subid, 'error', 0)
-      LEFT JOIN findings AS missing ON (missing.subid, missing.finding) = (s.subid, 'missing columns')
-      LEFT JOIN findings AS lost ON (lost.subid, lost.finding) = (s.subid, 'lost slot')
-      LEFT JOIN findings AS delay ON (delay.subid, delay.finding) = (s.subid, 'delay')
-     CROSS JOIN LATERAL (SELECT e.detail || coalesce('; unless a column was renamed, run this here: ' || missing.detail, '')) AS error (cause)
-     CROSS JOIN LATERAL (
-           SELECT count(*) > 0, max(last_msg_receipt_time), min(l.waitstart), min(array_to_string(pg_blocking_pids(l.pid), ', ')),
-                  bool_or(received_lsn IS NOT NULL AND backend_xid IS NULL AND backend_start < clock_timestamp() - interval '3 seconds')
-             FROM pg_stat_subscription AS w JOIN pg_stat_activity AS a USING (pid)
-             LEFT JOIN pg_locks AS l ON l.pid = w.pid AND NOT l.granted
-            WHERE w.subid = s.subid AND w.relid IS NULL) AS w (runs, heard_at, blocked_since, blockers, is_at_rest)
-     CROSS JOIN LATERAL (
-           SELECT * FROM (VALUES
-                  (1, lost.since IS NOT NULL, true, 'the slot at the source is lost, and so are the changes since: subscribe again, and reconcile'),
-                  (2, NOT s.subenabled, e.is_old, concat_ws('; ', 'the source keeps its WAL until the subscription is enabled', cause)),
-                  (3, blocked_since < clock_timestamp() - max_delay, true, format('its worker waits for a lock of process %s', blockers)),
-                  (4, cause IS NOT NULL AND is_at_rest IS NOT TRUE, e.is_old, cause),
-                  (5, delay.is_old, true, format('changes arrive %s after their commit', date_trunc('second', clock_timestamp() - delay.since))),
-                  -- An idle source answers twice in each wal_receiver_timeout, which is a minute by default.
-                  (6, heard_at < clock_timestamp() - greatest(max_delay, '1 minute'), true,
-                      format('its worker has received nothing since %s', heard_at)),
-                  (7, NOT runs, false, 'its worker is not running: see the server''s log and max_logical_replication_workers')
-                  ) AS causes (rank, present, failing, detail)
-            WHERE present ORDER BY rank LIMIT 1) AS p
-     WHERE s.is_captured
-    UNION ALL
-    SELECT CASE WHEN e.is_old THEN 'failing' ELSE 'degraded' END, 'subscription stalled', s.subname, NULL,
-           format('the initial copy of table %s fails: %s', e.relid::regclass, e.detail)
-      FROM subscriptions AS s JOIN findings AS e USING (subid) JOIN pg_subscription_rel ON (srsubid, srrelid) = (e.subid, e.relid)
-     WHERE s.subenabled AND srsubstate IN ('i', 'd', 'f')
-    UNION ALL
-    SELECT CASE finding WHEN 'other type' THEN 'degraded' ELSE 'failing' END, 'subscription mismatch', subname, NULL,
-           CASE finding WHEN 'other type' THEN detail ELSE format('the source no longer publishes table %s, so its changes are lost', detail) END
-      FROM subscriptions JOIN findings USING (subid)
-     WHERE is_captured AND finding IN ('unpublished table', 'other type')
-    UNION ALL
-    SELECT 'degraded', 'subscription mismatch', subname, NULL, 'it has two_phase or parallel streaming, which can stall it'
-      FROM subscriptions, outbox.installation WHERE applies_early AND captures_replicated
-    UNION ALL
-    -- A subscription has either a partitioned table or its partitions.
-    SELECT 'degraded', 'table not replicated', NULL, NULL,
-           format('no subscription has %s of the tracked or adopted tables, such as %s', count(*), min(tgrelid::regclass::text))
-      FROM triggers JOIN pg_class AS c ON c.oid = tgrelid
-     WHERE fires AND relkind <> 'p' AND (SELECT captures_replicated FROM outbox.installation)
-       AND NOT EXISTS (SELECT FROM pg_subscription_rel WHERE srrelid = tgrelid OR srrelid IN (SELECT pg_partition_ancestors(tgrelid)))
-    HAVING count(*) > 0
-$$;
-COMMENT ON FUNCTION outbox.subscription_problems IS 'Internal. The part of outbox.problems() that concerns logical replicas.';
-
 CREATE OR REPLACE FUNCTION outbox.worker_problems(max_delay interval) RETURNS SETOF outbox.problem
     LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
     SELECT 'degraded', 'no keeper', NULL, NULL::smallint,
@@ -290,38 +181,3 @@ CREATE OR REPLACE FUNCTION outbox.pull_problems(max_delay interval) RETURNS SETO
      WHERE p.present AND NOT pg_is_in_recovery()
 $$;
 COMMENT ON FUNCTION outbox.pull_problems IS 'Internal. The part of outbox.problems() that concerns adopted foreign tables.';
-
-CREATE OR REPLACE FUNCTION outbox.problems(
-    max_delay    interval DEFAULT '5 minutes',
-    OUT severity text,
-    OUT problem  text,
-    OUT relay    text,
-    OUT lane     smallint,
-    OUT detail   text
-) RETURNS SETOF record
-    LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off
-    AS $$
-    SELECT * FROM outbox.relay_problems(max_delay)
-    UNION ALL SELECT * FROM outbox.database_problems()
-    UNION ALL SELECT * FROM outbox.inbox_problems(max_delay)
-    UNION ALL SELECT * FROM outbox.pull_problems(max_delay)
-    UNION ALL SELECT * FROM outbox.webhook_problems(max_delay)
-    UNION ALL SELECT * FROM outbox.job_problems()
-    UNION ALL SELECT * FROM outbox.trigger_problems()
-    UNION ALL SELECT * FROM outbox.subscription_problems(max_delay)
-    UNION ALL SELECT * FROM outbox.worker_problems(max_delay)
-    $$;
-COMMENT ON FUNCTION outbox.problems IS
-    'Returns the current problems, with the severity failing or degraded. docs/how-to/troubleshooting.md has a section for '
-    'each.';
-
-CREATE OR REPLACE FUNCTION outbox.health(
-    max_delay   interval DEFAULT '5 minutes',
-    OUT status  text,
-    OUT reasons text[]
-) RETURNS record
-    LANGUAGE c SET search_path = pg_catalog, pg_temp
-    AS 'MODULE_PATHNAME', 'outbox_health';
-COMMENT ON FUNCTION outbox.health IS
-    'Returns the status ok, degraded or failing, and the reasons, worst first. Events that have waited longer than max_delay '
-    'are late. The status is failing if the library is not preloaded. Errors: null_value_not_allowed.';

@@ -1,0 +1,42 @@
+
+-- Problems of the triggers that capture changes.
+
+CREATE OR REPLACE FUNCTION outbox.trigger_problems() RETURNS SETOF outbox.problem
+    LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
+    WITH triggers AS (
+        -- Rows lie in the partitions, which have their own copies of a trigger.
+        SELECT tgrelid::regclass AS target, tgenabled
+          FROM pg_trigger JOIN pg_class AS c ON c.oid = tgrelid
+         WHERE tgfoid IN ('outbox.capture'::regproc, 'outbox.capture_list'::regproc, 'outbox.adopted_row'::regproc)
+           AND tgtype & 1 = 1 AND relkind <> 'p'
+    ), subscribed AS (
+        SELECT srrelid FROM pg_subscription_rel JOIN pg_subscription AS s ON s.oid = srsubid WHERE subenabled
+    )
+    SELECT 'degraded', 'capture disabled', NULL, NULL::smallint,
+           format('%s of the tracked or adopted tables, such as %s', count(DISTINCT target), min(target::text))
+      FROM triggers WHERE tgenabled = 'D'
+    HAVING count(*) > 0
+    UNION ALL
+    SELECT 'degraded', 'capture disabled', NULL, NULL, format('DDL is not checked against the rules: event trigger %s is disabled', min(evtname::text))
+      FROM pg_event_trigger WHERE evtfoid = 'outbox.guard_rules'::regproc AND evtenabled = 'D'
+    HAVING count(*) > 0
+    UNION ALL
+    -- Several lists may share a table, and so a trigger.
+    SELECT 'degraded', 'capture disabled', NULL, NULL, format('the lists of table %s do not match the triggers on their tables', min(parent::text))
+      FROM (SELECT tgconstrrelid::regclass, count(*),
+                   bool_and(EXISTS (SELECT FROM pg_trigger AS twin WHERE (twin.tgrelid, twin.tgfoid, twin.tgconstrrelid) = (t.tgrelid, t.tgfoid, 0)))
+              FROM pg_trigger AS t WHERE tgfoid = 'outbox.capture_list'::regproc AND tgconstrrelid <> 0 AND tgparentid = 0
+             GROUP BY 1) AS found (parent, triggers, sees_truncate)
+      FULL JOIN (SELECT target, count(*), count(DISTINCT translate(regexp_replace(name #>> '{}', '.*[.]', ''), '"', ''))
+                   FROM outbox.rules, jsonb_path_query(rule, '$.lists.*.table') AS name GROUP BY 1) AS wanted (parent, lists, tables) USING (parent)
+     WHERE (sees_truncate AND triggers BETWEEN tables AND lists) IS NOT TRUE
+    HAVING count(*) > 0
+    UNION ALL
+    SELECT 'degraded', 'subscription not captured', NULL, NULL,
+           format('replicated changes make no events in %s of the tracked or adopted tables, such as %s', count(DISTINCT target), min(target::text))
+      FROM triggers
+     WHERE tgenabled = 'O' AND EXISTS (SELECT FROM subscribed)
+       AND (target IN (TABLE subscribed) OR EXISTS (SELECT FROM pg_partition_ancestors(target) WHERE relid IN (TABLE subscribed)))
+    HAVING count(*) > 0
+$$;
+COMMENT ON FUNCTION outbox.trigger_problems IS 'Internal. The part of outbox.problems() that concerns triggers that do not fire.';

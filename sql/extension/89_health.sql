@@ -1,0 +1,37 @@
+
+-- All problems together, and the status that follows from them.
+
+CREATE OR REPLACE FUNCTION outbox.problems(
+    max_delay    interval DEFAULT '5 minutes',
+    OUT severity text,
+    OUT problem  text,
+    OUT relay    text,
+    OUT lane     smallint,
+    OUT detail   text
+) RETURNS SETOF record
+    LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off
+    AS $$
+    SELECT * FROM outbox.relay_problems(max_delay)
+    UNION ALL SELECT * FROM outbox.database_problems()
+    UNION ALL SELECT * FROM outbox.inbox_problems(max_delay)
+    UNION ALL SELECT * FROM outbox.pull_problems(max_delay)
+    UNION ALL SELECT * FROM outbox.webhook_problems(max_delay)
+    UNION ALL SELECT * FROM outbox.job_problems()
+    UNION ALL SELECT * FROM outbox.trigger_problems()
+    UNION ALL SELECT * FROM outbox.subscription_problems(max_delay)
+    UNION ALL SELECT * FROM outbox.worker_problems(max_delay)
+    $$;
+COMMENT ON FUNCTION outbox.problems IS
+    'Returns the current problems, with the severity failing or degraded. docs/how-to/troubleshooting.md has a section for '
+    'each.';
+
+CREATE OR REPLACE FUNCTION outbox.health(
+    max_delay   interval DEFAULT '5 minutes',
+    OUT status  text,
+    OUT reasons text[]
+) RETURNS record
+    LANGUAGE c SET search_path = pg_catalog, pg_temp
+    AS 'MODULE_PATHNAME', 'outbox_health';
+COMMENT ON FUNCTION outbox.health IS
+    'Returns the status ok, degraded or failing, and the reasons, worst first. Events that have waited longer than max_delay '
+    'are late. The status is failing if the library is not preloaded. Errors: null_value_not_allowed.';
