@@ -13,7 +13,7 @@ CREATE OR REPLACE FUNCTION outbox.skip_replicated_row() RETURNS trigger
     AS 'MODULE_PATHNAME', 'outbox_skip_replicated_row';
 COMMENT ON FUNCTION outbox.skip_replicated_row IS
     'Internal. Trigger function (ENABLE REPLICA) of every table in this schema. Discards the rows that logical replication '
-    'applies.';
+    'applies. As the internal TRUNCATE trigger of a subscribed table, it writes the pending events.';
 
 CREATE OR REPLACE FUNCTION outbox.commit_time(xid xid8) RETURNS timestamptz
     LANGUAGE c STRICT

@@ -4,7 +4,7 @@
 // BEFORE ROW trigger refuses every write (append fires no triggers), another one every TRUNCATE, and on every table of
 // the schema another one, ENABLE REPLICA, drops what logical replication applies: a publication FOR ALL TABLES must
 // neither stop nor mix two installations. With the role `replica` alone, a restore may write what a dump carries.
-#include "pg/postgres.hpp"
+#include "log/foreign_rows.hpp"
 
 extern "C" {
 #include "commands/trigger.h"
@@ -13,7 +13,6 @@ extern "C" {
 }
 
 OUTBOX_SQL_FUNCTION(outbox_refuse_foreign_row)
-OUTBOX_SQL_FUNCTION(outbox_skip_replicated_row)
 
 namespace {
 
@@ -48,7 +47,7 @@ Datum outbox_refuse_foreign_row(PG_FUNCTION_ARGS)
     PG_RETURN_NULL();
 }
 
-Datum outbox_skip_replicated_row(PG_FUNCTION_ARGS)
+Datum outbox::log::skip_replicated_row(FunctionCallInfo fcinfo)
 {
     const TriggerData *data = trigger_data(fcinfo, "skip_replicated_row");
     const bool carried_by_dumps = data->tg_trigger->tgnargs > 0;

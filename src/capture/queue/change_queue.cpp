@@ -20,7 +20,7 @@ struct Source {
 
 bool is_in_trigger()
 {
-    return DatumGetInt32(DirectFunctionCall1(pg_trigger_depth, Datum{0})) > 0;
+    return !is_between_statements && DatumGetInt32(DirectFunctionCall1(pg_trigger_depth, Datum{0})) > 0;
 }
 
 // A statement keeps its tables open until its triggers have fired. DDL on the rule's own table does too, but the queued

@@ -12,6 +12,9 @@
 
 namespace outbox::capture {
 
+// True during a flush by a trigger that knows that all earlier changes have been reported. It postpones nothing.
+inline bool is_between_statements = false;
+
 struct ChangeQueue {
     Spool fresh;
     Spool postponed;

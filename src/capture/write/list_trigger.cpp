@@ -6,6 +6,7 @@
 // Server regime.
 #include "capture/lists/list_table.hpp"
 #include "capture/queue/entity_change.hpp"
+#include "capture/queue/replicated_truncate.hpp"
 #include "capture/rule/target.hpp"
 #include "capture/write/capture_off.hpp"
 #include "capture/write/row_changes.hpp"
@@ -81,6 +82,7 @@ void remove_all(const CapturePlan &plan, const ListPlan &list, const ListPartiti
 
 void capture_truncation(const TriggerData *call)
 {
+    before_replicated_truncate(); // the table has no other trigger for that until the worker has queued something
     CommandCounterIncrement();
     PushActiveSnapshot(GetLatestSnapshot());
     ListCell *cell = nullptr;
