@@ -3,6 +3,7 @@
 #include "capture/event/key_lock.hpp"
 #include "capture/queue/change_queue.hpp"
 #include "capture/queue/pending_writer.hpp"
+#include "capture/queue/replicated_truncate.hpp"
 #include "pg/before_commit.hpp"
 #include "pg/extension.hpp"
 #include "pg/read_only.hpp"
@@ -93,6 +94,7 @@ template <typename T>
 void push(Spool *spool, T *item, void (*encode)(StringInfo, const T &))
 {
     register_callbacks();
+    watch_replicated_truncates();
     if (queue.flushing_in == InvalidSubTransactionId)
         pg::before_commit(flush_at_commit);
     item->position = ++queue.last_position;
