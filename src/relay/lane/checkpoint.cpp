@@ -160,7 +160,9 @@ Checkpoint::Time Checkpoint::next_deadline() const
 {
     if (lane_.place.recorded())
         return Time::max();
-    const Time regular = written_at_ + std::chrono::milliseconds(pg::settings::progress_interval);
+    const std::chrono::milliseconds interval(pg::settings::progress_interval);
+    const Time regular =
+        written_at_ + (obstacle_ == Obstacle::lock ? std::min(interval, parked_lock_interval) : interval);
     if (locked_out()) // each record lists all events yet to be parked
         return std::max(regular, written_at_ + static_cast<long>(lane_.place.changes.size()) * time_per_change);
     if (buffer_full())

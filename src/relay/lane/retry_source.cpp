@@ -12,7 +12,6 @@ using transport::Clock;
 namespace {
 
 constexpr auto read_interval = 20ms;
-constexpr auto locked_interval = 200ms;
 
 } // namespace
 
@@ -54,7 +53,7 @@ bool RetrySource::read(std::size_t room)
             read_parked(lane_.identity.relay_id, ids, pg::settings::kilobytes(pg::settings::batch_bytes),
                         [&](const log::EventView &event) { chunk.push_back(intake_.make_claim(event, now.steady)); });
     });
-    read_after_ = now.steady + (locked_out_ ? locked_interval : read_interval);
+    read_after_ = now.steady + (locked_out_ ? parked_lock_interval : read_interval);
 
     auto claim = chunk.begin();
     for (const log::EventId id : ids)

@@ -16,6 +16,7 @@ namespace settings = pg::settings;
 namespace {
 
 constexpr std::chrono::seconds longest_wait{1}; // the server must be attended at least this often
+constexpr std::chrono::seconds lasting_lock{1};
 // A settled claim is kept until all before it are. This limits their span, in multiples of max_claims.
 constexpr std::size_t span_limit = 4;
 
@@ -150,14 +151,27 @@ long Session::sleep_time(Time deadline, bool wants_events, const Now &now) const
     return std::chrono::ceil<std::chrono::milliseconds>(due - now.steady).count();
 }
 
+// A call such as outbox.declare_queue() locks the parked events for a moment, and the lane learns of the release only
+// at its next attempt. Reporting such a lock would blame a transaction that has already ended.
+bool Session::is_lock_lasting()
+{
+    if (!checkpoint_.locked_out() && !retries_.locked_out()) {
+        locked_out_since_.reset();
+        return false;
+    }
+    const Time now = transport::Clock::now();
+    locked_out_since_ = locked_out_since_.value_or(now);
+    return now - *locked_out_since_ >= lasting_lock;
+}
+
 void Session::show(const DeliveryState &delivery)
 {
     stats::LaneStats &counts = lane_.display.counts();
     counts.claimed = static_cast<std::int64_t>(claims_.unsettled());
     counts.oldest_claim = claims_.oldest() == nullptr ? 0 : timestamp_of(claims_.oldest()->claimed_at);
     lane_.display.queues(delivery.publisher.depths);
-    const auto [state, detail] = describe({delivery, lane_.config, ledger_, log_.caught_up(),
-                                           checkpoint_.locked_out() || retries_.locked_out(), checkpoint_.disk_full()});
+    const auto [state, detail] =
+        describe({delivery, lane_.config, ledger_, log_.caught_up(), is_lock_lasting(), checkpoint_.disk_full()});
     lane_.display.enter(state, detail);
 }
 

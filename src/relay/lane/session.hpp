@@ -78,11 +78,13 @@ class Session : protected Intake {
     SessionEnd loop();
     std::size_t room() const;
     Time next_work(const Now &now) const;
+    bool is_lock_lasting();
 
     LogSource log_{lane_, ledger_, *this};
     RetrySource retries_{lane_, ledger_, *this, log_.reader()};
     Checkpoint checkpoint_{lane_, ledger_, log_.reader().position()};
     std::uint32_t reclaims_seen_;
+    std::optional<Time> locked_out_since_;
     bool parked_changed_ = false; // by a user
     bool yielding_ = false;
 };

@@ -5,6 +5,7 @@
 #include "relay/flow/parked_row.hpp"
 #include "relay/store/unsettled.hpp"
 
+#include <chrono>
 #include <cstddef>
 #include <functional>
 #include <vector>
@@ -56,5 +57,7 @@ bool lock_parked(int relay_id);
 void wait_for_parked(int relay_id);
 // For whoever decides about them: no lane changes or sends them until the transaction ends.
 void lock_parked_against_lanes(int relay_id);
+// How soon a lane that was refused the lock tries again. Nothing announces the rollback of the transaction that has it.
+inline constexpr std::chrono::milliseconds parked_lock_interval{200};
 
 } // namespace outbox::relay

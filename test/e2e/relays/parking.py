@@ -256,6 +256,23 @@ def test_while_somebody_decides_about_parked_events_others_are_parked_and_flow_a
     wait_parked(stage, 51)
 
 
+@pytest.mark.server(outbox_relay__progress_interval="60s")
+@pytest.mark.parametrize("end", ["commit", "rollback"])
+def test_the_detail_blames_a_transaction_only_if_it_lasts_and_only_until_it_ends(stage, only, end):
+    only("good.#")
+    emit(stage, "good.type", "2")
+    stage.wait_confirmed(1)
+    with stage.pg.connect(autocommit=False) as session:
+        began = time.monotonic()
+        session.execute("SELECT outbox.retry_now('relay', 'default')")
+        emit(stage, "bad.type", "1")
+        wait_until(lambda: "has not ended" in (stage.stats()["detail"] or ""))
+        blamed_after = time.monotonic() - began
+        getattr(session, end)()
+    wait_until(lambda: stage.stats()["detail"] == 'no queue takes routing key "bad.type"', 15, "the true cause")
+    assert blamed_after >= 1
+
+
 def test_a_transaction_that_alters_the_relay_and_stays_open_holds_up_no_parked_event(stage, only):
     only("good.#")
     emit(stage, "bad.type", "1")
