@@ -10,8 +10,10 @@ from harness import processes
 from harness.consumer import read_queue
 from harness.pages import DOCS, blocks
 from harness.receiver import create_webhook, wait_webhook
+from harness.waiting import wait_until
 
 QUEUES = ("events", "events.deletes", "search", "billing", "replay", "automations")
+TUTORIAL = "tutorial/getting-started.md"
 
 
 def examples(page, wanted="sql"):
@@ -54,11 +56,18 @@ def run_sql(pg, sql):
     return pg.psql("-qAt", "-F", " | ", "-f", str(script)).splitlines()[-1]
 
 
+def parked_once_at_rest(pg):
+    """Plays a slow reader, who lets the relay `default` do all that it can before the next step."""
+    return wait_until(lambda: pg.execute("SELECT parked FROM outbox.stats() WHERE relay = 'default'"
+                                         " AND (state = 'paused' OR state = 'idle' AND backlog = 0)"))[0][0]
+
+
 def test_the_readme_example_needs_no_broker_and_its_events_are_delivered_later(fresh, broker, receiver):
     pg = fresh
     first, to_rabbitmq, to_webhook = examples("../README.md")
     assert [run_sql(pg, first) + "\n"] == examples("../README.md", "text")
     pg.set(outbox_relay__amqp_url=broker.url())
+    assert parked_once_at_rest(pg) == 1
     pg.psql("-c", to_rabbitmq)
     run_sql(pg, to_webhook.replace("https://example.com", receiver.url))
     messages = received(pg, broker, "events")
@@ -78,7 +87,15 @@ def example_receiver(port):
             process.terminate()
 
 
-def test_the_tutorial_recovers_a_webhook_and_then_delivers_to_its_queues(make_server, fresh, broker):
+def steps_with_rabbitmq():
+    """The statements and the setting of the tutorial's last sections, in the order of the page."""
+    text = (DOCS / TUTORIAL).read_text(encoding="utf-8").partition("## 6. Add RabbitMQ")[2]
+    return [line for language, code in blocks(text) for line in code.splitlines()
+            if language == "sql" or line.startswith("outbox_relay.amqp_url")]
+
+
+@pytest.mark.parametrize("reader", ["slow", "fast"])
+def test_the_tutorial_recovers_a_webhook_and_then_delivers_to_its_queues(make_server, fresh, broker, reader):
     def run(*steps):
         script = pg.directory / "examples.sql"
         script.write_text("".join(steps).replace(":8000", f":{port}"), encoding="utf-8")
@@ -86,18 +103,26 @@ def test_the_tutorial_recovers_a_webhook_and_then_delivers_to_its_queues(make_se
         assert "null" not in printed and max(map(len, printed.splitlines())) < 160, printed
 
     pg, port = make_server().start(), processes.free_port()
-    track, create, change, grant, retry, *to_rabbitmq = examples("tutorial/getting-started.md")
+    track, create, change, grant, retry, *_ = examples(TUTORIAL)
+    first_event, last_result = examples(TUTORIAL, "text")
     with example_receiver(port) as next_line:
         run(track, create)
-        assert [next_line()] == examples("tutorial/getting-started.md", "text")
+        assert next_line() == first_event
         wait_webhook(pg, "first", "delivered = 1")      # the receiver prints an event before it responds
     run(change, grant)
     wait_webhook(pg, "first", "state = 'failing' AND backlog = 2")
     with example_receiver(port) as next_line:
         run("SET ROLE operator;", retry)
         assert "Safari 17" in next_line() and "works again" in next_line()
-        pg.set(outbox_relay__amqp_url=broker.url())
-        run(*to_rabbitmq)
+        for step in (steps := steps_with_rabbitmq()):
+            if step.startswith("outbox_relay."):
+                pg.set(outbox_relay__amqp_url=broker.url())
+            else:
+                run(step)
+            if reader == "slow":
+                assert parked_once_at_rest(pg) == 0, step
+    assert parked_once_at_rest(pg) == 0
+    assert pg.psql("-c", steps[-1]).split() == last_result.split()
     assert [message.event_type for message in received(pg, broker, "events")] == [
         "issues.created", *["issues.updated"] * 3, "issues.deleted"]
     pg.execute("SELECT outbox.emit('workitem.comment.deleted', '{}')")
