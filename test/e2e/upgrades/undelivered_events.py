@@ -1,0 +1,84 @@
+"""The events that a release could not deliver still arrive with the new library, before and after ALTER EXTENSION UPDATE."""
+
+import json
+
+import pytest
+
+from harness import releases
+from harness.receiver import wait_webhook
+from harness.subjects import SUBJECTS
+from harness.waiting import wait_until
+
+DEAD, SKIPPED, PARKED, *WAITING = range(1, 8)
+PATIENT = {"relay": {"max_attempts": 1000}, "inbox": {"max_attempts": 1000}, "webhook": {"retry_schedule": [3600]}}
+# Without the attempts of the parked event, which is retried meanwhile.
+STORED = ("SELECT kind, name, event_id, event_type, attempts, error, died_at, payload FROM outbox.dead_letters ORDER BY event_id",
+          "SELECT kind, name, event_id, event_type, error FROM outbox.retries",
+          "SELECT kind, backlog, dead FROM outbox.destinations WHERE name = 'a'",
+          "SELECT webhook_id, page, ids FROM outbox.webhook_deferred ORDER BY page")
+
+
+def stored(pg):
+    return [pg.execute(query) for query in STORED]
+
+
+def leave_events(subject):
+    """Leaves the events of one key in every state. Returns the ID of the skipped one."""
+    def wait_failed(event_id):
+        wait_until(lambda: pg.value("SELECT count(*) FROM outbox.retries WHERE event_id = %s", (event_id,)))
+        return event_id
+
+    pg = subject.pg
+    subject.fail()
+    subject.give_up_early()
+    subject.emit(DEAD)
+    wait_until(lambda: subject.row("dead") == (1,))
+    pg.execute(f"SELECT outbox.alter_{subject.kind}('a', %s)", (json.dumps(PATIENT[subject.kind]),))
+    pg.restart()        # so that the worker certainly has that option
+
+    skipped = wait_failed(subject.emit(SKIPPED))
+    assert subject.call("skip_event", skipped)
+    wait_until(lambda: subject.row("dead") == (2,))
+    wait_failed(subject.emit(PARKED))
+    for number in WAITING:
+        subject.emit(number)
+    pg.execute("CALL outbox.drain_destination('relay', %s)",
+               ({"relay": "a", "inbox": "default", "webhook": "outbox.webhooks"}[subject.kind],))
+    wait_until(lambda: subject.row("backlog") == (1 + len(WAITING),))
+    if subject.kind == "webhook":
+        wait_webhook(pg, "a", "deferred = 3")
+    return skipped
+
+
+@pytest.mark.server(outbox_relay__webhook_allowed_networks="127.0.0.1/32")
+@pytest.mark.parametrize("updated", [False, True])
+@pytest.mark.parametrize("kind", SUBJECTS)
+@pytest.mark.parametrize("writer", [pytest.param("this build", marks=pytest.mark.extended),
+                                    pytest.param("the released build", marks=pytest.mark.long)])
+def test_deferred_parked_skipped_and_dead_events_of_1_3_arrive(stage, receiver, writer, kind, updated):
+    pg, current = stage.pg, stage.pg.bin
+    pg.execute("DROP EXTENSION outbox_relay")
+    if writer == "the released build":
+        pg.bin = releases.programs("1.3")
+        pg.restart()
+        assert pg.value("SELECT default_version FROM pg_available_extensions WHERE name = 'outbox_relay'") == "1.3"
+    pg.execute("CREATE EXTENSION outbox_relay VERSION '1.3'")
+    subject = SUBJECTS[kind](stage, receiver)
+    skipped = leave_events(subject)
+    before = stored(pg)
+
+    pg.bin = current
+    pg.restart()
+    if updated:
+        releases.update(pg)
+    wait_until(lambda: stored(pg) == before, what=f"the views show {before}")
+    assert subject.arrived() == []
+
+    subject.repair()
+    wait_until(lambda: subject.call("retry_now") is not None and subject.arrived() == [PARKED, *WAITING], interval=0.5)
+    assert subject.call("resend") == 1      # it leaves out the skipped event
+    wait_until(lambda: subject.arrived() == [PARKED, *WAITING, DEAD])
+    assert subject.call("resend", skipped) == 1
+    wait_until(lambda: subject.row("backlog, dead") == (0, 0))
+    assert subject.arrived() == [PARKED, *WAITING, DEAD, SKIPPED]
+    assert releases.installed(pg) == (releases.CURRENT if updated else "1.3")
