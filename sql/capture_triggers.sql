@@ -63,8 +63,8 @@ INSERT INTO late VALUES (1, 0);
 SELECT event_type, payload -> 'data' AS data, payload -> 'previous_attributes' AS previous FROM seen
  WHERE entity_type IN ('late', 'log') ORDER BY id;
 
--- The limit: a ROW trigger that changes another row of the same statement. That row's own change waits in the queue
--- behind it, so the two are captured in the wrong order: as many events as changes, but the last one is not the row.
+-- A ROW trigger that changes another row of the same statement. That row's own trigger has not fired yet, and its
+-- event still comes first.
 CREATE TABLE queue (id int PRIMARY KEY, place int, note text);
 CREATE FUNCTION others() RETURNS trigger LANGUAGE plpgsql AS $$
 BEGIN
@@ -92,7 +92,7 @@ UPDATE queue SET place = place + 1, note = NULL;
 SELECT entity_id, payload -> 'data' AS data, payload -> 'previous_attributes' AS previous FROM seen
  WHERE event_type = 'queue.updated' ORDER BY id OFFSET 6;
 
--- A trigger that changes the row again and fires before ours: the other limit, which outbox.track() warns of.
+-- A trigger that changes the row again and fires before ours.
 CREATE TABLE hasty (id int PRIMARY KEY, n int);
 CREATE FUNCTION hasty() RETURNS trigger LANGUAGE plpgsql AS $$
 BEGIN

@@ -1,5 +1,6 @@
 // The front door: the server loads the library here, and the parts are hooked up.
 #include "capture/utility/before_ddl.hpp"
+#include "capture/utility/write_hooks.hpp"
 #include "capture/event/trace_context.hpp"
 #include "log/write/append.hpp"
 #include "log/write/clock.hpp"
@@ -122,6 +123,7 @@ void _PG_init()
     outbox::log::install_truncate_guard();
     outbox::pg::install_planner_and_function_hooks();
     outbox::pg::install_executor_hook();
+    outbox::capture::install_write_hooks();
     outbox::capture::install_ddl_hook();
     outbox::relay::install_utility_hook();
     outbox::replica::install_apply_hooks();

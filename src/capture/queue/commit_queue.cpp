@@ -2,6 +2,7 @@
 
 #include "capture/event/key_lock.hpp"
 #include "capture/queue/change_queue.hpp"
+#include "capture/queue/open_writes.hpp"
 #include "capture/queue/pending_writer.hpp"
 #include "capture/queue/replicated_truncate.hpp"
 #include "pg/before_commit.hpp"
@@ -21,24 +22,34 @@ namespace {
 struct Queue {
     Spool events;
     ChangeQueue changes;
+    HeldEvents held;
     std::int64_t last_position = 0;
     KeySet keys; // may include keys of events that were rolled back
     SubTransactionId flushing_in = InvalidSubTransactionId;
 
-    std::array<Spool *, 3> spools() { return {&events, &changes.fresh, &changes.postponed}; }
+    std::array<Spool *, 5> spools()
+    {
+        return {&events, &changes.fresh, &changes.postponed, &held.in_place, &held.moved};
+    }
+
+    bool has_work() const { return events.count() > 0 || changes.has_work(); }
+    // Whether a new event must follow others that have not reached `held` yet.
+    bool is_in_use() const { return events.count() > 0 || !changes.empty() || flushing_in != InvalidSubTransactionId; }
 };
 
 Queue queue;
 
+std::int64_t flush(bool including_held);
+
 void flush_at_commit()
 {
-    (void)flush_pending_events();
+    (void)flush(true);
 }
 
 void on_transaction(XactEvent event, void *)
 {
     if (event == XACT_EVENT_PRE_COMMIT || event == XACT_EVENT_PRE_PREPARE) {
-        (void)flush_pending_events(); // there are some only if another extension's callback has written
+        flush_at_commit(); // there are some only if another extension's callback has written
         for (Spool *spool : queue.spools())
             spool->close();
     }
@@ -73,11 +84,39 @@ std::int64_t write_round()
     PushActiveSnapshot(GetTransactionSnapshot());
     MergedEvents merged;
     merged.build(&changes);
-    const std::int64_t written = write_pending(&queue.events, &merged);
+    const std::int64_t written = write_pending(&queue.events, &merged, &queue.held);
     PopActiveSnapshot();
     CommandCounterIncrement();
     MemoryContextSwitchTo(caller);
     MemoryContextDelete(memory);
+    return written;
+}
+
+std::int64_t release_round()
+{
+    PushActiveSnapshot(GetTransactionSnapshot());
+    const std::int64_t written = queue.held.release();
+    PopActiveSnapshot();
+    CommandCounterIncrement();
+    return written;
+}
+
+std::int64_t flush(bool including_held)
+{
+    if (queue.flushing_in != InvalidSubTransactionId)
+        ereport(ERROR, errcode(ERRCODE_OBJECT_IN_USE), errmsg("pending events are already being written"),
+                errhint("Do not run DDL or outbox.flush() in a function that a rule calls."));
+    constexpr int round_limit = 100;
+    std::int64_t written = 0;
+    queue.flushing_in = GetCurrentSubTransactionId();
+    for (int round = 0; queue.has_work() || (including_held && !queue.held.empty()); round++) {
+        if (round == round_limit)
+            ereport(ERROR, errcode(ERRCODE_STATEMENT_TOO_COMPLEX),
+                    errmsg("events caused by rules are nested more than %d levels deep", round_limit),
+                    errhint("Do not change tracked tables in a function that a rule calls."));
+        pg::despite_read_only([&] { written += queue.has_work() ? write_round() : release_round(); });
+    }
+    queue.flushing_in = InvalidSubTransactionId;
     return written;
 }
 
@@ -90,13 +129,18 @@ void register_callbacks()
     RegisterSubXactCallback(on_subtransaction, nullptr);
 }
 
+void schedule_flush()
+{
+    register_callbacks();
+    if (queue.flushing_in == InvalidSubTransactionId)
+        pg::before_commit(flush_at_commit);
+}
+
 template <typename T>
 void push(Spool *spool, T *item, void (*encode)(StringInfo, const T &))
 {
-    register_callbacks();
     watch_replicated_truncates();
-    if (queue.flushing_in == InvalidSubTransactionId)
-        pg::before_commit(flush_at_commit);
+    schedule_flush();
     item->position = ++queue.last_position;
     StringInfoData record;
     initStringInfo(&record);
@@ -114,13 +158,20 @@ bool has_pending_changes()
 
 bool has_pending_events()
 {
-    return queue.events.count() > 0 || has_pending_changes() || queue.flushing_in != InvalidSubTransactionId;
+    return queue.is_in_use() || !queue.held.empty();
 }
 
 void queue_event(PendingEvent pending)
 {
+    const bool at_commit = pending.plan != nullptr && pending.plan->at_commit;
+    if (!at_commit && !queue.is_in_use()) {
+        schedule_flush();
+        pending.position = ++queue.last_position;
+        (void)queue.held.write(pending);
+        return;
+    }
     push(&queue.events, &pending, encode_event);
-    if (pending.plan != nullptr && pending.plan->at_commit)
+    if (at_commit)
         queue.keys.add(key_of(pending.event));
     flush_if_immediate();
 }
@@ -147,21 +198,13 @@ void flush_unless_flushing()
 
 std::int64_t flush_pending_events()
 {
-    if (queue.flushing_in != InvalidSubTransactionId)
-        ereport(ERROR, errcode(ERRCODE_OBJECT_IN_USE), errmsg("pending events are already being written"),
-                errhint("Do not run DDL or outbox.flush() in a function that a rule calls."));
-    constexpr int round_limit = 100;
-    std::int64_t written = 0;
-    queue.flushing_in = GetCurrentSubTransactionId();
-    for (int round = 0; queue.events.count() > 0 || queue.changes.has_work(); round++) {
-        if (round == round_limit)
-            ereport(ERROR, errcode(ERRCODE_STATEMENT_TOO_COMPLEX),
-                    errmsg("events caused by rules are nested more than %d levels deep", round_limit),
-                    errhint("Do not change tracked tables in a function that a rule calls."));
-        pg::despite_read_only([&] { written += write_round(); });
-    }
-    queue.flushing_in = InvalidSubTransactionId;
-    return written;
+    return flush(open_writes.depth() == 0);
+}
+
+void release_held_events()
+{
+    if (unlikely(!queue.held.empty()) && !queue.is_in_use())
+        (void)flush(true);
 }
 
 } // namespace outbox::capture

@@ -6,6 +6,8 @@
 // the rules' queries and writes the events. A transaction that holds these locks waits for no row, so they add no
 // deadlock.
 //
+// Every event leaves the queue through held_events.hpp, which needs no commit: it waits only for the outer statement.
+//
 // Server regime.
 #pragma once
 
@@ -18,7 +20,7 @@ namespace outbox::capture {
 // writes.
 inline bool writes_immediately = false;
 
-bool has_pending_events(); // including changes
+bool has_pending_events(); // including changes and held events
 bool has_pending_changes();
 
 void queue_event(PendingEvent pending);
@@ -29,9 +31,13 @@ void flush_if_immediate();
 
 // Writes the pending events now and returns their number. The keys stay locked until the transaction ends, so the
 // statements that follow can deadlock on them. Rolling back to an earlier savepoint makes the events pending again.
-// In a trigger, it may leave the changes of lists for later (change_queue.hpp).
+// In a trigger, it may leave the changes of lists for later (change_queue.hpp). Held events stay while a statement
+// is changing rows.
 std::int64_t flush_pending_events();
 // The same, but it does nothing in a function that a flush has called.
 void flush_unless_flushing();
+
+// For the end of the outermost statement. Writes the held events, unless some of its events wait for the commit.
+void release_held_events();
 
 } // namespace outbox::capture

@@ -2,6 +2,7 @@
 #pragma once
 
 #include "capture/plan/plan.hpp"
+#include "capture/queue/row_order.hpp"
 #include "log/write/append.hpp"
 
 namespace outbox::capture {
@@ -13,6 +14,7 @@ struct PendingEvent {
     Oid trigger;
     std::int64_t position; // among the events and changes of the transaction
     bool is_failure;       // it only holds the place of the recorded failure whose id is event.id
+    RowOrder order;
 
     // Only for an event without a payload. TOAST pointers stay valid: DDL flushes the pending events first.
     Operation operation;

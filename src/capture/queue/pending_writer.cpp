@@ -1,6 +1,5 @@
 #include "capture/queue/pending_writer.hpp"
 
-#include "capture/event/emitted_ids.hpp"
 #include "capture/event/failure.hpp"
 #include "capture/event/key_lock.hpp"
 #include "capture/event/new_event.hpp"
@@ -9,7 +8,6 @@
 #include "capture/queue/pending_event.hpp"
 #include "capture/queue/rule_scope.hpp"
 #include "pg/attempt.hpp"
-#include "stats/capture_counts.hpp"
 
 extern "C" {
 #include "access/table.h"
@@ -38,7 +36,7 @@ void record_late_failure(const PendingEvent &pending, Relation table, const Chan
 // Keeps the table open and the rule's context entered for consecutive events of one plan.
 class Writer {
   public:
-    explicit Writer(bool batched) : batched_(batched)
+    Writer(bool batched, HeldEvents *held) : batched_(batched), held_(held)
     {
         row_memory_ = AllocSetContextCreate(memory_, "outbox pending event", ALLOCSET_DEFAULT_SIZES);
     }
@@ -49,9 +47,7 @@ class Writer {
         CHECK_FOR_INTERRUPTS();
         MemoryContextReset(row_memory_);
         MemoryContext caller = MemoryContextSwitchTo(row_memory_);
-        if (pending.is_failure)
-            move_failure(pending.event.id);
-        const bool written = !pending.is_failure && append(pending);
+        const bool written = append(pending);
         MemoryContextSwitchTo(caller);
         return written;
     }
@@ -69,13 +65,7 @@ class Writer {
             lock_key(key_of(pending.event));
         if (pending.plan != nullptr && pending.event.payload == nullptr && !complete(&pending))
             return false;
-        pending.event.id = {};
-        const log::EventId id = log::append(pending.event);
-        if (pending.plan != nullptr)
-            stats::count_capture(pending.table, stats::CaptureCount::events);
-        else
-            move_event_id(pending.event.event_id, id);
-        return true;
+        return held_->write(pending);
     }
 
     void enter(const PendingEvent &pending)
@@ -108,6 +98,7 @@ class Writer {
     }
 
     bool batched_;
+    HeldEvents *held_;
     QueryBatch batch_;
     MemoryContext memory_ = CurrentMemoryContext;
     MemoryContext row_memory_;
@@ -116,9 +107,9 @@ class Writer {
 
 } // namespace
 
-std::int64_t write_pending(Spool *spool, MergedEvents *merged)
+std::int64_t write_pending(Spool *spool, MergedEvents *merged, HeldEvents *held)
 {
-    Writer writer(spool->count() >= smallest_batch);
+    Writer writer(spool->count() >= smallest_batch, held);
     std::int64_t written = 0;
     const auto write_merged_before = [&](std::int64_t position) {
         while (const auto event = merged->pop_before(position))

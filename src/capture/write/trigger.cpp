@@ -5,6 +5,7 @@
 //
 // Server regime.
 #include "capture/write/capture_off.hpp"
+#include "capture/write/change_order.hpp"
 #include "capture/write/row_changes.hpp"
 #include "capture/write/trigger_rows.hpp"
 #include "capture/queue/commit_queue.hpp"
@@ -108,8 +109,12 @@ void go_on_without_event(FunctionCallInfo fcinfo, const TriggerData *call, const
                          const RowVersions &rows, const ErrorData &error)
 {
     const log::EventId id = record_failure(*call, plan, rows, error);
-    if (has_pending_events())
-        queue_event({.event = {.id = id}, .is_failure = true});
+    // Whatever made the event fail may also make its entity_id fail.
+    RowOrder order;
+    if (plan != nullptr && (has_pending_events() || may_overtake(*plan, *call)))
+        (void)pg::attempt([&] { order = order_of_change(*plan, *call, rows); });
+    if (has_pending_events() || order.may_overtake)
+        queue_event({.event = {.id = id}, .is_failure = true, .order = order});
     warn_once(statement_of(fcinfo, call)->tracked_table, error);
 }
 
@@ -182,8 +187,10 @@ void capture_rows(FunctionCallInfo fcinfo, const TriggerData *call, CapturePlan 
     if (!made)
         return;
     pending.event.headers = with_depth_header(trace_headers());
-    if (plan->at_commit || has_pending_events())
+    if (plan->at_commit || has_pending_events() || may_overtake(*plan, *call)) {
+        pending.order = order_of_change(*plan, *call, rows);
         return queue_event(pending);
+    }
     log::append(pending.event);
     stats::count_capture(RelationGetRelid(call->tg_relation), stats::CaptureCount::events);
 }

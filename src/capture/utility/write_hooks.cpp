@@ -1,0 +1,100 @@
+#include "capture/utility/write_hooks.hpp"
+
+#include "capture/queue/commit_queue.hpp"
+#include "capture/queue/open_writes.hpp"
+
+extern "C" {
+#include "executor/executor.h"
+#include "tcop/utility.h"
+}
+
+namespace outbox::capture {
+
+namespace {
+
+ExecutorRun_hook_type previous_run;
+ExecutorFinish_hook_type previous_finish;
+ProcessUtility_hook_type previous_utility;
+
+template <typename F>
+void run_as_open_write(F &&statement)
+{
+    open_writes.statements++;
+    PG_TRY();
+    {
+        statement();
+    }
+    PG_FINALLY();
+    {
+        open_writes.statements--;
+    }
+    PG_END_TRY();
+}
+
+// All immediate triggers of the statement have fired.
+void end_write()
+{
+    if (open_writes.depth() > 0)
+        return;
+    open_writes.cascaded_tables = 0;
+    open_writes.has_overtaking_change = false;
+    release_held_events();
+}
+
+bool changes_rows(const QueryDesc &execution)
+{
+    return execution.operation != CMD_SELECT || execution.plannedstmt->hasModifyingCTE;
+}
+
+// The further parameters depend on the server's version.
+template <typename... Parameters>
+void on_run(QueryDesc *execution, Parameters... parameters)
+{
+    if (changes_rows(*execution))
+        run_as_open_write([&] { previous_run(execution, parameters...); });
+    else
+        previous_run(execution, parameters...);
+}
+
+void note_cascade(const EState &state)
+{
+    ListCell *cell = nullptr;
+    foreach (cell, state.es_opened_result_relations)
+        open_writes.cascaded_tables |=
+            OpenWrites::table_bit(RelationGetRelid(lfirst_node(ResultRelInfo, cell)->ri_RelationDesc));
+}
+
+void on_finish(QueryDesc *execution)
+{
+    if (!changes_rows(*execution))
+        return previous_finish(execution);
+    run_as_open_write([&] { previous_finish(execution); });
+    if ((execution->estate->es_top_eflags & EXEC_FLAG_SKIP_TRIGGERS) != 0)
+        note_cascade(*execution->estate);
+    else
+        end_write();
+}
+
+// COPY FROM changes rows without running a plan.
+template <typename... Parameters>
+void on_utility(PlannedStmt *planned, Parameters... parameters)
+{
+    if (!IsA(planned->utilityStmt, CopyStmt) || !castNode(CopyStmt, planned->utilityStmt)->is_from)
+        return previous_utility(planned, parameters...);
+    run_as_open_write([&] { previous_utility(planned, parameters...); });
+    end_write();
+}
+
+} // namespace
+
+void install_write_hooks()
+{
+    previous_run = ExecutorRun_hook != nullptr ? ExecutorRun_hook : standard_ExecutorRun;
+    previous_finish = ExecutorFinish_hook != nullptr ? ExecutorFinish_hook : standard_ExecutorFinish;
+    previous_utility = ProcessUtility_hook != nullptr ? ProcessUtility_hook : standard_ProcessUtility;
+    ExecutorRun_hook = on_run;
+    ExecutorFinish_hook = on_finish;
+    ProcessUtility_hook = on_utility;
+}
+
+} // namespace outbox::capture

@@ -1,0 +1,9 @@
+// Counts the statements that are changing rows (queue/open_writes.hpp), and writes the held events when the outermost
+// of them ends. Server regime.
+#pragma once
+
+namespace outbox::capture {
+
+void install_write_hooks();
+
+} // namespace outbox::capture
