@@ -11,6 +11,7 @@ from pathlib import Path
 
 import backfill
 import capture
+import capture_instructions
 import console
 import consumers
 import debezium
@@ -39,7 +40,8 @@ SETTINGS = {"autovacuum": "off", "shared_buffers": "512MB", "max_wal_size": "8GB
 
 DELIVERY = {"drain": drain, "hot_key": hot_key, "latency": latency, "scale": scale, "consumers": consumers,
             "destinations": destinations, "slots": slots, "remote": remote, "instructions": instructions}
-PARTS = [*DELIVERY, *live.PARTS, "debezium", "webhooks", "console", "backfill", "schemas", "capture", "plane", "pgbench"]
+PARTS = [*DELIVERY, *live.PARTS, "debezium", "webhooks", "console", "backfill", "schemas", "capture", "capture_instructions",
+         "plane", "pgbench"]
 PROGRAMS = ["bare_publisher", "bare_consumer", "bare_http", "bare_destinations"]
 
 
@@ -107,6 +109,8 @@ def main():
             backfill.run(pg, options.rounds)
         if "schemas" in parts:
             schemas.run(pg, options.rounds)
+        if "capture_instructions" in parts:
+            capture_instructions.run(pg)
         if "capture" in parts:
             capture.run(pg, options.rounds)
             unchanged.run(pg, options.rounds)

@@ -8,7 +8,8 @@ import json
 from contextlib import closing
 from pathlib import Path
 
-from harness import processes, releases
+from cachegrind import counted_server, instructions_of
+from harness import releases
 from harness.broker import Broker
 from harness.destinations import Amqp, wait_relay
 from harness.postgres import Postgres
@@ -30,9 +31,7 @@ def count(pg: Postgres, amqp: Amqp, transactions: int, rows: int) -> int:
         wait_relay(pg, f"confirmed = {confirmed}", 120)
     pid = pg.value("SELECT pid FROM outbox.stats()")
     pg.execute("SELECT outbox.drop_relay('r')")
-    processes.wait_ended([pid], 120)
-    lines = (pg.directory / f"cachegrind.{pid}").read_text(encoding="utf-8").splitlines()
-    return next(int(line.split()[1]) for line in lines if line.startswith("summary:"))
+    return instructions_of(pg, pid)
 
 
 def measure(pg: Postgres, amqp: Amqp) -> list[float]:
@@ -48,12 +47,7 @@ def run(model: Postgres, broker: Broker, _programs: dict[str, Path], _rounds: in
     print("| Version | Backlog | Live |\n|---|---:|---:|")
     with closing(Amqp(broker)) as amqp:
         for version, programs in builds.items():
-            pg = Postgres(model.directory.parent / f"instructions-{version}", programs / "pg_config",
-                          model.settings | SETTINGS | {"outbox_relay.amqp_url": broker.url()})
-            pg.wrapper = ["valgrind", "--quiet", "--tool=cachegrind", "--cache-sim=no",
-                          f"--cachegrind-out-file={pg.directory}/cachegrind.%p"]
-            try:
-                figures = measure(pg.create().start(), amqp)
-            finally:
-                pg.remove()
+            with counted_server(model.directory.parent / f"instructions-{version}", programs,
+                                model.settings | SETTINGS | {"outbox_relay.amqp_url": broker.url()}) as pg:
+                figures = measure(pg, amqp)
             print(f"| {version} | {' | '.join(f'{figure:,.0f}' for figure in figures)} |", flush=True)
