@@ -57,6 +57,8 @@ DECLARE
                             ELSE 'truncated' END;
     rule jsonb; rule_key text; rule_value jsonb; expected text;
     tracked oid := TG_RELID; entity text; is_trusted boolean; serialize text;
+    has_old_snapshot CONSTANT boolean := current_setting('transaction_isolation') IN ('repeatable read', 'serializable');
+    may_have_casts boolean; is_outdated boolean; unsafe_columns name[];
     row_json text; old_json text; has_escapes boolean;
     names text[]; row_values text[]; old_values text[];     -- the columns, and their values as JSON text
     column_name text; place int; comparisons text; changed_invisibly text[];
@@ -75,7 +77,10 @@ BEGIN
         tracked := coalesce((SELECT tgrelid FROM pg_partition_ancestors(TG_RELID) JOIN pg_trigger ON tgrelid = relid
                               WHERE tgname = TG_NAME AND tgparentid = 0 LIMIT 1), TG_RELID);
     END IF;
-    SELECT relname, pg_has_role(relowner, current_user, 'MEMBER') INTO entity, is_trusted FROM pg_class WHERE oid = tracked;
+    SELECT relname, pg_has_role(relowner, current_user, 'MEMBER'),
+           has_old_snapshot AND xmax <> 0 OR EXISTS (SELECT FROM pg_attribute WHERE attrelid = tracked AND attnum > 0
+                                                        AND (atttypid >= 10000 OR has_old_snapshot AND xmax <> 0))
+      INTO entity, is_trusted, may_have_casts FROM pg_class WHERE oid = tracked;
     IF NOT FOUND THEN
         RAISE 'table "%" is newer than the snapshot of this transaction', TG_TABLE_NAME USING
             ERRCODE = 'serialization_failure', HINT = 'Retry the transaction.';
@@ -101,16 +106,64 @@ BEGIN
         IF TG_OP = 'UPDATE' AND OLD *= NEW THEN
             RETURN NULL;
         END IF;
-        IF is_trusted THEN
+        -- to_json() runs the casts to json of the types in a row, as the owner of this function. A type is therefore unsafe if
+        -- another role owns it or its cast, and so is a type that contains it. Looking only for casts would not do, because the
+        -- type's owner can create one at any moment. Arrays and domains never use casts of their own.
+        --
+        -- An old snapshot shows an old catalog. A row of it whose xmax is set may have a newer version, which currtid2() finds.
+        IF is_trusted AND may_have_casts THEN
+            WITH RECURSIVE parts (of_column, type, has_changed) AS (
+                SELECT NULL::name, reltype, false FROM pg_class WHERE oid = tracked
+                UNION ALL
+                SELECT coalesce(of_column, name), part, is_old
+                  FROM parts, LATERAL (SELECT typrelid, typbasetype, typelem FROM pg_type WHERE oid = type OFFSET 0) AS t,
+                       LATERAL (SELECT attname, atttypid, xmax <> 0 AND currtid2('pg_attribute', ctid) <> ctid
+                                  FROM pg_attribute WHERE attrelid = typrelid AND attnum > 0
+                                UNION ALL
+                                SELECT NULL, greatest(typbasetype, typelem),
+                                       (SELECT xmax <> 0 AND currtid2('pg_class', ctid) <> ctid FROM pg_class WHERE oid = typrelid)
+                               ) AS p(name, part, is_old)
+                 WHERE part >= 10000 OR is_old)
+            SELECT array_agg(of_column) FILTER (WHERE of_column IS NOT NULL AND is_unsafe),
+                   has_old_snapshot AND bool_or(has_changed OR is_old)
+              INTO unsafe_columns, is_outdated
+              FROM parts LEFT JOIN LATERAL (
+                  SELECT typtype <> 'd' AND typelem = 0 AND NOT pg_has_role(typowner, current_user, 'MEMBER'),
+                         xmax <> 0 AND currtid2('pg_type', ctid) <> ctid
+                    FROM pg_type WHERE oid = type
+                  UNION ALL
+                  SELECT NOT pg_has_role(proowner, current_user, 'MEMBER'), xmax <> 0 AND currtid2('pg_proc', ctid) <> ctid
+                    FROM pg_proc WHERE oid = (SELECT castfunc FROM pg_cast WHERE castsource = type AND casttarget = 'json'::regtype)
+              ) AS found(is_unsafe, is_old) ON true;
+        END IF;
+        -- Then only built-in types are known to be safe. These two functions see the columns that the table has now.
+        IF is_outdated THEN
+            SELECT 'SELECT ' || string_agg(format('pg_typeof(coalesce(($1).%I, NULL))::oid >= 10000',
+                       (pg_identify_object_as_address('pg_class'::regclass, TG_RELID, number)).object_names[3]), ' OR ')
+              INTO comparisons FROM generate_series(1, 1600) AS number
+             WHERE has_column_privilege('public', TG_RELID, number::smallint, 'SELECT WITH GRANT OPTION') IS NOT NULL;
+            EXECUTE comparisons INTO may_have_casts USING NEW;
+            IF may_have_casts THEN
+                RAISE 'table "%" or one of its types has changed since the snapshot of this transaction', entity USING
+                    ERRCODE = 'serialization_failure', HINT = 'Retry the transaction.';
+            END IF;
+            unsafe_columns := NULL;
+        END IF;
+
+        IF is_trusted AND unsafe_columns IS NULL THEN
             row_json := CASE TG_OP WHEN 'DELETE' THEN to_json(OLD) ELSE to_json(NEW) END;
             old_json := CASE TG_OP WHEN 'UPDATE' THEN to_json(OLD) END;
         ELSE
-            -- to_json() would run the casts of another role's types as the owner of this function. So only built-in types
-            -- and their domains reach it, and other values become strings. The type is tested on the value itself, because
-            -- an old snapshot shows an old catalog. A column that has vanished since could resolve to the whole row.
-            SELECT 'SELECT to_json(safe.*) FROM (SELECT ' || string_agg(format($$
+            -- Unsafe values become strings. On another role's table, only built-in types and their domains count as safe. The
+            -- type is tested on the value itself, because the catalog may be old. A column that has vanished since could
+            -- resolve to the whole row.
+            SELECT 'SELECT to_json(safe.*) FROM (SELECT ' || string_agg(format(CASE
+                       WHEN is_trusted AND attname <> ALL (unsafe_columns) THEN '%1$I'
+                       WHEN is_trusted AND (SELECT typcategory = 'A' FROM pg_type WHERE oid = atttypid)
+                       THEN $$nullif(concat(%1$I), '')::text[] AS %1$I$$
+                       ELSE $$
                        CASE WHEN pg_typeof(coalesce(%1$I, NULL))::oid < 10000 AND pg_typeof(%1$I) <> 'record'::regtype THEN to_json(%1$I)
-                            WHEN num_nulls(%1$I) = 0 THEN to_json(concat(%1$I)) END AS %1$I$$, attname), ',' ORDER BY attnum)
+                            WHEN num_nulls(%1$I) = 0 THEN to_json(concat(%1$I)) END AS %1$I$$ END, attname), ',' ORDER BY attnum)
                    || ' FROM (SELECT ($1).*) AS changed) AS safe'
               INTO serialize FROM pg_attribute WHERE attrelid = TG_RELID AND attnum > 0 AND NOT attisdropped;
             IF TG_OP = 'DELETE' THEN
