@@ -18,6 +18,7 @@ CREATE OR REPLACE FUNCTION outbox.problems(
     UNION ALL SELECT * FROM outbox.webhook_problems(max_delay)
     UNION ALL SELECT * FROM outbox.job_problems()
     UNION ALL SELECT * FROM outbox.trigger_problems()
+    UNION ALL SELECT * FROM outbox.inheritance_problems()
     UNION ALL SELECT * FROM outbox.subscription_problems(max_delay)
     UNION ALL SELECT * FROM outbox.worker_problems(max_delay)
     $$;

@@ -1,6 +1,7 @@
 #include "capture/adopt/marker_check.hpp"
 
 #include "capture/adopt/table_code.hpp"
+#include "capture/rule/inheritance.hpp"
 #include "capture/rule/rule.hpp"
 
 #include <span>
@@ -9,7 +10,6 @@ extern "C" {
 #include "access/relation.h"
 #include "access/sysattr.h"
 #include "catalog/partition.h"
-#include "catalog/pg_inherits.h"
 #include "executor/executor.h"
 #include "nodes/makefuncs.h"
 #include "optimizer/optimizer.h"
@@ -155,9 +155,8 @@ void check_markers(Oid table, const ColumnMap &map, bool warn)
 {
     if (!map.has_marker())
         return;
-    const bool partitioned = get_rel_relkind(table) == RELKIND_PARTITIONED_TABLE;
     ListCell *cell = nullptr;
-    foreach (cell, partitioned ? find_all_inheritors(table, AccessShareLock, nullptr) : lappend_oid(NIL, table)) {
+    foreach (cell, captured_tables(table)) {
         Relation relation = relation_open(lfirst_oid(cell), AccessShareLock);
         const pg::Caller caller = enter_table_code(table);
         check_table(relation, map, warn && lfirst_oid(cell) == table);

@@ -2,6 +2,7 @@
 
 #include "capture/plan/key_order.hpp"
 #include "capture/plan/table_source.hpp"
+#include "capture/rule/inheritance.hpp"
 #include "capture/rule/rule.hpp"
 #include "capture/rule/sql_tokens.hpp"
 #include "pg/nested_settings.hpp"
@@ -11,12 +12,10 @@
 extern "C" {
 #include "access/htup_details.h"
 #include "access/table.h"
-#include "catalog/pg_inherits.h"
 #include "executor/spi.h"
 #include "optimizer/plancat.h"
 #include "parser/parser.h"
 #include "utils/builtins.h"
-#include "utils/lsyscache.h"
 }
 
 namespace outbox::capture {
@@ -141,11 +140,9 @@ Chunk lock_next_chunk(Relation table, const char *filter, int size, ScanPosition
 
 std::int64_t estimated_rows(Oid table)
 {
-    const bool partitioned = get_rel_relkind(table) == RELKIND_PARTITIONED_TABLE;
-    List *tables = partitioned ? find_all_inheritors(table, AccessShareLock, nullptr) : list_make1_oid(table);
     double total = 0;
     ListCell *cell = nullptr;
-    foreach (cell, tables) {
+    foreach (cell, captured_tables(table)) {
         Relation part = table_open(lfirst_oid(cell), AccessShareLock);
         BlockNumber pages = 0;
         double rows = 0;

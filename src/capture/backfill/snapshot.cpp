@@ -2,8 +2,10 @@
 
 #include "capture/event/key_lock.hpp"
 #include "capture/event/new_event.hpp"
+#include "capture/lists/entity_plan.hpp"
 #include "capture/plan/queries.hpp"
 #include "capture/plan/tracked_table.hpp"
+#include "capture/rule/inheritance.hpp"
 #include "capture/rule/rule_context.hpp"
 #include "capture/rule/search_path.hpp"
 #include "log/utf8.hpp"
@@ -139,8 +141,11 @@ Snapshots emit_snapshots(Backfill *backfill, int size)
     if (std::ranges::any_of(sources, [](const Source &source) { return source.plan->serialize; }))
         size = std::min(size, single_key_limit());
     const Source &first = sources.front();
-    if (size == 0)
+    if (size == 0) {
         warn_of_ignored_when(*first.trigger);
+        warn_of_unread_children(backfill->table, "outbox.backfill()");
+        warn_of_incomplete_lists(first.plan->entity);
+    }
 
     Snapshots result{};
     if (sources.size() == 1) {

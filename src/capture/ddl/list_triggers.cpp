@@ -4,6 +4,7 @@
 #include "capture/lists/list_table.hpp"
 #include "capture/plan/trigger_rule.hpp"
 #include "capture/rule/column_names.hpp"
+#include "capture/rule/hypertable.hpp"
 #include "capture/rule/target.hpp"
 #include "pg/attempt.hpp"
 #include "pg/catalog_version.hpp"
@@ -105,6 +106,9 @@ void resolve_lists(const Rule &rule)
         pg::entry([] { pg::require_catalog(pg::Catalog::v1_2, R"(rule key "lists" needs)"); });
     for (ListRule &list : rule.lists) {
         Relation table = open_list_table(rule, list);
+        // Compiling does not refuse this, because writes must go on under a rule that an earlier version accepted.
+        if (is_hypertable(RelationGetRelid(table)))
+            refuse_lists_of_hypertable(RelationGetRelid(table));
         if (find_list_trigger(table, rule.table) == nullptr &&
             !pg::compat::owns_table(RelationGetRelid(table), GetUserId()))
             ereport(ERROR, errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),

@@ -187,6 +187,7 @@ void advise_on_lists(const Rule &rule, const CapturePlan &plan)
                 ereport(WARNING, errmsg("list \"%s\" will include column \"%s\"", list.name, column),
                         errhint("If it is confidential, leave it out, or give the list a \"mask\"."));
     }
+    warn_of_incomplete_lists(plan.entity);
     if (plan.has_lists)
         warn_of_missing_index(plan.entity->partitions, rule.entity_id, rule.lists.front().name);
 }

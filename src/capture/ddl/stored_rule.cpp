@@ -1,6 +1,7 @@
 #include "capture/ddl/stored_rule.hpp"
 
 #include "capture/plan/trigger_rule.hpp"
+#include "capture/rule/hypertable.hpp"
 #include "capture/rule/target.hpp"
 #include "pg/attempt.hpp"
 #include "pg/extension.hpp"
@@ -48,13 +49,18 @@ void for_each_trigger(LOCKMODE mode, F &&visit)
     table_close(catalog, mode);
 }
 
+bool is_copy(const FormData_pg_trigger &form)
+{
+    return OidIsValid(form.tgparentid) || OidIsValid(hypertable_of_trigger(form.tgrelid, NameStr(form.tgname)));
+}
+
 // is_wanted(form, argument) decides before the rule is parsed.
 template <typename F>
 List *rules_if(F &&is_wanted)
 {
     List *rules = NIL;
     for_each_trigger(AccessShareLock, [&](Relation, HeapTuple, const FormData_pg_trigger &form, const char *argument) {
-        if (OidIsValid(form.tgparentid) || !TRIGGER_FOR_ROW(form.tgtype) || !is_wanted(form, argument))
+        if (OidIsValid(form.tgparentid) || !TRIGGER_FOR_ROW(form.tgtype) || !is_wanted(form, argument) || is_copy(form))
             return;
         auto *stored = static_cast<StoredRule *>(palloc(sizeof(StoredRule)));
         stored->trigger = {.tgoid = form.oid,
@@ -115,8 +121,8 @@ void store_rule(const StoredRule &stored)
     List *partitions = find_all_inheritors(stored.rule.table, RowExclusiveLock, nullptr);
     for_each_trigger(RowExclusiveLock,
                      [&](Relation catalog, HeapTuple tuple, const FormData_pg_trigger &form, const char *argument) {
-                         const bool related = OidIsValid(form.tgparentid) ? list_member_oid(partitions, form.tgrelid)
-                                                                          : form.tgrelid == stored.rule.table;
+                         const bool related = form.tgrelid == stored.rule.table ||
+                                              (list_member_oid(partitions, form.tgrelid) && is_copy(form));
                          if (!related || strcmp(argument, stored.trigger.tgargs[0]) != 0)
                              return;
                          int column = Anum_pg_trigger_tgargs;

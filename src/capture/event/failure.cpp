@@ -2,6 +2,7 @@
 
 #include "capture/event/row_image.hpp"
 #include "capture/plan/trigger_rule.hpp"
+#include "capture/rule/hypertable.hpp"
 #include "log/as_owner.hpp"
 #include "log/write/append.hpp"
 #include "log/write/insert.hpp"
@@ -133,12 +134,15 @@ log::EventId record_failure(const TriggerData &call, const CapturePlan *plan, co
     if (rule.data_query.count > 0) // two entities may wait for news of one row
         want(rule.entity_id, columns, key);
 
+    // TimescaleDB drops a chunk without firing the event trigger that would discard its failures.
+    const Oid hypertable = hypertable_of_trigger(RelationGetRelid(table), call.tg_trigger->tgname);
+    const Oid target = OidIsValid(hypertable) ? hypertable : RelationGetRelid(table);
     const log::EventId id = log::take_id();
     const log::NamedValue values[] = {
         {.column = "id", .value = Int64GetDatum(id.value)},
         {.column = "failed_at", .value = TimestampTzGetDatum(GetCurrentTimestamp())},
         {.column = "xid", .value = FullTransactionIdGetDatum(GetTopFullTransactionId())},
-        {.column = "target", .value = ObjectIdGetDatum(RelationGetRelid(table))},
+        {.column = "target", .value = ObjectIdGetDatum(target)},
         log::NamedValue::of("operation", cstring_to_text(name_of(owed.operation))),
         log::NamedValue::of("row_key", try_image(table, owed.row, key)),
         log::NamedValue::of("row_data", try_image(table, owed.row, wanted_columns(table, rule))),

@@ -1,6 +1,8 @@
 #include "capture/lists/entity_plan.hpp"
 
 #include "capture/lists/list_table.hpp"
+#include "capture/rule/hypertable.hpp"
+#include "capture/rule/inheritance.hpp"
 #include "capture/rule/shown_format.hpp"
 #include "capture/rule/target.hpp"
 #include "pg/compat.hpp"
@@ -18,7 +20,7 @@ namespace outbox::capture {
 
 namespace {
 
-// Calls visit(relation) for each table that holds rows of this one. Inheritance children have no triggers of ours.
+// Calls visit(relation) for each table that holds rows of this one. Lists do not read inheritance children.
 template <typename F>
 void for_each_partition(Relation table, EntityPlan *entity, F &&visit)
 {
@@ -174,6 +176,8 @@ EntityPlan *compile_entity(const Rule &rule, Relation table)
                                                     .lists = pg::make_array<ListPlan>(rule.lists.size())};
     if (rule.lists.empty())
         return entity;
+    if (is_hypertable(RelationGetRelid(table)))
+        refuse_lists_of_hypertable(RelationGetRelid(table));
     for_each_partition(table, entity, [&](Relation partition) {
         entity->partitions.push_back(
             {.rows = KeyedTable(partition, entity->key, rule.entity_id, nullptr),
@@ -210,6 +214,12 @@ void require_list_triggers(const EntityPlan &entity, Oid parent)
                             quote_literal_cstr(DatumGetCString(DirectFunctionCall1(regclassout, parent)))));
         relation_close(table, NoLock);
     }
+}
+
+void warn_of_incomplete_lists(const EntityPlan *entity)
+{
+    for (const ListPlan &list : entity != nullptr ? entity->lists : std::span<ListPlan>())
+        warn_of_unlisted_children(list.table, list.name);
 }
 
 const ListPartition *find_partition(const ListPlan &list, Oid table)

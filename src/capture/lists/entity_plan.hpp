@@ -70,6 +70,9 @@ void require_readable(const EntityPlan &entity, const ListPlan &list);
 // Raises an error if the table of a list has no trigger, which would lose its changes.
 void require_list_triggers(const EntityPlan &entity, Oid parent);
 
+// Warns of each list whose table has inheritance children. The plan may be null.
+void warn_of_incomplete_lists(const EntityPlan *entity);
+
 // Null: the list is not stored in this table.
 const ListPartition *find_partition(const ListPlan &list, Oid table);
 

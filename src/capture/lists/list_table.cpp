@@ -82,4 +82,14 @@ const char *hint_for_untracked(Relation table, const char *usual)
                                       get_rel_name(static_cast<Trigger *>(linitial(triggers))->tgconstrrelid));
 }
 
+void refuse_lists_of_hypertable(Oid hypertable)
+{
+    ereport(ERROR, errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
+            errmsg("hypertable \"%s\" cannot have or hold a list", get_rel_name(hypertable)),
+            errdetail("A rule with lists reads the stored rows, which TimescaleDB compresses and drops without firing "
+                      "triggers."),
+            errhint("Remove the list from the rule. Read the rows with a query in \"enrich\", or track both tables."));
+    pg_unreachable();
+}
+
 } // namespace outbox::capture

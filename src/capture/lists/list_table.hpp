@@ -35,4 +35,7 @@ const Trigger *find_list_trigger(Relation table, Oid parent);
 // The hint for a table without a rule of its own: `usual`, unless it holds a list.
 const char *hint_for_untracked(Relation table, const char *usual);
 
+// Raises feature_not_supported for a hypertable that would have a list, or hold one.
+[[noreturn]] void refuse_lists_of_hypertable(Oid hypertable);
+
 } // namespace outbox::capture

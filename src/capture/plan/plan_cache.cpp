@@ -126,10 +126,9 @@ Rule rule_under_locks(Rule rule, const Trigger &trigger, Relation table)
 CapturePlan *compile_coalescing(Rule rule, const Trigger &trigger, Relation table)
 {
     require_tracking_trigger(trigger);
-    if (trigger.tgisclone) {
-        rule.table = table_of_rule(trigger, table);
+    rule.table = table_of_rule(trigger, table);
+    if (rule.table != RelationGetRelid(table))
         return compile_partition_plan(rule, table);
-    }
     rule = rule_under_locks(rule, trigger, table);
     CapturePlan *plan = nullptr;
     auto compile = [&] { plan = compile_trigger_rule(&rule, trigger, table); };

@@ -1,5 +1,6 @@
 #include "capture/plan/table_source.hpp"
 
+#include "capture/rule/inheritance.hpp"
 #include "capture/rule/rule.hpp"
 #include "capture/rule/target.hpp"
 #include "pg/compat.hpp"
@@ -47,7 +48,7 @@ const char *from_item(Relation table, const char *alias)
 {
     const Oid oid = RelationGetRelid(table);
     const Oid parent = pg::compat::owns_table(oid, GetUserId()) ? InvalidOid : owned_ancestor(oid);
-    const char *only = table->rd_rel->relkind == RELKIND_PARTITIONED_TABLE ? "" : "ONLY ";
+    const char *only = captures_children(oid) ? "" : "ONLY ";
     if (OidIsValid(parent))
         return psprintf("%s AS %s", through_parent(table, parent),
                         quote_identifier(alias != nullptr ? alias : RelationGetRelationName(table)));

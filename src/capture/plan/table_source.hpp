@@ -9,8 +9,8 @@ extern "C" {
 
 namespace outbox::capture {
 
-// A FROM item with the rows that the table's rule captures, which excludes inheritance children. The current user is
-// the rule's owner, who may have no privilege on a partition, and then reads it through its parent.
+// A FROM item with the rows that the table's rule captures, as inheritance.hpp defines them. The current user is the
+// rule's owner, who may have no privilege on a partition, and then reads it through its parent.
 // Without an alias, the item has the name of the table.
 const char *from_item(Relation table, const char *alias = nullptr);
 

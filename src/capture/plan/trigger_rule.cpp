@@ -1,5 +1,6 @@
 #include "capture/plan/trigger_rule.hpp"
 
+#include "capture/rule/hypertable.hpp"
 #include "capture/rule/target.hpp"
 #include "pg/attempt.hpp"
 
@@ -37,8 +38,10 @@ Rule parse_trigger_rule(const Trigger &trigger)
 Oid table_of_rule(const Trigger &trigger, Relation relation)
 {
     Oid table = RelationGetRelid(relation);
-    if (!trigger.tgisclone)
-        return table;
+    if (!trigger.tgisclone) {
+        const Oid hypertable = hypertable_of_trigger(table, trigger.tgname);
+        return OidIsValid(hypertable) ? hypertable : table;
+    }
 
     Relation triggers = table_open(TriggerRelationId, AccessShareLock);
     for (Oid copy = trigger.tgoid; OidIsValid(copy);) {

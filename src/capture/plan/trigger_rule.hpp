@@ -12,7 +12,7 @@ namespace outbox::capture {
 // Raises what is wrong with the argument itself, whatever the table looks like.
 Rule parse_trigger_rule(const Trigger &trigger);
 
-// The table that the trigger was created on: a partition's trigger is a copy of its parent's.
+// The table that the trigger was created on: the trigger of a partition or chunk is a copy of its parent's.
 Oid table_of_rule(const Trigger &trigger, Relation relation);
 
 // Merging needs every change of a row, and the triggers of lists find the rule by this name.

@@ -5,12 +5,14 @@
 // All is done as the table's owner, whoever calls: types and the rule's SQL may run what the owner wrote.
 //
 // Server regime.
+#include "capture/lists/entity_plan.hpp"
 #include "capture/reconcile/known_events.hpp"
 #include "capture/reconcile/owed_events.hpp"
 #include "capture/plan/payload.hpp"
 #include "capture/reconcile/reconciliation.hpp"
 #include "capture/queue/commit_queue.hpp"
 #include "capture/event/row_image.hpp"
+#include "capture/rule/inheritance.hpp"
 #include "capture/rule/rule_context.hpp"
 #include "capture/plan/tracked_table.hpp"
 #include "capture/reconcile/untold_rows.hpp"
@@ -133,6 +135,8 @@ void reconcile(Relation table, const Arguments &arguments, ReturnSetInfo *result
         .row_memory = AllocSetContextCreate(CurrentMemoryContext, "outbox reconciled row", ALLOCSET_DEFAULT_SIZES)};
     if (const ErrorData *breach = current_breach(trigger, table))
         attach_breach(run.plan, table, *breach);
+    warn_of_unread_children(RelationGetRelid(table), "outbox.reconcile()");
+    warn_of_incomplete_lists(run.plan->entity);
     ChangedRows rows{};
     if (arguments.since != nullptr)
         rows = changed_rows(table, *arguments.since, arguments.updated_at, arguments.created_at);

@@ -1,5 +1,6 @@
 #include "capture/rule/inheritance.hpp"
 
+#include "capture/rule/hypertable.hpp"
 #include "pg/extension.hpp"
 
 #include <span>
@@ -17,15 +18,14 @@ namespace {
 
 bool makes_events(Oid table)
 {
-    const std::array functions{pg::function_oid("capture"), pg::function_oid("adopted_row")};
-    Relation relation = relation_open(table, AccessShareLock);
-    const TriggerDesc *triggers = relation->trigdesc;
-    const bool found =
-        triggers != nullptr &&
-        std::ranges::any_of(std::span(triggers->triggers, triggers->numtriggers),
-                            [&](const Trigger &trigger) { return std::ranges::count(functions, trigger.tgfoid) > 0; });
-    relation_close(relation, AccessShareLock);
-    return found;
+    return has_trigger_of(table, "capture") || has_trigger_of(table, "adopted_row");
+}
+
+// The name of any child. Null: there is none.
+const char *name_of_child(Oid parent)
+{
+    const List *children = find_inheritance_children(parent, NoLock);
+    return children != NIL ? get_rel_name(linitial_oid(children)) : nullptr;
 }
 
 void warn_of(Oid child, Oid parent)
@@ -35,11 +35,34 @@ void warn_of(Oid child, Oid parent)
             errhint("Call outbox.track() or outbox.adopt() for it too."));
 }
 
+constexpr const char *list_hint = "Use a partitioned table, or read the rows with a query in \"enrich\".";
+
 } // namespace
+
+bool has_trigger_of(Oid table, const char *function_name)
+{
+    const Oid function = pg::function_oid(function_name);
+    Relation relation = relation_open(table, AccessShareLock);
+    const TriggerDesc *triggers = relation->trigdesc;
+    const bool found = triggers != nullptr && std::ranges::count(std::span(triggers->triggers, triggers->numtriggers),
+                                                                 function, &Trigger::tgfoid) > 0;
+    relation_close(relation, AccessShareLock);
+    return found;
+}
+
+bool captures_children(Oid table)
+{
+    return get_rel_relkind(table) == RELKIND_PARTITIONED_TABLE || is_hypertable(table);
+}
+
+List *captured_tables(Oid table)
+{
+    return captures_children(table) ? find_all_inheritors(table, AccessShareLock, nullptr) : lappend_oid(NIL, table);
+}
 
 void warn_of_silent_children(Oid parent)
 {
-    if (get_rel_relkind(parent) == RELKIND_PARTITIONED_TABLE)
+    if (captures_children(parent))
         return;
     ListCell *cell = nullptr;
     foreach (cell, list_delete_first(find_all_inheritors(parent, AccessShareLock, nullptr)))
@@ -49,8 +72,31 @@ void warn_of_silent_children(Oid parent)
 
 void warn_if_silent_child(Oid child, Oid parent)
 {
+    if (captures_children(parent))
+        return;
     if (makes_events(parent) && !makes_events(child))
         warn_of(child, parent);
+    if (has_trigger_of(parent, "capture_list"))
+        ereport(
+            WARNING,
+            errmsg("lists in table \"%s\" omit the rows of table \"%s\"", get_rel_name(parent), get_rel_name(child)),
+            errdetail("A list does not read inheritance children."), errhint("%s", list_hint));
+}
+
+void warn_of_unread_children(Oid parent, const char *function)
+{
+    if (const char *child = captures_children(parent) ? nullptr : name_of_child(parent))
+        ereport(WARNING, errmsg("%s does not read the children of table \"%s\"", function, get_rel_name(parent)),
+                errdetail("Table \"%s\" inherits from it, but does not share its rule.", child),
+                errhint("Track each child, and call %s for it too.", function));
+}
+
+void warn_of_unlisted_children(Oid parent, const char *list)
+{
+    if (const char *child = get_rel_relkind(parent) == RELKIND_PARTITIONED_TABLE ? nullptr : name_of_child(parent))
+        ereport(WARNING, errmsg("list \"%s\" omits the children of table \"%s\"", list, get_rel_name(parent)),
+                errdetail("Table \"%s\" inherits from it, but a list does not read inheritance children.", child),
+                errhint("%s", list_hint));
 }
 
 } // namespace outbox::capture

@@ -1,5 +1,6 @@
 #include "capture/rule/target.hpp"
 
+#include "capture/rule/hypertable.hpp"
 #include "pg/extension.hpp"
 
 extern "C" {
@@ -120,7 +121,14 @@ const Trigger *find_trigger(Relation table, const char *name)
 void refuse_tracked_partition(Relation table)
 {
     const Trigger *trigger = find_trigger(table, row_trigger_name);
-    if (trigger == nullptr || !trigger->tgisclone)
+    if (trigger == nullptr)
+        return;
+    if (const Oid hypertable = hypertable_of_trigger(RelationGetRelid(table), row_trigger_name); OidIsValid(hypertable))
+        ereport(ERROR, errcode(ERRCODE_WRONG_OBJECT_TYPE),
+                errmsg("table \"%s\" is tracked through its hypertable", RelationGetRelationName(table)),
+                errdetail("It is a chunk of \"%s\".", get_rel_name(hypertable)),
+                errhint("Call the function for the hypertable."));
+    if (!trigger->tgisclone)
         return;
     const char *parent = get_rel_name(get_partition_parent(RelationGetRelid(table), true));
     ereport(ERROR, errcode(ERRCODE_WRONG_OBJECT_TYPE),

@@ -22,7 +22,7 @@ void check_capturable(Relation relation);
 // caller's to track.
 Relation open_target(Oid table);
 
-// Refuses a partition whose trigger is a copy of its parent's: the parent is the tracked table.
+// Refuses a partition or chunk whose trigger is a copy of its parent's: the parent is the tracked table.
 void refuse_tracked_partition(Relation table);
 
 // Refuses what would capture a change twice, and a trigger of our names that is not ours.

@@ -3,6 +3,7 @@
 //
 // Server regime.
 #include "capture/event/new_event.hpp"
+#include "capture/lists/entity_plan.hpp"
 #include "capture/rule/rule_context.hpp"
 #include "capture/rule/target.hpp"
 #include "capture/plan/tracked_table.hpp"
@@ -128,6 +129,7 @@ void preview_change(CapturePlan *plan, Relation table, const Change &change, Ret
 void preview_rows(const Trigger &trigger, Relation table, const RowVersions &rows, ReturnSetInfo *result)
 {
     CapturePlan *plan = plan_of(trigger, table);
+    warn_of_incomplete_lists(plan->entity);
     RowVersions parts[2];
     const int count = passes_when(trigger, rows) ? split(*plan, rows, parts) : 0;
     Change change;
