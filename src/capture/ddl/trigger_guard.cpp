@@ -56,9 +56,14 @@ void check_author(const Trigger &trigger, Relation table)
 
 void require_capture_privilege(const CreateTrigStmt &statement)
 {
+    if (LookupFuncName(statement.funcname, 0, nullptr, true) == pg::function_oid("capture"))
+        require_capture_privilege();
+}
+
+void require_capture_privilege()
+{
     const bool granted_to_public = pg::entry([] { return pg::has_catalog(pg::Catalog::v1_1); });
-    if (!granted_to_public || superuser() ||
-        LookupFuncName(statement.funcname, 0, nullptr, true) != pg::function_oid("capture"))
+    if (!granted_to_public || superuser())
         return;
     const log::CallerIdentity caller = log::become_log_owner();
     const List *grants = reported(
@@ -71,20 +76,23 @@ void require_capture_privilege(const CreateTrigStmt &statement)
         aclcheck_error(ACLCHECK_NO_PRIV, OBJECT_FUNCTION, "outbox.capture");
 }
 
+void guard_new_trigger(Oid oid)
+{
+    Relation table = relation_open(table_of_trigger(oid), AccessShareLock);
+    if (const Trigger *trigger = find_capture_trigger(oid, table)) {
+        check_author(*trigger, table);
+        advise_on_trigger(*trigger, table);
+    }
+    relation_close(table, AccessShareLock);
+}
+
 void guard_new_triggers()
 {
     List *created = reported("SELECT objid, NULL::text FROM pg_catalog.pg_event_trigger_ddl_commands()"
                              " WHERE classid = 'pg_catalog.pg_trigger'::regclass");
     ListCell *cell = nullptr;
-    foreach (cell, created) {
-        const Oid oid = static_cast<Reported *>(lfirst(cell))->object;
-        Relation table = relation_open(table_of_trigger(oid), AccessShareLock);
-        if (const Trigger *trigger = find_capture_trigger(oid, table)) {
-            check_author(*trigger, table);
-            advise_on_trigger(*trigger, table);
-        }
-        relation_close(table, AccessShareLock);
-    }
+    foreach (cell, created)
+        guard_new_trigger(static_cast<Reported *>(lfirst(cell))->object);
 }
 
 } // namespace outbox::capture

@@ -13,9 +13,13 @@ namespace outbox::capture {
 // PUBLIC has that privilege. A new trigger can publish any event, and takes more: a grant of outbox.capture() to the
 // role, or EXECUTE on outbox.track().
 void require_capture_privilege(const CreateTrigStmt &statement);
+// The same for a trigger that is known to call outbox.capture().
+void require_capture_privilege();
 
 // After CREATE TRIGGER, in the event trigger: refuses a rule with SQL unless the table's owner wrote it, and warns
 // of one that does not fit its table.
 void guard_new_triggers();
+// The same for one trigger, which no event trigger reports.
+void guard_new_trigger(Oid oid);
 
 } // namespace outbox::capture
