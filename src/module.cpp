@@ -1,6 +1,7 @@
 // The front door: the server loads the library here, and the parts are hooked up.
 #include "capture/utility/before_ddl.hpp"
 #include "capture/utility/write_hooks.hpp"
+#include "capture/ddl/hypertable_guard.hpp"
 #include "capture/event/trace_context.hpp"
 #include "log/write/append.hpp"
 #include "log/write/clock.hpp"
@@ -125,6 +126,7 @@ void _PG_init()
     outbox::pg::install_executor_hook();
     outbox::capture::install_write_hooks();
     outbox::capture::install_ddl_hook();
+    outbox::capture::install_hypertable_guard();
     outbox::relay::install_utility_hook();
     outbox::replica::install_apply_hooks();
 

@@ -57,7 +57,9 @@ CREATE OR REPLACE VIEW outbox.rules AS
      WHERE t.tgfoid = 'outbox.capture()'::regprocedure
        AND t.tgnargs = 1
        AND (t.tgtype & 1) = 1       -- the row trigger; its TRUNCATE twin carries the same rule
-       AND t.tgparentid = 0;
+       AND t.tgparentid = 0
+       AND NOT EXISTS (SELECT FROM pg_catalog.pg_inherits JOIN pg_catalog.pg_trigger AS original ON original.tgrelid = inhparent
+                        WHERE inhrelid = t.tgrelid AND original.tgname = t.tgname AND outbox.is_hypertable(inhparent));
 COMMENT ON VIEW outbox.rules IS
     'The tracked tables and their rules. The rule is null if the argument of a manually created trigger is not JSON. Writes to '
     'that table then fail.';
