@@ -1,16 +1,15 @@
 #include "capture/utility/entity_locks.hpp"
 
 #include "capture/ddl/list_triggers.hpp"
-#include "capture/ddl/rule_dependency.hpp"
 #include "capture/ddl/stored_rule.hpp"
+#include "capture/utility/exclusive_tables.hpp"
+#include "capture/utility/table_readers.hpp"
 #include "pg/array.hpp"
 #include "pg/compat.hpp"
 #include "pg/extension.hpp"
 
 extern "C" {
 #include "access/xact.h"
-#include "catalog/index.h"
-#include "catalog/namespace.h"
 #include "catalog/partition.h"
 #include "catalog/pg_inherits.h"
 #include "storage/lmgr.h"
@@ -29,95 +28,64 @@ constexpr auto time_limit = 1s;
 // and then an attempt keeps the tables that it has for a while, until the transactions on the others have ended.
 constexpr int attempts_between_patient_ones = 16;
 constexpr auto patience = 25ms;
+// How often a statement queues for one of its own tables before it falls back on polling.
+constexpr int queue_attempts = 16;
 
-List *dropped_from(const DropStmt &drop)
+List *with_ancestors(List *tables)
 {
-    const bool is_part =
-        drop.removeType == OBJECT_TRIGGER || drop.removeType == OBJECT_POLICY || drop.removeType == OBJECT_RULE;
-    const bool is_relation = drop.removeType == OBJECT_TABLE || (drop.removeType == OBJECT_INDEX && !drop.concurrent);
-    List *names = NIL;
+    List *all = list_copy(tables);
     ListCell *cell = nullptr;
-    foreach (cell, is_part || is_relation ? drop.objects : NIL) {
-        List *name = list_copy(lfirst_node(List, cell));
-        names = lappend(names, makeRangeVarFromNameList(is_part ? list_delete_last(name) : name));
-    }
-    return names;
+    foreach (cell, tables)
+        all = list_concat_unique_oid(all, get_partition_ancestors(lfirst_oid(cell)));
+    return all;
 }
 
-// The RangeVars on which the statement takes ACCESS EXCLUSIVE. An index stands for its table. LOCK is left out,
-// because it says exactly which locks it wants.
-List *exclusive_targets(Node *statement)
+// The tracked tables whose rules have lists and are on one of these tables, or have one as a list, or read one.
+List *tracked_near(List *tables)
 {
-    const auto only_if = [](bool condition, RangeVar *name) {
-        return condition && name != nullptr ? lappend(NIL, name) : NIL;
-    };
-    switch (nodeTag(statement)) {
-    case T_AlterTableStmt: {
-        const auto *alter = castNode(AlterTableStmt, statement);
-        return only_if(AlterTableGetLockLevel(alter->cmds) == AccessExclusiveLock, alter->relation);
-    }
-    case T_RenameStmt:
-        return only_if(castNode(RenameStmt, statement)->renameType != OBJECT_INDEX,
-                       castNode(RenameStmt, statement)->relation);
-    case T_AlterObjectSchemaStmt:
-        return only_if(true, castNode(AlterObjectSchemaStmt, statement)->relation);
-    case T_ClusterStmt:
-        return only_if(true, castNode(ClusterStmt, statement)->relation);
-    case T_CreatePolicyStmt:
-        return only_if(true, castNode(CreatePolicyStmt, statement)->table);
-    case T_AlterPolicyStmt:
-        return only_if(true, castNode(AlterPolicyStmt, statement)->table);
-    case T_DropStmt:
-        return dropped_from(*castNode(DropStmt, statement));
-    case T_TruncateStmt:
-        return castNode(TruncateStmt, statement)->relations;
-    default:
-        return NIL;
-    }
-}
-
-// InvalidOid: there is none, or the caller does not own it and must not get locks through it.
-Oid owned_table(const RangeVar *name)
-{
-    Oid table = RangeVarGetRelid(name, NoLock, true);
-    if (const char kind = get_rel_relkind(table); kind == RELKIND_INDEX || kind == RELKIND_PARTITIONED_INDEX)
-        table = IndexGetRelation(table, true);
-    return get_rel_relkind(table) != '\0' && get_rel_persistence(table) != RELPERSISTENCE_TEMP &&
-                   pg::compat::owns_table(table, GetUserId())
-               ? table
-               : InvalidOid;
-}
-
-// The tracked tables whose rules read this table, or that have it as their own.
-List *tracked_near(Oid table)
-{
-    List *tracked = parents_of_list_table(table);
-    SchemaChange removal{.kind = SchemaChange::Kind::object_gone,
-                         .object = table,
-                         .name = get_rel_name(table),
-                         .schema = get_namespace_name(get_rel_namespace(table))};
+    List *tracked = tracked_readers_of(tables);
     ListCell *cell = nullptr;
-    foreach (cell, removal.name != nullptr ? rules_near(lappend(NIL, &removal)) : NIL)
-        if (const Rule &rule = static_cast<StoredRule *>(lfirst(cell))->rule;
-            rule.table == table ? !rule.lists.empty() : sql_dependency(rule, removal) != Dependency::none)
-            tracked = lappend_oid(tracked, rule.table);
+    foreach (cell, tables)
+        tracked = list_concat_unique_oid(tracked, parents_of_list_table(lfirst_oid(cell)));
+    foreach (cell, stored_rules(tables, NIL))
+        if (const Rule &rule = static_cast<StoredRule *>(lfirst(cell))->rule; !rule.lists.empty())
+            tracked = list_append_unique_oid(tracked, rule.table);
     return tracked;
 }
 
-// The tables whose writers take a lock on this one, with their partitions; NIL if there are none but its own.
-List *tables_of_writers(Oid table)
+// A write to a partition also locks the partitioned table if the rule there coalesces, or passes its rows to SQL.
+bool has_rule_above_partitions(List *tables)
 {
-    List *tracked = NIL;
     ListCell *cell = nullptr;
-    foreach (cell, lcons_oid(table, get_partition_ancestors(table)))
-        tracked = list_concat_unique_oid(tracked, tracked_near(lfirst_oid(cell)));
+    foreach (cell, stored_rules(tables, NIL))
+        if (const Rule &rule = static_cast<StoredRule *>(lfirst(cell))->rule;
+            get_rel_relkind(rule.table) == RELKIND_PARTITIONED_TABLE && (rule.coalesces() || rule.has_queries()))
+            return true;
+    return false;
+}
+
+// Whether the caller could block the table's writers with LOCK TABLE.
+bool may_lock(Oid table)
+{
+    bool is_missing = false;
+    return pg_class_aclcheck_ext(table, GetUserId(), ACL_UPDATE | ACL_DELETE | ACL_TRUNCATE, &is_missing) ==
+               ACLCHECK_OK ||
+           (!is_missing && pg::compat::owns_table(table, GetUserId()));
+}
+
+// The tables whose writes fire the rules of the tracked ones, with their partitions, as far as the caller may lock
+// them.
+List *tables_of_writers(List *tracked)
+{
     List *tables = NIL;
+    ListCell *cell = nullptr;
     foreach (cell, tracked)
         tables = list_concat(lappend_oid(tables, lfirst_oid(cell)), tables_reporting_to(lfirst_oid(cell)));
-    List *with_partitions = NIL;
+    List *allowed = NIL;
     foreach (cell, tables)
-        with_partitions = list_concat(with_partitions, find_all_inheritors(lfirst_oid(cell), NoLock, nullptr));
-    return with_partitions;
+        if (may_lock(lfirst_oid(cell)))
+            allowed = list_concat(allowed, find_all_inheritors(lfirst_oid(cell), NoLock, nullptr));
+    return allowed;
 }
 
 // Then an earlier command has the locks, or it is too late for them, because writers may already be waiting.
@@ -173,41 +141,79 @@ bool lock_all(std::span<Request> requests)
     return false;
 }
 
+// The statement's own locks are among the requests, because it waits for readers, and those may want to write next.
+bool poll_for_all(List *written, List *own)
+{
+    pg::Vector<Request> requests;
+    ListCell *cell = nullptr;
+    foreach (cell, written)
+        requests.push_back({lfirst_oid(cell), ShareRowExclusiveLock});
+    foreach (cell, own)
+        requests.push_back({lfirst_oid(cell), AccessExclusiveLock});
+    return lock_all({requests.begin(), requests.end()});
+}
+
+// Waits as long as the statement would, but for one table at a time, and holds none of the others meanwhile.
+bool queue_for_all(List *own)
+{
+    const std::span<Oid> tables = pg::make_array<Oid>(list_length(own));
+    ListCell *cell = nullptr;
+    foreach (cell, own)
+        tables[foreach_current_index(cell)] = lfirst_oid(cell);
+    for (int attempt = 0; attempt < queue_attempts; attempt++) {
+        LockRelationOid(tables.front(), AccessExclusiveLock);
+        const auto busy = std::ranges::find_if_not(
+            tables.subspan(1), [](Oid table) { return ConditionalLockRelationOid(table, AccessExclusiveLock); });
+        if (busy == tables.end())
+            return true;
+        for (const Oid table : std::span(tables.begin(), busy))
+            UnlockRelationOid(table, AccessExclusiveLock);
+        std::rotate(tables.begin(), busy, busy + 1);
+    }
+    return false;
+}
+
+void report_busy(Oid table)
+{
+    ereport(
+        NOTICE, errmsg("the tables that share a rule with table \"%s\" are busy", get_rel_name(table)),
+        errdetail("The command continues. If this transaction alters another of them, it can deadlock with a writer."),
+        errhint("Alter each of these tables in a transaction of its own."));
+}
+
 } // namespace
 
 void lock_entities(Node *statement, ProcessUtilityContext context)
 {
-    List *names = context != PROCESS_UTILITY_SUBCOMMAND ? exclusive_targets(statement) : NIL;
-    // A command on one table that is a transaction by itself waits for no second table.
-    const bool is_alone = context == PROCESS_UTILITY_TOPLEVEL && !IsTransactionBlock() && list_length(names) == 1;
-    if (names == NIL || is_alone || XactReadOnly || !OidIsValid(pg::extension_oid()))
+    List *targets = context != PROCESS_UTILITY_SUBCOMMAND ? exclusive_targets(statement) : NIL;
+    if (targets == NIL || XactReadOnly || !OidIsValid(pg::extension_oid()))
         return;
-    List *targets = NIL;
-    List *tables = NIL;
+    // A command that is a transaction by itself waits for no tables but its own.
+    const bool is_alone = context == PROCESS_UTILITY_TOPLEVEL && !IsTransactionBlock() && list_length(targets) == 1;
+    List *own = NIL;
+    List *written = NIL;
     ListCell *cell = nullptr;
-    foreach (cell, names) {
-        const Oid target = owned_table(lfirst_node(RangeVar, cell));
-        if (List *related = OidIsValid(target) ? tables_of_writers(target) : NIL;
-            related != NIL && !holds_any_exclusively(related)) {
-            targets = lappend_oid(targets, target);
-            tables = list_concat_unique_oid(tables, related);
-        }
+    foreach (cell, targets) {
+        List *tables = exclusive_tables(*static_cast<Target *>(lfirst(cell)));
+        if (tables == NIL || (is_alone && list_length(tables) == 1))
+            continue;
+        List *family = with_ancestors(tables);
+        List *tracked = tracked_near(family);
+        if (tracked != NIL || has_rule_above_partitions(family))
+            own = list_concat_unique_oid(own, tables);
+        if (List *related = is_alone ? NIL : tables_of_writers(tracked); !holds_any_exclusively(related))
+            written = list_concat_unique_oid(written, related);
     }
-    if (targets == NIL)
+    if (own == NIL)
         return;
-    // The statement's own locks are among them, because it waits for readers, and those may want to write next.
-    pg::Vector<Request> requests;
-    foreach (cell, tables)
-        requests.push_back({lfirst_oid(cell), ShareRowExclusiveLock});
-    foreach (cell, targets)
-        requests.push_back({lfirst_oid(cell), AccessExclusiveLock});
-    if (!lock_all({requests.begin(), requests.end()}))
-        ereport(
-            NOTICE,
-            errmsg("the tables that share a rule with table \"%s\" are busy", get_rel_name(linitial_oid(targets))),
-            errdetail(
-                "The command continues. If this transaction alters another of them, it can deadlock with a writer."),
-            errhint("Alter each of these tables in a transaction of its own."));
+    if (written != NIL) {
+        if (poll_for_all(written, own))
+            return;
+        report_busy(linitial_oid(own));
+    }
+    // Steady writers of several partitions always hold one of them. Polling stops them first, which frees the tables.
+    if (list_length(own) > 1 && !queue_for_all(own))
+        (void)poll_for_all(own, own);
 }
 
 } // namespace outbox::capture

@@ -7,7 +7,11 @@
 // anyway. Readers continue.
 //
 // The migration has not asked for these locks, so they must do no harm. It takes all of them or none, never queues for
-// one, and continues without them after a second.
+// one, and continues without them after a second. It takes none that its role could not take with LOCK TABLE.
+//
+// One command can be such a migration by itself. The server locks a partitioned table and then waits for its
+// partitions, while the rule makes the writer of a partition wait for the partitioned table. So a command that needs
+// several tables of a rule gets them together here, and holds none of them while it waits.
 //
 // Server regime.
 #pragma once
