@@ -1,9 +1,9 @@
 #include "capture/event/key_lock.hpp"
 
+#include "capture/event/key_wait.hpp"
 #include "pg/advisory_lock.hpp"
 #include "pg/compat.hpp"
 #include "pg/text_view.hpp"
-#include "pg/transaction_lock.hpp"
 
 extern "C" {
 #include "access/twophase.h"
@@ -32,19 +32,18 @@ void share_entity(const LOCKTAG &entity, bool wanted)
 {
     if (pg::compat::holds_lock(entity, RowExclusiveLock) == wanted)
         return;
+    if (wanted)
+        return acquire_key_lock(entity, RowExclusiveLock, TopTransactionResourceOwner);
     ResourceOwner statement = CurrentResourceOwner;
     CurrentResourceOwner = TopTransactionResourceOwner;
-    if (wanted)
-        (void)LockAcquire(&entity, RowExclusiveLock, false, false);
-    else
-        (void)LockRelease(&entity, RowExclusiveLock, false);
+    (void)LockRelease(&entity, RowExclusiveLock, false);
     CurrentResourceOwner = statement;
 }
 
 void lock_entity(const LOCKTAG &entity)
 {
     share_entity(entity, false);
-    (void)pg::lock_until_end(entity, ExclusiveLock);
+    acquire_key_lock(entity, ExclusiveLock, CurTransactionResourceOwner);
 }
 
 } // namespace
@@ -82,13 +81,13 @@ void lock_key(const KeyHash &key)
     if (!pg::compat::holds_lock(entity, ExclusiveLock)) {
         if (single_keys < single_key_limit()) {
             share_entity(entity, true);
-            (void)pg::lock_until_end(single, ExclusiveLock);
+            acquire_key_lock(single, ExclusiveLock, CurTransactionResourceOwner);
             single_keys++;
             return;
         }
         lock_entity(entity);
     }
-    (void)LockAcquire(&single, ExclusiveLock, false, false);
+    acquire_key_lock(single, ExclusiveLock, CurrentResourceOwner);
     (void)LockRelease(&single, ExclusiveLock, false);
 }
 
