@@ -8,12 +8,12 @@
 SELECT outbox.track(target, '{
            "verbs": {"truncate": null},
            "coalesce": true,
-           "ignore": ["created_at", "created_by_id", "updated_at", "updated_by_id"],
            "initiator_id": ["updated_by_id", "created_by_id"],
            "initiator_id_setting": "outbox.initiator_id",
            "initiator_type_setting": ["outbox.initiator_type", "plane.initiator_type"],
-           "schema_version": "1.0"}' || rule)
-  FROM (VALUES
+           "schema_version": "1.0"}' || jsonb_build_object('ignore', ignored) || rule)
+  FROM CAST('{created_at, created_by_id, updated_at, updated_by_id}' AS text[]) AS ignored,
+       LATERAL (VALUES
         -- A change of its assignees or labels is an update of the issue.
         ('issues'::regclass, '{
             "entity": "workitem",
@@ -25,7 +25,7 @@ SELECT outbox.track(target, '{
             -- Editing the excluded description makes an event too. Run this file again after adding a column to issues.
             || (SELECT jsonb_build_object('watch', jsonb_agg(attname ORDER BY attnum)) FROM pg_attribute
                  WHERE attrelid = 'issues'::regclass AND attnum > 0 AND NOT attisdropped
-                   AND attname NOT IN ('created_at', 'created_by_id', 'updated_at', 'updated_by_id'))),
+                   AND attname <> ALL (ignored))),
         ('issue_comments', '{"entity": "workitem.comment"}'),
         ('issue_links', '{"entity": "workitem.link"}'),
         -- These have no updated event. With the condition, restoring a soft-deleted row is a created event.

@@ -3,8 +3,13 @@
 BEGIN;
 
 -- A row becomes one webhook per kind of entity that it subscribes to, because each kind has its own X-Plane-Event.
+-- The row subscribes to a kind in the column of that name.
+CREATE OR REPLACE FUNCTION plane_webhook_kinds() RETURNS TABLE (kind text, entity text) LANGUAGE sql IMMUTABLE AS $$
+    VALUES ('project', 'project'), ('issue', 'workitem'), ('cycle', 'cycle'), ('module', 'module'), ('issue_comment', 'workitem.comment')
+$$;
+
 CREATE OR REPLACE FUNCTION plane_webhook_names(row_id uuid) RETURNS text[] LANGUAGE sql STABLE AS $$
-    SELECT ARRAY(SELECT format('plane/%s/%s', row_id, kind) FROM unnest('{project, issue, cycle, module, issue_comment}'::text[]) AS kind)
+    SELECT ARRAY(SELECT format('plane/%s/%s', row_id, kind) FROM plane_webhook_kinds())
 $$;
 
 CREATE OR REPLACE FUNCTION plane_recent_requests(hook webhooks, names text[]) RETURNS SETOF webhook_logs
@@ -24,6 +29,7 @@ $$;
 CREATE OR REPLACE FUNCTION plane_mirror_webhook(row_id uuid) RETURNS void LANGUAGE plpgsql SET search_path = public, pg_temp AS $$
 DECLARE
     hook CONSTANT webhooks := (SELECT w FROM webhooks AS w WHERE id = row_id AND deleted_at IS NULL);
+    -- This reason is no message. plane_deactivate_webhook() sets it as a code, which tells its pauses from an operator's.
     deactivated CONSTANT text[] :=
         ARRAY(SELECT name FROM outbox.webhooks WHERE name = ANY (plane_webhook_names(row_id)) AND pause_reason = 'deactivated');
     kind text;
@@ -36,10 +42,8 @@ BEGIN
     IF NOT hook.is_active AND deactivated <> '{}' THEN
         RETURN;
     END IF;
-    FOR kind, entity, wanted IN
-        VALUES ('project', 'project', hook.project), ('issue', 'workitem', hook.issue), ('cycle', 'cycle', hook.cycle),
-               ('module', 'module', hook.module), ('issue_comment', 'workitem.comment', hook.issue_comment)
-    LOOP
+    FOR kind, entity IN SELECT * FROM plane_webhook_kinds() LOOP
+        wanted := to_jsonb(hook) ->> kind;
         webhook_name := format('plane/%s/%s', row_id, kind);
         options := jsonb_strip_nulls(jsonb_build_object(
             'workspace_id', hook.workspace_id, 'entities', entity, 'secret', nullif(hook.secret_key, ''),
