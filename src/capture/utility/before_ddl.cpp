@@ -2,6 +2,7 @@
 
 #include "capture/ddl/meaning_guard.hpp"
 #include "capture/ddl/trigger_guard.hpp"
+#include "capture/event/key_wait.hpp"
 #include "capture/queue/commit_queue.hpp"
 #include "capture/utility/entity_locks.hpp"
 #include "pg/before_commit.hpp"
@@ -78,6 +79,9 @@ void on_utility(PlannedStmt *planned, const char *text, bool read_only_tree, Pro
         record_meanings(planned->utilityStmt);
     if (IsA(planned->utilityStmt, CreateTrigStmt))
         require_capture_privilege(*castNode(CreateTrigStmt, planned->utilityStmt));
+    if (IsA(planned->utilityStmt, TransactionStmt) &&
+        castNode(TransactionStmt, planned->utilityStmt)->kind == TRANS_STMT_PREPARE)
+        note_prepare();
     const bool outer = writes_immediately;
     writes_immediately = outer || endangers_queue;
     PG_TRY();
