@@ -1,6 +1,14 @@
 
 -- Capture on a logical replica.
 
+-- Since PostgreSQL 16, an abort also advances the subscription's position. Until 16.5, it did so after an error in the commit of
+-- an applied transaction, which is where rules with lists run. PostgreSQL 17.0 has the fix.
+CREATE OR REPLACE FUNCTION outbox.skips_failed_commits(server_version integer DEFAULT current_setting('server_version_num')::integer)
+    RETURNS boolean LANGUAGE sql IMMUTABLE
+    RETURN server_version BETWEEN 160000 AND 160004;
+COMMENT ON FUNCTION outbox.skips_failed_commits IS
+    'Internal. Whether a subscription of this PostgreSQL release skips a transaction whose commit fails.';
+
 CREATE OR REPLACE FUNCTION outbox.capture_replicated(enabled boolean DEFAULT true) RETURNS integer
     LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -14,9 +22,17 @@ DECLARE
     is_waiting boolean;
     target regclass;
     trigger_name name;
+    subscription record;
+    gap text;
 BEGIN
     IF enabled IS NULL THEN
         RAISE null_value_not_allowed USING MESSAGE = 'argument "enabled" must not be null', HINT = 'Pass true or false.';
+    END IF;
+    IF enabled AND outbox.skips_failed_commits() THEN
+        RAISE feature_not_supported USING
+              MESSAGE = format('PostgreSQL %s can lose replicated transactions', split_part(current_setting('server_version'), ' ', 1)),
+              DETAIL = 'If a rule fails at commit, the subscription skips the transaction instead of retrying it.',
+              HINT = 'Update this server to the latest minor release of PostgreSQL 16.';
     END IF;
     -- Rules lock ordering keys, which the source does not. The apply worker would wait forever for such a lock of a transaction
     -- whose commit it has yet to read.
@@ -42,6 +58,14 @@ BEGIN
     END IF;
     UPDATE outbox.installation SET captures_replicated = enabled;
 
+    -- This may wait for the source, so it comes before the locks.
+    FOR subscription IN SELECT subid, subname FROM outbox.captured_subscriptions() WHERE enabled LOOP
+        IF NOT outbox.compare_with_source(subscription.subid) THEN
+            RAISE WARNING 'could not compare the rules with the publications of subscription "%"', subscription.subname
+                  USING HINT = 'Call outbox.health() when the source is available.';
+        END IF;
+    END LOOP;
+
     -- The apply worker locks tables in any order. To avoid a deadlock, this waits for a lock only while it holds no other.
     tables := ARRAY(SELECT DISTINCT tgrelid FROM pg_trigger WHERE tgfoid = ANY (functions) AND tgenabled = ANY (other_modes));
     busy := tables[1];
@@ -65,13 +89,20 @@ BEGIN
                                  WHERE tgfoid = ANY (functions) AND tgenabled = ANY (other_modes) LOOP
         EXECUTE format('ALTER TABLE ONLY %s ENABLE %s TRIGGER %I', target, CASE WHEN enabled THEN 'ALWAYS' END, trigger_name);
     END LOOP;
+
+    -- A publication may be narrow on purpose, so these are no errors.
+    FOR gap IN SELECT detail FROM (SELECT * FROM outbox.mismatch_problems() UNION ALL SELECT * FROM outbox.unreplicated_problems()) AS p
+                WHERE enabled LOOP
+        RAISE WARNING '%', gap USING HINT = 'Events may be missing or wrong. Make the publication, the tables and the rules agree.';
+    END LOOP;
     RETURN cardinality(tables);
 END
 $$;
 COMMENT ON FUNCTION outbox.capture_replicated IS
     'Makes all present and future rules capture the changes that subscriptions apply, or with false ends that. Returns the number '
-    'of tables whose triggers it has changed. Errors: object_not_in_prerequisite_state until the initial copy has finished, '
-    'and for a subscription with two_phase or parallel streaming.';
+    'of tables whose triggers it has changed. Warns of what the rules need but the publications lack. Errors: '
+    'object_not_in_prerequisite_state until the initial copy has finished, and for a subscription with two_phase or parallel '
+    'streaming; feature_not_supported on PostgreSQL 16.0 to 16.4.';
 
 CREATE OR REPLACE FUNCTION outbox.subscription_findings(subid oid) RETURNS TABLE (finding text, relid oid, since timestamptz, detail text)
     LANGUAGE c STRICT ROWS 1 SET search_path = pg_catalog, pg_temp
@@ -79,3 +110,9 @@ CREATE OR REPLACE FUNCTION outbox.subscription_findings(subid oid) RETURNS TABLE
 COMMENT ON FUNCTION outbox.subscription_findings IS
     'Internal. Returns the errors of the apply worker (relid 0) and of table copies since their last commit, the delay of the '
     'changes, and how the source differs from this server. It asks the source every 10 seconds.';
+
+CREATE OR REPLACE FUNCTION outbox.compare_with_source(subid oid) RETURNS boolean
+    LANGUAGE c STRICT SET search_path = pg_catalog, pg_temp SET jit = off
+    AS 'MODULE_PATHNAME', 'outbox_compare_with_source';
+COMMENT ON FUNCTION outbox.compare_with_source IS
+    'Internal. Asks the source now, for outbox.subscription_findings(). Returns false if the comparison is incomplete.';

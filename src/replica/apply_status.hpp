@@ -27,6 +27,7 @@ struct SourceReport {
     std::array<char, 1024> missing_columns; // the statements that add them
     std::array<char, 256> unpublished_table;
     std::array<char, 512> other_type;
+    std::array<char, 4096> gaps; // several texts, each with its terminator; an empty one ends them
 };
 
 struct SubscriptionStatus {

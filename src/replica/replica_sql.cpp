@@ -1,10 +1,11 @@
-// outbox.subscription_findings().
+// outbox.subscription_findings() and outbox.compare_with_source().
 #include "pg/compat.hpp"
 #include "replica/source_report.hpp"
 #include "stats/shown_values.hpp"
 #include "stats/visible_error.hpp"
 
 OUTBOX_SQL_FUNCTION(outbox_subscription_findings)
+OUTBOX_SQL_FUNCTION(outbox_compare_with_source)
 
 namespace outbox::replica {
 
@@ -50,11 +51,15 @@ void list_findings(FunctionCallInfo fcinfo, Oid subscription)
             is_outdated |= needs_explanation(error, status.report);
         }
 
-    const SourceReport report = is_outdated ? renew_report(subscription, status.report) : status.report;
+    SourceReport report = status.report;
+    if (is_outdated)
+        (void)renew_report(subscription, &report);
     add("lost slot", {}, report.has_lost_slot ? report.made_at : 0);
     add("missing columns", report.missing_columns.data());
     add("unpublished table", report.unpublished_table.data());
     add("other type", report.other_type.data());
+    for (const char *gap = report.gaps.data(); *gap != '\0'; gap += strlen(gap) + 1)
+        add("gap", gap);
 }
 
 } // namespace
@@ -68,4 +73,14 @@ Datum outbox_subscription_findings(PG_FUNCTION_ARGS)
     pg::compat::init_materialized_srf(fcinfo);
     pg::entry([&] { replica::list_findings(fcinfo, PG_GETARG_OID(0)); });
     PG_RETURN_VOID();
+}
+
+Datum outbox_compare_with_source(PG_FUNCTION_ARGS)
+{
+    using namespace outbox;
+    pg::require_preload();
+    replica::SourceReport report = replica::status_of(PG_GETARG_OID(0)).report;
+    bool is_complete = false;
+    pg::entry([&] { is_complete = replica::renew_report(PG_GETARG_OID(0), &report); });
+    PG_RETURN_BOOL(is_complete);
 }

@@ -4,6 +4,7 @@
 #include "pg/typed_query.hpp"
 #include "pull/source_session.hpp"
 #include "relay/store/parked_table.hpp"
+#include "replica/publication_gaps.hpp"
 
 extern "C" {
 #include "utils/timestamp.h"
@@ -25,7 +26,7 @@ constexpr const char *select_usable_slot =
     "SELECT FROM pg_replication_slots WHERE slot_name = $1 AND wal_status IS DISTINCT FROM 'lost'";
 
 // attnames is new in version 15. The value that ADD COLUMN gave to existing rows is not replicated, and Django drops
-// the default afterwards, so it comes from attmissingval.
+// the default afterwards, so it comes from attmissingval. Only version 18 can send generated columns.
 constexpr const char *select_published_columns = R"sql(
     SELECT json_agg(json_build_object(
                'schema', nspname, 'relation', relname, 'name', attname,
@@ -33,8 +34,9 @@ constexpr const char *select_published_columns = R"sql(
       FROM pg_publication_tables AS p
       JOIN pg_namespace AS n ON nspname = schemaname
       JOIN pg_class AS c ON (relnamespace, relname) = (n.oid, tablename)
-      JOIN pg_attribute ON attrelid = c.oid AND attnum > 0 AND NOT attisdropped AND attgenerated = ''
-     WHERE pubname = ANY ($1::text[]) AND coalesce(to_jsonb(p) -> 'attnames' ? attname, true))sql";
+      JOIN pg_attribute ON attrelid = c.oid AND attnum > 0 AND NOT attisdropped
+     WHERE pubname = ANY ($1::text[]) AND coalesce(to_jsonb(p) -> 'attnames' ? attname, true)
+       AND (attgenerated = '' OR current_setting('server_version_num')::int >= 180000))sql";
 
 // $1 is the result of that query.
 constexpr const char *with_published = R"sql(
@@ -60,6 +62,7 @@ constexpr const char *select_other_type = R"sql(
 struct SourceState {
     bool has_slot = true;
     std::optional<std::string> columns; // JSON
+    std::optional<std::vector<std::string>> gaps;
 };
 
 std::optional<SourceState> ask_source(Oid subscription)
@@ -77,17 +80,20 @@ std::optional<SourceState> ask_source(Oid subscription)
     const pull::SourceLogin login{
         {connection_string, {{"fallback_application_name", "outbox_relay"}, {"client_encoding", "UTF8"}}},
         requires_password};
+    std::optional<SourceState> state;
     try {
         pull::SourceSession session(login, attend);
-        return SourceState{!session.select(select_usable_slot, {slot}).empty(),
-                           session.select(select_published_columns, {pg::utf8(publications)}).at(0).at(0)};
+        state = SourceState{!session.select(select_usable_slot, {slot}).empty(),
+                            session.select(select_published_columns, {pg::utf8(publications)}).at(0).at(0)};
+        state->gaps = find_publication_gaps(subscription, publications, session);
     } catch (const pull::SourceError &) {
-        return std::nullopt;
+        return state;
     } catch (const pg::Error &error) {
-        if (error.sqlstate() != ERRCODE_UNDEFINED_FILE) // the module libpq is optional
+        // The module libpq is optional.
+        if (error.sqlstate() != ERRCODE_UNDEFINED_FILE && error.sqlstate() != ERRCODE_LOCK_NOT_AVAILABLE)
             throw;
-        return std::nullopt;
     }
+    return state;
 }
 
 // A statement that is cut off must not be run, so rows that do not fit are left for a later report.
@@ -101,22 +107,34 @@ void store_rows(std::array<char, Size> &field, const char *query, const pg::Argu
     strlcpy(field.data(), text.c_str(), Size);
 }
 
+// Those that do not fit appear when others have been closed.
+void store_gaps(decltype(SourceReport::gaps) &field, const std::vector<std::string> &gaps)
+{
+    field = {};
+    std::size_t used = 0;
+    for (const std::string &gap : gaps)
+        if (used + gap.size() + 1 < field.size())
+            used += gap.copy(&field[used], gap.size()) + 1;
+}
+
 } // namespace
 
-SourceReport renew_report(Oid subscription, SourceReport last)
+bool renew_report(Oid subscription, SourceReport *report)
 {
-    last.made_at = GetCurrentTimestamp();
-    pg::call([&] { store_report(subscription, last); }); // so that other sessions do not ask as well
+    report->made_at = GetCurrentTimestamp();
+    pg::call([&] { store_report(subscription, *report); }); // so that other sessions do not ask as well
     const std::optional<SourceState> source = ask_source(subscription);
     if (!source)
-        return last;
-    SourceReport report{.made_at = last.made_at, .has_lost_slot = !source->has_slot};
+        return false;
+    report->has_lost_slot = !source->has_slot;
     const std::string columns = relay::in_database(source->columns.value_or("[]"));
-    store_rows(report.missing_columns, select_missing_columns, {columns});
-    store_rows(report.unpublished_table, select_unpublished_table, {columns, subscription});
-    store_rows(report.other_type, select_other_type, {columns});
-    pg::call([&] { store_report(subscription, report); });
-    return report;
+    store_rows(report->missing_columns, select_missing_columns, {columns});
+    store_rows(report->unpublished_table, select_unpublished_table, {columns, subscription});
+    store_rows(report->other_type, select_other_type, {columns});
+    if (source->gaps)
+        store_gaps(report->gaps, *source->gaps);
+    pg::call([&] { store_report(subscription, *report); });
+    return source->gaps.has_value();
 }
 
 } // namespace outbox::replica

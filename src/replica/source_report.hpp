@@ -7,7 +7,8 @@
 
 namespace outbox::replica {
 
-// Waits for a few seconds at most, and returns the last report if the source does not answer. Throws pg::Error.
-SourceReport renew_report(Oid subscription, SourceReport last);
+// Waits for a few seconds at most. What it cannot find out in that time stays as it is, and the result is then false.
+// Throws pg::Error.
+bool renew_report(Oid subscription, SourceReport *report);
 
 } // namespace outbox::replica

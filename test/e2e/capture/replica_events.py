@@ -115,7 +115,9 @@ def test_partitions(servers, via_root):
                 "DELETE FROM logs"):
         source.execute(sql)
     assert assert_same_events(servers) == 8
-    assert replica.execute("SELECT problem FROM outbox.problems() WHERE problem ~ 'subscription|replicated'") == []
+    replica.execute("SELECT outbox.capture_replicated()")     # asks the source again
+    details = replica.execute("SELECT detail FROM outbox.problems() WHERE problem ~ 'subscription|replicated'")
+    assert ["misses a TRUNCATE" in detail for detail, in details] == ([] if via_root else [True])
 
 
 def test_later_rules_and_lists_capture_replicated_changes_too(servers):
