@@ -24,15 +24,17 @@ def steps(heading):
 class Pair:
     """The source has no extension. Its tables belong to `plane`, which has the attributes of the master user on RDS."""
 
-    def __init__(self, source, replica):
+    def __init__(self, source, replica, tables=TABLES):
         self.source, self.replica = source, replica
         source.execute("ALTER ROLE plane CREATEROLE CREATEDB; GRANT CREATE ON DATABASE postgres TO plane;"
                        " CREATE ROLE rds_replication; GRANT rds_replication TO plane WITH ADMIN OPTION")
-        sources.as_owner(source, TABLES)
-        publish, copy, self.subscribe, _ = steps("## Set up")
+        sources.as_owner(source, tables)
+        publish, create_owner, copy, subscribe, hand_over, enable, _ = steps("## Set up")
+        self.subscribe = subscribe + (hand_over if replica.version_number() < 160000 else "") + enable
         sources.as_owner(source, publish)
         source.execute("ALTER ROLE relay REPLICATION")      # what rds_replication stands for
-        environment = processes.environment(PATH=f"{source.bin}:/usr/bin:/bin", REPLICA=replica.dsn(),
+        self.on_replica(create_owner)
+        environment = processes.environment(PATH=f"{source.bin}:/usr/bin:/bin", REPLICA=replica.dsn(user="app_owner"),
                                             SOURCE=f"{source.dsn(user='plane')} password={sources.PASSWORD}")
         processes.run(["bash", "-eo", "pipefail", "-c", copy], env=environment, cwd=source.directory)
 
@@ -53,11 +55,17 @@ class Pair:
 
 
 @pytest.fixture
-def prepared(make_server, start_installed):
-    source = sources.open_source(make_server(**replicas.SOURCE, shared_preload_libraries=""))
+def servers(make_server, start_installed):
+    source = make_server(**replicas.SOURCE, shared_preload_libraries="")
+    source.require_password("relay")
     replica = start_installed(**replicas.REPLICA)
     replica.execute("SELECT outbox.drop_relay('default')")
-    return Pair(source, replica)
+    return sources.open_source(source), replica
+
+
+@pytest.fixture
+def prepared(servers):
+    return Pair(*servers)
 
 
 @pytest.fixture
@@ -74,6 +82,20 @@ def test_the_copy_makes_no_events_but_a_backfill_does(pair):
                             SELECT outbox.create_relay('copy', '{"handler": "public.see"}')""")
     pair.replica.execute("SELECT outbox.backfill('issues', %s)", ('{"relay": "copy"}',))
     wait_until(lambda: pair.replica.value("SELECT count(*) FROM seen WHERE event ->> 'entity_type' = 'issues'") == 2)
+
+
+def test_no_function_of_the_source_runs_as_a_superuser(servers):
+    pair = Pair(*servers, TABLES + """;
+        CREATE FUNCTION role_name() RETURNS text IMMUTABLE LANGUAGE plpgsql AS 'BEGIN RETURN current_user; END';
+        CREATE FUNCTION role_at(id int) RETURNS text IMMUTABLE LANGUAGE plpgsql AS 'BEGIN RETURN current_user; END';
+        ALTER TABLE issues ADD applied_by text GENERATED ALWAYS AS (role_at(id)) STORED""").start()
+    pair.replica.execute("""SELECT outbox.alter_rule('issues', '{"enrich": {"captured_by": "SELECT role_name()"}}')""")
+    pair.source.execute("INSERT INTO issues VALUES (3)")
+    catch_up(pair.source)
+    roles = pair.replica.execute("SELECT applied_by FROM issues"
+                                 " UNION ALL SELECT payload #>> '{data,captured_by}' FROM outbox.event")
+    assert roles == [("app_owner",)] * 4
+    assert not pair.replica.value("SELECT rolsuper FROM pg_roles WHERE rolname = 'app_owner'")
 
 
 def test_capture_does_not_start_before_the_copy_has_finished(prepared):
