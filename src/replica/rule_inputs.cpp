@@ -184,7 +184,9 @@ void read_queries(const capture::Queries &queries, Reader *reader)
     for (SPIPlanPtr plan : {queries.values.plan, queries.data.plan, queries.previous.plan})
         if (plan != nullptr) {
             const auto *source = static_cast<CachedPlanSource *>(linitial(SPI_plan_get_plan_sources(plan)));
-            Reader::visit(static_cast<Node *>(copyObjectImpl(source->query_list)), reader);
+            ListCell *cell = nullptr;
+            foreach (cell, source->query_list)
+                Reader::visit(static_cast<Node *>(copyObjectImpl(lfirst(cell))), reader);
         }
 }
 

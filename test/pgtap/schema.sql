@@ -43,6 +43,8 @@ SELECT functions_are('outbox', ARRAY[
     'passes_webhook_filter', 'trace_entity', 'trace_event', 'trace_row', 'trace_webhooks',
     'half_max_backlog', 'routing_key_of', 'lanes_without_transform', 'schema_breaks',
     'capture_replicated', 'subscription_findings', 'subscription_problems',
+    'skips_failed_commits', 'compare_with_source', 'capturing_tables', 'captured_subscriptions', 'stall_of', 'apply_problems',
+    'copy_problems', 'mismatch_problems', 'unreplicated_problems',
     'note_filter_change', 'filter_caveat',
     'event_number', 'record_undelivered', 'undelivered_at', 'is_critical', 'holds_log', 'has_pending_since', 'revive_deliveries', 'discard_deliveries', 'discard_parked',
     'resting_state', 'warn_if_resting', 'pause_destination', 'resume_destination', 'retry_now', 'skip_event', 'relay_to_drain', 'drain_destination',

@@ -7,7 +7,7 @@ REVOKE ALL ON ALL TABLES IN SCHEMA outbox FROM PUBLIC;
 -- A new partition gets its copy of a trigger only if its owner may execute the function. The library does not accept this
 -- grant for CREATE TRIGGER.
 GRANT EXECUTE ON FUNCTION outbox.capture, outbox.capture_list TO PUBLIC;
--- Whoever may read the view outbox.rules calls it.
+-- Any role that may read the view outbox.rules calls it.
 GRANT EXECUTE ON FUNCTION outbox.is_hypertable TO PUBLIC;
 
 GRANT USAGE ON SCHEMA outbox TO pg_monitor;

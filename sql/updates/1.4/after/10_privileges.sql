@@ -1,6 +1,17 @@
 
 -- The privileges on the objects that are new in 1.4. Those on older objects belong to the administrator.
+REVOKE ALL ON FUNCTION
+    outbox.apply_problems,
+    outbox.captured_subscriptions,
+    outbox.capturing_tables,
+    outbox.compare_with_source,
+    outbox.copy_problems,
+    outbox.inheritance_problems,
+    outbox.mismatch_problems,
+    outbox.skips_failed_commits,
+    outbox.stall_of,
+    outbox.unreplicated_problems
+    FROM PUBLIC;
 
-REVOKE ALL ON FUNCTION outbox.inheritance_problems FROM PUBLIC;
--- Whoever may read the view outbox.rules calls it.
+-- Any role that may read the view outbox.rules calls it.
 GRANT EXECUTE ON FUNCTION outbox.is_hypertable TO PUBLIC;
