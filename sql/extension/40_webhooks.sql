@@ -198,26 +198,27 @@ COMMENT ON FUNCTION outbox.discard_webhook IS 'Deletes the dead deliveries of a 
 -- A URL can have secrets anywhere but in its host. With a volatile function such as clock_timestamp(), every join with this
 -- view would compute all of its rows.
 CREATE OR REPLACE VIEW outbox.webhooks AS
-    SELECT w.webhook_id, w.name, substring(w.url FROM '://(?:[^/?#]*@)?([^/?#]*)') AS host,
+    SELECT w.id AS webhook_id, w.name, substring(url FROM '://(?:[^/?#]*@)?([^/?#]*)') AS host,
            w.options ->> 'workspace_id' AS workspace_id, w.options ->> 'project_id' AS project_id,
            w.options - 'headers' AS options,
-           CASE WHEN w.paused_at IS NOT NULL OR restored THEN 'paused'
-                WHEN w.webhook_id IN (SELECT webhook_id FROM outbox.webhook_change WHERE retry) THEN 'active'
+           CASE WHEN w.paused OR only_restored THEN 'paused'
+                WHEN w.id IN (SELECT webhook_id FROM outbox.webhook_change WHERE retry) THEN 'active'
                 WHEN s.disabled_at IS NOT NULL THEN 'disabled'
                 WHEN s.failing_since IS NOT NULL THEN 'failing'
                 ELSE 'active' END AS state,
            coalesce(w.paused_at, s.disabled_at, s.failing_since) AS since,
-           CASE WHEN restored THEN 'restored or copied' ELSE w.pause_reason END AS pause_reason,
+           CASE WHEN only_restored THEN 'restored or copied' ELSE w.pause_reason END AS pause_reason,
            CASE WHEN s.not_before > statement_timestamp() THEN s.not_before END AS backoff_until,
            coalesce(s.backlog + s.deferred, 0) AS backlog, coalesce(s.dead, 0) AS dead, coalesce(s.delivered, 0) AS delivered,
            coalesce(s.failed, 0) AS failed, coalesce(s.dropped, 0) AS dropped, s.dropped_at,
            (SELECT error FROM outbox.webhook_attempt AS a
-             WHERE a.webhook_id = w.webhook_id AND error IS NOT NULL ORDER BY finished_at DESC LIMIT 1) AS last_error,
+             WHERE a.webhook_id = w.id AND error IS NOT NULL ORDER BY finished_at DESC LIMIT 1) AS last_error,
            coalesce(s.filtered, 0) AS filtered, coalesce(s.deferred, 0) AS deferred
-      FROM outbox.webhook AS w
-     CROSS JOIN (SELECT log_id FROM outbox.installation LIMIT 1) AS i
-      LEFT JOIN outbox.webhook_state AS s USING (webhook_id)
-     CROSS JOIN LATERAL (SELECT w.log_id <> i.log_id AND w.paused_at IS NULL AND s.disabled_at IS NULL) AS r (restored);
+      FROM outbox.destination_state AS w
+      LEFT JOIN outbox.webhook ON webhook.webhook_id = w.id     -- the planner drops this outer join unless a query reads host
+      LEFT JOIN outbox.webhook_state AS s ON s.webhook_id = w.id
+     CROSS JOIN LATERAL (SELECT w.restored AND NOT w.paused AND s.disabled_at IS NULL) AS r (only_restored)
+     WHERE w.kind = 'webhook';
 COMMENT ON VIEW outbox.webhooks IS 'The state and counters of each webhook, without secrets.';
 
 CREATE OR REPLACE VIEW outbox.webhook_attempts AS

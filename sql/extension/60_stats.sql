@@ -117,9 +117,10 @@ CREATE OR REPLACE FUNCTION outbox.inbox_stats() RETURNS TABLE (
            w.pid, w.broker, w.received, w.handled, w.duplicates, w.filtered, w.failed,
            p.parked, p.dead, p.oldest, w.memory, w.last_error, w.last_error_at
       FROM outbox.inbox AS i
+      JOIN outbox.destination_state AS d ON (d.kind, d.id) = ('inbox', i.inbox_id)
      CROSS JOIN outbox.inbox_worker_stats(i.inbox_id) AS w
-     CROSS JOIN LATERAL (SELECT CASE WHEN i.log_id <> (SELECT log_id FROM outbox.installation) THEN 'restored or copied: run outbox.resume_inbox()'
-                                     WHEN i.paused_at IS NOT NULL THEN concat_ws(': ', 'by ' || i.paused_by, i.pause_reason) END) AS pause (detail)
+     CROSS JOIN LATERAL (SELECT CASE WHEN d.restored THEN 'restored or copied: run outbox.resume_inbox()'
+                                     WHEN d.paused THEN concat_ws(': ', 'by ' || i.paused_by, i.pause_reason) END) AS pause (detail)
      CROSS JOIN LATERAL (SELECT count(*) FILTER (WHERE state = 'parked'), count(*) FILTER (WHERE state = 'dead'),
                                 min(parked_at) FILTER (WHERE state = 'parked')
                            FROM outbox.inbox_parked WHERE inbox_id = i.inbox_id) AS p (parked, dead, oldest)
@@ -140,14 +141,15 @@ CREATE OR REPLACE FUNCTION outbox.pull_stats() RETURNS TABLE (
     pulled bigint, duplicates bigint, dead bigint, errors bigint, last_error text, last_error_at timestamptz
 )
     LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off AS $$
-    SELECT p.target::text, CASE WHEN restored OR p.paused_at IS NOT NULL THEN 'paused' ELSE w.state END, coalesce(p.paused_at, w.since),
-           CASE WHEN p.paused_at IS NOT NULL THEN concat_ws(': ', 'paused by ' || p.paused_by, p.pause_reason)
-                WHEN restored THEN 'restored or copied: call outbox.resume_destination()' ELSE w.detail END, w.pid,
+    SELECT d.name, CASE WHEN d.paused OR d.restored THEN 'paused' ELSE w.state END, coalesce(p.paused_at, w.since),
+           CASE WHEN d.paused THEN concat_ws(': ', 'paused by ' || p.paused_by, p.pause_reason)
+                WHEN d.restored THEN 'restored or copied: call outbox.resume_destination()' ELSE w.detail END, w.pid,
            clock_timestamp() - coalesce(w.caught_up_at, greatest(p.created_at, pg_postmaster_start_time())),
-           w.pulled, w.duplicates, (SELECT count(*) FROM outbox.pull_dead AS d WHERE d.pull_id = p.pull_id),
+           w.pulled, w.duplicates, (SELECT count(*) FROM outbox.pull_dead WHERE pull_id = p.pull_id),
            w.errors, w.last_error, w.last_error_at
-      FROM outbox.pull AS p, outbox.pull_worker_stats(p.pull_id) AS w,
-           LATERAL (SELECT p.log_id IS DISTINCT FROM (SELECT log_id FROM outbox.installation)) AS r (restored)
+      FROM outbox.pull AS p
+      JOIN outbox.destination_state AS d ON (d.kind, d.id) = ('pull', p.pull_id)
+     CROSS JOIN outbox.pull_worker_stats(p.pull_id) AS w
      ORDER BY 1
 $$;
 COMMENT ON FUNCTION outbox.pull_stats IS 'Returns the state, lag and counters of each adopted foreign table.';

@@ -136,11 +136,8 @@ COMMENT ON FUNCTION outbox.warn_of_no_dead_letter IS
 CREATE OR REPLACE FUNCTION outbox.resting_state(kind text, name text) RETURNS text
     LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
     SELECT CASE kind
-        WHEN 'relay' THEN (SELECT 'paused' FROM outbox.relay AS r WHERE r.name = $2 AND (r.paused OR r.log_id <> here.log_id))
-        WHEN 'inbox' THEN (SELECT 'paused' FROM outbox.inbox AS i WHERE i.name = $2 AND (i.paused_at IS NOT NULL OR i.log_id <> here.log_id))
-        WHEN 'pull' THEN (SELECT 'paused' FROM outbox.pull AS p WHERE p.target::text = $2 AND (p.paused_at IS NOT NULL OR p.log_id <> here.log_id))
-        ELSE (SELECT w.state FROM outbox.webhooks AS w WHERE w.name = $2 AND w.state IN ('paused', 'disabled')) END
-      FROM outbox.installation AS here
+        WHEN 'webhook' THEN (SELECT w.state FROM outbox.webhooks AS w WHERE w.name = $2 AND w.state IN ('paused', 'disabled'))
+        ELSE (SELECT 'paused' FROM outbox.destination_state AS d WHERE (d.kind, d.name) = ($1, $2) AND (paused OR restored)) END
 $$;
 COMMENT ON FUNCTION outbox.resting_state IS 'Internal. Returns paused or disabled for a destination that waits to be resumed, or else null.';
 

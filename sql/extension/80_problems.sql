@@ -126,8 +126,9 @@ CREATE OR REPLACE FUNCTION outbox.webhook_problems(max_delay interval) RETURNS S
            UNION ALL
            SELECT 'webhook backlog high', w.backlog > outbox.half_max_backlog(w.options), false
            UNION ALL
-           -- A webhook that no user has paused can only be paused because it comes from another database.
-           SELECT 'webhooks restored', w.state = 'paused' AND (SELECT paused_at IS NULL FROM outbox.webhook WHERE webhook_id = w.webhook_id), false
+           SELECT 'webhooks restored',
+                  w.state = 'paused' AND w.webhook_id IN (SELECT id FROM outbox.destination_state WHERE kind = 'webhook' AND restored AND NOT paused),
+                  false
            UNION ALL
            SELECT 'webhook overflow', w.dropped_at IS NOT NULL, false) AS p (problem, present, failing)
      WHERE p.present AND NOT (p.problem = 'webhook behind' AND pg_is_in_recovery())
