@@ -60,15 +60,15 @@ CREATE OR REPLACE FUNCTION outbox.pause(name text, reason text DEFAULT NULL) RET
     LANGUAGE c SET search_path = pg_catalog, pg_temp
     AS 'MODULE_PATHNAME', 'outbox_pause';
 COMMENT ON FUNCTION outbox.pause IS
-    'Pauses a relay at commit. Its lanes wait for outstanding confirms and exit, and events wait in the log. outbox.stats() '
-    'shows who paused it, when and why. Errors: undefined_object.';
+    'Older form of outbox.pause_destination(). Pauses a relay at commit. Its lanes wait for outstanding confirms and exit, and '
+    'events wait in the log. outbox.stats() shows who paused it, when and why. Errors: undefined_object.';
 
 CREATE OR REPLACE FUNCTION outbox.resume(name text) RETURNS void
     LANGUAGE c SET search_path = pg_catalog, pg_temp
     AS 'MODULE_PATHNAME', 'outbox_resume';
 COMMENT ON FUNCTION outbox.resume IS
-    'Resumes a relay that was paused manually or by a restore. outbox.relay records who resumed it and when. Errors: '
-    'undefined_object.';
+    'Older form of outbox.resume_destination(). Resumes a relay that was paused manually or by a restore. outbox.relay records '
+    'who resumed it and when. Errors: undefined_object.';
 
 CREATE OR REPLACE FUNCTION outbox.declare_queue(relay text, queue text, options jsonb DEFAULT '{}') RETURNS jsonb
     LANGUAGE c SECURITY DEFINER SET search_path = pg_catalog, pg_temp
@@ -123,12 +123,13 @@ CREATE OR REPLACE FUNCTION outbox.unsettled(
     AS 'MODULE_PATHNAME', 'outbox_unsettled';
 COMMENT ON FUNCTION outbox.unsettled IS
     'Internal. Counts, by event type, the events in the snapshot that the relay has not settled. It stops counting at the given '
-    'limit. Used by outbox.drain().';
+    'limit. Used by outbox.drain_destination().';
 
 -- Without a SET clause: a procedure that has one cannot end its transactions.
 CREATE OR REPLACE PROCEDURE outbox.drain(relay text, timeout interval DEFAULT '1 minute')
     LANGUAGE c AS 'MODULE_PATHNAME', 'outbox_drain';
 COMMENT ON PROCEDURE outbox.drain IS
-    'Waits until the relay has settled every event that was committed before the call. Parked and dead events count as settled. '
-    'It holds no snapshot while it waits. Errors: object_not_in_prerequisite_state on timeout, active_sql_transaction inside a '
-    'transaction block or function, undefined_object, null_value_not_allowed.';
+    'Older form of outbox.drain_destination(). Waits until the relay has settled every event that was committed before the '
+    'call. Parked and dead events count as settled. It holds no snapshot while it waits. Errors: '
+    'object_not_in_prerequisite_state on timeout, active_sql_transaction inside a transaction block or function, '
+    'undefined_object, null_value_not_allowed.';

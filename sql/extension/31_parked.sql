@@ -26,30 +26,30 @@ CREATE OR REPLACE FUNCTION outbox.retry(relay text) RETURNS bigint
     LANGUAGE c SET search_path = pg_catalog, pg_temp
     AS 'MODULE_PATHNAME', 'outbox_retry';
 COMMENT ON FUNCTION outbox.retry IS
-    'Makes the parked events of a relay due now. For each unroutable routing key, one event is tried first. Returns their '
-    'number, excluding events that wait behind another. Errors: undefined_object.';
+    'Older form of outbox.retry_now(). Makes the parked events of a relay due now. For each unroutable routing key, one event '
+    'is tried first. Returns their number, excluding events that wait behind another. Errors: undefined_object.';
 
 CREATE OR REPLACE FUNCTION outbox.redrive(relay text, id bigint DEFAULT NULL) RETURNS bigint
     LANGUAGE c SET search_path = pg_catalog, pg_temp
     AS 'MODULE_PATHNAME', 'outbox_redrive';
 COMMENT ON FUNCTION outbox.redrive IS
-    'Resends one dead event of a relay, or all except skipped ones, with fresh attempts. Returns their number. Errors: '
-    'undefined_object, object_not_in_prerequisite_state if the event is not dead, or if it was skipped and the relay has not '
-    'passed it in the log.';
+    'Older form of outbox.resend(). Resends one dead event of a relay, or all except skipped ones, with fresh attempts. Returns '
+    'their number. Errors: undefined_object, object_not_in_prerequisite_state if the event is not dead, or if it was skipped '
+    'and the relay has not passed it in the log.';
 
 CREATE OR REPLACE FUNCTION outbox.discard(relay text, id bigint DEFAULT NULL, reason text DEFAULT NULL, older_than interval DEFAULT NULL) RETURNS bigint
     LANGUAGE c SET search_path = pg_catalog, pg_temp
     AS 'MODULE_PATHNAME', 'outbox_discard';
 COMMENT ON FUNCTION outbox.discard IS
-    'Deletes all dead events of a relay, or the parked or dead event with that id. older_than selects events that have been in '
-    'their state for longer. Logs the caller and reason, and returns their number. Errors: undefined_object, '
-    'object_not_in_prerequisite_state if there is no such event, or if it was skipped and the relay has not passed it in the '
-    'log.';
+    'Older form of outbox.discard_dead(). Deletes all dead events of a relay, or the parked or dead event with that id. '
+    'older_than selects events that have been in their state for longer. Logs the caller and reason, and returns their number. '
+    'Errors: undefined_object, object_not_in_prerequisite_state if there is no such event, or if it was skipped and the relay '
+    'has not passed it in the log.';
 
 CREATE OR REPLACE FUNCTION outbox.skip(relay text, id bigint, reason text) RETURNS void
     LANGUAGE c SET search_path = pg_catalog, pg_temp
     AS 'MODULE_PATHNAME', 'outbox_skip';
 COMMENT ON FUNCTION outbox.skip IS
-    'Marks a pending or parked event as dead, and releases its key. A message that is already in flight may still arrive. '
-    'Errors: undefined_object, null_value_not_allowed, object_not_in_prerequisite_state if the event is already delivered or '
-    'dead.';
+    'Older form of outbox.skip_event(). Marks a pending or parked event as dead, and releases its key. A message that is '
+    'already in flight may still arrive. Errors: undefined_object, null_value_not_allowed, object_not_in_prerequisite_state if '
+    'the event is already delivered or dead.';

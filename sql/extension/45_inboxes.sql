@@ -30,7 +30,8 @@ BEGIN
     END IF;
     IF EXISTS (SELECT FROM outbox.inbox_parked WHERE inbox_id = target) THEN
         RAISE object_in_use USING MESSAGE = format('inbox "%s" has events that are parked or dead', name),
-              HINT = 'Handle them with outbox.redrive_inbox(), or delete them with outbox.discard_inbox().';
+              HINT = 'Handle the parked events with outbox.retry_now(), or make them dead with outbox.skip_event(). '
+                     'Use outbox.resend() to handle dead events again, or outbox.discard_dead() to delete them.';
     END IF;
     DELETE FROM outbox.inbox_seen WHERE inbox_id = target;
     DELETE FROM outbox.inbox WHERE inbox_id = target;
@@ -43,14 +44,16 @@ CREATE OR REPLACE FUNCTION outbox.pause_inbox(name text, reason text DEFAULT NUL
     SELECT outbox.lock_inbox($1);
     UPDATE outbox.inbox SET paused_at = clock_timestamp(), paused_by = session_user, pause_reason = $2 WHERE name = $1;
 $$;
-COMMENT ON FUNCTION outbox.pause_inbox IS 'Stops an inbox. Messages wait in its queue.';
+COMMENT ON FUNCTION outbox.pause_inbox IS
+    'Older form of outbox.pause_destination(). Stops an inbox. Messages wait in its queue.';
 
 CREATE OR REPLACE FUNCTION outbox.resume_inbox(name text) RETURNS void
     LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     SELECT outbox.lock_inbox($1);
     UPDATE outbox.inbox SET paused_at = NULL, resumed_by = session_user, log_id = (SELECT log_id FROM outbox.installation) WHERE name = $1;
 $$;
-COMMENT ON FUNCTION outbox.resume_inbox IS 'Resumes an inbox that was paused manually or by a restore.';
+COMMENT ON FUNCTION outbox.resume_inbox IS
+    'Older form of outbox.resume_destination(). Resumes an inbox that was paused manually or by a restore.';
 
 CREATE OR REPLACE FUNCTION outbox.redrive_inbox(name text, id bigint DEFAULT NULL) RETURNS bigint
     LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
@@ -66,7 +69,8 @@ BEGIN
 END
 $$;
 COMMENT ON FUNCTION outbox.redrive_inbox IS
-    'Retries the failed events of an inbox now, dead or parked, or the one with that id. Returns their number.';
+    'Older form of outbox.resend(). Retries the failed events of an inbox now, dead or parked, or the one with that id. Returns '
+    'their number.';
 
 CREATE OR REPLACE FUNCTION outbox.discard_parked(inbox_id integer, ids bigint[]) RETURNS bigint
     LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
@@ -90,4 +94,5 @@ BEGIN
 END
 $$;
 COMMENT ON FUNCTION outbox.discard_inbox IS
-    'Deletes the dead letters of an inbox, or the event with that id. Returns their number.';
+    'Older form of outbox.discard_dead(). Deletes the dead letters of an inbox, or the event with that id. Returns their '
+    'number.';

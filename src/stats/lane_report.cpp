@@ -2,6 +2,7 @@
 
 #include "pg/catalog_version.hpp"
 #include "pg/typed_query.hpp"
+#include "pg/verbs.hpp"
 
 namespace outbox::stats {
 
@@ -18,7 +19,7 @@ SELECT r.name, r.relay_id, l.lane, r.lanes, r.takes_all, r.resting, r.detail,
                CASE WHEN paused OR relay.log_id <> here.log_id THEN 'paused'
                     WHEN lanes <> wanted THEN 'draining' END AS resting,
                CASE WHEN relay.log_id <> here.log_id
-                    THEN 'came with a dump or a copied database: outbox.resume lets it relay'
+                    THEN 'came with a dump or a copied database: ' || $1::text || ' lets it relay'
                     WHEN paused THEN concat_ws(': ', 'by ' || paused_by, pause_reason)
                     WHEN lanes <> wanted THEN format('changing from %s to %s lanes', lanes, wanted) END AS detail
           FROM outbox.relay, coalesce((options ->> 'lanes')::int, 1) AS wanted, outbox.installation AS here
@@ -99,7 +100,7 @@ std::vector<LaneReport> report_lanes()
     const bool default_is_dormant =
         pg::has_catalog(pg::Catalog::v1_2) && pg::select_value<bool>("SELECT outbox.is_dormant(1)");
     std::vector<LaneReport> reports;
-    for (const pg::Row &row : pg::query(lanes_query))
+    for (const pg::Row &row : pg::query(lanes_query, {pg::function_for(pg::Verb::resume)}))
         reports.push_back(report_of(row, default_is_dormant && row[1] == "1"));
     return reports;
 }

@@ -10,6 +10,7 @@
 #include "pg/guard.hpp"
 #include "pg/query.hpp"
 #include "pg/settings.hpp"
+#include "pg/verbs.hpp"
 #include "retention/housekeeping.hpp"
 #include "relay/store/installation.hpp"
 #include "relay/lane/lane_keeping.hpp"
@@ -185,17 +186,18 @@ void Keeper::warn_of_foreign_relay(const Relay &relay)
     constexpr std::array details{"The original database may already have published its events.",
                                  "It would take messages away from the original database.",
                                  "It would take rows away from the original database."};
-    constexpr std::array hints{"Use outbox.resume() to publish from this database.",
-                               "Use outbox.resume_inbox() to consume in this database.",
-                               "Call outbox.adopt() again to pull into this database."};
+    constexpr std::array purposes{"publish from", "consume in", "pull into"};
     const char *detail = details.at(static_cast<std::size_t>(relay.kind));
-    const char *hint = hints.at(static_cast<std::size_t>(relay.kind));
+    const char *purpose = purposes.at(static_cast<std::size_t>(relay.kind));
+    std::string resume;
+    in_transaction("reading the extension's version",
+                   [&] { resume = pg::function_for(pg::Verb::resume, relay.noun()); });
     pg::call([&] {
         ereport(WARNING,
                 errmsg("outbox_relay: %s \"%s\" is paused because it was restored from a dump or copied from "
                        "another database",
                        relay.noun(), relay.name.c_str()),
-                errdetail("%s", detail), errhint("%s", hint));
+                errdetail("%s", detail), errhint("Use %s to %s this database.", resume.c_str(), purpose));
     });
 }
 

@@ -33,7 +33,7 @@ COMMENT ON COLUMN outbox.relay.lanes_change IS
     'Set while the number of lanes changes. The old lanes settle the events visible in this snapshot, and the new lanes start '
     'from it.';
 COMMENT ON COLUMN outbox.relay.log_id IS
-    'If it differs from outbox.installation, the relay was restored or copied, and is paused until outbox.resume().';
+    'If it differs from outbox.installation, the relay was restored or copied, and is paused until outbox.resume_destination().';
 COMMENT ON COLUMN outbox.relay.start IS
     'The relay skips the events that are visible in this snapshot, up to start_id if that is set. Null if it started with the '
     'first event.';
@@ -138,14 +138,14 @@ CREATE INDEX parked_id ON outbox.parked (id);
 CREATE INDEX parked_dead_event ON outbox.parked (event_id) WHERE state = 'dead';
 COMMENT ON TABLE outbox.parked IS
     'The events that relays could not deliver. A parked event is retried automatically, and a dead one is not. Change them with '
-    'outbox.retry(), resend(), discard_dead(), discard() and skip().';
+    'outbox.retry_now(), skip_event(), resend() and discard_dead().';
 COMMENT ON COLUMN outbox.parked.key_hash IS
     'The hash of the entity type and ordering key. Events with the same hash stay in order. Null for an unordered event.';
 COMMENT ON COLUMN outbox.parked.state IS 'parked: the event will be retried. dead: it stays until it is resent or discarded.';
 COMMENT ON COLUMN outbox.parked.reason IS
     'refused: the broker, handler or transform failed it. unroutable: its routing key reaches no queue. waiting: an earlier '
-    'event of its key is parked, or its circuit is open. unfit: it can never be delivered as it is. skipped: outbox.skip() was '
-    'called.';
+    'event of its key is parked, or its circuit is open. unfit: it can never be delivered as it is. skipped: outbox.skip_event() '
+    'was called.';
 COMMENT ON COLUMN outbox.parked.attempts IS 'The number of refusals. Only refusals count toward max_attempts.';
 COMMENT ON COLUMN outbox.parked.next_attempt_at IS
     'The time of the next retry. For an unroutable event, the time of the next probe of its routing key when this row was '

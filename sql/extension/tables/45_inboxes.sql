@@ -49,7 +49,8 @@ CREATE TABLE outbox.inbox_parked (
 CREATE INDEX inbox_parked_key ON outbox.inbox_parked (inbox_id, key_hash, id) WHERE key_hash IS NOT NULL;
 CREATE INDEX inbox_parked_due ON outbox.inbox_parked (inbox_id, next_attempt_at, id) WHERE next_attempt_at IS NOT NULL;
 COMMENT ON TABLE outbox.inbox_parked IS
-    'Events that wait for a retry, and dead letters. Change them with outbox.redrive_inbox() and outbox.discard_inbox().';
+    'Events that wait for a retry, and dead letters. Change them with outbox.retry_now(), skip_event(), resend() and '
+    'discard_dead().';
 COMMENT ON COLUMN outbox.inbox_parked.event IS 'The envelope. Null if the message could not be decoded: see body and properties.';
 COMMENT ON COLUMN outbox.inbox_parked.next_attempt_at IS 'Null if the event is dead, or waits behind another of its key.';
 COMMENT ON COLUMN outbox.inbox_parked.skipped IS 'outbox.skip_event() has made it dead.';

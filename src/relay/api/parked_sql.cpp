@@ -3,6 +3,7 @@
 // commit.
 #include "pg/extension.hpp"
 #include "pg/query.hpp"
+#include "pg/verbs.hpp"
 #include "worker/commit_actions.hpp"
 #include "relay/store/parked_table.hpp"
 #include "relay/api/relay_change.hpp"
@@ -91,7 +92,8 @@ std::int64_t redrive(const std::string &relay, const Id &id)
         {relay_id, text_of(id)});
     if (id && count == 0)
         refuse_unchanged(relay, relay_id, *id, "state = 'dead'", "is not dead",
-                         "Find dead events in outbox.parked. Use outbox.retry() for parked events.");
+                         "Find dead events in outbox.parked. Use " + pg::function_for(pg::Verb::retry) +
+                             " for parked events.");
     return count;
 }
 
@@ -112,9 +114,9 @@ std::int64_t discard(const std::string &relay, const Id &id, const pg::Value &re
     record_discarded(std::stoi(relay_id), ids);
     const std::int64_t count = std::ssize(ids);
     if (id && count == 0)
-        refuse_unchanged(
-            relay, relay_id, *id, "true", "is not parked or dead",
-            "Find parked and dead events in outbox.parked. Use outbox.skip() for an event that is pending in the log.");
+        refuse_unchanged(relay, relay_id, *id, "true", "is not parked or dead",
+                         "Find parked and dead events in outbox.parked. Use " + pg::function_for(pg::Verb::skip) +
+                             " for an event that is pending in the log.");
     pg::query("UPDATE outbox.relay SET discarded = discarded + $2::bigint WHERE relay_id = $1::integer",
               {relay_id, std::to_string(count)});
     if (count > 0)
@@ -162,8 +164,7 @@ void skip(const std::string &relay, std::int64_t id, const std::string &reason)
     if (rows.empty())
         skip_in_log(relay, relay_id, id, error);
     else if (*rows.front().front() == "t")
-        refuse(relay, id, "is already dead", ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
-               "Use outbox.redrive() to resend the event or outbox.discard() to delete it.");
+        refuse(relay, id, "is already dead", ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE, pg::hint_for_dead_letters());
     else
         pg::query(
             "UPDATE outbox.parked SET state = 'dead', reason = 'skipped', next_attempt_at = NULL, blocking = false,"

@@ -6,6 +6,7 @@
 #include "pg/modules.hpp"
 #include "pg/settings.hpp"
 #include "pg/typed_query.hpp"
+#include "pg/verbs.hpp"
 #include "relay/api/option_advice.hpp"
 #include "worker/commit_actions.hpp"
 #include "relay/broker/foreign_server.hpp"
@@ -217,8 +218,9 @@ void drop_relay(const std::string &name)
     if (parked.front().front() != "0")
         throw pg::Error("relay \"" + name + "\" has " + *parked.front().front() + " events that are parked or dead",
                         ERRCODE_OBJECT_IN_USE,
-                        "Deliver the events in outbox.parked with outbox.retry() or outbox.redrive(), or delete them "
-                        "with outbox.discard(), which needs the id of an event that is not dead.");
+                        "Deliver the parked events with " + pg::function_for(pg::Verb::retry) +
+                            ", or make them dead with " + pg::function_for(pg::Verb::skip) + ". " +
+                            pg::hint_for_dead_letters());
     pg::query("DELETE FROM outbox.parked WHERE relay_id = $1::int", {std::to_string(relay_id)});
     pg::query("DELETE FROM outbox.progress WHERE relay_id = $1::int", {std::to_string(relay_id)});
     skip_restored_ids();

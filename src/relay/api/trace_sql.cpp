@@ -7,6 +7,7 @@
 #include "pg/extension.hpp"
 #include "pg/query.hpp"
 #include "pg/settings.hpp"
+#include "pg/verbs.hpp"
 #include "relay/store/relay_table.hpp"
 #include "relay/webhook/delivery_trace.hpp"
 #include "stats/lane_stats.hpp"
@@ -83,7 +84,7 @@ constexpr const char *predecessor =
 std::string parked_detail(const pg::Row &row)
 {
     if (row[1] == "dead")
-        return "a decision: outbox.redrive() or outbox.discard()";
+        return "a decision: " + pg::function_for(pg::Verb::resend) + " or " + pg::function_for(pg::Verb::discard);
     if (row[10])
         return "event " + *row[10] + ", which is before it in its key";
     if (row[2] == "unroutable")
@@ -97,9 +98,9 @@ std::string lane_detail(const Relay &relay, int lane)
     if (relay.is_dormant)
         return "a broker: the relay is unused, and does not hold the event in the log";
     if (!relay.at_home)
-        return "outbox.resume(): the relay came with a dump or a copied database";
+        return pg::function_for(pg::Verb::resume) + ": the relay came with a dump or a copied database";
     if (relay.pause)
-        return "outbox.resume(): " + relay.pause->by + " has paused the relay" +
+        return pg::function_for(pg::Verb::resume) + ": " + relay.pause->by + " has paused the relay" +
                (relay.pause->reason.empty() ? "" : ": " + relay.pause->reason);
     const stats::LaneStats shown = stats::shown_by(relay.relay_id, lane);
     if (shown.state == stats::LaneState::idle || shown.state == stats::LaneState::relaying)

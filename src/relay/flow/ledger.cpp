@@ -7,8 +7,6 @@ using transport::Outcome;
 namespace {
 
 constexpr std::size_t max_warned_routes = 100;
-constexpr const char *dead_hint =
-    "Use outbox.resend() to send dead events again, or outbox.discard_dead() to delete them.";
 
 } // namespace
 
@@ -149,7 +147,7 @@ void Ledger::unroutable(Seq seq, const Outcome &outcome, WallTime now)
         return settle(seq);
     }
     if (parking_.returned(event_of(seq), outcome.error, now) == Parking::Fate::dead)
-        report(seq, " is dead: " + outcome.error, dead_hint, "dead");
+        report(seq, " is dead: " + outcome.error, config_.dead_hint, "dead");
     set_aside(seq, now);
 }
 
@@ -174,7 +172,7 @@ void Ledger::refused(Seq seq, const Outcome &outcome, std::size_t events, WallTi
     else if (events > 1)
         return split(seq, events);
     if (parking_.refused(event_of(seq), outcome.error, now) == Parking::Fate::dead)
-        report(seq, " is dead, as its attempts are used up: " + outcome.error, dead_hint, "dead");
+        report(seq, " is dead, as its attempts are used up: " + outcome.error, config_.dead_hint, "dead");
     else
         report(seq, ": " + outcome.error, outcome.hint, "refused");
     set_aside(seq, now);
@@ -188,7 +186,7 @@ void Ledger::unfit(Seq seq, const Outcome &outcome, std::size_t events, WallTime
     const std::string hint = *outcome.hint != '\0'
                                  ? outcome.hint
                                  : "Check the message against the broker's limits and outbox_relay.max_message_size.";
-    report(seq, " is dead: " + outcome.error, hint + " " + dead_hint, "dead");
+    report(seq, " is dead: " + outcome.error, hint + " " + config_.dead_hint, "dead");
     set_aside(seq, now);
 }
 
@@ -227,7 +225,7 @@ void Ledger::expire_unroutable(WallTime now)
     if (const std::size_t dead = parking_.expire(now); dead > 0)
         report_({{},
                  std::to_string(dead) + " events are dead, as no queue took them within unroutable_ttl",
-                 dead_hint,
+                 config_.dead_hint,
                  "dead"});
 }
 

@@ -4,6 +4,7 @@
 #include "pg/extension.hpp"
 #include "pg/guard.hpp"
 #include "pg/settings.hpp"
+#include "pg/verbs.hpp"
 #include "relay/broker/server_changes.hpp"
 #include "relay/store/installation.hpp"
 #include "worker/registry.hpp"
@@ -62,6 +63,7 @@ LaneConfig load_config(const LaneIdentity &identity, Destination &destination)
         config.limit = relay->lanes_change;
         config.options = parse_options(load_options(identity.relay_id));
         config.log = load_log_identity();
+        config.dead_hint = pg::hint_for_dead_letters();
         if (config.options.kind == RelayKind::broker)
             config.destination =
                 destination.configure(config.options, {config.log.id, pg::utf8(identity.relay_name), identity.lane});

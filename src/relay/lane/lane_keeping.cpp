@@ -122,13 +122,13 @@ void show_crashes(int slot, const Relay &relay, int lane, const Crashes &crashes
                             static_cast<std::uint64_t>(crashes.last_at)))
         return;
     pg::call([&] {
-        ereport(
-            WARNING,
-            errmsg("outbox_relay: %s %s/%d has crashed %lld times in a row", relay.noun(), relay.name.c_str(), lane,
-                   count),
-            errdetail("The next start is delayed until %s to avoid repeated server restarts.", next.c_str()),
-            errhint("See the server log for the cause. To retry immediately, call outbox.pause_destination() and then "
-                    "resume_destination(). The threshold is outbox_relay.crash_limit."));
+        ereport(WARNING,
+                errmsg("outbox_relay: %s %s/%d has crashed %lld times in a row", relay.noun(), relay.name.c_str(), lane,
+                       count),
+                errdetail("The next start is delayed until %s to avoid repeated server restarts.", next.c_str()),
+                errhint("See the server log for the cause. To retry immediately, pause and then resume the %s. "
+                        "The threshold is outbox_relay.crash_limit.",
+                        relay.noun()));
     });
 }
 

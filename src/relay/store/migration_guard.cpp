@@ -4,6 +4,7 @@
 #include "pg/catalog_version.hpp"
 #include "pg/extension.hpp"
 #include "pg/typed_query.hpp"
+#include "pg/verbs.hpp"
 #include "relay/store/relay_table.hpp"
 #include "worker/commit_actions.hpp"
 
@@ -26,11 +27,11 @@ void pause_fresh_default()
     const std::int64_t paused = pg::change(R"sql(
         UPDATE outbox.relay AS r
            SET paused_at = clock_timestamp(), paused_by = 'the migration guard',
-               pause_reason = 'the dump had no relays, webhooks or inboxes: use outbox.apply_config() or outbox.resume()'
+               pause_reason = 'the dump had no relays, webhooks or inboxes: use outbox.apply_config() or ' || $1
          WHERE name = 'default' AND options = '{}' AND paused_at IS NULL AND resumed_at IS NULL AND NOT outbox.is_dormant(relay_id)
            AND log_id = (SELECT log_id FROM outbox.installation)
            AND NOT EXISTS (SELECT FROM outbox.progress WHERE relay_id = r.relay_id))sql",
-                                           {});
+                                           {pg::function_for(pg::Verb::resume)});
     if (paused > 0 && pg::has_catalog(pg::Catalog::v1_3))
         pg::query("UPDATE outbox.relay SET guarded_at = paused_at WHERE name = 'default'");
     pg::call([] { announce_relay_change_at_commit(); });

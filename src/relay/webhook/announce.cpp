@@ -3,6 +3,7 @@
 #include "log/write/append.hpp"
 #include "pg/attempt.hpp"
 #include "pg/typed_query.hpp"
+#include "pg/verbs.hpp"
 #include "relay/message/audience.hpp"
 #include "relay/store/parked_table.hpp"
 #include "relay/store/relay_table.hpp"
@@ -31,8 +32,9 @@ void announce_disabled(WebhookId id)
                                                                                           {id});
     for (const auto &[name, error, payload, workspace_id, project_id] : rows) {
         const std::string subject = "outbox_relay: webhook \"" + name + "\"";
-        pg::warn(subject + " was disabled: " + error.value_or(""),
-                 "Fix the endpoint or its transform, and then call outbox.resume_destination().");
+        pg::warn(subject + " was disabled: " + error.value_or(""), "Fix the endpoint or its transform, and then call " +
+                                                                       pg::function_for(pg::Verb::resume, "webhook") +
+                                                                       ".");
         const log::NewEvent event{.event_type = as_text(disabled_type),
                                   .entity_type = as_text("outbox.webhook"),
                                   .entity_id = as_text(name),
@@ -65,8 +67,7 @@ void write_to_log(const Notice &notice)
     case Notice::Kind::failing:
         return pg::warn(subject + " is failing: " + detail, "Its requests are retried. See outbox.webhook_attempts.");
     case Notice::Kind::dead:
-        return pg::warn(subject + " has a dead delivery: " + detail,
-                        "Use outbox.resend() to send it again, or outbox.discard_dead() to delete it.");
+        return pg::warn(subject + " has a dead delivery: " + detail, pg::hint_for_dead_letters("webhook"));
     case Notice::Kind::dropping:
         return pg::warn(subject + " drops events, because " + detail, "Fix the endpoint, or raise max_backlog.");
     case Notice::Kind::recovered:
@@ -89,7 +90,7 @@ pg_uuid_t ping(const std::string &name)
             .at(0);
     if (state == "paused" || state == "disabled")
         throw pg::Error("webhook \"" + name + "\" is " + state, ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
-                        "Call outbox.resume_destination() first.");
+                        "Call " + pg::function_for(pg::Verb::resume, "webhook") + " first.");
     const log::NewEvent event{.event_type = as_text(ping_type),
                               .payload = as_text(payload),
                               .workspace_id = as_text(workspace_id),

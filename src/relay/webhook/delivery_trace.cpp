@@ -2,6 +2,7 @@
 
 #include "pg/catalog_version.hpp"
 #include "pg/typed_query.hpp"
+#include "pg/verbs.hpp"
 #include "relay/store/relay_table.hpp"
 #include "relay/webhook/delivery_table.hpp"
 
@@ -9,10 +10,11 @@ namespace outbox::webhook {
 
 namespace {
 
+// $3 to $5 name the functions that resend, discard and resume.
 constexpr const char *find_delivery = R"sql(
     SELECT r.name, CASE WHEN d.dead THEN 'dead' ELSE 'parked' END, d.queued_at,
-           concat(CASE WHEN d.dead THEN 'a call of outbox.redrive_webhook() or outbox.discard_webhook()'
-                       WHEN w.state IN ('paused', 'disabled') THEN format('a call of outbox.resume_webhook(), because the webhook is %s', w.state)
+           concat(CASE WHEN d.dead THEN format('a call of %s or %s', $3, $4)
+                       WHEN w.state IN ('paused', 'disabled') THEN format('a call of %s, because the webhook is %s', $5, w.state)
                        WHEN d.next_attempt_at IS NULL THEN 'an earlier event of its key'
                        WHEN d.attempts > 0 OR w.backoff_until IS NOT NULL THEN 'its next attempt'
                        ELSE 'its turn' END,
@@ -59,9 +61,12 @@ std::optional<PendingDelivery> pending_delivery(const std::string &event_id, std
 {
     using Text = std::string;
     const Text of_event = pg::has_catalog(pg::Catalog::v1_2) ? of_event_1_2 : of_event_1_1;
+    const Text resend = pg::function_for(pg::Verb::resend, "webhook");
+    const Text discard = pg::function_for(pg::Verb::discard, "webhook");
+    const Text resume = pg::function_for(pg::Verb::resume, "webhook");
     for (const auto &[relay, state, since, detail, attempts, next_attempt_at, last_error] :
          with_relay<Text, Text, Text, Text, int, pg::Value, pg::Value>(find_delivery + of_event + worst_first,
-                                                                       {event_id, id}))
+                                                                       {event_id, id, resend, discard, resume}))
         return PendingDelivery{relay, state, since, detail, attempts, next_attempt_at, last_error};
     if (pg::has_catalog(pg::Catalog::v1_3))
         for (const auto &[relay, since, detail] : with_relay<Text, Text, Text>(find_deferred, {id}))

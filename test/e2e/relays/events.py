@@ -153,7 +153,7 @@ def test_trace_says_what_a_parked_or_dead_event_waits_for(stage):
     (id,) = stage.pg.execute("SELECT id FROM outbox.event WHERE event_id = %s", (first,))[0]
     assert trace(stage, second)["detail"] == f"event {id}, which is before it in its key"
     stage.pg.execute("SELECT outbox.skip('default', %s, 'x')", (id,))
-    assert trace(stage, first)["state"] == "dead" and "outbox.redrive()" in trace(stage, first)["detail"]
+    assert trace(stage, first)["state"] == "dead" and "outbox.resend()" in trace(stage, first)["detail"]
 
 
 def test_trace_tells_relays_apart(stage):
