@@ -47,9 +47,7 @@ BEGIN
              WHERE target::text = name;
             PERFORM outbox.wake_workers();
     END CASE;
-    IF kind = 'webhook' THEN    -- its own state changes only when the worker has reloaded it
-        PERFORM outbox.warn_if_resting('relay', outbox.relay_to_drain(kind, name));
-    END IF;
+    PERFORM outbox.warn_if_resting(kind, name);     -- the relay that serves all webhooks may still be paused
 END
 $$;
 COMMENT ON FUNCTION outbox.resume_destination IS

@@ -50,6 +50,14 @@ def test_every_kind_is_paused_retried_and_skipped_in_the_same_way(stage, receive
     wait_until(lambda: subject.arrived() == [2, 1])
 
 
+def test_resuming_a_disabled_webhook_gives_no_warning(pg, receiver):
+    receiver.answer = lambda request: 410
+    create_webhook(pg, receiver, "a")
+    emit(pg, 1)
+    wait_webhook(pg, "a", "state = 'disabled'")
+    assert messages(pg, "SELECT outbox.resume_destination('webhook', 'a')") == ""
+
+
 def test_a_second_pause_keeps_the_reason(pg, receiver):
     create_webhook(pg, receiver, "a")
     pg.execute("SELECT outbox.pause_destination('webhook', 'a', 'moving'); SELECT outbox.pause_destination('webhook', 'a')")
