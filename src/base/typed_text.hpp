@@ -19,6 +19,11 @@ inline bool has_invisible_character(std::string_view text)
     return contains_any(text, {"\xC2\xA0", "\xE2\x80\xAF", "\xE2\x80\x8B", "\xEF\xBB\xBF"});
 }
 
+inline bool has_unreplaced_variable(std::string_view text)
+{
+    return contains_any(text, {"${", "{{"});
+}
+
 inline bool is_utf16(std::string_view text)
 {
     return text.starts_with("\xFF\xFE") || text.starts_with("\xFE\xFF") || text.find('\0') != std::string_view::npos;
@@ -35,7 +40,7 @@ inline std::string hint_with_cause(std::string_view text, const std::string &hin
         return "The text has typographic quotes. " + hint;
     if (text.size() > 1 && text.find_first_of("\"'<`") == 0 && text.find_last_of("\"'>`") == text.size() - 1)
         return "Remove the quotes or brackets around the text. " + hint;
-    if (contains_any(text, {"${", "{{"}))
+    if (has_unreplaced_variable(text))
         return "The text has a variable that was not replaced. " + hint;
     return hint;
 }

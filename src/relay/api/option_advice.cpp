@@ -10,6 +10,8 @@
 #include "relay/message/options.hpp"
 #include "relay/store/parked_table.hpp"
 
+#include <limits>
+
 extern "C" {
 #include "utils/varlena.h"
 }
@@ -75,6 +77,21 @@ int distance(const std::string &pattern, const std::string &type)
                : whole;
 }
 
+// The pattern and the result are in the database's encoding, and the types in UTF-8. The first of equals wins.
+std::string nearest_type(const std::string &pattern, const std::vector<std::string> &types)
+{
+    std::string nearest;
+    int least = std::numeric_limits<int>::max();
+    for (const std::string &type : types) {
+        const std::string local = in_database(type);
+        if (const int found = pg::call([&] { return distance(pattern, local); }); found < least) {
+            least = found;
+            nearest = local;
+        }
+    }
+    return nearest;
+}
+
 } // namespace
 
 void notice_unmatched_types(const std::string &json)
@@ -96,10 +113,7 @@ void notice_unmatched_types(const std::string &json)
         if (std::ranges::any_of(types, [&](const std::string &type) { return list.passes(type); }))
             continue;
         const std::string shown = in_database(pattern);
-        const std::string nearest = in_database(std::ranges::min(types, {}, [&](const std::string &type) {
-            const std::string local = in_database(type);
-            return pg::call([&] { return distance(shown, local); });
-        }));
+        const std::string nearest = nearest_type(shown, types);
         ++notices;
         pg::call([&] {
             ereport(NOTICE, errmsg("no rule makes events that match \"%s\"", shown.c_str()),

@@ -89,7 +89,7 @@ void check_webhook(const std::string &name, const std::string &url, const std::s
     webhook::options_of(options);
     warn_of_likely_mistakes(options);
     const std::string host = webhook::host_of_url(url);
-    if (const std::string typed = pg::utf8(url); has_invisible_character(typed) || contains_any(typed, {"${", "{{"}))
+    if (const std::string typed = pg::utf8(url); has_invisible_character(typed) || has_unreplaced_variable(typed))
         pg::warn("the URL of webhook \"" + name + "\" is probably not what you meant",
                  hint_with_cause(typed, "Correct it with outbox.alter_webhook()."));
     if (!transport::AddressPolicy::parse(pg::settings::webhook_allowed_networks)->permits(host))
