@@ -111,8 +111,7 @@ def drain() -> ResponseReturnValue:
         flash(f"Not drained: {error.diag.message_primary}. {error.diag.message_detail or ''}"[:1000], "warning")
         return redirect_to("pages.destination")
     # A relay also counts a parked event as settled.
-    parked = query("SELECT sum(parked) FROM outbox.stats() WHERE %(kind)s = 'relay' AND relay = %(name)s",
-                   kind=kind, name=name)[0]["sum"]
+    parked = query("SELECT sum(parked) FROM outbox.stats() WHERE relay = %(name)s", name=name)[0]["sum"] if kind == "relay" else 0
     if parked:
         flash(f"Not drained: it has {counted(parked, 'parked event')}.", "warning")
     else:
