@@ -62,7 +62,7 @@ class Activities:
 
     def __exit__(self, *_):
         self._stop.set()
-        deadline = time.monotonic() + 60
+        deadline = time.monotonic() + 120
         for thread in self._threads:
             thread.join(deadline - time.monotonic())
             if thread.is_alive():

@@ -1,78 +1,154 @@
 """Every feature at once, beside maintenance and migrations, to find the races between them.
 
 SEED repeats the rules and each thread's choices, but not the timing. SOAK_SECONDS overrides the duration. With
-SOAK_WORKER_SLOTS=24, workers keep their processes instead of taking turns, so that a slow leak in one of them can add up.
+SOAK_WORKER_SLOTS=24, workers keep their processes, so that a slow leak in one of them can add up. They do not take turns then, and
+only webhooks are paused.
 """
 
 import os
 import random
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack, closing, suppress
+from typing import NamedTuple
 
 import pytest
 
 import deliveries
+import operators
+import replica
+import streams
 import tracked_tables
 from activities import Activities, Findings, runs_for
-from application import RestrictedWriter, Writer
+from application import Importer, RestrictedWriter, Writer
 from disturbances import AUTOVACUUM, Backfills, Disturbances
-from harness import roles, seeds, sources, tracker
+from harness import replicas, roles, seeds, sources, tracker
 from harness.consumer import Consumer
-from harness.server_faults import faults_in
+from harness.destinations import Redis
+from harness.receiver import Receiver
 from harness.waiting import wait_until
 from levels import Levels
 
 # Seconds between the steps of a thread. Together they keep about one core busy.
 WRITE_INTERVAL = 0.08
 SOURCE_INTERVAL = 0.2
+IMPORT_INTERVAL = 0.7
 DISTURB_INTERVAL = 0.12
+REPLICA_DISTURB_INTERVAL = 0.4
+PAUSE_INTERVAL = 8
+REPAIR_INTERVAL = 8
 BACKFILL_INTERVAL = 1
 COLLECT_INTERVAL = 0.25
 SAMPLE_INTERVAL = 1
+OVERTIME = 60       # for what chance or a slow machine has left out
 DRAIN_TIMEOUT = 60
 
+WORKER_SLOTS = os.environ.get("SOAK_WORKER_SLOTS")
 SETTINGS = AUTOVACUUM | {
-    "max_worker_processes": os.environ.get("SOAK_WORKER_SLOTS", "8"),       # PostgreSQL's default
+    "max_worker_processes": WORKER_SLOTS or "8",        # PostgreSQL's default
     "max_wal_size": "256MB",
     "timezone": "UTC",      # to_jsonb() then prints times as events do
     "outbox_relay__retention": "12s",       # even the short form goes around the ring of slices
     "outbox_relay__webhook_allowed_networks": "127.0.0.1/32",
 }
+# A run in which one of these never happened has not tested it.
+REQUIRED = ("commits", "rollbacks", "truncations", "rows changed again after a CTE", "rows changed again in RETURNING",
+            "rows changed again by a trigger", "disturbances", "backfills", "stored bodies", "deferred webhook events",
+            "transactions with runs on Redis", "pauses", "drains", "repairs", "equal events on the replica")
+
+
+class Receivers(NamedTuple):
+    consumer: Consumer
+    redis: Redis
+    webhooks: Receiver
+    failing_webhook: Receiver
+
+
+def create_tables(pg, mixes):
+    shared, reloaded = tracked_tables.create(pg, mixes)
+    deliveries.create_tables(pg)
+    operators.Repairs.create_tables(pg)
+    return shared, reloaded
 
 
 class Soak:
-    def __init__(self, pg, source, consumer, receiver, sessions):
+    """The application writes to `pg`, which also pulls from `source`, and is replicated to `subscriber`."""
+
+    def __init__(self, pg, source, subscriber, receivers, sessions):
         self.findings = Findings()
         self._seed = seeds.chosen()
-        self._pg, self._source, self._sessions = pg, source, sessions
-        self._tables = tracked_tables.create(pg, random.Random(self._seed))
-        deliveries.create(pg, receiver)
+        self._pg, self._source, self._subscriber, self._sessions = pg, source, subscriber, sessions
+        self._redis = receivers.redis
+        mixes = tracked_tables.choose_mixes(random.Random(self._seed))
+        self._tables, self._reloaded = create_tables(pg, mixes)
+        backfilled = [*tracked_tables.with_entities(self._tables + self._reloaded), deliveries.TALLY]
+        self._entities = [*backfilled, operators.TICKET]
+        self._backfills = Backfills(pg, backfilled, self.findings)
+
+        create_tables(subscriber, mixes)
+        self._replica = replica.Replica(subscriber, self._redis, {table.entity for table in self._entities}, self.findings)
+        replica.subscribe(pg, subscriber)
+
+        deliveries.create(pg, receivers.webhooks)
+        self._deliveries = deliveries.Deliveries(self._connect("consumer"), receivers.consumer, receivers.webhooks,
+                                                 streams.Stream(pg, self._redis, "source"), self._replica, self.findings)
+        roles.with_operator(pg)
+        self._repairs = operators.Repairs(pg, self._connect("tickets"), self._connect("repairs", "oncall"),
+                                          receivers.failing_webhook, self.findings)
         roles.run(pg, tracker.OWNER, tracked_tables.PLANE_CONSTANTS)
+
         self._pulled = tracked_tables.create_at_source(source)
         sources.import_tables(pg, source.port)
         sources.adopt(pg, "remote.outbox_events", keep_rows=False)
-        self._entities = [*tracked_tables.with_entities(self._tables), deliveries.TALLY]
-        self._deliveries = deliveries.Deliveries(self._connect("consumer"), consumer, receiver, self.findings)
-        self._backfills = Backfills(pg, self._entities, self.findings)
-        self.levels = Levels(self._connect("levels"))
+        self.levels = {name: Levels(name, self._connect("levels", server=server))
+                       for name, server in (("the server", pg), ("the replica", subscriber))}
 
-    def _connect(self, name, user="postgres"):
+    def _connect(self, name, user="postgres", server=None):
         # The driver would prepare more and more statements, which looks like a leak in the backend.
-        return self._sessions.enter_context(self._pg.connect(user=user, application_name=f"soak {name}", prepare_threshold=None))
+        session = (server or self._pg).connect(user=user, application_name=f"soak {name}", prepare_threshold=None)
+        return self._sessions.enter_context(session)
 
     def load(self, seconds):
         """Returns whether the server stayed up."""
         with Activities(self._seed, self.findings) as activities:
-            for number, role in enumerate(tracked_tables.WRITERS):
-                writer = RestrictedWriter(self._connect(role, role), number, self._tables, self.findings)
-                activities.repeat(f"the application as {role}", writer.transaction, WRITE_INTERVAL)
-            writer = Writer(self._sessions.enter_context(self._source.connect()), 0, [self._pulled], self.findings)
-            activities.repeat("the application at the source", writer.transaction, SOURCE_INTERVAL)
-            disturbances = Disturbances(self._pg, self._connect("administrator"), self._tables, self.findings)
-            activities.repeat("maintenance", disturbances.disturb, DISTURB_INTERVAL)
-            activities.repeat("backfills", self._backfills.start_next, BACKFILL_INTERVAL)
+            self._start_application(activities)
+            self._start_administration(activities)
             activities.repeat("the consumers", self._deliveries.collect, COLLECT_INTERVAL)
-            activities.repeat("measuring", self.levels.sample, SAMPLE_INTERVAL)
-            return runs_for(seconds, self._connect("witness"))
+            for name, levels in self.levels.items():
+                activities.repeat(f"measuring {name}", levels.sample, SAMPLE_INTERVAL)
+            if not runs_for(seconds, self._connect("witness")):
+                return False
+            self._cover_everything()
+            return True
+
+    def _cover_everything(self):
+        def missing():
+            self.findings.counts["transactions with runs on Redis"] = streams.transactions(self._redis)
+            return [what for what in REQUIRED if not self.findings.counts[what]]
+
+        with suppress(AssertionError):
+            wait_until(lambda: not missing(), OVERTIME, interval=0.3)
+        for what in missing():
+            self.findings.fault("a part was not tested", f"there were no {what}")
+
+    def _start_application(self, activities):
+        for number, role in enumerate(tracked_tables.WRITERS):
+            writer = RestrictedWriter(self._connect(role, role), number, self._tables, self.findings)
+            activities.repeat(f"the application as {role}", writer.transaction, WRITE_INTERVAL)
+        importer = Importer(self._connect("importer", tracked_tables.IMPORTER), len(tracked_tables.WRITERS), self._reloaded,
+                            self.findings)
+        activities.repeat("the importer", importer.transaction, IMPORT_INTERVAL)
+        writer = Writer(self._sessions.enter_context(self._source.connect()), 0, [self._pulled], self.findings)
+        activities.repeat("the application at the source", writer.transaction, SOURCE_INTERVAL)
+
+    def _start_administration(self, activities):
+        # No alteration outlasts its transaction in a way that the other server would have to follow.
+        for name, server, interval in (("maintenance", self._pg, DISTURB_INTERVAL),
+                                       ("maintenance of the replica", self._subscriber, REPLICA_DISTURB_INTERVAL)):
+            disturbances = Disturbances(server, self._connect("administrator", server=server), self._tables, self.findings)
+            activities.repeat(name, disturbances.disturb, interval)
+        activities.repeat("backfills", self._backfills.start_next, BACKFILL_INTERVAL)
+        pauses = operators.Pauses(self._connect("pauses", "oncall"), self.findings, stop_workers=not WORKER_SLOTS)
+        activities.repeat("pauses", pauses.pause_next, PAUSE_INTERVAL)
+        activities.repeat("repairs", self._repairs.fail_and_repair, REPAIR_INTERVAL)
 
     def drain(self):
         """Waits until every destination agrees with the tables, and reports what still differs after the timeout."""
@@ -89,15 +165,17 @@ class Soak:
             return not differences
 
         with suppress(AssertionError):
-            wait_until(agree, DRAIN_TIMEOUT, interval=0.1)
+            wait_until(agree, DRAIN_TIMEOUT, interval=0.3)
         for kind, examples in differences.items():
             for example in examples:
                 self.findings.fault(kind, example)
 
     def check_failures(self):
         """A retry that succeeds leaves the copies right, but nothing here has a reason to fail even once."""
-        for destination, error in self._pg.execute(deliveries.FAILURES):
-            self.findings.fault(f"{destination} had failures", error)
+        for server, place in (self._pg, ""), (self._subscriber, " on the replica"):
+            for destination, error in server.execute(deliveries.FAILURES):
+                self.findings.fault(f"{destination}{place} had failures", error)
+        self._replica.check_errors()
 
     def summary(self):
         copies = self._deliveries.copies
@@ -107,23 +185,25 @@ class Soak:
 
 
 @pytest.fixture
-def consumer(broker):
-    queues = [deliveries.QUEUE, deliveries.INBOX_QUEUE]
+def receivers(broker, receiver, workdir):
+    queues = [deliveries.QUEUE, deliveries.INBOX_QUEUE, operators.QUEUE]
     for queue in queues:
         broker.declare(queue, deliveries.EXCHANGE, exchange_type="fanout", binding="")
-    with Consumer(broker, deliveries.QUEUE) as opened:
-        yield opened
+    with Consumer(broker, deliveries.QUEUE) as consumer, closing(Redis(workdir)) as redis, closing(Receiver()) as second:
+        redis.client.config_set("appendonly", "no")     # it is never restarted
+        yield Receivers(consumer, redis, receiver, second)
     broker.delete(queues=queues, exchanges=[deliveries.EXCHANGE])
 
 
 @pytest.mark.parametrize("seconds, must_level_off", [pytest.param(60, False, id="short"),
                                                      pytest.param(1800, True, id="long", marks=pytest.mark.long)])
-def test_all_features_work_together_beside_maintenance(broker, consumer, receiver, make_server, note, seconds, must_level_off):
+def test_all_features_work_together_beside_maintenance(broker, receivers, make_server, note, seconds, must_level_off):
     seconds = float(os.environ.get("SOAK_SECONDS") or seconds)
-    pg = make_server(outbox_relay__amqp_url=broker.url(), **SETTINGS).start()
+    pg = make_server(outbox_relay__amqp_url=broker.url(), **SETTINGS, **replicas.SOURCE).start()
+    subscriber = make_server(**SETTINGS).start()
     source = sources.open_source(make_server(shared_preload_libraries="", timezone="UTC"))
     with ExitStack() as sessions:
-        soak = Soak(pg, source, consumer, receiver, sessions)
+        soak = Soak(pg, source, subscriber, receivers, sessions)
         findings = soak.findings
         if soak.load(seconds):
             soak.drain()
@@ -131,14 +211,16 @@ def test_all_features_work_together_beside_maintenance(broker, consumer, receive
             findings.fault("the server restarted", "all sessions ended")
             pg.wait_accepting()
         soak.check_failures()
-    if must_level_off:
-        soak.levels.check(seconds, findings)
-    pg.stop()       # leaks are also reported when a process exits
-    for line in faults_in(pg.log_text()):
-        findings.fault("the server log has a fault", line)
+    for levels in soak.levels.values() if must_level_off else ():
+        levels.check(seconds, findings)
+    # Leaks are also reported when a process exits. The replica stops first, or it would log the loss of its source as an error.
+    for name, server in ("replica", subscriber), ("server", pg):
+        server.stop()
+        for line in server.faults():
+            findings.fault(f"the log of the {name} has a fault", line)
 
     faults = findings.faults()
-    note(f"{seconds:g} s, {soak.summary()}; {soak.levels.summary(seconds)}; {len(faults)} kinds of fault")
+    sizes = "; ".join(levels.summary(seconds) for levels in soak.levels.values())
+    note(f"{seconds:g} s, {soak.summary()}; {sizes}; {len(faults)} kinds of fault")
     if faults:
         pytest.fail("\n".join(faults), pytrace=False)
-    assert all(findings.counts[what] for what in ("commits", "rollbacks", "disturbances", "backfills", "stored bodies"))

@@ -11,6 +11,12 @@ from tracked_tables import ROWS
 HOT_ROWS = 3        # half of all visits go to these, so that writers meet
 CHILD_ROWS = 2      # per writer, parent and child table
 BULK_ROWS = 30
+BURST = 8           # updates of one row, enough for a run on Redis
+
+
+def insertion(table, keys):
+    values = keys | table.values
+    return f"INSERT INTO {table.name} ({', '.join(values)}) VALUES ({', '.join(values.values())}) ON CONFLICT DO NOTHING"
 
 
 class Writer:
@@ -23,15 +29,14 @@ class Writer:
         self._findings = findings
         # Issues have the most child tables.
         self._weights = [1 + len(table.children) for table in tables]
+        self._uncommitted = []      # what to count if the transaction commits
 
     def transaction(self, chance):
         execute = self._session.execute
+        self._uncommitted.clear()
         try:
             execute("BEGIN")
-            if chance.random() < 0.01:
-                self._update_many(chance)
-            else:
-                self._visit_some(chance)
+            self._write(chance)
             self._end(chance)
         except Exception:
             if not self._session.closed:
@@ -40,6 +45,12 @@ class Writer:
 
     def look(self):
         """Called between the statements of a transaction."""
+
+    def _write(self, chance):
+        if chance.random() < 0.01:
+            self._update_many(chance)
+        else:
+            self._visit_some(chance)
 
     def _end(self, chance):
         # The pause lets another session's invalidations arrive between a change and its commit.
@@ -52,7 +63,8 @@ class Writer:
             self._session.execute(f"COMMIT PREPARED 'writer {self._number}'")
         else:
             self._session.execute(end)
-        self._findings.count("rollbacks" if end == "ROLLBACK" else "commits")
+        for what in ["rollbacks"] if end == "ROLLBACK" else ["commits", *self._uncommitted]:
+            self._findings.count(what)
 
     def _update_many(self, chance):
         table = chance.choice(self._tables)
@@ -95,9 +107,7 @@ class Writer:
             self._change(child, key, chance.choice(("update", "update", "soft delete", "restore", "delete")), row, chance)
 
     def _insert(self, table, keys, row, chance):
-        values = keys | table.values
-        return self._run(f"INSERT INTO {table.name} ({', '.join(values)}) VALUES ({', '.join(values.values())})"
-                         " ON CONFLICT DO NOTHING", row, chance)
+        return self._run(insertion(table, keys), row, chance)
 
     def _change(self, table, key, kind, row, chance):
         live = f"WHERE id = {key} AND deleted_at IS NULL"
@@ -119,3 +129,74 @@ class RestrictedWriter(Writer):
         seen = self._session.execute("SELECT seen()").fetchone()[0]
         self._findings.expect("the application saw the wrong rows", seen, role, role)
         self._findings.count("row security checks")
+
+    def _write(self, chance):
+        if chance.random() < 0.1:
+            self._change_repeatedly(chance.choice([table for table in self._tables if table.is_mixed]), chance)
+        else:
+            super()._write(chance)
+
+    def _change_repeatedly(self, table, chance):
+        # Every role can see this row and the next.
+        row = {"n": 4 * chance.randrange(chance.choice((1, ROWS // 4)))}
+        chance.choice((self._insert_and_change, self._update_and_update, self._update_pair, self._update_often))(table, row, chance)
+
+    def _insert_and_change(self, table, row, chance):
+        again = f"change_again('{table.name}', id, {chance.random() < 0.3})"
+        self._change(table, table.key, "delete", row, chance)
+        self._change_twice(insertion(table, {"id": table.key}), again, row, chance)
+
+    def _update_and_update(self, table, row, chance):
+        self._change_twice(f"UPDATE {table.name} SET {table.change} WHERE id = {table.key} AND deleted_at IS NULL",
+                           f"change_again('{table.name}', id, false)", row, chance)
+
+    def _change_twice(self, first, again, row, chance):
+        what, sql = chance.choice((("rows changed again after a CTE", f"WITH o AS ({first} RETURNING id) SELECT {again} FROM o"),
+                                   ("rows changed again in RETURNING", f"{first} RETURNING {again}")))
+        if self._session.execute(sql, row | {"v": chance.randrange(10**9)}).fetchall() == [(1,)]:
+            self._uncommitted.append(what)
+
+    def _update_pair(self, table, row, chance):
+        """The trigger of each row updates the other one."""
+        pair = [row["n"], row["n"] + 1]
+        for number in pair:
+            self._insert(table, {"id": table.key}, {"n": number}, chance)
+            if not self._run(f"SELECT FROM {table.name} WHERE id = {table.key} AND deleted_at IS NULL FOR NO KEY UPDATE",
+                             {"n": number}, chance):
+                return
+        amount = chance.randrange(10**9)
+        self._session.execute(f"UPDATE {table.name} SET amount = %s, workspace_id = 'shared' WHERE id = ANY (%s)", (amount, pair))
+        if self._session.execute(f"SELECT FROM {table.name} WHERE amount = %s AND id = ANY (%s)", (amount + 1, pair)).rowcount == 2:
+            self._uncommitted.append("rows changed again by a trigger")
+
+    def _update_often(self, table, row, chance):
+        self._insert(table, {"id": table.key}, row, chance)
+        for _ in range(BURST):
+            self._change(table, table.key, "update", row, chance)
+
+
+class Importer(RestrictedWriter):
+    """Truncates a table between other changes. That cannot keep the order of locks, so its tables have no other writer."""
+
+    def _write(self, chance):
+        table = chance.choice(self._tables)
+        # A transaction that locked the list's table first, and its parent later, could deadlock with a reader of both.
+        targets = chance.choice((f"{table.name}, {table.name}_tag", f"{table.name} CASCADE", f"{table.name}_tag"))
+        self._import(table, chance)
+        for _ in range(chance.choice((1, 1, 2))):
+            undone = chance.random() < 0.15
+            self._session.execute(f"SAVEPOINT reload; TRUNCATE {targets}; {'ROLLBACK TO' if undone else 'RELEASE'} reload")
+            self._uncommitted += ["truncations"] * (not undone)
+            self._import(table, chance)
+
+    def _import(self, table, chance):
+        """Changes so few rows that the same ones come before and after a TRUNCATE, and sometimes those of another table."""
+        for _ in range(chance.randrange(4)):
+            target, row = chance.choice((table, table, chance.choice(self._tables))), {"n": chance.randrange(HOT_ROWS)}
+            step = chance.choices(("visit", "delete", "repeat"), (6, 2, 1))[0]
+            if step == "visit":
+                self._visit(target, row, chance)
+            elif step == "delete":
+                self._change(target, target.key, "delete", row, chance)
+            else:
+                self._change_repeatedly(target, chance)

@@ -1,7 +1,14 @@
 """The copy of the tables that a consumer rebuilds from its events.
 
 A later event would hide a lost or wrong one from a comparison at the end. So each event must also continue from the copy's state.
+
+The event of a TRUNCATE has no key, and can arrive before or after its neighbors. Only the IDs tell which rows it has removed.
 """
+
+import bisect
+from collections import defaultdict
+
+from tracked_tables import RELOADED
 
 CREATING = {"created", "added"}
 DELETING = {"deleted", "removed"}
@@ -26,39 +33,58 @@ class Copy:
         self.name = name
         self.changes = set()        # the IDs of the events, without the snapshots of backfills
         self.snapshots = set()
-        self._rows = {}
+        self._rows = {}             # the ID of the last event, and the data
+        self._truncations = defaultdict(list)
+        self._gaps = []             # between two events of a row in a reloaded table: their IDs, and whether the row vanished
         self._findings = findings
         self._exactly_once = exactly_once
 
     def apply(self, event):
-        verb = event["event_type"].rpartition(".")[2]
+        """Returns false for a duplicate."""
+        number, verb = int(event["id"]), event["event_type"].rpartition(".")[2]
         seen = self.snapshots if verb == "snapshot" else self.changes
-        if int(event["id"]) in seen:
+        if number in seen:
             self._findings.count("duplicates")
             if self._exactly_once:
                 self._findings.fault(f"{self.name} handled an event twice", event["event_id"])
-            return
-        seen.add(int(event["id"]))
+            return False
+        seen.add(number)
+        if verb == "truncated":
+            bisect.insort(self._truncations[event["entity_type"]], number)
+        else:
+            self._change_row(event, number, verb)
+        return True
+
+    def _change_row(self, event, number, verb):
         key = (event["entity_type"], event["entity_id"])
         data = compared(event["payload"]["data"])
-        before = self._rows.pop(key, None)
+        old = data | compared(event["payload"]["previous_attributes"])
+        last, before = self._rows.pop(key, (None, None))
         # Restoring a row and deleting it again in one transaction coalesces into an update of a row that stays deleted.
         if verb not in DELETING and data["deleted_at"] is None:
-            self._rows[key] = data
-        if problem := self._break_in_history(verb, before, data, compared(event["payload"]["previous_attributes"])):
-            self._findings.fault(f"an event does not continue the copy of {self.name}",
-                                 f"before {event['event_type']} {event['id']}, {key} {problem}")
-
-    @staticmethod
-    def _break_in_history(verb, before, data, previous):
+            self._rows[key] = number, data
+        expects_row = verb in DELETING or (verb not in CREATING and old["deleted_at"] is None)
+        if before is not None and key[0] in RELOADED:
+            self._gaps.append((key, last, number, not expects_row))
+            before = before if expects_row else None
         if verb in DELETING:
-            return "is missing" if before is None else None
-        was_deleted = (data | previous)["deleted_at"] is not None
-        expected = None if verb in CREATING or was_deleted else data | previous
-        return difference(before, expected) if before != expected else None
+            problem = "is missing" if before is None else None
+        else:
+            expected = old if expects_row else None
+            problem = difference(before, expected) if before != expected else None
+        if problem:
+            self._findings.fault(f"an event does not continue the copy of {self.name}",
+                                 f"before {event['event_type']} {number}, {key} {problem}")
+
+    def _is_truncated(self, key, after, before=float("inf")):
+        numbers = self._truncations[key[0]]
+        return bisect.bisect(numbers, after) < bisect.bisect(numbers, before)
 
     def differences(self, tables):
         """Compares the copy with the data of all rows, by entity type and ID."""
         expected = {key: compared(data) for key, data in tables.items()}
-        return [f"{key} {difference(self._rows.get(key), expected.get(key))}" for key in sorted(self._rows.keys() | expected.keys())
-                if self._rows.get(key) != expected.get(key)]
+        rows = {key: data for key, (last, data) in self._rows.items() if not self._is_truncated(key, last)}
+        misplaced = [f"{key} {'has no' if vanished else 'outlives a'} truncation between the events {first} and {second}"
+                     for key, first, second, vanished in self._gaps if self._is_truncated(key, first, second) != vanished]
+        return misplaced + [f"{key} {difference(rows.get(key), expected.get(key))}" for key in sorted(rows.keys() | expected.keys())
+                            if rows.get(key) != expected.get(key)]

@@ -1,4 +1,4 @@
-"""The destinations of the soak test: a queue, an inbox behind a second queue, a handler and three webhooks."""
+"""The destinations of the soak test: a queue, an inbox behind a second queue, a stream, a handler and three webhooks."""
 
 import json
 
@@ -39,18 +39,22 @@ FUNCTIONS = [
 WEBHOOK = {"transform_timeout": 5000, "max_backlog": 20, "retry_schedule": [1] * 100}
 
 TAKE_HANDLED = "WITH taken AS (DELETE FROM handled RETURNING *) SELECT role, seen, event FROM taken ORDER BY place"
+# The destinations whose names begin with "failing" fail on purpose, and outbox.webhooks counts the failures of all webhooks.
 FAILURES = """
-    SELECT 'relay ' || relay, last_error FROM outbox.stats() WHERE refused > 0
-    UNION ALL SELECT 'inbox', last_error FROM outbox.inbox_stats() WHERE failed > 0
+    SELECT 'relay ' || relay, last_error FROM outbox.stats() WHERE refused > 0 AND relay !~ '^(failing|outbox.webhooks)'
+    UNION ALL SELECT 'inbox', last_error FROM outbox.inbox_stats() WHERE failed > 0 AND inbox !~ '^failing'
     UNION ALL SELECT 'webhook ' || name,
                      concat_ws(': ', last_error, (SELECT max(response) FROM outbox.webhook_attempts WHERE name = w.name))
-                FROM outbox.webhooks AS w WHERE failed + dropped > 0
+                FROM outbox.webhooks AS w WHERE failed + dropped > 0 AND name !~ '^failing'
     UNION ALL SELECT kind || ' ' || name, error FROM outbox.dead_letters
     UNION ALL SELECT 'capture', f::text FROM outbox.capture_failure AS f"""
 
 
-def create(pg, receiver):
+def create_tables(pg):
     roles.run(pg, "shop", ";".join([TABLES, *FUNCTIONS]))
+
+
+def create(pg, receiver):
     pg.execute("SELECT outbox.create_relay('handler', %s)", (json.dumps({"handler": "public.handle", "role": "auditor"}),))
     pg.execute("SELECT outbox.create_inbox('inbox', %s)",
                (json.dumps({"queue": INBOX_QUEUE, "handler": "public.handle", "role": "clerk", "dedup_retention": 60}),))
@@ -62,21 +66,28 @@ def create(pg, receiver):
 class Deliveries:
     """Moves what has arrived into one copy per destination, and keeps no bodies."""
 
-    def __init__(self, session, consumer, receiver, findings):
+    def __init__(self, session, consumer, receiver, stream, replica, findings):
         self._session = session
         self._consumer = consumer
         self._receiver = receiver
+        self._stream = stream
+        self._replica = replica
         self._findings = findings
         self.copies = {name: Copy(name, findings, exactly_once=name in HANDLER_ROLES)
-                       for name in ("queue", *HANDLER_ROLES, *TRANSFORM_ROLES)}
+                       for name in ("queue", "stream", *HANDLER_ROLES, *TRANSFORM_ROLES)}
         self._stored_body = session.execute("SELECT body FROM stored").fetchone()[0]
         self._stored_due, self._stored_arrived = set(), set()
+        self._deferred = 0
 
     def collect(self, _=None):
         for message in self._consumer.messages():
             self.copies["queue"].apply(message.envelope)
             if message.key[0] == STORED_ENTITY and not message.event_type.endswith(".snapshot"):
                 self._stored_due.add(message.event_id)
+        for event in self._stream.take():
+            if self.copies["stream"].apply(event):
+                self._replica.expect(event)
+        self._replica.collect()
         handled = self._session.execute(TAKE_HANDLED)
         names = {role: name for name, role in HANDLER_ROLES.items()}
         for role, seen, event in handled:
@@ -84,6 +95,13 @@ class Deliveries:
             self.copies[names[role]].apply(event)
         while self._receiver.requests:
             self._take_request(self._receiver.requests.pop(0))
+        self._count_deferred()
+
+    def _count_deferred(self):
+        """Misses the events that come and go between two calls."""
+        deferred, = self._session.execute("SELECT sum(deferred)::int FROM outbox.webhooks").fetchone()
+        self._findings.count("deferred webhook events", max(deferred - self._deferred, 0))
+        self._deferred = deferred
 
     def _take_request(self, request):
         name = request.path.lstrip("/")
@@ -108,4 +126,5 @@ class Deliveries:
             found[f"{name} lacks an event that others got"] = sorted(changes - copy.changes)
             if len(copy.snapshots) != snapshots[name]:
                 found[f"{name} did not get its backfills"] = [f"{len(copy.snapshots)} of {snapshots[name]} snapshots"]
+        found |= self._replica.differences(tables)
         return {kind: examples for kind, examples in found.items() if examples}

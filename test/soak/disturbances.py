@@ -6,6 +6,7 @@ One thread runs all of it, and each statement names one table. Without the exten
 from collections import Counter
 
 import deliveries
+import streams
 import tracked_tables
 from harness import jobs
 
@@ -26,6 +27,8 @@ class Disturbances:
         self._findings = findings
         self._written = [member.name for table in tables for member in (table, *table.children)]
         self._all = self._written + ["secret", "stored", "tally", "handled", "issue_types"]
+        # These get no GRANT, which fails beside a TRUNCATE, and no DDL, whose check of a list reads the rule's other table.
+        self._reloaded = [name + suffix for name in tracked_tables.RELOADED for suffix in ("", "_tag")]
         self._dropped_columns = 0
         self._own = [name for name, in session.execute(OWN_TABLES)]
 
@@ -36,7 +39,7 @@ class Disturbances:
         self._findings.count("disturbances")
 
     def _any_table(self, chance):
-        return chance.choice(chance.choice((self._all, self._all, self._own)))
+        return chance.choice(chance.choice((self._all, self._all, self._all, self._reloaded, self._own, self._own)))
 
     def _analyze(self, chance):
         self._session.execute(f"ANALYZE {self._any_table(chance)}")
@@ -74,6 +77,7 @@ class Backfills:
 
     # The inbox gets whatever the relay `default` sends.
     RECEIVERS = [({"relay": "default"}, ("queue", "inbox")), ({"relay": "handler"}, ("handler",)),
+                 ({"relay": streams.RELAY}, ("stream",)),
                  *(({"webhook": name}, (name,)) for name in deliveries.TRANSFORM_ROLES)]
 
     def __init__(self, pg, tables, findings):

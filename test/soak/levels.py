@@ -13,7 +13,7 @@ TABLE_SIZES = """
 # Workers that take turns get a new process each time, so a series follows a name and not a process ID.
 PROCESSES = """
     SELECT 'process ' || coalesce(nullif(application_name, ''), backend_type), pid FROM pg_stat_activity
-     WHERE backend_type LIKE 'outbox%' OR application_name LIKE 'soak %'"""
+     WHERE backend_type ~ '^(outbox|logical replication.* worker)' OR application_name LIKE 'soak %'"""
 
 # Sizes fluctuate, most of all those of workers that have only just started. So a series counts as growing only if its lower
 # quartile in the last third of the run exceeds its upper quartile in the middle third. The first third fills caches and the log.
@@ -25,7 +25,8 @@ SLACK = 256 * 1024
 
 
 class Levels:
-    def __init__(self, session):
+    def __init__(self, server, session):
+        self._server = server
         self._session = session
         self._began = time.monotonic()
         self._samples = defaultdict(list)
@@ -48,9 +49,9 @@ class Levels:
     def check(self, seconds, findings):
         for name, (middle, last) in self._quartiles(seconds).items():
             medians = f"{middle[1] / 1024:.0f} kB, then {last[1] / 1024:.0f} kB"
-            print(f"{name}: {medians}")
+            print(f"{self._server}, {name}: {medians}")
             if last[0] > middle[2] * (TABLE_GROWTH if name.startswith("table") else 1) + SLACK:
-                findings.fault(f"{name} does not level off", medians)
+                findings.fault(f"{name} on {self._server} does not level off", medians)
 
     def summary(self, seconds):
         quartiles = self._quartiles(seconds)
@@ -58,5 +59,5 @@ class Levels:
         def total(kind, part):
             return sum(both[part][1] for name, both in quartiles.items() if name.startswith(kind)) / 2**20
 
-        return (f"tables {total('table', 0):.1f} then {total('table', 1):.1f} MB, "
+        return (f"{self._server}: tables {total('table', 0):.1f} then {total('table', 1):.1f} MB, "
                 f"memory {total('process', 0):.1f} then {total('process', 1):.1f} MB")

@@ -20,6 +20,17 @@ FUNCTIONS = [
            AS $$ SELECT string_agg(reader, ',' ORDER BY reader) FROM public.secret $$""",
     "CREATE OR REPLACE FUNCTION public.seen() RETURNS text STABLE LANGUAGE plpgsql AS 'BEGIN RETURN public.visible(); END'",
     "CREATE OR REPLACE FUNCTION public.is_listed(int) RETURNS boolean IMMUTABLE LANGUAGE plpgsql AS 'BEGIN RETURN $1 % 5 > 0; END'",
+    """CREATE OR REPLACE FUNCTION public.change_again(target regclass, key int, deletes boolean) RETURNS int LANGUAGE plpgsql AS $$
+       DECLARE
+           changed int;
+       BEGIN
+           EXECUTE format(CASE WHEN deletes THEN 'DELETE FROM %s' ELSE 'UPDATE %s SET amount = amount + 1' END, target)
+                   || ' WHERE id = $1' USING key;
+           GET DIAGNOSTICS changed = ROW_COUNT;
+           RETURN changed;
+       END $$""",
+    """CREATE OR REPLACE FUNCTION public.change_partner() RETURNS trigger LANGUAGE plpgsql
+           AS 'BEGIN PERFORM change_again(TG_ARGV[0], NEW.id # 1, false); RETURN NULL; END'""",
 ]
 # One policy per role makes their plans differ. A single policy with current_user would hide a plan that crosses between roles.
 SECRET = f"""
@@ -45,6 +56,7 @@ class Table:
     data: str = "to_jsonb(t)"
     condition: str = "true"
     owner: str = tracker.OWNER
+    is_mixed: bool = False  # it has the columns and the trigger of MIXED
 
     def expected(self, pg):
         """The data of the rows that a consumer must have, by entity type and ID."""
@@ -99,12 +111,15 @@ PLANE_CONSTANTS = """
     INSERT INTO issue_types (id, name, is_epic) SELECT md5('type' || i)::uuid, i, i = 1 FROM generate_series(0, 1) AS i;
     INSERT INTO labels (id, name) SELECT md5('label' || i)::uuid, i FROM generate_series(0, 19) AS i"""
 
+# Long notes are stored out of line. Only the statement that wants the trigger names workspace_id.
 MIXED = """
     CREATE TABLE {name} (id int PRIMARY KEY, workspace_id text, amount int, note text, updated_at timestamptz,
                          deleted_at timestamptz) {partitioning};
     CREATE TABLE {name}_tag (id uuid PRIMARY KEY, item int REFERENCES {name} ON DELETE CASCADE, tag int, updated_at timestamptz,
                              deleted_at timestamptz);
     CREATE INDEX ON {name}_tag (item);
+    ALTER TABLE {name} ALTER note SET STORAGE EXTERNAL;
+    CREATE TRIGGER partner AFTER UPDATE OF workspace_id ON {name} FOR EACH ROW EXECUTE FUNCTION change_partner('{name}');
     ALTER TABLE {name} ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY;
     CREATE POLICY tenant ON {name} USING (workspace_id IN ('shared', current_user)) WITH CHECK (true)"""
 PARTITIONS = """ PARTITION BY HASH (id);
@@ -114,6 +129,9 @@ FEATURES = ("coalesce", "lists", "enrich", "condition", "serialize", "on_failure
 # Whatever the seed, SQL runs at commit and in mid-transaction, and for both owners.
 FIXED_MIXES = [("shop", {"coalesce", "enrich"}), ("shop", {"enrich"}), ("bob", {"enrich"})]
 RANDOM_MIXES = 4
+# The tables that IMPORTER truncates. Their events are written immediately, at commit, or merged with those of a list.
+RELOADED = {"reloaded0": set(), "reloaded1": {"serialize", "enrich", "partitions"}, "reloaded2": {"lists", "enrich"}}
+IMPORTER = "shop"
 
 
 def create_mixed(pg, name, owner, features):
@@ -130,25 +148,34 @@ def create_mixed(pg, name, owner, features):
                               "note": "'new'"},
                  "amount = %(v)s, note = repeat('note', mod(%(v)s, 700))", key="%(n)s", children=(tags,) * ("lists" in features),
                  data="to_jsonb(t)" + "".join(sql for feature, sql in additions.items() if feature in features),
-                 condition="is_listed(amount)" if "condition" in features else "true", owner=owner)
+                 condition="is_listed(amount)" if "condition" in features else "true", owner=owner, is_mixed=True)
 
 
-def create(pg, chance):
-    """Installs the extension, the roles and the tracked tables. Returns the tables that are not children."""
-    tracker.install(pg)
-    pg.execute("CREATE ROLE users; GRANT CREATE ON SCHEMA public TO users; GRANT USAGE ON SCHEMA outbox TO users;"
-               " GRANT EXECUTE ON FUNCTION outbox.track TO users;"
-               + "".join(f"CREATE ROLE {role} LOGIN IN ROLE users;" for role in ROLES))
-    roles.run(pg, "shop", ";".join([SECRET, *FUNCTIONS]))
+def choose_mixes(chance):
+    """The owner and the features of each mixed table."""
     # Each feature goes to half of the random mixes, so that no seed leaves one out.
     chosen = {feature: chance.sample(range(RANDOM_MIXES), RANDOM_MIXES // 2) for feature in FEATURES}
     mixes = FIXED_MIXES + [(chance.choice(("shop", "bob")), {feature for feature in FEATURES if number in chosen[feature]})
                            for number in range(RANDOM_MIXES)]
     for number, (owner, features) in enumerate(mixes):
         print(f"mixed{number} of {owner}: {' '.join(sorted(features))}")
+    return mixes
+
+
+def create(pg, mixes):
+    """Installs the extension, the roles and the tracked tables. Returns the shared and the reloaded tables, without children."""
+    tracker.install(pg)
+    pg.execute("CREATE ROLE users; GRANT CREATE ON SCHEMA public TO users; GRANT USAGE ON SCHEMA outbox TO users;"
+               " GRANT EXECUTE ON FUNCTION outbox.track TO users;"
+               + "".join(f"CREATE ROLE {role} LOGIN IN ROLE users;" for role in ROLES))
+    roles.run(pg, "shop", ";".join([SECRET, *FUNCTIONS]))
     mixed = [create_mixed(pg, f"mixed{number}", *mix) for number, mix in enumerate(mixes)]
+    reloaded = [create_mixed(pg, name, IMPORTER, features) for name, features in RELOADED.items()]
     pg.execute("GRANT SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA public TO users")
-    return plane_tables() + mixed
+    # A TRUNCATE may wait 100 ms for a backfill to give way, and a PREPARE may wait for another writer's COMMIT PREPARED. With
+    # the short deadlock_timeout of the other tests, a busy machine would make these waits fail.
+    pg.execute(";".join(f"ALTER ROLE {role} SET deadlock_timeout = '1s'" for role in WRITERS))
+    return plane_tables() + mixed, reloaded
 
 
 def create_at_source(source):
