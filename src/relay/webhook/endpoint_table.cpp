@@ -128,37 +128,43 @@ void write_attempts(const Changes &changes)
     rows.run(pg::has_catalog(pg::Catalog::v1_2) ? upsert_1_2 : upsert_1_1);
 }
 
-// Without outage_since, a reload restarts the outage, which only delays disabling the endpoint.
-void write_new_state_columns(const Changes &changes, const Scheduler::Endpoints &endpoints)
+std::string upsert_states(const std::string &new_columns, const std::string &new_assignments)
 {
-    static pg::Query<> update(R"sql(
-        UPDATE outbox.webhook_state AS s SET outage_since = c.outage_since, filtered = c.filtered
-          FROM unnest($1, $2, $3) AS c (id, outage_since, filtered),
-               LATERAL (SELECT ctid FROM outbox.webhook_state WHERE webhook_id = c.id LIMIT 1) AS found
-         WHERE s.ctid = found.ctid AND (s.outage_since, s.filtered) IS DISTINCT FROM (c.outage_since, c.filtered))sql");
-    pg::Batch rows;
-    for (const WebhookId id : changes.touched)
-        if (const State &state = endpoints.at(id).state; state.failing_since != WallTime{} || state.filtered > 0)
-            rows.add(id, state.outage_since, state.filtered);
-    rows.run(update);
+    const std::string columns =
+        "webhook_id, last_id, backlog, dead, delivered, failed, dropped, failing_since, disabled_at, not_before" +
+        new_columns;
+    return "INSERT INTO outbox.webhook_state AS s (dropped_at, " + columns +
+           ") SELECT CASE WHEN dropped > 0 THEN now() END, " + columns + R"sql(
+          FROM unnest($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13)
+               AS c (webhook_id, last_id, backlog, dead, delivered, failed, dropped, failing_since, disabled_at, not_before,
+                     outage_since, filtered, deferred)
+            ON CONFLICT (webhook_id) DO UPDATE
+           SET last_id = excluded.last_id, backlog = excluded.backlog, dead = excluded.dead, delivered = excluded.delivered,
+               failed = excluded.failed, dropped = excluded.dropped, failing_since = excluded.failing_since,
+               disabled_at = excluded.disabled_at, not_before = excluded.not_before,
+               dropped_at = CASE WHEN excluded.dropped > s.dropped THEN now() ELSE s.dropped_at END)sql" +
+           new_assignments;
 }
 
-void write_deferred_counts(const Changes &changes, const Scheduler::Endpoints &endpoints)
+// Version 1.1 has no outage_since, so there a reload restarts the outage. That only delays disabling the endpoint.
+void write_states(const Changes &changes, const Scheduler::Endpoints &endpoints)
 {
-    static pg::Query<> update(R"sql(
-        UPDATE outbox.webhook_state AS s SET deferred = c.deferred
-          FROM unnest($1, $2) AS c (id, deferred),
-               LATERAL (SELECT ctid FROM outbox.webhook_state WHERE webhook_id = c.id LIMIT 1) AS found
-         WHERE s.ctid = found.ctid)sql");
-    std::set<WebhookId> changed;
-    for (const auto &[page, ids] : changes.deferred)
-        changed.insert(page.first);
-    for (const TakenIds &taken : changes.taken)
-        changed.insert(taken.webhook);
+    static pg::Query<> upsert_1_1(upsert_states("", ""));
+    static pg::Query<> upsert_1_2(upsert_states(
+        ", outage_since, filtered", ", outage_since = excluded.outage_since, filtered = excluded.filtered"));
+    static pg::Query<> upsert_1_3(upsert_states(
+        ", outage_since, filtered, deferred",
+        ", outage_since = excluded.outage_since, filtered = excluded.filtered, deferred = excluded.deferred"));
     pg::Batch rows;
-    for (const WebhookId id : changed)
-        rows.add(id, endpoints.at(id).state.deferred);
-    rows.run(update);
+    for (const WebhookId id : changes.touched) {
+        const State &state = endpoints.at(id).state;
+        rows.add(id, state.last_id, state.backlog, state.dead, state.delivered, state.failed, state.dropped,
+                 state.failing_since, state.disabled_at, state.not_before, state.outage_since, state.filtered,
+                 state.deferred);
+    }
+    rows.run(pg::has_catalog(pg::Catalog::v1_3)   ? upsert_1_3
+             : pg::has_catalog(pg::Catalog::v1_2) ? upsert_1_2
+                                                  : upsert_1_1);
 }
 
 // What the rows of outbox.webhook_change ask of one webhook, besides a reload.
@@ -236,31 +242,10 @@ void load_changed_endpoints(Scheduler &scheduler, Router &router)
 
 void write_endpoints(const Changes &changes, const Scheduler::Endpoints &endpoints)
 {
-    static pg::Query<> upsert(R"sql(
-        INSERT INTO outbox.webhook_state AS s
-               (webhook_id, last_id, backlog, dead, delivered, failed, dropped, failing_since, disabled_at, not_before, dropped_at)
-        SELECT *, CASE WHEN dropped > 0 THEN now() END
-          FROM unnest($1, $2, $3, $4, $5, $6, $7,
-                      $8, $9, $10) AS c (id, last_id, backlog, dead, delivered, failed, dropped)
-            ON CONFLICT (webhook_id) DO UPDATE
-           SET last_id = excluded.last_id, backlog = excluded.backlog, dead = excluded.dead, delivered = excluded.delivered,
-               failed = excluded.failed, dropped = excluded.dropped, failing_since = excluded.failing_since,
-               disabled_at = excluded.disabled_at, not_before = excluded.not_before,
-               dropped_at = CASE WHEN excluded.dropped > s.dropped THEN now() ELSE s.dropped_at END)sql");
-    pg::Batch rows;
-    for (const WebhookId id : changes.touched) {
-        const State &state = endpoints.at(id).state;
-        rows.add(id, state.last_id, state.backlog, state.dead, state.delivered, state.failed, state.dropped,
-                 state.failing_since, state.disabled_at, state.not_before);
-    }
-    rows.run(upsert);
+    write_states(changes, endpoints);
     write_attempts(changes);
-    if (pg::has_catalog(pg::Catalog::v1_2))
-        write_new_state_columns(changes, endpoints);
-    if (pg::has_catalog(pg::Catalog::v1_3)) {
+    if (pg::has_catalog(pg::Catalog::v1_3))
         write_deferred(changes);
-        write_deferred_counts(changes, endpoints);
-    }
 }
 
 } // namespace outbox::webhook
