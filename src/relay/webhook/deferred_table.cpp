@@ -89,9 +89,9 @@ void load_deferred(Scheduler &scheduler, Router &router, WallTime now)
 }
 
 // A slice that is removed before an older one is not noticed here, but by load_deferred().
-std::int64_t expire_deferred(WebhookId id)
+std::int64_t expire_deferred(WebhookId id, State &state)
 {
-    static pg::Query<std::int64_t> expire(R"sql(
+    static pg::Query<std::int64_t, std::int64_t, std::int64_t> expire(R"sql(
         WITH log AS MATERIALIZED (SELECT coalesce(min(id), 9223372036854775807) AS oldest FROM outbox.event),
         split AS MATERIALIZED (
             SELECT page, lost, kept, lowest_kept
@@ -105,9 +105,11 @@ std::int64_t expire_deferred(WebhookId id)
                         FROM split WHERE d.webhook_id = $1 AND d.page = split.page AND kept IS NOT NULL),
         total AS (SELECT sum(outbox.record_undelivered($1, 'dropped', lost))::bigint AS events FROM split)
         UPDATE outbox.webhook_state SET deferred = greatest(deferred - events, 0), dropped = dropped + events, dropped_at = now()
-          FROM total WHERE webhook_id = $1 AND events > 0 RETURNING events)sql");
-    const auto rows = expire({id});
-    return rows.empty() ? 0 : std::get<0>(rows.front());
+          FROM total WHERE webhook_id = $1 AND events > 0 RETURNING events, deferred, dropped)sql");
+    std::int64_t lost = 0;
+    if (const auto rows = expire({id}); !rows.empty())
+        std::tie(lost, state.deferred, state.dropped) = rows.front();
+    return lost;
 }
 
 std::int64_t unused_page(WebhookId id)

@@ -13,8 +13,9 @@ void write_deferred(const Changes &changes);
 // Adds deferred events of the next endpoint that has room for them. Requires that its changes are written.
 void load_deferred(Scheduler &scheduler, Router &router, WallTime now);
 
-// Counts the deferred events that are older than the log as dropped, in outbox.webhook_state. Returns their number.
-std::int64_t expire_deferred(WebhookId id);
+// Counts the deferred events that are older than the log as dropped, in outbox.webhook_state and in `state`. Returns
+// their number.
+std::int64_t expire_deferred(WebhookId id, State &state);
 
 // The number of a page after all that the webhook has.
 std::int64_t unused_page(WebhookId id);

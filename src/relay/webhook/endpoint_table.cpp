@@ -39,9 +39,9 @@ State load_state(WebhookId id)
         select(
             R"sql(
         SELECT last_id, backlog, dead, delivered, failed, dropped, failing_since, disabled_at, not_before,
-               CASE WHEN failing_since IS NOT NULL THEN (to_jsonb(s) ->> 'outage_since')::timestamptz END,
-               coalesce((to_jsonb(s) ->> 'filtered')::bigint, 0), coalesce((to_jsonb(s) ->> 'deferred')::bigint, 0)
-          FROM outbox.webhook_state AS s WHERE webhook_id = $1)sql");
+               CASE WHEN failing_since IS NOT NULL THEN (state ->> 'outage_since')::timestamptz END,
+               coalesce((state ->> 'filtered')::bigint, 0), coalesce((state ->> 'deferred')::bigint, 0)
+          FROM outbox.webhook_state AS s, to_jsonb(s) AS state WHERE webhook_id = $1)sql");
     for (const auto &[last_id, backlog, dead, delivered, failed, dropped, failing_since, disabled_at, not_before,
                       outage_since, filtered, deferred] : select({id}))
         return {last_id,
@@ -86,11 +86,11 @@ void load_endpoint(Scheduler &scheduler, Router &router, WebhookId id)
     Options options = options_of(json);
     if (!options.log_requests && pg::has_catalog(pg::Catalog::v1_2))
         forget_requests({id});
-    const State state = load_state(id);
-    const std::int64_t lost = state.deferred > 0 ? expire_deferred(id) : 0;
+    State state = load_state(id);
+    const std::int64_t lost = state.deferred > 0 ? expire_deferred(id, state) : 0;
     router.configure({id, name, encoded_url(pg::utf8(url)), std::move(options), pg::utf8(secret), from_hex(key),
                       from_hex(old_key), old_key_until, paused.value_or(false)},
-                     lost > 0 ? load_state(id) : state);
+                     state);
     scheduler.note_lost(id, lost, relay::wall_now());
 }
 
@@ -174,11 +174,12 @@ struct Request {
     std::vector<std::pair<std::string, std::string>> skips; // event IDs with their reasons
 };
 
+// to_jsonb() reads the columns of version 1.3 where they exist.
 std::map<WebhookId, Request> take_requests()
 {
     static pg::Query<WebhookId, bool, std::optional<bool>, pg::Value, pg::Value> take(R"sql(
-        DELETE FROM outbox.webhook_change AS c
-        RETURNING webhook_id, retry, (to_jsonb(c) ->> 'retry_now')::boolean, to_jsonb(c) ->> 'skip', to_jsonb(c) ->> 'reason')sql");
+        WITH taken AS (DELETE FROM outbox.webhook_change AS c RETURNING webhook_id, retry, to_jsonb(c) AS change)
+        SELECT webhook_id, retry, (change ->> 'retry_now')::boolean, change ->> 'skip', change ->> 'reason' FROM taken)sql");
     std::map<WebhookId, Request> requests;
     for (const auto &[id, retry, retry_now, skip, reason] : take()) {
         Request &request = requests[id];
