@@ -121,7 +121,7 @@ class WebhookSession final : public Session {
 void WebhookSession::start(bool /*unfinished*/)
 {
     in_transaction("reading the webhooks", [&] {
-        webhook::load_all_endpoints(scheduler_, router_);
+        webhook::load_all_endpoints(router_);
         scheduler_.allow_deferral(pg::has_catalog(pg::Catalog::v1_3));
         hears_of_changes_ = pg::has_catalog(pg::Catalog::v1_2);
     });
@@ -256,7 +256,7 @@ void WebhookSession::catch_up()
     const Now now = Now::read();
     for (std::size_t left = scheduler_.catching_up();
          left > 0 && !scheduler_.must_write() && Clock::now() < now.steady + load_interval; --left) {
-        webhook::load_deferred(scheduler_, router_, now.wall);
+        webhook::load_deferred(router_, now.wall);
         fan_out_is_next_ = true;
     }
 }
@@ -284,7 +284,7 @@ void WebhookSession::store(bool reload)
         webhook::announce(changes);
         checkpoint().join_transaction();
         if (reload)
-            webhook::load_changed_endpoints(scheduler_, router_);
+            webhook::load_changed_endpoints(router_);
         for (const Time until = Clock::now() + load_interval; scheduler_.wants_load() && Clock::now() < until;)
             webhook::load_deliveries(scheduler_);
         catch_up();

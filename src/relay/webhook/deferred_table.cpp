@@ -54,11 +54,12 @@ void write_deferred(const Changes &changes)
     rows.run(record);
 }
 
-void load_deferred(Scheduler &scheduler, Router &router, WallTime now)
+void load_deferred(Router &router, WallTime now)
 {
     static pg::Query<std::int64_t, WallTime, std::int64_t> select(R"sql(
         SELECT page, queued_at, unnest(ids[:$2::integer])
           FROM (SELECT * FROM outbox.webhook_deferred WHERE webhook_id = $1 ORDER BY page LIMIT 1) AS oldest)sql");
+    Scheduler &scheduler = router.scheduler();
     const Endpoint &endpoint = scheduler.next_to_catch_up();
     const auto rows = select({endpoint.config.id, std::max<std::int64_t>(endpoint.room(), 0)});
     TakenIds taken{.webhook = endpoint.config.id};

@@ -11,7 +11,7 @@ namespace outbox::webhook {
 void write_deferred(const Changes &changes);
 
 // Adds deferred events of the next endpoint that has room for them. Requires that its changes are written.
-void load_deferred(Scheduler &scheduler, Router &router, WallTime now);
+void load_deferred(Router &router, WallTime now);
 
 // Counts the deferred events that are older than the log as dropped, in outbox.webhook_state and in `state`. Returns
 // their number.

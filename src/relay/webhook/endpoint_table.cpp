@@ -60,7 +60,7 @@ State load_state(WebhookId id)
     return {};
 }
 
-void load_endpoint(Scheduler &scheduler, Router &router, WebhookId id)
+void load_endpoint(Router &router, WebhookId id)
 {
     using Text = std::string;
     static pg::Query<Text, Text, Text, Text, pg::Value, pg::Value, WallTime, std::optional<bool>> select(R"sql(
@@ -91,7 +91,7 @@ void load_endpoint(Scheduler &scheduler, Router &router, WebhookId id)
     router.configure({id, name, encoded_url(pg::utf8(url)), std::move(options), pg::utf8(secret), from_hex(key),
                       from_hex(old_key), old_key_until, paused.value_or(false)},
                      state);
-    scheduler.note_lost(id, lost, relay::wall_now());
+    router.scheduler().note_lost(id, lost, relay::wall_now());
 }
 
 std::string upsert_attempts(const std::string &new_columns, const std::string &new_assignments)
@@ -201,11 +201,11 @@ Options options_of(const std::string &json)
     return options;
 }
 
-void load_all_endpoints(Scheduler &scheduler, Router &router)
+void load_all_endpoints(Router &router)
 {
     for (const auto &[id] : pg::select<WebhookId>(
              "SELECT webhook_id FROM outbox.webhook UNION SELECT webhook_id FROM outbox.webhook_state"))
-        load_endpoint(scheduler, router, id);
+        load_endpoint(router, id);
 }
 
 bool endpoints_changed()
@@ -214,7 +214,7 @@ bool endpoints_changed()
     return !select().empty();
 }
 
-void load_changed_endpoints(Scheduler &scheduler, Router &router)
+void load_changed_endpoints(Router &router)
 {
     static pg::Query<> recount(R"sql(
         UPDATE outbox.webhook_state
@@ -227,7 +227,7 @@ void load_changed_endpoints(Scheduler &scheduler, Router &router)
     for (const auto &[id, request] : take_requests()) {
         for (const auto &[event_id, reason] : request.skips)
             for (const std::string &message_id : skip_deliveries(id, event_id, reason))
-                scheduler.abandon(id, message_id);
+                router.scheduler().abandon(id, message_id);
         if (request.retries_now)
             make_deliveries_due(id);
         if (request.resumes) {
@@ -237,7 +237,7 @@ void load_changed_endpoints(Scheduler &scheduler, Router &router)
             schedule_resent(id);
         }
         recount({id});
-        load_endpoint(scheduler, router, id);
+        load_endpoint(router, id);
     }
 }
 

@@ -11,11 +11,11 @@ namespace outbox::webhook {
 // Throws OptionError, or pg::Error if the catalog is too old for an option.
 Options options_of(const std::string &json);
 
-void load_all_endpoints(Scheduler &scheduler, Router &router);
+void load_all_endpoints(Router &router);
 
 bool endpoints_changed();
 // Requires that the scheduler's changes are written.
-void load_changed_endpoints(Scheduler &scheduler, Router &router);
+void load_changed_endpoints(Router &router);
 
 // Also emits an event for each endpoint that was disabled.
 void write_endpoints(const Changes &changes, const Scheduler::Endpoints &endpoints);

@@ -10,6 +10,8 @@ class Router {
   public:
     Router(Scheduler &scheduler, const relay::LogIdentity &log) : scheduler_(scheduler), log_(log) {}
 
+    Scheduler &scheduler() { return scheduler_; }
+
     // These two also update the scheduler.
     void configure(Config config, const State &state);
     void remove(WebhookId id);
