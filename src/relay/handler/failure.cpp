@@ -35,7 +35,7 @@ void restart_if_plans_are_stale(const pg::Error &error, std::chrono::millisecond
 {
     if (error.sqlstate() == ERRCODE_DATATYPE_MISMATCH &&
         TimestampDifferenceExceeds(MyStartTimestamp, GetCurrentTimestamp(), static_cast<int>(least_uptime.count())))
-        ShutdownRequestPending = 1; // the keeper starts a new worker immediately
+        ShutdownRequestPending = 1; // The keeper then has the launcher start a new process.
 }
 
 } // namespace outbox::relay

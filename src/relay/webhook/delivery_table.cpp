@@ -226,6 +226,10 @@ void load_deliveries(Scheduler &scheduler)
     scheduler.loaded(id, {}, later.empty() ? WallTime::max() : std::get<0>(later.front()));
 }
 
+// Of the pending deliveries of a key, exactly one has a next_attempt_at: the oldest, its head. load_deliveries() finds
+// keys by that column. A head without it would never be sent, and a second row with it would make the key due while its
+// head still waits for a retry. A resend can add an older row and a skip can remove the head, so this sets the column
+// of each head that lacks it, and clears that of every other row.
 void schedule_resent(WebhookId id)
 {
     static pg::Query<> update(R"sql(

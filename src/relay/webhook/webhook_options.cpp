@@ -53,7 +53,8 @@ void set_retry_schedule(Options &options, const Option &option)
 
 constexpr relay::KnownOption<Options> known_options[] = {
     {"body", "string", [](Options &to, const Option &from) { to.body = relay::choice<relay::Body>(from, body_names); }},
-    {"critical", "boolean", [](Options &, const Option &from) { relay::truth(from); }}, // only health reads it
+    // The worker does not need this value, so it is only checked. Its readers call outbox.is_critical().
+    {"critical", "boolean", [](Options &, const Option &from) { relay::truth(from); }},
     {"dead_retention", "number",
      [](Options &to, const Option &from) { to.dead_retention = whole_number(from, "seconds", 1, INT_MAX); }},
     {"entities", relay::text_or_list, relay::set_filter<&relay::Filter::entities>},
