@@ -25,7 +25,7 @@ class KafkaRuns {
     {
         if (retiring_ || pause_.is_on())
             return RunAnswer::no;
-        if (Clock::now() - partitions_since_ > partitions_lifetime || partitions_.size() > max_partitions) {
+        if (partitions_are_outdated() || partitions_.size() > max_partitions) {
             partitions_.clear();
             partitions_since_ = Clock::now();
         }
@@ -69,6 +69,9 @@ class KafkaRuns {
 
     void report(const Publisher::Sink &sink)
     {
+        // If no key is busy any more, prepare() is not called, and each single confirm would keep searching them.
+        if (!partitions_.empty() && partitions_are_outdated())
+            partitions_.clear();
         if (!producer_)
             return;
         producer_->read_events([this](const rd_kafka_message_t &report) { take(report); });
@@ -128,6 +131,8 @@ class KafkaRuns {
         std::size_t confirmed = 0;
         std::size_t reported = 0;
     };
+
+    bool partitions_are_outdated() const { return Clock::now() - partitions_since_ > partitions_lifetime; }
 
     // Valid until the next call. A topic's name has no space.
     const std::string &name_of(const Message &message)
