@@ -10,6 +10,7 @@
 #include "transport/run_pause.hpp"
 
 #include <deque>
+#include <numeric>
 
 namespace outbox::transport {
 namespace {
@@ -81,7 +82,7 @@ class RedisPublisher final : public Publisher {
 
     RunAnswer prepare_run(const Message &) override
     {
-        if (transaction_ == Transaction::open && queued_ >= full_transaction)
+        if (transaction_ == Transaction::open && queued_commands() >= full_transaction)
             end_transaction();
         if (transaction_ == Transaction::none && !pause_.is_on()) {
             transaction_ = Transaction::requested;
@@ -96,7 +97,6 @@ class RedisPublisher final : public Publisher {
     void publish_run(Run run, Token token) override
     {
         runs_.push_back({token, run.size()});
-        queued_ += run.size();
         for (const Message *message : run) {
             add_xadd(*message);
             await_reply({Awaited::Kind::queued});
@@ -184,12 +184,17 @@ class RedisPublisher final : public Publisher {
             pipeline_.write();
     }
 
+    std::size_t queued_commands() const
+    {
+        return std::transform_reduce(runs_.begin(), runs_.end(), std::size_t{0}, std::plus(),
+                                     std::mem_fn(&SentRun::messages));
+    }
+
     void end_transaction()
     {
         pipeline_.add({"EXEC"});
         await_reply({Awaited::Kind::exec});
         transaction_ = Transaction::none;
-        queued_ = 0;
         for (const auto &[message, token] : deferred_)
             publish(*message, token);
         deferred_.clear();
@@ -254,7 +259,6 @@ class RedisPublisher final : public Publisher {
     Pipeline pipeline_;
     std::deque<Awaited> awaited_;
     Transaction transaction_ = Transaction::none;
-    std::size_t queued_ = 0; // commands of the open transaction
     // Those of one transaction: the next opens only with the reply to its MULTI, which follows that to EXEC.
     std::vector<SentRun> runs_;
     std::vector<std::pair<const Message *, Token>> deferred_; // until the open transaction ends
