@@ -71,6 +71,8 @@ $(MODULE_OBJS): %_module.o: %_module.cpp Makefile
 	$(COMPILE_CXX) $(shell pkg-config --cflags $(PACKAGES_$(*F))) -c -o $@ $<
 
 $(foreach name,$(WITH),$(eval outbox_relay_$(name).so: $(filter %/$(name)_module.o,$(MODULE_OBJS))))
+# The main library hides its symbols, so a module links the objects of src/base that it calls.
+outbox_relay_sqs.so: src/base/option_grammar.o src/base/values.o
 $(OPTIONAL_LIBS): outbox_relay_%.so:
 	$(CXX) -shared $(LDFLAGS) -o $@ $^ $(shell pkg-config --libs $(PACKAGES_$*))
 

@@ -3,6 +3,7 @@
 #pragma once
 
 #include "base/option_error.hpp"
+#include "base/option_grammar.hpp"
 #include "base/typed_text.hpp"
 #include "transport/module_target.hpp"
 #include "transport/sqs/text.hpp"
@@ -44,12 +45,8 @@ inline nlohmann::json with_lowercase_names(const nlohmann::json &json)
 {
     nlohmann::json members = nlohmann::json::object();
     if (json.is_object())
-        for (const auto &[name, value] : json.items()) {
-            std::string lower = name;
-            std::ranges::transform(lower, lower.begin(),
-                                   [](char c) { return c >= 'A' && c <= 'Z' ? c - 'A' + 'a' : c; });
-            members[lower] = value;
-        }
+        for (const auto &[name, value] : json.items())
+            members[relay::lowercase(name)] = value;
     return members;
 }
 
