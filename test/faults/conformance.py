@@ -82,12 +82,17 @@ def test_an_outage_loses_nothing_and_uses_no_attempts(pg, destination, judge):
 
 
 def test_a_silent_broker_confirms_nothing(pg, destination, judge):
-    start_draining(pg, destination, confirm_timeout="2s", max_attempts=1)
+    """A broker that is still working through the abandoned requests can miss the short timeout again. But a lane may
+    give up a connection only after it has waited for the whole timeout, so the clock limits how often that happens."""
+    timeout, started = 2, time.monotonic()
+    start_draining(pg, destination, confirm_timeout=f"{timeout}s", max_attempts=1)
     with destination.frozen():
         handlers.emit(pg, 100)
         wait_relay(pg, "state IN ('backing off', 'connecting') AND backlog >= 100")
-    # A broker that is still working through the abandoned requests can miss the short timeout again.
-    assert judge() <= MAX_IN_FLIGHT * pg.value("SELECT reconnects FROM outbox.stats()")
+    wait_relay(pg, "backlog = 0", 120)
+    reconnects = pg.value("SELECT reconnects FROM outbox.stats()")
+    assert reconnects <= (time.monotonic() - started) // timeout
+    assert judge() <= MAX_IN_FLIGHT * reconnects
 
 
 def test_a_rejected_route_is_parked_while_others_flow(pg, destination, judge):
