@@ -245,7 +245,7 @@ def test_a_copy_takes_no_rows_until_it_is_adopted_again(pg, source, copy):
     pg.execute(f"CREATE DATABASE copy TEMPLATE {'postgres' if copy == 'template' else 'template0'}")
     if copy == "dump":
         pg.run_client("pg_dump", "-f", pg.directory / "dump")
-        pg.psql("-f", str(pg.directory / "dump"), dbname="copy")
+        pg.psql("-f", pg.directory / "dump", dbname="copy")
     insert(source, 1)
     pg.set(outbox_relay__databases="copy")
     wait_until(lambda: 'pull "remote.outbox" is paused because it was restored' in pg.log_text())

@@ -170,7 +170,7 @@ def test_a_restored_webhook_reports_the_deferred_events_that_the_dump_lacks(pg, 
     pg.execute("CREATE DATABASE restored")
     dump = pg.directory / "dump.sql"
     pg.run_client("pg_dump", "-f", dump)
-    pg.psql("-f", str(dump), dbname="restored")
+    pg.psql("-f", dump, dbname="restored")
     pg.execute("SELECT outbox.resume_destination('webhook', 'a')", dbname="restored")
     wait_until(lambda: pg.execute("SELECT delivered, backlog, dropped FROM outbox.webhooks", dbname="restored") == [(2, 0, 3)])
 

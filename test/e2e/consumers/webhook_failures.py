@@ -9,16 +9,13 @@ from harness import jobs, releases
 from harness.certificates import Authority
 from harness.handlers import emit
 from harness.receiver import Handler, Receiver, create_webhook, first_arrivals, hang, in_order, reset, wait_webhook
+from harness.sources import problems
 from harness.waiting import wait_until
 
 
 @pytest.fixture
 def pg(brokerless):
     return brokerless
-
-
-def problems(pg, max_delay="1 hour"):
-    return dict(pg.execute("SELECT problem, severity FROM outbox.problems(%s)", (max_delay,)))
 
 
 def test_retry_after_does_not_use_up_the_schedule(pg, receiver):

@@ -209,7 +209,7 @@ def test_a_copy_sends_nothing_until_it_is_resumed(pg, receiver, copy):
     pg.execute(f"CREATE DATABASE copy TEMPLATE {'postgres' if copy == 'template' else 'template0'}")
     if copy == "dump":
         pg.run_client("pg_dump", "-f", pg.directory / "dump")
-        pg.psql("-f", str(pg.directory / "dump"), dbname="copy")
+        pg.psql("-f", pg.directory / "dump", dbname="copy")
     pg.set(outbox_relay__databases="copy")
     pg.execute("SELECT outbox.create_webhook('new', %s), outbox.emit('t', '{}')", (f"{receiver.url}/new",), "copy")
     assert [request.path for request in receiver.wait(1)] == ["/new"]
