@@ -1,9 +1,12 @@
 """Ordinary roles with the documented grants, for the tests of privileges."""
 
 import json
+from collections import namedtuple
 
 from harness import jobs
 from harness.pages import blocks, section
+
+Notice = namedtuple("Notice", "severity message hint")
 
 # `ann` and `bob` own a schema each. The relay `sink` accepts every event.
 SETUP = """
@@ -39,12 +42,17 @@ def run(pg, role, sql, parameters=None):
         return cursor.fetchall() if cursor.description else None
 
 
-def warnings(pg, role, sql, parameters=None):
+def notices(pg, role, sql, parameters=None):
+    """Returns what the server says to the client, of any severity."""
     found = []
     with pg.connect(user=role) as session:
-        session.add_notice_handler(lambda notice: notice.severity == "WARNING" and found.append(notice.message_primary))
+        session.add_notice_handler(lambda said: found.append(Notice(said.severity, said.message_primary, said.message_hint)))
         session.execute(sql, parameters)
     return found
+
+
+def warnings(pg, role, sql, parameters=None):
+    return [notice.message for notice in notices(pg, role, sql, parameters) if notice.severity == "WARNING"]
 
 
 def track(pg, role, table, **rule):
