@@ -12,6 +12,7 @@ REVOKE ALL ON FUNCTION
     outbox.stall_of,
     outbox.unreplicated_problems
     FROM PUBLIC;
+REVOKE ALL ON outbox.destination_state FROM PUBLIC;
 
 -- Any role that may read the view outbox.rules calls it.
 GRANT EXECUTE ON FUNCTION outbox.is_hypertable TO PUBLIC;
