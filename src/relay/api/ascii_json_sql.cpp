@@ -12,9 +12,10 @@ namespace {
 
 void append_escape(StringInfo out, pg_wchar unit)
 {
-    constexpr const char *hex = "0123456789abcdef";
-    const char escape[] = {'\\', 'u', hex[unit >> 12], hex[(unit >> 8) & 15], hex[(unit >> 4) & 15], hex[unit & 15]};
-    appendBinaryStringInfo(out, escape, sizeof(escape));
+    const char bytes[] = {static_cast<char>(unit >> 8), static_cast<char>(unit)};
+    char escape[] = "\\u0000";
+    (void)hex_encode(bytes, sizeof(bytes), escape + 2);
+    appendBinaryStringInfo(out, escape, sizeof(escape) - 1);
 }
 
 void append_character(StringInfo out, pg_wchar code)
@@ -23,7 +24,7 @@ void append_character(StringInfo out, pg_wchar code)
         appendStringInfoCharMacro(out, static_cast<char>(code));
     } else if (code <= 0xFFFF) {
         append_escape(out, code);
-    } else { // a surrogate pair of UTF-16
+    } else { // The server has a function that joins a surrogate pair of UTF-16, but none that makes one.
         append_escape(out, 0xD800 + ((code - 0x10000) >> 10));
         append_escape(out, 0xDC00 + (code & 0x3FF));
     }
