@@ -42,6 +42,7 @@ using Run = std::span<const Message *const>;
 enum class RunAnswer : std::uint8_t {
     yes,
     no,     // send the first message alone
+    never,  // the same, and the protocol has no runs, so do not ask again
     asking, // the publisher is not ready() until the broker has answered
 };
 
@@ -71,7 +72,7 @@ class Publisher {
     virtual void publish(const Message &message, Token token) = 0;
     // Whether publish_run() may be called now, with a run that begins with this message. Only a protocol in which a
     // failed message also stops those behind it can send runs.
-    virtual RunAnswer prepare_run(const Message & /*first*/) { return RunAnswer::no; }
+    virtual RunAnswer prepare_run(const Message & /*first*/) { return RunAnswer::never; }
     // No message is delivered unless all before it are. The outcomes come in order, and share the token: any number
     // that confirm messages, and then one that interrupts all the rest, if there is a rest.
     virtual void publish_run(Run /*run*/, Token /*token*/) { throw std::logic_error("this protocol has no runs"); }

@@ -32,7 +32,8 @@ struct FakePublisher : transport::Publisher {
     void publish(const Message &message, transport::Token token) override { in_flight.emplace_back(&message, token); }
     transport::RunAnswer prepare_run(const Message &) override
     {
-        return takes_runs ? transport::RunAnswer::yes : transport::RunAnswer::no;
+        ++times_asked_for_run;
+        return run_answer;
     }
     void publish_run(transport::Run run, transport::Token token) override
     {
@@ -71,7 +72,8 @@ struct FakePublisher : transport::Publisher {
         return message.routing_key.starts_with("full") ? Kind::refused : Kind::confirmed;
     };
     std::vector<std::pair<const Message *, transport::Token>> in_flight;
-    bool takes_runs = false;
+    transport::RunAnswer run_answer = transport::RunAnswer::no;
+    int times_asked_for_run = 0;
     bool runs_are_stuck = false;
     std::vector<std::pair<std::vector<const Message *>, transport::Token>> runs; // in flight
     std::vector<std::size_t> run_lengths;
@@ -263,7 +265,7 @@ TEST_P(DispatcherTest, RoutesThatFailAtRandomDeliverEverythingOnceAndInOrder)
 
 class RunTest : public DispatcherTest {
   protected:
-    RunTest() { publisher_.takes_runs = true; }
+    RunTest() { publisher_.run_answer = transport::RunAnswer::yes; }
 
     void expect_once_and_in_order(std::size_t events) const
     {
@@ -288,6 +290,15 @@ TEST_P(RunTest, ARunFollowsAConfirmAndEndsWithItsRouteOrHalfOfTheWindow)
     expect_once_and_in_order(29);
     EXPECT_EQ(counts_.published, 29);
     EXPECT_EQ(counts_.confirmed, 29);
+}
+
+TEST_P(RunTest, APublisherWithoutRunsIsAskedOnlyOnce)
+{
+    publisher_.run_answer = transport::RunAnswer::never;
+    emit("a", 20, 1);
+    work();
+    EXPECT_EQ(publisher_.times_asked_for_run, 1);
+    expect_once_and_in_order(20);
 }
 
 TEST_P(RunTest, AKeyOnABrokenRouteStartsNoRun)

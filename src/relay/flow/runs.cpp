@@ -24,14 +24,16 @@ std::size_t longest_at(double max_rate)
 
 Runs::Sent Runs::send(Seq first, std::size_t window, std::size_t in_flight)
 {
-    if (!claims_.next_waiting(first) || !claims_.follows_a_confirm(first))
+    if (!publisher_has_runs_ || !claims_.next_waiting(first) || !claims_.follows_a_confirm(first))
         return {};
-    // It looks at only a few claims at first, because a publisher without runs is asked again for each message.
+    // It looks at only a few claims at first, because a publisher that declines is asked again for each message.
     const Size limit = room(window, in_flight);
     if (measure(first, {std::min(limit.messages, shortest), limit.bytes}).messages < shortest)
         return {};
-    if (const RunAnswer answer = publisher_.prepare_run(*claims_[first].message); answer != RunAnswer::yes)
-        return {answer};
+    const RunAnswer answer = publisher_.prepare_run(*claims_[first].message);
+    publisher_has_runs_ = answer != RunAnswer::never;
+    if (answer != RunAnswer::yes)
+        return {publisher_has_runs_ ? answer : RunAnswer::no};
 
     const Size size = measure(first, limit);
     messages_.clear();

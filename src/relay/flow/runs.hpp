@@ -49,6 +49,7 @@ class Runs {
     const Ledger &ledger_;
     Claims &claims_;
     transport::Publisher &publisher_;
+    bool publisher_has_runs_ = true; // until it says otherwise
     std::unordered_map<transport::Token, Rest> unanswered_;
     Size used_;                                        // by all of them
     std::vector<const transport::Message *> messages_; // these two only spare allocations
