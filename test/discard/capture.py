@@ -41,6 +41,20 @@ def test_a_write_makes_its_event(discarding, brokerless, rule):
     assert events(brokerless) == [("t.created", "a", tags)]
 
 
+def test_a_statement_that_changes_a_row_twice_keeps_their_order(discarding, brokerless):
+    session = discarding(PLAIN + track(**ENRICH) + """
+        CREATE FUNCTION rename(int) RETURNS void LANGUAGE sql AS $$ UPDATE t SET name = 'b' WHERE id = $1 $$""")
+    session.execute("WITH o AS (INSERT INTO t VALUES (1, 'a') RETURNING id) SELECT rename(id) FROM o")
+    assert events(brokerless) == [("t.created", "a", []), ("t.updated", "b", [])]
+
+
+def test_a_truncation_follows_the_pending_events_of_its_transaction(discarding, brokerless):
+    session = discarding(PLAIN + track(**LISTS))
+    with session.transaction():
+        session.execute("INSERT INTO t VALUES (1, 'a'); TRUNCATE t, tags; INSERT INTO t VALUES (1, 'b')")
+    assert events(brokerless) == [("t.created", "a", []), ("t.truncated", None, None), ("t.created", "b", [])]
+
+
 def test_a_batch_of_rule_queries_survives(discarding, brokerless):
     discarding(PLAIN + track(serialize="commit", **ENRICH)).execute("INSERT INTO t SELECT generate_series(1, 4), 'a'")
     assert events(brokerless) == [("t.created", "a", [])] * 4

@@ -1,6 +1,11 @@
-"""The workers that run users' code, on a server whose every process discards its caches."""
+"""The workers, on a server whose every process discards its caches."""
 
-from harness.receiver import create_webhook
+import json
+from contextlib import closing
+
+from harness import handlers
+from harness.destinations import Redis
+from harness.receiver import create_webhook, first_arrivals, in_order, wait_webhook
 from harness.waiting import wait_until
 
 SCHEMA = """
@@ -24,3 +29,30 @@ def test_a_backfill_reaches_a_handler_whose_write_reaches_a_webhook(brokerless, 
         session.execute("""SELECT outbox.backfill('t', '{"relay": "h"}')""")
     wait_until(receiver.accepted, 300, "the webhook gets the handler's event")
     assert [request.json for request in receiver.accepted()] == [{"id": 1, "n": 2}]
+
+
+def resume_with_discarded_caches(pg, kind, name):
+    with pg.connect(options="-c debug_discard_caches=0") as session:
+        pg.set(debug_discard_caches=1, autovacuum="off")
+        session.execute("SELECT outbox.resume_destination(%s, %s)", (kind, name))
+
+
+def test_a_busy_key_reaches_redis_in_a_run(brokerless, workdir):
+    with closing(Redis(workdir)) as redis:
+        redis.attach(brokerless)
+        brokerless.execute("SELECT outbox.pause_destination('relay', 'r')")
+        wait_until(lambda: brokerless.value("SELECT state = 'paused' FROM outbox.destinations"))
+        handlers.emit(brokerless, keys=1, per_key=30)
+        resume_with_discarded_caches(brokerless, "relay", "r")
+        wait_until(lambda: redis.client.xlen(redis.route) >= 30, 300, "Redis has the events")
+        assert [json.loads(record.body)["payload"]["n"] for record in redis.read(redis.route)] == [*range(1, 31)]
+        assert "cmdstat_exec" in redis.client.info("commandstats")
+
+
+def test_a_webhook_catches_up_with_its_deferred_events(brokerless, receiver):
+    create_webhook(brokerless, receiver, "w", max_backlog=2)
+    brokerless.execute("SELECT outbox.pause_destination('webhook', 'w')")
+    handlers.emit(brokerless, keys=2, per_key=2)
+    wait_webhook(brokerless, "w", "deferred = 2")
+    resume_with_discarded_caches(brokerless, "webhook", "w")
+    assert first_arrivals(receiver.wait(4, timeout=300)) == in_order(2, 2)
