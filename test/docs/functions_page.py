@@ -76,6 +76,6 @@ def test_the_examples_run_in_page_order(stage, receiver):
     script = stage.pg.directory / "examples.sql"
     examples = [code for language, code in blocks((DOCS / PAGE).read_text(encoding="utf-8")) if language == "sql"]
     script.write_text("".join(examples).replace("https://example.com", receiver.url), encoding="utf-8")
-    stage.pg.psql("-f", str(script))
+    stage.pg.psql("-f", script)
     # No queue is bound, so the examples had a parked event to skip.
     assert stage.pg.execute("SELECT event_type FROM outbox.parked WHERE reason = 'skipped'") == [("invoice.sent",)]

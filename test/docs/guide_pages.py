@@ -24,7 +24,7 @@ def run_page(pg, page, receiver=None):
     script = pg.directory / "examples.sql"
     assert examples(page)
     script.write_text("".join(examples(page)).replace("https://example.com", receiver.url if receiver else ""), encoding="utf-8")
-    pg.psql("-f", str(script))
+    pg.psql("-f", script)
 
 
 def received(pg, broker, queue, event_types="%"):
@@ -53,7 +53,7 @@ def run_sql(pg, sql):
     """The last row that psql prints."""
     script = pg.directory / "examples.sql"
     script.write_text(sql, encoding="utf-8")
-    return pg.psql("-qAt", "-F", " | ", "-f", str(script)).splitlines()[-1]
+    return pg.psql("-qAt", "-F", " | ", "-f", script).splitlines()[-1]
 
 
 def parked_once_at_rest(pg):
@@ -99,7 +99,7 @@ def test_the_tutorial_recovers_a_webhook_and_then_delivers_to_its_queues(make_se
     def run(*steps):
         script = pg.directory / "examples.sql"
         script.write_text("".join(steps).replace(":8000", f":{port}"), encoding="utf-8")
-        printed = pg.psql("-f", str(script))
+        printed = pg.psql("-f", script)
         assert "null" not in printed and max(map(len, printed.splitlines())) < 160, printed
 
     pg, port = make_server().start(), processes.free_port()

@@ -22,7 +22,7 @@ class DjangoProject:
         self.directory = shutil.copytree(source, pg.directory / "project")
         self.python = str(python)
         self.variables = {**pg.client_variables(), "PYTHONPATH": str(packages), **variables}
-        pg.psql("-f", shutil.copy(build.SOURCE / "examples/django/setup.sql", str(pg.directory)))
+        pg.psql("-f", shutil.copy(build.SOURCE / "examples/django/setup.sql", pg.directory))
 
     def manage(self, *arguments):
         return processes.run([self.python, "manage.py", *arguments], timeout=180, cwd=self.directory,

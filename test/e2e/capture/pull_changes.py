@@ -146,7 +146,7 @@ def test_after_the_guides_steps_each_row_is_delivered_or_still_at_the_source(pg,
     steps = re.sub("^   ", "", section("how-to/operations.md", heading), flags=re.MULTILINE)
     script = pg.directory / "steps.sql"
     script.write_text("".join(sql for _, sql in blocks(steps)), encoding="utf-8")
-    output = pg.psql("-Atf", str(script))
+    output = pg.psql("-Atf", script)
     wait_until(lambda: not pg.pids("outbox_relay pull"))
     delivered, left = handlers.calls(pg), pending(source)
     note(f"{delivered} delivered, {left} at the source")

@@ -17,11 +17,7 @@ def pg(brokerless):
 
 def messages(pg, sql, role="oncall"):
     """The notices and warnings of a statement, each with its hint."""
-    found = []
-    with pg.connect(user=role) as session:
-        session.add_notice_handler(lambda notice: found.append(f"{notice.message_primary}. {notice.message_hint or ''}"))
-        session.execute(sql)
-    return "\n".join(found)
+    return "\n".join(f"{notice.message}. {notice.hint or ''}" for notice in roles.notices(pg, role, sql))
 
 
 @pytest.mark.server(outbox_relay__webhook_allowed_networks="127.0.0.1")
@@ -155,12 +151,17 @@ def test_a_dead_event_is_transformed_again_but_a_retry_keeps_its_bytes(pg, recei
     assert resent.headers["webhook-id"] == receiver.requests[0].headers["webhook-id"]
 
 
-def test_resending_one_result_of_a_transform_repeats_no_other(pg, receiver):
+def fail_second_result(pg, receiver, results):
+    """Of one event's results, the second becomes a dead letter, and the others are delivered."""
     pg.execute(transforms.SCHEMA)
     receiver.answer = lambda request: 400 if request.json["part"] == 2 else 200
     create_webhook(pg, receiver, "a", retry_schedule=[1], **transforms.PARTS)
-    emit(pg, 1, first=3)
-    wait_webhook(pg, "a", "(delivered, dead) = (2, 1)")
+    emit(pg, 1, first=results)
+    wait_webhook(pg, "a", f"(delivered, dead) = ({results - 1}, 1)")
+
+
+def test_resending_one_result_of_a_transform_repeats_no_other(pg, receiver):
+    fail_second_result(pg, receiver, results=3)
     receiver.answer = lambda request: 200
     pg.execute("SELECT outbox.resend('webhook', 'a')")
     pg.execute("CALL outbox.drain_destination('webhook', 'a')")
@@ -168,11 +169,7 @@ def test_resending_one_result_of_a_transform_repeats_no_other(pg, receiver):
 
 
 def test_a_fixed_transform_may_make_more_results(pg, receiver):
-    pg.execute(transforms.SCHEMA)
-    receiver.answer = lambda request: 400 if request.json["part"] == 2 else 200
-    create_webhook(pg, receiver, "a", retry_schedule=[1], **transforms.PARTS)
-    emit(pg, 1, first=2)
-    wait_webhook(pg, "a", "(delivered, dead) = (1, 1)")
+    fail_second_result(pg, receiver, results=2)
     pg.execute("CREATE OR REPLACE FUNCTION app.parts(event jsonb, destination text) RETURNS SETOF jsonb LANGUAGE sql"
                " AS $$ SELECT jsonb_build_object('part', generate_series(11, 14)) $$")
     pg.execute("SELECT outbox.resend('webhook', 'a')")

@@ -42,7 +42,7 @@ class Pair:
         script = self.replica.directory / "step.sql"
         address = f"127.0.0.1 port={self.source.port} dbname=postgres"
         script.write_text(sql.replace("db.example.com sslmode=require dbname=app", address), encoding="utf-8")
-        self.replica.psql("-f", str(script))
+        self.replica.psql("-f", script)
 
     def start(self):
         self.on_replica(self.subscribe)
