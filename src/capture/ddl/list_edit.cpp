@@ -34,11 +34,6 @@ Oid table_of(const Rule &rule, const ListRule &list)
     return table;
 }
 
-bool is_column_of(const Rule &rule, const ListRule &list, const SchemaChange &change)
-{
-    return change.is_of_column() && table_of(rule, list) == change.object;
-}
-
 // The name may now mean a table further down the search_path, which has no trigger for this rule.
 bool has_lost_table(const Rule &rule, const ListRule &list, const SchemaChange &change)
 {
@@ -126,6 +121,11 @@ bool follow_in_list(Rule *rule, std::size_t place, const SchemaChange &change)
 }
 
 } // namespace
+
+bool is_column_of(const Rule &rule, const ListRule &list, const SchemaChange &change)
+{
+    return change.is_of_column() && table_of(rule, list) == change.object;
+}
 
 bool follow_in_lists(Rule *rule, const SchemaChange &change)
 {

@@ -11,6 +11,9 @@ namespace outbox::capture {
 bool follow_in_lists(Rule *rule, const SchemaChange &change);
 bool rename_schema_in_lists(Rule *rule, const char *schema, const char *new_name);
 
+// Whether the change is about a column of the list's table.
+bool is_column_of(const Rule &rule, const ListRule &list, const SchemaChange &change);
+
 // The first list that reads the table; null: none.
 const ListRule *find_list_of_table(const Rule &rule, Oid table);
 // Whether a list names the column that the change is about.

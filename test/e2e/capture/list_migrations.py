@@ -67,7 +67,7 @@ def test_swapping_a_column_of_a_list_in_one_transaction_needs_the_list_again(pg)
 
 def test_swapping_a_column_that_a_rule_uses_is_reported_across_sessions(pg):
     names = {column: f"{column[1]} of list tags" for column in LIST_COLUMNS}
-    names |= {("parent", "id", "int"): "id", ("kinds", "label", "text"): "label of table public.kinds"}
+    names |= {("parent", "id", "int"): "id, which will be published", ("kinds", "label", "text"): "label of table public.kinds"}
     for column, name in names.items():
         assert warnings_of(pg, *swap(*column)) == [f'the rule of table "parent" does not use the new column {name}']
 
@@ -81,9 +81,9 @@ def test_a_swap_is_noticed_despite_a_renamed_table_and_a_users_comment(pg):
 
 
 def test_replacing_a_dropped_column_that_the_rule_named_is_reported(pg):
-    pg.execute("""SELECT outbox.track('kinds', '{"entity_id": "id", "exclude": ["label"]}'), outbox.untrack('parent')""")
+    pg.execute("""SELECT outbox.track('kinds', '{"entity_id": "id", "ignore": ["label"]}'), outbox.untrack('parent')""")
     replace = "ALTER TABLE kinds ADD fresh int; ALTER TABLE kinds DROP label; ALTER TABLE kinds RENAME fresh TO label"
-    assert warnings_of(pg, replace) == ['the rule of table "kinds" does not use the new column label']
+    assert warnings_of(pg, replace) == ['the rule of table "kinds" does not use the new column label, which will be published']
 
 
 def test_replacing_a_tracked_table_with_an_untracked_one_is_reported(pg):

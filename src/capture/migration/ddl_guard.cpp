@@ -13,7 +13,6 @@
 #include "capture/ddl/ddl_report.hpp"
 #include "capture/ddl/deferred_list_checks.hpp"
 #include "capture/ddl/deferred_renames.hpp"
-#include "capture/ddl/former_names.hpp"
 #include "capture/ddl/list_edit.hpp"
 #include "capture/ddl/list_triggers.hpp"
 #include "capture/ddl/meaning_guard.hpp"
@@ -22,6 +21,8 @@
 #include "capture/ddl/rule_edit.hpp"
 #include "capture/ddl/schema_guard.hpp"
 #include "capture/ddl/trigger_guard.hpp"
+#include "capture/migration/former_names.hpp"
+#include "capture/migration/hidden_columns.hpp"
 #include "capture/reconcile/owed_events.hpp"
 #include "log/log_owner.hpp"
 #include "pg/catalog_version.hpp"
@@ -152,11 +153,15 @@ void guard(List *changes)
         const std::size_t list_count = stored->rule.lists.size();
         foreach (change, changes)
             remember_former_name(*stored, *static_cast<SchemaChange *>(lfirst(change)));
+        foreach (change, changes)
+            remember_hidden_column(*stored, *static_cast<SchemaChange *>(lfirst(change)));
         bool edited = false;
         foreach (change, changes)
             edited |= follow_in_lists(&stored->rule, *static_cast<SchemaChange *>(lfirst(change)));
         foreach (change, changes)
             edited |= follow(stored, *static_cast<SchemaChange *>(lfirst(change)), meaning);
+        foreach (change, changes)
+            edited |= hide_replacement(stored, *static_cast<SchemaChange *>(lfirst(change)));
         foreach (change, changes)
             if (!check(*stored, *static_cast<SchemaChange *>(lfirst(change)), alters_columns, meaning))
                 break;

@@ -1,8 +1,7 @@
 // Notices a migration that swaps a column or a table: it renames the old one away, and gives its name to a new one.
 //
 // A rule follows the first step, and would then silently keep reading the old one. The steps may be in different
-// transactions or sessions, so the names that a rule has left behind are stored, in the comment of its trigger. A dump
-// keeps that, and the rule itself stays as its owner wrote it.
+// transactions or sessions, so the names that a rule has left behind are stored (rule_notes.hpp).
 //
 // Server regime.
 #pragma once

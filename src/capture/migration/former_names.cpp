@@ -1,19 +1,17 @@
-#include "capture/ddl/former_names.hpp"
+#include "capture/migration/former_names.hpp"
 
 #include "capture/ddl/ddl_report.hpp"
 #include "capture/ddl/list_edit.hpp"
 #include "capture/ddl/list_triggers.hpp"
 #include "capture/ddl/rule_dependency.hpp"
 #include "capture/ddl/rule_edit.hpp"
+#include "capture/migration/rule_notes.hpp"
 #include "capture/plan/capture_triggers.hpp"
 #include "pg/before_commit.hpp"
 #include "pg/transaction_list.hpp"
 
 extern "C" {
 #include "access/relation.h"
-#include "access/xact.h"
-#include "catalog/pg_trigger.h"
-#include "commands/comment.h"
 #include "utils/builtins.h"
 #include "utils/lsyscache.h"
 }
@@ -23,9 +21,6 @@ namespace outbox::capture {
 namespace {
 
 using Kind = SchemaChange::Kind;
-
-// Each line after it is one name.
-constexpr const char *heading = "outbox_relay: former names of what this rule uses\n";
 
 // A relation, or one of its columns.
 struct Object {
@@ -78,33 +73,10 @@ const char *name_in(const Rule &rule, const Object &object)
     return psprintf("%s of %s", column, list != nullptr ? psprintf("list %s", quote_identifier(list->name)) : table);
 }
 
-bool has_name(const char *comment, const char *name)
+// Whether the rule names what the change is about. Hiding a column is no use of it: hidden_columns.hpp sees to that.
+bool uses(Rule rule, const SchemaChange &change)
 {
-    const char *names = strstr(comment, heading);
-    return names != nullptr && strstr(names, psprintf("\n%s\n", name)) != nullptr;
-}
-
-const char *comment_of(const StoredRule &stored)
-{
-    const char *comment = GetComment(stored.trigger.tgoid, TriggerRelationId, 0);
-    return comment != nullptr ? comment : "";
-}
-
-// A user's own comment stays in front.
-void store_name(const StoredRule &stored, const char *name)
-{
-    const char *comment = comment_of(stored);
-    if (has_name(comment, name))
-        return;
-    if (strstr(comment, heading) == nullptr)
-        comment = psprintf("%s%s%s", comment, comment[0] != '\0' ? "\n" : "", heading);
-    CreateComments(stored.trigger.tgoid, TriggerRelationId, 0, psprintf("%s%s\n", comment, name));
-    CommandCounterIncrement();
-}
-
-// Whether the rule names what the change is about.
-bool uses(const Rule &rule, const SchemaChange &change)
-{
+    rule.exclude = rule.mask = {};
     if (sql_dependency(rule, change) != Dependency::none)
         return true;
     if (!change.is_of_column())
@@ -133,8 +105,12 @@ void report(const StoredRule &stored, const Reuse &reuse)
     const bool refuses = renamed_in_lists.find([&](const Reuse &renamed) {
         return renamed.trigger == reuse.trigger && strcmp(renamed.name, reuse.name) == 0;
     }) != nullptr;
+    // The rule may also have hidden the earlier column, which versions before 1.4 did not note.
+    const bool is_published = reuse.object.relation == stored.rule.table && reuse.object.column != nullptr &&
+                              stored.rule.publishes(reuse.object.column);
     ereport(refuses ? ERROR : WARNING, errcode(ERRCODE_DEPENDENT_OBJECTS_STILL_EXIST),
-            errmsg("the rule of table \"%s\" does not use the new %s", get_rel_name(stored.rule.table), reuse.name),
+            errmsg("the rule of table \"%s\" does not use the new %s%s", get_rel_name(stored.rule.table), reuse.name,
+                   is_published ? ", which will be published" : ""),
             errdetail("The rule used an earlier one of that name, which was renamed or dropped."),
             refuses
                 ? errhint("Run the migration again, and define the list with outbox.alter_rule() at its end. If the "
@@ -145,7 +121,7 @@ void report(const StoredRule &stored, const Reuse &reuse)
 void report_unused()
 {
     ListCell *cell = nullptr;
-    foreach (cell, rules_with_comment(heading)) {
+    foreach (cell, rules_with_notes()) {
         const auto &stored = *static_cast<StoredRule *>(lfirst(cell));
         for (int i = 0; i < reuses.size(); i++)
             if (const Reuse &reuse = reuses.at(i); reuse.trigger == stored.trigger.tgoid && exists(reuse.object) &&
@@ -162,7 +138,7 @@ void check_at_commit(const Object &object)
     ListCell *cell = nullptr;
     foreach (cell, rules_with_comment(quote_identifier(removal_of(object).name))) {
         const auto &stored = *static_cast<StoredRule *>(lfirst(cell));
-        if (const char *name = name_in(stored.rule, object); has_name(comment_of(stored), name)) {
+        if (const char *name = name_in(stored.rule, object); has_note(stored, name)) {
             const Reuse reuse{stored.trigger.tgoid, kept(name), {object.relation, kept(object.column)}};
             const auto is_same = [&](const Reuse &other) {
                 return other.trigger == reuse.trigger && other.object.relation == object.relation &&
@@ -197,7 +173,7 @@ void remember_column(const StoredRule &stored, const SchemaChange &change)
     if (!uses(stored.rule, removal_of({change.object, change.name})))
         return;
     const char *name = name_in(stored.rule, {change.object, change.name});
-    store_name(stored, name);
+    add_note(stored, name);
     if (change.kind == Kind::column_renamed && find_list_of_table(stored.rule, change.object) != nullptr)
         renamed_in_lists.add({.trigger = stored.trigger.tgoid, .name = kept(name)});
 }
@@ -208,8 +184,8 @@ void remember_table(const StoredRule &stored, const SchemaChange &change)
     if (change.object != stored.rule.table) {
         const Oid neighbor = change.renames_relation() ? change.object : stored.rule.table;
         if (uses(stored.rule, change))
-            store_name(stored,
-                       name_of_table(change.schema != nullptr ? change.schema : schema_of(neighbor), change.name));
+            add_note(stored,
+                     name_of_table(change.schema != nullptr ? change.schema : schema_of(neighbor), change.name));
     } else if (change.renames_relation()) {
         renamed_tracked_tables.add({get_rel_namespace(change.object), kept(change.name)});
         pg::before_commit(report_untracked_replacements);
