@@ -16,6 +16,7 @@
 #include "capture/rule/target.hpp"
 #include "capture/rule/trigger_modes.hpp"
 #include "capture/schema/contract.hpp"
+#include "capture/watch/own_commands.hpp"
 #include "pg/attempt.hpp"
 #include "pg/compat.hpp"
 #include "pg/extension.hpp"
@@ -196,9 +197,11 @@ Tracking examine(Relation table, Jsonb *rule_json, Disabled disabled)
 void establish_triggers(Oid table, const Tracking &tracking, Disabled disabled = Disabled::enable)
 {
     SPI_connect();
-    tracking.lists.establish(); // first, because the row trigger is checked when it is created
-    establish_trigger(table, tracking.table, tracking.row, tracking.rule_text, disabled);
-    establish_trigger(table, tracking.table, tracking.truncate, tracking.rule_text, disabled);
+    as_own_commands([&] {
+        tracking.lists.establish(); // first, because the row trigger is checked when it is created
+        establish_trigger(table, tracking.table, tracking.row, tracking.rule_text, disabled);
+        establish_trigger(table, tracking.table, tracking.truncate, tracking.rule_text, disabled);
+    });
     SPI_finish();
 }
 

@@ -1,13 +1,16 @@
 #include "capture/ddl/trigger_advice.hpp"
 
 #include "capture/ddl/stored_rule.hpp"
-#include "capture/lists/entity_plan.hpp"
+#include "capture/plan/plan_cache.hpp"
 #include "capture/rule/search_path.hpp"
 #include "capture/rule/target.hpp"
+#include "capture/schema/contract.hpp"
+#include "capture/watch/own_commands.hpp"
 #include "pg/attempt.hpp"
 
 extern "C" {
 #include "catalog/pg_trigger.h"
+#include "commands/trigger.h"
 #include "utils/builtins.h"
 #include "utils/guc.h"
 #include "utils/lsyscache.h"
@@ -32,15 +35,13 @@ bool warn_of_other_schema(const Rule &rule, Relation table)
     return true;
 }
 
-// Raises what the first write would.
-void try_trigger(const Trigger &trigger, Relation table)
+// Returns what the first write would raise, or record as a failure; null: nothing.
+const ErrorData *try_trigger(Trigger trigger, Relation table)
 {
-    Rule rule = parse_trigger_rule(trigger);
-    const CapturePlan *plan = compile_trigger_rule(&rule, trigger, table);
-    if (rule.coalesces())
-        require_tracking_trigger(trigger);
-    if (plan->has_lists)
-        require_list_triggers(*plan->entity, RelationGetRelid(table));
+    const TriggerData call{.tg_event = TRIGGER_EVENT_ROW, .tg_relation = table, .tg_trigger = &trigger};
+    const CapturePlan *plan = find_plan(trigger.tgoid);
+    const ErrorData *error = plan == nullptr ? pg::attempt([&] { plan = make_checked_plan(&call); }) : nullptr;
+    return error != nullptr ? error : plan->broken_queries;
 }
 
 } // namespace
@@ -53,10 +54,11 @@ void advise_on_trigger(const Trigger &trigger, Relation table)
     Rule rule{};
     if (pg::attempt([&] { rule = parse_trigger_rule(trigger); }) == nullptr && warn_of_other_schema(rule, table))
         return;
-    // pg_dump turns this off, because a restore can create the trigger before something that its rule needs.
-    if (!check_function_bodies)
+    // outbox.track() has just compiled the rule. pg_dump turns the setting off, because a restore can create the
+    // trigger before something that its rule needs.
+    if (in_own_command || !check_function_bodies)
         return;
-    if (const ErrorData *error = pg::attempt([&] { try_trigger(trigger, table); }))
+    if (const ErrorData *error = try_trigger(trigger, table))
         ereport(WARNING,
                 errmsg("rule of trigger \"%s\" on table %s does not work: %s", trigger.tgname, qualified_name(table),
                        error->message),

@@ -13,7 +13,7 @@ LAYERS = {
     "transport": [".", "amqp http kafka postgres redis", "sqs"],
     "log": [".", "write read"],
     "relay": ["message", "flow", "store", "broker handler webhook", "lane", "api"],
-    "capture": ["json", "rule", "lists", "plan", "schema", "event", "queue", "write", "adopt reconcile backfill",
+    "capture": ["json", "rule", "lists", "plan", "schema", "event", "queue", "write", "adopt reconcile backfill", "watch",
                 "ddl", "migration utility"],
 }
 LEVELS = {parent: {name: level for level, layer in enumerate(layers) for name in layer.split()}
