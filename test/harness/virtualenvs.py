@@ -4,19 +4,25 @@ import hashlib
 import shutil
 import subprocess
 import sys
+from pathlib import Path
 
 from harness import build
 
 
-def interpreter(version=None):
-    """The Python that runs the tests, or the given version from conda-forge."""
+def conda_programs(package: str, version: str) -> Path:
+    """The directory with the programs of a package from conda-forge."""
     def install(directory):
-        assert shutil.which("micromamba"), f"Python {version} needs micromamba"
+        assert shutil.which("micromamba"), f"{package} {version} needs micromamba"
         shutil.rmtree(directory / "prefix", ignore_errors=True)
-        subprocess.run(["micromamba", "create", "-qy", "-p", directory / "prefix", "-c", "conda-forge", f"python={version}"],
+        subprocess.run(["micromamba", "create", "-qy", "-p", directory / "prefix", "-c", "conda-forge", f"{package}={version}"],
                        check=True)
 
-    return sys.executable if version is None else build.installed_once(f"conda-python-{version}", install) / "prefix/bin/python"
+    return build.installed_once(f"conda-{package}-{version}", install) / "prefix/bin"
+
+
+def interpreter(version=None):
+    """The Python that runs the tests, or the given version from conda-forge."""
+    return sys.executable if version is None else conda_programs("python", version) / "python"
 
 
 def python_with(requirements, version=None):
