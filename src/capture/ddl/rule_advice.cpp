@@ -52,6 +52,14 @@ bool looks_secret(Oid table, const char *column)
             }));
 }
 
+// A migration may copy an excluded column into one such as salary_new, which is hidden only once it has the old name.
+bool is_named_after_excluded(const Rule &rule, const char *column)
+{
+    return std::any_of(rule.exclude.items, rule.exclude.items + rule.exclude.count, [&](const char *excluded) {
+        return words_of(column).find(words_of(excluded)) != std::string_view::npos;
+    });
+}
+
 // The items, and `more` unless it is null, for a JSON array.
 const char *json_items(const Value &value, const char *more)
 {
@@ -117,7 +125,7 @@ void advise_on_command(const Rule &rule, const AlterTableCmd &command)
     if (command.subtype != AT_AddColumn)
         return;
     const char *column = castNode(ColumnDef, command.def)->colname;
-    if (rule.mask.count > 0 || looks_secret(rule.table, column))
+    if (rule.mask.count > 0 || looks_secret(rule.table, column) || is_named_after_excluded(rule, column))
         warn_of_published(rule, column);
     for (const auto &[key, name] : column_defaults)
         if (strcmp(column, name) == 0 && (rule.*key).given && (rule.*key).count == 0)

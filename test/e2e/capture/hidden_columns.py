@@ -117,7 +117,7 @@ def test_a_replaced_column_of_a_list_stays_hidden(pg: Postgres) -> None:
 def test_a_column_that_cannot_be_hidden_is_said_to_be_published(pg: Postgres) -> None:
     migrate(pg, f"CREATE TABLE people ({COLUMNS}, workspace_id text)")
     track(pg, {"exclude": ["salary"]})
-    migrate(pg, "ALTER TABLE people ADD salary_new text")
+    assert migrate(pg, "ALTER TABLE people ADD salary_new text") == ['events of table "people" will include column "salary_new"']
     migrate(pg, "ALTER TABLE people DROP salary")
     track(pg, {"columns": ["id", "email", "salary_new"], "mask": {"email": "redact"}})
     assert 'the new column salary of table "people" will be published' in migrate(
