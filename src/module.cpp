@@ -1,4 +1,5 @@
 // The front door: the server loads the library here, and the parts are hooked up.
+#include "capture/watch/trigger_watch.hpp"
 #include "capture/utility/before_ddl.hpp"
 #include "capture/utility/write_hooks.hpp"
 #include "capture/ddl/hypertable_guard.hpp"
@@ -127,6 +128,7 @@ void _PG_init()
     outbox::capture::install_write_hooks();
     outbox::capture::install_ddl_hook();
     outbox::capture::install_hypertable_guard();
+    outbox::capture::install_trigger_watch();
     outbox::relay::install_utility_hook();
     outbox::replica::install_apply_hooks();
 

@@ -35,7 +35,10 @@ BEGIN
     FOR target, reason IN
         SELECT c.oid,
                CASE WHEN relispartition THEN 'a partition uses the rule of its parent'
-                    WHEN EXISTS (SELECT FROM pg_trigger WHERE tgrelid = c.oid AND tgfoid = 'outbox.capture'::regproc) THEN 'already tracked'
+                    WHEN EXISTS (SELECT FROM pg_trigger WHERE tgrelid = c.oid AND tgfoid = 'outbox.capture'::regproc AND tgtype & 1 = 1)
+                    THEN 'already tracked'
+                    WHEN EXISTS (SELECT FROM pg_trigger WHERE tgrelid = c.oid AND tgfoid = 'outbox.capture'::regproc)
+                    THEN 'its row trigger is missing: see outbox.alter_rule()'
                     WHEN EXISTS (SELECT FROM pg_trigger WHERE tgrelid = c.oid AND tgfoid = 'outbox.adopted_row'::regproc) THEN 'already adopted'
                     WHEN EXISTS (SELECT FROM pg_trigger WHERE tgrelid = c.oid AND tgfoid = 'outbox.capture_list'::regproc) THEN 'already in a list'
                     WHEN relname ~* 'outbox' THEN 'looks like an outbox table: see outbox.adopt()'

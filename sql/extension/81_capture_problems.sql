@@ -1,6 +1,31 @@
 
 -- Problems of the triggers that capture changes.
 
+CREATE OR REPLACE FUNCTION outbox.lost_trigger_problems() RETURNS SETOF outbox.problem
+    LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
+    WITH present AS (
+        SELECT tgrelid::regclass AS target, tgname AS trigger_name, tgtype & 1 = 1 AS is_for_rows
+          FROM pg_trigger WHERE tgfoid IN ('outbox.capture'::regproc, 'outbox.adopted_row'::regproc)
+    ), lost AS (
+        SELECT target, trigger_name FROM outbox.lost_trigger JOIN pg_class ON oid = target
+        UNION
+        -- A loss before version 1.4, or with the event triggers disabled, has no record. The trigger that is left shows it.
+        SELECT target, '!outbox_capture' FROM present
+         WHERE trigger_name = '!outbox_capture_truncate' AND target NOT IN (SELECT target FROM present WHERE is_for_rows)
+        UNION
+        SELECT target, '!outbox_adopt' FROM present WHERE trigger_name = '~outbox_adopt_mark'
+        EXCEPT
+        SELECT target, trigger_name FROM present
+    )
+    SELECT 'degraded', 'capture disabled', NULL, NULL::smallint,
+           format('a trigger is missing from %s of the tracked or adopted tables, such as %s',
+                  count(DISTINCT target), (array_agg(format('"%s" on %s', trigger_name, target) ORDER BY target::text, trigger_name))[1])
+      FROM lost
+    HAVING count(*) > 0
+$$;
+COMMENT ON FUNCTION outbox.lost_trigger_problems IS
+    'Internal. The part of outbox.problems() that concerns triggers that were dropped, replaced or renamed.';
+
 CREATE OR REPLACE FUNCTION outbox.trigger_problems() RETURNS SETOF outbox.problem
     LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
     WITH triggers AS (
@@ -20,6 +45,8 @@ CREATE OR REPLACE FUNCTION outbox.trigger_problems() RETURNS SETOF outbox.proble
     SELECT 'degraded', 'capture disabled', NULL, NULL, format('DDL is not checked against the rules: event trigger %s is disabled', min(evtname::text))
       FROM pg_event_trigger WHERE evtfoid = 'outbox.guard_rules'::regproc AND evtenabled = 'D'
     HAVING count(*) > 0
+    UNION ALL
+    SELECT * FROM outbox.lost_trigger_problems()
     UNION ALL
     -- Several lists may share a table, and so a trigger.
     SELECT 'degraded', 'capture disabled', NULL, NULL, format('the lists of table %s do not match the triggers on their tables', min(parent::text))

@@ -14,7 +14,8 @@ struct Version {
     const char *first_function;
 };
 constexpr std::array versions{Version{"1.0", "capture"}, Version{"1.1", "guard_handler_role"},
-                              Version{"1.2", "database_problems"}, Version{"1.3", "lanes_without_transform"}};
+                              Version{"1.2", "database_problems"}, Version{"1.3", "lanes_without_transform"},
+                              Version{"1.4", "lost_trigger_problems"}};
 
 const Version &describe(Catalog version)
 {

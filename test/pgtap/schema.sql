@@ -7,7 +7,7 @@ SELECT has_extension('outbox_relay');
 SELECT tables_are('outbox', ARRAY['event', 'slice', 'capture_failure', 'emitted', 'installation', 'relay', 'dropped_default', 'progress', 'tally', 'parked', 'archive', 'archiving',
                                   'inbox', 'inbox_parked', 'inbox_seen', 'job', 'schema_history',
                                   'pull', 'pull_dead', 'webhook', 'webhook_attempt', 'webhook_change', 'webhook_delivery', 'webhook_state',
-                                  'undelivered', 'webhook_deferred']
+                                  'lost_trigger', 'undelivered', 'webhook_deferred']
                             || ARRAY(SELECT t || '_' || i FROM unnest(ARRAY['event', 'progress', 'tally']) AS t, generate_series(0, 7) AS i));
 SELECT views_are('outbox', ARRAY['rules', 'stat_relay', 'blocked_keys', 'slices', 'stat_archive', 'outbox', 'webhooks', 'webhook_attempts', 'jobs',
                                  'destinations', 'destination_state', 'dead_letters', 'retries']);
@@ -50,7 +50,7 @@ SELECT functions_are('outbox', ARRAY[
     'resting_state', 'warn_if_resting', 'pause_destination', 'resume_destination', 'retry_now', 'skip_event', 'relay_to_drain', 'drain_destination',
     'ascii_json',
     'inheritance_problems', 'is_hypertable',
-    'is_dormant', 'trigger_problems', 'wake_workers', 'worker_problems', 'workers',
+    'is_dormant', 'lost_trigger_problems', 'trigger_problems', 'wake_workers', 'worker_problems', 'workers',
     'database_problems', 'inflate', 'inbox_problems', 'job_problems', 'message_text', 'pull_problems', 'pull_stats', 'pull_worker_stats', 'relay_kind', 'relay_problems', 'webhook_problems']);
 
 SELECT columns_are('outbox', 'event', ARRAY['id', 'xid', 'slice', 'event_id', 'event_type', 'entity_type', 'entity_id',
@@ -92,7 +92,7 @@ SELECT results_eq($$SELECT unnest(extconfig)::regclass::text FROM pg_extension W
     ARRAY['outbox.relay', 'outbox.dropped_default', 'outbox.parked', 'outbox.archive',
           'outbox.inbox', 'outbox.inbox_seen', 'outbox.inbox_parked', 'outbox.webhook', 'outbox.webhook_change',
           'outbox.webhook_state', 'outbox.webhook_attempt', 'outbox.webhook_delivery', 'outbox.schema_history',
-          'outbox.pull', 'outbox.pull_dead', 'outbox.webhook_deferred'],
+          'outbox.pull', 'outbox.pull_dead', 'outbox.webhook_deferred', 'outbox.lost_trigger'],
     'a dump carries relays, parked and dead events, and where to archive, and neither the log nor its positions');
 SELECT is((SELECT extrelocatable FROM pg_extension WHERE extname = 'outbox_relay'), false, 'the extension stays in its schema');
 SELECT sequences_are('outbox', ARRAY['relay_id'], 'no sequence but that of relays: lastval() belongs to the application');

@@ -30,3 +30,9 @@ CREATE EVENT TRIGGER outbox_guard_new_objects ON ddl_command_end
 ALTER EVENT TRIGGER outbox_guard_new_objects ENABLE ALWAYS;
 COMMENT ON EVENT TRIGGER outbox_guard_new_objects IS
     'Checks contracts when an object takes a name that a rule uses, and warns of inheritance children that make no events.';
+
+CREATE EVENT TRIGGER outbox_guard_trigger_names ON ddl_command_end
+    WHEN TAG IN ('ALTER TRIGGER')
+    EXECUTE FUNCTION outbox.guard_rules();
+ALTER EVENT TRIGGER outbox_guard_trigger_names ENABLE ALWAYS;
+COMMENT ON EVENT TRIGGER outbox_guard_trigger_names IS 'Warns when a trigger of a tracked or adopted table is renamed.';

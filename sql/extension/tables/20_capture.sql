@@ -45,3 +45,15 @@ COMMENT ON TABLE outbox.schema_history IS
     'The schema versions of rules with a contract, by prefix, and of registered event types.';
 COMMENT ON COLUMN outbox.schema_history.event_types IS 'Maps each event type to its operation.';
 COMMENT ON COLUMN outbox.schema_history.schema IS 'Null if the event type was unregistered.';
+
+CREATE TABLE outbox.lost_trigger (
+    target       regclass,
+    trigger_name name,
+    rule         text,
+    lost_at      timestamptz NOT NULL DEFAULT now(),
+    PRIMARY KEY (target, trigger_name)
+);
+COMMENT ON TABLE outbox.lost_trigger IS
+    'The triggers of tracked and adopted tables that a command has dropped, replaced or renamed. A row stays until its trigger '
+    'is back, or until outbox.track() or outbox.untrack() is called for the table.';
+COMMENT ON COLUMN outbox.lost_trigger.rule IS 'The rule that the trigger had. Null for an adopted table.';

@@ -107,7 +107,9 @@ bool end_adoption(Oid table)
 {
     Relation relation = open_target(table);
     const char *name = qualified_name(relation);
-    const bool adopted = find_trigger(relation, adopt_trigger_name) != nullptr;
+    // Either trigger may have been lost. The second one alone would mark rows as sent that make no event.
+    const bool adopted =
+        OidIsValid(trigger_oid(relation, adopt_trigger_name)) || OidIsValid(trigger_oid(relation, mark_trigger_name));
     relation_close(relation, AccessShareLock);
     if (!adopted)
         return false;

@@ -3,6 +3,7 @@
 #include "capture/lists/list_table.hpp"
 #include "capture/plan/trigger_rule.hpp"
 #include "capture/rule/target.hpp"
+#include "capture/watch/lost_triggers.hpp"
 #include "pg/attempt.hpp"
 #include "pg/typed_query.hpp"
 
@@ -63,7 +64,7 @@ Jsonb *merged_rule(Relation table, Jsonb *changes, bool warn)
     if (!JB_ROOT_IS_OBJECT(changes))
         ereport(ERROR, errcode(ERRCODE_INVALID_PARAMETER_VALUE), errmsg("changes must be a JSON object"),
                 errhint("Pass the rule keys to change, such as {\"ignore\": [\"updated_at\"]}."));
-    const Trigger *trigger = find_trigger(table, row_trigger_name);
+    const Trigger *trigger = find_rule_trigger(table);
     if (trigger == nullptr || trigger->tgnargs != 1)
         ereport(
             ERROR, errcode(ERRCODE_UNDEFINED_OBJECT),
@@ -84,8 +85,8 @@ Jsonb *merged_rule(Relation table, Jsonb *changes, bool warn)
 void warn_of_lost_protection(Relation table, const Rule &rule)
 {
     Rule current{};
-    if (find_trigger(table, row_trigger_name) == nullptr ||
-        pg::attempt([&] { current = parse_trigger_rule(*find_trigger(table, row_trigger_name)); }) != nullptr)
+    const Trigger *trigger = find_rule_trigger(table);
+    if (trigger == nullptr || pg::attempt([&] { current = parse_trigger_rule(*trigger); }) != nullptr)
         return;
     if (current.contract.count > 0 && !rule.contract.given)
         ereport(WARNING, errmsg("new rule of table \"%s\" removes its contract", RelationGetRelationName(table)),

@@ -11,11 +11,13 @@
 #include "capture/ddl/rule_advice.hpp"
 #include "capture/ddl/rule_change.hpp"
 #include "capture/lists/list_table.hpp"
+#include "capture/plan/capture_triggers.hpp"
 #include "capture/rule/column_names.hpp"
 #include "capture/rule/inheritance.hpp"
 #include "capture/rule/target.hpp"
 #include "capture/rule/trigger_modes.hpp"
 #include "capture/schema/contract.hpp"
+#include "capture/watch/lost_triggers.hpp"
 #include "capture/watch/own_commands.hpp"
 #include "pg/attempt.hpp"
 #include "pg/compat.hpp"
@@ -227,6 +229,7 @@ Jsonb *track(Oid table_oid, F &&rule_for, Disabled disabled = Disabled::enable)
     Tracking tracking = examine(table, rule_for(table), disabled);
     relation_close(table, AccessShareLock);
     if (tracking.matches()) {
+        (void)forget_lost_triggers(table_oid);
         record_contract(tracking.parsed);
         return tracking.rule;
     }
@@ -244,6 +247,7 @@ Jsonb *track(Oid table_oid, F &&rule_for, Disabled disabled = Disabled::enable)
     recommend_commit(table, tracking.parsed, *tracking.plan);
     relation_close(table, AccessShareLock);
     establish_triggers(table_oid, tracking, disabled);
+    (void)forget_lost_triggers(table_oid);
     record_contract(tracking.parsed);
     return tracking.rule;
 }
@@ -268,14 +272,28 @@ Tracking find_triggers(Oid table_oid, bool if_exists)
     return tracking;
 }
 
+// A trigger that was renamed has become a manual one.
+void warn_of_remaining_trigger(Oid table_oid)
+{
+    Relation table = open_target(table_oid);
+    if (const List *triggers = capture_triggers(table); triggers != NIL)
+        ereport(WARNING,
+                errmsg("trigger \"%s\" still captures table \"%s\"", static_cast<Trigger *>(linitial(triggers))->tgname,
+                       RelationGetRelationName(table)),
+                errhint("Drop that trigger to end capture."));
+    relation_close(table, AccessShareLock);
+}
+
 void untrack(Oid table_oid, bool if_exists)
 {
-    if_exists |= end_adoption(table_oid);
+    as_own_commands([&] { if_exists |= end_adoption(table_oid); });
+    if_exists |= forget_lost_triggers(table_oid);
     const Tracking tracking = find_triggers(table_oid, if_exists);
-    if (tracking.matches())
-        return;
-    lock_for(tracking, table_oid);
-    establish_triggers(table_oid, find_triggers(table_oid, if_exists));
+    if (!tracking.matches()) {
+        lock_for(tracking, table_oid);
+        establish_triggers(table_oid, find_triggers(table_oid, if_exists));
+    }
+    warn_of_remaining_trigger(table_oid);
 }
 
 } // namespace

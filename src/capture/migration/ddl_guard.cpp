@@ -24,6 +24,8 @@
 #include "capture/migration/former_names.hpp"
 #include "capture/migration/hidden_columns.hpp"
 #include "capture/reconcile/owed_events.hpp"
+#include "capture/watch/lost_triggers.hpp"
+#include "capture/watch/trigger_watch.hpp"
 #include "log/log_owner.hpp"
 #include "pg/catalog_version.hpp"
 #include "pg/extension.hpp"
@@ -197,6 +199,7 @@ void forget_dropped_tables()
     const Oid failures = pg::table_oid("capture_failure");
     if (tables == NIL || !OidIsValid(failures))
         return;
+    forget_settled_losses();
     // Dropping an untracked table does not wait for maintenance of ours. Triggers of foreign keys do not count.
     if (!ConditionalLockRelationOid(failures, RowExclusiveLock) &&
         reported("SELECT objid, NULL::text FROM pg_catalog.pg_event_trigger_dropped_objects()"
@@ -256,6 +259,7 @@ Datum outbox_guard_rules(PG_FUNCTION_ARGS)
                 errhint("Do not call it or use it in your own event triggers."));
     const auto *call = reinterpret_cast<EventTriggerData *>(fcinfo->context);
     const bool drops = strcmp(call->event, "sql_drop") == 0;
+    report_lost_triggers();
     if (drops) {
         guard_dropped_schemas();
         guard(dropped_objects());
@@ -264,6 +268,9 @@ Datum outbox_guard_rules(PG_FUNCTION_ARGS)
         drop_orphaned_list_triggers();
     } else if (IsA(call->parsetree, CreateTrigStmt)) {
         guard_new_triggers();
+        forget_settled_losses();
+    } else if (call->tag == CMDTAG_ALTER_TRIGGER) {
+        forget_settled_losses();
     } else {
         List *changes = altered_objects(call->parsetree);
         guard(changes);

@@ -16,3 +16,4 @@ REVOKE ALL ON outbox.destination_state FROM PUBLIC;
 
 -- Any role that may read the view outbox.rules calls it.
 GRANT EXECUTE ON FUNCTION outbox.is_hypertable TO PUBLIC;
+REVOKE ALL ON FUNCTION outbox.lost_trigger_problems FROM PUBLIC;

@@ -1,0 +1,31 @@
+// The table outbox.lost_trigger: the triggers of tracked and adopted tables that some other command has removed.
+//
+// A rule is stored only in its triggers, so a table without them would look as if it had never been tracked. These rows
+// keep the problem in outbox.health(), and keep the rule for the repair. The callers need no privilege on the table.
+// Catalogs before 1.4 lack it, and record nothing.
+//
+// Server regime.
+#pragma once
+
+#include "pg/postgres.hpp"
+
+extern "C" {
+#include "utils/rel.h"
+#include "utils/reltrigger.h"
+}
+
+namespace outbox::capture {
+
+// `rule` is null for the trigger of an adopted table.
+void record_lost_trigger(Oid table, const char *name, const char *rule);
+
+// Returns true if the table had lost any. Otherwise it writes nothing, so that a repeated outbox.track() does not.
+bool forget_lost_triggers(Oid table);
+
+// Forgets the triggers that exist again, and those whose table was dropped.
+void forget_settled_losses();
+
+// The row trigger of outbox.track(). If that is lost, a stand-in with its last rule. Null: the table is not tracked.
+const Trigger *find_rule_trigger(Relation table);
+
+} // namespace outbox::capture

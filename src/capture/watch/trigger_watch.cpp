@@ -1,0 +1,190 @@
+#include "capture/watch/trigger_watch.hpp"
+
+#include "capture/adopt/column_map.hpp"
+#include "capture/lists/list_table.hpp"
+#include "capture/rule/hypertable.hpp"
+#include "capture/rule/target.hpp"
+#include "capture/watch/lost_triggers.hpp"
+#include "capture/watch/own_commands.hpp"
+#include "pg/extension.hpp"
+#include "pg/transaction_list.hpp"
+
+#include <optional>
+
+extern "C" {
+#include "access/htup_details.h"
+#include "access/relation.h"
+#include "access/table.h"
+#include "catalog/dependency.h"
+#include "catalog/objectaccess.h"
+#include "catalog/objectaddress.h"
+#include "catalog/pg_trigger.h"
+#include "utils/builtins.h"
+#include "utils/guc.h"
+#include "utils/lsyscache.h"
+#include "utils/rls.h"
+}
+
+namespace outbox::capture {
+
+namespace {
+
+// Who has created a trigger. A manual one has a name that outbox.track() and outbox.adopt() do not use.
+enum class Origin : std::uint8_t { track, list, adopt, manual };
+
+// A trigger as it was before a command touched it.
+struct Note {
+    Oid trigger;
+    Oid table;
+    Oid function;
+    Oid list_parent;
+    int type;
+    NameData name;
+    const char *rule; // null: its function takes none
+    bool is_checked;
+};
+
+object_access_hook_type previous_hook;
+pg::TransactionList<Note> notes;
+
+// Empty if the trigger has some other function.
+std::optional<Origin> origin_of(const Note &note)
+{
+    const std::string_view name = NameStr(note.name);
+    if (note.function == pg::function_oid("capture"))
+        return name == row_trigger_name || name == truncate_trigger_name ? Origin::track : Origin::manual;
+    if (note.function == pg::function_oid("adopted_row"))
+        return name == adopt_trigger_name || name == mark_trigger_name ? Origin::adopt : Origin::manual;
+    if (note.function == pg::function_oid(list_trigger_function))
+        return Origin::list;
+    return std::nullopt;
+}
+
+// Empty if there is no such trigger. The copy on a partition counts as none, because it follows its original.
+std::optional<Note> read_trigger(Oid trigger)
+{
+    std::optional<Note> note;
+    Relation catalog = table_open(TriggerRelationId, AccessShareLock);
+    HeapTuple tuple = get_catalog_object_by_oid(catalog, Anum_pg_trigger_oid, trigger);
+    const auto *form = HeapTupleIsValid(tuple) ? reinterpret_cast<Form_pg_trigger>(GETSTRUCT(tuple)) : nullptr;
+    if (form != nullptr && !OidIsValid(form->tgparentid)) {
+        note = Note{trigger, form->tgrelid, form->tgfoid, form->tgconstrrelid, form->tgtype, form->tgname};
+        bool is_null = false;
+        if (form->tgnargs == 1 && form->tgfoid == pg::function_oid("capture"))
+            note->rule =
+                TextDatumGetCString(heap_getattr(tuple, Anum_pg_trigger_tgargs, RelationGetDescr(catalog), &is_null));
+    }
+    table_close(catalog, AccessShareLock);
+    return note;
+}
+
+// The server's own drops, such as those of DETACH PARTITION, fire no event trigger.
+bool may_remove(ObjectAccessType access, const void *argument)
+{
+    if (access == OAT_DROP)
+        return (static_cast<const ObjectAccessDrop *>(argument)->dropflags & PERFORM_DELETION_INTERNAL) == 0;
+    return access == OAT_POST_CREATE || access == OAT_POST_ALTER;
+}
+
+// After CREATE OR REPLACE or ALTER, the catalog snapshot still shows the old version of the trigger here.
+void on_object_access(ObjectAccessType access, Oid catalog, Oid object, int part, void *argument)
+{
+    if (previous_hook != nullptr)
+        previous_hook(access, catalog, object, part, argument);
+    if (catalog != TriggerRelationId || in_own_command || !may_remove(access, argument))
+        return;
+    if (std::optional<Note> note = read_trigger(object); note && origin_of(*note)) {
+        if (note->rule != nullptr)
+            note->rule = MemoryContextStrdup(TopTransactionContext, note->rule);
+        notes.add(*note);
+    }
+}
+
+// What the command has done to the trigger; null: no harm. Only track() and adopt() find their triggers by name.
+const char *fate_of(const Note &note, Origin origin)
+{
+    const std::optional<Note> now = read_trigger(note.trigger);
+    if (!now)
+        return "dropped";
+    const bool fires_less = (note.type & ~now->type) != 0;
+    if (now->function != note.function || (fires_less && origin != Origin::manual))
+        return "replaced";
+    const bool needs_name = origin == Origin::track || origin == Origin::adopt;
+    return needs_name && strcmp(NameStr(now->name), NameStr(note.name)) != 0 ? "renamed" : nullptr;
+}
+
+// The table whose events depend on the trigger. InvalidOid: the table has been dropped, or no list is left.
+Oid source_of_events(const Note &note, Origin origin)
+{
+    if (get_rel_name(note.table) == nullptr)
+        return InvalidOid;
+    if (origin != Origin::list)
+        return note.table;
+    if (OidIsValid(note.list_parent))
+        return get_rel_name(note.list_parent) != nullptr ? note.list_parent : InvalidOid;
+    // All lists in a table share its trigger for TRUNCATE.
+    Relation table = relation_open(note.table, AccessShareLock);
+    const List *triggers = list_triggers(table);
+    relation_close(table, AccessShareLock);
+    return triggers != NIL ? static_cast<Trigger *>(linitial(triggers))->tgconstrrelid : InvalidOid;
+}
+
+const char *repair_hint(Origin origin, Oid source)
+{
+    const char *table = quote_literal_cstr(
+        quote_qualified_identifier(get_namespace_name(get_rel_namespace(source)), get_rel_name(source)));
+    switch (origin) {
+    case Origin::track:
+        return psprintf("Restore it with SELECT outbox.alter_rule(%s, '{}'), or end capture with outbox.untrack().",
+                        table);
+    case Origin::list:
+        return psprintf("Restore it with SELECT outbox.alter_rule(%s, '{}'), or remove the list from that rule.",
+                        table);
+    case Origin::adopt:
+        return "Call outbox.adopt() again before the next insert, or end the adoption with outbox.untrack().";
+    case Origin::manual:
+        break;
+    }
+    return "If that is not intended, create the trigger again. outbox.health() does not report a manual trigger.";
+}
+
+void report(const Note &note, Origin origin)
+{
+    const Oid source = source_of_events(note, origin);
+    const char *fate = OidIsValid(source) ? fate_of(note, origin) : nullptr;
+    // The triggers of a chunk are copies of its hypertable's, which is reported instead.
+    if (fate == nullptr || OidIsValid(hypertable_of(note.table)))
+        return;
+    // The triggers of a list need no record, because outbox.health() compares them with the rule.
+    if (origin == Origin::track || origin == Origin::adopt)
+        record_lost_trigger(note.table, NameStr(note.name), note.rule);
+    // A restore sets these two. It drops only the triggers that it is about to create.
+    if (!check_function_bodies && !row_security)
+        return;
+    ereport(WARNING,
+            errmsg("capture trigger \"%s\" of table \"%s\" was %s", NameStr(note.name), get_rel_name(note.table), fate),
+            errdetail("Until it is restored, changes of the table may make no events."),
+            errhint("%s", repair_hint(origin, source)));
+}
+
+} // namespace
+
+void install_trigger_watch()
+{
+    previous_hook = object_access_hook;
+    object_access_hook = on_object_access;
+}
+
+void report_lost_triggers()
+{
+    for (int i = 0; i < notes.size(); i++) {
+        Note &note = notes.at(i);
+        // A note of a command that failed may still be waiting when untrack() drops its trigger.
+        if (std::exchange(note.is_checked, true) || in_own_command)
+            continue;
+        if (const std::optional<Origin> origin = origin_of(note))
+            report(note, *origin);
+    }
+}
+
+} // namespace outbox::capture
