@@ -47,7 +47,7 @@ ADVICE: dict[str | None, dict[str, str]] = {
     },
     "tables": {
         "capture failures": "Fix the rule or the data, and call outbox.reconcile() for the table.",
-        "capture disabled": "Enable the triggers, and call outbox.reconcile() for the changes that were missed.",
+        "capture disabled": "Enable or restore the triggers, and call outbox.reconcile() for the changes that were missed.",
         "subscription not captured": "Call outbox.capture_replicated(), unless a migration is under way.",
         "table not replicated": "Add the table to the publication, and refresh the subscription.",
     },
