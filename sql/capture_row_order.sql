@@ -30,6 +30,16 @@ DELETE FROM orders RETURNING run('INSERT INTO orders VALUES (1, 6)');
 INSERT INTO orders VALUES (3, 0) RETURNING run('UPDATE orders SET id = 4 WHERE id = 3');
 SELECT * FROM news();
 
+-- An update frees a key, and a new row takes it. An update never passes the delete that has freed its new key.
+CREATE TABLE seat (id int PRIMARY KEY, name text);
+INSERT INTO seat VALUES (1, 'a'), (2, 'b');
+SELECT outbox.track('seat') IS NOT NULL AS tracked;
+UPDATE seat SET id = 3 WHERE id = 2 RETURNING run('INSERT INTO seat VALUES (2, ''c'')');
+SELECT * FROM news();
+WITH gone AS (DELETE FROM seat WHERE id = 1 RETURNING id)
+UPDATE seat SET id = gone.id FROM gone WHERE seat.id = 3 RETURNING run('INSERT INTO seat VALUES (3, ''d'')');
+SELECT type, data FROM news() WHERE data ->> 'id' = '1';
+
 -- Three levels. What the function emits stays behind its change, and a change that is rolled back leaves no trace.
 CREATE FUNCTION price() RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
@@ -86,7 +96,19 @@ CREATE TABLE ticket_closed PARTITION OF ticket FOR VALUES IN (false);
 INSERT INTO ticket VALUES (1, true);
 SELECT outbox.track('ticket', '{"entity_id": "id"}') IS NOT NULL AS tracked;
 UPDATE ticket SET open = false RETURNING run('UPDATE ticket SET note = ''done''');
-DELETE FROM ticket WHERE NOT open RETURNING run('INSERT INTO ticket VALUES (1, true)');
+DELETE FROM ticket WHERE NOT open RETURNING run('INSERT INTO ticket_open VALUES (1, true)');
+DELETE FROM ticket_open RETURNING run('INSERT INTO ticket VALUES (1, false)');
+SELECT * FROM news();
+
+-- Nothing is held for a table that the outer statement does not change.
+CREATE FUNCTION open_ticket() RETURNS bigint LANGUAGE sql AS 'INSERT INTO ticket VALUES (2, true); SELECT count(*) FROM news()';
+INSERT INTO staging VALUES (1) RETURNING open_ticket() AS events_in_the_log;
+
+-- A soft delete ends the entity, and another row takes it over.
+CREATE TABLE account (id int PRIMARY KEY, name text NOT NULL, deleted_at timestamp);
+INSERT INTO account VALUES (1, 'ann');
+SELECT outbox.track('account', '{"entity_id": "name"}') IS NOT NULL AS tracked;
+UPDATE account SET deleted_at = '-infinity' RETURNING run('INSERT INTO account VALUES (2, ''ann'')');
 SELECT * FROM news();
 
 -- A rule that writes its events at commit, also after a flush that is rolled back.

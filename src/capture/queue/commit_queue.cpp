@@ -198,7 +198,7 @@ void flush_unless_flushing()
 
 std::int64_t flush_pending_events()
 {
-    return flush(open_writes.depth() == 0);
+    return flush(!open_writes.any());
 }
 
 void release_held_events()

@@ -5,6 +5,8 @@
 #include "capture/queue/record_sort.hpp"
 #include "stats/capture_counts.hpp"
 
+#include <bit>
+
 extern "C" {
 #include "port/pg_bswap.h"
 #include "utils/memutils.h"
@@ -12,16 +14,16 @@ extern "C" {
 
 namespace outbox::capture {
 
-// A held event. Commands increase along an entity's places, so that a search can stop at the first lower one.
 struct HeldEvents::Place {
     std::int64_t position;
     CommandId command;
-    const Place *previous;
 };
 
+// Both the positions and the commands of its places increase.
 struct HeldEvents::Entity {
     std::uint64_t hash;
-    Place last;
+    Place *places;
+    std::size_t count;
 };
 
 namespace {
@@ -70,34 +72,54 @@ std::int64_t place_of_record(std::span<char> record)
 
 } // namespace
 
-void HeldEvents::add_place(std::uint64_t entity, const PendingEvent &pending)
+void HeldEvents::add_place(std::uint64_t hash, const Place &place)
 {
-    if (entity == 0)
+    if (hash == 0)
         return;
     if (entities_ == nullptr) {
         index_memory_ = AllocSetContextCreate(TopTransactionContext, "outbox held entities", ALLOCSET_DEFAULT_SIZES);
         indexed_since_ = GetCurrentSubTransactionId();
-        HASHCTL options{.keysize = sizeof(entity), .entrysize = sizeof(Entity), .hcxt = index_memory_};
+        HASHCTL options{.keysize = sizeof(hash), .entrysize = sizeof(Entity), .hcxt = index_memory_};
         entities_ = hash_create("outbox held entities", 16, &options, HASH_ELEM | HASH_BLOBS | HASH_CONTEXT);
     }
     bool found = false;
-    Place &last = static_cast<Entity *>(hash_search(entities_, &entity, HASH_ENTER, &found))->last;
-    if (found && last.command >= pending.order.command)
+    auto *entity = static_cast<Entity *>(hash_search(entities_, &hash, HASH_ENTER, &found));
+    if (!found)
+        *entity = {.hash = hash};
+    else if (entity->count > 0 && entity->places[entity->count - 1].command >= place.command)
         return;
-    const Place *previous = found ? new (MemoryContextAlloc(index_memory_, sizeof(Place))) Place(last) : nullptr;
-    last = {.position = pending.position, .command = pending.order.command, .previous = previous};
+    while (entity->count > 0 && entity->places[entity->count - 1].position >= place.position)
+        entity->count--;
+    const Size size = sizeof(Place) * std::bit_ceil(entity->count + 1);
+    entity->places = static_cast<Place *>(entity->places == nullptr ? MemoryContextAlloc(index_memory_, size)
+                                                                    : repalloc(entity->places, size));
+    entity->places[entity->count++] = place;
+}
+
+// The position of the entity's first event whose command is `since` or later. PG_INT64_MAX: there is none.
+std::int64_t HeldEvents::first_place(std::uint64_t hash, CommandId since) const
+{
+    const auto *entity =
+        entities_ != nullptr ? static_cast<Entity *>(hash_search(entities_, &hash, HASH_FIND, nullptr)) : nullptr;
+    const auto places = entity != nullptr ? std::span(entity->places, entity->count) : std::span<Place>();
+    const auto later = std::ranges::lower_bound(places, since, {}, &Place::command);
+    return later != places.end() ? later->position : PG_INT64_MAX;
 }
 
 // The position of the first event that this one must precede, or else its own.
+//
+// A row that frees an entity has had it since its command began, so it precedes the entity's later commands. If it
+// frees it by taking another entity_id, it must still follow the event that has freed that one. The index lacks such
+// events, so it passes none of them.
 std::int64_t HeldEvents::place_of(const PendingEvent &pending) const
 {
     const RowOrder &order = pending.order;
-    const void *found = entities_ != nullptr ? hash_search(entities_, &order.entity, HASH_FIND, nullptr) : nullptr;
-    std::int64_t position = pending.position;
-    for (const Place *place = found != nullptr ? &static_cast<const Entity *>(found)->last : nullptr;
-         place != nullptr && place->command >= order.precedes; place = place->previous)
-        position = std::min(position, place->position);
-    return position;
+    const std::int64_t place = std::min(pending.position, first_place(order.entity, order.superseded_by));
+    if (order.frees_entity && order.former_entity == 0)
+        return std::min(place, first_place(order.entity, order.command + 1));
+    if (order.frees_entity && !order.may_overtake)
+        return std::min(place, std::max(first_place(order.former_entity, order.command + 1), entities_freed_at_));
+    return place;
 }
 
 bool HeldEvents::write(PendingEvent pending)
@@ -119,11 +141,11 @@ bool HeldEvents::write(PendingEvent pending)
     (moves ? moved : in_place).push(record.data, record.len);
     pfree(record.data);
 
-    if (pending.order.may_overtake) {
-        pending.position = place;
-        add_place(pending.order.entity, pending);
-        add_place(pending.order.former_entity, pending);
-    }
+    if (pending.order.may_overtake)
+        for (const std::uint64_t entity : {pending.order.entity, pending.order.former_entity})
+            add_place(entity, {.position = place, .command = pending.order.command});
+    else if (pending.order.frees_entity)
+        entities_freed_at_ = std::max(entities_freed_at_, moves ? place : place + 1);
     return false;
 }
 

@@ -9,7 +9,7 @@
 // it, and may delete a key before that statement inserts it.
 //
 // Held events are complete, so neither DDL nor the commit's locks affect them. They spill to disk. Only the index of
-// their entities stays in memory, with about 60 bytes for each change that may have overtaken another.
+// their entities stays in memory, with about 80 bytes for each change that may have overtaken another.
 //
 // Server regime. It lives for one transaction.
 #pragma once
@@ -39,7 +39,8 @@ class HeldEvents {
     struct Place;
     struct Entity;
 
-    void add_place(std::uint64_t entity, const PendingEvent &pending);
+    void add_place(std::uint64_t hash, const Place &place);
+    std::int64_t first_place(std::uint64_t hash, CommandId since) const;
     std::int64_t place_of(const PendingEvent &pending) const;
 
     // A rollback to a savepoint leaves the index as it is. Its places stay valid, because an event that is written
@@ -47,6 +48,7 @@ class HeldEvents {
     HTAB *entities_ = nullptr;
     MemoryContext index_memory_ = nullptr;
     SubTransactionId indexed_since_ = InvalidSubTransactionId;
+    std::int64_t entities_freed_at_ = 0; // the lowest place behind all events of outer statements that free an entity
 };
 
 } // namespace outbox::capture

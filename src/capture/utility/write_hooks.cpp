@@ -17,16 +17,17 @@ ExecutorFinish_hook_type previous_finish;
 ProcessUtility_hook_type previous_utility;
 
 template <typename F>
-void run_as_open_write(F &&statement)
+void run_as_open_write(const QueryDesc *execution, F &&statement)
 {
-    open_writes.statements++;
+    const OpenWrite write{.execution = execution, .outer = open_writes.innermost};
+    open_writes.innermost = &write;
     PG_TRY();
     {
         statement();
     }
     PG_FINALLY();
     {
-        open_writes.statements--;
+        open_writes.innermost = write.outer;
     }
     PG_END_TRY();
 }
@@ -34,7 +35,7 @@ void run_as_open_write(F &&statement)
 // All immediate triggers of the statement have fired.
 void end_write()
 {
-    if (open_writes.depth() > 0)
+    if (open_writes.any())
         return;
     open_writes.cascaded_tables = 0;
     open_writes.has_overtaking_change = false;
@@ -51,7 +52,7 @@ template <typename... Parameters>
 void on_run(QueryDesc *execution, Parameters... parameters)
 {
     if (changes_rows(*execution))
-        run_as_open_write([&] { previous_run(execution, parameters...); });
+        run_as_open_write(execution, [&] { previous_run(execution, parameters...); });
     else
         previous_run(execution, parameters...);
 }
@@ -68,7 +69,7 @@ void on_finish(QueryDesc *execution)
 {
     if (!changes_rows(*execution))
         return previous_finish(execution);
-    run_as_open_write([&] { previous_finish(execution); });
+    run_as_open_write(execution, [&] { previous_finish(execution); });
     if ((execution->estate->es_top_eflags & EXEC_FLAG_SKIP_TRIGGERS) != 0)
         note_cascade(*execution->estate);
     else
@@ -81,7 +82,7 @@ void on_utility(PlannedStmt *planned, Parameters... parameters)
 {
     if (!IsA(planned->utilityStmt, CopyStmt) || !castNode(CopyStmt, planned->utilityStmt)->is_from)
         return previous_utility(planned, parameters...);
-    run_as_open_write([&] { previous_utility(planned, parameters...); });
+    run_as_open_write(nullptr, [&] { previous_utility(planned, parameters...); });
     end_write();
 }
 

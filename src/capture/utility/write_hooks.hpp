@@ -1,5 +1,5 @@
-// Counts the statements that are changing rows (queue/open_writes.hpp), and writes the held events when the outermost
-// of them ends. Server regime.
+// Keeps track of the statements that are changing rows (queue/open_writes.hpp), and writes the held events when the
+// outermost of them ends. Server regime.
 #pragma once
 
 namespace outbox::capture {

@@ -64,27 +64,38 @@ bool has_entity_alone(const CapturePlan &plan, Relation table)
     return bms_is_empty(key);
 }
 
-// The statement that fired the trigger holds one reference to its table, and one to the partitioned table.
-bool is_open_elsewhere(Oid oid)
+// An entity can leave one partition and come back in another, so a statement that names any partition counts too.
+bool may_have_changed(const EState &state, const CapturePlan &plan, Oid table)
 {
-    Relation table = RelationIdGetRelation(oid);
-    const bool is_open = table->rd_refcnt > 2;
-    RelationClose(table);
-    return is_open;
+    for (const List *targets : {state.es_opened_result_relations, state.es_tuple_routing_result_relations}) {
+        ListCell *cell = nullptr;
+        foreach (cell, targets) {
+            const auto *target = lfirst_node(ResultRelInfo, cell);
+            const Oid oid = RelationGetRelid(target->ri_RelationDesc);
+            const bool names_partition =
+                target->ri_RelationDesc->rd_rel->relispartition && target->ri_RootResultRelInfo == nullptr;
+            if (oid == table || oid == plan.table || (names_partition && table != plan.table))
+                return true;
+        }
+    }
+    return false;
 }
 
 } // namespace
 
-// A statement keeps its tables open until its triggers have fired. A foreign key action does not: it leaves its
-// triggers to the statement that caused it.
+// COPY and an apply worker do not show their tables, but keep them open until their triggers have fired. A foreign key
+// action ends earlier, and leaves its triggers to the statement that caused it.
 bool outer_statement_uses(const CapturePlan &plan, Relation table)
 {
     const Oid oid = RelationGetRelid(table);
-    return table->rd_refcnt > 1 || (open_writes.cascaded_tables & OpenWrites::table_bit(oid)) != 0 ||
-           (plan.table != oid && is_open_elsewhere(plan.table));
+    const bool is_open_elsewhere = table->rd_refcnt > 1;
+    for (const OpenWrite *write = open_writes.innermost->outer; write != nullptr; write = write->outer)
+        if (write->execution != nullptr ? may_have_changed(*write->execution->estate, plan, oid) : is_open_elsewhere)
+            return true;
+    return (open_writes.cascaded_tables & OpenWrites::table_bit(oid)) != 0 || (IsLogicalWorker() && is_open_elsewhere);
 }
 
-RowOrder order_of_change(const CapturePlan &plan, const TriggerData &call, const RowVersions &rows)
+RowOrder order_of_change(const CapturePlan &plan, const TriggerData &call, const RowVersions &rows, bool ends_entity)
 {
     const bool overtakes = may_overtake(plan, call);
     open_writes.has_overtaking_change |= overtakes;
@@ -93,21 +104,17 @@ RowOrder order_of_change(const CapturePlan &plan, const TriggerData &call, const
         table->rd_tableam != GetHeapamTableAmRoutine())
         return {};
 
-    RowOrder order{.may_overtake = overtakes};
-    if (rows.after == nullptr) {
-        // A removed row has had its entity since its command began, so it precedes all later commands.
-        order.command = commands_of(table, rows.before).superseded;
-        order.precedes = has_entity_alone(plan, table) ? order.command + 1 : InvalidCommandId;
-        order.entity = entity_of(plan, rows.before);
-        return order;
-    }
-    const Commands commands = commands_of(table, rows.after);
-    order.command = commands.wrote;
-    order.precedes = commands.superseded;
-    order.entity = entity_of(plan, rows.after);
-    if (const std::uint64_t former = entity_of(plan, rows.before); former != order.entity)
-        order.former_entity = former;
-    return order;
+    const Commands written = rows.after != nullptr ? commands_of(table, rows.after)
+                                                   : Commands{.wrote = commands_of(table, rows.before).superseded};
+    const std::uint64_t before = entity_of(plan, rows.before);
+    const std::uint64_t entity = ends_entity ? before : entity_of(plan, rows.after);
+    const std::uint64_t former_entity = before != entity ? before : 0;
+    return {.may_overtake = overtakes,
+            .command = written.wrote,
+            .superseded_by = written.superseded,
+            .entity = entity,
+            .former_entity = former_entity,
+            .frees_entity = (ends_entity || former_entity != 0) && has_entity_alone(plan, table)};
 }
 
 } // namespace outbox::capture

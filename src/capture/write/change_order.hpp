@@ -16,12 +16,12 @@ bool outer_statement_uses(const CapturePlan &plan, Relation table);
 
 inline bool may_overtake(const CapturePlan &plan, const TriggerData &call)
 {
-    return unlikely(open_writes.depth() > 1) && TRIGGER_FIRED_FOR_ROW(call.tg_event) &&
+    return unlikely(open_writes.are_nested()) && TRIGGER_FIRED_FOR_ROW(call.tg_event) &&
            outer_statement_uses(plan, call.tg_relation);
 }
 
 // `rows` are those of the trigger, or one of their parts after split(). Call it after the rule's SQL has run, because
-// that can change the row too.
-RowOrder order_of_change(const CapturePlan &plan, const TriggerData &call, const RowVersions &rows);
+// that can change the row too. `ends_entity`: the event reports a removal, which an update can also be.
+RowOrder order_of_change(const CapturePlan &plan, const TriggerData &call, const RowVersions &rows, bool ends_entity);
 
 } // namespace outbox::capture

@@ -112,7 +112,7 @@ void go_on_without_event(FunctionCallInfo fcinfo, const TriggerData *call, const
     // Whatever made the event fail may also make its entity_id fail.
     RowOrder order;
     if (plan != nullptr && (has_pending_events() || may_overtake(*plan, *call)))
-        (void)pg::attempt([&] { order = order_of_change(*plan, *call, rows); });
+        (void)pg::attempt([&] { order = order_of_change(*plan, *call, rows, rows.after == nullptr); });
     if (has_pending_events() || order.may_overtake)
         queue_event({.event = {.id = id}, .is_failure = true, .order = order});
     warn_once(statement_of(fcinfo, call)->tracked_table, error);
@@ -188,7 +188,7 @@ void capture_rows(FunctionCallInfo fcinfo, const TriggerData *call, CapturePlan 
         return;
     pending.event.headers = with_depth_header(trace_headers());
     if (plan->at_commit || has_pending_events() || may_overtake(*plan, *call)) {
-        pending.order = order_of_change(*plan, *call, rows);
+        pending.order = order_of_change(*plan, *call, rows, pending.operation == Operation::remove);
         return queue_event(pending);
     }
     log::append(pending.event);
