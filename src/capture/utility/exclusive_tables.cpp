@@ -61,8 +61,16 @@ List *renamed_by(const RenameStmt &rename)
 {
     if (rename.renameType == OBJECT_INDEX || rename.relation == nullptr)
         return NIL;
-    return add(
-        NIL, {.name = rename.relation, .with_partitions = rename.renameType == OBJECT_COLUMN && rename.relation->inh});
+    const bool is_inherited = rename.renameType == OBJECT_COLUMN || rename.renameType == OBJECT_TABCONSTRAINT ||
+                              rename.renameType == OBJECT_TRIGGER;
+    return add(NIL, {.name = rename.relation, .with_partitions = is_inherited && rename.relation->inh});
+}
+
+List *partitioned_by(const CreateStmt &create)
+{
+    if (create.partbound == nullptr)
+        return NIL;
+    return add(NIL, {.name = linitial_node(RangeVar, create.inhRelations), .gets_partition = true});
 }
 
 List *dropped_by(const DropStmt &drop)
@@ -75,7 +83,7 @@ List *dropped_by(const DropStmt &drop)
     foreach (cell, is_part || is_relation ? drop.objects : NIL) {
         List *name = list_copy(lfirst_node(List, cell));
         targets = add(targets, {.name = makeRangeVarFromNameList(is_part ? list_delete_last(name) : name),
-                                .with_partitions = is_relation,
+                                .with_partitions = is_relation || drop.removeType == OBJECT_TRIGGER,
                                 .with_parent = drop.removeType == OBJECT_TABLE});
     }
     return targets;
@@ -116,7 +124,7 @@ List *with_partitions(Oid table)
                                                                : lappend_oid(NIL, table);
 }
 
-// When a partition leaves, the bounds of the default partition change too.
+// When a partition joins or leaves, the bounds of the default partition change too.
 List *with_default_partition(Oid parent)
 {
     return list_delete_oid(lappend_oid(lappend_oid(NIL, parent), get_default_partition_oid(parent)), InvalidOid);
@@ -135,6 +143,8 @@ List *exclusive_targets(Node *statement)
         return add(NIL, {.name = castNode(AlterObjectSchemaStmt, statement)->relation});
     case T_ClusterStmt:
         return add(NIL, {.name = castNode(ClusterStmt, statement)->relation});
+    case T_CreateStmt:
+        return partitioned_by(*castNode(CreateStmt, statement));
     case T_CreatePolicyStmt:
         return add(NIL, {.name = castNode(CreatePolicyStmt, statement)->table});
     case T_AlterPolicyStmt:
@@ -153,6 +163,8 @@ List *exclusive_tables(const Target &target)
     const Oid table = owned_table(target.name);
     if (!OidIsValid(table))
         return NIL;
+    if (target.gets_partition)
+        return with_default_partition(table);
     List *tables = target.with_partitions ? with_partitions(table) : lappend_oid(NIL, table);
     if (const Oid parent = target.with_parent ? parent_of(table) : InvalidOid; OidIsValid(parent))
         tables = list_concat_unique_oid(tables, with_default_partition(parent));

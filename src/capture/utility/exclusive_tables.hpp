@@ -14,7 +14,8 @@ namespace outbox::capture {
 struct Target {
     const RangeVar *name;
     bool with_partitions;
-    bool with_parent;         // if it is a partition
+    bool with_parent; // if it is a partition
+    bool gets_partition;
     const RangeVar *detached; // null: no partition leaves the table
 };
 

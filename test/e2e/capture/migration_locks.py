@@ -21,7 +21,8 @@ SCHEMA = """
     CREATE TABLE parts_1 PARTITION OF parts FOR VALUES IN (1);
     CREATE TABLE parts_2 PARTITION OF parts FOR VALUES IN (2);
     CREATE TABLE tags (part_id int, tag text) PARTITION BY LIST (part_id);
-    CREATE TABLE tags_1 PARTITION OF tags FOR VALUES IN (1);
+    CREATE TABLE tags_1 PARTITION OF tags DEFAULT;
+    CREATE TRIGGER own BEFORE UPDATE ON tags FOR EACH ROW EXECUTE FUNCTION suppress_redundant_updates_trigger();
     CREATE INDEX tags_index ON tags (part_id);
     INSERT INTO parts VALUES (1), (2);
     INSERT INTO tags VALUES (1);
@@ -98,9 +99,13 @@ def test_a_role_blocks_only_the_writers_of_tables_that_it_could_lock_itself(pg: 
     (LISTS, RETAG, "ALTER TABLE tags RENAME tag TO label"),
     (LISTS, RETAG, "DROP INDEX tags_index"),
     ({"coalesce": True}, RENAME, "ALTER TABLE parts ALTER name SET DEFAULT ''"),
+    (LISTS, RETAG, "CREATE TABLE tags_9 PARTITION OF tags FOR VALUES IN (9)"),
+    (LISTS, RETAG, "DROP TRIGGER own ON tags"),
+    (LISTS, RETAG, "ALTER TRIGGER own ON tags RENAME TO other"),
     pytest.param(LISTS, RENAME, "BEGIN; ALTER TABLE parts ADD rank int; COMMIT", marks=pytest.mark.extended),
     pytest.param(LISTS, RENAME, "TRUNCATE tags, parts", marks=pytest.mark.extended),
-], ids=["add", "detach", "drop", "truncate", "rename", "drop_index", "coalesce", "in_a_transaction", "two_tables"])
+], ids=["add", "detach", "drop", "truncate", "rename", "drop_index", "coalesce", "create", "drop_trigger", "rename_trigger",
+        "in_a_transaction", "two_tables"])
 def test_a_reader_of_a_partition_can_write_while_a_migration_waits_for_it(
         pg: Postgres, rule: dict[str, Any], write: str, migration: str) -> None:
     track(pg, "parts", rule)
