@@ -17,8 +17,9 @@ namespace {
 // A monitor must not wait long for outbox.health().
 constexpr std::chrono::seconds patience{2};
 
+// It needs a password exactly when the subscription's own worker does. That rule is new in version 16.
 constexpr const char *select_subscription = R"sql(
-    SELECT subconninfo, subslotname, subpublications, NOT rolsuper
+    SELECT subconninfo, subslotname, subpublications, NOT rolsuper AND to_jsonb(s) @> '{"subpasswordrequired": true}'
       FROM pg_subscription AS s JOIN pg_roles AS r ON r.oid = subowner WHERE s.oid = $1 AND subslotname IS NOT NULL)sql";
 
 // Version 16 invalidates a slot for other reasons too, and then also shows it as lost.
