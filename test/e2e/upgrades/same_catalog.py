@@ -69,6 +69,15 @@ def test_every_grant_is_still_dumped_after_an_update(install, release):
     assert len(before) > 50 and grants() == before
 
 
+def test_the_objects_of_an_update_also_serve_an_installer_that_is_no_longer_a_superuser(make_server):
+    pg = make_server(outbox_relay__databases="none").start()
+    pg.execute("CREATE ROLE installer SUPERUSER; SET ROLE installer; CREATE EXTENSION outbox_relay VERSION '1.3'; RESET ROLE;"
+               " ALTER ROLE installer NOSUPERUSER")
+    update(pg)
+    pg.execute("CREATE TABLE t (id int PRIMARY KEY); SELECT outbox.track('t'); DROP TABLE t")
+    assert pg.execute("TABLE outbox.webhooks") == []
+
+
 def test_an_update_replaces_the_released_comment_of_the_extension_and_keeps_any_other(install):
     def comment(pg):
         return pg.value("SELECT obj_description(oid, 'pg_extension') FROM pg_extension WHERE extname = 'outbox_relay'")

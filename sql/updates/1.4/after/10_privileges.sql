@@ -7,13 +7,13 @@ REVOKE ALL ON FUNCTION
     outbox.compare_with_source,
     outbox.copy_problems,
     outbox.inheritance_problems,
+    outbox.lost_trigger_problems,
     outbox.mismatch_problems,
     outbox.skips_failed_commits,
     outbox.stall_of,
     outbox.unreplicated_problems
     FROM PUBLIC;
-REVOKE ALL ON outbox.destination_state FROM PUBLIC;
+REVOKE ALL ON outbox.destination_state, outbox.lost_trigger FROM PUBLIC;
 
 -- Any role that may read the view outbox.rules calls it.
 GRANT EXECUTE ON FUNCTION outbox.is_hypertable TO PUBLIC;
-REVOKE ALL ON FUNCTION outbox.lost_trigger_problems FROM PUBLIC;
