@@ -8,6 +8,10 @@ CREATE OR REPLACE FUNCTION outbox.lost_trigger_problems() RETURNS SETOF outbox.p
           FROM pg_trigger WHERE tgfoid IN ('outbox.capture'::regproc, 'outbox.adopted_row'::regproc)
     ), lost AS (
         SELECT target, trigger_name FROM outbox.lost_trigger JOIN pg_class ON oid = target
+         -- The table may since have been adopted, or have become a partition of a tracked table.
+         WHERE NOT EXISTS (SELECT FROM pg_trigger
+                            WHERE tgrelid = target AND (tgfoid = 'outbox.capture'::regproc AND tgparentid <> 0
+                                                        OR tgfoid = 'outbox.adopted_row'::regproc AND rule IS NOT NULL))
         UNION
         -- A loss before version 1.4, or with the event triggers disabled, has no record. The trigger that is left shows it.
         SELECT target, '!outbox_capture' FROM present
@@ -39,7 +43,9 @@ CREATE OR REPLACE FUNCTION outbox.trigger_problems() RETURNS SETOF outbox.proble
     )
     SELECT 'degraded', 'capture disabled', NULL, NULL::smallint,
            format('%s of the tracked or adopted tables, such as %s', count(DISTINCT target), min(target::text))
-      FROM triggers WHERE tgenabled = 'D'
+      FROM triggers
+     -- ENABLE REPLICA needs a subscription, or another tool that replicates into this server.
+     WHERE tgenabled = 'D' OR tgenabled = 'R' AND NOT EXISTS (SELECT FROM pg_replication_origin)
     HAVING count(*) > 0
     UNION ALL
     SELECT 'degraded', 'capture disabled', NULL, NULL, format('DDL is not checked against the rules: event trigger %s is disabled', min(evtname::text))

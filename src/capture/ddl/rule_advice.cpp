@@ -6,6 +6,7 @@
 #include "capture/lists/entity_plan.hpp"
 #include "capture/rule/column_names.hpp"
 #include "capture/rule/inheritance.hpp"
+#include "capture/watch/lost_triggers.hpp"
 
 extern "C" {
 #include "access/htup_details.h"
@@ -77,6 +78,23 @@ void warn_of_published(const Rule &rule, const char *column)
         ereport(WARNING, errmsg("events of table \"%s\" will include column \"%s\"", get_rel_name(rule.table), column),
                 errhint("If it is confidential, set \"exclude\": [%s] or a \"mask\" with outbox.alter_rule().",
                         json_items(rule.exclude, column)));
+}
+
+List *parents_of(Oid child)
+{
+    return scan_catalog(InheritsRelationId, Anum_pg_inherits_inhrelid, child,
+                        [](HeapTuple row) { return reinterpret_cast<Form_pg_inherits>(GETSTRUCT(row))->inhparent; });
+}
+
+// An inheritance child has its parents' columns, but not their rules. `rules` is a list of StoredRule.
+bool is_hidden_by_any(List *rules, const char *column)
+{
+    ListCell *cell = nullptr;
+    foreach (cell, rules)
+        if (const Rule &rule = static_cast<StoredRule *>(lfirst(cell))->rule;
+            get_attnum(rule.table, column) != InvalidAttrNumber && !rule.publishes(column))
+            return true;
+    return false;
 }
 
 void warn_of_secret_key(const Rule &given, const Rule &rule, const char *column)
@@ -160,9 +178,11 @@ bool adds_parent(Node *command)
 
 void advise_on_rule(Relation table, const Rule &given, const Rule &rule)
 {
+    List *parents = parents_of(rule.table);
+    List *inherited_rules = parents != NIL ? stored_rules(parents, NIL) : NIL;
     for (int i = 0; i < RelationGetNumberOfAttributes(table); i++) {
         const char *column = pstrdup(NameStr(TupleDescAttr(RelationGetDescr(table), i)->attname));
-        if (looks_secret(rule.table, column)) {
+        if (looks_secret(rule.table, column) || is_hidden_by_any(inherited_rules, column)) {
             warn_of_published(rule, column);
             warn_of_secret_key(given, rule, column);
         }
@@ -180,6 +200,10 @@ void advise_on_rule(Relation table, const Rule &given, const Rule &rule)
                            RelationGetRelationName(table)),
                     errhint("If it marks deleted rows, add \"soft_delete\": \"%s\" to the rule.", column));
     }
+    // A hidden column may have been renamed or copied while the table had no rule.
+    ListCell *cell = nullptr;
+    foreach (cell, columns_changed_since_loss(rule.table))
+        warn_of_published(rule, static_cast<const char *>(lfirst(cell)));
     if (!given.entity.given)
         warn_of_shared_entity(rule);
 }
@@ -217,9 +241,7 @@ void advise_on_inheritance(Node *command)
     ListCell *parent = nullptr;
     foreach (table, reported_tables()) {
         const Oid child = lfirst_oid(table);
-        foreach (parent, scan_catalog(InheritsRelationId, Anum_pg_inherits_inhrelid, child, [](HeapTuple row) {
-                     return reinterpret_cast<Form_pg_inherits>(GETSTRUCT(row))->inhparent;
-                 }))
+        foreach (parent, parents_of(child))
             warn_if_silent_child(child, lfirst_oid(parent));
     }
 }

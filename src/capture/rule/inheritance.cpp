@@ -30,9 +30,10 @@ const char *name_of_child(Oid parent)
 
 void warn_of(Oid child, Oid parent)
 {
-    ereport(WARNING, errmsg("rows of table \"%s\" make no events", get_rel_name(child)),
-            errdetail("It inherits from \"%s\", but triggers are not inherited.", get_rel_name(parent)),
-            errhint("Call outbox.track() or outbox.adopt() for it too."));
+    ereport(
+        WARNING, errmsg("rows of table \"%s\" make no events", get_rel_name(child)),
+        errdetail("It inherits from \"%s\", but triggers are not inherited.", get_rel_name(parent)),
+        errhint("Call outbox.track() or outbox.adopt() for it too. Repeat the parent's rule, if that hides columns."));
 }
 
 constexpr const char *list_hint = "Use a partitioned table, or read the rows with a query in \"enrich\".";

@@ -3,22 +3,43 @@
 #include "capture/rule/target.hpp"
 #include "log/as_owner.hpp"
 #include "pg/catalog_version.hpp"
+#include "pg/extension.hpp"
 #include "pg/typed_query.hpp"
+
+extern "C" {
+#include "access/xact.h"
+#include "catalog/pg_trigger.h"
+#include "commands/comment.h"
+#include "storage/lmgr.h"
+}
 
 namespace outbox::capture {
 
 namespace {
 
 constexpr const char *insert_loss = R"sql(
-    INSERT INTO outbox.lost_trigger (target, trigger_name, rule) VALUES ($1, $2, nullif($3, ''))
-        ON CONFLICT (target, trigger_name) DO UPDATE SET rule = excluded.rule, lost_at = excluded.lost_at)sql";
+    INSERT INTO outbox.lost_trigger (target, trigger_name, rule, comment) VALUES ($1, $2, nullif($3, ''), nullif($4, ''))
+        ON CONFLICT (target, trigger_name)
+        DO UPDATE SET rule = excluded.rule, comment = excluded.comment, lost_at = excluded.lost_at)sql";
 
+// Returns the triggers that are back, but have lost their comment. pg_table_is_visible() is null for a table that does
+// not exist. Unlike a query of pg_class, it also knows tables that are younger than the transaction's snapshot.
 constexpr const char *delete_settled = R"sql(
-    DELETE FROM outbox.lost_trigger AS lost
-     WHERE NOT EXISTS (SELECT FROM pg_class WHERE oid = lost.target)
-        OR EXISTS (SELECT FROM pg_trigger
-                    WHERE (tgrelid, tgname) = (lost.target, lost.trigger_name)
-                      AND tgfoid IN ('outbox.capture'::regproc, 'outbox.adopted_row'::regproc)))sql";
+    WITH restored AS (
+        DELETE FROM outbox.lost_trigger AS lost USING pg_trigger AS t
+         WHERE (tgrelid, tgname) = (lost.target, lost.trigger_name)
+           AND tgfoid IN ('outbox.capture'::regproc, 'outbox.adopted_row'::regproc)
+        RETURNING t.oid, comment
+    ), dropped AS (
+        DELETE FROM outbox.lost_trigger WHERE pg_table_is_visible(target) IS NULL
+    )
+    SELECT oid::bigint, comment FROM restored WHERE comment IS NOT NULL AND obj_description(oid, 'pg_trigger') IS NULL)sql";
+
+constexpr const char *select_changed_columns = R"sql(
+    SELECT attname FROM outbox.lost_trigger AS lost JOIN pg_attribute AS a ON attrelid = lost.target
+     WHERE lost.target = $1 AND trigger_name = $2 AND attnum > 0 AND NOT attisdropped
+       AND age(a.xmin) <= age(lost.xmin)
+     ORDER BY attnum)sql";
 
 // The body is in the C++ regime.
 template <typename F>
@@ -51,9 +72,11 @@ char *lost_rule(Oid table)
 
 } // namespace
 
-void record_lost_trigger(Oid table, const char *name, const char *rule)
+void record_lost_trigger(Oid table, const char *name, const char *rule, const char *comment)
 {
-    with_losses([&] { (void)pg::change(insert_loss, {table, name, rule != nullptr ? rule : ""}); });
+    with_losses([&] {
+        (void)pg::change(insert_loss, {table, name, rule != nullptr ? rule : "", comment != nullptr ? comment : ""});
+    });
 }
 
 bool forget_lost_triggers(Oid table)
@@ -69,7 +92,27 @@ bool forget_lost_triggers(Oid table)
 
 void forget_settled_losses()
 {
-    with_losses([] { (void)pg::change(delete_settled, {}); });
+    // Unrelated DDL must not wait for maintenance of the table. outbox.health() ignores the rows that this leaves.
+    if (const Oid losses = pg::table_oid("lost_trigger");
+        !OidIsValid(losses) || !ConditionalLockRelationOid(losses, RowExclusiveLock))
+        return;
+    with_losses([] {
+        for (const auto &row : pg::select<std::int64_t, std::string>(delete_settled, {}))
+            pg::call([&] {
+                CreateComments(static_cast<Oid>(std::get<0>(row)), TriggerRelationId, 0, std::get<1>(row).c_str());
+                CommandCounterIncrement();
+            });
+    });
+}
+
+List *columns_changed_since_loss(Oid table)
+{
+    List *names = NIL;
+    with_losses([&] {
+        for (const auto &row : pg::select<std::string>(select_changed_columns, {table, row_trigger_name}))
+            names = pg::call([&] { return lappend(names, pstrdup(std::get<0>(row).c_str())); });
+    });
+    return names;
 }
 
 const Trigger *find_rule_trigger(Relation table)

@@ -16,14 +16,17 @@ extern "C" {
 
 namespace outbox::capture {
 
-// `rule` is null for the trigger of an adopted table.
-void record_lost_trigger(Oid table, const char *name, const char *rule);
+// `rule` is null for the trigger of an adopted table, and `comment` if the trigger has none.
+void record_lost_trigger(Oid table, const char *name, const char *rule, const char *comment);
 
 // Returns true if the table had lost any. Otherwise it writes nothing, so that a repeated outbox.track() does not.
 bool forget_lost_triggers(Oid table);
 
-// Forgets the triggers that exist again, and those whose table was dropped.
+// Forgets the triggers that exist again, and gives them their comments back. Also forgets those of dropped tables.
 void forget_settled_losses();
+
+// The names of the columns that were added or altered since the row trigger was lost, when no rule followed them.
+List *columns_changed_since_loss(Oid table);
 
 // The row trigger of outbox.track(). If that is lost, a stand-in with its last rule. Null: the table is not tracked.
 const Trigger *find_rule_trigger(Relation table);

@@ -19,6 +19,7 @@ extern "C" {
 #include "catalog/objectaccess.h"
 #include "catalog/objectaddress.h"
 #include "catalog/pg_trigger.h"
+#include "commands/comment.h"
 #include "utils/builtins.h"
 #include "utils/guc.h"
 #include "utils/lsyscache.h"
@@ -41,6 +42,8 @@ struct Note {
     int type;
     NameData name;
     const char *rule; // null: its function takes none
+    const char *comment;
+    bool has_filter; // WHEN, or UPDATE OF
     bool is_checked;
 };
 
@@ -69,6 +72,8 @@ std::optional<Note> read_trigger(Oid trigger)
     const auto *form = HeapTupleIsValid(tuple) ? reinterpret_cast<Form_pg_trigger>(GETSTRUCT(tuple)) : nullptr;
     if (form != nullptr && !OidIsValid(form->tgparentid)) {
         note = Note{trigger, form->tgrelid, form->tgfoid, form->tgconstrrelid, form->tgtype, form->tgname};
+        note->has_filter =
+            form->tgattr.dim1 > 0 || !heap_attisnull(tuple, Anum_pg_trigger_tgqual, RelationGetDescr(catalog));
         bool is_null = false;
         if (form->tgnargs == 1 && form->tgfoid == pg::function_oid("capture"))
             note->rule =
@@ -96,6 +101,8 @@ void on_object_access(ObjectAccessType access, Oid catalog, Oid object, int part
     if (std::optional<Note> note = read_trigger(object); note && origin_of(*note)) {
         if (note->rule != nullptr)
             note->rule = MemoryContextStrdup(TopTransactionContext, note->rule);
+        if (const char *comment = GetComment(object, TriggerRelationId, 0))
+            note->comment = MemoryContextStrdup(TopTransactionContext, comment);
         notes.add(*note);
     }
 }
@@ -106,7 +113,7 @@ const char *fate_of(const Note &note, Origin origin)
     const std::optional<Note> now = read_trigger(note.trigger);
     if (!now)
         return "dropped";
-    const bool fires_less = (note.type & ~now->type) != 0;
+    const bool fires_less = (note.type & ~now->type) != 0 || (now->has_filter && !note.has_filter);
     if (now->function != note.function || (fires_less && origin != Origin::manual))
         return "replaced";
     const bool needs_name = origin == Origin::track || origin == Origin::adopt;
@@ -148,6 +155,15 @@ const char *repair_hint(Origin origin, Oid source)
     return "If that is not intended, create the trigger again. outbox.health() does not report a manual trigger.";
 }
 
+// What has become of the trigger would be in the way of a new one.
+const char *hint_for(const Note &note, Origin origin, Oid source)
+{
+    const std::optional<Note> now = read_trigger(note.trigger);
+    if (now && strcmp(NameStr(now->name), NameStr(note.name)) != 0)
+        return psprintf("Rename it to \"%s\" again.", NameStr(note.name));
+    return psprintf("%s%s", now ? "First drop or rename the new trigger. " : "", repair_hint(origin, source));
+}
+
 void report(const Note &note, Origin origin)
 {
     const Oid source = source_of_events(note, origin);
@@ -157,14 +173,14 @@ void report(const Note &note, Origin origin)
         return;
     // The triggers of a list need no record, because outbox.health() compares them with the rule.
     if (origin == Origin::track || origin == Origin::adopt)
-        record_lost_trigger(note.table, NameStr(note.name), note.rule);
+        record_lost_trigger(note.table, NameStr(note.name), note.rule, note.comment);
     // A restore sets these two. It drops only the triggers that it is about to create.
     if (!check_function_bodies && !row_security)
         return;
     ereport(WARNING,
             errmsg("capture trigger \"%s\" of table \"%s\" was %s", NameStr(note.name), get_rel_name(note.table), fate),
-            errdetail("Until it is restored, changes of the table may make no events."),
-            errhint("%s", repair_hint(origin, source)));
+            errdetail("Until it is restored, changes of the table may make no events, or fail."),
+            errhint("%s", hint_for(note, origin, source)));
 }
 
 } // namespace

@@ -27,6 +27,16 @@ def test_the_children_of_a_tracked_table_are_reported(with_roles):
     assert problems(pg) == []
 
 
+def test_a_child_that_would_publish_what_its_parent_hides_gets_a_warning(with_roles):
+    pg = with_roles
+    roles.run(pg, "ann", """CREATE TABLE staff (id int PRIMARY KEY, name text, salary int, phone text);
+                            CREATE TABLE managers (level int, PRIMARY KEY (id)) INHERITS (staff)""")
+    roles.track(pg, "ann", "staff", exclude=["salary"], mask={"phone": "redact"})
+    assert roles.warnings(pg, "ann", "SELECT outbox.track('managers')") == [
+        f'events of table "managers" will include column "{column}"' for column in ("salary", "phone")]
+    assert roles.warnings(pg, "ann", """SELECT outbox.track('managers', '{"exclude": ["salary", "phone"]}')""") == []
+
+
 def test_the_children_of_the_table_of_a_list_are_reported(with_roles):
     pg = with_roles
     roles.run(pg, "ann", f"{TABLES}; CREATE TABLE old_tags () INHERITS (tags)")

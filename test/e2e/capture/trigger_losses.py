@@ -104,6 +104,54 @@ def test_a_renamed_trigger_is_reported_until_it_has_its_name_again(pg: Postgres)
     assert warnings_of(pg, "SELECT outbox.untrack('orders')", "postgres") == ['trigger "mine" still captures table "orders"']
 
 
+def test_the_hint_fits_what_has_become_of_the_trigger(pg: Postgres) -> None:
+    hints: list[str] = []
+    with pg.connect() as session:
+        session.add_notice_handler(lambda notice: hints.append(notice.message_hint))
+        session.execute(f"""ALTER TRIGGER "{ROW}" ON orders RENAME TO mine; ALTER TRIGGER mine ON orders RENAME TO "{ROW}";
+                            CREATE OR REPLACE TRIGGER "{ROW}" BEFORE UPDATE ON orders
+                                FOR EACH ROW EXECUTE FUNCTION suppress_redundant_updates_trigger()""")
+    assert [hint.partition(". ")[0] for hint in hints] == [f'Rename it to "{ROW}" again.', "First drop or rename the new trigger"]
+    pg.execute(f"{DROP_ROW}; {REPAIR}")
+    assert problems(pg) == [] and captures_by_its_rule(pg)
+
+
+def test_the_repair_warns_of_columns_that_may_hold_hidden_values(pg: Postgres) -> None:
+    pg.execute(DROP_BOTH)
+    pg.execute("ALTER TABLE orders RENAME card TO former; ALTER TABLE orders ADD card text")
+    assert warnings_of(pg, REPAIR, "postgres") == ['events of table "orders" will include column "former"']
+
+
+def test_a_hidden_name_is_remembered_across_the_repair(pg: Postgres) -> None:
+    for step in ("ALTER TABLE orders DROP card", DROP_BOTH, REPAIR, "ALTER TABLE orders ADD card text"):
+        pg.execute(step)
+    assert captures_by_its_rule(pg)
+
+
+def test_a_trigger_that_gets_a_condition_counts_as_replaced(pg: Postgres) -> None:
+    assert warnings_of(pg, f"""CREATE OR REPLACE TRIGGER "{ROW}" AFTER INSERT OR UPDATE OR DELETE ON orders
+                               FOR EACH ROW WHEN (false) EXECUTE FUNCTION outbox.capture('{{}}')""", "postgres") == [warning(ROW, "replaced")]
+
+
+def test_the_problem_ends_when_the_table_becomes_a_partition_of_a_tracked_one(pg: Postgres) -> None:
+    pg.execute(f"""{DROP_BOTH}; CREATE TABLE parent (LIKE orders INCLUDING ALL) PARTITION BY RANGE (id); SELECT outbox.track('parent');
+                   ALTER TABLE parent ATTACH PARTITION orders DEFAULT""")
+    assert problems(pg) == []
+
+
+def test_unrelated_ddl_does_not_wait_for_maintenance_of_the_record(pg: Postgres) -> None:
+    with pg.connect() as maintenance:
+        maintenance.execute("BEGIN; REINDEX TABLE outbox.lost_trigger")
+        assert warnings_of(pg, "SET lock_timeout = '5s'; DROP TABLE lines") == []
+
+
+def test_a_trigger_that_fires_only_for_replication_is_reported_without_any(pg: Postgres) -> None:
+    pg.execute(f'ALTER TABLE orders ENABLE REPLICA TRIGGER "{ROW}"')
+    assert problems(pg) == ["1 of the tracked or adopted tables, such as public.orders"]
+    pg.execute("SELECT pg_replication_origin_create('another_tool')")
+    assert problems(pg) == []
+
+
 def test_a_cascade_is_reported_and_a_manual_trigger_leaves_no_problem(pg: Postgres) -> None:
     pg.execute("SELECT outbox.untrack('orders')")
     for trigger, expected in (("mine", []), (ROW, missing(ROW))):
