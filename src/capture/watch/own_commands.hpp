@@ -2,7 +2,7 @@
 // drop is not lost, and one that they create has been checked. Server regime.
 #pragma once
 
-#include "pg/postgres.hpp"
+#include "pg/with_value.hpp"
 
 namespace outbox::capture {
 
@@ -11,16 +11,7 @@ inline bool in_own_command = false;
 template <typename F>
 void as_own_commands(F &&run)
 {
-    const bool outer = std::exchange(in_own_command, true);
-    PG_TRY();
-    {
-        run();
-    }
-    PG_FINALLY();
-    {
-        in_own_command = outer;
-    }
-    PG_END_TRY();
+    pg::with_value(&in_own_command, true, run);
 }
 
 } // namespace outbox::capture
