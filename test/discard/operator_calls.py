@@ -6,6 +6,7 @@ from harness.subjects import SUBJECTS
 from harness.waiting import wait_until
 
 
+@pytest.mark.long
 @pytest.mark.server(outbox_relay__webhook_allowed_networks="127.0.0.1")
 @pytest.mark.parametrize("kind", SUBJECTS)
 def test_a_failing_event_is_skipped_and_resent(stage, receiver, kind):

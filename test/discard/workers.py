@@ -3,6 +3,8 @@
 import json
 from contextlib import closing
 
+import pytest
+
 from harness import handlers
 from harness.destinations import Redis
 from harness.receiver import create_webhook, first_arrivals, in_order, wait_webhook
@@ -37,6 +39,7 @@ def resume_with_discarded_caches(pg, kind, name):
         session.execute("SELECT outbox.resume_destination(%s, %s)", (kind, name))
 
 
+@pytest.mark.long
 def test_a_busy_key_reaches_redis_in_a_run(brokerless, workdir):
     with closing(Redis(workdir)) as redis:
         redis.attach(brokerless)
@@ -49,6 +52,7 @@ def test_a_busy_key_reaches_redis_in_a_run(brokerless, workdir):
         assert "cmdstat_exec" in redis.client.info("commandstats")
 
 
+@pytest.mark.long
 def test_a_webhook_catches_up_with_its_deferred_events(brokerless, receiver):
     create_webhook(brokerless, receiver, "w", max_backlog=2)
     brokerless.execute("SELECT outbox.pause_destination('webhook', 'w')")
