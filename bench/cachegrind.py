@@ -12,7 +12,8 @@ from harness.postgres import Postgres
 def counted_server(directory: Path, programs: Path, settings: dict[str, str]) -> Iterator[Postgres]:
     """A running server of these programs, whose processes run under Cachegrind."""
     pg = Postgres(directory, programs / "pg_config", settings)
-    pg.wrapper = ["valgrind", "--quiet", "--tool=cachegrind", "--cache-sim=no", f"--cachegrind-out-file={pg.directory}/cachegrind.%p"]
+    pg.wrapper = ["valgrind", "--quiet", "--tool=cachegrind", "--cache-sim=no",
+                  f"--cachegrind-out-file={pg.directory}/cachegrind.%p"]
     try:
         yield pg.create().start()
     finally:

@@ -20,12 +20,14 @@ MEDDLING = """
         depth CONSTANT int := current_setting('test.depth');
         key CONSTANT int := floor(random() * 6);
         statements CONSTANT text[] := ARRAY[
-            'INSERT INTO item (id, owner) VALUES ($1, (SELECT max(id) FROM owner)), ($1 + 1, NULL) ON CONFLICT DO NOTHING RETURNING meddle(0.5)',
+            'INSERT INTO item (id, owner) VALUES ($1, (SELECT max(id) FROM owner)), ($1 + 1, NULL)
+             ON CONFLICT DO NOTHING RETURNING meddle(0.5)',
             'INSERT INTO item (id) VALUES ($1) ON CONFLICT (id) DO UPDATE SET version = DEFAULT RETURNING meddle(0.5)',
             'UPDATE item SET version = DEFAULT WHERE id IN ($1, $1 + 2) RETURNING meddle(0.5)',
             'UPDATE item SET version = version WHERE id = $1 RETURNING meddle(0.5)',
             'DELETE FROM item WHERE id IN ($1, $1 + 3) RETURNING meddle(0.5)',
-            'WITH gone AS (DELETE FROM item WHERE id = $1 RETURNING id) INSERT INTO item (id) SELECT id FROM gone RETURNING meddle(0.5)',
+            'WITH gone AS (DELETE FROM item WHERE id = $1 RETURNING id)
+             INSERT INTO item (id) SELECT id FROM gone RETURNING meddle(0.5)',
             'WITH added AS (INSERT INTO item (id) VALUES ($1) RETURNING id) SELECT meddle(1) + meddle(1) FROM added',
             'INSERT INTO owner VALUES ($1) ON CONFLICT DO NOTHING',
             'DELETE FROM owner RETURNING meddle(0.5)',

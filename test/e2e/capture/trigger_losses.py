@@ -129,13 +129,14 @@ def test_a_hidden_name_is_remembered_across_the_repair(pg: Postgres) -> None:
 
 
 def test_a_trigger_that_gets_a_condition_counts_as_replaced(pg: Postgres) -> None:
-    assert warnings_of(pg, f"""CREATE OR REPLACE TRIGGER "{ROW}" AFTER INSERT OR UPDATE OR DELETE ON orders
-                               FOR EACH ROW WHEN (false) EXECUTE FUNCTION outbox.capture('{{}}')""", "postgres") == [warning(ROW, "replaced")]
+    replace = f"""CREATE OR REPLACE TRIGGER "{ROW}" AFTER INSERT OR UPDATE OR DELETE ON orders
+                  FOR EACH ROW WHEN (false) EXECUTE FUNCTION outbox.capture('{{}}')"""
+    assert warnings_of(pg, replace, "postgres") == [warning(ROW, "replaced")]
 
 
 def test_the_problem_ends_when_the_table_becomes_a_partition_of_a_tracked_one(pg: Postgres) -> None:
-    pg.execute(f"""{DROP_BOTH}; CREATE TABLE parent (LIKE orders INCLUDING ALL) PARTITION BY RANGE (id); SELECT outbox.track('parent');
-                   ALTER TABLE parent ATTACH PARTITION orders DEFAULT""")
+    pg.execute(f"""{DROP_BOTH}; CREATE TABLE parent (LIKE orders INCLUDING ALL) PARTITION BY RANGE (id);
+                   SELECT outbox.track('parent'); ALTER TABLE parent ATTACH PARTITION orders DEFAULT""")
     assert problems(pg) == []
 
 

@@ -209,7 +209,8 @@ def test_a_lost_slot_is_reported_and_the_guide_recovers_from_it(pair, loss):
 
 
 def test_the_publication_is_also_checked_at_a_source_that_asks_for_no_password(make_server, start_installed):
-    pair = Pair(sources.open_source(make_server(**replicas.SOURCE, shared_preload_libraries="")), start_installed(**replicas.REPLICA))
+    source = sources.open_source(make_server(**replicas.SOURCE, shared_preload_libraries=""))
+    pair = Pair(source, start_installed(**replicas.REPLICA))
     pair.start().source.execute("ALTER PUBLICATION outbox SET (publish = 'insert, update, truncate')")
     pair.replica.execute("SELECT outbox.capture_replicated()")
     wait_problem(pair.replica, "subscription mismatch", "not published: delete")
