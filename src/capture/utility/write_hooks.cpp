@@ -2,7 +2,7 @@
 
 #include "capture/queue/commit_queue.hpp"
 #include "capture/queue/open_writes.hpp"
-#include "pg/with_value.hpp"
+#include "capture/watch/with_value.hpp"
 
 extern "C" {
 #include "executor/executor.h"
@@ -21,7 +21,7 @@ template <typename F>
 void run_as_open_write(const QueryDesc *execution, F &&statement)
 {
     const OpenWrite write{.execution = execution, .outer = open_writes.innermost};
-    pg::with_value(&open_writes.innermost, &write, statement);
+    with_value(&open_writes.innermost, &write, statement);
 }
 
 // All immediate triggers of the statement have fired.

@@ -2,7 +2,7 @@
 // drop is not lost, and one that they create has been checked. Server regime.
 #pragma once
 
-#include "pg/with_value.hpp"
+#include "capture/watch/with_value.hpp"
 
 namespace outbox::capture {
 
@@ -11,7 +11,7 @@ inline bool in_own_command = false;
 template <typename F>
 void as_own_commands(F &&run)
 {
-    pg::with_value(&in_own_command, true, run);
+    with_value(&in_own_command, true, run);
 }
 
 } // namespace outbox::capture

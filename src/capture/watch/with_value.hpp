@@ -3,7 +3,7 @@
 
 #include "pg/postgres.hpp"
 
-namespace outbox::pg {
+namespace outbox::capture {
 
 // Gives the variable a value while the body runs, and restores the previous one also after an error.
 template <typename T, typename F>
@@ -23,4 +23,4 @@ void with_value(T *variable, T value, F &&body)
     *variable = previous;
 }
 
-} // namespace outbox::pg
+} // namespace outbox::capture
