@@ -49,7 +49,11 @@ def test_every_function_and_view_is_documented_or_marked_as_internal(start_insta
     pg = start_installed()
     public = set(entries())
     internal = {name for name, in pg.execute("""SELECT proname FROM pg_proc WHERE pronamespace = 'outbox'::regnamespace
-                                                   AND starts_with(obj_description(oid, 'pg_proc'), 'Internal. ')""")}
+                                                   AND starts_with(obj_description(oid, 'pg_proc'), 'Internal. ')
+                                                UNION
+                                                SELECT relname FROM pg_class WHERE relnamespace = 'outbox'::regnamespace
+                                                   AND relkind = 'v'
+                                                   AND starts_with(obj_description(oid, 'pg_class'), 'Internal. ')""")}
     assert public | internal == {name for name, *_ in pg.execute(CATALOG)}
     assert not public & internal
 

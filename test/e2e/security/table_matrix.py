@@ -154,7 +154,8 @@ def trace_row(cell):
 FUNCTIONS = [track, alter_rule, untrack, track_schema, preview, backfill, reconcile, adopt, contract, trace_row]
 NAMES = [function.__name__ for function in FUNCTIONS]
 # `contract` stands for these. The last one only asks where the table is stored.
-INTERNAL = {"captured_types_of", "payload_columns", "payload_schema", "record_contract", "schema_or_warning", "free_disk_space"}
+INTERNAL = {"captured_types_of", "payload_columns", "payload_schema", "record_contract", "schema_or_warning", "free_disk_space",
+            "is_hypertable"}
 
 # Every other cell works.
 EXCEPTIONS = {
