@@ -186,7 +186,7 @@ void read_queries(const capture::Queries &queries, Reader *reader)
             const auto *source = static_cast<CachedPlanSource *>(linitial(SPI_plan_get_plan_sources(plan)));
             ListCell *cell = nullptr;
             foreach (cell, source->query_list)
-                Reader::visit(static_cast<Node *>(copyObjectImpl(lfirst(cell))), reader);
+                reader->read_query(static_cast<Node *>(copyObjectImpl(lfirst(cell))));
         }
 }
 
