@@ -3,6 +3,7 @@
 #include "capture/event/key_lock.hpp"
 #include "capture/queue/change_queue.hpp"
 #include "capture/queue/open_writes.hpp"
+#include "capture/queue/merged_events.hpp"
 #include "capture/queue/pending_writer.hpp"
 #include "capture/queue/replicated_truncate.hpp"
 #include "pg/before_commit.hpp"
@@ -82,8 +83,7 @@ std::int64_t write_round()
     PopActiveSnapshot();
     queue.keys.lock();
     PushActiveSnapshot(GetTransactionSnapshot());
-    MergedEvents merged;
-    merged.build(&changes);
+    SortedEvents merged = merge_changes(&changes);
     const std::int64_t written = write_pending(&queue.events, &merged, &queue.held);
     PopActiveSnapshot();
     CommandCounterIncrement();

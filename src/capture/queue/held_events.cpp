@@ -2,13 +2,12 @@
 
 #include "capture/event/emitted_ids.hpp"
 #include "capture/event/failure.hpp"
-#include "capture/queue/record_sort.hpp"
+#include "capture/queue/sorted_events.hpp"
 #include "stats/capture_counts.hpp"
 
 #include <bit>
 
 extern "C" {
-#include "port/pg_bswap.h"
 #include "utils/memutils.h"
 }
 
@@ -28,14 +27,6 @@ struct HeldEvents::Entity {
 
 namespace {
 
-// Starts the record of a moved event. Its members are big-endian, because records are sorted as bytes. Events that
-// move to the same place are consecutive changes of a row, and the lower command made the earlier one.
-struct SortKey {
-    std::uint64_t place;
-    std::uint64_t command;
-    std::uint64_t position;
-};
-
 // The event gets its ID only now, so that IDs follow the order of writing.
 bool append(PendingEvent pending)
 {
@@ -52,9 +43,9 @@ bool append(PendingEvent pending)
     return true;
 }
 
-RecordSort sorted_records(Spool *spool)
+SortedEvents sorted_events(Spool *spool)
 {
-    RecordSort sorted;
+    SortedEvents sorted;
     while (spool->count() > 0) {
         CHECK_FOR_INTERRUPTS();
         const std::span<char> record = spool->pop();
@@ -63,11 +54,6 @@ RecordSort sorted_records(Spool *spool)
     }
     sorted.sort();
     return sorted;
-}
-
-std::int64_t place_of_record(std::span<char> record)
-{
-    return static_cast<std::int64_t>(pg_ntoh64(reinterpret_cast<const SortKey *>(record.data())->place));
 }
 
 } // namespace
@@ -131,13 +117,10 @@ bool HeldEvents::write(PendingEvent pending)
     const bool moves = place < pending.position;
     StringInfoData record;
     initStringInfo(&record);
-    if (moves) {
-        const SortKey key{.place = pg_hton64(place),
-                          .command = pg_hton64(pending.order.command),
-                          .position = pg_hton64(pending.position)};
-        appendBinaryStringInfo(&record, reinterpret_cast<const char *>(&key), sizeof(key));
-    }
-    encode_event(&record, pending);
+    if (moves)
+        SortedEvents::encode(&record, pending, place);
+    else
+        encode_event(&record, pending);
     (moves ? moved : in_place).push(record.data, record.len);
     pfree(record.data);
 
@@ -154,25 +137,28 @@ std::int64_t HeldEvents::release()
     MemoryContext memory = AllocSetContextCreate(CurrentMemoryContext, "outbox held events", ALLOCSET_DEFAULT_SIZES);
     MemoryContext row_memory = AllocSetContextCreate(memory, "outbox held event", ALLOCSET_DEFAULT_SIZES);
     MemoryContext caller = MemoryContextSwitchTo(memory);
-    RecordSort sorted = sorted_records(&moved);
-    MemoryContextSwitchTo(row_memory);
+    SortedEvents sorted = sorted_events(&moved);
 
     std::int64_t written = 0;
-    std::span<char> next = sorted.next();
-    const auto append_moved_up_to = [&](std::int64_t position) {
-        for (; !next.empty() && place_of_record(next) <= position; next = sorted.next()) {
-            CHECK_FOR_INTERRUPTS();
-            written += append(decode_event(next.data() + sizeof(SortKey)));
-        }
+    const auto append_one = [&](const PendingEvent &pending) {
+        CHECK_FOR_INTERRUPTS();
+        MemoryContextSwitchTo(row_memory);
+        written += append(pending);
+        MemoryContextSwitchTo(memory);
+        MemoryContextReset(row_memory);
+    };
+    const auto append_moved_before = [&](std::int64_t position) {
+        while (const auto event = sorted.pop_before(position))
+            append_one(*event);
     };
     while (in_place.count() > 0) {
-        CHECK_FOR_INTERRUPTS();
-        MemoryContextReset(row_memory);
-        const PendingEvent pending = decode_event(in_place.pop().data());
-        append_moved_up_to(pending.position);
-        written += append(pending);
+        char *record = in_place.pop().data();
+        const PendingEvent pending = decode_event(record);
+        append_moved_before(pending.position + 1);
+        append_one(pending);
+        pfree(record);
     }
-    append_moved_up_to(PG_INT64_MAX);
+    append_moved_before(PG_INT64_MAX);
 
     MemoryContextSwitchTo(caller);
     MemoryContextDelete(memory);

@@ -10,7 +10,6 @@
 
 extern "C" {
 #include "access/table.h"
-#include "port/pg_bswap.h"
 #include "utils/builtins.h"
 #include "utils/inval.h"
 #include "utils/memutils.h"
@@ -52,7 +51,7 @@ void set_context(const NetChange &net, Operation operation, log::NewEvent *event
 // Builds the events of one table.
 class Builder {
   public:
-    Builder(Relation table, RecordSort *events)
+    Builder(Relation table, SortedEvents *events)
         : rule_(RuleScope::enter(require_coalescing_plan(table), table, CurrentMemoryContext)), events_(events)
     {
     }
@@ -122,14 +121,12 @@ class Builder {
     {
         StringInfoData record;
         initStringInfo(&record);
-        const std::uint64_t sort_key = pg_hton64(pending.position);
-        append_bytes(&record, reinterpret_cast<const char *>(&sort_key), sizeof(sort_key));
-        encode_event(&record, pending);
+        SortedEvents::encode(&record, pending, pending.position);
         events_->add({record.data, static_cast<std::size_t>(record.len)});
     }
 
     RuleScope rule_;
-    RecordSort *events_;
+    SortedEvents *events_;
     QueryBatch batch_;
     std::int64_t count_ = 0;
 };
@@ -149,7 +146,7 @@ struct Cursor {
     }
 };
 
-void build_table(Cursor *cursor, RecordSort *events)
+void build_table(Cursor *cursor, SortedEvents *events)
 {
     const Oid table = cursor->change.table;
     Builder builder(table_open(table, NoLock), events);
@@ -172,22 +169,16 @@ void build_table(Cursor *cursor, RecordSort *events)
 
 } // namespace
 
-void MergedEvents::build(RecordSort *changes)
+SortedEvents merge_changes(RecordSort *changes)
 {
     // ATTACH PARTITION waits for none of our locks, and the entity's last event may have shown the new rows.
     AcceptInvalidationMessages();
+    SortedEvents events;
     Cursor cursor{.sort = changes};
     for (cursor.advance(); !cursor.record.empty();)
-        build_table(&cursor, &events_);
-    events_.sort();
-}
-
-std::optional<PendingEvent> MergedEvents::pop_before(std::int64_t position)
-{
-    if (!next_)
-        if (const std::span<char> record = events_.next(); !record.empty())
-            next_ = decode_event(record.data() + sizeof(std::uint64_t));
-    return next_ && next_->position < position ? std::exchange(next_, std::nullopt) : std::nullopt;
+        build_table(&cursor, &events);
+    events.sort();
+    return events;
 }
 
 } // namespace outbox::capture

@@ -107,7 +107,7 @@ class Writer {
 
 } // namespace
 
-std::int64_t write_pending(Spool *spool, MergedEvents *merged, HeldEvents *held)
+std::int64_t write_pending(Spool *spool, SortedEvents *merged, HeldEvents *held)
 {
     Writer writer(spool->count() >= smallest_batch, held);
     std::int64_t written = 0;
