@@ -119,16 +119,27 @@ inline bool owns_database(Oid database, Oid role)
 #endif
 }
 
-// Visits the children of a node, which may be a query (15 declares the visitor without parameters).
-inline bool walk_tree(Node *node, bool (*visit)(Node *, void *), void *context)
+// 15 declares the visitor of a tree without parameters.
+inline auto as_visitor(bool (*visit)(Node *, void *))
 {
 #if PG_VERSION_NUM >= 160000
-    const auto visitor = visit;
+    return visit;
 #else
-    const auto visitor = reinterpret_cast<bool (*)()>(reinterpret_cast<void (*)()>(visit));
+    return reinterpret_cast<bool (*)()>(reinterpret_cast<void (*)()>(visit));
 #endif
-    return IsA(node, Query) ? query_tree_walker(castNode(Query, node), visitor, context, 0)
-                            : expression_tree_walker(node, visitor, context);
+}
+
+// Visits the children of a node, which may be a query.
+inline bool walk_tree(Node *node, bool (*visit)(Node *, void *), void *context)
+{
+    return IsA(node, Query) ? query_tree_walker(castNode(Query, node), as_visitor(visit), context, 0)
+                            : expression_tree_walker(node, as_visitor(visit), context);
+}
+
+// Visits the children of a node that the parser returned.
+inline bool walk_raw_tree(Node *node, bool (*visit)(Node *, void *), void *context)
+{
+    return raw_expression_tree_walker(node, as_visitor(visit), context);
 }
 
 // JSON_OBJECT() (16), JSON_VALUE() (17) and the like, which are no functions.

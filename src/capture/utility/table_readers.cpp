@@ -5,7 +5,7 @@
 #include "capture/rule/rule_context.hpp"
 #include "capture/rule/rule_sql.hpp"
 #include "pg/attempt.hpp"
-#include "pg/raw_tree.hpp"
+#include "pg/compat.hpp"
 
 extern "C" {
 #include "access/genam.h"
@@ -44,7 +44,7 @@ class RelationFinder {
         else if (IsA(node, SelectStmt))
             collect_select(node);
         else if (!IsA(node, WithClause))
-            (void)pg::walk_raw_tree(node, visit, this);
+            (void)pg::compat::walk_raw_tree(node, visit, this);
     }
 
     void collect_select(Node *node)
@@ -52,7 +52,7 @@ class RelationFinder {
         const int outer_names = list_length(with_names_);
         if (const WithClause *with = castNode(SelectStmt, node)->withClause)
             collect_with(*with);
-        (void)pg::walk_raw_tree(node, visit, this);
+        (void)pg::compat::walk_raw_tree(node, visit, this);
         with_names_ = list_truncate(with_names_, outer_names);
     }
 
