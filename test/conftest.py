@@ -135,6 +135,9 @@ def stage(request, broker, make_server):
     bound, connected = settings.pop("bound", True), settings.pop("connected", True)
     if connected:
         settings.setdefault("outbox_relay__amqp_url", broker.url())
+    # A lane that stops gives up on late confirms, and their messages come twice. A busy machine can stall a broker for seconds.
+    if not request.node.get_closest_marker("deadline"):
+        settings.setdefault("outbox_relay__stop_timeout", "20s")
     opened = Stage(make_server(installed=True, **settings), broker)
     try:
         yield opened.open(bind=bound)

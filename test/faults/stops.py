@@ -12,7 +12,7 @@ WAYS = {"restart fast": acts.restart_server, "restart smart": lambda stage: acts
         "end of the keeper": acts.end_worker("keeper")}
 
 
-@pytest.mark.server(connected=False, outbox_relay__stop_timeout="20s")      # all confirms come in time on a busy machine, too
+@pytest.mark.server(connected=False)
 @pytest.mark.parametrize("name, end", cases(WAYS, short=("restart fast",)))
 def test_an_orderly_end_in_the_middle_of_draining_a_backlog_repeats_nothing(stage, note, name, end):
     stage.write(EVENTS)

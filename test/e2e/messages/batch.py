@@ -186,7 +186,6 @@ def test_what_no_queue_takes_is_parked_and_follows_in_order_once_one_is_bound(st
     assert report.exact(), report
 
 
-@pytest.mark.server(outbox_relay__stop_timeout="20s")
 @pytest.mark.parametrize("how", ["stop", "kill"])
 @pytest.mark.extended
 def test_nothing_is_lost_or_out_of_order_when_the_server_ends_in_the_middle(stage, how):
