@@ -3,6 +3,10 @@
 
 #include "pg/postgres.hpp"
 
+extern "C" {
+#include "storage/shmem.h" // add_size() and mul_size(), which only recent minor releases declare in postgres.h
+}
+
 union LWLockPadded;
 
 namespace outbox::pg {
