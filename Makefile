@@ -1,15 +1,26 @@
 # outbox_relay: PGXS build.  make && make install && make installcheck
 # PG_CONFIG chooses the server; WERROR=-Werror makes warnings errors, as the tests do; CCACHE= turns ccache off.
+# For development, UNITY=no compiles each file separately, and DEBUG_INFO=-g gives the debugger variables and types.
 EXTENSION = outbox_relay
 MODULE_big = outbox_relay
 DATA = outbox_relay--1.0.sql
 DATA_built = outbox_relay--1.0--1.1.sql outbox_relay--1.1--1.2.sql outbox_relay--1.2--1.3.sql \
 	outbox_relay--1.3--1.4.sql outbox_relay--1.4.sql
 SOURCES = $(sort $(wildcard src/*.cpp src/*/*.cpp src/*/*/*.cpp))
-OBJS = $(patsubst %.cpp,%.o,$(filter-out %_module.cpp,$(SOURCES)))
 REGRESS = $(patsubst sql/%.sql,%,$(sort $(wildcard sql/*.sql)))
 REGRESS_OPTS = --inputdir=.
 PCH = src/base/precompiled.hpp
+
+# Most of a file's compilation goes into headers and templates that its neighbors use too. So the files of a folder are
+# compiled as one translation unit, into FOLDER/unit.o.
+UNITY ?= yes
+LIBRARY_SOURCES = $(filter-out %_module.cpp,$(SOURCES))
+STANDALONE := $(if $(filter no,$(UNITY)),$(LIBRARY_SOURCES),$(filter $(LIBRARY_SOURCES),$(file < src/standalone.txt)))
+JOINED := $(filter-out $(STANDALONE),$(LIBRARY_SOURCES))
+UNITS := $(addsuffix unit.o,$(sort $(dir $(JOINED))))
+OBJS = $(UNITS) $(STANDALONE:.cpp=.o)
+# Function names and line numbers are enough for a stack trace or a profile.
+DEBUG_INFO ?= -g1
 
 # Each NAME_module.cpp is a library that only the processes that need it load. It is built if pkg-config finds
 # its packages. WITH="..." chooses the modules explicitly.
@@ -23,13 +34,13 @@ MODULE_OBJS = $(patsubst %.cpp,%.o,$(filter %_module.cpp,$(SOURCES)))
 ALL_MODULES = $(patsubst %_module.o,%,$(notdir $(MODULE_OBJS)))
 WITH := $(foreach name,$(ALL_MODULES),$(shell pkg-config --exists $(PACKAGES_$(name)) && echo $(name)))
 OPTIONAL_LIBS = $(WITH:%=outbox_relay_%.so)
-EXTRA_CLEAN = $(SOURCES:.cpp=.d) $(MODULE_OBJS) $(PCH).gch $(PCH).d outbox_relay_*.so
+EXTRA_CLEAN = $(foreach folder,$(sort $(dir $(SOURCES))),$(folder)*.o $(folder)*.d) $(PCH).gch outbox_relay_*.so
 
 # The server must preload the library: CREATE EXTENSION says so if it does not. C++20 is not what the LLVM
 # bitcode rules of PGXS expect, and code that waits on a network gains nothing from inlining.
 override with_llvm = no
 
-PG_CXXFLAGS = -std=c++20 -fvisibility=hidden -Wall -Wextra $(WERROR) -Wno-register -Wno-unused-parameter \
+PG_CXXFLAGS = -std=c++20 -fvisibility=hidden -Wall -Wextra $(WERROR) $(DEBUG_INFO) -Wno-register -Wno-unused-parameter \
 	-Wno-missing-field-initializers
 PG_CPPFLAGS = -I$(srcdir)/src
 SHLIB_LINK = -lrabbitmq -lssl -lcrypto -lresolv -lz -lstdc++
@@ -62,9 +73,17 @@ $(PCH).gch: $(PCH) Makefile
 	@mkdir -p $(@D)
 	$(COMPILE_CXX) -x c++-header -c -o $@ $<
 
-$(OBJS): %.o: %.cpp $(PCH).gch
-	@mkdir -p $(@D)
+$(LIBRARY_SOURCES:.cpp=.o): %.o: %.cpp $(PCH).gch
 	$(COMPILE_CXX) -include $(PCH) -c -o $@ $<
+
+# The unit's other files are included before its first. GCC takes them for headers, and would warn about their local
+# types. Clang does not know that warning. The echo lets make go on if the first file is removed, as -MP does for the others.
+$(foreach unit,$(UNITS),$(eval $(unit): $(filter $(JOINED),$(sort $(wildcard $(dir $(unit))*.cpp)))))
+$(UNITS): members = $(filter $(JOINED),$^)
+$(UNITS): $(PCH).gch src/standalone.txt
+	$(COMPILE_CXX) -Wno-unknown-warning-option -Wno-subobject-linkage -include $(PCH) \
+		$(addprefix -include ,$(wordlist 2,$(words $(members)),$(members))) -c -o $@ $(firstword $(members))
+	@echo '$(firstword $(members)):' >> $(@:.o=.d)
 
 $(MODULE_OBJS): %_module.o: %_module.cpp Makefile
 	@mkdir -p $(@D)
@@ -86,4 +105,4 @@ install-modules: $(OPTIONAL_LIBS) installdirs-lib
 uninstall-modules:
 	rm -f $(ALL_MODULES:%='$(DESTDIR)$(pkglibdir)/outbox_relay_%.so')
 
--include $(SOURCES:.cpp=.d) $(PCH).d
+-include $(SOURCES:.cpp=.d) $(UNITS:.o=.d) $(PCH).d

@@ -132,7 +132,7 @@ inline auto as_visitor(bool (*visit)(Node *, void *))
 // Visits the children of a node, which may be a query.
 inline bool walk_tree(Node *node, bool (*visit)(Node *, void *), void *context)
 {
-    return IsA(node, Query) ? query_tree_walker(castNode(Query, node), as_visitor(visit), context, 0)
+    return IsA(node, Query) ? query_tree_walker(reinterpret_cast<::Query *>(node), as_visitor(visit), context, 0)
                             : expression_tree_walker(node, as_visitor(visit), context);
 }
 
@@ -165,7 +165,7 @@ inline bool owns_table(Oid table, Oid role)
 }
 
 // The owner of the view through which the query reads the table; InvalidOid: the current user is checked.
-inline Oid checked_as(const Query &query, RangeTblEntry *table)
+inline Oid checked_as(const ::Query &query, RangeTblEntry *table)
 {
 #if PG_VERSION_NUM >= 160000
     return getRTEPermissionInfo(query.rteperminfos, table)->checkAsUser;

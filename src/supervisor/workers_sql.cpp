@@ -17,7 +17,7 @@ using relay::WorkerSlot;
 
 namespace {
 
-pg::Row describe(const WorkerSlot &entry, int processes)
+pg::Row row_of_worker(const WorkerSlot &entry, int processes)
 {
     constexpr std::array kinds{"keeper", "lane", "archiver", "jobs"};
     const bool is_lane = entry.key.kind == WorkerKind::lane;
@@ -41,7 +41,7 @@ std::vector<pg::Row> list_workers()
     const int processes = overhead + std::max(worker::workers_needed_except(InvalidOid), 1);
     relay::for_each_worker(MyDatabaseId, [&](const WorkerSlot &entry, int) {
         if (entry.enabled)
-            rows.push_back(describe(entry, processes));
+            rows.push_back(row_of_worker(entry, processes));
     });
     return rows;
 }

@@ -88,8 +88,9 @@ def copy_server(root, pg_config):
 
 def make(source, pg_config, *targets, progress=None):
     """Runs make. progress(done, total) is called for each file that it compiles."""
-    options = "WERROR=-Werror -g0"      # a quarter of the time goes into what only a debugger reads
-    command = ["make", f"-j{os.cpu_count()}", f"PG_CONFIG={pg_config}", options, *targets]
+    # Tests need no debug information. The Makefiles of releases before 1.4 have no variable for that.
+    options = "WERROR=-Werror -g0"
+    command = ["make", f"-j{os.cpu_count()}", f"PG_CONFIG={pg_config}", options, "DEBUG_INFO=", *targets]
     if not shutil.which(ask(pg_config, "cc").split()[0]):       # conda's server names a compiler that it does not bring
         command += ["CC=cc", "CXX=c++"]
     # With relative paths, all build directories share their entries in ccache.

@@ -35,7 +35,7 @@ constexpr const char *trigger_name = "!outbox_flush";
 
 bool must_check_triggers = true;
 
-void register_callbacks()
+void watch_catalogs()
 {
     static bool registered = false;
     if (std::exchange(registered, true))
@@ -138,7 +138,7 @@ void watch_replicated_truncates()
 {
     if (likely(MyLogicalRepWorker == nullptr) || !must_check_triggers || is_copying())
         return;
-    register_callbacks();
+    watch_catalogs();
     const Oid function = pg::function_oid(trigger_function);
     // The flag is cleared first, so that an invalidation during the check causes another.
     must_check_triggers = false;

@@ -70,7 +70,7 @@ void on_finish(QueryDesc *execution)
 
 // COPY FROM changes rows without running a plan.
 template <typename... Parameters>
-void on_utility(PlannedStmt *planned, Parameters... parameters)
+void on_copy(PlannedStmt *planned, Parameters... parameters)
 {
     if (!IsA(planned->utilityStmt, CopyStmt) || !castNode(CopyStmt, planned->utilityStmt)->is_from)
         return previous_utility(planned, parameters...);
@@ -87,7 +87,7 @@ void install_write_hooks()
     previous_utility = ProcessUtility_hook != nullptr ? ProcessUtility_hook : standard_ProcessUtility;
     ExecutorRun_hook = on_run;
     ExecutorFinish_hook = on_finish;
-    ProcessUtility_hook = on_utility;
+    ProcessUtility_hook = on_copy;
 }
 
 } // namespace outbox::capture

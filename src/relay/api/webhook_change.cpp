@@ -31,7 +31,7 @@ void warn_of_uppercase_uuid(const std::string &options)
 }
 
 // SQL reads "dead_retention", so it is stored as a plain number.
-std::string stored_form(const std::string &json)
+std::string with_plain_retention(const std::string &json)
 {
     const webhook::Options options = webhook::options_of(json);
     const std::string plain = options.dead_retention == 0
@@ -123,7 +123,7 @@ std::string create_webhook(const std::string &name, const std::string &url, cons
     check_webhook(name, trimmed_url, kept);
     warn_of_uppercase_uuid(kept);
     notice_unmatched_types(kept);
-    kept = stored_form(kept);
+    kept = with_plain_retention(kept);
     std::string result;
     log::as_owner([&] {
         const std::int64_t id = insert_webhook(name, trimmed_url, kept);
@@ -158,7 +158,7 @@ std::string alter_webhook(const std::string &name, const std::string &changes)
         pg::select_value("SELECT $1::jsonb - '{url, secret, overlap}'::text[]", {merge_options(old_options, changes)});
     check_webhook(name, url, options);
     notice_unmatched_types(changes);
-    options = stored_form(options);
+    options = with_plain_retention(options);
     if (pg::select_value<bool>(R"sql(
             SELECT ($1::jsonb ->> 'workspace_id', $1::jsonb ->> 'project_id')
                    IS DISTINCT FROM ($2::jsonb ->> 'workspace_id', $2::jsonb ->> 'project_id'))sql",

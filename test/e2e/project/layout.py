@@ -60,6 +60,24 @@ def test_the_code_that_runs_in_a_writer_includes_no_delivery_code():
             for header in includes_of(path) if header.startswith(("transport/", "worker/"))] == []
 
 
+def local_names(path):
+    """What the file defines in its anonymous namespaces, except aliases."""
+    blocks = re.findall(r"^namespace {\n(.*?)^} // namespace$", path.read_text(encoding="utf-8"), re.MULTILINE | re.DOTALL)
+    code = re.sub(r'R"(\w*)\(.*?\)\1"', "", "".join(blocks), flags=re.DOTALL)
+    types = re.findall(r"^(?:struct|class|enum class|enum) (\w+)", code, re.MULTILINE)
+    others = re.findall(r"^(?!using |template |class |struct |enum )[\w\[][^=({;\n]*?[ *&](\w+) ?[(={;\[]", code, re.MULTILINE)
+    return {*types, *others}
+
+
+def test_the_files_of_a_translation_unit_share_no_local_name():
+    """The compiler accepts overloads, and one file could then call the other's function."""
+    standalone = (SRC / "standalone.txt").read_text(encoding="utf-8").splitlines()
+    names = Counter((path.parent, name) for path in FILES for name in local_names(SRC / path)
+                    if f"src/{path}" not in standalone and not path.name.endswith("_module.cpp"))
+    assert len(names) > len(FILES)
+    assert [name for name, files in names.items() if files > 1] == []
+
+
 def test_the_namespace_of_a_new_file_follows_its_folder():
     older = (SRC.parent / "test/lint/exempt.txt").read_text(encoding="utf-8").splitlines()
     for path in FILES:
