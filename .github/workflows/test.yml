@@ -13,6 +13,16 @@ jobs:
     steps:
       - uses: actions/checkout@v4
       - run: bash test/run format lint sanitize python console kafka
+  # The server with assertions is built from Debian's source package.
+  server-checks:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    container:
+      image: debian:12
+      options: --init --shm-size=1g     # the tests wait for killed processes to be reaped, and run several servers
+    steps:
+      - uses: actions/checkout@v4
+      - run: bash test/run assertions discard soak
   test:
     runs-on: ubuntu-24.04
     timeout-minutes: 60
