@@ -120,6 +120,8 @@ def test_a_wrong_password_is_reported_but_not_shown(pg, destination, judge):
     destination.attach(pg, password="hunter2")
     handlers.emit(pg, 10, 10)
     wait_relay(pg, f"last_error ~ '{destination.login_error}' AND backlog = 100")
+    pg.execute("ALTER USER MAPPING FOR PUBLIC SERVER d OPTIONS (SET password 'hunter2 ')")
+    wait_relay(pg, "last_error ~ 'ends with whitespace|contain a space'")
     assert "hunter2" not in pg.psql("-c", "SELECT outbox.stats(), outbox.health(), outbox.metrics()") + pg.log_text()
     pg.execute(f"ALTER USER MAPPING FOR PUBLIC SERVER d OPTIONS (SET password '{destination.password}')")
     assert judge() == 0

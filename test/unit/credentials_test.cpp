@@ -1,4 +1,5 @@
 #include "base/command_output.hpp"
+#include "base/typed_json.hpp"
 #include "relay/broker/credentials_text.hpp"
 #include "base/option_error.hpp"
 
@@ -37,7 +38,8 @@ TEST(CredentialsText, ASettingIsNeverTakenForTheUser)
 {
     for (const char *text :
          {"RABBITMQ_PASSWORD=s3cret\nDEBUG=1\n", "export SECRET_KEY='s3cret'\nx\n", "DEBUG=1\nRABBITMQ_PASS=s3cret\n",
-          "amqp://relay:s3cret@mq/\n# the broker\n", "api_key: s3cret\nx\n", "password: s3cret\nuser: relay\n"})
+          "amqp://relay:s3cret@mq/\n# the broker\n", "api_key: s3cret\nx\n", "password: s3cret\nuser: relay\n",
+          "[{\"user\":\"relay\",\"password\":\"s3cret\"}]\nx\n"})
         EXPECT_THROW(credentials_of_lines(text), OptionError) << text;
     for (const std::string user :
          {"CN=relay,O=acme", "MjoxODgwNzc=", "MjoxODgwNw==", "tenant:relay", "relay@example.com"})
@@ -47,7 +49,7 @@ TEST(CredentialsText, ASettingIsNeverTakenForTheUser)
 TEST(CredentialsText, IsReadAsEditorsSaveIt)
 {
     for (const char *text :
-         {"\nrelay\n\n#p w\n \n", "# the broker\nrelay \n#p w\n", "relay\r#p w\r",
+         {"\nrelay\n\n#p w\n \n", "# the broker\nrelay \n#p w\n", "// the broker\nrelay\n#p w", "relay\r#p w\r",
           "RABBITMQ_USER=relay\t# ours\rRABBITMQ_PASSWORD='#p w'\r", "MQ_USER=relay\nMQ_PASS='#p w'"}) {
         const Credentials read = credentials_of_lines(text);
         EXPECT_EQ(read.user, "relay") << text;
@@ -61,6 +63,9 @@ TEST(CredentialsText, NamesTheCauseAndNeverUsesThoseOfAnotherService)
     const std::pair<std::string, const char *> cases[] = {
         {"POSTGRES_USER=app\nPOSTGRES_PASSWORD=s3cret\n", "another service"},
         {"RABBITMQ_USER=relay\nOTHER_USER=app\nOTHER_PASSWORD=s3cret\n", "missing or empty"},
+        {" \r\n", "empty"},
+        {"relay s3cret\n", "but one"},
+        {"'relay\\ns3cret'\n", "Remove the quotes"},
         {"RABBITMQ_USER=\nRABBITMQ_PASSWORD=s3cret\n", "missing or empty"},
         {"\xFF\xFEr\0\n\0s\0\n\0"s, "UTF-16"}};
     for (const auto &[text, cause] : cases) {

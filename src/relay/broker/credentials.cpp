@@ -1,6 +1,6 @@
 #include "relay/broker/credentials.hpp"
 
-#include "base/typed_text.hpp"
+#include "base/typed_json.hpp"
 #include "pg/guard.hpp"
 #include "base/command_output.hpp"
 #include "relay/broker/credentials_text.hpp"
@@ -71,6 +71,18 @@ const char *member(Jsonb *object, std::initializer_list<const char *> names)
     return nullptr;
 }
 
+// The name of the member that is a number, or null. jsonb does not keep its spelling, so it cannot serve as text.
+const char *numeric_member(Jsonb *object)
+{
+    for (const char *name : {"user", "username", "password"}) {
+        JsonbValue value;
+        if (getKeyJsonValueFromContainer(&object->root, name, static_cast<int>(strlen(name)), &value) != nullptr &&
+            value.type == jbvNumeric)
+            return name;
+    }
+    return nullptr;
+}
+
 Credentials from_text(std::string text);
 
 // jsonb_in and no query: what a statement is given, an extension that logs statements may show.
@@ -80,6 +92,7 @@ Credentials from_json(const std::string &text)
         const char *user;
         const char *password;
         const char *nested; // in a reply of AWS Secrets Manager
+        const char *numeric;
     };
     MemoryContext memory = pg::call(
         [] { return AllocSetContextCreate(CurrentMemoryContext, "outbox_relay credentials", ALLOCSET_SMALL_SIZES); });
@@ -96,27 +109,29 @@ Credentials from_json(const std::string &text)
             Members found{};
             if (JB_ROOT_IS_OBJECT(object))
                 found = {member(object, {"user", "username"}), member(object, {"password"}),
-                         member(object, {"SecretString"})};
+                         member(object, {"SecretString"}), numeric_member(object)};
             MemoryContextSwitchTo(caller);
             return found;
         });
     } catch (const pg::Error &) {
         // Its text might quote what was read.
-        throw OptionError("the broker's credentials are not valid JSON", hint_with_cause(text, credentials_form));
+        throw OptionError("the broker's credentials are not valid JSON" + json_mistake(text), credentials_form);
     }
     if (members.password == nullptr && members.nested != nullptr)
         return from_text(members.nested);
-    if (members.user == nullptr || members.password == nullptr)
-        throw OptionError("the broker's credentials lack \"user\" or \"password\"", credentials_form);
-    return {members.user, members.password};
+    if (members.user != nullptr && members.password != nullptr)
+        return {members.user, members.password};
+    if (members.numeric != nullptr)
+        throw OptionError(std::string("\"") + members.numeric + "\" of the broker's credentials is not a string",
+                          "Put its value in double quotes.");
+    throw OptionError("the broker's credentials lack \"user\" or \"password\"", credentials_form);
 }
 
 Credentials from_text(std::string text)
 {
-    if (constexpr std::string_view byte_order_mark = "\xEF\xBB\xBF"; text.starts_with(byte_order_mark))
-        text.erase(0, byte_order_mark.size());
+    text = blank_leading_comments(text);
     Credentials read;
-    if (!looks_like_json(text) || is_utf16(text))
+    if (!looks_like_json(text))
         read = credentials_of_lines(text);
     else if (IsTransactionState())
         read = from_json(text);

@@ -85,7 +85,7 @@ std::string_view take_filled_line(std::string_view *text, bool skips_comments)
 {
     while (!text->empty()) {
         const std::string_view line = take_line(text);
-        if (!trimmed(line).empty() && !(skips_comments && line.starts_with("# ")))
+        if (!trimmed(line).empty() && !(skips_comments && (line.starts_with("# ") || line.starts_with("// "))))
             return line;
     }
     return {};
@@ -96,7 +96,7 @@ std::string_view take_filled_line(std::string_view *text, bool skips_comments)
 bool is_setting(std::string_view line)
 {
     line = trimmed(line);
-    if (line.starts_with("export ") || line.starts_with('"') || line.find(": ") != std::string_view::npos ||
+    if (line.starts_with("export ") || line.starts_with('"') || contains_any(line, {": ", "\":"}) ||
         (line.find("://") != std::string_view::npos && line.find('@') != std::string_view::npos))
         return true;
     const std::size_t separator = line.find_first_of("=:");
@@ -111,22 +111,21 @@ bool is_setting(std::string_view line)
 
 } // namespace
 
-bool looks_like_json(std::string_view text)
-{
-    const std::size_t first = text.find_first_not_of(" \t\r\n");
-    return first != std::string_view::npos && text[first] == '{';
-}
-
 Credentials credentials_of_lines(std::string_view text)
 {
     if (is_utf16(text))
         throw OptionError("the broker's credentials are not UTF-8", hint_with_cause(text, credentials_form));
     if (const auto pair = broker_pair(env_pairs(text)))
         return *pair;
-    const std::string_view user = trimmed(take_filled_line(&text, true));
-    const std::string_view password = take_filled_line(&text, false);
-    if (user.empty() || password.empty() || !trimmed(text).empty())
-        throw OptionError("the broker's credentials are not two lines", credentials_form);
+    std::string_view rest = text;
+    const std::string_view user = trimmed(take_filled_line(&rest, true));
+    const std::string_view password = take_filled_line(&rest, false);
+    if (user.empty())
+        throw OptionError("the broker's credentials are empty", credentials_form);
+    if (password.empty() || !trimmed(rest).empty())
+        throw OptionError(std::string("the broker's credentials are not two lines, but ") +
+                              (password.empty() ? "one" : "more"),
+                          hint_with_cause(trimmed(text), credentials_form));
     if (is_setting(user)) // the broker logs the user name of a failed login
         throw OptionError("the broker's credentials have settings, but no pair of user and password", credentials_form);
     return {std::string(user), std::string(password)};

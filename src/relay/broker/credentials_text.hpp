@@ -25,9 +25,6 @@ inline constexpr const char *credentials_form =
     "Give two lines, user and password; RABBITMQ_USER= and RABBITMQ_PASSWORD= lines; or a JSON object: {\"user\": ..., "
     "\"password\": ...}.";
 
-// Begins with a brace; a user's name does not.
-bool looks_like_json(std::string_view text);
-
 // Lines may end with a carriage return, too; the second one needs no end. Throws OptionError, which quotes nothing.
 Credentials credentials_of_lines(std::string_view text);
 

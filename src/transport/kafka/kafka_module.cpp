@@ -1,6 +1,7 @@
 // Kafka with librdkafka. This file sends single messages, and kafka_runs.hpp sends runs.
 #include "base/descriptor.hpp"
 #include "transport/kafka/kafka_runs.hpp"
+#include "transport/login_doubt.hpp"
 #include "transport/topic_name.hpp"
 
 #include <deque>
@@ -37,13 +38,16 @@ std::optional<std::pair<Outcome::Kind, const char *>> classify(rd_kafka_resp_err
     }
 }
 
+// librdkafka reports a refused login only in the text of its error.
+constexpr const char *login_refusal = "SASL authentication error";
+
 // Kafka 4 reports the SCRAM login of an older library as a wrong password.
 std::string login_advice(const ModuleTarget &target, const std::string &error)
 {
     constexpr int first_with_correct_scram = 0x02060100;
     const auto mechanism = target.options.find("sasl_mechanism");
     if (mechanism == target.options.end() || !mechanism->second.starts_with("SCRAM") ||
-        rd_kafka_version() >= first_with_correct_scram || error.find("SASL authentication error") == std::string::npos)
+        rd_kafka_version() >= first_with_correct_scram || error.find(login_refusal) == std::string::npos)
         return "";
     return std::string("with Kafka 4, SCRAM needs librdkafka 2.6.1 or later, and this is ") + rd_kafka_version_str() +
            ". ";
@@ -132,6 +136,8 @@ class KafkaPublisher final : public Publisher {
             read_events();
             problem = producer_.last_error().empty() ? rd_kafka_err2str(code) : producer_.last_error();
         } while (Clock::now() < deadline && !target_.stop_requested());
+        if (problem.find(login_refusal) != std::string::npos)
+            problem += login_doubt(target_.user, target_.password);
         throw Error(Error::Kind::unreachable,
                     "could not connect to Kafka: " + login_advice(target_, problem) + problem);
     }

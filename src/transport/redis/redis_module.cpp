@@ -5,6 +5,7 @@
 // sent only after the reply to MULTI, because Redis would execute them one by one if it had refused that.
 #include "base/module.hpp"
 #include "transport/fields.hpp"
+#include "transport/login_doubt.hpp"
 #include "transport/module_target.hpp"
 #include "transport/redis/pipeline.hpp"
 #include "transport/run_pause.hpp"
@@ -51,7 +52,8 @@ class RedisPublisher final : public Publisher {
     {
         std::string error = target.user.empty() ? "" : pipeline_.call({"AUTH", target.user, target.password}, deadline);
         if (!error.empty()) // "unknown command" would quote the password
-            throw Error(Error::Kind::login, "Redis refused the login: " + error.substr(0, error.find_first_of("'`")));
+            throw Error(Error::Kind::login, "Redis refused the login: " + error.substr(0, error.find_first_of("'`")) +
+                                                login_doubt(target.user, target.password));
         const std::string &database = target_.options["database"];
         const bool selects = !database.empty() && database != "0";
         error = selects ? pipeline_.call({"SELECT", database}, deadline) : pipeline_.call({"PING"}, deadline);

@@ -4,7 +4,7 @@
 
 #include "base/option_error.hpp"
 #include "base/option_grammar.hpp"
-#include "base/typed_text.hpp"
+#include "base/typed_json.hpp"
 #include "transport/module_target.hpp"
 #include "transport/sqs/text.hpp"
 
@@ -53,16 +53,20 @@ inline nlohmann::json with_lowercase_names(const nlohmann::json &json)
 // AWS's other outputs have the same members in another case, or within "Credentials".
 inline AccessKeys parse_keys(const std::string &text)
 {
-    auto json = with_lowercase_names(nlohmann::json::parse(text, nullptr, false));
+    const std::string document = blank_leading_comments(text);
+    auto json = nlohmann::json::parse(document, nullptr, false);
+    if (json.is_discarded() && looks_like_json(document))
+        throw relay::OptionError("the AWS credentials are not valid JSON" + json_mistake(document), keys_form);
+    json = with_lowercase_names(json);
     if (!json.contains("accesskeyid") && json.contains("credentials"))
         json = with_lowercase_names(json["credentials"]);
     AccessKeys keys{text_of(json, "accesskeyid"), text_of(json, "secretaccesskey"),
                     text_of(json, json.contains("sessiontoken") ? "sessiontoken" : "token")};
     if (keys.key_id.empty() || keys.secret.empty())
-        throw relay::OptionError(
-            std::string("the AWS credentials are not in the format of credential_process: ") +
-                (json.empty() ? "they are not a JSON object with members" : "a key is missing or empty"),
-            hint_with_cause(text, keys_form));
+        throw relay::OptionError(std::string("the AWS credentials are not in the format of credential_process: ") +
+                                     (json.empty() ? "they are not a JSON object with members"
+                                                   : "a key is missing, empty or not in double quotes"),
+                                 hint_with_cause(text, keys_form));
     if (json.contains("expiration") && !json["expiration"].is_null())
         keys.expires_at = parse_expiration(text_of(json, "expiration"));
     if (keys.expires_at <= WallClock::now())

@@ -83,7 +83,7 @@ def test_keys_that_are_denied_access_are_read_again(pg, sqs, moto, code):
 
 def test_the_other_outputs_of_aws_keep_their_session_token(pg, sqs, moto):
     file, keys = pg.directory / "keys.json", moto.assume_role()
-    file.write_text("\ufeff" + json.dumps({"Credentials": {
+    file.write_text("\ufeff// from the AWS CLI\n" + json.dumps({"Credentials": {
         "accessKeyId": keys["AccessKeyId"], "secretAccessKey": keys["SecretAccessKey"], "Token": keys["SessionToken"]}}))
     attach(pg, sqs, credentials_file=file)
     wait_relay(pg, "confirmed = 1")
@@ -107,6 +107,7 @@ def test_a_failed_refresh_is_a_warning_until_the_keys_expire(pg, sqs, moto):
 
 @pytest.mark.parametrize("text, message", [
     ("[default]\naws_secret_access_key = hunter2", "not in the format of credential_process"),
+    ('{"AccessKeyId": "a", "SecretAccessKey": hunter2}', "line 1 has a value without double quotes"),
     ('{"AccessKeyId": "a", "SecretAccessKey": "hunter2", "Expiration": "2020-01-01T00:00:00Z"}', "have expired"),
     ('{"AccessKeyId": "a", "SecretAccessKey": "b", "Expiration": "hunter2"}', "not a valid time"),
     ('{"AccessKeyId": "a", "SecretAccessKey": "b", "SessionToken": "hunter2\\r\\nHost: x"}', "a line break")])

@@ -6,6 +6,7 @@ import psycopg
 import pytest
 
 from harness import roles
+from harness.waiting import wait_until
 
 
 def refusal(pg, sql, parameters=None):
@@ -43,3 +44,44 @@ def test_hosts_may_have_spaces_and_a_password_among_them_is_not_quoted(brokerles
 def test_paused_false_in_quotes_does_not_pause(brokerless):
     brokerless.execute("""SELECT outbox.apply_config('{"relays": {"r": {"paused": "false"}}}')""")
     assert brokerless.execute("SELECT paused FROM outbox.relay WHERE name = 'r'") == [(False,)]
+
+
+@pytest.fixture
+def login(stage):
+    """Logs in with a credentials file, as a user whose password really ends in a space. Returns the refusal, if any."""
+    def attempt(content):
+        path.write_bytes(content if isinstance(content, bytes) else content.encode())
+        try:
+            stage.pg.execute("""SELECT outbox.declare_queue('default', 'typed', '{"dead_letters": false}')""")
+        except psycopg.Error as error:
+            return f"{error.diag.message_primary} {error.diag.message_hint}"
+        return None
+
+    path = stage.pg.directory / "credentials"
+    stage.broker.add_user("typed", "s3cret ")
+    stage.pg.set(outbox_relay__credentials_file=path)
+    wait_until(lambda: stage.pg.value("SHOW outbox_relay.credentials_file") == str(path))
+    yield attempt
+    stage.broker.delete(queues=["typed"])
+    stage.broker.change_user("delete_user", "typed")
+    assert "s3cret" not in stage.pg.log_text()
+
+
+@pytest.mark.extended
+def test_credentials_are_read_as_meant_or_refused_with_the_cause(login):
+    document = '{"user": "typed", "password": "s3cret "}'
+    causes = {
+        "typed\ns3cret \n": None,
+        f"// the broker\n{document}\n": None,
+        f"\ufeff#broker\r\n/* of\r\nsearch */\r\n{document}\r\n": None,
+        json.dumps({"SecretString": f"// the broker\n{document}"}): None,
+        "typed\ns3cret  \n": "the password starts or ends with whitespace",
+        f"Fetching the secret\n{document}\n": "the password looks like JSON",
+        '{"user": "typed",\n "password": s3cret}': "line 2 has a value without double quotes",
+        '{"user": "typed", "password": 123456}': '"password" of the broker\'s credentials is not a string',
+        '{"user": "typed", "password": "s3cret\u00fc"}'.encode("latin-1"): "not UTF-8",
+        document.encode("utf-16"): "UTF-16"}
+    results = {content: login(content) for content in causes}
+    assert {content: result for content, result in results.items()
+            if (result if causes[content] is None else causes[content] not in (result or ""))} == {}
+    assert "s3cret" not in str(results.values()) and "123456" not in str(results.values())
