@@ -152,6 +152,21 @@ def test_the_setup_is_repeated_on_each_shard(pg):
     assert export(pg, dbname="empty") == export(pg, dbname="second") == export(pg)
 
 
+def test_an_edited_file_is_applied_as_meant_and_a_broken_one_stays_out_of_the_server_log(pg):
+    pg.execute("CREATE DATABASE latin ENCODING 'LATIN1' LOCALE 'C' TEMPLATE template0")
+    pg.execute("CREATE EXTENSION outbox_relay", dbname="latin")
+    (step,) = shell_steps("## Repeat a setup on each shard")
+    loop, file = re.sub(r".*> outbox.json\n", "", step), pg.directory / "outbox.json"
+    shard = f"postgresql://postgres@127.0.0.1:{pg.port}/latin"
+    file.write_bytes('{\r\n"schemas": {"t": {"const": "\u00fc"}}\r\n}\r\n'.encode("utf-8-sig"))
+    run(pg, loop, SHARDS=shard)
+    assert pg.value("SELECT outbox.export_config() #>> '{schemas,t,const}'", dbname="latin") == "\u00fc"
+
+    file.write_text('{"webhooks": {"a": {"secret": s3cret}}}')
+    assert "invalid input syntax for type json" in run(pg, f"({loop}) 2>&1 || true", SHARDS=shard)
+    assert "s3cret" not in pg.log_text()
+
+
 @pytest.mark.server(wal_level="logical", **LOOPBACK)
 def test_a_migration_by_logical_replication_keeps_every_destination(stage, make_server, receiver, publish):
     def work(pg, number):
