@@ -45,7 +45,8 @@ class Disturbances:
         self._session.execute(f"ANALYZE {self._any_table(chance)}")
 
     def _vacuum_full(self, chance):
-        self._session.execute(f"VACUUM FULL {self._any_table(chance)}")
+        """In a new session, because the server keeps about 700 bytes in its caches each time, also without the extension."""
+        self._pg.execute(f"VACUUM FULL {self._any_table(chance)}")
 
     def _grant(self, chance):
         self._session.execute(chance.choice(("GRANT SELECT ON {} TO pg_monitor", "REVOKE SELECT ON {} FROM pg_monitor"))
