@@ -12,6 +12,8 @@ from harness.pages import DOCS, blocks, section
 from harness.receiver import create_webhook, wait_webhook
 from harness.waiting import wait_until
 
+pytestmark = pytest.mark.extended
+
 
 def problems(stage):
     return {row[0] for row in stage.pg.execute("SELECT problem FROM outbox.problems('1 second')")}

@@ -141,6 +141,7 @@ def test_a_permission_that_is_revoked_and_restored_keeps_the_order(pg, destinati
 @on(ON_REDIS)
 @pytest.mark.parametrize("fault, repair", [("CONFIG SET maxmemory 1", "CONFIG SET maxmemory 0"),
                                            (f"ACL SETUSER {USER} -@all", f"ACL SETUSER {USER} +@all")], ids=["full", "denied"])
+@pytest.mark.extended
 def test_a_fault_of_redis_that_passes_within_a_run_keeps_the_order(pg, destination, fault, repair, note):
     def flickers_within_a_run():
         before = transactions(destination)

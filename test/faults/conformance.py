@@ -81,6 +81,7 @@ def test_an_outage_loses_nothing_and_uses_no_attempts(pg, destination, judge):
     assert judge() <= MAX_IN_FLIGHT
 
 
+@pytest.mark.extended
 def test_a_silent_broker_confirms_nothing(pg, destination, judge):
     """A broker that is still working through the abandoned requests can miss the short timeout again. But a lane may
     give up a connection only after it has waited for the whole timeout, so the clock limits how often that happens."""
@@ -116,6 +117,7 @@ def test_an_oversized_message_is_dead_until_the_limit_is_raised(pg, destination,
     assert judge() == 0
 
 
+@pytest.mark.extended
 def test_a_wrong_password_is_reported_but_not_shown(pg, destination, judge):
     destination.attach(pg, password="hunter2")
     handlers.emit(pg, 10, 10)
@@ -127,6 +129,7 @@ def test_a_wrong_password_is_reported_but_not_shown(pg, destination, judge):
     assert judge() == 0
 
 
+@pytest.mark.extended
 def test_a_database_crash_loses_nothing_and_repeats_nothing_that_was_recorded(pg, destination, note):
     start_draining(pg, destination)
     recorded = wait_until(lambda: {number for number, in pg.execute(RECORDED)}, 30, "progress is recorded")

@@ -22,6 +22,7 @@ FAULTS = {"hang": hang, "reset": reset, "drip": drip, "500": 500, "429": (429, {
 KEYS, PER_STEP = 20, 8
 
 
+@pytest.mark.extended
 def test_nothing_is_lost_or_reordered(brokerless, receiver, note):
     pg, chance = brokerless, random.Random(1)
     receiver.answer = lambda request: FAULTS[request.path[1:]] if chance.random() < 0.01 else 200

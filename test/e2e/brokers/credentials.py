@@ -53,6 +53,7 @@ def as_json(password):
 
 @pytest.mark.server(connected=False, log_min_messages="debug1")
 @pytest.mark.parametrize("form", [plain, as_json])
+@pytest.mark.extended
 def test_a_password_that_was_rotated_heals_by_itself(stage, user, secret_file, form):
     write(secret_file, form(OLD))
     stage.pg.set(outbox_relay__credentials_file=secret_file,

@@ -48,6 +48,7 @@ def test_headers_become_text_and_only_the_lane_loads_the_library(pg, protocol):
 
 
 @BOTH
+@pytest.mark.extended
 def test_tls_checks_the_authority_and_the_name(pg, protocol):
     authority = Authority(pg.directory / "ca")
     client = authority.issue("client", "DNS:client")
@@ -148,6 +149,7 @@ def test_kafka_logs_in_and_partitions_like_java_with_an_idempotent_producer(pg, 
         assert b"\xff\xff" in requests[0][:4] and requests[0][2] == 0xFF and b"\xff" * 14 not in requests[0]
 
 
+@pytest.mark.extended
 def test_a_denied_topic_parks_events_and_a_leaderless_one_is_reported(pg):
     with start(pg, "kafka") as destination:
         destination.mock.call("topic_create", "events", 0, 1)   # a broker lists no partitions of a denied topic

@@ -87,6 +87,7 @@ def test_whoever_holds_the_lease_under_another_name_keeps_the_lane_out(stage):
     assert stage.report().exact()
 
 
+@pytest.mark.extended
 def test_two_databases_on_one_vhost_do_not_disturb_each_other(stage):
     stage.pg.execute("CREATE DATABASE second")
     stage.pg.execute("CREATE EXTENSION outbox_relay", dbname="second")

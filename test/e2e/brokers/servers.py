@@ -59,6 +59,7 @@ def says(stage, text):
     wait_until(lambda: text in (stage.stats("search")["detail"] or ""), 20, f"the relay says: {text}")
 
 
+@pytest.mark.extended
 def test_a_relay_publishes_to_its_own_server_and_follows_every_change_of_it(stage, other):
     create_server(stage, "searcher", OLD)
     create_relay(stage)

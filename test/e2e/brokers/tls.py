@@ -135,6 +135,7 @@ def test_a_broker_that_wants_a_client_certificate_says_so(stage, authority, clie
 
 
 @pytest.mark.server(connected=False)
+@pytest.mark.extended
 def test_a_certificate_that_has_expired_or_is_another_hosts_is_refused(stage, authority, tls_server):
     stage.write(1)
     expired = tls_server(authority.issue("expired", "DNS:localhost", expired=True))

@@ -70,6 +70,7 @@ def deadlocks_in(pg, workload, connections, transactions):
 @both_ways
 @pytest.mark.parametrize("workload, connections, transactions", [
     (assign_then_rename, 8, 400), (assign_to_three, 8, 400), (load_new_issues, 2, 10), (mixed, 8, 40)])
+@pytest.mark.extended
 def test_ordinary_transactions_do_not_deadlock(pg, note, workload, connections, transactions):
     deadlocks = deadlocks_in(pg, workload, connections, transactions)
     stale = pg.value(STALE_ISSUES)
@@ -153,6 +154,7 @@ def test_queued_events_are_delivered_in_order_and_can_be_traced(stage):
 
 @both_ways
 @pytest.mark.parametrize("rows", [30_000, pytest.param(1_000_000, marks=pytest.mark.long)])
+@pytest.mark.extended
 def test_a_large_transaction_commits_in_order_and_in_bounded_memory(pg, note, queries, rows):
     with pg.connect() as session:
         session.execute(LOAD, (10,))

@@ -95,6 +95,7 @@ def replay(events):
 @pytest.mark.parametrize("transactions", [100, pytest.param(3000, marks=pytest.mark.long)])
 @pytest.mark.parametrize("isolation", [IsolationLevel.READ_COMMITTED, IsolationLevel.REPEATABLE_READ,
                                        IsolationLevel.SERIALIZABLE], ids=lambda level: level.name)
+@pytest.mark.extended
 def test_concurrent_random_transactions_make_a_chain_of_true_states(pg, note, isolation, transactions):
     seed = seeds.chosen()
     with ThreadPoolExecutor(6) as pool:
@@ -185,6 +186,7 @@ def test_lists_survive_a_dump_and_restore(pg, jobs):
 
 
 @pytest.mark.parametrize("version", ["1.0", "1.1"])
+@pytest.mark.extended
 def test_an_older_catalog_coalesces_and_gets_lists_with_its_update(make_server, version):
     pg = make_server(outbox_relay__databases="none").start()
     tables, lists = f"CREATE EXTENSION outbox_relay VERSION '{version}'; {SCHEMA}".split("SELECT outbox.track")

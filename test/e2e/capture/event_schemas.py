@@ -66,6 +66,7 @@ def test_masked_oversized_and_truncate_events_validate(brokerless):
 
 @pytest.mark.parametrize("options", [{"routing_key": "{entity_type}.all"}, {"body": "batch"}, {"body": "cloudevents"},
                                      {"body": " Celery", "task": "a"}], ids=str)
+@pytest.mark.extended
 def test_the_asyncapi_document_describes_what_the_queue_receives(stage, options):
     pg = stage.pg
     register(pg, ORDER | {"discriminator": {"propertyName": "kind"}}, "order/paid é")
@@ -175,6 +176,7 @@ def test_a_schema_that_an_earlier_version_accepted_still_loads(brokerless):
         assert [accepts(session, value) for value in ("a", 1)] == [True, False]
 
 
+@pytest.mark.extended
 def test_work_is_bounded(brokerless):
     with brokerless.connect() as session:
         register(brokerless, {"uniqueItems": True})

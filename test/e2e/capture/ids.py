@@ -14,6 +14,7 @@ def next_id(stage):
 
 
 @pytest.mark.parametrize("way", ["fast", "immediate", "crash", "backend"])
+@pytest.mark.extended
 def test_ids_go_on_upwards_after_a_restart_with_the_clock_set_back_and_a_transaction_prepared(stage, way):
     stage.write(100)
     before = highest_id(stage.pg)

@@ -12,6 +12,8 @@ import pytest
 from harness import seeds
 from harness.waiting import wait_until
 
+pytestmark = pytest.mark.extended
+
 SCHEMA = """
     CREATE TABLE parent (id int PRIMARY KEY, name text, rank int);
     CREATE TABLE tags (parent_id int, tag text, gone bool);

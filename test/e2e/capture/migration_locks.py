@@ -9,6 +9,8 @@ import pytest
 from harness.postgres import Postgres
 from harness.waiting import wait_until
 
+pytestmark = pytest.mark.extended
+
 SCHEMA = """
     CREATE TABLE orders (id int PRIMARY KEY, status text);
     CREATE TABLE status (label text);
@@ -102,8 +104,8 @@ def test_a_role_blocks_only_the_writers_of_tables_that_it_could_lock_itself(pg: 
     (LISTS, RETAG, "CREATE TABLE tags_9 PARTITION OF tags FOR VALUES IN (9)"),
     (LISTS, RETAG, "DROP TRIGGER own ON tags"),
     (LISTS, RETAG, "ALTER TRIGGER own ON tags RENAME TO other"),
-    pytest.param(LISTS, RENAME, "BEGIN; ALTER TABLE parts ADD rank int; COMMIT", marks=pytest.mark.extended),
-    pytest.param(LISTS, RENAME, "TRUNCATE tags, parts", marks=pytest.mark.extended),
+    (LISTS, RENAME, "BEGIN; ALTER TABLE parts ADD rank int; COMMIT"),
+    (LISTS, RENAME, "TRUNCATE tags, parts"),
 ], ids=["add", "detach", "drop", "truncate", "rename", "drop_index", "coalesce", "create", "drop_trigger", "rename_trigger",
         "in_a_transaction", "two_tables"])
 def test_a_reader_of_a_partition_can_write_while_a_migration_waits_for_it(

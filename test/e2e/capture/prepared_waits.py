@@ -12,6 +12,8 @@ import pytest
 from harness.postgres import Postgres
 from harness.waiting import wait_until
 
+pytestmark = pytest.mark.extended
+
 Start = Callable[..., "Future[Any]"]
 
 RULE = {"lists": {"tags": {"table": "tags", "key": "order_id", "value": "tag"}}}

@@ -10,6 +10,8 @@ from harness.pages import blocks, section
 from harness.sources import PLANE, adopt, as_owner, insert, payloads, pending, prepare, problems, wait_drained, wait_pull
 from harness.waiting import wait_until
 
+pytestmark = pytest.mark.extended
+
 
 @pytest.fixture
 def source(make_server):
@@ -40,7 +42,6 @@ def test_row_security_that_hides_rows_is_reported(pg, source):
     wait_until(lambda: problems(pg) == {})
 
 
-@pytest.mark.extended
 def test_a_new_status_is_reported_but_an_old_row_that_has_failed_is_not(pg, source):
     prepare(pg, source, "CREATE TABLE outbox (id serial PRIMARY KEY, type text DEFAULT 't', payload json, status text)")
     source.execute("INSERT INTO outbox (status) VALUES ('failed'), ('new')")
@@ -54,7 +55,6 @@ def test_a_new_status_is_reported_but_an_old_row_that_has_failed_is_not(pg, sour
     wait_until(lambda: problems(pg) == {})
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize("change, cause", [("CREATE TABLE child () INHERITS (outbox)", "inheritance children"),
                                            ("ALTER TABLE outbox DROP CONSTRAINT outbox_pkey", "no primary key")])
 def test_a_table_that_adopt_would_refuse_stalls_the_pull(pg, source, change, cause):
@@ -65,7 +65,6 @@ def test_a_table_that_adopt_would_refuse_stalls_the_pull(pg, source, change, cau
     wait_problem(pg, "pull stalled", cause)
 
 
-@pytest.mark.extended
 def test_the_lease_follows_a_table_that_is_replaced(pg, source):
     prepare(pg, source)
     adopt(pg)

@@ -12,6 +12,8 @@ from harness.pgbouncer import pgbouncer
 from harness.sources import PASSWORD, PLANE, adopt, as_owner, import_tables, insert, prepare, problems, wait_drained, wait_pull
 from harness.waiting import wait_until
 
+pytestmark = pytest.mark.extended
+
 PULLER_SESSIONS = "FROM pg_stat_activity WHERE usename = 'plane'"
 
 
@@ -103,7 +105,6 @@ def test_the_error_of_each_host_is_shown(pg, source, silent_port, first, cause):
         adopt(pg)
 
 
-@pytest.mark.extended
 def test_an_idle_pull_lets_its_source_sleep(pg, source):
     prepare(pg, source)
     adopt(pg, max_poll_delay="6s")
@@ -126,8 +127,7 @@ def test_the_poll_delay_is_checked(pg, source):
         pg.execute("""SELECT outbox.adopt('own', '{"max_poll_delay": "1s"}')""")
 
 
-@pytest.mark.parametrize("rows", [pytest.param(600_000, marks=pytest.mark.extended),
-                                  pytest.param(2_000_000, marks=pytest.mark.long)])
+@pytest.mark.parametrize("rows", [600_000, pytest.param(2_000_000, marks=pytest.mark.long)])
 def test_polls_slow_down_while_an_old_snapshot_makes_them_expensive(pg, source, note, rows):
     def usage():
         cpu = sum(processes.cpu_seconds(pid) for pid, in source.execute(f"SELECT pid {PULLER_SESSIONS}"))

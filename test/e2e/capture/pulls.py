@@ -89,6 +89,7 @@ def test_the_guide_runs(pg, source):
     pg.psql("-c", blocks(section("how-to/managed.md", "## Let the source sleep"))[0][1])
 
 
+@pytest.mark.extended
 def test_a_pull_takes_turns_with_a_handler_in_one_worker_slot(make_server, source):
     pg = make_server(max_worker_processes=4).start()
     pg.execute("CREATE EXTENSION outbox_relay; SELECT outbox.drop_relay('default');" + handlers.SCHEMA)
@@ -129,6 +130,7 @@ def test_invalid_rows_are_set_aside_and_reported(pg, source):
     assert problems(pg) == {}
 
 
+@pytest.mark.extended
 def test_large_rows_are_pulled_in_small_batches(pg, source):
     prepare(pg, source)
     source.execute("INSERT INTO outbox (event_type, payload)"
@@ -142,6 +144,7 @@ def test_large_rows_are_pulled_in_small_batches(pg, source):
 @pytest.mark.parametrize("trigger, detail", [
     ("RETURN NULL", "rows stay pending"), ("new.processed_at := NULL; RETURN new", "rows stay pending"),
     ("RAISE 'private'", "SQLSTATE P0001$")], ids=["skips", "undoes", "raises"])
+@pytest.mark.extended
 def test_a_source_that_does_not_keep_its_marks_is_reported_and_makes_no_second_event(pg, source, trigger, detail):
     prepare(pg, source)
     as_owner(source, f"CREATE FUNCTION spoil() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN {trigger}; END $$;"
@@ -237,6 +240,7 @@ def test_the_worker_follows_its_user_mapping_and_ends_with_the_foreign_table(pg,
 
 
 @pytest.mark.parametrize("copy", ["dump", "template"])
+@pytest.mark.extended
 def test_a_copy_takes_no_rows_until_it_is_adopted_again(pg, source, copy):
     prepare(pg, source)
     adopt(pg)

@@ -30,6 +30,7 @@ def assert_same_events(servers):
 
 
 @pytest.mark.parametrize("options", ["streaming = off", pytest.param("streaming = on, binary = true", marks=pytest.mark.extended)])
+@pytest.mark.extended
 def test_a_random_workload_on_plane_gives_the_same_events(servers, note, options):
     source, replica = map(tracker.install, servers)
     seed = seeds.chosen()

@@ -211,6 +211,7 @@ def test_no_problem_remains_of_a_recreated_trigger_a_rollback_or_a_dropped_table
     assert problems(pg) == [] and pg.execute("TABLE outbox.lost_trigger") == []
 
 
+@pytest.mark.extended
 def test_a_clean_restore_leaves_no_problem_and_a_dump_keeps_one(pg: Postgres) -> None:
     dump = pg.directory / "dump"
     for selection in (["--table", "orders"], []):
@@ -229,6 +230,7 @@ def test_a_clean_restore_leaves_no_problem_and_a_dump_keeps_one(pg: Postgres) ->
 
 
 @pytest.mark.parametrize("release", ["1.0", "1.3"])
+@pytest.mark.extended
 def test_an_older_catalog_warns_and_its_update_finds_the_loss(make_server: MakeServer, release: str) -> None:
     pg = make_server(outbox_relay__databases="none").start()
     pg.execute(f"CREATE EXTENSION outbox_relay VERSION '{release}'; {SCHEMA}")

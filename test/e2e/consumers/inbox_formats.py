@@ -68,6 +68,7 @@ def test_compressed_and_differently_encoded_json_is_read(stage, pg, publish):
 
 
 @pytest.mark.server(outbox_relay__max_message_size="1MB")
+@pytest.mark.extended
 def test_a_message_that_would_expand_too_far_is_dead_in_little_memory(stage, pg, publish):
     create_inbox(pg, stage.queue, include_headers=True)
     wait_inbox(pg, "state = 'idle'")

@@ -10,6 +10,8 @@ from harness.handlers import assert_exact, create_inbox, emit, trap, wait_inbox
 from harness.proxy import Proxy
 from harness.waiting import wait_until
 
+pytestmark = pytest.mark.extended
+
 QUEUE = "limited"
 CONSUMER_TIMEOUT = 1     # seconds
 
@@ -74,7 +76,6 @@ def test_an_inbox_that_stops_consuming_right_after_acknowledging_keeps_the_order
         assert_exact(pg, 1000)
 
 
-@pytest.mark.extended
 def test_a_handler_that_outlasts_the_brokers_heartbeat_keeps_the_connection(stage, pg):
     trap(pg, 1, "SELECT pg_sleep(4)")
     with broker_settings(stage.broker, heartbeat=1):
@@ -84,7 +85,6 @@ def test_a_handler_that_outlasts_the_brokers_heartbeat_keeps_the_connection(stag
     wait_inbox(pg, "(state, duplicates) = ('idle', 0) AND last_error IS NULL", 5)
 
 
-@pytest.mark.extended
 def test_messages_behind_a_slow_handler_are_stored_before_the_broker_takes_them_back(stage, pg):
     trap(pg, 1, "SELECT pg_sleep(0.5)")
     with broker_settings(stage.broker, consumer_timeout=15_000, channel_tick_interval=200):
@@ -96,7 +96,6 @@ def test_messages_behind_a_slow_handler_are_stored_before_the_broker_takes_them_
     wait_inbox(pg, "(state, received, duplicates) = ('idle', 41, 0) AND last_error IS NULL", 5)
 
 
-@pytest.mark.extended
 def test_keys_that_keep_timing_out_do_not_stop_the_inbox(stage, pg):
     pg.execute("INSERT INTO app.trap SELECT i::text, 'SELECT pg_sleep(5)' FROM generate_series(1, 30) AS i")
     create_inbox(pg, QUEUE, handler_timeout=500)
@@ -109,7 +108,6 @@ def test_keys_that_keep_timing_out_do_not_stop_the_inbox(stage, pg):
 OBSTACLES = {"lock": "BEGIN; LOCK outbox.inbox_seen", "missing handler": "ALTER FUNCTION app.on_event RENAME TO gone"}
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize("obstacle", OBSTACLES)
 def test_an_inbox_that_cannot_work_does_not_subscribe_again(stage, pg, impatient, obstacle):
     create_inbox(pg, QUEUE)
@@ -124,7 +122,6 @@ def test_an_inbox_that_cannot_work_does_not_subscribe_again(stage, pg, impatient
     wait_until(lambda: stage.broker.depth(QUEUE) == 0)
 
 
-@pytest.mark.extended
 def test_an_inbox_that_waits_for_a_standby_does_not_subscribe_again(stage, pg, impatient):
     emit(pg, 5, 2)
     stage.wait_settled()
@@ -145,7 +142,6 @@ INTERRUPTIONS = {
 }
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize("interruption", INTERRUPTIONS)
 def test_interruptions_return_a_message_to_the_queue_only_once(stage, pg, interruption):
     trap(pg, 1, "SELECT pg_sleep(0.2)")

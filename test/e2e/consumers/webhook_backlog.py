@@ -120,6 +120,7 @@ def test_near_max_retained_health_warns_and_a_pull_waits(pg, receiver, make_serv
 
 
 @pytest.mark.parametrize("version", ["1.1", "1.2"])
+@pytest.mark.extended
 def test_deliveries_of_an_older_catalog_arrive_before_and_after_the_update(make_server, receiver, version):
     pg = make_server(outbox_relay__webhook_allowed_networks="127.0.0.1").start()
     pg.execute(f"CREATE EXTENSION outbox_relay VERSION '{version}'")
@@ -143,6 +144,7 @@ def test_deliveries_of_an_older_catalog_arrive_before_and_after_the_update(make_
 
 
 @pytest.mark.parametrize("version", ["1.1", "1.2"])
+@pytest.mark.extended
 def test_an_older_catalog_still_drops_and_traces_say_so_after_the_update(make_server, receiver, version):
     pg = make_server(outbox_relay__webhook_allowed_networks="127.0.0.1").start()
     pg.execute(f"CREATE EXTENSION outbox_relay VERSION '{version}'")

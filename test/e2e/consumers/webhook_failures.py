@@ -27,6 +27,7 @@ def test_retry_after_does_not_use_up_the_schedule(pg, receiver):
 
 
 @pytest.mark.parametrize("status", [500, 503])
+@pytest.mark.extended
 def test_retry_after_does_not_keep_a_rejected_event_alive(pg, receiver, status):
     receiver.answer = lambda request: (status, {"retry-after": 1}, b"") if request.json["entity_id"] == "1" else 200
     create_webhook(pg, receiver, "a", retry_schedule=[2])
@@ -38,6 +39,7 @@ def test_retry_after_does_not_keep_a_rejected_event_alive(pg, receiver, status):
 
 @pytest.mark.parametrize("change", ["resume_webhook('a')", """alter_webhook('a', '{"retry_schedule": [3600]}')"""],
                          ids=["resume", "longer schedule"])
+@pytest.mark.extended
 def test_a_change_during_an_outage_kills_no_event(pg, receiver, change):
     def fail(request):
         if len(receiver.requests) == 3:
@@ -81,6 +83,7 @@ def test_an_outage_is_remembered_through_a_restart(pg, receiver):
     assert pg.value("SELECT outage_since FROM outbox.webhook_state") == began
 
 
+@pytest.mark.extended
 def test_a_webhook_that_is_replaced_in_one_transaction_gets_nothing_more(pg, receiver):
     """The commit wakes the old worker a moment before it announces that the worker's relay is gone."""
     create_webhook(pg, receiver, "0")
@@ -259,6 +262,7 @@ def test_the_log_of_many_failing_endpoints_is_bounded(pg, receiver):
 
 
 @pytest.mark.parametrize("version", ["1.1", releases.CURRENT])
+@pytest.mark.extended
 def test_cancel_job_removes_its_dead_deliveries(make_server, receiver, version):
     pg = make_server(outbox_relay__webhook_allowed_networks="127.0.0.1").start()
     pg.execute(f"""CREATE EXTENSION outbox_relay VERSION '{version}';

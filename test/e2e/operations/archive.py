@@ -147,6 +147,7 @@ def test_a_command_that_cannot_be_killed_keeps_no_server_from_stopping(stage):
     assert time.monotonic() - began < 10
 
 
+@pytest.mark.extended
 def test_a_command_gets_events_page_by_page_however_small_they_are(stage):
     go_on = stage.pg.directory / "go_on"
     archive_to(stage, command=f"head -c 1200000 > /dev/null; until test -e {go_on}; do sleep 0.1; done; cat > /dev/null")
@@ -167,6 +168,7 @@ def test_what_the_archive_leaves_out_is_a_failure_and_what_it_has_already_is_non
     assert [event_id for (event_id,) in stage.pg.execute("SELECT event_id::text FROM kept ORDER BY id")] == written
 
 
+@pytest.mark.extended
 def test_an_archive_gets_all_that_is_there_when_it_is_being_set(stage):
     stage.pg.execute("CREATE TABLE kept (LIKE outbox.event)")
     with stage.pg.connect(autocommit=False) as session:
@@ -206,6 +208,7 @@ def test_a_crash_between_archive_and_truncation_costs_nothing(stage):
     assert [event_id for (event_id,) in stage.pg.execute("SELECT event_id::text FROM kept ORDER BY id")] == written
 
 
+@pytest.mark.extended
 def test_a_slice_that_an_open_transaction_writes_to_holds_up_no_other(stage):
     stage.pg.execute("CREATE TABLE kept (LIKE outbox.event)")
     archive_to(stage, table="public.kept")
@@ -269,6 +272,7 @@ def test_another_server_that_is_away_keeps_everything_until_it_is_back(stage, st
     assert {row[0] for row in store.execute("SELECT event_id::text FROM event")} == set(written)
 
 
+@pytest.mark.extended
 def test_another_archive_set_in_the_middle_of_a_slice_gets_all_of_it(stage):
     stage.pg.execute("CREATE TABLE first (LIKE outbox.event, CHECK (payload ->> 'n' <> '2500')); CREATE TABLE second (LIKE outbox.event)")
     stage.pg.execute("CREATE PUBLICATION everything FOR ALL TABLES")

@@ -168,6 +168,7 @@ def test_an_edited_file_is_applied_as_meant_and_a_broken_one_stays_out_of_the_se
 
 
 @pytest.mark.server(wal_level="logical", **LOOPBACK)
+@pytest.mark.extended
 def test_a_migration_by_logical_replication_keeps_every_destination(stage, make_server, receiver, publish):
     def work(pg, number):
         pg.execute("INSERT INTO t VALUES (%s)", (number,))
@@ -207,6 +208,7 @@ def test_a_migration_by_logical_replication_keeps_every_destination(stage, make_
 
 
 @pytest.mark.parametrize("restored, subscribed", [(True, False), (False, True), (True, True)])
+@pytest.mark.extended
 def test_only_a_restored_database_with_a_subscription_waits(stage, restored, subscribed):
     pg = stage.pg
     pg.execute("CREATE DATABASE copy")
@@ -224,6 +226,7 @@ def test_only_a_restored_database_with_a_subscription_waits(stage, restored, sub
 
 
 @pytest.mark.parametrize("version, then", [("1.2", "update"), ("1.2", "restore"), (CURRENT, "restore"), (CURRENT, "pause")])
+@pytest.mark.extended
 def test_a_configuration_ends_the_pause_of_the_guard_but_not_that_of_a_user(make_server, version, then):
     pg = make_server(outbox_relay__amqp_url="amqp://127.0.0.1:1").start()
     pg.execute(f"CREATE EXTENSION outbox_relay VERSION '{version}'; UPDATE outbox.installation SET restored = true")

@@ -43,6 +43,7 @@ def test_capture_refuses_to_lose_an_event_when_the_library_is_no_longer_preloade
             stage.pg.execute(statement)
 
 
+@pytest.mark.extended
 def test_no_function_or_view_takes_down_a_server_that_has_not_preloaded_the_library(stage):
     stage.write(1)
     calls = [call for (call,) in stage.pg.execute("""
@@ -172,6 +173,7 @@ def test_the_databases_setting_narrows_what_is_relayed_and_a_reload_widens_it(st
 
 @pytest.mark.parametrize("command", ["ALTER DATABASE app RENAME TO renamed", "ALTER DATABASE app SET TABLESPACE other",
                                      "CREATE DATABASE copy TEMPLATE app", "DROP DATABASE app"])
+@pytest.mark.extended
 def test_commands_that_need_a_database_for_themselves_find_its_workers_gone(stage, command):
     stage.pg.psql("-c", "SET allow_in_place_tablespaces = on", "-c", "CREATE TABLESPACE other LOCATION ''",
                   "-c", "CREATE DATABASE app")

@@ -9,6 +9,8 @@ import pytest
 from harness.releases import CURRENT
 from harness.waiting import wait_until
 
+pytestmark = pytest.mark.extended
+
 UPDATE = "ALTER EXTENSION outbox_relay UPDATE"
 DROP = "DROP EXTENSION outbox_relay CASCADE"
 VERSION = "SELECT max(extversion) FROM pg_extension WHERE extname = 'outbox_relay'"
@@ -76,7 +78,6 @@ def test_a_drop_that_waits_obeys_lock_timeout_and_logs_no_flood(pg):
         admin.execute(DROP)
 
 
-@pytest.mark.extended
 def test_a_deadlock_on_a_lock_from_before_the_statement_is_reported(pg):
     with ThreadPoolExecutor() as pool, pg.connect() as user, pg.connect() as admin:
         admin.execute("BEGIN; LOCK t")

@@ -17,7 +17,7 @@ from harness.waiting import wait_until
 EMIT = """SELECT outbox.emit('t', to_jsonb(repeat(md5(random()::text), 30)), 'thing', mod(i, 100)::text)
             FROM generate_series(1, %s) AS i"""
 
-pytestmark = pytest.mark.server(connected=False, autovacuum="off")
+pytestmark = [pytest.mark.extended, pytest.mark.server(connected=False, autovacuum="off")]
 
 
 @pytest.fixture
@@ -84,7 +84,6 @@ def test_after_a_broker_outage_everything_is_delivered_once_and_the_log_is_trunc
     note(f"{len(committed)} events, each delivered once")
 
 
-@pytest.mark.extended
 def test_a_full_disk_uses_up_no_attempts_of_a_handler(pg):
     """This handler needs several times the reserve, so it must stall until space is added."""
     pg.execute(handlers.SCHEMA + "CREATE OR REPLACE FUNCTION app.on_event(event jsonb) RETURNS void LANGUAGE sql"

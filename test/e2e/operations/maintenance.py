@@ -28,6 +28,7 @@ def reindex_concurrently(pg):
 
 @pytest.mark.parametrize("relay", ["running", pytest.param("paused", marks=pytest.mark.long)])
 @pytest.mark.parametrize("maintain", [pg_repack, vacuum_full, cluster, reindex_concurrently])
+@pytest.mark.extended
 def test_maintenance_of_the_whole_database_under_load_loses_no_event(stage, note, maintain, relay):
     pg = stage.pg
     files = "SELECT pg_relation_filenode(i) FROM unnest('{steady_pkey, outbox.event_0_id}'::regclass[]) AS i"
@@ -165,6 +166,7 @@ def test_the_owner_dumps_the_schema(pg):
 
 
 @pytest.mark.parametrize("first", ["SELECT", "SELECT outbox.drop_relay('b')"])
+@pytest.mark.extended
 def test_a_new_relay_never_gets_the_id_of_a_restored_one(pg, first):
     pg.execute("SELECT outbox.create_relay('a'), outbox.create_relay('b')")
     pg.execute("CREATE DATABASE copy")

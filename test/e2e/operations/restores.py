@@ -48,6 +48,7 @@ def test_a_relay_that_was_dropped_does_not_come_back_with_a_dump(stage, make_ser
     assert copy.execute("SELECT name FROM outbox.relay") == copy.execute("SELECT relay FROM outbox.stats()") == []
 
 
+@pytest.mark.extended
 def test_a_dump_restored_over_its_own_database_publishes_nothing_until_it_is_resumed(stage):
     stage.write(20)
     stage.wait_settled()

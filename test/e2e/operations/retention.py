@@ -122,6 +122,7 @@ def test_a_paused_relay_holds_events_back_and_a_dropped_one_does_not(stage, ledg
     wait_truncated(stage)
 
 
+@pytest.mark.extended
 def test_a_slice_that_an_open_transaction_writes_to_is_kept_and_truncated_afterwards(stage, ledger):
     with stage.pg.connect(autocommit=False) as session:
         ledger.write(10, session, entity="open")
@@ -199,6 +200,7 @@ def write_half_a_megabyte(stage):
 
 @pytest.mark.parametrize("limit", [pytest.param(setting, marks=pytest.mark.server(**{"outbox_relay__retention": "1min", setting: "4MB"}))
                                    for setting in ("outbox_relay__retention_size", "outbox_relay__max_retained")])
+@pytest.mark.extended
 def test_settled_events_go_earlier_when_the_log_is_large_and_none_is_lost(stage, limit):
     for _ in range(30):
         write_half_a_megabyte(stage)

@@ -68,6 +68,7 @@ def test_more_databases_than_slots_all_deliver_once_and_are_healthy(stage, versi
 
 
 @DEFAULT
+@pytest.mark.extended
 def test_twenty_handlers_a_webhook_an_inbox_and_a_backfill_all_progress_without_duplicates(stage, receiver, note):
     pg, keys, per_key, rows = stage.pg, 50, 60, 3000
     pg.execute("SELECT outbox.alter_relay('default', '{\"event_types\": \"t\"}')")
@@ -108,6 +109,7 @@ def test_twenty_handlers_a_webhook_an_inbox_and_a_backfill_all_progress_without_
 
 
 @ONE_SLOT
+@pytest.mark.extended
 def test_a_hand_over_waits_for_a_slow_request_and_a_slow_handler(stage, receiver):
     pg = stage.pg
     pg.execute("SELECT outbox.drop_relay('default');" + handlers.SCHEMA)
@@ -124,6 +126,7 @@ def test_a_hand_over_waits_for_a_slow_request_and_a_slow_handler(stage, receiver
 
 
 @ONE_SLOT
+@pytest.mark.extended
 def test_a_lane_without_a_process_returns_for_a_retry_and_for_a_change(stage, receiver):
     pg = stage.pg
     pg.execute("SELECT outbox.drop_relay('default');" + handlers.SCHEMA)
@@ -189,6 +192,7 @@ def test_max_rate_holds_across_turns(stage, receiver):
 
 
 @pytest.mark.server(max_worker_processes=4, outbox_relay__retention="1s")
+@pytest.mark.extended
 def test_a_keeper_that_yields_goes_on_forgetting_event_ids(stage):
     pg = stage.pg
     # A page of 10,000 IDs then takes longer than the keeper spends on them in one go.
@@ -381,6 +385,7 @@ def test_a_backfill_continues_when_its_webhook_is_resumed(make_server, receiver,
     jobs.wait(pg, job, timeout=30)
 
 
+@pytest.mark.extended
 def test_a_backfill_that_waits_for_a_paused_relay_sleeps(stage):
     pg = stage.pg
     pg.execute(OLD_ROWS.format(1000))

@@ -30,6 +30,7 @@ def test_all_lanes_together_publish_no_more_events_a_second_than_max_rate(stage,
 
 
 @pytest.mark.server(outbox_relay__claim_timeout="2s")
+@pytest.mark.extended
 def test_a_lane_pauses_while_a_watched_queue_holds_too_much_and_goes_on_below_the_lower_limit(stage):
     alter(stage, f'{{"watch_queues": ["missing", "{stage.queue}"], "max_depth": 50, "resume_depth": 20, "max_rate": 100}}')
     stage.write(300)

@@ -89,6 +89,7 @@ def test_events_of_an_open_transaction_come_when_it_commits_and_others_do_not_wa
 
 
 @pytest.mark.server(outbox_relay__batch_size=1)
+@pytest.mark.extended
 def test_with_batches_of_one_event_nothing_is_lost_or_out_of_order(stage):
     with stage.pg.connect() as session:
         workload.prepare(session)

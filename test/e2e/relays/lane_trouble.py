@@ -130,6 +130,7 @@ def test_a_lane_that_has_nothing_to_do_or_has_to_wait_is_not_taken_for_one_that_
 
 
 @pytest.mark.server(outbox_relay__worker_memory_limit="500")     # meant as MB; no lane is as small as 500 kB
+@pytest.mark.extended
 def test_a_lane_over_its_memory_limit_relays_for_some_seconds_ends_in_order_and_is_replaced_without_a_repeat(stage):
     told = "more than outbox_relay.worker_memory_limit"
     began = time.monotonic()

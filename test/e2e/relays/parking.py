@@ -284,6 +284,7 @@ def test_a_transaction_that_alters_the_relay_and_stays_open_holds_up_no_parked_e
         session.commit()
 
 
+@pytest.mark.extended
 def test_a_dump_carries_parked_events_and_the_restored_relay_sends_them_once_it_is_adopted(stage, only):
     only("good.#")
     stage.pg.set(outbox_relay__clock_offset="-600")
@@ -343,6 +344,7 @@ def test_a_relay_begins_with_more_to_change_in_the_table_than_it_reads_at_a_time
 # Crashes and speed
 
 @pytest.mark.parametrize("ordering", ["strict", pytest.param("pipelined", marks=pytest.mark.long)])
+@pytest.mark.extended
 def test_kills_of_the_lane_while_routing_keys_come_and_go_lose_nothing_and_strict_keeps_the_order(stage, only, note, ordering):
     alter(stage, f'{{"ordering": "{ordering}"}}')
     with stage.pg.connect() as session:

@@ -91,6 +91,7 @@ def test_with_on_dead_block_the_key_waits_until_someone_decides(stage, broker, o
     assert stage.stats()["discarded"] == (1 if decision == "discard" else 0)
 
 
+@pytest.mark.extended
 def test_twenty_refusals_in_a_row_open_the_circuit_which_charges_no_attempt_from_then_on(stage):
     fill(stage)
     stage.pg.execute("SELECT outbox.emit('full.type', '{}', 'thing', i::text) FROM generate_series(1, 3000) AS i")

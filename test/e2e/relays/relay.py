@@ -20,6 +20,7 @@ def second_queue(broker):
     broker.delete(queues=["second"], exchanges=["other"])
 
 
+@pytest.mark.extended
 def test_alter_relay_moves_a_running_relay_to_another_exchange_without_loss_repeat_or_disorder(stage, second_queue):
     with stage.pg.connect() as session:
         workload.prepare(session)
@@ -172,6 +173,7 @@ def test_stats_say_why_a_broker_cannot_be_reached_and_a_reload_mends_it(stage):
     assert stage.report().exact()
 
 
+@pytest.mark.extended
 def test_settings_changed_by_a_reload_hold_from_then_on_without_repeats(stage):
     with stage.pg.connect() as session:
         workload.prepare(session)
@@ -187,6 +189,7 @@ def test_settings_changed_by_a_reload_hold_from_then_on_without_repeats(stage):
     assert report.exact(), report
 
 
+@pytest.mark.extended
 def test_reclaim_takes_claimed_events_up_again_and_loses_none(stage, note):
     with stage.broker.blocking():
         stage.write(3000)

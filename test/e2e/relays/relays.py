@@ -78,6 +78,7 @@ def bodies(messages):
     return [message.envelope["payload"]["data"]["body"] for message in messages]
 
 
+@pytest.mark.extended
 def test_two_relays_each_deliver_every_event_once_and_in_order_while_writers_write(stage, make_relay):
     second = make_relay("second").create()
     with stage.pg.connect() as session:
@@ -118,6 +119,7 @@ def test_what_was_open_when_it_began_is_delivered_and_so_is_what_its_own_transac
     assert sorted(bodies(late.read())) == ["open", "own after", "own before"]
 
 
+@pytest.mark.extended
 def test_a_relay_from_the_beginning_delivers_the_whole_log_in_order(stage, make_relay):
     stage.write(3000)
     stage.pg.execute("UPDATE item SET version = version + 1")

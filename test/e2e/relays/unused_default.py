@@ -47,6 +47,7 @@ USES = {
 
 
 @pytest.mark.parametrize("use", USES)
+@pytest.mark.extended
 def test_one_that_was_ever_meant_to_be_used_keeps_its_events(stage, receiver, use):
     USES[use](stage.pg)
     create_webhook(stage.pg, receiver, "a")

@@ -109,6 +109,7 @@ def test_it_agrees_at_any_moment_while_writers_write_lanes_and_filters_change_an
         wait_until(lambda: all(row[2:] == (0, 0, 0) for row in verify(stage, relay).values()), 60, "nothing waits")
 
 
+@pytest.mark.extended
 def test_it_agrees_after_a_crash(stage):
     for _ in range(3):
         emit(stage, "a.b", 3000)

@@ -108,6 +108,7 @@ def test_the_update_keeps_backlog_parked_events_rules_grants_and_views(stage, re
 
 
 @pytest.mark.filterwarnings("error::pytest.PytestUnhandledThreadExceptionWarning")
+@pytest.mark.extended
 def test_the_update_under_load_loses_and_duplicates_nothing(stage, release):
     stage.broker.declare(stage.queue)
     stage.pg.start().execute(f"CREATE EXTENSION outbox_relay VERSION '{release}'; {APPLICATION}")

@@ -11,6 +11,8 @@ from harness.receiver import create_webhook
 from harness.waiting import wait_until
 from harness.workload import Writers
 
+pytestmark = pytest.mark.extended
+
 # What update scripts do: columns for the log and what is copied from it, a column for a relay, a function replaced.
 SCRIPT = r"""
 \echo Use "ALTER EXTENSION outbox_relay UPDATE" to load this file. \quit
@@ -84,7 +86,6 @@ def test_the_update_keeps_the_planner_settings_of_its_transaction(make_server):
         assert session.execute("SELECT current_setting('jit'), current_setting('enable_seqscan')").fetchall() == [("off", "off")]
 
 
-@pytest.mark.extended
 def test_the_update_does_not_compare_each_delivery_with_each_event_of_its_job(make_server, receiver):
     pg = make_server(outbox_relay__webhook_allowed_networks="127.0.0.1", autovacuum="off").start()
     pg.execute("""CREATE EXTENSION outbox_relay VERSION '1.1'; CREATE TABLE t (id int PRIMARY KEY);

@@ -56,6 +56,7 @@ def test_an_update_equals_a_fresh_installation_with_the_same_grants_revocations_
 
 
 @pytest.mark.parametrize("release", RELEASES)
+@pytest.mark.extended
 def test_every_grant_is_still_dumped_after_an_update(install, release):
     def grants():
         return {line for line in pg.run_client("pg_dump", "--schema-only").splitlines() if line.endswith(" TO app;")}
@@ -111,6 +112,7 @@ CONFIGURATION = {
 
 
 @pytest.mark.parametrize("release", RELEASES)
+@pytest.mark.extended
 def test_a_dump_of_a_release_restores_into_a_fresh_installation(install, make_server, release):
     old = install(release)
     old.execute(ADMINISTRATION + "".join(sql for version, sql in CONFIGURATION.items() if version <= release))
