@@ -292,11 +292,14 @@ BEGIN
     END IF;
 
     -- The loops run backwards, so the first setting that is not empty wins, also over the columns. A single name has index -1.
-    FOR i IN 1 .. jsonb_array_length('[]' || coalesce(rule -> 'initiator_id_setting', '[]')) LOOP
-        initiator := coalesce(nullif(current_setting(rule -> 'initiator_id_setting' ->> -i, true), ''), initiator);
-    END LOOP;
     FOR i IN 1 .. jsonb_array_length('[]' || coalesce(rule -> 'initiator_type_setting', '[]')) LOOP
         initiator_kind := coalesce(nullif(current_setting(rule -> 'initiator_type_setting' ->> -i, true), ''), initiator_kind);
+    END LOOP;
+    IF initiator_kind IS NOT NULL AND lower(current_setting('outbox.initiator_anonymous', true)) IN ('on', 'true', 't', 'yes', '1') THEN
+        initiator := NULL;
+    END IF;
+    FOR i IN 1 .. jsonb_array_length('[]' || coalesce(rule -> 'initiator_id_setting', '[]')) LOOP
+        initiator := coalesce(nullif(current_setting(rule -> 'initiator_id_setting' ->> -i, true), ''), initiator);
     END LOOP;
 
     entity := coalesce(rule ->> 'entity', entity);

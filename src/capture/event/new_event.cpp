@@ -28,6 +28,14 @@ text *value_of_settings(const List *names)
     return nullptr;
 }
 
+// An empty setting cannot say this, because it also is what remains of an earlier SET LOCAL.
+bool is_anonymous()
+{
+    const char *value = GetConfigOption("outbox.initiator_anonymous", true, false);
+    bool is_on = false;
+    return value != nullptr && parse_bool(value, &is_on) && is_on;
+}
+
 void set_initiator(const Initiator &initiator, log::NewEvent *event)
 {
     event->initiator_id = initiator.id;
@@ -104,9 +112,11 @@ KeyHash key_to_lock(const CapturePlan &plan, const Row &row, const log::NewEvent
 
 Initiator initiator_of(const CapturePlan &plan, const ColumnList &columns, const Row &row)
 {
-    text *id = value_of_settings(plan.initiator_id_settings);
-    return {.id = id != nullptr ? id : first_text(columns, row),
-            .type = value_of_settings(plan.initiator_type_settings)};
+    Initiator initiator{.id = value_of_settings(plan.initiator_id_settings),
+                        .type = value_of_settings(plan.initiator_type_settings)};
+    if (initiator.id == nullptr && (initiator.type == nullptr || !is_anonymous()))
+        initiator.id = first_text(columns, row);
+    return initiator;
 }
 
 const ListMembers *lists_of(const CapturePlan &plan, const Change &change, Purpose purpose)

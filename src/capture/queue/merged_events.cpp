@@ -27,12 +27,14 @@ text *text_of(std::string_view bytes)
     return bytes.data() != nullptr ? cstring_to_text_with_len(bytes.data(), static_cast<int>(bytes.size())) : nullptr;
 }
 
-// The rows of a list say who added them, not who created or deleted the entity.
+// The rows of a list say who added them, not who created or deleted the entity. A change without an ID takes that of
+// an earlier one, unless their types differ: a user is not the initiator of the system's change.
 void set_context(const NetChange &net, Operation operation, log::NewEvent *event)
 {
     const bool by_row = operation != Operation::update && net.last_of_row.has_value();
     const KeptChange &last = by_row ? net.last_of_row : net.last;
-    event->initiator_id = text_of((by_row ? net.last_of_row : net.last_with_initiator)->initiator_id);
+    const KeptChange &named = by_row ? net.last_of_row : net.last_with_initiator;
+    event->initiator_id = named->initiator_type == last->initiator_type ? text_of(named->initiator_id) : nullptr;
     event->initiator_type = text_of(last->initiator_type);
     if (!last->headers.empty())
         event->headers = reinterpret_cast<Jsonb *>(const_cast<char *>(pg::copy_of(last->headers).data()));
