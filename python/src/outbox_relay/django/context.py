@@ -19,16 +19,22 @@ from django.core.exceptions import ImproperlyConfigured
 
 ID_SETTING = "outbox.initiator_id"
 TYPE_SETTING = "outbox.initiator_type"
+SETTINGS = (ID_SETTING, TYPE_SETTING, "outbox.initiator_anonymous")
 
 Identifier = str | int | UUID
 Function = TypeVar("Function", bound=Callable[..., Any])
 
 
 class Initiator(NamedTuple):
-    """The values of the two settings. A rule treats an empty setting as unset."""
+    """A rule treats an empty value as unset."""
 
     id: str = ""
     type: str = ""
+
+    def settings(self) -> tuple[str, str, str]:
+        """The values of SETTINGS. For a write that no user makes, the columns would name an earlier editor."""
+        is_anonymous = not self.id and self.type not in ("", "USER")
+        return self.id, self.type, "on" if is_anonymous else ""
 
 
 class Inherited(Initiator):
@@ -107,8 +113,8 @@ class InitiatorBlock:
 def initiator(initiator_id: Identifier | None = None, initiator_type: str | None = None) -> InitiatorBlock:
     """Names the initiator of the writes of a block or decorated function, in all databases. It starts no transaction.
 
-    Both values replace those of an enclosing block or request. With None, the ID comes from the rule's `initiator_id`
-    columns and the type is USER.
+    Both values replace those of an enclosing block or request. The default type is USER. Without an ID, an event of that
+    type takes it from the rule's `initiator_id` columns, and an event of any other type has none.
     """
     if isfunction(initiator_id):
         raise TypeError("@initiator needs arguments, such as @initiator(None, 'SYSTEM.IMPORT').")

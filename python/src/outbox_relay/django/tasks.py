@@ -5,9 +5,10 @@ from contextlib import ExitStack
 from typing import Any
 
 from celery.signals import before_task_publish, task_postrun, task_prerun
+from django.conf import settings
 from django.core.exceptions import SynchronousOnlyOperation
 
-from outbox_relay.django.context import NOBODY, Inherited, current_initiator, using_source
+from outbox_relay.django.context import NOBODY, Inherited, current_initiator, current_source, using_source
 
 HEADER = "outbox_initiator"
 
@@ -31,6 +32,8 @@ def _enter_task(task: Any, **_: object) -> None:
     """An eager task has no header, and runs with the initiator of its caller."""
     request = task.request
     who = request.get(HEADER) or (request.headers or {}).get(HEADER)    # where protocols 2 and 1 put it
+    if who is None and current_source.get() is None and (default := getattr(settings, "OUTBOX_RELAY_TASK_INITIATOR_TYPE", None)):
+        who = {"id": "", "type": default}
     if who is not None:
         inherited = Inherited(who["id"], who["type"])
         request.outbox_block = ExitStack()

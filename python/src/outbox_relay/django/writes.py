@@ -13,12 +13,12 @@ from django.db import Error
 from django.db.backends.base.base import BaseDatabaseWrapper
 
 from outbox_relay.django import driver
-from outbox_relay.django.context import ID_SETTING, NOBODY, TYPE_SETTING, Inherited, Initiator, current_initiator, current_source
+from outbox_relay.django.context import NOBODY, SETTINGS, Inherited, Initiator, current_initiator, current_source
 from outbox_relay.django.statements import Effect, effect_of
 
-_SET_LOCAL = f"SET LOCAL {ID_SETTING} = %s; SET LOCAL {TYPE_SETTING} = %s"
+_SET_LOCAL = "; ".join(f"SET LOCAL {name} = %s" for name in SETTINGS)
 _SET_LOCAL_IF_EMPTY = "SELECT " + ", ".join(
-    f"set_config('{name}', coalesce(nullif(current_setting('{name}', true), ''), %s), true)" for name in (ID_SETTING, TYPE_SETTING))
+    f"set_config('{name}', coalesce(nullif(current_setting('{name}', true), ''), %s), true)" for name in SETTINGS)
 
 
 def install(connection: BaseDatabaseWrapper, **_: object) -> None:
@@ -75,7 +75,7 @@ class InitiatorSetter:
         if not autocommit:
             self.set_in_transaction = True
             self.named_in_transaction |= not isinstance(who, Inherited)
-            driver.run(connection, _SET_LOCAL if self.named_in_transaction else _SET_LOCAL_IF_EMPTY, who)
+            driver.run(connection, _SET_LOCAL if self.named_in_transaction else _SET_LOCAL_IF_EMPTY, who.settings())
             return execute(sql, params, many, context)
         if many and driver.EXECUTEMANY_COMMITS_EACH_ROW:
             with closing(_each_in_own_transaction(connection, who, params)) as rows:
@@ -91,7 +91,7 @@ def _own_transaction(connection: BaseDatabaseWrapper, who: Initiator) -> Iterato
     atomic() would take another round trip, and apply the `isolation_level` option, which psycopg 3 ignores in autocommit.
     """
     try:
-        driver.run(connection, f"BEGIN; {_SET_LOCAL_IF_EMPTY if isinstance(who, Inherited) else _SET_LOCAL}", who)
+        driver.run(connection, f"BEGIN; {_SET_LOCAL_IF_EMPTY if isinstance(who, Inherited) else _SET_LOCAL}", who.settings())
         yield
         driver.run(connection, "COMMIT")
     finally:

@@ -142,6 +142,20 @@ class AttributionTests(CommittingTestCase):
         self.assertEqual([(event.initiator_id, event.initiator_type) for event in events],
                          [(None, "SYSTEM.IMPORT"), ("ann", "USER"), (None, "USER")])
 
+    def test_a_type_without_an_id_names_no_user_and_other_writes_keep_the_column(self):
+        execute("SELECT outbox.alter_rule('shop_item', '{\"initiator_id\": \"name\"}')")
+        self.addCleanup(execute, "SELECT outbox.alter_rule('shop_item', '{\"initiator_id\": null}')")
+        for block in (nullcontext, transaction.atomic):
+            with self.subTest(block.__name__), self.assertInitiators(["ann", None, "ann", "ann", "ann"]), block():
+                Item.objects.create(name="ann")
+                with initiator(None, "SYSTEM.AUTOMATION"):
+                    Item.objects.update(checked=True)
+                    with initiator():
+                        Item.objects.update(checked=False)
+                    with initiator(None, "USER"):
+                        Item.objects.update(checked=True)
+                Item.objects.all().delete()
+
     def test_a_rollback_to_a_savepoint_neither_loses_nor_revives_an_initiator(self):
         def write_and_roll_back():
             with transaction.atomic():
