@@ -1,4 +1,4 @@
-"""A task for Plane. Copy this file into Plane's package, as plane/outbox_tasks.py. See README.md."""
+"""A task for Plane. This file belongs in Plane's package, as plane/outbox_tasks.py. See README.md."""
 
 from typing import Any
 

@@ -1,6 +1,5 @@
 -- Mirrors Plane's table `webhooks` into outbox.webhooks, now and after every change. The owner of the tables runs this
--- file, after wire_format.sql. Requests begin when it commits.
-BEGIN;
+-- file, after wire_format.sql. Use one transaction: requests begin when it commits.
 
 -- A row becomes one webhook per kind of entity that it subscribes to, because each kind has its own X-Plane-Event.
 -- The row subscribes to a kind in the column of that name.
@@ -106,5 +105,3 @@ REVOKE ALL ON FUNCTION plane_mirror_webhook, plane_webhook_changed, plane_deacti
 
 CREATE OR REPLACE TRIGGER mirror AFTER INSERT OR UPDATE OR DELETE ON webhooks FOR EACH ROW EXECUTE FUNCTION plane_webhook_changed();
 SELECT count(plane_mirror_webhook(id)) AS mirrored FROM webhooks;
-
-COMMIT;

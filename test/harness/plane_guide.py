@@ -1,35 +1,56 @@
-"""The steps of examples/plane/README.md, run as they are written."""
+"""The steps of the guides in examples/plane, run as they are written."""
 
 import os
+import re
 import subprocess
-import textwrap
+
+import yaml
 
 from harness import build
-from harness.pages import blocks, section
+from harness.pages import DOCS, blocks, section
 
-PAGE = "../examples/plane/README.md"
-TEXT = (build.SOURCE / "examples/plane/README.md").read_text(encoding="utf-8")
-
-
-def code(step, language):
-    """The step's code blocks. Of the shell's, the first takes the step, and the second undoes it."""
-    (heading,) = (line for line in TEXT.splitlines() if line.startswith(f"## {step}. "))
-    return [textwrap.dedent(text) for kind, text in blocks(section(PAGE, heading).replace("\n  ```", "\n```")) if kind == language]
+MAIN = "../examples/plane/README.md"
+OTHER_SETUPS = "../examples/plane/other-setups.md"
+SERVICES = yaml.safe_load((build.SOURCE / "examples/plane/docker-compose.override.yaml").read_text(encoding="utf-8"))["services"]
 
 
-def run(pg, commands):
-    """In the server's directory, where a test puts the files that the guide leaves to its reader."""
-    for folder in "demo", "examples":
-        if not (pg.directory / folder).exists():
-            (pg.directory / folder).symlink_to(build.SOURCE / folder)
-    variables = {**pg.client_variables(), "PATH": f"{pg.bin}:{os.environ['PATH']}"}
-    done = subprocess.run(["bash", "-ec", commands], cwd=pg.directory, env=variables, capture_output=True, text=True, check=False)
+def mounts(service):
+    """What the override mounts: {path in the container: path in this repository}."""
+    pairs = (volume.split(":")[:2] for volume in SERVICES[service]["volumes"])
+    return {target: build.SOURCE / source.removeprefix("./outbox_relay/") for source, target in pairs}
+
+
+def commands(page, start):
+    """The shell blocks of the section whose title has this start."""
+    (heading,) = re.findall(rf"^#+ {re.escape(start)}.*", (DOCS / page).read_text(encoding="utf-8"), re.MULTILINE)
+    return [text for language, text in blocks(section(page, heading)) if language == "sh"]
+
+
+def run(pg, script, superuser, links):
+    """In the server's directory, where a test puts the files that the guide leaves to its reader. Returns the output."""
+    for name, source in links.items():
+        link = pg.directory / name
+        if not link.exists():
+            link.parent.mkdir(parents=True, exist_ok=True)
+            link.symlink_to(source)
+    variables = {**pg.client_variables(user=superuser), "PATH": f"{pg.bin}:{os.environ['PATH']}"}
+    done = subprocess.run(["bash", "-ec", script], cwd=pg.directory, env=variables, capture_output=True, text=True, check=False)
     assert done.returncode == 0 and "ERROR" not in done.stderr, done.stderr
+    return done.stdout
 
 
-def take(pg, step):
-    run(pg, code(step, "sh")[0])
+def follow(pg, title, superuser="plane"):
+    """A section of the main guide. The server's directory stands for the root of the container plane-db."""
+    (script,) = commands(MAIN, title)
+    script = script.replace("docker compose exec plane-db ", "").replace(" /outbox_relay/", " outbox_relay/")
+    # psql resolves ".." in a path by its text, so the links behave as mounts do.
+    return run(pg, script, superuser, {target.lstrip("/"): source for target, source in mounts("plane-db").items()})
+
+
+def take(pg, step, block=0):
+    """A step for an edition with an outbox table."""
+    run(pg, commands(OTHER_SETUPS, f"{step}. ")[block], "postgres", {name: build.SOURCE / name for name in ("demo", "examples")})
 
 
 def undo(pg, step):
-    run(pg, code(step, "sh")[1])
+    take(pg, step, block=1)

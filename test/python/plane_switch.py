@@ -1,15 +1,17 @@
-"""The guide for Plane, with the rules, the package, a Celery worker and RabbitMQ together. The application is in ./tracker."""
+"""The guides for Plane, with the rules, the package, a Celery worker and RabbitMQ together. The application is in ./tracker."""
 
 import json
+import re
 import shutil
-import textwrap
+from contextlib import contextmanager
 from pathlib import Path
+from urllib.error import HTTPError
 from urllib.request import Request, urlopen
 from uuid import UUID
 
 import pytest
 
-from harness import build, plane_guide, processes, roles, sources, tracker
+from harness import plane_guide, processes, roles, sources, tracker
 from harness.django_project import DjangoProject
 from harness.waiting import wait_until
 
@@ -30,7 +32,7 @@ from outbox_relay.django.operations import Track
 from outbox_relay.django.testing import captured_events
 state = ProjectState.from_apps(apps)
 with connection.schema_editor() as editor:
-    Track("Assignee").database_forwards("plane", editor, state, state)
+    Track("IssueAssignee").database_forwards("db", editor, state, state)
 with captured_events() as events:
     emit("custom", {})
 print(events[0].event_type)
@@ -44,6 +46,7 @@ def pg(make_server, broker):
     server.execute("CREATE ROLE plane LOGIN; GRANT CREATE ON SCHEMA public TO plane")
     for sql in (tracker.DEMO / "tables.sql").read_text(encoding="utf-8"), OLD_OUTBOX, CREATE_TRIGGERS:
         roles.run(server, "plane", sql)
+    server.execute("INSERT INTO users (id, display_name) VALUES (%s, 'ann'), (%s, 'bob'), (%s, 'cy')", (ANN, BOB, CY))
     (server.directory / "create_triggers.sql").write_text(CREATE_TRIGGERS, encoding="utf-8")
     (server.directory / "drop_triggers.sql").write_text("DROP TRIGGER old ON issues", encoding="utf-8")
     yield server
@@ -52,45 +55,120 @@ def pg(make_server, broker):
 
 
 @pytest.fixture
-def project(pg, broker, python, install, wheel):
-    """With step 2 in place."""
-    copy = DjangoProject(Path(__file__).with_name("tracker"), pg, python, install(wheel), CELERY_BROKER_URL=broker.url(),
-                         DJANGO_SETTINGS_MODULE="plane.settings")
-    shutil.copy(build.SOURCE / "examples/plane/outbox_tasks.py", copy.directory / "plane")
-    settings, method = plane_guide.code(2, "python")
-    for name, addition in ("settings.py", settings), ("serializers.py", textwrap.indent(method, "    ")):
-        with open(copy.directory / "plane" / name, "a", encoding="utf-8") as file:
-            file.write(addition)
+def project(pg, broker, python):
+    """With the files and the variables that the compose override gives Plane's backend."""
+    copy = DjangoProject(Path(__file__).with_name("tracker"), pg, python, pg.directory / "project", CELERY_BROKER_URL=broker.url(),
+                         **plane_guide.SERVICES["api"]["environment"])
+    for target, source in plane_guide.mounts("api").items():
+        (shutil.copytree if source.is_dir() else shutil.copy)(source, copy.directory / target.removeprefix("/code/"))
     return copy
 
 
-def test_each_action_makes_one_event_per_entity_with_its_user(pg, project, receiver):
-    def act(user, action, expected, **data):
-        last = pg.value("SELECT coalesce(max(id), 0) FROM outbox.event")
+@pytest.fixture
+def webhook(pg, receiver):
+    return pg.value("INSERT INTO webhooks (workspace_id, url, issue, issue_comment, created_by_id)"
+                    " VALUES (%s, %s, true, true, %s) RETURNING id::text", (WORKSPACE, receiver.url, ANN))
+
+
+@pytest.fixture
+def public_edition(pg):
+    """Returns the function that switches it."""
+    pg.execute("DROP TRIGGER old ON issues; ALTER ROLE plane SUPERUSER")
+    return lambda: plane_guide.follow(pg, "2. Install")
+
+
+@contextmanager
+def running(project):
+    """Yields a function that calls the API, and one that returns the worker's output."""
+    def call(user, path, **data):
         headers = {"X-User": user, "Content-Type": "application/json"}
-        with urlopen(Request(f"http://127.0.0.1:{port}/{action}", json.dumps(data).encode(), headers), timeout=60) as response:
-            wanted.extend(expected)
-            wait_until(lambda: len(events(last)) >= len(expected))
+        with urlopen(Request(f"http://127.0.0.1:{port}/{path}", json.dumps(data).encode() if data else None, headers),
+                     timeout=60) as response:
             return json.load(response)
 
-    def events(after=0):
-        return pg.execute("SELECT event_type, initiator_id, initiator_type FROM outbox.event"
-                          " WHERE id > %s AND starts_with(event_type, 'workitem.') ORDER BY id", (after,))
-
-    port, wanted = processes.free_port(), []
-    pg.execute("INSERT INTO users (id, display_name) VALUES (%s, 'ann'), (%s, 'bob'), (%s, 'cy')", (ANN, BOB, CY))
-    webhook = pg.value("INSERT INTO webhooks (workspace_id, url, issue, created_by_id) VALUES (%s, %s, true, %s)"
-                       " RETURNING id::text", (WORKSPACE, receiver.url, ANN))
-    for step in 1, 3, 4, 5:
-        plane_guide.take(pg, step)
+    port = processes.free_port()
     server = f"--no-control-socket --bind=127.0.0.1:{port} django.core.wsgi:get_wsgi_application()"
     with project.celery_worker("plane") as output, project.running("gunicorn", *server.split(), ready="Booting worker"):
+        yield call, output
+
+
+def events(pg, after=0):
+    return pg.execute("SELECT event_type, initiator_id, initiator_type FROM outbox.event"
+                      " WHERE id > %s AND starts_with(event_type, 'workitem.') ORDER BY id", (after,))
+
+
+def test_a_nightly_task_names_no_user_and_a_write_outside_django_names_the_column(pg, project, public_edition, webhook, receiver):
+    public_edition()
+    pg.execute("INSERT INTO issues (workspace_id, name, created_by_id) VALUES (%s, 'old', %s)", (WORKSPACE, ANN))
+    with project.celery_worker("plane"):
+        project.manage("shell", "-c", "from plane.tasks import nightly; nightly.delay()")
+        created, archived, deleted = (request.json["activity"] for request in receiver.wait(3))
+    assert events(pg) == [("workitem.created", ANN, "USER"), ("workitem.updated", None, "SYSTEM.AUTOMATION"),
+                          ("workitem.deleted", None, "SYSTEM.AUTOMATION")]
+    assert (created["actor"]["id"], archived["actor"], deleted["actor"]) == (ANN, None, None)
+
+
+def test_an_import_keeps_its_author_and_date(pg, project, public_edition, webhook, receiver):
+    origin = {"created_by": BOB, "created_at": "2019-03-04T05:06:07Z"}
+    public_edition()
+    with running(project) as (call, output):
+        issue = call(ANN, "v1/issues", **origin)
+        call(ANN, "v1/comments", issue=issue, **origin)
+        call(ANN, "v1/links", issue=issue, **origin)
+        wait_until(lambda: len(re.findall(r"found \d", output())) == 3)
+        assert re.findall(r"found \d", output()) == ["found 1"] * 3
+    for body in (request.json for request in receiver.wait(2)):
+        assert (body["action"], {key: body["data"][key] for key in origin}) == ("created", origin)
+        assert body["activity"]["actor"]["id"] == ANN
+    assert pg.execute("SELECT event_type, payload #>> '{data,created_by_id}' FROM outbox.event ORDER BY id") == [
+        ("workitem.created", BOB), ("workitem.comment.created", BOB), ("workitem.link.created", BOB)]
+
+
+def test_the_sql_alone_chooses_the_sender_and_the_log(pg, project, public_edition, webhook, receiver):
+    pg.execute("INSERT INTO workspaces VALUES (%s, 'acme')", (WORKSPACE,))
+    logs = f"acme/webhook-logs/{webhook}"
+    with running(project) as (call, output):
+        call(ANN, "create", name="before", assignees=[])
+        assert call(ANN, logs) == []
+        public_edition()
+        call(ANN, "create", name="between", assignees=[None])       # the application ignores the IntegrityError
+        wait_until(lambda: call(ANN, logs) == [{"response_status": "200"}])
+        with pytest.raises(HTTPError, match="403") as refused:
+            call("", logs)
+        assert json.load(refused.value) == []
+        plane_guide.follow(pg, "Go back")
+        call(ANN, "create", name="after", assignees=[])
+        wait_until(lambda: output().count("touched 1") == 3)
+        assert re.findall(r"the old sender sent (\w+)", output()) == ["before", "after"]
+    assert [request.json["data"]["name"] for request in receiver.requests] == ["between"]
+
+
+def test_a_plane_that_lacks_a_wrapped_method_does_not_start(project):
+    views = project.directory / "plane/api/views.py"
+    views.write_text(views.read_text(encoding="utf-8").replace("class IssueLink", "class Link"), encoding="utf-8")
+    with pytest.raises(RuntimeError, match="This version of Plane has no plane.api.views.IssueLinkListCreateAPIEndpoint.post"):
+        project.manage("check")
+
+
+def test_each_action_makes_one_event_per_entity_with_its_user(pg, project, webhook, receiver):
+    def act(user, action, expected, **data):
+        last = pg.value("SELECT coalesce(max(id), 0) FROM outbox.event")
+        answer = call(user, action, **data)
+        wanted.extend(expected)
+        wait_until(lambda: len(events(pg, last)) >= len(expected))
+        return answer
+
+    wanted = []
+    pg.execute("UPDATE webhooks SET issue_comment = false")
+    for step in 1, 3, 4, 5:
+        plane_guide.take(pg, step)
+    with running(project) as (call, output):
         issue = act(ANN, "create", [("workitem.created", ANN, "USER")], name="first", assignees=[ANN])
         act(BOB, "assign", [("workitem.updated", BOB, "USER")], issue=issue, assignees=[ANN, CY])
         act(CY, "assign", [("workitem.updated", CY, "USER")], issue=issue, assignees=[])
         act(CY, "comment", [("workitem.comment.created", CY, "USER")], issue=issue)
         act(BOB, "delete", [("workitem.deleted", BOB, "USER"), ("workitem.comment.deleted", BOB, "USER")], issue=issue)
-        act(BOB, "create", [("workitem.created", BOB, "USER"), *[("workitem.updated", BOB, "SYSTEM.AUTOMATION")] * 2],
+        act(BOB, "create", [("workitem.created", BOB, "USER"), *[("workitem.updated", None, "SYSTEM.AUTOMATION")] * 2],
             name="auto", assignees=[])
         created, assigned, unassigned = [request.json for request in receiver.wait(7) if request.json["data"]["id"] == issue][:3]
         assert [[user["display_name"] for user in body["data"]["assignees"]] for body in (created, assigned, unassigned)] == [
@@ -101,7 +179,7 @@ def test_each_action_makes_one_event_per_entity_with_its_user(pg, project, recei
         act(ANN, "create", [("workitem.created", ANN, "USER")], name="last", assignees=[])
         wait_until(lambda: f'email ["{webhook}", "{ANN}", "https://plane.example", ' in output())
         wait_until(lambda: output().count("touched 1") == 7)
-    assert events() == wanted
+    assert events(pg) == wanted
     assert pg.execute("SELECT is_active FROM webhooks") == [(False,)]
     assert pg.value("SELECT count(*) FROM issues WHERE name = 'auto!!'") == 1
     assert project.manage("shell", "-v0", "-c", USE_THE_PACKAGE).endswith("custom\n")

@@ -2,6 +2,8 @@ import uuid
 
 from django.db import models
 
+from plane.db.mixins import SoftDeletionQuerySet
+
 
 class Row(models.Model):
     id = models.UUIDField(primary_key=True, default=uuid.uuid4)
@@ -12,18 +14,21 @@ class Row(models.Model):
     updated_at = models.DateTimeField(auto_now=True)
     deleted_at = models.DateTimeField(null=True)
 
+    objects = SoftDeletionQuerySet.as_manager()
+
     class Meta:
         abstract = True
 
 
 class Issue(Row):
     name = models.TextField()
+    archived_at = models.DateField(null=True)
 
     class Meta:
         db_table = "issues"
 
 
-class Assignee(Row):
+class IssueAssignee(Row):
     issue_id = models.UUIDField()
     assignee_id = models.UUIDField()
 
@@ -37,3 +42,19 @@ class Comment(Row):
 
     class Meta:
         db_table = "issue_comments"
+
+
+class Link(Row):
+    issue_id = models.UUIDField()
+    url = models.TextField()
+
+    class Meta:
+        db_table = "issue_links"
+
+
+class WebhookLog(models.Model):
+    id = models.UUIDField(primary_key=True)
+    response_status = models.TextField()
+
+    class Meta:
+        db_table = "webhook_logs"

@@ -1,10 +1,10 @@
-"""The test appends the settings of the guide."""
+"""The settings before the switch."""
 
 SECRET_KEY = "only for tests"
 ALLOWED_HOSTS = ["127.0.0.1"]
 USE_TZ = True
-ROOT_URLCONF = "plane.views"
-INSTALLED_APPS = ["plane"]
+ROOT_URLCONF = "plane.urls"
+INSTALLED_APPS = ["plane.db"]
 MIDDLEWARE = []
 DATABASES = {"default": {"ENGINE": "django.db.backends.postgresql", "NAME": "postgres", "USER": "plane"}}
 REST_FRAMEWORK = {"DEFAULT_AUTHENTICATION_CLASSES": ["plane.users.HeaderAuthentication"], "UNAUTHENTICATED_USER": None}

@@ -1,14 +1,14 @@
 import uuid
 
 from django.db import transaction
-from django.urls import path
 from django.utils.timezone import now
 from rest_framework.decorators import api_view
 from rest_framework.response import Response
+from rest_framework.views import APIView
 
 from plane import tasks
-from plane.models import Comment, Issue
-from plane.serializers import IssueSerializer
+from plane.app.serializers import IssueSerializer
+from plane.db.models import Comment, Issue
 
 
 def create(request):
@@ -41,8 +41,11 @@ def delete(request):
 @api_view(["POST"])
 def act(request, action):
     issue = {"create": create, "assign": assign, "comment": comment, "delete": delete}[action](request)
+    tasks.model_activity.delay(issue.name)
     tasks.touch.delay(str(issue.pk))
     return Response(str(issue.pk))
 
 
-urlpatterns = [path("<action>", act)]
+class WebhookLogsEndpoint(APIView):
+    def get(self, request, slug, webhook_id):
+        return Response([], status=200 if request.user.pk else 403)

@@ -1,0 +1,5 @@
+from django.db import models
+
+
+class SoftDeletionQuerySet(models.QuerySet):
+    pass
