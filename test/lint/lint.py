@@ -7,6 +7,7 @@ import shutil
 import subprocess
 import sys
 import tempfile
+from collections import defaultdict
 from concurrent.futures import ThreadPoolExecutor
 from functools import cache
 from pathlib import Path
@@ -35,18 +36,39 @@ def compiler_flags() -> list[str]:
             "-isystem", build.ask(build.system_pg_config(), "includedir")]
 
 
+def write_unit(directory: str, files: list[str]) -> str:
+    """A translation unit of the files. The static analyzer checks included sources only if the unit has such a name."""
+    unit = Path(directory, f"UnifiedSource-{files[0].replace('/', '-')}.cpp")
+    unit.write_text("".join(f'#include "{Path(file).absolute()}" // NOLINT\n' for file in files), encoding="utf-8")
+    return str(unit)
+
+
+def units_of(sources: list[str]) -> list[list[str]]:
+    """Groups the sources as the Makefile does, because clang-tidy spends most of its time on the standard headers."""
+    standalone = Path("src/standalone.txt").read_text(encoding="utf-8").splitlines()
+    units = defaultdict(list)
+    for file in sources:
+        is_joined = file.startswith("src/") and file not in standalone and not file.endswith("_module.cpp")
+        units[str(Path(file).parent) if is_joined else file].append(file)
+    return sorted(units.values(), key=len, reverse=True)
+
+
 @cache
 def includes(file: str) -> list[str]:
     return subprocess.check_output(["c++", "-MM", *compiler_flags(), file], text=True).replace("\\\n", " ").split()[1:]
 
 
-def tidy(file: str, header_filter: str) -> bool:
-    """clang-tidy takes seconds per file, so a pass is remembered until the file, its headers or the checks change."""
-    inputs = b"".join(Path(path).read_bytes() for path in [".clang-tidy", *includes(file)]) + " ".join(compiler_flags()).encode()
+def tidy(files: list[str], header_filter: str) -> bool:
+    """A pass is remembered until the files, their headers or the checks change."""
+    paths = dict.fromkeys([".clang-tidy", *(path for file in files for path in includes(file))])
+    inputs = b"".join(Path(path).read_bytes() for path in paths) + " ".join(compiler_flags()).encode()
     stamp = build.directory().parent / "tidy" / hashlib.sha256(inputs).hexdigest()
-    if not stamp.exists() and check(["clang-tidy", "--quiet", f"--header-filter={header_filter}", file, "--"], compiler_flags()):
-        stamp.parent.mkdir(exist_ok=True)
-        stamp.touch()
+    with tempfile.TemporaryDirectory() as directory:
+        unit = write_unit(directory, files) if len(files) > 1 else files[0]
+        command = ["clang-tidy", "--quiet", "--config-file=.clang-tidy", f"--header-filter={header_filter}", unit, "--"]
+        if not stamp.exists() and check(command, compiler_flags()):
+            stamp.parent.mkdir(exist_ok=True)
+            stamp.touch()
     return stamp.exists()
 
 
@@ -88,7 +110,7 @@ def main() -> int:
     results.append(check_javascript([file for file in files if file.endswith(".js")]))
     results.append(check_workflows())
     with ThreadPoolExecutor(os.cpu_count()) as pool:
-        results += pool.map(lambda file: tidy(file, "|".join(headers)), sources + lone_headers)
+        results += pool.map(lambda unit: tidy(unit, "|".join(headers + unit)), units_of(sources) + [[h] for h in lone_headers])
     print(f"Linted {len(sources) + len(headers)} C++, {len(python)} Python and {len(shell)} shell files")
     return 0 if all(results) else 1
 
