@@ -26,6 +26,7 @@ template <typename T>
 constexpr Oid sql_type = std::is_same_v<T, bool>           ? BOOLOID
                          : std::is_same_v<T, int>          ? INT4OID
                          : std::is_same_v<T, std::int64_t> ? INT8OID
+                         : std::is_same_v<T, long long>    ? INT8OID // the count of a duration in libc++
                          : std::is_same_v<T, Oid>          ? OIDOID
                          : std::is_same_v<T, Time>         ? TIMESTAMPTZOID
                                                            : TEXTOID;

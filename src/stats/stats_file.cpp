@@ -5,6 +5,8 @@
 #include "stats/capture_stats.hpp"
 #include "stats/lane_stats.hpp"
 
+#include <unistd.h>
+
 extern "C" {
 #include "pgstat.h"
 #include "storage/fd.h"

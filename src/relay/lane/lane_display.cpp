@@ -8,6 +8,8 @@
 
 #include <cstdio>
 
+#include <unistd.h>
+
 extern "C" {
 #include "mb/pg_wchar.h"
 #include "utils/timestamp.h"
