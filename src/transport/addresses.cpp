@@ -1,12 +1,15 @@
 #include "transport/addresses.hpp"
 
+#include "base/module.hpp"
 #include "transport/error.hpp"
 
 #include <algorithm>
 #include <array>
 #include <cerrno>
 #include <climits>
+#include <future>
 #include <system_error>
+#include <thread>
 #include <utility>
 
 #include <netinet/in.h>
@@ -21,6 +24,12 @@ using Clock = std::chrono::steady_clock;
 
 constexpr int wanted_send_buffer = 1024 * 1024; // the kernel caps it at net.core.wmem_max
 
+#ifdef __GLIBC__
+constexpr bool resolver_obeys_bounds = true;
+#else
+constexpr bool resolver_obeys_bounds = false;
+#endif
+
 void set_option(int fd, int level, int name, int value)
 {
     // Each of them only makes things better: a system that lacks one can do without.
@@ -34,6 +43,42 @@ addrinfo *first_to_the_end(addrinfo *list)
         last = last->ai_next;
     last->ai_next = list; // a ring, if there is but one
     return std::exchange(list->ai_next, nullptr);
+}
+
+Error unresolved(const Endpoint &endpoint, const std::string &reason)
+{
+    return {Error::Kind::unreachable, "could not resolve broker host \"" + endpoint.host + "\": " + reason};
+}
+
+Addresses look_up(const Endpoint &endpoint)
+{
+    addrinfo hints{};
+    hints.ai_family = AF_UNSPEC;
+    hints.ai_socktype = SOCK_STREAM;
+    hints.ai_protocol = IPPROTO_TCP;
+    hints.ai_flags = AI_NUMERICSERV;
+    addrinfo *list = nullptr;
+    const int status = getaddrinfo(endpoint.host.c_str(), std::to_string(endpoint.port).c_str(), &hints, &list);
+    if (status != 0)
+        throw unresolved(endpoint,
+                         status == EAI_SYSTEM ? std::generic_category().message(errno) : gai_strerror(status));
+    return Addresses(list);
+}
+
+// getaddrinfo() cannot be interrupted, so a late lookup is left to its thread, which then frees the result.
+Addresses look_up_in_thread(const Endpoint &endpoint, Clock::time_point deadline)
+{
+    std::packaged_task<Addresses(Endpoint)> lookup(look_up);
+    std::future<Addresses> result = lookup.get_future();
+    try {
+        const BlockedSignals blocked;
+        std::thread(std::move(lookup), endpoint).detach();
+    } catch (const std::system_error &error) {
+        throw unresolved(endpoint, std::string("could not start a thread: ") + error.what());
+    }
+    if (result.wait_until(deadline) != std::future_status::ready)
+        throw unresolved(endpoint, "no answer in time");
+    return result.get();
 }
 
 } // namespace
@@ -55,19 +100,8 @@ BoundResolver::~BoundResolver()
 
 Addresses resolve(const Endpoint &endpoint, Clock::time_point deadline)
 {
-    const std::string &host = endpoint.host;
     const BoundResolver bounds(deadline);
-    addrinfo hints{};
-    hints.ai_family = AF_UNSPEC;
-    hints.ai_socktype = SOCK_STREAM;
-    hints.ai_protocol = IPPROTO_TCP;
-    hints.ai_flags = AI_NUMERICSERV;
-    addrinfo *list = nullptr;
-    const int status = getaddrinfo(host.c_str(), std::to_string(endpoint.port).c_str(), &hints, &list);
-    if (status != 0)
-        throw Error(Error::Kind::unreachable,
-                    "could not resolve broker host \"" + host + "\": " +
-                        (status == EAI_SYSTEM ? std::generic_category().message(errno) : gai_strerror(status)));
+    addrinfo *list = (resolver_obeys_bounds ? look_up(endpoint) : look_up_in_thread(endpoint, deadline)).release();
     int count = 0;
     for (const addrinfo *each = list; each != nullptr; each = each->ai_next)
         ++count;

@@ -19,6 +19,7 @@ using Addresses = std::unique_ptr<addrinfo, FreeAddresses>;
 
 // The resolver's own defaults (5 s, twice, for each name server) would outlast any deadline: one try of a second
 // each. res_init() reads a changed resolv.conf, and takes the limits back: a session has look-ups of its own.
+// musl ignores these limits. Its lookups end after the timeout in resolv.conf, which is 5 s by default.
 class BoundResolver {
   public:
     explicit BoundResolver(std::chrono::steady_clock::time_point deadline);
@@ -27,7 +28,7 @@ class BoundResolver {
     BoundResolver &operator=(const BoundResolver &) = delete;
 };
 
-// Throws Error::Kind::unreachable.
+// Keeps the deadline with musl too. Throws Error::Kind::unreachable.
 Addresses resolve(const Endpoint &endpoint, std::chrono::steady_clock::time_point deadline);
 
 // The address as a number: no look-up takes it apart differently.
