@@ -10,6 +10,7 @@
 
 #include <cstring>
 #include <ctime>
+#include <optional>
 
 namespace outbox::transport::sqs {
 
@@ -26,19 +27,33 @@ inline constexpr const char *keys_form =
     R"(Provide {"Version": 1, "AccessKeyId": ..., "SecretAccessKey": ...}, with "SessionToken" and "Expiration" for )"
     R"(temporary keys. "aws configure export-credentials" prints this.)";
 
+// The seconds east of UTC in Z, +01:00, +0100 or +01. musl's strptime() has no %z.
+inline std::optional<long> parse_utc_offset(const char *text)
+{
+    text += std::strspn(text, " ");
+    if (std::strcmp(text, "Z") == 0)
+        return 0;
+    if (*text != '+' && *text != '-')
+        return std::nullopt;
+    for (const char *format : {"%H", "%H:%M", "%H%M"}) {
+        std::tm fields{};
+        if (const char *rest = strptime(text + 1, format, &fields); rest != nullptr && *rest == '\0')
+            return (*text == '-' ? -1 : 1) * (fields.tm_hour * 3600L + fields.tm_min * 60L);
+    }
+    return std::nullopt;
+}
+
 // RFC 3339, such as 2026-01-31T09:30:00Z or 2026-01-31T10:30:00.123+01:00.
 inline WallClock::time_point parse_expiration(const std::string &text)
 {
     std::tm fields{};
     const char *rest = strptime(text.c_str(), "%Y-%m-%dT%H:%M:%S", &fields);
-    if (rest != nullptr)
-        rest = strptime(rest + std::strspn(rest, ".0123456789"), "%z", &fields);
-    if (rest == nullptr || *rest != '\0')
+    const auto offset = rest != nullptr ? parse_utc_offset(rest + std::strspn(rest, ".0123456789")) : std::nullopt;
+    if (!offset)
         throw relay::OptionError(R"(the "Expiration" of the AWS credentials is not a valid time)",
                                  "Use the form 2026-01-31T09:30:00Z.");
-    const long offset = fields.tm_gmtoff;
     const std::time_t latest = WallClock::to_time_t(WallClock::time_point::max()); // in the year 2262
-    return WallClock::from_time_t(std::clamp<std::time_t>(timegm(&fields) - offset, 0, latest));
+    return WallClock::from_time_t(std::clamp<std::time_t>(timegm(&fields) - *offset, 0, latest));
 }
 
 inline nlohmann::json with_lowercase_names(const nlohmann::json &json)
