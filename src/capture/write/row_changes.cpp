@@ -93,6 +93,8 @@ RowChange list_change(const CapturePlan &plan, const ListPlan &list, const ListP
                       const RowVersions &rows)
 {
     TupleTableSlot *latest = rows.after != nullptr ? rows.after : rows.before;
+    if (latest == nullptr) // every change has a version of its row, which the static analyzer cannot know
+        pg_unreachable();
     slot_getsomeattrs(latest, partition.attributes);
     const ValueContext values(plan);
     const RowChange change{.list = list.signature,
