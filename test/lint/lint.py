@@ -13,6 +13,7 @@ from functools import cache
 from pathlib import Path
 
 from harness import build, node
+from harness.cpp_files import translation_unit, with_headers
 
 FOLDERS = (".ci", "bench", "container", "debian", "demo", "docs", "examples", "monitoring", "python", "src", "test")
 
@@ -45,22 +46,15 @@ def write_unit(directory: str, files: list[str]) -> str:
 
 def units_of(sources: list[str]) -> list[list[str]]:
     """Groups the sources as the Makefile does, because clang-tidy spends most of its time on the standard headers."""
-    standalone = Path("src/standalone.txt").read_text(encoding="utf-8").splitlines()
     units = defaultdict(list)
     for file in sources:
-        is_joined = file.startswith("src/") and file not in standalone and not file.endswith("_module.cpp")
-        units[str(Path(file).parent) if is_joined else file].append(file)
+        units[translation_unit(file)].append(file)
     return sorted(units.values(), key=len, reverse=True)
-
-
-@cache
-def includes(file: str) -> list[str]:
-    return subprocess.check_output(["c++", "-MM", *compiler_flags(), file], text=True).replace("\\\n", " ").split()[1:]
 
 
 def tidy(files: list[str], header_filter: str) -> bool:
     """A pass is remembered until the files, their headers or the checks change."""
-    paths = dict.fromkeys([".clang-tidy", *(path for file in files for path in includes(file))])
+    paths = [".clang-tidy", *with_headers(files)]
     inputs = b"".join(Path(path).read_bytes() for path in paths) + " ".join(compiler_flags()).encode()
     stamp = build.directory().parent / "tidy" / hashlib.sha256(inputs).hexdigest()
     with tempfile.TemporaryDirectory() as directory:
@@ -99,7 +93,7 @@ def main() -> int:
     shell = [file for file in files if re.match(rb"#!.*\b(ba)?sh\b", Path(file).read_bytes())]
     headers = [file for file in files if file.endswith(".hpp")]
     sources = [file for file in files if file.endswith(".cpp")]
-    lone_headers = [header for header in headers if not any(header in includes(source) for source in sources)]
+    lone_headers = sorted(set(headers) - set(with_headers(sources)))
 
     results = [check([sys.executable, "-m", "flake8", "--max-line-length=132"], python), check(["shellcheck"], shell)]
     # Imported files of 1.0 have no annotations and are not checked. With a cache of older sources, mypy 1.0 reports false errors.

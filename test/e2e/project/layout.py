@@ -4,6 +4,8 @@ import re
 from collections import Counter
 from pathlib import Path
 
+from harness.cpp_files import translation_unit, with_headers
+
 SRC = Path(__file__).resolve().parents[3] / "src"
 
 # From the bottom up. A folder may include lower layers, but not the other folders of its own. "." is the parent's own files.
@@ -43,9 +45,8 @@ def includes_of(path):
 
 
 def test_lanes_include_no_amqp_header_even_indirectly():
-    reached = [str(path) for path in FILES if str(path.parent) in ("relay/lane", "relay/flow")]
-    for path in reached:
-        reached += set(includes_of(path)) - set(reached)
+    reached = with_headers([f"src/{path}" for path in FILES if str(path.parent) in ("relay/lane", "relay/flow")])
+    assert "src/transport/publisher.hpp" in reached
     assert [path for path in reached if "amqp" in path] == []
 
 
@@ -71,9 +72,7 @@ def local_names(path):
 
 def test_the_files_of_a_translation_unit_share_no_local_name():
     """The compiler accepts overloads, and one file could then call the other's function."""
-    standalone = (SRC / "standalone.txt").read_text(encoding="utf-8").splitlines()
-    names = Counter((path.parent, name) for path in FILES for name in local_names(SRC / path)
-                    if f"src/{path}" not in standalone and not path.name.endswith("_module.cpp"))
+    names = Counter((translation_unit(f"src/{path}"), name) for path in FILES for name in local_names(SRC / path))
     assert len(names) > len(FILES)
     assert [name for name, files in names.items() if files > 1] == []
 
