@@ -1,5 +1,5 @@
 # outbox_relay: PGXS build.  make && make install && make installcheck
-# PG_CONFIG chooses the server; WERROR=-Werror makes warnings errors, as the tests do; CCACHE= turns ccache off.
+# PG_CONFIG chooses the server; WERROR=-Werror makes warnings errors, as .ci/run does; CCACHE= turns ccache off.
 # For development, UNITY=no compiles each file separately, and DEBUG_INFO=-g gives the debugger variables and types.
 EXTENSION = outbox_relay
 MODULE_big = outbox_relay
@@ -19,8 +19,9 @@ STANDALONE := $(if $(filter no,$(UNITY)),$(LIBRARY_SOURCES),$(filter $(LIBRARY_S
 JOINED := $(filter-out $(STANDALONE),$(LIBRARY_SOURCES))
 UNITS := $(addsuffix unit.o,$(sort $(dir $(JOINED))))
 OBJS = $(UNITS) $(STANDALONE:.cpp=.o)
-# Function names and line numbers are enough for a stack trace or a profile.
-DEBUG_INFO ?= -g1
+# Function names and line numbers are enough for a stack trace or a profile. Without the directory's name, the objects
+# are the same in every copy of the sources, so ccache can reuse those of the demo or the tests.
+DEBUG_INFO ?= -g1 '-fdebug-prefix-map=$(CURDIR)=.'
 
 # Each NAME_module.cpp is a library that only the processes that need it load. It is built if pkg-config finds
 # its packages. WITH="..." chooses the modules explicitly.

@@ -66,7 +66,7 @@ class Demo:
         began = time.monotonic()
         print(f"{BOLD}outbox_relay{PLAIN}: committed changes, on a RabbitMQ exchange, milliseconds later\n")
         print("  building the extension ...", end="", flush=True)
-        pg_config = build.build(progress=show_progress, modules="http")
+        pg_config = build.build("WITH=http", progress=show_progress)
         print(f" {time.monotonic() - began:.0f} s")
         print("  starting RabbitMQ, PostgreSQL and Celery ...", end="", flush=True)
         began = time.monotonic()

@@ -5,6 +5,8 @@ on:
   pull_request:
 permissions:
   contents: read
+env:
+  WERROR: -Werror
 jobs:
   # The versions of the formatter and the linters are those of Debian 12.
   lint:

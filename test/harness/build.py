@@ -3,7 +3,8 @@
 PostgreSQL finds its files relative to its binaries, so a copy of its directories below another root is a
 complete server: `make install` into it takes no rights, and the system's own server never sees it.
 
-The build directory is kept, so the next build compiles only what has changed.
+The build directory is kept, so the next build compiles only what has changed. The compiler's command lines are those
+of a plain `make`, so a later `make install` in the checkout finds its objects in ccache.
 
     python3 -m harness.build                    builds and prints the path of the pg_config to use
     python3 -m harness.build --directory        prints the build directory
@@ -88,9 +89,7 @@ def copy_server(root, pg_config):
 
 def make(source, pg_config, *targets, progress=None):
     """Runs make. progress(done, total) is called for each file that it compiles."""
-    # Tests need no debug information. The Makefiles of releases before 1.4 have no variable for that.
-    options = "WERROR=-Werror -g0"
-    command = ["make", f"-j{os.cpu_count()}", f"PG_CONFIG={pg_config}", options, "DEBUG_INFO=", *targets]
+    command = ["make", f"-j{os.cpu_count()}", f"PG_CONFIG={pg_config}", *targets]
     if not shutil.which(ask(pg_config, "cc").split()[0]):       # conda's server names a compiler that it does not bring
         command += ["CC=cc", "CXX=c++"]
     # With relative paths, all build directories share their entries in ccache.
@@ -127,14 +126,14 @@ def installed_once(name, install):
     return path
 
 
-def build(source=SOURCE, progress=None, modules=None):
+def build(*variables, source=SOURCE, progress=None):
     """Copies sources and server into the build directory, builds and installs there; returns the path of pg_config.
 
-    modules: the optional modules to build, by default all whose libraries are installed.
+    variables: for make, such as "WITH=http".
     """
     with locked(directory(source)) as below:
         pg_config = copy_server(below / "root", system_pg_config())
-        make(copy_source(source), pg_config, "install", *([f"WITH={modules}"] if modules else []), progress=progress)
+        make(copy_source(source), system_pg_config(), "install", f"DESTDIR={below / 'root'}", *variables, progress=progress)
     return pg_config
 
 

@@ -47,4 +47,5 @@ def programs(version):
         source.mkdir(exist_ok=True)
         archive = subprocess.check_output(["git", "archive", commit], cwd=build.SOURCE)
         subprocess.run(["tar", "-x", "-C", source], input=archive, check=True)
-        return build.build(source).parent
+        # It builds faster without debug information. Before 1.4, only this variable adds options for the compiler.
+        return build.build("WERROR=-g0", source=source).parent
