@@ -78,13 +78,14 @@ $(LIBRARY_SOURCES:.cpp=.o): %.o: %.cpp $(PCH).gch
 	$(COMPILE_CXX) -include $(PCH) -c -o $@ $<
 
 # The unit's other files are included before its first. GCC takes them for headers, and would warn about their local
-# types. Clang does not know that warning. The echo lets make go on if the first file is removed, as -MP does for the others.
-$(foreach unit,$(UNITS),$(eval $(unit): $(filter $(JOINED),$(sort $(wildcard $(dir $(unit))*.cpp)))))
-$(UNITS): members = $(filter $(JOINED),$^)
-$(UNITS): $(PCH).gch src/standalone.txt
+# types. Clang does not know that warning. The unit's dependency file also gets the list of its files, and an empty rule
+# for the first, as -MP writes for the others.
+members_of = $(filter $(JOINED),$(sort $(wildcard $(dir $1)*.cpp)))
+$(UNITS): members = $(call members_of,$@)
+$(UNITS): $(PCH).gch
 	$(COMPILE_CXX) -Wno-unknown-warning-option -Wno-subobject-linkage -include $(PCH) \
 		$(addprefix -include ,$(wordlist 2,$(words $(members)),$(members))) -c -o $@ $(firstword $(members))
-	@echo '$(firstword $(members)):' >> $(@:.o=.d)
+	@printf '%s\n' '$(firstword $(members)):' 'compiled_into_$@ = $(members)' >> $(@:.o=.d)
 
 $(MODULE_OBJS): %_module.o: %_module.cpp Makefile
 	@mkdir -p $(@D)
@@ -107,3 +108,8 @@ uninstall-modules:
 	rm -f $(ALL_MODULES:%='$(DESTDIR)$(pkglibdir)/outbox_relay_%.so')
 
 -include $(SOURCES:.cpp=.d) $(UNITS:.o=.d) $(PCH).d
+
+# Dates do not show that a folder has lost a file, or has gained an old one.
+differ = $(filter-out $1,$2)$(filter-out $2,$1)
+.PHONY: members-changed
+$(foreach unit,$(UNITS),$(if $(call differ,$(compiled_into_$(unit)),$(call members_of,$(unit))),$(unit))): members-changed
