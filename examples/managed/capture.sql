@@ -295,7 +295,7 @@ BEGIN
     FOR i IN 1 .. jsonb_array_length('[]' || coalesce(rule -> 'initiator_type_setting', '[]')) LOOP
         initiator_kind := coalesce(nullif(current_setting(rule -> 'initiator_type_setting' ->> -i, true), ''), initiator_kind);
     END LOOP;
-    IF initiator_kind IS NOT NULL AND current_setting('outbox.initiator_anonymous', true) ~* '^(on|1|t|tru?|true|ye?|yes)$' THEN
+    IF initiator_kind <> 'USER' AND current_setting('outbox.initiator_anonymous', true) ~* '^(on|1|t|tru?|true|ye?|yes)$' THEN
         initiator := NULL;
     END IF;
     FOR i IN 1 .. jsonb_array_length('[]' || coalesce(rule -> 'initiator_id_setting', '[]')) LOOP

@@ -29,8 +29,10 @@ text *value_of_settings(const List *names)
 }
 
 // An empty setting cannot say this, because it also is what remains of an earlier SET LOCAL.
-bool is_anonymous()
+bool is_anonymous(const text *type)
 {
+    if (type == nullptr || pg::view_of(type) == "USER")
+        return false;
     const char *value = GetConfigOption("outbox.initiator_anonymous", true, false);
     bool is_on = false;
     return value != nullptr && parse_bool(value, &is_on) && is_on;
@@ -114,7 +116,7 @@ Initiator initiator_of(const CapturePlan &plan, const ColumnList &columns, const
 {
     Initiator initiator{.id = value_of_settings(plan.initiator_id_settings),
                         .type = value_of_settings(plan.initiator_type_settings)};
-    if (initiator.id == nullptr && (initiator.type == nullptr || !is_anonymous()))
+    if (initiator.id == nullptr && !is_anonymous(initiator.type))
         initiator.id = first_text(columns, row);
     return initiator;
 }

@@ -27,6 +27,11 @@ text *text_of(std::string_view bytes)
     return bytes.data() != nullptr ? cstring_to_text_with_len(bytes.data(), static_cast<int>(bytes.size())) : nullptr;
 }
 
+std::string_view type_of_initiator(const KeptChange &change)
+{
+    return change->initiator_type.empty() ? "USER" : change->initiator_type;
+}
+
 // The rows of a list say who added them, not who created or deleted the entity. A change without an ID takes that of
 // an earlier one, unless their types differ: a user is not the initiator of the system's change.
 void set_context(const NetChange &net, Operation operation, log::NewEvent *event)
@@ -34,7 +39,7 @@ void set_context(const NetChange &net, Operation operation, log::NewEvent *event
     const bool by_row = operation != Operation::update && net.last_of_row.has_value();
     const KeptChange &last = by_row ? net.last_of_row : net.last;
     const KeptChange &named = by_row ? net.last_of_row : net.last_with_initiator;
-    event->initiator_id = named->initiator_type == last->initiator_type ? text_of(named->initiator_id) : nullptr;
+    event->initiator_id = type_of_initiator(named) == type_of_initiator(last) ? text_of(named->initiator_id) : nullptr;
     event->initiator_type = text_of(last->initiator_type);
     if (!last->headers.empty())
         event->headers = reinterpret_cast<Jsonb *>(const_cast<char *>(pg::copy_of(last->headers).data()));

@@ -7,6 +7,7 @@ import pytest
 RULE = {"initiator_id": "editor", "initiator_id_setting": "app.person", "initiator_type_setting": "app.type"}
 LIST = {"lists": {"tags": {"table": "tags", "key": "issue", "value": "tag"}}}
 SYSTEM = "SET LOCAL app.type = 'SYSTEM.JOB';"
+USER = "SET LOCAL app.type = 'USER';"
 ANONYMOUS = "SET LOCAL outbox.initiator_anonymous = on;"
 UPDATE = "UPDATE issues SET version = version + 1;"
 ADD_TAG = "INSERT INTO tags (issue, editor) VALUES (1, 'ann');"
@@ -28,6 +29,10 @@ def test_the_columns_name_the_initiator_unless_the_write_is_anonymous(brokerless
         assert last_initiator(write) == ("ann", "USER")
         assert last_initiator(write + SYSTEM + ANONYMOUS + write) == (None, "SYSTEM.JOB")
         assert last_initiator(SYSTEM + write) == ("ann", "SYSTEM.JOB")
-        assert last_initiator(ANONYMOUS + write) == ("ann", "USER")
+        assert last_initiator(ANONYMOUS + write) == last_initiator(USER + ANONYMOUS + write) == ("ann", "USER")
         assert last_initiator(SYSTEM + "SET LOCAL outbox.initiator_anonymous = off;" + write) == ("ann", "SYSTEM.JOB")
         assert last_initiator(SYSTEM + ANONYMOUS + "SET LOCAL app.person = 'bob';" + write) == ("bob", "SYSTEM.JOB")
+        if keys == LIST:        # a change without an ID takes that of an earlier one, and an unset type is USER
+            nameless = "INSERT INTO tags (issue) VALUES (1);"
+            assert last_initiator(write + USER + nameless) == ("ann", "USER")
+            assert last_initiator(USER + write + "SET LOCAL app.type = '';" + nameless) == ("ann", "USER")

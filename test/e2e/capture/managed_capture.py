@@ -25,6 +25,7 @@ ISSUE_CHANGES = r"""
     UPDATE {0} SET deleted_at = now(); UPDATE {0} SET name = 'gone'; UPDATE {0} SET deleted_at = NULL WHERE id = 2;
     UPDATE {0} SET id = 3 WHERE id = 2; DELETE FROM {0}; TRUNCATE {0};
     SET app.person = ''; SET outbox.initiator_anonymous = 'Y'; INSERT INTO {0} (id, initiator_id) VALUES (5, 'ann');
+    SET app.kind = 'USER'; INSERT INTO {0} (id, initiator_id) VALUES (7, 'ann');
     SET app.kind = ''; INSERT INTO {0} (id, initiator_id) VALUES (6, 'ann');
     RESET outbox.initiator_anonymous; INSERT INTO {0} (id) VALUES (4)
 """
