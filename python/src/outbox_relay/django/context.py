@@ -33,7 +33,7 @@ class Initiator(NamedTuple):
 
     def settings(self) -> tuple[str, str, str]:
         """The values of SETTINGS. For a write that no user makes, the columns would name an earlier editor."""
-        is_anonymous = not self.id and self.type not in ("", "USER")
+        is_anonymous = not self.id and self.type.partition(".")[0] == "SYSTEM"
         return self.id, self.type, "on" if is_anonymous else ""
 
 
@@ -113,8 +113,8 @@ class InitiatorBlock:
 def initiator(initiator_id: Identifier | None = None, initiator_type: str | None = None) -> InitiatorBlock:
     """Names the initiator of the writes of a block or decorated function, in all databases. It starts no transaction.
 
-    Both values replace those of an enclosing block or request. The default type is USER. Without an ID, an event of that
-    type takes it from the rule's `initiator_id` columns, and an event of any other type has none.
+    Both values replace those of an enclosing block or request. The default type is USER. Without an ID, an event takes it
+    from the rule's `initiator_id` columns, unless the type is SYSTEM or starts with "SYSTEM.".
     """
     if isfunction(initiator_id):
         raise TypeError("@initiator needs arguments, such as @initiator(None, 'SYSTEM.IMPORT').")

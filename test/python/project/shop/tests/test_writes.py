@@ -142,7 +142,7 @@ class AttributionTests(CommittingTestCase):
         self.assertEqual([(event.initiator_id, event.initiator_type) for event in events],
                          [(None, "SYSTEM.IMPORT"), ("ann", "USER"), (None, "USER")])
 
-    def test_a_type_without_an_id_names_no_user_and_other_writes_keep_the_column(self):
+    def test_a_system_type_without_an_id_names_no_user_and_other_writes_keep_the_column(self):
         execute("SELECT outbox.alter_rule('shop_item', '{\"initiator_id\": \"name\"}')")
         self.addCleanup(execute, "SELECT outbox.alter_rule('shop_item', '{\"initiator_id\": null}')")
         for block in (nullcontext, transaction.atomic):
@@ -152,7 +152,7 @@ class AttributionTests(CommittingTestCase):
                     Item.objects.update(checked=True)
                     with initiator():
                         Item.objects.update(checked=False)
-                    with initiator(None, "USER"):
+                    with initiator(None, "API"):
                         Item.objects.update(checked=True)
                 Item.objects.all().delete()
 
