@@ -76,7 +76,6 @@ def test_a_full_queue_that_refuses_holds_the_lane_and_keeps_the_order(stage, not
 
 
 @pytest.mark.server(outbox_relay__confirm_timeout="4s")
-@pytest.mark.extended
 def test_a_blocking_broker_outlasts_the_confirm_timeout_without_a_repeat(stage, note):
     stage.write(100)
     stage.wait_settled()

@@ -67,7 +67,6 @@ def test_a_handler_relay_takes_effect_exactly_once(start_installed, note, events
 @pytest.mark.server(bound=False)
 @pytest.mark.parametrize("events, queue_type", [
     (8000, "quorum"), *(pytest.param(50_000, kind, marks=pytest.mark.long) for kind in ("classic", "quorum"))])
-@pytest.mark.extended
 def test_an_inbox_takes_effect_exactly_once(stage, note, events, queue_type):
     pg, broker = stage.pg, stage.broker
     broker.declare(stage.queue, **{"x-queue-type": queue_type})
