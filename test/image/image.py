@@ -69,7 +69,7 @@ def megabytes(directory):
 def test_the_compose_example_delivers_its_event(container, broker, url, source):
     add_init_scripts(container)
     if source == "file":
-        (container.secrets / "url").write_text(f"{url}\n")
+        (container.secrets / "url").write_bytes(f"\ufeff{url}\r\n\r\n".encode())      # as Notepad saves it
         (container.secrets / "url").chmod(0o400)        # only root can read it
         container.start(OUTBOX_RELAY_AMQP_URL_FILE="/run/secrets/url")
     else:
