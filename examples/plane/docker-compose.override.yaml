@@ -15,16 +15,21 @@ services:
   api: *backend
   worker: *backend
   beat-worker: *backend
-  migrator: *backend
+  migrator:
+    <<: *backend
+    environment:
+      DJANGO_SETTINGS_MODULE: plane.outbox_settings
+      # The events of a data migration would otherwise name each row's last editor.
+      PGOPTIONS: -c outbox.initiator_type=SYSTEM.MIGRATION -c outbox.initiator_anonymous=on
 
   plane-db:
     image: outbox_relay:15-alpine
-    pull_policy: build
+    pull_policy: never
     build:
       context: ./outbox_relay
       dockerfile: container/Dockerfile
       args:
-        BASE: postgres:15-alpine      # the major version and C library of Plane's own image, so its volume stays valid
+        BASE: postgres:15.7-alpine      # Plane's own image, so its volume stays valid
     command:
       - postgres
       - --max_connections=1000        # from Plane's command, which this one replaces

@@ -50,7 +50,7 @@ class OutboxConfig(AppConfig):
 def choose_sender(get_response: Function) -> Function:
     """A middleware that turns Plane's sender off for as long as the extension sends the webhooks.
 
-    It asks before the request writes. A request that overlaps the switch can thus be sent twice, but is never lost.
+    It asks before the request writes. A request that overlaps the installation can thus be sent twice, but is never lost.
     Tasks do not ask, so those that were queued before the switch still send.
     """
     def middleware(request: HttpRequest) -> Any:

@@ -33,6 +33,16 @@ def test_the_superuser_plane_installs_it_and_nothing_piles_up(pg, receiver):
 
 
 @pytest.mark.extended
+def test_a_data_migration_names_no_user(pg):
+    assert len(plane_guide.follow(pg, "2. Install").splitlines()) == 1
+    pg.execute(f"INSERT INTO issues (workspace_id, name, updated_by_id) VALUES ('{WORKSPACE}', 'n', gen_random_uuid())")
+    with pg.connect(user="plane", options=plane_guide.SERVICES["migrator"]["environment"]["PGOPTIONS"]) as migrator:
+        migrator.execute("UPDATE issues SET name = 'migrated'")
+    events = pg.execute("SELECT initiator_id IS NULL, initiator_type FROM outbox.event WHERE entity_type = 'workitem' ORDER BY id")
+    assert events == [(False, "USER"), (True, "SYSTEM.MIGRATION")]
+
+
+@pytest.mark.extended
 def test_a_second_installation_keeps_a_consumers_queue_and_setting(pg, broker):
     for title in "2. Install", "Read the events", "2. Install":
         plane_guide.follow(pg, title)
