@@ -91,7 +91,7 @@ def make(source, pg_config, *targets, progress=None):
     """Runs make. progress(done, total) is called for each file that it compiles."""
     command = ["make", f"-j{os.cpu_count()}", f"PG_CONFIG={pg_config}", *targets]
     if not shutil.which(ask(pg_config, "cc").split()[0]):       # conda's server names a compiler that it does not bring
-        command += ["CC=cc", "CXX=c++"]
+        command += ["CC=cc", "CXX=c++", "CFLAGS=-O2"]       # ours may not know that compiler's warnings
     # With relative paths, all build directories share their entries in ccache.
     env = {**os.environ, "CCACHE_BASEDIR": str(directory().parent)}
 
@@ -133,7 +133,9 @@ def build(*variables, source=SOURCE, progress=None):
     """
     with locked(directory(source)) as below:
         pg_config = copy_server(below / "root", system_pg_config())
-        make(copy_source(source), system_pg_config(), "install", f"DESTDIR={below / 'root'}", *variables, progress=progress)
+        # A copy of conda's server still looks in the original directories.
+        root = ask(pg_config, "pkglibdir").removesuffix(ask(system_pg_config(), "pkglibdir"))
+        make(copy_source(source), system_pg_config(), "install", f"DESTDIR={root}", *variables, progress=progress)
     return pg_config
 
 
