@@ -24,7 +24,10 @@ INSERT INTO refers VALUES (1, 1, 'a');
 SELECT max(id) AS before FROM seen \gset
 UPDATE m SET region = 'b' WHERE id = 1;
 UPDATE m SET region = 'elsewhere', v = 20 FROM (VALUES (2)) AS f (id) WHERE m.id = f.id;
-MERGE INTO m USING (VALUES (3)) AS f (id) ON m.id = f.id WHEN MATCHED THEN UPDATE SET region = 'b';
+-- Before 15.6 and 16.2, this MERGE also fires the AFTER UPDATE triggers, with an invalid row. That of the foreign key crashes.
+SELECT CASE WHEN current_setting('server_version') ~ '^(15\.[0-5]|16\.[01])\M' THEN $$UPDATE m SET region = 'b' WHERE id = 3$$
+            ELSE $$MERGE INTO m USING (VALUES (3)) AS f (id) ON m.id = f.id WHEN MATCHED THEN UPDATE SET region = 'b'$$ END AS move \gset
+:move;
 UPDATE m SET region = 'a' WHERE id = 2;
 WITH moved AS (UPDATE m SET region = 'b' WHERE id = 4 RETURNING id) UPDATE m SET v = 0 FROM moved WHERE m.id = 5;
 SELECT event_type, entity_id, payload -> 'data' AS data, payload -> 'previous_attributes' AS previous FROM seen WHERE id > :before ORDER BY id;
