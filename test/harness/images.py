@@ -7,7 +7,8 @@ from pathlib import Path
 
 from harness import build
 
-MAJORS = {"bookworm": 15, "trixie": 17, "forky": 18}
+MAJORS = {"bookworm": 15, "trixie": 17, "forky": 18, "alpine": int(build.major_version())}
+MUSL = build.directory().parent / f"musl-{MAJORS['alpine']}"
 STORE = build.directory() / "images"
 BUILDAH = ["buildah", "--storage-driver=vfs", f"--root={STORE / 'root'}", f"--runroot={STORE / 'run'}"]
 
@@ -35,15 +36,28 @@ def _bare(release):
     return tag
 
 
+def _mounts(release):
+    return [f"--volume={MUSL}:{MUSL}"] if release == "alpine" else []
+
+
+def _alpine_base():
+    subprocess.run([build.SOURCE / "test/install-packages", "musl"], check=True)
+    subprocess.run([build.SOURCE / "test/build-musl-server", MUSL, str(MAJORS["alpine"])], check=True)
+    return _build("base:alpine", build.SOURCE / "test/image/alpine", f"--build-arg=BARE={_bare('bookworm')}",
+                  f"--build-arg=MAJOR={MAJORS['alpine']}", f"--build-arg=MUSL={MUSL}", *_mounts("alpine"))
+
+
 def base(release):
     """The stand-in for the official image."""
+    if release == "alpine":
+        return _alpine_base()
     return _build(f"base:{release}", build.SOURCE / "test/image/base",
                   f"--build-arg=BARE={_bare(release)}", f"--build-arg=MAJOR={MAJORS[release]}")
 
 
 def target(name, release):
     return _build(f"{name}:{release}", build.SOURCE, f"--file={build.SOURCE / 'container/Dockerfile'}",
-                  f"--target={name}", f"--build-arg=BASE={base(release)}")
+                  f"--target={name}", f"--build-arg=BASE={base(release)}", *_mounts(release))
 
 
 def configuration(image):

@@ -1,4 +1,4 @@
-"""Containers of the images. IMAGE_RELEASES chooses the Debian releases.
+"""Containers of the images. IMAGE_RELEASES chooses among the Debian releases and "alpine".
 
 POSTGRES_IMAGE_SCRIPTS may name a checkout of docker-library/postgres, whose entry point then replaces the stand-in's.
 """
@@ -118,8 +118,8 @@ def container(session_container):
 @pytest.fixture
 def operand(release, workdir):
     """A container of the base image, with the image volume where CloudNativePG mounts it."""
-    if images.MAJORS[release] < 18:
-        pytest.skip("image volumes need PostgreSQL 18")
+    if images.MAJORS[release] < 18 or release == "alpine":
+        pytest.skip("image volumes need PostgreSQL 18 on Debian")
     volume = images.buildah("from", "--pull-never", images.target("cloudnative-pg", release))
     container = Container(images.base(release), workdir).reset()
     container.volumes["/extensions/outbox-relay:ro"] = Path(images.buildah("mount", volume))

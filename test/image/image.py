@@ -8,10 +8,10 @@ from pathlib import Path
 import pytest
 import yaml
 
-from harness import build, processes
+from harness import build, images, processes
 from harness.waiting import wait_until
 
-pytestmark = pytest.mark.timeout(0)     # the first test on each Debian release also builds the images
+pytestmark = pytest.mark.timeout(0)     # the first test on each release also builds the images
 
 CONTAINER = build.SOURCE / "container"
 SERVICES = yaml.safe_load((CONTAINER / "compose.yaml").read_text(encoding="utf-8"))["services"]
@@ -137,11 +137,19 @@ def test_a_wrong_variable_stops_the_container(container, environment, message):
     assert SECRET not in container.log.read_text()
 
 
-def test_the_image_has_every_module_and_no_build_tools(container, note):
+def test_the_image_has_every_module_and_no_build_tools(container, release, note):
     assert container.run("--version") == 0
-    assert_libraries_load(container, "/usr/lib/postgresql/$PG_MAJOR/lib")
-    assert not [path for path in ("usr/bin/g++", "usr/bin/make", "usr/include/postgresql") if (container.root / path).exists()]
-    libraries = sorted(container.root.glob("usr/lib/postgresql/*/lib/outbox_relay*.so"))
+    if release == "alpine":
+        directory = "usr/local/lib/postgresql"
+        for module in LIBRARIES - {"outbox_relay.so"}:      # musl also looks for symbols, which that one takes from the server
+            assert container.run("sh", "-c", f"/lib/ld-musl-*.so.1 --list /{directory}/{module}") == 0
+    else:
+        directory = f"usr/lib/postgresql/{images.MAJORS[release]}/lib"
+        assert_libraries_load(container, f"/{directory}")
+        # The stand-in for Alpine has its build tools in the base image, because its apk installs only libraries.
+        assert not [path for path in ("usr/bin/g++", "usr/bin/make", "usr/include/postgresql") if (container.root / path).exists()]
+    libraries = sorted(container.root.glob(f"{directory}/outbox_relay*.so"))
+    assert {path.name for path in libraries} == LIBRARIES
     assert not [path for path in libraries if b".symtab" in path.read_bytes()]
     note(f"{megabytes(container.root)}; " + ", ".join(f"{path.name} {path.stat().st_size // 1000} kB" for path in libraries))
 
