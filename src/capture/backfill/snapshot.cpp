@@ -60,7 +60,7 @@ bool is_wanted(const Backfill &backfill, const log::NewEvent &event)
                                .entity_type = view(event.entity_type),
                                .workspace_id = view(event.workspace_id),
                                .project_id = view(event.project_id),
-                               .initiator_type = view(event.initiator_type).value_or("USER")});
+                               .initiator_type = view(event.initiator_type).value_or(log::default_initiator_type)});
 }
 
 // Calls visit(change, event) for each live row that an insert would publish. Rule queries have not run yet, so only an

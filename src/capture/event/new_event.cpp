@@ -31,7 +31,7 @@ text *value_of_settings(const List *names)
 // An empty setting cannot say this, because it also is what remains of an earlier SET LOCAL.
 bool is_anonymous(const text *type)
 {
-    if (type == nullptr || pg::view_of(type) == "USER")
+    if (type == nullptr || pg::view_of(type) == log::default_initiator_type)
         return false;
     const char *value = GetConfigOption("outbox.initiator_anonymous", true, false);
     bool is_on = false;

@@ -29,7 +29,7 @@ text *text_of(std::string_view bytes)
 
 std::string_view type_of_initiator(const KeptChange &change)
 {
-    return change->initiator_type.empty() ? "USER" : change->initiator_type;
+    return change->initiator_type.empty() ? log::default_initiator_type : change->initiator_type;
 }
 
 // The rows of a list say who added them, not who created or deleted the entity. A change without an ID takes that of

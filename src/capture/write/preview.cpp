@@ -106,7 +106,8 @@ Datum given_row(Relation table, Datum base, bool no_base, Datum json)
 
 void put_event(ReturnSetInfo *result, const log::NewEvent &event)
 {
-    const text *initiator_type = event.initiator_type != nullptr ? event.initiator_type : cstring_to_text("USER");
+    const text *initiator_type =
+        event.initiator_type != nullptr ? event.initiator_type : cstring_to_text(log::default_initiator_type);
     const text *fields[] = {event.event_type, event.entity_type,   event.entity_id,  event.ordering_key,
                             event.payload,    event.workspace_id,  event.project_id, event.initiator_id,
                             initiator_type,   event.schema_version};

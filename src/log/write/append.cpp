@@ -66,7 +66,7 @@ void note_event_written(const NewEvent &event)
     if (written.is_full())
         return;
     written.add(kind_of(pg::view_of(event.event_type), pg::view_of(event.entity_type),
-                        event.initiator_type != nullptr ? pg::view_of(event.initiator_type) : "USER"));
+                        event.initiator_type != nullptr ? pg::view_of(event.initiator_type) : default_initiator_type));
 }
 
 void require_writable()

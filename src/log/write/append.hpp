@@ -13,6 +13,8 @@ extern "C" {
 
 namespace outbox::log {
 
+inline constexpr const char *default_initiator_type = "USER";
+
 // An event to be written. Null pointers are SQL nulls; what is marked required must be set.
 // Text is in the database's encoding.
 struct NewEvent {

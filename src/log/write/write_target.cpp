@@ -1,6 +1,7 @@
 #include "log/write/write_target.hpp"
 
 #include "log/catalog.hpp"
+#include "log/write/append.hpp"
 #include "log/write/clock.hpp"
 #include "log/write/highest_id.hpp"
 #include "log/slice_writers.hpp"
@@ -130,7 +131,7 @@ void learn_columns(Relation relation, WriteTarget *target)
     require_nullable(RelationGetDescr(relation), target->columns);
     // The descriptor is copied: the relation cache's own may go while the slot is kept.
     target->slot = MakeTupleTableSlot(CreateTupleDescCopy(RelationGetDescr(relation)), &TTSOpsVirtual);
-    target->default_initiator_type = cstring_to_text("USER");
+    target->default_initiator_type = cstring_to_text(default_initiator_type);
 }
 
 // Leaves the slice locked until the transaction ends. Each OID goes into the cache as soon as it is known: from then on
