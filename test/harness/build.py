@@ -87,11 +87,16 @@ def copy_server(root, pg_config):
     return root / Path(ask(pg_config, "bindir")).relative_to("/") / "pg_config"
 
 
-def make(source, pg_config, *targets, progress=None):
-    """Runs make. progress(done, total) is called for each file that it compiles."""
+def make_command(pg_config, *targets):
     command = ["make", f"-j{os.cpu_count()}", f"PG_CONFIG={pg_config}", *targets]
     if not shutil.which(ask(pg_config, "cc").split()[0]):       # conda's server names a compiler that it does not bring
         command += ["CC=cc", "CXX=c++", "CFLAGS=-O2"]       # ours may not know that compiler's warnings
+    return command
+
+
+def make(source, pg_config, *targets, progress=None):
+    """Runs make. progress(done, total) is called for each file that it compiles."""
+    command = make_command(pg_config, *targets)
     # With relative paths, all build directories share their entries in ccache.
     env = {**os.environ, "CCACHE_BASEDIR": str(directory().parent)}
 

@@ -16,7 +16,7 @@ def translation_unit(file):
 
 
 @cache
-def _direct_includes(file):
+def direct_includes(file):
     names = re.findall(r'^\s*#\s*include "(.+?)"', (SOURCE / file).read_text(encoding="utf-8"), re.MULTILINE)
     paths = ((SOURCE / folder / name).resolve() for name in names for folder in (Path(file).parent, "src", "test/unit"))
     return [str(path.relative_to(SOURCE)) for path in paths if path.is_file()]
@@ -29,5 +29,5 @@ def with_headers(files):
     while pending:
         if (file := pending.pop()) not in reached:
             reached[file] = None
-            pending += _direct_includes(file)[::-1]
+            pending += direct_includes(file)[::-1]
     return list(reached)

@@ -4,7 +4,7 @@ import re
 from collections import Counter
 from pathlib import Path
 
-from harness.cpp_files import translation_unit, with_headers
+from harness.cpp_files import direct_includes, translation_unit, with_headers
 
 SRC = Path(__file__).resolve().parents[3] / "src"
 
@@ -41,7 +41,7 @@ def may_include(folder, other):
 
 
 def includes_of(path):
-    return re.findall(r'^#include "(.+\.hpp)"', (SRC / path).read_text(encoding="utf-8"), re.MULTILINE)
+    return [header.removeprefix("src/") for header in direct_includes(f"src/{path}")]
 
 
 def test_lanes_include_no_amqp_header_even_indirectly():

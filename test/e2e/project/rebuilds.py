@@ -21,8 +21,7 @@ def add(tree, name):
 
 def make(tree):
     """Returns how many units it has compiled, and the files that the library then has."""
-    commands = subprocess.check_output(["make", "outbox_relay.so", f"PG_CONFIG={build.system_pg_config()}", "CC=cc", "CXX=c++"],
-                                       cwd=tree, text=True)
+    commands = subprocess.check_output(build.make_command(build.system_pg_config(), "outbox_relay.so"), cwd=tree, text=True)
     symbols = subprocess.check_output(["nm", "outbox_relay.so"], cwd=tree, text=True)
     return len(re.findall(r" -c -o \S+/unit.o ", commands)), "".join(sorted(re.findall(r"defined_by_(\w)", symbols)))
 
