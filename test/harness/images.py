@@ -4,11 +4,10 @@ import json
 import subprocess
 import tempfile
 from pathlib import Path
+from typing import NamedTuple
 
 from harness import build
 
-MAJORS = {"bookworm": 15, "trixie": 17, "forky": 18, "alpine": int(build.major_version())}
-MUSL = build.directory().parent / f"musl-{MAJORS['alpine']}"
 STORE = build.directory() / "images"
 BUILDAH = ["buildah", "--storage-driver=vfs", f"--root={STORE / 'root'}", f"--runroot={STORE / 'run'}"]
 
@@ -36,28 +35,45 @@ def _bare(release):
     return tag
 
 
-def _mounts(release):
-    return [f"--volume={MUSL}:{MUSL}"] if release == "alpine" else []
+class Debian(NamedTuple):
+    """A stand-in for one of the official images."""
+    name: str
+    major: int
+
+    has_build_tools = False
+    mounts = ()         # for builds
+    list_libraries = "ldd"
+
+    @property
+    def libdir(self):
+        return f"usr/lib/postgresql/{self.major}/lib"
+
+    def build(self):
+        return _build(f"base:{self.name}", build.SOURCE / "test/image/base",
+                      f"--build-arg=BARE={_bare(self.name)}", f"--build-arg=MAJOR={self.major}")
 
 
-def _alpine_base():
-    subprocess.run([build.SOURCE / "test/install-packages", "musl"], check=True)
-    subprocess.run([build.SOURCE / "test/build-musl-server", MUSL, str(MAJORS["alpine"])], check=True)
-    return _build("base:alpine", build.SOURCE / "test/image/alpine", f"--build-arg=BARE={_bare('bookworm')}",
-                  f"--build-arg=MAJOR={MAJORS['alpine']}", f"--build-arg=MUSL={MUSL}", *_mounts("alpine"))
+class Alpine:
+    name, major = "alpine", int(build.major_version())
+    server = build.directory().parent / f"musl-{major}"
+    has_build_tools = True      # because its apk installs only libraries
+    mounts = (f"--volume={server}:{server}",)
+    list_libraries = "/lib/ld-musl-*.so.1 --list"
+    libdir = "usr/local/lib/postgresql"
+
+    def build(self):
+        subprocess.run([build.SOURCE / "test/install-packages", "musl"], check=True)
+        subprocess.run([build.SOURCE / "test/build-musl-server", self.server, str(self.major)], check=True)
+        return _build("base:alpine", build.SOURCE / "test/image/alpine", f"--build-arg=BARE={_bare('bookworm')}",
+                      f"--build-arg=MAJOR={self.major}", f"--build-arg=MUSL={self.server}", *self.mounts)
 
 
-def base(release):
-    """The stand-in for the official image."""
-    if release == "alpine":
-        return _alpine_base()
-    return _build(f"base:{release}", build.SOURCE / "test/image/base",
-                  f"--build-arg=BARE={_bare(release)}", f"--build-arg=MAJOR={MAJORS[release]}")
+BASES = {base.name: base for base in (Debian("bookworm", 15), Debian("trixie", 17), Debian("forky", 18), Alpine())}
 
 
-def target(name, release):
-    return _build(f"{name}:{release}", build.SOURCE, f"--file={build.SOURCE / 'container/Dockerfile'}",
-                  f"--target={name}", f"--build-arg=BASE={base(release)}", *_mounts(release))
+def target(name, base):
+    return _build(f"{name}:{base.name}", build.SOURCE, f"--file={build.SOURCE / 'container/Dockerfile'}",
+                  f"--target={name}", f"--build-arg=BASE={base.build()}", *base.mounts)
 
 
 def configuration(image):

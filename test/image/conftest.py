@@ -93,12 +93,12 @@ class Container:
         images.buildah("rm", self.name)
 
 
-@pytest.fixture(scope="session", params=os.environ.get("IMAGE_RELEASES", " ".join(images.MAJORS)).split())
+@pytest.fixture(scope="session", params=os.environ.get("IMAGE_RELEASES", " ".join(images.BASES)).split())
 def release(request):
     if os.geteuid() != 0:
         pytest.exit("the part image makes root directories: run it as root")
     images.STORE.mkdir(exist_ok=True)
-    return request.param
+    return images.BASES[request.param]
 
 
 @pytest.fixture(scope="session")
@@ -118,10 +118,10 @@ def container(session_container):
 @pytest.fixture
 def operand(release, workdir):
     """A container of the base image, with the image volume where CloudNativePG mounts it."""
-    if images.MAJORS[release] < 18 or release == "alpine":
+    if release.major < 18 or not isinstance(release, images.Debian):
         pytest.skip("image volumes need PostgreSQL 18 on Debian")
     volume = images.buildah("from", "--pull-never", images.target("cloudnative-pg", release))
-    container = Container(images.base(release), workdir).reset()
+    container = Container(release.build(), workdir).reset()
     container.volumes["/extensions/outbox-relay:ro"] = Path(images.buildah("mount", volume))
     yield container
     container.remove()

@@ -56,8 +56,10 @@ def assert_secret_is_hidden(container):
     assert [path for path in container.data.rglob("*") if path.is_file() and SECRET.encode() in path.read_bytes()] == []
 
 
-def assert_libraries_load(container, directory):
-    assert container.run("sh", "-c", f"cd {directory} && ldd {' '.join(LIBRARIES)}") == 0
+def assert_libraries_load(container, release, directory):
+    """musl also looks for symbols, which outbox_relay.so takes from the server. Every other test loads that one."""
+    commands = (f"{release.list_libraries} {directory}/{name}" for name in LIBRARIES - {"outbox_relay.so"})
+    assert container.run("sh", "-c", " && ".join(commands)) == 0
     assert "not found" not in container.log.read_text()
 
 
@@ -139,24 +141,18 @@ def test_a_wrong_variable_stops_the_container(container, environment, message):
 
 def test_the_image_has_every_module_and_no_build_tools(container, release, note):
     assert container.run("--version") == 0
-    if release == "alpine":
-        directory = "usr/local/lib/postgresql"
-        for module in LIBRARIES - {"outbox_relay.so"}:      # musl also looks for symbols, which that one takes from the server
-            assert container.run("sh", "-c", f"/lib/ld-musl-*.so.1 --list /{directory}/{module}") == 0
-    else:
-        directory = f"usr/lib/postgresql/{images.MAJORS[release]}/lib"
-        assert_libraries_load(container, f"/{directory}")
-        # The stand-in for Alpine has its build tools in the base image, because its apk installs only libraries.
+    assert_libraries_load(container, release, f"/{release.libdir}")
+    if not release.has_build_tools:
         assert not [path for path in ("usr/bin/g++", "usr/bin/make", "usr/include/postgresql") if (container.root / path).exists()]
-    libraries = sorted(container.root.glob(f"{directory}/outbox_relay*.so"))
+    libraries = sorted(container.root.glob(f"{release.libdir}/outbox_relay*.so"))
     assert {path.name for path in libraries} == LIBRARIES
     assert not [path for path in libraries if b".symtab" in path.read_bytes()]
     note(f"{megabytes(container.root)}; " + ", ".join(f"{path.name} {path.stat().st_size // 1000} kB" for path in libraries))
 
 
-def test_the_image_volume_works_outside_libdir(operand, broker, url, receiver, note):
+def test_the_image_volume_works_outside_libdir(operand, release, broker, url, receiver, note):
     mount = "/extensions/outbox-relay"
-    assert_libraries_load(operand, f"{mount}/lib")
+    assert_libraries_load(operand, release, f"{mount}/lib")
     add_init_scripts(operand)
     settings = {"extension_control_path": f"$system:{mount}/share", "dynamic_library_path": f"$libdir:{mount}/lib",
                 "shared_preload_libraries": "outbox_relay", "outbox_relay.amqp_url": url,
