@@ -3,7 +3,7 @@
 
 # Plane's image stays as it is. The package needs nothing but Django, so mounting it is enough.
 x-backend: &backend
-  environment:
+  environment: &environment
     DJANGO_SETTINGS_MODULE: plane.outbox_settings
   volumes:
     - ./outbox_relay/python/src/outbox_relay:/code/outbox_relay:ro
@@ -18,7 +18,7 @@ services:
   migrator:
     <<: *backend
     environment:
-      DJANGO_SETTINGS_MODULE: plane.outbox_settings
+      <<: *environment
       # The events of a data migration would otherwise name each row's last editor.
       PGOPTIONS: -c outbox.initiator_type=SYSTEM.MIGRATION -c outbox.initiator_anonymous=on
 
