@@ -5,16 +5,22 @@
 #include "base/text_writer.hpp"
 #include "transport/byte_stream.hpp"
 #include "transport/error.hpp"
+#include "transport/peer_text.hpp"
 #include "transport/publisher.hpp"
 
 #include <hiredis/hiredis.h>
 
 namespace outbox::transport {
 
-// The text of an error reply, or else empty.
-inline std::string_view error_of(const redisReply &reply)
+// The text of an error reply, or else empty. "unknown command" quotes the arguments, which hold a message or a
+// password.
+inline std::string error_of(const redisReply &reply)
 {
-    return reply.type == REDIS_REPLY_ERROR ? std::string_view(reply.str, reply.len) : std::string_view();
+    if (reply.type != REDIS_REPLY_ERROR)
+        return {};
+    return without_quotations(
+        {reply.str, static_cast<std::size_t>(reply.len)},
+        {"XADD", "xadd", "MULTI", "multi", "EXEC", "exec", "SELECT", "select", "AUTH", "maxmemory"});
 }
 
 class Pipeline {
@@ -63,6 +69,8 @@ class Pipeline {
             void *object = nullptr;
             if (redisReaderGetReply(reader_.get(), &object) != REDIS_OK)
                 throw Error(Error::Kind::lost, std::string("invalid reply from Redis: ") + reader_->errstr);
+            if (object != nullptr)
+                reply_bytes_ = reader_->len - reader_->pos;
             if (object != nullptr || !read())
                 return {static_cast<redisReply *>(object), freeReplyObject};
         }
@@ -75,7 +83,7 @@ class Pipeline {
         for (;; stream_->wait(unwritten() > 0, deadline)) {
             write();
             if (const Reply reply = next_reply())
-                return std::string(error_of(*reply));
+                return error_of(*reply);
         }
     }
 
@@ -83,14 +91,17 @@ class Pipeline {
     int socket() const { return stream_->socket(); }
 
   private:
+    // The largest is that to EXEC, with an ID or an error for each of up to 2,000 commands.
+    static constexpr std::size_t max_reply_size = std::size_t{512} << 10;
+
     // False: nothing has arrived.
     bool read()
     {
         const std::size_t bytes = stream_->read(input_);
         if (bytes == 0 && broken_)
             std::rethrow_exception(broken_);
-        if (bytes > 0 && (reader_->len - reader_->pos > input_.size() ||
-                          redisReaderFeed(reader_.get(), input_.data(), bytes) != REDIS_OK))
+        reply_bytes_ += bytes;
+        if (reply_bytes_ > max_reply_size || redisReaderFeed(reader_.get(), input_.data(), bytes) != REDIS_OK)
             throw Error(Error::Kind::lost, "reply from Redis is too large");
         return bytes > 0;
     }
@@ -105,6 +116,7 @@ class Pipeline {
     std::unique_ptr<ByteStream> stream_;
     std::unique_ptr<redisReader, decltype(&redisReaderFree)> reader_{redisReaderCreate(), redisReaderFree};
     std::array<char, 16384> input_{};
+    std::size_t reply_bytes_ = 0; // of the incomplete reply. hiredis keeps the elements that it has parsed
     std::string output_;
     std::size_t written_ = 0;
     std::exception_ptr broken_;

@@ -24,7 +24,15 @@ bool is_added(const redisReply &reply)
 
 std::string problem_of(const redisReply &reply)
 {
-    return std::string(error_of(reply).empty() ? "unexpected reply" : error_of(reply));
+    return error_of(reply).empty() ? "unexpected reply" : error_of(reply);
+}
+
+const char *remark_on(const std::string &error)
+{
+    if (error.starts_with("MOVED"))
+        return " (Redis Cluster is not supported)";
+    return error.starts_with("ERR unknown command") ? " (this may be the port of Sentinel, which is not supported)"
+                                                    : "";
 }
 
 // Other errors, such as OOM, READONLY and LOADING, concern the server. They end the connection and use no attempt.
@@ -51,9 +59,9 @@ class RedisPublisher final : public Publisher {
           pipeline_(target.open(target.endpoint, target.tls, deadline))
     {
         std::string error = target.user.empty() ? "" : pipeline_.call({"AUTH", target.user, target.password}, deadline);
-        if (!error.empty()) // "unknown command" would quote the password
-            throw Error(Error::Kind::login, "Redis refused the login: " + error.substr(0, error.find_first_of("'`")) +
-                                                login_doubt(target.user, target.password));
+        if (!error.empty())
+            throw Error(Error::Kind::login,
+                        "Redis refused the login: " + error + login_doubt(target.user, target.password));
         const std::string &database = target_.options["database"];
         const bool selects = !database.empty() && database != "0";
         error = selects ? pipeline_.call({"SELECT", database}, deadline) : pipeline_.call({"PING"}, deadline);
@@ -82,8 +90,12 @@ class RedisPublisher final : public Publisher {
         await_reply({Awaited::Kind::xadd, token});
     }
 
-    RunAnswer prepare_run(const Message &) override
+    // A transaction has one stream, because a sharding proxy may send all of it to the node of its first key. Each
+    // costs a round trip, so the runs of other streams do not wait for the next one.
+    RunAnswer prepare_run(const Message &first) override
     {
+        if (transaction_ == Transaction::open && !runs_.empty() && first.routing_key != stream_)
+            return RunAnswer::no;
         if (transaction_ == Transaction::open && queued_commands() >= full_transaction)
             end_transaction();
         if (transaction_ == Transaction::none && !pause_.is_on()) {
@@ -98,6 +110,7 @@ class RedisPublisher final : public Publisher {
 
     void publish_run(Run run, Token token) override
     {
+        stream_ = run.front()->routing_key;
         runs_.push_back({token, run.size()});
         for (const Message *message : run) {
             add_xadd(*message);
@@ -247,10 +260,12 @@ class RedisPublisher final : public Publisher {
         }
     }
 
-    // The first error is the cause.
+    // The first error is the cause. A primary that has become a replica may never answer the rest of the transaction.
     void pause_runs(const redisReply &reply)
     {
-        const bool is_denied = error_of(reply).find("NOPERM") != std::string_view::npos;
+        if (error_of(reply).find("READONLY") != std::string::npos)
+            throw Error(Error::Kind::closed, "Redis refused a transaction: " + error_of(reply));
+        const bool is_denied = error_of(reply).find("NOPERM") != std::string::npos;
         if (!pause_.is_on())
             pause_.begin(std::string("Redis refused a transaction") +
                          (is_denied ? ", which needs +multi, +exec and +xadd: " : ": ") + problem_of(reply));
@@ -263,6 +278,7 @@ class RedisPublisher final : public Publisher {
     Transaction transaction_ = Transaction::none;
     // Those of one transaction: the next opens only with the reply to its MULTI, which follows that to EXEC.
     std::vector<SentRun> runs_;
+    std::string stream_;
     std::vector<std::pair<const Message *, Token>> deferred_; // until the open transaction ends
     RunPause pause_;
     Clock::time_point silent_since_ = Clock::now();

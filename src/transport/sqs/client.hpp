@@ -3,6 +3,7 @@
 
 #include "transport/error.hpp"
 #include "transport/http/curl_client.hpp"
+#include "transport/peer_text.hpp"
 #include "transport/sqs/access_keys.hpp"
 #include "transport/sqs/failure.hpp"
 
@@ -80,15 +81,11 @@ class Client {
     // The error of a response or of an entry. After its first line, a signature error quotes the request's headers.
     Failure failure_of(const std::string &code, const std::string &message, int status) const
     {
-        constexpr std::size_t longest = 500;
         std::string text = code.substr(code.find('#') + 1) + (message.empty() ? "" : ": " + message);
         for (const std::string *secret : {&key_store_.keys().session_token, &key_store_.keys().secret})
             if (!secret->empty())
                 replace_all(text, *secret, "hidden");
-        text.resize(std::min({text.find('\n'), text.size(), longest}));
-        std::ranges::replace_if(
-            text, [](char c) { return c < ' ' || c > '~'; }, '?');
-        return {cause_of(code, message, status), text};
+        return {cause_of(code, message, status), without_quotations(text)};
     }
 
   private:
