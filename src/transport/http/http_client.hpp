@@ -1,4 +1,5 @@
-// Concurrent HTTP POST requests that never block. The module `http` implements it.
+// Concurrent HTTP POST requests that never block. The module `http` implements it in a sender, and RemoteHttp in a
+// lane.
 #pragma once
 
 #include "transport/publisher.hpp"
@@ -30,6 +31,7 @@ struct HttpResponse {
     std::string excerpt; // the start of the body, in any encoding
     std::chrono::seconds retry_after{0};
     std::chrono::microseconds duration{0};
+    bool ends_sender = false; // the request has no response because it makes the sender fail (remote/remote_http.hpp)
 
     bool succeeded() const { return status / 100 == 2; }
     // Empty if it has succeeded.
@@ -47,6 +49,9 @@ class HttpClient {
         std::function<bool(const std::string &host, const std::string &address)> permits; // address_policy.hpp
         std::size_t max_connections;
         bool needs_body = false; // the excerpt is the whole body, and a response without it has failed
+        // Called between connections, and must not throw. Before 7.87, libcurl parses the CA file for each, so one
+        // advance() can take many seconds.
+        std::function<void()> on_progress{};
     };
     using Factory = HttpClient *(*)(const Config &);
 

@@ -12,7 +12,7 @@ SRC = Path(__file__).resolve().parents[3] / "src"
 LAYERS = {
     "src": ["base", "pg transport", "log stats worker", "capture relay", "inbox jobs pull retention", "replica supervisor"],
     "pg": [".", "roles"],
-    "transport": [".", "amqp http kafka postgres redis", "sqs"],
+    "transport": [".", "amqp http kafka postgres redis", "remote sqs"],
     "log": [".", "write read"],
     "relay": ["message", "flow", "store", "broker handler webhook", "lane", "api"],
     "capture": ["json", "rule", "lists", "plan", "schema", "event", "queue", "write", "adopt reconcile backfill", "watch",
