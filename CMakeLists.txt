@@ -30,8 +30,8 @@ target_compile_options(warnings INTERFACE -Wall -Wextra -Werror -Wno-missing-fie
 
 # What needs no server. Built without the server's headers, so that the compiler enforces it.
 file(GLOB_RECURSE PLAIN_SOURCES CONFIGURE_DEPENDS
-    src/base/*.cpp src/transport/*.cpp src/relay/flow/*.cpp src/relay/message/*.cpp)
-list(FILTER PLAIN_SOURCES EXCLUDE REGEX "_module\\.cpp$")
+    src/base/*.cpp src/sender/*.cpp src/transport/*.cpp src/relay/flow/*.cpp src/relay/message/*.cpp)
+list(FILTER PLAIN_SOURCES EXCLUDE REGEX "_(module|main)\\.cpp$")
 list(APPEND PLAIN_SOURCES
     src/capture/event/trace_context.cpp
     src/inbox/inbox_options.cpp

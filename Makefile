@@ -14,11 +14,15 @@ PCH = src/base/precompiled.hpp
 # Most of a file's compilation goes into headers and templates that its neighbors use too. So the files of a folder are
 # compiled as one translation unit, into FOLDER/unit.o.
 UNITY ?= yes
-LIBRARY_SOURCES = $(filter-out %_module.cpp,$(SOURCES))
-STANDALONE := $(if $(filter no,$(UNITY)),$(LIBRARY_SOURCES),$(filter $(LIBRARY_SOURCES),$(file < src/standalone.txt)))
-JOINED := $(filter-out $(STANDALONE),$(LIBRARY_SOURCES))
+COMMON_SOURCES = $(filter-out %_module.cpp,$(SOURCES))
+STANDALONE := $(if $(filter no,$(UNITY)),$(COMMON_SOURCES),$(filter $(COMMON_SOURCES),$(file < src/standalone.txt)))
+JOINED := $(filter-out $(STANDALONE),$(COMMON_SOURCES))
 UNITS := $(addsuffix unit.o,$(sort $(dir $(JOINED))))
-OBJS = $(UNITS) $(STANDALONE:.cpp=.o)
+COMMON_OBJS = $(UNITS) $(STANDALONE:.cpp=.o)
+OBJS = $(filter-out src/sender/%,$(COMMON_OBJS))
+# The program that runs the modules of destinations. It is installed next to the library, which finds it there.
+SENDER = outbox_relay_sender
+SENDER_OBJS = $(filter-out src/transport/amqp/%,$(filter src/base/% src/sender/% src/transport/%,$(COMMON_OBJS)))
 # Function names and line numbers are enough for a stack trace or a profile. Without the directory's name, the objects
 # are the same in every copy of the sources, so ccache can reuse those of the demo or the tests.
 DEBUG_INFO ?= -g1 '-fdebug-prefix-map=$(CURDIR)=.'
@@ -35,7 +39,7 @@ MODULE_OBJS = $(patsubst %.cpp,%.o,$(filter %_module.cpp,$(SOURCES)))
 ALL_MODULES = $(patsubst %_module.o,%,$(notdir $(MODULE_OBJS)))
 WITH := $(foreach name,$(ALL_MODULES),$(shell pkg-config --exists $(PACKAGES_$(name)) && echo $(name)))
 OPTIONAL_LIBS = $(WITH:%=outbox_relay_%.so)
-EXTRA_CLEAN = $(foreach folder,$(sort $(dir $(SOURCES))),$(folder)*.o $(folder)*.d) $(PCH).gch outbox_relay_*.so
+EXTRA_CLEAN = $(foreach folder,$(sort $(dir $(SOURCES))),$(folder)*.o $(folder)*.d) $(PCH).gch outbox_relay_*.so $(SENDER)
 
 # The server must preload the library: CREATE EXTENSION says so if it does not. C++20 is not what the LLVM
 # bitcode rules of PGXS expect, and code that waits on a network gains nothing from inlining.
@@ -74,7 +78,7 @@ $(PCH).gch: $(PCH) Makefile
 	@mkdir -p $(@D)
 	$(COMPILE_CXX) -x c++-header -c -o $@ $<
 
-$(LIBRARY_SOURCES:.cpp=.o): %.o: %.cpp $(PCH).gch
+$(COMMON_SOURCES:.cpp=.o): %.o: %.cpp $(PCH).gch
 	$(COMPILE_CXX) -include $(PCH) -c -o $@ $<
 
 # The unit's other files are included before its first. GCC takes them for headers, and would warn about their local
@@ -97,15 +101,19 @@ outbox_relay_sqs.so: src/base/option_grammar.o src/base/values.o
 $(OPTIONAL_LIBS): outbox_relay_%.so:
 	$(CXX) -shared $(LDFLAGS) -o $@ $^ $(shell pkg-config --libs $(PACKAGES_$*))
 
+$(SENDER): $(SENDER_OBJS)
+	$(CXX) $(LDFLAGS) $(LDFLAGS_EX) -o $@ $^ -lssl -lcrypto -lresolv -ldl -pthread
+
 .PHONY: install-modules uninstall-modules
-all: $(OPTIONAL_LIBS)
+all: $(OPTIONAL_LIBS) $(SENDER)
 install: install-modules
 uninstall: uninstall-modules
-install-modules: $(OPTIONAL_LIBS) installdirs-lib
+install-modules: $(OPTIONAL_LIBS) $(SENDER) installdirs-lib
+	$(INSTALL_PROGRAM) $(SENDER) '$(DESTDIR)$(pkglibdir)/'
 	$(if $(OPTIONAL_LIBS),$(INSTALL_SHLIB) $(OPTIONAL_LIBS) '$(DESTDIR)$(pkglibdir)/')
 	@$(foreach name,$(filter-out $(WITH),$(ALL_MODULES)),echo "Skipped the optional module $(name), which needs $(PACKAGES_$(name)).";)
 uninstall-modules:
-	rm -f $(ALL_MODULES:%='$(DESTDIR)$(pkglibdir)/outbox_relay_%.so')
+	rm -f $(ALL_MODULES:%='$(DESTDIR)$(pkglibdir)/outbox_relay_%.so') '$(DESTDIR)$(pkglibdir)/$(SENDER)'
 
 -include $(SOURCES:.cpp=.d) $(UNITS:.o=.d) $(PCH).d
 

@@ -23,9 +23,9 @@ RUN set -eu; \
     for name in $(find src -name '*_module.cpp' -exec basename {} _module.cpp \;); do \
         [ -f "$lib/outbox_relay_$name.so" ] || { echo "module $name was skipped: add its package to container/packages" >&2; exit 1; }; \
     done; \
-    strip --strip-unneeded "$lib"/*.so; \
+    strip --strip-unneeded "$lib"/outbox_relay*; \
     install -m 644 LICENSE /staged/usr/share/outbox_relay/; \
-    bash /staged/usr/share/outbox_relay/packages list "$lib"/*.so > /staged/usr/share/outbox_relay/depends
+    bash /staged/usr/share/outbox_relay/packages list "$lib"/outbox_relay* > /staged/usr/share/outbox_relay/depends
 
 FROM build AS volume-files
 COPY container/assemble-volume /source/

@@ -25,7 +25,8 @@ from pathlib import Path
 
 SOURCE = Path(__file__).resolve().parents[2]
 NOT_SOURCE = shutil.ignore_patterns(".git", "*.o", "*.d", "*.gch", "*.so", "*.bc", "build", "build-*", "results",
-                                    "outbox_relay--*--*.sql", "outbox_relay--?.[1-9]*.sql", "__pycache__", ".*_cache")
+                                    "outbox_relay--*--*.sql", "outbox_relay--?.[1-9]*.sql", "outbox_relay_sender", "__pycache__",
+                                    ".*_cache")
 
 
 def system_pg_config():

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 import yaml
 
-from harness import build, images, processes
+from harness import build, processes
 from harness.waiting import wait_until
 
 pytestmark = pytest.mark.timeout(0)     # the first test on each release also builds the images
@@ -17,6 +17,7 @@ CONTAINER = build.SOURCE / "container"
 SERVICES = yaml.safe_load((CONTAINER / "compose.yaml").read_text(encoding="utf-8"))["services"]
 LIBRARIES = {"outbox_relay.so", *(f"outbox_relay_{path.name.removesuffix('_module.cpp')}.so"
                                   for path in build.SOURCE.glob("src/**/*_module.cpp"))}
+BINARIES = {*LIBRARIES, "outbox_relay_sender"}
 SECRET = "s3cr3t"
 PASSWORD = f"{SECRET}'&$x"      # with characters that a configuration file or a shell could misread
 
@@ -58,7 +59,7 @@ def assert_secret_is_hidden(container):
 
 def assert_libraries_load(container, release, directory):
     """musl also looks for symbols, which outbox_relay.so takes from the server. Every other test loads that one."""
-    commands = (f"{release.list_libraries} {directory}/{name}" for name in LIBRARIES - {"outbox_relay.so"})
+    commands = (f"{release.list_libraries} {directory}/{name}" for name in BINARIES - {"outbox_relay.so"})
     assert container.run("sh", "-c", " && ".join(commands)) == 0
     assert "not found" not in container.log.read_text()
 
@@ -144,8 +145,8 @@ def test_the_image_has_every_module_and_no_build_tools(container, release, note)
     assert_libraries_load(container, release, f"/{release.libdir}")
     if not release.has_build_tools:
         assert not [path for path in ("usr/bin/g++", "usr/bin/make", "usr/include/postgresql") if (container.root / path).exists()]
-    libraries = sorted(container.root.glob(f"{release.libdir}/outbox_relay*.so"))
-    assert {path.name for path in libraries} == LIBRARIES
+    libraries = sorted(container.root.glob(f"{release.libdir}/outbox_relay*"))
+    assert {path.name for path in libraries} == BINARIES
     assert not [path for path in libraries if b".symtab" in path.read_bytes()]
     note(f"{megabytes(container.root)}; " + ", ".join(f"{path.name} {path.stat().st_size // 1000} kB" for path in libraries))
 

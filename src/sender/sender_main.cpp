@@ -1,0 +1,120 @@
+// outbox_relay_sender MODULE: runs a module's client library on behalf of the lane that has started it.
+//
+// When a process that is attached to shared memory dies, PostgreSQL ends every session. This process is not attached,
+// so its crash is only a lost connection. It runs as the server's user, so it is no barrier against an exploit.
+//
+// It talks to its lane over one socket (transport/remote/protocol.hpp). The lane kills it when it is no longer needed.
+#include "base/descriptor.hpp"
+#include "base/module_loader.hpp"
+#include "sender/serve.hpp"
+#include "transport/remote/sender_error.hpp"
+
+#include <csignal>
+#include <cstdio>
+#include <cstdlib>
+
+#include <dirent.h>
+#include <fcntl.h>
+#include <pthread.h>
+#include <sys/prctl.h>
+#include <sys/resource.h>
+
+namespace outbox::sender {
+
+namespace {
+
+using transport::remote::lane_descriptor;
+
+// If the lane cannot reap this process, it passes to process 1. In a container that is the postmaster, which takes any
+// end but the exit codes 0 and 1 for a crash. So this process exits by itself, instead of being killed with its parent.
+// If it is stopped at that moment, the kernel continues it, because its process group becomes orphaned.
+void exit_with_the_lane()
+{
+    static const pid_t lane = getppid();
+    static_cast<void>(std::signal(SIGHUP, [](int) {
+        if (getppid() != lane)
+            _exit(EXIT_SUCCESS);
+    }));
+    prctl(PR_SET_PDEATHSIG, SIGHUP);
+}
+
+// A service manager may send its request to stop to all processes of the server. The lane still needs its last
+// confirms.
+void ignore_signals()
+{
+    for (const int number : {SIGINT, SIGTERM, SIGPIPE})
+        static_cast<void>(std::signal(number, SIG_IGN));
+}
+
+// PostgreSQL 15 opens its files without O_CLOEXEC. Holding them would keep the space of dropped tables in use.
+void close_inherited_descriptors()
+{
+    DIR *directory = opendir("/proc/self/fd");
+    if (directory == nullptr)
+        return;
+    while (const dirent *entry = readdir(directory))
+        if (const long fd = std::strtol(entry->d_name, nullptr, 10); fd > lane_descriptor && fd != dirfd(directory))
+            close(static_cast<int>(fd));
+    closedir(directory);
+}
+
+// Out of memory, the kernel should kill this process before any of the server's.
+void volunteer_for_the_oom_killer()
+{
+    constexpr std::string_view highest = "1000";
+    const transport::Descriptor file(open("/proc/self/oom_score_adj", O_WRONLY | O_CLOEXEC));
+    if (file.fd() >= 0)
+        std::ignore = write(file.fd(), highest.data(), highest.size());
+}
+
+void raise_descriptor_limit()
+{
+    rlimit limit{};
+    getrlimit(RLIMIT_NOFILE, &limit);
+    limit.rlim_cur = limit.rlim_max;
+    setrlimit(RLIMIT_NOFILE, &limit);
+}
+
+// libcurl and librdkafka start threads with the default stack, and librdkafka sizes some arrays on it by the batch or
+// by the broker's reply. musl's default is only 128 kB. glibc's follows the process's own limit, usually 8 MB. Unused
+// pages cost no memory.
+void enlarge_thread_stacks()
+{
+#ifndef __GLIBC__
+    constexpr std::size_t stack_size = std::size_t{8} << 20;
+    pthread_attr_t attributes;
+    pthread_attr_init(&attributes);
+    pthread_attr_setstacksize(&attributes, stack_size);
+    pthread_setattr_default_np(&attributes);
+    pthread_attr_destroy(&attributes);
+#endif
+}
+
+void *load(const char *path)
+{
+    void *entry = find_module_entry(path);
+    if (entry == nullptr)
+        throw transport::remote::SenderError(std::string("could not load a module: ") + dlerror(), module_load_hint);
+    return entry;
+}
+
+} // namespace
+
+} // namespace outbox::sender
+
+int main(int count, char **arguments)
+{
+    using namespace outbox::sender;
+    if (count != 2 || fcntl(lane_descriptor, F_SETFD, FD_CLOEXEC) != 0) {
+        std::ignore = std::fputs("This program is started by the workers of the extension outbox_relay.\n", stderr);
+        return EXIT_FAILURE;
+    }
+    exit_with_the_lane();
+    ignore_signals();
+    close_inherited_descriptors();
+    volunteer_for_the_oom_killer();
+    raise_descriptor_limit();
+    enlarge_thread_stacks();
+    serve(lane_descriptor, [&] { return load(arguments[1]); });
+    _exit(EXIT_SUCCESS); // abandoned name lookups may still run, so the libraries' exit handlers must not
+}
