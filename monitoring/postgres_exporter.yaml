@@ -42,6 +42,17 @@ outbox_lane_state:
     - state: {usage: "LABEL", description: "State"}
     - info: {usage: "GAUGE", description: "The state that the lane is in."}
 
+outbox_lane_sender:
+  query: |
+    SELECT current_database() AS database, part[1]::jsonb #>> '{}' AS relay, part[2] AS lane, part[3]::float8 AS failures_total
+      FROM regexp_matches(outbox.metrics(), '^outbox_lane_sender_failures_total.*,relay=(".*"),lane="(.*)"} (.*)$', 'gn') AS part
+  master: true
+  metrics:
+    - database: {usage: "LABEL", description: "Database"}
+    - relay: {usage: "LABEL", description: "Relay"}
+    - lane: {usage: "LABEL", description: "Lane"}
+    - failures_total: {usage: "COUNTER", description: "Sender processes that crashed, hung or could not be started."}
+
 # Histograms: an array of bounds, and with the same name and an ending the counts, the sum and the total.
 outbox_lane_delay:
   query: |

@@ -30,3 +30,9 @@ CREATE OR REPLACE FUNCTION outbox.lanes_without_transform() RETURNS TABLE (relay
     AS 'MODULE_PATHNAME', 'outbox_lanes_without_transform';
 COMMENT ON FUNCTION outbox.lanes_without_transform IS
     'Internal. Lists the lanes whose last backoff began because their transform, its role or a privilege was missing.';
+
+CREATE OR REPLACE FUNCTION outbox.sender_failures()
+    RETURNS TABLE (relay_id integer, lane smallint, failures bigint, last_at timestamptz, cause text)
+    LANGUAGE c SET search_path = pg_catalog, pg_temp
+    AS 'MODULE_PATHNAME', 'outbox_sender_failures';
+COMMENT ON FUNCTION outbox.sender_failures IS 'Internal. Lists the lanes whose sender process has failed, with the last cause.';

@@ -26,9 +26,10 @@ void replace_entry(int slot, const LaneStats &by)
     LWLockRelease(&locks[slot].lock);
 }
 
-void reset(LaneCounts *counts, TimestampTz now)
+void reset(LaneStats *counts, TimestampTz now)
 {
-    *counts = LaneCounts{};
+    static_cast<LaneCounts &>(*counts) = LaneCounts{};
+    counts->sender_failures = {};
     counts->counted_since = now;
 }
 

@@ -37,6 +37,13 @@ struct WatchedQueue {
     std::int64_t seen_at;  // 0: the depth is not known
 };
 
+// Counts like LaneCounts. They lie at the end of an entry, so that the statistics file of 1.3 can still be read.
+struct SenderFailures {
+    std::int64_t count;
+    std::int64_t last_at;
+    char last_cause[256];
+};
+
 struct LaneStats : LaneCounts {
     using Time = std::chrono::steady_clock::time_point;
     Oid database;
@@ -51,9 +58,10 @@ struct LaneStats : LaneCounts {
     std::int64_t claimed;
     std::int64_t oldest_claim;
     Time moved_at;       // when something last moved, or nothing had to: its keeper watches it
-    std::int64_t memory; // bytes of private memory of the worker
+    std::int64_t memory; // bytes of private memory of the worker and its senders
     Time lease_seen_at;  // when a connection of this lane was last seen to hold its lease; Time{}: never
     WatchedQueue queues[8];
+    SenderFailures sender_failures;
 };
 static_assert(std::is_trivially_copyable_v<LaneStats>);
 

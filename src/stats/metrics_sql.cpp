@@ -54,6 +54,8 @@ constexpr LaneMetric lane_metrics[] = {
      [](const LaneReport &lane) { return static_cast<double>(lane.shown.discarded + lane.discarded); }},
     COUNT(order_breaks, "Events confirmed after a later one of their key."),
     COUNT(reconnects, "Connections after the first."),
+    {"outbox_lane_sender_failures", Type::counter, "", "Sender processes that crashed, hung or could not be started.",
+     [](const LaneReport &lane) { return static_cast<double>(lane.shown.sender_failures.count); }},
     {"outbox_lane_bytes", Type::counter, "bytes", "Bodies published.",
      [](const LaneReport &lane) { return static_cast<double>(lane.shown.bytes); }},
     {"outbox_lane_in_flight", Type::gauge, "", "Messages published and not yet confirmed.",

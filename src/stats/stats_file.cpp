@@ -29,6 +29,8 @@ struct Header {
     bool operator==(const Header &) const = default;
 };
 
+constexpr Header header_of_1_3{.lane_size = sizeof(LaneStats) - sizeof(SenderFailures)};
+
 template <typename T>
 bool write(FILE *file, const T &value)
 {
@@ -63,6 +65,7 @@ void restore_lane(int slot, const LaneStats &lane)
     LaneStats &entry = entry_at_rest(slot);
     entry = LaneStats{};
     static_cast<LaneCounts &>(entry) = lane;
+    entry.sender_failures = lane.sender_failures;
     entry.database = lane.database;
     entry.relay_id = lane.relay_id;
     entry.lane = lane.lane;
@@ -87,10 +90,10 @@ void restore_tables(CaptureStats *tables, int count)
 bool read_all(FILE *file)
 {
     Header header;
-    if (!read(file, &header) || header != Header{})
+    if (!read(file, &header) || (header != Header{} && header != header_of_1_3))
         return false;
-    LaneStats lane;
-    for (int slot = 0; read(file, &lane) && OidIsValid(lane.database); ++slot)
+    LaneStats lane{};
+    for (int slot = 0; fread(&lane, header.lane_size, 1, file) == 1 && OidIsValid(lane.database); ++slot)
         if (slot < lane_stats_capacity())
             restore_lane(slot, lane);
     auto *tables = static_cast<CaptureStats *>(palloc(sizeof(CaptureStats) * capture_stats_capacity));

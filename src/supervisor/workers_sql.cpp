@@ -2,11 +2,17 @@
 #include "pg/compat.hpp"
 #include "pg/extension.hpp"
 #include "pg/query.hpp"
+#include "stats/lane_stats.hpp"
 #include "worker/commit_actions.hpp"
 #include "worker/turns.hpp"
 
+extern "C" {
+#include "utils/timestamp.h"
+}
+
 OUTBOX_SQL_FUNCTION(outbox_workers)
 OUTBOX_SQL_FUNCTION(outbox_lanes_without_transform)
+OUTBOX_SQL_FUNCTION(outbox_sender_failures)
 OUTBOX_SQL_FUNCTION(outbox_wake_workers)
 
 namespace outbox::supervisor {
@@ -57,6 +63,23 @@ std::vector<pg::Row> list_lanes_without_transform()
     return rows;
 }
 
+// A lane that has no worker at the moment keeps its counts, so this reads the statistics instead of the registry.
+std::vector<pg::Row> list_sender_failures()
+{
+    std::vector<pg::Row> rows;
+    for (int slot = 0; slot < stats::lane_stats_capacity(); ++slot) {
+        if (stats::database_of(slot) != MyDatabaseId)
+            continue;
+        stats::LaneStats lane;
+        stats::read_entry(slot, &lane);
+        if (const stats::SenderFailures &failures = lane.sender_failures;
+            failures.count > 0 && lane.database == MyDatabaseId)
+            rows.push_back({std::to_string(lane.relay_id), std::to_string(lane.lane), std::to_string(failures.count),
+                            timestamptz_to_str(failures.last_at), failures.last_cause});
+    }
+    return rows;
+}
+
 // Server regime.
 Datum return_rows(FunctionCallInfo fcinfo, std::vector<pg::Row> (*list)())
 {
@@ -81,6 +104,11 @@ Datum outbox_workers(PG_FUNCTION_ARGS)
 Datum outbox_lanes_without_transform(PG_FUNCTION_ARGS)
 {
     return outbox::supervisor::return_rows(fcinfo, outbox::supervisor::list_lanes_without_transform);
+}
+
+Datum outbox_sender_failures(PG_FUNCTION_ARGS)
+{
+    return outbox::supervisor::return_rows(fcinfo, outbox::supervisor::list_sender_failures);
 }
 
 Datum outbox_wake_workers(PG_FUNCTION_ARGS)

@@ -69,6 +69,7 @@ def test_deferred_parked_skipped_and_dead_events_of_1_3_arrive(stage, receiver, 
 
     pg.bin = current
     pg.restart()
+    assert "resetting statistics" not in pg.log_text()
     if updated:
         releases.update(pg)
     wait_until(lambda: stored(pg) == before, what=f"the views show {before}")

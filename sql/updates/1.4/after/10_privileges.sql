@@ -9,6 +9,7 @@ REVOKE ALL ON FUNCTION
     outbox.inheritance_problems,
     outbox.lost_trigger_problems,
     outbox.mismatch_problems,
+    outbox.sender_failures,
     outbox.skips_failed_commits,
     outbox.stall_of,
     outbox.unreplicated_problems
