@@ -5,10 +5,14 @@
 
 namespace outbox::pg {
 
-// Throws pg::Error if the module is not installed. Does not load it.
-void require_module(const std::string &name);
+// The path of a file that is installed next to this library, wherever that is.
+std::string installed_file(const std::string &name);
 
-// Returns the module's entry function. Throws pg::Error.
+// Returns the module's path, or throws pg::Error if it is not installed. Does not load it.
+std::string require_module(const std::string &name);
+
+// Loads a module into this process, and returns its entry function. Throws pg::Error. The modules of destinations are
+// loaded only by senders.
 void *load_module(const std::string &name);
 
 } // namespace outbox::pg

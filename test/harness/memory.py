@@ -6,7 +6,7 @@ from harness import processes
 
 
 class PeakMemory:
-    """Watches the anonymous memory of a process until finish(), which returns its peak in bytes."""
+    """Watches the anonymous memory of a process and its senders until finish(), which returns its peak in bytes."""
 
     def __init__(self, pid):
         self.peak = 0
@@ -17,7 +17,7 @@ class PeakMemory:
 
     def _watch(self):
         while not self._stop.wait(0.01):
-            self.peak = max(self.peak, processes.anonymous_memory(self._pid))
+            self.peak = max(self.peak, sum(map(processes.anonymous_memory, (self._pid, *processes.senders(self._pid)))))
 
     def finish(self):
         self._stop.set()

@@ -109,6 +109,20 @@ def children(pid):
         return []
 
 
+def senders(*lanes):
+    """The sender processes of these lanes, also those that wait to be reaped."""
+    return [pid for lane in lanes for pid in children(lane) if name(pid) == "outbox_relay_se"]
+
+
+def name(pid):
+    """The first 15 characters of the program's name; empty: it is gone."""
+    try:
+        with open(f"/proc/{pid}/comm", encoding="utf-8", errors="replace") as command:
+            return command.read().strip()
+    except (FileNotFoundError, ProcessLookupError):
+        return ""
+
+
 def title(pid):
     """What ps shows as its command; empty: it is gone."""
     try:

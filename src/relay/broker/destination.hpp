@@ -18,6 +18,7 @@ struct Retry {
     std::optional<std::chrono::milliseconds> delay{}; // nullopt: the lane's backoff
     bool awaits_lease = false;
     bool lacks_transform = false;
+    bool sender_failed = false;
     bool expected = false; // not worth a warning
 };
 

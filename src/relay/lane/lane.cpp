@@ -151,8 +151,6 @@ End Lane::run()
         }
         record_place();
         context_.display.show();
-        if (oversized)
-            log_memory_restart(context_.display);
         if (dismissed)
             std::rethrow_exception(dismissed);
         if (retry)
@@ -180,6 +178,8 @@ void Lane::back_off(const Retry &retry)
 {
     if (!retry.expected)
         context_.display.error(retry.problem, retry.hint);
+    if (retry.sender_failed) // after the error, so that outbox.problems() takes it for the cause of the backoff
+        context_.display.count_sender_failure(retry.problem);
     if (retry.delay == 0ms) {
         if (!retry.expected && host_problems_.find(retry.problem) == std::string::npos)
             host_problems_.append("; ").append(retry.problem);

@@ -1,14 +1,12 @@
 #include "relay/lane/lane_display.hpp"
 
 #include "base/handler_error.hpp"
+#include "base/private_memory.hpp"
 #include "pg/encoding.hpp"
 #include "pg/guard.hpp"
+#include "transport/remote/sender_process.hpp"
 #include "worker/notes.hpp"
 #include "worker/worker.hpp"
-
-#include <cstdio>
-
-#include <unistd.h>
 
 extern "C" {
 #include "mb/pg_wchar.h"
@@ -44,17 +42,6 @@ void copy_text(char (&field)[N], const std::string &text)
     const int length =
         pg_mbcliplen(text.c_str(), static_cast<int>(text.size()), static_cast<int>(N - 1 - suffix.size()));
     strlcpy(field, text.substr(0, length).append(suffix).c_str(), N);
-}
-
-// Bytes of memory that are this process's own: resident and not shared.
-std::int64_t private_memory()
-{
-    const std::unique_ptr<std::FILE, int (*)(std::FILE *)> file(std::fopen("/proc/self/statm", "r"), &std::fclose);
-    long long resident = 0;
-    long long shared = 0;
-    if (!file || std::fscanf(file.get(), "%*d %lld %lld", &resident, &shared) != 2)
-        return 0;
-    return (resident - shared) * sysconf(_SC_PAGESIZE);
 }
 
 } // namespace
@@ -102,6 +89,13 @@ void LaneDisplay::error(const std::string &utf8_message, const std::string &hint
         ereport(WARNING, errmsg("outbox_relay: %s: %s", name_.c_str(), message.c_str()),
                 hint.empty() ? 0 : errhint("%s", hint.c_str()));
     });
+}
+
+void LaneDisplay::count_sender_failure(const std::string &cause)
+{
+    ++stats_.sender_failures.count;
+    stats_.sender_failures.last_at = GetCurrentTimestamp();
+    copy_text(stats_.sender_failures.last_cause, for_display(cause));
 }
 
 void LaneDisplay::broker(const std::string &redacted_url)
@@ -156,7 +150,7 @@ void LaneDisplay::show()
         stats_.lease_seen_at = now;
     if (now - memory_read_at_ >= memory_interval) {
         memory_read_at_ = now;
-        stats_.memory = private_memory();
+        stats_.memory = private_memory("self") + transport::remote::memory_of_senders();
     }
     stats::write_entry(slot_, &stats_);
 }

@@ -29,6 +29,7 @@ class LaneDisplay {
     // Keeps the error for outbox.stats(), and writes it to the log unless the one written last, a minute ago at most,
     // was of the same topic. No topic: the message is its own.
     void error(const std::string &message, const std::string &hint = {}, const std::string &topic = {});
+    void count_sender_failure(const std::string &cause);
     void broker(const std::string &redacted_url);
     // What a session waits for in the state that it has shown.
     Wait awaits() const;

@@ -109,8 +109,10 @@ std::optional<SessionEnd> Session::end_requested()
         return SessionEnd::stopped;
     if (reclaims_seen_ != lane_entry(lane_.slot).reclaim_requests)
         return SessionEnd::reclaimed;
-    if (exceeds_memory_limit(lane_.slot, lane_.display))
+    if (exceeds_memory_limit(lane_.slot, lane_.display)) {
+        log_memory_restart(lane_.display); // now, while its senders still count
         return SessionEnd::oversized;
+    }
     const auto changes = config_changes();
     if ((settings_read || changes != lane_.changes_seen) &&
         load_config(lane_.identity, *lane_.destination) != lane_.config)

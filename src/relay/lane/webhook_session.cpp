@@ -10,12 +10,12 @@
 #include "relay/handler/transform_runner.hpp"
 #include "relay/store/parked_table.hpp"
 #include "relay/webhook/deferred_table.hpp"
-#include "transport/http/address_policy.hpp"
 #include "relay/store/relay_table.hpp"
 #include "relay/webhook/announce.hpp"
 #include "relay/webhook/delivery_table.hpp"
 #include "relay/webhook/endpoint_table.hpp"
-#include "pg/modules.hpp"
+#include "relay/broker/senders.hpp"
+#include "transport/remote/remote_http.hpp"
 #include "worker/wait_set.hpp"
 #include "worker/worker.hpp"
 
@@ -23,7 +23,6 @@
 
 extern "C" {
 #include "access/xlog.h"
-#include "storage/fd.h"
 }
 
 namespace outbox::relay {
@@ -32,7 +31,7 @@ namespace {
 
 using namespace std::chrono_literals;
 using transport::Clock;
-using transport::HttpClient;
+using transport::remote::SenderError;
 
 // Fan-out stays one round ahead of the requests, which spares fast endpoints the table. A slower round is stored.
 constexpr std::size_t round_size = 256;
@@ -47,25 +46,14 @@ struct ClientSettings {
     bool operator==(const ClientSettings &) const = default;
 };
 
-// PostgreSQL may use the usual 1024 descriptors itself, so the requests get theirs above that.
-std::size_t reserve_requests()
+// The sender raises its limit on open files to the hard limit, which it inherits.
+std::size_t max_concurrent_requests()
 {
-    constexpr long descriptors_each = 4; // a lookup or two connection attempts, and an idle connection
-    constexpr long most = 512;
+    constexpr rlim_t descriptors_each = 4; // a lookup or two connection attempts, and an idle connection
+    constexpr rlim_t other_descriptors = 32;
     rlimit limit{};
     getrlimit(RLIMIT_NOFILE, &limit);
-    const rlim_t available = std::min<rlim_t>(max_files_per_process + most * descriptors_each, limit.rlim_max);
-    limit.rlim_cur = std::max(limit.rlim_cur, available);
-    setrlimit(RLIMIT_NOFILE, &limit);
-    return std::clamp((static_cast<long>(available) - max_files_per_process) / descriptors_each, 64L, most);
-}
-
-std::unique_ptr<HttpClient> make_client(const ClientSettings &settings, std::size_t connections)
-{
-    const auto permits =
-        std::bind_front(&transport::AddressPolicy::permits, transport::AddressPolicy::parse(settings.networks).value());
-    const auto create = reinterpret_cast<HttpClient::Factory>(pg::load_module("http"));
-    return std::unique_ptr<HttpClient>(create({settings.proxy, settings.ca_file, permits, connections}));
+    return std::clamp<rlim_t>((limit.rlim_max - other_descriptors) / descriptors_each, 64, 512);
 }
 
 class WebhookSession final : public Session {
@@ -88,8 +76,11 @@ class WebhookSession final : public Session {
     // After other errors, changes that the scheduler has handed over may have been rolled back.
     bool can_finish(const std::exception &error) const override
     {
-        return dynamic_cast<const Dismissed *>(&error) != nullptr;
+        return dynamic_cast<const Dismissed *>(&error) != nullptr ||
+               dynamic_cast<const SenderError *>(&error) != nullptr;
     }
+    void report(const SenderError &error);
+    void await_responses(bool is_patient);
     void read_events_and_endpoints();
     void require_relay() const;
     bool may_fan_out() const
@@ -104,10 +95,12 @@ class WebhookSession final : public Session {
 
     log::StandbyGate standby_;
     ClientSettings settings_;
-    std::size_t max_requests_ = reserve_requests();
-    std::unique_ptr<HttpClient> http_ = make_client(settings_, max_requests_);
-    WaitSet wait_set_{http_->socket()};
-    webhook::Scheduler scheduler_{*http_, max_requests_, lane_.display.counts()};
+    std::size_t max_requests_ = max_concurrent_requests();
+    transport::remote::RemoteHttp http_{sender_config("http"),
+                                        {settings_.proxy, settings_.ca_file, settings_.networks, max_requests_},
+                                        [this](const SenderError &error) { report(error); }};
+    WaitSet wait_set_{http_.socket()};
+    webhook::Scheduler scheduler_{http_, max_requests_, lane_.display.counts()};
     webhook::Router router_{scheduler_, lane_.config.log};
     bool replicated_ = false;
     bool hears_of_changes_ = false;
@@ -142,6 +135,7 @@ void WebhookSession::deliver()
         fan_out(now);
     if (!yielding())
         scheduler_.dispatch(now);
+    http_.flush();
     scheduler_.take_responses(now.wall);
     if (!yielding() && now.wall >= scheduler_.next_transform())
         transform();
@@ -172,15 +166,22 @@ void WebhookSession::wait(const Now & /*before_checkpoint*/)
     const Now now = Now::read();
     if (!yielding())
         scheduler_.dispatch(now);
+    http_.flush();
 
     lane_.display.counts().in_flight = static_cast<std::int64_t>(scheduler_.in_flight());
     lane_.display.moved();
     show({.publisher = {}, .awaits_standby = !replicated_ && now.steady - *standby_.closed_since() > 1s});
     const WallTime next_request = yielding() ? WallTime::max() : scheduler_.next_deadline();
     const Time timer = now.steady + (std::min<WallTime>(next_request, now.wall + 1s) - now.wall);
-    const Time deadline = std::min({timer, store_deadline(), http_->next_deadline(), standby_.next_poll(now.steady)});
+    const Time deadline = std::min({timer, store_deadline(), http_.next_deadline(), standby_.next_poll(now.steady)});
     wait_set_.wait(false, replicated_ && may_fan_out() ? 0 : sleep_time(deadline, claims_.unsettled() == 0, now),
                    lane_.display.awaits());
+}
+
+void WebhookSession::report(const SenderError &error)
+{
+    lane_.display.count_sender_failure(error.what());
+    lane_.display.error(error.what(), error.hint());
 }
 
 // The endpoints are checked after the log, so that a webhook exists for the events of its own transaction.
@@ -293,19 +294,29 @@ void WebhookSession::store(bool reload)
     stored_at_ = Clock::now();
 }
 
-// Waits briefly for the responses, so that a clean stop causes no duplicates.
 void WebhookSession::finish(std::optional<SessionEnd> end)
 {
-    if (end == SessionEnd::yielded)
-        return store();
+    if (end != SessionEnd::yielded)
+        await_responses(end == SessionEnd::oversized);
+    store();
+}
+
+// Waits briefly, so that a clean stop causes no duplicates. A lane that restarts for its memory waits for every
+// response. Otherwise its successor would send the same large requests to a slow endpoint, and restart again.
+void WebhookSession::await_responses(bool is_patient)
+try {
     lane_.display.enter(stats::LaneState::stopping);
     const Time deadline = Clock::now() + std::chrono::milliseconds(pg::settings::stop_timeout);
-    while (scheduler_.in_flight() > 0 && Clock::now() < deadline) {
+    while (scheduler_.in_flight() > 0 && (Clock::now() < deadline || (is_patient && !stop_requested()))) {
+        lane_.display.moved();
+        lane_.display.show();
         wait_set_.wait(false, 10, Wait::confirms);
         attend_server();
         scheduler_.take_responses(wall_now());
+        http_.flush();
     }
-    store();
+} catch (const SenderError &) {
+    return; // no sender can be started, and the unanswered deliveries stay pending
 }
 
 } // namespace

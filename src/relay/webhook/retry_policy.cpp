@@ -27,10 +27,12 @@ constexpr seconds longest_backoff = 60s; // also the longest that a recovery goe
 constexpr seconds longest_retry_after = 24h;
 constexpr int max_jitter_permille = 100; // spreads the retries of deliveries that failed together
 
-// The receiver has found the request itself invalid.
-bool is_permanent(int status)
+// The receiver has found the request itself invalid, or the request cannot be sent.
+bool is_permanent(const HttpResponse &response)
 {
-    return status == bad_request || status == content_too_large || status == unprocessable_content;
+    const int status = response.status;
+    return status == bad_request || status == content_too_large || status == unprocessable_content ||
+           response.ends_sender;
 }
 
 bool is_unavailable(int status)
@@ -100,13 +102,13 @@ bool is_extra_retry(const HttpResponse &response)
     return response.status == too_many_requests || (is_unavailable(response.status) && response.retry_after > 0s);
 }
 
-bool is_dead(const Endpoint &endpoint, const Delivery &delivery, int status, WallTime now)
+bool is_dead(const Endpoint &endpoint, const Delivery &delivery, const HttpResponse &response, WallTime now)
 {
-    if (status == too_many_requests || now - delivery.first_failed_at < scheduled_time(endpoint))
+    if (response.status == too_many_requests || now - delivery.first_failed_at < scheduled_time(endpoint))
         return false;
     const bool another_succeeded = endpoint.state.failing_since > delivery.first_failed_at;
     const bool fails_alone = endpoint.state.outage_since == WallTime{};
-    return another_succeeded || (is_permanent(status) && fails_alone);
+    return another_succeeded || (is_permanent(response) && fails_alone);
 }
 
 void forget_failures(Endpoint &endpoint)
@@ -157,7 +159,7 @@ bool apply_failure(Endpoint &endpoint, Delivery &delivery, const HttpResponse &r
         delivery.next_attempt = now + with_jitter(next_delay(endpoint, delivery), now);
         ++delivery.attempts;
     }
-    delivery.dead = is_dead(endpoint, delivery, response.status, now);
+    delivery.dead = is_dead(endpoint, delivery, response, now);
     if (delivery.dead && state.backlog == 1)
         forget_failures(endpoint); // nothing is left that fails
     else if (delivery.dead && endpoint.first_to_fail == delivery.id)

@@ -204,10 +204,10 @@ void Scheduler::await_shared_request(Endpoint &endpoint)
 void Scheduler::send(Endpoint &endpoint, Position next, const Now &now)
 {
     transport::HttpRequest request = make_request(endpoint.config, *next, now.wall);
-    requests_[++last_token_] = {
-        endpoint.config.id, next,
-        endpoint.config.options.log_requests ? std::optional(log_request(endpoint.config, request)) : std::nullopt};
-    http_.post(std::move(request), last_token_);
+    auto logged =
+        endpoint.config.options.log_requests ? std::optional(log_request(endpoint.config, request)) : std::nullopt;
+    http_.post(std::move(request), ++last_token_); // first, because it throws if no sender can be started
+    requests_[last_token_] = {endpoint.config.id, next, std::move(logged)};
     next->in_flight = true;
     endpoint.busy_keys.push_back(next->key);
     endpoint.rate.published(1, now.steady);

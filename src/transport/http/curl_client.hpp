@@ -212,6 +212,8 @@ inline CurlClient::CurlClient(Config config) : config_(std::move(config))
 // A socket that cannot be watched only times out.
 inline int CurlClient::watch(CURL *, curl_socket_t socket, int what, CurlClient *client, void *) noexcept
 {
+    if (client->config_.on_progress)
+        client->config_.on_progress();
     epoll_event event{.events = ((what & CURL_POLL_IN) ? EPOLLIN : 0U) | ((what & CURL_POLL_OUT) ? EPOLLOUT : 0U),
                       .data = {.fd = socket}};
     if (epoll_ctl(client->socket(), what == CURL_POLL_REMOVE ? EPOLL_CTL_DEL : EPOLL_CTL_ADD, socket, &event) != 0 &&
@@ -262,7 +264,6 @@ inline void CurlClient::start(Transfer &transfer, Token token, bool ask_first)
 
 inline std::vector<HttpResponse> CurlClient::advance()
 {
-    const BlockedSignals blocked; // DNS lookups start threads
     std::array<epoll_event, 256> events{};
     const int ready = std::max(epoll_wait(socket(), events.data(), events.size(), 0), 0);
     int count = 0;

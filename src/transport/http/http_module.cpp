@@ -1,4 +1,5 @@
 // The HTTP client for webhooks.
+#include "base/module.hpp"
 #include "transport/http/curl_client.hpp"
 
 namespace outbox::transport {

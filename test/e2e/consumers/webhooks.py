@@ -190,9 +190,9 @@ def test_the_worker_and_libcurl_exist_only_while_there_is_a_webhook(pg, receiver
     create_webhook(pg, receiver, "a")
     emit(pg, 1)
     receiver.wait(1)
-    maps = [processes.run(["cat", f"/proc/{pid}/maps"]).stdout
-            for pid in (pg.process.pid, *pg.pids("outbox_relay lane"))]
-    assert ["libcurl" in text for text in maps] == [False, True]
+    lanes = pg.pids("outbox_relay lane")
+    maps = [processes.run(["cat", f"/proc/{pid}/maps"]).stdout for pid in (pg.process.pid, *lanes, *processes.senders(*lanes))]
+    assert ["libcurl" in text for text in maps] == [False, False, True]
     pg.execute("SELECT outbox.drop_webhook('a')")
     wait_until(lambda: not pg.pids("outbox_relay lane"))
 
