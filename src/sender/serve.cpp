@@ -25,8 +25,10 @@ bool has_same_version(LaneLink &lane)
 [[noreturn]] void serve_module(LaneLink &lane, void *entry)
 {
     const Frame open = lane.await_frame();
-    require_valid(open.type == FrameType::open_http);
-    serve_http(lane, open, reinterpret_cast<transport::HttpClient::Factory>(entry));
+    if (open.type == FrameType::open_http)
+        serve_http(lane, open, reinterpret_cast<transport::HttpClient::Factory>(entry));
+    require_valid(open.type == FrameType::open_publisher);
+    serve_publisher(lane, open, reinterpret_cast<transport::PublisherFactory>(entry));
 }
 
 Failure failure_of(const std::exception &error)

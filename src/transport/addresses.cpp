@@ -1,12 +1,12 @@
 #include "transport/addresses.hpp"
 
-#include "base/module.hpp"
 #include "transport/error.hpp"
 
 #include <algorithm>
 #include <array>
 #include <cerrno>
 #include <climits>
+#include <csignal>
 #include <future>
 #include <system_error>
 #include <thread>
@@ -64,6 +64,23 @@ Addresses look_up(const Endpoint &endpoint)
                          status == EAI_SYSTEM ? std::generic_category().message(errno) : gai_strerror(status));
     return Addresses(list);
 }
+
+// A thread that starts meanwhile inherits the mask, and so never runs PostgreSQL's signal handlers.
+class BlockedSignals {
+  public:
+    BlockedSignals()
+    {
+        sigset_t all;
+        sigfillset(&all);
+        pthread_sigmask(SIG_SETMASK, &all, &previous_);
+    }
+    ~BlockedSignals() { pthread_sigmask(SIG_SETMASK, &previous_, nullptr); }
+    BlockedSignals(const BlockedSignals &) = delete;
+    BlockedSignals &operator=(const BlockedSignals &) = delete;
+
+  private:
+    sigset_t previous_{};
+};
 
 // getaddrinfo() cannot be interrupted, so a late lookup is left to its thread, which then frees the result.
 Addresses look_up_in_thread(const Endpoint &endpoint, Clock::time_point deadline)

@@ -27,24 +27,17 @@ struct Outcome {
         unroutable,  // nobody receives its route
         denied,      // the user may not write to its route
         unfit,       // it will never be accepted
-        interrupted, // its run has ended before it
+        interrupted, // it was not sent: its run has ended before it, or its lane is stopping
     };
     Kind kind;
     Token token;
     std::string error{};
-    const char *hint = "";
+    const char *hint = "";    // valid during the call of the sink
     std::size_t messages = 1; // of a run: the outcome is that of its next so many
 };
 
 // Consecutive messages of one ordering key and one route.
 using Run = std::span<const Message *const>;
-
-enum class RunAnswer : std::uint8_t {
-    yes,
-    no,     // send the first message alone
-    never,  // the same, and the protocol has no runs, so do not ask again
-    asking, // the publisher is not ready() until the broker has answered
-};
 
 struct Status {
     enum class Flow : std::uint8_t { open, blocked, queue_full };
@@ -62,17 +55,16 @@ class Publisher {
     virtual ~Publisher() = default;
 
     // Why the message can never be sent; empty if it can.
-    virtual std::string unfit_reason(const Message &message) const = 0;
+    virtual std::string unfit_reason(const Message & /*message*/) const { return {}; }
     // Whether the message may break the connection, and so must be the only one in flight. in_doubt: the previous
     // connection ended without answering it.
-    virtual bool suspects(const Message &message, bool in_doubt) const = 0;
+    virtual bool suspects(const Message & /*message*/, bool /*in_doubt*/) const { return false; }
 
     virtual bool ready() = 0;
     // Requires ready(). The message must stay valid until its outcome, or until the publisher is destroyed.
     virtual void publish(const Message &message, Token token) = 0;
-    // Whether publish_run() may be called now, with a run that begins with this message. Only a protocol in which a
-    // failed message also stops those behind it can send runs.
-    virtual RunAnswer prepare_run(const Message & /*first*/) { return RunAnswer::never; }
+    // Only a protocol in which a failed message also stops those behind it can send runs.
+    virtual bool has_runs() const { return false; }
     // No message is delivered unless all before it are. The outcomes come in order, and share the token: any number
     // that confirm messages, and then one that interrupts all the rest, if there is a rest.
     virtual void publish_run(Run /*run*/, Token /*token*/) { throw std::logic_error("this protocol has no runs"); }
@@ -82,7 +74,7 @@ class Publisher {
     virtual void flush() = 0;
     // Does pending I/O and reports outcomes. Call it when the socket is ready, and at least once a second.
     virtual void advance(const Sink &sink) = 0;
-    virtual void close(std::chrono::milliseconds limit) noexcept = 0;
+    virtual void close(std::chrono::milliseconds /*limit*/) noexcept {}
 
     virtual int socket() const = 0; // fixed for the publisher's life
     virtual bool wants_write() const = 0;

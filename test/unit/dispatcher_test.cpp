@@ -26,21 +26,14 @@ std::vector<int> ids_in(const Message &message)
 
 // Answers everything in flight when it is advanced.
 struct FakePublisher : transport::Publisher {
-    std::string unfit_reason(const Message &) const override { return {}; }
-    bool suspects(const Message &, bool) const override { return false; }
     bool ready() override { return true; }
     void publish(const Message &message, transport::Token token) override { in_flight.emplace_back(&message, token); }
-    transport::RunAnswer prepare_run(const Message &) override
-    {
-        ++times_asked_for_run;
-        return run_answer;
-    }
+    bool has_runs() const override { return takes_runs; }
     void publish_run(transport::Run run, transport::Token token) override
     {
         runs.emplace_back(std::vector(run.begin(), run.end()), token);
     }
     void flush() override {}
-    void close(std::chrono::milliseconds) noexcept override {}
     int socket() const override { return -1; }
     bool wants_write() const override { return false; }
     const transport::Status &status() const override { return open; }
@@ -72,8 +65,7 @@ struct FakePublisher : transport::Publisher {
         return message.routing_key.starts_with("full") ? Kind::refused : Kind::confirmed;
     };
     std::vector<std::pair<const Message *, transport::Token>> in_flight;
-    transport::RunAnswer run_answer = transport::RunAnswer::no;
-    int times_asked_for_run = 0;
+    bool takes_runs = false;
     bool runs_are_stuck = false;
     std::vector<std::pair<std::vector<const Message *>, transport::Token>> runs; // in flight
     std::vector<std::size_t> run_lengths;
@@ -265,7 +257,7 @@ TEST_P(DispatcherTest, RoutesThatFailAtRandomDeliverEverythingOnceAndInOrder)
 
 class RunTest : public DispatcherTest {
   protected:
-    RunTest() { publisher_.run_answer = transport::RunAnswer::yes; }
+    RunTest() { publisher_.takes_runs = true; }
 
     void expect_once_and_in_order(std::size_t events) const
     {
@@ -292,12 +284,12 @@ TEST_P(RunTest, ARunFollowsAConfirmAndEndsWithItsRouteOrHalfOfTheWindow)
     EXPECT_EQ(counts_.confirmed, 29);
 }
 
-TEST_P(RunTest, APublisherWithoutRunsIsAskedOnlyOnce)
+TEST_P(RunTest, APublisherWithoutRunsGetsSingleMessages)
 {
-    publisher_.run_answer = transport::RunAnswer::never;
+    publisher_.takes_runs = false;
     emit("a", 20, 1);
     work();
-    EXPECT_EQ(publisher_.times_asked_for_run, 1);
+    EXPECT_EQ(publisher_.run_lengths, Lengths());
     expect_once_and_in_order(20);
 }
 

@@ -1,4 +1,4 @@
-// ModuleConnection over a client whose broker hangs up on every message.
+// ModuleConnection over a client that fails on every message.
 #include "relay/broker/module_connection.hpp"
 
 #include <gtest/gtest.h>
@@ -36,41 +36,76 @@ namespace outbox::relay {
 namespace {
 
 using transport::Message;
+using transport::remote::SenderError;
 
-struct HangingUpClient : transport::Publisher {
-    std::string unfit_reason(const Message &) const override { return {}; }
-    bool suspects(const Message &, bool) const override { return false; }
+struct FailingClient : transport::Publisher {
+    explicit FailingClient(std::exception_ptr error)
+        : error(std::move(error)) {} // NOLINT(bugprone-throw-keyword-missing)
     bool ready() override { return true; }
     void publish(const Message &, transport::Token) override {}
     void flush() override {}
-    void advance(const Sink &) override { throw transport::Error(transport::Error::Kind::hung_up, "hung up"); }
-    void close(std::chrono::milliseconds) noexcept override {}
+    void advance(const Sink &) override { std::rethrow_exception(error); }
     int socket() const override { return -1; }
     bool wants_write() const override { return false; }
     const transport::Status &status() const override { return open; }
 
+    std::exception_ptr error;
     transport::Status open;
-    std::shared_ptr<int> life = std::make_shared<int>();
 };
 
-TEST(ModuleConnectionTest, TheClientIsGoneBeforeTheOutcomeFreesItsMessage)
+// After how many connections a message of this size is dead. 0: not within five.
+int connections_until_dead(std::size_t size, const auto &error)
 {
-    const Message message{.message_id = "large", .body = std::string(100'000, 'x')};
+    worker::notes::kept.clear();
+    const Message message{.message_id = "1", .body = std::string(size, 'x')};
     Blame blame;
-    int outcomes = 0;
-    for (int connections = 0; connections < 3; ++connections) {
-        auto client = std::make_unique<HangingUpClient>();
-        const std::weak_ptr<int> life = client->life;
-        ModuleConnection connection(std::move(client), blame);
+    for (int connections = 1; connections <= 5; ++connections) {
+        ModuleConnection connection(std::make_unique<FailingClient>(std::make_exception_ptr(error)),
+                                    protocol_named("redis"), size, blame);
         connection.publish(message, 1);
-        const auto take = [&](const transport::Outcome &outcome) {
-            ++outcomes;
-            EXPECT_EQ(outcome.kind, transport::Outcome::Kind::unfit);
-            EXPECT_TRUE(life.expired());
-        };
-        EXPECT_THROW(connection.advance(take), transport::Error);
+        bool is_dead = false;
+        EXPECT_THROW(connection.advance([&](const transport::Outcome &outcome) {
+            is_dead = outcome.kind == transport::Outcome::Kind::unfit;
+        }),
+                     transport::Error);
+        if (is_dead)
+            return connections;
     }
-    EXPECT_EQ(outcomes, 1);
+    return 0;
+}
+
+TEST(ModuleConnectionTest, ABrokerThatHangsUpBlamesOnlyALargeMessage)
+{
+    const transport::Error hung_up(transport::Error::Kind::hung_up, "hung up");
+    EXPECT_EQ(connections_until_dead(100'000, hung_up), 3);
+    EXPECT_EQ(connections_until_dead(10, hung_up), 0);
+    EXPECT_EQ(connections_until_dead(100'000, transport::Error(transport::Error::Kind::lost, "lost")), 0);
+}
+
+TEST(ModuleConnectionTest, AFailingSenderBlamesAMessageOfAnySize)
+{
+    EXPECT_EQ(connections_until_dead(10, SenderError("crashed", "", SenderError::Cause::fault)), 3);
+}
+
+TEST(ModuleConnectionTest, AKilledSenderBlamesOnlyALargeMessage)
+{
+    const SenderError killed("killed", "", SenderError::Cause::killed);
+    EXPECT_EQ(connections_until_dead(100'000, killed), 0);
+    EXPECT_EQ(connections_until_dead(2'000'000, killed), 3);
+}
+
+TEST(ModuleConnectionTest, MessagesGoAloneOnlyAfterASecondFailureOverThem)
+{
+    const auto crash = std::make_exception_ptr(SenderError("crashed", "", SenderError::Cause::fault));
+    const Message message;
+    Blame blame;
+    for (const bool goes_alone : {false, false, true}) {
+        ModuleConnection connection(std::make_unique<FailingClient>(crash), protocol_named("redis"), 1, blame);
+        EXPECT_EQ(connection.suspects(message, true), goes_alone);
+        connection.publish(message, 1);
+        connection.publish(message, 2);
+        EXPECT_THROW(connection.advance({}), SenderError);
+    }
 }
 
 } // namespace

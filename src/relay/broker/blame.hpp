@@ -12,7 +12,9 @@ namespace outbox::relay {
 
 class Blame {
   public:
-    bool in_doubt = false; // one of the messages that the last connection left unanswered may have ended it
+    bool in_doubt = false;            // one of the messages that the last connection left unanswered may have ended it
+    std::size_t smallest_suspect = 0; // with a module: only one whose body has this size
+    std::size_t left_by_a_sender = 0; // how many messages a failed sender left unanswered, less those answered since
 
     void published(const transport::Message &message, transport::Token token, bool alone)
     {

@@ -8,12 +8,12 @@
 #include "relay/broker/foreign_server.hpp"
 #include "relay/broker/broker_hosts.hpp"
 #include "relay/broker/module_connection.hpp"
+#include "relay/broker/senders.hpp"
 #include "pg/guard.hpp"
-#include "pg/modules.hpp"
 #include "pg/settings.hpp"
 #include "relay/message/transform.hpp"
 #include "transport/amqp/lost_leases.hpp"
-#include "transport/module_target.hpp"
+#include "transport/remote/remote_publisher.hpp"
 #include "worker/worker.hpp"
 
 namespace outbox::relay {
@@ -97,8 +97,7 @@ std::unique_ptr<transport::Publisher> BrokerDestination::connect(const Warn &war
 std::unique_ptr<transport::Publisher> BrokerDestination::connect_module(const Warn &warn)
 {
     const transport::Target &target = hosts_.broker.target;
-    const auto create =
-        reinterpret_cast<transport::PublisherFactory>(pg::load_module(std::string(hosts_.broker.protocol->name)));
+    const Protocol &protocol = *hosts_.broker.protocol;
     transport::ModuleTarget parameters{.endpoint = hosts_.endpoint(),
                                        .endpoints = target.url.endpoints,
                                        .tls = target.url.tls ? std::optional(target.tls) : std::nullopt,
@@ -109,27 +108,31 @@ std::unique_ptr<transport::Publisher> BrokerDestination::connect_module(const Wa
                                        .confirm_timeout = limits_.confirm_timeout,
                                        .heartbeat = target.heartbeat,
                                        .max_message_size = target.max_message_size,
-                                       .open = transport::open_stream,
-                                       .stop_requested = stop_requested,
                                        .warn = warn};
     if (const CredentialsSource &source = hosts_.broker.credentials; source.is_set())
         parameters.read_credentials = [source, timeout = target.connect_timeout] {
             return read_credentials_text(source, Clock::now() + timeout);
         };
-    return std::make_unique<ModuleConnection>(std::unique_ptr<transport::Publisher>(create(parameters)),
-                                              suspects_.blame);
+    auto client = std::make_unique<transport::remote::RemotePublisher>(sender_config(std::string(protocol.name)),
+                                                                       std::move(parameters), stop_requested);
+    return std::make_unique<ModuleConnection>(std::move(client), protocol, target.max_message_size, suspects_.blame);
 }
 
 Retry BrokerDestination::failed(const std::exception &error, LeaseAge lease_age)
 {
     Retry retry{.problem = error.what(), .lacks_transform = dynamic_cast<const UnusableTransform *>(&error) != nullptr};
+    const bool is_host_failure = dynamic_cast<const transport::Error *>(&error) != nullptr &&
+                                 dynamic_cast<const transport::LeaseHeld *>(&error) == nullptr;
     if (const auto *held = dynamic_cast<const transport::LeaseHeld *>(&error))
         retry = await_lease(*held, lease_age);
     else if (const auto *invalid = dynamic_cast<const OptionError *>(&error))
         retry.hint = invalid->hint();
     else if (const auto *raised = dynamic_cast<const pg::Error *>(&error))
         retry.hint = raised->hint();
-    else if (dynamic_cast<const transport::Error *>(&error) != nullptr && hosts_.next())
+    else if (const auto *failed = dynamic_cast<const transport::remote::SenderError *>(&error))
+        retry = {.problem = error.what(), .hint = failed->hint(), .sender_failed = true};
+    // A host's replies may be what has ended the sender, so that also moves on, but only after the backoff.
+    if (is_host_failure && hosts_.next() && !retry.sender_failed)
         retry.delay = 0ms;
     if (retry.delay != 0ms)
         lost_leases_.rest();

@@ -2,6 +2,7 @@
 
 #include "relay/broker/sqs_options.hpp"
 #include "transport/amqp/amqp_url.hpp"
+#include "transport/sqs/queue_name.hpp"
 #include "transport/topic_name.hpp"
 
 #include <climits>
@@ -71,15 +72,46 @@ constexpr ProtocolOption sqs_options[] = {
     {"tls_ca_file", [](const Option &given) { return given.text; }},
 };
 
+std::string kafka_route_problem(std::string_view key)
+{
+    return transport::is_topic_name(key) ? "" : std::string("its routing key is not ") + transport::topic_name_rule;
+}
+
+std::string redis_route_problem(std::string_view key)
+{
+    return key.empty() ? "its routing key, which names the stream, is empty" : "";
+}
+
+std::string sqs_route_problem(std::string_view key)
+{
+    namespace sqs = transport::sqs;
+    return sqs::is_queue_name(key) ? "" : std::string("its routing key is not ") + sqs::queue_name_rule;
+}
+
 constexpr Protocol protocols[] = {
     {.name = "amqp",
      .port = transport::plain_port,
      .tls_port = transport::tls_port,
      .server_options = amqp_options,
      .check = nullptr},
-    {.name = "kafka", .port = 9092, .tls_port = 9092, .server_options = kafka_options, .check = check_kafka},
-    {.name = "redis", .port = 6379, .tls_port = 6379, .server_options = redis_options, .check = nullptr},
-    {.name = "sqs", .uses_aws_keys = true, .server_options = sqs_options, .check = check_sqs, .locate = locate_sqs},
+    {.name = "kafka",
+     .port = 9092,
+     .tls_port = 9092,
+     .server_options = kafka_options,
+     .check = check_kafka,
+     .route_problem = kafka_route_problem},
+    {.name = "redis",
+     .port = 6379,
+     .tls_port = 6379,
+     .server_options = redis_options,
+     .check = nullptr,
+     .route_problem = redis_route_problem},
+    {.name = "sqs",
+     .uses_aws_keys = true,
+     .server_options = sqs_options,
+     .check = check_sqs,
+     .route_problem = sqs_route_problem,
+     .locate = locate_sqs},
 };
 
 [[noreturn]] void refuse(const Protocol &protocol, const std::string &feature, const char *hint)

@@ -23,6 +23,8 @@ struct Protocol {
     bool uses_aws_keys = false; // its user mapping may have a session token, or name a file or command
     std::span<const ProtocolOption> server_options;
     void (*check)(const RelayOptions &); // throws OptionError for what it cannot send; null: no limits
+    // For a module: why a message with this routing key can never be sent; empty if it can.
+    std::string (*route_problem)(std::string_view routing_key) = nullptr;
     // For a service whose own options replace "host", "port" and the TLS options. It may complete them.
     transport::Endpoint (*locate)(ProtocolOptions &) = nullptr;
 

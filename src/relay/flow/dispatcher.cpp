@@ -46,7 +46,7 @@ WaitReason Dispatcher::step(const Now &now)
             return WaitReason::events;
         if (!rate_.allows(now.steady))
             return WaitReason::rate;
-        if (!batching() && send_run(now) != transport::RunAnswer::no)
+        if (!batching() && send_run(now))
             continue;
         select(now);
         if (!selected_.empty() && !send(now) && batching())
@@ -164,17 +164,18 @@ bool Dispatcher::send(const Now &now)
     return true;
 }
 
-transport::RunAnswer Dispatcher::send_run(const Now &now)
+// False: no run begins with the next claim.
+bool Dispatcher::send_run(const Now &now)
 {
-    const auto [answer, size] = runs_.send(claims_.next_ready().value(), window_, in_flight_);
-    if (answer == transport::RunAnswer::yes) {
-        counts_.published += static_cast<std::int64_t>(size.messages);
-        counts_.bytes += static_cast<std::int64_t>(size.bytes);
-        rate_.published(size.messages, now.steady);
-        in_flight_ += size.messages;
-        isolating_ = false;
-    }
-    return answer;
+    const auto size = runs_.send(claims_.next_ready().value(), window_, in_flight_);
+    if (!size)
+        return false;
+    counts_.published += static_cast<std::int64_t>(size->messages);
+    counts_.bytes += static_cast<std::int64_t>(size->bytes);
+    rate_.published(size->messages, now.steady);
+    in_flight_ += size->messages;
+    isolating_ = false;
+    return true;
 }
 
 void Dispatcher::take_outcomes(WallTime now)
@@ -216,7 +217,7 @@ void Dispatcher::take_outcome(const Outcome &outcome, WallTime now)
     } else if (outcome.kind == Outcome::Kind::refused) {
         ++counts_.refused;
         window_ = full_route ? window_ : 1; // a failed probe must not slow other routes
-    } else if (outcome.kind != Outcome::Kind::unfit) {
+    } else if (outcome.kind != Outcome::Kind::unfit && outcome.kind != Outcome::Kind::interrupted) {
         ++counts_.returned;
     }
     const auto batch = sent_batches_.extract(outcome.token);

@@ -54,7 +54,7 @@ class Dispatcher final : public Intake {
     bool admit(Seq seq, WallTime now);
     void select(const Now &now);
     bool send(const Now &now);
-    transport::RunAnswer send_run(const Now &now);
+    bool send_run(const Now &now);
     void take_run_outcome(const transport::Outcome &outcome, std::span<const Seq> run, WallTime now);
     void grow_window(const std::string &route);
     void take_outcome(const transport::Outcome &outcome, WallTime now);

@@ -4,8 +4,6 @@
 
 namespace outbox::relay {
 
-using transport::RunAnswer;
-
 namespace {
 
 std::size_t left_of(std::size_t limit, std::size_t used)
@@ -22,20 +20,13 @@ std::size_t longest_at(double max_rate)
 
 } // namespace
 
-Runs::Sent Runs::send(Seq first, std::size_t window, std::size_t in_flight)
+std::optional<Runs::Size> Runs::send(Seq first, std::size_t window, std::size_t in_flight)
 {
-    if (!publisher_has_runs_ || !claims_.next_waiting(first) || !claims_.follows_a_confirm(first))
-        return {};
-    // It looks at only a few claims at first, because a publisher that declines is asked again for each message.
-    const Size limit = room(window, in_flight);
-    if (measure(first, {std::min(limit.messages, shortest), limit.bytes}).messages < shortest)
-        return {};
-    const RunAnswer answer = publisher_.prepare_run(*claims_[first].message);
-    publisher_has_runs_ = answer != RunAnswer::never;
-    if (answer != RunAnswer::yes)
-        return {publisher_has_runs_ ? answer : RunAnswer::no};
-
-    const Size size = measure(first, limit);
+    if (!publisher_.has_runs() || !claims_.next_waiting(first) || !claims_.follows_a_confirm(first))
+        return std::nullopt;
+    const Size size = measure(first, room(window, in_flight));
+    if (size.messages < shortest)
+        return std::nullopt;
     messages_.clear();
     for (Seq seq = first; messages_.size() < size.messages; seq = claims_[seq].next_of_key) {
         messages_.push_back(&*claims_[seq].message);
@@ -45,7 +36,7 @@ Runs::Sent Runs::send(Seq first, std::size_t window, std::size_t in_flight)
     used_.messages += size.messages;
     used_.bytes += size.bytes;
     publisher_.publish_run(messages_, first);
-    return {RunAnswer::yes, size};
+    return size;
 }
 
 Runs::Size Runs::room(std::size_t window, std::size_t in_flight) const

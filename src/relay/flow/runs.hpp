@@ -25,13 +25,9 @@ class Runs {
         std::size_t messages = 0;
         std::size_t bytes = 0;
     };
-    struct Sent {
-        transport::RunAnswer answer = transport::RunAnswer::no;
-        Size size{}; // if the answer is yes
-    };
 
-    // Publishes the run that begins with this ready claim, if there is one and the publisher takes it.
-    Sent send(Seq first, std::size_t window, std::size_t in_flight);
+    // Publishes the run that begins with this ready claim, if there is one and the protocol has runs.
+    std::optional<Size> send(Seq first, std::size_t window, std::size_t in_flight);
     // The claims that an outcome is for, until the next call. Empty: its token is not that of a run.
     std::span<const Seq> take(const transport::Outcome &outcome);
 
@@ -49,7 +45,6 @@ class Runs {
     const Ledger &ledger_;
     Claims &claims_;
     transport::Publisher &publisher_;
-    bool publisher_has_runs_ = true; // until it says otherwise
     std::unordered_map<transport::Token, Rest> unanswered_;
     Size used_;                                        // by all of them
     std::vector<const transport::Message *> messages_; // these two only spare allocations

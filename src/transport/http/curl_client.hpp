@@ -5,7 +5,6 @@
 #include "base/deleter.hpp"
 #include "base/descriptor.hpp"
 #include "transport/http/http_client.hpp"
-#include "base/module.hpp"
 
 #include <array>
 #include <deque>

@@ -1,8 +1,8 @@
 // Kafka with librdkafka. This file sends single messages, and kafka_runs.hpp sends runs.
 #include "base/descriptor.hpp"
+#include "base/module.hpp"
 #include "transport/kafka/kafka_runs.hpp"
 #include "transport/login_doubt.hpp"
-#include "transport/topic_name.hpp"
 
 #include <deque>
 #include <memory_resource>
@@ -53,29 +53,15 @@ std::string login_advice(const ModuleTarget &target, const std::string &error)
            ". ";
 }
 
-class KafkaPublisher final : public Publisher {
+class KafkaPublisher final : public ModulePublisher {
   public:
     explicit KafkaPublisher(ModuleTarget target) : target_(std::move(target))
     {
         if (wakeup_.fd() < 0)
             throw Error(Error::Kind::unreachable, "could not create an eventfd");
         connect();
-        // A FATAL error exits without unwinding. The threads must be gone before OpenSSL's exit handler frees its
-        // state.
-        [[maybe_unused]] static const int registered = std::atexit([] { delete current; });
-        current = this;
     }
 
-    ~KafkaPublisher() override { current = nullptr; }
-
-    std::string unfit_reason(const Message &message) const override
-    {
-        if (!is_topic_name(message.routing_key))
-            return std::string("its routing key is not ") + topic_name_rule;
-        return target_.size_problem(message);
-    }
-
-    bool suspects(const Message &, bool) const override { return false; }
     bool ready() override { return suspects_.empty() && !isolating_; }
 
     void publish(const Message &message, Token token) override
@@ -87,6 +73,7 @@ class KafkaPublisher final : public Publisher {
         }
     }
 
+    bool has_runs() const override { return true; }
     RunAnswer prepare_run(const Message &first) override { return runs_.prepare(first); }
     void shorten_runs() override { runs_.shorten(); }
     void publish_run(Run run, Token token) override { runs_.publish(run, token); }
@@ -111,7 +98,6 @@ class KafkaPublisher final : public Publisher {
     }
 
     void flush() override {}
-    void close(std::chrono::milliseconds) noexcept override {}
     int socket() const override { return wakeup_.fd(); }
     bool wants_write() const override { return false; }
     const Status &status() const override { return status_; }
@@ -122,7 +108,7 @@ class KafkaPublisher final : public Publisher {
     void connect()
     {
         const auto deadline = Clock::now() + target_.connect_timeout;
-        long slice = 1000; // milliseconds, after which it looks for a stop request
+        long slice = 1000; // milliseconds, after which it tries again
         std::string problem;
         do {
             const auto left = std::chrono::ceil<std::chrono::milliseconds>(deadline - Clock::now());
@@ -135,7 +121,7 @@ class KafkaPublisher final : public Publisher {
                 slice *= 2;
             read_events();
             problem = producer_.last_error().empty() ? rd_kafka_err2str(code) : producer_.last_error();
-        } while (Clock::now() < deadline && !target_.stop_requested());
+        } while (Clock::now() < deadline);
         if (problem.find(login_refusal) != std::string::npos)
             problem += login_doubt(target_.user, target_.password);
         throw Error(Error::Kind::unreachable,
@@ -187,8 +173,6 @@ class KafkaPublisher final : public Publisher {
             outcomes_.push_back({verdict->first, sent.first, problem, verdict->second});
     }
 
-    static inline KafkaPublisher *current = nullptr;
-
     ModuleTarget target_;
     Descriptor wakeup_{eventfd(0, EFD_NONBLOCK | EFD_CLOEXEC)};
     KafkaProducer producer_{kafka_properties(target_), wakeup_.fd()};
@@ -204,7 +188,7 @@ class KafkaPublisher final : public Publisher {
 
 } // namespace
 
-OUTBOX_MODULE_EXPORT Publisher *OUTBOX_MODULE_ENTRY(const ModuleTarget &target)
+OUTBOX_MODULE_EXPORT ModulePublisher *OUTBOX_MODULE_ENTRY(const ModuleTarget &target)
 {
     return new KafkaPublisher(target);
 }

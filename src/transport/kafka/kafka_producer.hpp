@@ -2,7 +2,6 @@
 // lookups: reports arrive on a queue, which signals an eventfd.
 #pragma once
 
-#include "base/module.hpp"
 #include "transport/error.hpp"
 #include "transport/fields.hpp"
 #include "transport/kafka/kafka_properties.hpp"
@@ -31,7 +30,6 @@ inline Owned<rd_kafka_t> make_producer(const KafkaProperties &properties, KafkaR
         return rd_kafka_conf_set(config.get(), property.first.c_str(), property.second.c_str(), error.data(),
                                  error.size()) == RD_KAFKA_CONF_OK;
     });
-    const BlockedSignals blocked;
     rd_kafka_t *producer = valid ? rd_kafka_new(RD_KAFKA_PRODUCER, config.get(), error.data(), error.size()) : nullptr;
     if (producer == nullptr)
         throw Error(Error::Kind::unreachable, std::string("could not configure the Kafka client: ") + error.data());

@@ -23,8 +23,7 @@ class KafkaResolver {
         shared_->changed.notify_all();
     }
 
-    // librdkafka's resolve_cb, which also frees a result when it gets no names. It runs in librdkafka's threads, whose
-    // blocked signals the new thread inherits.
+    // librdkafka's resolve_cb, which also frees a result when it gets no names. It runs in librdkafka's threads.
     static int resolve(const char *host, const char *port, const addrinfo *hints, addrinfo **result,
                        void *self) noexcept
     try {

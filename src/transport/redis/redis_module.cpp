@@ -49,10 +49,10 @@ Outcome outcome_of(Token token, const redisReply &reply)
         return {Outcome::Kind::denied, token, problem, "Delete the key, or change the relay's routing_key."};
     if (error.starts_with("ERR Protocol error: invalid bulk length"))
         return {Outcome::Kind::unfit, token, problem, "Raise proto-max-bulk-len in Redis."};
-    throw Error(Error::Kind::closed, problem + (error.starts_with("MOVED") ? " (Redis Cluster is not supported)" : ""));
+    throw Error(Error::Kind::closed, problem + remark_on(error));
 }
 
-class RedisPublisher final : public Publisher {
+class RedisPublisher final : public ModulePublisher {
   public:
     RedisPublisher(const ModuleTarget &target, Clock::time_point deadline)
         : target_(target), max_length_(target_.options["max_length"]),
@@ -71,12 +71,6 @@ class RedisPublisher final : public Publisher {
             throw Error(Error::Kind::closed, "Redis refused the connection: " + error);
     }
 
-    std::string unfit_reason(const Message &message) const override
-    {
-        return message.routing_key.empty() ? "its routing key, which names the stream, is empty"
-                                           : target_.size_problem(message);
-    }
-    bool suspects(const Message &, bool) const override { return false; }
     bool ready() override { return transaction_ != Transaction::requested && pipeline_.unwritten() < burst_bytes; }
 
     // Inside a transaction, a single message would share the fate of the runs.
@@ -89,6 +83,8 @@ class RedisPublisher final : public Publisher {
         add_xadd(message);
         await_reply({Awaited::Kind::xadd, token});
     }
+
+    bool has_runs() const override { return true; }
 
     // A transaction has one stream, because a sharding proxy may send all of it to the node of its first key. Each
     // costs a round trip, so the runs of other streams do not wait for the next one.
@@ -146,7 +142,6 @@ class RedisPublisher final : public Publisher {
         pipeline_.write();
     }
 
-    void close(std::chrono::milliseconds) noexcept override {}
     int socket() const override { return pipeline_.socket(); }
     bool wants_write() const override { return pipeline_.unwritten() > 0; }
     const Status &status() const override { return status_; }
@@ -287,7 +282,7 @@ class RedisPublisher final : public Publisher {
 
 } // namespace
 
-OUTBOX_MODULE_EXPORT Publisher *OUTBOX_MODULE_ENTRY(const ModuleTarget &target)
+OUTBOX_MODULE_EXPORT ModulePublisher *OUTBOX_MODULE_ENTRY(const ModuleTarget &target)
 {
     return new RedisPublisher(target, Clock::now() + target.connect_timeout);
 }

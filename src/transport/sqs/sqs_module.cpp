@@ -3,6 +3,7 @@
 // The entries of a batch can fail separately, and concurrent calls can overtake each other. So a group of a FIFO queue
 // has only one message in flight, and a message that must be sent again returns to the front of the list.
 #include "base/backoff.hpp"
+#include "base/module.hpp"
 #include "transport/sqs/client.hpp"
 #include "transport/sqs/entry.hpp"
 
@@ -44,16 +45,10 @@ struct Queue {
     relay::Backoff backoff{50ms, 5s, static_cast<unsigned>(getpid())};
 };
 
-class SqsPublisher final : public Publisher {
+class SqsPublisher final : public ModulePublisher {
   public:
     explicit SqsPublisher(ModuleTarget target) : target_(std::move(target)), client_(target_) { check_login(); }
 
-    std::string unfit_reason(const Message &message) const override
-    {
-        return is_queue_name(message.routing_key) ? target_.size_problem(message)
-                                                  : std::string("its routing key is not ") + queue_name_rule;
-    }
-    bool suspects(const Message &, bool) const override { return false; }
     bool ready() override { return waiting_.size() < max_waiting && failure_.empty(); }
 
     void publish(const Message &message, Token token) override
@@ -89,7 +84,6 @@ class SqsPublisher final : public Publisher {
         flush();
     }
 
-    void close(std::chrono::milliseconds) noexcept override {}
     int socket() const override { return client_.socket(); }
     bool wants_write() const override { return false; }
     const Status &status() const override { return status_; }
@@ -101,9 +95,9 @@ class SqsPublisher final : public Publisher {
     {
         client_.call(0, "GetQueueUrl", R"({"QueueName":"outbox_relay_connection_check"})", target_.connect_timeout);
         std::vector<Reply> replies;
-        while ((replies = client_.advance()).empty() && !target_.stop_requested())
+        while ((replies = client_.advance()).empty())
             client_.wait();
-        const auto failure = replies.empty() ? Failure{Cause::unknown, "the worker is stopping"} : replies[0].failure;
+        const std::optional<Failure> &failure = replies.front().failure;
         if (failure && (failure->cause == Cause::unknown || failure->cause == Cause::temporary))
             throw Error(Error::Kind::unreachable, "could not connect to SQS: " + failure->text);
     }
@@ -324,7 +318,7 @@ class SqsPublisher final : public Publisher {
 
 } // namespace
 
-OUTBOX_MODULE_EXPORT Publisher *OUTBOX_MODULE_ENTRY(const ModuleTarget &target)
+OUTBOX_MODULE_EXPORT ModulePublisher *OUTBOX_MODULE_ENTRY(const ModuleTarget &target)
 {
     return new SqsPublisher(target);
 }

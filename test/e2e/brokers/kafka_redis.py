@@ -31,7 +31,7 @@ def start(pg, protocol, *tls):
 
 
 @BOTH
-def test_headers_become_text_and_only_the_lane_loads_the_library(pg, protocol):
+def test_headers_become_text_and_only_the_sender_loads_the_library(pg, protocol):
     with start(pg, protocol) as destination:
         destination.attach(pg, body="cloudevents-binary")
         headers = {"id": "x", "body": "y", "ce_id": "z", "n": 1.5, "ok": True, "text": "é\r\n*1"}
@@ -42,9 +42,10 @@ def test_headers_become_text_and_only_the_lane_loads_the_library(pg, protocol):
         assert record.fields.items() >= {
             "id": event_id, "type": "t", "content-type": "application/json", "ce_id": event_id, "ce_specversion": "1.0",
             "ce_type": "t", "entity-id": "7", "outbox-header-id": "x", "n": "1.5", "ok": "true", "text": headers["text"]}.items()
-        maps = [processes.run(["cat", f"/proc/{pid}/maps"]).stdout for pid in (pg.process.pid, *pg.pids("outbox_relay lane"))]
+        lanes = pg.pids("outbox_relay lane")
+        maps = [processes.run(["cat", f"/proc/{pid}/maps"]).stdout for pid in (pg.process.pid, *lanes, *processes.senders(*lanes))]
         assert [("librdkafka" in text, "libhiredis" in text) for text in maps] == [
-            (False, False), (protocol == "kafka", protocol == "redis")]
+            (False, False), (False, False), (protocol == "kafka", protocol == "redis")]
 
 
 @BOTH
