@@ -6,12 +6,17 @@ CREATE OR REPLACE FUNCTION outbox.relay_problems(max_delay interval) RETURNS SET
     WITH lanes AS MATERIALIZED (
         -- The delay does not count from before the relay was created or resumed.
         SELECT s.*, coalesce(greatest(s.oldest_pending, r.created_at, r.resumed_at) < clock_timestamp() - max_delay, false)
-                    AND s.oldest_pending IS NOT NULL AS late, outbox.relay_kind(r.options) AS kind
-          FROM outbox.stats() AS s LEFT JOIN outbox.relay AS r ON r.name = s.relay
+                    AND s.oldest_pending IS NOT NULL AS late, outbox.relay_kind(r.options) AS kind,
+               f.failures, f.last_at AS failed_at, f.cause,
+               coalesce(s.state = 'backing off' AND f.last_at >= s.last_error_at, false) AS lacks_sender
+          FROM outbox.stats() AS s
+          LEFT JOIN outbox.relay AS r ON r.name = s.relay
+          LEFT JOIN outbox.sender_failures() AS f ON (f.relay_id, f.lane) = (r.relay_id, s.lane)
          WHERE NOT pg_is_in_recovery()
     )
     SELECT CASE WHEN l.state = 'failing' OR l.late AND l.state <> 'paused' THEN 'failing' ELSE 'degraded' END,
-           CASE WHEN l.state = 'backing off'
+           CASE WHEN l.lacks_sender THEN 'sender failed'
+                WHEN l.state = 'backing off'
                      AND (l.kind <> 'broker' OR (l.relay, l.lane) IN (SELECT * FROM outbox.lanes_without_transform()))
                 THEN 'handler unavailable'
                 ELSE coalesce(trouble.problem, 'behind') END,
@@ -35,6 +40,11 @@ CREATE OR REPLACE FUNCTION outbox.relay_problems(max_delay interval) RETURNS SET
                         WHEN 'stopped' THEN l.backlog > 0
                         ELSE trouble.problem IS NOT NULL END
     UNION ALL
+    SELECT 'degraded', 'sender failed', l.relay, l.lane,
+           format('at %s, %s (failures: %s)', date_trunc('second', l.failed_at), l.cause, l.failures)
+      FROM lanes AS l
+     WHERE l.failed_at > clock_timestamp() - max_delay AND NOT l.lacks_sender
+    UNION ALL
     SELECT 'degraded', 'dead events', l.relay, NULL, format('%s: see outbox.dead_letters', l.dead)
       FROM lanes AS l
      WHERE l.dead > 0
@@ -47,7 +57,7 @@ CREATE OR REPLACE FUNCTION outbox.relay_problems(max_delay interval) RETURNS SET
     HAVING min(p.parked_at) < clock_timestamp() - max_delay
 $$;
 COMMENT ON FUNCTION outbox.relay_problems IS
-    'Internal. The part of outbox.problems() that concerns lanes and their parked events.';
+    'Internal. The part of outbox.problems() that concerns lanes, their senders and their parked events.';
 
 CREATE OR REPLACE FUNCTION outbox.database_problems() RETURNS SETOF outbox.problem
     LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$

@@ -1,12 +1,13 @@
 """What docs/how-to/troubleshooting.md says to do about each problem makes it go away: its SQL is run as it stands there."""
 
 import re
+import signal
 from contextlib import contextmanager
 
 import psycopg
 import pytest
 
-from harness import handlers, jobs, processes, replicas, sources
+from harness import handlers, jobs, processes, replicas, senders, sources
 from harness.consumer import read_queue
 from harness.pages import DOCS, blocks, section
 from harness.receiver import create_webhook, wait_webhook
@@ -75,6 +76,15 @@ def lane_fails(stage):
     stage.write(1)
     stage.wait_settled()
     stage.pg.kill(stage.lane_pid())
+    yield
+
+
+@contextmanager
+def sender_failed(stage):
+    create_webhook(stage.pg, stage.receiver, "a")
+    handlers.emit(stage.pg, 1)
+    stage.receiver.wait(1)
+    senders.send_signal(*senders.of(stage.pg), signal.SIGKILL)
     yield
 
 
@@ -287,6 +297,7 @@ CASES = {
     "held": (held, {}),
     "no lease": (no_lease, {"connected": False}),
     "lane fails": (lane_fails, {"outbox_relay__crash_limit": 1}),
+    "sender failed": (sender_failed, LOOPBACK),
     "no worker": (no_worker, ELSEWHERE),
     "no keeper": (no_worker, ELSEWHERE),
     "no worker slot": (no_worker_slot, {"max_worker_processes": 2}),

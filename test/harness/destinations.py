@@ -90,10 +90,10 @@ class Redis(Destination):
     protocol = "redis"
     login_error = "WRONGPASS"
 
-    def __init__(self, directory, certificate=None, ca_file=None):
+    def __init__(self, directory, certificate=None, ca_file=None, program="redis-server"):
         self.directory, self.port = directory, processes.free_port()
         self.client = redis.Redis(self.host, self.port)
-        self.command = ["redis-server", "--bind", self.host, "--port", self.port, "--dir", directory, "--save", "",
+        self.command = [program, "--bind", self.host, "--port", self.port, "--dir", directory, "--save", "",
                         "--appendonly", "yes", "--appendfsync", "always", "--appenddirname", self.port,
                         "--user", USER, "on", f">{PASSWORD}", "~*", "+xadd", "+select", "+multi", "+exec"]
         if certificate:

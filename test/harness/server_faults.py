@@ -4,6 +4,7 @@ import re
 
 FAULTS = re.compile("|".join([
     r"was terminated by signal (?!9\b|3\b)",    # tests send SIGKILL and SIGQUIT themselves
+    r"the sender process (?!was terminated)",   # it has hung, or broken its protocol
     r"^TRAP: ",                                 # a failed assertion
     r" PANIC: ",
     r" XX00\d .*\b(ERROR|FATAL): ",             # an internal error, or corrupted data

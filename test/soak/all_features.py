@@ -7,6 +7,7 @@ only webhooks are paused.
 
 import os
 import random
+import signal
 from contextlib import ExitStack, closing, suppress
 from typing import NamedTuple
 
@@ -20,7 +21,7 @@ import tracked_tables
 from activities import Activities, Findings, runs_for
 from application import Importer, RestrictedWriter, Writer
 from disturbances import AUTOVACUUM, Backfills, Disturbances
-from harness import replicas, roles, seeds, sources, tracker
+from harness import replicas, roles, seeds, senders, sources, tracker
 from harness.consumer import Consumer
 from harness.destinations import Redis
 from harness.receiver import Receiver
@@ -35,6 +36,7 @@ DISTURB_INTERVAL = 0.12
 REPLICA_DISTURB_INTERVAL = 0.4
 PAUSE_INTERVAL = 8
 REPAIR_INTERVAL = 8
+SENDER_KILL_INTERVAL = 5
 BACKFILL_INTERVAL = 1
 COLLECT_INTERVAL = 0.25
 SAMPLE_INTERVAL = 1
@@ -52,7 +54,7 @@ SETTINGS = AUTOVACUUM | {
 # A run in which one of these never happened has not tested it.
 REQUIRED = ("commits", "rollbacks", "truncations", "rows changed again after a CTE", "rows changed again in RETURNING",
             "rows changed again by a trigger", "disturbances", "backfills", "stored bodies", "deferred webhook events",
-            "transactions with runs on Redis", "pauses", "drains", "repairs", "equal events on the replica")
+            "transactions with runs on Redis", "pauses", "drains", "repairs", "equal events on the replica", "killed senders")
 
 
 class Receivers(NamedTuple):
@@ -148,7 +150,13 @@ class Soak:
         activities.repeat("backfills", self._backfills.start_next, BACKFILL_INTERVAL)
         pauses = operators.Pauses(self._connect("pauses", "oncall"), self.findings, stop_workers=not WORKER_SLOTS)
         activities.repeat("pauses", pauses.pause_next, PAUSE_INTERVAL)
+        activities.repeat("killing senders", self._kill_a_sender, SENDER_KILL_INTERVAL)
         activities.repeat("repairs", self._repairs.fail_and_repair, REPAIR_INTERVAL)
+
+    def _kill_a_sender(self, chance):
+        if running := senders.of(self._pg):
+            senders.send_signal(chance.choice(running), signal.SIGKILL)
+            self.findings.count("killed senders")
 
     def drain(self):
         """Waits until every destination agrees with the tables, and reports what still differs after the timeout."""

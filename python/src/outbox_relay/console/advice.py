@@ -13,6 +13,7 @@ ADVICE: dict[str | None, dict[str, str]] = {
         "consumers behind": "Fix the consumers of the watched queue, or raise max_depth.",
         "held": "Make room in the full queue, bind the missing one, or start the synchronous standby. Then retry.",
         "no lease": "Wait for three heartbeats. If another server holds the lease, stop that copy of this database.",
+        "sender failed": "Nothing is lost. If this lasts, reinstall the extension, and update the client library.",
         "lane fails": "Read the server log. To start the lane again now, pause and resume the relay.",
         "no worker": "Read the server log, and check outbox_relay.databases and outbox_relay.max_lanes.",
         "behind": "If the backlog is not falling, raise max_rate, or add batches or lanes.",

@@ -1,0 +1,42 @@
+"""The sender processes of a server, and faults in them."""
+
+import os
+import signal
+import subprocess
+from contextlib import suppress
+from pathlib import Path
+
+from harness import processes
+from harness.waiting import wait_until
+
+# With make_faulty():
+GROW, BABBLE = signal.SIGUSR1, signal.SIGUSR2
+POISON = "crashes the client library"       # in a payload
+
+
+def of(pg):
+    return processes.senders(*processes.children(pg.process.pid))
+
+
+def send_signal(pid, number):
+    with suppress(ProcessLookupError):
+        os.kill(pid, number)
+
+
+def failures(pg):
+    """The metric's sum over all lanes."""
+    return sum(int(float(line.split()[-1])) for line in pg.value("SELECT outbox.metrics()").splitlines()
+               if line.startswith("outbox_lane_sender_failures_total"))
+
+
+def wait_failures(pg, count, timeout=60):
+    wait_until(lambda: failures(pg) >= count, timeout, f"{count} senders have failed")
+
+
+def make_faulty(pg, compiler="cc"):
+    """Restarts the server with a library that adds the faults of sender_faults.c to its senders."""
+    library = pg.directory / "sender_faults.so"
+    subprocess.run([compiler, "-shared", "-fPIC", "-o", library, Path(__file__).with_name("sender_faults.c")], check=True)
+    pg.environment["LD_PRELOAD"] = str(library)
+    pg.provoked.append("the sender process")
+    return pg.restart()
