@@ -26,6 +26,7 @@ import plane
 import remote
 import scale
 import schemas
+import sender_cost
 import slots
 import unchanged
 import webhooks
@@ -41,7 +42,7 @@ SETTINGS = {"autovacuum": "off", "shared_buffers": "512MB", "max_wal_size": "8GB
 DELIVERY = {"drain": drain, "hot_key": hot_key, "latency": latency, "scale": scale, "consumers": consumers,
             "destinations": destinations, "slots": slots, "remote": remote, "instructions": instructions}
 PARTS = [*DELIVERY, *live.PARTS, "debezium", "webhooks", "console", "backfill", "schemas", "capture", "capture_instructions",
-         "plane", "pgbench"]
+         "plane", "pgbench", "sender_cost"]
 PROGRAMS = ["bare_publisher", "bare_consumer", "bare_http", "bare_destinations"]
 
 
@@ -105,6 +106,8 @@ def main():
             console.run(pg, options.rounds)
         if "webhooks" in parts:
             webhooks.run(pg, build_programs(), options.rounds)
+        if "sender_cost" in parts:
+            sender_cost.run(pg, options.rounds)
         if "backfill" in parts:
             backfill.run(pg, options.rounds)
         if "schemas" in parts:
