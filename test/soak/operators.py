@@ -87,6 +87,7 @@ class Repairs:
         self._receiver = receiver
         self._findings = findings
         self._has_defect = False
+        self._earlier = set()       # a killed sender's requests are repeated, also after their step has been checked
         receiver.answer = lambda request: 400 if self._has_defect and request.json["payload"]["data"]["is_poison"] else 200
         handler = {"handler": "public.accept", "entities": TICKET.entity}
         pg.execute("SELECT outbox.create_relay(%s, %s)", (FAILING["relay"], json.dumps(handler | {"role": HANDLER_ROLES["relay"]})))
@@ -145,7 +146,8 @@ class Repairs:
 
     def _arrivals(self, kind):
         if kind == "webhook":       # a handler must get no duplicate, but a webhook may
-            return list(dict.fromkeys(request.json["event_id"] for request in self._receiver.accepted()))
+            arrived = dict.fromkeys(request.json["event_id"] for request in self._receiver.accepted())
+            return [event_id for event_id in arrived if event_id not in self._earlier]
         return [event_id for event_id, in self._session.execute("SELECT event_id FROM accepted WHERE role = %s ORDER BY place",
                                                                 (HANDLER_ROLES[kind],))]
 
@@ -156,3 +158,4 @@ class Repairs:
             self._findings.expect("a repair released the wrong events", order(self._arrivals(kind)), order(event_ids), name)
         self._session.execute("DELETE FROM accepted")
         self._receiver.requests.clear()
+        self._earlier.update(event_ids)
