@@ -2,6 +2,7 @@
 
 import json
 import random
+import threading
 import time
 from contextlib import closing
 
@@ -76,7 +77,16 @@ def test_batches_are_full_up_to_the_size_limit(pg, sqs):
     handlers.emit(pg, 30)
     pg.execute("SELECT outbox.emit('t', to_jsonb(repeat('é', size / 2)), 'thing', 'large' || n)"
                " FROM unnest(%s::int[]) WITH ORDINALITY AS s (size, n)", ([400_000] * 4 + [MAX_SIZE - 1000, MAX_SIZE - 100],))
+    all_wait = threading.Event()
+
+    def hold_the_lookup(request):
+        if request.json.get("QueueName") == sqs.route:
+            all_wait.wait(30)
+
+    sqs.script = hold_the_lookup
     sqs.attach(pg, start="beginning", body="payload")
+    wait_relay(pg, "dead = 1")      # the last event, so the sender has all others
+    all_wait.set()
     wait_relay(pg, "(confirmed, dead) = (35, 1)")
     assert sorted(len(request.json["Entries"]) for request in sqs.batches()) == [1, 2, 2, 10, 10, 10]
     assert f"but SQS accepts {MAX_SIZE}" in pg.log_text()
