@@ -27,22 +27,22 @@ using transport::remote::lane_descriptor;
 
 // If the lane cannot reap this process, it passes to process 1. In a container that is the postmaster, which takes any
 // end but the exit codes 0 and 1 for a crash. So this process exits by itself, instead of being killed with its parent.
-// If it is stopped at that moment, the kernel continues it, because its process group becomes orphaned.
+// The signal is SIGCONT, because that also reaches a process that is stopped, or is about to stop.
 void exit_with_the_lane()
 {
     static const pid_t lane = getppid();
-    static_cast<void>(std::signal(SIGHUP, [](int) {
+    static_cast<void>(std::signal(SIGCONT, [](int) {
         if (getppid() != lane)
             _exit(EXIT_SUCCESS);
     }));
-    prctl(PR_SET_PDEATHSIG, SIGHUP);
+    prctl(PR_SET_PDEATHSIG, SIGCONT);
 }
 
 // A service manager may send its request to stop to all processes of the server. The lane still needs its last
-// confirms.
+// confirms. The kernel sends SIGHUP to a stopped process whose parent has ended.
 void ignore_signals()
 {
-    for (const int number : {SIGINT, SIGTERM, SIGPIPE})
+    for (const int number : {SIGHUP, SIGINT, SIGTERM, SIGPIPE})
         static_cast<void>(std::signal(number, SIG_IGN));
 }
 
