@@ -24,6 +24,7 @@ FAILURE = "SELECT detail FROM outbox.problems() WHERE problem = 'sender failed'"
 class Broker:
     def __init__(self, pg, destination):
         self.pg, self.destination = pg, destination
+        self.per_round = 1 if isinstance(destination, Sqs) else 10      # moto gets slower with each message
         destination.attach(pg, max_in_flight=MAX_IN_FLIGHT, max_attempts=1)      # a used attempt would be a dead letter
 
     def duplicates(self, _):
@@ -35,6 +36,8 @@ class Broker:
 
 
 class Webhook:
+    per_round = 10
+
     def __init__(self, pg):
         self.pg, self.receiver = pg, Receiver()
         create_webhook(pg, self.receiver, "a", max_in_flight=MAX_IN_FLIGHT, retry_schedule=[1])
@@ -85,17 +88,18 @@ def no_session_ends(pg):
 
 
 def confirmed(pg):
-    return pg.value("SELECT sum(confirmed) FROM outbox.stats()")
+    return pg.value("SELECT coalesce(sum(confirmed), 0) FROM outbox.stats()")
 
 
 def fail_under_load(pg, faults, per_round):
     """Sends each signal to a sender that is working through a backlog. Returns the number of events per key."""
     for number, fault in enumerate(faults):
+        # Until then, the sender may be one that is still starting, or an extra one for webhooks that is about to end.
+        wait_until(lambda: confirmed(pg) >= KEYS * per_round * number, 120, "the last round is delivered")
         before, failed = confirmed(pg), senders.failures(pg)
         handlers.emit(pg, KEYS, per_round, first=1 + number * per_round)
         wait_until(lambda: confirmed(pg) > before, 60, "events flow", interval=0.002)
-        # Further senders for webhooks come and go. The signal is for one that stays.
-        sender, = wait_until(lambda: len(running := senders.of(pg)) == 1 and running)
+        sender, = senders.of(pg)
         senders.send_signal(sender, fault)
         senders.wait_failures(pg, failed + 1)
         assert CAUSES[fault] in pg.value(FAILURE)
@@ -106,7 +110,7 @@ def fail_under_load(pg, faults, per_round):
 def test_a_failed_sender_is_replaced_and_reported(pg, target):
     faults = [signal.SIGSEGV, signal.SIGKILL, senders.BABBLE]
     with no_session_ends(pg):
-        assert target.duplicates(fail_under_load(pg, faults, 10)) <= MAX_IN_FLIGHT * len(faults)
+        assert target.duplicates(fail_under_load(pg, faults, target.per_round)) <= MAX_IN_FLIGHT * len(faults)
     assert senders.failures(pg) == len(faults)
     assert all(f"the sender process {CAUSES[fault]}" in pg.log_text() for fault in faults)
     assert pg.value("SELECT status FROM outbox.health()") == "degraded"
@@ -117,15 +121,14 @@ def test_a_failed_sender_is_replaced_and_reported(pg, target):
 @pytest.mark.extended
 def test_a_sender_that_hangs_or_grows_is_replaced(pg, target):
     with no_session_ends(pg):
-        assert target.duplicates(fail_under_load(pg, [signal.SIGSTOP, senders.GROW], 10)) <= MAX_IN_FLIGHT * 2
+        assert target.duplicates(fail_under_load(pg, [signal.SIGSTOP, senders.GROW], target.per_round)) <= MAX_IN_FLIGHT * 2
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("fault", [signal.SIGSEGV, signal.SIGKILL, signal.SIGSTOP], ids=lambda fault: fault.name)
 def test_twenty_failures_lose_nothing(pg, target, note, fault):
     with no_session_ends(pg):
-        # Kafka's mock keeps only 5 MB of each partition, and moto gets slower with each message.
-        per_key = fail_under_load(pg, [fault] * 20, 1 if isinstance(getattr(target, "destination", None), Sqs) else 20)
+        per_key = fail_under_load(pg, [fault] * 20, target.per_round)
         duplicates = target.duplicates(per_key)
     note(f"{KEYS * per_key} events, {senders.failures(pg)} failures, 0 lost, 0 out of order, {duplicates} duplicates")
     assert duplicates <= MAX_IN_FLIGHT * 20
