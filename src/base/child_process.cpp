@@ -1,16 +1,16 @@
 #include "base/child_process.hpp"
 
+#include "base/spawn.hpp"
+
 #include <cerrno>
 #include <chrono>
 #include <csignal>
-#include <initializer_list>
 #include <stdexcept>
 #include <system_error>
 #include <thread>
 #include <utility>
 
 #include <fcntl.h>
-#include <spawn.h>
 #include <sys/prctl.h>
 #include <sys/wait.h>
 #include <unistd.h>
@@ -48,46 +48,6 @@ Ends make_pipe()
 // kills all of the group if that closes without one. The command has a shell of its own, which knows nothing of it.
 constexpr const char *watched = "{ read -r line <&3 || kill -KILL 0; } < /dev/null & exec /bin/sh -c \"$0\" 3<&- 4>&-";
 
-struct Passed {
-    int here;
-    int there;
-};
-
-// Returns 0 or the error's number.
-int spawn(pid_t *pid, std::vector<const char *> arguments, std::initializer_list<Passed> descriptors,
-          const std::vector<std::string> &environment)
-{
-    posix_spawn_file_actions_t files;
-    posix_spawnattr_t attributes;
-    posix_spawn_file_actions_init(&files);
-    posix_spawnattr_init(&attributes);
-    posix_spawn_file_actions_addopen(&files, STDIN_FILENO, "/dev/null", O_RDONLY, 0);
-    for (const Passed passed : descriptors)
-        posix_spawn_file_actions_adddup2(&files, passed.here, passed.there);
-    // A server process ignores SIGPIPE and may block others: a command expects neither.
-    sigset_t all;
-    sigset_t none;
-    sigfillset(&all);
-    sigemptyset(&none);
-    posix_spawnattr_setsigdefault(&attributes, &all);
-    posix_spawnattr_setsigmask(&attributes, &none);
-    posix_spawnattr_setpgroup(&attributes, 0);
-    posix_spawnattr_setflags(&attributes, POSIX_SPAWN_SETPGROUP | POSIX_SPAWN_SETSIGDEF | POSIX_SPAWN_SETSIGMASK);
-
-    std::vector<char *> variables;
-    for (char **inherited = environ; *inherited != nullptr; ++inherited)
-        variables.push_back(*inherited);
-    for (const std::string &variable : environment)
-        variables.push_back(const_cast<char *>(variable.c_str()));
-    variables.push_back(nullptr);
-    arguments.push_back(nullptr);
-    const int error =
-        posix_spawn(pid, "/bin/sh", &files, &attributes, const_cast<char *const *>(arguments.data()), variables.data());
-    posix_spawn_file_actions_destroy(&files);
-    posix_spawnattr_destroy(&attributes);
-    return error;
-}
-
 // Takes the ends of the processes that waitpid knows by `whom`, until there are no more, or the deadline.
 void reap_until(pid_t whom, int *status, Clock::time_point deadline)
 {
@@ -110,12 +70,12 @@ ChildProcess::ChildProcess(const std::string &command, Pipe pipe, const std::vec
     Ends data = make_pipe();
     int error = 0;
     if (pipe == Pipe::from_it) {
-        error = spawn(&pid_, {"sh", "-c", command.c_str()}, {{data.write.fd(), STDOUT_FILENO}}, environment);
+        error = spawn(&pid_, "/bin/sh", {"sh", "-c", command.c_str()}, {{data.write.fd(), STDOUT_FILENO}}, environment);
         pipe_ = std::move(data.read);
     } else {
         Ends lifeline = make_pipe();
         // In this order none takes the place of one that is yet to be passed on.
-        error = spawn(&pid_, {"sh", "-c", watched, command.c_str()},
+        error = spawn(&pid_, "/bin/sh", {"sh", "-c", watched, command.c_str()},
                       {{data.read.fd(), STDIN_FILENO}, {lifeline.read.fd(), 3}, {data.write.fd(), 4}}, environment);
         pipe_ = std::move(data.write);
         lifeline_ = std::move(lifeline.write);

@@ -2,6 +2,7 @@
 
 #include "base/descriptor.hpp"
 #include "base/private_memory.hpp"
+#include "base/spawn.hpp"
 #include "transport/remote/protocol.hpp"
 #include "transport/remote/sender_error.hpp"
 
@@ -11,7 +12,6 @@
 #include <map>
 #include <system_error>
 
-#include <spawn.h>
 #include <sys/socket.h>
 #include <sys/wait.h>
 
@@ -33,33 +33,6 @@ int kill_and_reap(pid_t pid) noexcept
     return status;
 }
 
-// The server sends cancels, timeouts and stop requests to a worker's whole process group. The sender has a group of its
-// own, because it must go on until the lane has its last confirms.
-// Returns 0 or the error's number.
-int spawn_program(pid_t *pid, std::string program, std::string module, int socket)
-{
-    posix_spawn_file_actions_t files;
-    posix_spawn_file_actions_init(&files);
-    posix_spawn_file_actions_adddup2(&files, socket, lane_descriptor);
-
-    sigset_t all;
-    sigset_t none;
-    sigfillset(&all);
-    sigemptyset(&none);
-    posix_spawnattr_t attributes;
-    posix_spawnattr_init(&attributes);
-    posix_spawnattr_setsigdefault(&attributes, &all);
-    posix_spawnattr_setsigmask(&attributes, &none);
-    posix_spawnattr_setpgroup(&attributes, 0);
-    posix_spawnattr_setflags(&attributes, POSIX_SPAWN_SETPGROUP | POSIX_SPAWN_SETSIGDEF | POSIX_SPAWN_SETSIGMASK);
-
-    const std::array<char *, 3> arguments{program.data(), module.data(), nullptr};
-    const int error = posix_spawn(pid, program.c_str(), &files, &attributes, arguments.data(), environ);
-    posix_spawnattr_destroy(&attributes);
-    posix_spawn_file_actions_destroy(&files);
-    return error;
-}
-
 class SpawnedSender final : public SenderProcess {
   public:
     SpawnedSender(const std::string &program, const std::string &module)
@@ -69,7 +42,8 @@ class SpawnedSender final : public SenderProcess {
         socket_ = Descriptor(ends[0]);
         const Descriptor other_end(ends[1]);
         if (error == 0)
-            error = spawn_program(&pid_, program, module, other_end.fd());
+            error =
+                spawn(&pid_, program.c_str(), {program.c_str(), module.c_str()}, {{other_end.fd(), lane_descriptor}});
         if (error != 0)
             throw SenderError("could not start \"" + program + "\": " + std::generic_category().message(error),
                               error == ENOENT || error == EACCES
