@@ -8,7 +8,7 @@ namespace outbox::sender {
 // Returns the module's entry function, or throws SenderError.
 using LoadModule = std::function<void *()>;
 
-// Returns when the lane is gone, or has been told of a failure.
+// Returns when the lane is gone, or after a failure has been reported to it.
 void serve(int socket, const LoadModule &load_module);
 
 // Each takes the values of its `open` frame, and ends only by an exception.

@@ -30,7 +30,7 @@ class PublisherServer {
         lane_.put(FrameType::opened, module_->has_runs());
     }
 
-    // New messages go out before outcomes are collected, because somebody waits for them.
+    // New messages go out before outcomes are collected, because that lowers their latency.
     void take_turn()
     {
         lane_.wait({.socket = module_->socket(), .wants_write = module_->wants_write()});
@@ -54,23 +54,23 @@ class PublisherServer {
 
     void take(Frame &frame)
     {
-        if (frame.type == FrameType::shorten_runs) {
+        if (frame.type == FrameType::withdraw_unsent) {
             jobs_.stop();
-            must_shorten_runs_ = true;
+            must_withdraw_ = true;
             return;
         }
-        transport::Token token = 0;
-        const bool is_run = frame.type == FrameType::publish_run;
-        transport::remote::require_valid(is_run || frame.type == FrameType::publish);
+        transport::remote::require_valid(frame.type == FrameType::publish);
+        const auto token = frame.values.next<transport::Token>();
+        const bool is_run = frame.values.next<bool>();
         std::vector<Message> messages = jobs_.spare_messages(is_run);
-        frame.values.read_all(token, messages);
+        frame.values.read_all(messages);
         jobs_.add(token, std::move(messages), is_run);
     }
 
     void send()
     {
-        if (std::exchange(must_shorten_runs_, false))
-            module_->shorten_runs();
+        if (std::exchange(must_withdraw_, false))
+            module_->withdraw_unsent();
         do { // a module that has written its buffer is ready again, without any event on its socket
             jobs_.feed(*module_);
             module_->flush();
@@ -118,7 +118,7 @@ class PublisherServer {
     std::unique_ptr<transport::ModulePublisher> module_;
     transport::Status reported_;
     bool is_congested_ = false;
-    bool must_shorten_runs_ = false;
+    bool must_withdraw_ = false;
 };
 
 } // namespace

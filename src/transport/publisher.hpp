@@ -68,8 +68,8 @@ class Publisher {
     // No message is delivered unless all before it are. The outcomes come in order, and share the token: any number
     // that confirm messages, and then one that interrupts all the rest, if there is a rest.
     virtual void publish_run(Run /*run*/, Token /*token*/) { throw std::logic_error("this protocol has no runs"); }
-    // Withdraws what runs have not sent yet, because the lane is about to stop.
-    virtual void shorten_runs() {}
+    // The lane is about to stop. Messages that have not been sent yet may then be reported as interrupted.
+    virtual void withdraw_unsent() {}
     // Ends a burst of publish() calls.
     virtual void flush() = 0;
     // Does pending I/O and reports outcomes. Call it when the socket is ready, and at least once a second.

@@ -65,8 +65,8 @@ class ModuleConnection final : public transport::Publisher {
         blame_.left_by_a_sender = std::max(blame_.left_by_a_sender, in_flight_);
         throw;
     } catch (const transport::Error &error) {
-        blame_.in_doubt = false;
-        if (error.kind() == transport::Error::Kind::hung_up)
+        blame_.in_doubt = error.kind() == transport::Error::Kind::hung_up;
+        if (blame_.in_doubt)
             suspect(smallest_size_limit,
                     "the broker repeatedly closed the connection over it, probably because of its size",
                     "Check the broker's limit on the size of a request.", sink);
@@ -75,7 +75,7 @@ class ModuleConnection final : public transport::Publisher {
 
     bool ready() override { return client_->ready(); }
     bool has_runs() const override { return client_->has_runs(); }
-    void shorten_runs() override { client_->shorten_runs(); }
+    void withdraw_unsent() override { client_->withdraw_unsent(); }
     void flush() override { client_->flush(); }
     int socket() const override { return client_->socket(); }
     bool wants_write() const override { return client_->wants_write(); }
@@ -90,7 +90,6 @@ class ModuleConnection final : public transport::Publisher {
     // An unanswered message of at least this size may have ended the connection.
     void suspect(std::size_t smallest, const std::string &problem, const char *hint, const Sink &sink)
     {
-        blame_.in_doubt = true;
         blame_.smallest_suspect = smallest;
         if (const auto outcome = last_size_ >= smallest ? blame_.broken(problem, hint) : std::nullopt)
             sink(*outcome);

@@ -153,7 +153,7 @@ void BrokerSession::finish(std::optional<SessionEnd> end)
     if (end == SessionEnd::yielded)
         return publisher_->close(goodbye_limit);
     lane_.display.enter(stats::LaneState::stopping);
-    publisher_->shorten_runs();
+    publisher_->withdraw_unsent();
     publisher_->flush();
     const std::chrono::milliseconds patience(settings::stop_timeout);
     Time deadline = Clock::now() + patience;

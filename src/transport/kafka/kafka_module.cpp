@@ -75,7 +75,7 @@ class KafkaPublisher final : public ModulePublisher {
 
     bool has_runs() const override { return true; }
     RunAnswer prepare_run(const Message &first) override { return runs_.prepare(first); }
-    void shorten_runs() override { runs_.shorten(); }
+    void withdraw_unsent() override { runs_.shorten(); }
     void publish_run(Run run, Token token) override { runs_.publish(run, token); }
 
     void advance(const Sink &sink) override

@@ -28,9 +28,8 @@ enum class FrameType : std::uint8_t {
 
     // From the lane.
     open_publisher,      // ModuleTarget, whether it has read_credentials
-    publish,             // Token, a list of one Message
-    publish_run,         // Token, a list of Message
-    shorten_runs,        //
+    publish,             // Token, whether it is a run, a list of Message
+    withdraw_unsent,     //
     credentials,         // their text
     credentials_failure, // message, hint
     open_http,           // HttpTarget

@@ -48,20 +48,20 @@ RemotePublisher::RemotePublisher(const SenderConfig &config, ModuleTarget target
 
 void RemotePublisher::publish(const Message &message, Token token)
 {
-    link_.channel().put(FrameType::publish, token, std::array{&message});
+    link_.channel().put(FrameType::publish, token, false, std::array{&message});
     await_outcome(token, {1, false});
 }
 
 void RemotePublisher::publish_run(Run run, Token token)
 {
-    link_.channel().put(FrameType::publish_run, token, run);
+    link_.channel().put(FrameType::publish, token, true, run);
     await_outcome(token, {run.size(), true});
 }
 
-void RemotePublisher::shorten_runs()
+void RemotePublisher::withdraw_unsent()
 {
     is_stopping_ = true;
-    link_.channel().put(FrameType::shorten_runs);
+    link_.channel().put(FrameType::withdraw_unsent);
 }
 
 void RemotePublisher::await_outcome(Token token, Unanswered unanswered)

@@ -18,8 +18,7 @@ class RemotePublisher final : public Publisher {
     void publish(const Message &message, Token token) override;
     bool has_runs() const override { return link_.has_runs(); }
     void publish_run(Run run, Token token) override;
-    // The sender then also interrupts the single messages that its module has not begun to send.
-    void shorten_runs() override;
+    void withdraw_unsent() override;
     void flush() override;
     void advance(const Sink &sink) override;
 

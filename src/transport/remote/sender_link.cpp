@@ -97,9 +97,7 @@ void SenderLink::raise(const Failure &failure)
     if (failure.cause == Failure::Cause::option)
         end_with(std::make_exception_ptr(relay::OptionError(failure.message, failure.hint)));
     if (failure.cause == Failure::Cause::sender)
-        end_with(
-            std::make_exception_ptr(SenderError("the sender process failed: " + failure.message, failure.hint,
-                                                is_open_ ? SenderError::Cause::fault : SenderError::Cause::no_start)));
+        fail("failed: " + failure.message, failure.hint, SenderError::Cause::fault);
     require_valid(failure.cause == Failure::Cause::connection && failure.kind >= Error::Kind::unreachable &&
                   failure.kind <= Error::Kind::hung_up);
     end_with(std::make_exception_ptr(Error(failure.kind, failure.message)));
@@ -107,11 +105,16 @@ void SenderLink::raise(const Failure &failure)
 
 void SenderLink::give_up(const std::string &what, SenderError::Cause cause)
 {
+    fail(what,
+         "A new one sends the unconfirmed events again. If this recurs, look for process " +
+             std::to_string(process_->pid()) + " in the kernel's log, and update the client library.",
+         cause);
+}
+
+void SenderLink::fail(const std::string &what, const std::string &hint, SenderError::Cause cause)
+{
     end_with(std::make_exception_ptr(
-        SenderError("the sender process " + what,
-                    "A new one sends the unconfirmed events again. If this recurs, look for process " +
-                        std::to_string(process_->pid()) + " in the kernel's log, and update the client library.",
-                    is_open_ ? cause : SenderError::Cause::no_start)));
+        SenderError("the sender process " + what, hint, is_open_ ? cause : SenderError::Cause::no_start)));
 }
 
 void SenderLink::end_with(const std::exception_ptr &error)

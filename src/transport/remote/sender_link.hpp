@@ -50,6 +50,7 @@ class SenderLink {
     [[noreturn]] void report_end();
     void check_health();
     [[noreturn]] void raise(const Failure &failure);
+    [[noreturn]] void fail(const std::string &what, const std::string &hint, SenderError::Cause cause);
     [[noreturn]] void end_with(const std::exception_ptr &error);
 
     std::unique_ptr<SenderProcess> process_;

@@ -102,7 +102,15 @@ class Decoder {
   public:
     explicit Decoder(std::string_view bytes) : rest_(bytes) {}
 
-    // The bytes must be exactly these values.
+    template <typename Value>
+    Value next()
+    {
+        Value value{};
+        get(value);
+        return value;
+    }
+
+    // The remaining bytes must be exactly these values.
     template <typename... Values>
     void read_all(Values &...values)
     {
@@ -115,14 +123,6 @@ class Decoder {
     {
         require_valid(size <= rest_.size());
         return std::exchange(rest_, rest_.substr(size)).substr(0, size);
-    }
-
-    template <typename Value>
-    Value next()
-    {
-        Value value{};
-        get(value);
-        return value;
     }
 
     template <typename Value>
