@@ -8,9 +8,10 @@ from pathlib import Path
 from statistics import median
 from typing import NamedTuple
 
-from harness import processes, releases
+from harness import releases
 from harness.destinations import RealKafka, Redis
 from harness.kafka_cluster import KafkaCluster
+from harness.memory import PeakMemory
 from harness.postgres import Postgres
 from harness.receiver import Receiver, Request
 from harness.sqs import Moto, Sqs
@@ -31,10 +32,6 @@ class Target(NamedTuple):
     events: int
     keys: int = 1_000_000
     access_log: Path | None = None      # a webhook lane is idle while its requests are still in flight
-
-
-def memory_of(lane: int) -> float:
-    return float(sum(map(processes.anonymous_memory, (lane, *processes.senders(lane))))) / 2 ** 20
 
 
 def has_confirmed(pg: Postgres, events: int) -> bool:
@@ -59,11 +56,10 @@ def drain(pg: Postgres, target: Target) -> tuple[float, float]:
         session.execute(EMIT, (target.keys, target.events))
         session.execute("CHECKPOINT")
         started = time.time()
-    peak = 0.0
+    memory = PeakMemory(lane)
     while not has_confirmed(pg, confirmed + target.events):
-        for _ in range(8):
-            peak = max(peak, memory_of(lane))
-            time.sleep(0.025)
+        time.sleep(0.2)
+    peak = memory.finish() / 2 ** 20
     ended = float(take(target.access_log)[-1][0]) if target.access_log else pg.value("SELECT since FROM outbox.stats()").timestamp()
     return target.events / (ended - started), peak
 

@@ -43,6 +43,7 @@ class Debian(NamedTuple):
     has_build_tools = False
     mounts = ()         # for builds
     list_libraries = "ldd"
+    not_listable = frozenset()
 
     @property
     def libdir(self):
@@ -59,6 +60,7 @@ class Alpine:
     has_build_tools = True      # because its apk installs only libraries
     mounts = (f"--volume={server}:{server}",)
     list_libraries = "/lib/ld-musl-*.so.1 --list"
+    not_listable = frozenset({"outbox_relay.so"})       # musl also looks for the symbols that it takes from the server
     libdir = "usr/local/lib/postgresql"
 
     def build(self):

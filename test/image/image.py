@@ -58,8 +58,7 @@ def assert_secret_is_hidden(container):
 
 
 def assert_libraries_load(container, release, directory):
-    """musl also looks for symbols, which outbox_relay.so takes from the server. Every other test loads that one."""
-    commands = (f"{release.list_libraries} {directory}/{name}" for name in BINARIES - {"outbox_relay.so"})
+    commands = (f"{release.list_libraries} {directory}/{name}" for name in BINARIES - release.not_listable)
     assert container.run("sh", "-c", " && ".join(commands)) == 0
     assert "not found" not in container.log.read_text()
 
