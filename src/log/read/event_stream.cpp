@@ -66,7 +66,8 @@ bool receive(TupleTableSlot *slot, DestReceiver *self)
 
     receiver->bytes += size;
     result->last = id;
-    result->limited = ++result->shown >= receiver->limits.rows;
+    result->limited = ++result->shown >= receiver->limits.rows ||
+                      (receiver->limits.is_enough != nullptr && *receiver->limits.is_enough);
     return !result->limited;
 }
 

@@ -18,7 +18,8 @@ using Show = bool (*)(void *context, const EventView &event);
 
 struct StreamLimits {
     std::int64_t rows;
-    std::size_t bytes; // of payload; one event always fits
+    std::size_t bytes;               // of payload; one event always fits
+    const bool *is_enough = nullptr; // once Show has made it true, its event is the last
 };
 
 struct StreamResult {

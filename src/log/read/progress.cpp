@@ -39,8 +39,12 @@ std::uint32_t current_timeline()
 
 std::optional<Progress> load_progress(int relay_id, int lane)
 {
-    const auto rows = pg::query(RECORDS " ORDER BY seq DESC LIMIT 1", {std::to_string(relay_id), std::to_string(lane)});
-    return rows.empty() ? std::nullopt : std::optional(progress_of(rows.front()));
+    using pg::Value;
+    static pg::Query<Value, Value, Value, Value, Value, Value, Value, Value, Value> last(RECORDS
+                                                                                         " ORDER BY seq DESC LIMIT 1");
+    const auto rows = last({relay_id, lane});
+    const auto of_values = [](const auto &...values) { return progress_of({values...}); };
+    return rows.empty() ? std::nullopt : std::optional(std::apply(of_values, rows.front()));
 }
 
 std::vector<Progress> load_records(int relay_id, int lane, std::int64_t seq, std::int64_t count)

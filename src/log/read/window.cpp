@@ -87,6 +87,7 @@ WindowReader::Chunk WindowReader::read(const Limits &limits, const std::function
         .limit = limit_ ? limit.c_str() : nullptr,
         .rows = limits.rows,
         .bytes = limits.bytes,
+        .is_enough = limits.is_enough,
     };
 
     EventSink events(sink);

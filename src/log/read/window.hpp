@@ -18,8 +18,9 @@ class WindowReader {
     explicit WindowReader(Position position, std::optional<Snapshot> limit = std::nullopt);
 
     struct Limits {
-        std::int64_t rows; // per chunk
-        std::size_t bytes; // of payload per chunk; one event always fits
+        std::int64_t rows;               // per chunk
+        std::size_t bytes;               // of payload per chunk; one event always fits
+        const bool *is_enough = nullptr; // the sink may set it, to end the chunk after its event
     };
 
     // How a chunk ended. `all_read`: nothing visible is left behind it. `more`: a limit was reached.

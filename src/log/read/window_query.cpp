@@ -181,7 +181,8 @@ ChunkResult read_chunk(const ChunkQuery &query, Show show, void *context)
         query.limit != nullptr ? from_text(PG_SNAPSHOTOID, query.limit) : DirectFunctionCall1(pg_current_snapshot, 0);
     char *snapshot = MemoryContextStrdup(caller, DatumGetCString(DirectFunctionCall1(pg_snapshot_out, current)));
 
-    StreamResult result = stream_events(plan, parameters_of(query, current), {query.rows, query.bytes}, show, context);
+    StreamResult result =
+        stream_events(plan, parameters_of(query, current), {query.rows, query.bytes, query.is_enough}, show, context);
     if (query.step == Step::resume && !result.limited)
         if (const auto last = end_of_walk(query.last)) {
             result.limited = true;

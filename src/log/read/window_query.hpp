@@ -25,6 +25,7 @@ struct ChunkQuery {
     const char *limit; // of `fresh`: what is visible in it, instead of all that is visible now; null: none
     std::int64_t rows;
     std::size_t bytes;
+    const bool *is_enough;
 };
 
 struct ChunkResult {
