@@ -28,4 +28,9 @@ inline LOCKTAG advisory_lock(LockClass lock_class, std::uint32_t id, std::uint32
     return tag;
 }
 
+inline LOCKTAG lock_of_lane(int relay_id, int lane)
+{
+    return advisory_lock(LockClass::lane, static_cast<std::uint32_t>(relay_id), static_cast<std::uint32_t>(lane));
+}
+
 } // namespace outbox::pg

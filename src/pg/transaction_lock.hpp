@@ -23,6 +23,23 @@ inline LockAcquireResult lock_until_end(const LOCKTAG &tag, LOCKMODE mode)
     return result;
 }
 
+// False: another session is in the way.
+inline bool try_lock_until_end(const LOCKTAG &tag, LOCKMODE mode)
+{
+    ResourceOwner statement = std::exchange(CurrentResourceOwner, CurTransactionResourceOwner);
+    const LockAcquireResult result = LockAcquire(&tag, mode, false, true);
+    CurrentResourceOwner = statement;
+    return result != LOCKACQUIRE_NOT_AVAIL;
+}
+
+// Undoes one of these calls of the current (sub)transaction.
+inline void unlock_early(const LOCKTAG &tag, LOCKMODE mode)
+{
+    ResourceOwner statement = std::exchange(CurrentResourceOwner, CurTransactionResourceOwner);
+    (void)LockRelease(&tag, mode, false);
+    CurrentResourceOwner = statement;
+}
+
 // The relation may be gone when the lock is there.
 inline void lock_until_end(Oid relation, LOCKMODE mode)
 {

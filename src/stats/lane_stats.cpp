@@ -109,6 +109,13 @@ void write_entry(int slot, LaneStats *own)
     LWLockRelease(&locks[slot].lock);
 }
 
+void change_entry(int slot, void (*change)(LaneStats &, const void *), const void *context)
+{
+    LWLockAcquire(&locks[slot].lock, LW_EXCLUSIVE);
+    change(entries[slot], context);
+    LWLockRelease(&locks[slot].lock);
+}
+
 int find_entry(Oid database, int relay_id, int lane)
 {
     for (int slot = 0; slot < lane_stats_capacity(); ++slot)

@@ -76,6 +76,15 @@ Oid database_of(int slot);
 // Copies the lane's own one into it. If it was reset meanwhile, so is the lane's own.
 void write_entry(int slot, LaneStats *own);
 
+// For a lane without a worker. `change` runs under the entry's lock, and must not raise an error.
+void change_entry(int slot, void (*change)(LaneStats &entry, const void *context), const void *context);
+template <typename F>
+void change_entry(int slot, const F &change)
+{
+    change_entry(
+        slot, [](LaneStats &entry, const void *context) { (*static_cast<const F *>(context))(entry); }, &change);
+}
+
 // -1: it has none.
 int find_entry(Oid database, int relay_id, int lane);
 // What a lane of this database shows; all zero if it never ran.

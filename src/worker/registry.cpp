@@ -156,7 +156,7 @@ int claim_slot(const WorkerKey &key)
 
 void release_slot(WorkerSlot &slot)
 {
-    if (slot.pid != 0)
+    if (slot.pid != 0 || slot.client_pid != 0)
         return;
     slot.key = {};
     databases[&slot - slots.data()] = InvalidOid;
@@ -220,8 +220,12 @@ void wake_launcher()
 // A worker that is just exiting wakes the launcher itself.
 void wake_worker(const WorkerSlot &entry)
 {
+    ConditionVariable *clients = entry.clients;
+    if (clients != nullptr)
+        ConditionVariableSignal(clients);
     const int proc_number = entry.proc_number;
-    wake_process(proc_number >= 0 ? proc_number : registry->launcher);
+    if (clients == nullptr || entry.enabled) // the relay may have changed its kind
+        wake_process(proc_number >= 0 ? proc_number : registry->launcher);
 }
 
 void request_worker(WorkerSlot &entry)

@@ -14,6 +14,10 @@
 #include <span>
 #include <vector>
 
+extern "C" {
+#include "storage/condition_variable.h"
+}
+
 namespace outbox::relay {
 
 // One for all processes, and nobody sets it back: for how long something lasts, and when it is due.
@@ -100,6 +104,10 @@ struct WorkerSlot {
     std::atomic<std::uint32_t> reclaim_requests;
     std::atomic<Clock::time_point> caught_up_at; // of a pull: when its source last had no backlog
 
+    // Of a lane with a consumer, which is never enabled (consumer/shared_lane.hpp).
+    std::atomic<ConditionVariable *> clients; // where they wait
+    pid_t client_pid = 0;                     // of the session that has a batch
+
     bool starting() const;
     bool occupies_process() const { return pid != 0 || starting(); }
 };
@@ -155,7 +163,7 @@ inline int find_lane(Oid database, int relay_id, int lane)
 }
 // Under the lock. Finds the slot or takes an unused one; -1: all are in use.
 int claim_slot(const WorkerKey &key);
-// Under the lock. Gives the slot back, unless its worker runs.
+// Under the lock. Gives the slot back, unless its worker runs or a client has a batch.
 void release_slot(WorkerSlot &slot);
 // Under the lock. Asks the database's workers, other than the caller, to exit. False: none runs.
 bool stop_workers(Oid database);
@@ -171,7 +179,7 @@ void set_launcher(int proc_number); // -1: none
 // The launcher's counterpart of WorkerSlot::counts_crash.
 std::atomic<bool> &launcher_counts_crash();
 void wake_launcher();
-// Wakes the worker's process, or else the launcher.
+// Wakes the worker's process, or else the launcher. For a lane with a consumer, it wakes one client.
 void wake_worker(const WorkerSlot &entry);
 // The same, and a worker that has yielded is started again.
 void request_worker(WorkerSlot &entry);

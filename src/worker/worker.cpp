@@ -291,8 +291,7 @@ bool lock_keeper_role()
 
 bool lock_lane(int relay_id, int lane)
 {
-    return lock_role(
-        pg::advisory_lock(pg::LockClass::lane, static_cast<std::uint32_t>(relay_id), static_cast<std::uint32_t>(lane)));
+    return lock_role(pg::lock_of_lane(relay_id, lane));
 }
 
 } // namespace outbox::relay

@@ -21,27 +21,6 @@ namespace outbox::relay {
 
 namespace {
 
-// The lane's place, taken if it has none; -1: all are in use. Under the registry's lock.
-int take_place(const Relay &relay, int lane)
-{
-    const int relay_id = relay.relay_id;
-    // An extension that was created again uses the same IDs for other relays.
-    if (const int old = find_lane(MyDatabaseId, relay_id, lane);
-        old >= 0 && lane_entry(old).pid == 0 && lane_entry(old).name != relay.name) {
-        stats::clear_entry(old);
-        release_slot(lane_entry(old));
-    }
-    const bool known = find_lane(MyDatabaseId, relay_id, lane) >= 0;
-    const int slot = claim_slot({WorkerKind::lane, MyDatabaseId, relay_id, lane});
-    if (slot >= 0 && !known) {
-        stats::take_entry(slot, MyDatabaseId, relay_id, lane);
-        clear_claims(slot);
-        strlcpy(lane_entry(slot).name, relay.name.c_str(), NAMEDATALEN);
-        lane_entry(slot).lane_kind = relay.kind;
-    }
-    return slot;
-}
-
 // A lane that runs says once a second that it moves, or has nothing to move (LaneStats::moved_at). One that stands
 // still is asked to end, and started again. One that does not even end has its place still, and its lock: nobody
 // publishes instead of it. Returns false if it must be looked at again soon.
@@ -157,6 +136,26 @@ void clear_stats_without_relay(const std::vector<Relay> &relays)
 
 } // namespace
 
+int take_place(const Relay &relay, int lane)
+{
+    const int relay_id = relay.relay_id;
+    // An extension that was created again uses the same IDs for other relays.
+    if (const int old = find_lane(MyDatabaseId, relay_id, lane);
+        old >= 0 && lane_entry(old).pid == 0 && lane_entry(old).name != relay.name) {
+        stats::clear_entry(old);
+        release_slot(lane_entry(old));
+    }
+    const bool known = find_lane(MyDatabaseId, relay_id, lane) >= 0;
+    const int slot = claim_slot({WorkerKind::lane, MyDatabaseId, relay_id, lane});
+    if (slot >= 0 && !known) {
+        stats::take_entry(slot, MyDatabaseId, relay_id, lane);
+        clear_claims(slot);
+        strlcpy(lane_entry(slot).name, relay.name.c_str(), NAMEDATALEN);
+        lane_entry(slot).lane_kind = relay.kind;
+    }
+    return slot;
+}
+
 bool keep_lane(const Relay &relay, int lane)
 {
     const LogScope scope({.relay = relay.name, .lane = lane, .noun = relay.noun()});
@@ -215,7 +214,7 @@ void release_places(const std::vector<Relay> &relays)
     const RegistryLock lock;
     for_each_slot(WorkerKind::lane, MyDatabaseId, [&](WorkerSlot &entry, int slot) {
         const Relay *relay = relay_of(relays, entry.key.id, entry.key.shard);
-        if (entry.pid != 0 || (relay != nullptr && relay->is_active()))
+        if (entry.pid != 0 || entry.client_pid != 0 || (relay != nullptr && relay->is_active()))
             return;
         if (relay == nullptr) {
             forget_crashes(MyDatabaseId, entry.key.id, entry.key.shard);

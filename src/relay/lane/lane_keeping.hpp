@@ -5,6 +5,9 @@
 
 namespace outbox::relay {
 
+// The lane's place, taken if it has none; -1: all are in use. Under the registry's lock.
+int take_place(const Relay &relay, int lane);
+
 // Sees to it that the lane runs. Returns false if it must be looked at again soon. One that has crashed
 // outbox_relay.crash_limit times in a row (crash_mark.hpp) is started every ten minutes only, and shown as failing.
 bool keep_lane(const Relay &relay, int lane);

@@ -44,6 +44,14 @@ bool finish_lanes_change(const Relay &relay)
     return true;
 }
 
+void log_lanes_change(const Relay &relay)
+{
+    pg::call([&] {
+        ereport(LOG, errmsg("outbox_relay: relay \"%s\" has %d lanes now, %d before", relay.name.c_str(),
+                            relay.wanted_lanes, relay.lanes));
+    });
+}
+
 void cancel_lanes_change(const Relay &relay)
 {
     pg::query("UPDATE outbox.relay SET lanes_change = NULL WHERE relay_id = $1::int", {std::to_string(relay.relay_id)});

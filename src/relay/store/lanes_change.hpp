@@ -19,6 +19,8 @@ void begin_lanes_change(const Relay &relay);
 bool is_drained(const Relay &relay, int lane);
 // Step 4. All of them are drained, and none runs. False: the relay was dropped in the meantime.
 bool finish_lanes_change(const Relay &relay);
+// After the commit of that step.
+void log_lanes_change(const Relay &relay);
 // The options ask for the old number again.
 void cancel_lanes_change(const Relay &relay);
 

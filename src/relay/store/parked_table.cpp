@@ -193,11 +193,6 @@ log::StreamResult read(log::EventQuery *query, int relay_id, const std::vector<E
     return result;
 }
 
-LOCKTAG lock_of_parked(int relay_id)
-{
-    return pg::advisory_lock(pg::LockClass::parked, static_cast<std::uint32_t>(relay_id), 0);
-}
-
 } // namespace
 
 const char *name_of(Reason reason)
@@ -289,6 +284,11 @@ void write_parked(int relay_id, const ParkedChanges &changes)
         pg::query(change_rows, {relay, json_of(changes.changed())});
     if (!changes.removed().empty())
         pg::query(remove_rows, {relay, array_of(changes.removed())});
+}
+
+LOCKTAG lock_of_parked(int relay_id)
+{
+    return pg::advisory_lock(pg::LockClass::parked, static_cast<std::uint32_t>(relay_id), 0);
 }
 
 bool lock_parked(int relay_id)

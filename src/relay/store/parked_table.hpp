@@ -2,6 +2,7 @@
 #pragma once
 
 #include "log/event.hpp"
+#include "pg/advisory_lock.hpp"
 #include "relay/flow/parked_row.hpp"
 #include "relay/store/unsettled.hpp"
 
@@ -50,6 +51,7 @@ bool read_from_log(log::EventId id, const std::function<void(const log::EventVie
 // meanwhile stays as that one left it.
 void write_parked(int relay_id, const ParkedChanges &changes);
 
+LOCKTAG lock_of_parked(int relay_id);
 // For a lane, until the end of its transaction. False: somebody is changing parked events of the relay in one that has
 // not ended, or the relay is gone.
 bool lock_parked(int relay_id);
