@@ -16,15 +16,16 @@ COMMENT ON FUNCTION outbox.guard_handler_role IS
 -- The library has to serve older catalogs too, and uses is_kind() in src/relay/store/relay_table.cpp instead.
 CREATE OR REPLACE FUNCTION outbox.relay_kind(options jsonb) RETURNS text
     LANGUAGE sql IMMUTABLE STRICT
-    RETURN CASE WHEN options ? 'handler' THEN 'handler' WHEN options ? 'webhooks' THEN 'webhooks' ELSE 'broker' END;
+    RETURN CASE WHEN options ? 'handler' THEN 'handler' WHEN options ? 'webhooks' THEN 'webhooks'
+                WHEN options ? 'consumer' THEN 'consumer' ELSE 'broker' END;
 COMMENT ON FUNCTION outbox.relay_kind IS
-    'Internal. Returns the kind of the relay that has these options: broker, handler or webhooks.';
+    'Internal. Returns the kind of the relay that has these options: broker, handler, webhooks or consumer.';
 
 -- A relay that needs outbox_relay.amqp_url does not count as another destination, because it cannot deliver either.
 CREATE OR REPLACE FUNCTION outbox.is_dormant(relay_id integer) RETURNS boolean
     LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
     SELECT EXISTS (SELECT FROM outbox.relay AS r WHERE r.relay_id = $1 AND unused AND options = '{}' AND NOT paused)
-       AND EXISTS (SELECT FROM outbox.relay WHERE options ?| '{handler, webhooks, server}')
+       AND EXISTS (SELECT FROM outbox.relay WHERE options ?| '{handler, webhooks, server, consumer}')
 $$;
 COMMENT ON FUNCTION outbox.is_dormant IS
     'Internal. Whether the relay is an unused "default" beside another destination. It then has no worker and holds no events '

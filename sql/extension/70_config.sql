@@ -90,9 +90,10 @@ BEGIN
     WHEN 'relays' THEN
         IF name = 'outbox.webhooks' THEN
             RAISE reserved_name USING MESSAGE = 'the name is reserved', HINT = 'Put webhooks into the section "webhooks".';
-        ELSIF old ? 'handler' AND new IS NOT NULL AND new ->> 'handler' IS NULL THEN
-            RAISE invalid_parameter_value USING MESSAGE = 'the entry has no "handler", so the relay would publish to a broker instead',
-                  HINT = 'An entry lists all options. To remove the handler, use outbox.alter_relay().';
+        ELSIF outbox.relay_kind(old) <> 'broker' AND outbox.relay_kind(jsonb_strip_nulls(new)) = 'broker' THEN
+            RAISE invalid_parameter_value
+                USING MESSAGE = format('the entry has no "%s", so the relay would publish to a broker instead', outbox.relay_kind(old)),
+                      HINT = format('An entry lists all options. To remove the %s, use outbox.alter_relay().', outbox.relay_kind(old));
         END IF;
         PERFORM outbox.drop_relay(name) WHERE new IS NULL;
         PERFORM outbox.create_relay(name, options) WHERE old IS NULL;

@@ -19,6 +19,7 @@ CREATE OR REPLACE FUNCTION outbox.relay_problems(max_delay interval) RETURNS SET
                 WHEN l.state = 'backing off'
                      AND (l.kind <> 'broker' OR (l.relay, l.lane) IN (SELECT * FROM outbox.lanes_without_transform()))
                 THEN 'handler unavailable'
+                WHEN l.state = 'waiting for consumer' THEN 'no consumer'
                 ELSE coalesce(trouble.problem, 'behind') END,
            l.relay, l.lane,
            concat_ws('; ', l.detail, CASE WHEN l.backlog > 0

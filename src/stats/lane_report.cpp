@@ -13,7 +13,7 @@ constexpr const char *lanes_query = R"sql(
 SELECT r.name, r.relay_id, l.lane, r.lanes, r.takes_all, r.resting, r.detail,
        (extract(epoch FROM r.paused_at - '2000-01-01 00:00:00+00') * 1000000)::bigint,
        coalesce(p.done, '1:1:'), p.upper, p.last_id, coalesce(p.outstanding, '{}'),
-       aside.parked, aside.dead, CASE l.lane WHEN 0 THEN r.discarded ELSE 0 END
+       aside.parked, aside.dead, CASE l.lane WHEN 0 THEN r.discarded ELSE 0 END, r.has_consumer
   FROM (SELECT relay_id, name, lanes, discarded, CASE WHEN paused THEN paused_at END AS paused_at,
                lanes = 1 AND NOT options ?| '{event_types, entities, initiator_types}' AS takes_all,
                CASE WHEN paused OR relay.log_id <> here.log_id THEN 'paused'
@@ -21,10 +21,11 @@ SELECT r.name, r.relay_id, l.lane, r.lanes, r.takes_all, r.resting, r.detail,
                CASE WHEN relay.log_id <> here.log_id
                     THEN 'came with a dump or a copied database: ' || $1::text || ' lets it relay'
                     WHEN paused THEN concat_ws(': ', 'by ' || paused_by, pause_reason)
-                    WHEN lanes <> wanted THEN format('changing from %s to %s lanes', lanes, wanted) END AS detail
+                    WHEN lanes <> wanted THEN format('changing from %s to %s lanes', lanes, wanted) END AS detail,
+               options ? 'consumer' AS has_consumer
           FROM outbox.relay, coalesce((options ->> 'lanes')::int, 1) AS wanted, outbox.installation AS here
         UNION ALL
-        SELECT 1, 'default', 1, 0, NULL, true, NULL, NULL
+        SELECT 1, 'default', 1, 0, NULL, true, NULL, NULL, false
          WHERE NOT EXISTS (SELECT FROM outbox.dropped_default)
            AND NOT EXISTS (SELECT FROM outbox.relay WHERE name = 'default')) AS r
  CROSS JOIN generate_series(0, r.lanes - 1) AS l (lane)
@@ -46,6 +47,26 @@ void add_held_events(const std::string &relay_id, Backlog &backlog)
     const std::int64_t oldest = pg::time_of(rows.front().front());
     if (oldest != 0 && (backlog.oldest == 0 || oldest < backlog.oldest))
         backlog.oldest = oldest;
+}
+
+// Between two batches, a lane with a consumer has no process. Whether clients still come shows only in the time of
+// their last call.
+void describe_consumer_lane(LaneReport &report)
+{
+    constexpr std::chrono::seconds longest_pause{10};
+    const LaneStats &shown = report.shown;
+    const bool is_read = std::chrono::steady_clock::now() - shown.moved_at < longest_pause;
+    if (shown.pid != 0 || (is_read && shown.state == LaneState::holding))
+        return;
+    if (report.backlog.events == 0) {
+        report.state = name_of(LaneState::idle);
+        report.detail.clear();
+    } else if (is_read) {
+        report.state = name_of(LaneState::relaying);
+    } else {
+        report.state = "waiting for consumer";
+        report.detail = "no client calls outbox.receive()";
+    }
 }
 
 LaneReport report_of(const pg::Row &row, bool is_dormant)
@@ -81,6 +102,10 @@ LaneReport report_of(const pg::Row &row, bool is_dormant)
     report.detail = shown.detail;
     if (shown.state == LaneState::holding || shown.state == LaneState::probing)
         add_held_events(position.relay_id, report.backlog);
+    if (row[15] == "t") {
+        describe_consumer_lane(report);
+        return report;
+    }
     if (shown.pid == 0 && report.backlog.events > 0 &&
         (shown.state == LaneState::idle || shown.state == LaneState::relaying)) {
         report.state = name_of(LaneState::relaying);

@@ -2,9 +2,11 @@
 
 #include "relay/handler/lookup.hpp"
 #include "log/as_owner.hpp"
+#include "pg/catalog_version.hpp"
 #include "pg/extension.hpp"
 #include "pg/modules.hpp"
 #include "pg/settings.hpp"
+#include "pg/transaction_lock.hpp"
 #include "pg/typed_query.hpp"
 #include "pg/verbs.hpp"
 #include "relay/api/option_advice.hpp"
@@ -55,12 +57,48 @@ void check_protocol(const Protocol &protocol, const RelayOptions &options, const
         });
 }
 
+void check_consumer(const std::string &utf8_role)
+{
+    pg::require_catalog(pg::Catalog::v1_4, "the option \"consumer\" needs");
+    const std::string role = in_database(utf8_role);
+    const auto found = pg::select<bool, std::string>(
+        "SELECT has_schema_privilege(oid, 'outbox', 'USAGE'), quote_ident(rolname) FROM pg_roles WHERE rolname = $1",
+        {role});
+    if (found.empty())
+        throw pg::Error("role \"" + role + "\" does not exist", ERRCODE_UNDEFINED_OBJECT,
+                        "The option \"consumer\" names the role whose members may receive the events.");
+    if (const auto &[may_use_schema, quoted] = found.front(); !may_use_schema)
+        pg::warn("role \"" + role + "\" cannot call outbox.receive() yet",
+                 "Run GRANT USAGE ON SCHEMA outbox TO " + quoted + ".");
+}
+
+// While a request for the lock on parked events waits, no client of the relay gets a batch. So a slow client is first
+// awaited at the lock of its own lane, and the other lanes go on meanwhile.
+void await_open_batches(int relay_id)
+{
+    std::vector<int> lanes;
+    if (pg::preloaded()) {
+        const RegistryLock lock;
+        for_each_slot(WorkerKind::lane, MyDatabaseId, [&](const WorkerSlot &entry, int) {
+            if (entry.key.id == relay_id && entry.client_pid != 0)
+                lanes.push_back(entry.key.shard);
+        });
+    }
+    for (const int lane : lanes)
+        pg::call([&] {
+            pg::lock_until_end(pg::lock_of_lane(relay_id, lane), ShareLock);
+            pg::unlock_early(pg::lock_of_lane(relay_id, lane), ShareLock);
+        });
+}
+
 // json: an object without nulls. Before it is stored: what is, everybody reads.
 RelayOptions require_valid_options(const std::string &json)
 {
     RelayOptions options = with_sql_errors([&] { return parse_options(pg::options_of_json(json)); });
     if (options.kind == RelayKind::webhooks)
         refuse_webhook_relay();
+    if (options.kind == RelayKind::consumer)
+        check_consumer(options.consumer);
     if (!options.server.empty())
         with_sql_errors([&] { check_protocol(require_server(options.server), options, pg::options_of_json(json)); });
     return options;
@@ -154,6 +192,7 @@ int lock_relay(const std::string &name)
 int lock_relay_and_parked(const std::string &name)
 {
     const int relay_id = lock_relay(name);
+    await_open_batches(relay_id);
     lock_parked_against_lanes(relay_id);
     return relay_id;
 }

@@ -103,6 +103,9 @@ std::string lane_detail(const Relay &relay, int lane)
         return pg::function_for(pg::Verb::resume) + ": " + relay.pause->by + " has paused the relay" +
                (relay.pause->reason.empty() ? "" : ": " + relay.pause->reason);
     const stats::LaneStats shown = stats::shown_by(relay.relay_id, lane);
+    if (relay.has_consumer && shown.state != stats::LaneState::holding)
+        return shown.pid == 0 ? "a client to receive it"
+                              : "the client in process " + std::to_string(shown.pid) + " to end its batch";
     if (shown.state == stats::LaneState::idle || shown.state == stats::LaneState::relaying)
         return {};
     const std::string detail = shown.detail;

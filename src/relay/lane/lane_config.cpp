@@ -55,6 +55,8 @@ LaneConfig load_config(const LaneIdentity &identity, Destination &destination)
             throw Gone("relay \"" + identity.relay_name + "\" is no more");
         if (relay->pause)
             throw Dismissed("relay \"" + identity.relay_name + "\" is paused");
+        if (relay->has_consumer)
+            throw Dismissed("relay \"" + identity.relay_name + "\" has a consumer");
         if (relay->is_dormant)
             throw Dismissed("relay \"" + identity.relay_name + "\" is unused");
         if (relay->wanted_lanes != relay->lanes && !relay->lanes_change)

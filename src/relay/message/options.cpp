@@ -19,6 +19,15 @@ void set_handler(RelayOptions &options, const Option &option)
     options.handler.function = option.text;
 }
 
+void set_consumer(RelayOptions &options, const Option &option)
+{
+    if (option.text.empty())
+        throw OptionError("option \"consumer\" must not be empty",
+                          "Name the role whose members may receive the events.");
+    options.kind = RelayKind::consumer;
+    options.consumer = option.text;
+}
+
 void set_handler_timeout(RelayOptions &options, const Option &option)
 {
     options.handler.timeout = whole_number(option, "milliseconds", 1, 600'000);
@@ -251,6 +260,7 @@ constexpr KnownOption<RelayOptions> known_options[] = {
     {"batch_size", "number", set_batch_size},
     {"body", "string", set_body},
     {"confirm_timeout", "number", set_confirm_timeout},
+    {"consumer", "string", set_consumer},
     {"correlation_id", "string", set_correlation_id},
     {"declare", "boolean", set_declare},
     {"entities", text_or_list, set_entities},
@@ -289,13 +299,18 @@ constexpr KnownOption<RelayOptions> known_options[] = {
 
 void check_applicability(const Option &option, const RelayOptions &options)
 {
+    if (is_one_of(option.key, {"consumer", "entities", "event_types", "initiator_types", "lanes", "max_attempts",
+                               "max_parked", "max_retained", "on_dead"}))
+        return;
+    if (!options.consumer.empty())
+        throw OptionError("option \"" + option.key + "\" does not apply to a relay with a consumer",
+                          "Omit the option, or set it to null.");
     const bool has_handler = options.kind == RelayKind::handler;
     if (!has_handler && is_one_of(option.key, {"role", "transform_timeout"}) && !options.transform.function.empty())
         return;
     if (option.key == "transform_timeout" && !has_handler)
         throw OptionError("option \"transform_timeout\" needs \"transform\"", "Omit the option, or set it to null.");
-    if (is_one_of(option.key, {"batch_size", "entities", "event_types", "initiator_types", "lanes", "max_attempts",
-                               "max_parked", "max_rate", "max_retained", "on_dead"}) ||
+    if (is_one_of(option.key, {"batch_size", "max_rate"}) ||
         is_one_of(option.key, {"handler", "handler_timeout", "role"}) == has_handler)
         return;
     throw OptionError("option \"" + option.key + "\" does not apply to a relay " + (has_handler ? "with" : "without") +

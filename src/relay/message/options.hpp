@@ -26,7 +26,7 @@ inline bool embeds_envelope(Body body)
 }
 
 // What a relay delivers to. outbox.create_webhook() creates the one relay of kind webhooks.
-enum class RelayKind { broker, handler, webhooks };
+enum class RelayKind { broker, handler, webhooks, consumer };
 
 // A SQL function that receives the events: a handler or a transform.
 struct HandlerOptions {
@@ -44,7 +44,8 @@ struct RelayOptions {
     RelayKind kind = RelayKind::broker;
     HandlerOptions handler;
     HandlerOptions transform{.timeout = default_transform_timeout};
-    std::string server; // the foreign server that names the broker; "": outbox_relay.amqp_url does
+    std::string consumer; // the role that may call outbox.receive()
+    std::string server;   // the foreign server that names the broker; "": outbox_relay.amqp_url does
     std::string exchange = "outbox";
     std::string exchange_type = "topic";
     bool declare = true; // declare the exchange if it does not exist

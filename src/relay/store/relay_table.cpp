@@ -21,7 +21,8 @@ Relay relay_of(const pg::Row &row)
                 .pause = std::nullopt,
                 .resumed_by = row[9].value_or(""),
                 .start = {},
-                .is_dormant = row[12] == "t"};
+                .is_dormant = row[12] == "t",
+                .has_consumer = row[13] == "t"};
     if (row[5])
         relay.lanes_change = log::Snapshot::parse(*row[5]);
     if (row[6])
@@ -40,7 +41,8 @@ std::vector<Relay> load_relays_where(const std::string &condition, const std::ve
              "SELECT relay_id, name, log_id = (SELECT log_id FROM outbox.installation),"
              "       lanes, coalesce(options ->> 'lanes', '1'), lanes_change, CASE WHEN paused THEN paused_at END,"
              "       paused_by, pause_reason, resumed_by, start, start_id, " +
-                 dormant_condition() + "  FROM outbox.relay WHERE " + condition + " ORDER BY relay_id",
+                 dormant_condition() + ", " + is_kind(RelayKind::consumer) + "  FROM outbox.relay WHERE " + condition +
+                 " ORDER BY relay_id",
              arguments))
         relays.push_back(relay_of(row));
     return relays;
@@ -69,7 +71,8 @@ std::string dormant_condition()
     if (!pg::has_catalog(pg::Catalog::v1_2))
         return "false";
     return "(unused AND options = '{}' AND NOT paused"
-           " AND EXISTS (SELECT FROM outbox.relay AS other WHERE other.options ?| '{handler, webhooks, server}'))";
+           " AND EXISTS (SELECT FROM outbox.relay AS other WHERE other.options ?| '{handler, webhooks, server, "
+           "consumer}'))";
 }
 
 bool awaits_default_relay()
@@ -116,8 +119,8 @@ int find_relay(const std::string &name)
 
 std::string is_kind(RelayKind kind)
 {
-    constexpr std::array conditions{"NOT options ?| '{handler, webhooks}'", "options ? 'handler'",
-                                    "options ? 'webhooks'"};
+    constexpr std::array conditions{"NOT options ?| '{handler, webhooks, consumer}'", "options ? 'handler'",
+                                    "options ? 'webhooks'", "options ? 'consumer'"};
     return conditions.at(static_cast<std::size_t>(kind));
 }
 
@@ -133,7 +136,7 @@ std::vector<Relay> load_inboxes()
         return inboxes;
     for (const pg::Row &row :
          pg::query("SELECT inbox_id, name, log_id = (SELECT log_id FROM outbox.installation), 1, 1, NULL,"
-                   "       paused_at, paused_by, pause_reason, resumed_by, NULL, NULL, false FROM outbox.inbox"))
+                   "       paused_at, paused_by, pause_reason, resumed_by, NULL, NULL, false, false FROM outbox.inbox"))
         inboxes.emplace_back(relay_of(row)).kind = LaneKind::inbox;
     return inboxes;
 }
@@ -147,7 +150,7 @@ std::vector<Relay> load_supervised()
     // to_jsonb() reads the columns of version 1.3 where they exist.
     for (const pg::Row &row : pg::query(R"sql(
             SELECT pull_id, target::text::name, log_id = (SELECT log_id FROM outbox.installation), 1, 1, NULL,
-                   pull ->> 'paused_at', pull ->> 'paused_by', pull ->> 'pause_reason', NULL, NULL, NULL, false
+                   pull ->> 'paused_at', pull ->> 'paused_by', pull ->> 'pause_reason', NULL, NULL, NULL, false, false
               FROM outbox.pull AS p, to_jsonb(p) AS pull)sql"))
         relays.emplace_back(relay_of(row)).kind = LaneKind::pull;
     return relays;

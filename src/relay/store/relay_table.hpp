@@ -31,7 +31,8 @@ struct Relay {
     std::string resumed_by;     // who ended the last one
     log::Position start;        // it passes over what this has settled: events that were there before it
     LaneKind kind = LaneKind::relay;
-    bool is_dormant = false; // an unused `default` beside another destination: see outbox.is_dormant()
+    bool is_dormant = false;   // an unused `default` beside another destination: see outbox.is_dormant()
+    bool has_consumer = false; // its clients do the work of its lanes, so it needs no worker
 
     // Its lanes are to run.
     bool is_active() const { return at_home && !pause && !is_dormant; }

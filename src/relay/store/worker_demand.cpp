@@ -15,7 +15,7 @@ int workers_needed(const std::vector<Relay> &relays)
 {
     int workers = 1; // the keeper
     for (const Relay &relay : relays)
-        workers += relay.is_active() ? relay.wanted_lanes : 0;
+        workers += relay.is_active() && !relay.has_consumer ? relay.wanted_lanes : 0;
     if (std::ranges::count(relays, default_relay, &Relay::name) == 0 && awaits_default_relay())
         ++workers;
     return workers + (has_running_jobs() ? 1 : 0) + (pg::query("SELECT FROM outbox.archive").empty() ? 0 : 1);

@@ -16,6 +16,7 @@ ADVICE: dict[str | None, dict[str, str]] = {
         "sender failed": "Nothing is lost. If this lasts, reinstall the extension, and update the client library.",
         "lane fails": "Read the server log. To start the lane again now, pause and resume the relay.",
         "no worker": "Read the server log, and check outbox_relay.databases and outbox_relay.max_lanes.",
+        "no consumer": "Start the program that calls outbox.receive(), or drop the relay.",
         "behind": "If the backlog is not falling, raise max_rate, or add batches or lanes.",
         "parked events": "Fix the error of the failing events and retry, or skip them.",
         "dead events": "Fix the cause, and resend the dead letters.",
