@@ -4,6 +4,7 @@
 #include "capture/utility/write_hooks.hpp"
 #include "capture/ddl/hypertable_guard.hpp"
 #include "capture/event/trace_context.hpp"
+#include "consumer/shared_lane.hpp"
 #include "log/write/append.hpp"
 #include "log/write/clock.hpp"
 #include "log/commit_time.hpp"
@@ -45,11 +46,17 @@ shmem_startup_hook_type previous_shmem_startup;
 
 auto shared_areas()
 {
-    return std::array{
-        outbox::log::clock_area(),           outbox::log::commit_times_area(),     outbox::log::slice_writers_area(),
-        outbox::relay::registry_area(),      outbox::relay::claim_board_area(),    outbox::stats::lane_stats_area(),
-        outbox::stats::capture_stats_area(), outbox::worker::ignored_kinds_area(), outbox::worker::notes::shared_area(),
-        outbox::replica::apply_status_area()};
+    return std::array{outbox::log::clock_area(),
+                      outbox::log::commit_times_area(),
+                      outbox::log::slice_writers_area(),
+                      outbox::relay::registry_area(),
+                      outbox::relay::claim_board_area(),
+                      outbox::stats::lane_stats_area(),
+                      outbox::stats::capture_stats_area(),
+                      outbox::worker::ignored_kinds_area(),
+                      outbox::worker::notes::shared_area(),
+                      outbox::replica::apply_status_area(),
+                      outbox::consumer::shared_lanes_area()};
 }
 
 void request_shmem()

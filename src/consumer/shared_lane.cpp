@@ -1,0 +1,126 @@
+#include "consumer/shared_lane.hpp"
+
+#include "pg/transaction_lock.hpp"
+#include "relay/lane/lane_keeping.hpp"
+#include "relay/store/parked_table.hpp"
+
+extern "C" {
+#include "catalog/pg_extension.h"
+#include "storage/condition_variable.h"
+}
+
+namespace outbox::consumer {
+
+namespace {
+
+struct SharedSlot {
+    // All clients of a relay wait on that of lane 0. It is never initialized again, because a client may still be
+    // waiting when the slot goes to another lane.
+    ConditionVariable clients;
+    LaneState state;
+};
+
+std::span<SharedSlot> shared_slots;
+
+int slot_of(const ConsumerRelay &relay, int lane)
+{
+    const int slot = relay::take_place({.relay_id = relay.relay_id, .name = relay.name}, lane);
+    if (slot < 0)
+        throw pg::Error("outbox_relay.max_lanes leaves no room for a lane of relay \"" + relay.name + "\"",
+                        ERRCODE_CONFIGURATION_LIMIT_EXCEEDED, "Increase the setting, and restart the server.");
+    return slot;
+}
+
+} // namespace
+
+pg::SharedArea shared_lanes_area()
+{
+    const auto attach = [](void *memory, bool is_new, LWLockPadded *) {
+        shared_slots = {static_cast<SharedSlot *>(memory), static_cast<std::size_t>(relay::registry_capacity())};
+        if (is_new)
+            for (SharedSlot &slot : shared_slots)
+                ConditionVariableInit(&std::construct_at(&slot)->clients);
+    };
+    return {"outbox_relay consumers", mul_size(sizeof(SharedSlot), static_cast<Size>(relay::registry_capacity())),
+            attach};
+}
+
+bool take_slots(const ConsumerRelay &relay)
+{
+    const relay::RegistryLock lock;
+    for (int lane = 0; lane < relay.lanes; ++lane)
+        if (relay::take_place({.relay_id = relay.relay_id, .name = relay.name}, lane) < 0)
+            return false;
+    return true;
+}
+
+SharedLane shared_lane(const ConsumerRelay &relay, int lane)
+{
+    const int first = slot_of(relay, 0);
+    const SharedLane shared = shared_lane_at(lane == 0 ? first : slot_of(relay, lane));
+    if (shared.entry.clients.exchange(&shared_slots[first].clients) == nullptr)
+        shared.state = {};
+    return shared;
+}
+
+std::optional<SharedLane> find_shared_lane(const ConsumerRelay &relay, int lane)
+{
+    const auto has_slot = [&](int number) { return relay::find_lane(MyDatabaseId, relay.relay_id, number) >= 0; };
+    return has_slot(0) && has_slot(lane) ? std::optional(shared_lane(relay, lane)) : std::nullopt;
+}
+
+SharedLane shared_lane_at(int slot)
+{
+    return {slot, relay::lane_entry(slot), shared_slots[slot].state};
+}
+
+void offer(const SharedLane &lane)
+{
+    lane.entry.sleeping = false;
+    relay::wake_worker(lane.entry);
+}
+
+void ask_keeper(const SharedLane &lane)
+{
+    lane.state.needs_keeper = true;
+    if (const auto now = Clock::now(); now - lane.state.keeper_asked_at >= std::chrono::seconds(1)) {
+        lane.state.keeper_asked_at = now;
+        relay::wake_keeper(MyDatabaseId);
+    }
+}
+
+// The first is the lock that a lane's worker holds, so a relay can change its kind. DROP EXTENSION begins with the
+// last. Without it, a batch could be acknowledged into the tables of a new installation.
+LaneLocks::LaneLocks(const ConsumerRelay &relay, int lane)
+    : locks_{{{pg::lock_of_lane(relay.relay_id, lane), ExclusiveLock},
+              {relay::lock_of_parked(relay.relay_id), ShareLock},
+              {{}, AccessShareLock}}}
+{
+    SET_LOCKTAG_OBJECT(locks_.back().tag, MyDatabaseId, ExtensionRelationId, relay.extension, 0);
+}
+
+bool LaneLocks::acquire(bool waits_for_lane)
+{
+    return pg::call([&] {
+        std::size_t held = 0;
+        if (waits_for_lane)
+            pg::lock_until_end(locks_.at(held++).tag, ExclusiveLock);
+        while (held < locks_.size() && pg::try_lock_until_end(locks_.at(held).tag, locks_.at(held).mode))
+            ++held;
+        if (held == locks_.size())
+            return true;
+        for (const Lock &lock : std::span(locks_).first(held))
+            pg::unlock_early(lock.tag, lock.mode);
+        return false;
+    });
+}
+
+void LaneLocks::release()
+{
+    pg::call([&] {
+        for (const Lock &lock : locks_)
+            pg::unlock_early(lock.tag, lock.mode);
+    });
+}
+
+} // namespace outbox::consumer

@@ -1,0 +1,80 @@
+// What the clients of a lane share. The lane has a slot in the registry like any other, so commits and statistics find
+// it, but no worker is started for it. Nothing here is needed for the guarantees: those rest on the lane's lock and on
+// its tables. C++ regime.
+#pragma once
+
+#include "consumer/consumer_relay.hpp"
+#include "consumer/suspects.hpp"
+#include "pg/advisory_lock.hpp"
+#include "worker/registry.hpp"
+
+#include <array>
+
+namespace outbox::consumer {
+
+using relay::Clock;
+
+// A summary of the lane's rows in outbox.parked, which spares most batches all queries on that table.
+struct ParkedSummary {
+    std::optional<std::uint32_t> relay_changes; // when it was made, because a user's decision outdates it
+    std::int64_t rows = 0;                      // that are parked or blocking; it may be too high
+    Clock::time_point found_full_at{};          // when a count last reached max_parked
+    Clock::time_point none_due_until{};
+};
+
+struct LaneState {
+    ParkedSummary parked;
+    Suspects suspects;
+    Clock::time_point looked_at;
+    pid_t looked_by = 0;
+    Clock::time_point taken_at;        // of the last batch
+    Clock::time_point recorded_at;     // by a client
+    Clock::time_point keeper_asked_at; // to record what a client could only pass over
+    bool needs_keeper = false;
+    std::uint32_t reclaim_requests = 0; // when the batch was taken
+
+    // Only in lane 0: when the keeper last scheduled the relay's heads (parked_queries.hpp).
+    Clock::time_point scheduled_at;
+    std::uint32_t scheduled_at_change = 0;
+};
+
+struct SharedLane {
+    int slot;
+    relay::WorkerSlot &entry; // `sleeping`: the last look found nothing, and no commit has come since
+    LaneState &state;
+};
+
+pg::SharedArea shared_lanes_area();
+
+// Takes the registry's lock, and gives each lane a slot. False: outbox_relay.max_lanes leaves no room.
+bool take_slots(const ConsumerRelay &relay);
+// Under the registry's lock. Takes a slot if the lane has none, or throws pg::Error.
+SharedLane shared_lane(const ConsumerRelay &relay, int lane);
+// Under the registry's lock. For a client without a lock: a slot that it took after DROP EXTENSION would never be
+// freed.
+std::optional<SharedLane> find_shared_lane(const ConsumerRelay &relay, int lane);
+// Under the registry's lock. A lane keeps its slot while a client has a batch.
+SharedLane shared_lane_at(int slot);
+
+// Has a waiting client look at the lane.
+void offer(const SharedLane &lane);
+// Wakes the keeper, at most once a second. It comes back by itself while it finds work.
+void ask_keeper(const SharedLane &lane);
+
+// The locks of a client or the keeper on one lane. They last until the (sub)transaction ends, or until release().
+class LaneLocks {
+  public:
+    LaneLocks(const ConsumerRelay &relay, int lane);
+    // False: another session has the lane, is changing the relay's parked events, or is dropping the extension.
+    bool acquire(bool waits_for_lane = false);
+    void release();
+
+  private:
+    struct Lock {
+        LOCKTAG tag;
+        LOCKMODE mode;
+    };
+    std::array<Lock, 3> locks_;
+};
+
+} // namespace outbox::consumer
