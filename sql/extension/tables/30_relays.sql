@@ -136,6 +136,10 @@ CREATE TABLE outbox.parked (
 -- After a restore, the clock of event IDs is raised to the highest parked ID.
 CREATE INDEX parked_id ON outbox.parked (id);
 CREATE INDEX parked_dead_event ON outbox.parked (event_id) WHERE state = 'dead';
+-- A relay with a consumer keeps nothing in memory, and searches these. Their first conditions keep other queries away:
+-- with stale statistics, the planner would prefer them to the primary key, and read all rows of a relay to find one.
+CREATE INDEX parked_due ON outbox.parked (relay_id, next_attempt_at) WHERE next_attempt_at IS NOT NULL AND state = 'parked';
+CREATE INDEX parked_keys ON outbox.parked (relay_id, key_hash, id) WHERE key_hash IS NOT NULL AND (state = 'parked' OR blocking);
 COMMENT ON TABLE outbox.parked IS
     'The events that relays could not deliver. A parked event is retried automatically, and a dead one is not. Change them with '
     'outbox.retry_now(), skip_event(), resend() and discard_dead().';
