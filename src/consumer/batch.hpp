@@ -1,0 +1,50 @@
+// The next events of a lane: first the parked ones that are due, and then new ones from the log.
+//
+// A lane with a worker keeps its position and its parked events in memory. Here the next batch may go to any session,
+// so each batch reads both from their tables, and its end is one more progress record. Reading writes nothing.
+// C++ regime, as the owner of the log, and with the lane's locks.
+#pragma once
+
+#include "consumer/shared_lane.hpp"
+#include "log/owned_event.hpp"
+#include "log/read/progress.hpp"
+#include "relay/flow/tally.hpp"
+
+namespace outbox::consumer {
+
+struct Delivery {
+    relay::ParkedRow row; // as it is parked, or with only its ID and key
+    bool is_retry = false;
+    std::unique_ptr<const log::OwnedEvent> event;
+};
+
+struct Batch {
+    ConsumerRelay relay;
+    int lane = 0;
+    std::vector<Delivery> deliveries;
+    log::Progress progress; // the lane's last record, with the position behind all that was read
+
+    // What was read, and needs no client.
+    std::vector<relay::ParkedRow> waiting; // behind a parked event of their key
+    relay::Tally filtered;
+    std::int64_t passed = 0; // all of these, skipped events, and those of other lanes
+
+    bool has_moved = false; // the position differs from the record
+    bool is_held = false;   // by max_parked
+};
+
+struct BatchLimits {
+    std::size_t events;
+    bool has_retries = true;
+    // Reading ends after so many passed events, even if it has found nothing to deliver.
+    std::int64_t passed = std::numeric_limits<std::int64_t>::max();
+};
+
+// Updates the summary. `slot` is that of the lane in the registry.
+Batch read_batch(const RelayState &state, int lane, int slot, const BatchLimits &limits, ParkedSummary &summary);
+
+// Records that the first `acknowledged` deliveries are done. With an error, the next one has failed. All after those
+// will be read again. Returns the row of the failed event.
+std::optional<relay::ParkedRow> settle(const Batch &batch, std::size_t acknowledged, const std::string &error = {});
+
+} // namespace outbox::consumer
