@@ -1,0 +1,140 @@
+#include "consumer/batch_report.hpp"
+
+#include "base/handler_error.hpp"
+#include "pg/guard.hpp"
+#include "pg/verbs.hpp"
+#include "relay/store/parked_table.hpp"
+#include "stats/lane_stats.hpp"
+
+extern "C" {
+#include "mb/pg_wchar.h"
+#include "utils/timestamp.h"
+}
+
+namespace outbox::consumer {
+
+namespace {
+
+// It keeps the end that marks the client's text, which only some roles may see.
+std::string fit_to_last_error(const std::string &text)
+{
+    constexpr std::size_t room = sizeof(stats::LaneCounts::last_error) - 1;
+    if (text.size() <= room)
+        return text;
+    const std::string_view suffix = sqlstate_suffix(text);
+    const int kept = pg_mbcliplen(text.c_str(), static_cast<int>(text.size()), static_cast<int>(room - suffix.size()));
+    return text.substr(0, kept).append(suffix);
+}
+
+void log_dead(const Batch &batch, const std::string &problem)
+{
+    const std::string hint = pg::hint_for_dead_letters();
+    pg::call([&] {
+        ereport(LOG, errmsg("outbox_relay: relay %s/%d: %s", batch.relay.name.c_str(), batch.lane, problem.c_str()),
+                errhint("%s", hint.c_str()), errhidestmt(true));
+    });
+}
+
+void enter(stats::LaneStats &shown, stats::LaneState state, const char *detail)
+{
+    if (std::exchange(shown.state, state) != state)
+        shown.since = GetCurrentTimestamp();
+    strlcpy(shown.detail, detail, sizeof shown.detail);
+    shown.moved_at = Clock::now();
+    shown.delivered.advance(shown.moved_at);
+}
+
+} // namespace
+
+Settlement end_batch(const Batch &batch, std::size_t acknowledged, const std::string &error)
+{
+    Settlement settlement{acknowledged, relay::wall_now()};
+    settlement.parked = std::ssize(batch.waiting) -
+                        std::ranges::count(std::span(batch.deliveries).first(acknowledged), true, &Delivery::is_retry);
+    write_as_owner([&] {
+        const std::optional<relay::ParkedRow> failed = settle(batch, acknowledged, error);
+        if (!failed)
+            return;
+        settlement.parked +=
+            (!failed->dead || failed->blocking ? 1 : 0) - (batch.deliveries[acknowledged].is_retry ? 1 : 0);
+        const std::string problem = "event " + std::string(batch.deliveries[acknowledged].event->event_id) +
+                                    (failed->dead ? " is dead, as its attempts are used up: " : ": ") +
+                                    relay::in_database(error);
+        if (failed->dead)
+            log_dead(batch, problem);
+        settlement.problem = fit_to_last_error(problem);
+    });
+    return settlement;
+}
+
+void report_taken(const SharedLane &lane, const Batch &batch)
+{
+    if (std::exchange(lane.entry.client_pid, MyProcPid) != MyProcPid) {
+        lane.state.taken_at = Clock::now();
+        lane.state.reclaim_requests = lane.entry.reclaim_requests;
+    }
+    stats::change_entry(lane.slot, [&](stats::LaneStats &shown) {
+        enter(shown, stats::LaneState::relaying, "");
+        snprintf(shown.detail, sizeof shown.detail, "the client in process %d has a batch", MyProcPid);
+        shown.pid = MyProcPid;
+        shown.in_flight = shown.claimed = std::ssize(batch.deliveries);
+        shown.oldest_claim = GetCurrentTimestamp();
+        shown.published += shown.claimed;
+        for (const Delivery &delivery : batch.deliveries)
+            shown.bytes += std::ssize(delivery.event->payload);
+    });
+}
+
+void report_committed(const SharedLane &lane, const Batch &batch, const Settlement &settlement)
+{
+    const bool has_failure = !settlement.problem.empty();
+    lane.state.parked.rows += settlement.parked;
+    if (has_failure || !batch.waiting.empty())
+        lane.state.parked.none_due_until = {};
+    if (settlement.acknowledged > 0 || has_failure)
+        lane.state.suspects.settled(settlement.acknowledged + (has_failure ? 1 : 0));
+    const std::int64_t now = settlement.at.time_since_epoch().count();
+    stats::change_entry(lane.slot, [&](stats::LaneStats &shown) {
+        for (const Delivery &delivery : std::span(batch.deliveries).first(settlement.acknowledged)) {
+            ++shown.confirmed;
+            shown.order_breaks += delivery.row.late ? 1 : 0;
+            shown.delivered.add();
+            shown.delays.add(now - delivery.event->created_at);
+            shown.commit_delays.add(now - delivery.event->committed_at);
+        }
+        shown.filtered += batch.filtered.total();
+        if (has_failure) {
+            ++shown.refused;
+            shown.last_error_at = GetCurrentTimestamp();
+            strlcpy(shown.last_error, settlement.problem.c_str(), sizeof shown.last_error);
+        }
+    });
+}
+
+void report_released(const SharedLane &lane, const char *detail)
+{
+    lane.entry.client_pid = 0;
+    stats::change_entry(lane.slot, [&](stats::LaneStats &shown) {
+        enter(shown, stats::LaneState::idle, detail);
+        shown.pid = 0;
+        shown.in_flight = shown.claimed = shown.oldest_claim = 0;
+    });
+    offer(lane);
+}
+
+void report_blocked(const SharedLane &lane)
+{
+    stats::change_entry(lane.slot, [](stats::LaneStats &shown) { shown.moved_at = Clock::now(); });
+}
+
+void report_empty(const SharedLane &lane, const Batch &batch)
+{
+    if (lane.entry.client_pid != 0) // this session has ended an earlier batch, and not yet committed
+        return;
+    stats::change_entry(lane.slot, [&](stats::LaneStats &shown) {
+        batch.is_held ? enter(shown, stats::LaneState::holding, "max_parked events are parked")
+                      : enter(shown, stats::LaneState::idle, "");
+    });
+}
+
+} // namespace outbox::consumer

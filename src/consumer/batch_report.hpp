@@ -1,0 +1,29 @@
+// What the start and the end of a batch change in shared memory and in the server log. C++ regime.
+#pragma once
+
+#include "consumer/batch.hpp"
+
+namespace outbox::consumer {
+
+// The end of a batch, until its transaction commits.
+struct Settlement {
+    std::size_t acknowledged = 0;
+    relay::WallTime at;
+    std::int64_t parked = 0; // the change in the number of events that are parked or blocking
+    std::string problem{};   // for outbox.stats(); empty: no event has failed
+};
+
+// Calls settle(), and logs an event that is now dead. `error` is UTF-8.
+Settlement end_batch(const Batch &batch, std::size_t acknowledged, const std::string &error = {});
+
+// These require the registry's lock. They raise no error, so a transaction callback can call them.
+void report_taken(const SharedLane &lane, const Batch &batch);
+void report_committed(const SharedLane &lane, const Batch &batch, const Settlement &settlement);
+// The client's transaction no longer has the lane. `detail` is for outbox.stats().
+void report_released(const SharedLane &lane, const char *detail);
+// A client is there, but could not get the lane's locks.
+void report_blocked(const SharedLane &lane);
+// After a look that has found nothing to deliver.
+void report_empty(const SharedLane &lane, const Batch &batch);
+
+} // namespace outbox::consumer

@@ -1,0 +1,25 @@
+// The batches that the current transaction has received. They follow its savepoints, as the lanes' locks and the
+// progress records do: rolling back a receive() forgets its batch, and rolling back an ack() opens its batch again.
+// C++ regime.
+#pragma once
+
+#include "consumer/batch.hpp"
+
+namespace outbox::consumer {
+
+// Throws pg::Error if the transaction has a batch of this relay that it has not ended. The client would get the same
+// events again, and apply them twice.
+void require_no_open_batch(const std::string &relay);
+
+// The transaction must hold the lane's locks. It becomes the lane's client.
+const Batch &add_receipt(Batch batch);
+// Takes back the last of those, whose events the client has not seen.
+void withdraw_receipt();
+// After a receive() without events, so that the usual ack() is no error.
+void add_empty_receipt(const std::string &relay);
+
+// Each returns the number of acknowledged events. Throws pg::Error.
+std::size_t ack(const std::string &relay);
+std::size_t nack(const std::string &relay, std::string_view event_id, const std::string &utf8_error);
+
+} // namespace outbox::consumer
