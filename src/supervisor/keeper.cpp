@@ -5,6 +5,7 @@
 //
 // A lane is started once there is something to relay: a database whose log is empty costs one worker, not two. One
 // whose relay is paused ends by itself, and is started again when the relay is resumed.
+#include "consumer/upkeep.hpp"
 #include "pg/catalog_version.hpp"
 #include "pg/extension.hpp"
 #include "pg/guard.hpp"
@@ -248,6 +249,8 @@ bool Keeper::tend(const Relay &relay) const
         forget_crashes_of(relay);
     if (!relay.at_home && !relay.is_dormant)
         warn_of_foreign_relay(relay);
+    if (relay.has_consumer)
+        return !relay.is_active() || consumer::tend_relay(relay);
     if (!relay.is_active() || !(anything_to_relay_ || relay.kind != LaneKind::relay))
         return true; // its lanes, if it has any, see that for themselves, and end
     if (relay.lanes_change || relay.wanted_lanes != relay.lanes)
@@ -294,10 +297,7 @@ bool Keeper::change_lanes(const Relay &relay)
     bool changed = false;
     in_transaction("changing the number of lanes", [&] { changed = finish_lanes_change(relay); });
     if (changed)
-        pg::call([&] {
-            ereport(LOG, errmsg("outbox_relay: relay \"%s\" has %d lanes now, %d before", relay.name.c_str(),
-                                relay.wanted_lanes, relay.lanes));
-        });
+        log_lanes_change(relay);
     wake_keeper(MyDatabaseId);
     return false;
 }
@@ -316,6 +316,7 @@ End Keeper::run()
             stop_workers();
             return replaced_ ? End::in_order : End::obsolete;
         }
+        consumer::end_stuck_clients();
         for (const Relay &relay : relays_)
             if (attempt([&] { settled &= tend(relay); })) {
                 worker::notes::remove(logged("a lock", relay));
