@@ -10,6 +10,9 @@ GRANT EXECUTE ON FUNCTION outbox.capture, outbox.capture_list TO PUBLIC;
 -- Any role that may read the view outbox.rules calls it.
 GRANT EXECUTE ON FUNCTION outbox.is_hypertable TO PUBLIC;
 
+-- They check the relay's option "consumer" themselves.
+GRANT EXECUTE ON FUNCTION outbox.receive, outbox.ack, outbox.nack TO PUBLIC;
+
 GRANT USAGE ON SCHEMA outbox TO pg_monitor;
 GRANT EXECUTE ON PROCEDURE outbox.drain, outbox.drain_destination TO pg_monitor;
 GRANT EXECUTE ON FUNCTION

@@ -18,3 +18,6 @@ REVOKE ALL ON outbox.destination_state, outbox.lost_trigger FROM PUBLIC;
 
 -- Any role that may read the view outbox.rules calls it.
 GRANT EXECUTE ON FUNCTION outbox.is_hypertable TO PUBLIC;
+
+-- They check the relay's option "consumer" themselves.
+GRANT EXECUTE ON FUNCTION outbox.receive, outbox.ack, outbox.nack TO PUBLIC;

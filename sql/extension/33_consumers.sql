@@ -1,0 +1,25 @@
+
+-- Relays whose events are fetched by the application. Each function checks the relay's option "consumer" itself.
+
+CREATE OR REPLACE FUNCTION outbox.receive(relay text, max_events integer DEFAULT 100, wait interval DEFAULT '0')
+    RETURNS SETOF outbox.event
+    LANGUAGE c ROWS 100 SET search_path = pg_catalog, pg_temp
+    AS 'MODULE_PATHNAME', 'outbox_receive';
+COMMENT ON FUNCTION outbox.receive IS
+    'Returns the next events of one free lane, which this transaction then holds. They come again unless it calls outbox.ack() '
+    'and commits. Errors: undefined_object, wrong_object_type, insufficient_privilege, invalid_parameter_value, '
+    'invalid_transaction_state outside READ COMMITTED, object_not_in_prerequisite_state if the last batch has not ended.';
+
+CREATE OR REPLACE FUNCTION outbox.ack(relay text) RETURNS integer
+    LANGUAGE c SET search_path = pg_catalog, pg_temp
+    AS 'MODULE_PATHNAME', 'outbox_ack';
+COMMENT ON FUNCTION outbox.ack IS
+    'Acknowledges all events that outbox.receive() has returned, and returns their number. It takes effect at commit. Errors: '
+    'object_not_in_prerequisite_state if this transaction has no open batch.';
+
+CREATE OR REPLACE FUNCTION outbox.nack(relay text, event_id uuid, error text) RETURNS integer
+    LANGUAGE c SET search_path = pg_catalog, pg_temp
+    AS 'MODULE_PATHNAME', 'outbox_nack';
+COMMENT ON FUNCTION outbox.nack IS
+    'Ends the batch at an event that has failed, and parks that event for a retry. Acknowledges the events before it, and '
+    'returns their number. Those after it come again. Errors: those of outbox.ack(), and undefined_object.';

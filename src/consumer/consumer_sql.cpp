@@ -1,0 +1,160 @@
+// outbox.receive(), ack() and nack(). Any role may call them, because the relay names the role that it serves.
+#include "base/handler_error.hpp"
+#include "consumer/receipts.hpp"
+#include "consumer/receive.hpp"
+#include "log/event_columns.hpp"
+#include "log/unix_time.hpp"
+#include "log/utf8.hpp"
+#include "log/uuid_text.hpp"
+#include "pg/compat.hpp"
+#include "pg/encoding.hpp"
+#include "pg/extension.hpp"
+#include "pg/query.hpp"
+#include "relay/message/replayed.hpp"
+
+extern "C" {
+#include "funcapi.h"
+#include "miscadmin.h"
+#include "utils/builtins.h"
+#include "utils/fmgrprotos.h"
+#include "utils/memutils.h"
+#include "utils/timestamp.h"
+#include "utils/uuid.h"
+#include "utils/xid8.h"
+}
+
+OUTBOX_SQL_FUNCTION(outbox_receive)
+OUTBOX_SQL_FUNCTION(outbox_ack)
+OUTBOX_SQL_FUNCTION(outbox_nack)
+
+namespace outbox::consumer {
+
+namespace {
+
+constexpr int most_events = 10'000;
+// The caller's snapshot keeps VACUUM from removing rows for that long.
+constexpr std::chrono::seconds longest_wait{60};
+constexpr std::size_t max_error_size = 2000;
+constexpr const char *sqlstate_of_a_client = "38000"; // external_routine_exception
+
+// Server regime, like all functions up to store_batch().
+std::size_t max_events_argument(int32 value)
+{
+    if (value < 1 || value > most_events)
+        ereport(ERROR, errcode(ERRCODE_INVALID_PARAMETER_VALUE), errmsg("invalid value for max_events: %d", value),
+                errhint("Use a number from 1 to %d.", most_events));
+    return static_cast<std::size_t>(value);
+}
+
+Clock::duration wait_argument(Datum interval)
+{
+    const std::chrono::duration<double> wait(
+        DatumGetFloat8(DirectFunctionCall2(interval_part, CStringGetTextDatum("epoch"), interval)));
+    if (wait.count() < 0 || wait > longest_wait)
+        ereport(ERROR, errcode(ERRCODE_INVALID_PARAMETER_VALUE),
+                errmsg("invalid value for wait: %s", DatumGetCString(DirectFunctionCall1(interval_out, interval))),
+                errhint("Use 0 to %d seconds, and call outbox.receive() again in a new transaction.",
+                        static_cast<int>(longest_wait.count())));
+    return std::chrono::duration_cast<Clock::duration>(wait);
+}
+
+char *in_database_encoding(std::string_view utf8)
+{
+    const std::string_view text = log::from_utf8(utf8);
+    return pnstrdup(text.data(), text.size());
+}
+
+// The column `slice` stays null, because a parked event has none.
+void store_event(ReturnSetInfo *result, const log::EventColumns &columns, const log::EventView &event)
+{
+    using log::Column;
+    const auto count = static_cast<std::size_t>(result->setDesc->natts);
+    auto *values = static_cast<Datum *>(palloc0(count * sizeof(Datum)));
+    auto *nulls = static_cast<bool *>(palloc(count * sizeof(bool)));
+    std::fill_n(nulls, count, true);
+    const auto set = [&](Column column, Datum value) {
+        values[columns.place(column)] = value;
+        nulls[columns.place(column)] = false;
+    };
+    const std::pair<Column, std::optional<std::string_view>> texts[] = {{Column::event_type, event.event_type},
+                                                                        {Column::entity_type, event.entity_type},
+                                                                        {Column::entity_id, event.entity_id},
+                                                                        {Column::ordering_key, event.ordering_key},
+                                                                        {Column::payload, event.payload},
+                                                                        {Column::workspace_id, event.workspace_id},
+                                                                        {Column::project_id, event.project_id},
+                                                                        {Column::initiator_id, event.initiator_id},
+                                                                        {Column::initiator_type, event.initiator_type},
+                                                                        {Column::schema_version, event.schema_version}};
+    for (const auto &[column, utf8] : texts)
+        if (utf8) {
+            const std::string_view text = log::from_utf8(*utf8);
+            set(column, PointerGetDatum(cstring_to_text_with_len(text.data(), static_cast<int>(text.size()))));
+        }
+    set(Column::id, Int64GetDatum(event.id.value));
+    set(Column::xid, FullTransactionIdGetDatum(FullTransactionIdFromU64(event.xid)));
+    set(Column::event_id, DirectFunctionCall1(uuid_in, CStringGetDatum(in_database_encoding(event.event_id))));
+    if (event.headers)
+        set(Column::headers, DirectFunctionCall1(jsonb_in, CStringGetDatum(in_database_encoding(*event.headers))));
+    set(Column::created_at, TimestampTzGetDatum(event.created_at - log::to_unix_microseconds(0)));
+    tuplestore_putvalues(result->setResult, result->setDesc, values, nulls);
+}
+
+void store_batch(FunctionCallInfo fcinfo, const Batch &batch)
+{
+    auto *result = reinterpret_cast<ReturnSetInfo *>(fcinfo->resultinfo);
+    const auto columns = pg::call([&] { return log::EventColumns::of(result->setDesc); });
+    for (const Delivery &delivery : batch.deliveries) {
+        const log::EventView &stored = *delivery.event;
+        const log::EventView event = relay::as_original(stored);
+        pg::call([&] { store_event(result, columns, event); });
+    }
+}
+
+void require_writable_transaction()
+{
+    PreventCommandIfReadOnly("outbox.receive()");
+    pg::require_new_snapshots("outbox.receive", "It must see what the lane's previous client has acknowledged.");
+}
+
+} // namespace
+
+} // namespace outbox::consumer
+
+Datum outbox_receive(PG_FUNCTION_ARGS)
+{
+    using namespace outbox;
+    pg::require_preload();
+    pg::require_arguments(fcinfo, {"relay", "max_events", "wait"});
+    consumer::require_writable_transaction();
+    const std::size_t max_events = consumer::max_events_argument(PG_GETARG_INT32(1));
+    const auto wait = consumer::wait_argument(PG_GETARG_DATUM(2));
+    pg::compat::init_materialized_srf(fcinfo);
+    pg::entry([&] {
+        if (const consumer::Batch *batch = consumer::receive(pg::text_argument(fcinfo, 0), max_events, wait))
+            consumer::store_batch(fcinfo, *batch);
+    });
+    PG_RETURN_VOID();
+}
+
+Datum outbox_ack(PG_FUNCTION_ARGS)
+{
+    using namespace outbox;
+    pg::require_preload();
+    pg::require_arguments(fcinfo, {"relay"});
+    PG_RETURN_INT32(static_cast<int32>(pg::entry([&] { return consumer::ack(pg::text_argument(fcinfo, 0)); })));
+}
+
+Datum outbox_nack(PG_FUNCTION_ARGS)
+{
+    using namespace outbox;
+    pg::require_preload();
+    pg::require_arguments(fcinfo, {"relay", "event_id", "error"});
+    std::array<char, log::uuid_text_size> event_id{};
+    log::write_uuid_text(event_id.data(), PG_GETARG_UUID_P(1)->data);
+    PG_RETURN_INT32(static_cast<int32>(pg::entry([&] {
+        const std::string message = pg::utf8(pg::text_argument(fcinfo, 2)).substr(0, consumer::max_error_size);
+        return consumer::nack(pg::text_argument(fcinfo, 0), {event_id.data(), event_id.size()},
+                              handler_error_text("handler", message, consumer::sqlstate_of_a_client));
+    })));
+}

@@ -1,0 +1,280 @@
+#include "consumer/receive.hpp"
+
+#include "consumer/batch_report.hpp"
+#include "consumer/receipts.hpp"
+#include "consumer/upkeep.hpp"
+#include "log/read/standby_gate.hpp"
+#include "pg/settings.hpp"
+#include "pg/subtransaction.hpp"
+#include "pg/verbs.hpp"
+#include "relay/store/parked_table.hpp"
+#include "worker/worker.hpp"
+
+extern "C" {
+#include "storage/condition_variable.h"
+}
+
+namespace outbox::consumer {
+
+namespace {
+
+using namespace std::chrono_literals;
+using Time = Clock::time_point;
+
+// A call that is not to wait must still find the events that are there. So it waits this long for the keeper, for
+// another client that is only looking, and for the synchronous standby.
+constexpr auto patience = 1s;
+constexpr auto paused_interval = 200ms;
+
+void sleep_until(Time time)
+{
+    relay::wait_for_latch(time, relay::Wait::events);
+    pg::call([] { CHECK_FOR_INTERRUPTS(); });
+}
+
+class Receiver {
+  public:
+    Receiver(const std::string &name, std::size_t max_events, Clock::duration wait)
+        : max_events_(max_events), deadline_(Clock::now() + wait)
+    {
+        open(name);
+    }
+
+    const Batch *run();
+
+  private:
+    struct Lane {
+        bool is_unseen = true; // by this call
+        Time not_before{};
+        Clock::duration backoff = 1ms;
+
+        // Nothing announces that the keeper or a user has released a lock.
+        void put_off()
+        {
+            not_before = Clock::now() + backoff;
+            backoff = std::min<Clock::duration>(2 * backoff, relay::parked_lock_interval);
+        }
+    };
+    struct Survey {
+        std::optional<int> lane; // to look at now
+        Time next = Time::max(); // otherwise
+        ConditionVariable *clients = nullptr;
+        bool lacks_slots = false;
+    };
+
+    void open(const std::string &name);
+    void reopen_with_slots();
+    Survey survey();
+    static Time next_look(const SharedLane &shared, Lane &lane, Time now);
+    void sleep(const Survey &last, Time until);
+    const Batch *look(int number);
+    std::optional<Batch> read(int number);
+    const Batch *hand_over(Batch batch, LaneLocks &locks);
+
+    std::size_t max_events_;
+    Time deadline_;
+    Time patient_until_ = std::max(deadline_, Clock::now() + patience);
+    ConsumerRelay relay_;
+    std::uint32_t relay_changes_ = 0;
+    std::vector<Lane> lanes_;
+};
+
+void Receiver::open(const std::string &name)
+{
+    relay_changes_ = relay::relay_changes();
+    const bool was_paused = relay_.is_paused;
+    relay_ = open_relay(name);
+    lanes_.assign(relay_.is_paused ? 0 : relay_.lanes, {});
+    if (!relay_.is_paused || was_paused)
+        return;
+    const std::string resume = pg::function_for(pg::Verb::resume);
+    pg::call([&] {
+        ereport(NOTICE, errmsg("relay \"%s\" is paused, or was restored", name.c_str()),
+                errhint("Its events wait for %s.", resume.c_str()));
+    });
+}
+
+// Reading the relay locks its table, so the extension still has a keeper, which frees the slots in the end.
+void Receiver::reopen_with_slots()
+{
+    pg::call([] { CHECK_FOR_INTERRUPTS(); });
+    pg::then_roll_back([&] {
+        become_owner();
+        const std::optional<RelayState> state = load_state(relay_.name);
+        const relay::RegistryLock lock;
+        for (int number = 0; state && number < state->relay.lanes; ++number)
+            shared_lane(state->relay, number);
+    });
+    open(std::string(relay_.name));
+}
+
+const Batch *Receiver::run()
+{
+    for (;;) {
+        if (relay_changes_ != relay::relay_changes())
+            open(std::string(relay_.name));
+        const Survey found = survey();
+        if (found.lacks_slots) {
+            reopen_with_slots();
+            continue;
+        }
+        if (const Batch *batch = found.lane ? look(*found.lane) : nullptr)
+            return batch;
+        const Time end = std::ranges::any_of(lanes_, &Lane::is_unseen) ? patient_until_ : deadline_;
+        if (Clock::now() >= end)
+            return nullptr;
+        if (!found.lane)
+            sleep(found, std::min(found.next, end));
+    }
+}
+
+Receiver::Survey Receiver::survey()
+{
+    const Time now = Clock::now();
+    Survey result{.next = lanes_.empty() ? now + paused_interval : Time::max()};
+    Time oldest = Time::max();
+    const relay::RegistryLock lock;
+    for (int number = 0; number < std::ssize(lanes_); ++number) {
+        const std::optional<SharedLane> shared = find_shared_lane(relay_, number);
+        if (!shared)
+            return {.next = now, .lacks_slots = true};
+        const Time next = next_look(*shared, lanes_[number], now);
+        result.clients = shared->entry.clients;
+        result.next = std::min(result.next, next);
+        if (next <= now && shared->state.taken_at < oldest) {
+            oldest = shared->state.taken_at;
+            result.lane = number;
+        }
+    }
+    return result;
+}
+
+// A lane that another client has is offered when that one is done. As in a worker, a poll makes up for a lost wake-up.
+// It also shows that the lane is being read. Only the client that has looked last polls, or else the keeper.
+Time Receiver::next_look(const SharedLane &shared, Lane &lane, Time now)
+{
+    if (shared.entry.client_pid != 0 && shared.entry.client_pid != MyProcPid) {
+        const Time overdue = overdue_at(shared);
+        if (overdue <= now)
+            ask_keeper(shared); // it may be taking turns with other workers
+        lane.is_unseen = false;
+        return overdue <= now ? now + patience : overdue;
+    }
+    if (lane.is_unseen || !shared.entry.sleeping)
+        return lane.not_before;
+    const std::chrono::milliseconds interval(pg::settings::poll_interval_max);
+    const Time poll = shared.state.looked_by == MyProcPid ? shared.state.looked_at + interval : Time::max();
+    return std::max(lane.not_before, std::min(poll, shared.state.parked.none_due_until));
+}
+
+// A subtransaction's rollback takes the process off the list of waiters, so it enters that only now, and checks again.
+void Receiver::sleep(const Survey &last, Time until)
+{
+    if (last.clients == nullptr)
+        return sleep_until(until);
+    const std::uint32_t event = relay::wait_event(relay::Wait::events);
+    pg::call([&] { ConditionVariablePrepareToSleep(last.clients); });
+    if (const Survey again = survey(); !again.lane && relay_changes_ == relay::relay_changes()) {
+        const auto left = std::chrono::ceil<std::chrono::milliseconds>(std::min(until, again.next) - Clock::now());
+        pg::call([&] { ConditionVariableTimedSleep(last.clients, std::max<long>(left.count(), 0), event); });
+    }
+    pg::call([] { ConditionVariableCancelSleep(); });
+}
+
+const Batch *Receiver::look(int number)
+{
+    pg::call([] { CHECK_FOR_INTERRUPTS(); });
+    LaneLocks locks(relay_, number);
+    if (!locks.acquire()) {
+        lanes_[number].put_off();
+        const relay::RegistryLock lock;
+        if (const std::optional<SharedLane> shared = find_shared_lane(relay_, number))
+            report_blocked(*shared);
+        return nullptr;
+    }
+    std::optional<Batch> batch = read(number);
+    if (batch && !batch->deliveries.empty())
+        return hand_over(std::move(*batch), locks);
+    locks.release();
+    return nullptr;
+}
+
+// Returns nothing if the lane cannot be read yet.
+std::optional<Batch> Receiver::read(int number)
+{
+    int slot = 0;
+    LaneState known;
+    {
+        const relay::RegistryLock lock;
+        const std::optional<SharedLane> found = find_shared_lane(relay_, number);
+        if (!found)
+            return std::nullopt;
+        const SharedLane &shared = *found;
+        if (relay_.awaits_keeper() || shared.state.suspects.culprit()) {
+            ask_keeper(shared);
+            report_blocked(shared);
+            lanes_[number].put_off();
+            return std::nullopt;
+        }
+        shared.entry.sleeping = true; // before the snapshot, so that any later commit clears it
+        shared.state.looked_at = Clock::now();
+        shared.state.looked_by = MyProcPid;
+        slot = shared.slot;
+        known = shared.state;
+    }
+    std::optional<Batch> batch;
+    pg::then_roll_back([&] {
+        become_owner();
+        if (const auto state = load_state(relay_.name); state && state->relay == relay_)
+            batch = read_batch(*state, number, slot, {known.suspects.batch_limit(max_events_)}, known.parked);
+    });
+    if (!batch) {
+        open(std::string(relay_.name));
+        return std::nullopt;
+    }
+    lanes_[number] = {.is_unseen = false};
+    const relay::RegistryLock lock;
+    const SharedLane shared = shared_lane(relay_, number);
+    shared.state.parked = known.parked;
+    if (batch->deliveries.empty()) {
+        report_empty(shared, *batch);
+        if (needs_record(*batch))
+            ask_keeper(shared);
+    }
+    return batch;
+}
+
+const Batch *Receiver::hand_over(Batch batch, LaneLocks &locks)
+{
+    const Batch &kept = add_receipt(std::move(batch));
+    {
+        const relay::RegistryLock lock;
+        // This client may have taken the wake-up for another lane.
+        for (int other = 0; other < relay_.lanes; ++other)
+            if (const SharedLane shared = shared_lane(relay_, other);
+                shared.entry.client_pid == 0 && !shared.entry.sleeping)
+                offer(shared);
+    }
+    log::StandbyGate gate;
+    for (gate.close(Clock::now()); !gate.poll(); sleep_until(std::min(gate.next_poll(Clock::now()), patient_until_)))
+        if (Clock::now() >= patient_until_) {
+            withdraw_receipt();
+            locks.release();
+            lanes_.clear();
+            return nullptr;
+        }
+    return &kept;
+}
+
+} // namespace
+
+const Batch *receive(const std::string &relay, std::size_t max_events, Clock::duration wait)
+{
+    require_no_open_batch(relay);
+    const Batch *batch = Receiver(relay, max_events, wait).run();
+    if (batch == nullptr)
+        add_empty_receipt(relay);
+    return batch;
+}
+
+} // namespace outbox::consumer
