@@ -1,0 +1,81 @@
+"""Clients of the relay `c`, whose consumer is the role `app` of handlers.SCHEMA."""
+
+import json
+import threading
+from concurrent.futures import Future
+from contextlib import contextmanager
+
+from harness import handlers
+from harness.waiting import wait_until
+
+RECEIVE = "SELECT entity_id, (payload ->> 'n')::int, event_id FROM outbox.receive('c', %s, %s)"
+
+
+def create_relay(pg, **options):
+    if not pg.execute("SELECT 1 FROM pg_roles WHERE rolname = 'app'"):
+        pg.execute(handlers.SCHEMA)
+    pg.execute("SELECT outbox.create_relay('c', %s)", (json.dumps({"consumer": "app"} | options),))
+
+
+def alter_relay(pg, **options):
+    pg.execute("SELECT outbox.alter_relay('c', %s)", (json.dumps(options),))
+
+
+class Client:
+    def __init__(self, session):
+        self.session, self.pid, self.rows = session, session.info.backend_pid, []
+
+    def receive(self, max_events=100, wait="0"):
+        """Returns (key, n) for each event."""
+        self.rows = self.session.execute(RECEIVE, (max_events, wait)).fetchall()
+        return [row[:2] for row in self.rows]
+
+    def start_waiting(self, pg, wait="60 s"):
+        """Returns the Future of receive(), once that sleeps."""
+        result = Future()
+
+        def run():
+            try:
+                result.set_result(self.receive(wait=wait))
+            except Exception as error:
+                result.set_exception(error)
+
+        threading.Thread(target=run, daemon=True).start()
+        wait_until(lambda: pg.value("SELECT wait_event_type FROM pg_stat_activity WHERE pid = %s", (self.pid,)) == "Extension")
+        return result
+
+    def ack(self):
+        self.session.execute("SELECT outbox.ack('c')")
+        self.session.commit()
+
+    def nack(self, place=0, error="it broke"):
+        self.session.execute("SELECT outbox.nack('c', %s, %s)", (self.rows[place][2], error))
+        self.session.commit()
+
+    def take(self, count):
+        """Acknowledges batches until it has so many events."""
+        taken = []
+        while len(taken) < count:
+            batch = self.receive(wait="30 s")
+            assert batch, f"only {len(taken)} of {count} events have come"
+            taken += batch
+            self.ack()
+        return taken
+
+
+@contextmanager
+def client(pg):
+    session = pg.connect(user="app", autocommit=False)
+    try:
+        yield Client(session)
+    finally:
+        session.close()
+
+
+def wait_lanes(pg, condition, timeout=60):
+    """The condition may aggregate the relay's rows of outbox.stats()."""
+    wait_until(lambda: pg.value(f"SELECT {condition} FROM outbox.stats() WHERE relay = 'c'"), timeout, f"the relay has {condition}")
+
+
+def assert_counted_once(pg):
+    assert pg.execute("SELECT DISTINCT problem FROM outbox.verify('c')") == [(None,)]
