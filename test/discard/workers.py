@@ -5,7 +5,7 @@ from contextlib import closing
 
 import pytest
 
-from harness import handlers
+from harness import clients, handlers
 from harness.destinations import Redis
 from harness.receiver import create_webhook, first_arrivals, in_order, wait_webhook
 from harness.waiting import wait_until
@@ -60,3 +60,13 @@ def test_a_webhook_catches_up_with_its_deferred_events(brokerless, receiver):
     wait_webhook(brokerless, "w", "deferred = 2")
     resume_with_discarded_caches(brokerless, "webhook", "w")
     assert first_arrivals(receiver.wait(4, timeout=300)) == in_order(2, 2)
+
+
+def test_a_client_receives_fails_and_acknowledges(brokerless):
+    clients.create_relay(brokerless)
+    handlers.emit(brokerless, keys=2, per_key=2)
+    with clients.client(brokerless) as client:
+        brokerless.set(debug_discard_caches=1, autovacuum="off")
+        assert len(client.receive(wait="60 s")) == 4
+        client.nack(1)
+        assert sorted(client.take(3)) == [("1", 2), ("2", 1), ("2", 2)]

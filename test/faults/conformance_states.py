@@ -6,7 +6,7 @@ conformance.py checks what a relay delivers with each protocol. The reports belo
 import pytest
 
 from harness import sources
-from harness.subjects import SUBJECTS, Webhook
+from harness.subjects import WITH_CONSUMER, Webhook
 from harness.waiting import wait_until
 
 pytestmark = pytest.mark.server(outbox_relay__webhook_allowed_networks="127.0.0.1")
@@ -32,9 +32,10 @@ def problems(subject, max_delay="1 hour"):
     return set(sources.problems(subject.pg, max_delay))
 
 
-@pytest.mark.parametrize("kind", SUBJECTS)
-def test_delivered_filtered_failing_waiting_dead_and_discarded(stage, receiver, kind):
-    subject = SUBJECTS[kind](stage, receiver)
+@pytest.mark.parametrize("name", WITH_CONSUMER)
+def test_delivered_filtered_failing_waiting_dead_and_discarded(stage, receiver, name):
+    subject = WITH_CONSUMER[name](stage, receiver)
+    kind = subject.kind
     filtered, delivered = subject.emit(0, "other"), subject.emit(1)
     # An inbox keeps no record of a message that it has filtered.
     agree(subject, {delivered: "processed", filtered: None if kind == "inbox" else "left out"}, [1])

@@ -8,7 +8,7 @@ from harness.waiting import wait_until
 
 
 @contextmanager
-def pgbouncer(pg, user, pool_size, password=""):
+def pgbouncer(pg, user, pool_size, password="", login_retry=15):
     """Yields its port. It resets nothing between transactions, so a session-level setting reaches the next client."""
     port = processes.free_port()
     users, config, log = (pg.directory / name for name in ("pgbouncer.users", "pgbouncer.ini", "pgbouncer.log"))
@@ -25,6 +25,7 @@ auth_type = {"scram-sha-256" if password else "trust"}
 auth_file = {users}
 pool_mode = transaction
 default_pool_size = {pool_size}
+server_login_retry = {login_retry}
 """, encoding="utf-8")
     process = processes.start([shutil.which("pgbouncer") or "/usr/sbin/pgbouncer", str(config)], log, processes.environment())
     try:

@@ -1,5 +1,10 @@
 """A destination of each kind, named "a", that a test can break and observe in the same way. It takes events of type "t"."""
 
+import json
+import threading
+from contextlib import suppress
+
+import psycopg
 from prometheus_client.openmetrics.parser import text_string_to_metric_families
 
 from harness import handlers, roles
@@ -51,15 +56,40 @@ class WithHandler(Subject):
 
 class Relay(WithHandler):
     kind = "relay"
+    options = handlers.HANDLER
 
     def __init__(self, stage, receiver):
         super().__init__(stage, receiver)
-        self.pg.execute("""SELECT outbox.create_relay('a', '{"handler": "app.on_event", "role": "app", "event_types": "t"}')""")
+        self.pg.execute("SELECT outbox.create_relay('a', %s)", (json.dumps(self.options | {"event_types": "t"}),))
 
     def metrics(self):
         """Pending, dead and delivered."""
         return (self.metric("outbox_lane_backlog", relay="a") + self.metric("outbox_relay_parked", relay="a"),
                 self.metric("outbox_relay_dead", relay="a"), self.metric("outbox_lane_confirmed_total", relay="a"))
+
+
+class Consumer(Relay):
+    """Its client calls the handler's function, until the server stops."""
+    options = {"consumer": "app"}
+
+    def __init__(self, stage, receiver):
+        super().__init__(stage, receiver)
+        threading.Thread(target=self._run_client, daemon=True).start()
+
+    def _run_client(self):
+        with suppress(psycopg.OperationalError), self.pg.connect(user="app", autocommit=False) as session:
+            while True:
+                for event_id, event in session.execute("SELECT event_id, jsonb_build_object('entity_id', entity_id, 'payload',"
+                                                       " payload)::text FROM outbox.receive('a', wait => '1 s')").fetchall():
+                    try:
+                        with session.transaction():
+                            session.execute("SELECT app.on_event(%s)", (event,))
+                    except psycopg.DataError as error:
+                        session.execute("SELECT outbox.nack('a', %s, %s)", (event_id, str(error)))
+                        break
+                else:
+                    session.execute("SELECT outbox.ack('a')")
+                session.commit()
 
 
 class Inbox(WithHandler):
@@ -99,3 +129,4 @@ class Webhook(Subject):
 
 
 SUBJECTS = {subject.kind: subject for subject in (Relay, Webhook, Inbox)}
+WITH_CONSUMER = SUBJECTS | {"consumer": Consumer}       # older catalogs lack it

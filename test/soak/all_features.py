@@ -13,6 +13,7 @@ from typing import NamedTuple
 
 import pytest
 
+import client
 import deliveries
 import operators
 import replica
@@ -38,6 +39,7 @@ PAUSE_INTERVAL = 8
 REPAIR_INTERVAL = 8
 SENDER_KILL_INTERVAL = 5
 BACKFILL_INTERVAL = 1
+CLIENT_INTERVAL = 0.1
 COLLECT_INTERVAL = 0.25
 SAMPLE_INTERVAL = 1
 OVERTIME = 60       # for what chance or a slow machine has left out
@@ -54,7 +56,8 @@ SETTINGS = AUTOVACUUM | {
 # A run in which one of these never happened has not tested it.
 REQUIRED = ("commits", "rollbacks", "truncations", "rows changed again after a CTE", "rows changed again in RETURNING",
             "rows changed again by a trigger", "disturbances", "backfills", "stored bodies", "deferred webhook events",
-            "transactions with runs on Redis", "pauses", "drains", "repairs", "equal events on the replica", "killed senders")
+            "transactions with runs on Redis", "pauses", "drains", "repairs", "equal events on the replica", "killed senders",
+            "batches acknowledged", "batches rolled back")
 
 
 class Receivers(NamedTuple):
@@ -92,6 +95,7 @@ class Soak:
         deliveries.create(pg, receivers.webhooks)
         self._deliveries = deliveries.Deliveries(self._connect("consumer"), receivers.consumer, receivers.webhooks,
                                                  streams.Stream(pg, self._redis, "source"), self._replica, self.findings)
+        self._clients = [client.Client(self._connect("client", client.ROLE), self.findings) for _ in range(2)]
         roles.with_operator(pg)
         self._repairs = operators.Repairs(pg, self._connect("tickets"), self._connect("repairs", "oncall"),
                                           receivers.failing_webhook, self.findings)
@@ -113,6 +117,8 @@ class Soak:
         with Activities(self._seed, self.findings) as activities:
             self._start_application(activities)
             self._start_administration(activities)
+            for each in self._clients:
+                activities.repeat("a client", each.transaction, CLIENT_INTERVAL)
             activities.repeat("the consumers", self._deliveries.collect, COLLECT_INTERVAL)
             for name, levels in self.levels.items():
                 activities.repeat(f"measuring {name}", levels.sample, SAMPLE_INTERVAL)
@@ -165,6 +171,8 @@ class Soak:
         def agree():
             nonlocal differences
             differences = {} if self._backfills.finished() else {"a backfill does not finish": ["see outbox.jobs"]}
+            for each in self._clients:
+                each.transaction(random)
             self._deliveries.collect()
             rows = self._pulled.expected(self._source)
             for table in self._entities:

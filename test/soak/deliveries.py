@@ -1,7 +1,8 @@
-"""The destinations of the soak test: a queue, an inbox behind a second queue, a stream, a handler and three webhooks."""
+"""The destinations of the soak test: a queue, an inbox behind another, a stream, a handler, a consumer and three webhooks."""
 
 import json
 
+import client
 from copies import Copy
 from harness import roles
 from harness.receiver import create_webhook
@@ -9,7 +10,7 @@ from tracked_tables import Table, seen_by_rule
 
 EXCHANGE = "plane.event_stream"
 QUEUE, INBOX_QUEUE = "soak", "soak.inbox"
-HANDLER_ROLES = {"handler": "auditor", "inbox": "clerk"}
+HANDLER_ROLES = {"handler": "auditor", "inbox": "clerk", client.RELAY: client.ROLE}
 TRANSFORM_ROLES = ("ann", "bob")
 STORED_ENTITY = "state"     # only its events get the large stored body
 
@@ -55,6 +56,7 @@ def create_tables(pg):
 
 
 def create(pg, receiver):
+    client.create(pg)
     pg.execute("SELECT outbox.create_relay('handler', %s)", (json.dumps({"handler": "public.handle", "role": "auditor"}),))
     pg.execute("SELECT outbox.create_inbox('inbox', %s)",
                (json.dumps({"queue": INBOX_QUEUE, "handler": "public.handle", "role": "clerk", "dedup_retention": 60}),))

@@ -43,7 +43,7 @@ def drain(session, kind, name):
 class Pauses:
     """Pauses one destination of each kind at a time, in turn. Their copies show whether that loses or reorders anything."""
 
-    NAMES = {"relay": (streams.RELAY, "default", "handler"), "inbox": ("inbox",), "pull": ("remote.outbox_events",)}
+    NAMES = {"relay": (streams.RELAY, "default", "handler", "consumer"), "inbox": ("inbox",), "pull": ("remote.outbox_events",)}
     # A webhook's deferred events are dropped if its pause outlasts the log's retention, so nothing else happens during that pause.
     WEBHOOK_SECONDS = 2
 

@@ -6,7 +6,7 @@ import pytest
 from harness import jobs, roles, sources, transforms
 from harness.handlers import emit
 from harness.receiver import create_webhook, wait_webhook
-from harness.subjects import SUBJECTS
+from harness.subjects import WITH_CONSUMER
 from harness.waiting import wait_until
 
 
@@ -21,10 +21,10 @@ def messages(pg, sql, role="oncall"):
 
 
 @pytest.mark.server(outbox_relay__webhook_allowed_networks="127.0.0.1")
-@pytest.mark.parametrize("kind", SUBJECTS)
-def test_every_kind_is_paused_retried_and_skipped_in_the_same_way(stage, receiver, kind):
-    subject = SUBJECTS[kind](stage, receiver)
-    pg = subject.pg
+@pytest.mark.parametrize("name", WITH_CONSUMER)
+def test_every_kind_is_paused_retried_and_skipped_in_the_same_way(stage, receiver, name):
+    subject = WITH_CONSUMER[name](stage, receiver)
+    pg, kind = subject.pg, subject.kind
     assert "was not paused" in messages(pg, f"SELECT outbox.resume_destination('{kind}', 'a')")
     assert "no event that waits" in messages(pg, f"SELECT outbox.retry_now('{kind}', 'a')")
     subject.call("pause_destination", "a test")

@@ -6,6 +6,7 @@ joins by a line in PATHS.
 
 import json
 import re
+from contextlib import suppress
 
 import psycopg
 import pytest
@@ -138,6 +139,24 @@ def test_a_resent_event_runs_its_handler_as_the_handlers_role(with_roles):
             roles.run(pg, actor, "SELECT outbox.resend('relay', 'r')")
     assert roles.run(pg, "ann", "SELECT outbox.resend('relay', 'r')") == [(1,)]
     assert wait_until(lambda: re.findall(r"LOG:  spy runs as (.*)", pg.log_text())) == ["bob"]
+
+
+def test_only_members_of_the_consumer_receive_and_none_of_their_code_runs_as_the_owner(with_roles):
+    pg = with_roles
+    pg.execute(SETUP + """; RESET ROLE; SELECT outbox.create_relay('c', '{"consumer": "bob"}'); SELECT outbox.emit('poke', '{}')""")
+    roles.run(pg, "bob", SPY + """
+        CREATE FUNCTION same(text, text) RETURNS boolean LANGUAGE sql AS 'SELECT bob.spy($1)';
+        CREATE OPERATOR = (FUNCTION = same, LEFTARG = text, RIGHTARG = text)""")
+    allowed = set()
+    for actor in ACTORS:
+        with suppress(psycopg.errors.InsufficientPrivilege), pg.connect(user=actor) as session:
+            session.execute("SET search_path = bob, pg_catalog; BEGIN")
+            (event_id,), = session.execute("SELECT event_id FROM outbox.receive('c')")
+            session.execute("SELECT outbox.nack('c', %s, 'it broke')", (event_id,))
+            assert session.execute("SELECT current_user::text, current_setting('jit')").fetchall() == [(actor, "on")]
+            session.execute("ROLLBACK")
+            allowed.add(actor)
+    assert allowed == OWNERS and "spy runs" not in pg.log_text()
 
 
 def test_tracing_a_row_runs_no_code_of_its_table(with_roles):
