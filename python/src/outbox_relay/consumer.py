@@ -1,0 +1,186 @@
+"""A loop around outbox.receive(), for a relay that has the option "consumer".
+
+Each batch is one transaction, and each event a savepoint in it. So what the handler writes through the same connection
+happens exactly once, and an exception undoes only the writes of its own event.
+"""
+
+import inspect
+import json
+import logging
+import signal
+import threading
+from collections.abc import Callable, Sequence
+from contextlib import AbstractContextManager
+from dataclasses import dataclass, fields
+from datetime import datetime
+from typing import TYPE_CHECKING, Any, Protocol
+from uuid import UUID
+
+if TYPE_CHECKING:
+    import psycopg
+
+logger = logging.getLogger(__name__)
+
+# Beyond 64 savepoints with writes in one transaction, PostgreSQL's snapshots get slower for all sessions.
+DEFAULT_MAX_EVENTS = 50
+_WAIT = "2 s"       # also how long an idle consumer takes to stop
+_FIRST_DELAY, _LONGEST_DELAY = 0.25, 10.0
+
+# A deferred constraint would otherwise fail at the commit, where no event can be blamed. The rollback restores its mode.
+_CHECK_CONSTRAINTS = "SAVEPOINT constraints; SET CONSTRAINTS ALL IMMEDIATE; ROLLBACK TO constraints; RELEASE constraints"
+
+
+@dataclass(frozen=True)
+class Event:
+    """The columns of outbox.event."""
+
+    id: int
+    event_id: UUID
+    event_type: str
+    entity_type: str | None
+    entity_id: str | None
+    ordering_key: str | None
+    payload: Any
+    workspace_id: str | None
+    project_id: str | None
+    initiator_id: str | None
+    initiator_type: str
+    schema_version: str | None
+    headers: dict[str, Any]
+    created_at: datetime
+
+
+# The drivers differ in which types they decode.
+_DECODERS: dict[str, Callable[[Any], Any]] = {
+    "event_id": UUID, "payload": json.loads, "headers": lambda text: json.loads(text or "{}")}
+_COLUMNS = [field.name for field in fields(Event)]
+_RECEIVE = "SELECT {} FROM outbox.receive(%s, %s, %s)".format(
+    ", ".join(f"{name}::text" if name in _DECODERS else name for name in _COLUMNS))
+
+
+class Database(Protocol):
+    """A connection that opens itself when it is needed."""
+
+    def transaction(self) -> AbstractContextManager[object]:
+        """Inside another one, it is a savepoint."""
+
+    def execute(self, sql: str, parameters: Sequence[object] | None = None) -> list[Any]: ...
+
+    def close(self) -> None: ...
+
+    def is_unavailable(self, error: Exception) -> bool:
+        """Whether a new connection may help."""
+
+
+class Loop:
+    """What Consumer and the Django command share."""
+
+    def __init__(self, database: Database, relay: str, handle: Callable[[Event], object], max_events: int) -> None:
+        self._database, self._relay, self._handle, self._max_events = database, relay, handle, max_events
+        self._stopping = threading.Event()
+
+    def stop(self) -> None:
+        """Lets run() return after the current batch. Another thread may call it."""
+        self._stopping.set()
+
+    def run(self) -> None:
+        """Handles events until stop() is called. In the main thread, SIGTERM and SIGINT call it.
+
+        It reconnects for as long as the server is unavailable or refuses the login. Other errors of the database, such
+        as an unknown relay, are raised.
+        """
+        numbers = (signal.SIGTERM, signal.SIGINT) if threading.current_thread() is threading.main_thread() else ()
+        # Event.set() takes a lock, which the interrupted thread may hold.
+        previous = {number: signal.signal(number, lambda *_: threading.Thread(target=self.stop).start()) for number in numbers}
+        try:
+            self._run_batches()
+        finally:
+            for number, handler in previous.items():
+                signal.signal(number, handler)
+            self._database.close()
+
+    def _run_batches(self) -> None:
+        delay = _FIRST_DELAY
+        while not self._stopping.is_set():
+            try:
+                with self._database.transaction():
+                    self._run_batch()
+                delay = _FIRST_DELAY
+            except Exception as error:
+                if not self._database.is_unavailable(error):
+                    raise
+                logger.warning("Reconnecting in %s s, after: %s", delay, error)
+                self._database.close()
+                self._stopping.wait(delay)
+                delay = min(2 * delay, _LONGEST_DELAY)
+
+    def _run_batch(self) -> None:
+        for row in self._database.execute(_RECEIVE, (self._relay, self._max_events, _WAIT)):
+            values = dict(zip(_COLUMNS, row))
+            try:
+                with self._database.transaction():
+                    result = self._handle(Event(**values | {name: decode(values[name]) for name, decode in _DECODERS.items()}))
+                    self._database.execute(_CHECK_CONSTRAINTS)
+            except (Exception, SystemExit) as error:        # exiting would roll back, so the event would come forever
+                self._nack(values["event_id"], error)
+                logger.exception("Event %s has failed", values["event_id"])
+                return
+            if inspect.isawaitable(result) or inspect.isgenerator(result) or inspect.isasyncgen(result):
+                raise TypeError("The handler has returned before it has done its work. Use a function without async or yield.")
+        self._database.execute("SELECT outbox.ack(%s)", (self._relay,))
+
+    def _nack(self, event_id: str, error: BaseException) -> None:
+        """If the connection is lost, this fails too, so the event uses no attempt."""
+        (is_utf8,), = self._database.execute("SELECT getdatabaseencoding() = 'UTF8' AND pg_client_encoding() = 'UTF8'")
+        text = f"{type(error).__name__}: {error}".replace("\0", "\\x00")
+        storable = text.encode("utf-8" if is_utf8 else "ascii", "backslashreplace").decode()
+        self._database.execute("SELECT outbox.nack(%s, %s, %s)", (self._relay, event_id, storable))
+
+
+def is_transient(sqlstate: str | None) -> bool:
+    """For an OperationalError or InternalError. A former primary refuses to write, and the client's errors have no code."""
+    return sqlstate is None or sqlstate.startswith(("08", "25006", "40", "53", "55", "57P"))
+
+
+class _Psycopg:
+    def __init__(self, conninfo: str) -> None:
+        import psycopg      # it is optional: Django may use psycopg 2
+
+        self._driver, self._conninfo = psycopg, conninfo
+        self._connection: psycopg.Connection[Any] | None = None
+
+    @property
+    def connection(self) -> "psycopg.Connection[Any]":
+        if self._connection is None:
+            # A pooler in transaction mode may not know prepared statements.
+            self._connection = self._driver.connect(self._conninfo, autocommit=True, prepare_threshold=None)
+            self._connection.isolation_level = self._driver.IsolationLevel.READ_COMMITTED
+        return self._connection
+
+    def transaction(self) -> AbstractContextManager[object]:
+        return self.connection.transaction()
+
+    def execute(self, sql: str, parameters: Sequence[object] | None = None) -> list[Any]:
+        with self.connection.cursor(row_factory=self._driver.rows.tuple_row) as cursor:
+            cursor.execute(sql.encode(), parameters)
+            return cursor.fetchall() if cursor.description else []
+
+    def close(self) -> None:
+        if self._connection is not None:
+            self._connection.close()
+        self._connection = None
+
+    def is_unavailable(self, error: Exception) -> bool:
+        return isinstance(error, (self._driver.OperationalError, self._driver.InternalError)) and is_transient(error.sqlstate)
+
+
+class Consumer(Loop):
+    """Calls handle(event, connection) for each event of the relay. It needs psycopg 3.
+
+    If the handler raises an exception, the event is retried later, and the later events of its key wait for it.
+    """
+
+    def __init__(self, conninfo: str, relay: str, handle: Callable[[Event, "psycopg.Connection[Any]"], object], *,
+                 max_events: int = DEFAULT_MAX_EVENTS) -> None:
+        database = _Psycopg(conninfo)
+        super().__init__(database, relay, lambda event: handle(event, database.connection), max_events)
