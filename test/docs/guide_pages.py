@@ -65,7 +65,8 @@ def parked_once_at_rest(pg):
 def test_the_readme_example_needs_no_broker_and_its_events_are_delivered_later(fresh, broker, receiver):
     pg = fresh
     first, to_rabbitmq, to_webhook = examples("../README.md")
-    assert [run_sql(pg, first) + "\n"] == examples("../README.md", "text")
+    (event,) = examples("../README.md", "text")
+    assert pg.psql("-qAt", "-F", " | ", *(f"-c{statement}" for statement in first.split(";"))).endswith(event + "1\n")
     pg.set(outbox_relay__amqp_url=broker.url())
     assert parked_once_at_rest(pg) == 1
     pg.psql("-c", to_rabbitmq)
@@ -133,7 +134,7 @@ def test_the_tutorial_recovers_a_webhook_and_then_delivers_to_its_queues(make_se
 @pytest.mark.parametrize("page", ["how-to/relays.md", "how-to/monitoring.md",
                                   "how-to/operations.md", "reference/options.md", "how-to/consumers.md",
                                   "how-to/backfill.md", "how-to/schemas.md", "how-to/configuration.md",
-                                  "how-to/transforms.md"])
+                                  "how-to/transforms.md", "how-to/receiving.md"])
 def test_the_examples_of_a_guide_run(pg, page, receiver):
     pg.execute("CREATE EXTENSION outbox_relay")
     run_page(pg, page, receiver)

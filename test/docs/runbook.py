@@ -89,6 +89,13 @@ def sender_failed(stage):
 
 
 @contextmanager
+def no_consumer(stage):
+    stage.pg.execute("""SELECT outbox.create_relay('search', '{"consumer": "postgres"}')""")
+    stage.write(1)
+    yield
+
+
+@contextmanager
 def no_worker(stage):
     stage.write(1)
     yield
@@ -298,6 +305,7 @@ CASES = {
     "no lease": (no_lease, {"connected": False}),
     "lane fails": (lane_fails, {"outbox_relay__crash_limit": 1}),
     "sender failed": (sender_failed, LOOPBACK),
+    "no consumer": (no_consumer, {}),
     "no worker": (no_worker, ELSEWHERE),
     "no keeper": (no_worker, ELSEWHERE),
     "no worker slot": (no_worker_slot, {"max_worker_processes": 2}),
