@@ -23,6 +23,7 @@ import latency
 import live
 import pgbench
 import plane
+import receiving
 import remote
 import scale
 import schemas
@@ -42,7 +43,7 @@ SETTINGS = {"autovacuum": "off", "shared_buffers": "512MB", "max_wal_size": "8GB
 DELIVERY = {"drain": drain, "hot_key": hot_key, "latency": latency, "scale": scale, "consumers": consumers,
             "destinations": destinations, "slots": slots, "remote": remote, "instructions": instructions}
 PARTS = [*DELIVERY, *live.PARTS, "debezium", "webhooks", "console", "backfill", "schemas", "capture", "capture_instructions",
-         "plane", "pgbench", "sender_cost"]
+         "plane", "pgbench", "receiving", "sender_cost"]
 PROGRAMS = ["bare_publisher", "bare_consumer", "bare_http", "bare_destinations"]
 
 
@@ -100,6 +101,8 @@ def main():
                 part.run(pg, broker, programs, options.rounds)
             if traffic:
                 live.run(Rig(pg, broker, programs), traffic, options.rounds, options.plot)
+        if {"consumers", "receiving"} & set(parts):
+            receiving.run(pg, options.rounds)
         if "debezium" in parts:
             debezium.run(pg, debezium_rounds)
         if "console" in parts:
