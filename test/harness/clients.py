@@ -25,10 +25,13 @@ class Client:
     def __init__(self, session):
         self.session, self.pid, self.rows = session, session.info.backend_pid, []
 
-    def receive(self, max_events=100, wait="0"):
+    def receive(self, max_events=100, wait="30 s"):
         """Returns (key, n) for each event."""
         self.rows = self.session.execute(RECEIVE, (max_events, wait)).fetchall()
         return [row[:2] for row in self.rows]
+
+    def finds_nothing(self):
+        return self.receive(wait="0") == []
 
     def start_waiting(self, pg, wait="60 s"):
         """Returns the Future of receive(), once that sleeps."""
@@ -56,7 +59,7 @@ class Client:
         """Acknowledges batches until it has so many events."""
         taken = []
         while len(taken) < count:
-            batch = self.receive(wait="30 s")
+            batch = self.receive()
             assert batch, f"only {len(taken)} of {count} events have come"
             taken += batch
             self.ack()

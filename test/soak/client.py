@@ -3,12 +3,10 @@
 import json
 
 RELAY, ROLE = "consumer", "cat"
-RECEIVE = """
-    SELECT event_id, (to_jsonb(e) - 'headers')::text FROM outbox.receive('consumer', %s, '100 ms') AS e"""
+RECEIVE = f"SELECT (to_jsonb(e) - 'headers')::text FROM outbox.receive('{RELAY}', %s, '100 ms') AS e"
 
 
 def create(pg):
-    pg.execute(f"CREATE ROLE {ROLE} LOGIN IN ROLE users; GRANT USAGE ON SCHEMA outbox TO {ROLE}")
     pg.execute("SELECT outbox.create_relay(%s, %s)", (RELAY, json.dumps({"consumer": ROLE, "lanes": 2})))
 
 
@@ -20,7 +18,7 @@ class Client:
         with self._session.transaction(force_rollback=(rolls_back := chance.random() < 0.1)):
             events = self._session.execute(RECEIVE, (chance.choice([5, 1000]),)).fetchall()
             self._session.execute("INSERT INTO handled (role, seen, event) SELECT current_user, seen(), unnest(%s::jsonb[])",
-                                  ([event for _, event in events],))
+                                  ([event for event, in events],))
             self._session.execute("SELECT outbox.ack(%s)", (RELAY,))
         if events:
             self._findings.count("batches rolled back" if rolls_back else "batches acknowledged")

@@ -11,7 +11,7 @@ from harness import roles, sources, tracker
 
 ROWS = 60
 WRITERS = ("shop", "ann", "bob")
-ROLES = (*WRITERS, "auditor", "clerk")
+ROLES = (*WRITERS, "auditor", "clerk", "cat")
 
 # Each role may see only its own row of `secret`, except that the rules of the owner see all rows. PL/pgSQL evaluates the body of
 # seen() as a simple expression, whose state includes the plan of visible() and lasts for a transaction.

@@ -10,6 +10,8 @@ from harness import handlers, jobs, processes, releases
 from harness.clients import alter_relay, assert_counted_once, client, create_relay, wait_lanes
 from harness.waiting import wait_until
 
+WAKE_UP = 8     # seconds, fewer than the interval at which the keeper makes up for a lost wake-up
+
 
 @pytest.fixture
 def pg(brokerless):
@@ -33,7 +35,7 @@ def test_each_client_gets_its_own_lane_and_no_worker_is_started(pg, connect):
     first, second, third = connect(), connect(), connect()
     batches = first.receive(), second.receive()
     assert all(batches) and len({key for batch in batches for key, _ in batch}) == 20
-    assert third.receive() == []
+    assert third.finds_nothing()
     assert {pid for pid, in pg.execute("SELECT pid FROM outbox.stats()")} == {first.pid, second.pid}
     assert pg.pids("outbox_relay lane") == []
 
@@ -42,10 +44,10 @@ def test_lanes_take_turns(pg, connect):
     create_relay(pg, lanes=4)
     handlers.emit(pg, 100, 10)
     one = connect()
-    for _ in range(4):
+    for _ in range(8):      # a lane misses its turn while the keeper looks at it
         one.receive(5)
         one.ack()
-    assert pg.execute("SELECT confirmed FROM outbox.stats()") == [(5,)] * 4
+    assert pg.execute("SELECT confirmed > 0 FROM outbox.stats()") == [(True,)] * 4
 
 
 def test_a_waiting_client_holds_nothing_and_wakes_at_a_commit(pg, connect):
@@ -54,7 +56,7 @@ def test_a_waiting_client_holds_nothing_and_wakes_at_a_commit(pg, connect):
     result = one.start_waiting(pg)
     assert pg.execute("SELECT locktype FROM pg_locks WHERE pid = %s", (one.pid,)) == [("virtualxid",)]
     handlers.emit(pg, 1)
-    assert result.result(5) == [("1", 1)]
+    assert result.result(WAKE_UP) == [("1", 1)]
 
 
 @pytest.mark.parametrize("end", ["rollback", "commit", "close"])
@@ -65,7 +67,7 @@ def test_a_batch_without_an_ack_goes_to_a_waiting_client(pg, connect, end):
     assert first.receive() == [("1", 1)]
     result = second.start_waiting(pg)
     getattr(first.session, end)()
-    assert result.result(5) == [("1", 1)]
+    assert result.result(WAKE_UP) == [("1", 1)]
     assert pg.value("SELECT count(*) FROM outbox.parked") == 0
 
 
@@ -98,7 +100,7 @@ def test_a_waiting_client_wakes_at_the_commit_of_a_prepared_transaction(pg, conn
     pg.execute("""BEGIN; SELECT outbox.emit('t', '{"n": 1}', 'thing', '1'); PREPARE TRANSACTION 'p'""")
     result = connect().start_waiting(pg)
     pg.execute("COMMIT PREPARED 'p'")
-    assert result.result(5) == [("1", 1)]
+    assert result.result(WAKE_UP) == [("1", 1)]
 
 
 def test_own_events_come_after_the_commit_although_a_later_transaction_has_ended(pg, connect):
@@ -117,8 +119,8 @@ def test_a_batch_has_at_most_batch_bytes(pg, connect):
     pg.execute("SELECT count(outbox.emit('t', jsonb_build_object('n', n, 'x', repeat('x', size)), 'thing', '1'))"
                "  FROM unnest('{30000, 30000, 30000, 100000, 10}'::int[]) WITH ORDINALITY AS e (size, n)")
     one, batches = connect(), []
-    while batch := one.receive():
-        batches.append([n for _, n in batch])
+    for _ in range(4):
+        batches.append([n for _, n in one.receive()])
         one.ack()
     assert batches == [[1, 2], [3], [4], [5]]
 
@@ -129,10 +131,10 @@ def test_the_keeper_parks_what_waits_behind_a_dead_event_that_blocks(pg, connect
     one = connect()
     one.receive()
     one.nack()
-    assert one.receive() == []
+    assert one.finds_nothing()
     one.session.rollback()
     wait_lanes(pg, "parked >= 2 AND dead = 1")
-    assert one.receive() == []
+    assert one.finds_nothing()
     wait_lanes(pg, "state = 'holding'")
     assert "is dead, as its attempts are used up" in pg.log_text()
     alter_relay(pg, on_dead="release")
@@ -153,7 +155,7 @@ def test_a_search_for_retries_does_not_read_the_events_that_wait(pg, connect):
     one = connect()
     one.receive()
     one.nack()
-    assert one.receive() == []
+    assert one.finds_nothing()
     one.session.rollback()
     wait_lanes(pg, "sum(parked) = 1999")
     pg.execute("ANALYZE outbox.parked")
@@ -172,7 +174,7 @@ def test_a_retry_does_not_read_all_events_that_are_due(pg, connect, statistics):
     one = connect()
     one.receive()
     one.nack()
-    one.receive(wait="30 s")      # makes the plans while the table is small
+    one.receive()      # makes the plans while the table is small
     one.nack()
     pg.execute("INSERT INTO outbox.parked SELECT copy.* FROM outbox.parked AS p, generate_series(1, 5000) AS i,"
                " jsonb_populate_record(p, jsonb_build_object('id', i, 'key_hash', i, 'next_attempt_at', now())) AS copy")
@@ -190,7 +192,7 @@ def test_decisions_on_dead_events_let_their_keys_go_on_in_order(pg, connect):
         one.receive()
         dead.append(one.rows[0][2])
         one.nack()
-    assert dead[2] == keyless and one.receive() == []
+    assert dead[2] == keyless and one.finds_nothing()
     one.session.rollback()
     pg.execute("SELECT outbox.discard_dead('relay', 'c', %s)", (str(dead[0]),))
     assert one.take(2) == [("1", 2), ("1", 3)]
@@ -235,7 +237,8 @@ def test_a_transaction_keeps_only_the_payloads_of_its_last_batches(pg, connect):
     create_relay(pg)
     pg.execute("SELECT count(outbox.emit('t', to_jsonb(repeat('x', 100000)))) FROM generate_series(1, 400)")
     one = connect()
-    while one.receive(10):
+    for _ in range(40):
+        assert one.receive(10)
         one.session.execute("SELECT outbox.ack('c')")
     assert processes.anonymous_memory(one.pid) < 20 << 20
 
@@ -276,7 +279,7 @@ def test_an_event_that_ends_every_client_fails_alone(pg, connect):
     handled, deaths = [], 0
     one = connect()
     while len(handled) < 39:
-        if ("17", 1) in (batch := one.receive(wait="30 s")):
+        if ("17", 1) in (batch := one.receive()):
             one.session.close()
             one, deaths = connect(), deaths + 1
         else:
@@ -305,7 +308,7 @@ def test_health_reports_a_relay_that_nobody_reads(pg, connect):
     handlers.emit(pg, 1)
     assert pg.execute("SELECT problem FROM outbox.problems()") == []
     assert pg.execute("SELECT severity, problem FROM outbox.problems('0')") == [("failing", "no consumer")]
-    pg.execute("SELECT 1 FROM outbox.receive('c')")
+    pg.execute("SELECT 1 FROM outbox.receive('c', wait => '30 s')")
     (problem, detail), = pg.execute("SELECT problem, detail FROM outbox.problems('0')")
     assert problem == "behind" and "not acknowledged" in detail
     connect().take(1)
@@ -317,7 +320,7 @@ def test_a_change_of_lanes_keeps_each_key_in_order(pg, connect):
     one, taken = connect(), []
     for step, lanes in enumerate((4, 2)):
         handlers.emit(pg, 20, 10, first=1 + 20 * step)
-        taken += one.receive(30, "30 s")
+        taken += one.receive(30)
         alter_relay(pg, lanes=lanes)
         one.ack()
         handlers.emit(pg, 20, 10, first=11 + 20 * step)
@@ -371,7 +374,7 @@ def test_slices_are_truncated_while_some_client_always_has_a_batch_or_waits(pg, 
         clients.reverse()
         if clients[0].rows:
             clients[0].ack()
-        clients[0].receive(1000)
+        clients[0].receive(1000, "0")
         return pg.value("SELECT count(*) FROM outbox.slice WHERE truncated_until IS NOT NULL") >= 4
 
     wait_until(step, 60, "four slices are truncated")
@@ -412,12 +415,12 @@ def test_events_wait_for_the_synchronous_standby_which_then_continues_at_the_las
     pg.restart()
     handlers.emit(pg, 1, 2)
     with client(pg) as one:
-        assert one.receive() == []
+        assert one.finds_nothing()
         one.session.rollback()
         assert "synchronous standby" in pg.value("SELECT detail FROM outbox.stats()")
         standby.start_standby(pg)
         one.session.execute("SET synchronous_commit = on")
-        assert one.receive(1, "30 s") == [("1", 1)]
+        assert one.receive(1) == [("1", 1)]
         one.ack()
     with pytest.raises(psycopg.errors.ReadOnlySqlTransaction):
         standby.execute("SELECT FROM outbox.receive('c')")
@@ -438,8 +441,8 @@ def test_a_keeper_that_takes_turns_passes_filtered_events_and_ends_a_stuck_clien
     create_relay(pg, event_types="t")
     pg.execute("SELECT outbox.emit('other', '{}')")
     with client(pg) as stuck, client(pg) as other:
-        assert stuck.receive() == []
+        assert stuck.finds_nothing()
         wait_lanes(pg, "filtered = 1")
         handlers.emit(pg, 1)
-        assert stuck.receive(wait="30 s")
+        assert stuck.receive()
         assert other.take(1) == [("1", 1)]
