@@ -23,7 +23,9 @@ RemoteHttp::Running RemoteHttp::start()
 // Closing a socket removes it from the set.
 void RemoteHttp::watch(Running &running, int operation) const
 {
-    epoll_event event{.events = running.awaits_room ? EPOLLIN | EPOLLOUT : EPOLLIN};
+    epoll_event event{.events = EPOLLIN};
+    if (running.awaits_room)
+        event.events |= EPOLLOUT;
     if (epoll_ctl(socket(), operation, running.sender.channel().socket(), &event) != 0)
         throw SenderError("could not watch the sender process: " + std::generic_category().message(errno),
                           "Check the limits on memory and open files.");
