@@ -160,6 +160,9 @@ void release_slot(WorkerSlot &slot)
         return;
     slot.key = {};
     databases[&slot - slots.data()] = InvalidOid;
+    // No later commit can find these clients, not even the drop, which is visible before its callbacks run.
+    if (ConditionVariable *clients = slot.clients)
+        ConditionVariableBroadcast(clients);
 }
 
 bool stop_workers(Oid database)

@@ -254,6 +254,13 @@ def test_lanes_beyond_max_lanes_fail_the_client_but_not_the_keeper(pg, connect):
     assert "keeper ERROR" not in pg.log_text()
 
 
+def test_dropping_a_relay_ends_the_wait_of_all_its_clients(pg, connect):
+    create_relay(pg)
+    results = [connect().start_waiting(pg) for _ in range(4)]
+    pg.execute("SELECT outbox.drop_relay('c')")
+    assert all(isinstance(result.exception(30), psycopg.errors.UndefinedObject) for result in results)
+
+
 @pytest.mark.extended
 def test_a_client_that_waits_while_the_extension_is_dropped_keeps_no_lane_in_use(pg, connect):
     pg.set(outbox_relay__max_lanes=4, max_worker_processes=4)
