@@ -100,7 +100,10 @@ def fail_under_load(pg, faults, per_round):
         handlers.emit(pg, KEYS, per_round, first=1 + number * per_round)
         wait_until(lambda: confirmed(pg) > before, 60, "events flow", interval=0.002)
         sender, = senders.of(pg)
-        senders.send_signal(sender, fault)
+        if fault == senders.GROW:
+            senders.grow(pg, sender)
+        else:
+            senders.send_signal(sender, fault)
         senders.wait_failures(pg, failed + 1)
         assert CAUSES[fault] in pg.value(FAILURE)
         assert processes.state(sender) == "X"

@@ -11,6 +11,7 @@ from harness.waiting import wait_until
 
 # With make_faulty():
 GROW, BABBLE = signal.SIGUSR1, signal.SIGUSR2
+GROWTH = 200 << 20
 POISON = "crashes the client library"       # in a payload
 
 
@@ -21,6 +22,14 @@ def of(pg):
 def send_signal(pid, number):
     with suppress(ProcessLookupError):
         os.kill(pid, number)
+
+
+def grow(pg, sender):
+    """The lane must not see the sender halfway, or it would restart cleanly for the memory of both."""
+    lane, = (pid for pid in processes.children(pg.process.pid) if sender in processes.senders(pid))
+    with processes.frozen(lane):
+        send_signal(sender, GROW)
+        wait_until(lambda: processes.anonymous_memory(sender) > GROWTH, 30, "the sender has grown")
 
 
 def failures(pg):
