@@ -29,6 +29,9 @@ void pin_settings()
 std::shared_ptr<const relay::RelayOptions> parsed_options(const std::string &name, const std::string &json)
 {
     static std::map<std::string, std::pair<std::string, std::shared_ptr<const relay::RelayOptions>>> by_name;
+    constexpr std::size_t most_names = 1000; // relays may come and go for as long as a session lasts
+    if (by_name.size() >= most_names && !by_name.contains(name))
+        by_name.clear();
     auto &[known_json, options] = by_name[name];
     if (json != known_json) {
         options = std::make_shared<relay::RelayOptions>(relay::parse_options(pg::options_of_json(json)));

@@ -100,10 +100,8 @@ void Receiver::reopen_with_slots()
     pg::call([] { CHECK_FOR_INTERRUPTS(); });
     pg::then_roll_back([&] {
         become_owner();
-        const std::optional<RelayState> state = load_state(relay_.name);
-        const relay::RegistryLock lock;
-        for (int number = 0; state && number < state->relay.lanes; ++number)
-            shared_lane(state->relay, number);
+        if (const std::optional<RelayState> state = load_state(relay_.name); state && !take_slots(state->relay))
+            throw no_room_for(relay_);
     });
     open(std::string(relay_.name));
 }

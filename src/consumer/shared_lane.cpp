@@ -22,13 +22,28 @@ struct SharedSlot {
 
 std::span<SharedSlot> shared_slots;
 
-int slot_of(const ConsumerRelay &relay, int lane)
+// -1: there is no room.
+int take_slot(const ConsumerRelay &relay, int lane)
 {
-    const int slot = relay::take_place({.relay_id = relay.relay_id, .name = relay.name}, lane);
+    return relay::take_place({.relay_id = relay.relay_id, .name = relay.name}, lane);
+}
+
+int find_slot(const ConsumerRelay &relay, int lane)
+{
+    return relay::find_lane(MyDatabaseId, relay.relay_id, lane);
+}
+
+// A slot that is new to the lane gets an empty state.
+std::optional<SharedLane> lane_by(int (*slot_of)(const ConsumerRelay &, int), const ConsumerRelay &relay, int lane)
+{
+    const int first = slot_of(relay, 0);
+    const int slot = lane == 0 || first < 0 ? first : slot_of(relay, lane);
     if (slot < 0)
-        throw pg::Error("outbox_relay.max_lanes leaves no room for a lane of relay \"" + relay.name + "\"",
-                        ERRCODE_CONFIGURATION_LIMIT_EXCEEDED, "Increase the setting, and restart the server.");
-    return slot;
+        return std::nullopt;
+    const SharedLane shared = shared_lane_at(slot);
+    if (shared.entry.clients.exchange(&shared_slots[first].clients) == nullptr)
+        shared.state = {};
+    return shared;
 }
 
 } // namespace
@@ -49,24 +64,27 @@ bool take_slots(const ConsumerRelay &relay)
 {
     const relay::RegistryLock lock;
     for (int lane = 0; lane < relay.lanes; ++lane)
-        if (relay::take_place({.relay_id = relay.relay_id, .name = relay.name}, lane) < 0)
+        if (take_slot(relay, lane) < 0)
             return false;
     return true;
 }
 
+pg::Error no_room_for(const ConsumerRelay &relay)
+{
+    return {"outbox_relay.max_lanes leaves no room for a lane of relay \"" + relay.name + "\"",
+            ERRCODE_CONFIGURATION_LIMIT_EXCEEDED, "Increase the setting, and restart the server."};
+}
+
 SharedLane shared_lane(const ConsumerRelay &relay, int lane)
 {
-    const int first = slot_of(relay, 0);
-    const SharedLane shared = shared_lane_at(lane == 0 ? first : slot_of(relay, lane));
-    if (shared.entry.clients.exchange(&shared_slots[first].clients) == nullptr)
-        shared.state = {};
-    return shared;
+    if (const std::optional<SharedLane> shared = lane_by(take_slot, relay, lane))
+        return *shared;
+    throw no_room_for(relay);
 }
 
 std::optional<SharedLane> find_shared_lane(const ConsumerRelay &relay, int lane)
 {
-    const auto has_slot = [&](int number) { return relay::find_lane(MyDatabaseId, relay.relay_id, number) >= 0; };
-    return has_slot(0) && has_slot(lane) ? std::optional(shared_lane(relay, lane)) : std::nullopt;
+    return lane_by(find_slot, relay, lane);
 }
 
 SharedLane shared_lane_at(int slot)

@@ -6,6 +6,7 @@
 #include "consumer/consumer_relay.hpp"
 #include "consumer/suspects.hpp"
 #include "pg/advisory_lock.hpp"
+#include "pg/guard.hpp"
 #include "worker/registry.hpp"
 
 #include <array>
@@ -48,6 +49,7 @@ pg::SharedArea shared_lanes_area();
 
 // Takes the registry's lock, and gives each lane a slot. False: outbox_relay.max_lanes leaves no room.
 bool take_slots(const ConsumerRelay &relay);
+pg::Error no_room_for(const ConsumerRelay &relay);
 // Under the registry's lock. Takes a slot if the lane has none, or throws pg::Error.
 SharedLane shared_lane(const ConsumerRelay &relay, int lane);
 // Under the registry's lock. For a client without a lock: a slot that it took after DROP EXTENSION would never be

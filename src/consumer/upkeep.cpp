@@ -115,21 +115,27 @@ class LanePass {
         const std::optional<RelayState> state = load_state(relay_.name);
         if (!state || state->relay != relay_)
             return;
-        ParkedSummary summary = exchange_summary({});
+        ParkedSummary summary = shared_summary();
         const std::optional<log::EventId> culprit = known_.suspects.culprit();
         batch_ = read_batch(*state, lane_, slot_, culprit ? BatchLimits{1} : limits_of_a_pass, summary);
-        exchange_summary(summary);
+        share(summary);
         if (!batch_->deliveries.empty() && batch_->deliveries.front().row.id == culprit)
             settlement_ = end_batch(*batch_, 0, disconnects_error());
         else if (needs_record(*batch_))
             settlement_ = end_batch(*batch_, 0);
     }
 
-    // With the lane's locks, so that no client changes it meanwhile.
-    ParkedSummary exchange_summary(const ParkedSummary &summary) const
+    // Both require the lane's locks, so that no client changes the summary between them.
+    ParkedSummary shared_summary() const
     {
         const relay::RegistryLock lock;
-        return std::exchange(shared_lane(relay_, lane_).state.parked, summary);
+        return shared_lane(relay_, lane_).state.parked;
+    }
+
+    void share(const ParkedSummary &summary) const
+    {
+        const relay::RegistryLock lock;
+        shared_lane(relay_, lane_).state.parked = summary;
     }
 
     const ConsumerRelay &relay_;

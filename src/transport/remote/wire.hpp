@@ -131,7 +131,7 @@ class Decoder {
         if constexpr (std::is_arithmetic_v<Value> || std::is_enum_v<Value>)
             std::memcpy(&value, take(sizeof value).data(), sizeof value);
         else
-            std::apply([this](auto &...members) { (get(members), ...); }, Layout<Value>::of(value));
+            std::apply([this](auto &...members) { (this->get(members), ...); }, Layout<Value>::of(value));
     }
 
     void get(bool &value) { value = next<std::uint8_t>() != 0; }

@@ -125,14 +125,19 @@ def test_a_batch_has_at_most_batch_bytes(pg, connect):
     assert batches == [[1, 2], [3], [4], [5]]
 
 
-def test_the_keeper_parks_what_waits_behind_a_dead_event_that_blocks(pg, connect):
-    create_relay(pg, on_dead="block", max_attempts=1, max_parked=3)
-    handlers.emit(pg, 1, 5)
-    one = connect()
+def fail_first_event(one):
+    """The rest of its key then waits."""
     one.receive()
     one.nack()
     assert one.finds_nothing()
     one.session.rollback()
+    return one
+
+
+def test_the_keeper_parks_what_waits_behind_a_dead_event_that_blocks(pg, connect):
+    create_relay(pg, on_dead="block", max_attempts=1, max_parked=3)
+    handlers.emit(pg, 1, 5)
+    one = fail_first_event(connect())
     wait_lanes(pg, "parked >= 2 AND dead = 1")
     assert one.finds_nothing()
     wait_lanes(pg, "state = 'holding'")
@@ -152,11 +157,7 @@ def parked_rows_read_by(one):
 def test_a_search_for_retries_does_not_read_the_events_that_wait(pg, connect):
     create_relay(pg, lanes=2, on_dead="block", max_attempts=1)
     handlers.emit(pg, 1, 2000)
-    one = connect()
-    one.receive()
-    one.nack()
-    assert one.finds_nothing()
-    one.session.rollback()
+    one = fail_first_event(connect())
     wait_lanes(pg, "sum(parked) = 1999")
     pg.execute("ANALYZE outbox.parked")
     handlers.emit(pg, 20)
