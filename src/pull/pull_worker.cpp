@@ -6,11 +6,11 @@
 #include "base/backoff.hpp"
 #include "log/read/standby_gate.hpp"
 #include "pg/typed_query.hpp"
-#include "pull/log_room.hpp"
 #include "pull/poll_schedule.hpp"
 #include "pull/pulled_rows.hpp"
 #include "pull/source_lease.hpp"
 #include "relay/lane/lane_process.hpp"
+#include "relay/store/log_room.hpp"
 #include "relay/store/parked_table.hpp"
 #include "worker/crash_mark.hpp"
 #include "worker/notes.hpp"
@@ -240,7 +240,7 @@ bool PullWorker::log_has_room()
         return true;
     in_transaction("checking the size of the log", [&] {
         require_extension(identity_);
-        log_limit_ = nearby_log_limit();
+        log_limit_ = relay::nearby_log_limit();
     });
     if (log_limit_.empty())
         has_room_until_ = Clock::now() + room_interval;

@@ -1,10 +1,10 @@
-#include "pull/log_room.hpp"
+#include "relay/store/log_room.hpp"
 
 #include "pg/catalog_version.hpp"
 #include "pg/encoding.hpp"
 #include "pg/typed_query.hpp"
 
-namespace outbox::pull {
+namespace outbox::relay {
 
 // - The disk keeps room for several batches of the largest size, with their WAL.
 // - Above max_retained, a relay loses whole slices, even the one that is written now. So its unsettled slices may have
@@ -36,4 +36,4 @@ std::string nearby_log_limit()
     return limits.empty() ? "" : pg::utf8(std::get<0>(limits.front()));
 }
 
-} // namespace outbox::pull
+} // namespace outbox::relay

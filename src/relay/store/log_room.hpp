@@ -1,12 +1,12 @@
-// Pulled events exist only in the log, so near one of the log's limits the source is the safer place for them to wait.
+// A pulled or released event exists only in the log. So near one of the log's limits, it is safer where it waits.
 // C++ regime, inside a transaction.
 #pragma once
 
 #include <string>
 
-namespace outbox::pull {
+namespace outbox::relay {
 
 // Describes the limit that the log is near, in UTF-8. "": it has room.
 std::string nearby_log_limit();
 
-} // namespace outbox::pull
+} // namespace outbox::relay
