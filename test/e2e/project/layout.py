@@ -10,8 +10,8 @@ SRC = Path(__file__).resolve().parents[3] / "src"
 
 # From the bottom up. A folder may include lower layers, but not the other folders of its own. "." is the parent's own files.
 LAYERS = {
-    "src": ["base", "pg transport", "log sender stats worker", "capture relay", "consumer inbox jobs pull retention",
-            "replica supervisor"],
+    "src": ["base", "pg transport", "log sender stats worker", "capture relay",
+            "consumer inbox jobs pull retention scheduler", "replica supervisor"],
     "pg": [".", "roles"],
     "transport": [".", "amqp http kafka postgres redis", "remote sqs"],
     "log": [".", "write read"],
