@@ -33,6 +33,7 @@ int tls_verify;
 int confirm_timeout;
 int stop_timeout;
 int worker_memory_limit;
+bool hold_scheduled;
 int claim_timeout;
 int crash_limit;
 int max_in_flight;
@@ -389,6 +390,8 @@ void define(UrlCheck check, FormCheck traceparent_check, FormCheck tracestate_ch
     define_refusal_settings();
     define_retention_settings();
 
+    DefineCustomBoolVariable("outbox_relay.hold_scheduled", "Keeps scheduled events from being released.", nullptr,
+                             &hold_scheduled, false, PGC_SIGHUP, 0, nullptr, nullptr, nullptr);
     DefineCustomIntVariable("outbox_relay.clock_offset", "Sets an offset for the clock that generates event IDs.",
                             "For tests.", &clock_offset, 0, -1000000000, 1000000000, PGC_SUSET,
                             GUC_UNIT_S | GUC_NOT_IN_SAMPLE | GUC_NO_SHOW_ALL, nullptr, nullptr, nullptr);

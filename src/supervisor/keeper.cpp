@@ -17,6 +17,7 @@
 #include "relay/lane/lane_keeping.hpp"
 #include "relay/store/lanes_change.hpp"
 #include "relay/store/worker_demand.hpp"
+#include "scheduler/release.hpp"
 #include "worker/commit_wakeup.hpp"
 #include "worker/disk_reserve.hpp"
 #include "worker/notes.hpp"
@@ -76,6 +77,21 @@ constexpr const char *delete_orphaned_progress = R"sql(
           FROM recorded AS r WHERE r.relay_id IS NOT NULL)
     DELETE FROM outbox.progress
      WHERE relay_id = ANY (ARRAY(SELECT relay_id FROM recorded EXCEPT SELECT relay_id FROM outbox.relay)))sql";
+
+// Returns whether the database has a scheduler. While it has, its events cost the keeper no query.
+bool keep_scheduler()
+{
+    {
+        const RegistryLock lock;
+        if (const int slot = find_slot({WorkerKind::scheduler, MyDatabaseId});
+            slot >= 0 && worker_slot(WorkerKind::scheduler, slot).enabled)
+            return true;
+    }
+    if (!scheduler::has_scheduled_events())
+        return false;
+    const RegistryLock lock;
+    return ensure_worker(WorkerKind::scheduler) != nullptr;
+}
 
 class Keeper {
   public:
@@ -145,7 +161,7 @@ void Keeper::learn()
                                                   .empty();
         has_jobs_ = has_running_jobs();
         relays_ = load_supervised();
-        const int workers = workers_needed(relays_);
+        const int workers = workers_needed(relays_) + (keep_scheduler() ? 1 : 0);
         const bool is_old = !pg::has_catalog(pg::Catalog::v1_2);
         const RegistryLock lock;
         own_slot().workers_needed = workers;

@@ -18,6 +18,7 @@
 #include "worker/commit_actions.hpp"
 #include "worker/commit_wakeup.hpp"
 #include "worker/registry.hpp"
+#include "worker/schedule_alarm.hpp"
 
 extern "C" {
 #include "access/htup_details.h"
@@ -211,8 +212,10 @@ void on_utility(PlannedStmt *planned, const char *text, bool read_only_tree, Pro
     else
         run(read_only_tree);
 
-    if (wakes_lanes)
+    if (wakes_lanes) {
         worker::wake_lanes({});
+        worker::set_alarm_after_commit_prepared();
+    }
     if (restores)
         pg::entry(note_restore);
 }

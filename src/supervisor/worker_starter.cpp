@@ -1,6 +1,7 @@
 #include "supervisor/worker_starter.hpp"
 
 #include "supervisor/turn_policy.hpp"
+#include "worker/schedule_alarm.hpp"
 #include "worker/turns.hpp"
 #include "worker/worker.hpp"
 
@@ -49,7 +50,9 @@ Time due_at(const WorkerSlot &entry)
     if (!turn.yielded_at || entry.requested || entry.has_events)
         return entry.not_before;
     const Time latest = *turn.yielded_at + (entry.missed_events ? rest_with_events : longest_rest);
-    return std::max(entry.not_before, std::min(turn.next_work.load(), latest));
+    const Time next_work =
+        entry.key.kind == WorkerKind::scheduler ? worker::on_steady_clock(entry.alarm) : turn.next_work.load();
+    return std::max(entry.not_before, std::min(next_work, latest));
 }
 
 BackgroundWorker describe(const WorkerSlot &entry)
@@ -69,6 +72,8 @@ BackgroundWorker describe(const WorkerSlot &entry)
         return named("archiver");
     case WorkerKind::jobs:
         return named("jobs");
+    case WorkerKind::scheduler:
+        return named("scheduler");
     }
     pg_unreachable();
 }

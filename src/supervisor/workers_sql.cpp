@@ -25,7 +25,7 @@ namespace {
 
 pg::Row row_of_worker(const WorkerSlot &entry, int processes)
 {
-    constexpr std::array kinds{"keeper", "lane", "archiver", "jobs"};
+    constexpr std::array kinds{"keeper", "lane", "archiver", "jobs", "scheduler"};
     const bool is_lane = entry.key.kind == WorkerKind::lane;
     pg::Value waited;
     if (const auto since = entry.turn.waiting_since; since && !entry.occupies_process())

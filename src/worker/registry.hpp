@@ -23,8 +23,9 @@ namespace outbox::relay {
 // One for all processes, and nobody sets it back: for how long something lasts, and when it is due.
 using Clock = std::chrono::steady_clock;
 
-enum class WorkerKind : std::uint8_t { keeper, lane, archiver, jobs };
-constexpr std::array worker_kinds{WorkerKind::keeper, WorkerKind::lane, WorkerKind::archiver, WorkerKind::jobs};
+enum class WorkerKind : std::uint8_t { keeper, lane, archiver, jobs, scheduler };
+constexpr std::array worker_kinds{WorkerKind::keeper, WorkerKind::lane, WorkerKind::archiver, WorkerKind::jobs,
+                                  WorkerKind::scheduler};
 
 // What runs in a lane slot. The keeper supervises an inbox or a pull as a relay with one lane.
 enum class LaneKind : std::uint8_t { relay, inbox, pull };
@@ -107,6 +108,9 @@ struct WorkerSlot {
     // Of a lane with a consumer, which is never enabled (consumer/shared_lane.hpp).
     std::atomic<ConditionVariable *> clients; // where they wait
     pid_t client_pid = 0;                     // of the session that has a batch
+
+    // Of a scheduler (schedule_alarm.hpp).
+    std::atomic<std::int64_t> alarm = std::numeric_limits<std::int64_t>::min();
 
     bool starting() const;
     bool occupies_process() const { return pid != 0 || starting(); }

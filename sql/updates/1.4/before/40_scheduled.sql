@@ -1,0 +1,30 @@
+
+-- A row is deleted by the transaction that appends its event to the log.
+CREATE TABLE outbox.scheduled_event (
+    key                text COLLATE "C" PRIMARY KEY,
+    deliver_at         timestamptz NOT NULL,
+    number             bigint      NOT NULL,
+    first_scheduled_at timestamptz NOT NULL,
+    scheduled_by       text        NOT NULL,
+    log_id             uuid        NOT NULL,
+    event_id           uuid        NOT NULL,
+    event_type         text        NOT NULL,
+    payload            json        NOT NULL,
+    entity_type        text,
+    entity_id          text,
+    ordering_key       text,
+    workspace_id       text,
+    project_id         text,
+    initiator_id       text,
+    initiator_type     text        NOT NULL,
+    schema_version     text,
+    headers            jsonb
+);
+CREATE INDEX scheduled_event_due ON outbox.scheduled_event (deliver_at, number);
+COMMENT ON TABLE outbox.scheduled_event IS 'Internal. The events that wait for their time. See the view outbox.scheduled.';
+COMMENT ON COLUMN outbox.scheduled_event.number IS 'From the clock of event IDs. It orders the events of one time by their calls.';
+COMMENT ON COLUMN outbox.scheduled_event.log_id IS 'If it differs from outbox.installation, the event was restored or copied.';
+SELECT pg_catalog.pg_extension_config_dump('outbox.scheduled_event', '');
+CREATE TRIGGER skip_replicated_row BEFORE INSERT OR UPDATE OR DELETE ON outbox.scheduled_event
+    FOR EACH ROW EXECUTE FUNCTION outbox.skip_replicated_row('carried by dumps');
+ALTER TABLE outbox.scheduled_event ENABLE REPLICA TRIGGER skip_replicated_row;

@@ -1,0 +1,172 @@
+#include "scheduler/release.hpp"
+
+#include "capture/event/emitted_ids.hpp"
+#include "log/write/append.hpp"
+#include "pg/catalog_version.hpp"
+#include "pg/extension.hpp"
+#include "pg/nested_settings.hpp"
+#include "pg/settings.hpp"
+#include "pg/typed_query.hpp"
+
+extern "C" {
+#include "access/table.h"
+#include "access/tableam.h"
+#include "access/xact.h"
+#include "executor/spi.h"
+#include "utils/memutils.h"
+#include "utils/snapmgr.h"
+#include "utils/timestamp.h"
+}
+
+namespace outbox::scheduler {
+
+namespace {
+
+constexpr long events_per_transaction = 1000;
+
+constexpr const char *select_range = R"sql(
+    SELECT ctid, deliver_at, number,
+           log_id = (SELECT log_id FROM outbox.installation)
+               OR EXISTS (SELECT FROM outbox.relay JOIN outbox.installation USING (log_id)),
+           event_id, headers, event_type, payload, entity_type, entity_id, ordering_key, workspace_id, project_id,
+           initiator_id, initiator_type, schema_version
+      FROM outbox.scheduled_event WHERE (deliver_at, number) > ($1, $2) AND deliver_at <= $3
+     ORDER BY deliver_at, number)sql";
+enum class Field : std::uint8_t { ctid = 1, deliver_at, number, may_release, event_id, headers, first_text };
+constexpr std::array text_members{&log::NewEvent::event_type,     &log::NewEvent::payload,
+                                  &log::NewEvent::entity_type,    &log::NewEvent::entity_id,
+                                  &log::NewEvent::ordering_key,   &log::NewEvent::workspace_id,
+                                  &log::NewEvent::project_id,     &log::NewEvent::initiator_id,
+                                  &log::NewEvent::initiator_type, &log::NewEvent::schema_version};
+
+// Server regime, like all up to release_range().
+struct DueRow {
+    HeapTuple tuple;
+    TupleDesc columns;
+
+    // A null pointer for an SQL null.
+    Datum get(Field field, int offset = 0) const
+    {
+        bool is_null = false;
+        const Datum value = SPI_getbinval(tuple, columns, static_cast<int>(field) + offset, &is_null);
+        return is_null ? 0 : value;
+    }
+    Place place() const { return {DatumGetTimestampTz(get(Field::deliver_at)), DatumGetInt64(get(Field::number))}; }
+
+    log::NewEvent event() const
+    {
+        log::NewEvent event{.event_id = DatumGetUUIDP(get(Field::event_id))};
+        if (const Datum headers = get(Field::headers))
+            event.headers = DatumGetJsonbP(headers);
+        for (int offset = 0; const auto member : text_members)
+            if (const Datum value = get(Field::first_text, offset++))
+                event.*member = DatumGetTextPP(value);
+        return event;
+    }
+};
+
+SPITupleTable *select_due(const Range &range)
+{
+    static SPIPlanPtr plan;
+    const std::array<Oid, 3> types{TIMESTAMPTZOID, INT8OID, TIMESTAMPTZOID};
+    if (plan == nullptr)
+        plan = pg::kept_plan(select_range, types.size(), types.data(), CURSOR_OPT_GENERIC_PLAN);
+    std::array values{TimestampTzGetDatum(range.after.time), Int64GetDatum(range.after.number),
+                      TimestampTzGetDatum(range.until)};
+    (void)SPI_execute_plan(plan, values.data(), nullptr, true, events_per_transaction);
+    return SPI_tuptable;
+}
+
+std::int64_t first_time_after(std::int64_t time)
+{
+    static SPIPlanPtr plan;
+    const Oid type = TIMESTAMPTZOID;
+    if (plan == nullptr)
+        plan = pg::kept_plan("SELECT deliver_at FROM outbox.scheduled_event WHERE deliver_at > $1 ORDER BY deliver_at",
+                             1, &type, CURSOR_OPT_GENERIC_PLAN);
+    Datum value = TimestampTzGetDatum(time);
+    (void)SPI_execute_plan(plan, &value, nullptr, true, 1);
+    bool is_null = false;
+    return SPI_processed == 0
+               ? highest
+               : DatumGetTimestampTz(SPI_getbinval(SPI_tuptable->vals[0], SPI_tuptable->tupdesc, 1, &is_null));
+}
+
+// Returns the size of the payload.
+std::size_t append_due(const DueRow &row)
+{
+    const log::NewEvent event = row.event();
+    capture::move_event_id(event.event_id, log::append(event));
+    return VARSIZE_ANY_EXHDR(event.payload);
+}
+
+// SKIP LOCKED would not say which rows it has skipped, and would write each row twice. A row that a commit has replaced
+// since the snapshot needs nothing, because that commit sets the alarm.
+Scan release_rows(Relation table, const SPITupleTable &rows)
+{
+    Scan scan;
+    MemoryContext per_row = AllocSetContextCreate(CurrentMemoryContext, "outbox due event", ALLOCSET_DEFAULT_SIZES);
+    MemoryContext caller = MemoryContextSwitchTo(per_row);
+    std::size_t bytes = 0;
+    for (std::uint64_t i = 0; i < rows.numvals && !scan.stopped_after; ++i) {
+        MemoryContextReset(per_row);
+        const DueRow row{rows.vals[i], rows.tupdesc};
+        const Place place = row.place();
+        TM_FailureData ignored;
+        const TM_Result result =
+            table_tuple_delete(table, reinterpret_cast<ItemPointer>(DatumGetPointer(row.get(Field::ctid))),
+                               GetCurrentCommandId(true), GetActiveSnapshot(), InvalidSnapshot, false, &ignored, false);
+        if (result == TM_Ok)
+            bytes += append_due(row);
+        else if (result == TM_BeingModified)
+            extend(scan.locked, {{place.time, place.number - 1}, place.time});
+        if (i + 1 == events_per_transaction || bytes >= pg::settings::kilobytes(pg::settings::batch_bytes))
+            scan.stopped_after = place;
+    }
+    MemoryContextSwitchTo(caller);
+    return scan;
+}
+
+// The lock comes before the snapshot, because a rewrite of the table changes the places of its rows.
+std::optional<Scan> release_range(const Range &range)
+{
+    Relation table = table_open(pg::table_oid("scheduled_event"), RowExclusiveLock);
+    const int nest_level = NewGUCNestLevel();
+    pg::set_nested({{"enable_sort", "off"}});
+    PushActiveSnapshot(GetTransactionSnapshot());
+    SPI_connect();
+    const SPITupleTable *rows = select_due(range);
+    const auto may_release = [&](HeapTuple row) { return DueRow{row, rows->tupdesc}.get(Field::may_release) != 0; };
+    std::optional<Scan> scan;
+    if (std::all_of(rows->vals, rows->vals + rows->numvals, may_release))
+        scan = release_rows(table, *rows);
+    if (scan && !scan->stopped_after)
+        scan->next_due = first_time_after(range.until);
+    SPI_finish();
+    PopActiveSnapshot();
+    AtEOXact_GUC(false, nest_level);
+    table_close(table, NoLock);
+    return scan;
+}
+
+} // namespace
+
+std::optional<Scan> release(const Range &range)
+{
+    if (!OidIsValid(pg::call([] { return pg::table_oid("scheduled_event"); })))
+        throw pg::Error("the extension was dropped", ERRCODE_UNDEFINED_TABLE);
+    return pg::call([&] { return release_range(range); });
+}
+
+// The locks are read before the rows, or a COMMIT PREPARED between the two queries could hide its events from both.
+bool has_scheduled_events()
+{
+    static pg::Query<> prepared(R"sql(
+        SELECT FROM pg_locks
+         WHERE EXISTS (SELECT FROM pg_prepared_xacts WHERE database = current_database())
+           AND pid IS NULL AND relation = 'outbox.scheduled_event'::regclass LIMIT 1)sql");
+    static pg::Query<> stored("SELECT FROM outbox.scheduled_event LIMIT 1");
+    return pg::has_catalog(pg::Catalog::v1_4) && (!prepared().empty() || !stored().empty());
+}
+
+} // namespace outbox::scheduler
