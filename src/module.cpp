@@ -5,6 +5,7 @@
 #include "capture/ddl/hypertable_guard.hpp"
 #include "capture/event/trace_context.hpp"
 #include "consumer/shared_lane.hpp"
+#include "capture/write/schedule.hpp"
 #include "log/write/append.hpp"
 #include "log/write/clock.hpp"
 #include "log/commit_time.hpp"
@@ -23,6 +24,7 @@
 #include "worker/crash_mark.hpp"
 #include "worker/notes.hpp"
 #include "worker/registry.hpp"
+#include "worker/schedule_alarm.hpp"
 #include "stats/capture_stats.hpp"
 #include "stats/lane_stats.hpp"
 #include "stats/stats_file.hpp"
@@ -129,6 +131,7 @@ void _PG_init()
     shmem_startup_hook = attach_shmem;
 
     outbox::log::on_events_committed = outbox::worker::wake_lanes;
+    outbox::capture::on_event_scheduled = outbox::worker::set_alarm_at_commit;
     outbox::log::install_truncate_guard();
     outbox::pg::install_planner_and_function_hooks();
     outbox::pg::install_executor_hook();

@@ -7,10 +7,10 @@ SELECT has_extension('outbox_relay');
 SELECT tables_are('outbox', ARRAY['event', 'slice', 'capture_failure', 'emitted', 'installation', 'relay', 'dropped_default', 'progress', 'tally', 'parked', 'archive', 'archiving',
                                   'inbox', 'inbox_parked', 'inbox_seen', 'job', 'schema_history',
                                   'pull', 'pull_dead', 'webhook', 'webhook_attempt', 'webhook_change', 'webhook_delivery', 'webhook_state',
-                                  'lost_trigger', 'undelivered', 'webhook_deferred']
+                                  'lost_trigger', 'scheduled_event', 'undelivered', 'webhook_deferred']
                             || ARRAY(SELECT t || '_' || i FROM unnest(ARRAY['event', 'progress', 'tally']) AS t, generate_series(0, 7) AS i));
 SELECT views_are('outbox', ARRAY['rules', 'stat_relay', 'blocked_keys', 'slices', 'stat_archive', 'outbox', 'webhooks', 'webhook_attempts', 'jobs',
-                                 'destinations', 'destination_state', 'dead_letters', 'retries']);
+                                 'destinations', 'destination_state', 'dead_letters', 'retries', 'scheduled']);
 SELECT functions_are('outbox', ARRAY[
     'adopt', 'adopted_row', 'alter_relay', 'alter_rule', 'archive_to',
     'capture', 'capture_list', 'capture_off', 'capture_stats', 'check_preload', 'check_server_options', 'claimed_at', 'claim_count',
@@ -48,7 +48,7 @@ SELECT functions_are('outbox', ARRAY[
     'note_filter_change', 'filter_caveat',
     'event_number', 'record_undelivered', 'undelivered_at', 'is_critical', 'holds_log', 'has_pending_since', 'revive_deliveries', 'discard_deliveries', 'discard_parked',
     'resting_state', 'warn_if_resting', 'pause_destination', 'resume_destination', 'retry_now', 'skip_event', 'relay_to_drain', 'drain_destination',
-    'ascii_json', 'sender_failures', 'receive', 'ack', 'nack',
+    'ascii_json', 'sender_failures', 'receive', 'ack', 'nack', 'schedule', 'unschedule', 'schedule_problems',
     'inheritance_problems', 'is_hypertable',
     'is_dormant', 'lost_trigger_problems', 'trigger_problems', 'wake_workers', 'worker_problems', 'workers',
     'database_problems', 'inflate', 'inbox_problems', 'job_problems', 'message_text', 'pull_problems', 'pull_stats', 'pull_worker_stats', 'relay_kind', 'relay_problems', 'webhook_problems']);
@@ -92,7 +92,7 @@ SELECT results_eq($$SELECT unnest(extconfig)::regclass::text FROM pg_extension W
     ARRAY['outbox.relay', 'outbox.dropped_default', 'outbox.parked', 'outbox.archive',
           'outbox.inbox', 'outbox.inbox_seen', 'outbox.inbox_parked', 'outbox.webhook', 'outbox.webhook_change',
           'outbox.webhook_state', 'outbox.webhook_attempt', 'outbox.webhook_delivery', 'outbox.schema_history',
-          'outbox.pull', 'outbox.pull_dead', 'outbox.webhook_deferred', 'outbox.lost_trigger'],
+          'outbox.pull', 'outbox.pull_dead', 'outbox.webhook_deferred', 'outbox.lost_trigger', 'outbox.scheduled_event'],
     'a dump carries relays, parked and dead events, and where to archive, and neither the log nor its positions');
 SELECT is((SELECT extrelocatable FROM pg_extension WHERE extname = 'outbox_relay'), false, 'the extension stays in its schema');
 SELECT sequences_are('outbox', ARRAY['relay_id'], 'no sequence but that of relays: lastval() belongs to the application');

@@ -14,6 +14,7 @@ GRANT EXECUTE ON FUNCTION outbox.is_hypertable TO PUBLIC;
 GRANT EXECUTE ON FUNCTION outbox.receive, outbox.ack, outbox.nack TO PUBLIC;
 
 GRANT USAGE ON SCHEMA outbox TO pg_monitor;
+GRANT SELECT (deliver_at) ON outbox.scheduled TO pg_monitor;
 GRANT EXECUTE ON PROCEDURE outbox.drain, outbox.drain_destination TO pg_monitor;
 GRANT EXECUTE ON FUNCTION
     outbox.capture_stats,

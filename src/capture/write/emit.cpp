@@ -50,11 +50,6 @@ enum Argument : int {
     event_id,
 };
 
-text *text_argument(FunctionCallInfo fcinfo, Argument argument)
-{
-    return PG_ARGISNULL(argument) ? nullptr : PG_GETARG_TEXT_PP(argument);
-}
-
 void refuse_null(FunctionCallInfo fcinfo, Argument argument, const char *name)
 {
     if (PG_ARGISNULL(argument))
@@ -137,32 +132,31 @@ text *json_text(Jsonb *json)
     return finish_text(&out);
 }
 
-log::NewEvent event_of_arguments(FunctionCallInfo fcinfo)
-{
-    refuse_null(fcinfo, event_type, "event_type");
-    refuse_null(fcinfo, payload, "payload");
+} // namespace
 
+log::NewEvent event_of_arguments(FunctionCallInfo fcinfo, int first)
+{
+    const auto text_argument = [&](Argument argument) {
+        return PG_ARGISNULL(first + argument) ? nullptr : PG_GETARG_TEXT_PP(first + argument);
+    };
     log::NewEvent event{};
-    event.event_id = PG_ARGISNULL(event_id) ? nullptr : PG_GETARG_UUID_P(event_id);
-    event.event_type = text_argument(fcinfo, event_type);
-    event.entity_type = text_argument(fcinfo, entity_type);
-    event.entity_id = text_argument(fcinfo, entity_id);
-    event.ordering_key = text_argument(fcinfo, ordering_key);
-    event.payload = json_text(PG_GETARG_JSONB_P(payload));
-    event.workspace_id = text_argument(fcinfo, workspace_id);
-    event.project_id = text_argument(fcinfo, project_id);
-    event.initiator_id = text_argument(fcinfo, initiator_id);
-    event.initiator_type = text_argument(fcinfo, initiator_type);
-    event.schema_version = text_argument(fcinfo, schema_version);
+    event.event_type = text_argument(event_type);
+    event.entity_type = text_argument(entity_type);
+    event.entity_id = text_argument(entity_id);
+    event.ordering_key = text_argument(ordering_key);
+    event.payload = json_text(PG_GETARG_JSONB_P(first + payload));
+    event.workspace_id = text_argument(workspace_id);
+    event.project_id = text_argument(project_id);
+    event.initiator_id = text_argument(initiator_id);
+    event.initiator_type = text_argument(initiator_type);
+    event.schema_version = text_argument(schema_version);
 
     check_payload(event.payload);
     check_entity(event);
     apply_registered_schema(&event);
-    event.headers = PG_ARGISNULL(headers) ? nullptr : take_headers(PG_GETARG_JSONB_P(headers));
+    event.headers = PG_ARGISNULL(first + headers) ? nullptr : take_headers(PG_GETARG_JSONB_P(first + headers));
     return event;
 }
-
-} // namespace
 
 void check_event_type(const text *type)
 {
@@ -232,5 +226,9 @@ Datum outbox_emit(PG_FUNCTION_ARGS)
     using namespace outbox;
 
     pg::require_preload();
-    PG_RETURN_UUID_P(capture::emit_event(capture::event_of_arguments(fcinfo)));
+    capture::refuse_null(fcinfo, capture::event_type, "event_type");
+    capture::refuse_null(fcinfo, capture::payload, "payload");
+    log::NewEvent event = capture::event_of_arguments(fcinfo, 0);
+    event.event_id = PG_ARGISNULL(capture::event_id) ? nullptr : PG_GETARG_UUID_P(capture::event_id);
+    PG_RETURN_UUID_P(capture::emit_event(event));
 }

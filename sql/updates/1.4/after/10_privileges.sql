@@ -9,12 +9,16 @@ REVOKE ALL ON FUNCTION
     outbox.inheritance_problems,
     outbox.lost_trigger_problems,
     outbox.mismatch_problems,
+    outbox.schedule,
+    outbox.schedule_problems,
     outbox.sender_failures,
     outbox.skips_failed_commits,
     outbox.stall_of,
-    outbox.unreplicated_problems
+    outbox.unreplicated_problems,
+    outbox.unschedule
     FROM PUBLIC;
-REVOKE ALL ON outbox.destination_state, outbox.lost_trigger FROM PUBLIC;
+REVOKE ALL ON outbox.destination_state, outbox.lost_trigger, outbox.scheduled, outbox.scheduled_event FROM PUBLIC;
+GRANT SELECT (deliver_at) ON outbox.scheduled TO pg_monitor;
 
 -- Any role that may read the view outbox.rules calls it.
 GRANT EXECUTE ON FUNCTION outbox.is_hypertable TO PUBLIC;

@@ -1,0 +1,262 @@
+// outbox.schedule() and outbox.unschedule().
+//
+// The lock on a key's row decides each race. The scheduler deletes the row in the transaction that appends its event,
+// so a call that comes too late waits for that commit, and then finds no row.
+//
+// The scheduler never waits for a lock, so it may never get the row of a key that is replaced without a pause. The call
+// that finds max_wait used up therefore releases the event itself.
+#include "capture/write/schedule.hpp"
+
+#include "capture/event/depth_header.hpp"
+#include "capture/event/emitted_ids.hpp"
+#include "capture/event/trace_headers.hpp"
+#include "capture/write/emit.hpp"
+#include "log/log_owner.hpp"
+#include "log/write/clock.hpp"
+#include "pg/nested_settings.hpp"
+#include "pg/query.hpp"
+
+extern "C" {
+#include "catalog/pg_type.h"
+#include "executor/spi.h"
+#include "utils/acl.h"
+#include "utils/builtins.h"
+#include "utils/timestamp.h"
+}
+
+OUTBOX_SQL_FUNCTION(outbox_schedule)
+OUTBOX_SQL_FUNCTION(outbox_unschedule)
+
+namespace outbox::capture {
+
+void (*on_event_scheduled)(std::int64_t);
+
+namespace {
+
+constexpr int longest_max_wait = 100; // years
+
+constexpr std::size_t key_limit = 255; // bytes
+constexpr int first_event_argument = 2;
+constexpr int max_wait_argument = 13;
+
+// $3 is the time of the call. A key keeps its first role, so that this role can still cancel what an operator has
+// replaced. Roles are stored by name, so that any dump can be restored. A key whose role is gone goes to the caller.
+#define INSERT_SCHEDULED                                                                                               \
+    "INSERT INTO outbox.scheduled_event AS s (key, deliver_at, first_scheduled_at, number, scheduled_by, event_id,"    \
+    " event_type, payload, entity_type, entity_id, ordering_key, workspace_id, project_id, initiator_id,"              \
+    " initiator_type, schema_version, headers, log_id)"                                                                \
+    " VALUES ($1, least($2, $3 + $4), $3, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15, coalesce($16, 'USER'),"    \
+    " $17, $18, (SELECT log_id FROM outbox.installation)) ON CONFLICT (key) "
+#define RETURNING_OWNER " RETURNING scheduled_by, deliver_at"
+
+constexpr const char *insert_if_new = INSERT_SCHEDULED "DO NOTHING" RETURNING_OWNER;
+constexpr const char *insert_or_replace = INSERT_SCHEDULED
+    "DO UPDATE SET deliver_at = least($2, s.first_scheduled_at + $4), number = $5, event_id = $7,"
+    " event_type = $8, payload = $9, entity_type = $10, entity_id = $11, ordering_key = $12, workspace_id = $13,"
+    " project_id = $14, initiator_id = $15, initiator_type = excluded.initiator_type, schema_version = $17,"
+    " headers = $18, log_id = excluded.log_id,"
+    " scheduled_by = CASE WHEN to_regrole(quote_ident(s.scheduled_by)) IS NULL THEN $6 ELSE s.scheduled_by "
+    "END" RETURNING_OWNER;
+
+struct ScheduleRequest {
+    text *key;
+    TimestampTz deliver_at;
+    Interval *max_wait; // may be null
+    const char *role;
+    log::NewEvent event;
+    TimestampTz now = GetCurrentTimestamp();
+};
+
+struct StoredRow {
+    const char *scheduled_by; // null: no row was changed
+    TimestampTz deliver_at;
+};
+
+struct Parameter {
+    Oid type;
+    Datum value;
+    bool is_null = false;
+
+    static Parameter pointer(Oid type, const void *value) { return {type, PointerGetDatum(value), value == nullptr}; }
+};
+
+template <std::size_t count>
+StoredRow change_row(SPIPlanPtr *plan, const char *statement, const Parameter (&parameters)[count])
+{
+    std::array<Oid, count> types{};
+    std::array<Datum, count> values{};
+    std::array<char, count> nulls{};
+    for (std::size_t i = 0; i < count; ++i) {
+        types[i] = parameters[i].type;
+        values[i] = parameters[i].value;
+        nulls[i] = parameters[i].is_null ? 'n' : ' ';
+    }
+    MemoryContext caller = CurrentMemoryContext;
+    const int nest_level = pg::enter_own_statement();
+    SPI_connect();
+    if (*plan == nullptr)
+        *plan = pg::kept_plan(statement, count, types.data(), CURSOR_OPT_GENERIC_PLAN);
+    (void)SPI_execute_plan(*plan, values.data(), nulls.data(), false, 0);
+    StoredRow row{};
+    if (bool is_null = false; SPI_processed > 0)
+        row = {MemoryContextStrdup(caller, SPI_getvalue(SPI_tuptable->vals[0], SPI_tuptable->tupdesc, 1)),
+               DatumGetTimestampTz(SPI_getbinval(SPI_tuptable->vals[0], SPI_tuptable->tupdesc, 2, &is_null))};
+    SPI_finish();
+    pg::leave_own_statement(nest_level);
+    return row;
+}
+
+bool is_due_immediately(const ScheduleRequest &request)
+{
+    const Interval *limit = request.max_wait;
+    return request.deliver_at <= request.now ||
+           (limit != nullptr && limit->time == 0 && limit->day == 0 && limit->month == 0);
+}
+
+// A handler may schedule its own next call for ever. Only a loop without a delay counts toward the limit on depth.
+// The event gets its event_id now, so that a standby or a dump that releases it again makes a duplicate of it.
+StoredRow store(SPIPlanPtr *plan, const char *statement, const ScheduleRequest &request)
+{
+    const log::NewEvent &event = request.event;
+    check_event_type(event.event_type);
+    const TimestampTz now = request.now;
+    const log::EventId number = log::tick();
+    const pg_uuid_t event_id = log::event_id_of(event, number);
+    Jsonb *headers = with_trace_headers(event.headers);
+    const auto of_text = [](const text *value) { return Parameter::pointer(TEXTOID, value); };
+    const StoredRow row =
+        change_row(plan, statement,
+                   {of_text(request.key),
+                    {TIMESTAMPTZOID, TimestampTzGetDatum(std::max(request.deliver_at, now))},
+                    {TIMESTAMPTZOID, TimestampTzGetDatum(now)},
+                    Parameter::pointer(INTERVALOID, request.max_wait),
+                    {INT8OID, Int64GetDatum(number.value)},
+                    of_text(cstring_to_text(request.role)),
+                    Parameter::pointer(UUIDOID, &event_id),
+                    of_text(event.event_type),
+                    Parameter::pointer(JSONOID, event.payload),
+                    of_text(event.entity_type),
+                    of_text(event.entity_id),
+                    of_text(event.ordering_key),
+                    of_text(event.workspace_id),
+                    of_text(event.project_id),
+                    of_text(event.initiator_id),
+                    of_text(event.initiator_type),
+                    of_text(event.schema_version),
+                    Parameter::pointer(JSONBOID, is_due_immediately(request) ? with_depth_header(headers) : headers)});
+    if (row.scheduled_by != nullptr)
+        on_event_scheduled(row.deliver_at);
+    return row;
+}
+
+// The statistics may say that the table is empty. log::become_caller() undoes the settings.
+StoredRow remove_row(const text *key)
+{
+    static SPIPlanPtr plan;
+    pg::set_nested({{"enable_seqscan", "off"}, {"enable_indexscan", "on"}});
+    return change_row(&plan, "DELETE FROM outbox.scheduled_event WHERE key = $1" RETURNING_OWNER,
+                      {Parameter::pointer(TEXTOID, key)});
+}
+
+// The row has been changed already, and the error undoes that.
+void require_right_to_change(const text *key, const char *scheduled_by)
+{
+    const Oid owner = get_role_oid(scheduled_by, true);
+    if (!OidIsValid(owner) || has_privs_of_role(GetUserId(), owner) ||
+        pg_class_aclcheck(pg::table_oid("scheduled"), GetUserId(), ACL_DELETE) == ACLCHECK_OK)
+        return;
+    ereport(ERROR, errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
+            errmsg("permission denied to change the scheduled event \"%s\"", text_to_cstring(key)),
+            errdetail("Role \"%s\" has scheduled it.", scheduled_by),
+            errhint("Use another key, or a member of that role, or grant DELETE on outbox.scheduled."));
+}
+
+text *checked_key(text *key)
+{
+    if (const std::size_t size = VARSIZE_ANY_EXHDR(key); size == 0 || size > key_limit)
+        ereport(ERROR, errcode(ERRCODE_INVALID_PARAMETER_VALUE), errmsg("key must have 1 to %zu bytes", key_limit),
+                errdetail("It has %zu.", size), errhint("Use a key such as 'remind/42', or a hash of a longer text."));
+    return key;
+}
+
+TimestampTz checked_time(TimestampTz time)
+{
+    if (TIMESTAMP_NOT_FINITE(time))
+        ereport(ERROR, errcode(ERRCODE_INVALID_PARAMETER_VALUE), errmsg("deliver_at must be finite"),
+                errhint("Use now() for an event that is due, and outbox.unschedule() to cancel one."));
+    return time;
+}
+
+Interval *checked_max_wait(Interval *max_wait)
+{
+    const auto is_less = [](const Interval *one, const Interval *other) {
+        return DatumGetBool(DirectFunctionCall2(interval_lt, IntervalPGetDatum(one), IntervalPGetDatum(other)));
+    };
+    const Interval zero{};
+    const Interval longest{.month = longest_max_wait * MONTHS_PER_YEAR};
+    if (is_less(max_wait, &zero) || is_less(&longest, max_wait))
+        ereport(ERROR, errcode(ERRCODE_INVALID_PARAMETER_VALUE),
+                errmsg("max_wait must be from 0 to %d years", longest_max_wait),
+                errhint("It is the longest delay after the key's first call, such as '5 minutes'."));
+    return max_wait;
+}
+
+} // namespace
+
+bool emit_or_schedule(log::NewEvent event, TimestampTz deliver_at, const char *role)
+{
+    if (deliver_at <= GetCurrentTimestamp())
+        return emit_event(event) != event.event_id;
+    static SPIPlanPtr plan;
+    event.id = log::take_id();
+    const pg_uuid_t id = log::event_id_of(event, event.id);
+    if (event.event_id != nullptr && !claim_event_id(&id, event.id))
+        return false;
+    event.event_id = &id;
+    text *key =
+        cstring_to_text(psprintf("adopted/%s", DatumGetCString(DirectFunctionCall1(uuid_out, UUIDPGetDatum(&id)))));
+    return store(&plan, insert_if_new, {key, deliver_at, nullptr, role, event}).scheduled_by != nullptr;
+}
+
+} // namespace outbox::capture
+
+Datum outbox_schedule(PG_FUNCTION_ARGS)
+{
+    using namespace outbox;
+    using namespace capture;
+    pg::require_preload();
+    pg::require_arguments(fcinfo, {"key", "deliver_at", "event_type", "payload"});
+    PreventCommandIfReadOnly("outbox.schedule()");
+    ScheduleRequest request{checked_key(PG_GETARG_TEXT_PP(0)), checked_time(PG_GETARG_TIMESTAMPTZ(1)),
+                            PG_ARGISNULL(max_wait_argument) ? nullptr
+                                                            : checked_max_wait(PG_GETARG_INTERVAL_P(max_wait_argument)),
+                            GetUserNameFromId(GetUserId(), false)};
+    static SPIPlanPtr plan;
+    const log::CallerIdentity caller = log::become_log_owner();
+    request.event = event_of_arguments(fcinfo, first_event_argument);
+    const StoredRow row = store(&plan, insert_or_replace, request);
+    const bool is_overdue = row.deliver_at < request.now;
+    if (is_overdue) {
+        remove_row(request.key);
+        emit_event(request.event);
+    }
+    log::become_caller(caller);
+    require_right_to_change(request.key, row.scheduled_by);
+    PG_RETURN_TIMESTAMPTZ(is_overdue ? request.now : row.deliver_at);
+}
+
+Datum outbox_unschedule(PG_FUNCTION_ARGS)
+{
+    using namespace outbox;
+    using namespace capture;
+    pg::require_preload();
+    pg::require_arguments(fcinfo, {"key"});
+    PreventCommandIfReadOnly("outbox.unschedule()");
+    const text *key = checked_key(PG_GETARG_TEXT_PP(0));
+    const log::CallerIdentity caller = log::become_log_owner();
+    const StoredRow row = remove_row(key);
+    log::become_caller(caller);
+    if (row.scheduled_by != nullptr)
+        require_right_to_change(key, row.scheduled_by);
+    PG_RETURN_BOOL(row.scheduled_by != nullptr);
+}
