@@ -57,6 +57,7 @@ void add_connection(Plan &plan, Oid table, Oid server_id)
         pg::call([&] { return GetSysCacheOid1(RELOID, Anum_pg_class_relowner, ObjectIdGetDatum(table)); });
     const ForeignServer *server = pg::call([&] { return GetForeignServer(server_id); });
     const UserMapping *mapping = pg::call([&] { return GetUserMapping(owner, server_id); });
+    plan.owner = pg::call([&] { return GetUserNameFromId(owner, false); });
     plan.server = pg::utf8(server->servername);
     auto &parameters = plan.login.target.parameters;
     parameters = {{"fallback_application_name", "outbox_relay"}, {"target_session_attrs", "read-write"}};

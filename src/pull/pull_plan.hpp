@@ -14,6 +14,7 @@ struct Plan {
     std::string server; // the local name
     SourceLogin login;
     std::string table;
+    std::string owner;                                       // of the foreign table, in the database's encoding
     std::array<std::string, ColumnMap::field_count> columns; // "": the table has none
     bool payload_is_json = false;
     std::string is_pending;

@@ -74,6 +74,7 @@ std::string start_pull(Oid table, const std::string &options)
 {
     pg::require_module("libpq");
     const capture::Adoption adoption = examine_foreign_table(table, options);
+    capture::warn_of_unmapped_schedule(adoption);
     const std::string found = try_source(make_plan(adoption));
     const std::string stored = with_all_columns(options, adoption.map);
     relay::skip_restored_ids();

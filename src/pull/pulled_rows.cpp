@@ -2,6 +2,7 @@
 
 #include "base/json_text.hpp"
 #include "capture/write/emit.hpp"
+#include "capture/write/schedule.hpp"
 #include "log/derived_uuid.hpp"
 #include "pg/attempt.hpp"
 #include "pg/nested_settings.hpp"
@@ -46,6 +47,15 @@ pg_uuid_t derived_id(const Plan &plan, const SourceRow &row)
     return id;
 }
 
+// Server regime.
+TimestampTz time_in(const SourceRow &row, ColumnMap::Field field, TimestampTz if_null)
+{
+    const std::optional<std::string> &text = row.fields[field];
+    return text ? DatumGetTimestampTz(DirectFunctionCall3(timestamptz_in, CStringGetDatum(text->c_str()),
+                                                          ObjectIdGetDatum(InvalidOid), Int32GetDatum(-1)))
+                : if_null;
+}
+
 // Raises an error for every fault of the row, so that writing its event cannot fail for one. The types of a foreign
 // table are only a claim about the source. Server regime.
 log::NewEvent checked_event(const Plan &plan, const SourceRow &row)
@@ -61,11 +71,8 @@ log::NewEvent checked_event(const Plan &plan, const SourceRow &row)
         (void)DirectFunctionCall1(json_in, CStringGetDatum(payload));
     log::NewEvent event = ColumnMap::event_of(values, plan.payload_is_json);
     capture::check_event_type(event.event_type);
-    if (const char *text = values[ColumnMap::created_at]) {
-        const TimestampTz time = DatumGetTimestampTz(DirectFunctionCall3(
-            timestamptz_in, CStringGetDatum(text), ObjectIdGetDatum(InvalidOid), Int32GetDatum(-1)));
-        event.created_at = TIMESTAMP_NOT_FINITE(time) ? 0 : time;
-    }
+    const TimestampTz time = time_in(row, ColumnMap::created_at, 0);
+    event.created_at = TIMESTAMP_NOT_FINITE(time) ? 0 : time;
     return event;
 }
 
@@ -106,7 +113,12 @@ Appended append_rows(int pull_id, const std::string &name, const Plan &plan, std
     for (const SourceRow &row : rows) {
         MemoryContextReset(per_row);
         log::NewEvent event{};
-        if (const ErrorData *error = pg::call([&] { return pg::attempt([&] { event = checked_event(plan, row); }); })) {
+        TimestampTz deliver_at = 0;
+        auto check = [&] {
+            event = checked_event(plan, row);
+            deliver_at = time_in(row, ColumnMap::deliver_at, DT_NOBEGIN);
+        };
+        if (const ErrorData *error = pg::call([&] { return pg::attempt(check); })) {
             if (add_dead_letter(pull_id, name, plan, row, error->message))
                 appended.errors.emplace_back(error->message);
             else
@@ -115,8 +127,8 @@ Appended append_rows(int pull_id, const std::string &name, const Plan &plan, std
         }
         const pg_uuid_t id = event.event_id != nullptr ? *event.event_id : derived_id(plan, row);
         event.event_id = &id;
-        const bool was_known = pg::call([&] { return capture::emit_event(event); }) == &id;
-        ++(was_known ? appended.duplicates : appended.events);
+        const bool is_new = pg::call([&] { return capture::emit_or_schedule(event, deliver_at, plan.owner.c_str()); });
+        ++(is_new ? appended.events : appended.duplicates);
     }
     MemoryContextSwitchTo(caller);
     pg::call([&] {

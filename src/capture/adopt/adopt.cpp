@@ -91,6 +91,7 @@ std::string adopt(Adoption adoption, const std::string &options)
     if (adoption.max_poll_delay)
         throw relay::OptionError("option \"max_poll_delay\" applies only to a foreign table",
                                  "Omit it: a local table is not polled.");
+    warn_of_unmapped_schedule(adoption);
     const std::int64_t rows = pg::call([&] {
         check_markers(adoption.table, adoption.map, true);
         advise(adoption);

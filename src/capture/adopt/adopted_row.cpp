@@ -1,6 +1,7 @@
 #include "capture/adopt/adopted_row.hpp"
 
 #include "capture/write/emit.hpp"
+#include "capture/write/schedule.hpp"
 #include "log/log_owner.hpp"
 #include "stats/capture_counts.hpp"
 
@@ -40,7 +41,10 @@ void emit_row(const ColumnMap &map, HeapTuple row, TupleDesc columns, Oid table)
 {
     const log::NewEvent event = map.event_of(row, columns);
     const log::CallerIdentity caller = log::become_log_owner();
-    (void)emit_event(event);
+    if (const std::optional<TimestampTz> deliver_at = map.time_of(ColumnMap::deliver_at, row, columns))
+        (void)emit_or_schedule(event, *deliver_at, GetUserNameFromId(caller.user, false));
+    else
+        (void)emit_event(event);
     log::become_caller(caller);
     stats::count_capture(table, stats::CaptureCount::events);
 }

@@ -3,6 +3,7 @@
 #include "base/json_text.hpp"
 #include "capture/rule/column_names.hpp"
 #include "log/utf8.hpp"
+#include "pg/catalog_version.hpp"
 #include "pg/guard.hpp"
 #include "pg/json_options.hpp"
 
@@ -14,6 +15,7 @@ using relay::Option;
 
 void set_columns(Adoption &adoption, const Option &option)
 {
+    adoption.names_deliver_at = std::ranges::count(option.items, "deliver_at", &Option::key) > 0;
     for (const Option &item : option.items)
         pg::call([&] {
             const std::string_view name = log::from_utf8(item.text);
@@ -81,7 +83,15 @@ void configure_adoption(Adoption &adoption, const std::string &options)
         throw relay::OptionError(
             R"(options "pending_status" and "processed_status" need each other and a status column)",
             R"(If the column has another name, add "columns": {"status": "..."}.)");
+    if (map.columns[ColumnMap::deliver_at] != nullptr)
+        pg::require_catalog(pg::Catalog::v1_4, "the field \"deliver_at\" needs");
     pg::call([&] { map.check(adoption.columns); });
+}
+
+void warn_of_unmapped_schedule(const Adoption &adoption)
+{
+    if (!adoption.names_deliver_at)
+        pg::call([&] { adoption.map.warn_of_unmapped_schedule(adoption.columns); });
 }
 
 std::string describe_columns(const ColumnMap &map, Unmapped unmapped)

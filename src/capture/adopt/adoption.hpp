@@ -8,12 +8,15 @@ namespace outbox::capture {
 struct Adoption : Backlog {
     bool is_repeated; // the table was adopted before
     bool has_pending_status;
+    bool names_deliver_at; // also as null
     std::optional<bool> carry_over;
     std::optional<std::chrono::milliseconds> max_poll_delay; // of a foreign table
 };
 
 // Applies the options (JSON) to the detected columns, and checks the result. Throws OptionError, pg::Error.
 void configure_adoption(Adoption &adoption, const std::string &options);
+
+void warn_of_unmapped_schedule(const Adoption &adoption);
 
 // The column of each field, as a JSON object.
 enum class Unmapped : std::uint8_t { omit, null };

@@ -45,6 +45,7 @@ constexpr FieldDefinition fields[ColumnMap::field_count] = {
     {{"initiator_id"}, {}, &log::NewEvent::initiator_id},
     {{"initiator_type"}, {}, &log::NewEvent::initiator_type},
     {{"schema_version"}, {}, &log::NewEvent::schema_version},
+    {{"deliver_at", "scheduled_at", "available_at", "run_at", "send_at", "not_before"}, {TIMESTAMPTZOID, TIMESTAMPOID}},
 };
 
 // InvalidOid: there is no such column.
@@ -112,13 +113,15 @@ Oid ColumnMap::type_of(Field field, TupleDesc table) const
     return column_type(table, columns[field]);
 }
 
-// Headers, and IDs in a text column, are not guessed: values that are invalid for us would make inserts fail.
+// Headers, and IDs in a text column, are not guessed: values that are invalid for us would make inserts fail. Nor is
+// deliver_at: such a column may belong to the retries of a poller.
 ColumnMap ColumnMap::guess(TupleDesc table)
 {
     ColumnMap map;
     for (int field = 0; field < field_count; field++)
         for (const char *name : fields[field].names) {
-            const char *column = name != nullptr && field != headers ? similar_column(table, name) : nullptr;
+            const char *column =
+                name != nullptr && field != headers && field != deliver_at ? similar_column(table, name) : nullptr;
             const Oid type = column_type(table, column);
             if (OidIsValid(type) && std::ranges::count(markers, field) > 0 && is_generated(table, column))
                 continue;
@@ -224,12 +227,32 @@ log::NewEvent ColumnMap::event_of(HeapTuple row, TupleDesc table) const
         if (columns[field] != nullptr && (fields[field].member != nullptr || field == event_id || field == headers))
             values[field] = SPI_getvalue(row, table, find_column(table, columns[field]) + 1);
     log::NewEvent event = event_of(values, payload_is_json(table));
-    bool is_null = columns[created_at] == nullptr;
-    const TimestampTz time =
-        is_null ? 0
-                : DatumGetTimestampTz(SPI_getbinval(row, table, find_column(table, columns[created_at]) + 1, &is_null));
-    event.created_at = is_null || TIMESTAMP_NOT_FINITE(time) ? 0 : time;
+    const TimestampTz time = time_of(created_at, row, table).value_or(0);
+    event.created_at = TIMESTAMP_NOT_FINITE(time) ? 0 : time;
     return event;
+}
+
+std::optional<TimestampTz> ColumnMap::time_of(Field field, HeapTuple row, TupleDesc table) const
+{
+    bool is_null = columns[field] == nullptr;
+    const Datum time = is_null ? 0 : SPI_getbinval(row, table, find_column(table, columns[field]) + 1, &is_null);
+    return is_null ? std::nullopt : std::optional(DatumGetTimestampTz(time));
+}
+
+void ColumnMap::warn_of_unmapped_schedule(TupleDesc table) const
+{
+    const auto is_mapped = [&](const char *column) {
+        return std::ranges::any_of(columns,
+                                   [&](const char *used) { return used != nullptr && strcmp(used, column) == 0; });
+    };
+    for (const char *name : fields[deliver_at].names)
+        if (const char *column = similar_column(table, name);
+            columns[deliver_at] == nullptr && column != nullptr && !is_mapped(column))
+            ereport(
+                WARNING, errmsg("rows are sent immediately, whatever their column \"%s\" says", column),
+                errhint(
+                    R"(To send each row at that time, add "columns": {"deliver_at": "%s"}. Otherwise add "columns": {"deliver_at": null}.)",
+                    column));
 }
 
 HeapTuple ColumnMap::marked(HeapTuple row, TupleDesc table) const

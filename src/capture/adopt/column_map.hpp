@@ -5,6 +5,7 @@
 #include "log/write/append.hpp"
 
 extern "C" {
+#include "datatype/timestamp.h"
 #include "utils/rel.h"
 }
 
@@ -32,6 +33,7 @@ struct ColumnMap {
         initiator_id,
         initiator_type,
         schema_version,
+        deliver_at,
         field_count
     };
     std::array<const char *, field_count> columns{}; // null: the table has none
@@ -56,11 +58,15 @@ struct ColumnMap {
     void check(TupleDesc table) const;
     const char *trigger_arguments() const;
 
-    // The fields as text, with null for an SQL null. Reads neither created_at nor the markers.
+    // The fields as text, with null for an SQL null. Reads neither the times nor the markers.
     using Values = std::array<const char *, field_count>;
     static log::NewEvent event_of(const Values &values, bool payload_is_json);
     bool payload_is_json(TupleDesc table) const;
     log::NewEvent event_of(HeapTuple row, TupleDesc table) const;
+    // Nothing if the column is not mapped, or is null. A timestamp without a zone is UTC.
+    std::optional<TimestampTz> time_of(Field field, HeapTuple row, TupleDesc table) const;
+    // Warns of a column that looks like a schedule, unless deliver_at is mapped.
+    void warn_of_unmapped_schedule(TupleDesc table) const;
     // A copy of the row with its markers set.
     HeapTuple marked(HeapTuple row, TupleDesc table) const;
     Oid type_of(Field field, TupleDesc table) const;
