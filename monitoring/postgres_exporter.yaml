@@ -186,3 +186,14 @@ outbox:
   metrics:
     - database: {usage: "LABEL", description: "Database"}
     - health: {usage: "GAUGE", description: "0: ok, 1: degraded, 2: failing (outbox.health())."}
+
+outbox_scheduled:
+  query: |
+    SELECT current_database() AS database, count(deliver_at) AS events,
+           extract(epoch FROM now() - least(min(deliver_at), now())) AS overdue_seconds
+      FROM outbox.scheduled
+  master: true
+  metrics:
+    - database: {usage: "LABEL", description: "Database"}
+    - events: {usage: "GAUGE", description: "Events that wait for their time."}
+    - overdue_seconds: {usage: "GAUGE", description: "Since the oldest of them was due; 0: none is."}

@@ -164,11 +164,14 @@ BEGIN
            CASE WHEN t.state IS NULL THEN 'no destination takes it' ELSE t.detail END, t.attempts, t.last_error
       FROM latest AS e LEFT JOIN LATERAL outbox.trace_event(e.event_id) WITH ORDINALITY AS t ON true
      ORDER BY e.id, t.ordinality;
+    RETURN QUERY
+    SELECT s.event_id, s.event_type, s.first_scheduled_at, NULL, NULL, 'scheduled', format('its time, %s', s.deliver_at), NULL::integer, NULL
+      FROM outbox.scheduled_event AS s WHERE s.entity_type = $1 AND s.entity_id = $2 ORDER BY s.deliver_at, s.number LIMIT max_events;
 END
 $$;
 COMMENT ON FUNCTION outbox.trace_entity IS
-    'Returns outbox.trace_event() for the latest events of an entity, oldest first. It scans the log back to since. Errors: '
-    'invalid_parameter_value, null_value_not_allowed.';
+    'Returns outbox.trace_event() for the latest events of an entity, oldest first, and then its scheduled events. It scans the log '
+    'back to since. Errors: invalid_parameter_value, null_value_not_allowed.';
 
 -- The key is never cast to the type of its column, which could run a user's code with the rights of this function.
 CREATE OR REPLACE FUNCTION outbox.trace_row(target regclass, key text, since timestamptz DEFAULT NULL, max_events integer DEFAULT 10)

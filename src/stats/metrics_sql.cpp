@@ -137,6 +137,7 @@ class Metrics {
     void add_queues();
     void add_columns(const std::string &prefix, std::span<const ColumnMetric> metrics, const std::string &label,
                      const std::string &source);
+    void add_scheduled();
     void add_problems();
 
     std::string database_ = pg::call([] { return get_database_name(MyDatabaseId); });
@@ -195,6 +196,19 @@ void Metrics::add_columns(const std::string &prefix, std::span<const ColumnMetri
     }
 }
 
+void Metrics::add_scheduled()
+{
+    const pg::Row row =
+        pg::query("SELECT count(*), extract(epoch FROM clock_timestamp() - least(min(deliver_at), clock_timestamp()))"
+                  "  FROM outbox.scheduled_event")
+            .front();
+    out_.begin("outbox_scheduled_events", Type::gauge, "", "Events that wait for their time.");
+    out_.add(labels(Labels{}), std::stod(*row[0]));
+    out_.begin("outbox_scheduled_overdue_seconds", Type::gauge, "seconds",
+               "Since the oldest of them was due; 0: none is.");
+    out_.add(labels(Labels{}), std::max(std::stod(*row[1]), 0.0));
+}
+
 void Metrics::add_problems()
 {
     double worst = 0;
@@ -228,6 +242,8 @@ std::string Metrics::write()
         add_columns(
             "outbox_pull_", pull_metrics, "table",
             "(SELECT source AS \"table\", extract(epoch FROM lag) AS lag_seconds, * FROM outbox.pull_stats()) AS s");
+    if (pg::has_catalog(pg::Catalog::v1_4))
+        add_scheduled();
     add_problems();
     return out_.finish();
 }

@@ -207,8 +207,13 @@ std::optional<Trace> trace_open(const std::string &id)
 }
 
 // Neither in the log nor parked.
-Trace trace_absent(const std::optional<std::string> &id)
+Trace trace_absent(const std::optional<std::string> &id, const std::string &event_id)
 {
+    if (pg::has_catalog(pg::Catalog::v1_4))
+        for (const pg::Row &row : pg::query("SELECT format('its time, %s', deliver_at) FROM outbox.scheduled_event "
+                                            "WHERE event_id = $1::uuid LIMIT 1",
+                                            {event_id}))
+            return {.state = "scheduled", .detail = row.front()};
     if (id) {
         if (const auto open = trace_open(*id))
             return *open;
@@ -227,7 +232,7 @@ void trace(FunctionCallInfo fcinfo, const pg_uuid_t &event_id, const std::string
                         {id, text});
     const auto pending = webhook::pending_delivery(text, std::stoll(id.value_or("0")));
     if (found.empty())
-        return put(fcinfo, pending ? trace_of(*pending) : trace_absent(id));
+        return put(fcinfo, pending ? trace_of(*pending) : trace_absent(id, text));
     if (found.front().front() == "t")
         return put(fcinfo, {.state = "uncommitted", .detail = "the end of this transaction"});
     std::vector<Relay> relays = load_relays();

@@ -12,7 +12,7 @@ from markupsafe import Markup, escape
 NOTHING = "–"
 TONES = {"good": {"ok", "active", "idle", "relaying", "processed", "done"},
          "bad": {"failing", "disabled", "dead", "failed", "discarded", "dropped"},
-         "quiet": {"unused", "left out", "cancelled", "gone", "unknown", "running"}}
+         "quiet": {"unused", "left out", "cancelled", "gone", "unknown", "running", "scheduled"}}
 JSON_TOKEN = re.compile(r'''"(?:[^"\\]|\\.)*"|\{\s*\}|\[\s*\]|[][{},:]|[^][{},:"\s]+''')
 MAX_INDENT = 20
 IDENTIFYING_COLUMNS = ("kind", "name", "event_id", "message_id", "finished_at", "problem", "lane", "job_id", "target")
