@@ -159,6 +159,27 @@ def test_only_members_of_the_consumer_receive_and_none_of_their_code_runs_as_the
     assert allowed == OWNERS and "spy runs" not in pg.log_text()
 
 
+def test_only_members_change_a_roles_scheduled_event_and_none_of_their_code_runs_as_the_owner(with_roles):
+    pg = with_roles
+    pg.execute("GRANT EXECUTE ON FUNCTION outbox.schedule, outbox.unschedule TO users;" + SETUP)
+    roles.run(pg, "bob", SPY + """
+        CREATE FUNCTION same(text, text) RETURNS boolean LANGUAGE sql AS 'SELECT bob.spy($1)';
+        CREATE OPERATOR = (FUNCTION = same, LEFTARG = text, RIGHTARG = text);
+        SELECT outbox.schedule('k', now() + '1 day', 't', '"secret"')""")
+    for call in "schedule('k', now(), 't', '{}')", "schedule('k', now(), 't', '{}', max_wait => '0')", "unschedule('k')":
+        allowed = set()
+        for actor in ACTORS:
+            with suppress(psycopg.errors.InsufficientPrivilege), pg.connect(user=actor) as session:
+                session.execute(f"SET search_path = bob, pg_catalog; BEGIN; SELECT outbox.{call}")
+                assert session.execute("SELECT current_user::text, current_setting('enable_seqscan')").fetchall() == [(actor, "on")]
+                session.execute("ROLLBACK")
+                allowed.add(actor)
+        assert allowed == OWNERS and "spy runs" not in pg.log_text()
+    assert roles.run(pg, "monitor", "SELECT count(deliver_at) FROM outbox.scheduled") == [(1,)]
+    with pytest.raises(psycopg.errors.InsufficientPrivilege):
+        roles.run(pg, "monitor", "SELECT payload FROM outbox.scheduled")
+
+
 def test_tracing_a_row_runs_no_code_of_its_table(with_roles):
     pg = with_roles
     pg.execute("GRANT EXECUTE ON FUNCTION outbox.trace_row TO ann;" + SETUP)
