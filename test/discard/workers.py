@@ -70,3 +70,10 @@ def test_a_client_receives_fails_and_acknowledges(brokerless):
         assert len(client.receive()) == 4
         client.nack(1)
         assert sorted(client.take(3)) == [("1", 2), ("2", 1), ("2", 2)]
+
+
+def test_an_event_is_scheduled_replaced_and_released(brokerless):
+    brokerless.set(debug_discard_caches=1, autovacuum="off")
+    brokerless.execute("SELECT outbox.schedule(key, now(), 't', to_jsonb(n)) FROM unnest('{a, a, b}'::text[]) WITH ORDINALITY AS k (key, n);"
+                       " SELECT outbox.unschedule('b')")
+    assert wait_until(lambda: brokerless.execute("SELECT payload FROM outbox.event"), 300) == [(2,)]

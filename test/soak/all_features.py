@@ -9,6 +9,7 @@ import os
 import random
 import signal
 from contextlib import ExitStack, closing, suppress
+from functools import partial
 from typing import NamedTuple
 
 import pytest
@@ -22,7 +23,7 @@ import tracked_tables
 from activities import Activities, Findings, runs_for
 from application import Importer, RestrictedWriter, Writer
 from disturbances import AUTOVACUUM, Backfills, Disturbances
-from harness import replicas, roles, seeds, senders, sources, tracker
+from harness import replicas, roles, schedules, seeds, senders, sources, tracker
 from harness.consumer import Consumer
 from harness.destinations import Redis
 from harness.receiver import Receiver
@@ -40,6 +41,7 @@ REPAIR_INTERVAL = 8
 SENDER_KILL_INTERVAL = 5
 BACKFILL_INTERVAL = 1
 CLIENT_INTERVAL = 0.1
+SCHEDULE_INTERVAL = 0.3
 COLLECT_INTERVAL = 0.25
 SAMPLE_INTERVAL = 1
 OVERTIME = 60       # for what chance or a slow machine has left out
@@ -57,7 +59,7 @@ SETTINGS = AUTOVACUUM | {
 REQUIRED = ("commits", "rollbacks", "truncations", "rows changed again after a CTE", "rows changed again in RETURNING",
             "rows changed again by a trigger", "disturbances", "backfills", "stored bodies", "deferred webhook events",
             "transactions with runs on Redis", "pauses", "drains", "repairs", "equal events on the replica", "killed senders",
-            "batches acknowledged", "batches rolled back")
+            "batches acknowledged", "batches rolled back", "scheduled events")
 
 
 class Receivers(NamedTuple):
@@ -146,6 +148,8 @@ class Soak:
         activities.repeat("the importer", importer.transaction, IMPORT_INTERVAL)
         writer = Writer(self._sessions.enter_context(self._source.connect()), 0, [self._pulled], self.findings)
         activities.repeat("the application at the source", writer.transaction, SOURCE_INTERVAL)
+        for name in "reminders", "more reminders":
+            activities.repeat(name, partial(schedules.transaction, self._connect(name)), SCHEDULE_INTERVAL)
 
     def _start_administration(self, activities):
         # No alteration outlasts its transaction in a way that the other server would have to follow.

@@ -33,6 +33,7 @@ class Copy:
         self.name = name
         self.changes = set()        # the IDs of the events, without the snapshots of backfills
         self.snapshots = set()
+        self.reminders = []         # the payloads of scheduled events
         self._rows = {}             # the ID of the last event, and the data
         self._truncations = defaultdict(list)
         self._gaps = []             # between two events of a row in a reloaded table: their IDs, and whether the row vanished
@@ -49,7 +50,9 @@ class Copy:
                 self._findings.fault(f"{self.name} handled an event twice", event["event_id"])
             return False
         seen.add(number)
-        if verb == "truncated":
+        if verb == "due":
+            self.reminders.append(event["payload"])
+        elif verb == "truncated":
             bisect.insort(self._truncations[event["entity_type"]], number)
         else:
             self._change_row(event, number, verb)

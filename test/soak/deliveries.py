@@ -4,7 +4,7 @@ import json
 
 import client
 from copies import Copy
-from harness import roles
+from harness import roles, schedules
 from harness.receiver import create_webhook
 from tracked_tables import Table, seen_by_rule
 
@@ -57,6 +57,7 @@ def create_tables(pg):
 
 def create(pg, receiver):
     client.create(pg)
+    pg.execute(schedules.SCHEMA)
     pg.execute("SELECT outbox.create_relay('handler', %s)", (json.dumps({"handler": "public.handle", "role": "auditor"}),))
     pg.execute("SELECT outbox.create_inbox('inbox', %s)",
                (json.dumps({"queue": INBOX_QUEUE, "handler": "public.handle", "role": "clerk", "dedup_retention": 60}),))
@@ -98,6 +99,7 @@ class Deliveries:
         while self._receiver.requests:
             self._take_request(self._receiver.requests.pop(0))
         self._count_deferred()
+        self._findings.counts["scheduled events"] = len(self.copies["handler"].reminders)
 
     def _count_deferred(self):
         """Misses the events that come and go between two calls."""
@@ -123,6 +125,9 @@ class Deliveries:
         """What is still wrong, by kind, given the data of all rows and the number of snapshots for each destination."""
         changes = set().union(*(copy.changes for copy in self.copies.values()))
         found = {"the webhook with the stored body differs from the queue": sorted(self._stored_due ^ self._stored_arrived)}
+        surviving = [call for call, in self._session.execute("SELECT id FROM call WHERE NOT is_withdrawn ORDER BY id")]
+        if (released := sorted(self.copies["handler"].reminders)) != surviving:
+            found["scheduled events differ from the calls"] = sorted({*released} ^ {*surviving}) or ["one was released twice"]
         for name, copy in self.copies.items():
             found[f"the copy of {name} differs from the tables"] = copy.differences(tables)
             found[f"{name} lacks an event that others got"] = sorted(changes - copy.changes)
