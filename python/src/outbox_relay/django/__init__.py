@@ -4,7 +4,7 @@ Migration operations are in outbox_relay.django.operations, and the test helper 
 """
 
 from outbox_relay.django.context import initiator
-from outbox_relay.django.events import emit
+from outbox_relay.django.events import emit, schedule, unschedule
 from outbox_relay.django.middleware import InitiatorMiddleware
 
-__all__ = ["InitiatorMiddleware", "emit", "initiator"]
+__all__ = ["InitiatorMiddleware", "emit", "initiator", "schedule", "unschedule"]

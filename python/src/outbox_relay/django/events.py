@@ -1,19 +1,23 @@
 """Custom events."""
 
 import json
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
+from datetime import datetime, timedelta
 from uuid import UUID
 
+from django.conf import settings
 from django.core.serializers.json import DjangoJSONEncoder
 from django.db import DEFAULT_DB_ALIAS, connections
+from django.utils import timezone
 
 from outbox_relay.django.context import ID_SETTING, TYPE_SETTING, Identifier
 
-_EMIT = f"""
-    SELECT outbox.emit(%s, %s::jsonb, entity_type => %s, entity_id => %s, ordering_key => %s, workspace_id => %s,
-                       project_id => %s, schema_version => %s, headers => %s::jsonb, event_id => %s::uuid,
-                       initiator_id => nullif(current_setting('{ID_SETTING}', true), ''),
-                       initiator_type => nullif(current_setting('{TYPE_SETTING}', true), ''))::text"""
+_EVENT = f"""
+    %s, %s::jsonb, entity_type => %s, entity_id => %s, ordering_key => %s, workspace_id => %s, project_id => %s,
+    schema_version => %s, headers => %s::jsonb, initiator_id => nullif(current_setting('{ID_SETTING}', true), ''),
+    initiator_type => nullif(current_setting('{TYPE_SETTING}', true), '')"""
+_EMIT = f"SELECT outbox.emit({_EVENT}, event_id => %s::uuid)::text"
+_SCHEDULE = f"SELECT outbox.schedule(%s, %s::timestamptz, {_EVENT}, max_wait => %s::interval)"
 
 
 def emit(event_type: str, payload: object, *, entity_type: str | None = None, entity_id: Identifier | None = None,
@@ -28,8 +32,39 @@ def emit(event_type: str, payload: object, *, entity_type: str | None = None, en
     arguments = [event_type, _json(payload), entity_type, entity_id, ordering_key, workspace_id, project_id, schema_version,
                  None if headers is None else _json(dict(headers)), event_id]
     with connections[using].cursor() as cursor:
-        cursor.execute(_EMIT, [None if argument is None else str(argument) for argument in arguments])
+        cursor.execute(_EMIT, _texts(arguments))
         return UUID(cursor.fetchone()[0])
+
+
+def schedule(key: Identifier, deliver_at: datetime, event_type: str, payload: object, *, entity_type: str | None = None,
+             entity_id: Identifier | None = None, ordering_key: Identifier | None = None, workspace_id: Identifier | None = None,
+             project_id: Identifier | None = None, schema_version: str | None = None, headers: Mapping[str, object] | None = None,
+             max_wait: timedelta | None = None, using: str = DEFAULT_DB_ALIAS) -> datetime:
+    """Calls outbox.schedule() with the current initiator, and returns when the event is due.
+
+    It replaces the event that has this key. The other arguments are those of emit().
+    """
+    if not isinstance(deliver_at, datetime):
+        raise TypeError(f"deliver_at must be a datetime, not {type(deliver_at).__name__}.")
+    if settings.USE_TZ and timezone.is_naive(deliver_at):
+        raise ValueError("deliver_at has no time zone. Use django.utils.timezone.now() or make_aware().")
+    arguments = [event_type, _json(payload), entity_type, entity_id, ordering_key, workspace_id, project_id, schema_version,
+                 None if headers is None else _json(dict(headers))]
+    with connections[using].cursor() as cursor:
+        cursor.execute(_SCHEDULE, [*_texts([key]), deliver_at, *_texts(arguments), max_wait])
+        due: datetime = cursor.fetchone()[0]
+        return due
+
+
+def unschedule(key: Identifier, *, using: str = DEFAULT_DB_ALIAS) -> bool:
+    """Cancels the event that has this key. Returns False if there is none, or if it was already released."""
+    with connections[using].cursor() as cursor:
+        cursor.execute("SELECT outbox.unschedule(%s)", _texts([key]))
+        return bool(cursor.fetchone()[0])
+
+
+def _texts(arguments: Iterable[object]) -> list[str | None]:
+    return [None if argument is None else str(argument) for argument in arguments]
 
 
 def _json(value: object) -> str:

@@ -1,15 +1,34 @@
 """emit() and captured_events(), in a TestCase as an application would use them."""
 
-from datetime import date
+from datetime import date, datetime, timedelta, timezone
 from decimal import Decimal
 from uuid import UUID
 
-from django.db import transaction
+from django.db import connection, transaction
 from django.test import TestCase
 
-from outbox_relay.django import emit, initiator
+from outbox_relay.django import emit, initiator, schedule, unschedule
 from outbox_relay.django.testing import Event, captured_events
 from shop.models import Cart, Item
+
+
+class ScheduleTests(TestCase):
+    def test_an_event_is_replaced_and_cancelled(self):
+        due = datetime(2100, 1, 1, tzinfo=timezone.utc)
+        self.assertEqual(schedule("k", due, "t", 1), due)
+        with initiator(7):
+            self.assertLess(schedule("k", due, "t", {"on": date(2100, 1, 2)}, entity_type="task", entity_id=5,
+                                     max_wait=timedelta(hours=1)), due)
+        with connection.cursor() as cursor:
+            cursor.execute("SELECT payload::text, entity_id, initiator_id FROM outbox.scheduled")
+            self.assertEqual(cursor.fetchall(), [('{"on": "2100-01-02"}', "5", "7")])
+        self.assertEqual([unschedule("k"), unschedule("k")], [True, False])
+
+    def test_a_key_may_be_a_number_but_the_time_must_be_a_datetime(self):
+        schedule(7, datetime(2100, 1, 1, tzinfo=timezone.utc), "t", 1)
+        self.assertTrue(unschedule(7))
+        with self.assertRaisesMessage(TypeError, "must be a datetime, not date"):
+            schedule("k", date(2100, 1, 1), "t", 1)
 
 
 class EmitTests(TestCase):
