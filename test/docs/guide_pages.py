@@ -131,6 +131,13 @@ def test_the_tutorial_recovers_a_webhook_and_then_delivers_to_its_queues(make_se
         "issues.deleted", "workitem.comment.deleted"]
 
 
+def test_the_recipes_for_scheduling_make_one_reminder_and_one_event_for_the_edits(brokerless):
+    run_page(brokerless, "how-to/scheduling.md")
+    released = "SELECT event_type, entity_id FROM outbox.event WHERE event_type NOT LIKE 'pages.%' ORDER BY 1"
+    wait_until(lambda: len(brokerless.execute(released)) >= 2 and not brokerless.execute("TABLE outbox.scheduled"))
+    assert brokerless.execute(released) == [("page.settled", "1"), ("task.due_soon", "1")]
+
+
 @pytest.mark.parametrize("page", ["how-to/relays.md", "how-to/monitoring.md",
                                   "how-to/operations.md", "reference/options.md", "how-to/consumers.md",
                                   "how-to/backfill.md", "how-to/schemas.md", "how-to/configuration.md",

@@ -293,6 +293,15 @@ def job_failed(stage):
     yield
 
 
+@contextmanager
+def restored_schedule(stage):
+    stage.write(1)
+    stage.wait_settled()
+    stage.pg.execute("UPDATE outbox.relay SET log_id = gen_random_uuid(); SELECT outbox.schedule('k', now(), 't', '{}');"
+                     " UPDATE outbox.scheduled_event SET log_id = gen_random_uuid()")
+    yield
+
+
 LOOPBACK = {"outbox_relay__webhook_allowed_networks": "127.0.0.1"}
 ELSEWHERE = {"outbox_relay__databases": "elsewhere"}
 UNBOUND = {"bound": False, "outbox_relay__unroutable_ttl": 2}
@@ -333,6 +342,7 @@ CASES = {
     "webhook failures": (webhook_gone, LOOPBACK),
     "webhook behind": (webhook_paused, LOOPBACK),
     "webhook backlog high": (webhook_paused, LOOPBACK),
+    "scheduled events late": (restored_schedule, {}),
     "job failed": (job_failed, {}),
     "webhooks restored": (webhooks_restored, LOOPBACK),
     "webhook events soon lost": (webhook_far_behind, LOOPBACK),

@@ -192,11 +192,13 @@ def test_a_migration_by_logical_replication_keeps_every_destination(stage, make_
         stage.broker.declare("work", exchange="nowhere")
         run(old, subscribe, OLD=old.dsn(), NEW=new.dsn())
         work(old, 1)
+        old.execute("SELECT outbox.schedule('k', now() + '1 day', 't', '{}')")
         assert {row[0] for row in new.execute("SELECT problem FROM outbox.problems()")} == {"paused", "subscription not captured"}
         assert "apply_config" in new.value("SELECT reasons::text FROM outbox.health()")
         wait_until(lambda: run(old, finish, OLD=old.dsn()).split()[-1] == "0")
         wait_until(lambda: new.value("SELECT count(*) FROM log") == 2 and new.execute("TABLE t"))
         assert "resumed" in run(old, switch, OLD=old.dsn(), NEW=new.dsn())
+        assert [pg.value("SELECT count(*) FROM outbox.scheduled") for pg in (old, new)] == [0, 1]
         work(new, 2)
         wait_until(lambda: new.value("SELECT status FROM outbox.health()") == "ok")
         sent = [str(pg.value("SELECT event_id FROM outbox.event")) for pg in (old, new)]
