@@ -26,6 +26,7 @@ import plane
 import receiving
 import remote
 import scale
+import scheduling
 import schemas
 import sender_cost
 import slots
@@ -43,7 +44,7 @@ SETTINGS = {"autovacuum": "off", "shared_buffers": "512MB", "max_wal_size": "8GB
 DELIVERY = {"drain": drain, "hot_key": hot_key, "latency": latency, "scale": scale, "consumers": consumers,
             "destinations": destinations, "slots": slots, "remote": remote, "instructions": instructions}
 PARTS = [*DELIVERY, *live.PARTS, "debezium", "webhooks", "console", "backfill", "schemas", "capture", "capture_instructions",
-         "plane", "pgbench", "receiving", "sender_cost"]
+         "plane", "pgbench", "receiving", "scheduling", "sender_cost"]
 PROGRAMS = ["bare_publisher", "bare_consumer", "bare_http", "bare_destinations"]
 
 
@@ -103,6 +104,8 @@ def main():
                 live.run(Rig(pg, broker, programs), traffic, options.rounds, options.plot)
         if {"consumers", "receiving"} & set(parts):
             receiving.run(pg, options.rounds)
+        if "scheduling" in parts:
+            scheduling.run(pg, options.rounds)
         if "debezium" in parts:
             debezium.run(pg, debezium_rounds)
         if "console" in parts:
