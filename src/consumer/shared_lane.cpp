@@ -28,18 +28,9 @@ int take_slot(const ConsumerRelay &relay, int lane)
     return relay::take_place({.relay_id = relay.relay_id, .name = relay.name}, lane);
 }
 
-int find_slot(const ConsumerRelay &relay, int lane)
+// `first` is the slot of lane 0. A slot that is new to the lane gets an empty state.
+SharedLane join_clients(int slot, int first)
 {
-    return relay::find_lane(MyDatabaseId, relay.relay_id, lane);
-}
-
-// A slot that is new to the lane gets an empty state.
-std::optional<SharedLane> lane_by(int (*slot_of)(const ConsumerRelay &, int), const ConsumerRelay &relay, int lane)
-{
-    const int first = slot_of(relay, 0);
-    const int slot = lane == 0 || first < 0 ? first : slot_of(relay, lane);
-    if (slot < 0)
-        return std::nullopt;
     const SharedLane shared = shared_lane_at(slot);
     if (shared.entry.clients.exchange(&shared_slots[first].clients) == nullptr)
         shared.state = {};
@@ -77,14 +68,18 @@ pg::Error no_room_for(const ConsumerRelay &relay)
 
 SharedLane shared_lane(const ConsumerRelay &relay, int lane)
 {
-    if (const std::optional<SharedLane> shared = lane_by(take_slot, relay, lane))
-        return *shared;
-    throw no_room_for(relay);
+    const int first = take_slot(relay, 0);
+    const int slot = lane == 0 || first < 0 ? first : take_slot(relay, lane);
+    if (slot < 0)
+        throw no_room_for(relay);
+    return join_clients(slot, first);
 }
 
 std::optional<SharedLane> find_shared_lane(const ConsumerRelay &relay, int lane)
 {
-    return lane_by(find_slot, relay, lane);
+    const int first = relay::find_lane(MyDatabaseId, relay.relay_id, 0);
+    const int slot = lane == 0 ? first : relay::find_lane(MyDatabaseId, relay.relay_id, lane);
+    return first < 0 || slot < 0 ? std::nullopt : std::optional(join_clients(slot, first));
 }
 
 SharedLane shared_lane_at(int slot)

@@ -82,6 +82,12 @@ void note_end(WorkerSlot &entry, End end)
     entry.turn.yielded_at = end == End::yielded ? std::optional(Clock::now()) : std::nullopt;
 }
 
+void wake_all_clients(const WorkerSlot &entry)
+{
+    if (ConditionVariable *clients = entry.clients)
+        ConditionVariableBroadcast(clients);
+}
+
 } // namespace
 
 pg::SharedArea registry_area()
@@ -161,8 +167,7 @@ void release_slot(WorkerSlot &slot)
     slot.key = {};
     databases[&slot - slots.data()] = InvalidOid;
     // No later commit can find these clients, not even the drop, which is visible before its callbacks run.
-    if (ConditionVariable *clients = slot.clients)
-        ConditionVariableBroadcast(clients);
+    wake_all_clients(slot);
 }
 
 bool stop_workers(Oid database)
@@ -257,7 +262,10 @@ bool take_database_scan_request()
 void announce_relay_change()
 {
     registry->relay_changes.fetch_add(1);
-    for_each_worker(MyDatabaseId, [](WorkerSlot &entry, int) { request_worker(entry); });
+    for_each_worker(MyDatabaseId, [](WorkerSlot &entry, int) {
+        request_worker(entry);
+        wake_all_clients(entry);
+    });
 }
 
 std::uint32_t relay_changes()
