@@ -33,6 +33,7 @@ def release(pg: Postgres, session: Session, events: int) -> tuple[float, float]:
     """Seconds from the commit until the last event is in the log, and the scheduler's peak memory in MB."""
     session.execute("TRUNCATE outbox.scheduled_event; SELECT outbox.schedule('keep', now() + '1 day', 't', '{}')")
     memory = PeakMemory(*wait_until(lambda: pg.pids("outbox_relay scheduler", DATABASE)))
+    session.execute("CHECKPOINT")
     session.execute(SCHEDULE, ("due", "0", events))
     began = time.monotonic()
     while session.execute("SELECT 1 FROM outbox.scheduled WHERE key = %s", (f"due{events}",)).fetchone():
@@ -46,8 +47,9 @@ def run(pg: Postgres, rounds: int) -> None:
     pg.restart()
     with pg.connect(DATABASE) as session:
         session.execute("CREATE EXTENSION outbox_relay; SELECT outbox.drop_relay('default')")
-        emit, schedule = map(median, zip(*((seconds_of(session, EMIT, CALLS), seconds_of(session, SCHEDULE, f"{n}/", "1 day", CALLS))
-                                           for n in range(rounds))))
+        samples = [(seconds_of(session, EMIT, CALLS), seconds_of(session, SCHEDULE, f"{n}/", "1 day", CALLS))
+                   for n in range(rounds)]
+        emit, schedule = median(each[0] for each in samples), median(each[1] for each in samples)
         print(f"schedule() takes {1e6 * schedule / CALLS:.1f} µs, and emit() {1e6 * emit / CALLS:.1f} µs ({schedule / emit:.2f})")
         session.execute(SCHEDULE, ("waiting", "1 day", WAITING))
         session.execute("CHECKPOINT")       # or writing those rows out would be measured

@@ -13,6 +13,7 @@ extern "C" {
 #include "access/tableam.h"
 #include "access/xact.h"
 #include "executor/spi.h"
+#include "utils/array.h"
 #include "utils/memutils.h"
 #include "utils/snapmgr.h"
 #include "utils/timestamp.h"
@@ -92,22 +93,34 @@ std::int64_t first_time_after(std::int64_t time)
                : DatumGetTimestampTz(SPI_getbinval(SPI_tuptable->vals[0], SPI_tuptable->tupdesc, 1, &is_null));
 }
 
-// Returns the size of the payload.
-std::size_t append_due(const DueRow &row)
-{
-    const log::NewEvent event = row.event();
-    capture::move_event_id(event.event_id, log::append(event));
-    return VARSIZE_ANY_EXHDR(event.payload);
-}
+// A trace finds a released event through outbox.emitted, because its event_id is older than its id.
+struct Released {
+    ArrayBuildState *event_ids = initArrayResult(UUIDOID, CurrentMemoryContext, false);
+    ArrayBuildState *ids = initArrayResult(INT8OID, CurrentMemoryContext, false);
+    std::size_t bytes = 0; // of the payloads
+
+    void append(const log::NewEvent &event)
+    {
+        accumArrayResult(ids, Int64GetDatum(log::append(event).value), false, INT8OID, nullptr);
+        accumArrayResult(event_ids, UUIDPGetDatum(event.event_id), false, UUIDOID, nullptr);
+        bytes += VARSIZE_ANY_EXHDR(event.payload);
+    }
+    void record_ids() const
+    {
+        if (ids->nelems > 0)
+            capture::move_event_ids(makeArrayResult(event_ids, CurrentMemoryContext),
+                                    makeArrayResult(ids, CurrentMemoryContext));
+    }
+};
 
 // SKIP LOCKED would not say which rows it has skipped, and would write each row twice. A row that a commit has replaced
 // since the snapshot needs nothing, because that commit sets the alarm.
 Scan release_rows(Relation table, const SPITupleTable &rows)
 {
     Scan scan;
+    Released released;
     MemoryContext per_row = AllocSetContextCreate(CurrentMemoryContext, "outbox due event", ALLOCSET_DEFAULT_SIZES);
     MemoryContext caller = MemoryContextSwitchTo(per_row);
-    std::size_t bytes = 0;
     for (std::uint64_t i = 0; i < rows.numvals && !scan.stopped_after; ++i) {
         MemoryContextReset(per_row);
         const DueRow row{rows.vals[i], rows.tupdesc};
@@ -117,13 +130,14 @@ Scan release_rows(Relation table, const SPITupleTable &rows)
             table_tuple_delete(table, reinterpret_cast<ItemPointer>(DatumGetPointer(row.get(Field::ctid))),
                                GetCurrentCommandId(true), GetActiveSnapshot(), InvalidSnapshot, false, &ignored, false);
         if (result == TM_Ok)
-            bytes += append_due(row);
+            released.append(row.event());
         else if (result == TM_BeingModified)
             extend(scan.locked, {{place.time, place.number - 1}, place.time});
-        if (i + 1 == events_per_transaction || bytes >= pg::settings::kilobytes(pg::settings::batch_bytes))
+        if (i + 1 == events_per_transaction || released.bytes >= pg::settings::kilobytes(pg::settings::batch_bytes))
             scan.stopped_after = place;
     }
     MemoryContextSwitchTo(caller);
+    released.record_ids();
     return scan;
 }
 

@@ -47,4 +47,19 @@ void move_event_id(const pg_uuid_t *event_id, log::EventId id)
     log::become_caller(caller);
 }
 
+void move_event_ids(Datum event_ids, Datum ids)
+{
+    static SPIPlanPtr plan;
+    const std::array<Oid, 2> types{UUIDARRAYOID, INT8ARRAYOID};
+    std::array values{event_ids, ids};
+    SPI_connect();
+    if (plan == nullptr)
+        plan = pg::kept_plan("INSERT INTO outbox.emitted (event_id, id)"
+                             " SELECT event_id, max(id) FROM unnest($1, $2) AS e (event_id, id) GROUP BY event_id"
+                             " ON CONFLICT (event_id) DO UPDATE SET id = excluded.id",
+                             types.size(), types.data(), CURSOR_OPT_GENERIC_PLAN);
+    (void)SPI_execute_plan(plan, values.data(), nullptr, false, 0);
+    SPI_finish();
+}
+
 } // namespace outbox::capture

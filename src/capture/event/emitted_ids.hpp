@@ -8,7 +8,11 @@ namespace outbox::capture {
 // False if an event of this event_id was emitted before.
 bool claim_event_id(const pg_uuid_t *event_id, log::EventId id);
 
-// Records the final id of an event that waited for the commit, or for its time.
+// Records the final id of an event that waited for the commit.
 void move_event_id(const pg_uuid_t *event_id, log::EventId id);
+
+// The same for events that waited for their time, as arrays of uuid and bigint. A statement for each event would take
+// longer than the rest of its release.
+void move_event_ids(Datum event_ids, Datum ids);
 
 } // namespace outbox::capture

@@ -80,13 +80,13 @@ struct Parameter {
     static Parameter pointer(Oid type, const void *value) { return {type, PointerGetDatum(value), value == nullptr}; }
 };
 
-template <std::size_t count>
-StoredRow change_row(SPIPlanPtr *plan, const char *statement, const Parameter (&parameters)[count])
+template <std::size_t Count>
+StoredRow change_row(SPIPlanPtr *plan, const char *statement, const Parameter (&parameters)[Count])
 {
-    std::array<Oid, count> types{};
-    std::array<Datum, count> values{};
-    std::array<char, count> nulls{};
-    for (std::size_t i = 0; i < count; ++i) {
+    std::array<Oid, Count> types{};
+    std::array<Datum, Count> values{};
+    std::array<char, Count> nulls{};
+    for (std::size_t i = 0; i < Count; ++i) {
         types[i] = parameters[i].type;
         values[i] = parameters[i].value;
         nulls[i] = parameters[i].is_null ? 'n' : ' ';
@@ -95,7 +95,7 @@ StoredRow change_row(SPIPlanPtr *plan, const char *statement, const Parameter (&
     const int nest_level = pg::enter_own_statement();
     SPI_connect();
     if (*plan == nullptr)
-        *plan = pg::kept_plan(statement, count, types.data(), CURSOR_OPT_GENERIC_PLAN);
+        *plan = pg::kept_plan(statement, Count, types.data(), CURSOR_OPT_GENERIC_PLAN);
     (void)SPI_execute_plan(*plan, values.data(), nulls.data(), false, 0);
     StoredRow row{};
     if (bool is_null = false; SPI_processed > 0)
