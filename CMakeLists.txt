@@ -45,13 +45,19 @@ list(APPEND PLAIN_SOURCES
     src/log/read/position.cpp
     src/log/read/settled_times.cpp
     src/stats/openmetrics.cpp
+    src/relay/webhook/access_token.cpp
+    src/relay/webhook/credentials.cpp
+    src/relay/webhook/event_context.cpp
     src/relay/webhook/header_options.cpp
     src/relay/webhook/request.cpp
     src/relay/webhook/retry_policy.cpp
+    src/relay/webhook/routes.cpp
     src/relay/webhook/scheduler.cpp
     src/relay/webhook/scheduler_deferral.cpp
+    src/relay/webhook/scheduler_requests.cpp
     src/relay/webhook/scheduler_transforms.cpp
     src/relay/webhook/signature.cpp
+    src/relay/webhook/url.cpp
     src/relay/webhook/webhook_options.cpp)
 add_library(plain STATIC ${PLAIN_SOURCES})
 target_include_directories(plain PUBLIC src)

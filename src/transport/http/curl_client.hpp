@@ -2,164 +2,39 @@
 // This is a header because the modules `http` and `sqs` each compile it, and the main library must not need libcurl.
 #pragma once
 
-#include "base/deleter.hpp"
 #include "base/descriptor.hpp"
-#include "transport/http/http_client.hpp"
+#include "transport/http/curl_transfer.hpp"
 
-#include <array>
-#include <deque>
+#include <list>
+#include <map>
 #include <span>
-#include <stdexcept>
 
-#include <curl/curl.h>
-#include <netdb.h>
 #include <sys/epoll.h>
 
 namespace outbox::transport::http {
 
-constexpr std::size_t max_response = 65'536; // bytes of headers and body
-constexpr std::size_t excerpt_size = 256;
-constexpr long buffer_size = 16'384;
 // The status decides. The body is read only for the excerpt and to reuse the connection, so a slow one is abandoned.
 constexpr std::chrono::seconds body_patience{1};
-constexpr const char *not_allowed = "address is not public, and not in outbox_relay.webhook_allowed_networks";
+// libcurl would not reuse a connection after this time. The pool may also hold the key of a dropped webhook.
+constexpr std::chrono::minutes unused_pool_lifetime{2};
 
-// An easy handle and its current request. Handles are reused.
-struct Transfer {
-    const HttpClient::Config *config = nullptr;
-    std::unique_ptr<curl_slist, Deleter<curl_slist_free_all>> headers;
-    HttpRequest request{};
-    Clock::time_point deadline;
-    bool asked_first = false; // with "Expect: 100-continue"
-    HttpResponse response;
-    std::size_t received = 0;
-    std::optional<Clock::time_point> answered_at; // when the headers of the final response were complete
-    bool refused = false;                         // an address, by the policy
-    bool permitted = false;                       // another one
-    std::array<char, CURL_ERROR_SIZE> error{};
-    std::unique_ptr<CURL, Deleter<curl_easy_cleanup>> easy{curl_easy_init()};
+// The handles and connections of one identity. Requests without one use the connections of the multi handle.
+struct Pool {
+    std::unique_ptr<CURLSH, Deleter<curl_share_cleanup>> share; // it must outlive the handles
+    std::list<Transfer> transfers;
+    std::vector<Transfer *> idle;
+    Clock::time_point used_at;
 
-    void set(CURLoption option, auto value) const
-    {
-        if (const CURLcode code = curl_easy_setopt(easy.get(), option, value); code != CURLE_OK)
-            throw std::runtime_error(std::string("could not configure libcurl: ") + curl_easy_strerror(code));
-    }
-
-    std::size_t kept_bytes() const { return config->needs_body ? max_response : excerpt_size; }
-
-    void add_header(const char *line)
-    {
-        curl_slist *list = curl_slist_append(headers.get(), line);
-        if (list == nullptr)
-            throw std::bad_alloc();
-        if (!headers)
-            headers.reset(list);
-    }
-
-    void sign([[maybe_unused]] const AwsSigning &signing) const
-    {
-#if CURL_AT_LEAST_VERSION(7, 86, 0) // older versions leave the X-Amz headers unsigned
-        set(CURLOPT_AWS_SIGV4, ("aws:amz:" + signing.region + ":" + signing.service).c_str());
-        set(CURLOPT_USERNAME, signing.key_id.c_str());
-        set(CURLOPT_PASSWORD, signing.secret.c_str());
-#else
-        throw std::runtime_error("signing requests for AWS needs libcurl 7.86 or later");
-#endif
-    }
-
-    // A receiver may send a success before it has read a large request, and closing the connection would cut that off.
-    bool may_be_reading() const
-    {
-        return info(CURLINFO_RESPONSE_CODE) / 100 == 2 && std::ssize(*request.body) > buffer_size;
-    }
-
-    bool uploaded() const
-    {
-        curl_off_t bytes = 0;
-        curl_easy_getinfo(easy.get(), CURLINFO_SIZE_UPLOAD_T, &bytes);
-        return bytes >= std::ssize(*request.body);
-    }
-
-    long info(CURLINFO what) const
-    {
-        long value = 0;
-        curl_easy_getinfo(easy.get(), what, &value);
-        return value;
-    }
+    bool is_idle() const { return idle.size() == transfers.size(); }
 };
 
-inline std::size_t on_header(char *data, std::size_t, std::size_t size, Transfer *transfer) noexcept
+inline CURLSH *make_share()
 {
-    constexpr long first_final_status = 200;
-    if (const std::string_view line(data, size);
-        (line == "\r\n" || line == "\n") && transfer->info(CURLINFO_RESPONSE_CODE) >= first_final_status)
-        transfer->answered_at = transfer->answered_at.value_or(Clock::now());
-    return (transfer->received += size) > max_response ? 0 : size;
-}
-
-inline std::size_t on_body(char *data, std::size_t, std::size_t size, Transfer *transfer) noexcept
-{
-    std::string &excerpt = transfer->response.excerpt; // has its capacity already
-    excerpt.append(data, std::min(size, transfer->kept_bytes() - excerpt.size()));
-    return (transfer->received += size) > max_response ? 0 : size;
-}
-
-// The host is the one that libcurl parses, whatever another parser would make of the URL.
-inline bool permits(const HttpClient::Config &config, const std::string &text, const std::string &address)
-{
-    const std::unique_ptr<CURLU, Deleter<curl_url_cleanup>> url(curl_url());
-    char *host = nullptr;
-    if (curl_url_set(url.get(), CURLUPART_URL, text.c_str(), 0) != CURLUE_OK ||
-        curl_url_get(url.get(), CURLUPART_HOST, &host, 0) != CURLUE_OK)
-        return false;
-    return config.permits(std::unique_ptr<char, Deleter<curl_free>>(host).get(), address);
-}
-
-// Checking the address that is about to be connected leaves no room for DNS rebinding.
-inline curl_socket_t open_socket(Transfer *transfer, curlsocktype, curl_sockaddr *address) noexcept
-try {
-    std::array<char, NI_MAXHOST> host{};
-    if (getnameinfo(&address->addr, address->addrlen, host.data(), host.size(), nullptr, 0, NI_NUMERICHOST) != 0 ||
-        !permits(*transfer->config, transfer->request.url, host.data())) {
-        transfer->refused = true;
-        return CURL_SOCKET_BAD;
-    }
-    transfer->permitted = true;
-    return ::socket(address->family, address->socktype | SOCK_CLOEXEC, address->protocol);
-} catch (const std::bad_alloc &) {
-    return CURL_SOCKET_BAD;
-}
-
-inline void configure(Transfer &transfer, const HttpClient::Config &config)
-{
-    transfer.config = &config;
-    transfer.set(CURLOPT_PRIVATE, &transfer);
-    transfer.set(CURLOPT_ERRORBUFFER, transfer.error.data());
-    transfer.set(CURLOPT_NOSIGNAL, 1L);
-#if CURL_AT_LEAST_VERSION(7, 87, 0)
-    transfer.set(CURLOPT_PROTOCOLS_STR, "http,https");
-    transfer.set(CURLOPT_QUICK_EXIT, 1L); // or a timeout would wait for a slow DNS lookup
-#else
-    transfer.set(CURLOPT_PROTOCOLS, long{CURLPROTO_HTTP | CURLPROTO_HTTPS});
-#endif
-    transfer.set(CURLOPT_HTTP_VERSION,
-                 long{CURL_HTTP_VERSION_1_1}); // endpoints on one host must not share a stalled stream
-    transfer.set(CURLOPT_USERAGENT, "outbox_relay");
-    transfer.set(CURLOPT_UPLOAD_BUFFERSIZE, buffer_size);
-    transfer.set(CURLOPT_PROXY, config.proxy.c_str()); // these two also override the environment
-    transfer.set(CURLOPT_NOPROXY, "");
-    transfer.set(CURLOPT_CAPATH, static_cast<char *>(nullptr)); // or each connection would parse the CA bundle again
-    if (!config.ca_file.empty())
-        transfer.set(CURLOPT_CAINFO, config.ca_file.c_str());
-    transfer.set(CURLOPT_SUPPRESS_CONNECT_HEADERS, 1L);
-    transfer.set(CURLOPT_HEADERFUNCTION, on_header);
-    transfer.set(CURLOPT_HEADERDATA, &transfer);
-    transfer.set(CURLOPT_WRITEFUNCTION, on_body);
-    transfer.set(CURLOPT_WRITEDATA, &transfer);
-    if (config.proxy.empty()) {
-        transfer.set(CURLOPT_OPENSOCKETFUNCTION, open_socket);
-        transfer.set(CURLOPT_OPENSOCKETDATA, &transfer);
-    }
+    CURLSH *share = curl_share_init();
+    if (share == nullptr || curl_share_setopt(share, CURLSHOPT_SHARE, CURL_LOCK_DATA_CONNECT) != CURLSHE_OK ||
+        curl_share_setopt(share, CURLSHOPT_SHARE, CURL_LOCK_DATA_SSL_SESSION) != CURLSHE_OK)
+        throw std::runtime_error("could not create a pool of connections");
+    return share;
 }
 
 inline CURLM *make_multi_handle()
@@ -173,8 +48,9 @@ class CurlClient final : public HttpClient {
     explicit CurlClient(Config config);
     ~CurlClient() override
     {
-        for (const Transfer &transfer : transfers_)
-            curl_multi_remove_handle(multi_.get(), transfer.easy.get());
+        for (const auto &[name, pool] : pools_)
+            for (const Transfer &transfer : pool.transfers)
+                curl_multi_remove_handle(multi_.get(), transfer.easy.get());
     }
     CurlClient(const CurlClient &) = delete;
     CurlClient &operator=(const CurlClient &) = delete;
@@ -186,17 +62,18 @@ class CurlClient final : public HttpClient {
 
   private:
     static int watch(CURL *, curl_socket_t socket, int what, CurlClient *client, void *) noexcept;
+    Transfer &take_transfer(const std::optional<HttpIdentity> &identity);
+    void close_unused_pools();
     void start(Transfer &transfer, Token token, bool ask_first);
     void finish(CURL *easy, CURLcode result);
-    void abandon_slow_bodies();
+    void abandon_slow_bodies(Clock::time_point now);
 
     Config config_;
     Descriptor epoll_{epoll_create1(EPOLL_CLOEXEC)};
     std::unique_ptr<CURLM, Deleter<curl_multi_cleanup>> multi_{make_multi_handle()};
-    std::deque<Transfer> transfers_;
-    std::vector<Transfer *> idle_;
+    std::map<std::string, Pool> pools_;
     std::vector<HttpResponse> finished_;
-    Clock::time_point bodies_checked_at_;
+    Clock::time_point checked_at_;
 };
 
 inline CurlClient::CurlClient(Config config) : config_(std::move(config))
@@ -226,13 +103,54 @@ inline void CurlClient::post(HttpRequest request, Token token)
     // A proxy resolves names itself, so only literal addresses can be checked.
     if (!config_.proxy.empty() && !permits(config_, request.url, {}))
         return finished_.push_back({.token = token, .error = not_allowed});
-    if (idle_.empty())
-        configure(*idle_.emplace_back(&transfers_.emplace_back()), config_);
-    Transfer &transfer = *idle_.back();
-    idle_.pop_back();
+    if (!CURL_AT_LEAST_VERSION(7, 77, 0) && request.identity && !request.identity->ca.empty())
+        return finished_.push_back({.token = token, .error = "the option \"ca\" needs libcurl 7.77 or later"});
+    Transfer &transfer = take_transfer(request.identity);
     transfer.request = std::move(request);
     transfer.deadline = Clock::now() + transfer.request.timeout;
     start(transfer, token, false);
+}
+
+inline Transfer &CurlClient::take_transfer(const std::optional<HttpIdentity> &identity)
+{
+    Pool &pool = pools_[identity ? identity->pool : ""];
+    pool.used_at = Clock::now();
+    if (!pool.idle.empty()) {
+        Transfer &transfer = *pool.idle.back();
+        pool.idle.pop_back();
+        return transfer;
+    }
+    Transfer &transfer = pool.transfers.emplace_back();
+    transfer.pool = &pool;
+    configure(transfer, config_);
+    if (identity) {
+        if (!pool.share)
+            pool.share.reset(make_share());
+        transfer.set(CURLOPT_SHARE, pool.share.get());
+        transfer.identify(*identity);
+        close_unused_pools();
+    }
+    return transfer;
+}
+
+// libcurl limits the connections of each pool, but not their sum. It opens a connection only if none to that host is
+// free, and a pool's requests all go to one host, so the number of handles stands for that of connections.
+inline void CurlClient::close_unused_pools()
+{
+    std::size_t connections = 0;
+    std::multimap<Clock::time_point, decltype(pools_)::iterator> idle;
+    for (auto entry = pools_.begin(); entry != pools_.end(); ++entry) {
+        const Pool &pool = entry->second;
+        connections += pool.share ? pool.transfers.size() : 0;
+        if (pool.share && pool.is_idle())
+            idle.emplace(pool.used_at, entry);
+    }
+    for (const auto &[used_at, entry] : idle) {
+        if (connections <= config_.max_connections && Clock::now() - used_at < unused_pool_lifetime)
+            break;
+        connections -= entry->second.transfers.size();
+        pools_.erase(entry);
+    }
 }
 
 inline void CurlClient::start(Transfer &transfer, Token token, bool ask_first)
@@ -252,8 +170,7 @@ inline void CurlClient::start(Transfer &transfer, Token token, bool ask_first)
         transfer.add_header(header.c_str());
     transfer.set(CURLOPT_URL, request.url.c_str());
     transfer.set(CURLOPT_HTTPHEADER, transfer.headers.get());
-    transfer.set(CURLOPT_POSTFIELDSIZE_LARGE, static_cast<curl_off_t>(request.body->size()));
-    transfer.set(CURLOPT_POSTFIELDS, request.body->data());
+    transfer.set_method_and_body();
     transfer.set(
         CURLOPT_TIMEOUT_MS,
         std::max<long>(std::chrono::ceil<std::chrono::milliseconds>(transfer.deadline - Clock::now()).count(), 1));
@@ -273,20 +190,21 @@ inline std::vector<HttpResponse> CurlClient::advance()
     curl_multi_socket_action(multi_.get(), CURL_SOCKET_TIMEOUT, 0, &count);
     while (const CURLMsg *message = curl_multi_info_read(multi_.get(), &count))
         finish(message->easy_handle, message->data.result);
-    if (!config_.needs_body)
-        abandon_slow_bodies();
+    if (const auto now = Clock::now(); now - checked_at_ >= std::chrono::milliseconds(body_patience) / 4) {
+        checked_at_ = now;
+        abandon_slow_bodies(now);
+        close_unused_pools();
+    }
     return std::exchange(finished_, {});
 }
 
-inline void CurlClient::abandon_slow_bodies()
+inline void CurlClient::abandon_slow_bodies(Clock::time_point now)
 {
-    const auto now = Clock::now();
-    if (now - bodies_checked_at_ < std::chrono::milliseconds(body_patience) / 4)
-        return;
-    bodies_checked_at_ = now;
-    for (const Transfer &transfer : transfers_)
-        if (transfer.answered_at && now - *transfer.answered_at >= body_patience && !transfer.may_be_reading())
-            finish(transfer.easy.get(), CURLE_OPERATION_TIMEDOUT);
+    for (const auto &[name, pool] : pools_)
+        for (const Transfer &transfer : pool.transfers)
+            if (transfer.answered_at && now - *transfer.answered_at >= body_patience && !transfer.request.needs_body &&
+                !transfer.may_be_reading())
+                finish(transfer.easy.get(), CURLE_OPERATION_TIMEDOUT);
 }
 
 // Why a request has no complete response. libcurl reports our own refusals as general errors, so those come first.
@@ -299,7 +217,7 @@ inline std::string error_of(const Transfer &transfer, CURLcode result, const Htt
     if (result == CURLE_OK)
         return "the response ended within its headers";
     if (transfer.received > max_response)
-        return config.needs_body ? "the response is too large" : "response headers are too large";
+        return transfer.request.needs_body ? "the response is too large" : "response headers are too large";
     // The details of a proxy error may quote its password.
     return transfer.error[0] != '\0' && config.proxy.empty() ? transfer.error.data() : curl_easy_strerror(result);
 }
@@ -322,7 +240,7 @@ inline void CurlClient::finish(CURL *easy, CURLcode result)
     HttpResponse &response = finished_.emplace_back(std::move(transfer->response));
     response.duration = std::chrono::microseconds(duration);
     const bool cut_off =
-        result != CURLE_OK && (config_.needs_body || (transfer->may_be_reading() && !transfer->uploaded()));
+        result != CURLE_OK && (transfer->request.needs_body || (transfer->may_be_reading() && !transfer->uploaded()));
     if (std::exchange(transfer->answered_at, std::nullopt) && !cut_off) {
         response.status = static_cast<int>(transfer->info(CURLINFO_RESPONSE_CODE));
         response.retry_after = std::chrono::seconds(retry_after);
@@ -331,7 +249,7 @@ inline void CurlClient::finish(CURL *easy, CURLcode result)
     }
     curl_multi_remove_handle(multi_.get(), easy);
     transfer->request = {};
-    idle_.push_back(transfer);
+    transfer->pool->idle.push_back(transfer);
 }
 
 inline Clock::time_point CurlClient::next_deadline() const

@@ -1,4 +1,4 @@
-// Concurrent HTTP POST requests that never block. The module `http` implements it in a sender, and RemoteHttp in a
+// Concurrent HTTP requests that never block. The module `http` implements it in a sender, and RemoteHttp in a
 // lane.
 #pragma once
 
@@ -16,11 +16,30 @@ struct AwsSigning {
     std::string secret;
 };
 
+// What a client shows and trusts. Requests share connections and TLS sessions only within one pool.
+struct HttpIdentity {
+    std::string pool;
+    std::string ca; // these three: PEM, or empty. They are the same for all requests of a pool
+    std::string certificate;
+    std::string key;
+};
+
+inline bool has_body(std::string_view method)
+{
+    return method != "GET" && method != "DELETE";
+}
+
+inline constexpr std::size_t max_response = 65'536; // bytes of headers and body
+inline constexpr std::size_t excerpt_size = 256;
+
 struct HttpRequest {
     std::string url;
     std::vector<std::string> headers; // "name: value"
     std::shared_ptr<const std::string> body;
     std::chrono::milliseconds timeout;
+    std::string method = "POST";
+    bool needs_body = false; // the excerpt is the whole body, and a response without it has failed
+    std::optional<HttpIdentity> identity{};
     std::optional<AwsSigning> signing{};
 };
 
@@ -48,7 +67,6 @@ class HttpClient {
         std::string ca_file;
         std::function<bool(const std::string &host, const std::string &address)> permits; // address_policy.hpp
         std::size_t max_connections;
-        bool needs_body = false; // the excerpt is the whole body, and a response without it has failed
         // Called between connections, and must not throw. Before 7.87, libcurl parses the CA file for each, so one
         // advance() can take many seconds.
         std::function<void()> on_progress{};

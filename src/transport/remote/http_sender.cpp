@@ -66,7 +66,10 @@ HttpResponse HttpSender::take_response(Frame &frame)
     frame.values.read_all(response);
     const auto found = unanswered_.find(response.token);
     require_valid(found != unanswered_.end() && found->second.overdue_at);
+    require_valid(response.error.size() <= max_text_size);
     make_storable(response);
+    if (!found->second.request.needs_body)
+        response.excerpt.resize(std::min(response.excerpt.size(), excerpt_size));
     const std::string *body = found->second.request.body.get();
     if (--body_users_[body] == 0) {
         body_users_.erase(body);

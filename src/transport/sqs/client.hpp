@@ -26,8 +26,7 @@ class Client {
         : region_(target.option("region")), url_(target.option("endpoint") + "/"), key_store_(target),
           http_({.ca_file = target.option("tls_ca_file"),
                  .permits = [](const std::string &, const std::string &) { return true; }, // as for any broker
-                 .max_connections = max_requests,
-                 .needs_body = true})
+                 .max_connections = max_requests})
     {
         for (const int fd : {http_.socket(), timer_.fd()})
             if (epoll_event event{.events = EPOLLIN}; epoll_ctl(socket(), EPOLL_CTL_ADD, fd, &event) != 0)
@@ -45,6 +44,7 @@ class Client {
             .headers = {"Content-Type: application/x-amz-json-1.0", "X-Amz-Target: AmazonSQS." + action},
             .body = std::make_shared<const std::string>(std::move(parameters)),
             .timeout = timeout,
+            .needs_body = true,
             .signing = {{region_, "sqs", keys.key_id, keys.secret}}};
         if (!keys.session_token.empty())
             request.headers.push_back("X-Amz-Security-Token: " + keys.session_token);
