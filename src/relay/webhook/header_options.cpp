@@ -65,6 +65,15 @@ bool has_control_character(std::string_view text)
     return std::ranges::any_of(text, [](unsigned char c) { return c < ' ' || c == 0x7F; });
 }
 
+bool HeaderOptions::sets(std::string_view lowercase_name) const
+{
+    const auto is_it = [&](const std::string &line) {
+        return relay::lowercase(line.substr(0, line.find(':'))) == lowercase_name;
+    };
+    return std::ranges::any_of(literal, is_it) || is_it(signature.name) ||
+           std::ranges::any_of(templates, [&](const auto &header) { return is_it(header.first); });
+}
+
 void set_literal_headers(HeaderOptions &headers, const Option &option)
 {
     check_headers(option);

@@ -10,6 +10,8 @@ namespace outbox::webhook {
 // template nor an event can supply a control character.
 inline constexpr char delivery_id_mark = '\x01';
 
+inline constexpr std::size_t max_template_value = 2048; // bytes
+
 // The header that carries an HMAC-SHA256 of the body.
 struct SignatureHeader {
     enum class Encoding { hex, base64 };
@@ -23,6 +25,8 @@ struct HeaderOptions {
     bool sets_content_type = false;   // among those
     std::vector<std::pair<std::string, relay::EventTemplate>> templates;
     SignatureHeader signature;
+
+    bool sets(std::string_view lowercase_name) const;
 };
 
 // All throw OptionError.

@@ -1,8 +1,6 @@
 #include "relay/webhook/webhook_options.hpp"
 
-#include "base/percent_encoding.hpp"
-#include "base/typed_text.hpp"
-
+#include <charconv>
 #include <climits>
 
 namespace outbox::webhook {
@@ -13,10 +11,11 @@ using relay::whole_number;
 
 namespace {
 
-constexpr std::size_t max_url = 2048;
+constexpr std::size_t max_ca_size = 32'768;
 constexpr std::size_t max_retries = 100;
 constexpr int max_retry_delay = 7 * 24 * 3600;
-constexpr std::array<std::string_view, 3> body_names{"envelope", "payload", "cloudevents"}; // the first of relay::Body
+constexpr std::array<std::string_view, 4> body_names{"envelope", "payload", "cloudevents", "batch"};
+constexpr std::array bodies{relay::Body::envelope, relay::Body::payload, relay::Body::cloudevents, relay::Body::batch};
 
 // A missing ID in the application must not subscribe one tenant to the events of all.
 template <std::string Options::*Id>
@@ -28,10 +27,10 @@ void set_tenant(Options &options, const Option &option)
     options.*Id = option.text;
 }
 
-// create_webhook() and alter_webhook() take it out first.
-[[noreturn]] void refuse_secret(Options & /*options*/, const Option & /*option*/)
+// create_webhook() and alter_webhook() take these out first.
+[[noreturn]] void refuse_secret(Options & /*options*/, const Option &option)
 {
-    throw OptionError("option \"secret\" cannot be stored among the options",
+    throw OptionError("option \"" + option.key + "\" cannot be stored among the options",
                       "Run ALTER EXTENSION outbox_relay UPDATE, and use outbox.alter_webhook().");
 }
 
@@ -51,8 +50,42 @@ void set_retry_schedule(Options &options, const Option &option)
             whole_number({option.key, item.json_type, item.text}, "seconds", 1, max_retry_delay));
 }
 
+// The same values as for a relay.
+template <int Options::*To, int relay::RelayOptions::*From>
+void set_batch_limit(Options &options, const Option &option)
+{
+    relay::RelayOptions parsed;
+    relay::set_relay_option(parsed, option);
+    options.*To = parsed.*From;
+}
+
+void set_ca(Options &options, const Option &option)
+{
+    if (option.text.empty() || option.text.size() > max_ca_size)
+        throw OptionError("option \"ca\" must have 1 to " + std::to_string(max_ca_size) + " bytes",
+                          "Give only the certificates that this webhook needs, in PEM.");
+    options.ca = option.text;
+}
+
+void set_max_rate(Options &options, const Option &option)
+{
+    const std::string_view text = trimmed(option.text);
+    double rate = 0;
+    if (std::from_chars(text.data(), text.data() + text.size(), rate).ptr != text.data() + text.size())
+        rate = static_cast<double>(parse_quantity(text, "requests per second").value_or(0));
+    if (!(rate >= 0.001 && rate <= 1'000'000))
+        throw OptionError("invalid value for option \"max_rate\": " + option.text,
+                          "Use a number of requests per second from 0.001 to 1000000.");
+    options.max_rate = rate;
+}
+
 constexpr relay::KnownOption<Options> known_options[] = {
-    {"body", "string", [](Options &to, const Option &from) { to.body = relay::choice<relay::Body>(from, body_names); }},
+    {"auth", "object", refuse_secret},
+    {"batch_body_size", "number", set_batch_limit<&Options::batch_body_size, &relay::RelayOptions::batch_body_size>},
+    {"batch_events", "number", set_batch_limit<&Options::batch_events, &relay::RelayOptions::batch_events>},
+    {"body", "string",
+     [](Options &to, const Option &from) { to.body = bodies.at(relay::choice<std::size_t>(from, body_names)); }},
+    {"ca", "string", set_ca},
     // The worker does not need this value, so it is only checked. Its readers call outbox.is_critical().
     {"critical", "boolean", [](Options &, const Option &from) { relay::truth(from); }},
     {"dead_retention", "number",
@@ -63,14 +96,15 @@ constexpr relay::KnownOption<Options> known_options[] = {
      [](Options &to, const Option &from) { to.headers.templates = parse_header_templates(from); }},
     {"headers", "object", [](Options &to, const Option &from) { set_literal_headers(to.headers, from); }},
     {"initiator_types", relay::text_or_list, relay::set_filter<&relay::Filter::initiator_types>},
+    {"linger", "number", set_batch_limit<&Options::linger, &relay::RelayOptions::linger>},
     {"log_requests", "boolean", [](Options &to, const Option &from) { to.log_requests = relay::truth(from); }},
     {"max_backlog", "number",
      [](Options &to, const Option &from) { to.max_backlog = whole_number(from, "events", 1, 10'000'000); }},
     {"max_in_flight", "number",
      [](Options &to, const Option &from) { to.max_in_flight = whole_number(from, "requests", 1, 64); }},
-    {"max_rate", "number",
-     [](Options &to, const Option &from) { to.max_rate = whole_number(from, "requests per second", 1, 1'000'000); }},
+    {"max_rate", "number", set_max_rate},
     {"project_id", "string or number", set_tenant<&Options::project_id>},
+    {"requests", "object", [](Options &to, const Option &from) { to.requests = Routes(from); }},
     {"retry_schedule", "array", set_retry_schedule},
     {"role", "string", set_transform},
     {"secret", "string", refuse_secret},
@@ -78,6 +112,7 @@ constexpr relay::KnownOption<Options> known_options[] = {
      [](Options &to, const Option &from) { to.headers.signature = parse_signature_header(from); }},
     {"timeout", "number",
      [](Options &to, const Option &from) { to.timeout = whole_number(from, "milliseconds", 100, 60'000); }},
+    {"trace_headers", "boolean", [](Options &to, const Option &from) { to.trace_headers = relay::truth(from); }},
     {"transform", "string", set_transform},
     {"transform_timeout", "number", set_transform},
     {"workspace_id", "string or number", set_tenant<&Options::workspace_id>},
@@ -94,51 +129,18 @@ Options parse_options(const std::vector<Option> &options)
         else if (option.key.ends_with("_id"))
             relay::set_options(known_options, {{option.key, "string"}}, parsed);
     require_distinct_names(parsed.headers);
+    for (const Option &option : options)
+        if (relay::is_one_of(option.key, {"batch_body_size", "batch_events", "linger"}) && option.json_type != "null" &&
+            !parsed.sends_batches())
+            throw OptionError("option \"" + option.key + "\" needs \"body\": \"batch\"",
+                              "Add that, or set the option to null.");
     if (!parsed.has_transform() && parsed.transform != Options().transform)
         throw OptionError("options \"role\" and \"transform_timeout\" need \"transform\"",
                           "Omit them, or set them to null.");
-    if (parsed.has_transform() && parsed.body != relay::Body::envelope)
+    if (parsed.has_transform() && parsed.body != relay::Body::envelope && !parsed.sends_batches())
         throw OptionError("a transform replaces the envelope, which this \"body\" does not have",
-                          "Omit the option \"body\", or set it to null.");
+                          "Use the body envelope or batch.");
     return parsed;
-}
-
-std::string encoded_url(std::string_view url)
-{
-    const std::size_t path = std::min(url.find_first_of("/?#", url.find("://") + 3), url.size());
-    std::string encoded(url.substr(0, path));
-    for (const unsigned char byte : url.substr(path))
-        if (byte < 0x80)
-            encoded += static_cast<char>(byte);
-        else
-            append_percent_encoded(encoded, byte);
-    return encoded;
-}
-
-// Only for early errors. libcurl parses the URL again, and the address policy applies to its result.
-std::string host_of_url(const std::string &url)
-{
-    const auto require = [&](bool condition, const std::string &problem) {
-        if (!condition)
-            throw OptionError("invalid webhook URL: " + problem,
-                              hint_with_cause(url, "Use a URL such as https://example.com/hooks."));
-    };
-    const std::size_t scheme = url.find("://");
-    require(scheme != std::string::npos && relay::is_one_of(relay::lowercase(url.substr(0, scheme)), {"http", "https"}),
-            "the scheme must be http or https");
-    require(url.size() <= max_url, "it is longer than " + std::to_string(max_url) + " bytes");
-    require(!has_control_character(url) && url.find_first_of(" \\") == std::string::npos,
-            "spaces, backslashes and control characters must be percent-encoded");
-    std::string host = url.substr(scheme + 3);
-    host.erase(std::min(host.find_first_of("/?#"), host.size()));
-    host.erase(0, host.rfind('@') + 1);
-    if (const std::size_t colon = host.rfind(':'); colon != std::string::npos && !host.ends_with(']')) {
-        require(relay::whole_number_of(host.substr(colon + 1), 65'535) > 0U,
-                "the port must be a number from 1 to 65535");
-        host.erase(colon);
-    }
-    require(!host.empty(), "it has no host");
-    return host;
 }
 
 } // namespace outbox::webhook

@@ -1,8 +1,9 @@
-// The URL and options of a webhook. Errors quote neither the URL nor header values, which may be secret. Plain C++.
+// The options of a webhook. Errors quote no header value, which may be secret. Plain C++.
 #pragma once
 
 #include "relay/message/options.hpp"
 #include "relay/webhook/header_options.hpp"
+#include "relay/webhook/routes.hpp"
 
 namespace outbox::webhook {
 
@@ -11,21 +12,34 @@ struct Options {
     std::string workspace_id; // these two: "" matches every event
     std::string project_id;
     relay::Body body = relay::Body::envelope;
+    int batch_events = 50;             // these three: of the body "batch"
+    int batch_body_size = 1024 * 1024; // bytes
+    int linger = 5;                    // milliseconds
+    Routes requests;
     HeaderOptions headers;
+    std::optional<bool> trace_headers;
+    std::string ca; // PEM
     bool log_requests = false;
     relay::HandlerOptions transform{.timeout = relay::default_transform_timeout};
     int timeout = 15'000; // milliseconds
-    int max_rate = 0;     // requests per second; 0: no limit
+    double max_rate = 0;  // requests per second; 0: no limit
     int max_in_flight = 8;
     int max_backlog = 100'000;
     int dead_retention = 0; // seconds; 0: dead deliveries are kept
     std::vector<int> retry_schedule{5, 300, 1800, 7200, 18'000, 36'000, 50'400, 72'000, 86'400}; // seconds
 
     bool has_transform() const { return !transform.function.empty(); }
+    bool sends_batches() const { return body == relay::Body::batch; }
+    // A trace is internal, so a tenant gets it only on request. In a batch, each envelope has its own.
+    bool sends_trace() const
+    {
+        return trace_headers.value_or(workspace_id.empty() && project_id.empty()) && !sends_batches() &&
+               !headers.sets("traceparent") && !headers.sets("tracestate");
+    }
     bool needs_catalog_1_2() const
     {
         return !headers.templates.empty() || !headers.signature.name.empty() || log_requests || has_transform() ||
-               dead_retention > 0;
+               dead_retention > 0 || !requests.empty();
     }
 
     bool matches(const log::EventView &event) const
@@ -35,11 +49,7 @@ struct Options {
     }
 };
 
-// Both throw OptionError.
+// Throws OptionError.
 Options parse_options(const std::vector<relay::Option> &options);
-std::string host_of_url(const std::string &url);
-
-// Percent-encodes the UTF-8 after the host. libcurl would send that of a query as it is, which servers refuse.
-std::string encoded_url(std::string_view url);
 
 } // namespace outbox::webhook
