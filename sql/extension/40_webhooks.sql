@@ -99,7 +99,7 @@ CREATE OR REPLACE FUNCTION outbox.alter_webhook(name text, options jsonb) RETURN
     LANGUAGE c SET search_path = pg_catalog, pg_temp
     AS 'MODULE_PATHNAME', 'outbox_alter_webhook';
 COMMENT ON FUNCTION outbox.alter_webhook IS
-    'Changes the given options, "url" or "secret"; null resets an option. Returns the options without headers.';
+    'Changes the given options, "url" or "secret"; null resets an option. Returns the options without headers and auth.';
 
 CREATE OR REPLACE FUNCTION outbox.drop_webhook(name text) RETURNS void
     LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$

@@ -13,7 +13,8 @@ CREATE OR REPLACE FUNCTION outbox.config_entries() RETURNS TABLE (section text, 
     SELECT 'webhooks', name,
            options - 'headers' || CASE WHEN paused_at IS NOT NULL THEN jsonb_build_object('paused', coalesce(pause_reason, ''))
                                        WHEN disabled_at IS NOT NULL THEN '{"paused": "disabled after failures"}' ELSE '{}' END,
-           jsonb_build_object('url', url, 'headers', options -> 'headers', 'secret', coalesce(secret_text, 'whsec_' || encode(secret, 'base64')))
+           jsonb_build_object('url', url, 'headers', options -> 'headers', 'auth', auth,
+                              'secret', coalesce(secret_text, 'whsec_' || encode(secret, 'base64')))
            || CASE WHEN old_secret_until > now()
                    THEN jsonb_build_object('old_secret', 'whsec_' || replace(encode(old_secret, 'base64'), E'\n', ''), 'old_secret_until', old_secret_until)
                    ELSE '{}' END

@@ -14,7 +14,8 @@ CREATE TABLE outbox.webhook (
     paused_at         timestamptz,
     pause_reason      text,
     secret_text       text,
-    filter_changed_at timestamptz
+    filter_changed_at timestamptz,
+    auth              jsonb
 );
 COMMENT ON TABLE outbox.webhook IS 'Webhooks with their secrets. The view outbox.webhooks shows them without.';
 COMMENT ON COLUMN outbox.webhook.webhook_id IS 'From the clock of event ids. The webhook receives events with higher ids.';
@@ -22,6 +23,7 @@ COMMENT ON COLUMN outbox.webhook.log_id IS
     'If it differs from outbox.installation, the webhook was restored or copied, and is paused.';
 COMMENT ON COLUMN outbox.webhook.secret_text IS
     'An imported secret as it was given. Null stands for "whsec_" and the column secret in base64.';
+COMMENT ON COLUMN outbox.webhook.auth IS 'The option "auth": OAuth2 client credentials, or a client certificate with its key.';
 
 CREATE TABLE outbox.webhook_change (
     webhook_id bigint  NOT NULL,
@@ -113,7 +115,8 @@ COMMENT ON TABLE outbox.webhook_delivery IS 'Pending and dead webhook deliveries
 COMMENT ON COLUMN outbox.webhook_delivery.next_attempt_at IS 'Null if the delivery is dead, or waits behind another of its key.';
 COMMENT ON COLUMN outbox.webhook_delivery.first_failed_at IS 'The start of its retry schedule. Resuming the webhook clears it.';
 COMMENT ON COLUMN outbox.webhook_delivery.headers IS
-    'The expanded header templates, one per line. The character U+0001 stands for message_id.';
+    'The expanded header templates, one per line. The character U+0001 stands for message_id. Lines that begin with a colon '
+    'hold the trace context, and the fields for the option "requests".';
 COMMENT ON COLUMN outbox.webhook_delivery.awaits_transform IS
     'The body is still the envelope. The first result will replace it, and each further one gets the next id, which is '
     'reserved.';

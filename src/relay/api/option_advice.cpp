@@ -92,24 +92,37 @@ std::string nearest_type(const std::string &pattern, const std::vector<std::stri
     return nearest;
 }
 
+std::vector<std::string> type_patterns(const std::string &json)
+{
+    std::vector<std::string> patterns;
+    for (const Option &option : pg::options_of_json(json)) {
+        if (option.key == "event_types" && option.json_type != "null")
+            std::ranges::copy(text_list(option), std::back_inserter(patterns));
+        else if (option.key == "requests")
+            for (const Option &item : option.items)
+                if (item.json_type != "null")
+                    patterns.push_back(item.key);
+    }
+    return patterns;
+}
+
 } // namespace
 
 void notice_unmatched_types(const std::string &json)
 {
     constexpr std::size_t longest_type = 255;
     constexpr int most_notices = 3;
-    const std::vector<Option> options = pg::options_of_json(json);
-    const auto option = std::ranges::find(options, "event_types", &Option::key);
-    if (option == options.end() || option->json_type == "null")
+    const std::vector<std::string> patterns = type_patterns(json);
+    if (patterns.empty())
         return;
     const std::vector<std::string> types = known_types();
     int notices = 0;
-    for (const std::string &pattern : text_list(*option)) {
+    for (const std::string &pattern : patterns) {
         pg::call([] { CHECK_FOR_INTERRUPTS(); });
         if (types.empty() || notices == most_notices || pattern.starts_with('!') || pattern.starts_with("outbox.") ||
             pattern.size() > longest_type)
             continue;
-        const PatternList list(option->key, {pattern});
+        const PatternList list("event_types", {pattern});
         if (std::ranges::any_of(types, [&](const std::string &type) { return list.passes(type); }))
             continue;
         const std::string shown = in_database(pattern);

@@ -8,7 +8,8 @@ namespace outbox::relay {
 // `json`: the options of a relay, inbox, webhook or queue. `exchange_type`: of a queue's relay.
 void warn_of_likely_mistakes(const std::string &json, const std::string &exchange_type = {});
 
-// For the options of a relay or webhook: a notice for each pattern of "event_types" that no rule's events match.
+// For the options of a relay or webhook: a notice for each pattern of "event_types" or "requests" that no rule's
+// events match.
 void notice_unmatched_types(const std::string &json);
 
 } // namespace outbox::relay

@@ -3,6 +3,7 @@
 #include "base/typed_text.hpp"
 #include "log/as_owner.hpp"
 #include "log/write/append.hpp"
+#include "pg/catalog_version.hpp"
 #include "pg/encoding.hpp"
 #include "pg/modules.hpp"
 #include "pg/settings.hpp"
@@ -11,10 +12,13 @@
 #include "relay/api/relay_change.hpp"
 #include "relay/handler/lookup.hpp"
 #include "relay/store/installation.hpp"
+#include "relay/store/parked_table.hpp"
 #include "relay/store/relay_table.hpp"
 #include "relay/store/worker_demand.hpp"
 #include "relay/webhook/endpoint_table.hpp"
+#include "relay/webhook/url.hpp"
 #include "transport/http/address_policy.hpp"
+#include "transport/pem.hpp"
 #include "worker/registry.hpp"
 
 namespace outbox::relay {
@@ -80,21 +84,64 @@ void warn_of_untransformed_backlog(std::int64_t id)
                  "To prevent that, roll back, and let the backlog drain first.");
 }
 
+void warn_if_not_allowed(const std::string &host)
+{
+    if (!transport::AddressPolicy::parse(pg::settings::webhook_allowed_networks)->permits(host))
+        pg::warn("requests to " + in_database(host) + " will be refused, because the address is not public",
+                 "If you trust it, add it to outbox_relay.webhook_allowed_networks.");
+}
+
+// The option "auth" after these changes, as JSON. It has its own column, which no view shows.
+pg::Value changed_auth(const pg::Value &old, const std::string &changes)
+{
+    const auto [is_given, is_object, auth] = pg::select<bool, bool, pg::Value>(R"sql(
+        SELECT given IS NOT NULL, jsonb_typeof(given) IN ('object', 'null') IS TRUE, nullif(jsonb_strip_nulls(given), 'null')
+          FROM (SELECT $1::jsonb -> 'auth') AS a (given))sql",
+                                                                               {changes})
+                                                 .at(0);
+    if (!is_given)
+        return old;
+    if (!is_object)
+        throw OptionError("option \"auth\" must be an object",
+                          R"(For a fixed token, use {"headers": {"Authorization": "Bearer ..."}}.)");
+    if (auth)
+        pg::require_catalog(pg::Catalog::v1_4, "option \"auth\" needs");
+    if (auth != old &&
+        transport::expiry_of(webhook::auth_of(auth).certificate) < std::chrono::floor<std::chrono::seconds>(wall_now()))
+        throw OptionError("the client certificate has expired", "Have a new one issued.");
+    return auth;
+}
+
+void store_auth(std::int64_t id, const pg::Value &auth)
+{
+    pg::change("UPDATE outbox.webhook SET auth = $2::jsonb WHERE webhook_id = $1", {id, auth});
+}
+
+// Like a new URL, these may be the repair that a failing webhook waits for.
+bool changes_way_to_receiver(const std::string &old_options, const std::string &options)
+{
+    return pg::select_value<bool>(R"sql(
+        SELECT ($1::jsonb -> 'requests', $1::jsonb -> 'ca') IS DISTINCT FROM ($2::jsonb -> 'requests', $2::jsonb -> 'ca'))sql",
+                                  {old_options, options});
+}
+
 } // namespace
 
-void check_webhook(const std::string &name, const std::string &url, const std::string &options)
+void check_webhook(const std::string &name, const std::string &url, const std::string &options, const pg::Value &auth)
 {
     require_valid_name("webhook", name);
     pg::require_module("http");
-    webhook::options_of(options);
+    const webhook::Options parsed = webhook::options_of(options);
     warn_of_likely_mistakes(options);
-    const std::string host = webhook::host_of_url(url);
+    const std::string host = webhook::host_of_url(pg::utf8(url));
+    const webhook::Auth parsed_auth = webhook::auth_of(auth);
+    webhook::check_credentials(parsed_auth, url, parsed);
     if (const std::string typed = pg::utf8(url); has_invisible_character(typed) || has_unreplaced_variable(typed))
         pg::warn("the URL of webhook \"" + name + "\" is probably not what you meant",
                  hint_with_cause(typed, "Correct it with outbox.alter_webhook()."));
-    if (!transport::AddressPolicy::parse(pg::settings::webhook_allowed_networks)->permits(host))
-        pg::warn("requests to " + host + " will be refused, because the address is not public",
-                 "If you trust it, add it to outbox_relay.webhook_allowed_networks.");
+    warn_if_not_allowed(host);
+    if (parsed_auth.uses_tokens())
+        warn_if_not_allowed(webhook::host_of_url(parsed_auth.token_url));
 }
 
 // The lock conflicts with the one under which outbox.drop_webhook() removes the relay.
@@ -119,8 +166,9 @@ std::string create_webhook(const std::string &name, const std::string &url, cons
 {
     require_object(options);
     const std::string trimmed_url = pg::select_value(R"sql(SELECT btrim($1, E' \t\r\n'))sql", {url});
-    std::string kept = pg::select_value("SELECT $1::jsonb - 'secret'", {options});
-    check_webhook(name, trimmed_url, kept);
+    std::string kept = pg::select_value("SELECT $1::jsonb - '{secret, auth}'::text[]", {options});
+    const pg::Value auth = changed_auth(std::nullopt, options);
+    check_webhook(name, trimmed_url, kept, auth);
     warn_of_uppercase_uuid(kept);
     notice_unmatched_types(kept);
     kept = with_plain_retention(kept);
@@ -131,6 +179,8 @@ std::string create_webhook(const std::string &name, const std::string &url, cons
             UPDATE outbox.webhook SET secret = outbox.webhook_key($2::jsonb -> 'secret'), secret_text = $2::jsonb ->> 'secret'
              WHERE webhook_id = $1 AND $2::jsonb ->> 'secret' IS NOT NULL)sql",
                    {id, options});
+        if (auth)
+            store_auth(id, auth);
         result = pg::select_value(R"sql(
             SELECT jsonb_build_object('name', name, 'secret', coalesce(secret_text, 'whsec_' || encode(secret, 'base64')))
               FROM outbox.webhook WHERE webhook_id = $1)sql",
@@ -145,18 +195,21 @@ std::string alter_webhook(const std::string &name, const std::string &changes)
     std::int64_t id = 0;
     std::string url;
     std::string old_options;
+    pg::Value old_auth;
     log::as_owner([&] {
         id = pg::select_value<std::int64_t>("SELECT outbox.lock_webhook($1, retry => $2::jsonb ? 'url')",
                                             {name, changes});
-        std::tie(url, old_options) = pg::select<std::string, std::string>(R"sql(
-            SELECT coalesce(btrim($2::jsonb ->> 'url', E' \t\r\n'), url), options FROM outbox.webhook WHERE webhook_id = $1)sql",
-                                                                          {id, changes})
-                                         .at(0);
+        std::tie(url, old_options, old_auth) = pg::select<std::string, std::string, pg::Value>(R"sql(
+            SELECT coalesce(btrim($2::jsonb ->> 'url', E' \t\r\n'), url), options, to_jsonb(w) ->> 'auth'
+              FROM outbox.webhook AS w WHERE webhook_id = $1)sql",
+                                                                                               {id, changes})
+                                                   .at(0);
     });
     require_role_of(old_options);
-    std::string options =
-        pg::select_value("SELECT $1::jsonb - '{url, secret, overlap}'::text[]", {merge_options(old_options, changes)});
-    check_webhook(name, url, options);
+    std::string options = pg::select_value("SELECT $1::jsonb - '{url, secret, overlap, auth}'::text[]",
+                                           {merge_options(old_options, changes)});
+    const pg::Value auth = changed_auth(old_auth, changes);
+    check_webhook(name, url, options, auth);
     notice_unmatched_types(changes);
     options = with_plain_retention(options);
     if (pg::select_value<bool>(R"sql(
@@ -168,6 +221,10 @@ std::string alter_webhook(const std::string &name, const std::string &changes)
     log::as_owner([&] {
         pg::change("UPDATE outbox.webhook SET url = $2, options = $3::jsonb WHERE webhook_id = $1", {id, url, options});
         change_secret(id, changes);
+        if (auth != old_auth)
+            store_auth(id, auth);
+        if (auth != old_auth || changes_way_to_receiver(old_options, options))
+            pg::query("SELECT outbox.lock_webhook($1, retry => true)", {name});
         if (pg::select_value<bool>("SELECT $1::jsonb ? 'transform' AND NOT $2::jsonb ? 'transform'",
                                    {old_options, options}))
             warn_of_untransformed_backlog(id);

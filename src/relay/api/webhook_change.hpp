@@ -2,6 +2,7 @@
 #pragma once
 
 #include <cstdint>
+#include <optional>
 #include <string>
 
 namespace outbox::relay {
@@ -10,7 +11,8 @@ namespace outbox::relay {
 std::string create_webhook(const std::string &name, const std::string &url, const std::string &options);
 std::string alter_webhook(const std::string &name, const std::string &changes);
 
-void check_webhook(const std::string &name, const std::string &url, const std::string &options);
+void check_webhook(const std::string &name, const std::string &url, const std::string &options,
+                   const std::optional<std::string> &auth = {});
 // Creates the relay for webhooks, or resumes it after a restore. Returns an unused webhook_id.
 std::int64_t start_webhooks();
 

@@ -1,0 +1,81 @@
+#include "relay/webhook/credentials.hpp"
+
+#include "transport/pem.hpp"
+#include "relay/webhook/signature.hpp"
+#include "relay/webhook/url.hpp"
+
+namespace outbox::webhook {
+
+using relay::OptionError;
+
+namespace {
+
+constexpr std::size_t max_auth_value = 16'384; // bytes
+constexpr const char *auth_forms = R"(Give "token_url", "client_id" and "client_secret", or "certificate" and "key".)";
+
+template <std::string Auth::*Member>
+void set_auth_value(Auth &auth, const relay::Option &option)
+{
+    if (option.text.empty() || option.text.size() > max_auth_value)
+        throw OptionError("\"" + option.key + "\" in option \"auth\" must have 1 to " + std::to_string(max_auth_value) +
+                              " bytes",
+                          auth_forms);
+    auth.*Member = option.text;
+}
+
+constexpr relay::KnownOption<Auth> auth_members[] = {
+    {"audience", "string", set_auth_value<&Auth::audience>},
+    {"certificate", "string", set_auth_value<&Auth::certificate>},
+    {"client_id", "string or number", set_auth_value<&Auth::client_id>},
+    {"client_secret", "string", set_auth_value<&Auth::client_secret>},
+    {"key", "string", set_auth_value<&Auth::key>},
+    {"scope", "string", set_auth_value<&Auth::scope>},
+    {"token_url", "string", set_auth_value<&Auth::token_url>},
+};
+
+} // namespace
+
+Auth parse_auth(const std::vector<relay::Option> &members)
+{
+    Auth auth;
+    for (const relay::Option &member : members)
+        if (member.json_type != "null")
+            relay::set_options(auth_members, {member}, auth);
+    const bool names_oauth =
+        !(auth.token_url + auth.client_id + auth.client_secret + auth.scope + auth.audience).empty();
+    const bool has_oauth = auth.uses_tokens() && !auth.client_id.empty() && !auth.client_secret.empty();
+    if (names_oauth != has_oauth || auth.certificate.empty() != auth.key.empty() || (!has_oauth && auth.key.empty()))
+        throw OptionError("option \"auth\" is incomplete", std::string(auth_forms) + " A change replaces all of it.");
+    return auth;
+}
+
+void check_credentials(const Auth &auth, const std::string &url, const Options &options)
+{
+    if (auth.uses_tokens())
+        host_of_url(auth.token_url, "token_url");
+    if (auth.uses_tokens() && options.headers.sets("authorization"))
+        throw OptionError("header \"Authorization\" is set twice", "Remove it, because \"auth\" sets it to the token.");
+    if ((!auth.certificate.empty() || !options.ca.empty()) && !is_https(url) && !is_https(auth.token_url))
+        throw OptionError("a client certificate and the option \"ca\" need HTTPS",
+                          "Use a URL that begins with https://.");
+    if (!auth.certificate.empty())
+        transport::check_client_certificate(auth.certificate, auth.key);
+    if (!options.ca.empty())
+        transport::check_authorities(options.ca);
+}
+
+std::shared_ptr<const Credentials> make_credentials(std::int64_t webhook, Auth auth, const Options &options)
+{
+    if (!auth.uses_tokens() && auth.certificate.empty() && options.ca.empty())
+        return nullptr;
+    std::string all = options.ca;
+    for (const std::string *value :
+         {&auth.token_url, &auth.client_id, &auth.client_secret, &auth.scope, &auth.audience, &auth.certificate})
+        all.append(1, '\0').append(*value);
+    transport::HttpIdentity identity{derived_message_id(all, static_cast<std::size_t>(webhook)), options.ca,
+                                     auth.certificate, auth.key};
+    const auto expires = transport::expiry_of(auth.certificate);
+    return std::make_shared<Credentials>(Credentials{std::move(auth), std::move(identity), expires});
+}
+
+} // namespace outbox::webhook
