@@ -54,7 +54,8 @@ CREATE OR REPLACE FUNCTION outbox.trace_webhooks(event_id uuid, id bigint, queui
            d.attempts,
            CASE WHEN d.next_attempt_at IS NOT NULL AND w.state IN ('active', 'failing') THEN greatest(d.next_attempt_at, w.backoff_until) END,
            coalesce(CASE WHEN d.dead THEN d.last_error END, (SELECT error FROM outbox.webhook_attempt AS a
-                                    WHERE (a.webhook_id, a.message_id) = (d.webhook_id, d.message_id) ORDER BY finished_at DESC LIMIT 1))
+                                    WHERE (a.webhook_id, a.message_id) = (d.webhook_id, d.message_id) ORDER BY finished_at DESC LIMIT 1),
+                    CASE WHEN w.state IN ('failing', 'disabled') THEN w.last_error END)
       FROM unfinished AS d JOIN outbox.webhooks AS w USING (webhook_id)
     UNION ALL
     SELECT w.name, CASE WHEN NOT passes THEN 'left out' ELSE $3 END, NULL,

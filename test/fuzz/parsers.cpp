@@ -4,7 +4,8 @@
 #include "jobs/job_options.hpp"
 #include "relay/broker/queue_options.hpp"
 #include "relay/broker/server_options.hpp"
-#include "relay/webhook/webhook_options.hpp"
+#include "relay/webhook/access_token.hpp"
+#include "relay/webhook/url.hpp"
 #include "transport/amqp/amqp_url.hpp"
 
 #include <functional>
@@ -31,7 +32,7 @@ std::vector<relay::Option> options_of(const std::string &text)
     return options;
 }
 
-const std::array<std::function<void(const std::string &)>, 10> parsers{
+const std::array<std::function<void(const std::string &)>, 13> parsers{
     [](const std::string &text) { relay::parse_options(options_of(text)); },
     [](const std::string &text) { inbox::parse_inbox_options(options_of(text)); },
     [](const std::string &text) { relay::parse_server_options(options_of(text), {}); },
@@ -40,6 +41,11 @@ const std::array<std::function<void(const std::string &)>, 10> parsers{
     [](const std::string &text) { webhook::parse_options(options_of(text)); },
     [](const std::string &text) { jobs::parse_replay_options(options_of(text)); },
     [](const std::string &text) { webhook::host_of_url(text); },
+    [](const std::string &text) { webhook::with_target(webhook::encoded_url(text), text); },
+    [](const std::string &text) {
+        webhook::Routes({.items = {{"*", "string", "PUT /" + text}}}).find({.entity_id = text}, true);
+    },
+    [](const std::string &text) { webhook::read_token({.status = 200, .excerpt = text}, {}); },
     [](const std::string &text) { transport::parse_amqp_url(text); },
     [](const std::string &text) { relay::credentials_of_lines(text); },
 };

@@ -41,7 +41,7 @@ struct Simulation {
     Pending answer(Pending &tried, const HttpResponse &response)
     {
         if (response.succeeded()) {
-            apply_success(endpoint);
+            apply_success(endpoint, now);
             for (Pending &each : pending)
                 each.another_succeeded = each.first_failure.has_value();
         } else {

@@ -31,7 +31,7 @@ class WebhookScheduler : public testing::Test {
                 {.webhook = webhook, .key = key, .content = std::make_shared<Content>(Content{.body = body})},
                 now_.wall);
         for (scheduler_.dispatch(now_); !http_.answers.empty(); scheduler_.dispatch(now_))
-            scheduler_.take_responses(now_.wall);
+            scheduler_.take_responses(now_);
     }
 
     FakeHttp http_;

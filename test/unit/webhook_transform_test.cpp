@@ -45,7 +45,7 @@ class WebhookTransforms : public testing::Test {
     {
         now_.wall += 1ms;
         scheduler_.dispatch(now_);
-        scheduler_.take_responses(now_.wall);
+        scheduler_.take_responses(now_);
         if (now_.wall < scheduler_.next_transform())
             return 0ms;
         const WallTime began = now_.wall;

@@ -49,7 +49,7 @@ struct ClientSettings {
 // The sender raises its limit on open files to the hard limit, which it inherits.
 std::size_t max_concurrent_requests()
 {
-    constexpr rlim_t descriptors_each = 4; // a lookup or two connection attempts, and an idle connection
+    constexpr rlim_t descriptors_each = 5; // a lookup or two connection attempts, and two idle connections
     constexpr rlim_t other_descriptors = 32;
     rlimit limit{};
     getrlimit(RLIMIT_NOFILE, &limit);
@@ -136,7 +136,7 @@ void WebhookSession::deliver()
     if (!yielding())
         scheduler_.dispatch(now);
     http_.flush();
-    scheduler_.take_responses(now.wall);
+    scheduler_.take_responses(now);
     if (!yielding() && now.wall >= scheduler_.next_transform())
         transform();
     lane_.place.progress_recorded &= !scheduler_.has_changes();
@@ -158,7 +158,7 @@ Intake::Time WebhookSession::rate_limited_until() const
     Time latest{};
     for (const auto &[id, endpoint] : scheduler_.endpoints())
         latest = std::max(latest, endpoint.rate.next());
-    return latest;
+    return std::min(latest, Clock::now() + webhook::Scheduler::longest_unstored_wait);
 }
 
 void WebhookSession::wait(const Now & /*before_checkpoint*/)
@@ -312,7 +312,7 @@ try {
         lane_.display.show();
         wait_set_.wait(false, 10, Wait::confirms);
         attend_server();
-        scheduler_.take_responses(wall_now());
+        scheduler_.take_responses(Now::read());
         http_.flush();
     }
 } catch (const SenderError &) {

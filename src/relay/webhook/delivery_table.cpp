@@ -54,7 +54,7 @@ void insert(std::vector<Delivery> &deliveries)
         rows.add(each.webhook, each.id, each.key, each.attempts, each.dead, content.message_id,
                  relay::in_database(content.event_type), content.content_type, from_utf8(content.body),
                  first ? each.next_attempt : WallTime{}, each.first_failed_at, content.job,
-                 each.headers.empty() ? std::nullopt : std::optional(from_utf8(each.headers)), each.awaits_transform,
+                 each.context.empty() ? std::nullopt : std::optional(from_utf8(each.context)), each.awaits_transform,
                  content.event_id, each.queued_at);
         if ((bytes += content.body.size()) > statement_bytes) {
             rows.run(statement);
@@ -194,14 +194,16 @@ void load_deliveries(Scheduler &scheduler)
         SELECT next_attempt_at FROM outbox.webhook_delivery
          WHERE webhook_id = $1 AND next_attempt_at IS NOT NULL AND key_hash <> ALL ($2)
          ORDER BY next_attempt_at LIMIT 1)sql");
-    constexpr int rows_per_request = 32;
     const Endpoint &endpoint = scheduler.next_to_refill();
+    const Options &options = endpoint.config.options;
+    const int rows_per_request = std::max(32, options.sends_batches() ? options.batch_events : 0);
     const WebhookId id = endpoint.config.id;
     std::set<std::int64_t> keys;
     for (const Delivery &delivery : endpoint.queue)
         keys.insert(delivery.key);
     const std::vector in_memory(keys.begin(), keys.end());
-    const int limit = endpoint.window * (scheduler.memory_is_tight() || endpoint.failures > 0 ? 1 : rows_per_request);
+    const int rows = scheduler.memory_is_tight() ? 1 : endpoint.failures > 0 ? endpoint.probe_size : rows_per_request;
+    const int limit = std::min<int>(endpoint.window * rows, Scheduler::max_queue);
 
     std::vector<Delivery> deliveries;
     for (const auto &[delivery_id, key, attempts, message_id, event_type, content_type, body, queued_at,
@@ -212,7 +214,7 @@ void load_deliveries(Scheduler &scheduler)
                               .key = key,
                               .content = std::make_shared<Content>(
                                   Content{message_id, in_utf8(event_type), content_type, in_utf8(body), job, event_id}),
-                              .headers = in_utf8(headers),
+                              .context = in_utf8(headers),
                               .attempts = attempts,
                               .first_failed_at = first_failed_at,
                               .queued_at = queued_at,

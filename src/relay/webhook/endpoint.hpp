@@ -4,10 +4,10 @@
 #include "relay/flow/intake.hpp"
 #include "relay/flow/rate_limit.hpp"
 #include "relay/message/transform.hpp"
-#include "transport/http/http_client.hpp"
-#include "relay/webhook/webhook_options.hpp"
+#include "relay/webhook/access_token.hpp"
 
 #include <list>
+#include <unordered_set>
 
 namespace outbox::webhook {
 
@@ -33,7 +33,7 @@ struct Delivery {
     std::int64_t id = 0;  // increases per webhook
     std::int64_t key = 0; // an unordered event has a key to itself
     std::shared_ptr<const Content> content;
-    std::string headers{}; // the expanded header templates, as lines
+    std::string context{}; // event_context.hpp
     int attempts = 0;
     WallTime next_attempt{};
     WallTime first_failed_at{};
@@ -46,7 +46,13 @@ struct Delivery {
     bool dead = false;
     bool stored = false; // it has a row in outbox.webhook_delivery
     bool in_flight = false;
+    // These three are not stored.
+    bool was_unauthorized = false;
+    std::uint16_t batch_limit = UINT16_MAX; // lower after it was in a batch that failed
+    std::shared_ptr<const Route> route{};   // null until it is needed
 };
+
+using Position = std::list<Delivery>::iterator;
 
 // A row of outbox.webhook. Only users change it.
 struct Config {
@@ -59,6 +65,8 @@ struct Config {
     std::string old_key; // also signs, until
     WallTime old_key_until{};
     bool paused = false;
+    std::shared_ptr<const Credentials> credentials{};
+    bool stores_first_failures = true; // catalogs before 1.2 do not
 };
 
 // A row of outbox.webhook_state. Only the worker changes it. WallTime{} is null.
@@ -88,20 +96,43 @@ struct Attempt {
     std::string message_id;
     std::string event_type;
     WallTime at;
+    bool succeeded = false;
     transport::HttpResponse response;
     std::optional<LoggedRequest> request;
     std::optional<relay::TransformFailure::Kind> transform_failure{}; // no request was made
 };
 
+struct Tokens {
+    std::shared_ptr<const AccessToken> current{};
+    bool follows_refusal = false; // the previous token got a 401, and no request has succeeded with this one
+    WallTime failing_since{};     // of the token server, which is no outage of the receiver
+};
+
+// What tells a receiver that sheds load from an event that it cannot handle (retry_policy.cpp).
+struct Overload {
+    WallTime accepted_at{};
+    WallTime refused_at{};           // with status 503
+    std::int64_t refused = 0;        // the ID of that delivery
+    WallTime shared_at{};            // when two different ones were refused
+    std::chrono::microseconds gap{}; // between two requests
+};
+
 struct Endpoint {
     Config config;
     State state;
-    std::list<Delivery> queue;                 // of each key, the oldest part of its backlog
-    std::vector<std::int64_t> busy_keys;       // with a request in flight
-    int window = 1;                            // of concurrent requests
-    int failures = 0;                          // in a row
-    std::optional<std::int64_t> first_to_fail; // the id of a delivery, since the last success
+    std::list<Delivery> queue;                  // of each key, the oldest part of its backlog
+    std::unordered_set<std::int64_t> busy_keys; // with a request in flight
+    int requests = 0;                           // in flight
+    int window = 1;                             // of concurrent requests
+    int failures = 0;                           // in a row
+    int probe_size = 1;                         // deliveries to load while it is failing
+    std::optional<std::int64_t> first_to_fail;  // the id of a delivery, since the last success
     relay::RateLimit rate{0};
+    relay::RateLimit::Time sent_at{}; // of the last request
+    Overload overload;
+    Tokens tokens;
+    bool is_fetching_token = false;
+    std::int64_t logged_successes = 0;
     WallTime load_at{}; // when the table may have a due delivery
     WallTime wake_at{}; // its timer, if it has one
     WallTime transform_hung_at{};
@@ -114,6 +145,13 @@ struct Endpoint {
     bool needs_deferred = false;
 
     bool active() const { return !config.paused && state.disabled_at == WallTime{}; }
+    bool is_sending(WallTime now) const { return active() && now >= state.not_before; }
+    bool is_busy(const Delivery &delivery) const { return delivery.in_flight || busy_keys.contains(delivery.key); }
+    bool needs_token(transport::Clock::time_point now) const
+    {
+        return config.credentials && config.credentials->auth.uses_tokens() &&
+               (!tokens.current || now >= tokens.current->renew_at);
+    }
     // A delivery from before the transform was removed is sent as it is.
     bool must_transform(const Delivery &delivery) const
     {

@@ -8,6 +8,7 @@
 #include "relay/store/parked_table.hpp"
 #include "relay/webhook/deferred_table.hpp"
 #include "relay/webhook/delivery_table.hpp"
+#include "relay/webhook/url.hpp"
 
 extern "C" {
 #include "utils/builtins.h"
@@ -63,11 +64,12 @@ State load_state(WebhookId id)
 void load_endpoint(Router &router, WebhookId id)
 {
     using Text = std::string;
-    static pg::Query<Text, Text, Text, Text, pg::Value, pg::Value, WallTime, std::optional<bool>> select(R"sql(
-        SELECT name, url, options, coalesce(to_jsonb(w) ->> 'secret_text', 'whsec_' || encode(secret, 'base64')),
+    static pg::Query<Text, Text, Text, Text, pg::Value, pg::Value, WallTime, std::optional<bool>, pg::Value> select(
+        R"sql(
+        SELECT name, url, options, coalesce(whole ->> 'secret_text', 'whsec_' || encode(secret, 'base64')),
                encode(secret, 'hex'), encode(old_secret, 'hex'), old_secret_until,
-               paused_at IS NOT NULL OR log_id <> (SELECT log_id FROM outbox.installation)
-          FROM outbox.webhook AS w WHERE webhook_id = $1)sql");
+               paused_at IS NOT NULL OR log_id <> (SELECT log_id FROM outbox.installation), whole ->> 'auth'
+          FROM outbox.webhook AS w, to_jsonb(w) AS whole WHERE webhook_id = $1)sql");
     static pg::Query<> erase(R"sql(
         DELETE FROM outbox.webhook_delivery WHERE webhook_id = $1 AND dead;
         DELETE FROM outbox.webhook_delivery WHERE webhook_id = $1 AND NOT dead;
@@ -82,14 +84,16 @@ void load_endpoint(Router &router, WebhookId id)
             pg::change("DELETE FROM outbox.webhook_deferred WHERE webhook_id = $1", {id});
         return router.remove(id);
     }
-    const auto &[name, url, json, secret, key, old_key, old_key_until, paused] = rows.front();
+    const auto &[name, url, json, secret, key, old_key, old_key_until, paused, auth] = rows.front();
     Options options = options_of(json);
     if (!options.log_requests && pg::has_catalog(pg::Catalog::v1_2))
         forget_requests({id});
     State state = load_state(id);
     const std::int64_t lost = state.deferred > 0 ? expire_deferred(id, state) : 0;
+    auto credentials = make_credentials(id, auth_of(auth), options);
     router.configure({id, name, encoded_url(pg::utf8(url)), std::move(options), pg::utf8(secret), from_hex(key),
-                      from_hex(old_key), old_key_until, paused.value_or(false)},
+                      from_hex(old_key), old_key_until, paused.value_or(false), std::move(credentials),
+                      pg::has_catalog(pg::Catalog::v1_2)},
                      state);
     router.scheduler().note_lost(id, lost, relay::wall_now());
 }
@@ -121,7 +125,8 @@ void write_attempts(const Changes &changes)
         const transport::HttpResponse &response = attempt.response;
         const std::optional<LoggedRequest> &request = attempt.request;
         rows.add(place.first, place.second, attempt.message_id, printable(attempt.event_type), attempt.at,
-                 response.status, response.duration.count(), printable(without_handler_message(response.problem())),
+                 response.status, response.duration.count(),
+                 attempt.succeeded ? "" : printable(without_handler_message(response.problem())),
                  printable(response.excerpt), request ? pg::Value(request->headers) : std::nullopt,
                  request ? pg::Value(printable(request->body)) : std::nullopt);
     }
@@ -199,6 +204,11 @@ Options options_of(const std::string &json)
     if (options.needs_catalog_1_2())
         pg::require_catalog(pg::Catalog::v1_2, "these webhook options need");
     return options;
+}
+
+Auth auth_of(const pg::Value &json)
+{
+    return json ? parse_auth(pg::options_of_json(*json)) : Auth{};
 }
 
 void load_all_endpoints(Router &router)

@@ -4,12 +4,14 @@
 // their changes in outbox.webhook_change.
 #pragma once
 
+#include "pg/query.hpp"
 #include "relay/webhook/router.hpp"
 
 namespace outbox::webhook {
 
-// Throws OptionError, or pg::Error if the catalog is too old for an option.
+// Both throw OptionError, or pg::Error if the catalog is too old for an option.
 Options options_of(const std::string &json);
+Auth auth_of(const pg::Value &json);
 
 void load_all_endpoints(Router &router);
 

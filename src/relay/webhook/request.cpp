@@ -1,27 +1,17 @@
 #include "relay/webhook/request.hpp"
 
 #include "base/json_text.hpp"
-#include "base/percent_encoding.hpp"
+#include "relay/webhook/event_context.hpp"
 #include "relay/webhook/signature.hpp"
+#include "relay/webhook/url.hpp"
+
+#include <numeric>
 
 namespace outbox::webhook {
 
 namespace {
 
-constexpr std::size_t max_template_value = 2048; // bytes
 constexpr std::size_t max_logged_body = 16'384;
-
-// Percent-encodes what is not visible ASCII, so that an event's text can neither inject a header nor be misread.
-std::string header_value(std::string_view text)
-{
-    std::string value;
-    for (const unsigned char byte : text)
-        if (byte > ' ' && byte <= '~' && byte != '%')
-            value += static_cast<char>(byte);
-        else
-            append_percent_encoded(value, byte);
-    return value;
-}
 
 std::string header_line(std::string_view name, std::string_view value)
 {
@@ -31,63 +21,69 @@ std::string header_line(std::string_view name, std::string_view value)
     return line;
 }
 
-// A header that is no longer a template is left out, because another option may set it now.
-void add_expanded_headers(std::vector<std::string> &lines, const HeaderOptions &options, const Delivery &delivery)
+// The ID depends on all events, so that a receiver never takes another batch for a duplicate of this one.
+std::shared_ptr<const Content> content_of_batch(std::span<const Position> deliveries)
 {
-    std::string line;
-    const auto names_line = [&](const auto &header) { return line.starts_with(header.first + ":"); };
-    for (const char c : delivery.headers) {
-        if (c == delivery_id_mark) {
-            line += delivery.content->message_id;
-        } else if (c != '\n') {
-            line += c;
-        } else {
-            if (std::ranges::any_of(options.templates, names_line))
-                lines.push_back(line);
-            line.clear();
-        }
+    std::string ids;
+    std::string body;
+    body.reserve(
+        std::accumulate(deliveries.begin(), deliveries.end(), deliveries.size() + 1,
+                        [](std::size_t sum, const Position &each) { return sum + each->content->body.size(); }));
+    for (const Position &delivery : deliveries) {
+        ids += delivery->content->message_id;
+        body.append(body.empty() ? "[" : ",").append(delivery->content->body);
     }
+    body += ']';
+    return std::make_shared<Content>(
+        Content{derived_message_id(ids, 0), shared_event_type(deliveries), "application/json", std::move(body)});
 }
 
-// Does not split a character.
-std::string_view utf8_prefix(std::string_view text, std::size_t size)
+std::shared_ptr<const Content> content_of_request(const Options &options, std::span<const Position> deliveries)
 {
-    while (size > 0 && size < text.size() && (static_cast<unsigned char>(text[size]) & 0xC0U) == 0x80U)
-        --size;
-    return text.substr(0, size);
+    const Delivery &first = *deliveries.front();
+    if (!transport::has_body(first.route->method))
+        return std::make_shared<Content>(Content{first.content->message_id, first.content->event_type});
+    return options.sends_batches() ? content_of_batch(deliveries) : first.content;
 }
 
 } // namespace
 
-std::string expand_header_templates(const HeaderOptions &options, const log::EventView &event)
+std::string shared_event_type(std::span<const Position> deliveries)
 {
-    std::string lines;
-    for (const auto &[name, value_template] : options.templates)
-        if (const std::string value = value_template.expand(event, header_value);
-            !value.empty() && value.size() <= max_template_value)
-            lines.append(name).append(": ").append(value).append("\n");
-    return lines;
+    const std::string &type = deliveries.front()->content->event_type;
+    return std::ranges::all_of(deliveries, [&](const Position &each) { return each->content->event_type == type; })
+               ? type
+               : "";
 }
 
-transport::HttpRequest make_request(const Config &config, const Delivery &delivery, WallTime now)
+transport::HttpRequest make_request(const Endpoint &endpoint, std::span<const Position> deliveries, WallTime now)
 {
-    const Content &content = *delivery.content;
+    const Config &config = endpoint.config;
+    const Route &route = *deliveries.front()->route;
+    const std::shared_ptr<const Content> kept = content_of_request(config.options, deliveries);
+    const Content &content = *kept;
     const std::string timestamp = std::to_string(now.time_since_epoch() / std::chrono::seconds(1));
     std::string signatures = sign(config.key, content.message_id, timestamp, content.body);
     if (now < config.old_key_until)
         signatures.append(" ").append(sign(config.old_key, content.message_id, timestamp, content.body));
-    transport::HttpRequest request{config.url,
-                                   config.options.headers.literal,
-                                   {delivery.content, &content.body},
-                                   std::chrono::milliseconds(config.options.timeout)};
-    request.headers.reserve(request.headers.size() + config.options.headers.templates.size() + 6);
-    add_expanded_headers(request.headers, config.options.headers, delivery);
+    transport::HttpRequest request{.url = route.target.empty() ? config.url : with_target(config.url, route.target),
+                                   .headers = config.options.headers.literal,
+                                   .body = {kept, &content.body},
+                                   .timeout = std::chrono::milliseconds(config.options.timeout),
+                                   .method = route.method};
+    if (config.credentials)
+        request.identity = config.credentials->identity;
+    request.headers.reserve(request.headers.size() + config.options.headers.templates.size() + 9);
+    add_event_headers(request.headers, config.options, *deliveries.front(), content.message_id);
     if (const SignatureHeader &header = config.options.headers.signature; !header.name.empty())
         request.headers.push_back(header_line(header.name, sign_body(header, config.secret, content.body)));
-    if (!config.options.headers.sets_content_type)
+    if (endpoint.tokens.current)
+        request.headers.push_back("authorization: Bearer " + endpoint.tokens.current->text);
+    if (!config.options.headers.sets_content_type && transport::has_body(route.method))
         request.headers.push_back(header_line("content-type", content.content_type));
     request.headers.push_back(header_line("webhook-id", content.message_id));
-    request.headers.push_back(header_line("webhook-event-type", header_value(content.event_type)));
+    if (!content.event_type.empty())
+        request.headers.push_back(header_line("webhook-event-type", header_value(content.event_type)));
     request.headers.push_back(header_line("webhook-timestamp", timestamp));
     request.headers.push_back(header_line("webhook-signature", signatures));
     return request;

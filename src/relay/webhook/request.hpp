@@ -1,14 +1,17 @@
-// Makes the HTTP request of a delivery. Plain C++.
+// Makes the HTTP request of a delivery, or of a batch of them. Plain C++.
 #pragma once
 
 #include "relay/webhook/endpoint.hpp"
 
+#include <span>
+
 namespace outbox::webhook {
 
-// Returns Delivery::headers. A header whose value is empty or too long is left out.
-std::string expand_header_templates(const HeaderOptions &options, const log::EventView &event);
+// Requires that all deliveries have the same route, and the same expanded_templates().
+transport::HttpRequest make_request(const Endpoint &endpoint, std::span<const Position> deliveries, WallTime now);
 
-transport::HttpRequest make_request(const Config &config, const Delivery &delivery, WallTime now);
+// Empty if they have several.
+std::string shared_event_type(std::span<const Position> deliveries);
 
 // Has no signature, and no value of a configured header.
 LoggedRequest log_request(const Config &config, const transport::HttpRequest &request);

@@ -1,7 +1,7 @@
 // What a response means for its delivery and its endpoint. Plain C++.
 //
 // Three rules hold whatever the receiver answers:
-//   - A delivery is retried for at least the sum of its schedule.
+//   - A delivery is retried for at least the sum of its schedule, unless it has no valid path.
 //   - It dies only if the failure is its own: its status is permanent, or the endpoint has accepted another request.
 //   - Except by status 410, one failing delivery never disables the endpoint. That takes an outage: several deliveries
 //     fail, and none succeeds, for the sum of the schedule.
@@ -9,9 +9,13 @@
 
 #include "relay/webhook/endpoint.hpp"
 
+#include <span>
+
 namespace outbox::webhook {
 
-void apply_success(Endpoint &endpoint);
+// What was to be deleted may already be gone.
+bool is_success(const Route &route, const transport::HttpResponse &response);
+void apply_success(Endpoint &endpoint, WallTime now);
 
 // After a transform has skipped an event. Returns whether that has ended the failures, because nothing else is left.
 bool apply_skip(Endpoint &endpoint);
@@ -21,8 +25,13 @@ void restart_retries(Endpoint &endpoint);
 
 // Returns whether this failure has disabled the endpoint. The delivery then stays pending.
 bool apply_failure(Endpoint &endpoint, Delivery &delivery, const transport::HttpResponse &response, WallTime now);
+// The same for a request for a token.
+bool apply_token_failure(Endpoint &endpoint, const transport::HttpResponse &response, WallTime now);
+// No delivery uses a retry, and the endpoint is never disabled.
+void apply_batch_failure(Endpoint &endpoint, std::span<const Position> deliveries,
+                         const transport::HttpResponse &response, WallTime now);
 
-// The same for a failed transform, which counts as a request without a response. A timeout also pauses the endpoint.
+// Like apply_failure(). A failed transform counts as a request without a response. A timeout also pauses the endpoint.
 bool apply_transform_failure(Endpoint &endpoint, Delivery &delivery, bool timed_out, WallTime now);
 // A call has succeeded, so earlier failures of the transform are no longer in a row.
 void apply_transform_success(Endpoint &endpoint);

@@ -2,7 +2,7 @@
 
 #include "relay/message/audience.hpp"
 #include "relay/message/message.hpp"
-#include "relay/webhook/request.hpp"
+#include "relay/webhook/event_context.hpp"
 
 namespace outbox::webhook {
 
@@ -19,7 +19,7 @@ Delivery delivery_of(const Config &config, const log::EventView &event, std::sha
             .id = event.id.value,
             .key = static_cast<std::int64_t>(relay::ordering_key_of(event).value_or(event.id.value)),
             .content = std::move(content),
-            .headers = expand_header_templates(config.options.headers, event),
+            .context = context_of(config.options, event),
             .awaits_transform = config.options.has_transform()};
 }
 

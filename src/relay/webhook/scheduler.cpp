@@ -1,6 +1,6 @@
 #include "relay/webhook/scheduler.hpp"
 
-#include "relay/webhook/request.hpp"
+#include "relay/webhook/event_context.hpp"
 #include "relay/webhook/retry_policy.hpp"
 
 namespace outbox::webhook {
@@ -26,22 +26,22 @@ void assign_id(State &state, Delivery &delivery)
         state.last_id += std::int64_t{relay::max_transform_results} - 1;
 }
 
-// When both the endpoint's backoff and its max_rate allow the next request.
+// When the endpoint's backoff, its max_rate and its overload all allow the next request.
 WallTime earliest_request(const Endpoint &endpoint, const Now &now)
 {
-    const auto rate_delay = std::chrono::ceil<WallTime::duration>(endpoint.rate.next() - now.steady);
+    const auto next = std::max(endpoint.rate.next(), endpoint.sent_at + endpoint.overload.gap);
+    const auto rate_delay = std::chrono::ceil<WallTime::duration>(next - now.steady);
     return std::max(endpoint.state.not_before, now.wall + rate_delay);
 }
 
 bool may_use_reserved_request(const Endpoint &endpoint)
 {
-    return endpoint.busy_keys.empty() && endpoint.state.failing_since == WallTime{};
+    return endpoint.requests == 0 && endpoint.state.failing_since == WallTime{};
 }
 
-// Counts the attempt, and returns its place in the endpoint's log.
-std::int64_t next_log_slot(State &state, bool succeeded)
+bool have_same_credentials(const Config &one, const Config &other)
 {
-    return succeeded ? state.delivered++ % logged_successes : logged_successes + state.failed++ % logged_failures;
+    return one.credentials && other.credentials && one.credentials->identity.pool == other.credentials->identity.pool;
 }
 
 } // namespace
@@ -49,18 +49,27 @@ std::int64_t next_log_slot(State &state, bool succeeded)
 std::size_t Scheduler::size_of(const Delivery &delivery)
 {
     const std::size_t envelope = delivery.envelope ? delivery.envelope->body.size() : 0;
-    return sizeof(Delivery) + sizeof(Content) + delivery.content->body.capacity() + delivery.headers.size() + envelope;
+    return sizeof(Delivery) + sizeof(Content) + delivery.content->body.capacity() + delivery.context.size() + envelope;
 }
 
 void Scheduler::configure(Config config, const State &state)
 {
     Endpoint &endpoint = endpoints_[config.id];
-    if (config.options.max_rate != endpoint.config.options.max_rate)
+    const double old_rate = endpoint.config.options.max_rate;
+    const bool has_new_rate = config.options.max_rate != old_rate;
+    if (has_new_rate)
         endpoint.rate = relay::RateLimit(config.options.max_rate);
+    if (have_same_credentials(config, endpoint.config))
+        config.credentials = endpoint.config.credentials;
+    else
+        endpoint.tokens = {};
     endpoint.config = std::move(config);
     if (endpoint.state.failing_since != WallTime{} && state.failing_since == WallTime{})
         restart_retries(endpoint); // a user has resumed it
     endpoint.state = state;
+    if (has_new_rate && old_rate > 0 && state.failing_since == WallTime{})
+        endpoint.state.not_before = {}; // it was a wait for the old rate
+    endpoint.logged_successes = std::max(endpoint.logged_successes, state.delivered);
     endpoint.ids_in_page = 0;
     endpoint.window = 1;
     evict(endpoint, std::nullopt);
@@ -80,20 +89,6 @@ void Scheduler::remove(WebhookId id)
         std::erase(*ids, id);
 }
 
-void Scheduler::abandon(WebhookId id, const std::string &message_id)
-{
-    if (!endpoints_.contains(id))
-        return;
-    const auto request = std::ranges::find_if(requests_, [&](const auto &each) {
-        return each.second.webhook == id && each.second.position->content->message_id == message_id;
-    });
-    if (request == requests_.end())
-        return;
-    Endpoint &endpoint = endpoints_.at(id);
-    std::erase(endpoint.busy_keys, take(endpoint, request->second.position).key);
-    request->second.webhook = 0; // as for a removed endpoint, the response is ignored
-}
-
 void Scheduler::loaded(WebhookId id, std::vector<Delivery> deliveries, WallTime next)
 {
     Endpoint &endpoint = endpoints_.at(id);
@@ -108,8 +103,7 @@ bool Scheduler::may_keep_in_memory(const Endpoint &endpoint, WallTime now) const
 {
     const std::size_t memory_limit = endpoint.queue.empty() ? hard_memory_limit : soft_memory_limit;
     const bool has_room = endpoint.queue.size() < max_queue && bytes_ < memory_limit;
-    const bool is_sending = endpoint.active() && now >= endpoint.state.not_before;
-    return has_room && is_sending && endpoint.all_in_memory();
+    return has_room && endpoint.is_sending(now) && endpoint.all_in_memory();
 }
 
 void Scheduler::add(Delivery delivery, WallTime now)
@@ -164,21 +158,23 @@ void Scheduler::dispatch(const Now &now)
 }
 
 // Sends one request, or arranges for the endpoint to be served again. After a request, it goes to the end of the ready
-// list, so a busy endpoint cannot delay the others. One that is inactive, empty or at its window needs no arrangement,
-// because whatever changes that also lists it.
+// list, so a busy endpoint cannot delay the others. One that is inactive, empty or waits for a response needs no
+// arrangement, because whatever changes that also lists it.
 void Scheduler::serve(Endpoint &endpoint, const Now &now)
 {
-    const std::vector<std::int64_t> &busy = endpoint.busy_keys;
-    if (!endpoint.active() || endpoint.state.backlog == 0 || std::ssize(busy) >= endpoint.window)
+    if (!endpoint.active() || endpoint.state.backlog == 0 || endpoint.requests >= endpoint.window ||
+        endpoint.is_fetching_token)
         return;
     if (const WallTime earliest = earliest_request(endpoint, now); earliest > now.wall)
         return set_timer(endpoint, earliest);
-    const auto next = std::ranges::find_if(
-        endpoint.queue, [&](const Delivery &each) { return std::ranges::count(busy, each.key) == 0; });
+    const auto next =
+        std::ranges::find_if(endpoint.queue, [&](const Delivery &each) { return !endpoint.is_busy(each); });
     if (next == endpoint.queue.end())
         return await_table(endpoint, now.wall);
     if (endpoint.must_transform(*next))
         return await_transform(endpoint, *next, now.wall);
+    if (const Route &route = route_of(endpoint.config.options, *next); !route.problem.empty())
+        return fail(endpoint, next, {.at = now.wall, .response = {.error = route.problem}});
     if (shared_requests_are_taken() && !may_use_reserved_request(endpoint))
         return await_shared_request(endpoint);
     send(endpoint, next, now);
@@ -201,60 +197,54 @@ void Scheduler::await_shared_request(Endpoint &endpoint)
         at_request_limit_.push_back(endpoint.config.id);
 }
 
-void Scheduler::send(Endpoint &endpoint, Position next, const Now &now)
+void Scheduler::succeed(Endpoint &endpoint, std::span<const Position> deliveries, WallTime now)
 {
-    transport::HttpRequest request = make_request(endpoint.config, *next, now.wall);
-    auto logged =
-        endpoint.config.options.log_requests ? std::optional(log_request(endpoint.config, request)) : std::nullopt;
-    http_.post(std::move(request), ++last_token_); // first, because it throws if no sender can be started
-    requests_[last_token_] = {endpoint.config.id, next, std::move(logged)};
-    next->in_flight = true;
-    endpoint.busy_keys.push_back(next->key);
-    endpoint.rate.published(1, now.steady);
-    ++counts_.published;
-    counts_.bytes += std::ssize(next->content->body);
-    list(endpoint);
-}
-
-void Scheduler::take_responses(WallTime now)
-{
-    for (transport::HttpResponse &response : http_.advance()) {
-        Request request = std::move(requests_.extract(response.token).mapped());
-        if (const auto found = endpoints_.find(request.webhook); found != endpoints_.end())
-            finish(found->second, request.position,
-                   {.at = now, .response = std::move(response), .request = std::move(request.logged)});
-    }
-}
-
-// After an attempt, the delivery leaves memory in any case. One that has failed comes back from the table when it is
-// due.
-void Scheduler::finish(Endpoint &endpoint, Position position, Attempt attempt)
-{
-    Delivery delivery = take(endpoint, position);
-    if (!attempt.transform_failure)
-        std::erase(endpoint.busy_keys, delivery.key);
-    const bool succeeded = attempt.response.succeeded();
-    const std::int64_t slot = next_log_slot(endpoint.state, succeeded);
-    if (succeeded)
-        succeed(endpoint, attempt.at);
-    else
-        fail(endpoint, delivery, attempt);
-    if (succeeded || delivery.dead)
-        --endpoint.state.backlog;
-    const bool keep = delivery.dead ? keep_as_dead(endpoint, delivery, attempt) : !succeeded;
-    changes_.touched.insert(delivery.webhook);
-    log_attempt(delivery, slot, std::move(attempt));
-    write_behind(std::move(delivery), keep);
-    endpoint.load_at = {};
-    list(endpoint);
-}
-
-void Scheduler::succeed(Endpoint &endpoint, WallTime now)
-{
-    ++counts_.confirmed;
     if (endpoint.state.failing_since != WallTime{})
         notify({Notice::Kind::recovered, endpoint.config.id}, now);
-    apply_success(endpoint);
+    apply_success(endpoint, now);
+    for (const Position &position : deliveries)
+        write_behind(take(endpoint, position), false);
+    counts_.confirmed += std::ssize(deliveries);
+    endpoint.state.delivered += std::ssize(deliveries);
+    endpoint.state.backlog -= std::ssize(deliveries);
+    endpoint.load_at = {};
+}
+
+// The delivery leaves memory. Unless it is dead, it comes back from the table when it is due.
+void Scheduler::fail(Endpoint &endpoint, Position position, Attempt attempt)
+{
+    Delivery delivery = take(endpoint, position);
+    const WallTime now = attempt.at;
+    note_failure(endpoint, attempt, [&] {
+        if (const auto kind = attempt.transform_failure)
+            return apply_transform_failure(endpoint, delivery, kind == relay::TransformFailure::Kind::timeout, now);
+        return apply_failure(endpoint, delivery, attempt.response, now);
+    });
+    attempt.message_id = delivery.content->message_id;
+    attempt.event_type = delivery.content->event_type;
+    if (delivery.dead) {
+        notify(
+            {Notice::Kind::dead, delivery.webhook, "event " + attempt.message_id + ": " + attempt.response.problem()},
+            now);
+        --endpoint.state.backlog;
+    }
+    // The later deliveries of its key must not overtake it. If the whole endpoint waits, the others free their memory
+    // too.
+    evict(endpoint, endpoint.is_sending(now) ? std::optional(delivery.key) : std::nullopt);
+    const bool keep = !delivery.dead || keep_as_dead(endpoint, delivery, attempt);
+    log_attempt(endpoint, std::move(attempt));
+    write_behind(std::move(delivery), keep);
+    list(endpoint);
+}
+
+void Scheduler::note_failure(Endpoint &endpoint, const Attempt &attempt, const std::function<bool()> &apply)
+{
+    ++counts_.refused;
+    const bool was_failing = endpoint.state.failing_since != WallTime{};
+    if (apply())
+        changes_.disabled.push_back(endpoint.config.id);
+    else if (!was_failing && endpoint.state.failing_since != WallTime{})
+        notify({Notice::Kind::failing, endpoint.config.id, attempt.response.problem()}, attempt.at);
 }
 
 // max_backlog also limits the dead letters, or an endpoint that rejects everything could fill the disk.
@@ -284,37 +274,16 @@ void Scheduler::write_behind(Delivery delivery, bool keep)
         spill(std::move(delivery));
 }
 
-void Scheduler::log_attempt(const Delivery &delivery, std::int64_t slot, Attempt attempt)
+void Scheduler::log_attempt(Endpoint &endpoint, Attempt attempt)
 {
-    if (!endpoints_.at(delivery.webhook).config.options.log_requests)
+    if (!endpoint.config.options.log_requests)
         attempt.request.reset(); // it was turned off during the request
-    attempt.message_id = delivery.content->message_id;
-    attempt.event_type = delivery.content->event_type;
+    const std::int64_t slot = attempt.succeeded ? endpoint.logged_successes++ % logged_successes
+                                                : logged_successes + endpoint.state.failed++ % logged_failures;
     const std::size_t bytes = attempt.request ? attempt.request->headers.size() + attempt.request->body.size() : 0;
-    if (changes_.attempts.insert_or_assign({delivery.webhook, slot}, std::move(attempt)).second)
+    changes_.touched.insert(endpoint.config.id);
+    if (changes_.attempts.insert_or_assign({endpoint.config.id, slot}, std::move(attempt)).second)
         spilled_bytes_ += bytes;
-}
-
-void Scheduler::fail(Endpoint &endpoint, Delivery &delivery, const Attempt &attempt)
-{
-    const transport::HttpResponse &response = attempt.response;
-    const WallTime now = attempt.at;
-    ++counts_.refused;
-    const bool timed_out = attempt.transform_failure == relay::TransformFailure::Kind::timeout;
-    const bool is_first = endpoint.state.failing_since == WallTime{};
-    if (attempt.transform_failure ? apply_transform_failure(endpoint, delivery, timed_out, now)
-                                  : apply_failure(endpoint, delivery, response, now))
-        changes_.disabled.push_back(delivery.webhook);
-    else if (is_first)
-        notify({Notice::Kind::failing, delivery.webhook, response.problem()}, now);
-    if (delivery.dead)
-        notify(
-            {Notice::Kind::dead, delivery.webhook, "event " + delivery.content->message_id + ": " + response.problem()},
-            now);
-    // The later deliveries of its key must not overtake it. If the whole endpoint waits, the others free their memory
-    // too.
-    const bool other_keys_continue = endpoint.active() && endpoint.state.not_before <= now;
-    evict(endpoint, other_keys_continue ? std::optional(delivery.key) : std::nullopt);
 }
 
 void Scheduler::notify(Notice notice, WallTime now)

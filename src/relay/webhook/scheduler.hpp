@@ -19,6 +19,7 @@
 #include "relay/webhook/transform_turns.hpp"
 
 #include <set>
+#include <span>
 
 namespace outbox::webhook {
 
@@ -59,6 +60,10 @@ class Scheduler {
   public:
     // Of deferred events. A page of this size is not stored out of line, and is about one round of requests.
     static constexpr int ids_per_page = 200;
+    // Of one endpoint's deliveries in memory. It bounds the search for the next key without a request.
+    static constexpr std::size_t max_queue = 2000;
+    // A longer wait for max_rate is stored as the endpoint's backoff, so that it survives the worker.
+    static constexpr std::chrono::seconds longest_unstored_wait{1};
     using Endpoints = std::unordered_map<WebhookId, Endpoint>;
 
     Scheduler(transport::HttpClient &http, std::size_t max_requests, stats::LaneCounts &counts)
@@ -90,7 +95,7 @@ class Scheduler {
     void note_lost(WebhookId id, std::int64_t events, WallTime now);
 
     void dispatch(const Now &now);
-    void take_responses(WallTime now);
+    void take_responses(const Now &now);
     // No other method may be called between these two. Returns whether there are new bodies to commit.
     std::vector<relay::TransformCall> begin_transforms(WallTime now);
     bool end_transforms(relay::TransformResults results, WallTime began, WallTime now);
@@ -117,14 +122,13 @@ class Scheduler {
     WallTime next_deadline() const { return std::min(next_timer(), next_transform()); }
 
   private:
-    using Position = std::list<Delivery>::iterator;
     struct Request {
         WebhookId webhook = 0;
-        Position position;
-        std::optional<LoggedRequest> logged;
+        std::vector<Position> deliveries{};
+        std::optional<LoggedRequest> logged{};
+        std::shared_ptr<const AccessToken> token{};
+        std::shared_ptr<const Credentials> token_for{}; // it asks for a token, and has no deliveries
     };
-    // Of one endpoint's deliveries in memory. It bounds the search for the next key without a request.
-    static constexpr std::size_t max_queue = 2000;
     // Of all deliveries in memory. Above the soft limit, an endpoint gets one delivery at a time, so that all still
     // make progress. Above the hard limit, it gets none.
     static constexpr std::size_t soft_memory_limit = 16 << 20;
@@ -141,17 +145,24 @@ class Scheduler {
     void serve(Endpoint &endpoint, const Now &now);
     void await_table(Endpoint &endpoint, WallTime now);
     void await_shared_request(Endpoint &endpoint);
-    void send(Endpoint &endpoint, Position next, const Now &now);
-    void finish(Endpoint &endpoint, Position position, Attempt attempt);
-    void succeed(Endpoint &endpoint, WallTime now);
+    void succeed(Endpoint &endpoint, std::span<const Position> deliveries, WallTime now);
+    void fail(Endpoint &endpoint, Position position, Attempt attempt);
+    // Calls `apply`, a function of retry_policy.hpp, and reports what that has changed about the endpoint.
+    void note_failure(Endpoint &endpoint, const Attempt &attempt, const std::function<bool()> &apply);
     bool keep_as_dead(Endpoint &endpoint, const Delivery &delivery, const Attempt &attempt);
     void write_behind(Delivery delivery, bool keep);
-    void log_attempt(const Delivery &delivery, std::int64_t slot, Attempt attempt);
-    void fail(Endpoint &endpoint, Delivery &delivery, const Attempt &attempt);
+    void log_attempt(Endpoint &endpoint, Attempt attempt);
     void notify(Notice notice, WallTime now);
     Delivery take(Endpoint &endpoint, Position position);
     void spill(Delivery delivery);
     void evict(Endpoint &endpoint, std::optional<std::int64_t> key);
+
+    // scheduler_requests.cpp
+    void send(Endpoint &endpoint, Position first, const Now &now);
+    void start_request(Endpoint &endpoint, transport::HttpRequest message, Request request);
+    void take_token(Endpoint &endpoint, const Credentials &asked_with, const transport::HttpResponse &response,
+                    const Now &now);
+    void conclude(Endpoint &endpoint, Request request, transport::HttpResponse response, const Now &now);
 
     // scheduler_deferral.cpp
     void await_deferred(Endpoint &endpoint);

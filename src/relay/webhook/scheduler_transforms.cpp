@@ -63,7 +63,7 @@ std::vector<relay::TransformCall> Scheduler::begin_transforms(WallTime now)
 // first of its key, or it would use up its retries early.
 void Scheduler::select_for_transform(Endpoint &endpoint, WallTime now)
 {
-    if (!endpoint.active() || now < endpoint.state.not_before)
+    if (!endpoint.is_sending(now))
         return;
     std::set<std::int64_t> seen_keys;
     std::set<std::int64_t> blocked_keys;
@@ -105,11 +105,11 @@ bool Scheduler::end_transforms(relay::TransformResults results, WallTime began, 
         const auto [endpoint, position] = *next;
         note_served(endpoint);
         const relay::TransformFailure &failure = *results.failure;
-        finish(*endpoint, position,
-               {.at = now,
-                .response = {.error = failure.error,
-                             .excerpt = failure.error + (failure.hint.empty() ? "" : "\n") + failure.hint},
-                .transform_failure = failure.kind});
+        fail(*endpoint, position,
+             {.at = now,
+              .response = {.error = failure.error,
+                           .excerpt = failure.error + (failure.hint.empty() ? "" : "\n") + failure.hint},
+              .transform_failure = failure.kind});
     }
     for (Endpoint *endpoint : served) {
         endpoint->transform_was_slow = endpoint == served.back() && now - began > slow_run;
@@ -160,7 +160,7 @@ void Scheduler::replace(Endpoint &endpoint, Position position, std::vector<std::
                         .id = event.id + static_cast<std::int64_t>(part),
                         .key = event.key,
                         .content = content_of_part(*event.content, part, std::move(bodies[part])),
-                        .headers = event.headers,
+                        .context = event.context,
                         .next_attempt = event.next_attempt,
                         .queued_at = event.queued_at,
                         .envelope = keeps_envelope ? event.content : nullptr,

@@ -66,11 +66,9 @@ Digest hmac_sha256(std::string_view key, Parts parts)
     return digest;
 }
 
-std::string base64(const Digest &digest)
+std::string base64_of(const Digest &digest)
 {
-    std::array<unsigned char, 45> text{};
-    EVP_EncodeBlock(text.data(), digest.data(), std::tuple_size_v<Digest>);
-    return reinterpret_cast<const char *>(text.data());
+    return base64({reinterpret_cast<const char *>(digest.data()), digest.size()});
 }
 
 std::string hex(const Digest &digest)
@@ -84,15 +82,22 @@ std::string hex(const Digest &digest)
 
 } // namespace
 
+std::string base64(std::string_view bytes)
+{
+    std::string text((bytes.size() + 2) / 3 * 4, '\0'); // OpenSSL also writes the terminator
+    EVP_EncodeBlock(reinterpret_cast<unsigned char *>(text.data()), bytes_of(bytes), static_cast<int>(bytes.size()));
+    return text;
+}
+
 std::string sign(std::string_view key, std::string_view id, std::string_view timestamp, std::string_view body)
 {
-    return "v1," + base64(hmac_sha256(key, {id, ".", timestamp, ".", body}));
+    return "v1," + base64_of(hmac_sha256(key, {id, ".", timestamp, ".", body}));
 }
 
 std::string sign_body(const SignatureHeader &header, std::string_view secret, std::string_view body)
 {
     const Digest digest = hmac_sha256(secret, {body});
-    return header.prefix + (header.encoding == SignatureHeader::Encoding::hex ? hex(digest) : base64(digest));
+    return header.prefix + (header.encoding == SignatureHeader::Encoding::hex ? hex(digest) : base64_of(digest));
 }
 
 std::string derived_message_id(std::string_view event_id, std::size_t part)

@@ -1,0 +1,245 @@
+// How the scheduler makes requests of an endpoint's deliveries, and what their responses mean for them.
+//
+// A request stands for one delivery, for a batch, or for the endpoint's access token. Only a delivery that was sent
+// alone can use up a retry. After a batch has failed, or a token was outdated, the deliveries stay in the queue, and
+// are sent again in smaller batches or with a new token.
+#include "relay/webhook/event_context.hpp"
+#include "relay/webhook/request.hpp"
+#include "relay/webhook/retry_policy.hpp"
+#include "relay/webhook/scheduler.hpp"
+
+namespace outbox::webhook {
+
+namespace {
+
+constexpr int unauthorized = 401;
+// A receiver that refuses every token costs one new token in this time, rather than one for each request.
+constexpr std::chrono::minutes time_of_a_refused_token{1};
+
+std::size_t batch_limit_of(const Delivery &delivery)
+{
+    return delivery.attempts > 0 ? 1 : delivery.batch_limit;
+}
+
+struct CollectedBatch {
+    std::vector<Position> deliveries;
+    bool may_grow = false;                   // by events that have yet to arrive or to be transformed
+    const Delivery *untransformed = nullptr; // the first of the latter
+};
+
+// A delivery that is passed over holds back the rest of its key. The search ends after as many of those as fit into a
+// batch, or it would read the whole queue for each request if every event has its own path.
+CollectedBatch collect_batch(Endpoint &endpoint, Position first)
+{
+    const Options &options = endpoint.config.options;
+    CollectedBatch batch{{first}};
+    if (!options.sends_batches() || !transport::has_body(first->route->method))
+        return batch;
+    std::size_t limit = std::min<std::size_t>(options.batch_events, batch_limit_of(*first));
+    std::size_t bytes = first->content->body.size() + std::string_view("[]").size();
+    std::unordered_set<std::int64_t> held_keys;
+    int passed = 0;
+    for (auto next = std::next(first); batch.deliveries.size() < limit && passed < options.batch_events; ++next) {
+        if (next == endpoint.queue.end()) {
+            batch.may_grow |= passed == 0 && endpoint.all_in_memory();
+            break;
+        }
+        if (endpoint.is_busy(*next))
+            continue;
+        if (passed == 0 && endpoint.must_transform(*next) && next->attempts == 0) {
+            batch.may_grow = true;
+            batch.untransformed = &*next;
+        }
+        if (held_keys.contains(next->key) || endpoint.must_transform(*next) ||
+            batch_limit_of(*next) <= batch.deliveries.size() || route_of(options, *next) != *first->route ||
+            expanded_templates(*next) != expanded_templates(*first)) {
+            held_keys.insert(next->key);
+            ++passed;
+        } else if ((bytes += next->content->body.size() + 1) > static_cast<std::size_t>(options.batch_body_size)) {
+            break;
+        } else {
+            batch.deliveries.push_back(next);
+            limit = std::min(limit, batch_limit_of(*next));
+        }
+    }
+    return batch;
+}
+
+// Returns whether the deliveries get another try, with a new token.
+bool renews_token(Endpoint &endpoint, const AccessToken &used, std::span<const Position> deliveries, const Now &now)
+{
+    Tokens &tokens = endpoint.tokens;
+    const bool is_current = tokens.current.get() == &used;
+    if (is_current && tokens.follows_refusal && now.steady - used.received_at < time_of_a_refused_token)
+        return false;
+    if (is_current)
+        tokens = {.follows_refusal = true};
+    bool is_first_refusal = true;
+    for (const Position &delivery : deliveries)
+        is_first_refusal &= !std::exchange(delivery->was_unauthorized, true);
+    return is_first_refusal;
+}
+
+// For deliveries that are sent again from memory. The options may have changed during their request.
+void forget_routes(std::span<const Position> deliveries)
+{
+    for (const Position &delivery : deliveries)
+        delivery->route.reset();
+}
+
+// Servers such as nginx answer only with status 400.
+void name_expired_certificate(const Config &config, Attempt &attempt)
+{
+    if (config.credentials &&
+        std::chrono::floor<std::chrono::seconds>(attempt.at) > config.credentials->certificate_expires)
+        attempt.response.error = attempt.response.problem() + "; the client certificate has expired";
+}
+
+} // namespace
+
+void Scheduler::start_request(Endpoint &endpoint, transport::HttpRequest message, Request request)
+{
+    http_.post(std::move(message), ++last_token_); // first, because it throws if no sender can be started
+    ++endpoint.requests;
+    for (const Position &delivery : request.deliveries) {
+        delivery->in_flight = true;
+        endpoint.busy_keys.insert(delivery->key);
+    }
+    requests_[last_token_] = std::move(request);
+}
+
+void Scheduler::send(Endpoint &endpoint, Position first, const Now &now)
+{
+    const Config &config = endpoint.config;
+    if (endpoint.needs_token(now.steady)) {
+        start_request(endpoint,
+                      make_token_request(*config.credentials, std::chrono::milliseconds(config.options.timeout)),
+                      {.webhook = config.id, .token_for = config.credentials});
+        endpoint.is_fetching_token = true;
+        return;
+    }
+    CollectedBatch batch = collect_batch(endpoint, first);
+    const std::chrono::milliseconds linger(config.options.linger);
+    if (batch.may_grow && first->queued_at <= now.wall && now.wall < first->queued_at + linger) {
+        if (batch.untransformed != nullptr)
+            await_transform(endpoint, *batch.untransformed, now.wall);
+        return set_timer(endpoint, first->queued_at + linger);
+    }
+    transport::HttpRequest message = make_request(endpoint, batch.deliveries, now.wall);
+    auto logged = config.options.log_requests ? std::optional(log_request(config, message)) : std::nullopt;
+    const std::int64_t events = std::ssize(batch.deliveries);
+    const std::int64_t bytes = std::ssize(*message.body);
+    start_request(endpoint, std::move(message),
+                  {config.id, std::move(batch.deliveries), std::move(logged), endpoint.tokens.current});
+    endpoint.rate.published(1, now.steady);
+    if (const auto wait = endpoint.rate.next() - now.steady; wait > longest_unstored_wait)
+        endpoint.state.not_before = now.wall + std::chrono::ceil<WallTime::duration>(wait);
+    endpoint.sent_at = now.steady;
+    counts_.published += events;
+    counts_.bytes += bytes;
+    list(endpoint);
+}
+
+void Scheduler::abandon(WebhookId id, const std::string &message_id)
+{
+    if (!endpoints_.contains(id))
+        return;
+    Endpoint &endpoint = endpoints_.at(id);
+    for (auto &[token, request] : requests_) {
+        if (request.webhook != id)
+            continue;
+        std::vector<Position> &deliveries = request.deliveries;
+        const auto found = std::ranges::find_if(
+            deliveries, [&](const Position &each) { return each->content->message_id == message_id; });
+        if (found == deliveries.end())
+            continue;
+        endpoint.busy_keys.erase(take(endpoint, *found).key);
+        deliveries.erase(found);
+        for (const Position &other : deliveries)
+            endpoint.busy_keys.insert(other->key);
+        if (deliveries.empty()) {
+            --endpoint.requests;
+            request.webhook = 0; // as for a removed endpoint, the response is ignored
+        }
+    }
+}
+
+void Scheduler::take_responses(const Now &now)
+{
+    for (transport::HttpResponse &response : http_.advance()) {
+        Request request = std::move(requests_.extract(response.token).mapped());
+        const auto found = endpoints_.find(request.webhook);
+        if (found == endpoints_.end())
+            continue;
+        Endpoint &endpoint = found->second;
+        --endpoint.requests;
+        if (request.token_for)
+            take_token(endpoint, *request.token_for, response, now);
+        else
+            conclude(endpoint, std::move(request), std::move(response), now);
+        list(endpoint);
+    }
+}
+
+void Scheduler::take_token(Endpoint &endpoint, const Credentials &asked_with, const transport::HttpResponse &response,
+                           const Now &now)
+{
+    endpoint.is_fetching_token = false;
+    if (endpoint.config.credentials.get() != &asked_with)
+        return;
+    TokenAnswer answer = read_token(response, now.steady);
+    endpoint.tokens.current = std::move(answer.token);
+    if (endpoint.tokens.current) {
+        endpoint.tokens.failing_since = {};
+        return;
+    }
+    Attempt attempt{.message_id = "00000000-0000-0000-0000-000000000000",
+                    .at = now.wall,
+                    .response = {.error = std::move(answer.problem),
+                                 .retry_after = response.retry_after,
+                                 .duration = response.duration}};
+    name_expired_certificate(endpoint.config, attempt);
+    note_failure(endpoint, attempt, [&] { return apply_token_failure(endpoint, attempt.response, now.wall); });
+    log_attempt(endpoint, std::move(attempt));
+    evict(endpoint, std::nullopt);
+}
+
+void Scheduler::conclude(Endpoint &endpoint, Request request, transport::HttpResponse response, const Now &now)
+{
+    const std::vector<Position> &deliveries = request.deliveries;
+    for (const Position &delivery : deliveries) {
+        delivery->in_flight = false;
+        endpoint.busy_keys.erase(delivery->key);
+    }
+    if (request.token) {
+        if (response.status == unauthorized && renews_token(endpoint, *request.token, deliveries, now))
+            return forget_routes(deliveries);
+        if (response.succeeded() && request.token == endpoint.tokens.current)
+            endpoint.tokens.follows_refusal = false;
+        redact_token(response.excerpt, *request.token);
+    }
+    const bool succeeded = is_success(*deliveries.front()->route, response);
+    Attempt attempt{.message_id = deliveries.front()->content->message_id,
+                    .event_type = shared_event_type(deliveries),
+                    .at = now.wall,
+                    .succeeded = succeeded,
+                    .response = std::move(response),
+                    .request = std::move(request.logged)};
+    if (attempt.succeeded) {
+        succeed(endpoint, deliveries, now.wall);
+        return log_attempt(endpoint, std::move(attempt));
+    }
+    name_expired_certificate(endpoint.config, attempt);
+    if (deliveries.size() == 1)
+        return fail(endpoint, deliveries.front(), std::move(attempt));
+    forget_routes(deliveries);
+    note_failure(endpoint, attempt, [&] {
+        apply_batch_failure(endpoint, deliveries, attempt.response, now.wall);
+        return false;
+    });
+    log_attempt(endpoint, std::move(attempt));
+    if (!endpoint.is_sending(now.wall))
+        evict(endpoint, std::nullopt);
+}
+
+} // namespace outbox::webhook
