@@ -1,4 +1,4 @@
-"""Webhooks against a local nginx: the rate of one endpoint with and without a transform, and 10,000 endpoints of which 100 hang."""
+"""Webhooks against a local nginx: one endpoint with a transform and in batches, and 10,000 endpoints of which 100 hang."""
 
 import itertools
 import json
@@ -10,7 +10,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from statistics import median, quantiles
 
-from harness import processes
+from harness.http_servers import Nginx
 from harness.memory import PeakMemory
 from harness.postgres import Postgres
 from harness.waiting import wait_until
@@ -23,16 +23,7 @@ RATE = 2000     # events per second, in transactions of
 BURST = 10
 PERIOD = 20     # seconds
 
-NGINX = """
-    daemon off; master_process off; pid nginx.pid; error_log error.log; worker_rlimit_nofile 4096;
-    events {{ worker_connections 4096; }}
-    http {{
-        client_body_temp_path .; proxy_temp_path .; fastcgi_temp_path .; uwsgi_temp_path .; scgi_temp_path .;
-        keepalive_requests 10000000;
-        log_format brief '$msec $http_webhook_id $content_length';
-        access_log access.log brief buffer=64k flush=100ms;
-        server {{ listen 127.0.0.1:{port}; return 204; }}
-    }}"""
+ACCESS_LOG = "log_format brief '$msec $http_webhook_id $content_length'; access_log access.log brief buffer=64k flush=100ms;"
 EMIT = ("SELECT count(outbox.emit('t', to_jsonb(repeat('x', 450)), 'thing', i::text, workspace_id => mod(i * 7919, %s)::text))"
         " FROM generate_series(%s::int8, %s::int8 - 1) AS i")
 TRANSFORM = """
@@ -45,16 +36,8 @@ SIZE = "SELECT sum(pg_total_relation_size(oid)) / 2 ^ 20 FROM pg_class WHERE rel
 @contextmanager
 def nginx(directory: Path) -> Iterator[tuple[str, Path]]:
     """Yields its URL and its access log."""
-    directory.mkdir()
-    processes.own(directory)
-    port = processes.free_port()
-    (directory / "nginx.conf").write_text(NGINX.format(port=port), encoding="ascii")
-    server = processes.start(["/usr/sbin/nginx", "-p", str(directory), "-c", "nginx.conf"], directory / "output", {})
-    try:
-        wait_until((directory / "nginx.pid").exists)
-        yield f"http://127.0.0.1:{port}/", directory / "access.log"
-    finally:
-        processes.end(server)
+    with Nginx(directory, "return 204;", ACCESS_LOG) as server:
+        yield f"{server.url}/", directory / "access.log"
 
 
 def take(log: Path) -> list[list[str]]:
@@ -64,8 +47,8 @@ def take(log: Path) -> list[list[str]]:
     return [line.split() for line in lines]
 
 
-def rate(pg: Postgres, url: str, log: Path, options: dict[str, str]) -> tuple[float, str]:
-    """Requests per second, and the size of a body."""
+def rate(pg: Postgres, url: str, log: Path, options: dict[str, object]) -> tuple[float, str]:
+    """Events per second, and the size of a body."""
     pg.execute("SELECT outbox.create_webhook('one', %s, %s)", (url, json.dumps({"max_in_flight": CONCURRENCY} | options)))
     pg.execute(EMIT, (1, 0, EVENTS))
     began = time.time()
@@ -78,16 +61,18 @@ def rate(pg: Postgres, url: str, log: Path, options: dict[str, str]) -> tuple[fl
 def throughput(pg: Postgres, url: str, log: Path, bare: Path, rounds: int) -> None:
     pg.execute(TRANSFORM)
     pg.execute("SELECT outbox.create_webhook('idle', %s, %s)", (url, '{"event_types": "none"}'))     # keeps the worker running
-    ours, transformed, theirs = [], [], []
+    ours, transformed, batched, theirs = [], [], [], []
     for _ in range(rounds):
         plain, size = rate(pg, url, log, {})
         ours.append(plain)
         transformed.append(rate(pg, url, log, {"transform": "public.shape"})[0])
+        batched.append(rate(pg, url, log, {"body": "batch", "batch_events": 100})[0])
         theirs.append(float(subprocess.check_output([bare, url, str(EVENTS), size, str(CONCURRENCY)])))
         take(log)
     print(f"One endpoint, {CONCURRENCY} connections, {size} bytes: {median(ours):,.0f} requests/s;"
           f" bare libcurl {median(theirs):,.0f}; ratio {median(ours) / median(theirs):.2f}")
-    print(f"With a transform: {median(transformed):,.0f} requests/s; ratio {median(transformed) / median(ours):.2f}\n", flush=True)
+    print(f"With a transform: {median(transformed):,.0f} requests/s; ratio {median(transformed) / median(ours):.2f}")
+    print(f"In batches of 100: {median(batched):,.0f} events/s; ratio {median(batched) / median(ours):.2f}\n", flush=True)
     pg.execute("SELECT outbox.drop_webhook('idle')")
     pg.execute("VACUUM FULL outbox.webhook_delivery")       # the next part measures the tables' size
 

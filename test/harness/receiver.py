@@ -26,6 +26,7 @@ class Request:
     body: bytes
     at: float
     client_port: int
+    method: str
     status: int = 0
 
     @cached_property
@@ -43,9 +44,9 @@ class Handler(BaseHTTPRequestHandler):
     disable_nagle_algorithm = True
 
     def do_POST(self):
-        length = int(self.headers["content-length"])
+        length = int(self.headers.get("content-length", 0))
         request = Request(self.path, {name.lower(): value for name, value in self.headers.items()}, self.rfile.read(length),
-                          time.time(), self.client_address[1])
+                          time.time(), self.client_address[1], self.command)
         if len(request.body) < length:
             return
         self.server.requests.append(request)
@@ -59,6 +60,8 @@ class Handler(BaseHTTPRequestHandler):
             self.send_header(name, value)
         self.end_headers()
         self.wfile.write(body)
+
+    do_PUT = do_PATCH = do_DELETE = do_GET = do_POST
 
     def log_message(self, *_):
         pass

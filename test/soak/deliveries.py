@@ -38,6 +38,7 @@ FUNCTIONS = [
 # A transform may have to wait for VACUUM FULL. If one fails, a quick retry keeps that fault from also stalling the run.
 # The small backlog makes the webhooks defer events.
 WEBHOOK = {"transform_timeout": 5000, "max_backlog": 20, "retry_schedule": [1] * 100}
+TOKEN = b'{"access_token": "token", "expires_in": 5}'
 
 TAKE_HANDLED = "WITH taken AS (DELETE FROM handled RETURNING *) SELECT role, seen, event FROM taken ORDER BY place"
 # The destinations whose names begin with "failing" fail on purpose, and outbox.webhooks counts the failures of all webhooks.
@@ -61,8 +62,11 @@ def create(pg, receiver):
     pg.execute("SELECT outbox.create_relay('handler', %s)", (json.dumps({"handler": "public.handle", "role": "auditor"}),))
     pg.execute("SELECT outbox.create_inbox('inbox', %s)",
                (json.dumps({"queue": INBOX_QUEUE, "handler": "public.handle", "role": "clerk", "dedup_retention": 60}),))
-    for role in TRANSFORM_ROLES:
-        create_webhook(pg, receiver, role, transform="public.with_seen", role=role, **WEBHOOK)
+    receiver.answer = lambda request: (200, {}, TOKEN) if request.path == "/token" else 200
+    as_an_api = {"body": "batch", "requests": {"*.updated": "PUT /updates", "*.created": "POST /new/{entity_type}"},
+                 "auth": {"token_url": f"{receiver.url}/token", "client_id": "soak", "client_secret": "secret"}}
+    for role, options in zip(TRANSFORM_ROLES, ({}, as_an_api)):
+        create_webhook(pg, receiver, role, transform="public.with_seen", role=role, **WEBHOOK, **options)
     create_webhook(pg, receiver, "stored", transform="public.stored_body", role="ann", entities=STORED_ENTITY, **WEBHOOK)
 
 
@@ -108,14 +112,19 @@ class Deliveries:
         self._deferred = deferred
 
     def _take_request(self, request):
-        name = request.path.lstrip("/")
-        if name == "stored":
+        name = request.path.split("/")[1]
+        if name == "token":
+            self._findings.count("tokens")
+        elif name == "stored":
             self._stored_arrived.add(request.headers["webhook-id"])
             self._findings.expect("a stored body was damaged", request.json == self._stored_body, True, "equal")
             self._findings.count("stored bodies")
         else:
-            self._check_seen("a transform", request.json["seen"], name)
-            self.copies[name].apply(request.json["event"])
+            results = request.json if isinstance(request.json, list) else [request.json]
+            self._findings.count("batches of webhook events", len(results) > 1)
+            for result in results:
+                self._check_seen("a transform", result["seen"], name)
+                self.copies[name].apply(result["event"])
 
     def _check_seen(self, who, seen, expected):
         self._findings.expect(f"{who} saw the wrong rows", seen, expected, expected)

@@ -169,7 +169,7 @@ def test_bad_input_is_refused_and_secrets_stay_hidden(pg, receiver):
     for bad_url, options in [("file:///hunter2", {}), (url + "\r\nX: y", {}), ("http:///hunter2", {}), (url, []),
                              (url, {"headers": {"A": "hunter2\r\nB: c"}}), (url, {"headers": {"A: hunter2": "c"}}),
                              (url, {"headers": {"Webhook-Id": "1"}}), (url, {"workspace_id": None}), (url, {"project_id": ""}),
-                             (url, {"retry_schedule": []}), (url, {"body": "batch"})]:
+                             (url, {"retry_schedule": []}), (url, {"body": "celery"})]:
         with pytest.raises(psycopg.errors.InvalidParameterValue):
             pg.execute("SELECT outbox.create_webhook('a', %s, %s)", (bad_url, json.dumps(options)))
     receiver.answer = lambda request: (410, {}, request.path.encode())

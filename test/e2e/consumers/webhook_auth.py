@@ -1,0 +1,259 @@
+"""OAuth2, client certificates and a CA per webhook."""
+
+import itertools
+import json
+import socket
+import time
+from contextlib import closing
+
+import psycopg
+import pytest
+
+from harness import processes, releases, roles
+from harness.certificates import Authority
+from harness.handlers import emit
+from harness.http_servers import Nginx, TokenServer
+from harness.receiver import Receiver, create_webhook, first_arrivals, in_order, wait_webhook
+from harness.waiting import wait_until
+
+CLIENTS = {"ann": "ann's secret+/:%", "bob": "bob's secret"}
+SHOWN = """SELECT concat((SELECT jsonb_agg(w) FROM outbox.webhooks AS w), (SELECT jsonb_agg(a) FROM outbox.webhook_attempts AS a),
+                         (SELECT jsonb_agg(d) FROM outbox.destinations AS d), (SELECT jsonb_agg(s) FROM outbox.stats() AS s),
+                         (SELECT jsonb_agg(p) FROM outbox.problems() AS p), outbox.metrics(), outbox.export_config())"""
+
+
+@pytest.fixture
+def pg(brokerless):
+    return brokerless
+
+
+@pytest.fixture
+def tokens():
+    """A token server that numbers its tokens."""
+    with closing(Receiver()) as server:
+        server.answer = lambda _: (200, {}, json.dumps({"access_token": f"token-no-{len(server.requests)}"}).encode())
+        server.auth = {"token_url": server.url, "client_id": "me", "client_secret": "very secret"}
+        yield server
+
+
+@pytest.fixture(scope="module")
+def authority(workdir):
+    return Authority(workdir / "authority of webhooks")
+
+
+def alter(pg, name, **options):
+    return pg.value("SELECT outbox.alter_webhook(%s, %s)", (name, json.dumps(options)))
+
+
+def token_of(request):
+    return request.headers["authorization"].removeprefix("Bearer ")
+
+
+def pem(certificate):
+    return {"certificate": certificate.cert_file.read_text(), "key": certificate.key_file.read_text()}
+
+
+def assert_hidden(pg, *secrets):
+    shown = pg.value(SHOWN) + pg.log_text()
+    assert [secret for secret in secrets if secret in shown] == []
+
+
+def test_one_token_serves_concurrent_requests_until_it_is_refused(pg, receiver, tokens):
+    receiver.answer = lambda request: 401 if token_of(request) == "token-no-1" and len(receiver.requests) > 100 else 200
+    create_webhook(pg, receiver, "w", auth=tokens.auth | {"scope": "a b", "audience": "https://api"}, log_requests=True)
+    emit(pg, 50, 4)
+    assert first_arrivals(receiver.wait(200)) == in_order(50, 4)
+    wait_webhook(pg, "w", "(delivered, failed) = (200, 0)")
+    assert [(request.body, request.headers["authorization"]) for request in tokens.requests] == [
+        (b"grant_type=client_credentials&scope=a%20b&audience=https%3A%2F%2Fapi", "Basic bWU6dmVyeSUyMHNlY3JldA==")] * 2
+    assert_hidden(pg, "very secret", "token-no")
+
+
+def test_a_receiver_that_refuses_every_token_costs_only_one_more(pg, receiver, tokens):
+    receiver.answer = lambda request: (401, {}, f"{'x' * 235} bad: {token_of(request)}".encode())
+    create_webhook(pg, receiver, "w", auth=tokens.auth, retry_schedule=[3600])
+    emit(pg, 20)
+    wait_webhook(pg, "w", "(failed, last_error) = (20, 'HTTP status 401')")
+    assert (len(tokens.requests), len(receiver.requests)) == (2, 21)
+    assert_hidden(pg, "token-no")
+
+
+def test_a_failure_of_the_token_server_is_named_and_uses_no_retry(pg, receiver, tokens):
+    answers = {
+        "HTTP status 401, invalid_client": (401, {}, b'{"error": "invalid_client", "error_description": "not very secret"}'),
+        "HTTP status 500": (500, {}, b'{"error": "very secret"}'),
+        "the response is not a JSON object with an access_token": (200, {}, b'<html>{"nested": {"access_token": "t"}}'),
+        "the access_token does not fit into a header": (200, {}, b'{"access_token": "a\\r\\nInjected: 1"}'),
+        "the token_type is not Bearer": (200, {}, b'{"access_token": "t", "token_type": "DPoP"}'),
+        "the response is too large": (200, {}, b" " * 100_000)}
+    tokens.answer = lambda request: [*answers.values()][int(request.path[1:])]
+    for number in range(len(answers)):
+        create_webhook(pg, receiver, str(number), auth=tokens.auth | {"token_url": f"{tokens.url}/{number}"})
+    create_webhook(pg, receiver, "private", auth=tokens.auth | {"token_url": tokens.url.replace("127.0.0.1", "127.0.0.2")})
+    emit(pg, 1)
+    wait_until(lambda: pg.value("SELECT bool_and(state = 'failing') FROM outbox.webhooks"))
+    assert pg.execute("SELECT last_error FROM outbox.webhooks ORDER BY name") == [
+        (f"could not get an access token: {cause}",)
+        for cause in [*answers, "address is not public, and not in outbox_relay.webhook_allowed_networks"]]
+    assert pg.execute("SELECT DISTINCT attempts FROM outbox.webhook_delivery") == [(0,)]
+    assert pg.value("SELECT every(last_error ~ 'access token' IS TRUE) FROM outbox.event, outbox.trace_event(event_id)")
+    assert_hidden(pg, "very secret")
+    tokens.answer = lambda request: (200, {}, b'{"a": [{"b": "}"}],\n"access_token": "a\\/b\\u002Bc", "expires_in": "3599"}')
+    assert {token_of(request) for request in receiver.wait(len(answers))} == {"a/b+c"}
+
+
+@pytest.mark.extended
+def test_only_a_lasting_outage_of_the_token_server_disables_a_webhook(pg, receiver, tokens):
+    issue = tokens.answer
+    failures = {"/short": iter([500]), "/lasting": itertools.repeat(500)}
+    tokens.answer = lambda request: next(failures[request.path], issue(request))
+    receiver.answer = lambda _: 400
+    for name in "short", "lasting":
+        create_webhook(pg, receiver, name, auth=tokens.auth | {"token_url": f"{tokens.url}/{name}"}, retry_schedule=[1, 1],
+                       event_types=["t"])
+    emit(pg, 1)
+    wait_webhook(pg, "short", "(dead, state) = (1, 'active')")
+    wait_webhook(pg, "lasting", "(dead, backlog, state) = (0, 1, 'disabled')")
+
+
+def test_auth_is_stored_apart_and_exported_only_with_the_secrets(with_roles, receiver, tokens):
+    pg = with_roles
+    create_webhook(pg, receiver, "w", auth=tokens.auth)
+    assert alter(pg, "w", max_rate=5) == {"max_rate": 5}
+    assert "secret" not in str(roles.run(pg, "monitor", "TABLE outbox.webhooks"))
+    assert pg.execute("SELECT * FROM outbox.apply_config(outbox.export_config())") == []
+    exported = pg.value("SELECT outbox.export_config(true)")
+    assert exported["webhooks"]["w"]["auth"] == tokens.auth
+    alter(pg, "w", auth=None)
+    assert pg.value("SELECT outbox.export_config(true)")["webhooks"]["w"]["auth"] is None
+    assert pg.execute("SELECT changed FROM outbox.apply_config(%s)", (json.dumps(exported),)) == [(["auth"],)]
+    emit(pg, 1)
+    assert token_of(receiver.wait(1)[0]) == "token-no-1"
+    alter(pg, "w", auth=tokens.auth | {"client_secret": "new"})
+    emit(pg, 1)
+    assert token_of(receiver.wait(2)[1]) == "token-no-2"
+
+
+def test_invalid_credentials_are_refused_at_the_call_without_quoting_them(pg, authority):
+    good, other = pem(authority.issue("good")), pem(authority.issue("other"))
+    encrypted = processes.run(["openssl", "pkey", "-in", str(authority.directory / "good.key"), "-aes128", "-passout", "pass:word"])
+    oauth = {"token_url": "https://example.com", "client_id": "me", "client_secret": "SECRET"}
+    for options, error in [
+            ({"auth": "Bearer SECRET"}, "must be an object"), ({"auth": {}}, "is incomplete"),
+            ({"auth": {"client_secret": "SECRET"}}, "is incomplete"), ({"auth": {"key": good["key"]}}, "is incomplete"),
+            ({"auth": oauth | {"token_url": "SECRET.example"}}, "invalid token_url"),
+            ({"auth": oauth, "headers": {"authorization": "SECRET"}}, "is set twice"),
+            ({"auth": good | {"key": other["key"]}}, "does not belong"),
+            ({"auth": good | {"key": encrypted.stdout}}, "has a passphrase"),
+            ({"auth": good | {"key": "/etc/SECRET.key"}}, "not its path"),
+            ({"auth": good | {"certificate": good["certificate"].replace("\n", "\\n")}}, "a backslash and an n"),
+            ({"auth": good | {"certificate": good["certificate"] + other["certificate"][:500]}}, "not valid PEM"),
+            ({"auth": pem(authority.issue("old", expired=True))}, "has expired"),
+            ({"ca": good["certificate"] + good["key"]}, "contains a private key"), ({"ca": "ca.pem"}, "not valid PEM")]:
+        with pytest.raises(psycopg.errors.InvalidParameterValue, match=error) as raised:
+            pg.execute("SELECT outbox.create_webhook('w', 'https://example.com', %s)", (json.dumps(options),))
+        assert "SECRET" not in str(raised.value) and "MII" not in str(raised.value)
+    with pytest.raises(psycopg.errors.InvalidParameterValue, match="need HTTPS"):
+        pg.execute("SELECT outbox.create_webhook('w', 'http://example.com', %s)", (json.dumps({"auth": good}),))
+
+
+@pytest.mark.extended
+def test_auth_needs_the_current_catalog(make_server, tokens):
+    pg = make_server().start()
+    pg.execute("CREATE EXTENSION outbox_relay VERSION '1.3'")
+    with pytest.raises(psycopg.errors.ObjectNotInPrerequisiteState, match='option "auth" needs'):
+        create_webhook(pg, tokens, "w", auth=tokens.auth)
+    create_webhook(pg, tokens, "w", body="batch")
+    releases.update(pg)
+    assert alter(pg, "w", auth=tokens.auth) == {"body": "batch"}
+
+
+@pytest.mark.extended
+def test_nginx_sees_each_webhooks_own_certificate_and_a_ca_is_trusted_by_no_other(pg, receiver, authority):
+    own, stranger = authority.issue("nginx", "IP:127.0.0.1"), Authority(pg.directory / "stranger")
+    ca = authority.ca_file.read_text()
+    with Nginx(pg.directory / "nginx", listen="ssl", server=f"""
+            ssl_certificate "{own.cert_file}"; ssl_certificate_key "{own.key_file}"; ssl_client_certificate "{authority.ca_file}";
+            ssl_verify_client on;
+            location / {{ proxy_set_header X-Client $ssl_client_s_dn; proxy_pass {receiver.url}; }}""") as nginx:
+        nginx.url = nginx.url.replace("http", "https")
+        clients = {name: pem(authority.issue(name)) for name in CLIENTS}
+        for name, auth in clients.items():
+            create_webhook(pg, nginx, name, auth=auth, ca=ca)
+        create_webhook(pg, nginx, "anonymous", ca=ca)
+        create_webhook(pg, nginx, "unknown", auth=pem(stranger.issue("ann")), ca=ca)
+        create_webhook(pg, nginx, "no_ca", auth=clients["ann"])
+        create_webhook(pg, nginx, "plain")
+        create_webhook(pg, nginx, "wrong_ca", auth=clients["ann"], ca=stranger.ca_file.read_text())
+        create_webhook(pg, nginx, "expired", auth=clients["ann"], ca=ca)
+        pg.execute("UPDATE outbox.webhook SET auth = %s WHERE webhook_id = (SELECT outbox.lock_webhook('expired'))",
+                   (json.dumps(pem(authority.issue("expired", expired=True))),))
+        emit(pg, 20, 5)
+        assert {(request.path, request.headers["x-client"]) for request in receiver.wait(200)} == {
+            ("/ann", "CN=ann"), ("/bob", "CN=bob")}
+        wait_until(lambda: pg.value("SELECT count(last_error) = 6 FROM outbox.webhooks"))
+        errors = dict(pg.execute("SELECT name, last_error FROM outbox.webhooks"))
+        assert errors["expired"] == "HTTP status 400; the client certificate has expired"
+        assert errors["anonymous"] == errors["unknown"] == "HTTP status 400"
+        assert all("SSL certificate problem" in errors[name] for name in ("no_ca", "plain", "wrong_ca"))
+        assert_hidden(pg, "PRIVATE KEY", clients["ann"]["key"][100:140].split()[0])
+        alter(pg, "anonymous", auth=clients["bob"])
+        assert first_arrivals(receiver.wait(100, "/anonymous")) == in_order(20, 5)
+
+
+@pytest.mark.extended
+def test_expiry_revocation_and_an_outage_of_a_real_token_server_lose_nothing(pg, receiver, note):
+    def answer(request):
+        try:
+            return 200 if server.accepts(token_of(request), request.path[1:]) else 401
+        except OSError:
+            return 401
+
+    def send_round():
+        rounds.append(emit(pg, 10, first=len(rounds) + 1))
+
+    def round_arrives():
+        send_round()
+        receiver.wait(20 * len(rounds), timeout=120)
+
+    rounds, receiver.answer = [], answer
+    with TokenServer(pg.directory / "oidc", CLIENTS, lifetime=4) as server:
+        for name in CLIENTS:
+            create_webhook(pg, receiver, name, auth=server.auth(name), retry_schedule=[1] * 20 + [3600])
+        round_arrives()
+        time.sleep(4)
+        round_arrives()
+        server.revoke(token_of(receiver.accepted("/ann")[-1]), "ann")
+        round_arrives()
+        server.stop()
+        send_round()
+        wait_until(lambda: pg.value("SELECT bool_and(last_error ~ '^could not get an access token: .*onnect') IS TRUE"
+                                    " AND count(last_error) = 2 FROM outbox.webhooks"))
+        server.start()
+        round_arrives()
+    used = {name: {token_of(request) for request in receiver.requests if request.path == f"/{name}"} for name in CLIENTS}
+    ports = {name: {request.client_port for request in receiver.requests if request.path == f"/{name}"} for name in CLIENTS}
+    assert all(first_arrivals(receiver.accepted(f"/{name}")) == in_order(10, 5) for name in CLIENTS)
+    assert not used["ann"] & used["bob"] and not ports["ann"] & ports["bob"] and len(used["ann"]) >= 4
+    assert pg.value("SELECT sum(dead) FROM outbox.webhooks") == 0
+    assert_hidden(pg, "s secret", *used["ann"], *used["bob"])
+    note(f"100 events in order, {len(used['ann'] | used['bob'])} tokens,"
+         f" {len(receiver.requests) - len(receiver.accepted())} times 401")
+
+
+@pytest.mark.extended
+def test_token_servers_that_hang_delay_none_of_a_thousand_other_webhooks(pg, receiver, note):
+    """The hanging requests outlast the test, so the others can only arrive beside them."""
+    clients = {str(number): f"secret {number}" for number in range(1000)}
+    with TokenServer(pg.directory / "oidc", clients) as server, socket.create_server(("127.0.0.1", 0), backlog=1024) as silent:
+        hangs = server.auth("0") | {"token_url": f"http://127.0.0.1:{silent.getsockname()[1]}"}
+        webhooks = {f"hangs{number}": hangs for number in range(100)} | {name: server.auth(name) for name in clients}
+        pg.execute("SELECT count(outbox.create_webhook(key, %s || key, jsonb_build_object('auth', value, 'timeout', 60000)))"
+                   " FROM jsonb_each(%s)", (f"{receiver.url}/", json.dumps(webhooks)))
+        began = time.time()
+        emit(pg, 1, 2)
+        requests = receiver.wait(2000)
+        assert pg.value("SELECT sum(failed) FROM outbox.webhooks") == 0
+        assert len({(request.path, token_of(request)) for request in requests}) == len({*map(token_of, requests)}) == 1000
+        assert all(server.accepts(token_of(request), request.path[1:]) for request in requests[-20:])
+    note(f"1,000 tokens and 2,000 requests in {requests[-1].at - began:.1f} s, beside 100 token requests that hang")
