@@ -96,8 +96,4 @@ SELECT outbox.discard('default', :paid);
 \set VERBOSITY default
 SELECT outbox.discard(NULL);
 
--- The workers are told at commit: such a transaction cannot be prepared.
-BEGIN;
-SELECT outbox.retry('default');
-PREPARE TRANSACTION 'retry';
 SELECT outbox.alter_relay('default', '{"routing_key": null}');

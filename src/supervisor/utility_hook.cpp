@@ -2,7 +2,7 @@
 // the database, and workers are. So before such a statement the database is held: its workers are ended, and none is
 // started until the statement's transaction has ended. If it failed, the keeper comes back.
 //
-// COMMIT PREPARED wakes the lanes, as other commits do.
+// COMMIT PREPARED wakes the lanes and announces changed relays, as other commits do.
 //
 // A restore and a subscription are reported to relay/store/migration_guard.hpp.
 //
@@ -190,6 +190,7 @@ void on_utility(PlannedStmt *planned, const char *text, bool read_only_tree, Pro
 {
     Node *statement = planned->utilityStmt;
     const bool wakes_lanes = commits_prepared(statement);
+    const bool may_change_relays = wakes_lanes && has_prepared_relay_change();
     if (const Oid database = database_to_hold(statement); OidIsValid(database) && hold_database(database)) {
         release_database_at_end(database);
         wait_for_end_of_workers(database);
@@ -212,6 +213,10 @@ void on_utility(PlannedStmt *planned, const char *text, bool read_only_tree, Pro
     else
         run(read_only_tree);
 
+    if (may_change_relays) {
+        request_keeper(MyDatabaseId);
+        announce_relay_change();
+    }
     if (wakes_lanes) {
         worker::wake_lanes({});
         worker::set_alarm_after_commit_prepared();

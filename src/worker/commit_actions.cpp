@@ -4,6 +4,8 @@
 
 extern "C" {
 #include "access/xact.h"
+#include "catalog/pg_extension.h"
+#include "storage/lock.h"
 }
 
 namespace outbox::relay {
@@ -19,13 +21,20 @@ struct Wishes {
 };
 Wishes wishes;
 
-void refuse_prepare()
+// Another session may commit a prepared transaction, even after a restart. Only its locks survive that, so one of them
+// says that it has changed the relays. No extension has this OID.
+LOCKTAG prepared_change_tag()
 {
+    LOCKTAG tag;
+    SET_LOCKTAG_OBJECT(tag, MyDatabaseId, ExtensionRelationId, InvalidOid, 0);
+    return tag;
+}
+
+void mark_prepared_change()
+{
+    const LOCKTAG tag = prepared_change_tag();
     if (wishes.relays_changed || wishes.keeper_wanted)
-        ereport(ERROR, errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
-                errmsg("cannot PREPARE a transaction that has changed outbox_relay or its relays"),
-                errdetail("Background workers must be notified at commit by the session that made the change."),
-                errhint("Use COMMIT."));
+        (void)LockAcquire(&tag, RowExclusiveLock, false, false);
 }
 
 // A savepoint that is rolled back leaves its wish behind: to look once more in vain costs nothing.
@@ -51,8 +60,9 @@ void on_transaction_end(XactEvent event, void *)
 {
     switch (event) {
     case XACT_EVENT_PRE_PREPARE:
-        refuse_prepare();
+        mark_prepared_change();
         break;
+    case XACT_EVENT_PREPARE:
     case XACT_EVENT_COMMIT:
     case XACT_EVENT_ABORT:
         grant(event == XACT_EVENT_COMMIT);
@@ -72,6 +82,16 @@ Wishes &wish()
 }
 
 } // namespace
+
+// ShareLock conflicts with a prepared transaction's RowExclusiveLock, but not with another caller's.
+bool has_prepared_relay_change()
+{
+    const LOCKTAG tag = prepared_change_tag();
+    if (LockAcquire(&tag, ShareLock, false, true) == LOCKACQUIRE_NOT_AVAIL)
+        return true;
+    LockRelease(&tag, ShareLock, false);
+    return false;
+}
 
 void announce_relay_change_at_commit()
 {

@@ -5,14 +5,17 @@
 
 namespace outbox::relay {
 
-// Relays were changed, or the extension was dropped: workers of this database look again. Such a transaction cannot
-// be prepared, as one that has executed LISTEN cannot: nobody would be told at COMMIT PREPARED.
+// Relays were changed, or the extension was dropped: workers of this database look again.
 void announce_relay_change_at_commit();
 
-// This database needs its keeper. Cannot be prepared either.
+// This database needs its keeper.
 void request_keeper_at_commit();
 
-// A webhook or job was changed. Such a transaction can be prepared, because COMMIT PREPARED wakes every lane.
+// Whether a prepared transaction of this database has called one of the two above. If so, the session that runs a
+// COMMIT PREPARED must tell the workers.
+bool has_prepared_relay_change();
+
+// A webhook or job was changed. COMMIT PREPARED wakes every lane anyway.
 void wake_webhooks_and_jobs_at_commit();
 
 // Databases were created, dropped or renamed: the launcher looks at the list again.
