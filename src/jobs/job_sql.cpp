@@ -1,6 +1,7 @@
 // outbox.backfill() and outbox.replay() check their arguments, and leave the work to the job worker.
 #include "capture/backfill/snapshot.hpp"
 #include "capture/plan/tracked_table.hpp"
+#include "capture/rule/citus.hpp"
 #include "jobs/job.hpp"
 #include "log/as_owner.hpp"
 #include "pg/encoding.hpp"
@@ -115,6 +116,11 @@ Datum outbox_backfill(PG_FUNCTION_ARGS)
     pg::require_preload();
     pg::require_arguments(fcinfo, {"target", "options"});
     Relation table = capture::open_tracked(PG_GETARG_OID(0));
+    if (capture::citus_kind(RelationGetRelid(table)) != capture::CitusKind::none)
+        ereport(ERROR, errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
+                errmsg("cannot backfill table \"%s\" as a whole", RelationGetRelationName(table)),
+                errdetail("Its rows are in shards, and each node must send its own to keep them in order."),
+                errhint("Call outbox.backfill() for each shard, with run_command_on_shards()."));
     const Oid owner = capture::owner_of_rule(capture::main_trigger(table), table);
     table_close(table, NoLock);
     PG_RETURN_INT64(pg::entry([&] {

@@ -14,7 +14,6 @@
 
 extern "C" {
 #include "access/table.h"
-#include "access/tableam.h"
 #include "access/xact.h"
 #include "catalog/objectaccess.h"
 #include "catalog/objectaddress.h"
@@ -23,7 +22,6 @@ extern "C" {
 #include "utils/builtins.h"
 #include "utils/guc.h"
 #include "utils/lsyscache.h"
-#include "utils/snapmgr.h"
 }
 
 namespace outbox::capture {
@@ -31,16 +29,6 @@ namespace outbox::capture {
 namespace {
 
 object_access_hook_type previous_hook;
-
-bool has_own_rows(Relation table)
-{
-    TupleTableSlot *row = table_slot_create(table, nullptr);
-    TableScanDesc scan = table_beginscan(table, SnapshotSelf, 0, nullptr);
-    const bool found = table_scan_getnextslot(scan, ForwardScanDirection, row);
-    table_endscan(scan);
-    ExecDropSingleTupleTableSlot(row);
-    return found;
-}
 
 // create_hypertable(migrate_data => true) inserts each row into a chunk, and then truncates the table. Consumers would
 // get every row as a new one, and then drop them all. Only then does a hypertable with rows of its own get a chunk.

@@ -7,6 +7,7 @@
 //
 // Server regime.
 #include "capture/adopt/adopt.hpp"
+#include "capture/ddl/citus_guard.hpp"
 #include "capture/ddl/list_triggers.hpp"
 #include "capture/ddl/rule_advice.hpp"
 #include "capture/ddl/rule_change.hpp"
@@ -174,6 +175,7 @@ Tracking examine(Relation table, Jsonb *rule_json, Disabled disabled)
 
     const Rule given = resolve_columns(parse_rule(rule_json), RelationGetDescr(table));
     Rule rule = given;
+    adapt_to_citus(&rule, RelationGetRelid(table));
     complete_rule(&rule, table, RelationGetRelationName(table));
     require_owner_of_sql(rule, table);
     resolve_lists(rule);

@@ -1,5 +1,6 @@
 #include "capture/ddl/trigger_guard.hpp"
 
+#include "capture/ddl/citus_guard.hpp"
 #include "capture/ddl/ddl_report.hpp"
 #include "capture/ddl/trigger_advice.hpp"
 #include "capture/plan/trigger_rule.hpp"
@@ -79,10 +80,12 @@ void require_capture_privilege()
 void guard_new_trigger(Oid oid)
 {
     Relation table = relation_open(table_of_trigger(oid), AccessShareLock);
-    if (const Trigger *trigger = find_capture_trigger(oid, table)) {
+    const Trigger *trigger = find_capture_trigger(oid, table);
+    if (trigger != nullptr)
         check_author(*trigger, table);
+    guard_citus_triggers(RelationGetRelid(table));
+    if (trigger != nullptr)
         advise_on_trigger(*trigger, table);
-    }
     relation_close(table, AccessShareLock);
 }
 

@@ -9,6 +9,7 @@
 //
 // Server regime.
 #include "capture/adopt/adopt.hpp"
+#include "capture/ddl/citus_guard.hpp"
 #include "capture/ddl/contract_guard.hpp"
 #include "capture/ddl/ddl_report.hpp"
 #include "capture/ddl/deferred_list_checks.hpp"
@@ -189,6 +190,17 @@ void guard_new_constraints(Node *command)
         guard_adoption(lfirst_oid(cell));
 }
 
+void guard_citus(Node *command)
+{
+    if (IsA(command, ViewStmt) || IsA(command, RenameStmt) || IsA(command, AlterObjectSchemaStmt))
+        guard_readers_of_citus();
+    if (!has_subcommand(command, AT_EnableAlwaysTrig) && !has_subcommand(command, AT_EnableReplicaTrig))
+        return;
+    ListCell *cell = nullptr;
+    foreach (cell, reported_tables())
+        guard_citus_triggers(lfirst_oid(cell));
+}
+
 // In the event trigger on sql_drop: what is owed by the tables that were dropped goes with them, with a warning. A
 // table's OID may be used again.
 void forget_dropped_tables()
@@ -277,6 +289,7 @@ Datum outbox_guard_rules(PG_FUNCTION_ARGS)
         guard_former_names(call->parsetree, changes);
         guard_renamed_schema(call->parsetree);
         guard_new_constraints(call->parsetree);
+        guard_citus(call->parsetree);
         if (IsA(call->parsetree, AlterTableStmt))
             advise_on_alter(*castNode(AlterTableStmt, call->parsetree));
         advise_on_inheritance(call->parsetree);

@@ -115,7 +115,7 @@ Rule rule_under_locks(Rule rule, const Trigger &trigger, Relation table)
         rule.owner = table->rd_rel->relowner;
         for (const ListRule &list : rule.lists)
             (void)find_list_table(rule, list, AccessShareLock);
-        const Trigger *now = find_trigger(table, row_trigger_name);
+        const Trigger *now = find_trigger(table, trigger.tgname);
         if (now == nullptr || now->tgnargs != 1 || strcmp(now->tgargs[0], argument) == 0)
             return rule;
         argument = pstrdup(now->tgargs[0]);

@@ -349,7 +349,10 @@ Queries *compile_queries(const Rule &rule, Relation table)
         if (query->plan != nullptr)
             tables = list_concat_unique_oid(tables, source_of(query->plan).relationOids);
     const char *path = effective_search_path(rule, tables);
-    return strcmp(path, queries->search_path) == 0 ? queries : compile_in_path(rule, table, path);
+    if (strcmp(path, queries->search_path) != 0)
+        queries = compile_in_path(rule, table, path);
+    queries->tables = tables;
+    return queries;
 }
 
 bool answer(Queries *queries, const Change &change, QueryBatch *batch, Answers *answers)

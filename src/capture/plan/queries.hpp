@@ -29,6 +29,7 @@ struct Queries {
     Query previous;
     bool has_variant;
     bool reads_tables; // not only the two rows
+    List *tables;      // the OIDs of those that it names, and of its own
     bool numbers_as_strings;
     const char *table;
     const char *search_path;

@@ -57,7 +57,7 @@ Oid table_of_rule(const Trigger &trigger, Relation relation)
 
 void require_tracking_trigger(const Trigger &trigger)
 {
-    if (strcmp(trigger.tgname, row_trigger_name) != 0 || !TRIGGER_FOR_INSERT(trigger.tgtype) ||
+    if (!is_row_trigger_name(trigger.tgname) || !TRIGGER_FOR_INSERT(trigger.tgtype) ||
         !TRIGGER_FOR_UPDATE(trigger.tgtype) || !TRIGGER_FOR_DELETE(trigger.tgtype) || trigger.tgqual != nullptr ||
         trigger.tgnattr > 0)
         ereport(ERROR, errcode(ERRCODE_FEATURE_NOT_SUPPORTED),

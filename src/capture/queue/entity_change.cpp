@@ -33,7 +33,7 @@ void for_each_field(Change &change, Number &&number, Bytes &&bytes)
 
 CapturePlan *cached_plan(Relation table)
 {
-    const Oid trigger = trigger_oid(table, row_trigger_name);
+    const Oid trigger = row_trigger_oid(table);
     CapturePlan *plan = OidIsValid(trigger) ? find_plan(trigger) : nullptr;
     ListCell *cell = nullptr;
     foreach (cell, plan == nullptr && OidIsValid(trigger) ? capture_triggers(table) : NIL) {

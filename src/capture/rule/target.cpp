@@ -1,10 +1,12 @@
 #include "capture/rule/target.hpp"
 
+#include "capture/rule/citus.hpp"
 #include "capture/rule/hypertable.hpp"
 #include "pg/extension.hpp"
 
 extern "C" {
 #include "access/relation.h"
+#include "access/tableam.h"
 #include "catalog/catalog.h"
 #include "catalog/namespace.h"
 #include "catalog/partition.h"
@@ -15,6 +17,7 @@ extern "C" {
 #include "utils/acl.h"
 #include "utils/builtins.h"
 #include "utils/lsyscache.h"
+#include "utils/snapmgr.h"
 }
 
 namespace outbox::capture {
@@ -118,6 +121,20 @@ const Trigger *find_trigger(Relation table, const char *name)
     return only.triggers != nullptr ? CopyTriggerDesc(&only)->triggers : nullptr;
 }
 
+bool is_row_trigger_name(const char *name)
+{
+    return strcmp(name, row_trigger_name) == 0 || is_name_on_shard(name, row_trigger_name);
+}
+
+Oid row_trigger_oid(Relation table)
+{
+    const TriggerDesc *triggers = table->trigdesc;
+    for (int i = 0; triggers != nullptr && i < triggers->numtriggers; i++)
+        if (is_row_trigger_name(triggers->triggers[i].tgname))
+            return triggers->triggers[i].tgoid;
+    return InvalidOid;
+}
+
 void refuse_tracked_partition(Relation table)
 {
     const Trigger *trigger = find_trigger(table, row_trigger_name);
@@ -185,6 +202,16 @@ void warn_of_earlier_triggers(Relation table)
                     errdetail("The trigger's changes are captured before the change that fired it."),
                     errhint("Give it a name that sorts after \"%s\".", row_trigger_name));
     }
+}
+
+bool has_own_rows(Relation table)
+{
+    TupleTableSlot *row = table_slot_create(table, nullptr);
+    TableScanDesc scan = table_beginscan(table, SnapshotSelf, 0, nullptr);
+    const bool found = table_scan_getnextslot(scan, ForwardScanDirection, row);
+    table_endscan(scan);
+    ExecDropSingleTupleTableSlot(row);
+    return found;
 }
 
 const char *qualified_name(Relation table)

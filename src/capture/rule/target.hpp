@@ -40,6 +40,13 @@ const Trigger *find_trigger(Relation table, const char *name);
 // InvalidOid if there is none.
 Oid trigger_oid(Relation table, const char *name);
 
+// These two also accept the name that the row trigger has on a shard (citus.hpp).
+bool is_row_trigger_name(const char *name);
+Oid row_trigger_oid(Relation table);
+
+// Those of its children do not count.
+bool has_own_rows(Relation table);
+
 // Schema and name, quoted.
 const char *qualified_name(Relation table);
 

@@ -2,6 +2,7 @@
 
 #include "capture/adopt/column_map.hpp"
 #include "capture/lists/list_table.hpp"
+#include "capture/rule/citus.hpp"
 #include "capture/rule/hypertable.hpp"
 #include "capture/rule/target.hpp"
 #include "capture/watch/lost_triggers.hpp"
@@ -164,12 +165,20 @@ const char *hint_for(const Note &note, Origin origin, Oid source)
     return psprintf("%s%s", now ? "First drop or rename the new trigger. " : "", repair_hint(origin, source));
 }
 
+// The triggers of a chunk, of a shard, and of a table on a Citus worker are copies, whose original is reported instead.
+// Citus can also make a table the shard of a new one, and then renames its triggers.
+bool follows_original(const Note &note)
+{
+    const std::optional<Note> now = read_trigger(note.trigger);
+    return OidIsValid(hypertable_of(note.table)) || is_shard_trigger(note.table, NameStr((now ? *now : note).name)) ||
+           (is_citus_worker() && citus_kind(note.table) != CitusKind::none);
+}
+
 void report(const Note &note, Origin origin)
 {
     const Oid source = source_of_events(note, origin);
     const char *fate = OidIsValid(source) ? fate_of(note, origin) : nullptr;
-    // The triggers of a chunk are copies of its hypertable's, which is reported instead.
-    if (fate == nullptr || OidIsValid(hypertable_of(note.table)))
+    if (fate == nullptr || follows_original(note))
         return;
     // The triggers of a list need no record, because outbox.health() compares them with the rule.
     if (origin == Origin::track || origin == Origin::adopt)

@@ -2,6 +2,8 @@
 
 #include "capture/json/json_writer.hpp"
 #include "capture/plan/trigger_rule.hpp"
+#include "capture/rule/citus.hpp"
+#include "capture/rule/target.hpp"
 #include "capture/event/depth_header.hpp"
 #include "capture/queue/commit_queue.hpp"
 #include "log/write/append.hpp"
@@ -200,9 +202,18 @@ void check_reason(const char *reason)
                 errhint("Say in a sentence why consumers will miss changes."));
 }
 
+void warn_of_shards()
+{
+    if (has_citus() && !is_citus_worker())
+        ereport(WARNING, errmsg("outbox.capture_off() has no effect on the shards of other nodes"),
+                errhint("For a distributed table, disable its trigger \"%s\" within the transaction instead.",
+                        row_trigger_name));
+}
+
 void turn_off(const char *reason)
 {
     check_reason(reason);
+    warn_of_shards();
     static bool registered = false;
     if (!registered) {
         RegisterXactCallback(on_transaction, nullptr);

@@ -1,0 +1,21 @@
+// Refuses what would fail a write, or make a false event, on a table of Citus (rule/citus.hpp). A table can be tracked
+// first or distributed first, so the same checks run at both moments. Server regime.
+#pragma once
+
+#include "capture/rule/rule.hpp"
+
+namespace outbox::capture {
+
+// From _PG_init. Citus distributes a table without a command, so only the object access hook sees it.
+void install_citus_guard();
+
+// After a trigger of this table was created or enabled.
+void guard_citus_triggers(Oid oid);
+
+// After a command that may have made a name in any rule's SQL mean a table of Citus.
+void guard_readers_of_citus();
+
+// For outbox.track(): a rule for a table of Citus leaves out TRUNCATE by default.
+void adapt_to_citus(Rule *given, Oid table);
+
+} // namespace outbox::capture
