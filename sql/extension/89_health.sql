@@ -22,6 +22,7 @@ CREATE OR REPLACE FUNCTION outbox.problems(
     UNION ALL SELECT * FROM outbox.inheritance_problems()
     UNION ALL SELECT * FROM outbox.subscription_problems(max_delay)
     UNION ALL SELECT * FROM outbox.worker_problems(max_delay)
+    UNION ALL SELECT * FROM outbox.node_problems(max_delay)
     $$;
 COMMENT ON FUNCTION outbox.problems IS
     'Returns the current problems, with the severity failing or degraded. docs/how-to/troubleshooting.md has a section for '

@@ -371,7 +371,7 @@ def test_what_the_runbook_says_of_a_problem_ends_it(stage, receiver, make_server
 
 def test_every_problem_has_a_section():
     listed = re.findall(r"^## ([a-z ]+)$", (DOCS / "how-to/troubleshooting.md").read_text(encoding="utf-8"), re.MULTILINE)
-    assert set(listed) == {*CASES, "disk full"}      # that one is in e2e/operations/full_disk.py
+    assert set(listed) == {*CASES, "disk full", "node differs", "node unavailable"}      # in full_disk.py and citus.py of e2e
 
 
 def test_the_application_can_continue_without_the_library_and_get_its_events_back(stage):

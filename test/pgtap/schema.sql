@@ -49,6 +49,8 @@ SELECT functions_are('outbox', ARRAY[
     'event_number', 'record_undelivered', 'undelivered_at', 'is_critical', 'holds_log', 'has_pending_since', 'revive_deliveries', 'discard_deliveries', 'discard_parked',
     'resting_state', 'warn_if_resting', 'pause_destination', 'resume_destination', 'retry_now', 'skip_event', 'relay_to_drain', 'drain_destination',
     'ascii_json', 'sender_failures', 'receive', 'ack', 'nack', 'schedule', 'unschedule', 'schedule_problems',
+    'distribute_config', 'fetch_shared_config', 'is_citus_coordinator', 'node_problems', 'node_report', 'shared_config',
+    'shared_config_hash', 'shared_objects',
     'inheritance_problems', 'is_hypertable',
     'is_dormant', 'lost_trigger_problems', 'trigger_problems', 'wake_workers', 'worker_problems', 'workers',
     'database_problems', 'inflate', 'inbox_problems', 'job_problems', 'message_text', 'pull_problems', 'pull_stats', 'pull_worker_stats', 'relay_kind', 'relay_problems', 'webhook_problems']);

@@ -45,6 +45,8 @@ ADVICE: dict[str | None, dict[str, str]] = {
         "webhook overflow": "Events are lost. Fix the receiver, replay or backfill them, and then acknowledge the loss.",
     },
     "jobs": {
+        "node unavailable": "Check that this Citus worker is running, and that the coordinator can connect to it.",
+        "node differs": "Call outbox.distribute_config() on the coordinator.",
         "scheduled events late": "End the transaction that has changed them, or resume the relays, as the detail says.",
         "job failed": "Fix the cause and start the job again, or dismiss it with outbox.cancel_job().",
     },
