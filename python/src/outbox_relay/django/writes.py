@@ -19,6 +19,11 @@ from outbox_relay.django.statements import Effect, effect_of
 _SET_LOCAL = "; ".join(f"SET LOCAL {name} = %s" for name in SETTINGS)
 _SET_LOCAL_IF_EMPTY = "SELECT " + ", ".join(
     f"set_config('{name}', coalesce(nullif(current_setting('{name}', true), ''), %s), true)" for name in SETTINGS)
+# Citus passes on SET LOCAL, but not set_config(). It sends the whole string to the workers, so that must have nothing else.
+_PROPAGATE = "citus.propagate_set_commands"
+_SET_LOCAL_ON_SHARDS = f"SET LOCAL {_PROPAGATE} = 'local'; {_SET_LOCAL}; SET LOCAL {_PROPAGATE} = %s"
+
+_has_citus: dict[str, bool] = {}    # by the alias of a database
 
 
 def install(connection: BaseDatabaseWrapper, **_: object) -> None:
@@ -75,13 +80,27 @@ class InitiatorSetter:
         if not autocommit:
             self.set_in_transaction = True
             self.named_in_transaction |= not isinstance(who, Inherited)
-            driver.run(connection, _SET_LOCAL if self.named_in_transaction else _SET_LOCAL_IF_EMPTY, who.settings())
+            _set_initiator(connection, who, only_if_empty=not self.named_in_transaction)
             return execute(sql, params, many, context)
         if many and driver.EXECUTEMANY_COMMITS_EACH_ROW:
             with closing(_each_in_own_transaction(connection, who, params)) as rows:
                 return execute(sql, rows, many, context)
         with _own_transaction(connection, who):
             return execute(sql, params, many, context)
+
+
+def _set_initiator(connection: BaseDatabaseWrapper, who: Initiator, *, only_if_empty: bool, begin: bool = False) -> None:
+    if connection.alias not in _has_citus:
+        _has_citus[connection.alias] = driver.run(connection, "SELECT current_setting('citus.version', true) IS NOT NULL")[0][0]
+    statement = _SET_LOCAL_IF_EMPTY if only_if_empty else _SET_LOCAL
+    if not _has_citus[connection.alias]:
+        driver.run(connection, f"BEGIN; {statement}" if begin else statement, who.settings())
+        return
+    if begin:
+        driver.run(connection, "BEGIN")
+    values = driver.run(connection, statement, who.settings())[0] if only_if_empty else who.settings()
+    (previous,), = driver.run(connection, f"SHOW {_PROPAGATE}")
+    driver.run(connection, _SET_LOCAL_ON_SHARDS, (*values, previous))
 
 
 @contextmanager
@@ -91,7 +110,7 @@ def _own_transaction(connection: BaseDatabaseWrapper, who: Initiator) -> Iterato
     atomic() would take another round trip, and apply the `isolation_level` option, which psycopg 3 ignores in autocommit.
     """
     try:
-        driver.run(connection, f"BEGIN; {_SET_LOCAL_IF_EMPTY if isinstance(who, Inherited) else _SET_LOCAL}", who.settings())
+        _set_initiator(connection, who, only_if_empty=isinstance(who, Inherited), begin=True)
         yield
         driver.run(connection, "COMMIT")
     finally:
