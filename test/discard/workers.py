@@ -5,7 +5,7 @@ from contextlib import closing
 
 import pytest
 
-from harness import clients, handlers
+from harness import citus, clients, handlers
 from harness.destinations import Redis
 from harness.receiver import create_webhook, first_arrivals, in_order, wait_webhook
 from harness.waiting import wait_until
@@ -62,6 +62,16 @@ def test_a_webhook_catches_up_with_its_deferred_events(brokerless, receiver):
     assert first_arrivals(receiver.wait(4, timeout=300)) == in_order(2, 2)
 
 
+def test_a_webhook_with_a_token_sends_a_batch_to_a_path(brokerless, receiver):
+    receiver.answer = lambda request: (200, {}, b'{"access_token": "t"}')
+    brokerless.set(debug_discard_caches=1, autovacuum="off")
+    create_webhook(brokerless, receiver, "w", body="batch", requests={"t": "PUT /{entity_id}"},
+                   auth={"token_url": receiver.url, "client_id": "a", "client_secret": "b"})
+    handlers.emit(brokerless, keys=1, per_key=2)
+    request, = receiver.wait(1, "/w/1", timeout=300)
+    assert (len(request.json), request.headers["authorization"]) == (2, "Bearer t")
+
+
 def test_a_client_receives_fails_and_acknowledges(brokerless):
     clients.create_relay(brokerless)
     handlers.emit(brokerless, keys=2, per_key=2)
@@ -74,6 +84,13 @@ def test_a_client_receives_fails_and_acknowledges(brokerless):
 
 def test_an_event_is_scheduled_replaced_and_released(brokerless):
     brokerless.set(debug_discard_caches=1, autovacuum="off")
-    brokerless.execute("SELECT outbox.schedule(key, now(), 't', to_jsonb(n)) FROM unnest('{a, a, b}'::text[]) WITH ORDINALITY AS k (key, n);"
+    brokerless.execute("SELECT outbox.schedule(key, now(), 't', to_jsonb(n))"
+                       " FROM unnest('{a, a, b}'::text[]) WITH ORDINALITY AS k (key, n);"
                        " SELECT outbox.unschedule('b')")
     assert wait_until(lambda: brokerless.execute("SELECT payload FROM outbox.event"), 300) == [(2,)]
+
+
+def test_a_rule_is_checked_against_the_catalog_of_citus(brokerless):
+    with brokerless.connect() as session:
+        session.execute(f"{citus.IMITATION}; SET debug_discard_caches = 1")
+        assert session.execute("SELECT outbox.track('t') #> '{verbs,truncate}'").fetchone() == (None,)
