@@ -29,6 +29,7 @@ import scale
 import scheduling
 import schemas
 import sender_cost
+import sharding
 import slots
 import unchanged
 import webhooks
@@ -44,7 +45,7 @@ SETTINGS = {"autovacuum": "off", "shared_buffers": "512MB", "max_wal_size": "8GB
 DELIVERY = {"drain": drain, "hot_key": hot_key, "latency": latency, "scale": scale, "consumers": consumers,
             "destinations": destinations, "slots": slots, "remote": remote, "instructions": instructions}
 PARTS = [*DELIVERY, *live.PARTS, "debezium", "webhooks", "console", "backfill", "schemas", "capture", "capture_instructions",
-         "plane", "pgbench", "receiving", "scheduling", "sender_cost"]
+         "plane", "pgbench", "receiving", "scheduling", "sender_cost", "citus"]
 PROGRAMS = ["bare_publisher", "bare_consumer", "bare_http", "bare_destinations"]
 
 
@@ -106,6 +107,8 @@ def main():
             receiving.run(pg, options.rounds)
         if "scheduling" in parts:
             scheduling.run(pg, options.rounds)
+        if "citus" in parts:
+            sharding.run(pg, options.rounds)
         if "debezium" in parts:
             debezium.run(pg, debezium_rounds)
         if "console" in parts:
