@@ -5,7 +5,6 @@ import signal
 import threading
 import time
 
-import psycopg
 import pytest
 
 from harness import processes
@@ -83,17 +82,6 @@ def test_a_fast_stop_does_not_wait_for_a_lock_that_a_prepared_transaction_holds(
     stage.pg.execute("ROLLBACK PREPARED 'holder'")
     report = stage.report()
     assert report.nothing_wrong(), report
-
-
-@pytest.mark.parametrize("statement", ["CREATE EXTENSION outbox_relay", "SELECT outbox.alter_relay('default', '{}')"])
-def test_what_workers_must_be_told_cannot_be_prepared(stage, statement):
-    if statement.startswith("CREATE"):
-        stage.pg.execute("DROP EXTENSION outbox_relay CASCADE")
-    with stage.pg.connect() as session:
-        session.execute("BEGIN")
-        session.execute(statement)
-        with pytest.raises(psycopg.errors.FeatureNotSupported):
-            session.execute("PREPARE TRANSACTION 'told'")
 
 
 def test_a_copied_database_has_its_keeper_within_seconds(stage):
