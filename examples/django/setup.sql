@@ -8,8 +8,8 @@ CREATE EXTENSION outbox_relay;
 SELECT outbox.drop_relay('default');
 GRANT USAGE ON SCHEMA outbox TO tracker;
 GRANT EXECUTE ON FUNCTION outbox.track, outbox.track_schema, outbox.adopt, outbox.alter_rule, outbox.untrack,
-    outbox.emit, outbox.flush, outbox.rule_of TO tracker;
-GRANT SELECT ON outbox.event, outbox.rules TO tracker;
+    outbox.emit, outbox.schedule, outbox.unschedule, outbox.flush, outbox.rule_of TO tracker;
+GRANT SELECT ON outbox.event, outbox.rules, outbox.scheduled TO tracker;
 
 CREATE DATABASE tracker OWNER tracker TEMPLATE tracker_template;
 \connect tracker
