@@ -2,8 +2,7 @@
 #include "capture/watch/trigger_watch.hpp"
 #include "capture/utility/before_ddl.hpp"
 #include "capture/utility/write_hooks.hpp"
-#include "capture/ddl/citus_guard.hpp"
-#include "capture/ddl/hypertable_guard.hpp"
+#include "capture/utility/object_hook.hpp"
 #include "capture/event/trace_context.hpp"
 #include "consumer/shared_lane.hpp"
 #include "capture/write/schedule.hpp"
@@ -138,8 +137,7 @@ void _PG_init()
     outbox::pg::install_executor_hook();
     outbox::capture::install_write_hooks();
     outbox::capture::install_ddl_hook();
-    outbox::capture::install_hypertable_guard();
-    outbox::capture::install_citus_guard();
+    outbox::capture::install_object_hook();
     outbox::capture::install_trigger_watch();
     outbox::relay::install_utility_hook();
     outbox::replica::install_apply_hooks();

@@ -1,6 +1,7 @@
 #include "capture/ddl/citus_guard.hpp"
 
 #include "capture/ddl/stored_rule.hpp"
+#include "capture/ddl/trigger_advice.hpp"
 #include "capture/lists/list_table.hpp"
 #include "capture/plan/capture_triggers.hpp"
 #include "capture/plan/queries.hpp"
@@ -18,8 +19,6 @@ extern "C" {
 #include "access/relation.h"
 #include "access/table.h"
 #include "access/xact.h"
-#include "catalog/objectaccess.h"
-#include "catalog/objectaddress.h"
 #include "catalog/pg_trigger.h"
 #include "commands/trigger.h"
 #include "utils/guc.h"
@@ -29,8 +28,6 @@ extern "C" {
 namespace outbox::capture {
 
 namespace {
-
-object_access_hook_type hook_before_citus_guard;
 
 // The reason is in the message, because Citus replaces the detail of some errors.
 void refuse_on_citus_if(bool condition, Relation table, const char *reason, const char *hint)
@@ -160,11 +157,7 @@ void check_shard(const Trigger &trigger, Relation shard)
     require_config_of_coordinator();
     if (!check_function_bodies) // a restore creates a trigger before what its rule may need
         return;
-    const ErrorData *error = pg::attempt([&] {
-        Rule rule = parse_trigger_rule(trigger);
-        (void)compile_trigger_rule(&rule, trigger, shard);
-    });
-    if (error != nullptr)
+    if (const ErrorData *error = error_of_first_write(trigger, shard))
         ereport(ERROR, errcode(error->sqlerrcode),
                 errmsg("rule does not work on shard \"%s\": %s", RelationGetRelationName(shard), error->message),
                 errhint("Do not use the table's name in the rule's SQL. Every node needs the functions and settings "
@@ -195,29 +188,17 @@ void guard_distribution(Oid oid)
     guard_readers_of_citus();
 }
 
-// Citus gives a table an internal trigger for TRUNCATE right after it has entered the table into its catalog.
-void on_new_object(ObjectAccessType access, Oid catalog, Oid object, int part, void *argument)
-{
-    if (hook_before_citus_guard != nullptr)
-        hook_before_citus_guard(access, catalog, object, part, argument);
-    if (access != OAT_POST_CREATE || catalog != TriggerRelationId ||
-        !static_cast<const ObjectAccessPostCreate *>(argument)->is_internal || !has_citus() ||
-        !OidIsValid(pg::extension_oid()) || is_citus_worker())
-        return;
-    CommandCounterIncrement();
-    Relation triggers = table_open(TriggerRelationId, AccessShareLock);
-    HeapTuple tuple = get_catalog_object_by_oid(triggers, Anum_pg_trigger_oid, object);
-    table_close(triggers, AccessShareLock);
-    const auto *trigger = tuple != nullptr ? reinterpret_cast<Form_pg_trigger>(GETSTRUCT(tuple)) : nullptr;
-    if (trigger != nullptr && TRIGGER_FOR_TRUNCATE(trigger->tgtype) && citus_kind(trigger->tgrelid) != CitusKind::none)
-        guard_distribution(trigger->tgrelid);
-}
-
 } // namespace
 
-void install_citus_guard()
+// Citus gives a table an internal trigger for TRUNCATE right after it has entered the table into its catalog.
+void guard_citus_distribution(Oid internal_trigger)
 {
-    hook_before_citus_guard = std::exchange(object_access_hook, on_new_object);
+    if (!has_citus() || !OidIsValid(pg::extension_oid()) || is_citus_worker())
+        return;
+    CommandCounterIncrement();
+    const FormData_pg_trigger *trigger = trigger_row(internal_trigger);
+    if (trigger != nullptr && TRIGGER_FOR_TRUNCATE(trigger->tgtype) && citus_kind(trigger->tgrelid) != CitusKind::none)
+        guard_distribution(trigger->tgrelid);
 }
 
 void guard_citus_triggers(Oid oid)

@@ -6,8 +6,9 @@
 
 namespace outbox::capture {
 
-// From _PG_init. Citus distributes a table without a command, so only the object access hook sees it.
-void install_citus_guard();
+// After an internal trigger was created. Citus distributes a table without a command, so only the object access hook
+// sees it.
+void guard_citus_distribution(Oid internal_trigger);
 
 // After a trigger of this table was created or enabled.
 void guard_citus_triggers(Oid oid);

@@ -15,8 +15,6 @@
 extern "C" {
 #include "access/table.h"
 #include "access/xact.h"
-#include "catalog/objectaccess.h"
-#include "catalog/objectaddress.h"
 #include "catalog/pg_trigger.h"
 #include "commands/trigger.h"
 #include "utils/builtins.h"
@@ -27,8 +25,6 @@ extern "C" {
 namespace outbox::capture {
 
 namespace {
-
-object_access_hook_type previous_hook;
 
 // create_hypertable(migrate_data => true) inserts each row into a chunk, and then truncates the table. Consumers would
 // get every row as a new one, and then drop them all. Only then does a hypertable with rows of its own get a chunk.
@@ -95,27 +91,32 @@ void guard_trigger_of_hypertable(const FormData_pg_trigger &trigger)
         refuse_lists_of_hypertable(table);
 }
 
-void guard_created_trigger(Oid oid)
+} // namespace
+
+void guard_timescale_trigger(Oid oid)
 {
-    CommandCounterIncrement();
-    Relation catalog = table_open(TriggerRelationId, AccessShareLock);
-    HeapTuple tuple = get_catalog_object_by_oid(catalog, Anum_pg_trigger_oid, oid);
-    table_close(catalog, AccessShareLock);
-    if (tuple == nullptr)
-        elog(ERROR, "could not find trigger %u", oid);
-    const auto &trigger = *reinterpret_cast<Form_pg_trigger>(GETSTRUCT(tuple));
-    if (!TRIGGER_FOR_ROW(trigger.tgtype)) // TimescaleDB leaves the others to the server
+    if (!has_hypertables())
         return;
-    if (const Oid hypertable = hypertable_of_trigger(trigger.tgrelid, NameStr(trigger.tgname)); OidIsValid(hypertable))
-        refuse_migration(trigger, hypertable);
-    else if (is_hypertable(trigger.tgrelid))
-        guard_trigger_of_hypertable(trigger);
+    CommandCounterIncrement();
+    const FormData_pg_trigger *trigger = trigger_row(oid);
+    if (trigger == nullptr)
+        elog(ERROR, "could not find trigger %u", oid);
+    if (!TRIGGER_FOR_ROW(trigger->tgtype)) // TimescaleDB leaves the others to the server
+        return;
+    if (const Oid hypertable = hypertable_of_trigger(trigger->tgrelid, NameStr(trigger->tgname));
+        OidIsValid(hypertable))
+        refuse_migration(*trigger, hypertable);
+    else if (is_hypertable(trigger->tgrelid))
+        guard_trigger_of_hypertable(*trigger);
 }
 
 // A change that waits for the commit still needs its chunk. Writing it now is not possible either, because the chunk's
 // triggers, indexes and large values are already gone.
-void guard_dropped_chunk(Oid hypertable)
+void guard_dropped_chunk(Oid relation)
 {
+    const Oid hypertable = has_pending_events() ? hypertable_of(relation) : InvalidOid;
+    if (!OidIsValid(hypertable))
+        return;
     Relation table = table_open(hypertable, AccessShareLock);
     ListCell *cell = nullptr;
     foreach (cell, capture_triggers(table))
@@ -127,27 +128,6 @@ void guard_dropped_chunk(Oid hypertable)
                     errdetail("The table's rule makes its events at commit, from the rows in its chunks."),
                     errhint("Drop the chunks in a transaction of their own."));
     table_close(table, NoLock);
-}
-
-void on_object_access(ObjectAccessType access, Oid catalog, Oid object, int part, void *argument)
-{
-    if (previous_hook != nullptr)
-        previous_hook(access, catalog, object, part, argument);
-    if (access == OAT_POST_CREATE && catalog == TriggerRelationId) {
-        if (!static_cast<const ObjectAccessPostCreate *>(argument)->is_internal && has_hypertables())
-            guard_created_trigger(object);
-    } else if (access == OAT_DROP && catalog == RelationRelationId && part == 0 && has_pending_events()) {
-        if (const Oid hypertable = hypertable_of(object); OidIsValid(hypertable))
-            guard_dropped_chunk(hypertable);
-    }
-}
-
-} // namespace
-
-void install_hypertable_guard()
-{
-    previous_hook = object_access_hook;
-    object_access_hook = on_object_access;
 }
 
 } // namespace outbox::capture

@@ -3,9 +3,14 @@
 // does. Server regime.
 #pragma once
 
+#include "pg/postgres.hpp"
+
 namespace outbox::capture {
 
-// From _PG_init.
-void install_hypertable_guard();
+// After any trigger but an internal one was created.
+void guard_timescale_trigger(Oid oid);
+
+// Before any relation is dropped.
+void guard_dropped_chunk(Oid relation);
 
 } // namespace outbox::capture

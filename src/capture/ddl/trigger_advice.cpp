@@ -35,16 +35,15 @@ bool warn_of_other_schema(const Rule &rule, Relation table)
     return true;
 }
 
-// Returns what the first write would raise, or record as a failure; null: nothing.
-const ErrorData *try_trigger(Trigger trigger, Relation table)
+} // namespace
+
+const ErrorData *error_of_first_write(Trigger trigger, Relation table)
 {
     const TriggerData call{.tg_event = TRIGGER_EVENT_ROW, .tg_relation = table, .tg_trigger = &trigger};
     const CapturePlan *plan = find_plan(trigger.tgoid);
     const ErrorData *error = plan == nullptr ? pg::attempt([&] { plan = make_checked_plan(&call); }) : nullptr;
     return error != nullptr ? error : plan->broken_queries;
 }
-
-} // namespace
 
 void advise_on_trigger(const Trigger &trigger, Relation table)
 {
@@ -58,7 +57,7 @@ void advise_on_trigger(const Trigger &trigger, Relation table)
     // trigger before something that its rule needs.
     if (in_own_command || !check_function_bodies)
         return;
-    if (const ErrorData *error = try_trigger(trigger, table))
+    if (const ErrorData *error = error_of_first_write(trigger, table))
         ereport(WARNING,
                 errmsg("rule of trigger \"%s\" on table %s does not work: %s", trigger.tgname, qualified_name(table),
                        error->message),

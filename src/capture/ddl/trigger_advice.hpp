@@ -6,6 +6,9 @@
 
 namespace outbox::capture {
 
+// What the first write would raise, or record as a failure; null: nothing.
+const ErrorData *error_of_first_write(Trigger trigger, Relation table);
+
 // In the event trigger, after CREATE TRIGGER.
 void advise_on_trigger(const Trigger &trigger, Relation table);
 

@@ -4,6 +4,7 @@
 #include "capture/ddl/ddl_report.hpp"
 #include "capture/ddl/trigger_advice.hpp"
 #include "capture/plan/trigger_rule.hpp"
+#include "capture/rule/target.hpp"
 #include "log/log_owner.hpp"
 #include "pg/catalog_version.hpp"
 #include "pg/compat.hpp"
@@ -11,7 +12,6 @@
 
 extern "C" {
 #include "access/relation.h"
-#include "access/table.h"
 #include "catalog/pg_trigger.h"
 #include "commands/trigger.h"
 #include "parser/parse_func.h"
@@ -20,14 +20,6 @@ extern "C" {
 namespace outbox::capture {
 
 namespace {
-
-Oid table_of_trigger(Oid trigger)
-{
-    Relation triggers = table_open(TriggerRelationId, AccessShareLock);
-    HeapTuple tuple = get_catalog_object_by_oid(triggers, Anum_pg_trigger_oid, trigger);
-    table_close(triggers, AccessShareLock);
-    return HeapTupleIsValid(tuple) ? reinterpret_cast<Form_pg_trigger>(GETSTRUCT(tuple))->tgrelid : InvalidOid;
-}
 
 // Null if the trigger has another function, or is the copy on a partition.
 const Trigger *find_capture_trigger(Oid oid, Relation table)
@@ -79,7 +71,10 @@ void require_capture_privilege()
 
 void guard_new_trigger(Oid oid)
 {
-    Relation table = relation_open(table_of_trigger(oid), AccessShareLock);
+    const FormData_pg_trigger *row = trigger_row(oid);
+    if (row == nullptr) // another event trigger has dropped it
+        return;
+    Relation table = relation_open(row->tgrelid, AccessShareLock);
     const Trigger *trigger = find_capture_trigger(oid, table);
     if (trigger != nullptr)
         check_author(*trigger, table);

@@ -78,8 +78,10 @@ CitusKind citus_kind(Oid table)
     constexpr char by_hash = 'h';
     constexpr char without_column = 'n';
     constexpr char single_copy = 's';
+    if (!OidIsValid(table))
+        return CitusKind::none;
     const CitusRow row("pg_dist_partition", table);
-    if (!OidIsValid(table) || !row.exists())
+    if (!row.exists())
         return CitusKind::none;
     const char method = DatumGetChar(row["partmethod"]);
     if (method != by_hash && method != without_column)

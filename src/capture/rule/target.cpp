@@ -6,13 +6,14 @@
 
 extern "C" {
 #include "access/relation.h"
+#include "access/table.h"
 #include "access/tableam.h"
 #include "catalog/catalog.h"
 #include "catalog/namespace.h"
+#include "catalog/objectaddress.h"
 #include "catalog/partition.h"
 #include "catalog/pg_class.h"
 #include "catalog/pg_inherits.h"
-#include "catalog/pg_trigger.h"
 #include "commands/trigger.h"
 #include "utils/acl.h"
 #include "utils/builtins.h"
@@ -119,6 +120,14 @@ const Trigger *find_trigger(Relation table, const char *name)
 {
     TriggerDesc only{.triggers = find_cached_trigger(table, name), .numtriggers = 1};
     return only.triggers != nullptr ? CopyTriggerDesc(&only)->triggers : nullptr;
+}
+
+const FormData_pg_trigger *trigger_row(Oid trigger)
+{
+    Relation catalog = table_open(TriggerRelationId, AccessShareLock);
+    HeapTuple tuple = get_catalog_object_by_oid(catalog, Anum_pg_trigger_oid, trigger);
+    table_close(catalog, AccessShareLock);
+    return HeapTupleIsValid(tuple) ? reinterpret_cast<Form_pg_trigger>(GETSTRUCT(tuple)) : nullptr;
 }
 
 bool is_row_trigger_name(const char *name)

@@ -4,6 +4,7 @@
 #include "pg/postgres.hpp"
 
 extern "C" {
+#include "catalog/pg_trigger.h"
 #include "utils/rel.h"
 #include "utils/reltrigger.h"
 }
@@ -37,6 +38,8 @@ void warn_of_earlier_triggers(Relation table);
 
 // Null if there is none. It is a copy, because any invalidation of the table frees the relation cache's triggers.
 const Trigger *find_trigger(Relation table, const char *name);
+// A copy of its row in pg_trigger; null if there is none.
+const FormData_pg_trigger *trigger_row(Oid trigger);
 // InvalidOid if there is none.
 Oid trigger_oid(Relation table, const char *name);
 
