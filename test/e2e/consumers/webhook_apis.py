@@ -11,7 +11,7 @@ import pytest
 
 from harness.handlers import emit
 from harness.http_servers import Nginx
-from harness.receiver import create_webhook, first_arrivals, in_order, verified, wait_webhook
+from harness.receiver import alter_webhook, create_webhook, first_arrivals, in_order, verified, wait_webhook
 from harness.waiting import wait_until
 
 TRACE = {"traceparent": "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01", "tracestate": "a=50% off,b@c=x"}
@@ -20,10 +20,6 @@ TRACE = {"traceparent": "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01
 @pytest.fixture
 def pg(brokerless):
     return brokerless
-
-
-def alter(pg, name, **options):
-    return pg.value("SELECT outbox.alter_webhook(%s, %s)", (name, json.dumps(options)))
 
 
 def emit_one(pg, event_type, entity_id=None, **headers):
@@ -43,7 +39,7 @@ def test_the_most_specific_pattern_gives_the_method_and_a_path_below_the_url(pg,
     requests = {"*": "PATCH /any", "a.*": "PUT /a/{entity_id}/?by={headers.by}", "a.gone": "DELETE /a/{entity_id}",
                 "a.g*": "GET /é"}
     secret = create_webhook(pg, receiver, "w", requests=requests)
-    alter(pg, "w", url=f"{receiver.url}/v1/?key=1#part")
+    alter_webhook(pg, "w", url=f"{receiver.url}/v1/?key=1#part")
     for event_type in "a.new", "a.gone", "a.get", "b":
         emit_one(pg, event_type, "../x?y=#z %2e&é", by="a&b=c")
     receiver.wait(4)
@@ -78,7 +74,7 @@ def test_no_request_is_sent_with_a_field_that_was_not_kept_and_no_delete_with_an
     emit_one(pg, "t", "7", tenant="acme")
     wait_until(lambda: pg.value("SELECT count(*) FROM outbox.webhook_delivery") == len(changes))
     for name, (_, request) in changes.items():
-        alter(pg, name, requests={"t": request})
+        alter_webhook(pg, name, requests={"t": request})
     pg.execute("SELECT outbox.resume_webhook(name) FROM outbox.webhooks")
     wait_until(lambda: pg.value("SELECT sum(backlog) = 0 FROM outbox.webhooks"))
     assert sorted(request.path for request in receiver.requests) == ["/optional/x?of=", "/type/t"]
@@ -95,7 +91,7 @@ def test_an_event_without_a_valid_path_is_dead_and_can_be_resent_after_a_correct
     assert pg.execute("SELECT error, count(*) FROM outbox.dead_letters GROUP BY 1 ORDER BY 1") == [
         ("the path segment {entity_id} would be . or ..", 2), ("the path segment {entity_id} would be empty", 2),
         ("the path would be longer than 2048 bytes", 1)]
-    alter(pg, "w", requests={"t": "DELETE /all/{entity_type}"})
+    alter_webhook(pg, "w", requests={"t": "DELETE /all/{entity_type}"})
     pg.execute("SELECT outbox.resend('webhook', 'w')")
     assert [request.path for request in receiver.wait(6)[1:]] == ["/w/all/thing"] * 5
 
@@ -107,7 +103,7 @@ def test_a_resource_that_is_gone_neither_fails_its_delete_nor_disables_the_webho
         emit_one(pg, event_type, status)
     wait_webhook(pg, "w", "(delivered, failed, state) = (2, 1, 'failing')")
     assert pg.execute("SELECT status FROM outbox.webhook_attempts WHERE error IS NOT NULL") == [(410,)]
-    alter(pg, "w", requests={"put": "PUT /200"})
+    alter_webhook(pg, "w", requests={"put": "PUT /200"})
     wait_webhook(pg, "w", "(delivered, state) = (3, 'active')")
 
 
@@ -263,7 +259,7 @@ def test_a_long_wait_for_max_rate_survives_a_restart_and_ends_with_a_new_rate(pg
     emit(pg, 1)
     wait_webhook(pg, "other", "delivered = 1")
     assert len(receiver.accepted("/slow")) == 1
-    alter(pg, "slow", max_rate=None)
+    alter_webhook(pg, "slow", max_rate=None)
     wait_webhook(pg, "slow", "delivered = 3")
 
 

@@ -13,7 +13,7 @@ from harness import processes, releases, roles
 from harness.certificates import Authority
 from harness.handlers import emit
 from harness.http_servers import Nginx, TokenServer
-from harness.receiver import Receiver, create_webhook, first_arrivals, in_order, wait_webhook
+from harness.receiver import Receiver, alter_webhook, create_webhook, first_arrivals, in_order, wait_webhook
 from harness.waiting import wait_until
 
 CLIENTS = {"ann": "ann's secret+/:%", "bob": "bob's secret"}
@@ -39,10 +39,6 @@ def tokens():
 @pytest.fixture(scope="module")
 def authority(workdir):
     return Authority(workdir / "authority of webhooks")
-
-
-def alter(pg, name, **options):
-    return pg.value("SELECT outbox.alter_webhook(%s, %s)", (name, json.dumps(options)))
 
 
 def token_of(request):
@@ -119,17 +115,17 @@ def test_only_a_lasting_outage_of_the_token_server_disables_a_webhook(pg, receiv
 def test_auth_is_stored_apart_and_exported_only_with_the_secrets(with_roles, receiver, tokens):
     pg = with_roles
     create_webhook(pg, receiver, "w", auth=tokens.auth)
-    assert alter(pg, "w", max_rate=5) == {"max_rate": 5}
+    assert alter_webhook(pg, "w", max_rate=5) == {"max_rate": 5}
     assert "secret" not in str(roles.run(pg, "monitor", "TABLE outbox.webhooks"))
     assert pg.execute("SELECT * FROM outbox.apply_config(outbox.export_config())") == []
     exported = pg.value("SELECT outbox.export_config(true)")
     assert exported["webhooks"]["w"]["auth"] == tokens.auth
-    alter(pg, "w", auth=None)
+    alter_webhook(pg, "w", auth=None)
     assert pg.value("SELECT outbox.export_config(true)")["webhooks"]["w"]["auth"] is None
     assert pg.execute("SELECT changed FROM outbox.apply_config(%s)", (json.dumps(exported),)) == [(["auth"],)]
     emit(pg, 1)
     assert token_of(receiver.wait(1)[0]) == "token-no-1"
-    alter(pg, "w", auth=tokens.auth | {"client_secret": "new"})
+    alter_webhook(pg, "w", auth=tokens.auth | {"client_secret": "new"})
     emit(pg, 1)
     assert token_of(receiver.wait(2)[1]) == "token-no-2"
 
@@ -165,7 +161,7 @@ def test_auth_needs_the_current_catalog(make_server, tokens):
         create_webhook(pg, tokens, "w", auth=tokens.auth)
     create_webhook(pg, tokens, "w", body="batch")
     releases.update(pg)
-    assert alter(pg, "w", auth=tokens.auth) == {"body": "batch"}
+    assert alter_webhook(pg, "w", auth=tokens.auth) == {"body": "batch"}
 
 
 @pytest.mark.extended
@@ -197,7 +193,7 @@ def test_nginx_sees_each_webhooks_own_certificate_and_a_ca_is_trusted_by_no_othe
         assert errors["anonymous"] == errors["unknown"] == "HTTP status 400"
         assert all("SSL certificate problem" in errors[name] for name in ("no_ca", "plain", "wrong_ca"))
         assert_hidden(pg, "PRIVATE KEY", clients["ann"]["key"][100:140].split()[0])
-        alter(pg, "anonymous", auth=clients["bob"])
+        alter_webhook(pg, "anonymous", auth=clients["bob"])
         assert first_arrivals(receiver.wait(100, "/anonymous")) == in_order(20, 5)
 
 

@@ -10,7 +10,7 @@ import pytest
 
 from harness import node
 from harness.handlers import emit
-from harness.receiver import create_webhook, verified, wait_webhook
+from harness.receiver import alter_webhook, create_webhook, verified, wait_webhook
 from harness.waiting import wait_until
 
 GITHUB = {"name": "X-Hub-Signature-256", "prefix": "sha256="}
@@ -22,10 +22,6 @@ OCTOKIT = """([secret, requests]) => {
 @pytest.fixture
 def pg(brokerless):
     return brokerless
-
-
-def alter(pg, name, **options):
-    return pg.value("SELECT outbox.alter_webhook(%s, %s)", (name, json.dumps(options)))
 
 
 def digest(secret, request):
@@ -64,7 +60,7 @@ def test_a_secret_is_rotated_to_an_imported_one_and_back(pg, receiver):
     requests = [send()]
     for options in ({"secret": unpadded}, {"secret": unpadded}, {"secret": unpadded, "overlap": "0"},
                     {"secret": "whsec_" + "A" * 32, "overlap": "0"}):
-        assert alter(pg, "a", **options) == {"signature_header": "S"}
+        assert alter_webhook(pg, "a", **options) == {"signature_header": "S"}
         secrets.append(options["secret"])
         requests.append(send())
     secrets.append(pg.value("SELECT outbox.rotate_webhook_secret('a') ->> 'secret'"))
@@ -96,7 +92,7 @@ def test_a_queued_header_gives_way_to_the_option_that_sets_it_now(pg, receiver):
     create_webhook(pg, receiver, "a", header_templates={"A": "{event_type}", "B": "{event_type}"})
     pg.execute("SELECT outbox.pause_webhook('a'), outbox.emit('t', '{}')")
     wait_webhook(pg, "a", "backlog = 1")
-    alter(pg, "a", header_templates={"B": "changed"}, headers={"A": "literal"})
+    alter_webhook(pg, "a", header_templates={"B": "changed"}, headers={"A": "literal"})
     pg.execute("SELECT outbox.resume_webhook('a')")
     assert [receiver.wait(1)[0].headers[name] for name in "ab"] == ["literal", "t"]
 
@@ -117,7 +113,7 @@ def test_the_request_log_is_bounded_and_has_no_credentials(pg, receiver):
         assert headers.pop("webhook-timestamp").isdigit() and headers.pop("webhook-event-type") in ("good", "bad")
         assert headers == {"content-length": str(len(bodies[message_id])), "content-type": "application/json",
                            "webhook-id": message_id} | dict.fromkeys(["Authorization", "T", "S", "webhook-signature"], "[redacted]")
-    alter(pg, "a", log_requests=None)
+    alter_webhook(pg, "a", log_requests=None)
     wait_until(lambda: pg.value("SELECT count(request_headers) + count(request_body) FROM outbox.webhook_attempts") == 0)
 
 
@@ -131,12 +127,12 @@ def test_bad_options_are_refused_and_an_imported_secret_stays_hidden(pg, receive
                     {"signature_header": "S", "headers": {"s": "hunter2"}}, {"header_templates": {"A": "{nothing}"}},
                     {"header_templates": {"A": "\r\nB: {event_type}"}}, {"header_templates": {"Host": "{entity_id}"}},
                     {"header_templates": {f"H{i}": "{event_type}" for i in range(17)}}]:
-        for change in lambda: create_webhook(pg, receiver, "b", **options), lambda: alter(pg, "a", **options):
+        for change in lambda: create_webhook(pg, receiver, "b", **options), lambda: alter_webhook(pg, "a", **options):
             with pytest.raises(psycopg.errors.InvalidParameterValue) as error:
                 change()
             assert error.value.diag.message_hint and "hunter2" not in str(error.value)
     with pytest.raises(psycopg.errors.InvalidParameterValue):
-        alter(pg, "a", secret=None)
+        alter_webhook(pg, "a", secret=None)
     assert pg.value("SELECT options FROM outbox.webhook") == {}
     assert "hunter2" not in pg.log_text() + str(pg.execute("SELECT outbox.export_config(), * FROM outbox.webhooks"))
     assert pg.value("SELECT outbox.export_config(secrets => true) #>> '{webhooks, a, secret}'") == "hunter2"
