@@ -1,4 +1,4 @@
-// JSON strings, escaped as the server's escape_json() does it, eight bytes at a time. Needs nothing of the server but
+// JSON strings, escaped as the server's escape_json() does it, many bytes at a time. Needs nothing of the server but
 // its growing buffer, so that a fuzzer can run it alone (test/fuzz).
 //
 // Server regime.

@@ -4,6 +4,7 @@
 
 #include "capture/json/canonical_settings.hpp"
 #include "capture/json/datetime_text.hpp"
+#include "capture/json/jsonb_text.hpp"
 #include "capture/json/leaf_types.hpp"
 #include "capture/json/mask.hpp"
 #include "log/uuid_text.hpp"
@@ -99,11 +100,8 @@ void write_plain(StringInfo out, Format format, Datum value)
         return write_datetime(out, write_timestamp, DatumGetTimestamp(value));
     case Format::timestamptz:
         return write_datetime(out, write_timestamptz, DatumGetTimestampTz(value));
-    case Format::jsonb: {
-        Jsonb *json = DatumGetJsonbP(value);
-        JsonbToCString(out, &json->root, VARSIZE(json));
-        return;
-    }
+    case Format::jsonb:
+        return write_jsonb(out, DatumGetJsonbP(value));
     default:
         elog(ERROR, "format %d has no plain text", static_cast<int>(format));
     }

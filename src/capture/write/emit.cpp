@@ -7,6 +7,7 @@
 #include "capture/write/emit.hpp"
 
 #include "capture/json/json_writer.hpp"
+#include "capture/json/jsonb_text.hpp"
 #include "capture/schema/registered.hpp"
 #include "capture/queue/commit_queue.hpp"
 #include "capture/event/emitted_ids.hpp"
@@ -128,7 +129,7 @@ text *json_text(Jsonb *json)
                 errhint("%s", large_payload_hint));
     StringInfoData out;
     start_text(&out, VARSIZE(json));
-    JsonbToCString(&out, &json->root, VARSIZE(json));
+    write_jsonb(&out, json);
     return finish_text(&out);
 }
 
