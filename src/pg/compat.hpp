@@ -6,6 +6,7 @@
 extern "C" {
 #include "access/attmap.h"
 #include "access/genam.h"
+#include "access/nbtree.h"
 #include "access/transam.h"
 #include "commands/tablecmds.h"
 #include "funcapi.h"
@@ -203,6 +204,16 @@ inline void end_index_insert(Relation index, IndexInfo *info)
 #else
     (void)index;
     (void)info;
+#endif
+}
+
+// Of a B-tree. InvalidBuffer: it is empty.
+inline Buffer lock_last_leaf(Relation index)
+{
+#if PG_VERSION_NUM >= 170000
+    return _bt_get_endpoint(index, 0, true);
+#else
+    return _bt_get_endpoint(index, 0, true, nullptr);
 #endif
 }
 

@@ -185,3 +185,18 @@ def test_a_column_that_is_added_to_the_log_must_be_allowed_to_be_null(log):
     log.execute(refused.value.diag.message_hint)
     log.execute(EMIT, (1,))
     assert log.execute("SELECT tenant FROM outbox.event ORDER BY id") == [("",), (None,)]
+
+
+def test_a_remembered_leaf_keeps_the_indexes_whole_through_splits_and_rebuilds(log):
+    log.execute("CREATE EXTENSION amcheck")
+    with log.connect() as steady, log.connect() as other, log.connect(autocommit=False) as old:
+        old.execute("SELECT pg_current_xact_id()")
+        for maintenance in "SELECT", "REINDEX TABLE outbox.event_0", "VACUUM FULL outbox.event_0":
+            other.execute(maintenance)
+            for _ in range(10):
+                steady.execute("SELECT outbox.emit('t', '{}')")
+                other.execute("SELECT count(outbox.emit('t', '{}')) FROM generate_series(1, 150)")
+        old.execute("SELECT outbox.emit('t', '{}')")        # its xid belongs in the first leaf
+    assert log.value("SELECT count(bt_index_parent_check(indexrelid, true, true)) FROM pg_index"
+                     " WHERE indrelid = 'outbox.event_0'::regclass") == 2
+    assert log.value("SELECT count(*) FROM outbox.event") == 3 * 10 * 151 + 1

@@ -4,6 +4,7 @@
 #include "log/write/append.hpp"
 #include "log/write/clock.hpp"
 #include "log/write/highest_id.hpp"
+#include "log/write/last_leaf.hpp"
 #include "log/slice_writers.hpp"
 #include "pg/extension.hpp"
 #include "pg/transaction_lock.hpp"
@@ -11,6 +12,7 @@
 extern "C" {
 #include "access/xact.h"
 #include "catalog/index.h"
+#include "catalog/pg_am.h"
 #include "catalog/pg_inherits.h"
 #include "catalog/partition.h"
 #include "utils/builtins.h"
@@ -130,7 +132,7 @@ void learn_columns(Relation relation, WriteTarget *target)
     target->columns = EventColumns::of(RelationGetDescr(relation));
     require_nullable(RelationGetDescr(relation), target->columns);
     // The descriptor is copied: the relation cache's own may go while the slot is kept.
-    target->slot = MakeTupleTableSlot(CreateTupleDescCopy(RelationGetDescr(relation)), &TTSOpsVirtual);
+    target->slot = MakeTupleTableSlot(CreateTupleDescCopy(RelationGetDescr(relation)), &TTSOpsHeapTuple);
     target->default_initiator_type = cstring_to_text(default_initiator_type);
 }
 
@@ -165,6 +167,13 @@ void lock_indexes(const WriteTarget &target)
 {
     for (int i = 0; i < target.index_count; i++)
         pg::lock_until_end(target.indexes[i], RowExclusiveLock);
+}
+
+bool is_ascending(const WriteTarget &target, const IndexInfo &index)
+{
+    const int place = index.ii_IndexAttrNumbers[0] - 1;
+    return index.ii_Am == BTREE_AM_OID &&
+           (place == target.columns.place(Column::id) || place == target.columns.place(Column::xid));
 }
 
 void make_cache()
@@ -222,6 +231,9 @@ Relation open_write_target(const WriteTarget **target)
         make_cache();
         slice = table_open(cache.target.relation, NoLock);
     }
+    for (int i = 0; i < cache.target.index_count; i++)
+        if (is_ascending(cache.target, *cache.target.index_infos[i]))
+            remember_last_leaf(cache.target.indexes[i]);
     note_slice_writer(cache.target.slice, U64FromFullTransactionId(GetTopFullTransactionId()));
     locked_at = {.transaction = GetTopFullTransactionId(), .subtransaction = GetCurrentSubTransactionId()};
     return slice;

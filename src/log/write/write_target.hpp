@@ -20,7 +20,7 @@ struct WriteTarget {
     Oid relation; // the slice's table
     std::int16_t slice;
     EventColumns columns;
-    TupleTableSlot *slot; // virtual, of a private copy of the slice's row type
+    TupleTableSlot *slot; // of a private copy of the slice's row type; it forms its heap tuple without a further copy
     text *default_initiator_type;
     int index_count;
     Oid *indexes;
