@@ -36,7 +36,7 @@ constexpr FixedSetting canonical_settings[] = {
     // Anything above zero gives the shortest text that reads back as the same number.
     {"extra_float_digits", "1", [] { return extra_float_digits > 0; }},
     {"bytea_output", "hex", [] { return bytea_output == BYTEA_OUTPUT_HEX; }},
-    {"lc_monetary", "C", [] { return is_c_locale("lc_monetary"); }},
+    {"lc_monetary", "C", [] { return is_c_locale(locale_monetary); }},
     // pg_temp last, or a temporary table could hide one of the server's.
     {"search_path", "pg_catalog, pg_temp", [] { return strcmp(namespace_search_path, "pg_catalog, pg_temp") == 0; }},
     {"quote_all_identifiers", "off", [] { return !quote_all_identifiers; }},

@@ -10,6 +10,11 @@
 extern "C" {
 #include "nodes/pg_list.h"
 #include "utils/guc.h"
+
+// The header that declares these needs those of ICU, which a server's package does not bring.
+extern PGDLLIMPORT char *locale_monetary;
+extern PGDLLIMPORT char *locale_numeric;
+extern PGDLLIMPORT char *locale_time;
 }
 
 namespace outbox::capture {
@@ -36,12 +41,9 @@ struct FixedSetting {
     bool (*holds)();
 };
 
-// By its name, for a locale: the header that declares its variable needs those of ICU, which a server's package does
-// not bring.
-inline bool is_c_locale(const char *setting)
+inline bool is_c_locale(std::string_view locale)
 {
     // C.UTF-8 writes numbers, money and times as C does, and changing a locale is slow.
-    const std::string_view locale = GetConfigOption(setting, true, false);
     return locale == "C" || locale.starts_with("C.");
 }
 

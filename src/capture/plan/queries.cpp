@@ -62,14 +62,10 @@ void free_plan(void *plan)
     (void)SPI_freeplan(static_cast<SPIPlanPtr>(plan));
 }
 
-const CachedPlanSource &source_of(SPIPlanPtr plan)
-{
-    return *static_cast<CachedPlanSource *>(linitial(SPI_plan_get_plan_sources(plan)));
-}
-
 // The server looks names up again when what they meant has changed. In the owner's query a name must never come to
 // mean a temporary object, which whoever changes the row may have made.
-void refuse_temporary(Query *query)
+// The caller releases the plan.
+CachedPlan *refuse_temporary(Query *query)
 {
     CachedPlan *plan = SPI_plan_get_cached_plan(query->plan);
     const CachedPlanSource &source = source_of(query->plan);
@@ -82,7 +78,7 @@ void refuse_temporary(Query *query)
                     errmsg("SQL in a rule cannot read the temporary relation \"%s\"", get_rel_name(lfirst_oid(cell))),
                     errhint("Name a permanent table, with its schema if the rule's \"search_path\" lacks that."));
     query->generation = source.generation;
-    ReleaseCachedPlan(plan, CurrentResourceOwner);
+    return plan;
 }
 
 // The plan lives as long as the memory context of the queries.
@@ -96,7 +92,7 @@ void keep(Query *query, SPIPlanPtr plan, Queries *queries)
     callback->arg = plan;
     MemoryContextRegisterResetCallback(queries->context, callback);
     query->plan = plan;
-    refuse_temporary(query);
+    ReleaseCachedPlan(refuse_temporary(query), CurrentResourceOwner);
     queries->reads_tables |= source_of(plan).relationOids != NIL || source_of(plan).invalItems != NIL;
 }
 
@@ -159,6 +155,12 @@ void prepare_conversion(TupleDesc partition, Oid row_type, Queries *queries)
     queries->written_for = MakeSingleTupleTableSlot(columns, &TTSOpsVirtual);
 }
 
+// A query that can run now.
+struct ReadyQuery {
+    Query *query;
+    CachedPlan *cached; // null: the rule has no such query, or it runs in the batch
+};
+
 // What the queries of one change share.
 struct Call {
     QueryRows rows;
@@ -210,18 +212,20 @@ void prepare_rescannable(Query *query, Queries *queries)
 
 // Brings the plan up to date. That locks its tables, which must precede the snapshot: a table that is rewritten after a
 // snapshot looks empty to it.
-void make_ready(Query *query, const char *key, const QueryBatch *batch, Queries *queries)
+ReadyQuery make_ready(Query *query, const char *key, const QueryBatch *batch, Queries *queries)
 {
+    ReadyQuery ready{.query = query};
     if (query->plan == nullptr)
-        return;
+        return ready;
     const KeyContext description(key, *queries);
     if (batch != nullptr && query->rescannable == nullptr)
         prepare_rescannable(query, queries);
     if (batch == nullptr || query->rescannable->plan == nullptr)
-        refuse_temporary(query);
+        ready.cached = refuse_temporary(query);
     else if (!batch->has(query->rescannable->plan))
-        refuse_temporary(query->rescannable);
+        ReleaseCachedPlan(refuse_temporary(query->rescannable), CurrentResourceOwner);
     description.end();
+    return ready;
 }
 
 const char *key_of_values(const Queries &queries)
@@ -229,29 +233,19 @@ const char *key_of_values(const Queries &queries)
     return queries.has_variant ? "variant or enrich" : "enrich";
 }
 
-QueryResult execute(Query *query, Call *call)
-{
-    if (call->batch != nullptr && query->rescannable->plan != nullptr)
-        return call->batch->run(query->rescannable->plan, call->rows);
-    const int code = SPI_execute_plan(query->plan, call->rows.values, call->rows.nulls, true, 2);
-    if (code != SPI_OK_SELECT)
-        elog(ERROR, "SPI_execute_plan failed: %s", SPI_result_code_string(code));
-    return {.rows = SPI_processed,
-            .first = SPI_processed > 0 ? SPI_tuptable->vals[0] : nullptr,
-            .columns = SPI_tuptable->tupdesc};
-}
-
 // The only row of the result; its values live until SPI_finish. Returns false if there is none.
-bool run(Query *query, Call *call, const Queries &queries, Row *row)
+bool run(const ReadyQuery &ready, Call *call, const Queries &queries, Row *row)
 {
-    const auto [count, first, result] = execute(query, call);
+    const auto [count, first, result] = ready.cached != nullptr
+                                            ? run_once(ready.query->plan, *ready.cached, call->rows)
+                                            : call->batch->run(ready.query->rescannable->plan, call->rows);
     if (count > 1)
         ereport(ERROR, errcode(ERRCODE_CARDINALITY_VIOLATION), errmsg("query returned more than one row"),
                 errhint("An event is about one row: aggregate, or add a WHERE clause that finds one."));
     if (count == 0)
         return false;
 
-    fit_columns(query, result, queries);
+    fit_columns(ready.query, result, queries);
     auto *values = static_cast<Datum *>(palloc(sizeof(Datum) * result->natts));
     auto *nulls = static_cast<bool *>(palloc(sizeof(bool) * result->natts));
     heap_deform_tuple(first, result, values, nulls);
@@ -259,11 +253,11 @@ bool run(Query *query, Call *call, const Queries &queries, Row *row)
     return true;
 }
 
-void answer_values(Queries *queries, Call *call, Answers *answers)
+void answer_values(Queries *queries, const ReadyQuery &ready, Call *call, Answers *answers)
 {
     const KeyContext description(key_of_values(*queries), *queries);
     Row row{};
-    if (!run(&queries->values, call, *queries, &row))
+    if (!run(ready, call, *queries, &row))
         elog(ERROR, "expressions without FROM gave no row");
     const ColumnList columns = queries->values.columns;
     for (int i = queries->has_variant ? 1 : 0; i < columns.count; i++)
@@ -287,13 +281,13 @@ void check_object(const StringInfoData &json)
 }
 
 // Null: there is no row.
-text *answer_object(const char *key, Query *query, Call *call, const Queries &queries)
+text *answer_object(const char *key, const ReadyQuery &ready, Call *call, const Queries &queries)
 {
     const KeyContext description(key, queries);
     text *object = nullptr;
     Row row{};
-    if (run(query, call, queries, &row)) {
-        const ColumnList columns = query->columns;
+    if (run(ready, call, queries, &row)) {
+        const ColumnList columns = ready.query->columns;
         const bool whole = is_whole_object(columns);
         if (!whole || !row.is_null(columns.columns[0])) {
             MemoryContext spi = MemoryContextSwitchTo(call->caller);
@@ -365,20 +359,23 @@ bool answer(Queries *queries, const Change &change, QueryBatch *batch, Answers *
     if (batch == nullptr)
         CommandCounterIncrement();
     SPI_connect();
-    make_ready(&queries->data, "data_query", batch, queries);
-    make_ready(&queries->values, key_of_values(*queries), batch, queries);
-    make_ready(&queries->previous, "previous_query", batch, queries);
+    const ReadyQuery data = make_ready(&queries->data, "data_query", batch, queries);
+    const ReadyQuery values = make_ready(&queries->values, key_of_values(*queries), batch, queries);
+    const ReadyQuery previous = make_ready(&queries->previous, "previous_query", batch, queries);
     PushActiveSnapshot(GetLatestSnapshot());
     bool found = true;
     if (queries->data.plan != nullptr) {
-        answers->data = answer_object("data_query", &queries->data, &call, *queries);
+        answers->data = answer_object("data_query", data, &call, *queries);
         found = answers->data != nullptr;
     }
     if (found && queries->values.plan != nullptr)
-        answer_values(queries, &call, answers);
+        answer_values(queries, values, &call, answers);
     if (found && queries->previous.plan != nullptr && !change.before_unknown)
-        answers->previous = answer_object("previous_query", &queries->previous, &call, *queries);
+        answers->previous = answer_object("previous_query", previous, &call, *queries);
     PopActiveSnapshot();
+    for (CachedPlan *cached : {data.cached, values.cached, previous.cached})
+        if (cached != nullptr)
+            ReleaseCachedPlan(cached, CurrentResourceOwner);
     SPI_finish();
     if (queries->previous.plan != nullptr && answers->previous == nullptr)
         answers->previous = cstring_to_text("{}");

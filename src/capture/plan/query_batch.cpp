@@ -35,7 +35,53 @@ TupleTableSlot *next_row(const QueryDesc &query)
     return TupIsNull(row) ? nullptr : row;
 }
 
+QueryDesc *start_query(SPIPlanPtr plan, const CachedPlan &cached, const QueryRows &rows)
+{
+    ParamListInfo parameters = makeParamList(2);
+    bind(parameters, plan, rows);
+    QueryDesc *query = CreateQueryDesc(linitial_node(PlannedStmt, cached.stmt_list), source_of(plan).query_string,
+                                       GetActiveSnapshot(), InvalidSnapshot, None_Receiver, parameters, nullptr, 0);
+    ExecutorStart(query, EXEC_FLAG_SKIP_TRIGGERS);
+    return query;
+}
+
+QueryResult fetch_result(const QueryDesc &query, TupleDesc columns)
+{
+    QueryResult result{.columns = columns};
+    if (TupleTableSlot *row = next_row(query)) {
+        result.first = ExecCopySlotHeapTuple(row);
+        result.rows = next_row(query) == nullptr ? 1 : 2;
+    }
+    return result;
+}
+
+void end_query(QueryDesc *query)
+{
+    ExecutorFinish(query);
+    ExecutorEnd(query);
+    FreeQueryDesc(query);
+}
+
 } // namespace
+
+const CachedPlanSource &source_of(SPIPlanPtr plan)
+{
+    return *static_cast<CachedPlanSource *>(linitial(SPI_plan_get_plan_sources(plan)));
+}
+
+QueryResult run_once(SPIPlanPtr plan, const CachedPlan &cached, const QueryRows &rows)
+{
+    ErrorContextCallback description{
+        .previous = error_context_stack,
+        .callback = [](void *sql) { errcontext("SQL statement \"%s\"", static_cast<const char *>(sql)); },
+        .arg = const_cast<char *>(source_of(plan).query_string)};
+    error_context_stack = &description;
+    QueryDesc *query = start_query(plan, cached, rows);
+    const QueryResult result = fetch_result(*query, CreateTupleDescCopy(query->tupDesc));
+    end_query(query);
+    error_context_stack = description.previous;
+    return result;
+}
 
 const char *rescannable_sql(const char *sql)
 {
@@ -72,12 +118,7 @@ QueryBatch::Execution *QueryBatch::execution_of(SPIPlanPtr plan, const QueryRows
 
     MemoryContext caller = MemoryContextSwitchTo(memory_);
     CachedPlan *cached = SPI_plan_get_cached_plan(plan);
-    ParamListInfo parameters = makeParamList(2);
-    bind(parameters, plan, rows);
-    const auto *source = static_cast<CachedPlanSource *>(linitial(SPI_plan_get_plan_sources(plan)));
-    QueryDesc *query = CreateQueryDesc(linitial_node(PlannedStmt, cached->stmt_list), source->query_string,
-                                       GetActiveSnapshot(), InvalidSnapshot, None_Receiver, parameters, nullptr, 0);
-    ExecutorStart(query, EXEC_FLAG_SKIP_TRIGGERS);
+    QueryDesc *query = start_query(plan, *cached, rows);
     executions_ =
         new (palloc(sizeof(Execution))) Execution{.plan = plan, .cached = cached, .query = query, .next = executions_};
     MemoryContextSwitchTo(caller);
@@ -87,12 +128,8 @@ QueryBatch::Execution *QueryBatch::execution_of(SPIPlanPtr plan, const QueryRows
 QueryResult QueryBatch::run(SPIPlanPtr plan, const QueryRows &rows)
 {
     const QueryDesc &query = *execution_of(plan, rows)->query;
-    QueryResult result{.columns = query.tupDesc};
     PushActiveSnapshot(query.snapshot);
-    if (TupleTableSlot *row = next_row(query)) {
-        result.first = ExecCopySlotHeapTuple(row);
-        result.rows = next_row(query) == nullptr ? 1 : 2;
-    }
+    const QueryResult result = fetch_result(query, query.tupDesc);
     PopActiveSnapshot();
     return result;
 }
@@ -100,9 +137,7 @@ QueryResult QueryBatch::run(SPIPlanPtr plan, const QueryRows &rows)
 void QueryBatch::end()
 {
     for (; executions_ != nullptr; executions_ = executions_->next) {
-        ExecutorFinish(executions_->query);
-        ExecutorEnd(executions_->query);
-        FreeQueryDesc(executions_->query);
+        end_query(executions_->query);
         ReleaseCachedPlan(executions_->cached, CurrentResourceOwner);
     }
 }

@@ -8,6 +8,7 @@
 
 extern "C" {
 #include "executor/spi.h"
+#include "utils/plancache.h"
 }
 
 namespace outbox::capture {
@@ -23,6 +24,12 @@ struct QueryResult {
     HeapTuple first;
     TupleDesc columns;
 };
+
+const CachedPlanSource &source_of(SPIPlanPtr plan);
+
+// Runs a saved plan outside a batch, in the active snapshot. The caller holds `cached`, so it need not be validated
+// again, as SPI would do. The result is in the current memory context.
+QueryResult run_once(SPIPlanPtr plan, const CachedPlan &cached, const QueryRows &rows);
 
 // The query in the form that a batch needs. The executor assumes that $1 and $2 never change, and would keep sorted
 // rows and subquery results across a rescan. As columns of an outer row, they invalidate whatever depends on them.

@@ -24,8 +24,8 @@ constexpr FixedSetting sql_settings[] = {
     {"backslash_quote", "safe_encoding", [] { return backslash_quote == BACKSLASH_QUOTE_SAFE_ENCODING; }},
     {"xmloption", "content", [] { return xmloption == XMLOPTION_CONTENT; }},
     {"xmlbinary", "base64", [] { return xmlbinary == XMLBINARY_BASE64; }},
-    {"lc_numeric", "C", [] { return is_c_locale("lc_numeric"); }},
-    {"lc_time", "C", [] { return is_c_locale("lc_time"); }},
+    {"lc_numeric", "C", [] { return is_c_locale(locale_numeric); }},
+    {"lc_time", "C", [] { return is_c_locale(locale_time); }},
 };
 
 void fix_settings(Oid)
