@@ -1,6 +1,7 @@
 #include "capture/event/emitted_ids.hpp"
 
 #include "log/log_owner.hpp"
+#include "log/write/unique_insert.hpp"
 #include "pg/query.hpp"
 
 extern "C" {
@@ -15,6 +16,7 @@ namespace {
 // Returns true if a row was written. ON CONFLICT always uses the index and takes no predicate lock.
 bool upsert(SPIPlanPtr *plan, const char *action, const pg_uuid_t *event_id, log::EventId id)
 {
+    const log::CallerIdentity caller = log::become_log_owner();
     const int nest_level = pg::enter_own_statement();
     SPI_connect();
     if (*plan == nullptr) {
@@ -28,6 +30,7 @@ bool upsert(SPIPlanPtr *plan, const char *action, const pg_uuid_t *event_id, log
     const bool written = SPI_processed == 1;
     SPI_finish();
     pg::leave_own_statement(nest_level);
+    log::become_caller(caller);
     return written;
 }
 
@@ -36,15 +39,16 @@ bool upsert(SPIPlanPtr *plan, const char *action, const pg_uuid_t *event_id, log
 bool claim_event_id(const pg_uuid_t *event_id, log::EventId id)
 {
     static SPIPlanPtr plan;
-    return upsert(&plan, "DO NOTHING", event_id, id);
+    // In an apply worker, the statement would also be planned again for each row, because upsert() changes
+    // session_replication_role.
+    const std::array values{UUIDPGetDatum(event_id), Int64GetDatum(id.value)};
+    return log::try_unique_insert("emitted", values) || upsert(&plan, "DO NOTHING", event_id, id);
 }
 
 void move_event_id(const pg_uuid_t *event_id, log::EventId id)
 {
     static SPIPlanPtr plan;
-    const log::CallerIdentity caller = log::become_log_owner();
     (void)upsert(&plan, "(event_id) DO UPDATE SET id = $2", event_id, id);
-    log::become_caller(caller);
 }
 
 void move_event_ids(Datum event_ids, Datum ids)

@@ -15,7 +15,6 @@ log::NewEvent event_of_arguments(FunctionCallInfo fcinfo, int first);
 void check_event_type(const text *type);
 
 // Returns the event_id. If that was given and is already known, it does nothing, and returns the given pointer itself.
-// Needs the rights of the log's owner.
 const pg_uuid_t *emit_event(log::NewEvent event);
 
 } // namespace outbox::capture
