@@ -63,13 +63,13 @@ log::NewEvent checked_event(const Plan &plan, const SourceRow &row)
     if (!row.error.empty())
         ereport(ERROR, errcode(ERRCODE_DATA_EXCEPTION),
                 errmsg("%s", pg_any_to_server(row.error.c_str(), static_cast<int>(row.error.size()), PG_UTF8)));
-    ColumnMap::Values values{};
+    ColumnMap::Texts texts{};
     for (int field = 0; field < ColumnMap::field_count; field++)
         if (const std::optional<std::string> &text = row.fields[field])
-            values[field] = pg_any_to_server(text->c_str(), static_cast<int>(text->size()), PG_UTF8);
-    if (const char *payload = values[ColumnMap::payload]; payload != nullptr && plan.payload_is_json)
-        (void)DirectFunctionCall1(json_in, CStringGetDatum(payload));
-    log::NewEvent event = ColumnMap::event_of(values, plan.payload_is_json);
+            texts[field] = cstring_to_text(pg_any_to_server(text->c_str(), static_cast<int>(text->size()), PG_UTF8));
+    if (const text *payload = texts[ColumnMap::payload]; payload != nullptr && plan.payload_is_json)
+        (void)DirectFunctionCall1(json_in, CStringGetDatum(text_to_cstring(payload)));
+    log::NewEvent event = ColumnMap::event_of(texts, plan.payload_is_json);
     capture::check_event_type(event.event_type);
     const TimestampTz time = time_in(row, ColumnMap::created_at, 0);
     event.created_at = TIMESTAMP_NOT_FINITE(time) ? 0 : time;

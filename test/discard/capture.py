@@ -78,6 +78,12 @@ def test_emit_preview_and_capture_off_work(discarding, brokerless):
     assert [event_type for event_type, *_ in events(brokerless)] == ["a.b", "outbox.uncaptured"]
 
 
+def test_an_adopted_row_makes_one_event(discarding, brokerless):
+    session = discarding("CREATE TABLE t (id uuid, type text, payload jsonb, sent_at timestamptz); SELECT outbox.adopt('t')")
+    session.execute("""INSERT INTO t SELECT md5('')::uuid, 'a.b', '{"data": {"name": "a"}}' FROM generate_series(1, 2)""")
+    assert events(brokerless) == [("a.b", "a", None)]
+
+
 def test_a_rule_is_altered_and_its_list_is_written_without_capture(discarding, brokerless):
     session = discarding(PLAIN + track(entity="thing", **LISTS))
     session.execute("""SELECT outbox.alter_rule('t', '{"watch": ["name"]}')""")

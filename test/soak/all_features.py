@@ -92,6 +92,10 @@ class Soak:
 
         create_tables(subscriber, mixes)
         self._replica = replica.Replica(subscriber, self._redis, {table.entity for table in self._entities}, self.findings)
+        for server in subscriber, pg:
+            server.execute("GRANT CREATE ON SCHEMA public TO plane")
+            self._adopted = tracked_tables.create_with_outbox(server, "receipt")
+        pg.execute("""SELECT outbox.adopt('outbox_events', '{"keep_rows": false}')""")
         replica.subscribe(pg, subscriber)
 
         deliveries.create(pg, receivers.webhooks)
@@ -103,7 +107,7 @@ class Soak:
                                           receivers.failing_webhook, self.findings)
         roles.run(pg, tracker.OWNER, tracked_tables.PLANE_CONSTANTS)
 
-        self._pulled = tracked_tables.create_at_source(source)
+        self._pulled = tracked_tables.create_with_outbox(source, "invoice")
         sources.import_tables(pg, source.port)
         sources.adopt(pg, "remote.outbox_events", keep_rows=False)
         self.levels = {name: Levels(name, self._connect("levels", server=server))
@@ -148,6 +152,8 @@ class Soak:
         activities.repeat("the importer", importer.transaction, IMPORT_INTERVAL)
         writer = Writer(self._sessions.enter_context(self._source.connect()), 0, [self._pulled], self.findings)
         activities.repeat("the application at the source", writer.transaction, SOURCE_INTERVAL)
+        writer = Writer(self._connect("adopted"), 0, [self._adopted], self.findings)
+        activities.repeat("the application with an adopted table", writer.transaction, SOURCE_INTERVAL)
         for name in "reminders", "more reminders":
             activities.repeat(name, partial(schedules.transaction, self._connect(name)), SCHEDULE_INTERVAL)
 
@@ -179,7 +185,7 @@ class Soak:
                 each.transaction(random)
             self._deliveries.collect()
             rows = self._pulled.expected(self._source)
-            for table in self._entities:
+            for table in *self._entities, self._adopted:
                 rows |= table.expected(self._pg)
             differences |= self._deliveries.differences(rows, self._backfills.snapshots)
             return not differences

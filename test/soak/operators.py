@@ -56,8 +56,11 @@ class Pauses:
     def pause_next(self, chance):
         others = [(kind, next(names)) for kind, names in self._others.items()]
         webhook = ("webhook", next(self._webhooks))
+        self._session.execute("BEGIN")      # as a Citus worker gets its changes
         for destination in others:
             call(self._session, "pause_destination", *destination)
+        self._session.execute("PREPARE TRANSACTION 'pauses'")
+        self._session.execute("COMMIT PREPARED 'pauses'")
         for destination in others:
             wait_until(lambda: self._is_paused(*destination), TIMEOUT, f"{destination} is paused", interval=0.2)
         call(self._session, "pause_destination", *webhook)

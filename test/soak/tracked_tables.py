@@ -178,13 +178,13 @@ def create(pg, mixes):
     return plane_tables() + mixed, reloaded
 
 
-def create_at_source(source):
-    """A table on a server without the extension, whose events wait in outbox_events."""
-    sources.as_owner(source, (tracker.DEMO.parent / "examples/managed/capture.sql").read_text(encoding="utf-8"))
-    sources.as_owner(source, """
-        CREATE TABLE invoice (id uuid PRIMARY KEY, name text, updated_at timestamptz, deleted_at timestamptz);
-        CREATE TRIGGER "!outbox" AFTER INSERT OR UPDATE OR DELETE ON invoice FOR EACH ROW EXECUTE FUNCTION outbox_capture('{}')""")
-    return Table("invoice", "invoice", {"name": "'new'"})
+def create_with_outbox(server, name):
+    """A table whose own trigger writes its events to outbox_events."""
+    sources.as_owner(server, (tracker.DEMO.parent / "examples/managed/capture.sql").read_text(encoding="utf-8"))
+    sources.as_owner(server, f"""
+        CREATE TABLE {name} (id uuid PRIMARY KEY, name text, updated_at timestamptz, deleted_at timestamptz);
+        CREATE TRIGGER "!outbox" AFTER INSERT OR UPDATE OR DELETE ON {name} FOR EACH ROW EXECUTE FUNCTION outbox_capture('{{}}')""")
+    return Table(name, name, {"name": "'new'"})
 
 
 def with_entities(tables):

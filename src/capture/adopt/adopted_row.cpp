@@ -9,6 +9,7 @@ extern "C" {
 #include "access/tableam.h"
 #include "commands/trigger.h"
 #include "utils/snapmgr.h"
+#include "utils/timestamp.h"
 }
 
 OUTBOX_SQL_FUNCTION(outbox_adopted_row)
@@ -20,13 +21,14 @@ namespace {
 HeapTuple on_insert(const TriggerData &call)
 {
     TupleDesc columns = RelationGetDescr(call.tg_relation);
-    const ColumnMap map = ColumnMap::of_trigger(*call.tg_trigger);
-    map.check(columns);
+    const RowReader reader = RowReader::of_trigger(*call.tg_trigger, call.tg_relation);
     if (TRIGGER_FIRED_BEFORE(call.tg_event))
-        return map.marked(call.tg_trigtuple, columns);
-    emit_row(map, call.tg_trigtuple, columns, RelationGetRelid(call.tg_relation));
+        return reader.marked(call.tg_trigtuple, columns,
+                             reader.has(ColumnMap::status) ? ColumnMap::of_trigger(*call.tg_trigger).processed_status
+                                                           : nullptr);
+    emit_row(reader, call.tg_trigtuple, columns, RelationGetRelid(call.tg_relation));
     // Skipping the insert instead would break RETURNING and row counts, on which ORMs rely.
-    if (!map.keep_rows) {
+    if (!reader.keeps_rows()) {
         TM_FailureData ignored; // another trigger has changed the row
         CommandCounterIncrement();
         (void)table_tuple_delete(call.tg_relation, &call.tg_trigtuple->t_self, GetCurrentCommandId(true), SnapshotSelf,
@@ -37,15 +39,17 @@ HeapTuple on_insert(const TriggerData &call)
 
 } // namespace
 
-void emit_row(const ColumnMap &map, HeapTuple row, TupleDesc columns, Oid table)
+void emit_row(const RowReader &reader, HeapTuple row, TupleDesc columns, Oid table)
 {
-    const log::NewEvent event = map.event_of(row, columns);
-    const log::CallerIdentity caller = log::become_log_owner();
-    if (const std::optional<TimestampTz> deliver_at = map.time_of(ColumnMap::deliver_at, row, columns))
+    const log::NewEvent event = reader.event_of(row, columns);
+    const std::optional<TimestampTz> deliver_at = reader.time_of(ColumnMap::deliver_at, row, columns);
+    if (deliver_at && *deliver_at > GetCurrentTimestamp()) {
+        const log::CallerIdentity caller = log::become_log_owner();
         (void)emit_or_schedule(event, *deliver_at, GetUserNameFromId(caller.user, false));
-    else
+        log::become_caller(caller);
+    } else {
         (void)emit_event(event);
-    log::become_caller(caller);
+    }
     stats::count_capture(table, stats::CaptureCount::events);
 }
 

@@ -119,11 +119,12 @@ std::int64_t send_pending(const Backlog &backlog)
                                                      is_pending(backlog), backlog.order != NIL ? order : "tableoid, "),
                                             0, nullptr, nullptr, nullptr, false, 0);
     MemoryContext per_row = AllocSetContextCreate(CurrentMemoryContext, "outbox adopted row", ALLOCSET_DEFAULT_SIZES);
+    const RowReader reader(backlog.map, rows->tupDesc);
     std::int64_t count = 0;
     for (; SPI_cursor_fetch(rows, true, 1), SPI_processed > 0; count++) {
         SPITupleTable *fetched = SPI_tuptable;
         MemoryContext caller = MemoryContextSwitchTo(per_row);
-        emit_row(backlog.map, fetched->vals[0], fetched->tupdesc, backlog.table);
+        emit_row(reader, fetched->vals[0], fetched->tupdesc, backlog.table);
         MemoryContextSwitchTo(caller);
         MemoryContextReset(per_row);
         SPI_freetuptable(fetched);

@@ -3,15 +3,13 @@
 #include "capture/rule/column_names.hpp"
 #include "capture/write/emit.hpp"
 #include "pg/attempt.hpp"
+#include "pg/text_view.hpp"
 
 extern "C" {
-#include "access/htup_details.h"
 #include "catalog/pg_type.h"
-#include "executor/spi.h"
 #include "utils/builtins.h"
 #include "utils/json.h"
 #include "utils/lsyscache.h"
-#include "utils/timestamp.h"
 }
 
 namespace outbox::capture {
@@ -75,14 +73,6 @@ const char *list_types(const FieldDefinition &field)
         if (OidIsValid(type) && type != field.types[0])
             list = psprintf("%s, %s", list, format_type_be(type));
     return list;
-}
-
-Datum parse_value(Form_pg_attribute column, const char *text)
-{
-    Oid input = InvalidOid;
-    Oid parameter = InvalidOid;
-    getTypeInputInfo(column->atttypid, &input, &parameter);
-    return OidInputFunctionCall(input, pstrdup(text), parameter, column->atttypmod);
 }
 
 // Text that is not JSON becomes a JSON string, because the application's INSERT must not fail.
@@ -199,18 +189,28 @@ void ColumnMap::check(TupleDesc table) const
             errhint(R"(Add "pending_status" and "processed_status", or ignore it with "columns": {"status": null}.)"));
 }
 
-log::NewEvent ColumnMap::event_of(const Values &values, bool payload_is_json)
+bool ColumnMap::is_read_as_text(int field)
 {
-    log::NewEvent event{.event_type = cstring_to_text(""), .payload = cstring_to_text("null")};
+    return fields[field].member != nullptr || field == event_id || field == headers;
+}
+
+log::NewEvent ColumnMap::event_of(const Texts &texts, bool payload_is_json)
+{
+    log::NewEvent event{};
     for (int field = 0; field < field_count; field++)
-        if (fields[field].member != nullptr && values[field] != nullptr)
-            event.*fields[field].member = cstring_to_text(values[field]);
-    if (!payload_is_json)
+        if (fields[field].member != nullptr)
+            event.*fields[field].member = texts[field];
+    if (event.event_type == nullptr)
+        event.event_type = cstring_to_text("");
+    if (event.payload == nullptr)
+        event.payload = cstring_to_text("null");
+    else if (!payload_is_json)
         event.payload = as_json(event.payload);
-    if (const char *id = values[event_id])
-        event.event_id = DatumGetUUIDP(DirectFunctionCall1(uuid_in, CStringGetDatum(id)));
-    if (const char *json = values[headers]; json != nullptr && strcmp(json, "null") != 0)
-        event.headers = take_headers(DatumGetJsonbP(DirectFunctionCall1(jsonb_in, CStringGetDatum(json))));
+    if (const text *id = texts[event_id])
+        event.event_id = DatumGetUUIDP(DirectFunctionCall1(uuid_in, CStringGetDatum(text_to_cstring(id))));
+    if (const text *json = texts[headers]; json != nullptr && pg::view_of(json) != "null")
+        event.headers =
+            take_headers(DatumGetJsonbP(DirectFunctionCall1(jsonb_in, CStringGetDatum(text_to_cstring(json)))));
     return event;
 }
 
@@ -218,25 +218,6 @@ bool ColumnMap::payload_is_json(TupleDesc table) const
 {
     const Oid type = type_of(payload, table);
     return type == JSONBOID || type == JSONOID;
-}
-
-log::NewEvent ColumnMap::event_of(HeapTuple row, TupleDesc table) const
-{
-    Values values{};
-    for (int field = 0; field < field_count; field++)
-        if (columns[field] != nullptr && (fields[field].member != nullptr || field == event_id || field == headers))
-            values[field] = SPI_getvalue(row, table, find_column(table, columns[field]) + 1);
-    log::NewEvent event = event_of(values, payload_is_json(table));
-    const TimestampTz time = time_of(created_at, row, table).value_or(0);
-    event.created_at = TIMESTAMP_NOT_FINITE(time) ? 0 : time;
-    return event;
-}
-
-std::optional<TimestampTz> ColumnMap::time_of(Field field, HeapTuple row, TupleDesc table) const
-{
-    bool is_null = columns[field] == nullptr;
-    const Datum time = is_null ? 0 : SPI_getbinval(row, table, find_column(table, columns[field]) + 1, &is_null);
-    return is_null ? std::nullopt : std::optional(DatumGetTimestampTz(time));
 }
 
 void ColumnMap::warn_of_unmapped_schedule(TupleDesc table) const
@@ -253,21 +234,6 @@ void ColumnMap::warn_of_unmapped_schedule(TupleDesc table) const
                 errhint(
                     R"(To send each row at that time, add "columns": {"deliver_at": "%s"}. Otherwise add "columns": {"deliver_at": null}.)",
                     column));
-}
-
-HeapTuple ColumnMap::marked(HeapTuple row, TupleDesc table) const
-{
-    for (const Field field : markers) {
-        if (columns[field] == nullptr)
-            continue;
-        int number = find_column(table, columns[field]) + 1;
-        Datum value = field == processed_at
-                          ? TimestampTzGetDatum(GetCurrentTimestamp())
-                          : parse_value(TupleDescAttr(table, number - 1), field == status ? processed_status : "true");
-        bool is_null = false;
-        row = heap_modify_tuple_by_cols(row, table, 1, &number, &value, &is_null);
-    }
-    return row;
 }
 
 } // namespace outbox::capture

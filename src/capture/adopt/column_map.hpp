@@ -58,17 +58,14 @@ struct ColumnMap {
     void check(TupleDesc table) const;
     const char *trigger_arguments() const;
 
-    // The fields as text, with null for an SQL null. Reads neither the times nor the markers.
-    using Values = std::array<const char *, field_count>;
-    static log::NewEvent event_of(const Values &values, bool payload_is_json);
+    // The fields as text, with null for an SQL null. The event shares them.
+    using Texts = std::array<text *, field_count>;
+    static log::NewEvent event_of(const Texts &texts, bool payload_is_json);
+    // By event_of(), which reads neither the times nor the markers.
+    static bool is_read_as_text(int field);
     bool payload_is_json(TupleDesc table) const;
-    log::NewEvent event_of(HeapTuple row, TupleDesc table) const;
-    // Nothing if the column is not mapped, or is null. A timestamp without a zone is UTC.
-    std::optional<TimestampTz> time_of(Field field, HeapTuple row, TupleDesc table) const;
     // Warns of a column that looks like a schedule, unless deliver_at is mapped.
     void warn_of_unmapped_schedule(TupleDesc table) const;
-    // A copy of the row with its markers set.
-    HeapTuple marked(HeapTuple row, TupleDesc table) const;
     Oid type_of(Field field, TupleDesc table) const;
 };
 

@@ -1,5 +1,6 @@
 #include "capture/adopt/marker_check.hpp"
 
+#include "capture/adopt/row_reader.hpp"
 #include "capture/adopt/table_code.hpp"
 #include "capture/rule/inheritance.hpp"
 #include "capture/rule/rule.hpp"
@@ -76,7 +77,9 @@ NewRow new_row(Relation table, const ColumnMap &map)
         if (const char *name = map.columns[marker])
             row.markers = bms_add_member(row.markers, member_of(find_column(columns, name) + 1));
     row.known = bms_add_members(row.known, row.markers);
-    ExecStoreHeapTuple(map.marked(heap_form_tuple(columns, values, nulls), columns), row.slot, false);
+    HeapTuple marked =
+        RowReader(map, columns).marked(heap_form_tuple(columns, values, nulls), columns, map.processed_status);
+    ExecStoreHeapTuple(marked, row.slot, false);
     return row;
 }
 

@@ -129,3 +129,33 @@ def test_a_backlog_with_uuid_keys_keeps_its_order(pg, column, options, ordered):
     warnings = adopt(pg, **options)
     assert (sent(pg) == [*range(1, 21)]) == ordered
     assert warnings == ([] if ordered else ["existing rows were sent in no particular order"])
+
+
+@pytest.mark.parametrize("payload_type", ["json", "jsonb", "text", "document"])
+def test_each_field_is_the_text_of_its_column(pg, payload_type):
+    roles.run(pg, "bob", f"""
+        CREATE DOMAIN document AS jsonb; CREATE DOMAIN identifier AS uuid; CREATE TYPE kind AS ENUM ('order');
+        CREATE TABLE t (id identifier, type varchar(9), aggregate_type kind, aggregate_id bigint, ordering_key char(3),
+                        workspace_id uuid, project_id jsonb, payload {payload_type})""")
+    adopt(pg)
+    roles.run(pg, "bob", f"""
+        INSERT INTO t SELECT gen_random_uuid(), 't', 'order', size, 'a', gen_random_uuid(), '"p"',
+                             format('{{"b":  [%s], "a": 1.0}}', (SELECT string_agg(to_json(md5(i::text))::text, ',')
+                                                                   FROM generate_series(1, size) AS i))::{payload_type}
+                        FROM unnest('{{1, 1000}}'::int[]) AS size""")
+    assert pg.execute("SELECT event_id, event_type, entity_type, entity_id, ordering_key, workspace_id, project_id, payload::text"
+                      " FROM outbox.event ORDER BY id") == pg.execute(
+        "SELECT id::uuid, type, aggregate_type::text, aggregate_id::text, 'a  ', workspace_id::text, project_id::text, payload::text"
+        " FROM bob.t ORDER BY aggregate_id")
+
+
+def test_a_session_follows_a_change_of_the_columns_and_of_their_mapping(pg):
+    roles.run(pg, "bob", f"CREATE TABLE t ({COLUMNS}, other json DEFAULT '1')")
+    with pg.connect(user="bob") as session:
+        for change, columns in [("SELECT", {}), ("SELECT", {"payload": "other"}),
+                                ("ALTER TABLE t ALTER other DROP DEFAULT, ALTER other TYPE text, ALTER other SET DEFAULT 'x'", None)]:
+            roles.run(pg, "bob", change)
+            if columns is not None:
+                adopt(pg, columns=columns)
+            session.execute("INSERT INTO t DEFAULT VALUES")
+    assert sent(pg) == [0, 1, "x"]
