@@ -42,6 +42,7 @@ list(APPEND PLAIN_SOURCES
     src/relay/broker/server_options.cpp
     src/relay/broker/sqs_options.cpp
     src/log/event_id.cpp
+    src/log/read/overtaking.cpp
     src/log/read/position.cpp
     src/log/read/settled_times.cpp
     src/stats/openmetrics.cpp

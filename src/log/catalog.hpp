@@ -22,7 +22,7 @@ void for_each_row(Oid table, F &&visit)
     Relation relation = OidIsValid(table) ? try_table_open(table, AccessShareLock) : nullptr;
     if (relation == nullptr)
         return;
-    Snapshot snapshot = RegisterSnapshot(GetLatestSnapshot());
+    ::Snapshot snapshot = RegisterSnapshot(GetLatestSnapshot());
     SysScanDesc scan = systable_beginscan(relation, InvalidOid, false, snapshot, 0, nullptr);
     while (HeapTuple tuple = systable_getnext(scan))
         visit(tuple, RelationGetDescr(relation));

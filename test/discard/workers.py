@@ -62,6 +62,18 @@ def test_a_webhook_catches_up_with_its_deferred_events(brokerless, receiver):
     assert first_arrivals(receiver.wait(4, timeout=300)) == in_order(2, 2)
 
 
+def test_an_event_overtakes_a_bulk_write(brokerless, receiver):
+    create_webhook(brokerless, receiver, "w", event_types="later")
+    brokerless.set(outbox_relay__batch_size=1)
+    brokerless.execute("SELECT count(outbox.emit('bulk', '{}', 'thing', i::text)) FROM generate_series(1, 50000) AS i")
+    wait_until(lambda: brokerless.execute("SELECT 1 FROM outbox.progress WHERE upper IS NOT NULL"))
+    with brokerless.connect(options="-c debug_discard_caches=0") as session:
+        brokerless.set(debug_discard_caches=1, autovacuum="off")
+        session.execute("SELECT outbox.emit('later', '{}')")
+        receiver.wait(1, timeout=300)
+        assert session.execute("SELECT max(settled) < 50000 FROM outbox.progress").fetchone() == (True,)
+
+
 def test_a_webhook_with_a_token_sends_a_batch_to_a_path(brokerless, receiver):
     receiver.answer = lambda request: (200, {}, b'{"access_token": "t"}')
     brokerless.set(debug_discard_caches=1, autovacuum="off")

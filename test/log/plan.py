@@ -72,3 +72,20 @@ def test_reading_touches_little_more_than_what_it_shows(filled):
         count, (_, _, chunk) = touched(session, out, rows=100)
         assert len(chunk) == 100 and count <= 400, "outstanding ids in one large range"
         assert everything >= EVENTS
+
+
+def test_the_events_of_a_running_transaction_are_passed_over_once_at_most(log):
+    with log.connect() as session, log.connect(autocommit=False) as bulk:
+        position, _ = read_all(session)
+        bulk.execute(EMIT, (EVENTS,))
+        count, _ = touched(session, position)
+        assert count == 0, "it is the newest transaction"
+
+        session.execute(EMIT, (1,))
+        position, _ = read_all(session, position)
+        session.execute(EMIT, (1,))
+        count, (_, position, events) = touched(session, position)
+        assert len(events) == 1 and count <= 5, "the position lists it as running"
+
+        bulk.commit()
+        assert len(read_all(session, position)[1]) == EVENTS

@@ -8,15 +8,16 @@
 
 namespace outbox::log {
 
-class EventSink {
+template <typename Event>
+class Sink {
   public:
-    using Function = std::function<void(const EventView &)>;
-    explicit EventSink(const Function &function) : function_(function) {}
+    using Function = std::function<void(const Event &)>;
+    explicit Sink(const Function &function) : function_(function) {}
 
     // A Show (event_stream.hpp), with the sink as its context.
-    static bool show(void *context, const EventView &event) noexcept
+    static bool show(void *context, const Event &event) noexcept
     {
-        auto *sink = static_cast<EventSink *>(context);
+        auto *sink = static_cast<Sink *>(context);
         try {
             sink->function_(event);
             return true;
@@ -37,5 +38,7 @@ class EventSink {
     const Function &function_;
     std::exception_ptr exception_;
 };
+
+using EventSink = Sink<EventView>;
 
 } // namespace outbox::log

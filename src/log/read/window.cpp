@@ -11,6 +11,8 @@
 #include "log/read/window_query.hpp"
 #include "pg/guard.hpp"
 
+#include <limits>
+
 namespace outbox::log {
 
 namespace {
@@ -80,7 +82,7 @@ WindowReader::Chunk WindowReader::read(const Limits &limits, const std::function
         .step = step,
         .done = done.c_str(),
         .done_xmin = position_.done.xmin,
-        .done_has_running = !position_.done.xip.empty(),
+        .done_running = position_.done.xip,
         .upper = position_.open ? upper.c_str() : nullptr,
         .last = position_.open ? position_.open->last : EventId{},
         .outstanding = outstanding.c_str(),
@@ -97,6 +99,14 @@ WindowReader::Chunk WindowReader::read(const Limits &limits, const std::function
     position_ = advanced(position_, step, asked, chunk);
     // Behind what was outstanding, or behind an open window, lies at least one window more.
     return step == Step::fresh && !chunk.limited ? Chunk::all_read : Chunk::more;
+}
+
+void WindowReader::read_ahead(Position ahead, const std::function<void(const EventView &)> &sink)
+{
+    WindowReader between({.done = position_.newest()}, ahead.newest());
+    between.read({.rows = std::numeric_limits<std::int64_t>::max(), .bytes = std::numeric_limits<std::size_t>::max()},
+                 sink);
+    position_ = std::move(ahead);
 }
 
 bool WindowReader::at_limit() const

@@ -31,6 +31,9 @@ class WindowReader {
     // the reader's position is as before the call; pg::Error for the latter.
     Chunk read(const Limits &limits, const std::function<void(const EventView &)> &sink);
 
+    // Like read(), but for all transactions that `ahead` sees beyond the open window (overtaking.hpp).
+    void read_ahead(Position ahead, const std::function<void(const EventView &)> &sink);
+
     // True while the events read are those that were outstanding at the start.
     bool rereading() const;
 

@@ -14,6 +14,7 @@
 // The plans are generic: they know no values, and so they never change while the lane runs.
 #include "log/read/window_query.hpp"
 
+#include "pg/array.hpp"
 #include "pg/query.hpp"
 #include "log/slice_writers.hpp"
 
@@ -22,6 +23,7 @@ extern "C" {
 #include "catalog/pg_type.h"
 #include "jit/jit.h"
 #include "optimizer/cost.h"
+#include "utils/array.h"
 #include "utils/memutils.h"
 #include "utils/builtins.h"
 #include "utils/fmgrprotos.h"
@@ -36,14 +38,19 @@ namespace {
 
 #define LONGEST_WALK "100000"
 
+// The rows of a transaction that is still running are in the index too. So the bounds leave it out, or a bulk write
+// would slow down every read until it commits.
+#define IN_WINDOW(or_running)                                                                                          \
+    " WHERE (xid >= pg_snapshot_xmax($1) AND xid < pg_snapshot_xmax($2)" or_running ")"                                \
+    " AND pg_visible_in_snapshot(xid, $2)"
 #define FRESH(table, or_running)                                                                                       \
-    "SELECT * FROM (SELECT * FROM " table " WHERE (xid >= pg_snapshot_xmax($1)" or_running ")"                         \
-    " AND pg_visible_in_snapshot(xid, $2) OFFSET 0) AS event ORDER BY id LIMIT $5"
-#define OR_RUNNING " OR xid = ANY (ARRAY(SELECT pg_snapshot_xip($1)))"
+    "SELECT * FROM (SELECT * FROM " table IN_WINDOW(or_running) " OFFSET 0) AS event ORDER BY id LIMIT $5"
+#define OR_RUNNING " OR xid = ANY ($6)"
 
-// $1 done, $2 upper, $3 last, $4 outstanding, $5 rows
-constexpr int parameter_count = 5;
-const Oid parameter_types[parameter_count] = {PG_SNAPSHOTOID, PG_SNAPSHOTOID, INT8OID, INT8MULTIRANGEOID, INT8OID};
+// $1 done, $2 upper, $3 last, $4 outstanding, $5 rows, $6 the transactions that were running in done and have ended
+constexpr int parameter_count = 6;
+const Oid parameter_types[parameter_count] = {PG_SNAPSHOTOID,    PG_SNAPSHOTOID, INT8OID,
+                                              INT8MULTIRANGEOID, INT8OID,        XID8ARRAYOID};
 
 struct Statement {
     Step step;
@@ -106,7 +113,7 @@ SPIPlanPtr plan_of_slice(int slice, bool has_running)
 SPIPlanPtr push_snapshot_for(const ChunkQuery &query, Statement *statement)
 {
     if (const auto slice = query.step == Step::fresh ? only_slice_since(query.done_xmin) : std::nullopt) {
-        SPIPlanPtr plan = plan_of_slice(*slice, query.done_has_running);
+        SPIPlanPtr plan = plan_of_slice(*slice, !query.done_running.empty());
         lock_and_push_snapshot(plan);
         if (only_slice_since(query.done_xmin) == slice)
             return plan;
@@ -124,6 +131,16 @@ Datum from_text(Oid type, const char *value)
     return OidInputFunctionCall(input, const_cast<char *>(value), parameter, -1);
 }
 
+Datum ended_of(std::span<const std::uint64_t> running, Datum snapshot)
+{
+    pg::Vector<Datum> ended;
+    for (const std::uint64_t xid : running)
+        if (DatumGetBool(DirectFunctionCall2(pg_visible_in_snapshot, UInt64GetDatum(xid), snapshot)))
+            ended.push_back(UInt64GetDatum(xid));
+    return PointerGetDatum(construct_array(ended.begin(), static_cast<int>(ended.size()), XID8OID,
+                                           sizeof(std::uint64_t), FLOAT8PASSBYVAL, TYPALIGN_DOUBLE));
+}
+
 ParamListInfo parameters_of(const ChunkQuery &query, Datum current)
 {
     ParamListInfo list = makeParamList(parameter_count);
@@ -135,9 +152,10 @@ ParamListInfo parameters_of(const ChunkQuery &query, Datum current)
     };
 
     set(1, from_text(PG_SNAPSHOTOID, query.done));
-    if (query.step == Step::fresh)
+    if (query.step == Step::fresh) {
         set(2, current);
-    else if (query.upper != nullptr) {
+        set(6, ended_of(query.done_running, current));
+    } else if (query.upper != nullptr) {
         set(2, from_text(PG_SNAPSHOTOID, query.upper));
         set(3, Int64GetDatum(query.last.value));
     }
@@ -145,6 +163,13 @@ ParamListInfo parameters_of(const ChunkQuery &query, Datum current)
         set(4, from_text(INT8MULTIRANGEOID, query.outstanding));
     set(5, Int64GetDatum(query.rows));
     return list;
+}
+
+// In the active snapshot.
+Datum end_of_window(const ChunkQuery &query)
+{
+    return query.limit != nullptr ? from_text(PG_SNAPSHOTOID, query.limit)
+                                  : DirectFunctionCall1(pg_current_snapshot, 0);
 }
 
 // The last id that the walk of `resume` came to, if it did not come to the end of the log.
@@ -177,8 +202,7 @@ ChunkResult read_chunk(const ChunkQuery &query, Show show, void *context)
     pin_planner(*statement);
     // The text of the snapshot that the query runs in: taken from the very same one, it becomes the position.
     SPIPlanPtr plan = push_snapshot_for(query, statement);
-    const Datum current =
-        query.limit != nullptr ? from_text(PG_SNAPSHOTOID, query.limit) : DirectFunctionCall1(pg_current_snapshot, 0);
+    const Datum current = end_of_window(query);
     char *snapshot = MemoryContextStrdup(caller, DatumGetCString(DirectFunctionCall1(pg_snapshot_out, current)));
 
     StreamResult result =
@@ -195,6 +219,24 @@ ChunkResult read_chunk(const ChunkQuery &query, Show show, void *context)
     if (result.flush_to != InvalidXLogRecPtr)
         XLogFlush(result.flush_to);
     return {.limited = result.limited, .last = result.last, .snapshot = snapshot};
+}
+
+const char *scan_keys(const ChunkQuery &query, ShowKey show, void *context)
+{
+    static Statement statement{Step::fresh, true, "SELECT " KEY_COLUMNS " FROM outbox.event" IN_WINDOW(OR_RUNNING),
+                               nullptr};
+    MemoryContext caller = CurrentMemoryContext;
+    SPI_connect();
+    const int nest_level = NewGUCNestLevel();
+    pin_planner(statement);
+    lock_and_push_snapshot(plan_of(&statement));
+    const Datum current = end_of_window(query);
+    char *snapshot = MemoryContextStrdup(caller, DatumGetCString(DirectFunctionCall1(pg_snapshot_out, current)));
+    stream_keys(plan_of(&statement), parameters_of(query, current), query.is_enough, show, context);
+    AtEOXact_GUC(true, nest_level);
+    SPI_finish();
+    PopActiveSnapshot();
+    return snapshot;
 }
 
 } // namespace outbox::log

@@ -2,7 +2,10 @@
 #pragma once
 
 #include "log/read/event_stream.hpp"
+#include "log/read/key_stream.hpp"
 #include "pg/postgres.hpp"
+
+#include <span>
 
 namespace outbox::log {
 
@@ -18,7 +21,7 @@ struct ChunkQuery {
     Step step;
     const char *done;
     std::uint64_t done_xmin;
-    bool done_has_running;
+    std::span<const std::uint64_t> done_running;
     const char *upper; // null: no window is open
     EventId last;
     const char *outstanding;
@@ -37,5 +40,9 @@ struct ChunkResult {
 // Runs the query in a snapshot of its own, then flushes the commits of the transactions it showed (G3).
 // Inside a transaction; leaves no snapshot and no SPI connection behind.
 ChunkResult read_chunk(const ChunkQuery &query, Show show, void *context);
+
+// Shows the keys of all events that a `fresh` query selects from, in no order, until `is_enough`. Returns the snapshot,
+// as read_chunk() does.
+const char *scan_keys(const ChunkQuery &query, ShowKey show, void *context);
 
 } // namespace outbox::log

@@ -50,6 +50,13 @@ bool LogSource::filter_is_current()
     return true;
 }
 
+std::optional<log::Position> LogSource::position_ahead()
+{
+    if (!lookahead_ || lane_.config.limit)
+        return std::nullopt;
+    return lookahead_->look(reader_.position(), settings::max_claims, settings::kilobytes(settings::max_claims_size));
+}
+
 bool LogSource::read(std::size_t room)
 {
     worker::await_commits();
@@ -60,11 +67,12 @@ bool LogSource::read(std::size_t room)
     auto end = log::WindowReader::Chunk::more;
     Tally filtered;
     bool other_lanes = false;
+    bool has_overtaken = false;
     chunk_.clear();
     caught_up_ = false;
     in_transaction("reading the log", [&] {
         require_extension(lane_.identity);
-        end = reader.read(limits, [&](const log::EventView &event) {
+        const auto take = [&](const log::EventView &event) {
             if (lane_.config.lanes > 1 &&
                 lane_of(ordering_key_of(event), event.id, lane_.config.lanes) != lane_.identity.lane) {
                 other_lanes = true;
@@ -78,7 +86,13 @@ bool LogSource::read(std::size_t room)
             if (!passes)
                 worker::ignore_kind(
                     lane_.slot, log::kind_of(event.event_type, event.entity_type.value_or(""), event.initiator_type));
-        });
+        };
+        std::optional<log::Position> ahead = position_ahead();
+        has_overtaken = ahead.has_value();
+        if (ahead)
+            reader.read_ahead(std::move(*ahead), take);
+        else
+            end = reader.read(limits, take);
         if (filtered.total() > 0 && !filter_is_current())
             lane_.changes_seen = config_changes() - 1; // a direct UPDATE announces nothing
     });
@@ -86,7 +100,8 @@ bool LogSource::read(std::size_t room)
         return false; // the chunk is read again with the new options
 
     if (!chunk_.empty())
-        show_claims(lane_.slot, chunk_.front().id, chunk_.back().id, reader.position().newest(), reader_.rereading());
+        show_claims(lane_.slot, chunk_.front().id, chunk_.back().id,
+                    has_overtaken ? reader.position().done : reader.position().newest(), reader_.rereading());
     for (Claim &claim : chunk_)
         intake_.add(std::move(claim), now.wall);
     reader_ = std::move(reader);

@@ -1,6 +1,7 @@
 // Reads the log into claims, one chunk per transaction.
 #pragma once
 
+#include "log/read/lookahead.hpp"
 #include "log/read/window.hpp"
 #include "relay/flow/intake.hpp"
 #include "relay/flow/ledger.hpp"
@@ -15,7 +16,10 @@ class LogSource {
 
     LogSource(LaneContext &lane, Ledger &ledger, Intake &intake);
 
-    // Reads at most `room` events. False: there were none for this lane.
+    // Lets later events overtake a bulk write, if they have other keys.
+    void look_ahead() { lookahead_.emplace(); }
+
+    // Reads at most `room` events, or up to max_claims that overtake. False: there were none for this lane.
     bool read(std::size_t room);
     // When the next read is due.
     Time next_deadline() const;
@@ -27,11 +31,13 @@ class LogSource {
   private:
     bool may_read() const;
     bool filter_is_current();
+    std::optional<log::Position> position_ahead();
 
     LaneContext &lane_;
     Ledger &ledger_;
     Intake &intake_;
     log::WindowReader reader_;
+    std::optional<log::Lookahead> lookahead_;
     PollInterval poll_;
     std::vector<Claim> chunk_;
     std::string checked_version_; // of the relay's row

@@ -58,6 +58,7 @@ class Session : protected Intake {
     virtual bool can_finish(const std::exception & /*error*/) const { return false; }
 
     void add(Claim claim, WallTime now) override { ledger_.add(std::move(claim), now); }
+    void look_ahead() { log_.look_ahead(); }
     // Reads at most one chunk from each source. False: there was nothing to read.
     bool read();
     // The session only waits for what is in flight: deliver() must send nothing new.

@@ -61,6 +61,7 @@ class WebhookSession final : public Session {
     explicit WebhookSession(LaneContext &lane) : Session(lane)
     {
         checkpoint().replace_writer([this] { store(); });
+        look_ahead(); // one tenant's bulk write must not delay the others
     }
 
   private:
