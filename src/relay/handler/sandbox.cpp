@@ -1,6 +1,7 @@
 #include "relay/handler/sandbox.hpp"
 
 #include "log/causation.hpp"
+#include "relay/handler/jsonb_parser.hpp"
 #include "worker/notes.hpp"
 #include "worker/worker.hpp"
 
@@ -146,7 +147,7 @@ void leave_sandbox(const pg::Caller &worker)
 Datum jsonb_datum(std::string_view json)
 {
     const char *text = pg_any_to_server(pnstrdup(json.data(), json.size()), static_cast<int>(json.size()), PG_UTF8);
-    return DirectFunctionCall1(jsonb_in, CStringGetDatum(text));
+    return parse_jsonb(text);
 }
 
 void call_with_json(FmgrInfo *function, std::string_view json)

@@ -1,6 +1,6 @@
 # The reading side of the log as a module of its own, so that a test can drive it without a relay.
 MODULE_big = outbox_log_probe
-OBJS = probe.o reader.o
+OBJS = parser.o probe.o reader.o
 
 top = ../../..
 

@@ -8,3 +8,5 @@ CREATE FUNCTION probe_claim(slice integer, snapshot text, unsettled text) RETURN
     LANGUAGE c AS '%(module)s', 'probe_claim';
 CREATE FUNCTION probe_load(relay_id integer, lane integer) RETURNS text
     LANGUAGE c AS '%(module)s', 'probe_load';
+CREATE FUNCTION probe_jsonb(input text) RETURNS jsonb
+    LANGUAGE c AS '%(module)s', 'probe_jsonb';

@@ -4,6 +4,7 @@
 #include "log/event_columns.cpp"
 #include "log/read/event_row.cpp"
 #include "log/read/event_stream.cpp"
+#include "log/read/key_stream.cpp"
 #include "log/read/position.cpp"
 #include "log/read/progress.cpp"
 #include "log/ring.cpp"
@@ -16,3 +17,4 @@
 #include "pg/jsonb_size.cpp"
 #include "pg/option_limits.cpp"
 #include "pg/query.cpp"
+#include "relay/handler/jsonb_parser.cpp"
