@@ -3,6 +3,7 @@
 // A source that has just had a row is likely to get another, so the pause is a quarter of the idle time, up to the
 // option max_poll_delay. A read can also be expensive although it finds nothing: it skips every row that was deleted
 // since the oldest snapshot at the source. The pause then grows, so that reads take about 2.5% of a core there.
+// search_start.hpp avoids most such reads if the table has a serial column.
 #pragma once
 
 #include <algorithm>
@@ -24,12 +25,13 @@ class PollSchedule {
         return std::clamp(std::chrono::floor<Milliseconds>(idle_time) / 4, shortest_pause, longest);
     }
 
-    // Only the fastest of the last searches counts, because one may have waited for a lock.
-    Milliseconds pause_for_cost() const
+    static Milliseconds pause_for(std::chrono::microseconds search)
     {
-        const std::chrono::microseconds search = std::ranges::min(searches_);
         return search < ordinary_search ? Milliseconds(0) : std::chrono::ceil<Milliseconds>(search * pause_per_search);
     }
+
+    // Only the fastest of the last searches counts, because one may have waited for a lock.
+    Milliseconds pause_for_cost() const { return pause_for(std::ranges::min(searches_)); }
 
   private:
     static constexpr Milliseconds ordinary_search{5}; // 2% of the default pause

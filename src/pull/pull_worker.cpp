@@ -70,6 +70,8 @@ class PullWorker {
     milliseconds work_or_report();
     milliseconds work();
     void load_plan();
+    milliseconds saved_pause() const { return source_ ? source_->saved_pause() : 0ms; }
+    milliseconds time_between_checks() const;
     void connect();
     void disconnect();
     void check_table();
@@ -181,7 +183,7 @@ milliseconds PullWorker::work()
         load_plan();
     if (!source_) {
         connect();
-    } else if (Clock::now() - checked_at_ >= std::max(check_interval, pauses_per_check * schedule_.pause_for_cost())) {
+    } else if (Clock::now() - checked_at_ >= time_between_checks()) {
         source_->refresh_shape();
         check_table();
     }
@@ -209,6 +211,11 @@ milliseconds PullWorker::work()
         return rest();
     has_room_until_ = {}; // a backlog can fill the log quickly
     return 0ms;
+}
+
+milliseconds PullWorker::time_between_checks() const
+{
+    return std::max(check_interval, pauses_per_check * std::max(schedule_.pause_for_cost(), saved_pause()));
 }
 
 void PullWorker::connect()
@@ -258,8 +265,10 @@ milliseconds PullWorker::wait_for_room()
 milliseconds PullWorker::rest()
 {
     const milliseconds idle_pause = PollSchedule::pause_after(Clock::now() - last_row_at_, plan_.max_poll_delay);
+    // The full searches take half of what a slow source may spend on polls, so the others must be few.
     const milliseconds pause =
-        std::max(idle_pause, std::min<milliseconds>(schedule_.pause_for_cost(), SourceLease::longest_gap));
+        std::max({idle_pause, std::min<milliseconds>(schedule_.pause_for_cost(), SourceLease::longest_gap),
+                  std::min(saved_pause(), PollSchedule::default_longest_pause)});
     const bool sleeps = idle_pause >= shortest_sleep;
     if (sleeps)
         disconnect();

@@ -23,6 +23,14 @@ constexpr const char *find_serial = R"sql(
      WHERE attrelid = $1::regclass AND NOT attisdropped AND (attidentity <> '' OR pg_get_expr(adbin, adrelid) LIKE 'nextval(%')
      ORDER BY attnum LIMIT 1)sql";
 
+// A sequence that gives this column ascending numbers. The rows of a subscriber have those of its publisher.
+constexpr const char *find_sequence = R"sql(
+    SELECT seqrelid FROM pg_sequence, pg_attribute LEFT JOIN pg_attrdef ON (adrelid, adnum) = (attrelid, attnum)
+     WHERE attrelid = $1::regclass AND quote_ident(attname) = $2 AND atttypid IN ('integer'::regtype, 'bigint'::regtype)
+       AND seqrelid = (SELECT pg_get_serial_sequence(attrelid::regclass::text, attname)::regclass)
+       AND (attidentity <> '' OR pg_get_expr(adbin, adrelid) = format('nextval(%L::regclass)', seqrelid::regclass))
+       AND seqincrement = 1 AND seqcache = 1 AND NOT seqcycle AND NOT EXISTS (SELECT FROM pg_subscription_rel))sql";
+
 constexpr const char *find_children = R"sql(
     SELECT FROM pg_inherits JOIN pg_class AS c ON c.oid = inhrelid WHERE inhparent = $1::regclass AND NOT relispartition LIMIT 1)sql";
 
@@ -126,6 +134,9 @@ TableShape find_shape(SourceSession &session, const Plan &plan)
                           "Use declarative partitions, or adopt a table without children.");
     shape.order = find_order(session, plan, shape);
     shape.is_ordered_by_time = shape.order == std::vector{plan.time_of_insert} && shape.order != shape.key;
+    if (shape.order.size() == 1)
+        for (SourceSession::Row &sequence : session.select(find_sequence, {plan.table, shape.order.front()}))
+            shape.sequence = sequence.front().value();
     return shape;
 }
 

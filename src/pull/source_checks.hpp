@@ -12,6 +12,7 @@ struct TableShape {
     std::vector<std::string> key_types;
     std::vector<std::string> order; // empty: the order of insertion is unknown
     bool is_ordered_by_time = false;
+    std::string sequence; // the OID of the one that gives the order; "": none
 };
 
 // Throws SourceError if the table cannot be pulled.

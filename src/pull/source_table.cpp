@@ -12,6 +12,19 @@ constexpr std::size_t max_batch_bytes = 8 << 20;
 constexpr const char *select_elapsed_microseconds =
     "SELECT (extract(epoch FROM clock_timestamp() - now()) * 1000000)::bigint";
 
+// The lock is taken by nextval(). That of this session is only for reading the value.
+constexpr const char *select_last_value =
+    "SELECT CASE WHEN has_sequence_privilege($1::oid, 'SELECT, USAGE') THEN pg_sequence_last_value($1::oid) END";
+constexpr const char *select_writers = R"sql(
+    SELECT virtualtransaction, pid FROM pg_locks
+     WHERE relation = $1::oid AND database = (SELECT oid FROM pg_database WHERE datname = current_database())
+       AND mode = 'RowExclusiveLock' AND pid IS DISTINCT FROM pg_backend_pid())sql";
+
+std::optional<std::int64_t> number_in(const std::optional<std::string> &text)
+{
+    return text ? std::optional<std::int64_t>(std::stoll(*text)) : std::nullopt;
+}
+
 // The source sends all rows of a query, also those that are dropped for lack of memory. So after a batch that was too
 // large, the next one asks only for what has fitted. It doubles again when twice the bytes would fit.
 std::size_t next_batch_size(std::size_t size, std::size_t rows_read, std::size_t bytes)
@@ -32,8 +45,9 @@ SourceTable::SourceTable(const Plan &plan, SourceSession::Attend attend)
 
 void SourceTable::refresh_shape()
 {
-    shape_ = find_shape(session_, plan_);
-    read_ = read_statement(true);
+    if (const TableShape before = std::exchange(shape_, find_shape(session_, plan_));
+        before.sequence != shape_.sequence)
+        search_start_ = {};
     const std::string table = plan_.table + " AS source";
     settle_ = with_given_rows(plan_.marker_assignments.empty()
                                   ? "DELETE FROM " + table + " USING"
@@ -46,8 +60,8 @@ bool SourceTable::is_read(int field) const
     return !plan_.columns[field].empty() && std::ranges::count(ColumnMap::markers, field) == 0;
 }
 
-// Its columns are the fields, the key, xmin and the elapsed time. $1 is the limit.
-std::string SourceTable::read_statement(bool with_fields) const
+// Its columns are the fields, the key, xmin, the number and the elapsed time. $1 is the limit.
+std::string SourceTable::read_statement(bool with_fields, std::optional<std::int64_t> start) const
 {
     std::vector<std::string> fields(ColumnMap::field_count, "NULL");
     for (int field = 0; field < ColumnMap::field_count; field++)
@@ -56,9 +70,11 @@ std::string SourceTable::read_statement(bool with_fields) const
     std::vector<std::string> order = shape_.order;
     if (order != shape_.key) // the rows of a transaction can have the same time
         order.insert(order.end(), {"cmin::text::bigint", "ctid"});
-    return "SELECT " + sql_list(fields) + ", " + sql_list(shape_.key, "source.") + ", source.xmin, (" +
-           select_elapsed_microseconds + ") FROM " + plan_.table + " AS source WHERE " + plan_.is_pending +
-           " ORDER BY " + sql_list(order, "source.") + " LIMIT $1";
+    const std::string number = shape_.sequence.empty() ? "NULL" : "source." + shape_.order.front();
+    const std::string from_start = start ? " AND " + number + " >= " + std::to_string(*start) : "";
+    return "SELECT " + sql_list(fields) + ", " + sql_list(shape_.key, "source.") + ", source.xmin, " + number + ", (" +
+           select_elapsed_microseconds + ") FROM " + plan_.table + " AS source WHERE (" + plan_.is_pending + ")" +
+           from_start + " ORDER BY " + sql_list(order, "source.") + " LIMIT $1";
 }
 
 SourceRow SourceTable::row_of(SourceSession::Row values) const
@@ -69,7 +85,8 @@ SourceRow SourceTable::row_of(SourceSession::Row values) const
         field = std::move(*value++);
     for (std::size_t i = 0; i < shape_.key.size(); ++i)
         row.key.push_back(std::move(*value++).value_or(""));
-    row.xmin = value->value_or("0");
+    row.xmin = value++->value_or("0");
+    row.number = number_in(*value);
     return row;
 }
 
@@ -104,8 +121,41 @@ std::vector<std::string> SourceTable::arrays_of(std::span<const SourceRow> rows)
     return arrays;
 }
 
-// An unreadable row ends its batch. It is then the first row of the next read, which returns it alone.
+SequenceState SourceTable::read_sequence()
+{
+    SequenceState sequence;
+    const auto take_value = [&](const SourceSession::Row &row) { sequence.last_value = number_in(row.front()); };
+    const auto take_writer = [&](const SourceSession::Row &row) {
+        sequence.writers.insert(row.front().value_or(""));
+        sequence.has_prepared_writer |= !row.back();
+    };
+    session_.run(
+        {{select_last_value, {shape_.sequence}, take_value}, {select_writers, {shape_.sequence}, take_writer}});
+    return sequence;
+}
+
 SourceTable::Batch SourceTable::read(std::size_t most)
+{
+    const auto now = std::chrono::steady_clock::now();
+    if (search_start_.wants_sequence(now))
+        search_start_.note_sequence(read_sequence(), now);
+    const std::optional<std::int64_t> start = search_start_.start(now);
+    Batch batch = read_from(start, most);
+    // An empty batch that is not all says nothing about the first pending row.
+    if (shape_.sequence.empty() || (batch.rows.empty() && !batch.is_all))
+        return batch;
+    search_start_.note_search({.is_full = !start,
+                               .time = batch.search_time,
+                               .first = batch.rows.empty() ? std::nullopt : batch.rows.front().number,
+                               .last = batch.rows.empty() ? std::nullopt : batch.rows.back().number},
+                              std::chrono::steady_clock::now());
+    if (!start && search_start_.is_known())
+        batch.search_time = {};
+    return batch;
+}
+
+// An unreadable row ends its batch. It is then the first row of the next read, which returns it alone.
+SourceTable::Batch SourceTable::read_from(std::optional<std::int64_t> start, std::size_t most)
 {
     const std::size_t limit = std::min(most, rows_that_fit_);
     Batch batch;
@@ -123,12 +173,13 @@ SourceTable::Batch SourceTable::read(std::size_t most)
     };
     bool is_complete = false;
     try {
-        session_.run({{read_, {std::to_string(limit)}, take_row}, {select_elapsed_microseconds, {}, take_time}});
+        session_.run({{read_statement(true, start), {std::to_string(limit)}, take_row},
+                      {select_elapsed_microseconds, {}, take_time}});
         is_complete = true;
     } catch (const UnreadableValue &) { // the server must not be called inside a catch block
     }
     if (!is_complete && batch.rows.empty())
-        batch.rows = salvage_first_row();
+        batch.rows = salvage_first_row(start);
     batch.is_all = is_complete && batch.rows.size() < limit && bytes < max_batch_bytes;
     rows_that_fit_ = next_batch_size(rows_that_fit_, batch.rows.size(), bytes);
     return batch;
@@ -136,9 +187,9 @@ SourceTable::Batch SourceTable::read(std::size_t most)
 
 // Reads the fields one by one. The row may be deleted at the source next, so a text that has no UTF-8 form is kept as
 // its bytes. Returns no row if it has changed meanwhile, and throws if not even its key can be read.
-std::vector<SourceRow> SourceTable::salvage_first_row()
+std::vector<SourceRow> SourceTable::salvage_first_row(std::optional<std::int64_t> start)
 {
-    std::vector<SourceSession::Row> found = session_.select(read_statement(false), {"1"});
+    std::vector<SourceSession::Row> found = session_.select(read_statement(false, start), {"1"});
     if (found.empty())
         return {};
     SourceRow row = row_of(std::move(found.front()));

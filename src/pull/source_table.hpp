@@ -1,10 +1,12 @@
 // The outbox table at the source: reads its pending rows, and marks or deletes them. C++ regime; throws what a
 // SourceSession throws.
 //
-// Every read starts at the first pending row, because a cursor would skip a transaction that commits late. Rows are
-// addressed by key, because a ctid is not unique in a partitioned table, and by xmin, because a key can be reused.
+// Every read starts at the first pending row, or where none can come before (search_start.hpp), because a cursor would
+// skip a transaction that commits late. Rows are addressed by key, because a ctid is not unique in a partitioned table,
+// and by xmin, because a key can be reused.
 #pragma once
 
+#include "pull/search_start.hpp"
 #include "pull/source_checks.hpp"
 
 #include <span>
@@ -15,7 +17,8 @@ struct SourceRow {
     std::array<std::optional<std::string>, ColumnMap::field_count> fields; // without the markers
     std::vector<std::string> key;
     std::string xmin;
-    std::string error; // why the source cannot send one of the fields; "": it can
+    std::optional<std::int64_t> number; // from the shape's sequence
+    std::string error;                  // why the source cannot send one of the fields; "": it can
 };
 
 class SourceTable {
@@ -28,32 +31,35 @@ class SourceTable {
     const TableShape &shape() const { return shape_; }
     // Finds it again, in case the table has changed.
     void refresh_shape();
-    std::vector<Advice> advise() { return pull::advise(session_, plan_, shape_, read_); }
+    std::vector<Advice> advise() { return pull::advise(session_, plan_, shape_, read_statement(true, {})); }
     std::optional<Advice> find_hidden_rows() { return pull::find_hidden_rows(session_, plan_, shape_); }
 
     struct Batch {
         std::vector<SourceRow> rows;
         bool is_all = false; // no further row was pending
-        // How long the source took to find the first row, or that there is none.
+        // How long the source took to find the first row, or that there is none. 0: the next search will skip that.
         std::chrono::microseconds search_time{};
     };
     // Returns fewer than `most` rows if they are large, or if one is unreadable.
     Batch read(std::size_t most);
+    PollSchedule::Milliseconds saved_pause() const { return search_start_.saved_pause(); }
     // Marks or deletes those that have not changed since they were read. Returns the xmin of the marked rows, or "".
     std::string settle(std::span<const SourceRow> rows);
 
   private:
     bool is_read(int field) const;
-    std::string read_statement(bool with_fields) const;
+    std::string read_statement(bool with_fields, std::optional<std::int64_t> start) const;
+    SequenceState read_sequence();
+    Batch read_from(std::optional<std::int64_t> start, std::size_t most);
     std::string with_given_rows(const std::string &start) const;
     std::vector<std::string> arrays_of(std::span<const SourceRow> rows) const;
     SourceRow row_of(SourceSession::Row values) const;
-    std::vector<SourceRow> salvage_first_row();
+    std::vector<SourceRow> salvage_first_row(std::optional<std::int64_t> start);
 
     const Plan &plan_;
     SourceSession session_;
     TableShape shape_;
-    std::string read_;
+    SearchStart search_start_;
     std::string settle_;
     std::size_t rows_that_fit_ = 16;
 };

@@ -1,0 +1,75 @@
+"""While an old snapshot keeps dead rows at the source, a pull skips them, and still misses no row."""
+
+import re
+
+import pytest
+
+from harness import sources
+from harness.sources import adopt, payloads, prepare, wait_pull
+from harness.waiting import wait_until
+
+pytestmark = pytest.mark.extended
+
+DEAD_ROWS = 300_000
+INSERT = "INSERT INTO outbox (payload) VALUES (%s)"
+
+
+@pytest.fixture
+def pg(brokerless):
+    return brokerless
+
+
+@pytest.fixture
+def source(pg, make_server):
+    server = sources.open_source(make_server(shared_preload_libraries=""))
+    server.execute("ALTER ROLE plane SET log_statement = 'all'")
+    prepare(pg, server, "CREATE TABLE outbox (id bigserial PRIMARY KEY, type text DEFAULT 't', payload json)")
+    with server.connect(autocommit=False) as old:
+        old.execute("SET TRANSACTION ISOLATION LEVEL REPEATABLE READ; SELECT")
+        server.execute(f"INSERT INTO outbox (type) SELECT 't' FROM generate_series(1, {DEAD_ROWS}); DELETE FROM outbox")
+        yield server
+
+
+def starts(source):
+    """Of the searches so far that had one."""
+    return [int(start) for start in re.findall(r"AND source\.id >= (\d+)", source.log_text())]
+
+
+def wait_start(source, number):
+    wait_until(lambda: starts(source)[-1:] == [number], 60, f"searches start at {number}")
+
+
+@pytest.mark.parametrize("may_read_sequence", [True, False])
+def test_searches_start_after_the_dead_rows(pg, source, may_read_sequence):
+    if not may_read_sequence:
+        source.execute("ALTER TABLE outbox OWNER TO postgres; GRANT SELECT, DELETE ON outbox TO plane")
+    adopt(pg, keep_rows=False)
+    for count in 1, 2:
+        source.execute(INSERT, (str(count),))
+        wait_start(source, DEAD_ROWS + count + 1)
+    assert payloads(pg) == ["1", "2"]
+
+
+@pytest.mark.parametrize("is_prepared", [False, True])
+def test_the_start_does_not_pass_a_number_whose_transaction_is_open(pg, source, is_prepared):
+    adopt(pg, keep_rows=False)
+    wait_start(source, DEAD_ROWS + 1)
+    with source.connect() as late:
+        late.execute("BEGIN; INSERT INTO outbox (payload) VALUES ('2')")
+        source.execute(INSERT, ("1",))
+        for action in "PREPARE TRANSACTION 'late'" if is_prepared else "SELECT", "SELECT":
+            looks = source.log_text().count("FROM pg_locks")
+            wait_until(lambda: source.log_text().count("FROM pg_locks") >= looks + 2)
+            late.execute(action)
+        assert max(starts(source)) == DEAD_ROWS + 1
+        late.execute("COMMIT PREPARED 'late'" if is_prepared else "COMMIT")
+    source.execute(INSERT, ("3",))
+    wait_start(source, DEAD_ROWS + 4)
+    assert payloads(pg) == ["1", "2", "3"]
+
+
+def test_a_row_before_the_start_is_found_by_a_full_search(pg, source):
+    adopt(pg, keep_rows=False)
+    wait_start(source, DEAD_ROWS + 1)
+    source.execute("INSERT INTO outbox (id, payload) VALUES (7, '1')")
+    wait_pull(pg, "(pulled, errors) = (1, 0)", 120)
