@@ -21,6 +21,7 @@ import hot_key
 import instructions
 import latency
 import live
+import neighbours
 import pgbench
 import plane
 import receiving
@@ -33,7 +34,7 @@ import sharding
 import slots
 import unchanged
 import webhooks
-from harness import build, processes
+from harness import build, processes, releases
 from harness.broker import Broker
 from harness.postgres import Postgres
 from methods import Rig
@@ -45,7 +46,7 @@ SETTINGS = {"autovacuum": "off", "shared_buffers": "512MB", "max_wal_size": "8GB
 DELIVERY = {"drain": drain, "hot_key": hot_key, "latency": latency, "scale": scale, "consumers": consumers,
             "destinations": destinations, "slots": slots, "remote": remote, "instructions": instructions}
 PARTS = [*DELIVERY, *live.PARTS, "debezium", "webhooks", "console", "backfill", "schemas", "capture", "capture_instructions",
-         "plane", "pgbench", "receiving", "scheduling", "sender_cost", "citus"]
+         "plane", "pgbench", "receiving", "scheduling", "sender_cost", "citus", "neighbours"]
 PROGRAMS = ["bare_publisher", "bare_consumer", "bare_http", "bare_destinations"]
 
 
@@ -72,71 +73,87 @@ def machine(pg):
     return f"{models[0] if models else 'unknown CPU'}, {os.cpu_count()} cores; PostgreSQL {version}"
 
 
-def main():
-    arguments = argparse.ArgumentParser(description=__doc__)
-    arguments.add_argument("parts", nargs="*", choices=[*PARTS, "all"], default="all")
-    arguments.add_argument("--plot", type=Path, help="where to draw the results of live and peers")
-    arguments.add_argument("--rounds", type=int, help="rounds of each side (default 5, and 3 for debezium)")
-    options = arguments.parse_args()
-    debezium_rounds, options.rounds = options.rounds or 3, options.rounds or 5
-    parts = PARTS if "all" in options.parts else options.parts
+def run_parts(pg, broker, parts, asked_rounds, plot):
+    rounds = asked_rounds or 5
+    delivery = [DELIVERY[part] for part in parts if part in DELIVERY]
+    traffic = [part for part in parts if part in live.PARTS]
+    if delivery or traffic:
+        broker.create().start()
+        programs = build_programs()
+        for part in delivery:
+            part.run(pg, broker, programs, rounds)
+        if traffic:
+            live.run(Rig(pg, broker, programs), traffic, rounds, plot)
+    if "receiving" in parts:
+        receiving.run(pg, rounds)
+    if "scheduling" in parts:
+        scheduling.run(pg, rounds)
+    if "citus" in parts:
+        sharding.run(pg, rounds)
+    if "debezium" in parts:
+        debezium.run(pg, asked_rounds or 3)
+    if "console" in parts:
+        console.run(pg, rounds)
+    if "webhooks" in parts:
+        webhooks.run(pg, build_programs(), rounds)
+    if "neighbours" in parts:
+        neighbours.run(pg)
+    if "sender_cost" in parts:
+        sender_cost.run(pg, rounds)
+    if "backfill" in parts:
+        backfill.run(pg, rounds)
+    if "schemas" in parts:
+        schemas.run(pg, rounds)
+    if "capture_instructions" in parts:
+        capture_instructions.run(pg)
+    if "capture" in parts:
+        capture.run(pg, rounds)
+        unchanged.run(pg, rounds)
+    if "plane" in parts:
+        pg.set(outbox_relay__amqp_url="")
+        plane.run(pg, rounds)
+    if "pgbench" in parts:
+        pg.set(outbox_relay__amqp_url="")
+        pgbench.run(pg, rounds)
 
-    def interrupt(*_):
-        raise KeyboardInterrupt
 
-    signal.signal(signal.SIGTERM, interrupt)
+def run_on(pg_config, parts, rounds, plot):
     directory = Path(tempfile.mkdtemp(prefix="outbox_relay_bench."))
     directory.chmod(0o755)
     processes.own(directory)
     broker = Broker(directory / "broker", flags="")
     pg = None
     try:
-        pg = Postgres(directory / "pg", build_server(), SETTINGS).create().start()
+        pg = Postgres(directory / "pg", pg_config, SETTINGS).create().start()
         pg.execute("CREATE EXTENSION outbox_relay")
         print(machine(pg) + "\n", flush=True)
-        delivery = [DELIVERY[part] for part in parts if part in DELIVERY]
-        traffic = [part for part in parts if part in live.PARTS]
-        if delivery or traffic:
-            broker.create().start()
-            programs = build_programs()
-            for part in delivery:
-                part.run(pg, broker, programs, options.rounds)
-            if traffic:
-                live.run(Rig(pg, broker, programs), traffic, options.rounds, options.plot)
-        if {"consumers", "receiving"} & set(parts):
-            receiving.run(pg, options.rounds)
-        if "scheduling" in parts:
-            scheduling.run(pg, options.rounds)
-        if "citus" in parts:
-            sharding.run(pg, options.rounds)
-        if "debezium" in parts:
-            debezium.run(pg, debezium_rounds)
-        if "console" in parts:
-            console.run(pg, options.rounds)
-        if "webhooks" in parts:
-            webhooks.run(pg, build_programs(), options.rounds)
-        if "sender_cost" in parts:
-            sender_cost.run(pg, options.rounds)
-        if "backfill" in parts:
-            backfill.run(pg, options.rounds)
-        if "schemas" in parts:
-            schemas.run(pg, options.rounds)
-        if "capture_instructions" in parts:
-            capture_instructions.run(pg)
-        if "capture" in parts:
-            capture.run(pg, options.rounds)
-            unchanged.run(pg, options.rounds)
-        if "plane" in parts:
-            pg.set(outbox_relay__amqp_url="")
-            plane.run(pg, options.rounds)
-        if "pgbench" in parts:
-            pg.set(outbox_relay__amqp_url="")
-            pgbench.run(pg, options.rounds)
+        run_parts(pg, broker, parts, rounds, plot)
     finally:
         if pg:
             pg.remove()
         broker.remove()
         shutil.rmtree(directory, ignore_errors=True)
+
+
+def main():
+    arguments = argparse.ArgumentParser(description=__doc__)
+    arguments.add_argument("parts", nargs="*", choices=[*PARTS, "all"], default="all")
+    arguments.add_argument("--plot", type=Path, help="where to draw the results of live and peers")
+    arguments.add_argument("--rounds", type=int, help="rounds of each side (default 5, and 3 for debezium)")
+    arguments.add_argument("--beside-release", action="store_true", help="first run the same parts on the last release")
+    options = arguments.parse_args()
+    parts = PARTS if "all" in options.parts else options.parts
+
+    def interrupt(*_):
+        raise KeyboardInterrupt
+
+    signal.signal(signal.SIGTERM, interrupt)
+    if options.beside_release:
+        release = list(releases.RELEASES)[-1]
+        print(f"# Release {release}\n", flush=True)
+        run_on(releases.programs(release) / "pg_config", parts, options.rounds, None)
+        print(f"\n# Version {releases.CURRENT}\n", flush=True)
+    run_on(build_server(), parts, options.rounds, options.plot)
 
 
 if __name__ == "__main__":

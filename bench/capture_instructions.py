@@ -1,4 +1,4 @@
-"""A backend's instructions per captured row, in this build and in the last release.
+"""The instructions that capture adds to a backend's row, in this build and in the last release, and the WAL that it adds.
 
 Cachegrind counts a whole process. So each figure is the difference between two sessions, of which one changes twice the rows.
 """
@@ -11,7 +11,13 @@ BULK, SINGLE = 5000, 300
 STATEMENTS = {"Insert": "INSERT INTO item SELECT id, 0, repeat('x', 400) FROM generate_series(%s::int, %s::int) AS id",
               "Update": "UPDATE item SET version = 1 WHERE id BETWEEN %s::int AND %s::int",
               "Delete": "DELETE FROM item WHERE id BETWEEN %s::int AND %s::int"}
-RULES = {"default": "{}", "coalesce": '{"coalesce": true}'}
+RULES = {"untracked": None, "default": "{}", "coalesce": '{"coalesce": true}'}
+OUTBOX_TABLE = "CREATE TABLE item (id uuid PRIMARY KEY, aggregatetype text, aggregateid text, type text, payload jsonb)"
+OUTBOX_ROW = """INSERT INTO item SELECT gen_random_uuid(), 'order', n, 'OrderCreated',
+                       jsonb_build_object('id', n, 'note', repeat('x', 400)) FROM generate_series(%s::int, %s::int) AS n"""
+WAL_ROWS = 5000
+WAL_BY_RECORD = """
+    SELECT "resource_manager/record_type", combined_size::float8 / %s FROM pg_get_wal_stats(%s, pg_current_wal_flush_lsn(), true)"""
 
 
 def count(pg: Postgres, statement: str, first: int, transactions: int, rows: int) -> int:
@@ -23,20 +29,52 @@ def count(pg: Postgres, statement: str, first: int, transactions: int, rows: int
     return instructions_of(pg, pid)
 
 
+def per_row(pg: Postgres, statement: str, transactions: int, rows: int) -> float:
+    total = transactions * rows
+    once = count(pg, statement, 0, transactions, rows)
+    return (count(pg, statement, total, 2 * transactions, rows) - once) / total
+
+
+def create_item(pg: Postgres, rule: str | None) -> None:
+    pg.execute("DROP TABLE IF EXISTS item; CREATE TABLE item (id int PRIMARY KEY, version int, body text)")
+    if rule:
+        pg.execute("SELECT outbox.track('item', %s)", (rule,))
+
+
 def measure(pg: Postgres) -> dict[str, float]:
     pg.execute("CREATE EXTENSION outbox_relay")
-    figures = {}
-    for rule_name, rule in RULES.items():
-        for size, transactions, rows in (("in bulk", 1, BULK), ("single row", SINGLE, 1)):
-            pg.execute("CREATE TABLE item (id int PRIMARY KEY, version int, body text)")
-            pg.execute("SELECT outbox.track('item', %s)", (rule,))
-            total = transactions * rows
+    totals = {}
+    for size, transactions, rows in (("in bulk", 1, BULK), ("single row", SINGLE, 1)):
+        for name, rule in RULES.items():
+            create_item(pg, rule)
             for operation, statement in STATEMENTS.items():
-                once = count(pg, statement, 0, transactions, rows)
-                twice = count(pg, statement, total, 2 * transactions, rows)
-                figures[f"{operation}, {size} | {rule_name}"] = (twice - once) / total
-            pg.execute("DROP TABLE item")
-    return figures
+                totals[f"{operation}, {size}", name] = per_row(pg, statement, transactions, rows)
+        for name, capture in ("untracked", ""), ("adopted", "SELECT outbox.adopt('item')"):
+            pg.execute(f"DROP TABLE item; {OUTBOX_TABLE}; {capture}")
+            totals[f"Outbox table, {size}", name] = per_row(pg, OUTBOX_ROW, transactions, rows)
+    return {f"{case} | {name}": total - totals[case, "untracked"] for (case, name), total in totals.items() if name != "untracked"}
+
+
+def wal_by_record(pg: Postgres, rule: str | None) -> dict[str, float]:
+    """Bytes per single-row insert."""
+    create_item(pg, rule)
+    start = pg.value("SELECT pg_current_wal_insert_lsn()")
+    with pg.connect() as session:
+        for number in range(WAL_ROWS):
+            session.execute(STATEMENTS["Insert"], (number, number))
+    return dict(pg.execute(WAL_BY_RECORD, (WAL_ROWS, start)))
+
+
+def print_wal(pg: Postgres) -> None:
+    pg.execute("CREATE EXTENSION pg_walinspect")
+    untracked, tracked = (wal_by_record(pg, RULES[name]) for name in ("untracked", "default"))
+    print("\n| WAL record | Bytes that an event adds |\n|---|---:|")
+    for record, size in tracked.items():
+        if (added := size - untracked.get(record, 0)) >= 0.5:
+            print(f"| {record} | {added:.0f} |")
+    payload, row = pg.execute("SELECT pg_column_size(payload), pg_column_size(e) FROM outbox.event AS e ORDER BY id DESC")[0]
+    print(f"\nThe event's row has {row} bytes, of which {payload} are its payload.\n", flush=True)
+    pg.execute("DROP TABLE item")
 
 
 def run(model: Postgres) -> None:
@@ -47,6 +85,7 @@ def run(model: Postgres) -> None:
                             model.settings | {"outbox_relay.databases": "none"}) as pg:
             results.append(measure(pg))
     released, current = results
-    print(f"| Statement | Rule | Instructions per row | Ratio to {release} |\n|---|---|---:|---:|")
+    print(f"| Statement | Rule | Added instructions per row | Ratio to {release} |\n|---|---|---:|---:|")
     for name, figure in current.items():
-        print(f"| {name} | {figure:,.0f} | {figure / released[name]:.3f} |", flush=True)
+        print(f"| {name} | {figure:,.0f} | {figure / released[name]:.2f} |", flush=True)
+    print_wal(model)

@@ -134,7 +134,8 @@ MEASUREMENTS: dict[str, list[Callable[[Trial], Figures]]] = {
 
 
 def cpu_seconds(pids: list[int]) -> float:
-    """Of all their threads except the JIT compiler's, which a JVM that has run for days no longer needs."""
+    """Of them and their senders, except the JIT compiler's threads, which a JVM that has run for days no longer needs."""
+    pids = [*pids, *processes.senders(*pids)]
     threads = [thread for pid in pids for thread in Path(f"/proc/{pid}/task").iterdir()]
     return float(sum(map(processes.cpu_seconds, pids)) - sum(map(compiler_seconds, threads)))
 

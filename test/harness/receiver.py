@@ -112,6 +112,10 @@ def create_webhook(pg, receiver, name, **options):
     return pg.value("SELECT outbox.create_webhook(%s, %s, %s) ->> 'secret'", (name, f"{receiver.url}/{name}", json.dumps(options)))
 
 
+def alter_webhook(pg, name, **options):
+    return pg.value("SELECT outbox.alter_webhook(%s, %s)", (name, json.dumps(options)))
+
+
 def wait_webhook(pg, name, condition, timeout=60):
     wait_until(lambda: pg.value(f"SELECT {condition} FROM outbox.webhooks WHERE name = %s", (name,)), timeout,
                f"webhook {name} has {condition}")
