@@ -7,11 +7,13 @@
 // Once they have all ended, a search sees every row up to that number, and the next one can start at the first that it
 // found.
 //
-// A row can still turn up before the start, for example if it is made pending again. So a full search is repeated, at
-// half the rate that polls would have without a start.
+// An application can also take a number in one transaction, and insert it in a later one. So each search also looks up
+// the latest numbers before the start that no row has had. For all else, such as a row that is made pending again, a
+// full search is repeated, at half the rate that polls would have without a start.
 #pragma once
 
 #include "pull/poll_schedule.hpp"
+#include "pull/unused_numbers.hpp"
 
 #include <limits>
 #include <optional>
@@ -40,13 +42,13 @@ class SearchStart {
     void note_sequence(const SequenceState &sequence, Time now)
     {
         sequence_noted_at_ = now;
-        const std::optional<std::int64_t> highest = sequence.last_value ? sequence.last_value : highest_read_;
+        const std::optional<std::int64_t> highest = sequence.last_value ? sequence.last_value : last_read_;
         if (highest && start_ && *highest < *start_ - 1)
             start_.reset(); // the sequence was restarted
         if (bound_)
             std::erase_if(bound_->writers,
                           [&](const std::string &writer) { return !sequence.writers.contains(writer); });
-        else if (highest && *highest < std::numeric_limits<std::int64_t>::max())
+        else if (highest && *highest < no_number)
             bound_ = Bound{*highest + 1, sequence.writers};
         if (bound_)
             bound_->is_final = bound_->writers.empty() && !sequence.has_prepared_writer;
@@ -58,8 +60,7 @@ class SearchStart {
     struct Search {
         bool is_full;
         std::chrono::microseconds time;
-        std::optional<std::int64_t> first; // the numbers of the rows that it found
-        std::optional<std::int64_t> last;
+        std::vector<std::int64_t> numbers; // of the rows that it found, ascending
     };
 
     void note_search(const Search &search, Time now)
@@ -68,19 +69,30 @@ class SearchStart {
             pause_before_ = std::exchange(pause_, PollSchedule::pause_for(search.time));
             next_full_search_ = now + std::min(2 * pause_, longest_gap);
         }
+        const std::int64_t first = search.numbers.empty() ? no_number : search.numbers.front();
         // What was known of the numbers does not hold.
-        if (search.first && start_ && *search.first < *start_) {
-            highest_read_ = start_ = std::nullopt;
+        if (start_ && first < *start_) {
+            last_read_ = start_ = std::nullopt;
             bound_.reset();
         }
-        highest_read_ = std::max(highest_read_, search.last);
+        for (const std::int64_t number : search.numbers) {
+            unused_.note_used(number);
+            last_read_ = number;
+        }
         if (!is_slow())
             start_.reset();
         else if (bound_ && bound_->is_final)
-            start_ = std::min(bound_->end, search.first.value_or(bound_->end));
+            start_ = std::min(bound_->end, first);
+        if (start_)
+            unused_.note_taken_below(*start_);
         if (bound_ && (bound_->is_final || !is_slow()))
             bound_.reset();
     }
+
+    // The first and last numbers of the ranges to look up after a search from the start.
+    std::vector<UnusedNumbers::Range> unused_numbers() const { return unused_.ranges_below(start_.value_or(0)); }
+    // One of them has a pending row now.
+    void move_back(std::int64_t number) { start_ = number; }
 
     bool is_known() const { return start_.has_value(); }
     // What polls would pause for without a start. One slow search does not count, because it may have waited for a
@@ -91,6 +103,7 @@ class SearchStart {
     }
 
   private:
+    static constexpr std::int64_t no_number = std::numeric_limits<std::int64_t>::max();
     static constexpr std::chrono::seconds sequence_interval{1};                        // reading the locks is not free
     static constexpr PollSchedule::Milliseconds longest_gap = std::chrono::minutes(1); // between full searches
 
@@ -103,8 +116,9 @@ class SearchStart {
     bool is_slow() const { return pause_.count() > 0; }
 
     std::optional<std::int64_t> start_;
-    std::optional<std::int64_t> highest_read_;
+    std::optional<std::int64_t> last_read_;
     std::optional<Bound> bound_;
+    UnusedNumbers unused_;
     PollSchedule::Milliseconds pause_{}; // for the last full search
     PollSchedule::Milliseconds pause_before_{};
     Time next_full_search_{};

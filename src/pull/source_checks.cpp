@@ -25,7 +25,8 @@ constexpr const char *find_serial = R"sql(
 
 // A sequence that gives this column ascending numbers. The rows of a subscriber have those of its publisher.
 constexpr const char *find_sequence = R"sql(
-    SELECT seqrelid FROM pg_sequence, pg_attribute LEFT JOIN pg_attrdef ON (adrelid, adnum) = (attrelid, attnum)
+    SELECT seqrelid, pg_relation_filenode(seqrelid)
+      FROM pg_sequence, pg_attribute LEFT JOIN pg_attrdef ON (adrelid, adnum) = (attrelid, attnum)
      WHERE attrelid = $1::regclass AND quote_ident(attname) = $2 AND atttypid IN ('integer'::regtype, 'bigint'::regtype)
        AND seqrelid = (SELECT pg_get_serial_sequence(attrelid::regclass::text, attname)::regclass)
        AND (attidentity <> '' OR pg_get_expr(adbin, adrelid) = format('nextval(%L::regclass)', seqrelid::regclass))
@@ -135,8 +136,10 @@ TableShape find_shape(SourceSession &session, const Plan &plan)
     shape.order = find_order(session, plan, shape);
     shape.is_ordered_by_time = shape.order == std::vector{plan.time_of_insert} && shape.order != shape.key;
     if (shape.order.size() == 1)
-        for (SourceSession::Row &sequence : session.select(find_sequence, {plan.table, shape.order.front()}))
+        for (SourceSession::Row &sequence : session.select(find_sequence, {plan.table, shape.order.front()})) {
             shape.sequence = sequence.front().value();
+            shape.sequence_file = sequence.back().value_or("");
+        }
     return shape;
 }
 

@@ -12,7 +12,8 @@ struct TableShape {
     std::vector<std::string> key_types;
     std::vector<std::string> order; // empty: the order of insertion is unknown
     bool is_ordered_by_time = false;
-    std::string sequence; // the OID of the one that gives the order; "": none
+    std::string sequence;      // the OID of the one that gives the order; "": none
+    std::string sequence_file; // RESTART gives it a new one
 };
 
 // Throws SourceError if the table cannot be pulled.

@@ -46,7 +46,7 @@ SourceTable::SourceTable(const Plan &plan, SourceSession::Attend attend)
 void SourceTable::refresh_shape()
 {
     if (const TableShape before = std::exchange(shape_, find_shape(session_, plan_));
-        before.sequence != shape_.sequence)
+        before.sequence_file != shape_.sequence_file)
         search_start_ = {};
     const std::string table = plan_.table + " AS source";
     settle_ = with_given_rows(plan_.marker_assignments.empty()
@@ -134,21 +134,55 @@ SequenceState SourceTable::read_sequence()
     return sequence;
 }
 
+// After a search from the start. This snapshot is later, so it sees every row that must precede those of the search.
+// If there may be one, the start is moved back or given up.
+bool SourceTable::confirm_start()
+{
+    std::vector<std::int64_t> firsts;
+    std::vector<std::int64_t> lasts;
+    for (const UnusedNumbers::Range &range : search_start_.unused_numbers()) {
+        firsts.push_back(range.first);
+        lasts.push_back(range.last);
+    }
+    const std::string number = "source." + shape_.order.front();
+    const std::string lowest_pending = "SELECT min(" + number + ") FROM " + plan_.table + " AS source WHERE (" +
+                                       plan_.is_pending + ") AND " + number + " BETWEEN unused.first AND unused.last";
+    const SourceSession::Row found =
+        session_
+            .select("SELECT pg_relation_filenode($1::oid), min((" + lowest_pending +
+                        ")) FROM unnest($2::bigint[], $3::bigint[]) AS unused (first, last)",
+                    {shape_.sequence, pg::Argument(firsts).text.value_or(""), pg::Argument(lasts).text.value_or("")})
+            .at(0);
+    if (found.front() != shape_.sequence_file) {
+        search_start_ = {};
+        refresh_shape();
+        return false;
+    }
+    const std::optional<std::int64_t> late = number_in(found.back());
+    if (late)
+        search_start_.move_back(*late);
+    return !late;
+}
+
 SourceTable::Batch SourceTable::read(std::size_t most)
 {
     const auto now = std::chrono::steady_clock::now();
     if (search_start_.wants_sequence(now))
         search_start_.note_sequence(read_sequence(), now);
-    const std::optional<std::int64_t> start = search_start_.start(now);
+    std::optional<std::int64_t> start = search_start_.start(now);
     Batch batch = read_from(start, most);
+    while (start && !confirm_start()) {
+        start = search_start_.start(now);
+        batch = read_from(start, most);
+    }
     // An empty batch that is not all says nothing about the first pending row.
     if (shape_.sequence.empty() || (batch.rows.empty() && !batch.is_all))
         return batch;
-    search_start_.note_search({.is_full = !start,
-                               .time = batch.search_time,
-                               .first = batch.rows.empty() ? std::nullopt : batch.rows.front().number,
-                               .last = batch.rows.empty() ? std::nullopt : batch.rows.back().number},
-                              std::chrono::steady_clock::now());
+    SearchStart::Search search{.is_full = !start, .time = batch.search_time};
+    for (const SourceRow &row : batch.rows)
+        if (row.number)
+            search.numbers.push_back(*row.number);
+    search_start_.note_search(search, std::chrono::steady_clock::now());
     if (!start && search_start_.is_known())
         batch.search_time = {};
     return batch;

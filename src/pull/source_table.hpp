@@ -1,9 +1,9 @@
 // The outbox table at the source: reads its pending rows, and marks or deletes them. C++ regime; throws what a
 // SourceSession throws.
 //
-// Every read starts at the first pending row, or where none can come before (search_start.hpp), because a cursor would
-// skip a transaction that commits late. Rows are addressed by key, because a ctid is not unique in a partitioned table,
-// and by xmin, because a key can be reused.
+// A read starts at the first pending row, because a cursor would skip a transaction that commits late. If that is slow,
+// search_start.hpp says which rows it may skip. Rows are addressed by key, because a ctid is not unique in a
+// partitioned table, and by xmin, because a key can be reused.
 #pragma once
 
 #include "pull/search_start.hpp"
@@ -50,6 +50,7 @@ class SourceTable {
     bool is_read(int field) const;
     std::string read_statement(bool with_fields, std::optional<std::int64_t> start) const;
     SequenceState read_sequence();
+    bool confirm_start();
     Batch read_from(std::optional<std::int64_t> start, std::size_t most);
     std::string with_given_rows(const std::string &start) const;
     std::vector<std::string> arrays_of(std::span<const SourceRow> rows) const;

@@ -15,7 +15,8 @@ class SearchStartTest : public testing::Test {
     void search(std::optional<std::int64_t> found = std::nullopt, std::chrono::microseconds full_time = 100ms)
     {
         const bool is_full = !start();
-        search_start_.note_search({is_full, is_full ? full_time : 1ms, found, found}, now_);
+        search_start_.note_search(
+            {is_full, is_full ? full_time : 1ms, found ? std::vector{*found} : std::vector<std::int64_t>()}, now_);
     }
     void poll(const SequenceState &sequence, std::optional<std::int64_t> found = std::nullopt)
     {
@@ -71,6 +72,15 @@ TEST_F(SearchStartTest, FullSearchesAreHalfAsFrequentAndEndItWhenTheyAreFast)
     search(std::nullopt, 1ms);
     EXPECT_FALSE(search_start_.is_known());
     EXPECT_FALSE(search_start_.wants_sequence(now_ + 1h));
+}
+
+TEST_F(SearchStartTest, TheLatestNumbersThatNoRowHasHadAreLookedUp)
+{
+    poll({5000}, 4998);
+    poll({5003}, 5002);
+    poll({5003});
+    EXPECT_EQ(search_start_.unused_numbers(),
+              (std::vector<UnusedNumbers::Range>{{4002, 4997}, {4999, 5001}, {5003, 5003}}));
 }
 
 TEST_F(SearchStartTest, ARestartedSequenceMovesItBack)

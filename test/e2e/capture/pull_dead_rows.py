@@ -68,6 +68,24 @@ def test_the_start_does_not_pass_a_number_whose_transaction_is_open(pg, source, 
     assert payloads(pg) == ["1", "2", "3"]
 
 
+def test_a_number_from_an_earlier_transaction_keeps_its_place(pg, source):
+    adopt(pg, keep_rows=False)
+    number = source.value("SELECT nextval('outbox_id_seq')")
+    wait_start(source, number + 1)
+    source.execute("INSERT INTO outbox (id, payload) VALUES (%s, '1'), (DEFAULT, '2')", (number,))
+    wait_pull(pg, "pulled = 2", 120)
+    assert payloads(pg) == ["1", "2"]
+
+
+def test_a_restarted_sequence_ends_the_skipping_before_any_new_row_is_pulled(pg, source):
+    adopt(pg, keep_rows=False)
+    wait_start(source, DEAD_ROWS + 1)
+    source.execute(f"TRUNCATE outbox RESTART IDENTITY; INSERT INTO outbox (payload) VALUES ('1');"
+                   f" SELECT setval('outbox_id_seq', {DEAD_ROWS}); INSERT INTO outbox (payload) VALUES ('2')")
+    wait_pull(pg, "pulled = 2", 120)
+    assert payloads(pg) == ["1", "2"]
+
+
 def test_a_row_before_the_start_is_found_by_a_full_search(pg, source):
     adopt(pg, keep_rows=False)
     wait_start(source, DEAD_ROWS + 1)
