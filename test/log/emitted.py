@@ -50,3 +50,8 @@ def test_sessions_that_race_for_the_same_ids_write_each_once(pg):
     with ThreadPoolExecutor(4) as pool:
         list(pool.map(emit_all, range(4)))
     assert pg.execute("SELECT count(*), count(DISTINCT event_id) FROM outbox.event") == [(2000, 2000)]
+
+
+def test_duplicates_do_not_fill_the_table(pg):
+    pg.execute("SELECT count(outbox.emit('t', '1', event_id => md5('')::uuid)) FROM generate_series(1, 5000)")
+    assert pg.value("SELECT pg_relation_size('outbox.emitted') / current_setting('block_size')::int") == 1

@@ -39,10 +39,16 @@ bool upsert(SPIPlanPtr *plan, const char *action, const pg_uuid_t *event_id, log
 bool claim_event_id(const pg_uuid_t *event_id, log::EventId id)
 {
     static SPIPlanPtr plan;
-    // In an apply worker, the statement would also be planned again for each row, because upsert() changes
-    // session_replication_role.
+    // The direct insert leaves a dead row for a duplicate, so it pauses after one. The statement checks first, but an
+    // apply worker would plan it again for each row, because upsert() changes session_replication_role.
+    constexpr int pause_after_duplicate = 20; // new IDs
+    static int pause = 0;
     const std::array values{UUIDPGetDatum(event_id), Int64GetDatum(id.value)};
-    return log::try_unique_insert("emitted", values) || upsert(&plan, "DO NOTHING", event_id, id);
+    if (pause == 0 && log::try_unique_insert("emitted", values))
+        return true;
+    const bool is_new = upsert(&plan, "DO NOTHING", event_id, id);
+    pause = is_new ? std::max(pause - 1, 0) : pause_after_duplicate;
+    return is_new;
 }
 
 void move_event_id(const pg_uuid_t *event_id, log::EventId id)

@@ -64,7 +64,7 @@ void free_plan(void *plan)
 
 // The server looks names up again when what they meant has changed. In the owner's query a name must never come to
 // mean a temporary object, which whoever changes the row may have made.
-// The caller releases the plan.
+// Returns the current plan, which the caller releases.
 CachedPlan *refuse_temporary(Query *query)
 {
     CachedPlan *plan = SPI_plan_get_cached_plan(query->plan);

@@ -8,9 +8,9 @@
 
 namespace outbox::log {
 
-// Inserts a row without nulls into a table of schema outbox, whose only index is its primary key. Returns false, and
-// never waits, if the key may exist, or if someone has added an index, a column or an AFTER trigger. The statement must
-// then decide, because it waits for other transactions and applies the isolation level.
+// Inserts a row without nulls into a table of schema outbox, whose only index is its primary key. Returns false if the
+// key may exist, or if someone has added an index, a column or an AFTER trigger. The statement must then decide,
+// because it waits for the key's other writer and applies the isolation level.
 bool try_unique_insert(const char *name, std::span<const Datum> values);
 
 } // namespace outbox::log
