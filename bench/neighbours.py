@@ -56,7 +56,8 @@ def bulk_write(pg: Postgres) -> None:
 def dead_rows(pg: Postgres, source: Postgres) -> None:
     """The application inserts one row per second."""
     def cpu() -> float:
-        return sum(processes.cpu_seconds(pid) for pid, in source.execute("SELECT pid FROM pg_stat_activity WHERE usename = 'plane'"))
+        sessions = source.execute("SELECT pid FROM pg_stat_activity WHERE usename = 'plane'")
+        return float(sum(processes.cpu_seconds(pid) for pid, in sessions))
 
     sources.prepare(pg, source, """CREATE TABLE outbox (id bigserial PRIMARY KEY, type text DEFAULT 'pulled', payload json,
                                                         created_at timestamptz DEFAULT clock_timestamp())""")
@@ -80,8 +81,9 @@ def dead_rows(pg: Postgres, source: Postgres) -> None:
 
 
 def run(model: Postgres) -> None:
-    pg, source = (Postgres(model.directory.parent / name, model.bin / "pg_config", model.settings | settings)
-                  for name, settings in (("neighbours", {}), ("source", {"shared_preload_libraries": ""})))
+    directory, pg_config = model.directory.parent, model.bin / "pg_config"
+    pg = Postgres(directory / "neighbours", pg_config, model.settings)
+    source = Postgres(directory / "source", pg_config, model.settings | {"shared_preload_libraries": ""})
     try:
         pg.create().start().execute("CREATE EXTENSION outbox_relay")
         bulk_write(pg)

@@ -38,8 +38,10 @@ bool receive_key(TupleTableSlot *row, DestReceiver *self)
     EventKey event{.xid = U64FromFullTransactionId(DatumGetFullTransactionId(row->tts_values[xid_column])),
                    .entity_type = hash_of_column(*row, entity_type_column, 0),
                    .bytes = toast_raw_datum_size(row->tts_values[payload_column])};
+    // As for ordering_key_of(), a key without a type has the empty one.
+    static const std::uint64_t empty_type = hash_bytes_extended(reinterpret_cast<const unsigned char *>(""), 0, 0);
     event.key = hash_of_column(*row, row->tts_isnull[ordering_key_column] ? entity_id_column : ordering_key_column,
-                               event.entity_type.value_or(0));
+                               event.entity_type.value_or(empty_type));
     return receiver->show(receiver->context, event) && !*receiver->is_enough;
 }
 

@@ -38,8 +38,8 @@ namespace {
 
 #define LONGEST_WALK "100000"
 
-// The rows of a transaction that is still running are in the index too. So the bounds leave it out, or a bulk write
-// would slow down every read until it commits.
+// The rows of a transaction that is still running are in the index too. The bounds include them in one read at most,
+// or a bulk write would slow down every read until it commits.
 #define IN_WINDOW(or_running)                                                                                          \
     " WHERE (xid >= pg_snapshot_xmax($1) AND xid < pg_snapshot_xmax($2)" or_running ")"                                \
     " AND pg_visible_in_snapshot(xid, $2)"

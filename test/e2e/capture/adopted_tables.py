@@ -145,15 +145,15 @@ def test_each_field_is_the_text_of_its_column(pg, payload_type):
                         FROM unnest('{{1, 1000}}'::int[]) AS size""")
     assert pg.execute("SELECT event_id, event_type, entity_type, entity_id, ordering_key, workspace_id, project_id, payload::text"
                       " FROM outbox.event ORDER BY id") == pg.execute(
-        "SELECT id::uuid, type, aggregate_type::text, aggregate_id::text, 'a  ', workspace_id::text, project_id::text, payload::text"
-        " FROM bob.t ORDER BY aggregate_id")
+        "SELECT id::uuid, type, aggregate_type::text, aggregate_id::text, 'a  ', workspace_id::text, project_id::text,"
+        " payload::text FROM bob.t ORDER BY aggregate_id")
 
 
 def test_a_session_follows_a_change_of_the_columns_and_of_their_mapping(pg):
     roles.run(pg, "bob", f"CREATE TABLE t ({COLUMNS}, other json DEFAULT '1')")
+    to_text = "ALTER TABLE t ALTER other DROP DEFAULT, ALTER other TYPE text, ALTER other SET DEFAULT 'x'"
     with pg.connect(user="bob") as session:
-        for change, columns in [("SELECT", {}), ("SELECT", {"payload": "other"}),
-                                ("ALTER TABLE t ALTER other DROP DEFAULT, ALTER other TYPE text, ALTER other SET DEFAULT 'x'", None)]:
+        for change, columns in [("SELECT", {}), ("SELECT", {"payload": "other"}), (to_text, None)]:
             roles.run(pg, "bob", change)
             if columns is not None:
                 adopt(pg, columns=columns)

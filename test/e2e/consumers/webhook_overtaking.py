@@ -12,7 +12,7 @@ pytestmark = pytest.mark.extended
 
 # No webhook wants the filler, which keeps the lane busy. The last event of the bulk write has the key "shared".
 BULK = """SELECT count(outbox.emit('filler', '{}', 'thing', i::text)) FROM generate_series(1, 60000) AS i;
-          SELECT outbox.emit('t', '{"n": 1}', 'thing', 'shared')"""
+          SELECT outbox.emit('t', '{"n": 1}', 'thing', 'shared'), outbox.emit('filler', '{}', '', 'untyped')"""
 LAST_RECORD = """SELECT upper IS NOT NULL, settled FROM outbox.progress JOIN outbox.relay USING (relay_id)
                   WHERE name = 'outbox.webhooks' ORDER BY seq DESC LIMIT 1"""
 
@@ -52,6 +52,13 @@ def test_only_transactions_without_a_key_of_the_bulk_write_overtake_it(pg, recei
     assert pg.execute(LAST_RECORD)[0][0]
     assert finish(pg, receiver) == {"free": [1, 2, 3], "other": [1], "last": [1], "shared": [1, 2], "second": [1, 2], None: [1]}
     assert len(receiver.requests) == 10
+
+
+def test_a_key_without_a_type_is_that_of_the_empty_type(pg, receiver):
+    pg.execute("CREATE TABLE box (type text, entity_id text, payload json); SELECT outbox.adopt('box')")
+    pg.execute("""INSERT INTO box VALUES ('t', 'untyped', '{"n": 1}')""")
+    emit(pg, ("free", 1))
+    assert first_arrivals(receiver.wait(1)) == {"free": [1]}
 
 
 def test_no_event_is_lost_or_out_of_order_when_the_lane_is_restarted(pg, receiver):
