@@ -218,7 +218,8 @@ CREATE OR REPLACE VIEW outbox.webhooks AS
            coalesce(s.failed, 0) AS failed, coalesce(s.dropped, 0) AS dropped, s.dropped_at,
            (SELECT error FROM outbox.webhook_attempt AS a
              WHERE a.webhook_id = w.id AND error IS NOT NULL ORDER BY finished_at DESC LIMIT 1) AS last_error,
-           coalesce(s.filtered, 0) AS filtered, coalesce(s.deferred, 0) AS deferred
+           coalesce(s.filtered, 0) AS filtered, coalesce(s.deferred, 0) AS deferred,
+           (SELECT max(finished_at) FROM outbox.webhook_attempt AS a WHERE a.webhook_id = w.id AND error IS NOT NULL) AS last_error_at
       FROM outbox.destination_state AS w
       LEFT JOIN outbox.webhook ON webhook.webhook_id = w.id     -- the planner drops this outer join unless a query reads host
       LEFT JOIN outbox.webhook_state AS s ON s.webhook_id = w.id

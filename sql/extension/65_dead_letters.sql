@@ -9,7 +9,8 @@ CREATE OR REPLACE VIEW outbox.destinations AS
                                         WHERE r.name = s.relay AND p.state = 'parked')) AS oldest_pending,
            sum(dead)::bigint AS dead,
            sum(confirmed) FILTER (WHERE relay <> 'outbox.webhooks')::bigint AS delivered, -- each webhook counts its own
-           (array_agg(last_error ORDER BY last_error_at DESC NULLS LAST))[1] AS last_error
+           (array_agg(last_error ORDER BY last_error_at DESC NULLS LAST))[1] AS last_error, max(last_error_at) AS last_error_at,
+           (SELECT options ->> 'consumer' FROM outbox.relay AS r WHERE r.name = s.relay) AS consumer
       FROM outbox.stats() AS s, LATERAL (SELECT CASE state WHEN 'failing' THEN 0 WHEN 'relaying' THEN 2 WHEN 'idle' THEN 3 ELSE 1 END) AS l (rank)
      GROUP BY relay
     UNION ALL
@@ -17,12 +18,12 @@ CREATE OR REPLACE VIEW outbox.destinations AS
            CASE WHEN backlog > 0 THEN least(
                (SELECT min(queued_at) FROM outbox.webhook_delivery AS d WHERE d.webhook_id = w.webhook_id AND NOT d.dead),
                (SELECT queued_at FROM outbox.webhook_deferred AS d WHERE d.webhook_id = w.webhook_id ORDER BY page LIMIT 1)) END,
-           dead, delivered, last_error
+           dead, delivered, last_error, last_error_at, NULL
       FROM outbox.webhooks AS w
     UNION ALL
-    SELECT 'inbox', inbox, state, detail, parked, oldest_parked, dead, handled, last_error FROM outbox.inbox_stats()
+    SELECT 'inbox', inbox, state, detail, parked, oldest_parked, dead, handled, last_error, last_error_at, NULL FROM outbox.inbox_stats()
     UNION ALL
-    SELECT 'pull', source, state, detail, NULL, NULL, dead, pulled, last_error FROM outbox.pull_stats();
+    SELECT 'pull', source, state, detail, NULL, NULL, dead, pulled, last_error, last_error_at, NULL FROM outbox.pull_stats();
 COMMENT ON VIEW outbox.destinations IS 'The state, backlog and dead letters of each relay, webhook, inbox and pull.';
 
 -- event_id is never null, because outbox.resend() would take that for "all". The barrier keeps a caller's functions

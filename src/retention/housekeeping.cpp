@@ -6,6 +6,7 @@
 #include "pg/settings.hpp"
 #include "retention/archive.hpp"
 #include "retention/archiver.hpp"
+#include "retention/history.hpp"
 #include "worker/disk_reserve.hpp"
 #include "worker/notes.hpp"
 #include "worker/server_log.hpp"
@@ -135,6 +136,7 @@ void Housekeeping::keep()
     if (pg::settings::dead_retention > 0)
         discard_dead();
     discard_dead_deliveries();
+    retention::record_history_if_due();
 }
 
 void Housekeeping::turn()

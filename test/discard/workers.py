@@ -102,6 +102,14 @@ def test_an_event_is_scheduled_replaced_and_released(brokerless):
     assert wait_until(lambda: brokerless.execute("SELECT payload FROM outbox.event"), 300) == [(2,)]
 
 
+@pytest.mark.long
+def test_the_keeper_records_the_history(brokerless, receiver):
+    create_webhook(brokerless, receiver, "w")
+    with brokerless.connect(options="-c debug_discard_caches=0") as session:
+        brokerless.set(debug_discard_caches=1, autovacuum="off")
+        wait_until(lambda: session.execute("SELECT 1 FROM outbox.sample").fetchone(), 1200, interval=1)
+
+
 def test_a_rule_is_checked_against_the_catalog_of_citus(brokerless):
     with brokerless.connect() as session:
         session.execute(f"{citus.IMITATION}; SET debug_discard_caches = 1")

@@ -7,10 +7,10 @@ SELECT has_extension('outbox_relay');
 SELECT tables_are('outbox', ARRAY['event', 'slice', 'capture_failure', 'emitted', 'installation', 'relay', 'dropped_default', 'progress', 'tally', 'parked', 'archive', 'archiving',
                                   'inbox', 'inbox_parked', 'inbox_seen', 'job', 'schema_history',
                                   'pull', 'pull_dead', 'webhook', 'webhook_attempt', 'webhook_change', 'webhook_delivery', 'webhook_state',
-                                  'lost_trigger', 'scheduled_event', 'undelivered', 'webhook_deferred']
+                                  'lost_trigger', 'sample', 'scheduled_event', 'undelivered', 'webhook_deferred']
                             || ARRAY(SELECT t || '_' || i FROM unnest(ARRAY['event', 'progress', 'tally']) AS t, generate_series(0, 7) AS i));
 SELECT views_are('outbox', ARRAY['rules', 'stat_relay', 'blocked_keys', 'slices', 'stat_archive', 'outbox', 'webhooks', 'webhook_attempts', 'jobs',
-                                 'destinations', 'destination_state', 'dead_letters', 'retries', 'scheduled']);
+                                 'destinations', 'destination_counters', 'destination_state', 'dead_letters', 'retries', 'scheduled']);
 SELECT functions_are('outbox', ARRAY[
     'adopt', 'adopted_row', 'alter_relay', 'alter_rule', 'archive_to',
     'capture', 'capture_list', 'capture_off', 'capture_stats', 'check_preload', 'check_server_options', 'claimed_at', 'claim_count',
@@ -51,6 +51,7 @@ SELECT functions_are('outbox', ARRAY[
     'ascii_json', 'sender_failures', 'receive', 'ack', 'nack', 'schedule', 'unschedule', 'schedule_problems',
     'distribute_config', 'fetch_shared_config', 'is_citus_coordinator', 'node_problems', 'node_report', 'shared_config',
     'shared_config_hash', 'shared_objects',
+    'history', 'next_samples', 'record_history',
     'inheritance_problems', 'is_hypertable',
     'is_dormant', 'lost_trigger_problems', 'trigger_problems', 'wake_workers', 'worker_problems', 'workers',
     'database_problems', 'inflate', 'inbox_problems', 'job_problems', 'message_text', 'pull_problems', 'pull_stats', 'pull_worker_stats', 'relay_kind', 'relay_problems', 'webhook_problems']);

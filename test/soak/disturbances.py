@@ -70,7 +70,8 @@ class Disturbances:
         self._pg.execute("CREATE TEMPORARY TABLE scratch ()")
 
     def _monitor(self, _):
-        self._session.execute("SELECT outbox.metrics(), outbox.health()")
+        self._session.execute("SELECT outbox.metrics(), outbox.health(), outbox.record_history('1 s'),"
+                              " (SELECT count(*) FROM outbox.history())")
 
 
 class Backfills:

@@ -25,6 +25,7 @@ GRANT EXECUTE ON FUNCTION
     outbox.find_relay,
     outbox.free_disk_space,
     outbox.health,
+    outbox.history,
     outbox.inbox_stats,
     outbox.kept_by,
     outbox.lane_of,

@@ -8,12 +8,15 @@ REVOKE ALL ON FUNCTION
     outbox.copy_problems,
     outbox.distribute_config,
     outbox.fetch_shared_config,
+    outbox.history,
     outbox.inheritance_problems,
     outbox.is_citus_coordinator,
     outbox.lost_trigger_problems,
     outbox.mismatch_problems,
+    outbox.next_samples,
     outbox.node_problems,
     outbox.node_report,
+    outbox.record_history,
     outbox.schedule,
     outbox.schedule_problems,
     outbox.sender_failures,
@@ -25,7 +28,9 @@ REVOKE ALL ON FUNCTION
     outbox.unreplicated_problems,
     outbox.unschedule
     FROM PUBLIC;
-REVOKE ALL ON outbox.destination_state, outbox.lost_trigger, outbox.scheduled, outbox.scheduled_event FROM PUBLIC;
+REVOKE ALL ON outbox.destination_counters, outbox.destination_state, outbox.lost_trigger, outbox.sample, outbox.scheduled,
+    outbox.scheduled_event FROM PUBLIC;
+GRANT EXECUTE ON FUNCTION outbox.history TO pg_monitor;
 GRANT SELECT (deliver_at) ON outbox.scheduled TO pg_monitor;
 
 -- Any role that may read the view outbox.rules calls it.

@@ -1,0 +1,14 @@
+
+CREATE TABLE outbox.sample (
+    kind            text,
+    name            text,
+    until           timestamptz,
+    since           timestamptz NOT NULL,
+    delivered       bigint      NOT NULL,
+    failed          bigint      NOT NULL,
+    backlog         bigint      NOT NULL,
+    total_delivered bigint      NOT NULL,
+    total_failed    bigint      NOT NULL,
+    PRIMARY KEY (kind, name, until)
+);
+COMMENT ON TABLE outbox.sample IS 'Internal. What each destination did in the last day. See outbox.history().';
