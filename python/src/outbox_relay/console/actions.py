@@ -18,11 +18,11 @@ MAX_NOTICES = 2     # they travel in the cookie
 
 
 def call(function: str, **values: object) -> tuple[Any, list[str]]:
-    """Calls it for the form's destination, and commits. Returns its result, and its notices and warnings."""
+    """Calls it with the form's destination, and commits. Returns its result, and its notices and warnings."""
     notices: list[str] = []
     connection: Connection = g.connection
     connection.add_notice_handler(lambda notice: notices.append(f"{notice.message_primary}. {notice.message_hint or ''}"))
-    result = query(f"SELECT outbox.{function} AS result", kind=request.form["kind"], name=request.form["name"],
+    result = query(f"SELECT outbox.{function} AS result", kind=request.form.get("kind"), name=request.form.get("name"),
                    reason=request.form.get("reason") or None, **values)[0]["result"]
     connection.commit()
     return result, notices

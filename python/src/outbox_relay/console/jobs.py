@@ -1,0 +1,82 @@
+"""Starting, watching and cancelling backfills and replays."""
+
+import json
+from datetime import datetime, timedelta, timezone
+
+from flask import Blueprint, redirect, render_template, request, url_for
+from flask.typing import ResponseReturnValue
+
+from outbox_relay.console.actions import call, report
+from outbox_relay.console.destinations import WEBHOOK_RELAY
+from outbox_relay.console.forms import Invalid, filled, handle_form, patterns
+from outbox_relay.console.queries import paged, query
+
+blueprint = Blueprint("jobs", __name__)
+
+EPOCH = datetime.fromtimestamp(0, timezone.utc)
+
+
+@blueprint.get("/jobs")
+def jobs() -> str:
+    return render_template("jobs.html", page=paged("SELECT * FROM outbox.jobs ORDER BY state = 'running' DESC, job_id DESC"))
+
+
+def whole_number(field: str) -> int:
+    try:
+        return int(request.values[field])
+    except ValueError:
+        raise Invalid(f"{field} must be a whole number.") from None
+
+
+def common_options() -> dict[str, object]:
+    webhook: dict[str, object] = {"webhook": request.form["name"]} if request.form["kind"] == "webhook" else {}
+    return webhook | {field: whole_number(field) for field in filled("max_rate")}
+
+
+def started(job_id: int, notices: list[str]) -> ResponseReturnValue:
+    report(f"Started job {job_id}.", notices)
+    return redirect(url_for(".jobs"), 303)
+
+
+def period_of_event(number: int) -> dict[str, object]:
+    """An event's id is its time in microseconds, and no other event has that time."""
+    try:
+        return {name: (EPOCH + timedelta(microseconds=number + step)).isoformat() for step, name in enumerate(("from", "to"))}
+    except OverflowError:
+        raise Invalid("That is not the number of an event.") from None
+
+
+@blueprint.route("/replay", methods=["GET", "POST"])
+def replay() -> ResponseReturnValue:
+    """With the argument `number`, it sends that one event again."""
+    def submit() -> ResponseReturnValue:
+        selection = period_of_event(whole_number("number")) if "number" in request.args else filled("from", "to") | patterns()
+        options = common_options() | selection | {"fresh_ids": "fresh_ids" in request.form}
+        relay = WEBHOOK_RELAY if "webhook" in options else request.form["name"]
+        return started(*call("replay(%(relay)s, %(options)s)", relay=relay, options=json.dumps(options)))
+
+    return handle_form("replay.html", submit, kind=request.values["kind"], name=request.values["name"])
+
+
+@blueprint.route("/backfill", methods=["GET", "POST"])
+def backfill() -> ResponseReturnValue:
+    def submit() -> ResponseReturnValue:
+        options = common_options() | filled("where")
+        receiver = {} if "webhook" in options else {"relay": request.form["name"]}
+        return started(*call("backfill(%(table)s::oid, %(options)s)", table=request.form["table"],
+                             options=json.dumps(options | receiver)))
+
+    # Only its owner may backfill a table.
+    tables = query("SELECT DISTINCT target::text AS name, target::oid AS oid FROM outbox.rules JOIN pg_class AS c ON c.oid = target"
+                   " WHERE pg_has_role(relowner, 'USAGE') ORDER BY 1")
+    return handle_form("backfill.html", submit, kind=request.values["kind"], name=request.values["name"], tables=tables)
+
+
+@blueprint.route("/cancel-job", methods=["GET", "POST"])
+def cancel() -> ResponseReturnValue:
+    def submit() -> ResponseReturnValue:
+        was_running, notices = call("cancel_job(%(job)s)", job=request.args["job"])
+        report("Cancelled the job." if was_running else "The job had already ended.", notices, was_running)
+        return redirect(url_for(".jobs"), 303)
+
+    return handle_form("cancel_job.html", submit, job=request.args["job"])
