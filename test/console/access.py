@@ -186,6 +186,11 @@ def test_an_action_needs_a_post_with_its_token_a_selection_and_the_privilege(pg,
         form_of_event = form | {"event_id": pg.value("SELECT event_id FROM outbox.dead_letters")}
         assert operator.open(action, form_of_event) == 400 and "form has expired" in operator.text
         assert guest.post(action, **form_of_event) == 403 and "permission denied for function" in guest.text
+    pg.execute("SELECT outbox.schedule('k', '3000-01-01', 't', '{}')")
+    values = form | {"url": receiver.url, "overlap": "0", "from": "beginning", "table": "1", "key": "k"}
+    for action in ("/webhook/new", "/webhook/edit", "/webhook/rotate", "/replay", "/backfill", "/cancel-job?job=1", "/unschedule"):
+        assert operator.open(action, values) == 400 and "form has expired" in operator.text
+        assert guest.post(action, **values) == 403 and "permission denied for function" in guest.text, action
     assert guest.open("/dead-letters") == 403 and guest.open("/destination?kind=webhook&name=a") == 200
     assert pg.value("SELECT count(*) FROM outbox.dead_letters") == 1
 
@@ -219,6 +224,8 @@ def test_bad_addresses_and_an_older_extension_get_a_clear_page(pg, start_console
             "/destination?kind=relay&name=gone": (404, "no such destination"), "/dead-letter": (404, "no such dead letter"),
             "/dead-letters?search=%00": (400, "NUL"), "/dead-letters?page=" + "9" * 30: (200, "No dead letters"),
             "/destinations?page=-1&search=%25": (200, "No destination"), "/events?type=%5C&before=" + "9" * 30: (200, "No event"),
+            "/events?from=yesterday": (400, "Give a time"), "/events?to=0001-01-01": (200, "No event"),
+            "/webhook/edit?name=gone": (404, "no such webhook"), "/plot?kind=relay&name=gone": (404, "does not exist"),
             "/event?id=ffffffff-ffff-4fff-8fff-ffffffffffff": (200, "not found in the log")}.items():
         assert client.open(path) == status and text in client.text, path
     pg.execute("DROP EXTENSION outbox_relay CASCADE; CREATE EXTENSION outbox_relay VERSION '1.1'")

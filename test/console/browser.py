@@ -80,7 +80,7 @@ def test_the_plot_and_the_jobs_follow_a_backfill(pg, receiver, visitor, password
     create_webhook(pg, receiver, "acme")
     job = pg.value("""SELECT outbox.backfill('issues', '{"webhook": "acme", "max_rate": 50}')""")
     visitor.log_in("oncall", password)
-    wait_until(lambda: float(visitor.rate() or 0) > 0, 20, "the plot shows a rate", interval=0.3)
+    wait_until(visitor.charted, 30, "the chart shows a rate", interval=0.3)
     visitor.click("acme")
     visitor.screenshot("destination")
     assert "issues.snapshot" in visitor.text()
@@ -98,7 +98,7 @@ def test_a_wrong_password_and_a_missing_privilege_are_explained(pg, visitor, pas
     visitor.screenshot("forbidden")
     assert "permission denied for schema outbox" in visitor.text()
     pg.execute(visitor.text("pre"))
-    for page in ("Overview", "Destinations", "Events", "Dead letters", "Tables", "Jobs", "Trace"):
+    for page in ("Overview", "Destinations", "Consumers", "Events", "Scheduled", "Dead letters", "Tables", "Jobs", "Trace"):
         visitor.click(page)
         assert visitor.driver.title.startswith(page)
     visitor.click("Log out")

@@ -2,6 +2,7 @@
 
 import re
 import sys
+from datetime import datetime, timedelta
 
 import pytest
 
@@ -82,19 +83,34 @@ def test_changes_keep_their_numbers_and_show_where_long_texts_differ():
         assert changes_in(other) == []
 
 
-def test_the_plot_has_gaps_for_a_reset_and_for_an_absence():
-    drawn = plot.draw([plot.Sample(*each) for each in [(-9, 0), (0, 100), (3, 130), (6, 0), (9, 120), (177, 900), (180, 975)]])
-    assert (drawn.top, drawn.latest) == (50, 25)
-    assert [[(round(x * plot.WINDOW), round(y * 50)) for x, y in line] for line in drawn.lines] == [
-        [(0, 10), (3, 10)], [(6, 40), (9, 40)], [(177, 25), (180, 25)]]
-    assert plot.draw([plot.Sample(0, 5)]) == plot.Plot([], 1, None)
+def test_a_chart_spreads_counts_over_their_time_and_keeps_a_backlog_until_the_next_sample():
+    now, minute = datetime(2026, 1, 1), timedelta(minutes=1)
+    rows = [dict(zip(("since", "until", "delivered", "failed", "backlog"), (now - since * minute, now - until * minute, *counts)))
+            for since, until, *counts in [(100, 99, 5, 5, 7), (9, 5, 40, 0, 3), (2, 1.5, 0, 6, 9), (0, 0, 2, 0, 1)]]
+    charts = plot.draw(rows, now, 2 * minute, 5)
+    assert {name: [round(value, 3) for value in chart.values] for name, chart in charts.items()} == {
+        "delivered": [5, 10, 5, 0, 1], "failed": [0, 0, 0, 0, 3], "backlog": [7, 7, 3, 3, 9]}
+    assert (charts["failed"].top, plot.Chart([0, 1, 1000]).path) == (5, "M0 100V100.0h1V96.0h1V0.0h1V100")
 
 
-def test_the_history_keeps_only_the_latest_destinations():
-    history = plot.History()
-    for name in range(plot.MAX_SERIES + 1):
-        history.add(("webhook", str(name)), plot.Sample(0, 0))
-    assert [len(history.add(("webhook", name), plot.Sample(3, 0))) for name in ("1", "0")] == [2, 1]
+def test_an_error_loses_its_event_id_and_keeps_its_cause():
+    event = "event 019b2b1c-7a3e-7f41-9d0c-2f6b8a51c3e7"
+    assert formats.cause(f"{event}: handler failed") == "handler failed"
+    assert formats.cause(f"{event} is dead after 3 attempts: {'x' * 200}: no such queue", 45) == (
+        "an event is dea…" + "x" * 14 + ": no such queue")
+
+
+def test_a_webhook_is_listed_once_among_the_problems_and_before_they_report_it():
+    def problem(name, count, example, severity="degraded"):
+        return {"severity": severity, "problem": name, "relay": None,
+                "detail": f'{count} of the webhooks in outbox.webhooks, such as "{example}"'}
+
+    failing = [{"kind": "webhook", "name": name, "state": "failing", "total": 3} for name in ("new", "old")]
+    problems = [problem("webhook behind", 1, "old", "failing"), problem("webhook failures", 1, "old"),
+                problem("webhook backlog high", 2, "old")]
+    assert [(row["severity"], row.get("name"), row["names"]) for row in advice.listed(problems, failing)] == [
+        ("failing", "old", ["webhook behind", "webhook failures"]), ("degraded", None, ["webhook backlog high"]),
+        ("new", None, ["further failing webhooks"]), ("new", "new", [])]
 
 
 def test_indenting_a_payload_changes_only_its_white_space():

@@ -6,6 +6,7 @@ from selenium.webdriver import ActionChains, Keys
 
 from harness import handlers
 from harness.browser import MARKUP
+from harness.console import A_DAY, allow_changes
 from harness.receiver import create_webhook, wait_webhook
 from harness.waiting import wait_until
 
@@ -29,7 +30,8 @@ def test_an_operator_resumes_a_disabled_webhook_skips_a_bad_event_and_sees_the_b
     disable_a_webhook(pg, receiver, MARKUP)
     visitor.log_in("oncall", password)
     assert "webhook failures" in visitor.text() and "Fix the receiver" in visitor.text(".advice")
-    assert visitor.words("tbody:last-of-type tr:first-child").count(f"webhook {MARKUP} disabled 21") == 1
+    assert visitor.words("td[data-label=Destination]").startswith(f"webhook {MARKUP}")
+    assert visitor.words("td[data-label=State]").startswith("disabled for") and visitor.words("td[data-label=Backlog]")[:2] == "21"
     assert visitor.shows_markup_as_text()
     visitor.click(MARKUP)       # the link of the problem
     assert "It is disabled" in visitor.text(".notice") and "HTTP status 410" in visitor.text(".cause")
@@ -134,14 +136,18 @@ def test_events_are_filtered_and_show_their_changes_and_states(pg, receiver, vis
 def test_pg_monitor_sees_no_payload_and_is_offered_no_change(pg, receiver, visitor, password):
     disable_a_webhook(pg, receiver, "broken")
     pg.execute("GRANT pg_monitor TO guest")
+    pg.execute("""SELECT outbox.schedule('k', '3000-01-01', 't', to_jsonb(%s::text)), outbox.alter_webhook('broken', %s)""",
+               (MARKUP, json.dumps({"headers": {"X-Key": "hunter2"}, "url": receiver.url + "/hunter2"})))
     event_id = pg.value("SELECT event_id::text FROM outbox.event ORDER BY id LIMIT 1")
     visitor.log_in("guest", password)
     for path, is_allowed in {"/": True, "/destinations": True, "/destination?kind=webhook&name=broken": True, "/tables": True,
                              "/destination?kind=webhook&name=healthy": True, "/events": False, f"/event?id={event_id}": False,
+                             "/consumers": True, "/scheduled": True, "/scheduled/event?key=k": False, "/plot": True,
                              "/dead-letters": False, "/trace?entity=issues&key=1": False}.items():
         visitor.driver.get(visitor.url + path)
         assert visitor.driver.title.startswith("Your role lacks") != is_allowed, path
-        assert "onerror" not in visitor.driver.page_source
+        assert "onerror" not in visitor.driver.page_source and "hunter2" not in visitor.driver.page_source
+        assert not visitor.find("a[href^='/webhook/'], a[href^='/replay'], a[href^='/backfill']")
         assert not visitor.find("main form[method=post]:not([action='/drain']), a[href^='/pause'], a[href^='/skip']")
 
 
@@ -177,14 +183,20 @@ def test_every_page_fits_a_phone_and_follows_the_dark_mode(pg, receiver, visitor
     wait_webhook(pg, name, "dead = 1")
     webhook = f"kind=webhook&name={name}"
     pages = ["", "destinations", f"destination?{webhook}", "events", f"event?id={updated}", "dead-letters", "tables", "jobs",
-             f"dead-letter?{webhook}&event_id={updated}", "trace?entity=issues&key=1", f"skip?{webhook}&event_id={created}"]
+             f"dead-letter?{webhook}&event_id={updated}", "trace?entity=issues&key=1", f"skip?{webhook}&event_id={created}",
+             "consumers", "scheduled", "scheduled/event?key=reminder/1", "webhook/new", f"webhook/edit?name={name}",
+             f"webhook/rotate?name={name}", f"replay?{webhook}", f"backfill?{webhook}"]
+    allow_changes(pg)
+    pg.execute("""SELECT outbox.schedule('reminder/1', now() + '3 hours', 'reminder.due', '{}', 'issues', '1'),
+                         outbox.create_relay('mailer', '{"consumer": "guest"}')""")
+    pg.execute(A_DAY, (name,))
     visitor.log_in("oncall", password)
     backgrounds = {}
     for page in pages:
         visitor.driver.get(f"{visitor.url}/{page}")
         for width, scheme in ((375, "light"), (375, "dark"), (1280, "light"), (1280, "dark")):
             visitor.emulate(width, scheme)
-            visitor.screenshot(f"{page.partition('?')[0] or 'overview'}-{width}-{scheme}")
+            visitor.screenshot(f"{page.partition('?')[0].replace('/', '-') or 'overview'}-{width}-{scheme}")
             assert not visitor.driver.execute_script("return [...document.querySelectorAll('html, .scroll')]"
                                                      ".some(each => each.scrollWidth > each.clientWidth)"), (page, width)
             backgrounds[scheme] = visitor.driver.execute_script("return getComputedStyle(document.body).backgroundColor")

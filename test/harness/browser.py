@@ -37,6 +37,10 @@ class Visitor:
         for name, value in fields.items():
             self.driver.find_element(By.NAME, name).send_keys(value)
 
+    def replace(self, **fields):
+        for name, value in fields.items():
+            self.driver.execute_script("document.getElementsByName(arguments[0])[0].value = arguments[1]", name, value)
+
     def click(self, label):
         """Follows the first link or button with that label, and waits for the next page."""
         def has_loaded():
@@ -54,10 +58,10 @@ class Visitor:
         self.fill(role=role, password=password)
         self.click("Log in")
 
-    def rate(self):
-        """What the plot shows, once it has drawn a line."""
-        return self.driver.execute_script("const plot = frames[0].document;"
-                                          " return plot.querySelector('polyline') && plot.getElementById('rate').textContent")
+    def charted(self, name="delivered"):
+        """The figure beside a chart, once that has loaded."""
+        text = self.driver.execute_script("return frames[0].document.getElementById(arguments[0])?.textContent", name)
+        return int((text or "0").replace(",", ""))
 
     def emulate(self, width, scheme):
         self.driver.execute_cdp_cmd("Emulation.setDeviceMetricsOverride",

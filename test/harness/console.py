@@ -9,6 +9,13 @@ from harness.pages import blocks, section
 from harness.waiting import wait_until
 
 PACKAGE = build.SOURCE / "python" / "src"
+# The history of a webhook that has failed for the last 40 minutes, and of the relay that stands for all webhooks.
+A_DAY = """
+    INSERT INTO outbox.sample
+    SELECT kind, name, now() - ago * interval '1 minute', now() - (ago + 1) * interval '1 minute',
+           CASE WHEN ago > 40 THEN 300 + 200 * sin(ago / 200.0) + ago %% 7 * 10 ELSE 0 END, CASE WHEN ago > 40 THEN 0 ELSE 2 END,
+           greatest(40 - ago, 0) * 300, 0, 0
+      FROM (VALUES ('webhook', %s), ('relay', 'outbox.webhooks')) AS d (kind, name), generate_series(1, 1440) AS ago"""
 
 
 def create_operator(pg, password):
@@ -17,6 +24,11 @@ def create_operator(pg, password):
         pg.execute(blocks(section(f"how-to/{page}.md", f"## {heading}"))[0][1])
     pg.execute(f"ALTER ROLE oncall PASSWORD $${password}$$")
     pg.require_password("oncall")
+
+
+def allow_changes(pg):
+    """The manual's further grants for `oncall`."""
+    pg.execute(blocks(section("how-to/console.md", "## Roles"))[1][1])
 
 
 @contextmanager

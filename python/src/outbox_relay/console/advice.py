@@ -74,7 +74,7 @@ FOR_WEBHOOK_STATE = {
     "paused": "It is paused, and its events wait until you resume it.",
 }
 # A problem of webhooks has one row for all of them, and only its detail names one.
-EXAMPLE_WEBHOOK = re.compile(r'such as "(.*)"\Z', re.DOTALL)
+AFFECTED_WEBHOOKS = re.compile(r'(\d+) of the webhooks .*?such as "(.*)"\Z', re.DOTALL)
 
 
 def for_webhook(webhook: Row) -> str | None:
@@ -86,7 +86,29 @@ def explain(problem: Row) -> Row:
     """Adds `advice` and `subject`, and the `kind` and `name` of the destination if the problem has one."""
     subject, text = next(((subject, texts[problem["problem"]]) for subject, texts in ADVICE.items() if problem["problem"] in texts),
                          (None, "See the page Troubleshooting of the manual."))
-    name = problem["relay"]
-    if subject == "webhook" and (example := EXAMPLE_WEBHOOK.search(problem["detail"])):
-        name = example.group(1)
-    return problem | {"advice": text, "subject": subject, "kind": subject if subject in DESTINATION_KINDS else None, "name": name}
+    explained = problem | {"advice": text, "subject": subject, "kind": subject if subject in DESTINATION_KINDS else None,
+                           "name": problem["relay"]}
+    if subject == "webhook" and (affected := AFFECTED_WEBHOOKS.search(problem["detail"])):
+        count = int(affected.group(1))
+        explained |= {"name": affected.group(2), "detail": None} if count == 1 else {"detail": f"{count:,} webhooks"}
+    return explained
+
+
+def listed(problems: list[Row], failing_webhooks: list[Row]) -> list[Row]:
+    """A webhook has one row with all its problems. One that fails has it before outbox.problems() reports it."""
+    own: dict[str, Row] = {
+        webhook["name"]: webhook | {"severity": "new", "names": [], "advice": FOR_WEBHOOK_STATE[webhook["state"]]}
+        for webhook in failing_webhooks}
+    others = []
+    for problem in map(explain, problems):
+        if problem["kind"] != "webhook" or problem["name"] is None:
+            others.append(problem | {"names": [problem["problem"]]})
+            continue
+        row = own.setdefault(problem["name"], problem | {"names": []})
+        if not row["names"] or problem["problem"] == "webhook overflow":       # the worst comes first, but a loss is worse
+            row |= {"severity": problem["severity"], "problem": problem["problem"], "advice": problem["advice"]}
+        row["names"].append(problem["problem"])
+    if failing_webhooks and (more := failing_webhooks[0]["total"] - len(failing_webhooks)):
+        others.append({"severity": "new", "names": ["further failing webhooks"], "detail": f"{more:,} more", "kind": "webhook",
+                       "advice": "If many began at once, check the network, the proxy and outbox_relay.webhook_allowed_networks."})
+    return sorted([*others, *own.values()], key=lambda row: ("failing", "degraded", "new").index(row["severity"]))

@@ -12,7 +12,7 @@ from flask import Flask, Response, abort, render_template, request
 from flask_wtf.csrf import CSRFError, CSRFProtect
 from werkzeug.exceptions import HTTPException
 
-from outbox_relay.console import actions, events, formats, login, pages
+from outbox_relay.console import actions, events, formats, jobs, login, pages, scheduled, webhooks
 from outbox_relay.console.database import STATEMENT_TIMEOUT, Database, Unreachable
 from outbox_relay.console.queries import may_use
 from outbox_relay.console.sessions import Sessions
@@ -99,7 +99,7 @@ def create_app(settings: Settings) -> Flask:
 
     CSRFProtect(app)
     app.register_blueprint(login.make_blueprint(database, Sessions()))
-    for module in (pages, events, actions):
+    for module in (pages, events, actions, webhooks, jobs, scheduled):
         app.register_blueprint(module.blueprint)
     app.after_request(add_headers)
     app.register_error_handler(psycopg.Error, explain_database_error)

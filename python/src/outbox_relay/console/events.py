@@ -1,7 +1,7 @@
 """The pages on events: the latest ones, one event with its state at each destination, and the events of a row."""
 
 import re
-from datetime import timedelta
+from datetime import datetime, timedelta, timezone
 from uuid import UUID
 
 from flask import Blueprint, abort, render_template, request
@@ -31,6 +31,17 @@ def id_argument(name: str, default: int) -> int:
     return min(max(request.args.get(name, default, type=int), 0), MAX_ID)
 
 
+def id_at(name: str, default: int) -> int:
+    """An event's id is the time at which it was written, in microseconds. A time without a zone is UTC."""
+    if not (text := request.args.get(name, "").strip()):
+        return default
+    try:
+        time = datetime.fromisoformat(text)
+    except ValueError:
+        abort(400, "Give a time as in 2026-12-31 23:59, in UTC.")
+    return max(round(time.replace(tzinfo=time.tzinfo or timezone.utc).timestamp() * 1_000_000), 0)
+
+
 def like_pattern(pattern: str) -> str:
     """As in the filter of a relay, a star matches any text."""
     return re.sub(r"[%_\\]", r"\\\g<0>", pattern).replace("*", "%")
@@ -46,20 +57,22 @@ def end_of_search(before: int) -> Row | None:
 @blueprint.get("/events")
 def events() -> str:
     given = {name: value.strip() for name, value in arguments("type", "entity", "key", "tenant").items()}
-    before = id_argument("before", MAX_ID)
+    first, latest = id_at("from", 0), id_at("to", MAX_ID)
+    before = min(id_argument("before", MAX_ID), latest)
     end = end_of_search(before) if any(given.values()) else None
+    end = end if end and end["id"] > first else None
     # The first condition on the size spares fetching a large payload.
     rows = query(f"""
         SELECT {COLUMNS}, CASE WHEN pg_column_size(payload) <= %(size)s AND length(payload::text) <= %(size)s
                                THEN payload::text END AS payload
           FROM (SELECT * FROM outbox.event WHERE id < %(before)s AND id >= %(oldest)s AND {MATCHES}
                  ORDER BY id DESC LIMIT {PAGE_SIZE + 1}) AS e ORDER BY id DESC""",
-                 before=before, oldest=end["id"] if end else 0, pattern=like_pattern(given["type"]), size=MAX_LISTED_PAYLOAD,
+                 before=before, oldest=end["id"] if end else first, pattern=like_pattern(given["type"]), size=MAX_LISTED_PAYLOAD,
                  **given)
     is_full = len(rows) > PAGE_SIZE
     last = rows[PAGE_SIZE - 1] if is_full else end
     return render_template("events.html", rows=[row | {"changes": changes_in(row["payload"])} for row in rows[:PAGE_SIZE]],
-                           newest=link_with(before="") if before < MAX_ID else None, older=last and link_with(before=last["id"]),
+                           newest=link_with(before="") if before < latest else None, older=last and link_with(before=last["id"]),
                            searched_until=end["at"] if end and not is_full else None)
 
 
@@ -71,7 +84,8 @@ def encoded_id(event_id: UUID) -> int:
 def find_event(event_id: UUID) -> Row | None:
     """An event_id that the application has supplied says nothing about the id, so only a recent one is found without it."""
     def find(first: int, last: int) -> list[Row]:
-        return query(f"SELECT {COLUMNS}, headers::text, left(payload::text, {MAX_COMPARED_PAYLOAD}) AS payload FROM outbox.event"
+        return query(f"SELECT {COLUMNS}, headers::text, coalesce(headers ->> 'outbox-original-id', id::text) AS original_id,"
+                     f" left(payload::text, {MAX_COMPARED_PAYLOAD}) AS payload FROM outbox.event"
                      " WHERE id BETWEEN %(first)s AND %(last)s AND event_id = %(event_id)s LIMIT 1",
                      first=first, last=last, event_id=event_id)
 

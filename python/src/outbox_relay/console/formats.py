@@ -3,7 +3,8 @@
 import json
 import re
 from collections.abc import Callable
-from datetime import datetime, timedelta
+from datetime import datetime, timedelta, timezone
+from functools import partial
 from typing import Any
 from uuid import UUID
 
@@ -15,11 +16,17 @@ TONES = {"good": {"ok", "active", "idle", "relaying", "processed", "done"},
          "quiet": {"unused", "left out", "cancelled", "gone", "unknown", "running", "scheduled"}}
 JSON_TOKEN = re.compile(r'''"(?:[^"\\]|\\.)*"|\{\s*\}|\[\s*\]|[][{},:]|[^][{},:"\s]+''')
 MAX_INDENT = 20
-IDENTIFYING_COLUMNS = ("kind", "name", "event_id", "message_id", "finished_at", "problem", "lane", "job_id", "target")
+NAMED_EVENT = re.compile(r"\Aevent \S+?(: | (?=is |was |has ))")
+IDENTIFYING_COLUMNS = ("kind", "name", "event_id", "message_id", "finished_at", "problem", "lane", "job_id", "target", "key")
 
 
 def number(value: float | None) -> str:
     return NOTHING if value is None else f"{value:,.0f}"
+
+
+def short(value: float) -> str:
+    """For the round numbers of an axis."""
+    return next((f"{value / size:g}{unit}" for unit, size in (("G", 1e9), ("M", 1e6), ("k", 1e3)) if value >= size), f"{value:g}")
 
 
 def counted(count: int, noun: str) -> str:
@@ -38,6 +45,16 @@ def duration(value: timedelta | None) -> str:
 
 def moment(value: datetime | None) -> str:
     return NOTHING if value is None else f"{value:%Y-%m-%d %H:%M:%S}"
+
+
+def age(value: datetime) -> timedelta:
+    return datetime.now(timezone.utc) - value
+
+
+def cause(error: str | None, length: int = 300) -> str:
+    """An error without the ID that it begins with. Its end names the cause, so a long one loses its middle."""
+    text = NAMED_EVENT.sub(lambda found: "" if found.group(1) == ": " else "an event ", error or "")
+    return text if len(text) <= length else f"{text[:length // 3]}…{text[length // 3 - length + 1:]}"
 
 
 def tone(state: str) -> str:
@@ -91,5 +108,6 @@ def labelled(cells: Markup, headings: list[str]) -> Markup:
 
 
 FILTERS: dict[str, Callable[..., Any]] = {
-    "counted": counted, "as_uuid": as_uuid, "row_key": row_key, "labelled": labelled,
+    "age": age, "as_json": partial(json.dumps, ensure_ascii=False), "cause": cause,
+    "counted": counted, "as_uuid": as_uuid, "row_key": row_key, "labelled": labelled, "short": short,
     "number": number, "duration": duration, "moment": moment, "tone": tone, "identifier": identifier, "indented": indented}

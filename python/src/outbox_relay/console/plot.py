@@ -1,67 +1,48 @@
-"""The rate plot. The extension keeps only totals, so the console samples them while a plot is open."""
+"""The charts: the rows of outbox.history(), divided into equal steps."""
 
 import math
-import threading
-from collections import deque
 from dataclasses import dataclass
-from itertools import pairwise
+from datetime import datetime, timedelta
 
-INTERVAL = 3        # seconds between samples
-WINDOW = 180        # seconds that the plot shows
-MAX_SERIES = 8      # per session
+from outbox_relay.console.database import Row
 
-
-@dataclass(frozen=True)
-class Sample:
-    time: float
-    delivered: int
+INTERVAL = 10       # seconds between reloads
+PERIODS = {"hour": (timedelta(minutes=1), 60), "day": (timedelta(minutes=15), 96)}      # the length and number of steps
 
 
 @dataclass(frozen=True)
-class Plot:
-    lines: list[list[tuple[float, float]]]      # points from (0, 0) at the bottom left to (1, 1)
-    top: float
-    latest: float | None
+class Chart:
+    values: list[float]     # the oldest first
+
+    @property
+    def top(self) -> float:
+        """The next of 1, 2, 5, 10, 20 and so on."""
+        highest = max(self.values)
+        magnitude = 10.0 ** math.floor(math.log10(max(highest, 1)))
+        return next(step * magnitude for step in (1, 2, 5, 10) if step * magnitude >= highest)
+
+    @property
+    def path(self) -> str:
+        """In SVG, where a step is 1 wide and the top is 100 above the baseline. A small value must not look like none."""
+        top = self.top
+        return "M0 100" + "".join(f"V{100 - max(100 * value / top, 4 * (value > 0)):.1f}h1" for value in self.values) + "V100"
 
 
-class History:
-    """The recent samples of the destinations that were plotted last."""
-
-    def __init__(self) -> None:
-        self._lock = threading.Lock()
-        self._series: dict[tuple[str, str], deque[Sample]] = {}
-
-    def add(self, destination: tuple[str, str], sample: Sample) -> list[Sample]:
-        with self._lock:
-            samples = self._series.pop(destination, deque(maxlen=2 * WINDOW // INTERVAL))
-            # Counters advance in steps, so two samples close together would show a spike.
-            if not samples or sample.time - samples[-1].time >= INTERVAL / 2:
-                samples.append(sample)
-            self._series[destination] = samples
-            if len(self._series) > MAX_SERIES:
-                del self._series[next(iter(self._series))]
-            return list(samples)
-
-
-def round_up(value: float) -> float:
-    """The next of 1, 2, 5, 10, 20 and so on."""
-    magnitude = 10.0 ** math.floor(math.log10(max(value, 1)))
-    return next(step * magnitude for step in (1, 2, 5, 10) if step * magnitude >= value)
-
-
-def draw(samples: list[Sample]) -> Plot:
-    """Each rate spans its two samples. The line has a gap where nobody was watching, or where a counter was reset."""
-    start = samples[-1].time - WINDOW
-    lines: list[list[tuple[float, float]]] = [[]]
-    for before, after in pairwise(sample for sample in samples if sample.time >= start):
-        seconds = after.time - before.time
-        if seconds > 5 * INTERVAL or after.delivered < before.delivered:
-            lines.append([])
-            continue
-        rate = (after.delivered - before.delivered) / seconds
-        if not lines[-1]:
-            lines[-1].append((before.time, rate))
-        lines[-1].append((after.time, rate))
-    top = round_up(max((rate for line in lines for _, rate in line), default=0))
-    return Plot([[((time - start) / WINDOW, rate / top) for time, rate in line] for line in lines if line], top,
-                lines[-1][-1][1] if lines[-1] else None)
+def draw(rows: list[Row], now: datetime, step: timedelta, steps: int) -> dict[str, Chart]:
+    """Deliveries and failures per minute, spread evenly over each row's time, and the highest backlog of each step."""
+    counts = {"delivered": [0.0] * steps, "failed": [0.0] * steps}
+    levels: list[list[int]] = [[] for _ in range(steps + 1)]        # the first is for the time before the chart
+    for row in rows:
+        end = min(steps + (row["until"] - now) / step, steps)
+        start = min(steps + (row["since"] - now) / step, end - 1e-6)
+        for index in range(max(math.floor(start), 0), math.ceil(end)):
+            share = (min(end, index + 1) - max(start, index)) / (end - start)
+            for name, values in counts.items():
+                values[index] += share * row[name] / (step / timedelta(minutes=1))
+        levels[max(math.ceil(end), 0)].append(row["backlog"])
+    backlog: list[float] = []
+    level = 0
+    for samples in levels:      # a backlog lasts until the next sample
+        backlog.append(max(samples, default=level))
+        level = samples[-1] if samples else level
+    return {name: Chart(values) for name, values in (counts | {"backlog": backlog[1:]}).items()}

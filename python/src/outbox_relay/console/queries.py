@@ -43,11 +43,11 @@ def query(sql: str, **values: object) -> list[Row]:
     return connection.execute(sql, values).fetchall()
 
 
-def paged(sql: str, **values: object) -> Page:
+def paged(sql: str, size: int = PAGE_SIZE, /, **values: object) -> Page:
     """One row more than fits tells whether there is a next page, which is cheaper than counting."""
     number = min(max(request.args.get("page", 1, type=int), 1), MAX_PAGE)
-    rows = query(f"{sql} LIMIT %(limit)s OFFSET %(offset)s", limit=PAGE_SIZE + 1, offset=(number - 1) * PAGE_SIZE, **values)
-    return Page(rows[:PAGE_SIZE], number, len(rows) > PAGE_SIZE)
+    rows = query(f"{sql} LIMIT %(limit)s OFFSET %(offset)s", limit=size + 1, offset=(number - 1) * size, **values)
+    return Page(rows[:size], number, len(rows) > size)
 
 
 def arguments(*names: str) -> dict[str, str]:
@@ -65,5 +65,6 @@ def latest_requests(condition: str, **values: object) -> list[Row]:
     """These need a grant of their own, without which the rest of a page is still useful."""
     if not may_use("webhook_attempts"):
         return []
-    return query("SELECT name, message_id, event_type, finished_at, duration, status, error, response FROM outbox.webhook_attempts"
+    return query("SELECT name, message_id, event_type, finished_at, duration, status, error, response, request_headers::text,"
+                 f" left(request_body, {MAX_PAYLOAD}) AS request_body FROM outbox.webhook_attempts"
                  f" WHERE {condition} ORDER BY finished_at DESC LIMIT {PAGE_SIZE}", **values)

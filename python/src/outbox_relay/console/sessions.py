@@ -4,10 +4,9 @@ import secrets
 import threading
 import time
 from collections.abc import Callable
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 
 from outbox_relay.console.database import Credentials
-from outbox_relay.console.plot import History
 
 IDLE_LIMIT = 30 * 60        # seconds
 AGE_LIMIT = 12 * 3600
@@ -20,7 +19,6 @@ class Session:
     credentials: Credentials
     started: float
     used: float
-    history: History = field(default_factory=History)       # not shared, because roles may see different things
 
 
 class Sessions:
