@@ -19,7 +19,7 @@ PASSWORD = "bench"
 SETUP = [
     f"""CREATE EXTENSION outbox_relay; SELECT outbox.drop_relay('default');
         CREATE ROLE console LOGIN PASSWORD '{PASSWORD}' IN ROLE pg_monitor;
-        GRANT SELECT ON outbox.dead_letters, outbox.webhook_attempts, outbox.retries, outbox.event TO console;
+        GRANT SELECT ON outbox.dead_letters, outbox.webhook_attempts, outbox.retries, outbox.event, outbox.scheduled TO console;
         GRANT EXECUTE ON FUNCTION outbox.resend, outbox.trace_event, outbox.trace_row TO console;
         CREATE TABLE issues (id int PRIMARY KEY, workspace_id int, name text); SELECT outbox.track('issues')""",
     f"INSERT INTO issues SELECT -i, 0, '' FROM generate_series(1, {LOG - DEAD}) AS i",
@@ -38,6 +38,13 @@ SETUP = [
           FROM outbox.webhook, generate_series(0, 29) AS slot;
         INSERT INTO outbox.webhook_state SELECT webhook_id, 0, 0, {DEAD // WEBHOOKS}, 10, 100, 0 FROM outbox.webhook;
         DELETE FROM outbox.webhook_change""",
+    f"SELECT count(outbox.schedule(i::text, now() + '1 day', 'reminder', '{{}}')) FROM generate_series(1, {DEAD}) AS i",
+    # As many samples as a day can have.
+    f"""INSERT INTO outbox.sample
+        SELECT CASE n WHEN 0 THEN 'relay' ELSE 'webhook' END,
+               CASE n WHEN 0 THEN 'outbox.webhooks' ELSE 'tenant-' || (ago * 200 + n) % {WEBHOOKS} END,
+               now() - ago * interval '1 minute', now() - (ago + 1) * interval '1 minute', 100, 1, 10, 0, 0
+          FROM generate_series(1, 1440) AS ago, generate_series(0, 200) AS n""",
     "VACUUM ANALYZE",
 ]
 
@@ -59,8 +66,12 @@ class Client:
 
 def measure(client: Client, event_ids: list[str], rounds: int) -> None:
     tenant = {"kind": "webhook", "name": "tenant-42"}
+    an_hour_on = time.strftime("%Y-%m-%dT%H:%M", time.gmtime(time.time() + 3600))
     pages = {
-        "Overview": "/", "Rate plot": "/plot", "Destinations": "/destinations",
+        "Overview": "/", "Charts of all": "/plot", "Charts of one webhook": f"/plot?{urlencode(tenant)}",
+        "Destinations, search by host": "/destinations?search=127.0.0.1", "Consumers": "/consumers",
+        "Scheduled events": "/scheduled", "Scheduled events, a search that matches nothing": "/scheduled?search=x",
+        "Events of a period": f"/events?to={an_hour_on}", "Editing a webhook": "/webhook/edit?name=tenant-42", "Destinations": "/destinations",
         "Destinations, last page": f"/destinations?page={WEBHOOKS // 50}", "One webhook": f"/destination?{urlencode(tenant)}",
         "Dead letters": "/dead-letters", "Dead letters, last page": f"/dead-letters?page={DEAD // 50}",
         "Dead letters, search": "/dead-letters?search=status+400",
@@ -86,6 +97,10 @@ def run(pg: Postgres, rounds: int) -> None:
         pg.execute(statement, dbname=DATABASE)
     assert pg.value("SELECT count(*) FROM outbox.dead_letters", dbname=DATABASE) == DEAD
     letters = pg.execute("SELECT event_id FROM outbox.dead_letters WHERE name = 'tenant-42' ORDER BY died_at", dbname=DATABASE)
+    began = time.monotonic()
+    pg.execute("SELECT outbox.record_history('1 minute')", dbname=DATABASE)
+    size = pg.value("SELECT pg_total_relation_size('outbox.sample') / 2 ^ 20", dbname=DATABASE)
+    print(f"Recording the history takes {1000 * (time.monotonic() - began):.0f} ms, and it has {size:.0f} MB.\n")
     with running_console(pg, DATABASE, pg.directory / "console.log") as url:
         client = Client(url)
         client.time("/login")
