@@ -41,10 +41,10 @@ SETUP = [
     f"SELECT count(outbox.schedule(i::text, now() + '1 day', 'reminder', '{{}}')) FROM generate_series(1, {DEAD}) AS i",
     # As many samples as a day can have.
     f"""INSERT INTO outbox.sample
-        SELECT CASE n WHEN 0 THEN 'relay' ELSE 'webhook' END,
-               CASE n WHEN 0 THEN 'outbox.webhooks' ELSE 'tenant-' || (ago * 200 + n) % {WEBHOOKS} END,
-               now() - ago * interval '1 minute', now() - (ago + 1) * interval '1 minute', 100, 1, 10, 0, 0
-          FROM generate_series(1, 1440) AS ago, generate_series(0, 200) AS n""",
+        SELECT kind, id, now() - ago * interval '1 minute', now() - (ago + 1) * interval '1 minute', 100, 1, 10, 0, 0
+          FROM generate_series(1, 1440) AS ago CROSS JOIN generate_series(0, 200) AS n
+          JOIN outbox.destination_state
+            ON name = CASE n WHEN 0 THEN 'outbox.webhooks' ELSE 'tenant-' || (ago * 200 + n) % {WEBHOOKS} END""",
     "VACUUM ANALYZE",
 ]
 

@@ -1,7 +1,7 @@
 
 CREATE TABLE outbox.sample (
     kind            text,
-    name            text,
+    id              bigint,     -- as in outbox.destination_state
     until           timestamptz,
     since           timestamptz NOT NULL,
     delivered       bigint      NOT NULL,
@@ -9,6 +9,7 @@ CREATE TABLE outbox.sample (
     backlog         bigint      NOT NULL,
     total_delivered bigint      NOT NULL,
     total_failed    bigint      NOT NULL,
-    PRIMARY KEY (kind, name, until)
+    counted_since   timestamptz,
+    PRIMARY KEY (kind, id, until)
 );
 COMMENT ON TABLE outbox.sample IS 'Internal. What each destination did in the last day. See outbox.history().';
