@@ -35,7 +35,7 @@ def test_a_failing_endpoint_is_found_by_its_host_corrected_and_gets_the_last_hou
         assert f"HTTP status 503 webhook hook-17 {host} · {MARKUP}" in oncall.words("tbody") and oncall.shows_markup_as_text()
 
         oncall.click("Destinations")
-        oncall.fill(search=host)
+        oncall.fill(search=old.url + "/hooks?from=a-ticket")
         oncall.click("Search")
         assert len(oncall.find("tbody tr")) == 1
         oncall.click("hook-17")
@@ -53,11 +53,10 @@ def test_a_failing_endpoint_is_found_by_its_host_corrected_and_gets_the_last_hou
     oncall.click("Save")
     assert pg.value("SELECT options - 'workspace_id' FROM outbox.webhook WHERE name = 'hook-17'") == {
         "headers": {"X-Key": "kept"}, "retry_schedule": [3600], "log_requests": True}
-    oncall.click("Retry now")
     receiver.wait(2, "/new")
     oncall.click("Replay…")
     oncall.click("Replay")
-    oncall.wait_for("replay hook-17 done 5 of 5")
+    oncall.wait_for("replay hook-17 done 5 sent; 5 of 5 read")
     assert sorted(request.json["payload"] for request in receiver.wait(7, "/new")[2:]) == [1, 1, 2, 2, 3]
 
     oncall.click("Destinations")
@@ -74,7 +73,10 @@ def test_a_secret_is_shown_once_and_is_in_no_log(pg, receiver, oncall, tmp_path)
     oncall.fill(name=MARKUP, url=receiver.url + "/a", workspace_id="acme", event_types="t, u.*", options='{"timeot": 1}')
     oncall.click("Create")
     assert "timeot" in oncall.text("[role=alert]")
-    oncall.replace(options="")
+    oncall.replace(options="", name="x" * 64)
+    oncall.click("Create")
+    assert "63 bytes" in oncall.text("[role=alert]")
+    oncall.replace(name=MARKUP)
     oncall.click("Create")
     secrets = [oncall.text("#secret")]
     assert oncall.shows_markup_as_text()
@@ -84,7 +86,8 @@ def test_a_secret_is_shown_once_and_is_in_no_log(pg, receiver, oncall, tmp_path)
     oncall.click("Rotate the secret…")
     oncall.click("Rotate")
     secrets.append(oncall.text("#secret"))
-    oncall.click("Go to the webhook")
+    oncall.driver.refresh()     # a second rotation would end the first secret's overlap
+    assert "already" in oncall.text("[role=alert]")
     pg.execute(EMIT, ("acme", 1))
     assert secrets[0] != secrets[1] and [verified(secret, receiver.wait(1)) for secret in secrets] == [[True], [True]]
     kept = pg.log_text() + (tmp_path / "console.log").read_text() + oncall.driver.page_source + str(oncall.driver.get_cookies())
@@ -105,7 +108,7 @@ def test_an_event_is_found_by_its_time_and_sent_again(pg, receiver, oncall):
     oncall.click("Send again…")
     oncall.find("[name=fresh_ids]")[0].click()
     oncall.click("Send again")
-    oncall.wait_for("done 1 of 1")
+    oncall.wait_for("done 1 sent; 1 of 1 read")
     again = receiver.wait(4)[3]
     assert again.json["event_type"] == "wanted"
     assert again.headers["webhook-id"] not in [each.headers["webhook-id"] for each in first]
@@ -117,13 +120,15 @@ def test_a_backfill_needs_the_tables_owner_shows_its_progress_and_is_cancelled(p
     create_webhook(pg, receiver, "acme")
     oncall.click("Destinations")
     oncall.click("acme")
-    oncall.click("Backfill…")
-    assert "your role owns no tracked one" in oncall.text(".notice")
+    assert not oncall.find("a[href^='/backfill']")
     pg.execute("ALTER TABLE issues OWNER TO oncall")
     oncall.driver.refresh()
-    oncall.fill(where="nothing > 10", max_rate="20")
-    oncall.click("Backfill")
-    assert "nothing" in oncall.text("[role=alert]")
+    oncall.click("Backfill…")
+    oncall.fill(max_rate="20")
+    for mistake, named in {"nothing > 10": "nothing", "other.id = 1": "other", "nowhere.f(1)": "nowhere", "id = $1": "$1"}.items():
+        oncall.replace(where=mistake)
+        oncall.click("Backfill")
+        assert named in oncall.text("[role=alert]")
     oncall.replace(where="id > 10")
     oncall.click("Backfill")
     wait_until(lambda: oncall.driver.execute_script("return document.querySelector('progress').position") > 0, interval=0.3)

@@ -48,6 +48,12 @@ def accept_any_bytes(connection: Connection) -> None:
         connection.adapters.register_loader(text_type, LenientText)
 
 
+def prepare_transaction(connection: Connection) -> None:
+    connection.execute(PREPARE_TRANSACTION)
+    if connection.info.parameter_status("server_encoding") == "SQL_ASCII":
+        accept_any_bytes(connection)
+
+
 class Database:
     def __init__(self, conninfo: str) -> None:
         try:
@@ -83,9 +89,7 @@ class Database:
                 raise Refused("PostgreSQL did not ask for a password, so the console cannot tell who you are. Give its"
                               " connections a password method in pg_hba.conf, such as scram-sha-256, instead of trust or peer.")
             connection.read_only = read_only
-            connection.execute(PREPARE_TRANSACTION)
-            if connection.info.parameter_status("server_encoding") == "SQL_ASCII":
-                accept_any_bytes(connection)
+            prepare_transaction(connection)
         except BaseException:
             connection.close()
             raise

@@ -4,6 +4,8 @@ from outbox_relay.console.database import Row
 from outbox_relay.console.queries import query
 
 WEBHOOK_RELAY = "outbox.webhooks"
+# Only its owner may backfill a table.
+OWN_TABLES = "FROM outbox.rules JOIN pg_class AS c ON c.oid = target WHERE pg_has_role(relowner, 'USAGE')"
 WORKING = "('paused', 'active', 'idle', 'relaying', 'throttled', 'unused')"      # or resting on purpose
 
 # A webhook reports a loss as a problem until it is resumed. Its count of lost events stays.

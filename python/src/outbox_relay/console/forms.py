@@ -6,12 +6,10 @@ import psycopg
 from flask import g, render_template, request
 from flask.typing import ResponseReturnValue
 
-from outbox_relay.console.database import PREPARE_TRANSACTION
+from outbox_relay.console.database import prepare_transaction
 
-# A missing privilege and a timeout have pages of their own.
-REFUSALS = (psycopg.DataError, psycopg.NotSupportedError, psycopg.errors.DuplicateObject, psycopg.errors.UndefinedObject,
-            psycopg.errors.ObjectNotInPrerequisiteState, psycopg.errors.ProgramLimitExceeded, psycopg.errors.SyntaxError,
-            psycopg.errors.UndefinedColumn, psycopg.errors.UndefinedFunction, psycopg.errors.DatatypeMismatch)
+# The beginnings of the SQLSTATEs that a user's values can cause. A missing privilege and a timeout have pages of their own.
+REFUSALS = ("0A", "22", "3F", "42", "54", "55000")
 
 
 class Invalid(Exception):
@@ -25,10 +23,13 @@ def handle_form(template: str, submit: Callable[[], ResponseReturnValue], **cont
         return submit()
     except Invalid as error:
         refusal = str(error)
-    except REFUSALS as error:
+    except psycopg.Error as error:
+        is_refusal = isinstance(error, psycopg.DataError) or (error.sqlstate or "").startswith(REFUSALS)
+        if not is_refusal or isinstance(error, psycopg.errors.InsufficientPrivilege):
+            raise
         refusal = f"{error.diag.message_primary or error}. {error.diag.message_hint or ''}"
         g.connection.rollback()
-        g.connection.execute(PREPARE_TRANSACTION)
+        prepare_transaction(g.connection)
     return render_template(template, refusal=refusal, **context), 400
 
 

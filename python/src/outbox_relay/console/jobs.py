@@ -7,7 +7,7 @@ from flask import Blueprint, redirect, render_template, request, url_for
 from flask.typing import ResponseReturnValue
 
 from outbox_relay.console.actions import call, report
-from outbox_relay.console.destinations import WEBHOOK_RELAY
+from outbox_relay.console.destinations import OWN_TABLES, WEBHOOK_RELAY
 from outbox_relay.console.forms import Invalid, filled, handle_form, patterns
 from outbox_relay.console.queries import paged, query
 
@@ -66,9 +66,7 @@ def backfill() -> ResponseReturnValue:
         return started(*call("backfill(%(table)s::oid, %(options)s)", table=request.form["table"],
                              options=json.dumps(options | receiver)))
 
-    # Only its owner may backfill a table.
-    tables = query("SELECT DISTINCT target::text AS name, target::oid AS oid FROM outbox.rules JOIN pg_class AS c ON c.oid = target"
-                   " WHERE pg_has_role(relowner, 'USAGE') ORDER BY 1")
+    tables = query(f"SELECT DISTINCT target::text AS name, target::oid AS oid {OWN_TABLES} ORDER BY 1")
     return handle_form("backfill.html", submit, kind=request.values["kind"], name=request.values["name"], tables=tables)
 
 

@@ -61,7 +61,7 @@ def make_blueprint(database: Database, sessions: Sessions) -> Blueprint:
         # Pages and the plot reload themselves, which must not keep an abandoned session alive.
         g.is_refresh = request.endpoint == "pages.plot" or "X-Refresh" in request.headers
         if found := sessions.find(session.get("token", ""), is_activity=not g.is_refresh):
-            g.role = found.credentials.role
+            g.role, g.submitted_forms = found.credentials.role, found.submitted_forms
             try:
                 g.connection = database.connect(found.credentials, read_only=request.method != "POST")
                 return None

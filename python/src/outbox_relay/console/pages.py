@@ -1,10 +1,12 @@
 """The pages on health, destinations, consumers, dead letters and tables. Names can contain any character, so they are arguments."""
 
+import re
+
 from flask import Blueprint, abort, render_template, request
 from flask.typing import ResponseReturnValue
 
 from outbox_relay.console import advice, plot as charts
-from outbox_relay.console.destinations import DESTINATIONS, WEBHOOK_RELAY, WORST_FIRST, with_details
+from outbox_relay.console.destinations import DESTINATIONS, OWN_TABLES, WEBHOOK_RELAY, WORST_FIRST, with_details
 from outbox_relay.console.queries import MAX_PAYLOAD, OF_DESTINATION, PAGE_SIZE, arguments, latest_requests, may_use, paged, query
 
 blueprint = Blueprint("pages", __name__)
@@ -49,9 +51,11 @@ def plot() -> ResponseReturnValue:
 
 @blueprint.get("/destinations")
 def destinations() -> str:
+    search = request.args.get("search", "").strip()
+    pasted_url = re.match(r"https?://([^/?#]*)", search, re.IGNORECASE)
     page = paged(f"SELECT * FROM ({DESTINATIONS}) AS d"
                  f" WHERE %(kind)s IN ('', kind) AND {MATCHES_SEARCH} {WORST_FIRST}",
-                 kind=request.args.get("kind", ""), search=request.args.get("search", "").strip())
+                 kind=request.args.get("kind", ""), search=pasted_url[1] if pasted_url else search)
     return render_template("destinations.html", page=page, destinations=with_details(page.rows))
 
 
@@ -65,13 +69,14 @@ def destination() -> str:
     # outbox.problems() names only one webhook per problem, so a webhook's page goes by its state.
     problems = [row for row in map(advice.explain, [] if is_webhook else query(PROBLEMS))
                 if (row["kind"], row["name"]) == (given["kind"], given["name"])]
-    retries = paged(f"SELECT *, count(*) OVER () AS total FROM outbox.retries WHERE {OF_DESTINATION}"
-                    " ORDER BY error IS NULL, attempts DESC, event_id",
+    retries = paged("SELECT *, next_attempt_at < now() AS is_due, count(*) OVER () AS total FROM outbox.retries"
+                    f" WHERE {OF_DESTINATION} ORDER BY error IS NULL, attempts DESC, event_id",
                     RETRIES_PER_PAGE, **given) if may_use("retries") else None
     stalled_relay = query("SELECT 'relay' AS kind, relay AS name, state FROM outbox.stats() WHERE relay = %(relay)s"
                           " AND state NOT IN ('idle', 'relaying')", relay=WEBHOOK_RELAY) if is_webhook else []
     return render_template("destination.html", destination=with_details(found)[0], problems=problems, page=retries,
                            requests=latest_requests("name = %(name)s", **given) if is_webhook else [],
+                           owns_a_table=may_use("backfill") and bool(query(f"SELECT 1 {OWN_TABLES} LIMIT 1")),
                            stalled_relay=stalled_relay, webhook_advice=advice.for_webhook(found[0]) if is_webhook else None)
 
 

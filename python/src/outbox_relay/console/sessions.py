@@ -4,7 +4,7 @@ import secrets
 import threading
 import time
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from outbox_relay.console.database import Credentials
 
@@ -19,6 +19,7 @@ class Session:
     credentials: Credentials
     started: float
     used: float
+    submitted_forms: set[str] = field(default_factory=set)     # of those that a reload must not repeat
 
 
 class Sessions:

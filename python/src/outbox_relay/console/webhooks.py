@@ -1,8 +1,9 @@
 """Creating and changing a webhook. A secret is only in the response to the form: never in a cookie, an address or a log."""
 
 import json
+import secrets
 
-from flask import Blueprint, abort, render_template, request
+from flask import Blueprint, abort, g, render_template, request
 from flask.typing import ResponseReturnValue
 
 from outbox_relay.console.actions import call, redirect_to, report
@@ -43,20 +44,25 @@ def edit() -> ResponseReturnValue:
         changes = {key: given.get(key) for key in shown | given if key not in shown or given.get(key) != shown[key]} | filled("url")
         if changes:
             _, notices = call("alter_webhook(%(name)s, %(changes)s)", changes=json.dumps(changes))
-            report("Saved. Failed events are sent at their next retry, or with Retry now.", notices)
+            report("Saved. The backlog is now sent to the new URL." if "url" in changes else "Saved.", notices)
         else:
             report("Nothing was changed.", [], has_effect=False)
         return redirect_to("pages.destination")
 
     found = query("SELECT name, host, (options - 'workspace_id' - 'project_id')::text AS options FROM outbox.webhooks"
-                  " WHERE name = %(name)s", name=request.values["name"])
+                  " WHERE name = %(name)s", name=(request.form or request.args)["name"])
     return handle_form("webhook_form.html", submit, webhook=found[0] if found else abort(404, "There is no such webhook."))
 
 
 @blueprint.route("/webhook/rotate", methods=["GET", "POST"])
 def rotate() -> ResponseReturnValue:
     def submit() -> ResponseReturnValue:
+        # A second rotation would end the overlap of the secret that the receiver still uses.
+        form_id = request.form.get("form_id", "")[:32]
+        if form_id in g.submitted_forms:
+            raise Invalid("This form has already rotated the secret. Rotate again only if you have lost the new one.")
         rotated, notices = call("rotate_webhook_secret(%(name)s, %(overlap)s)", overlap=request.form["overlap"])
+        g.submitted_forms.add(form_id)
         return render_template("secret.html", heading="The secret was rotated", notices=notices, **rotated)
 
-    return handle_form("rotate.html", submit, name=request.values["name"], overlaps=OVERLAPS)
+    return handle_form("rotate.html", submit, name=request.values["name"], overlaps=OVERLAPS, form_id=secrets.token_hex(16))
