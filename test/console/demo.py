@@ -20,7 +20,7 @@ def test_the_demo_has_a_console_with_live_traffic_and_a_webhook_to_repair(chromi
         visitor.emulate(1280, "light")
         visitor.log_in(*found.groups()[1:])
         wait_until(visitor.charted, 30, "the chart shows a rate", interval=0.3)
-        assert "webhook acme active" in visitor.words() and "webhook globex disabled" in visitor.words()
+        assert re.search(r"webhook globex \S+ · \S+ disabled .* webhook acme \S+ · \S+ active", visitor.words())
         visitor.screenshot("demo")
         visitor.click("globex")
         visitor.click("Resume")

@@ -1,5 +1,6 @@
 """The SQL in the README, the tutorial and the delivery guides runs as shown."""
 
+import re
 import subprocess
 import sys
 from contextlib import contextmanager
@@ -12,7 +13,7 @@ from harness.pages import DOCS, blocks
 from harness.receiver import create_webhook, wait_webhook
 from harness.waiting import wait_until
 
-QUEUES = ("events", "events.deletes", "search", "billing", "replay", "automations")
+QUEUES = ("events", "events.deletes", "search", "billing", "replay", "automations", "receipts")
 TUTORIAL = "tutorial/getting-started.md"
 
 
@@ -136,6 +137,55 @@ def test_the_recipes_for_scheduling_make_one_reminder_and_one_event_for_the_edit
     released = "SELECT event_type, entity_id FROM outbox.event WHERE event_type NOT LIKE 'pages.%' ORDER BY 1"
     wait_until(lambda: len(brokerless.execute(released)) >= 2 and not brokerless.execute("TABLE outbox.scheduled"))
     assert brokerless.execute(released) == [("page.settled", "1"), ("task.due_soon", "1")]
+
+
+def test_the_tour_serves_four_purposes_with_one_table(pg, broker, receiver):
+    page = "tutorial/use-cases.md"
+    with broker.connect() as connection:
+        channel = connection.channel()
+        channel.queue_declare("receipts", durable=True)
+        script = pg.directory / "examples.sql"
+        script.write_text(re.sub(r"https://\w+\.example\.com", receiver.url, "".join(examples(page))), encoding="utf-8")
+        assert pg.psql("-qAt", "-F", " | ", "-f", script).endswith(*examples(page, "text"))
+        pg.execute("CALL outbox.drain_destination('relay', 'default')")
+        tasks = [channel.basic_get("receipts", auto_ack=True)[1] for _ in range(2)]
+    assert [task and task.headers["task"] for task in tasks] == ["shop.send_receipt", None]
+    assert receiver.wait(2, "/orders/_doc/1")[1].json == {"id": 1, "workspace_id": 7, "state": "paid"}
+    assert [request.json["event_type"] for request in receiver.wait(2, "/hooks")] == ["orders.created", "orders.updated"]
+
+
+@pytest.mark.extended
+def test_the_guide_on_erasure_leaves_no_copy_of_a_person_and_keeps_those_of_others(fresh, receiver):
+    def places():
+        script = pg.directory / "find.sql"
+        script.write_text(find, encoding="utf-8")
+        return {line.split("|")[0] for line in pg.psql("-qAt", "-f", script).splitlines() if not line.endswith("|0")}
+
+    def tables_with(text):
+        tables = pg.execute("SELECT oid::regclass::text FROM pg_class WHERE relnamespace = 'outbox'::regnamespace AND relkind = 'r'")
+        return [name for name, in tables if pg.execute(f"SELECT FROM {name} AS t WHERE strpos(t::text, %s) > 0", (text,))]
+
+    pg = fresh
+    delete, find, discard = examples("how-to/erasure.md")
+    pg.execute("CREATE EXTENSION outbox_relay; CREATE TABLE users (id int PRIMARY KEY, email text); SELECT outbox.track('users');"
+               " CREATE FUNCTION refuse(event jsonb) RETURNS int RETURN 1 / (event ->> 'event_type' = 'users.deleted')::int")
+    pg.execute("""SELECT outbox.create_relay('picky', '{"handler": "refuse", "max_attempts": 1}')""")
+    receiver.answer = lambda request: 200 if request.json["event_type"] == "users.deleted" else 400
+    create_webhook(pg, receiver, "crm", retry_schedule=[1], entities="users", log_requests=True)
+    pg.execute("INSERT INTO users VALUES (7, 'ann@example.org')")
+    wait_webhook(pg, "crm", "dead = 1")
+    pg.execute("SELECT outbox.emit('other', '\"bob@example.org\"'),"
+               " outbox.schedule('bye', now() + '1 day', 'bye', '\"ann@example.org\"', 'users', '7')")
+    wait_until(lambda: pg.value("SELECT count(*) FROM outbox.dead_letters") == 3)
+    assert places() == {"event", "dead_letters", "parked", "webhook_delivery", "webhook_attempts", "scheduled"}
+
+    run_sql(pg, delete)
+    wait_webhook(pg, "crm", "delivered = 1")
+    run_sql(pg, find + discard)
+    pg.execute("""SELECT outbox.alter_webhook('crm', '{"log_requests": false}')""")
+    pg.set(outbox_relay__retention="1s")
+    wait_until(lambda: not places(), 60, interval=0.3)
+    assert tables_with("ann@example.org") == [] and tables_with("bob@example.org") == ["outbox.parked"]
 
 
 @pytest.mark.parametrize("page", ["how-to/relays.md", "how-to/monitoring.md",
