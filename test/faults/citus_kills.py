@@ -55,6 +55,7 @@ def test_no_event_is_lost_false_or_out_of_order_through_kills_and_a_rebalance(ma
         kill_nodes(KILLS // 2)
         cluster.workers.append(cluster.new_node())
         cluster.follow_guide("Add a node")
+        cluster.install_rebalancing()
         cluster.follow_guide("Rebalance")
         kill_nodes(KILLS - KILLS // 2)
     finally:

@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from harness import build
-from harness.pages import blocks, section
+from harness.pages import DOCS, blocks, section
 from harness.postgres import Postgres
 from harness.waiting import wait_until
 
@@ -66,10 +66,13 @@ class Cluster:
     def wait_healthy(self) -> None:
         wait_until(lambda: not self.problems(), 60, "no node has a problem")
 
-    def follow_guide(self, heading: str, part=slice(None), **replacements: str) -> None:
+    def install_rebalancing(self) -> None:
+        self.coordinator.execute((DOCS.parent / "examples/citus/rebalance.sql").read_text(encoding="utf-8"))
+
+    def follow_guide(self, heading: str, **replacements: str) -> None:
         """Runs the SQL of a section, one statement at a time. The guide's third worker is the newest one here."""
         examples = blocks(section("how-to/citus.md", f"## {heading}"))
-        script = "".join([code for language, code in examples if language == "sql"][part])
+        script = "".join(code for language, code in examples if language == "sql")
         for old, new in {"'worker3', 5432": f"'127.0.0.1', {self.workers[-1].port}", **replacements}.items():
             script = script.replace(old, new)
         (self.coordinator.directory / "guide.sql").write_text(script, encoding="utf-8")

@@ -201,7 +201,7 @@ def test_the_guide_runs_and_a_moved_shard_keeps_its_order_despite_a_backlog(make
 
     cluster.workers.append(new := cluster.new_node())
     cluster.follow_guide("Add a node", **{"SELECT * FROM outbox.distribute_config();": ""})
-    cluster.follow_guide("Rebalance", slice(1))
+    cluster.install_rebalancing()
     with pytest.raises(psycopg.Error, match="differ from the coordinator"):
         pg.execute("CALL rebalance_in_order()")
     receiver.answer = lambda request: 500 if request.path == "/down" else 200
