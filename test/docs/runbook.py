@@ -1,6 +1,5 @@
 """What docs/how-to/troubleshooting.md says to do about each problem makes it go away: its SQL is run as it stands there."""
 
-import re
 import signal
 from contextlib import contextmanager
 
@@ -9,7 +8,7 @@ import pytest
 
 from harness import handlers, jobs, processes, replicas, senders, sources
 from harness.consumer import read_queue
-from harness.pages import DOCS, blocks, section
+from harness.pages import blocks, problem_sections, section
 from harness.receiver import create_webhook, wait_webhook
 from harness.waiting import wait_until
 
@@ -362,7 +361,7 @@ def test_what_the_runbook_says_of_a_problem_ends_it(stage, receiver, make_server
     provoke, _ = CASES[problem]
     with provoke(stage):
         wait_until(lambda: problem in problems(stage), 30, f"health says {problem}")
-    for _, sql in blocks(section("how-to/troubleshooting.md", f"## {problem}")):
+    for _, sql in blocks(problem_sections()[problem]):
         script = stage.pg.directory / "cure.sql"
         script.write_text(sql, encoding="utf-8")
         stage.pg.psql("-f", str(script))
@@ -370,8 +369,8 @@ def test_what_the_runbook_says_of_a_problem_ends_it(stage, receiver, make_server
 
 
 def test_every_problem_has_a_section():
-    listed = re.findall(r"^## ([a-z ]+)$", (DOCS / "how-to/troubleshooting.md").read_text(encoding="utf-8"), re.MULTILINE)
-    assert set(listed) == {*CASES, "disk full", "node differs", "node unavailable"}      # in full_disk.py and citus.py of e2e
+    elsewhere = "disk full", "node differs", "node unavailable"      # in full_disk.py and citus.py of e2e
+    assert set(problem_sections()) == {*CASES, *elsewhere}
 
 
 def test_the_application_can_continue_without_the_library_and_get_its_events_back(stage):

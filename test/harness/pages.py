@@ -15,6 +15,13 @@ def section(page, heading):
     return found.group(1)
 
 
+def problem_sections():
+    """The text of troubleshooting.md for each problem. A heading can name several."""
+    page = "how-to/troubleshooting.md"
+    headings = re.findall(r"^## ([a-z, ]+)$", (DOCS / page).read_text(encoding="utf-8"), re.MULTILINE)
+    return {problem: section(page, f"## {heading}") for heading in headings for problem in heading.split(", ")}
+
+
 def blocks(text):
     """The code blocks in order: (language, text)."""
     return re.findall(r"^```(\w*)\n(.*?)^```$", text, re.MULTILINE | re.DOTALL)

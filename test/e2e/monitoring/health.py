@@ -5,6 +5,7 @@ from pathlib import Path
 
 import pytest
 
+from harness.pages import problem_sections
 from harness.waiting import wait_until
 
 TOP = Path(__file__).resolve().parents[3]
@@ -113,6 +114,5 @@ def test_every_problem_is_in_the_runbook():
     body = "".join(re.findall(r"RETURNS SETOF outbox\.problem\n.*?^\$\$;", script, re.DOTALL | re.MULTILINE))
     patterns = (r"'degraded', '([a-z ]+)'", r"(?<!IN )\('[a-z ]+', +'([a-z ]+)'\)", r"(?:\(|SELECT )'((?:inbox|webhooks?) [a-z ]+)',")
     problems = {"behind", *(problem for pattern in patterns for problem in re.findall(pattern, body))}
-    page = (TOP / "docs" / "how-to/troubleshooting.md").read_text(encoding="utf-8")
     assert len(problems) > 20
-    assert {problem for problem in problems if f"\n## {problem}\n" not in page} == set()
+    assert problems - set(problem_sections()) == set()
