@@ -46,7 +46,7 @@ CREATE OR REPLACE FUNCTION outbox.rule_of(arguments bytea) RETURNS jsonb
     LANGUAGE c STRICT SET search_path = pg_catalog, pg_temp
     AS 'MODULE_PATHNAME', 'outbox_rule_of';
 COMMENT ON FUNCTION outbox.rule_of IS
-    'Internal. Extracts the rule from the arguments of a trigger (pg_trigger.tgargs). Returns null if it is not JSON.';
+    'Extracts the rule from the arguments of a trigger (pg_trigger.tgargs). Returns null if it is not JSON.';
 
 CREATE OR REPLACE VIEW outbox.rules AS
     SELECT t.tgrelid::regclass AS target,
