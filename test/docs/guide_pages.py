@@ -162,30 +162,29 @@ def test_the_guide_on_erasure_leaves_no_copy_of_a_person_and_keeps_those_of_othe
         return {line.split("|")[0] for line in pg.psql("-qAt", "-f", script).splitlines() if not line.endswith("|0")}
 
     def tables_with(text):
-        tables = pg.execute("SELECT oid::regclass::text FROM pg_class WHERE relnamespace = 'outbox'::regnamespace AND relkind = 'r'")
-        return [name for name, in tables if pg.execute(f"SELECT FROM {name} AS t WHERE strpos(t::text, %s) > 0", (text,))]
+        tables = pg.execute("SELECT oid::regclass::text FROM pg_class"
+                            " WHERE relnamespace = 'outbox'::regnamespace AND relkind IN ('r', 'v')")
+        return [name for name, in tables if pg.execute(f"SELECT 1 FROM {name} AS t WHERE t::text ~* %s", (text,))]
 
     pg = fresh
     delete, find, discard = examples("how-to/erasure.md")
     pg.execute("CREATE EXTENSION outbox_relay; CREATE TABLE users (id int PRIMARY KEY, email text); SELECT outbox.track('users');"
-               " CREATE FUNCTION refuse(event jsonb) RETURNS int RETURN 1 / (event ->> 'event_type' = 'users.deleted')::int")
+               " CREATE FUNCTION refuse(event jsonb) RETURNS int"       # its error quotes the payload
+               " RETURN CASE WHEN event ->> 'event_type' <> 'users.deleted' THEN (event ->> 'payload')::int END")
     pg.execute("""SELECT outbox.create_relay('picky', '{"handler": "refuse", "max_attempts": 1}')""")
-    receiver.answer = lambda request: 200 if request.json["event_type"] == "users.deleted" else 400
+    receiver.answer = lambda request: 200 if request.json["event_type"] == "users.deleted" else (400, {}, b"ANN@example.org is invalid")
     create_webhook(pg, receiver, "crm", retry_schedule=[1], entities="users", log_requests=True)
-    pg.execute("INSERT INTO users VALUES (7, 'ann@example.org')")
-    wait_webhook(pg, "crm", "dead = 1")
-    pg.execute("SELECT outbox.emit('other', '\"bob@example.org\"'),"
-               " outbox.schedule('bye', now() + '1 day', 'bye', '\"ann@example.org\"', 'users', '7')")
+    pg.execute("""SELECT outbox.emit('other', '"bob@example.org"'); INSERT INTO users VALUES (7, 'ann@example.org');
+                  SELECT outbox.schedule('bye', now() + '1 day', 'bye', '"ann@example.org"', 'users', '7')""")
     wait_until(lambda: pg.value("SELECT count(*) FROM outbox.dead_letters") == 3)
-    assert places() == {"event", "dead_letters", "parked", "webhook_delivery", "webhook_attempts", "scheduled"}
+    assert places() == {"event", "dead_letters", "parked", "webhook_delivery", "webhook_attempts", "destinations", "scheduled"}
 
     run_sql(pg, delete)
     wait_webhook(pg, "crm", "delivered = 1")
     run_sql(pg, find + discard)
-    pg.execute("""SELECT outbox.alter_webhook('crm', '{"log_requests": false}')""")
     pg.set(outbox_relay__retention="1s")
     wait_until(lambda: not places(), 60, interval=0.3)
-    assert tables_with("ann@example.org") == [] and tables_with("bob@example.org") == ["outbox.parked"]
+    assert tables_with("ann@example.org") == [] and "outbox.dead_letters" in tables_with("bob@example.org")
 
 
 @pytest.mark.parametrize("page", ["how-to/relays.md", "how-to/monitoring.md",
