@@ -72,9 +72,17 @@ constexpr ProtocolOption sqs_options[] = {
     {"tls_ca_file", [](const Option &given) { return given.text; }},
 };
 
+// With operator+, GCC 12 reports a write out of bounds that cannot happen.
+std::string key_is_not(const char *rule)
+{
+    std::string problem = "its routing key is not ";
+    problem += rule;
+    return problem;
+}
+
 std::string kafka_route_problem(std::string_view key)
 {
-    return transport::is_topic_name(key) ? "" : std::string("its routing key is not ") + transport::topic_name_rule;
+    return transport::is_topic_name(key) ? "" : key_is_not(transport::topic_name_rule);
 }
 
 std::string redis_route_problem(std::string_view key)
@@ -85,7 +93,7 @@ std::string redis_route_problem(std::string_view key)
 std::string sqs_route_problem(std::string_view key)
 {
     namespace sqs = transport::sqs;
-    return sqs::is_queue_name(key) ? "" : std::string("its routing key is not ") + sqs::queue_name_rule;
+    return sqs::is_queue_name(key) ? "" : key_is_not(sqs::queue_name_rule);
 }
 
 constexpr Protocol protocols[] = {
