@@ -172,7 +172,7 @@ def test_the_guide_on_erasure_leaves_no_copy_of_a_person_and_keeps_those_of_othe
                " CREATE FUNCTION refuse(event jsonb) RETURNS int"       # its error quotes the payload
                " RETURN CASE WHEN event ->> 'event_type' <> 'users.deleted' THEN (event ->> 'payload')::int END")
     pg.execute("""SELECT outbox.create_relay('picky', '{"handler": "refuse", "max_attempts": 1}')""")
-    receiver.answer = lambda request: 200 if request.json["event_type"] == "users.deleted" else (400, {}, b"ANN@example.org is invalid")
+    receiver.answer = lambda request: 200 if request.json["event_type"] == "users.deleted" else (400, {}, b"bad: ANN@example.org")
     create_webhook(pg, receiver, "crm", retry_schedule=[1], entities="users", log_requests=True)
     pg.execute("""SELECT outbox.emit('other', '"bob@example.org"'); INSERT INTO users VALUES (7, 'ann@example.org');
                   SELECT outbox.schedule('bye', now() + '1 day', 'bye', '"ann@example.org"', 'users', '7')""")

@@ -78,5 +78,5 @@ def test_no_event_is_lost_false_or_out_of_order_through_kills_and_a_rebalance(ma
     cluster.wait_healthy()
     for node in pg, *cluster.workers:       # Citus logs the end of another node as an internal error
         node.provoked += ["WARNING:  FATAL:", "the database system is", "postmaster", "closed the connection"]
-        # When its postmaster has died, Citus catches an error during the abort. That fails this assertion without our extension too.
+        # When its postmaster has died, Citus catches an error during the abort. That fails an assertion, even with Citus alone.
         node.provoked.append('FailedAssertion("InterruptHoldoffCount > 0", File: "xact.c"')

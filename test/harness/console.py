@@ -15,8 +15,8 @@ A_DAY = """
     SELECT kind, id, now() - ago * interval '1 minute', now() - (ago + 1) * interval '1 minute',
            CASE WHEN ago > 40 THEN 300 + 200 * sin(ago / 200.0) + ago %% 7 * 10 ELSE 0 END, CASE WHEN ago > 40 THEN 0 ELSE 2 END,
            greatest(40 - ago, 0) * 300, 0, 0
-      FROM (VALUES ('webhook', %s), ('relay', 'outbox.webhooks')) AS d (kind, name) JOIN outbox.destination_state USING (kind, name),
-           generate_series(1, 1440) AS ago"""
+      FROM (VALUES ('webhook', %s), ('relay', 'outbox.webhooks')) AS d (kind, name)
+      JOIN outbox.destination_state USING (kind, name), generate_series(1, 1440) AS ago"""
 
 
 def create_operator(pg, password):
