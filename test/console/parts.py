@@ -1,12 +1,11 @@
 """The parts of the console that need no server: sessions, the plot, formats and the command line."""
 
-import re
 import sys
 from datetime import datetime, timedelta
 
 import pytest
 
-from harness.pages import DOCS
+from harness.pages import problem_sections
 from outbox_relay import cli
 from outbox_relay.console import advice, formats, plot, sessions, throttle
 from outbox_relay.console.changes import Change, changes_in
@@ -66,8 +65,7 @@ def test_failed_logins_are_limited_per_role_and_per_client_for_a_minute():
 
 
 def test_every_problem_of_the_manual_has_advice():
-    sections = re.findall(r"^## ([a-z].*)", (DOCS / "how-to/troubleshooting.md").read_text(encoding="utf-8"), re.MULTILINE)
-    assert sorted(problem for texts in advice.ADVICE.values() for problem in texts) == sorted(sections)
+    assert sorted(problem for texts in advice.ADVICE.values() for problem in texts) == sorted(problem_sections())
 
 
 def test_changes_keep_their_numbers_and_show_where_long_texts_differ():
