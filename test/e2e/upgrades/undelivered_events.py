@@ -67,9 +67,10 @@ def test_deferred_parked_skipped_and_dead_events_of_1_3_arrive(stage, receiver, 
     skipped = leave_events(subject)
     before = stored(pg)
 
+    earlier = len(pg.log_text())        # release 1.3 could not read the statistics of the server's first start
     pg.bin = current
     pg.restart()
-    assert "resetting statistics" not in pg.log_text()
+    assert "resetting statistics" not in pg.log_text()[earlier:]
     if updated:
         releases.update(pg)
     wait_until(lambda: stored(pg) == before, what=f"the views show {before}")
