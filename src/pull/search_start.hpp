@@ -2,8 +2,8 @@
 // clock.
 //
 // A search skips every row that was marked or deleted since the oldest snapshot at the source. It cannot just start
-// after the last row, because a lower serial number can commit later. But whoever has taken a number keeps a lock on
-// the sequence until its transaction ends. So the pull notes the highest number, and then the holders of that lock.
+// after the last row, because a lower serial number can commit later. But a transaction that calls nextval() keeps a
+// lock on the sequence until it ends. So the pull notes the highest number, and then the holders of that lock.
 // Once they have all ended, a search sees every row up to that number, and the next one can start at the first that it
 // found.
 //

@@ -1,4 +1,4 @@
-"""An event_id that the caller has chosen makes one event, whoever else gives it at the same time."""
+"""An event_id that the caller has chosen makes one event, even if concurrent transactions use it."""
 
 import uuid
 from concurrent.futures import ThreadPoolExecutor
