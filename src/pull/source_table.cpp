@@ -60,6 +60,11 @@ bool SourceTable::is_read(int field) const
     return !plan_.columns[field].empty() && std::ranges::count(ColumnMap::markers, field) == 0;
 }
 
+std::string SourceTable::number_column() const
+{
+    return shape_.sequence.empty() ? "NULL" : "source." + shape_.order.front();
+}
+
 // Its columns are the fields, the key, xmin, the number and the elapsed time. $1 is the limit.
 std::string SourceTable::read_statement(bool with_fields, std::optional<std::int64_t> start) const
 {
@@ -70,7 +75,7 @@ std::string SourceTable::read_statement(bool with_fields, std::optional<std::int
     std::vector<std::string> order = shape_.order;
     if (order != shape_.key) // the rows of a transaction can have the same time
         order.insert(order.end(), {"cmin::text::bigint", "ctid"});
-    const std::string number = shape_.sequence.empty() ? "NULL" : "source." + shape_.order.front();
+    const std::string number = number_column();
     const std::string from_start = start ? " AND " + number + " >= " + std::to_string(*start) : "";
     return "SELECT " + sql_list(fields) + ", " + sql_list(shape_.key, "source.") + ", source.xmin, " + number + ", (" +
            select_elapsed_microseconds + ") FROM " + plan_.table + " AS source WHERE (" + plan_.is_pending + ")" +
@@ -144,7 +149,7 @@ bool SourceTable::confirm_start()
         firsts.push_back(range.first);
         lasts.push_back(range.last);
     }
-    const std::string number = "source." + shape_.order.front();
+    const std::string number = number_column();
     const std::string lowest_pending = "SELECT min(" + number + ") FROM " + plan_.table + " AS source WHERE (" +
                                        plan_.is_pending + ") AND " + number + " BETWEEN unused.first AND unused.last";
     const SourceSession::Row found =

@@ -48,6 +48,7 @@ class SourceTable {
 
   private:
     bool is_read(int field) const;
+    std::string number_column() const; // "NULL" without a sequence
     std::string read_statement(bool with_fields, std::optional<std::int64_t> start) const;
     SequenceState read_sequence();
     bool confirm_start();
