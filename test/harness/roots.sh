@@ -42,7 +42,7 @@ make_clean_root() { # release
 
 # With the extension that is installed in the clean root directory.
 main_job() {
-    cp "$top/test/main-job" "$top/examples/consumers/with_pika.py" "$work/clean/usr/local/bin/" &&
+    cp "$top/test/main-job" "$top"/examples/consumers/{with_pika,webhook_receiver}.py "$work/clean/usr/local/bin/" &&
         inside "$work/clean" env DEBIAN_FRONTEND=noninteractive \
             apt-get install -y --no-install-recommends iproute2 netbase python3-pika rabbitmq-server &&
         inside "$work/clean" unshare --net main-job
