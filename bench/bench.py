@@ -45,8 +45,14 @@ SETTINGS = {"autovacuum": "off", "shared_buffers": "512MB", "max_wal_size": "8GB
 
 DELIVERY = {"drain": drain, "hot_key": hot_key, "latency": latency, "scale": scale, "consumers": consumers,
             "destinations": destinations, "slots": slots, "remote": remote, "instructions": instructions}
-PARTS = [*DELIVERY, *live.PARTS, "debezium", "webhooks", "console", "backfill", "schemas", "capture", "capture_instructions",
-         "plane", "pgbench", "receiving", "scheduling", "sender_cost", "citus", "neighbours"]
+WITHOUT_BROKER = {
+    "receiving": receiving.run, "scheduling": scheduling.run, "citus": sharding.run, "debezium": debezium.run,
+    "console": console.run, "webhooks": lambda pg, rounds: webhooks.run(pg, build_programs(), rounds),
+    "neighbours": lambda pg, _: neighbours.run(pg), "sender_cost": sender_cost.run, "backfill": backfill.run,
+    "schemas": schemas.run, "capture_instructions": lambda pg, _: capture_instructions.run(pg),
+    "capture": lambda pg, rounds: (capture.run(pg, rounds), unchanged.run(pg, rounds)), "plane": plane.run, "pgbench": pgbench.run}
+PARTS = [*DELIVERY, *live.PARTS, *WITHOUT_BROKER]
+ROUNDS = {"debezium": 3}
 PROGRAMS = ["bare_publisher", "bare_consumer", "bare_http", "bare_destinations"]
 
 
@@ -84,37 +90,10 @@ def run_parts(pg, broker, parts, asked_rounds, plot):
             part.run(pg, broker, programs, rounds)
         if traffic:
             live.run(Rig(pg, broker, programs), traffic, rounds, plot)
-    if "receiving" in parts:
-        receiving.run(pg, rounds)
-    if "scheduling" in parts:
-        scheduling.run(pg, rounds)
-    if "citus" in parts:
-        sharding.run(pg, rounds)
-    if "debezium" in parts:
-        debezium.run(pg, asked_rounds or 3)
-    if "console" in parts:
-        console.run(pg, rounds)
-    if "webhooks" in parts:
-        webhooks.run(pg, build_programs(), rounds)
-    if "neighbours" in parts:
-        neighbours.run(pg)
-    if "sender_cost" in parts:
-        sender_cost.run(pg, rounds)
-    if "backfill" in parts:
-        backfill.run(pg, rounds)
-    if "schemas" in parts:
-        schemas.run(pg, rounds)
-    if "capture_instructions" in parts:
-        capture_instructions.run(pg)
-    if "capture" in parts:
-        capture.run(pg, rounds)
-        unchanged.run(pg, rounds)
-    if "plane" in parts:
-        pg.set(outbox_relay__amqp_url="")
-        plane.run(pg, rounds)
-    if "pgbench" in parts:
-        pg.set(outbox_relay__amqp_url="")
-        pgbench.run(pg, rounds)
+    for part, run in WITHOUT_BROKER.items():
+        if part in parts:
+            pg.set(outbox_relay__amqp_url="")
+            run(pg, asked_rounds or ROUNDS.get(part, rounds))
 
 
 def run_on(pg_config, parts, rounds, plot):
