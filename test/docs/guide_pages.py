@@ -167,24 +167,33 @@ def test_the_guide_on_erasure_leaves_no_copy_of_a_person_and_keeps_those_of_othe
         return [name for name, in tables if pg.execute(f"SELECT 1 FROM {name} AS t WHERE t::text ~* %s", (text,))]
 
     pg = fresh
-    delete, find, discard = examples("how-to/erasure.md")
+    find, delete, deliver, discard = examples("how-to/erasure.md")
     pg.execute("CREATE EXTENSION outbox_relay; CREATE TABLE users (id int PRIMARY KEY, email text); SELECT outbox.track('users');"
+               " CREATE TABLE comments (id int PRIMARY KEY, author_id int, body text); SELECT outbox.track('comments');"
                " CREATE FUNCTION refuse(event jsonb) RETURNS int"       # its error quotes the payload
-               " RETURN CASE WHEN event ->> 'event_type' <> 'users.deleted' THEN (event ->> 'payload')::int END")
+               " RETURN CASE WHEN event ->> 'event_type' NOT LIKE '%.deleted' THEN (event ->> 'payload')::int END")
     pg.execute("""SELECT outbox.create_relay('picky', '{"handler": "refuse", "max_attempts": 1}')""")
-    receiver.answer = lambda request: 200 if request.json["event_type"] == "users.deleted" else (400, {}, b"bad: ANN@example.org")
-    create_webhook(pg, receiver, "crm", retry_schedule=[1], entities="users", log_requests=True)
+    cut_off = b"." * 245 + b"ANN@example.org"
+    receiver.answer = lambda request: (400, {}, cut_off) if request.json["entity_type"] == "users" else 200
+    create_webhook(pg, receiver, "crm", retry_schedule=[1], log_requests=True)
     pg.execute("""SELECT outbox.emit('other', '"bob@example.org"'); INSERT INTO users VALUES (7, 'ann@example.org');
-                  SELECT outbox.schedule('bye', now() + '1 day', 'bye', '"ann@example.org"', 'users', '7')""")
-    wait_until(lambda: pg.value("SELECT count(*) FROM outbox.dead_letters") == 3)
-    assert places() == {"event", "dead_letters", "parked", "webhook_delivery", "webhook_attempts", "destinations", "scheduled"}
+                  SELECT outbox.schedule('bye', now() + '1 day', 'bye', '"her birthday"', 'users', '7');
+                  SELECT outbox.schedule('greet', now() + '1 day', 'greet', '"Ann Lee"');
+                  INSERT INTO comments VALUES (1, 70, 'his remark'), (2, 7, 'her secret')""")
+    wait_until(lambda: pg.value("SELECT count(*) FROM outbox.dead_letters") == 5)
+    assert places() == {"event", "dead_letters", "parked", "webhook_delivery", "webhook_attempt", "destinations", "scheduled"}
 
-    run_sql(pg, delete)
-    wait_webhook(pg, "crm", "delivered = 1")
+    run_sql(pg, find + delete)
+    wait_until(lambda: pg.value("SELECT count(*) FROM outbox.dead_letters WHERE event_type = 'users.deleted'") == 1)
+    receiver.answer = lambda request: (200, {}, cut_off)
+    run_sql(pg, find + deliver)
+    wait_until(lambda: pg.value("SELECT bool_and(state IN ('processed', 'left out')) FROM outbox.trace_row('users', '7')"
+                                " WHERE event_type = 'users.deleted'"))
     run_sql(pg, find + discard)
     pg.set(outbox_relay__retention="1s")
     wait_until(lambda: not places(), 60, interval=0.3)
-    assert tables_with("ann@example.org") == [] and "outbox.dead_letters" in tables_with("bob@example.org")
+    assert tables_with("ann@ex|Ann Lee|her secret|her birthday") == []
+    assert "outbox.dead_letters" in tables_with("bob@example.org") and "outbox.dead_letters" in tables_with("his remark")
 
 
 @pytest.mark.parametrize("page", ["how-to/relays.md", "how-to/monitoring.md",
