@@ -156,10 +156,16 @@ def test_the_tour_serves_four_purposes_with_one_table(pg, broker, receiver):
 
 @pytest.mark.extended
 def test_the_guide_on_erasure_leaves_no_copy_of_a_person_and_keeps_those_of_others(fresh, receiver):
-    def places():
+    def first_columns(sql):
         script = pg.directory / "find.sql"
-        script.write_text(find, encoding="utf-8")
-        return {line.split("|")[0] for line in pg.psql("-qAt", "-f", script).splitlines() if not line.endswith("|0")}
+        script.write_text(sql, encoding="utf-8")
+        return [line.split("|")[0] for line in pg.psql("-qAt", "-f", script).splitlines() if not line.endswith("|0")]
+
+    def places():
+        return set(first_columns(find))
+
+    def dead_deletions():
+        return {event for event, in pg.execute("SELECT event_id::text FROM outbox.dead_letters WHERE event_type LIKE '%.deleted'")}
 
     def tables_with(text):
         tables = pg.execute("SELECT oid::regclass::text FROM pg_class"
@@ -167,7 +173,7 @@ def test_the_guide_on_erasure_leaves_no_copy_of_a_person_and_keeps_those_of_othe
         return [name for name, in tables if pg.execute(f"SELECT 1 FROM {name} AS t WHERE t::text ~* %s", (text,))]
 
     pg = fresh
-    find, delete, deliver, discard = examples("how-to/erasure.md")
+    find, review, delete, deliver, discard = examples("how-to/erasure.md")
     pg.execute("CREATE EXTENSION outbox_relay; CREATE TABLE users (id int PRIMARY KEY, email text); SELECT outbox.track('users');"
                " CREATE TABLE comments (id int PRIMARY KEY, author_id int, body text); SELECT outbox.track('comments');"
                " CREATE FUNCTION refuse(event jsonb) RETURNS int"       # its error quotes the payload
@@ -176,24 +182,32 @@ def test_the_guide_on_erasure_leaves_no_copy_of_a_person_and_keeps_those_of_othe
     cut_off = b"." * 245 + b"ANN@example.org"
     receiver.answer = lambda request: (400, {}, cut_off) if request.json["entity_type"] == "users" else 200
     create_webhook(pg, receiver, "crm", retry_schedule=[1], log_requests=True)
-    pg.execute("""SELECT outbox.emit('other', '"bob@example.org"'); INSERT INTO users VALUES (7, 'ann@example.org');
+    pg.execute(r"""SELECT outbox.emit('other', '"joann@example.org"'); INSERT INTO users VALUES (7, 'ann@example.org');
                   SELECT outbox.schedule('bye', now() + '1 day', 'bye', '"her birthday"', 'users', '7');
-                  SELECT outbox.schedule('greet', now() + '1 day', 'greet', '"Ann Lee"');
+                  SELECT outbox.schedule('greet', now() + '1 day', 'greet', '"Dear\nAnn Lee"');
+                  SELECT outbox.schedule('other', now() + '1 day', 'greet', '"Joann Leeds"');
                   INSERT INTO comments VALUES (1, 70, 'his remark'), (2, 7, 'her secret')""")
     wait_until(lambda: pg.value("SELECT count(*) FROM outbox.dead_letters") == 5)
     assert places() == {"event", "dead_letters", "parked", "webhook_delivery", "webhook_attempt", "destinations", "scheduled"}
+    assert "greet" in first_columns(find + review)
 
+    receiver.answer = lambda request: 400 if request.json["entity_type"] == "comments" else 200
     run_sql(pg, find + delete)
-    wait_until(lambda: pg.value("SELECT count(*) FROM outbox.dead_letters WHERE event_type = 'users.deleted'") == 1)
+    deletions = wait_until(dead_deletions)
+    _, list_undelivered = deliver.split(";", 1)
+    assert deletions <= set(first_columns(find + list_undelivered))
+    run_sql(pg, find + discard)     # too early
+    assert dead_deletions() == deletions
+
     receiver.answer = lambda request: (200, {}, cut_off)
     run_sql(pg, find + deliver)
-    wait_until(lambda: pg.value("SELECT bool_and(state IN ('processed', 'left out')) FROM outbox.trace_row('users', '7')"
-                                " WHERE event_type = 'users.deleted'"))
+    wait_until(lambda: not deletions & set(first_columns(find + list_undelivered)), interval=0.3)
     run_sql(pg, find + discard)
     pg.set(outbox_relay__retention="1s")
     wait_until(lambda: not places(), 60, interval=0.3)
-    assert tables_with("ann@ex|Ann Lee|her secret|her birthday") == []
-    assert "outbox.dead_letters" in tables_with("bob@example.org") and "outbox.dead_letters" in tables_with("his remark")
+    assert tables_with(r"\mann@ex|Ann Lee\M|her secret|her birthday") == []
+    assert "outbox.dead_letters" in tables_with("joann@example.org") and "outbox.dead_letters" in tables_with("his remark")
+    assert pg.execute("SELECT key FROM outbox.scheduled") == [("other",)]
 
 
 @pytest.mark.parametrize("page", ["how-to/relays.md", "how-to/monitoring.md",
