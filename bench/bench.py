@@ -43,6 +43,12 @@ from methods import Rig
 SETTINGS = {"autovacuum": "off", "shared_buffers": "512MB", "max_wal_size": "8GB", "checkpoint_timeout": "1h",
             "log_min_messages": "warning", "outbox_relay.amqp_url": ""}
 
+
+def run_capture(pg, rounds):
+    capture.run(pg, rounds)
+    unchanged.run(pg, rounds)
+
+
 DELIVERY = {"drain": drain, "hot_key": hot_key, "latency": latency, "scale": scale, "consumers": consumers,
             "destinations": destinations, "slots": slots, "remote": remote, "instructions": instructions}
 WITHOUT_BROKER = {
@@ -50,7 +56,7 @@ WITHOUT_BROKER = {
     "console": console.run, "webhooks": lambda pg, rounds: webhooks.run(pg, build_programs(), rounds),
     "neighbours": lambda pg, _: neighbours.run(pg), "sender_cost": sender_cost.run, "backfill": backfill.run,
     "schemas": schemas.run, "capture_instructions": lambda pg, _: capture_instructions.run(pg),
-    "capture": lambda pg, rounds: (capture.run(pg, rounds), unchanged.run(pg, rounds)), "plane": plane.run, "pgbench": pgbench.run}
+    "capture": run_capture, "plane": plane.run, "pgbench": pgbench.run}
 PARTS = [*DELIVERY, *live.PARTS, *WITHOUT_BROKER]
 ROUNDS = {"debezium": 3}
 PROGRAMS = ["bare_publisher", "bare_consumer", "bare_http", "bare_destinations"]
