@@ -154,7 +154,7 @@ void require_no_open_batch(const std::string &relay)
                         ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE, "Call outbox.ack() or outbox.nack() first.");
 }
 
-const Batch &add_receipt(Batch batch)
+const Batch &add_receipt(Batch &&batch)
 {
     if (Receipt *last = last_receipt_of(batch.relay.name))
         drop_payloads(last->batch);
