@@ -5,10 +5,12 @@
 #include "transport/http/http_client.hpp"
 
 #include <array>
+#include <charconv>
 #include <stdexcept>
 
 #include <curl/curl.h>
 #include <netdb.h>
+#include <strings.h>
 
 namespace outbox::transport::http {
 
@@ -27,6 +29,7 @@ struct Transfer {
     bool asked_first = false; // with "Expect: 100-continue"
     HttpResponse response;
     std::size_t received = 0;
+    int status = 0;                               // of the latest status line
     std::optional<Clock::time_point> answered_at; // when the headers of the final response were complete
     bool refused = false;                         // an address, by the policy
     bool permitted = false;                       // another one
@@ -90,7 +93,7 @@ struct Transfer {
     // A receiver may send a success before it has read a large request, and closing the connection would cut that off.
     bool may_be_reading() const
     {
-        return info(CURLINFO_RESPONSE_CODE) / 100 == 2 && std::ssize(*request.body) > buffer_size;
+        return status / 100 == 2 && std::ssize(*request.body) > buffer_size;
     }
 
     bool uploaded() const
@@ -108,11 +111,23 @@ struct Transfer {
     }
 };
 
+// 0 if it has none. libcurl's own status is 200 for every line that it cannot parse, such as "http/1.1 503".
+inline int status_in(std::string_view line)
+{
+    int status = 0;
+    line.remove_prefix(std::min(line.find_first_not_of(" \t", line.find_first_of(" \t")), line.size()));
+    std::from_chars(line.data(), line.data() + line.size(), status);
+    return status;
+}
+
 inline std::size_t on_header(char *data, std::size_t, std::size_t size, Transfer *transfer) noexcept
 {
-    constexpr long first_final_status = 200;
-    if (const std::string_view line(data, size);
-        (line == "\r\n" || line == "\n") && transfer->info(CURLINFO_RESPONSE_CODE) >= first_final_status)
+    constexpr int first_final_status = 200;
+    constexpr std::string_view protocol = "HTTP/";
+    const std::string_view line(data, size);
+    if (size > protocol.size() && strncasecmp(data, protocol.data(), protocol.size()) == 0)
+        transfer->status = status_in(line);
+    else if ((line == "\r\n" || line == "\n") && transfer->status >= first_final_status)
         transfer->answered_at = transfer->answered_at.value_or(Clock::now());
     return (transfer->received += size) > max_response ? 0 : size;
 }

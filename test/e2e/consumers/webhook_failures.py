@@ -136,6 +136,18 @@ def ok_then(rest):
     return answer
 
 
+def test_a_malformed_status_line_is_no_success(pg, receiver):
+    lines = {"lower": b"http/1.1 503 Busy", "bare": b"HTTP/2 503", "long": b"HTTP/1.1 2000", "none": b"http/1.1 Busy"}
+    headers = b"\r\nContent-Length: 0\r\n\r\n"
+    receiver.answer = lambda request: lambda connection: connection.sendall(lines[request.path[1:]] + headers)
+    for name in lines:
+        create_webhook(pg, receiver, name)
+    emit(pg, 1)
+    for name in lines:
+        wait_webhook(pg, name, "delivered + failed > 0")
+    assert pg.execute("SELECT name FROM outbox.webhooks WHERE delivered > 0") == []
+
+
 def test_a_status_counts_whatever_becomes_of_the_body(pg, receiver):
     answers = {"endless": ok_then(hang), "cut": ok_then(lambda connection: None), "reset": ok_then(reset)}
     receiver.answer = lambda request: answers[request.path[1:]]
