@@ -159,7 +159,7 @@ inline void CurlClient::start(Transfer &transfer, Token token, bool ask_first)
     transfer.response = {.token = token};
     transfer.response.excerpt.reserve(transfer.kept_bytes());
     transfer.received = 0;
-    transfer.status = 0;
+    transfer.valid_200.reset();
     transfer.refused = transfer.permitted = false;
     transfer.asked_first = ask_first;
     transfer.headers.reset();
@@ -215,8 +215,10 @@ inline std::string error_of(const Transfer &transfer, CURLcode result, const Htt
         return not_allowed;
     if (const long status = transfer.info(CURLINFO_HTTP_CONNECTCODE); status != 0 && status / 100 != 2)
         return "the proxy refused to connect, with HTTP status " + std::to_string(status);
+    if (transfer.valid_200 == false)
+        return "the response has an invalid status line";
     if (result == CURLE_OK)
-        return transfer.status == 0 ? "the response has no status" : "the response ended within its headers";
+        return "the response ended within its headers";
     if (transfer.received > max_response)
         return transfer.request.needs_body ? "the response is too large" : "response headers are too large";
     // The details of a proxy error may quote its password.
@@ -243,7 +245,7 @@ inline void CurlClient::finish(CURL *easy, CURLcode result)
     const bool cut_off =
         result != CURLE_OK && (transfer->request.needs_body || (transfer->may_be_reading() && !transfer->uploaded()));
     if (std::exchange(transfer->answered_at, std::nullopt) && !cut_off) {
-        response.status = transfer->status;
+        response.status = static_cast<int>(transfer->info(CURLINFO_RESPONSE_CODE));
         response.retry_after = std::chrono::seconds(retry_after);
     } else {
         response.error = error_of(*transfer, result, config_);

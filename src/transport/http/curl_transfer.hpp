@@ -10,7 +10,6 @@
 
 #include <curl/curl.h>
 #include <netdb.h>
-#include <strings.h>
 
 namespace outbox::transport::http {
 
@@ -29,7 +28,7 @@ struct Transfer {
     bool asked_first = false; // with "Expect: 100-continue"
     HttpResponse response;
     std::size_t received = 0;
-    int status = 0;                               // of the latest status line
+    std::optional<bool> valid_200;                // once libcurl reports 200: whether the status line has it
     std::optional<Clock::time_point> answered_at; // when the headers of the final response were complete
     bool refused = false;                         // an address, by the policy
     bool permitted = false;                       // another one
@@ -93,7 +92,7 @@ struct Transfer {
     // A receiver may send a success before it has read a large request, and closing the connection would cut that off.
     bool may_be_reading() const
     {
-        return status / 100 == 2 && std::ssize(*request.body) > buffer_size;
+        return info(CURLINFO_RESPONSE_CODE) / 100 == 2 && std::ssize(*request.body) > buffer_size;
     }
 
     bool uploaded() const
@@ -111,10 +110,10 @@ struct Transfer {
     }
 };
 
-// 0 if it has none. libcurl's own status is 200 for every line that it cannot parse, such as "http/1.1 503".
-inline int status_in(std::string_view line)
+// 0 if it has none.
+inline long status_in(std::string_view line)
 {
-    int status = 0;
+    long status = 0;
     line.remove_prefix(std::min(line.find_first_not_of(" \t", line.find_first_of(" \t")), line.size()));
     std::from_chars(line.data(), line.data() + line.size(), status);
     return status;
@@ -122,12 +121,18 @@ inline int status_in(std::string_view line)
 
 inline std::size_t on_header(char *data, std::size_t, std::size_t size, Transfer *transfer) noexcept
 {
-    constexpr int first_final_status = 200;
-    constexpr std::string_view protocol = "HTTP/";
+    constexpr long first_final_status = 200;
     const std::string_view line(data, size);
-    if (size > protocol.size() && strncasecmp(data, protocol.data(), protocol.size()) == 0)
-        transfer->status = status_in(line);
-    else if ((line == "\r\n" || line == "\n") && transfer->status >= first_final_status)
+    const long status = transfer->info(CURLINFO_RESPONSE_CODE);
+    // libcurl reports 200 for a status line that it cannot parse, such as "http/1.1 503". It sets the status before it
+    // passes on that line.
+    if (status == 200 && !transfer->valid_200.has_value())
+        transfer->valid_200 = status_in(line) == status;
+    if (transfer->valid_200 == false) {
+        transfer->answered_at.reset(); // libcurl repeats a request after a 417
+        return 0;
+    }
+    if ((line == "\r\n" || line == "\n") && status >= first_final_status)
         transfer->answered_at = transfer->answered_at.value_or(Clock::now());
     return (transfer->received += size) > max_response ? 0 : size;
 }

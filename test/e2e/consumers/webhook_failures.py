@@ -136,8 +136,9 @@ def ok_then(rest):
     return answer
 
 
-def test_a_malformed_status_line_is_no_success(pg, receiver):
-    lines = {"lower": b"http/1.1 503 Busy", "bare": b"HTTP/2 503", "long": b"HTTP/1.1 2000", "none": b"http/1.1 Busy"}
+def test_only_the_status_line_can_report_a_success(pg, receiver):
+    lines = {"lower": b"http/1.1 503 Busy", "bare": b"HTTP/2 503", "long": b"HTTP/1.1 2000", "none": b"http/1.1 Busy",
+             "header": b"HTTP/1.1 503 Busy\r\nHttp/Upstream: 200", "ok": b"http/1.1 200 OK\r\nHttp/Upstream: 503"}
     headers = b"\r\nContent-Length: 0\r\n\r\n"
     receiver.answer = lambda request: lambda connection: connection.sendall(lines[request.path[1:]] + headers)
     for name in lines:
@@ -145,7 +146,8 @@ def test_a_malformed_status_line_is_no_success(pg, receiver):
     emit(pg, 1)
     for name in lines:
         wait_webhook(pg, name, "delivered + failed > 0")
-    assert pg.execute("SELECT name FROM outbox.webhooks WHERE delivered > 0") == []
+    assert pg.execute("SELECT name FROM outbox.webhooks WHERE delivered > 0") == [("ok",)]
+    wait_webhook(pg, "none", "last_error = 'the response has an invalid status line'")
 
 
 def test_a_status_counts_whatever_becomes_of_the_body(pg, receiver):
