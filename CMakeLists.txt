@@ -88,6 +88,15 @@ else()
     message(STATUS "Skipped the unit tests, which need GoogleTest (libgtest-dev)")
 endif()
 
+# test/fuzz/run builds these with Clang.
+if(SANITIZE MATCHES fuzzer-no-link)
+    foreach(name parsers sender_replies)
+        add_executable(${name} test/fuzz/${name}.cpp)
+        target_precompile_headers(${name} PRIVATE src/base/precompiled.hpp)
+        target_link_libraries(${name} PRIVATE plain -fsanitize=fuzzer)
+    endforeach()
+endif()
+
 # Further arguments are the pkg-config packages that the program needs.
 function(add_benchmark name)
     pkg_check_modules(${name} QUIET IMPORTED_TARGET librabbitmq ${ARGN})
