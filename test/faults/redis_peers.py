@@ -66,8 +66,8 @@ def test_a_failover_by_sentinel_loses_at_most_a_second_with_the_manuals_settings
         before = pg.value("SELECT count(*) FROM outbox.event")
         handlers.emit(pg, 1, 100, first=2)
         wait_relay(pg, "backlog = 0")
-        port = sentinel.client.sentinel_get_master_addr_by_name("main")[1]
-        kept = [record.body for record in next(node for node in replicas if node.port == port).read(primary.route)]
+        promoted, = [node for node in replicas if node.client.info("replication")["role"] == "master"]
+        kept = [record.body for record in promoted.read(primary.route)]
         note(f"{before + 100 - len(set(kept))} of {before + 100} events were lost")
         assert len({body for body in kept if b'"n": 1}' not in body and b'"n":1}' not in body}) == 100
         pg.stop()
