@@ -74,7 +74,7 @@ def destination() -> str:
                     RETRIES_PER_PAGE, **given) if may_use("retries") else None
     stalled_relay = query("SELECT 'relay' AS kind, relay AS name, state FROM outbox.stats() WHERE relay = %(relay)s"
                           " AND state NOT IN ('idle', 'relaying')", relay=WEBHOOK_RELAY) if is_webhook else []
-    owns_a_table = may_use("backfill") and query(f"SELECT 1 {OWN_TABLES} LIMIT 1")
+    owns_a_table = given["kind"] in ("relay", "webhook") and may_use("backfill") and query(f"SELECT 1 {OWN_TABLES} LIMIT 1")
     return render_template("destination.html", destination=with_details(found)[0], problems=problems, page=retries,
                            requests=latest_requests("name = %(name)s", **given) if is_webhook else [],
                            owns_a_table=owns_a_table, stalled_relay=stalled_relay,
