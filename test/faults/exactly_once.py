@@ -1,5 +1,6 @@
 """A counter that is not idempotent stays exact while the worker, the server and the broker are killed."""
 
+import pika
 import pytest
 
 from harness import handlers, processes
@@ -21,15 +22,26 @@ def worker_faults(pg, backend_type):
 def restart_broker(stage):
     """A quorum queue accepts a new consumer before it has taken back the messages of the old one. G4 excludes that, so the
     worker stays away until then. The confirm of a duplicate shows that the queue has applied its log."""
+    def has_recovered():
+        with stage.broker.connect() as connection:
+            channel = connection.channel()
+            channel.confirm_delivery()
+            channel.basic_publish("", stage.queue, duplicate)
+            queue = channel.queue_declare(stage.queue, passive=True).method
+            return queue.message_count > 0 and queue.consumer_count == 0
+
     duplicate = stage.pg.value("SELECT event::text FROM app.handled LIMIT 1")
     worker, = stage.pg.pids("outbox_relay inbox")
     stage.broker.kill()
-    with processes.frozen(worker), stage.broker.start().connect() as connection:
-        channel = connection.channel()
-        channel.confirm_delivery()
-        channel.basic_publish("", stage.queue, duplicate)
-        wait_until(lambda: (found := channel.queue_declare(stage.queue, passive=True).method).message_count > 0
-                   and found.consumer_count == 0)
+    with processes.frozen(worker):
+        stage.broker.start()
+        try:
+            wait_until(has_recovered)
+        except pika.exceptions.ConnectionClosedByBroker:
+            # The queue saves its position every few seconds, and repeats the deliveries after it. RabbitMQ 3.10 crashes
+            # once if a newer snapshot has removed their messages, which were acknowledged. It then restarts the queue.
+            wait_until(lambda: "delivery_effect" in stage.broker.log_text())
+            wait_until(has_recovered)
 
 
 def run_through(pg, faults, events):
