@@ -191,7 +191,8 @@ def test_nginx_sees_each_webhooks_own_certificate_and_a_ca_is_trusted_by_no_othe
         errors = dict(pg.execute("SELECT name, last_error FROM outbox.webhooks"))
         assert errors["expired"] == "HTTP status 400; the client certificate has expired"
         assert errors["anonymous"] == errors["unknown"] == "HTTP status 400"
-        assert all("SSL certificate" in errors[name] for name in ("no_ca", "plain", "wrong_ca"))
+        for name in "no_ca", "plain", "wrong_ca":       # the wording depends on the version of libcurl
+            assert "SSL certificate problem" in errors[name] or "SSL certificate OpenSSL verify result" in errors[name]
         assert_hidden(pg, "PRIVATE KEY", clients["ann"]["key"][100:140].split()[0])
         alter_webhook(pg, "anonymous", auth=clients["bob"])
         assert first_arrivals(receiver.wait(100, "/anonymous")) == in_order(20, 5)
