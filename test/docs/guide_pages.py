@@ -154,64 +154,6 @@ def test_the_tour_serves_four_purposes_with_one_table(pg, broker, receiver):
     assert [request.json["event_type"] for request in receiver.wait(2, "/hooks")] == ["orders.created", "orders.updated"]
 
 
-@pytest.mark.extended
-def test_the_guide_on_erasure_leaves_no_copy_of_a_person_and_keeps_those_of_others(fresh, receiver):
-    def run(sql):
-        """Returns the first column of the rows, except for counts of 0. Each call stands for the guide's one session."""
-        script = pg.directory / "step.sql"
-        script.write_text(select.replace("FROM comments", "FROM comments_before") + sql, encoding="utf-8")
-        return {line.split("|")[0] for line in pg.psql("-qAt", "-f", script).splitlines() if not line.endswith("|0")}
-
-    def dead_deletions():
-        return {event for event, in pg.execute("SELECT event_id FROM outbox.dead_letters WHERE event_type LIKE '%.deleted'")}
-
-    def tables_with(text):
-        tables = pg.execute("SELECT oid::regclass::text FROM pg_class"
-                            " WHERE relnamespace = 'outbox'::regnamespace AND relkind IN ('r', 'v')")
-        return [name for name, in tables if pg.execute(f"SELECT 1 FROM {name} AS t WHERE t::text ~* %s", (text,))]
-
-    pg = fresh
-    select, find, delete, deliver, discard = examples("how-to/erasure.md")
-    pg.execute("CREATE EXTENSION outbox_relay; CREATE TABLE users (id int PRIMARY KEY, email text); SELECT outbox.track('users');"
-               " CREATE TABLE comments (id int PRIMARY KEY, author_id int, body text);"
-               """ SELECT outbox.track('comments', '{"exclude": ["author_id"]}');"""    # so only its key identifies a comment
-               " CREATE FUNCTION refuse(event jsonb) RETURNS int"       # its error quotes the payload
-               " RETURN CASE WHEN event ->> 'event_type' NOT LIKE '%.deleted' THEN (event ->> 'payload')::int END")
-    pg.execute("""SELECT outbox.create_relay('picky', '{"handler": "refuse", "max_attempts": 1}')""")
-    cut_off = b"." * 245 + b"ANN@example.org"
-    receiver.answer = lambda request: (400, {}, cut_off) if request.json["entity_type"] == "users" else 200
-    create_webhook(pg, receiver, "crm", retry_schedule=[1], log_requests=True)
-    pg.execute("""SELECT outbox.emit('other', '"bob@example.org"');
-                  SELECT outbox.schedule('bye', now() + '1 day', 'bye', '"her birthday"', 'comments', '2');
-                  SELECT outbox.schedule('greet', now() + '1 day', 'greet', '"Ann Lee"');
-                  SELECT outbox.schedule('other', now() + '1 day', 'greet', '"Joann Leeds"');
-                  INSERT INTO comments VALUES (2, 7, 'her secret'), (1, 70, 'his remark');
-                  CREATE TABLE comments_before AS TABLE comments""")
-    wait_until(lambda: pg.value("SELECT count(*) FROM outbox.dead_letters") == 3)
-    pg.execute("INSERT INTO users VALUES (7, 'ann@example.org')")
-    wait_until(lambda: pg.value("SELECT count(*) FROM outbox.dead_letters") == 5)
-    assert run(find) >= {"bye", "greet", "event", "dead_letters", "parked", "webhook_delivery", "webhook_attempt", "destinations",
-                         "scheduled"}
-
-    receiver.answer = lambda request: 400 if request.json["entity_type"] == "comments" else 200
-    run(delete)
-    deletions = wait_until(dead_deletions)
-    _, list_undelivered = deliver.split(";", 1)
-    assert run(list_undelivered) >= deletions
-    run(discard)    # too early
-    assert dead_deletions() == deletions
-
-    receiver.answer = lambda request: (200, {}, cut_off)
-    run(deliver)
-    wait_until(lambda: not run(list_undelivered), interval=0.3)
-    run(discard)
-    pg.set(outbox_relay__retention="1s")
-    wait_until(lambda: not run(find), 60, interval=0.3)
-    assert tables_with(r"ann@ex|Ann Lee\M|her secret|her birthday") == []
-    assert "outbox.dead_letters" in tables_with("bob@example.org") and "outbox.dead_letters" in tables_with("his remark")
-    assert pg.execute("SELECT key FROM outbox.scheduled") == [("other",)]
-
-
 @pytest.mark.parametrize("page", ["how-to/relays.md", "how-to/monitoring.md",
                                   "how-to/operations.md", "reference/options.md", "how-to/consumers.md",
                                   "how-to/backfill.md", "how-to/schemas.md", "how-to/configuration.md",

@@ -1,0 +1,100 @@
+"""The guide on erasure runs as shown, in one psql session."""
+
+import subprocess
+from contextlib import contextmanager
+
+import pytest
+
+from harness import processes
+from harness.pages import DOCS, blocks
+from harness.receiver import create_webhook
+from harness.waiting import wait_until
+
+# Only its key identifies a comment, and only its text a vote, which the guide does not list among the person's rows.
+SCHEMA = """
+    CREATE TABLE users (id int PRIMARY KEY, email text);
+    CREATE TABLE comments (id int PRIMARY KEY, author_id int, body text);
+    CREATE TABLE votes (id int PRIMARY KEY, author_id int REFERENCES users ON DELETE CASCADE);
+    SELECT outbox.track('users'), outbox.track('comments', '{"exclude": ["author_id"]}'), outbox.track('votes');
+    -- Its error quotes the payload.
+    CREATE FUNCTION refuse(event jsonb) RETURNS int
+        RETURN CASE WHEN event ->> 'event_type' NOT IN ('users.deleted', 'comments.deleted') THEN (event ->> 'payload')::int END;
+    SELECT outbox.create_relay('picky', '{"handler": "refuse", "max_attempts": 1}');
+"""
+CUT_OFF = b"." * 245 + b"ANN@example.org"
+
+
+@contextmanager
+def psql_session(pg):
+    """Yields a function that runs a script in the session, and returns its rows. psql exits at the first error."""
+    def run(script):
+        print(script, r"\echo done", sep="\n", file=psql.stdin, flush=True)
+        rows = []
+        while (line := psql.stdout.readline()) != "done\n":
+            assert line, f"psql has exited: {rows}"
+            rows.append(line.rstrip("\n").split("|"))
+        return rows
+
+    with subprocess.Popen([pg.bin / "psql", "-XqAt", "-v", "ON_ERROR_STOP=1", pg.dsn()], env=processes.environment(), text=True,
+                          stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.STDOUT) as psql:
+        yield run
+
+
+def tables_with(pg, text):
+    tables = pg.execute("SELECT oid::regclass::text FROM pg_class"
+                        " WHERE relnamespace = 'outbox'::regnamespace AND relkind IN ('r', 'v')")
+    return [name for name, in tables if pg.execute(f"SELECT 1 FROM {name} AS t WHERE t::text ~* %s", (text,))]
+
+
+def dead_letters(pg, count, event_types="%"):
+    """Waits for that many, and returns their event IDs."""
+    query = "SELECT event_id FROM outbox.dead_letters WHERE event_type LIKE %s ORDER BY 1"
+    wait_until(lambda: len(pg.execute(query, (event_types,))) == count)
+    return [event for event, in pg.execute(query, (event_types,))]
+
+
+@pytest.mark.extended
+def test_no_copy_of_the_person_remains_and_those_of_others_do(start_installed, receiver):
+    pg = start_installed(outbox_relay__webhook_allowed_networks="127.0.0.1")
+    page = blocks((DOCS / "how-to/erasure.md").read_text(encoding="utf-8"))
+    select, find, delete, deliver, discard = (code for language, code in page if language == "sql")
+    _, list_undelivered = deliver.split(";", 1)
+    pg.execute(SCHEMA)
+    receiver.answer = lambda request: (400, {}, CUT_OFF) if request.json["entity_type"] == "users" else 200
+    create_webhook(pg, receiver, "crm", retry_schedule=[1], log_requests=True)
+    pg.execute("""SELECT outbox.emit('other', '"bob@example.org"');
+                  SELECT outbox.schedule('bye', now() + '1 day', 'bye', '"her birthday"', 'comments', '2');
+                  SELECT outbox.schedule('greet', now() + '1 day', 'greet', '"Ann Lee"');
+                  SELECT outbox.schedule('other', now() + '1 day', 'greet', '"Joann Leeds"');
+                  INSERT INTO comments VALUES (2, 7, 'her secret'), (1, 70, 'his remark')""")
+    dead_letters(pg, 3)
+    pg.execute("INSERT INTO users VALUES (7, 'ann@example.org'); INSERT INTO votes VALUES (1, 7)")
+    dead_letters(pg, 6)
+
+    with psql_session(pg) as run:
+        run(select)
+        found = run(find)
+        assert sorted(key for key, _ in found[:2]) == ["bye", "greet"]
+        assert sorted(event for event, _ in found[2:-9]) == [event for event, in pg.execute(
+            "SELECT event_id FROM outbox.dead_letters WHERE payload::text !~ 'bob@|his remark' ORDER BY 1")]
+        assert {place: int(count) for place, count in found[-9:]} == {
+            "event": 2, "dead_letters": 3, "parked": 2, "inbox_parked": 0, "webhook_delivery": 1, "webhook_attempt": 3,
+            "destinations": 1, "scheduled": 1, "capture_failure": 0}
+
+        receiver.answer = lambda request: 400 if request.json["entity_type"] == "comments" else 200
+        run(delete)
+        deletions = dead_letters(pg, 2, "%.deleted")
+        assert sorted(row[0] for row in run(list_undelivered) if row[4] == "dead") == deletions
+        run(discard)    # too early
+        assert dead_letters(pg, 2, "%.deleted") == deletions
+
+        receiver.answer = lambda request: (200, {}, CUT_OFF)
+        pg.execute("CREATE OR REPLACE FUNCTION refuse(event jsonb) RETURNS int RETURN 0")
+        run(deliver)
+        wait_until(lambda: not run(list_undelivered), interval=0.3)
+        run(discard)
+        pg.set(outbox_relay__retention="1s")
+        wait_until(lambda: [count for _, count in run(find)] == ["0"] * 9, 60, interval=0.3)
+    assert tables_with(pg, r"ann@ex|Ann Lee\M|her secret|her birthday|author_id\W+7\M") == []
+    assert all("outbox.dead_letters" in tables_with(pg, text) for text in ("bob@example.org", "his remark"))
+    assert pg.execute("SELECT key FROM outbox.scheduled") == [("other",)]
