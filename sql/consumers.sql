@@ -48,9 +48,9 @@ BEGIN; SELECT pg_temp.next(); SELECT outbox.ack('c'), pg_current_xact_id_if_assi
 SELECT count(pg_temp.emit(key, n::integer)) FROM unnest('{a, b, a, b, a}'::text[]) WITH ORDINALITY AS e (key, n);
 SELECT FROM outbox.emit('other', '{}');
 
--- The rows are those of the log.
+-- The rows are those of the log. With discarded caches, to_jsonb() reads a row's column names after they are freed.
 SELECT count(*) FROM outbox.receive('c') AS r JOIN LATERAL (SELECT * FROM outbox.event WHERE id = r.id) AS e
-    ON to_jsonb(r) - 'slice' = to_jsonb(e) - 'slice';
+    ON to_json(r)::jsonb - 'slice' = to_json(e)::jsonb - 'slice';
 
 -- Events come again without an ack, and after a rollback.
 SET ROLE regress_consumer;
