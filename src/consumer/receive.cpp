@@ -64,6 +64,8 @@ class Receiver {
 
     void open(const std::string &name);
     void reopen_with_slots();
+    // Counted from now, or a call that is always slow to get this far would never wait.
+    Time end_of_patience() const { return std::max(deadline_, Clock::now() + patience); }
     Survey survey();
     static Time next_look(const SharedLane &shared, Lane &lane, Time now);
     void sleep(const Survey &last, Time until);
@@ -73,7 +75,6 @@ class Receiver {
 
     std::size_t max_events_;
     Time deadline_;
-    Time patient_until_ = std::max(deadline_, Clock::now() + patience);
     ConsumerRelay relay_;
     std::uint32_t relay_changes_ = 0;
     std::vector<Lane> lanes_;
@@ -108,6 +109,7 @@ void Receiver::reopen_with_slots()
 
 const Batch *Receiver::run()
 {
+    const Time patient_until = end_of_patience();
     for (;;) {
         if (relay_changes_ != relay::relay_changes())
             open(std::string(relay_.name));
@@ -118,7 +120,7 @@ const Batch *Receiver::run()
         }
         if (const Batch *batch = found.lane ? look(*found.lane) : nullptr)
             return batch;
-        const Time end = std::ranges::any_of(lanes_, &Lane::is_unseen) ? patient_until_ : deadline_;
+        const Time end = std::ranges::any_of(lanes_, &Lane::is_unseen) ? patient_until : deadline_;
         if (Clock::now() >= end)
             return nullptr;
         if (!found.lane)
@@ -254,8 +256,9 @@ const Batch *Receiver::hand_over(Batch batch, LaneLocks &locks)
                 offer(shared);
     }
     log::StandbyGate gate;
-    for (gate.close(Clock::now()); !gate.poll(); sleep_until(std::min(gate.next_poll(Clock::now()), patient_until_)))
-        if (Clock::now() >= patient_until_) {
+    const Time patient_until = end_of_patience();
+    for (gate.close(Clock::now()); !gate.poll(); sleep_until(std::min(gate.next_poll(Clock::now()), patient_until)))
+        if (Clock::now() >= patient_until) {
             withdraw_receipt();
             locks.release();
             lanes_.clear();
