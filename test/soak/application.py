@@ -59,8 +59,9 @@ class Writer:
         self.look()
         end = chance.choices(("COMMIT", "ROLLBACK", "PREPARE"), (85, 10, 5))[0]
         if end == "PREPARE":
-            self._session.execute(f"PREPARE TRANSACTION 'writer {self._number}'")
-            self._session.execute(f"COMMIT PREPARED 'writer {self._number}'")
+            name = f"writer {self._session.info.backend_pid}"       # must be unique on the server
+            self._session.execute(f"PREPARE TRANSACTION '{name}'")
+            self._session.execute(f"COMMIT PREPARED '{name}'")
         else:
             self._session.execute(end)
         for what in ["rollbacks"] if end == "ROLLBACK" else ["commits", *self._uncommitted]:
