@@ -22,26 +22,33 @@ def worker_faults(pg, backend_type):
 def restart_broker(stage):
     """A quorum queue accepts a new consumer before it has taken back the messages of the old one. G4 excludes that, so the
     worker stays away until then. The confirm of a duplicate shows that the queue has applied its log."""
-    def has_recovered():
+    def is_ready(channel):
+        queue = channel.queue_declare(stage.queue, passive=True).method
+        return queue.message_count > 0 and queue.consumer_count == 0
+
+    def wait_for_recovery():
         with stage.broker.connect() as connection:
             channel = connection.channel()
             channel.confirm_delivery()
             channel.basic_publish("", stage.queue, duplicate)
-            queue = channel.queue_declare(stage.queue, passive=True).method
-            return queue.message_count > 0 and queue.consumer_count == 0
+            wait_until(lambda: is_ready(channel))
+
+    def crashes():
+        return stage.broker.log_text().count("delivery_effect")
 
     duplicate = stage.pg.value("SELECT event::text FROM app.handled LIMIT 1")
     worker, = stage.pg.pids("outbox_relay inbox")
     stage.broker.kill()
+    earlier_crashes = crashes()
     with processes.frozen(worker):
         stage.broker.start()
         try:
-            wait_until(has_recovered)
+            wait_for_recovery()
         except pika.exceptions.ConnectionClosedByBroker:
             # The queue saves its position every few seconds, and repeats the deliveries after it. RabbitMQ 3.10 crashes
             # once if a newer snapshot has removed their messages, which were acknowledged. It then restarts the queue.
-            wait_until(lambda: "delivery_effect" in stage.broker.log_text())
-            wait_until(has_recovered)
+            wait_until(lambda: crashes() > earlier_crashes)
+            wait_for_recovery()
 
 
 def run_through(pg, faults, events):
