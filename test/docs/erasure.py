@@ -6,7 +6,7 @@ from contextlib import contextmanager
 import pytest
 
 from harness import processes
-from harness.pages import DOCS, blocks
+from harness.pages import examples
 from harness.receiver import create_webhook
 from harness.waiting import wait_until
 
@@ -37,6 +37,7 @@ def psql_session(pg):
 
     with subprocess.Popen([pg.bin / "psql", "-XqAt", "-v", "ON_ERROR_STOP=1", pg.dsn()], env=processes.environment(), text=True,
                           stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.STDOUT) as psql:
+        run("SET statement_timeout = '60s';")
         yield run
 
 
@@ -48,16 +49,15 @@ def tables_with(pg, text):
 
 def dead_letters(pg, count, event_types="%"):
     """Waits for that many, and returns their event IDs."""
-    query = "SELECT event_id FROM outbox.dead_letters WHERE event_type LIKE %s ORDER BY 1"
-    wait_until(lambda: len(pg.execute(query, (event_types,))) == count)
-    return [event for event, in pg.execute(query, (event_types,))]
+    query = "SELECT array_agg(event_id ORDER BY event_id) FROM outbox.dead_letters WHERE event_type LIKE %s HAVING count(*) = %s"
+    (events,), = wait_until(lambda: pg.execute(query, (event_types, count)))
+    return events
 
 
 @pytest.mark.extended
 def test_no_copy_of_the_person_remains_and_those_of_others_do(start_installed, receiver):
     pg = start_installed(outbox_relay__webhook_allowed_networks="127.0.0.1")
-    page = blocks((DOCS / "how-to/erasure.md").read_text(encoding="utf-8"))
-    select, find, delete, deliver, discard = (code for language, code in page if language == "sql")
+    select, find, delete, deliver, discard = examples("how-to/erasure.md")
     _, list_undelivered = deliver.split(";", 1)
     pg.execute(SCHEMA)
     receiver.answer = lambda request: (400, {}, CUT_OFF) if request.json["entity_type"] == "users" else 200

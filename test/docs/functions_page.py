@@ -4,7 +4,7 @@ import re
 
 import pytest
 
-from harness.pages import DOCS, blocks, section
+from harness.pages import DOCS, blocks, examples, section
 
 PAGE = "reference/functions.md"
 
@@ -78,8 +78,7 @@ def test_every_entry_has_its_signature_columns_and_privileges(catalog):
 @pytest.mark.server(bound=False)
 def test_the_examples_run_in_page_order(stage, receiver):
     script = stage.pg.directory / "examples.sql"
-    examples = [code for language, code in blocks((DOCS / PAGE).read_text(encoding="utf-8")) if language == "sql"]
-    script.write_text("".join(examples).replace("https://example.com", receiver.url), encoding="utf-8")
+    script.write_text("".join(examples(PAGE)).replace("https://example.com", receiver.url), encoding="utf-8")
     stage.pg.psql("-f", script)
     # No queue is bound, so the examples had a parked event to skip.
     assert stage.pg.execute("SELECT event_type FROM outbox.parked WHERE reason = 'skipped'") == [("invoice.sent",)]

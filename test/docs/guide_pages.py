@@ -9,16 +9,12 @@ import pytest
 
 from harness import processes
 from harness.consumer import read_queue
-from harness.pages import DOCS, blocks
+from harness.pages import DOCS, blocks, examples
 from harness.receiver import create_webhook, wait_webhook
 from harness.waiting import wait_until
 
 QUEUES = ("events", "events.deletes", "search", "billing", "replay", "automations", "receipts")
 TUTORIAL = "tutorial/getting-started.md"
-
-
-def examples(page, wanted="sql"):
-    return [code for language, code in blocks((DOCS / page).read_text(encoding="utf-8")) if language == wanted]
 
 
 def run_page(pg, page, receiver=None):

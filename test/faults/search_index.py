@@ -11,12 +11,11 @@ import pytest
 
 from harness import seeds
 from harness.http_servers import Meilisearch, OpenSearch
-from harness.pages import DOCS, blocks
+from harness.pages import examples
 from harness.receiver import wait_webhook
 from harness.waiting import wait_until
 
-TABLE, FOR_MEILISEARCH, FOR_OPENSEARCH = (
-    code for language, code in blocks((DOCS / "how-to/search-index.md").read_text(encoding="utf-8")) if language == "sql")
+TABLE, FOR_MEILISEARCH, FOR_OPENSEARCH = examples("how-to/search-index.md")
 CHANGES = ("INSERT INTO issues VALUES (%(id)s, %(name)s) ON CONFLICT DO NOTHING",
            "UPDATE issues SET name = %(name)s WHERE id = %(id)s", "DELETE FROM issues WHERE id = %(id)s",
            "UPDATE issues SET id = id + 1 WHERE id = %(id)s AND NOT EXISTS (SELECT FROM issues WHERE id = %(id)s + 1)")

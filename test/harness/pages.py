@@ -27,6 +27,11 @@ def blocks(text):
     return re.findall(r"^```(\w*)\n(.*?)^```$", text, re.MULTILINE | re.DOTALL)
 
 
+def examples(page, wanted="sql"):
+    """The page's code blocks in that language."""
+    return [code for language, code in blocks((DOCS / page).read_text(encoding="utf-8")) if language == wanted]
+
+
 def sections(page):
     """The text of each section of the second rank, and what stands before the first of them."""
     return re.split(r"^(?=## )", (DOCS / page).read_text(encoding="utf-8"), flags=re.MULTILINE)

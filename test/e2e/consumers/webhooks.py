@@ -9,7 +9,7 @@ import pytest
 from harness import handlers, processes
 from harness.certificates import Authority
 from harness.handlers import emit
-from harness.pages import DOCS, blocks
+from harness.pages import examples
 from harness.receiver import Receiver, create_webhook, first_arrivals, hang, in_order, verified, wait_webhook
 from harness.waiting import wait_until
 
@@ -219,7 +219,7 @@ def test_a_copy_sends_nothing_until_it_is_resumed(pg, receiver, copy):
 
 
 def test_the_guides_python_function_verifies_a_request(pg, receiver):
-    (code,) = [code for language, code in blocks((DOCS / "how-to/webhooks.md").read_text(encoding="utf-8")) if language == "python"]
+    (code,) = examples("how-to/webhooks.md", "python")
     exec(code, names := {})
     secret = create_webhook(pg, receiver, "a")
     pg.execute("SELECT outbox.ping_webhook('a')")
@@ -228,7 +228,6 @@ def test_the_guides_python_function_verifies_a_request(pg, receiver):
 
 
 def test_the_examples_of_the_guide_run(pg, receiver):
-    for language, code in blocks((DOCS / "how-to/webhooks.md").read_text(encoding="utf-8")):
-        if language == "sql":
-            pg.psql("-c", code.replace("https://example.com", receiver.url))
+    for code in examples("how-to/webhooks.md"):
+        pg.psql("-c", code.replace("https://example.com", receiver.url))
     assert receiver.wait(1)[0].json["event_type"] == "outbox.webhook.ping"
