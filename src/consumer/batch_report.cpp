@@ -44,6 +44,17 @@ void enter(stats::LaneStats &shown, stats::LaneState state, const char *detail)
     shown.delivered.advance(shown.moved_at);
 }
 
+// `detail` is for a lane without a client.
+void show_client(const SharedLane &lane, stats::LaneStats &shown, const char *detail = "")
+{
+    shown.pid = lane.entry.client_pid;
+    if (lane.state.awaits_standby)
+        return enter(shown, stats::LaneState::holding, stats::awaiting_standby);
+    enter(shown, shown.pid == 0 ? stats::LaneState::idle : stats::LaneState::relaying, detail);
+    if (shown.pid != 0)
+        snprintf(shown.detail, sizeof shown.detail, "the client in process %d has a batch", shown.pid);
+}
+
 } // namespace
 
 Settlement end_batch(const Batch &batch, std::size_t acknowledged, const std::string &error)
@@ -74,9 +85,7 @@ void report_taken(const SharedLane &lane, const Batch &batch)
         lane.state.reclaim_requests = lane.entry.reclaim_requests;
     }
     stats::change_entry(lane.slot, [&](stats::LaneStats &shown) {
-        enter(shown, stats::LaneState::relaying, "");
-        snprintf(shown.detail, sizeof shown.detail, "the client in process %d has a batch", MyProcPid);
-        shown.pid = MyProcPid;
+        show_client(lane, shown);
         shown.in_flight = shown.claimed = std::ssize(batch.deliveries);
         shown.oldest_claim = GetCurrentTimestamp();
         shown.published += shown.claimed;
@@ -115,8 +124,7 @@ void report_released(const SharedLane &lane, const char *detail)
 {
     lane.entry.client_pid = 0;
     stats::change_entry(lane.slot, [&](stats::LaneStats &shown) {
-        enter(shown, stats::LaneState::idle, detail);
-        shown.pid = 0;
+        show_client(lane, shown, detail);
         shown.in_flight = shown.claimed = shown.oldest_claim = 0;
     });
     offer(lane);
@@ -127,8 +135,22 @@ void report_blocked(const SharedLane &lane)
     stats::change_entry(lane.slot, [](stats::LaneStats &shown) { shown.moved_at = Clock::now(); });
 }
 
+void report_locked(const SharedLane &lane)
+{
+    stats::change_entry(lane.slot, [&](stats::LaneStats &shown) {
+        show_client(lane, shown, "an open transaction, such as an operator's, has locked the lane");
+    });
+}
+
+void report_standby(const SharedLane &lane, bool is_behind)
+{
+    if (std::exchange(lane.state.awaits_standby, is_behind) || is_behind)
+        stats::change_entry(lane.slot, [&](stats::LaneStats &shown) { show_client(lane, shown); });
+}
+
 void report_empty(const SharedLane &lane, const Batch &batch)
 {
+    lane.state.awaits_standby = false;
     if (lane.entry.client_pid != 0) // this session has ended an earlier batch, and not yet committed
         return;
     stats::change_entry(lane.slot, [&](stats::LaneStats &shown) {

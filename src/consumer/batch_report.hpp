@@ -23,6 +23,10 @@ void report_committed(const SharedLane &lane, const Batch &batch, const Settleme
 void report_released(const SharedLane &lane, const char *detail);
 // A client is there, but could not get the lane's locks.
 void report_blocked(const SharedLane &lane);
+// The same for so long that outbox.stats() should say so.
+void report_locked(const SharedLane &lane);
+// Whether the batch that this session has taken still waits for the synchronous standby. That outlasts the batch.
+void report_standby(const SharedLane &lane, bool is_behind);
 // After a look that has found nothing to deliver.
 void report_empty(const SharedLane &lane, const Batch &batch);
 

@@ -168,7 +168,7 @@ const Batch &add_receipt(Batch &&batch)
 
 void withdraw_receipt()
 {
-    drop_last_receipt([](const SharedLane &, const Receipt &) { return "waiting for the synchronous standby"; });
+    drop_last_receipt([](const SharedLane &, const Receipt &) { return ""; });
 }
 
 void add_empty_receipt(const std::string &relay)

@@ -11,6 +11,7 @@
 #include "worker/worker.hpp"
 
 extern "C" {
+#include "postmaster/interrupt.h"
 #include "storage/condition_variable.h"
 }
 
@@ -44,7 +45,8 @@ class Receiver {
 
   private:
     struct Lane {
-        bool is_unseen = true; // by this call
+        Time tried_at{};       // by this call
+        bool is_unseen = true; // by this call, since the relay last changed
         Time not_before{};
         Clock::duration backoff = 1ms;
 
@@ -54,6 +56,7 @@ class Receiver {
             not_before = Clock::now() + backoff;
             backoff = std::min<Clock::duration>(2 * backoff, relay::parked_lock_interval);
         }
+        bool is_long_put_off() const { return backoff == relay::parked_lock_interval; }
     };
     struct Survey {
         std::optional<int> lane; // to look at now
@@ -64,20 +67,20 @@ class Receiver {
 
     void open(const std::string &name);
     void reopen_with_slots();
-    // Counted from now, or a call that is always slow to get this far would never wait.
-    Time end_of_patience() const { return std::max(deadline_, Clock::now() + patience); }
     Survey survey();
     static Time next_look(const SharedLane &shared, Lane &lane, Time now);
     void sleep(const Survey &last, Time until);
     const Batch *look(int number);
     std::optional<Batch> read(int number);
     const Batch *hand_over(Batch batch, LaneLocks &locks);
+    bool wait_for_standby(const Batch &batch);
 
     std::size_t max_events_;
     Time deadline_;
     ConsumerRelay relay_;
     std::uint32_t relay_changes_ = 0;
     std::vector<Lane> lanes_;
+    bool has_given_up_ = false; // on the standby
 };
 
 void Receiver::open(const std::string &name)
@@ -85,7 +88,9 @@ void Receiver::open(const std::string &name)
     relay_changes_ = relay::relay_changes();
     const bool was_paused = relay_.is_paused;
     relay_ = open_relay(name);
-    lanes_.assign(relay_.is_paused ? 0 : relay_.lanes, {});
+    lanes_.resize(relay_.is_paused ? 0 : relay_.lanes);
+    for (Lane &lane : lanes_)
+        lane = {.tried_at = lane.tried_at};
     if (!relay_.is_paused || was_paused)
         return;
     const std::string resume = pg::function_for(pg::Verb::resume);
@@ -107,9 +112,10 @@ void Receiver::reopen_with_slots()
     open(std::string(relay_.name));
 }
 
+// The first look at each lane uses up no patience, however long it takes. A slow one would otherwise hide the others.
 const Batch *Receiver::run()
 {
-    const Time patient_until = end_of_patience();
+    Time patient_until = Clock::now() + patience;
     for (;;) {
         if (relay_changes_ != relay::relay_changes())
             open(std::string(relay_.name));
@@ -118,9 +124,17 @@ const Batch *Receiver::run()
             reopen_with_slots();
             continue;
         }
-        if (const Batch *batch = found.lane ? look(*found.lane) : nullptr)
-            return batch;
-        const Time end = std::ranges::any_of(lanes_, &Lane::is_unseen) ? patient_until : deadline_;
+        if (found.lane) {
+            const Time began = Clock::now();
+            const bool is_first_look = std::exchange(lanes_[*found.lane].tried_at, began) == Time{};
+            if (const Batch *batch = look(*found.lane))
+                return batch;
+            if (has_given_up_)
+                return nullptr;
+            if (is_first_look)
+                patient_until += Clock::now() - began;
+        }
+        const Time end = std::ranges::any_of(lanes_, &Lane::is_unseen) ? std::max(deadline_, patient_until) : deadline_;
         if (Clock::now() >= end)
             return nullptr;
         if (!found.lane)
@@ -128,11 +142,12 @@ const Batch *Receiver::run()
     }
 }
 
+// Lanes take turns within a call and between calls, so an empty one that commits keep waking cannot starve the others.
 Receiver::Survey Receiver::survey()
 {
     const Time now = Clock::now();
     Survey result{.next = lanes_.empty() ? now + paused_interval : Time::max()};
-    Time oldest = Time::max();
+    std::pair first_turn{Time::max(), Time::max()};
     const relay::RegistryLock lock;
     for (int number = 0; number < std::ssize(lanes_); ++number) {
         const std::optional<SharedLane> shared = find_shared_lane(relay_, number);
@@ -141,8 +156,8 @@ Receiver::Survey Receiver::survey()
         const Time next = next_look(*shared, lanes_[number], now);
         result.clients = shared->entry.clients;
         result.next = std::min(result.next, next);
-        if (next <= now && shared->state.taken_at < oldest) {
-            oldest = shared->state.taken_at;
+        if (const std::pair turn{lanes_[number].tried_at, shared->state.taken_at}; next <= now && turn < first_turn) {
+            first_turn = turn;
             result.lane = number;
         }
     }
@@ -188,7 +203,10 @@ const Batch *Receiver::look(int number)
     if (!locks.acquire()) {
         lanes_[number].put_off();
         const relay::RegistryLock lock;
-        if (const std::optional<SharedLane> shared = find_shared_lane(relay_, number))
+        const std::optional<SharedLane> shared = find_shared_lane(relay_, number);
+        if (shared && lanes_[number].is_long_put_off())
+            report_locked(*shared);
+        else if (shared)
             report_blocked(*shared);
         return nullptr;
     }
@@ -232,7 +250,7 @@ std::optional<Batch> Receiver::read(int number)
         open(std::string(relay_.name));
         return std::nullopt;
     }
-    lanes_[number] = {.is_unseen = false};
+    lanes_[number] = {.tried_at = lanes_[number].tried_at, .is_unseen = false};
     const relay::RegistryLock lock;
     const SharedLane shared = shared_lane(relay_, number);
     shared.state.parked = known.parked;
@@ -255,16 +273,34 @@ const Batch *Receiver::hand_over(Batch batch, LaneLocks &locks)
                 shared.entry.client_pid == 0 && !shared.entry.sleeping)
                 offer(shared);
     }
+    if (wait_for_standby(kept))
+        return &kept;
+    withdraw_receipt();
+    locks.release();
+    has_given_up_ = true;
+    return nullptr;
+}
+
+// A reload may have cleared synchronous_standby_names, which only the session's next statement can see.
+bool Receiver::wait_for_standby(const Batch &batch)
+{
+    const auto report = [&](bool is_behind) {
+        const relay::RegistryLock lock;
+        report_standby(shared_lane(relay_, batch.lane), is_behind);
+    };
+    const Time patient_until = Clock::now() + patience;
     log::StandbyGate gate;
-    const Time patient_until = end_of_patience();
-    for (gate.close(Clock::now()); !gate.poll(); sleep_until(std::min(gate.next_poll(Clock::now()), patient_until)))
-        if (Clock::now() >= patient_until) {
-            withdraw_receipt();
-            locks.release();
-            lanes_.clear();
-            return nullptr;
-        }
-    return &kept;
+    for (gate.close(Clock::now()); !gate.poll();) {
+        const Time now = Clock::now();
+        const bool is_behind = now >= patient_until;
+        if (is_behind)
+            report(true);
+        if (is_behind && (now >= deadline_ || ConfigReloadPending))
+            return false;
+        sleep_until(std::min(gate.next_poll(now), is_behind ? deadline_ : patient_until));
+    }
+    report(false);
+    return true;
 }
 
 } // namespace

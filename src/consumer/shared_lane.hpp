@@ -32,6 +32,7 @@ struct LaneState {
     Clock::time_point recorded_at;     // by a client
     Clock::time_point keeper_asked_at; // to record what a client could only pass over
     bool needs_keeper = false;
+    bool awaits_standby = false;        // the last batch had to wait long for it, and was not handed over
     std::uint32_t reclaim_requests = 0; // when the batch was taken
 
     // Only in lane 0: when the keeper last scheduled the relay's heads (parked_queries.hpp).

@@ -241,7 +241,7 @@ void InboxWorker::show_state()
     if (processor_->full())
         display_.enter(LaneState::holding, "too many events are parked (max_parked)");
     else if (subscription_->awaits_standby())
-        display_.enter(LaneState::holding, "waiting for a synchronous standby (synchronous_standby_names)");
+        display_.enter(LaneState::holding, stats::awaiting_standby);
     else if (processor_->catching_up())
         display_.enter(LaneState::relaying, "handling parked events before it takes more messages");
     else if (!subscription_->failed())

@@ -366,7 +366,7 @@ void PullWorker::await_standby()
     while (!standby.poll()) {
         const auto now = Clock::now();
         if (now - standby.closed_since().value_or(now) > 1s)
-            display_.enter(LaneState::holding, "waiting for a synchronous standby (synchronous_standby_names)");
+            display_.enter(LaneState::holding, stats::awaiting_standby);
         wait_for_latch(std::clamp<long>((standby.next_poll(now) - now) / 1ms, 1, 1000), Wait::room);
         attend();
     }

@@ -30,6 +30,9 @@ enum class LaneState : std::uint8_t {
 
 const char *name_of(LaneState state);
 
+// A detail of `holding`.
+inline constexpr const char *awaiting_standby = "waiting for a synchronous standby (synchronous_standby_names)";
+
 // What the broker said last of a queue that the relay watches.
 struct WatchedQueue {
     char name[256];        // "": none is watched here

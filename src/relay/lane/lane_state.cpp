@@ -40,7 +40,7 @@ std::pair<LaneState, std::string> describe(const LaneSituation &lane)
         return {lane.publisher.flow == Flow::blocked ? LaneState::blocked : LaneState::waiting_for_queue,
                 lane.publisher.detail};
     if (lane.awaits_standby)
-        return {LaneState::holding, "waiting for a synchronous standby (synchronous_standby_names)"};
+        return {LaneState::holding, stats::awaiting_standby};
     if (lane.ledger.parking().full() || lane.ledger.parking().full_routes() > 0)
         return {lane.probing ? LaneState::probing : LaneState::holding, warnings(lane)};
     if (lane.config.limit)

@@ -223,18 +223,6 @@ def test_an_operator_who_waits_for_a_slow_client_does_not_stop_the_other_lanes(p
         decision.result(30)
 
 
-def test_a_call_without_a_wait_that_was_slow_still_waits_for_a_lane_in_use(pg, connect):
-    create_relay(pg)
-    handlers.emit(pg, 1)
-    one = connect()
-    with ThreadPoolExecutor(1) as pool, pg.connect() as operator:
-        operator.execute("BEGIN; SELECT outbox.retry_now('relay', 'c'); SAVEPOINT s; LOCK outbox.relay")
-        batch = pool.submit(one.receive, wait="0")
-        wait_until(lambda: pg.execute("SELECT 1 FROM pg_locks WHERE NOT granted AND pid = %s", (one.pid,)))
-        operator.execute("SELECT pg_sleep(1.1); ROLLBACK TO s; SELECT pg_sleep(0.1); COMMIT")
-        assert batch.result(30) == [("1", 1)]
-
-
 def test_dropping_the_extension_waits_for_a_batch(pg, connect):
     create_relay(pg)
     handlers.emit(pg, 1)
