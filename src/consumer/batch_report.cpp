@@ -142,10 +142,10 @@ void report_locked(const SharedLane &lane)
     });
 }
 
-void report_standby(const SharedLane &lane, bool is_behind)
+void report_standby(const SharedLane &lane, bool is_overdue)
 {
-    if (std::exchange(lane.state.awaits_standby, is_behind) || is_behind)
-        stats::change_entry(lane.slot, [&](stats::LaneStats &shown) { show_client(lane, shown); });
+    lane.state.awaits_standby = is_overdue;
+    stats::change_entry(lane.slot, [&](stats::LaneStats &shown) { show_client(lane, shown); });
 }
 
 void report_empty(const SharedLane &lane, const Batch &batch)

@@ -26,7 +26,7 @@ void report_blocked(const SharedLane &lane);
 // The same for so long that outbox.stats() should say so.
 void report_locked(const SharedLane &lane);
 // Whether the batch that this session has taken still waits for the synchronous standby. That outlasts the batch.
-void report_standby(const SharedLane &lane, bool is_behind);
+void report_standby(const SharedLane &lane, bool is_overdue);
 // After a look that has found nothing to deliver.
 void report_empty(const SharedLane &lane, const Batch &batch);
 

@@ -22,8 +22,8 @@ namespace {
 using namespace std::chrono_literals;
 using Time = Clock::time_point;
 
-// A call that is not to wait must still find the events that are there. So it waits this long for the keeper, for
-// another client that is only looking, and for the synchronous standby.
+// A call that is not to wait must still find the events that are there. So it waits this long for the keeper, and for
+// another client that is only looking. It also waits for the synchronous standby until that is overdue.
 constexpr auto patience = 1s;
 constexpr auto paused_interval = 200ms;
 
@@ -50,6 +50,7 @@ class Receiver {
         Time not_before{};
         Clock::duration backoff = 1ms;
 
+        void start_over(bool unseen) { *this = {.tried_at = tried_at, .is_unseen = unseen}; }
         // Nothing announces that the keeper or a user has released a lock.
         void put_off()
         {
@@ -70,17 +71,16 @@ class Receiver {
     Survey survey();
     static Time next_look(const SharedLane &shared, Lane &lane, Time now);
     void sleep(const Survey &last, Time until);
-    const Batch *look(int number);
+    std::optional<Batch> look(int number, LaneLocks &locks);
     std::optional<Batch> read(int number);
     const Batch *hand_over(Batch batch, LaneLocks &locks);
-    bool wait_for_standby(const Batch &batch);
+    bool wait_for_standby(int number, bool is_reported);
 
     std::size_t max_events_;
     Time deadline_;
     ConsumerRelay relay_;
     std::uint32_t relay_changes_ = 0;
     std::vector<Lane> lanes_;
-    bool has_given_up_ = false; // on the standby
 };
 
 void Receiver::open(const std::string &name)
@@ -90,7 +90,7 @@ void Receiver::open(const std::string &name)
     relay_ = open_relay(name);
     lanes_.resize(relay_.is_paused ? 0 : relay_.lanes);
     for (Lane &lane : lanes_)
-        lane = {.tried_at = lane.tried_at};
+        lane.start_over(true);
     if (!relay_.is_paused || was_paused)
         return;
     const std::string resume = pg::function_for(pg::Verb::resume);
@@ -127,10 +127,9 @@ const Batch *Receiver::run()
         if (found.lane) {
             const Time began = Clock::now();
             const bool is_first_look = std::exchange(lanes_[*found.lane].tried_at, began) == Time{};
-            if (const Batch *batch = look(*found.lane))
-                return batch;
-            if (has_given_up_)
-                return nullptr;
+            LaneLocks locks(relay_, *found.lane);
+            if (std::optional<Batch> batch = look(*found.lane, locks))
+                return hand_over(std::move(*batch), locks);
             if (is_first_look)
                 patient_until += Clock::now() - began;
         }
@@ -196,10 +195,10 @@ void Receiver::sleep(const Survey &last, Time until)
     pg::call([] { ConditionVariableCancelSleep(); });
 }
 
-const Batch *Receiver::look(int number)
+// Returns a batch with events, and then keeps the locks.
+std::optional<Batch> Receiver::look(int number, LaneLocks &locks)
 {
     pg::call([] { CHECK_FOR_INTERRUPTS(); });
-    LaneLocks locks(relay_, number);
     if (!locks.acquire()) {
         lanes_[number].put_off();
         const relay::RegistryLock lock;
@@ -208,13 +207,12 @@ const Batch *Receiver::look(int number)
             report_locked(*shared);
         else if (shared)
             report_blocked(*shared);
-        return nullptr;
+        return std::nullopt;
     }
-    std::optional<Batch> batch = read(number);
-    if (batch && !batch->deliveries.empty())
-        return hand_over(std::move(*batch), locks);
+    if (std::optional<Batch> batch = read(number); batch && !batch->deliveries.empty())
+        return batch;
     locks.release();
-    return nullptr;
+    return std::nullopt;
 }
 
 // Returns nothing if the lane cannot be read yet.
@@ -250,7 +248,7 @@ std::optional<Batch> Receiver::read(int number)
         open(std::string(relay_.name));
         return std::nullopt;
     }
-    lanes_[number] = {.tried_at = lanes_[number].tried_at, .is_unseen = false};
+    lanes_[number].start_over(false);
     const relay::RegistryLock lock;
     const SharedLane shared = shared_lane(relay_, number);
     shared.state.parked = known.parked;
@@ -262,44 +260,49 @@ std::optional<Batch> Receiver::read(int number)
     return batch;
 }
 
+// Returns nothing if the synchronous standby does not get the batch's commits in time.
 const Batch *Receiver::hand_over(Batch batch, LaneLocks &locks)
 {
     const Batch &kept = add_receipt(std::move(batch));
+    bool is_standby_reported = false;
     {
         const relay::RegistryLock lock;
+        is_standby_reported = shared_lane(relay_, kept.lane).state.awaits_standby;
         // This client may have taken the wake-up for another lane.
         for (int other = 0; other < relay_.lanes; ++other)
             if (const SharedLane shared = shared_lane(relay_, other);
                 shared.entry.client_pid == 0 && !shared.entry.sleeping)
                 offer(shared);
     }
-    if (wait_for_standby(kept))
+    if (wait_for_standby(kept.lane, is_standby_reported))
         return &kept;
     withdraw_receipt();
     locks.release();
-    has_given_up_ = true;
     return nullptr;
 }
 
 // A reload may have cleared synchronous_standby_names, which only the session's next statement can see.
-bool Receiver::wait_for_standby(const Batch &batch)
+bool Receiver::wait_for_standby(int number, bool is_reported)
 {
-    const auto report = [&](bool is_behind) {
+    const auto report = [&](bool is_overdue) {
+        is_reported = is_overdue;
         const relay::RegistryLock lock;
-        report_standby(shared_lane(relay_, batch.lane), is_behind);
+        report_standby(shared_lane(relay_, number), is_overdue);
     };
-    const Time patient_until = Clock::now() + patience;
     log::StandbyGate gate;
     for (gate.close(Clock::now()); !gate.poll();) {
         const Time now = Clock::now();
-        const bool is_behind = now >= patient_until;
-        if (is_behind)
+        Time until = gate.next_poll(now);
+        if (gate.is_overdue(now)) {
             report(true);
-        if (is_behind && (now >= deadline_ || ConfigReloadPending))
-            return false;
-        sleep_until(std::min(gate.next_poll(now), is_behind ? deadline_ : patient_until));
+            if (now >= deadline_ || ConfigReloadPending)
+                return false;
+            until = std::min(until, deadline_);
+        }
+        sleep_until(until);
     }
-    report(false);
+    if (is_reported)
+        report(false);
     return true;
 }
 

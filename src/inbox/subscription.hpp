@@ -35,7 +35,7 @@ class Subscription {
     std::vector<transport::Incoming> &received() { return received_; }
     // Acknowledges committed messages, once a synchronous standby has the commit.
     void acknowledge(const std::vector<transport::Receipt> &receipts);
-    bool awaits_standby() const { return standby_.closed_since().has_value(); }
+    bool awaits_standby() const { return standby_.is_closed(); }
     // Some received messages are not yet committed.
     bool holds_messages() const { return held_ > 0; }
     // Some of them have been returned to the queue before.

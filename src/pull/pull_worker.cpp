@@ -365,7 +365,7 @@ void PullWorker::await_standby()
     standby.close(Clock::now());
     while (!standby.poll()) {
         const auto now = Clock::now();
-        if (now - standby.closed_since().value_or(now) > 1s)
+        if (standby.is_overdue(now))
             display_.enter(LaneState::holding, stats::awaiting_standby);
         wait_for_latch(std::clamp<long>((standby.next_poll(now) - now) / 1ms, 1, 1000), Wait::room);
         attend();

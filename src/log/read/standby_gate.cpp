@@ -2,6 +2,8 @@
 
 #include "pg/postgres.hpp"
 
+#include <algorithm>
+
 extern "C" {
 #include "access/xlog.h"
 #include "replication/syncrep.h"
@@ -43,6 +45,14 @@ bool StandbyGate::poll()
     if (closed_since_ && (!replication_is_synchronous() || flushed_by_standbys() >= awaited_))
         closed_since_.reset();
     return !closed_since_;
+}
+
+StandbyGate::Clock::time_point StandbyGate::next_poll(Clock::time_point now) const
+{
+    if (!closed_since_)
+        return Clock::time_point::max();
+    const Clock::time_point next = now + (now - *closed_since_) / 4;
+    return is_overdue(now) ? next : std::min(next, *closed_since_ + overdue_after);
 }
 
 } // namespace outbox::log

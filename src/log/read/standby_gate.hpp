@@ -19,14 +19,15 @@ class StandbyGate {
     // Opens the gate if the standby has caught up. Returns whether it is open.
     bool poll();
 
-    std::optional<Clock::time_point> closed_since() const { return closed_since_; }
+    bool is_closed() const { return closed_since_.has_value(); }
+    // Whether it has been closed for so long that users should be told.
+    bool is_overdue(Clock::time_point now) const { return closed_since_ && now - *closed_since_ >= overdue_after; }
     // When to poll again. The interval grows with the wait.
-    Clock::time_point next_poll(Clock::time_point now) const
-    {
-        return closed_since_ ? now + (now - *closed_since_) / 4 : Clock::time_point::max();
-    }
+    Clock::time_point next_poll(Clock::time_point now) const;
 
   private:
+    static constexpr std::chrono::seconds overdue_after{1};
+
     std::uint64_t awaited_ = 0; // a WAL position
     std::optional<Clock::time_point> closed_since_;
 };

@@ -19,7 +19,6 @@ using transport::Clock;
 namespace {
 
 constexpr auto goodbye_limit = 200ms;
-constexpr auto standby_shown_after = 1s;
 
 class BrokerSession final : public Session {
   public:
@@ -121,20 +120,19 @@ void BrokerSession::transform()
 void BrokerSession::wait(const Now &now)
 {
     const transport::Status &status = publisher_->status();
-    const auto standby = standby_.closed_since();
     stats::LaneStats &counts = lane_.display.counts();
     counts.in_flight = static_cast<std::int64_t>(dispatcher_.in_flight());
 
     // The keeper replaces a lane whose claims neither move nor have a reason to wait.
     const std::int64_t work = counts.published + lane_.outcomes();
-    if (std::exchange(work_shown_, work) != work || claims_.unsettled() == 0 || standby ||
+    if (std::exchange(work_shown_, work) != work || claims_.unsettled() == 0 || standby_.is_closed() ||
         status.flow != transport::Status::Flow::open || dispatcher_.next_deadline(reason_) != Time::max())
         lane_.display.moved();
 
     show({.publisher = status,
           .reason = reason_,
           .probing = dispatcher_.probing(),
-          .awaits_standby = standby && Clock::now() - *standby > standby_shown_after});
+          .awaits_standby = standby_.is_overdue(Clock::now())});
 
     const Time deadline =
         may_transform() ? now.steady : std::min(dispatcher_.next_deadline(reason_), standby_.next_poll(now.steady));

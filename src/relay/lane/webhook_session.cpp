@@ -171,7 +171,7 @@ void WebhookSession::wait(const Now & /*before_checkpoint*/)
 
     lane_.display.counts().in_flight = static_cast<std::int64_t>(scheduler_.in_flight());
     lane_.display.moved();
-    show({.publisher = {}, .awaits_standby = !replicated_ && now.steady - *standby_.closed_since() > 1s});
+    show({.publisher = {}, .awaits_standby = standby_.is_overdue(now.steady)});
     const WallTime next_request = yielding() ? WallTime::max() : scheduler_.next_deadline();
     const Time timer = now.steady + (std::min<WallTime>(next_request, now.wall + 1s) - now.wall);
     const Time deadline = std::min({timer, store_deadline(), http_.next_deadline(), standby_.next_poll(now.steady)});
