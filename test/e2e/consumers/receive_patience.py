@@ -25,12 +25,16 @@ def one(pg):
         yield connected
 
 
+def wait_blocked(pg, pid):
+    wait_until(lambda: pg.execute("SELECT 1 FROM pg_locks WHERE NOT granted AND pid = %s", (pid,)))
+
+
 def receive_slowly(pg, one, lock, then=lambda operator: None):
     """A call without a wait, which the statement `lock` blocks for longer than its patience."""
     with ThreadPoolExecutor(1) as pool, closing(pg.connect()) as operator:
         operator.execute(f"BEGIN; {lock}")
         batch = pool.submit(one.receive, wait="0")
-        wait_until(lambda: pg.execute("SELECT 1 FROM pg_locks WHERE NOT granted AND pid = %s", (one.pid,)))
+        wait_blocked(pg, one.pid)
         time.sleep(1.1)
         then(operator)
         operator.execute("COMMIT")
@@ -50,6 +54,25 @@ def test_a_slow_read_of_an_empty_lane_does_not_hide_the_other_lanes(pg, one):
     one.take(1)     # so the next turn is that of the other lane
     handlers.emit(pg, 1, first=2)
     assert receive_slowly(pg, one, "LOCK outbox.progress") == [("1", 2)]
+
+
+def test_an_empty_lane_that_commits_keep_waking_does_not_starve_the_other_lanes(pg, one):
+    create_relay(pg, lanes=2)
+    handlers.emit(pg, 1)
+    one.take(1)     # so the next turn is that of the other lane
+    handlers.emit(pg, 1, first=2)
+    with ThreadPoolExecutor(2) as pool, closing(pg.connect()) as holder, closing(pg.connect()) as waiter:
+        holder.execute("BEGIN; LOCK outbox.progress")
+        batch = pool.submit(one.receive, max_events=1)
+        for n in (3, 4):    # the lock lets one read pass in each round, and a commit wakes both lanes during that read
+            wait_blocked(pg, one.pid)
+            locked = pool.submit(waiter.execute, "BEGIN; LOCK outbox.progress")
+            wait_blocked(pg, waiter.info.backend_pid)
+            handlers.emit(pg, 1, first=n)
+            holder.execute("COMMIT")
+            locked.result(30)
+            holder, waiter = waiter, holder
+        assert batch.result(10) == [("1", 2)]
 
 
 @pytest.mark.extended
