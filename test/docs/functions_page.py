@@ -4,7 +4,7 @@ import re
 
 import pytest
 
-from harness.pages import DOCS, blocks, examples, section
+from harness.pages import DOCS, blocks, run_page, section
 
 PAGE = "reference/functions.md"
 
@@ -77,8 +77,6 @@ def test_every_entry_has_its_signature_columns_and_privileges(catalog):
 
 @pytest.mark.server(bound=False)
 def test_the_examples_run_in_page_order(stage, receiver):
-    script = stage.pg.directory / "examples.sql"
-    script.write_text("".join(examples(PAGE)).replace("https://example.com", receiver.url), encoding="utf-8")
-    stage.pg.psql("-f", script)
+    run_page(stage.pg, PAGE, receiver=receiver)
     # No queue is bound, so the examples had a parked event to skip.
     assert stage.pg.execute("SELECT event_type FROM outbox.parked WHERE reason = 'skipped'") == [("invoice.sent",)]

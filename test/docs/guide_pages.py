@@ -1,6 +1,5 @@
 """The SQL in the README, the tutorial and the delivery guides runs as shown."""
 
-import re
 import subprocess
 import sys
 from contextlib import contextmanager
@@ -9,19 +8,12 @@ import pytest
 
 from harness import processes
 from harness.consumer import read_queue
-from harness.pages import DOCS, blocks, examples
+from harness.pages import DOCS, blocks, examples, run_page, run_sql
 from harness.receiver import create_webhook, wait_webhook
 from harness.waiting import wait_until
 
 QUEUES = ("events", "events.deletes", "search", "billing", "replay", "automations", "receipts")
 TUTORIAL = "tutorial/getting-started.md"
-
-
-def run_page(pg, page, receiver=None):
-    script = pg.directory / "examples.sql"
-    assert examples(page)
-    script.write_text("".join(examples(page)).replace("https://example.com", receiver.url if receiver else ""), encoding="utf-8")
-    pg.psql("-f", script)
 
 
 def received(pg, broker, queue, event_types="%"):
@@ -44,13 +36,6 @@ def fresh(make_server, broker):
 def pg(fresh, broker):
     fresh.set(outbox_relay__amqp_url=broker.url())
     return fresh
-
-
-def run_sql(pg, sql):
-    """The last row that psql prints."""
-    script = pg.directory / "examples.sql"
-    script.write_text(sql, encoding="utf-8")
-    return pg.psql("-qAt", "-F", " | ", "-f", script).splitlines()[-1]
 
 
 def parked_once_at_rest(pg):
@@ -95,9 +80,7 @@ def steps_with_rabbitmq():
 @pytest.mark.parametrize("reader", ["slow", "fast"])
 def test_the_tutorial_recovers_a_webhook_and_then_delivers_to_its_queues(make_server, fresh, broker, reader):
     def run(*steps):
-        script = pg.directory / "examples.sql"
-        script.write_text("".join(steps).replace(":8000", f":{port}"), encoding="utf-8")
-        printed = pg.psql("-f", script)
+        printed = run_sql(pg, "".join(steps).replace(":8000", f":{port}"))
         assert "null" not in printed and max(map(len, printed.splitlines())) < 160, printed
 
     pg, port = make_server().start(), processes.free_port()
@@ -140,9 +123,7 @@ def test_the_tour_serves_four_purposes_with_one_table(pg, broker, receiver):
     with broker.connect() as connection:
         channel = connection.channel()
         channel.queue_declare("receipts", durable=True)
-        script = pg.directory / "examples.sql"
-        script.write_text(re.sub(r"https://\w+\.example\.com", receiver.url, "".join(examples(page))), encoding="utf-8")
-        assert pg.psql("-qAt", "-F", " | ", "-f", script).endswith(*examples(page, "text"))
+        assert run_page(pg, page, "-qAt", "-F", " | ", receiver=receiver).endswith(*examples(page, "text"))
         pg.execute("CALL outbox.drain_destination('relay', 'default')")
         tasks = [channel.basic_get("receipts", auto_ack=True)[1] for _ in range(2)]
     assert [task and task.headers["task"] for task in tasks] == ["shop.send_receipt", None]
@@ -156,7 +137,7 @@ def test_the_tour_serves_four_purposes_with_one_table(pg, broker, receiver):
                                   "how-to/transforms.md", "how-to/receiving.md"])
 def test_the_examples_of_a_guide_run(pg, page, receiver):
     pg.execute("CREATE EXTENSION outbox_relay")
-    run_page(pg, page, receiver)
+    run_page(pg, page, receiver=receiver)
 
 
 def test_the_examples_on_dead_letters_deliver_one(pg, receiver):

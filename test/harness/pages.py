@@ -32,6 +32,20 @@ def examples(page, wanted="sql"):
     return [code for language, code in blocks((DOCS / page).read_text(encoding="utf-8")) if language == wanted]
 
 
+def run_sql(pg, sql, *options):
+    """What psql prints for a script."""
+    script = pg.directory / "examples.sql"
+    script.write_text(sql, encoding="utf-8")
+    return pg.psql(*options, "-f", script)
+
+
+def run_page(pg, page, *options, receiver=None):
+    """Runs the page's SQL in order, with `receiver` in place of the webhooks at example.com."""
+    sql = "".join(examples(page))
+    assert sql, f"docs/{page} has no SQL"
+    return run_sql(pg, re.sub(r"https://(\w+\.)?example\.com", receiver.url, sql) if receiver else sql, *options)
+
+
 def sections(page):
     """The text of each section of the second rank, and what stands before the first of them."""
     return re.split(r"^(?=## )", (DOCS / page).read_text(encoding="utf-8"), flags=re.MULTILINE)
