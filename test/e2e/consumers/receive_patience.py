@@ -61,7 +61,8 @@ def test_an_empty_lane_that_commits_keep_waking_does_not_starve_the_other_lanes(
     handlers.emit(pg, 1)
     one.take(1)     # so the next turn is that of the other lane
     handlers.emit(pg, 1, first=2)
-    with ThreadPoolExecutor(2) as pool, closing(pg.connect()) as holder, closing(pg.connect()) as waiter:
+    (keeper,) = pg.pids("outbox_relay keeper")      # a lane misses its turn while the keeper looks at it
+    with pg.frozen(keeper), ThreadPoolExecutor(2) as pool, closing(pg.connect()) as holder, closing(pg.connect()) as waiter:
         holder.execute("BEGIN; LOCK outbox.progress")
         batch = pool.submit(one.receive, max_events=1)
         for n in (3, 4):    # the lock lets one read pass in each round, and a commit wakes both lanes during that read
