@@ -7,7 +7,7 @@ import psycopg
 import pytest
 
 from harness import processes, replicas, sources
-from harness.pages import section
+from harness.pages import run_sql, section
 from harness.replicas import catch_up, wait_healthy, wait_problem
 from harness.waiting import wait_until
 
@@ -39,10 +39,8 @@ class Pair:
         processes.run(["bash", "-eo", "pipefail", "-c", copy], env=environment, cwd=source.directory)
 
     def on_replica(self, sql):
-        script = self.replica.directory / "step.sql"
         address = f"127.0.0.1 port={self.source.port} dbname=postgres"
-        script.write_text(sql.replace("db.example.com sslmode=require dbname=app", address), encoding="utf-8")
-        self.replica.psql("-f", script)
+        run_sql(self.replica, sql.replace("db.example.com sslmode=require dbname=app", address))
 
     def start(self):
         self.on_replica(self.subscribe)
