@@ -32,3 +32,9 @@ def wait_until(condition, timeout=30.0, what=None, interval=0.05):
         if time.monotonic() > deadline:
             raise AssertionError(f"not within {timeout:g} s: {what or condition}")
         time.sleep(interval * min(1 + time.monotonic() - began, 5))      # a long wait polls less often
+
+
+def wait_blocked(pg, pid=None):
+    """Returns once that server process, or any without a pid, waits for a lock."""
+    wait_until(lambda: pg.execute("SELECT 1 FROM pg_locks WHERE NOT granted AND pid = coalesce(%s, pid)", (pid,)),
+               what=f"{pid or 'a process'} waits for a lock")

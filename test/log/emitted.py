@@ -6,7 +6,7 @@ from concurrent.futures import ThreadPoolExecutor
 import psycopg
 import pytest
 
-from harness.waiting import wait_until
+from harness.waiting import wait_blocked
 
 EMIT = "SELECT outbox.emit('t', %s, event_id => %s)"
 
@@ -23,8 +23,8 @@ def test_the_second_caller_waits_for_the_first(pg, end, winner):
     event_id = uuid.uuid4()
     with pg.connect(autocommit=False) as first, pg.connect() as second, ThreadPoolExecutor() as pool:
         first.execute(EMIT, ("1", event_id))
-        waiting = pool.submit(second.execute, EMIT, ("2", event_id))
-        wait_until(lambda: pg.execute("SELECT 1 FROM pg_locks WHERE NOT granted"))
+        pid, waiting = second.info.backend_pid, pool.submit(second.execute, EMIT, ("2", event_id))
+        wait_blocked(pg, pid)
         first.execute(end)
         waiting.result()
     assert pg.execute("SELECT payload FROM outbox.event JOIN outbox.emitted USING (id)") == [(winner,)]

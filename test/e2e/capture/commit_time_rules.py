@@ -10,7 +10,7 @@ import pytest
 from harness import processes, seeds, tracker
 from harness.memory import PeakMemory
 from harness.tracker import STALE_ISSUES
-from harness.waiting import wait_until
+from harness.waiting import wait_blocked
 
 ASSIGN = "INSERT INTO issue_assignees (issue_id, assignee_id) VALUES (%s, gen_random_uuid())"
 RENAME = "UPDATE issues SET name = md5(random()::text) WHERE id = %s"
@@ -86,11 +86,6 @@ def test_the_workload_deadlocks_with_immediate_locks(pg):
     assert any(deadlocks_in(pg, assign_to_three, 8, 80) for _ in range(20))
 
 
-def wait_blocked(pg, session):
-    pid = session.info.backend_pid
-    wait_until(lambda: pg.value("SELECT pg_blocking_pids(%s)", (pid,)), what="the commit waits")
-
-
 @both_ways
 @pytest.mark.parametrize("end, lists", [("COMMIT", [0, 1, 2]), ("ROLLBACK", [0, 1])])
 def test_a_prepared_transaction_keeps_its_events_and_keys_over_a_restart(pg, end, lists):
@@ -104,7 +99,7 @@ def test_a_prepared_transaction_keeps_its_events_and_keys_over_a_restart(pg, end
         second.isolation_level = psycopg.IsolationLevel.REPEATABLE_READ
         second.execute(ASSIGN, issue)
         committing = pool.submit(second.commit)
-        wait_blocked(pg, second)
+        wait_blocked(pg, second.info.backend_pid)
         pg.execute(f"{end} PREPARED 'first'")
         committing.result()
     assert pg.value("SELECT array_agg(json_array_length(payload #> '{data,assignee_ids}') ORDER BY id)"
@@ -119,7 +114,7 @@ def test_a_deferred_foreign_key_takes_its_row_lock_before_any_key_is_locked(pg):
         linking.execute(ASSIGN, issue)
         locking.execute("SELECT FROM issues FOR UPDATE")
         committing = pool.submit(linking.commit)
-        wait_blocked(pg, linking)
+        wait_blocked(pg, linking.info.backend_pid)
         locking.execute(RENAME, issue)
         locking.commit()
         committing.result()

@@ -10,7 +10,7 @@ from psycopg import IsolationLevel
 
 from harness import processes, seeds
 from harness.memory import PeakMemory
-from harness.waiting import wait_until
+from harness.waiting import wait_blocked
 
 ORDERS = 6
 SCHEMA = """
@@ -123,7 +123,7 @@ def test_a_migration_that_holds_one_list_can_commit_while_a_writer_of_the_other_
     with pg.connect(autocommit=False) as migration, pg.connect() as writer, ThreadPoolExecutor() as pool:
         migration.execute("ALTER TABLE lines RENAME qty TO quantity")
         writing = pool.submit(writer.execute, "INSERT INTO tags (order_id, tag) VALUES (1, 1)")
-        wait_until(lambda: pg.value("SELECT pg_blocking_pids(%s)", (writer.info.backend_pid,)), what="the writer waits")
+        wait_blocked(pg, writer.info.backend_pid)
         migration.execute("INSERT INTO lines (order_id, sku, quantity) VALUES (1, 'a', 2)")
         migration.commit()
         writing.result()
@@ -136,7 +136,7 @@ def test_ddl_waits_for_a_writer_of_the_parent_instead_of_deadlocking_with_its_co
             writer.commit()
             writer.execute("INSERT INTO orders VALUES (%s)", (order,))
         truncating = pool.submit(migration.execute, "TRUNCATE lines, tags, orders")
-        wait_until(lambda: pg.value("SELECT pg_blocking_pids(%s)", (migration.info.backend_pid,)), what="TRUNCATE waits")
+        wait_blocked(pg, migration.info.backend_pid)
         writer.commit()
         truncating.result()
     assert [row[2] for row in pg.execute(EVENTS)] == ["orders.created"] * 3 + ["orders.truncated"]

@@ -8,7 +8,7 @@ import pytest
 
 from harness import handlers, jobs, processes, releases
 from harness.clients import alter_relay, assert_counted_once, client, create_relay, wait_lanes
-from harness.waiting import wait_until
+from harness.waiting import wait_blocked, wait_until
 
 WAKE_UP = 8     # seconds, fewer than the interval at which the keeper makes up for a lost wake-up
 
@@ -204,7 +204,7 @@ def test_decisions_on_dead_events_let_their_keys_go_on_in_order(pg, connect):
 
 def start_blocked(pg, pool, sql):
     result = pool.submit(pg.psql, "-c", sql)
-    wait_until(lambda: pg.execute("SELECT 1 FROM pg_locks WHERE NOT granted"))
+    wait_blocked(pg)
     return result
 
 

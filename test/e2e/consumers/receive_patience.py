@@ -8,7 +8,7 @@ import pytest
 
 from harness import handlers, processes
 from harness.clients import client, create_relay, wait_lanes
-from harness.waiting import wait_until
+from harness.waiting import wait_blocked, wait_until
 
 STANDBY = "waiting for a synchronous standby (synchronous_standby_names)"
 
@@ -23,10 +23,6 @@ def one(pg):
     pg.execute(handlers.SCHEMA)
     with client(pg) as connected:
         yield connected
-
-
-def wait_blocked(pg, pid):
-    wait_until(lambda: pg.execute("SELECT 1 FROM pg_locks WHERE NOT granted AND pid = %s", (pid,)))
 
 
 def receive_slowly(pg, one, lock, then=lambda operator: None):

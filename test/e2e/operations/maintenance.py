@@ -5,7 +5,7 @@ import pytest
 
 from harness import steady
 from harness.steady import SteadyWriters
-from harness.waiting import wait_until
+from harness.waiting import wait_blocked, wait_until
 
 
 def pg_repack(pg):
@@ -63,8 +63,7 @@ def test_a_lane_that_waits_for_a_rewrite_of_the_log_misses_no_event(stage):
         with stage.pg.frozen(lane):
             stage.write(10)
             rewriting.execute("ALTER TABLE outbox.event_0 SET UNLOGGED; ALTER TABLE outbox.event_0 SET LOGGED")
-        wait_until(lambda: stage.pg.execute("SELECT 1 FROM pg_locks WHERE pid = %s AND NOT granted", (lane,)),
-                   what="the lane waits to read")
+        wait_blocked(stage.pg, lane)
     report = stage.report(timeout=30)
     assert report.exact() and report.committed == 11, report
 
