@@ -34,7 +34,12 @@ def wait_until(condition, timeout=30.0, what=None, interval=0.05):
         time.sleep(interval * min(1 + time.monotonic() - began, 5))      # a long wait polls less often
 
 
-def wait_blocked(pg, pid=None):
-    """Returns once that server process, or any without a pid, waits for a lock."""
-    wait_until(lambda: pg.execute("SELECT 1 FROM pg_locks WHERE NOT granted AND pid = coalesce(%s, pid)", (pid,)),
-               what=f"{pid or 'a process'} waits for a lock")
+def is_blocked(pg, pid=None, by=None):
+    """Whether the server process `pid` waits for a lock because of the process `by`. None stands for any process."""
+    return pg.value("SELECT count(*) > 0 FROM pg_locks WHERE NOT granted AND pid = coalesce(%(pid)s, pid)"
+                    " AND (%(by)s::int IS NULL OR %(by)s = ANY (pg_blocking_pids(pid)))", {"pid": pid, "by": by})
+
+
+def wait_blocked(pg, pid=None, by=None, **options):
+    """Returns once is_blocked() is true. The options are those of wait_until()."""
+    wait_until(lambda: is_blocked(pg, pid, by), what=f"{pid or 'a process'} is blocked by {by or 'another'}", **options)

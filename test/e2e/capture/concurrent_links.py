@@ -15,7 +15,7 @@ import pytest
 
 from harness import tracker
 from harness.tracker import LAST_EVENTS, STALE_ISSUES
-from harness.waiting import wait_until
+from harness.waiting import wait_blocked
 
 ISSUES = 3
 PEOPLE = [str(uuid.UUID(int=100 + i)) for i in range(6)]
@@ -41,10 +41,6 @@ def do_without_the_lock(pg):
     tracker.set_serialize(pg, "false")
 
 
-def waits_for(pg, waiting, holder):
-    return pg.value("SELECT %s = ANY(pg_blocking_pids(%s))", (holder.info.backend_pid, waiting.info.backend_pid))
-
-
 def assign(session):
     session.execute("INSERT INTO issue_assignees (issue_id, assignee_id) VALUES (%s, %s)", (issues()[0], PEOPLE[0]))
 
@@ -61,7 +57,7 @@ def test_a_writer_of_another_link_of_the_issue_waits_and_then_tells_of_both(pg, 
         assign(first)
         writer = threading.Thread(target=label, args=(second,))
         writer.start()
-        wait_until(lambda: waits_for(pg, second, first), what="the second writer waits for the first")
+        wait_blocked(pg, second.info.backend_pid, by=first.info.backend_pid)
         first.commit()
         writer.join(30)
         assert not writer.is_alive()
@@ -95,7 +91,7 @@ def test_a_table_without_sql_in_its_rule_waits_for_links_that_read_it_if_it_is_a
         linking.execute("INSERT INTO helper VALUES (1, 'ann')")
         writer = threading.Thread(target=renaming.execute, args=("UPDATE task SET name = 'new'",))
         writer.start()
-        wait_until(lambda: waits_for(pg, renaming, linking), what="the second writer waits for the first")
+        wait_blocked(pg, renaming.info.backend_pid, by=linking.info.backend_pid)
         linking.commit()
         writer.join(30)
         renaming.commit()

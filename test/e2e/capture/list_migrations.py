@@ -10,7 +10,7 @@ import psycopg
 import pytest
 
 from harness import seeds
-from harness.waiting import wait_until
+from harness.waiting import wait_blocked
 
 pytestmark = pytest.mark.extended
 
@@ -108,10 +108,6 @@ def test_renames_that_swap_nothing_are_not_reported(pg):
                        *swap("parent", "rank", "int"), "ALTER TABLE notes ADD tag text") == []
 
 
-def is_waiting(pg, session):
-    return pg.value("SELECT cardinality(pg_blocking_pids(%s)) > 0", (session.info.backend_pid,))
-
-
 def test_a_migration_of_two_tables_does_not_deadlock_with_a_write_in_between(pg):
     pairs = [("parent", "tags"), ("tags", "parent"), ("tags", "notes"), ("notes_0", "tags"), ("parent", "notes_0"),
              ("kinds", "parent")]
@@ -121,7 +117,7 @@ def test_a_migration_of_two_tables_does_not_deadlock_with_a_write_in_between(pg)
         with pg.connect(autocommit=False) as migration, pg.connect() as application, ThreadPoolExecutor() as pool:
             migration.execute(first)
             write = pool.submit(application.execute, WRITES[second])
-            wait_until(lambda: is_waiting(pg, application), 10, "the write waits", interval=0.01)
+            wait_blocked(pg, application.info.backend_pid, timeout=10, interval=0.01)
             migration.execute(f"ALTER TABLE {second} DISABLE ROW LEVEL SECURITY")
             migration.commit()
             assert write.result().rowcount == 1, first

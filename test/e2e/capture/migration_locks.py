@@ -7,7 +7,7 @@ from typing import Any, Callable
 import pytest
 
 from harness.postgres import Postgres
-from harness.waiting import wait_until
+from harness.waiting import wait_blocked
 
 pytestmark = pytest.mark.extended
 
@@ -116,7 +116,7 @@ def test_a_reader_of_a_partition_can_write_while_a_migration_waits_for_it(
         application.commit()
         application.execute("TABLE tags_1" if write == RETAG else "TABLE parts_1")
         pid, done = migrating.info.backend_pid, pool.submit(migrating.execute, migration)
-        wait_until(lambda: pg.value("SELECT pg_blocking_pids(%s)", (pid,)), 10, "the migration waits", interval=0.01)
+        wait_blocked(pg, pid, timeout=10, interval=0.01)
         application.execute(write)
         application.commit()
         done.result()

@@ -10,7 +10,7 @@ import psycopg
 import pytest
 
 from harness.postgres import Postgres
-from harness.waiting import wait_until
+from harness.waiting import is_blocked, wait_until
 
 pytestmark = pytest.mark.extended
 
@@ -43,7 +43,7 @@ def start_waiting(pg: Postgres) -> Iterator[Start]:
         session = sessions.enter_context(pg.connect())
         session.execute(f"SET statement_timeout = '10s'; BEGIN; {change}")
         pid, ending = session.info.backend_pid, pool.submit(session.execute, end)
-        wait_until(lambda: ending.done() or pg.value("SELECT pg_blocking_pids(%s)", (pid,)), 10, "it waits", interval=0.01)
+        wait_until(lambda: ending.done() or is_blocked(pg, pid), 10, "it waits", interval=0.01)
         return ending
 
     with ExitStack() as sessions, ThreadPoolExecutor() as pool:

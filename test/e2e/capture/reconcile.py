@@ -5,7 +5,7 @@ import threading
 import psycopg
 import pytest
 
-from harness.waiting import wait_until
+from harness.waiting import wait_blocked
 
 RULE = """'{"on_failure": "record", "enrich": {"q": "SELECT 100 / n FROM divisor"}}'"""
 EVENTS = "SELECT event_type, payload->'data'->>'name', headers IS NOT NULL FROM outbox.event ORDER BY id"
@@ -33,8 +33,7 @@ def while_waiting(pg, call, then):
     with pg.connect() as session:
         thread = threading.Thread(target=lambda: rows.extend(session.execute(call).fetchall()))
         thread.start()
-        wait_until(lambda: pg.value("SELECT cardinality(pg_blocking_pids(%s)) > 0", (session.info.backend_pid,)), 10,
-                   "the call waits")
+        wait_blocked(pg, session.info.backend_pid, timeout=10)
         then()
         thread.join()
     return rows

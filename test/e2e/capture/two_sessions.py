@@ -3,7 +3,7 @@
 import psycopg
 import pytest
 
-from harness.waiting import wait_until
+from harness.waiting import wait_blocked
 
 EVENTS = ("SELECT split_part(event_type, '.', 2), payload->'data', payload->'previous_attributes'"
           " FROM outbox.event ORDER BY id")
@@ -15,10 +15,6 @@ def pg(start_installed):
     server.execute("CREATE TABLE t (id int PRIMARY KEY, a text, n int); SELECT outbox.track('t');"
                    " INSERT INTO t VALUES (1, 'x', 0)")
     return server
-
-
-def blocked(pg, session):
-    return pg.value("SELECT cardinality(pg_blocking_pids(%s)) > 0", (session.info.backend_pid,))
 
 
 def finish(session):
@@ -34,7 +30,7 @@ def during(pg, first, second):
     with pg.connect(autocommit=False) as holder, pg.connect() as waiter:
         holder.execute(first)
         waiter.pgconn.send_query(second.encode())
-        wait_until(lambda: blocked(pg, waiter), 10, "the second statement waits")
+        wait_blocked(pg, waiter.info.backend_pid, timeout=10)
         holder.commit()
         assert finish(waiter) == ""
 
@@ -110,7 +106,7 @@ def test_a_rule_is_refused_if_its_column_is_renamed_while_it_is_being_looked_at(
                       (renamer, b"ALTER TABLE t RENAME COLUMN a TO c")]
         for session, statement in statements:
             session.pgconn.send_query(statement)
-            wait_until(lambda: blocked(pg, session), 10, "the statement waits")
+            wait_blocked(pg, session.info.backend_pid, timeout=10)
         holder.execute("SELECT pg_advisory_unlock(1)")
         assert finish(renamer) == ""
         assert 'table "t" has no column "a" to capture' in finish(tracker)
@@ -129,7 +125,7 @@ def test_a_trigger_that_is_dropped_waits_for_who_writes_to_the_table_and_fails_n
     with pg.connect() as tracker, pg.connect(autocommit=False) as writer:
         writer.execute(first)
         tracker.pgconn.send_query(statement.encode())
-        wait_until(lambda: blocked(pg, tracker), 10, "the trigger waits")
+        wait_blocked(pg, tracker.info.backend_pid, timeout=10)
         writer.execute(second)
         writer.commit()
         assert finish(tracker) == ""

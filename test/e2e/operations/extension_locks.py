@@ -7,7 +7,7 @@ import psycopg
 import pytest
 
 from harness.releases import CURRENT
-from harness.waiting import wait_until
+from harness.waiting import wait_blocked
 
 pytestmark = pytest.mark.extended
 
@@ -25,10 +25,6 @@ def pg(make_server):
     return server
 
 
-def wait_blocked(pg, session, by):
-    wait_until(lambda: pg.value("SELECT %s = ANY (pg_blocking_pids(%s))", (by.info.backend_pid, session.info.backend_pid)))
-
-
 @pytest.mark.parametrize("ddl, version", [(UPDATE, CURRENT), (DROP, None), ("DROP OWNED BY admin CASCADE", None)])
 def test_monitoring_and_tracked_writes_do_not_deadlock_with_ddl_that_waits_for_them(pg, ddl, version):
     transactions = [("TABLE outbox.relay", MONITORS)]
@@ -38,7 +34,7 @@ def test_monitoring_and_tracked_writes_do_not_deadlock_with_ddl_that_waits_for_t
         for first, others in transactions:
             user.execute(f"BEGIN; {first}")
             running = pool.submit(admin.execute, f"BEGIN; {ddl}")
-            wait_blocked(pg, admin, by=user)
+            wait_blocked(pg, admin.info.backend_pid, by=user.info.backend_pid)
             for statement in [*others, "ROLLBACK"]:
                 user.execute(statement)
             running.result()
@@ -83,7 +79,7 @@ def test_a_deadlock_on_a_lock_from_before_the_statement_is_reported(pg):
         admin.execute("BEGIN; LOCK t")
         user.execute("SET deadlock_timeout = '1h'; BEGIN; TABLE outbox.relay")
         reading = pool.submit(user.execute, "TABLE t")
-        wait_blocked(pg, user, by=admin)
+        wait_blocked(pg, user.info.backend_pid, by=admin.info.backend_pid)
         with pytest.raises(psycopg.errors.DeadlockDetected):
             admin.execute(DROP)
         reading.result()
