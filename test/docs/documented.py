@@ -4,7 +4,7 @@ import re
 
 import pytest
 
-from harness.pages import blocks, section, sections
+from harness.pages import blocks, run_sql, section, sections
 
 
 @pytest.fixture
@@ -12,11 +12,10 @@ def pg(start_installed):
     return start_installed()
 
 
-def run(pg, dbname, file, sql):
+def run(pg, dbname, sql):
     """As psql does: (the events that it makes, the rows that its queries give)."""
     last = pg.value("SELECT coalesce(max(id), 0) FROM outbox.event", dbname=dbname)
-    file.write_text(sql, encoding="utf-8")
-    rows = pg.psql("-qAt", "-F", " | ", "-f", str(file), dbname=dbname).splitlines()
+    rows = run_sql(pg, sql, "-qAt", "-F", " | ", dbname=dbname).splitlines()
     events = pg.execute("SELECT event_type || ' | ' || payload FROM outbox.event WHERE id > %s ORDER BY id", (last,), dbname)
     return [row[0] for row in events], rows
 
@@ -33,7 +32,7 @@ def test_every_example_of_capture_makes_what_is_shown_below_it(make_server, note
         events = rows = []
         for language, block in blocks(text):
             if language == "sql":
-                events, rows = run(pg, dbname, pg.directory / "example.sql", block)
+                events, rows = run(pg, dbname, block)
                 run_blocks += 1
                 continue
             lines = block.splitlines()

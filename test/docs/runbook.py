@@ -8,7 +8,7 @@ import pytest
 
 from harness import handlers, jobs, processes, replicas, senders, sources
 from harness.consumer import read_queue
-from harness.pages import blocks, problem_sections, section
+from harness.pages import blocks, problem_sections, run_sql, section
 from harness.receiver import create_webhook, wait_webhook
 from harness.waiting import wait_until
 
@@ -362,9 +362,7 @@ def test_what_the_runbook_says_of_a_problem_ends_it(stage, receiver, make_server
     with provoke(stage):
         wait_until(lambda: problem in problems(stage), 30, f"health says {problem}")
     for _, sql in blocks(problem_sections()[problem]):
-        script = stage.pg.directory / "cure.sql"
-        script.write_text(sql, encoding="utf-8")
-        stage.pg.psql("-f", str(script))
+        run_sql(stage.pg, sql)
     wait_until(lambda: problem not in problems(stage), 60, f"health does not say {problem} any more")
 
 
@@ -376,8 +374,7 @@ def test_every_problem_has_a_section():
 def test_the_application_can_continue_without_the_library_and_get_its_events_back(stage):
     def run(heading):
         ((_, sql),) = blocks(section("how-to/troubleshooting.md", heading))
-        (pg.directory / "cure.sql").write_text(sql, encoding="utf-8")
-        pg.psql("-f", str(pg.directory / "cure.sql"))
+        run_sql(pg, sql)
 
     def use_library(old, new, preload):
         pg.execute("UPDATE pg_proc SET probin = %s WHERE probin = %s", (f"$libdir/{new}", f"$libdir/{old}"))

@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from harness import build
-from harness.pages import DOCS, blocks, section
+from harness.pages import DOCS, blocks, run_sql, section
 from harness.postgres import Postgres
 from harness.waiting import wait_until
 
@@ -75,5 +75,4 @@ class Cluster:
         script = "".join(code for language, code in examples if language == "sql")
         for old, new in {"'worker3', 5432": f"'127.0.0.1', {self.workers[-1].port}", **replacements}.items():
             script = script.replace(old, new)
-        (self.coordinator.directory / "guide.sql").write_text(script, encoding="utf-8")
-        self.coordinator.psql("-f", self.coordinator.directory / "guide.sql", timeout=900)
+        run_sql(self.coordinator, script, timeout=900)

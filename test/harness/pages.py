@@ -32,11 +32,11 @@ def examples(page, wanted="sql"):
     return [code for language, code in blocks((DOCS / page).read_text(encoding="utf-8")) if language == wanted]
 
 
-def run_sql(pg, sql, *options):
+def run_sql(pg, sql, *arguments, **options):
     """What psql prints for a script."""
     script = pg.directory / "examples.sql"
     script.write_text(sql, encoding="utf-8")
-    return pg.psql(*options, "-f", script)
+    return pg.psql(*arguments, "-f", script, **options)
 
 
 def run_page(pg, page, *options, receiver=None):
