@@ -70,11 +70,15 @@ class TlsStream final : public PlainStream {
             SSL_set_tlsext_host_name(ssl_.get(), endpoint.host.c_str());
         while (checked(SSL_connect(ssl_.get())) == 0)
             wait(SSL_want_write(ssl_.get()), deadline);
+        hint_ = client_certificate_hint(tls);
     }
 
     std::size_t read(std::span<char> buffer) override
     {
-        return checked(SSL_read(ssl_.get(), buffer.data(), static_cast<int>(buffer.size())));
+        const std::size_t count = checked(SSL_read(ssl_.get(), buffer.data(), static_cast<int>(buffer.size())));
+        if (count > 0)
+            hint_.clear();
+        return count;
     }
     std::size_t write(std::span<const char> bytes) override
     {
@@ -93,10 +97,11 @@ class TlsStream final : public PlainStream {
         if (const long verdict = SSL_get_verify_result(ssl_.get());
             verdict != X509_V_OK && SSL_get_verify_mode(ssl_.get()) != SSL_VERIFY_NONE)
             problem.append(": ").append(X509_verify_cert_error_string(verdict));
-        throw_lost(problem);
+        throw_lost(problem + hint_);
     }
 
     std::unique_ptr<SSL, decltype(&SSL_free)> ssl_{nullptr, SSL_free};
+    std::string hint_; // for an error between the handshake and the broker's first reply
 };
 
 } // namespace

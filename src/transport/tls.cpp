@@ -92,4 +92,9 @@ std::string tls_problem()
     return code != 0 ? "OpenSSL error " + std::to_string(code) : "the broker hung up";
 }
 
+std::string client_certificate_hint(const Tls &tls)
+{
+    return tls.cert_file.empty() ? " (no client certificate is set)" : "";
+}
+
 } // namespace outbox::transport

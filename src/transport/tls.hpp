@@ -30,4 +30,8 @@ bool is_address(const std::string &host);
 // What OpenSSL says of the last call that failed: "tlsv13 alert certificate required". Takes it off its queue.
 std::string tls_problem();
 
+// What to append to the error of a connection that the broker closes right after the handshake. That is how TLS 1.3
+// refuses a client without a certificate, and the connection's reset can overtake the alert that says so.
+std::string client_certificate_hint(const Tls &tls);
+
 } // namespace outbox::transport

@@ -128,14 +128,12 @@ class Opening {
         if (status == AMQP_STATUS_TIMEOUT || status == AMQP_STATUS_HEARTBEAT_TIMEOUT)
             throw Error(Error::Kind::unreachable,
                         who + " did not answer within " + std::to_string(target_.connect_timeout.count()) + " ms");
+        const std::string hint = target_.url.tls ? client_certificate_hint(target_.tls) : "";
         if (status == AMQP_STATUS_CONNECTION_CLOSED || status == AMQP_STATUS_SOCKET_ERROR)
-            throw Error(
-                Error::Kind::unreachable,
-                who + " closed the connection during the handshake" +
-                    (target_.url.tls && target_.tls.cert_file.empty() ? " (no client certificate is set)" : ""));
+            throw Error(Error::Kind::unreachable, who + " closed the connection during the handshake" + hint);
         // With TLS 1.3 a broker tells only now that it does not take the client's certificate.
         if (status == AMQP_STATUS_SSL_ERROR)
-            throw Error(Error::Kind::unreachable, who + " broke the TLS connection off: " + tls_problem());
+            throw Error(Error::Kind::unreachable, who + " broke the TLS connection off: " + tls_problem() + hint);
         throw Error(Error::Kind::unreachable,
                     who + " does not speak AMQP 0-9-1 as expected: " + amqp_error_string2(status));
     }

@@ -67,6 +67,18 @@ def test_tls_checks_the_authority_and_the_name(pg, protocol):
             pg.execute("SELECT outbox.drop_relay('r'); DROP SERVER d CASCADE")
 
 
+def test_a_missing_client_certificate_is_named_only_while_redis_requires_one(pg):
+    authority = Authority(pg.directory / "ca")
+    with start(pg, "redis", authority.issue("server", "IP:127.0.0.1"), authority.ca_file) as destination:
+        destination.attach(pg, {"tls": "on", "tls_ca_file": authority.ca_file})
+        pg.execute("SELECT outbox.emit('t', '1')")
+        wait_relay(pg, "last_error ~ 'no client certificate is set' AND confirmed = 0")
+        destination.client.config_set("tls-auth-clients", "no")
+        wait_relay(pg, "confirmed = 1")
+        destination.client.client_kill_filter(_type="normal")
+        wait_relay(pg, "last_error ~ 'lost: TLS' AND last_error !~ 'certificate'")
+
+
 @pytest.mark.parametrize("protocol, limit", [("kafka", 50_000), ("redis", 1_100_000)])
 def test_the_brokers_size_limit_kills_only_the_large_event(pg, protocol, limit):
     with start(pg, protocol) as destination:

@@ -135,6 +135,22 @@ def test_a_broker_that_wants_a_client_certificate_says_so(stage, authority, clie
 
 
 @pytest.mark.server(connected=False)
+@pytest.mark.parametrize("protocol", ["amqp", "redis"])
+def test_a_missing_client_certificate_is_named_even_if_no_alert_arrives(stage, authority, client, tls_server, protocol):
+    stage.write(1)
+    silent = tls_server(authority.issue("silent", "DNS:localhost"))
+    stage.pg.execute(f"""
+        CREATE SERVER silent FOREIGN DATA WRAPPER outbox_relay OPTIONS (
+            protocol '{protocol}', host 'localhost', port '{silent.port}', tls 'on', tls_ca_file '{authority.ca_file}');
+        CREATE USER MAPPING FOR PUBLIC SERVER silent OPTIONS (user 'guest', password 'guest');
+        SELECT outbox.alter_relay('default', '{{"server": "silent"}}')""")
+    assert_fails_with(stage, "(no client certificate is set)")
+    stage.pg.execute(f"ALTER SERVER silent OPTIONS (tls_cert_file '{client.cert_file}', tls_key_file '{client.key_file}')")
+    wait_until(lambda: "TLS" in (error := stage.stats()["last_error"] or "") and "certificate" not in error, 20,
+               "the error has no hint once a certificate is set")
+
+
+@pytest.mark.server(connected=False)
 @pytest.mark.extended
 def test_a_certificate_that_has_expired_or_is_another_hosts_is_refused(stage, authority, tls_server):
     stage.write(1)
