@@ -5,7 +5,7 @@ EXTENSION = outbox_relay
 MODULE_big = outbox_relay
 DATA = outbox_relay--1.0.sql
 DATA_built = outbox_relay--1.0--1.1.sql outbox_relay--1.1--1.2.sql outbox_relay--1.2--1.3.sql \
-	outbox_relay--1.3--1.4.sql outbox_relay--1.4.sql
+	outbox_relay--1.3--1.4.sql outbox_relay--1.4--1.5.sql outbox_relay--1.5.sql
 SOURCES = $(sort $(wildcard src/*.cpp src/*/*.cpp src/*/*/*.cpp))
 REGRESS = $(patsubst sql/%.sql,%,$(sort $(wildcard sql/*.sql)))
 REGRESS_OPTS = --inputdir=.
@@ -60,8 +60,9 @@ files_of = $(foreach folder,$(wildcard $1),$(folder) $(sort $(wildcard $(folder)
 outbox_relay--1.0--1.1.sql: $(call files_of,sql/updates/1.1)
 outbox_relay--1.1--1.2.sql: $(call files_of,sql/updates/1.2)
 outbox_relay--1.2--1.3.sql: $(call files_of,sql/updates/1.3)
-outbox_relay--1.3--1.4.sql: $(call files_of,sql/updates/1.4/before sql/extension sql/updates/1.4/after)
-outbox_relay--1.4.sql: $(call files_of,sql/extension/tables sql/extension sql/extension/install)
+outbox_relay--1.3--1.4.sql: $(call files_of,sql/updates/1.4)
+outbox_relay--1.4--1.5.sql: $(call files_of,sql/updates/1.5/before sql/extension sql/updates/1.5/after)
+outbox_relay--1.5.sql: $(call files_of,sql/extension/tables sql/extension sql/extension/install)
 $(DATA_built):
 	cat $(filter %.sql,$^) > $@
 

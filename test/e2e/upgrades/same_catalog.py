@@ -108,6 +108,11 @@ CONFIGURATION = {
     "1.2": "INSERT INTO outbox.pull_dead VALUES (gen_random_uuid(), 9, 'source', '{}', 'no type', now());",
     "1.3": """INSERT INTO outbox.webhook_deferred (webhook_id, page, lowest_id, ids)
               SELECT webhook_id, 0, 2, '{2, 3}' FROM outbox.webhook;""",
+    "1.4": """INSERT INTO outbox.scheduled_event (key, deliver_at, number, first_scheduled_at, scheduled_by, log_id, event_id,
+                                                  event_type, payload, initiator_type)
+              SELECT 'due', '2100-01-01', 1, now(), 'app', log_id, gen_random_uuid(), 'a.b', '{}', 'USER' FROM outbox.installation;
+              CREATE TABLE lost (id int PRIMARY KEY);
+              INSERT INTO outbox.lost_trigger (target, trigger_name, rule) VALUES ('lost', 'outbox_capture', '{}');""",
 }
 
 

@@ -1,0 +1,2 @@
+
+-- The privileges on the objects that are new in 1.5. Those on older objects belong to the administrator.
