@@ -59,6 +59,8 @@ class Publisher {
     // Whether the message may break the connection, and so must be the only one in flight. in_doubt: the previous
     // connection ended without answering it.
     virtual bool suspects(const Message & /*message*/, bool /*in_doubt*/) const { return false; }
+    // Whether a message that is unroutable or denied shows that all messages of its route would be.
+    virtual bool fails_by_route(const std::string & /*route*/) const { return true; }
 
     virtual bool ready() = 0;
     // Requires ready(). The message must stay valid until its outcome, or until the publisher is destroyed.

@@ -7,6 +7,7 @@ import pytest
 
 from harness import checker, workload
 from harness.consumer import read_queue
+from harness.parked import RETRIES_PER_SECOND
 from harness.waiting import wait_until
 from harness.workload import Writers
 
@@ -39,13 +40,14 @@ def test_while_the_broker_is_away_transactions_commit_as_fast_as_before_and_then
 @pytest.mark.server(bound=False)
 @pytest.mark.extended
 def test_with_no_queue_bound_everything_is_parked_and_once_one_is_bound_everything_arrives_in_order(stage, note):
+    began = time.monotonic()
     stage.write(4 * MAX_IN_FLIGHT, keys=MAX_IN_FLIGHT)
     wait_until(lambda: stage.stats()["parked"] == 4 * MAX_IN_FLIGHT, 30, "everything is parked")
     now = stage.stats()
     note(f"state {now['state']}: {now['detail']}")
     assert "item.created" in now["detail"] and "item.updated" not in now["detail"]
     assert now["backlog"] == 0
-    assert 0 < now["returned"] <= MAX_IN_FLIGHT + 5, "after what was in flight, one event at a time is tried"
+    assert 0 < now["returned"] <= MAX_IN_FLIGHT + RETRIES_PER_SECOND * (time.monotonic() - began), "each key once, and then slowly"
     stage.broker.declare(stage.queue)
     report = stage.report()
     note(report)

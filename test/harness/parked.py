@@ -2,6 +2,8 @@
 
 from harness.waiting import wait_until
 
+RETRIES_PER_SECOND = 16     # of the events that RabbitMQ has returned, for each routing key
+
 
 def emit(stage, event_type, key=None, count=1, payload="{}"):
     """Commits events of the entity ('thing', key); unordered if key is None."""

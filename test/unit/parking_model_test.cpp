@@ -164,6 +164,10 @@ class Walk {
 
     static std::string route(std::int64_t number) { return "route " + std::to_string(number); }
 
+    // The other routes are behind an exchange that may route by headers.
+    static bool fails_by_route(const std::string &name) { return name < route(routes / 2); }
+    bool closed(const std::string &name) const { return held(name) && fails_by_route(name); }
+
     std::int64_t number(std::int64_t lowest, std::int64_t highest)
     {
         return std::uniform_int_distribution<std::int64_t>(lowest, highest)(random_);
@@ -212,7 +216,7 @@ class Walk {
             return; // it would wait as a claim
         Event &kept = events_[id] = event;
         if (parking_.holds_key(event.key) || parking_.holds_route(id, event.route)) {
-            set_reason(kept, held(event.route) ? Reason::unroutable : Reason::waiting);
+            set_reason(kept, closed(event.route) ? Reason::unroutable : Reason::waiting);
             parking_.put_behind(view(kept), now_);
             take_reasons();
             return;
@@ -259,7 +263,7 @@ class Walk {
         for (const auto &[id, row] : changes_.changed())
             if (Event &event = events_.at(id); event.reason != row.reason) {
                 EXPECT_EQ(row.reason, Reason::unroutable);
-                EXPECT_TRUE(held(event.route)) << "or so it was when it was decided";
+                EXPECT_TRUE(closed(event.route)) << "or so it was when it was decided";
                 event.reason = row.reason;
                 event.since = row.since;
             }
@@ -305,7 +309,7 @@ class Walk {
             set_reason(event, Reason::refused);
             const bool last = ++event.attempts >= max_attempts;
             EXPECT_EQ(parking_.refused(view(event), "nack", now_) == Parking::Fate::dead, last);
-            EXPECT_FALSE(held(event.route)) << "a queue was there to refuse it";
+            EXPECT_FALSE(closed(event.route)) << "a queue was there to refuse it";
             if (last)
                 die(event);
         } else {
@@ -319,7 +323,7 @@ class Walk {
     void deliver(Event &event)
     {
         parking_.delivered(view(event), now_);
-        EXPECT_FALSE(held(event.route));
+        EXPECT_FALSE(closed(event.route));
         // Strict order: nothing of its key that is before it was there when it was sent.
         for (const auto &[id, other] : events_)
             EXPECT_FALSE(event.key && other.key == event.key && id < event.id && other.arrived < event.sent &&
@@ -373,7 +377,7 @@ class Walk {
                 table_.discard(id);
                 event.place = Place::delivered;
             }
-        parking_ = Parking(rules_, changes_);
+        parking_ = Parking(rules_, changes_, fails_by_route);
         for (const auto &[id, row] : table_.rows())
             if (!row.dead || row.blocking)
                 parking_.restore(row);
@@ -389,7 +393,7 @@ class Walk {
     bool dead_blocks_;
     ParkingRules rules_;
     ParkedChanges changes_;
-    Parking parking_{rules_, changes_};
+    Parking parking_{rules_, changes_, fails_by_route};
     Table table_;
     std::map<EventId, Event> events_;
     std::vector<EventId> loaded_;

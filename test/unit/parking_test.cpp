@@ -230,5 +230,87 @@ TEST_F(ParkingTest, ItIsFullWithTheDeadThatBlock)
     EXPECT_TRUE(parking_.full());
 }
 
+class RoutingByHeadersTest : public ParkingTest {
+  protected:
+    RoutingByHeadersTest() { restart(); }
+
+    void restart()
+    {
+        parking_ = Parking(rules_, changes_, [](const std::string &) { return false; });
+        for (const auto &[id, row] : changes_.added())
+            parking_.restore(row);
+        parking_.begin(now_);
+    }
+
+    void park(std::int64_t count)
+    {
+        for (std::int64_t id = 1; id <= count; ++id)
+            parking_.returned(event(id), "no queue", now_);
+    }
+};
+
+TEST_F(RoutingByHeadersTest, ANewEventIsSentAndItsDeliveryRetriesNoOther)
+{
+    park(100);
+    EXPECT_FALSE(parking_.holds_route({101}, "r"));
+    parking_.delivered(event(101), now_);
+    EXPECT_EQ(due(), Ids());
+}
+
+TEST_F(RoutingByHeadersTest, EveryHeadGetsItsTurnAtALimitedRateAlsoAcrossRestarts)
+{
+    park(5'000);
+    for (const bool restarts : {false, true}) {
+        std::set<std::int64_t> tried;
+        std::size_t tries = 0;
+        for (int second = 0; second < 600; ++second) {
+            now_ += 1s;
+            for (const std::int64_t id : due()) {
+                parking_.returned(event(id), "no queue", now_);
+                tried.insert(id);
+                ++tries;
+            }
+            if (restarts && second % 50 == 0)
+                restart();
+        }
+        EXPECT_EQ(tried.size(), 5'000U);
+        EXPECT_LE(tries, 600 * Parking::heads_per_second);
+    }
+}
+
+TEST_F(RoutingByHeadersTest, WhenOneRetryGetsThroughAllOthersAreTriedOnce)
+{
+    park(1'000);
+    now_ += 1s;
+    std::size_t tries = 0;
+    for (Ids ids; !(ids = due(50)).empty(); tries += ids.size())
+        for (const std::int64_t id : ids)
+            if (id % 2 == 0)
+                parking_.delivered(event(id), now_);
+            else
+                parking_.returned(event(id), "no queue", now_);
+    EXPECT_EQ(parking_.size(), 500U);
+    EXPECT_LE(tries, 1'000 + Parking::heads_per_second);
+}
+
+TEST_F(RoutingByHeadersTest, ARoundOfRetriesWritesOneRow)
+{
+    park(100);
+    changes_.clear();
+    now_ += 1s;
+    for (const std::int64_t id : due())
+        parking_.returned(event(id), "no queue", now_);
+    EXPECT_EQ(changes_.size(), 1U);
+}
+
+TEST_F(RoutingByHeadersTest, AProbeThatDidNotFitIntoItsReadStartsNoFurtherRound)
+{
+    park(100);
+    now_ += 1s;
+    const std::int64_t probe = due().front();
+    parking_.unload({probe}, now_);
+    EXPECT_EQ(due(), Ids({probe}));
+}
+
 } // namespace
 } // namespace outbox::relay

@@ -48,6 +48,13 @@ bool AmqpConnection::suspects(const transport::Message &message, bool in_doubt) 
     return (in_doubt && suspects_.blame.in_doubt) || suspects_.routes.contains(message.routing_key);
 }
 
+// Only the default exchange and topic permissions are known to look at nothing but the routing key. A client cannot ask
+// for an exchange's type, and any type can lead to a headers exchange, through a binding or as its alternate exchange.
+bool AmqpConnection::fails_by_route(const std::string &route) const
+{
+    return exchange_.empty() || suspects_.routes.contains(route);
+}
+
 void AmqpConnection::publish(const transport::Message &message, transport::Token token)
 {
     suspects_.blame.published(message, token, client_.in_flight() == 0);
@@ -82,10 +89,9 @@ void AmqpConnection::close(std::chrono::milliseconds limit) noexcept
 Outcome AmqpConnection::interpret(const AmqpOutcome &answer)
 {
     const std::string &route = answer.message->routing_key;
-    if (answer.kind == AmqpOutcome::Kind::confirmed) {
-        suspects_.routes.erase(route);
+    suspects_.routes.erase(route);
+    if (answer.kind == AmqpOutcome::Kind::confirmed)
         return {Outcome::Kind::confirmed, answer.token};
-    }
     const std::string reply = std::to_string(answer.reply_code) + " " + answer.reply_text;
     const std::string where = "\"" + exchange_ + "\", routing key \"" + route + "\"";
     if (answer.kind == AmqpOutcome::Kind::unfit)

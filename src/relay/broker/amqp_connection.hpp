@@ -31,6 +31,7 @@ class AmqpConnection final : public transport::Publisher {
 
     std::string unfit_reason(const transport::Message &message) const override { return client_.unfit_reason(message); }
     bool suspects(const transport::Message &message, bool in_doubt) const override;
+    bool fails_by_route(const std::string &route) const override;
     bool ready() override { return !gate_.closed() && client_.ready(); }
     void publish(const transport::Message &message, transport::Token token) override;
     void flush() override { client_.flush(); }

@@ -21,6 +21,8 @@ class Intake {
     virtual Claim make_claim(const log::EventView &event, Time now) const = 0;
     // Takes an event from the log.
     virtual void add(Claim claim, WallTime now) = 0;
+    // See Publisher::fails_by_route().
+    virtual bool fails_by_route(const std::string & /*route*/) const { return true; }
 
   protected:
     static Claim claim_of(const log::EventView &event, PooledMessage message, Time now)

@@ -64,6 +64,7 @@ void Parking::restore(const ParkedRow &row)
     Route &route = *entry.route;
     if (!route.held || entry.next > route.probe_at) {
         route.probe_at = entry.next;
+        route.last_probe = row.id;
         route.wait = first_wait;
         if (row.next_attempt) // the waits add up to twice the last one
             route.wait = std::clamp(std::chrono::floor<std::chrono::seconds>((entry.next - entry.since) / 2),
@@ -84,9 +85,19 @@ void Parking::begin(WallTime now, bool asked)
 {
     for (auto &[name, route] : routes_) // no later than it could be by this clock, which may have been set back
         route.probe_at = std::min(route.probe_at, asked ? now : now + longest_probe_wait);
-    for (auto &[id, entry] : entries_)
+    for (auto &[id, entry] : entries_) {
+        if (asked)
+            entry.retry = Retry::released;
         if (is_head(id, entry))
             schedule(id, entry, now);
+    }
+    // A probe that was planned before all heads were known would always be among the first.
+    for (auto &[name, route] : routes_)
+        if (const auto probe = route.probe) {
+            unschedule(*probe, entries_.at(*probe));
+            route.heads.insert(*probe);
+            release_probe(route, *probe);
+        }
 }
 
 ParkedRow Parking::row_of(EventId id, const Entry &entry, const std::string &error)
@@ -142,7 +153,7 @@ bool Parking::holds_route(EventId id, std::string_view routing_key) const
     if (held_routes_ == 0)
         return false;
     const auto route = routes_.find(routing_key);
-    return route != routes_.end() && route->second.held && route->second.probe != id;
+    return route != routes_.end() && is_closed(route->second) && route->second.probe != id;
 }
 
 bool Parking::is_full_route(std::string_view routing_key) const
@@ -198,6 +209,7 @@ std::pair<Parking::Entry &, bool> Parking::admit(const Event &event)
         change_route(event.id, entry, event.routing_key);
     entry.late = entry.late || event.late;
     entry.bytes = event.bytes;
+    entry.retry = Retry::none;
     if (entry.loaded)
         mark_unloaded(entry);
     return {entry, is_new};
@@ -246,8 +258,7 @@ Parking::Fate Parking::give_up(EventId id, Entry &entry, bool is_new, const std:
 
 void Parking::delivered(const Event &event, WallTime now)
 {
-    // Confirms wait for the disk and refusals do not, so only its probe shows that a full route has room again.
-    const auto recovered = [&](const Route &route) { return route.full ? route.probe == event.id : route.held; };
+    const auto recovered = [&](const Route &route) { return shows_recovery(route, event.id); };
     if (const auto found = routes_.find(event.routing_key); found != routes_.end()) {
         Route &route = found->second;
         if (route.full || route.accepted > 0)
@@ -281,6 +292,11 @@ void Parking::dropped(EventId id, WallTime now)
 
 Parking::Fate Parking::returned(const Event &event, const std::string &error, WallTime now)
 {
+    // Of the heads that come back again and again, only the probe has something to store: its route's next attempt.
+    const auto known = entries_.find(event.id);
+    const bool is_stored = known != entries_.end() && known->second.retry != Retry::none &&
+                           known->second.reason == Reason::unroutable && known->second.late == event.late &&
+                           *known->second.route->name == event.routing_key && known->second.route->probe != event.id;
     const auto [entry, is_new] = admit(event);
     if (entry.route->full)
         free(*entry.route, now);
@@ -291,7 +307,10 @@ Parking::Fate Parking::returned(const Event &event, const std::string &error, Wa
         keys_.at(*event.key).flowing = false;
     if (now - entry.since >= rules_.unroutable_ttl)
         return give_up(event.id, entry, is_new, error, now);
-    keep(event.id, entry, is_new, error, now);
+    if (is_stored)
+        reschedule(event.id, entry, now);
+    else
+        keep(event.id, entry, is_new, error, now);
     return Fate::parked;
 }
 
@@ -301,7 +320,7 @@ Parking::Fate Parking::refused(const Event &event, const std::string &error, Wal
     const bool full = entry.route->full;
     if (full)
         hold(*entry.route, event.id, now);
-    else if (entry.route->held)
+    else if (shows_recovery(*entry.route, event.id))
         free(*entry.route, now); // a queue was there to refuse it
     set_reason(entry, Reason::refused, now);
     if (event.key)
@@ -323,7 +342,7 @@ Parking::Fate Parking::unfit(const Event &event, const std::string &error, WallT
 void Parking::put_behind(const Event &event, WallTime now)
 {
     const auto [entry, is_new] = admit(event);
-    if (entry.route->held && !entry.route->full) {
+    if (is_closed(*entry.route) && !entry.route->full) {
         set_reason(entry, Reason::unroutable, now);
         entry.next = entry.route->probe_at;
     } else if (is_new) {

@@ -6,6 +6,9 @@
 //   route    A routing key, with a circuit breaker. It is held (the circuit is open) when no queue takes it, or when it
 //            is full (circuit_breaker.hpp). Its events are then parked without being sent, and use no attempts. One
 //            head at a time is the probe, tried with a growing wait; once that is delivered, all its heads are due.
+//   closed   A held route whose failure applies to all its events, as just described. That is not so if RabbitMQ has
+//            returned a message, because an exchange may route by headers. Each head is then sent once before it
+//            waits for the probe, and the probe takes further heads along, so that all are tried in turn.
 //   loaded   An entry that due() gave out has a claim (claims.hpp), until its outcome is known or it is unloaded.
 //   flowing  A key whose last outcome was a delivery: the entries behind its head are loaded along with it.
 //
@@ -15,6 +18,7 @@
 #include "relay/flow/circuit_breaker.hpp"
 #include "relay/flow/parked_row.hpp"
 
+#include <functional>
 #include <set>
 #include <string_view>
 #include <unordered_map>
@@ -42,8 +46,16 @@ class Parking {
     enum class Fate : std::uint8_t { parked, dead };
 
     static constexpr std::chrono::seconds longest_probe_wait{60};
+    // How many heads a probe takes along for each second that it has waited, unless its route is closed.
+    static constexpr std::size_t heads_per_second = 16;
 
-    Parking(const ParkingRules &rules, ParkedChanges &changes) : rules_(rules), changes_(&changes) {}
+    // See Publisher::fails_by_route(). Empty: true for every route.
+    using FailsByRoute = std::function<bool(const std::string &)>;
+
+    Parking(const ParkingRules &rules, ParkedChanges &changes, FailsByRoute fails_by_route = {})
+        : rules_(rules), changes_(&changes), fails_by_route_(std::move(fails_by_route))
+    {
+    }
     Parking(Parking &&) = default;
     Parking &operator=(Parking &&) = default;
 
@@ -60,7 +72,7 @@ class Parking {
     bool contains(log::EventId id) const { return entries_.contains(id); }
     // A new event of the key must be put behind those that are parked.
     bool holds_key(const OrderingKey &key) const;
-    // The event is not to be sent, because its routing key is held; the probe of it is.
+    // The event is not to be sent, because its routing key is closed; the probe of it is.
     bool holds_route(log::EventId id, std::string_view routing_key) const;
     bool late(log::EventId id) const { return entries_.at(id).late; }
     bool is_full_route(std::string_view routing_key) const;
@@ -121,10 +133,13 @@ class Parking {
         std::optional<log::EventId> probe;
         log::EventId last_probe;
     };
+    // Why an unroutable head is due although its route may be held. It lasts until the head's next outcome.
+    enum class Retry : std::uint8_t { none, with_probe, released };
     struct Entry {
         OrderingKey key;
         Route *route = nullptr;
         Reason reason = Reason::waiting;
+        Retry retry = Retry::none;
         bool dead = false; // blocking
         bool late = false;
         bool loaded = false;
@@ -137,11 +152,15 @@ class Parking {
     };
 
     Route &route_of(std::string_view name);
+    bool is_closed(const Route &route) const;
+    bool shows_recovery(const Route &route, log::EventId id) const;
     void hold(Route &route, log::EventId id, WallTime now);
     void mark_full(std::string_view routing_key, WallTime now);
     void free(Route &route, WallTime now);
     void plan_probe(Route &route);
     void start_probe(Route &route);
+    std::size_t probe_size(const Route &route) const;
+    void accompany_probe(Route &route, log::EventId probe);
     void reset(Route &route);
 
     Entry &insert(log::EventId id, const OrderingKey &key, std::string_view routing_key);
@@ -168,6 +187,7 @@ class Parking {
 
     ParkingRules rules_;
     ParkedChanges *changes_;
+    FailsByRoute fails_by_route_;
     std::map<log::EventId, Entry> entries_;
     std::unordered_map<std::uint64_t, Key> keys_;
     std::map<std::string, Route, std::less<>> routes_; // of every entry; they stay where they are

@@ -15,6 +15,24 @@ constexpr WallTime at_once = WallTime::min();
 
 } // namespace
 
+bool Parking::is_closed(const Route &route) const
+{
+    return route.held && (route.full || !fails_by_route_ || fails_by_route_(*route.name));
+}
+
+// Whether the route's heads should be retried, now that this event has reached a queue.
+bool Parking::shows_recovery(const Route &route, EventId id) const
+{
+    if (!route.held || route.probe == id)
+        return route.held;
+    // Confirms wait for the disk and refusals do not, so only its probe shows that a full route has room again.
+    if (is_closed(route))
+        return !route.full;
+    // Wanted and unwanted events can share a routing key. Each wanted one would make all the others go out again.
+    const auto entry = entries_.find(id);
+    return !route.probe || (entry != entries_.end() && entry->second.retry == Retry::with_probe);
+}
+
 void Parking::hold(Route &route, EventId id, WallTime now)
 {
     if (route.full)
@@ -33,8 +51,9 @@ void Parking::hold(Route &route, EventId id, WallTime now)
 void Parking::mark_full(std::string_view routing_key, WallTime now)
 {
     const auto route = routes_.find(routing_key);
-    if (route == routes_.end() || route->second.held)
+    if (route == routes_.end() || is_closed(route->second))
         return;
+    free(route->second, now);
     route->second.full = true;
     ++full_routes_;
     hold(route->second, {}, now);
@@ -64,8 +83,14 @@ void Parking::free(Route &route, WallTime now)
     for (const EventId id : std::exchange(route.heads, {})) {
         Entry &entry = entries_.at(id);
         unschedule(id, entry);
+        entry.retry = Retry::released;
         schedule(id, entry, now);
     }
+}
+
+std::size_t Parking::probe_size(const Route &route) const
+{
+    return is_closed(route) ? 1 : heads_per_second * static_cast<std::size_t>(route.wait.count());
 }
 
 // The heads take turns: it may be the headers of one that no queue takes.
@@ -78,8 +103,22 @@ void Parking::plan_probe(Route &route)
     auto next = route.heads.upper_bound(route.last_probe);
     if (next == route.heads.end())
         next = route.heads.begin();
+    std::ranges::advance(next, static_cast<std::ptrdiff_t>(probe_size(route)) - 1, std::prev(route.heads.end()));
     route.probe = *next;
     schedule_at(*next, entries_.at(*next), route.probe_at);
+}
+
+// The probe is the last of the heads whose turn it is. Its row thus tells the next session where to continue.
+void Parking::accompany_probe(Route &route, EventId probe)
+{
+    for (std::size_t left = probe_size(route); left > 1 && !route.heads.empty(); --left) {
+        const auto after = route.heads.lower_bound(probe);
+        const EventId id = *std::prev(after == route.heads.begin() ? route.heads.end() : after);
+        Entry &entry = entries_.at(id);
+        unschedule(id, entry);
+        entry.retry = Retry::with_probe;
+        schedule_at(id, entry, at_once);
+    }
 }
 
 // A full route is probed with its smallest message: a queue with a limit in bytes may never accept a large one. Every
@@ -123,9 +162,11 @@ void Parking::schedule(EventId id, Entry &entry, WallTime now)
 {
     if (entry.loaded || entry.dead || entry.scheduled)
         return;
-    if (entry.reason == Reason::waiting && entry.route->held && !entry.route->full)
+    const bool closed = is_closed(*entry.route);
+    if (entry.reason == Reason::waiting && closed && !entry.route->full)
         become_unroutable(id, entry, now);
-    if (entry.route->full || (entry.reason == Reason::unroutable && entry.route->held)) {
+    const bool awaits_probe = closed || (entry.route->held && entry.retry == Retry::none);
+    if (entry.route->full || (entry.reason == Reason::unroutable && awaits_probe)) {
         entry.route->heads.insert(id);
         plan_probe(*entry.route);
     } else {
@@ -203,6 +244,8 @@ std::vector<EventId> Parking::due(std::size_t most, WallTime now)
         }
         load(id, entry);
         ids.push_back(id);
+        if (entry.route->probe == id)
+            accompany_probe(*entry.route, id);
         if (entry.key)
             load_followers(id, keys_.at(*entry.key), most, ids);
     }
@@ -215,7 +258,7 @@ void Parking::load_followers(EventId head, const Key &key, std::size_t most, std
         return;
     for (auto next = key.ids.upper_bound(head); next != key.ids.end() && ids.size() < most; ++next) {
         Entry &entry = entries_.at(*next);
-        if (entry.dead || entry.loaded || entry.route->held)
+        if (entry.dead || entry.loaded || is_closed(*entry.route))
             return;
         load(*next, entry);
         ids.push_back(*next);
@@ -234,6 +277,11 @@ void Parking::unload(EventId id, WallTime now)
     if (found == entries_.end() || !found->second.loaded)
         return;
     mark_unloaded(found->second);
+    // The read had no room for the probe beside its companions. Choosing another would bring new ones, without a wait.
+    if (Route &route = *found->second.route; route.probe == id && !is_closed(route)) {
+        hold(route, id, now);
+        found->second.retry = Retry::with_probe;
+    }
     reschedule(id, found->second, now);
 }
 

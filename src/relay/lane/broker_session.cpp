@@ -36,6 +36,7 @@ class BrokerSession final : public Session {
         return dispatcher_.make_claim(event, now);
     }
     void add(Claim claim, WallTime now) override { dispatcher_.add(std::move(claim), now); }
+    bool fails_by_route(const std::string &route) const override { return publisher_->fails_by_route(route); }
     void start(bool unfinished) override;
     std::optional<SessionEnd> end_requested() override;
     void collect() override;

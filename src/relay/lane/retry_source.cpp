@@ -18,7 +18,8 @@ constexpr auto read_interval = 20ms;
 void RetrySource::reload(bool probe_now)
 {
     const int relay_id = lane_.identity.relay_id;
-    Parking parking(lane_.config.parking, lane_.place.changes);
+    Parking parking(lane_.config.parking, lane_.place.changes,
+                    [this](const std::string &route) { return intake_.fails_by_route(route); });
     std::vector<log::EventId> skipped;
     in_transaction("reading parked events", [&] {
         require_extension(lane_.identity);

@@ -7,7 +7,7 @@ import pytest
 
 from harness import workload
 from harness.consumer import read_queue
-from harness.parked import alter, emit, parked, types, wait_parked
+from harness.parked import RETRIES_PER_SECOND, alter, emit, parked, types, wait_parked
 from harness.waiting import wait_until
 from harness.workload import Writers
 
@@ -53,14 +53,14 @@ def test_an_unroutable_event_is_parked_while_all_others_flow_and_follows_in_orde
 
 
 @pytest.mark.extended
-def test_of_an_unroutable_routing_key_one_event_is_tried_and_one_warning_is_logged(stage, only):
+def test_unroutable_events_are_tried_once_and_then_at_a_limited_rate_and_one_warning_is_logged(stage, only):
     only("good.#")
+    began = time.monotonic()
     emit(stage, "bad.type", "1")
     wait_parked(stage, 1)
-    returned = stage.stats()["returned"]
     stage.pg.execute("SELECT outbox.emit('bad.type', '{}', 'thing', i::text) FROM generate_series(1, 10000) AS i")
     wait_parked(stage, 10_001)
-    assert stage.stats()["returned"] <= returned + 6
+    assert stage.stats()["returned"] <= 10_001 + RETRIES_PER_SECOND * (time.monotonic() - began)
     assert stage.pg.log_text().count('routing key "bad.type"') == 1
     stage.broker.declare(stage.queue, binding="#")
     wait_parked(stage, 0)
@@ -251,7 +251,7 @@ def test_while_somebody_decides_about_parked_events_others_are_parked_and_flow_a
         assert types(read_queue(stage.broker, stage.queue, (), quiet=3)) == ["good.type"]
         now = stage.stats()
         assert "being changed in a transaction that has not ended" in now["detail"]
-        assert now["returned"] <= returned + 1, "what is being decided about is not tried"
+        assert now["returned"] <= returned + 2, "only the new key and a retry that was in flight: what is being decided about is not tried"
         session.commit()
     wait_parked(stage, 51)
 
@@ -314,9 +314,11 @@ def test_a_dump_carries_parked_events_and_the_restored_relay_sends_them_once_it_
     assert stage.pg.execute("SELECT event_type, captured, settled, problem FROM outbox.verify('default')", dbname="copy") == [("good.new", 1, 1, None)]
 
 
-def test_a_relay_begins_with_more_to_change_in_the_table_than_it_reads_at_a_time(stage, only):
-    only("good.#")
-    alter(stage, '{"batch_size": 1}')
+def test_a_relay_begins_with_more_to_change_in_the_table_than_it_reads_at_a_time(stage, request):
+    # Only the default exchange lets the lane tell from one event that no queue takes its routing key.
+    request.addfinalizer(lambda: stage.broker.delete(queues=["good.first", "bad.behind"]))
+    stage.broker.declare("good.first", exchange="")
+    alter(stage, '{"batch_size": 1, "exchange": ""}')
     stage.pg.set(outbox_relay__stop_timeout="200ms")
     emit(stage, "worse.first", "1")
     emit(stage, "bad.behind", "1")
@@ -336,9 +338,9 @@ def test_a_relay_begins_with_more_to_change_in_the_table_than_it_reads_at_a_time
     stage.pg.execute("SELECT outbox.resume('default')")
     wait_until(lambda: stage.stats()["backlog"] == 0 and stage.stats()["in_flight"] == 0, 15, "what was left is read again")
     wait_parked(stage, 3, "reason = 'unroutable'")
-    stage.broker.declare(stage.queue, binding="bad.#")
+    stage.broker.declare("bad.behind", exchange="")
     wait_parked(stage, 0)
-    assert sorted(set(types(read_queue(stage.broker, stage.queue, (), quiet=1)))) == ["bad.behind", "good.first"]
+    assert stage.broker.depth("bad.behind") == 3 and stage.broker.depth("good.first") > 0
 
 
 # Crashes and speed
