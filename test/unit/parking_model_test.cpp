@@ -98,8 +98,9 @@ class Walk {
         default:
             answer();
         }
-        if (parking_.expire(now_) != expire())
-            ADD_FAILURE() << "not the same events have expired";
+        const std::size_t expired = expire();
+        EXPECT_EQ(parking_.expire(now_), expired);
+        take_reasons();
     }
 
     // All routes are free, nobody refuses: everything that is not dead must get out, in order.
@@ -193,7 +194,8 @@ class Walk {
 
     void set_reason(Event &event, Reason reason)
     {
-        if (event.reason != reason || event.since == WallTime{})
+        const bool has_waited = event.reason == Reason::waiting && reason == Reason::unroutable;
+        if ((event.reason != reason && !has_waited) || event.since == WallTime{})
             event.since = now_;
         event.reason = reason;
     }
@@ -359,12 +361,20 @@ class Walk {
     std::size_t expire()
     {
         std::size_t expired = 0;
-        for (auto &[id, event] : events_)
+        std::map<OrderingKey, bool> is_released; // all earlier events of the key have just died
+        for (auto &[id, event] : events_) {
+            if (event.place == Place::dead || event.place == Place::delivered)
+                continue;
+            const auto [released, is_first] = is_released.try_emplace(event.key, true);
+            if (event.key && !is_first && released->second && event.place == Place::parked &&
+                event.reason == Reason::waiting && closed(event.route))
+                set_reason(event, Reason::unroutable);
             if (event.place == Place::parked && event.reason == Reason::unroutable && now_ - event.since >= ttl) {
                 die(event);
                 ++expired;
             }
-        take_reasons();
+            released->second &= event.place == Place::dead;
+        }
         return expired;
     }
 

@@ -196,8 +196,33 @@ TEST_F(ParkingTest, WhatIsUnroutableForTooLongIsDeadAndWhatOnlyWaitedIsNot)
     EXPECT_EQ(parking_.expire(now_), 1U);
     EXPECT_TRUE(changes_.added().at({1}).dead);
     EXPECT_EQ(due(), Ids({2}));
-    EXPECT_EQ(parking_.returned(event(2, key_a, "other"), "no queue", now_), Parking::Fate::parked)
-        << "its time begins with its own first return";
+    EXPECT_EQ(parking_.returned(event(2, key_a, "other"), "no queue", now_), Parking::Fate::dead)
+        << "its wait has counted";
+}
+
+TEST_F(ParkingTest, TheUnroutableEventsOfAKeyExpireTogether)
+{
+    parking_.returned(event(1, key_a, "created"), "no topic", now_);
+    for (std::int64_t id = 2; id <= 11; ++id)
+        parking_.put_behind(event(id, key_a, "updated"), now_);
+    parking_.put_behind(event(12, key_a, "deleted"), now_);
+    now_ += rules_.unroutable_ttl;
+    parking_.returned(event(13, key_b, "updated"), "no topic", now_);
+    EXPECT_EQ(parking_.expire(now_), 11U);
+    EXPECT_EQ(due(), Ids({12}));
+}
+
+TEST_F(ParkingTest, TheWaitForAFullQueueKillsNoEventWhenThatQueueIsDeleted)
+{
+    parking_.mark_full("r", {}, now_);
+    for (std::int64_t id = 1; id <= 4; ++id)
+        parking_.put_behind(event(id, id % 2 == 1 ? key_a : key_b), now_);
+    now_ += 2 * rules_.unroutable_ttl;
+    ASSERT_EQ(due(), Ids({1}));
+    EXPECT_EQ(parking_.returned(event(1, key_a), "no queue", now_), Parking::Fate::parked);
+    EXPECT_EQ(due(), Ids());
+    EXPECT_EQ(parking_.expire(now_ + rules_.unroutable_ttl - 1s), 0U);
+    EXPECT_EQ(parking_.expire(now_ + rules_.unroutable_ttl), 4U);
 }
 
 TEST_F(ParkingTest, ThoseThatWereOvertakenComeLate)

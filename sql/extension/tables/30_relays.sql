@@ -155,7 +155,8 @@ COMMENT ON COLUMN outbox.parked.next_attempt_at IS
     'The time of the next retry. For an unroutable event, the time of the next probe of its routing key when this row was '
     'written. Null if the event waits for its turn.';
 COMMENT ON COLUMN outbox.parked.parked_at IS 'When the event was parked.';
-COMMENT ON COLUMN outbox.parked.since IS 'When the event got its current reason, or became dead.';
+COMMENT ON COLUMN outbox.parked.since IS
+    'When the event got its current reason, or became dead. An event that turns from waiting to unroutable keeps its time.';
 COMMENT ON COLUMN outbox.parked.last_error IS 'The latest error, or the reason why the event was skipped.';
 COMMENT ON COLUMN outbox.parked.late IS
     'Whether a later event of its key may have been delivered. The event then has the header outbox-late.';

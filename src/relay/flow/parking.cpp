@@ -217,7 +217,9 @@ std::pair<Parking::Entry &, bool> Parking::admit(const Event &event)
 
 void Parking::set_reason(Entry &entry, Reason reason, WallTime now)
 {
-    if (entry.reason != reason || entry.since == WallTime{})
+    // The wait behind earlier events counts toward unroutable_ttl. Otherwise their times would add up for the key.
+    const bool continues = entry.reason == reason || (entry.reason == Reason::waiting && reason == Reason::unroutable);
+    if (!continues || entry.since == WallTime{})
         entry.since = now;
     entry.reason = reason;
 }
@@ -290,6 +292,23 @@ void Parking::dropped(EventId id, WallTime now)
     erase(id, now);
 }
 
+// For a key that has waited for a full queue, which is now gone. Its events must not die while an operator replaces
+// that queue. Those with enough time left are not written again.
+void Parking::restart_ttl(EventId head, WallTime now)
+{
+    const Entry &first = entries_.at(head);
+    if (first.reason == Reason::unroutable)
+        return;
+    for (const EventId id : first.key ? keys_.at(*first.key).ids : std::set{head}) {
+        Entry &entry = entries_.at(id);
+        const bool is_new = entry.since == WallTime{};
+        if (entry.reason == Reason::waiting && !is_new && 2 * (now - entry.since) > rules_.unroutable_ttl) {
+            entry.since = now;
+            changes_->change(row_of(id, entry, {}));
+        }
+    }
+}
+
 Parking::Fate Parking::returned(const Event &event, const std::string &error, WallTime now)
 {
     // Of the heads that come back again and again, only the probe has something to store: its route's next attempt.
@@ -298,14 +317,19 @@ Parking::Fate Parking::returned(const Event &event, const std::string &error, Wa
                            known->second.reason == Reason::unroutable && known->second.late == event.late &&
                            *known->second.route->name == event.routing_key && known->second.route->probe != event.id;
     const auto [entry, is_new] = admit(event);
-    if (entry.route->full)
+    if (entry.route->full) {
+        restart_ttl(event.id, now);
+        for (const EventId head : entry.route->heads)
+            restart_ttl(head, now);
         free(*entry.route, now);
+    }
     hold(*entry.route, event.id, now);
     set_reason(entry, Reason::unroutable, now);
     entry.next = entry.route->probe_at;
+    const bool expired = now - entry.since >= rules_.unroutable_ttl;
     if (event.key)
-        keys_.at(*event.key).flowing = false;
-    if (now - entry.since >= rules_.unroutable_ttl)
+        keys_.at(*event.key).flowing = expired; // the events behind it have probably expired too
+    if (expired)
         return give_up(event.id, entry, is_new, error, now);
     if (is_stored)
         reschedule(event.id, entry, now);
@@ -369,14 +393,17 @@ void Parking::overtaken(const OrderingKey &key, EventId by)
 
 std::size_t Parking::expire(WallTime now)
 {
-    std::vector<EventId> old;
-    for (const auto &[id, entry] : entries_)
+    // In the order of IDs, so that an event which becomes its key's head here expires in the same pass.
+    std::size_t expired = 0;
+    for (auto next = entries_.begin(); next != entries_.end();) {
+        auto &[id, entry] = *next++;
         if (entry.reason == Reason::unroutable && !entry.loaded && !entry.dead &&
-            now - entry.since >= rules_.unroutable_ttl)
-            old.push_back(id);
-    for (const EventId id : old)
-        give_up(id, entries_.at(id), false, {}, now);
-    return old.size();
+            now - entry.since >= rules_.unroutable_ttl) {
+            give_up(id, entry, false, {}, now);
+            ++expired;
+        }
+    }
+    return expired;
 }
 
 } // namespace outbox::relay

@@ -10,7 +10,7 @@
 //            returned a message, because an exchange may route by headers. Each head is then sent once before it
 //            waits for the probe, and the probe takes further heads along, so that all are tried in turn.
 //   loaded   An entry that due() gave out has a claim (claims.hpp), until its outcome is known or it is unloaded.
-//   flowing  A key whose last outcome was a delivery: the entries behind its head are loaded along with it.
+//   flowing  A key whose last outcome was a delivery or an expiry: the entries behind its head are loaded with it.
 //
 // What changes in the table is left in the ParkedChanges, for the record of progress that passes the events.
 #pragma once
@@ -170,6 +170,7 @@ class Parking {
     void keep(log::EventId id, Entry &entry, bool is_new, const std::string &error, WallTime now);
     Fate give_up(log::EventId id, Entry &entry, bool is_new, const std::string &error, WallTime now);
     void erase(log::EventId id, WallTime now);
+    void restart_ttl(log::EventId head, WallTime now);
     static void set_reason(Entry &entry, Reason reason, WallTime now);
 
     bool is_head(log::EventId id, const Entry &entry) const;
