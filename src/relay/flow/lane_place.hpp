@@ -18,6 +18,7 @@ struct LanePlace {
     bool progress_recorded = true;
     // It has passed events whose effects are not committed. If the session ends so, the place must be loaded again.
     bool uncommitted = false;
+    bool reconfigured = false;          // the new options may let unroutable events out
     std::vector<log::EventId> in_doubt; // unanswered when the last connection ended. Ascending
     std::set<std::string> warned_of;    // routing keys that no queue took
 

@@ -58,6 +58,7 @@ SessionEnd Session::run()
     finish(end);
     if (!end)
         std::rethrow_exception(failure);
+    lane_.place.reconfigured = end == SessionEnd::reconfigured;
     return *end;
 }
 
@@ -65,7 +66,7 @@ SessionEnd Session::loop()
 {
     if (!checkpoint_.write_parked())
         throw Busy(parked_are_locked);
-    retries_.reload(false);
+    retries_.reload(std::exchange(lane_.place.reconfigured, false));
     start(log_.reader().rereading() || !ledger_.parking().empty());
     for (;;) {
         if (const auto end = end_requested())

@@ -37,10 +37,13 @@ struct Filter {
     PatternList entities;
     PatternList initiator_types;
 
+    bool passes(std::string_view type, std::optional<std::string_view> entity, std::string_view initiator) const
+    {
+        return event_types.passes(type) && entities.passes(entity) && initiator_types.passes(initiator);
+    }
     bool passes(const log::EventView &event) const
     {
-        return event_types.passes(event.event_type) && entities.passes(event.entity_type) &&
-               initiator_types.passes(event.initiator_type);
+        return passes(event.event_type, event.entity_type, event.initiator_type);
     }
     bool empty() const { return event_types.empty() && entities.empty() && initiator_types.empty(); }
     std::size_t hash() const { return (event_types.hash() * 31 + entities.hash()) * 31 + initiator_types.hash(); }
