@@ -50,12 +50,17 @@ CREATE OR REPLACE FUNCTION outbox.relay_problems(max_delay interval) RETURNS SET
       FROM lanes AS l
      WHERE l.dead > 0
     UNION ALL
-    SELECT 'degraded', 'parked events', r.name, NULL, format('%s, the oldest since %s: see outbox.parked', count(*), min(p.parked_at))
+    -- An unroutable event is reported immediately, because no retry helps until an operator acts.
+    SELECT 'degraded', 'parked events', r.name, NULL,
+           concat(format('%s, the oldest since %s: see outbox.parked', count(*), min(p.parked_at)),
+                  '; no queue takes routing key "' || min(p.routing_key) FILTER (WHERE p.reason = 'unroutable')
+                  || '": bind or create one that the relay may write to, or discard these events with the option '
+                     'event_types or on_unroutable')
       FROM outbox.parked AS p
       JOIN outbox.relay AS r USING (relay_id)
      WHERE p.state = 'parked'
      GROUP BY r.name
-    HAVING min(p.parked_at) < clock_timestamp() - max_delay
+    HAVING min(p.parked_at) < clock_timestamp() - max_delay OR bool_or(p.reason = 'unroutable')
 $$;
 COMMENT ON FUNCTION outbox.relay_problems IS
     'Internal. The part of outbox.problems() that concerns lanes, their senders and their parked events.';

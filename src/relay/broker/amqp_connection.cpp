@@ -103,7 +103,8 @@ Outcome AmqpConnection::interpret(const AmqpOutcome &answer)
     const std::string error = "no queue takes it: " + reply + ", exchange " + where;
     if (answer.reply_code != AMQP_ACCESS_REFUSED)
         return {Outcome::Kind::unroutable, answer.token, error,
-                "Bind a queue for this routing key. Its events are parked until then."};
+                "Bind a queue for these events, or discard them with the relay option \"event_types\" or "
+                "\"on_unroutable\". Until then, they and the later events of their keys are parked."};
     suspects_.routes.insert(route);
     return {Outcome::Kind::denied, answer.token, error,
             "Grant the broker user write permission on this topic. Its events are parked until then."};

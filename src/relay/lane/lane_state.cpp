@@ -9,6 +9,20 @@ namespace {
 
 constexpr std::size_t max_routes_shown = 3;
 
+// The names are shortened, so that the cures fit into the 255 bytes of a lane's detail.
+std::string describe_unroutable(const std::vector<std::string> &routes)
+{
+    constexpr std::size_t room = 70;
+    std::string names;
+    for (const std::string &name : routes)
+        if (names.empty() || names.size() + name.size() < room)
+            names.append(names.empty() ? "" : "\", \"")
+                .append(name.size() > room ? name.substr(0, room) + "..." : name);
+    return "no queue takes routing key \"" + names +
+           "\": bind or create one that the relay may write to, or discard these events with the option event_types or "
+           "on_unroutable";
+}
+
 std::string warnings(const LaneSituation &lane)
 {
     std::string text;
@@ -18,15 +32,12 @@ std::string warnings(const LaneSituation &lane)
         add(std::to_string(parking.size()) + " events are parked (max_parked)");
     if (parking.full_routes() > 0)
         add(lane.ledger.last_refusal());
-    std::string routes;
-    for (const std::string &name : parking.held_routes(max_routes_shown))
-        routes.append(routes.empty() ? "no queue takes routing key \"" : "\", \"").append(name);
-    if (!routes.empty())
-        add(routes + "\"");
     if (lane.disk_full)
         add("progress is not recorded because the disk is full");
     else if (lane.locked_out)
         add(parked_are_locked);
+    if (const auto routes = parking.held_routes(max_routes_shown); !routes.empty())
+        add(describe_unroutable(routes));
     if (!lane.publisher.detail.empty())
         add(lane.publisher.detail);
     return text;

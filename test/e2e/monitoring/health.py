@@ -63,11 +63,12 @@ def test_an_event_is_late_from_its_commit_and_from_the_end_of_a_pause(stage):
 
 @pytest.mark.server(bound=False)
 def test_parked_events_are_degraded_once_they_wait_too_long_and_so_are_dead_ones(stage):
+    stage.broker.declare(stage.queue, **{"x-max-length": 0, "x-overflow": "reject-publish"})
     stage.write(1)
     wait_until(lambda: stage.stats().get("parked") == 1, 20, "it is parked")
     assert health(stage.pg) == ("ok", [])
     wait_for(stage.pg, "degraded", "relay default: parked events", "1, the oldest since", max_delay="0")
-    stage.pg.set(outbox_relay__unroutable_ttl=1)
+    stage.pg.set(outbox_relay__max_attempts=1)
     wait_for(stage.pg, "degraded", "relay default: dead events")
     stage.pg.execute("SELECT outbox.discard('default')")
     wait_for(stage.pg, "ok")

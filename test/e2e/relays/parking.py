@@ -1,5 +1,6 @@
 """Events that do not get through: parked beside the others, tried again, in order, and given up only by the rules."""
 
+import re
 import time
 
 import psycopg
@@ -269,7 +270,7 @@ def test_the_detail_blames_a_transaction_only_if_it_lasts_and_only_until_it_ends
         wait_until(lambda: "has not ended" in (stage.stats()["detail"] or ""))
         blamed_after = time.monotonic() - began
         getattr(session, end)()
-    wait_until(lambda: stage.stats()["detail"] == 'no queue takes routing key "bad.type"', 15, "the true cause")
+    wait_until(lambda: re.fullmatch('no queue takes routing key "bad.type": [^;]*', stage.stats()["detail"]), 15, "the true cause")
     assert blamed_after >= 1
 
 
