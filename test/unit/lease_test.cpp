@@ -203,6 +203,11 @@ TEST_F(LeaseTest, AUserThatMayNotDeclareQueuesGoesOnWithout)
         hear_request(peer);
         peer.close_channel(403, "ACCESS_REFUSED - access to queue 'the lease' refused");
         reopen_channel(peer);
+        for (const std::uint16_t code : {404, 403, 404}) { // it asks whether another connection holds a name
+            peer.expect(method::queue_declare);
+            peer.close_channel(code, "no");
+            reopen_channel(peer);
+        }
         finish_handshake(peer);
         peer.wait_for_hangup();
     });

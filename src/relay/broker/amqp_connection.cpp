@@ -28,7 +28,7 @@ std::string unknown_depths(const std::vector<QueueDepth> &depths)
             continue;
         text.append(text.empty() ? "" : "; ").append("no depth of a watched queue: ").append(depth.problem);
         if (depth.problem.starts_with(std::to_string(AMQP_ACCESS_REFUSED)))
-            text.append(" (grant the broker user a permission on the queue)");
+            text.append(" (grant the broker user configure permission on the queue)");
     }
     return text;
 }
@@ -138,6 +138,9 @@ void AmqpConnection::update_status()
         status_.detail = unknown_depths(status_.depths);
         if (status_.detail.empty() && lacks_lease())
             status_.detail = without_lease;
+        if (client_.exchange_unchecked())
+            status_.detail.append(status_.detail.empty() ? "" : "; ")
+                .append("publishes without checking the exchange: the broker's user may not configure it");
     }
 }
 

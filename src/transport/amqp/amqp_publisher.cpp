@@ -228,6 +228,13 @@ void AmqpPublisher::Impl::on_connection_close(const amqp_connection_close_t &met
     const std::string text = broker_text(method.reply_code, method.reply_text);
     amqp_connection_close_ok_t answer{};
     static_cast<void>(amqp_send_method(state(), 0, AMQP_CONNECTION_CLOSE_OK_METHOD, &answer));
+    // Publishing does not need that channel, but without it the lane would not notice that it has lost its lease.
+    if (method.reply_code == AMQP_NOT_ALLOWED && queues.is_opening())
+        throw Error(Error::Kind::closed,
+                    "broker refused a second channel (allow two per lane, or set the relay options \"lease\": false "
+                    "and \"watch_queues\": null): " +
+                        text,
+                    method.reply_code);
     throw Error(Error::Kind::closed, "broker closed the connection: " + text, method.reply_code);
 }
 
@@ -246,6 +253,11 @@ int AmqpPublisher::socket() const
 Lease AmqpPublisher::lease() const
 {
     return impl_->session.lease;
+}
+
+bool AmqpPublisher::exchange_unchecked() const
+{
+    return impl_->session.exchange_unchecked;
 }
 
 std::string AmqpPublisher::unfit_reason(const Message &message) const

@@ -44,6 +44,7 @@ class AmqpPublisher {
 
     int socket() const;
     Lease lease() const;
+    bool exchange_unchecked() const;
     // The reason why the broker can never take this message (too large for its frames or limits, a routing
     // key or type over 255 bytes, ...); empty: it can. Checked before the first frame is sent.
     std::string unfit_reason(const Message &message) const;

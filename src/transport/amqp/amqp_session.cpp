@@ -31,17 +31,23 @@ timeval time_left(Clock::time_point deadline)
 struct Refusal {
     std::uint16_t code;
     std::string text;
+    amqp_method_number_t request;
 };
+
+amqp_method_number_t request_of(const auto &close)
+{
+    return amqp_method_number_t{close.class_id} << 16U | close.method_id;
+}
 
 Refusal refusal(const amqp_method_t &method)
 {
     // connection.close and channel.close have the same fields in the same order, but not the same type.
     if (method.id == AMQP_CONNECTION_CLOSE_METHOD) {
         const auto *close = static_cast<const amqp_connection_close_t *>(method.decoded);
-        return {close->reply_code, broker_text(close->reply_code, close->reply_text)};
+        return {close->reply_code, broker_text(close->reply_code, close->reply_text), request_of(*close)};
     }
     const auto *close = static_cast<const amqp_channel_close_t *>(method.decoded);
-    return {close->reply_code, broker_text(close->reply_code, close->reply_text)};
+    return {close->reply_code, broker_text(close->reply_code, close->reply_text), request_of(*close)};
 }
 
 class Opening {
@@ -70,7 +76,7 @@ class Opening {
         amqp_confirm_select(state(), publish_channel);
         require_reply("confirms");
         amqp_maybe_release_buffers(state());
-        return {std::move(connection_), lease_, lease_queue_};
+        return {std::move(connection_), lease_, lease_queue_, exchange_unchecked_};
     }
 
   private:
@@ -104,6 +110,8 @@ class Opening {
     void open_channel();
     void reopen_channel();
     void take_lease();
+    void go_without_lease();
+    bool answers(const std::string &queue);
     std::uint16_t refusal_code();
     [[noreturn]] void throw_held(const std::string &queue);
     void check_exchange();
@@ -144,6 +152,7 @@ class Opening {
     Connection connection_;
     Lease lease_ = Lease::none;
     std::string lease_queue_;
+    bool exchange_unchecked_ = false;
 };
 
 amqp_table_entry_t utf8_entry(const char *name, std::string_view value)
@@ -258,12 +267,11 @@ void Opening::take_lease()
         const std::uint16_t code = refusal_code();
         if (code == AMQP_RESOURCE_LOCKED)
             throw_held(queue);
-        if (code == AMQP_ACCESS_REFUSED) {
-            lease_ = Lease::not_permitted;
-            lease_queue_.clear();
-            reopen_channel();
-            return;
-        }
+        if (code == AMQP_ACCESS_REFUSED)
+            return go_without_lease();
+        // At the limit of queues, a copy of this server would get the same answer, and both would publish.
+        if (code == AMQP_PRECONDITION_FAILED)
+            require_reply("the lease (allow one more queue per lane, or set the relay option \"lease\": false)");
         require_reply("lease \"" + queue + "\"");
         if (lease_queue_.empty())
             lease_queue_ = queue;
@@ -273,26 +281,53 @@ void Opening::take_lease()
     lease_ = Lease::held;
 }
 
+// Another server may hold the lease as another user, or since before the permission was revoked. Up to RabbitMQ 4.2.5,
+// every user can see that.
+void Opening::go_without_lease()
+{
+    lease_ = Lease::not_permitted;
+    reopen_channel();
+    const std::string own = std::exchange(lease_queue_, {});
+    for (const std::string &queue : lease_queues(target_.lease)) {
+        if (queue == own || target_.lost_leases.contains(queue))
+            continue;
+        if (const bool answered = answers(queue); !answered || refusal_code() == AMQP_RESOURCE_LOCKED)
+            throw LeaseHeld(queue, answered);
+        if (refusal_code() == 0)
+            require_reply("lease \"" + queue + "\"");
+        else
+            reopen_channel();
+    }
+}
+
 // To tell how many messages are in a queue, the broker asks the node where it is: that of its holder. While that node
 // is down it tries for a minute.
-void Opening::throw_held(const std::string &queue)
+bool Opening::answers(const std::string &queue)
 {
     constexpr std::chrono::seconds enough{1};
-    reopen_channel();
     limit_rpc(state(), Clock::now() + enough);
     amqp_queue_declare(state(), publish_channel, as_bytes(queue), 1 /* passive */, 0, 0, 0, amqp_empty_table);
     const amqp_rpc_reply_t reply = amqp_get_rpc_reply(state());
-    throw LeaseHeld(queue,
-                    reply.reply_type != AMQP_RESPONSE_LIBRARY_EXCEPTION || reply.library_error != AMQP_STATUS_TIMEOUT);
+    return reply.reply_type != AMQP_RESPONSE_LIBRARY_EXCEPTION || reply.library_error != AMQP_STATUS_TIMEOUT;
+}
+
+void Opening::throw_held(const std::string &queue)
+{
+    reopen_channel();
+    throw LeaseHeld(queue, answers(queue));
 }
 
 // Passively first: that needs no permission to configure, and an exchange of another type is used as it is.
+// RabbitMQ 4.2.6 and 4.3.0 do demand that permission. The first message then shows whether the exchange exists.
 void Opening::check_exchange()
 {
     set_rpc_timeout();
     amqp_exchange_declare(state(), publish_channel, as_bytes(target_.exchange), as_bytes(target_.exchange_type),
                           1 /* passive */, 1 /* durable */, 0, 0, amqp_empty_table);
-    if (refusal_code() == AMQP_NOT_FOUND && target_.declare)
+    exchange_unchecked_ = refusal_code() == AMQP_ACCESS_REFUSED;
+    if (exchange_unchecked_)
+        reopen_channel();
+    else if (refusal_code() == AMQP_NOT_FOUND && target_.declare)
         declare_exchange();
     else
         require_reply("exchange \"" + target_.exchange + "\"");
@@ -324,7 +359,7 @@ void limit_rpc(amqp_connection_state_t connection, Clock::time_point deadline)
 void throw_refused(const std::string &purpose, const amqp_method_t &answer)
 {
     const Refusal refused = refusal(answer);
-    throw Error(Error::Kind::closed, "broker refused " + purpose + ": " + refused.text, refused.code);
+    throw Refused("broker refused " + purpose + ": " + refused.text, refused.code, refused.request);
 }
 
 void throw_lost(int status)

@@ -14,7 +14,21 @@ namespace outbox::transport {
 struct OpenSession {
     Connection connection;
     Lease lease = Lease::none;
-    std::string lease_queue; // the one that is held; empty: none
+    std::string lease_queue;         // the one that is held; empty: none
+    bool exchange_unchecked = false; // the user may not ask whether it exists
+};
+
+// The broker has answered a request by closing the channel or the connection.
+class Refused : public Error {
+  public:
+    Refused(const std::string &message, std::uint16_t reply_code, amqp_method_number_t request)
+        : Error(Kind::closed, message, reply_code), request_(request)
+    {
+    }
+    amqp_method_number_t request() const { return request_; }
+
+  private:
+    amqp_method_number_t request_;
 };
 
 // Connects to one of the target's endpoints, logs in, opens publish_channel, takes the lease, checks or declares the

@@ -29,6 +29,7 @@ class QueueWatch {
     void take(const amqp_method_t &method, Clock::time_point now);
 
     const std::vector<QueueDepth> &depths() const { return depths_; }
+    bool is_opening() const { return channel_ == Channel::opening; }
 
   private:
     enum class Channel { closed, opening, open, asked, refused };

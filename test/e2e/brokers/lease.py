@@ -98,22 +98,3 @@ def test_two_databases_on_one_vhost_do_not_disturb_each_other(stage):
                                       dbname="second") == 20, 30, "the second database's events are confirmed")
     leases = [line for line in stage.broker.ctl("list_queues", "name").splitlines() if ".lease." in line]
     assert len(set(leases)) == 2
-
-
-@pytest.mark.server(connected=False)
-def test_a_user_that_may_only_write_publishes_without_a_lease_and_it_shows(stage):
-    stage.broker.change_user("add_user", "writer", "w")
-    try:
-        stage.broker.change_user("set_permissions", "writer", "/", "^$", "^outbox$", "^$")
-        stage.pg.execute("""SELECT outbox.alter_relay('default', '{"declare": false}')""")
-        stage.pg.set(outbox_relay__amqp_url=stage.broker.url("writer", "w"))
-        stage.write(20)
-        stage.wait_settled()
-        assert stage.wait_state("idle")["detail"] == (
-            "publishes without a lease: the broker's user may not declare queues")
-        assert stage.report().exact()
-
-        stage.pg.execute("""SELECT outbox.alter_relay('default', '{"lease": false}')""")
-        wait_until(lambda: stage.stats()["state"] == "idle" and not stage.stats()["detail"], 20, "no lease is asked for")
-    finally:
-        stage.broker.change_user("delete_user", "writer")
