@@ -130,13 +130,12 @@ class Opening {
         throw_no_answer(reply.library_error);
     }
 
-    [[noreturn]] void throw_no_answer(int status) const
+    [[noreturn]] void throw_no_answer(int status, const std::string &hint = {}) const
     {
         const std::string who = "broker " + endpoint_.host + " port " + std::to_string(endpoint_.port);
         if (status == AMQP_STATUS_TIMEOUT || status == AMQP_STATUS_HEARTBEAT_TIMEOUT)
             throw Error(Error::Kind::unreachable,
                         who + " did not answer within " + std::to_string(target_.connect_timeout.count()) + " ms");
-        const std::string hint = target_.url.tls ? client_certificate_hint(target_.tls) : "";
         if (status == AMQP_STATUS_CONNECTION_CLOSED || status == AMQP_STATUS_SOCKET_ERROR)
             throw Error(Error::Kind::unreachable, who + " closed the connection during the handshake" + hint);
         // With TLS 1.3 a broker tells only now that it does not take the client's certificate.
@@ -217,7 +216,7 @@ bool Opening::log_in(amqp_sasl_method_enum mechanism)
         throw Error(login ? Error::Kind::login : Error::Kind::closed, text);
     }
     if (reply.reply_type != AMQP_RESPONSE_NORMAL)
-        throw_no_answer(reply.library_error);
+        throw_no_answer(reply.library_error, target_.url.tls ? client_certificate_hint(target_.tls) : "");
     if (amqp_get_frame_max(state()) < AMQP_FRAME_MIN_SIZE)
         throw Error(Error::Kind::closed, "broker offers frames of " + std::to_string(amqp_get_frame_max(state())) +
                                              " bytes, below AMQP's minimum");
