@@ -92,7 +92,7 @@ TEST(EventTemplateTest, AnUnknownFieldIsRefusedWithAListOfTheKnownOnes)
     const OptionError error = error_of("x.{entity}");
     EXPECT_STREQ(error.what(), "unknown field \"entity\" in option \"routing_key\"");
     EXPECT_EQ(error.hint(), "Known fields: event_type, entity_type, entity_id, workspace_id, project_id, initiator_id, "
-                            "initiator_type, schema_version, and headers.NAME for a custom header.");
+                            "initiator_type, schema_version, ordering_key, and headers.NAME for a custom header.");
     for (const char *text :
          {"{}", "{ event_type}", "{Event_Type}", "{payload}", "{event_type{{}", "{headers}", "{headers.}"})
         EXPECT_NE(std::string(error_of(text).what()).find("unknown field"), std::string::npos) << text;

@@ -1,6 +1,7 @@
 #include "relay/message/event_template.hpp"
 
 #include "relay/message/header_object.hpp"
+#include "base/fnv1a.hpp"
 #include "base/option_error.hpp"
 
 #include <algorithm>
@@ -36,6 +37,7 @@ constexpr std::string_view header_prefix = "headers.";
     std::string list;
     for (const auto &field : known_fields)
         list.append(field.first).append(", ");
+    list.append("ordering_key, ");
     if (!placeholder.empty())
         list.append(placeholder).append(", ");
     throw OptionError("unknown field \"" + std::string(name) + "\" in option \"" + std::string(option) + "\"",
@@ -75,10 +77,18 @@ std::string header_text(const Headers &headers, const std::string &name)
 
 } // namespace
 
+std::string ordering_key_field(const EventView &event)
+{
+    const std::string_view key = event.ordering_key.value_or(event.entity_id.value_or(event.event_id));
+    return key.size() <= longest_ordering_key_field ? std::string(key) : "hash-" + std::to_string(fnv1a(key));
+}
+
 EventTemplate::Part EventTemplate::parse_field(std::string_view name, std::string_view option, Placeholder placeholder)
 {
     if (!name.empty() && name == placeholder.name)
         return {Part::Kind::literal, {placeholder.mark}, nullptr};
+    if (name == "ordering_key")
+        return {Part::Kind::ordering_key, {}, nullptr};
     if (name.starts_with(header_prefix) && name.size() > header_prefix.size())
         return {Part::Kind::header, std::string(name.substr(header_prefix.size())), nullptr};
     const auto *known =
@@ -130,6 +140,11 @@ bool EventTemplate::uses_headers() const
     return std::ranges::any_of(parts_, [](const Part &part) { return part.kind == Part::Kind::header; });
 }
 
+bool EventTemplate::uses_ordering_key() const
+{
+    return std::ranges::any_of(parts_, [](const Part &part) { return part.kind == Part::Kind::ordering_key; });
+}
+
 std::string EventTemplate::expand(const EventView &event, std::string (*escape)(std::string_view)) const
 {
     std::string expanded;
@@ -150,6 +165,9 @@ void EventTemplate::expand_into(std::string &expanded, const EventView &event,
             break;
         case Part::Kind::field:
             append(part.field(event));
+            break;
+        case Part::Kind::ordering_key:
+            append(ordering_key_field(event));
             break;
         case Part::Kind::header:
             if (!headers)

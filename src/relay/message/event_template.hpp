@@ -11,6 +11,12 @@
 
 namespace outbox::relay {
 
+// The field {ordering_key}, which is equal for all events of an ordering key. An event without a key is unordered, so
+// its event_id spreads it over the partitions. A longer key becomes a hash, so that it fits into a routing key. These
+// values must never change: an upgrade would move a key to another queue.
+inline constexpr std::size_t longest_ordering_key_field = 128; // bytes
+std::string ordering_key_field(const log::EventView &event);
+
 class EventTemplate {
   public:
     EventTemplate() = default; // the empty text
@@ -33,12 +39,13 @@ class EventTemplate {
     bool empty() const { return parts_.empty(); }
     bool constant() const; // the same for every event
     bool uses_headers() const;
+    bool uses_ordering_key() const;
     bool operator==(const EventTemplate &other) const { return text_ == other.text_; }
 
   private:
     using Field = std::string_view (*)(const log::EventView &);
     struct Part {
-        enum class Kind { literal, field, header };
+        enum class Kind { literal, field, ordering_key, header };
         Kind kind;
         std::string text; // the literal, or the header's name
         Field field = nullptr;

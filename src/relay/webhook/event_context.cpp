@@ -43,13 +43,15 @@ void append_trace(std::string &lines, std::string_view event_headers)
             append_line(lines, ":" + name, trace_value(*text));
 }
 
-void append_fields(std::string &lines, const log::EventView &event)
+void append_fields(std::string &lines, const Routes &routes, const log::EventView &event)
 {
     lines += ":fields: {\"initiator_type\":";
     relay::append_json_string(lines, utf8_prefix(event.initiator_type, max_stored_field));
     for (const auto &[name, field] : optional_fields)
         if (const auto &value = event.*field)
             relay::append_json_member(lines, name, utf8_prefix(*value, max_stored_field));
+    if (routes.uses_ordering_key())
+        relay::append_json_member(lines, "ordering_key", relay::ordering_key_field(event));
     lines += "}\n";
 }
 
@@ -74,11 +76,16 @@ Route find_route(const Routes &routes, const Delivery &delivery)
         const auto *known = std::ranges::find(optional_fields, name, &std::pair<std::string_view, Field>::first);
         if (known != optional_fields.end())
             event.*known->second = std::get<std::string>(value);
+        else if (name == "ordering_key")
+            event.ordering_key = std::get<std::string>(value);
         else
             event.initiator_type = std::get<std::string>(value);
     }
+    const bool lacks_key = !event.ordering_key && routes.uses_ordering_key();
+    if (lacks_key)
+        event.ordering_key = ""; // the entity_id would be a guess
     Route route = routes.find(event, event.event_type != ping_type);
-    if (route.has_empty_field && (!stored || (!event.headers && routes.uses_headers())))
+    if (route.has_empty_field && (!stored || lacks_key || (!event.headers && routes.uses_headers())))
         route.problem = "its path needs a field that was not kept, because the option \"requests\" did not use it "
                         "when the event was queued; replay it";
     return route;
@@ -114,7 +121,7 @@ std::string context_of(const Options &options, const log::EventView &event)
     if (event.headers && event.headers->find("\"traceparent\"") != std::string_view::npos && options.sends_trace())
         append_trace(lines, *event.headers);
     if (!options.requests.empty())
-        append_fields(lines, event);
+        append_fields(lines, options.requests, event);
     if (options.requests.uses_headers())
         lines.append(":headers: ").append(event.headers.value_or("{}")).append("\n");
     return lines;

@@ -91,10 +91,10 @@ Routes::Entry Routes::parse(const relay::Option &item)
     return entry;
 }
 
-bool Routes::uses_headers() const
+bool Routes::any_template(bool (EventTemplate::*test)() const) const
 {
-    return std::ranges::any_of(entries_, [](const Entry &entry) {
-        return entry.query.uses_headers() || std::ranges::any_of(entry.segments, &EventTemplate::uses_headers);
+    return std::ranges::any_of(entries_, [&](const Entry &entry) {
+        return (entry.query.*test)() || std::ranges::any_of(entry.segments, test);
     });
 }
 

@@ -24,7 +24,8 @@ class Routes {
     explicit Routes(const relay::Option &option);
 
     bool empty() const { return entries_.empty(); }
-    bool uses_headers() const;
+    bool uses_headers() const { return any_template(&relay::EventTemplate::uses_headers); }
+    bool uses_ordering_key() const { return any_template(&relay::EventTemplate::uses_ordering_key); }
     // Without `wildcards`, only a pattern that is the event's type applies.
     Route find(const log::EventView &event, bool wildcards) const;
 
@@ -39,6 +40,7 @@ class Routes {
         Route expand(const log::EventView &event) const;
     };
     static Entry parse(const relay::Option &item);
+    bool any_template(bool (relay::EventTemplate::*test)() const) const;
 
     std::vector<Entry> entries_; // the most specific first
 };

@@ -66,6 +66,8 @@ def test_a_pattern_for_a_verb_wins_over_one_for_a_table_and_a_misspelled_one_get
 def test_no_request_is_sent_with_a_field_that_was_not_kept_and_no_delete_with_an_empty_one(pg, receiver):
     changes = {"type": ({}, "PUT /{event_type}"), "id": ({}, "PUT /x?id={entity_id}"),
                "header": ({"requests": {"t": "PUT /x"}}, "PUT /x?tenant={headers.tenant}"),
+               "key": ({"requests": {"t": "PUT /x"}}, "PUT /{ordering_key}"),
+               "kept": ({"requests": {"t": "PUT /x/{ordering_key}"}}, "PUT /{ordering_key}"),
                "optional": ({"requests": {"t": "PUT /x"}}, "PUT /x?of={workspace_id}"),
                "delete": ({"requests": {"t": "PUT /x"}}, "DELETE /x?of={workspace_id}")}
     for name, (options, _) in changes.items():
@@ -77,9 +79,9 @@ def test_no_request_is_sent_with_a_field_that_was_not_kept_and_no_delete_with_an
         alter_webhook(pg, name, requests={"t": request})
     pg.execute("SELECT outbox.resume_webhook(name) FROM outbox.webhooks")
     wait_until(lambda: pg.value("SELECT sum(backlog) = 0 FROM outbox.webhooks"))
-    assert sorted(request.path for request in receiver.requests) == ["/optional/x?of=", "/type/t"]
+    assert sorted(request.path for request in receiver.requests) == ["/kept/one%20key", "/optional/x?of=", "/type/t"]
     assert pg.execute("SELECT name, error ~ 'not kept' FROM outbox.dead_letters ORDER BY 1") == [
-        ("delete", False), ("header", True), ("id", True)]
+        ("delete", False), ("header", True), ("id", True), ("key", True)]
 
 
 def test_an_event_without_a_valid_path_is_dead_and_can_be_resent_after_a_correction(pg, receiver):
