@@ -137,6 +137,18 @@ void notice_unmatched_types(const std::string &json)
     }
 }
 
+void warn_of_split_keys(const RelayOptions &options)
+{
+    constexpr std::array varies_within_a_key{"{event_type}", "{initiator_id}", "{initiator_type}", "{schema_version}"};
+    const auto is_used = [&](const char *field) { return options.routing_key.text().find(field) != std::string::npos; };
+    if (is_one_of(options.exchange_type, {"x-random", "x-local-random"}) ||
+        (is_one_of(options.exchange_type, {"x-consistent-hash", "x-modulus-hash"}) &&
+         std::ranges::any_of(varies_within_a_key, is_used)))
+        warn("exchange \"" + options.exchange +
+                 "\" spreads the events of a row over its queues, so consumers get them out of order",
+             "Set \"routing_key\": \"{ordering_key}\", with a consistent-hash exchange.");
+}
+
 void warn_of_likely_mistakes(const std::string &json, const std::string &exchange_type)
 {
     for (const Option &option : pg::options_of_json(json)) {

@@ -2,6 +2,7 @@
 #include "pg/encoding.hpp"
 #include "pg/extension.hpp"
 #include "pg/query.hpp"
+#include "pg/settings.hpp"
 #include "relay/broker/cancel_watch.hpp"
 #include "pg/option_sql.hpp"
 #include "relay/store/parked_table.hpp"
@@ -10,6 +11,7 @@
 #include "relay/api/option_advice.hpp"
 #include "relay/api/relay_change.hpp"
 #include "relay/store/relay_table.hpp"
+#include "transport/amqp/amqp_session.hpp"
 #include "worker/commit_actions.hpp"
 
 extern "C" {
@@ -28,7 +30,20 @@ constexpr std::uint16_t access_refused = 403;
 constexpr std::uint16_t not_found = 404;
 constexpr std::uint16_t precondition_failed = 406;
 
-pg::Error refused(const transport::Error &error)
+constexpr const char *exchange_hint = "Check the relay option \"exchange_type\", and that its plugin is enabled on the "
+                                      "broker. An existing dead-letter exchange must be a durable fanout exchange.";
+
+const char *precondition_hint(amqp_method_number_t request)
+{
+    if (request == AMQP_QUEUE_BIND_METHOD)
+        return "Tell the relay the type of its exchange, such as \"exchange_type\": \"x-consistent-hash\".";
+    if (request == AMQP_EXCHANGE_DECLARE_METHOD)
+        return exchange_hint;
+    return "The queue or exchange exists with other arguments. Use the same arguments, or delete it first. If the "
+           "broker names a limit, raise that.";
+}
+
+pg::Error refused(const transport::Refused &error)
 {
     const std::string words = in_database(error.what());
     switch (error.reply_code()) {
@@ -38,8 +53,9 @@ pg::Error refused(const transport::Error &error)
     case not_found:
         return {words, ERRCODE_UNDEFINED_OBJECT, "Declare the exchange, or enable the relay option \"declare\"."};
     case precondition_failed:
-        return {words, ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
-                "The queue or exchange exists with other arguments. Use the same arguments, or delete it first."};
+        return {words, ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE, precondition_hint(error.request())};
+    case AMQP_COMMAND_INVALID: // how RabbitMQ 3 refuses an unknown type of exchange
+        return {words, ERRCODE_CONNECTION_FAILURE, exchange_hint};
     default:
         return {words, ERRCODE_CONNECTION_FAILURE};
     }
@@ -74,9 +90,9 @@ void declare(RelayBroker broker, transport::Declarations &declarations)
         endpoint.first_address = address;
         try {
             return declare_at(target, endpoint, declarations);
+        } catch (const transport::Refused &error) {
+            throw refused(error);
         } catch (const transport::Error &error) {
-            if (error.reply_code() != 0)
-                throw refused(error);
             problem = error.what();
         }
         pg::call([] { CHECK_FOR_INTERRUPTS(); }); // a cancel comes as an error of the connection
@@ -103,8 +119,8 @@ std::string declare_queue(const std::string &relay, const std::string &queue, co
     if (relay == default_relay)
         ensure_default_relay();
     const RelayOptions of_relay = parse_options(load_options(find_relay(relay)));
-    transport::Declarations declarations = declare_options(
-        pg::utf8(queue), of_relay, options_of("SELECT jsonb_strip_nulls($1::jsonb) AS options", options));
+    const std::vector<Option> given = options_of("SELECT jsonb_strip_nulls($1::jsonb) AS options", options);
+    transport::Declarations declarations = declare_options(pg::utf8(queue), of_relay, given);
     if (of_relay.kind != RelayKind::broker)
         throw OptionError("relay \"" + relay + "\" does not publish to a broker",
                           "Name the relay whose events the queue should receive.");
@@ -117,6 +133,10 @@ std::string declare_queue(const std::string &relay, const std::string &queue, co
                         "Set outbox_relay.amqp_url and reload, or give the relay a server.");
     broker->target.connection_name = "outbox_relay " + pg::utf8(relay);
     declare(std::move(*broker), declarations);
+    const auto on_unroutable = of_relay.on_unroutable.value_or(static_cast<OnUnroutable>(pg::settings::on_unroutable));
+    for (const QueueNotice &notice : queue_notices(queue, of_relay, given, on_unroutable))
+        pg::call([&] { ereport(NOTICE, errmsg("%s", notice.message.c_str()), errhint("%s", notice.hint.c_str())); });
+    warn_of_split_keys(of_relay);
     retry_unroutable(relay);
     return json_of(declarations);
 }

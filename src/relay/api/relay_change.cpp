@@ -101,6 +101,7 @@ RelayOptions require_valid_options(const std::string &json)
         check_consumer(options.consumer);
     if (!options.server.empty())
         with_sql_errors([&] { check_protocol(require_server(options.server), options, pg::options_of_json(json)); });
+    warn_of_split_keys(options);
     return options;
 }
 

@@ -2,6 +2,7 @@
 
 #include "base/json_text.hpp"
 
+#include <algorithm>
 #include <array>
 #include <climits>
 #include <cstdint>
@@ -85,6 +86,19 @@ constexpr KnownOption<QueueOptions> queue_options[] = {
     {"type", "string", set_type},
 };
 
+// A consistent-hash exchange reads a binding key as the queue's share of the routing keys.
+std::vector<std::string> weight(const QueueOptions &options)
+{
+    std::vector<std::string> keys = options.binding_keys.value_or(std::vector<std::string>{"1"});
+    for (const std::string &key : keys)
+        if (key.find_first_not_of("+0123456789") != std::string::npos ||
+            key.find_first_not_of("+0") == std::string::npos)
+            throw OptionError(
+                "binding key \"" + key + "\" is not a weight, which a consistent-hash exchange needs",
+                "Omit \"binding_keys\" for equal shares, or pass a positive integer as a string, such as \"2\".");
+    return keys;
+}
+
 // The default exchange routes to every queue by its name, and to none by a binding.
 std::vector<std::string> binding_keys(const QueueOptions &options, const RelayOptions &relay)
 {
@@ -93,11 +107,24 @@ std::vector<std::string> binding_keys(const QueueOptions &options, const RelayOp
                           "Omit the option. The default exchange routes by queue name.");
     if (relay.exchange.empty())
         return {};
+    if (relay.exchange_type == "x-consistent-hash")
+        return weight(options);
     if (relay.exchange_type == "direct" && !options.binding_keys)
         throw OptionError("option \"binding_keys\" is required because exchange \"" + relay.exchange +
                               "\" is a direct exchange",
                           "List each routing key. Direct exchanges do not support patterns.");
     return options.binding_keys.value_or(std::vector<std::string>{"#"});
+}
+
+// Whether the relay can publish a routing key that none of the binding keys matches.
+bool is_selective(const std::vector<std::string> &keys, const RelayOptions &relay)
+{
+    const auto has = [&](const std::string &key) { return std::ranges::count(keys, key) > 0; };
+    if (relay.exchange.empty())
+        return !relay.routing_key.constant();
+    if (relay.routing_key.constant() && has(relay.routing_key.text()))
+        return false;
+    return relay.exchange_type == "direct" || (relay.exchange_type == "topic" && !has("#"));
 }
 
 void append_json_value(std::string &json, const transport::HeaderValue &value)
@@ -148,6 +175,26 @@ transport::Declarations declare_options(const std::string &queue, const RelayOpt
     if (parsed.type == "quorum" && parsed.overflow == "reject-publish")
         main.arguments.emplace_back("x-dead-letter-strategy", "at-least-once");
     return {.exchanges = {{exchange, "fanout"}}, .queues = {std::move(dead), std::move(main)}};
+}
+
+std::vector<QueueNotice> queue_notices(const std::string &queue, const RelayOptions &relay,
+                                       const std::vector<Option> &options, OnUnroutable on_unroutable)
+{
+    QueueOptions parsed;
+    set_options(queue_options, options, parsed);
+    std::vector<QueueNotice> notices;
+    if (std::ranges::count(options, "message_ttl", &Option::key) == 0)
+        notices.push_back({"messages that wait in queue \"" + queue + "\" for an hour are " +
+                               (parsed.dead_letters ? "moved to \"" + queue + ".dlq\"" : "deleted"),
+                           "To keep them while the consumer is away, delete the empty queue, and declare it with "
+                           "\"message_ttl\": 0 and a \"max_length\"."});
+    if (on_unroutable == OnUnroutable::park && is_selective(binding_keys(parsed, relay), relay))
+        notices.push_back(
+            {"queue \"" + queue +
+                 "\" takes only some events, and an event that no queue takes holds back the later events of its row",
+             "Bind a queue for the other events, or discard them: call outbox.alter_relay() with a filter such as "
+             "\"event_types\", or with \"on_unroutable\": \"discard\"."});
+    return notices;
 }
 
 bool remove_delivery_limit(transport::Declarations &declarations)

@@ -18,6 +18,14 @@ namespace outbox::relay {
 transport::Declarations declare_options(const std::string &queue, const RelayOptions &relay,
                                         const std::vector<Option> &options);
 
+struct QueueNotice {
+    std::string message;
+    std::string hint;
+};
+// What the caller may not expect of such a queue. Requires options that declare_options() has accepted.
+std::vector<QueueNotice> queue_notices(const std::string &queue, const RelayOptions &relay,
+                                       const std::vector<Option> &options, OnUnroutable on_unroutable);
+
 // The queues as a JSON object, each under its name with its exchange, binding keys and arguments.
 std::string json_of(const transport::Declarations &declarations);
 
