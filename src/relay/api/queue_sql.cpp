@@ -135,7 +135,10 @@ std::string declare_queue(const std::string &relay, const std::string &queue, co
     declare(std::move(*broker), declarations);
     const auto on_unroutable = of_relay.on_unroutable.value_or(static_cast<OnUnroutable>(pg::settings::on_unroutable));
     for (const QueueNotice &notice : queue_notices(queue, of_relay, given, on_unroutable))
-        pg::call([&] { ereport(NOTICE, errmsg("%s", notice.message.c_str()), errhint("%s", notice.hint.c_str())); });
+        pg::call([&] {
+            ereport(NOTICE, errmsg("%s", notice.message.c_str()), errdetail("%s", notice.detail.c_str()),
+                    errhint("%s", notice.hint.c_str()));
+        });
     warn_of_split_keys(of_relay);
     retry_unroutable(relay);
     return json_of(declarations);

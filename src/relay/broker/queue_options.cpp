@@ -184,16 +184,16 @@ std::vector<QueueNotice> queue_notices(const std::string &queue, const RelayOpti
     set_options(queue_options, options, parsed);
     std::vector<QueueNotice> notices;
     if (std::ranges::count(options, "message_ttl", &Option::key) == 0)
-        notices.push_back({"messages that wait in queue \"" + queue + "\" for an hour are " +
-                               (parsed.dead_letters ? "moved to \"" + queue + ".dlq\"" : "deleted"),
-                           "To keep them while the consumer is away, delete the empty queue, and declare it with "
-                           "\"message_ttl\": 0 and a \"max_length\"."});
-    if (on_unroutable == OnUnroutable::park && is_selective(binding_keys(parsed, relay), relay))
         notices.push_back(
-            {"queue \"" + queue +
-                 "\" takes only some events, and an event that no queue takes holds back the later events of its row",
-             "Bind a queue for the other events, or discard them: call outbox.alter_relay() with a filter such as "
-             "\"event_types\", or with \"on_unroutable\": \"discard\"."});
+            {"messages that wait in queue \"" + queue + "\" for an hour are " +
+                 (parsed.dead_letters ? "moved to \"" + queue + ".dlq\"" : "deleted"),
+             "That is the default of the option \"message_ttl\", and a queue's arguments cannot be changed.",
+             "To keep them, delete the empty queue, and declare it with \"message_ttl\": 0 and a \"max_length\"."});
+    if (on_unroutable == OnUnroutable::park && is_selective(binding_keys(parsed, relay), relay))
+        notices.push_back({"queue \"" + queue + "\" takes only some events",
+                           "An event that no queue takes holds back the later events of its row.",
+                           "Bind a queue for the other events, or discard them with the relay option \"event_types\" "
+                           "or \"on_unroutable\": \"discard\"."});
     return notices;
 }
 

@@ -20,6 +20,7 @@ transport::Declarations declare_options(const std::string &queue, const RelayOpt
 
 struct QueueNotice {
     std::string message;
+    std::string detail;
     std::string hint;
 };
 // What the caller may not expect of such a queue. Requires options that declare_options() has accepted.
