@@ -12,7 +12,7 @@ from harness.pages import DOCS, blocks, examples, run_page, run_sql
 from harness.receiver import create_webhook, wait_webhook
 from harness.waiting import wait_until
 
-QUEUES = ("events", "events.deletes", "search", "billing", "replay", "automations", "receipts")
+QUEUES = ("events", "events.deletes", "search", "billing", "replay", "automations", "receipts", *(f"work.{n}" for n in range(1, 5)))
 TUTORIAL = "tutorial/getting-started.md"
 
 
@@ -29,7 +29,7 @@ def fresh(make_server, broker):
     yield server
     server.remove()
     broker.delete(queues=[queue + suffix for queue in QUEUES for suffix in ("", ".dlq")],
-                  exchanges=["outbox", "app.events", "search", "replay", *(f"{queue}.dlx" for queue in QUEUES)])
+                  exchanges=["outbox", "app.events", "search", "replay", "work", *(f"{queue}.dlx" for queue in QUEUES)])
 
 
 @pytest.fixture

@@ -1,4 +1,4 @@
-"""A throw-away RabbitMQ on loopback, started directly: no wrapper, no plugin, an epmd of its own."""
+"""A throw-away RabbitMQ on loopback, started directly: no wrapper, one plugin, an epmd of its own."""
 
 import os
 import shutil
@@ -66,7 +66,8 @@ class Broker:
             self.certificate = self.tls.issue("broker", "DNS:localhost")
             self._present(self.certificate)
             configuration += TLS_CONFIGURATION.format(tls_port=self.tls_port, tls=self.tls, directory=self.directory)
-        for name, text in (("rabbitmq.conf", configuration), ("enabled_plugins", "[rabbitmq_auth_mechanism_ssl].\n" if self.tls else "[].\n")):
+        plugin = "rabbitmq_auth_mechanism_ssl" if self.tls else "rabbitmq_consistent_hash_exchange"
+        for name, text in (("rabbitmq.conf", configuration), ("enabled_plugins", f"[{plugin}].\n")):
             (self.directory / name).write_text(text, encoding="ascii")
         for name in ("home", "mnesia", "log"):
             (self.directory / name).mkdir()

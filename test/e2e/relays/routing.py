@@ -1,18 +1,15 @@
 """Queues that want only some events, behind each type of exchange."""
 
 import json
-import time
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from psycopg import errors
 
-from harness.broker import Broker
 from harness.consumer import read_queue
 from harness.pages import blocks, run_sql, section
 from harness.parked import alter, emit, parked, types, wait_parked
 from harness.roles import notices
-from harness.stage import Stage
 from harness.subjects import WITH_CONSUMER
 from harness.waiting import wait_until
 
@@ -153,32 +150,24 @@ def test_declare_queue_says_what_a_consistent_hash_exchange_needs(stage):
     for keys in ("#", "0", "1.5"):
         with pytest.raises(errors.InvalidParameterValue, match="weight"):
             stage.pg.execute("SELECT outbox.declare_queue('default', 'q', %s)", (json.dumps({"binding_keys": keys}),))
+    alter(stage, '{"exchange": "other", "exchange_type": "x-random"}')
     with pytest.raises(errors.OperationalError, match="plugin is enabled"):
         stage.pg.execute("SELECT outbox.declare_queue('default', 'q')")
 
 
-@pytest.fixture
-def hashing(workdir, start_installed):
-    """A Stage whose broker has the plugin."""
-    broker = Broker(workdir / "hashing").create()
-    (broker.directory / "enabled_plugins").write_text("[rabbitmq_consistent_hash_exchange].\n", encoding="ascii")
-    try:
-        yield Stage(start_installed(outbox_relay__amqp_url=broker.start().url()), broker)
-    finally:
-        broker.remove()
-
-
 @pytest.mark.long
-def test_four_consumers_behind_a_consistent_hash_exchange_each_get_their_keys_in_order(hashing, note):
-    pg, rows, updates = hashing.pg, 200, 20
+def test_four_consumers_behind_a_consistent_hash_exchange_each_get_their_keys_in_order(stage, request, note):
+    queues = [f"work.{n}" for n in range(1, 6)]
+    request.addfinalizer(lambda: stage.broker.delete(queues=[queue + suffix for queue in queues for suffix in ("", ".dlq")],
+                                                     exchanges=["work", *(f"{queue}.dlx" for queue in queues)]))
+    pg, rows, updates = stage.pg, 200, 20
     pg.execute("SELECT outbox.drop_relay('default'); CREATE TABLE t (id int PRIMARY KEY, n int); SELECT outbox.track('t')")
     run_sql(pg, dict(blocks(section("how-to/relays.md", "## Consume in parallel")))["sql"])
     with ThreadPoolExecutor(4) as pool:
-        consumers = [pool.submit(read_queue, hashing.broker, f"work.{n}", (), quiet=8) for n in range(1, 5)]
+        consumers = [pool.submit(read_queue, stage.broker, queue, (), quiet=8) for queue in queues[:4]]
         pg.execute("INSERT INTO t SELECT generate_series(1, %s), 0", (rows,))
         for _ in range(updates):
             pg.execute("UPDATE t SET n = n + 1")
-            time.sleep(0.05)
         pg.execute("DELETE FROM t")
     shares = []
     for consumer in consumers:
