@@ -94,6 +94,24 @@ def test_a_client_receives_fails_and_acknowledges(brokerless):
         assert sorted(client.take(3)) == [("1", 2), ("2", 1), ("2", 2)]
 
 
+@pytest.mark.long
+@pytest.mark.server(bound=False)
+def test_a_filter_removes_the_parked_events_of_a_lane_and_a_consumer(stage):
+    def wait_parked(count):
+        wait_until(lambda: session.execute("TABLE outbox.parked").rowcount == count, 600, interval=0.5)
+
+    clients.create_relay(stage.pg)
+    handlers.emit(stage.pg, keys=1)
+    with clients.client(stage.pg) as client, stage.pg.connect(options="-c debug_discard_caches=0") as session:
+        client.receive()
+        client.nack(0)
+        wait_parked(2)
+        stage.pg.set(debug_discard_caches=1, autovacuum="off")
+        stage.pg.execute("SELECT outbox.declare_queue('default', %s, %s)", (stage.queue, '{"binding_keys": "a", "dead_letters": false}'))
+        session.execute("""SELECT outbox.alter_relay(name, '{"event_types": "a"}') FROM outbox.relay""")
+        wait_parked(0)
+
+
 def test_an_event_is_scheduled_replaced_and_released(brokerless):
     brokerless.set(debug_discard_caches=1, autovacuum="off")
     brokerless.execute("SELECT outbox.schedule(key, now(), 't', to_jsonb(n))"

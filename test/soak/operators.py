@@ -29,6 +29,7 @@ TABLES = """
     END $$"""
 QUEUE = "soak.failing"
 FAILING = {"relay": "failing_relay", "inbox": "failing_inbox", "webhook": "failing_webhook"}
+UNROUTED = "failing_routes"     # a relay without a queue
 HANDLER_ROLES = {"relay": "auditor", "inbox": "clerk"}
 
 
@@ -96,6 +97,7 @@ class Repairs:
         pg.execute("SELECT outbox.create_relay(%s, %s)", (FAILING["relay"], json.dumps(handler | {"role": HANDLER_ROLES["relay"]})))
         pg.execute("SELECT outbox.create_inbox(%s, %s)", (FAILING["inbox"], json.dumps(
             handler | {"role": HANDLER_ROLES["inbox"], "queue": QUEUE, "dedup_retention": 60})))
+        pg.execute("""SELECT outbox.create_relay(%s, '{"exchange": "amq.headers", "entities": "none"}')""", (UNROUTED,))
         # Only retry_now() can make this webhook repeat a request.
         create_webhook(pg, receiver, FAILING["webhook"], entities=TICKET.entity, retry_schedule=[3600])
 
@@ -105,9 +107,12 @@ class Repairs:
 
     def fail_and_repair(self, _):
         self._set_defect(True)
+        self._filter_unrouted(TICKET.entity)
         retried, resent, discarded = self._write_tickets(is_poison=True)
         after_retried, *after_skipped = self._write_tickets(is_poison=False)
         self._wait_listed("retries", {retried, resent, discarded})
+        self._wait_unrouted(6)
+        self._filter_unrouted("none")
 
         for event_id in resent, discarded:
             self._call_for_all("skip_event", event_id)
@@ -124,7 +129,15 @@ class Repairs:
         self._call_for_all("discard_dead", discarded)
         self._call_for_all("resend", resent)
         self._expect_arrivals([resent])
+        self._wait_unrouted(0)
         self._findings.count("repairs")
+
+    def _filter_unrouted(self, entities):
+        call(self._session, "alter_relay", UNROUTED, json.dumps({"entities": entities}))
+
+    def _wait_unrouted(self, count):
+        query = "SELECT FROM outbox.parked JOIN outbox.relay USING (relay_id) WHERE name = %s"
+        wait_until(lambda: self._session.execute(query, (UNROUTED,)).rowcount == count, TIMEOUT, f"{count} are parked", interval=0.2)
 
     def _set_defect(self, is_present):
         self._session.execute("UPDATE defect SET is_present = %s", (is_present,))
