@@ -120,7 +120,8 @@ CREATE OR REPLACE FUNCTION outbox.asyncapi(relay text DEFAULT 'default') RETURNS
                -- A transform can return anything.
                SELECT jsonb_agg(DISTINCT CASE WHEN options ->> 'transform' IS NOT NULL THEN '{}'
                                               ELSE outbox.body_schema(options, event_type, jsonb_build_object('$ref', '#/components/schemas/' || key)) END),
-                      CASE WHEN every(lower(btrim(options ->> 'body')) IS NOT DISTINCT FROM 'cloudevents') THEN 'application/cloudevents+json' END
+                      coalesce(min((SELECT value FROM jsonb_each_text(options -> 'header_templates') AS h WHERE lower(h.key) = 'content-type')),
+                               CASE WHEN every(lower(btrim(options ->> 'body')) IS NOT DISTINCT FROM 'cloudevents') THEN 'application/cloudevents+json' END)
                  FROM unnest(formats) AS options) AS b (bodies, content_type)
     ), parts AS (
         SELECT coalesce(jsonb_object_agg(key, jsonb_build_object('address', address, 'messages', jsonb_build_object(key, message))), '{}') AS channels,

@@ -20,6 +20,13 @@ inline std::array<Field, 5> properties_of(const Message &message)
              {"correlation-id", message.correlation_id}}};
 }
 
+// A header of this name would pose as one of our fields.
+inline bool is_reserved_field(std::string_view name, const std::array<Field, 5> &properties)
+{
+    return name.starts_with("ce_") || relay::is_one_of(name, {"key", "body"}) ||
+           std::ranges::count(properties, name, &Field::first) > 0;
+}
+
 inline std::size_t count_fields(const Message &message)
 {
     const auto is_sent = [](const Field &property) { return !property.second.empty(); };
@@ -48,9 +55,8 @@ void for_each_field(const Message &message, F &&visit)
         const std::string_view text = std::visit(as_text, value);
         if (constexpr std::string_view amqp_prefix = "cloudEvents_"; name.starts_with(amqp_prefix))
             visit(std::string("ce_").append(name, amqp_prefix.size()), text);
-        else if (name.starts_with("ce_") || relay::is_one_of(name, {"key", "body"}) ||
-                 std::ranges::count(properties, name, &Field::first) > 0)
-            visit("outbox-header-" + name, text); // a custom header must not pose as one of ours
+        else if (is_reserved_field(name, properties))
+            visit("outbox-header-" + name, text);
         else
             visit(name, text);
     }

@@ -31,6 +31,18 @@ std::int64_t created_at_header(const transport::Message &message)
     return std::get<std::int64_t>(header->second);
 }
 
+TEST(MessageTest, EveryBodyGetsATemplatedHeaderOnce)
+{
+    const Headers::value_type header{"x-kind", "workitem"};
+    for (const std::string_view body : body_names) {
+        std::vector<Option> options{{"body", "string", std::string(body), {}},
+                                    {"header_templates", "object", "", {{"x-kind", "string", "{entity_type}", {}}}}};
+        if (body == "celery")
+            options.push_back({"task", "string", "t", {}});
+        EXPECT_EQ(std::ranges::count(made_of(sample_event(), parse_options(options)).headers, header), 1) << body;
+    }
+}
+
 TEST(MessageTest, AReusedMessageKeepsNothingOfThePreviousEvent)
 {
     std::vector<EventView> events(4, sample_event());
@@ -44,6 +56,8 @@ TEST(MessageTest, AReusedMessageKeepsNothingOfThePreviousEvent)
         variants[body].body = static_cast<Body>(body);
     RelayOptions &templated = variants.emplace_back();
     templated.correlation_id = templated.expiration = templated.priority = EventTemplate::parse("{headers.n}", "test");
+    templated.header_templates = {{"number", templated.priority}};
+    templated.content_type = "text/plain";
 
     std::vector<std::pair<EventView, RelayOptions>> cases;
     for (const EventView &event : events)

@@ -103,7 +103,8 @@ TEST(OptionsTest, AnUnknownOptionIsRefusedWithAListOfTheKnownOnes)
     EXPECT_EQ(error.hint(),
               "Known options: app_id, batch_body_size, batch_events, batch_size, body, confirm_timeout, "
               "consumer, correlation_id, declare, entities, event_types, "
-              "exchange, exchange_type, expiration, handler, handler_timeout, initiator_types, lanes, lease, linger, "
+              "exchange, exchange_type, expiration, handler, handler_timeout, header_templates, "
+              "initiator_types, lanes, lease, linger, "
               "max_attempts, "
               "max_depth, max_in_flight, max_parked, max_rate, max_retained, on_dead, on_unroutable, ordering, "
               "priority, resume_depth, role, routing_key, server, source, task, task_keyword, transform, "

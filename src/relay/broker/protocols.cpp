@@ -2,6 +2,7 @@
 
 #include "relay/broker/sqs_options.hpp"
 #include "transport/amqp/amqp_url.hpp"
+#include "transport/fields.hpp"
 #include "transport/sqs/queue_name.hpp"
 #include "transport/topic_name.hpp"
 
@@ -140,6 +141,10 @@ void check_messages(const Protocol &protocol, const RelayOptions &options)
 {
     if (options.body == Body::celery)
         require_amqp(protocol, "body \"celery\"");
+    for (const auto &[name, value] : options.header_templates)
+        if (!protocol.is_amqp() && transport::is_reserved_field(name, transport::properties_of({})))
+            refuse(protocol, "header \"" + name + "\"",
+                   "Use another name in \"header_templates\". The relay reserves this one for its own field.");
     if (protocol.check != nullptr)
         protocol.check(options);
 }

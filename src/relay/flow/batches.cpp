@@ -12,7 +12,7 @@ constexpr char between = '\0'; // occurs in none of the parts
 std::string name_of(const transport::Message &message)
 {
     std::string name = message.routing_key;
-    if (message.correlation_id.empty() && message.expiration.empty() && !message.priority)
+    if (message.correlation_id.empty() && message.expiration.empty() && !message.priority && message.headers.empty())
         return name;
     name += between;
     name += message.correlation_id;
@@ -21,6 +21,9 @@ std::string name_of(const transport::Message &message)
     name += between;
     if (message.priority)
         name += std::to_string(*message.priority);
+    for (const auto &[header, value] : message.headers) // of the option "header_templates"
+        if (const auto *text = std::get_if<std::string>(&value))
+            name.append(1, between).append(header).append(1, between).append(*text);
     return name;
 }
 
@@ -41,7 +44,8 @@ bool share_a_message(const Claim &one, const Claim &other)
 {
     return !one.late && !other.late && one.message->routing_key == other.message->routing_key &&
            one.message->correlation_id == other.message->correlation_id &&
-           one.message->expiration == other.message->expiration && one.message->priority == other.message->priority;
+           one.message->expiration == other.message->expiration && one.message->priority == other.message->priority &&
+           one.message->headers == other.message->headers;
 }
 
 Batches::Groups::iterator Batches::open(std::string name, Time now)

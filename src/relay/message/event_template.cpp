@@ -83,10 +83,11 @@ std::string ordering_key_field(const EventView &event)
     return key.size() <= longest_ordering_key_field ? std::string(key) : "hash-" + std::to_string(fnv1a(key));
 }
 
-EventTemplate::Part EventTemplate::parse_field(std::string_view name, std::string_view option, Placeholder placeholder)
+EventTemplate::Part EventTemplate::parse_field(std::string_view name, std::string_view option,
+                                               std::string_view placeholder)
 {
-    if (!name.empty() && name == placeholder.name)
-        return {Part::Kind::literal, {placeholder.mark}, nullptr};
+    if (!name.empty() && name == placeholder)
+        return {Part::Kind::placeholder, {}, nullptr};
     if (name == "ordering_key")
         return {Part::Kind::ordering_key, {}, nullptr};
     if (name.starts_with(header_prefix) && name.size() > header_prefix.size())
@@ -94,11 +95,11 @@ EventTemplate::Part EventTemplate::parse_field(std::string_view name, std::strin
     const auto *known =
         std::find_if(known_fields.begin(), known_fields.end(), [&](const auto &field) { return field.first == name; });
     if (known == known_fields.end())
-        refuse_field(name, option, placeholder.name);
+        refuse_field(name, option, placeholder);
     return {Part::Kind::field, {}, known->second};
 }
 
-EventTemplate EventTemplate::parse(std::string_view text, std::string_view option, Placeholder placeholder)
+EventTemplate EventTemplate::parse(std::string_view text, std::string_view option, std::string_view placeholder)
 {
     EventTemplate parsed;
     parsed.text_ = text;
@@ -145,15 +146,21 @@ bool EventTemplate::uses_ordering_key() const
     return std::ranges::any_of(parts_, [](const Part &part) { return part.kind == Part::Kind::ordering_key; });
 }
 
-std::string EventTemplate::expand(const EventView &event, std::string (*escape)(std::string_view)) const
+bool EventTemplate::uses_placeholder() const
+{
+    return std::ranges::any_of(parts_, [](const Part &part) { return part.kind == Part::Kind::placeholder; });
+}
+
+std::string EventTemplate::expand(const EventView &event, std::string (*escape)(std::string_view),
+                                  std::string_view placeholder) const
 {
     std::string expanded;
-    expand_into(expanded, event, escape);
+    expand_into(expanded, event, escape, placeholder);
     return expanded;
 }
 
-void EventTemplate::expand_into(std::string &expanded, const EventView &event,
-                                std::string (*escape)(std::string_view)) const
+void EventTemplate::expand_into(std::string &expanded, const EventView &event, std::string (*escape)(std::string_view),
+                                std::string_view placeholder) const
 {
     expanded.clear();
     const auto append = [&](std::string_view text) { escape != nullptr ? expanded += escape(text) : expanded += text; };
@@ -162,6 +169,9 @@ void EventTemplate::expand_into(std::string &expanded, const EventView &event,
         switch (part.kind) {
         case Part::Kind::literal:
             expanded += part.text;
+            break;
+        case Part::Kind::placeholder:
+            expanded += placeholder;
             break;
         case Part::Kind::field:
             append(part.field(event));

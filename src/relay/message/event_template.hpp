@@ -21,36 +21,33 @@ class EventTemplate {
   public:
     EventTemplate() = default; // the empty text
 
-    // A further field, which expands to a mark for the caller to replace.
-    struct Placeholder {
-        std::string_view name;
-        char mark;
-    };
-
     // Throws OptionError, which names the option, for an unknown field or an unpaired brace.
-    static EventTemplate parse(std::string_view text, std::string_view option, Placeholder placeholder = {});
+    // `placeholder` names a further field, whose value the caller passes to expand().
+    static EventTemplate parse(std::string_view text, std::string_view option, std::string_view placeholder = {});
 
     // `escape` is applied to all text that comes from the event.
-    std::string expand(const log::EventView &event, std::string (*escape)(std::string_view) = nullptr) const;
+    std::string expand(const log::EventView &event, std::string (*escape)(std::string_view) = nullptr,
+                       std::string_view placeholder = {}) const;
     // The same into an existing string, whose memory is reused.
     void expand_into(std::string &expanded, const log::EventView &event,
-                     std::string (*escape)(std::string_view) = nullptr) const;
+                     std::string (*escape)(std::string_view) = nullptr, std::string_view placeholder = {}) const;
     const std::string &text() const { return text_; }
     bool empty() const { return parts_.empty(); }
     bool constant() const; // the same for every event
     bool uses_headers() const;
     bool uses_ordering_key() const;
+    bool uses_placeholder() const;
     bool operator==(const EventTemplate &other) const { return text_ == other.text_; }
 
   private:
     using Field = std::string_view (*)(const log::EventView &);
     struct Part {
-        enum class Kind { literal, field, ordering_key, header };
+        enum class Kind { literal, field, ordering_key, header, placeholder };
         Kind kind;
         std::string text; // the literal, or the header's name
         Field field = nullptr;
     };
-    static Part parse_field(std::string_view name, std::string_view option, Placeholder placeholder);
+    static Part parse_field(std::string_view name, std::string_view option, std::string_view placeholder);
 
     std::string text_;
     std::vector<Part> parts_;

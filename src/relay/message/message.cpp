@@ -5,6 +5,7 @@
 #include "relay/message/envelope.hpp"
 #include "relay/message/header_writer.hpp"
 #include "relay/message/ordering_key.hpp"
+#include "relay/message/relay_headers.hpp"
 #include "relay/message/replayed.hpp"
 
 #include <algorithm>
@@ -157,6 +158,9 @@ void remake_message(transport::Message &message, const EventView &logged, const 
     else
         set_headers(message.headers, event, log);
     set_body(message, event, options, log);
+    if (!options.content_type.empty())
+        message.content_type = options.content_type;
+    apply_header_templates(message, event, options.header_templates);
 }
 
 void set_transformed_body(transport::Message &message, std::string result, const RelayOptions &options)
@@ -181,7 +185,7 @@ transport::Message make_batch(const std::vector<const transport::Message *> &par
     if (std::all_of(parts.begin(), parts.end(), [&](const auto *part) { return part->type == first.type; }))
         batch.type = first.type;
     batch.headers = {{"outbox-epoch", log.epoch}, {"outbox-batch", static_cast<std::int64_t>(parts.size())}};
-    batch.headers.insert(batch.headers.end(), first.headers.begin(), first.headers.end()); // outbox-late of a lone one
+    batch.headers.insert(batch.headers.end(), first.headers.begin(), first.headers.end()); // templates, outbox-late
 
     std::size_t size = 2;
     for (const auto *part : parts)

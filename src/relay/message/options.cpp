@@ -3,6 +3,7 @@
 #include "relay/message/celery.hpp"
 #include "relay/message/cloud_event.hpp"
 #include "relay/message/ordering_key.hpp"
+#include "relay/message/relay_headers.hpp"
 
 #include <climits>
 #include <string_view>
@@ -270,6 +271,7 @@ constexpr KnownOption<RelayOptions> known_options[] = {
     {"expiration", "number or string", set_expiration},
     {"handler", "string", set_handler},
     {"handler_timeout", "number", set_handler_timeout},
+    {"header_templates", "object", set_header_templates},
     {"initiator_types", text_or_list, set_initiator_types},
     {"lanes", "number", set_lanes},
     {"lease", "boolean", set_lease},
@@ -361,6 +363,7 @@ RelayOptions parse_options(const std::vector<Option> &options)
     if (parsed.body != Body::celery && !(parsed.task.empty() && parsed.task_keyword.empty()))
         throw OptionError("options \"task\" and \"task_keyword\" need body \"celery\"",
                           "Add \"body\": \"celery\", or set them to null.");
+    check_headers_suit_body(parsed);
     if (parsed.max_depth && parsed.watch_queues.empty())
         throw OptionError("option \"max_depth\" needs \"watch_queues\"",
                           "List the queues to monitor in \"watch_queues\".");

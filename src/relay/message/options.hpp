@@ -3,6 +3,7 @@
 
 #include "relay/message/event_template.hpp"
 #include "relay/message/filter.hpp"
+#include "relay/message/header_templates.hpp"
 #include "base/option_grammar.hpp"
 #include "relay/message/policies.hpp"
 
@@ -54,6 +55,8 @@ struct RelayOptions {
     EventTemplate correlation_id; // these three: empty, the property is not sent
     EventTemplate expiration;     // milliseconds
     EventTemplate priority;
+    HeaderTemplates header_templates; // without Content-Type
+    std::string content_type;         // "": that of the body
     Body body = Body::envelope;
     std::string source;                  // of CloudEvents, a URI reference; "": the log's UUID as a URN
     std::string app_id = "outbox_relay"; // "": not sent

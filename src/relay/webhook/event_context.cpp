@@ -29,7 +29,7 @@ std::string trace_value(std::string_view text)
 
 void append_line(std::string &lines, std::string_view name, const std::string &value)
 {
-    if (!value.empty() && value.size() <= max_template_value)
+    if (!value.empty() && value.size() <= relay::max_template_value)
         lines.append(name).append(": ").append(value).append("\n");
 }
 
@@ -116,7 +116,8 @@ std::string context_of(const Options &options, const log::EventView &event)
     std::string lines;
     for (const auto &[name, value_template] : options.headers.templates) {
         const bool is_trace = std::ranges::count(trace_names, relay::lowercase(name)) > 0;
-        append_line(lines, name, value_template.expand(event, is_trace ? trace_value : header_value));
+        append_line(lines, name,
+                    value_template.expand(event, is_trace ? trace_value : header_value, {&delivery_id_mark, 1}));
     }
     if (event.headers && event.headers->find("\"traceparent\"") != std::string_view::npos && options.sends_trace())
         append_trace(lines, *event.headers);

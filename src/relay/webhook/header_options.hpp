@@ -1,16 +1,13 @@
 // The options of a webhook that add headers to its requests. Errors quote no value, which may be secret. Plain C++.
 #pragma once
 
-#include "base/option_grammar.hpp"
-#include "relay/message/event_template.hpp"
+#include "relay/message/header_templates.hpp"
 
 namespace outbox::webhook {
 
 // In an expanded template, this stands for the delivery's ID, which is not known until a transform has run. Neither a
 // template nor an event can supply a control character.
 inline constexpr char delivery_id_mark = '\x01';
-
-inline constexpr std::size_t max_template_value = 2048; // bytes
 
 // The header that carries an HMAC-SHA256 of the body.
 struct SignatureHeader {
@@ -23,7 +20,7 @@ struct SignatureHeader {
 struct HeaderOptions {
     std::vector<std::string> literal; // "name: value"
     bool sets_content_type = false;   // among those
-    std::vector<std::pair<std::string, relay::EventTemplate>> templates;
+    relay::HeaderTemplates templates;
     SignatureHeader signature;
 
     bool sets(std::string_view lowercase_name) const;
@@ -31,10 +28,8 @@ struct HeaderOptions {
 
 // All throw OptionError.
 void set_literal_headers(HeaderOptions &headers, const relay::Option &option);
-std::vector<std::pair<std::string, relay::EventTemplate>> parse_header_templates(const relay::Option &option);
+void set_template_headers(HeaderOptions &headers, const relay::Option &option);
 SignatureHeader parse_signature_header(const relay::Option &option);
 void require_distinct_names(const HeaderOptions &headers);
-
-bool has_control_character(std::string_view text);
 
 } // namespace outbox::webhook

@@ -98,7 +98,8 @@ LoggedRequest log_request(const Config &config, const transport::HttpRequest &re
         const std::string_view name = line.substr(0, colon);
         const bool shown = relay::is_one_of(name, {"webhook-id", "webhook-event-type", "webhook-timestamp"}) ||
                            (name == "content-type" && !config.options.headers.sets_content_type);
-        relay::append_json_member(headers, name, shown ? line.substr(colon + 2, max_template_value) : "[redacted]");
+        relay::append_json_member(headers, name,
+                                  shown ? line.substr(colon + 2, relay::max_template_value) : "[redacted]");
     }
     return {headers + "}", std::string(utf8_prefix(*request.body, max_logged_body))};
 }

@@ -1,8 +1,10 @@
 #include "relay/webhook/routes.hpp"
 
 #include "base/typed_text.hpp"
-#include "relay/webhook/header_options.hpp"
+#include "relay/message/header_templates.hpp"
 #include "relay/webhook/url.hpp"
+
+#include <tuple>
 
 namespace outbox::webhook {
 
@@ -75,7 +77,7 @@ Routes::Entry Routes::parse(const relay::Option &item)
     std::string_view path = std::string_view(target).substr(std::string_view("http://host").size());
     require(path.starts_with('/'), "a path that begins with / must follow the method; the host is that of the webhook");
     require(path.size() <= max_target, "it is longer than " + std::to_string(max_target) + " bytes");
-    require(!has_control_character(path) && path.find_first_of(" \\#") == std::string_view::npos,
+    require(!relay::has_ascii_control(path) && path.find_first_of(" \\#") == std::string_view::npos,
             "spaces, backslashes, # and control characters must be percent-encoded");
     require(!contains_any(path, {"/:", "${", "{{"}), "write a field as {entity_id}, or percent-encode the :, $ or {");
     if (const std::size_t mark = path.find('?'); mark != std::string_view::npos) {

@@ -2,7 +2,7 @@
 
 #include "base/percent_encoding.hpp"
 #include "base/typed_text.hpp"
-#include "relay/webhook/header_options.hpp"
+#include "relay/message/header_templates.hpp"
 
 #include <arpa/inet.h>
 
@@ -93,7 +93,7 @@ std::string host_of_url(const std::string &url, const std::string &what)
     require(relay::is_one_of(relay::lowercase(std::string(parts.scheme)), {"http://", "https://"}),
             "the scheme must be http or https");
     require(url.size() <= max_url, "it is longer than " + std::to_string(max_url) + " bytes");
-    require(!has_control_character(url) && url.find_first_of(" \\") == std::string::npos,
+    require(!relay::has_ascii_control(url) && url.find_first_of(" \\") == std::string::npos,
             "spaces, backslashes and control characters must be percent-encoded");
     require(!contains_any(parts.login, {"%0", "%1"}), "a % in the login must be written as %25");
     std::string host(parts.host);

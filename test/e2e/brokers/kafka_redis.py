@@ -33,7 +33,7 @@ def start(pg, protocol, *tls):
 @BOTH
 def test_headers_become_text_and_only_the_sender_loads_the_library(pg, protocol):
     with start(pg, protocol) as destination:
-        destination.attach(pg, body="cloudevents-binary")
+        destination.attach(pg, body="cloudevents-binary", header_templates={"__TypeId__": "{entity_type}"})
         headers = {"id": "x", "body": "y", "ce_id": "z", "n": 1.5, "ok": True, "text": "é\r\n*1"}
         event_id = pg.value("SELECT outbox.emit('t', '[1]', 'thing', '7', 'group', headers => %s)::text", (json.dumps(headers),))
         wait_relay(pg, "confirmed = 1")
@@ -42,6 +42,7 @@ def test_headers_become_text_and_only_the_sender_loads_the_library(pg, protocol)
         assert record.fields.items() >= {
             "id": event_id, "type": "t", "content-type": "application/json", "ce_id": event_id, "ce_specversion": "1.0",
             "ce_type": "t", "entity-id": "7", "outbox-header-id": "x", "n": "1.5", "ok": "true", "text": headers["text"]}.items()
+        assert record.fields["__TypeId__"] == "thing"
         lanes = pg.pids("outbox_relay lane")
         maps = [processes.run(["cat", f"/proc/{pid}/maps"]).stdout for pid in (pg.process.pid, *lanes, *processes.senders(*lanes))]
         assert [("librdkafka" in text, "libhiredis" in text) for text in maps] == [

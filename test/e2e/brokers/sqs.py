@@ -47,7 +47,7 @@ def fail_entries(sqs, failure_of):
 
 
 def test_fields_become_at_most_ten_attributes(pg, sqs):
-    sqs.attach(pg, body="payload", correlation_id="{entity_id}")
+    sqs.attach(pg, body="payload", correlation_id="{entity_id}", header_templates={"kind": "{entity_type}"})
     headers = {f"h{number}": number for number in range(12)} | {"AWS.x": "", "a b": "é\uffff\x01", "id": "mine"}
     payload = {"text": "é\ufffe\uffff\x01\U0001f600"}
     event_id = pg.value("SELECT outbox.emit('t', %s, 'thing', '7', 'group', headers => %s)::text",
@@ -58,7 +58,7 @@ def test_fields_become_at_most_ten_attributes(pg, sqs):
     assert (json.loads(record.body), record.key) == (payload, "group")
     assert record.fields == {"id": event_id, "type": "t", "content-type": "application/json", "correlation-id": "7",
                              "entity-type": "thing", "entity-id": "7"}
-    assert others.items() >= {"h11": "11", "AWS.x": "", "a b": headers["a b"], "outbox-header-id": "mine"}.items()
+    assert others.items() >= {"h11": "11", "AWS.x": "", "a b": headers["a b"], "outbox-header-id": "mine", "kind": "thing"}.items()
     assert sqs.batches()[0].json["Entries"][0]["MessageDeduplicationId"] == event_id
 
 
