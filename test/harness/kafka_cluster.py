@@ -33,7 +33,7 @@ def installed(name, command):
 
 
 def maven_libraries(name, project, **versions):
-    """A directory with the dependencies of a Maven project in test/kafka."""
+    """A directory with the dependencies of a Maven project, whose path is absolute or relative to test/kafka."""
     return installed(name, lambda directory: [
         "mvn", "-q", "-B", "-f", build.SOURCE / "test/kafka" / project,
         *(f"-D{product}.version={version}" for product, version in versions.items()),
