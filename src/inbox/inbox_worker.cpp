@@ -245,7 +245,7 @@ void InboxWorker::show_state()
     else if (processor_->catching_up())
         display_.enter(LaneState::relaying, "handling parked events before it takes more messages");
     else if (!subscription_->failed())
-        display_.enter(is_active ? LaneState::relaying : LaneState::idle);
+        display_.enter(is_active ? LaneState::relaying : LaneState::idle, subscription_->limitation());
 }
 
 Clock::time_point InboxWorker::work()

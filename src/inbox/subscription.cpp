@@ -1,6 +1,7 @@
 #include "inbox/subscription.hpp"
 
 #include "pg/settings.hpp"
+#include "worker/notes.hpp"
 #include "worker/worker.hpp"
 
 namespace outbox::inbox {
@@ -23,11 +24,24 @@ Subscription::Subscription(relay::RelayBroker broker, transport::AmqpConsumer::O
     hosts_.broker = std::move(broker);
 }
 
+// The next worker must know whether the broker has confirmed the end of this consumer.
+Subscription::~Subscription()
+{
+    disconnect();
+    display_.show();
+}
+
 void Subscription::guarded(const std::function<void()> &action)
 {
     relay::Retry retry;
     try {
         return action();
+    } catch (const transport::LostConsumerRemains &error) {
+        const auto left = display_.counts().lost_consumers.timeout_at() - Clock::now();
+        retry = {.problem = error.what(),
+                 .hint = "The inbox resumes automatically after three heartbeats.",
+                 .delay = std::min(backoff_.next(), std::chrono::ceil<std::chrono::milliseconds>(left)),
+                 .awaits_lease = true};
     } catch (const transport::Error &error) {
         retry = {.problem = error.what(), .awaits_lease = error.kind() == transport::Error::Kind::leased};
         if (retry.awaits_lease)
@@ -61,11 +75,26 @@ void Subscription::connect()
         const relay::ShownWait shown(relay::Wait::connection);
         const transport::Target target = hosts_.prepare();
         display_.broker(target.url.redacted(hosts_.endpoint()));
-        consumer_.emplace(target, hosts_.endpoint(), options_);
+        consumer_.emplace(target, hosts_.endpoint(), options_, display_.counts().lost_consumers);
+        display_.show();
         wait_set_.emplace(consumer_->socket());
         hosts_.succeeded();
         overdue_ = failed_ = left_backlog_ = false;
+        report_earlier_consumers(consumer_->earlier_consumers());
     });
+}
+
+void Subscription::report_earlier_consumers(std::optional<std::uint32_t> count)
+{
+    limitation_ = count ? "" : "consumes without counting other consumers: the broker refuses a passive declaration";
+    const bool is_news = worker::notes::add("earlier consumers", worker::notes::forever, count.value_or(UINT32_MAX));
+    if (!is_news)
+        return;
+    if (!count)
+        display_.error(limitation_, "Grant the broker user configure permission on the queue, or upgrade RabbitMQ.");
+    else if (*count > 0)
+        display_.error("resumes although the broker still counts the consumer of a lost connection",
+                       "That is normal while a node of the broker is down. Otherwise, look for another consumer.");
 }
 
 void Subscription::exchange(bool wants_more)

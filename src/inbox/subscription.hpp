@@ -19,6 +19,9 @@ class Subscription {
     using Time = transport::Clock::time_point;
 
     Subscription(relay::RelayBroker broker, transport::AmqpConsumer::Options options, relay::LaneDisplay &display);
+    ~Subscription();
+    Subscription(const Subscription &) = delete;
+    Subscription &operator=(const Subscription &) = delete;
 
     bool connected() const { return consumer_.has_value(); }
     bool connect_due() const
@@ -48,11 +51,14 @@ class Subscription {
     bool is_busy() const { return held_ > 0 || left_backlog_; }
     // The last connection, or attempt, ended with an error.
     bool failed() const { return failed_; }
+    // What the last connection had to do without; empty: nothing.
+    const std::string &limitation() const { return limitation_; }
 
     void wait(Time deadline);
 
   private:
     void guarded(const std::function<void()> &action);
+    void report_earlier_consumers(std::optional<std::uint32_t> count);
     void receive();
     void watch_held_messages();
     void disconnect();
@@ -77,6 +83,7 @@ class Subscription {
     bool left_backlog_ = false;
     bool stopping_ = false; // until the connection ends
     bool failed_ = false;
+    std::string limitation_;
 };
 
 } // namespace outbox::inbox

@@ -3,6 +3,7 @@
 // that counts go on.
 #pragma once
 
+#include "base/lost_consumers.hpp"
 #include "pg/shared_area.hpp"
 #include "stats/lane_counts.hpp"
 
@@ -40,7 +41,7 @@ struct WatchedQueue {
     std::int64_t seen_at;  // 0: the depth is not known
 };
 
-// Counts like LaneCounts. They lie at the end of an entry, so that the statistics file of 1.3 can still be read.
+// Counts like LaneCounts.
 struct SenderFailures {
     std::int64_t count;
     std::int64_t last_at;
@@ -64,7 +65,9 @@ struct LaneStats : LaneCounts {
     std::int64_t memory; // bytes of private memory of the worker and its senders
     Time lease_seen_at;  // when a connection of this lane was last seen to hold its lease; Time{}: never
     WatchedQueue queues[8];
+    // New members go to the end, so that the statistics files of older releases can still be read.
     SenderFailures sender_failures;
+    LostConsumers lost_consumers; // of an inbox
 };
 static_assert(std::is_trivially_copyable_v<LaneStats>);
 

@@ -29,7 +29,8 @@ struct Header {
     bool operator==(const Header &) const = default;
 };
 
-constexpr Header header_of_1_3{.lane_size = sizeof(LaneStats) - sizeof(SenderFailures)};
+constexpr Header header_of_1_4{.lane_size = sizeof(LaneStats) - sizeof(LostConsumers)};
+constexpr Header header_of_1_3{.lane_size = header_of_1_4.lane_size - sizeof(SenderFailures)};
 
 template <typename T>
 bool write(FILE *file, const T &value)
@@ -59,13 +60,16 @@ bool write_all(FILE *file)
     return written;
 }
 
-// Its counts: everything else was true of the server that has ended, and this one may be a copy of it.
+// Its counts, and what it has left on the broker. Everything else was true of the server that has ended, and this one
+// may be a copy of it.
 void restore_lane(int slot, const LaneStats &lane)
 {
     LaneStats &entry = entry_at_rest(slot);
     entry = LaneStats{};
     static_cast<LaneCounts &>(entry) = lane;
     entry.sender_failures = lane.sender_failures;
+    entry.lost_consumers = lane.lost_consumers;
+    entry.lost_consumers.forget_time();
     entry.database = lane.database;
     entry.relay_id = lane.relay_id;
     entry.lane = lane.lane;
@@ -90,7 +94,7 @@ void restore_tables(CaptureStats *tables, int count)
 bool read_all(FILE *file)
 {
     Header header;
-    if (!read(file, &header) || (header != Header{} && header != header_of_1_3))
+    if (!read(file, &header) || (header != Header{} && header != header_of_1_4 && header != header_of_1_3))
         return false;
     LaneStats lane{};
     for (int slot = 0; fread(&lane, header.lane_size, 1, file) == 1 && OidIsValid(lane.database); ++slot)

@@ -17,6 +17,7 @@ constexpr std::string_view consumer_tag = "outbox_relay";
 constexpr std::size_t oversized_excerpt = 65'536;
 constexpr std::chrono::milliseconds goodbye_limit{200};
 constexpr std::chrono::seconds drain_limit{2}; // a queue that is not empty may be serving another consumer
+constexpr std::chrono::seconds count_interval{1};
 
 void require_ok(int status)
 {
@@ -99,42 +100,121 @@ Connection connect(Target target, const Endpoint &endpoint, std::chrono::seconds
     return connection;
 }
 
+// RabbitMQ looks for traffic once per heartbeat, so it drops a silent connection after two to three of them.
+std::chrono::seconds silence_limit_of(amqp_connection_state_t connection, const Target &target)
+{
+    constexpr std::chrono::seconds margin{2};
+    const std::chrono::seconds agreed(amqp_get_heartbeat(connection));
+    return 3 * (agreed.count() > 0 ? agreed : target.heartbeat) + margin;
+}
+
 } // namespace
 
-AmqpConsumer::AmqpConsumer(const Target &target, const Endpoint &endpoint, const Options &options)
+AmqpConsumer::AmqpConsumer(const Target &target, const Endpoint &endpoint, const Options &options, LostConsumers &lost)
     : connection_(connect(target, endpoint, options.longest_silence)), queue_(options.queue),
-      subject_("queue \"" + options.queue + "\""), prefetch_(options.prefetch), max_size_(target.max_message_size)
+      subject_("queue \"" + options.queue + "\""), prefetch_(options.prefetch), max_size_(target.max_message_size),
+      lost_(lost), silence_limit_(silence_limit_of(state(), target))
 {
-    const std::string &queue = options.queue;
     limit_rpc(state(), std::chrono::steady_clock::now() + target.connect_timeout);
-    const auto *found =
-        amqp_queue_declare(state(), channel, as_bytes(queue), 1 /* passive */, 0, 0, 0, amqp_empty_table);
-    require_reply();
-    // A broken connection of ours may still hold older messages, which newer ones must not overtake. Quorum queues
-    // ignore the exclusive flag.
-    if (found->consumer_count > 0)
-        throw Error(Error::Kind::leased, subject_ + " has another consumer");
+    require_sole_use(target.url.vhost);
     amqp_basic_qos(state(), channel, 0, options.prefetch, 0);
     require_reply();
-    // This priority is the default, and only a stream refuses the argument. A stream would skip the messages that
-    // arrive while the inbox is not connected.
-    amqp_table_entry_t priority{.key = as_bytes("x-priority"), .value = {.kind = AMQP_FIELD_KIND_I32}};
-    amqp_basic_consume(state(), channel, as_bytes(queue), as_bytes(consumer_tag), 0, 0, 0, {1, &priority});
-    try {
-        require_reply();
-    } catch (const Error &error) {
-        if (std::string_view(error.what()).find("rabbit_stream_queue") == std::string_view::npos)
-            throw;
-        throw Error(Error::Kind::closed, subject_ + " is a stream, but an inbox needs a classic or quorum queue");
-    }
+    subscribe();
 }
 
 AmqpConsumer::~AmqpConsumer()
 {
     // Unlike closing the connection, closing the channel waits for the last acknowledgements.
     limit_rpc(state(), std::chrono::steady_clock::now() + goodbye_limit);
-    if (socket() >= 0 && amqp_channel_close(state(), channel, AMQP_REPLY_SUCCESS).reply_type == AMQP_RESPONSE_NORMAL)
-        (void)amqp_connection_close(state(), AMQP_REPLY_SUCCESS);
+    if (socket() < 0 || amqp_channel_close(state(), channel, AMQP_REPLY_SUCCESS).reply_type != AMQP_RESPONSE_NORMAL)
+        return;
+    lost_.unsubscribed();
+    (void)amqp_connection_close(state(), AMQP_REPLY_SUCCESS);
+}
+
+// RabbitMQ 4.2.6 and 4.3.0 require the configure permission for this, whereas consuming needs only read.
+std::optional<std::uint32_t> AmqpConsumer::count_consumers()
+{
+    const auto *found =
+        amqp_queue_declare(state(), channel, as_bytes(queue_), 1 /* passive */, 0, 0, 0, amqp_empty_table);
+    try {
+        require_reply();
+        return found->consumer_count;
+    } catch (const Error &error) {
+        if (error.reply_code() != AMQP_ACCESS_REFUSED)
+            throw;
+    }
+    amqp_channel_close_ok_t closed{};
+    require_ok(amqp_send_method(state(), channel, AMQP_CHANNEL_CLOSE_OK_METHOD, &closed));
+    amqp_channel_open(state(), channel);
+    require_reply();
+    return std::nullopt;
+}
+
+// A broken connection of ours may still hold older messages, which newer ones must not overtake.
+void AmqpConsumer::require_sole_use(const std::string &vhost)
+{
+    earlier_consumers_ = count_consumers();
+    const auto verdict = lost_.judge(std::hash<std::string>()(vhost + '\0' + queue_), earlier_consumers_,
+                                     std::chrono::steady_clock::now());
+    if (verdict == LostConsumers::Verdict::other_consumer)
+        throw Error(Error::Kind::leased, subject_ + " has another consumer");
+    if (verdict == LostConsumers::Verdict::await_timeout)
+        throw LostConsumerRemains(Error::Kind::leased, subject_ + " may still have the consumer of a lost connection");
+}
+
+void AmqpConsumer::subscribe()
+{
+    // This priority is the default, and only a stream refuses the argument. A stream would skip the messages that
+    // arrive while the inbox is not connected.
+    amqp_table_entry_t priority{.key = as_bytes("x-priority"), .value = {.kind = AMQP_FIELD_KIND_I32}};
+    // Where the count leaves a doubt, a classic queue settles it. Quorum queues ignore the flag.
+    const amqp_boolean_t exclusive = earlier_consumers_ == 0U ? 0 : 1;
+    note_traffic(); // a request without an answer may have taken effect
+    amqp_basic_consume(state(), channel, as_bytes(queue_), as_bytes(consumer_tag), 0, 0, exclusive, {1, &priority});
+    try {
+        require_reply();
+    } catch (const Error &error) {
+        if (error.reply_code() == 0 || amqp_get_rpc_reply(state()).reply.id != AMQP_CHANNEL_CLOSE_METHOD)
+            throw;
+        lost_.unsubscribed();
+        // These two refusals share their codes with others.
+        const std::string_view text = error.what();
+        if (text.ends_with("in exclusive use"))
+            throw Error(Error::Kind::leased, subject_ + " has another consumer");
+        if (text.find("rabbit_stream_queue") != std::string_view::npos)
+            throw Error(Error::Kind::closed, subject_ + " is a stream, but an inbox needs a classic or quorum queue");
+        throw;
+    }
+}
+
+void AmqpConsumer::note_traffic()
+{
+    lost_.subscribed_until(std::chrono::steady_clock::now() + silence_limit_);
+}
+
+void AmqpConsumer::ask_for_counts(bool for_drain)
+{
+    if (!earlier_consumers_ || std::exchange(awaits_counts_, true))
+        return;
+    asked_for_drain_ = for_drain;
+    counts_asked_at_ = std::chrono::steady_clock::now();
+    amqp_queue_declare_t request{.queue = as_bytes(queue_), .passive = 1};
+    require_ok(amqp_send_method(state(), channel, AMQP_QUEUE_DECLARE_METHOD, &request));
+}
+
+// Called when all that has arrived is read. The counts show when a lost consumer goes, or another one comes. On a
+// connection without heartbeats, only their absence reveals a frozen node, whose kernel still answers TCP keepalive.
+void AmqpConsumer::watch_queue()
+{
+    const auto now = std::chrono::steady_clock::now();
+    if (!earlier_consumers_)
+        note_traffic(); // there may be only heartbeats, which librabbitmq hides
+    if (awaits_counts_ && amqp_get_heartbeat(state()) == 0 &&
+        now > std::max(counts_asked_at_ + silence_limit_, lost_.timeout_at()))
+        throw Error(Error::Kind::lost, "connection to the broker lost: it stopped answering");
+    if (now - counts_asked_at_ >= count_interval)
+        ask_for_counts(false);
 }
 
 void AmqpConsumer::require_reply() const
@@ -152,9 +232,12 @@ std::optional<Incoming> AmqpConsumer::receive()
     for (amqp_frame_t frame;;) {
         amqp_maybe_release_buffers(state());
         const int status = amqp_simple_wait_frame_noblock(state(), &frame, &no_time);
-        if (status == AMQP_STATUS_TIMEOUT)
+        if (status == AMQP_STATUS_TIMEOUT) {
+            watch_queue();
             return std::nullopt;
+        }
         require_ok(status);
+        note_traffic();
         if (completes_message(frame)) {
             ++unacknowledged_;
             queue_empty_ = false;
@@ -192,12 +275,19 @@ void AmqpConsumer::on_method(const amqp_method_t &method)
 {
     if (method.id == AMQP_BASIC_CANCEL_METHOD)
         throw Error(Error::Kind::closed, subject_ + " was deleted or is unavailable");
+    // A node also closes its connections when it is cut off from the cluster, so only this is a confirmation.
+    if (method.id == AMQP_CHANNEL_CLOSE_METHOD)
+        lost_.unsubscribed();
     if (method.id == AMQP_CHANNEL_CLOSE_METHOD || method.id == AMQP_CONNECTION_CLOSE_METHOD)
         throw_refused(subject_, method);
     cancelled_ = cancelled_ || method.id == AMQP_BASIC_CANCEL_OK_METHOD;
     if (method.id == AMQP_QUEUE_DECLARE_OK_METHOD) {
-        awaits_depth_ = false;
-        queue_empty_ = static_cast<const amqp_queue_declare_ok_t *>(method.decoded)->message_count == 0;
+        const auto &counts = *static_cast<const amqp_queue_declare_ok_t *>(method.decoded);
+        awaits_counts_ = false;
+        if (asked_for_drain_)
+            queue_empty_ = counts.message_count == 0;
+        if (!cancel_sent_)
+            lost_.counted(counts.consumer_count);
     }
     if (method.id != AMQP_BASIC_DELIVER_METHOD)
         return;
@@ -220,9 +310,7 @@ bool AmqpConsumer::is_drained()
     first_asked_at_ = first_asked_at_.value_or(now);
     if (queue_empty_ || now - *first_asked_at_ > drain_limit)
         return true;
-    amqp_queue_declare_t request{.queue = as_bytes(queue_), .passive = 1};
-    if (!std::exchange(awaits_depth_, true))
-        require_ok(amqp_send_method(state(), channel, AMQP_QUEUE_DECLARE_METHOD, &request));
+    ask_for_counts(true);
     return false;
 }
 
@@ -230,6 +318,7 @@ void AmqpConsumer::send_heartbeat()
 {
     const amqp_frame_t heartbeat{.frame_type = AMQP_FRAME_HEARTBEAT};
     require_ok(amqp_send_frame(state(), &heartbeat));
+    note_traffic();
 }
 
 void AmqpConsumer::acknowledge(std::span<const Receipt> receipts)

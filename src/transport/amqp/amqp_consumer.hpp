@@ -2,6 +2,7 @@
 // has thrown Error it is unusable, and the broker redelivers the unacknowledged messages.
 #pragma once
 
+#include "base/lost_consumers.hpp"
 #include "transport/amqp/amqp_session.hpp"
 
 #include <optional>
@@ -31,6 +32,11 @@ struct Incoming {
     bool oversized() const { return body.size() < size; }
 };
 
+// The broker may not have noticed yet that the previous connection is broken.
+struct LostConsumerRemains : Error {
+    using Error::Error;
+};
+
 class AmqpConsumer {
   public:
     struct Options {
@@ -39,8 +45,8 @@ class AmqpConsumer {
         std::chrono::seconds longest_silence; // for so long the caller may be unable to exchange heartbeats
     };
 
-    // Throws Error; of kind `leased` if the queue has another consumer.
-    AmqpConsumer(const Target &target, const Endpoint &endpoint, const Options &options);
+    // Throws Error; of kind `leased` if the queue has another consumer, or may still have a lost one.
+    AmqpConsumer(const Target &target, const Endpoint &endpoint, const Options &options, LostConsumers &lost);
     ~AmqpConsumer();
     AmqpConsumer(const AmqpConsumer &) = delete;
     AmqpConsumer &operator=(const AmqpConsumer &) = delete;
@@ -63,11 +69,19 @@ class AmqpConsumer {
     // necessary, so call this repeatedly, along with receive().
     bool is_drained();
     bool has_partial_message() const { return partial_.tag != 0; }
+    // Those that the queue had before this one, which are all taken as lost. nullopt: the broker refuses to count them.
+    std::optional<std::uint32_t> earlier_consumers() const { return earlier_consumers_; }
     int socket() const { return amqp_get_sockfd(state()); }
 
   private:
     amqp_connection_state_t state() const { return connection_.get(); }
     void require_reply() const;
+    std::optional<std::uint32_t> count_consumers();
+    void require_sole_use(const std::string &vhost);
+    void subscribe();
+    void note_traffic();
+    void ask_for_counts(bool for_drain);
+    void watch_queue();
     void on_method(const amqp_method_t &method);
     bool completes_message(const amqp_frame_t &frame);
 
@@ -77,11 +91,16 @@ class AmqpConsumer {
     std::size_t prefetch_;
     std::size_t unacknowledged_ = 0;
     std::size_t max_size_;
+    LostConsumers &lost_;
+    std::chrono::seconds silence_limit_;
+    std::optional<std::uint32_t> earlier_consumers_;
+    std::chrono::steady_clock::time_point counts_asked_at_{};
     Incoming partial_;
     std::uint64_t missing_ = 0; // bytes of its body
     bool cancel_sent_ = false;
     bool cancelled_ = false;
-    bool awaits_depth_ = false;
+    bool awaits_counts_ = false;
+    bool asked_for_drain_ = false;
     bool queue_empty_ = false;
     std::optional<std::chrono::steady_clock::time_point> first_asked_at_; // for the depth, since the last delivery
 };

@@ -155,6 +155,57 @@ def test_interruptions_return_a_message_to_the_queue_only_once(stage, pg, interr
     assert_exact(pg, 60)
 
 
+@pytest.fixture
+def proxy(stage):
+    with closing(Proxy(stage.broker.port)) as made:
+        stage.pg.set(outbox_relay__amqp_url=f"amqp://guest:guest@127.0.0.1:{made.port}/%2f", outbox_relay__heartbeat="1s")
+        yield made
+
+
+@pytest.mark.long
+def test_later_workers_also_discount_a_lost_consumer(stage, pg, proxy):
+    """The connection has no heartbeats, so the broker keeps its consumer, like one on a node that is down."""
+    def is_consuming():
+        return channel.queue_declare(QUEUE, passive=True).method.consumer_count == 2
+
+    with stage.broker.connect() as connection, broker_settings(stage.broker, heartbeat=1):
+        channel = connection.channel()
+        create_inbox(pg, QUEUE)
+        wait_inbox(pg, "state = 'idle'")
+        proxy.freeze()
+        wait_until(is_consuming, 20, "the inbox has subscribed again")
+        for interruption in "pause", "restart":
+            INTERRUPTIONS[interruption](pg, 0)
+            wait_until(is_consuming, 20, f"the inbox has subscribed after the {interruption}")
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("queue, overlap", [(QUEUE, 3), ("everything", 0)], ids=["quorum", "classic"])
+def test_another_consumer_is_not_taken_for_a_lost_one(stage, pg, proxy, queue, overlap):
+    create_inbox(pg, queue, handler_timeout=1000)
+    wait_inbox(pg, "state = 'idle'")
+    with stage.broker.connect() as other:
+        other.channel().basic_consume(queue, lambda *_: None)
+        time.sleep(overlap)
+        proxy.cut()
+        time.sleep(8)
+        wait_inbox(pg, "detail ~ 'has another consumer'", 10)
+
+
+def test_an_inbox_consumes_without_passive_declarations_and_says_so(stage, pg):
+    with stage.broker.refusing_passive_queue_declarations():
+        with stage.broker.connect() as other:
+            other.channel().basic_consume(stage.queue, lambda *_: None)
+            create_inbox(pg, stage.queue)
+            wait_inbox(pg, "detail ~ 'has another consumer'", 10)
+        pg.execute("SELECT outbox.alter_inbox('in', jsonb_build_object('queue', %s::text))", (QUEUE,))
+        emit(pg, 5, 2)
+        assert_exact(pg, 10)
+        wait_inbox(pg, "state = 'idle' AND detail ~ 'without counting'")
+        assert "configure permission" in pg.log_text()
+        assert pg.value("SELECT status FROM outbox.health()") == "ok"
+
+
 def test_a_stream_is_refused(stage, pg):
     stage.broker.declare("stream", **{"x-queue-type": "stream"})
     try:
