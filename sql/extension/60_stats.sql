@@ -96,6 +96,12 @@ COMMENT ON FUNCTION outbox.queue_stats IS
     'Returns the ready messages of each queue in the option watch_queues, and when the broker was last asked. The count is null '
     'if it is unknown, as for a missing queue.';
 
+CREATE OR REPLACE FUNCTION outbox.dead_letter_depth(id integer, queue text) RETURNS bigint
+    LANGUAGE c STRICT SET search_path = pg_catalog, pg_temp
+    AS 'MODULE_PATHNAME', 'outbox_dead_letter_depth';
+COMMENT ON FUNCTION outbox.dead_letter_depth IS
+    'Internal. The messages that a relay or inbox has recently seen in this dead-letter queue, or 0.';
+
 CREATE OR REPLACE FUNCTION outbox.inbox_worker_stats(inbox_id integer) RETURNS TABLE (
     state text, since timestamptz, detail text, pid integer, broker text,
     received bigint, handled bigint, duplicates bigint, filtered bigint, failed bigint,

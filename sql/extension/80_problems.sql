@@ -112,6 +112,22 @@ CREATE OR REPLACE FUNCTION outbox.inbox_problems(max_delay interval) RETURNS SET
 $$;
 COMMENT ON FUNCTION outbox.inbox_problems IS 'Internal. The part of outbox.problems() that concerns inboxes.';
 
+-- One row per relay or inbox, because the metric of problems has no label for the queue.
+CREATE OR REPLACE FUNCTION outbox.queue_problems() RETURNS SETOF outbox.problem
+    LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
+    WITH queues (problem, id, name, queue) AS (
+        SELECT 'dead letters in broker', relay_id, name, watched #>> '{}'
+          FROM outbox.relay, jsonb_path_query(options, 'lax $.watch_queues[*]') AS watched
+        UNION ALL
+        SELECT 'inbox dead letters in broker', inbox_id, name, options ->> 'queue' FROM outbox.inbox
+    )
+    SELECT 'degraded', problem, name, NULL::smallint, string_agg(format('%s in queue "%s.dlq"', messages, queue), ', ' ORDER BY queue)
+      FROM queues, outbox.dead_letter_depth(id, queue || '.dlq') AS messages
+     WHERE messages > 0
+     GROUP BY problem, name
+$$;
+COMMENT ON FUNCTION outbox.queue_problems IS 'Internal. The part of outbox.problems() that concerns the dead-letter queues of RabbitMQ.';
+
 CREATE OR REPLACE FUNCTION outbox.webhook_problems(max_delay interval) RETURNS SETOF outbox.problem
     LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
     -- The highest id that has used half of the log's retention, by time or by size, and the same for max_retained.

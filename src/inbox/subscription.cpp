@@ -22,6 +22,7 @@ Subscription::Subscription(relay::RelayBroker broker, transport::AmqpConsumer::O
     : options_(std::move(options)), display_(display), backoff_(250ms, 10s, static_cast<unsigned>(MyProcPid))
 {
     hosts_.broker = std::move(broker);
+    hosts_.broker.target.dead_letters = &display_.counts().dead_letter_queues;
 }
 
 // The next worker must know whether the broker has confirmed the end of this consumer.

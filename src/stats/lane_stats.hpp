@@ -3,6 +3,7 @@
 // that counts go on.
 #pragma once
 
+#include "base/dead_letter_queues.hpp"
 #include "base/lost_consumers.hpp"
 #include "pg/shared_area.hpp"
 #include "stats/lane_counts.hpp"
@@ -68,6 +69,7 @@ struct LaneStats : LaneCounts {
     // New members go to the end, so that the statistics files of older releases can still be read.
     SenderFailures sender_failures;
     LostConsumers lost_consumers; // of an inbox
+    DeadLetterQueues dead_letter_queues;
 };
 static_assert(std::is_trivially_copyable_v<LaneStats>);
 

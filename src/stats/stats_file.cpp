@@ -29,7 +29,7 @@ struct Header {
     bool operator==(const Header &) const = default;
 };
 
-constexpr Header header_of_1_4{.lane_size = sizeof(LaneStats) - sizeof(LostConsumers)};
+constexpr Header header_of_1_4{.lane_size = sizeof(LaneStats) - sizeof(LostConsumers) - sizeof(DeadLetterQueues)};
 constexpr Header header_of_1_3{.lane_size = header_of_1_4.lane_size - sizeof(SenderFailures)};
 
 template <typename T>

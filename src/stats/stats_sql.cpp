@@ -1,5 +1,6 @@
 // outbox.stats(): a row per relay and lane. outbox.queue_stats(): a row per queue that a relay watches.
 #include "pg/compat.hpp"
+#include "pg/encoding.hpp"
 #include "pg/extension.hpp"
 #include "stats/lane_report.hpp"
 #include "stats/visible_error.hpp"
@@ -14,6 +15,7 @@ extern "C" {
 
 OUTBOX_SQL_FUNCTION(outbox_stats)
 OUTBOX_SQL_FUNCTION(outbox_queue_stats)
+OUTBOX_SQL_FUNCTION(outbox_dead_letter_depth)
 
 namespace outbox::stats {
 
@@ -108,6 +110,17 @@ void store_queue(ReturnSetInfo *result, const char *relay, const WatchedQueue &q
     out.store(result);
 }
 
+// A worker that is paused or disconnected cannot see that the queue was emptied, so an old count is dropped.
+std::int64_t dead_letter_depth(int id, const std::string &queue)
+{
+    constexpr std::chrono::minutes lifetime{10};
+    const std::size_t key = DeadLetterQueue::key_of(pg::utf8(queue));
+    for (const DeadLetterQueue &known : shown_by(id, 0).dead_letter_queues)
+        if (known.key == key && std::chrono::steady_clock::now() - known.seen_at < lifetime)
+            return known.messages;
+    return 0;
+}
+
 } // namespace
 
 } // namespace outbox::stats
@@ -125,6 +138,14 @@ Datum outbox_stats(PG_FUNCTION_ARGS)
         }
     });
     return Datum{0};
+}
+
+Datum outbox_dead_letter_depth(PG_FUNCTION_ARGS)
+{
+    using namespace outbox;
+    pg::require_preload();
+    PG_RETURN_INT64(
+        pg::entry([&] { return stats::dead_letter_depth(PG_GETARG_INT32(0), pg::text_argument(fcinfo, 1)); }));
 }
 
 Datum outbox_queue_stats(PG_FUNCTION_ARGS)

@@ -28,6 +28,7 @@ def test_a_failing_event_is_skipped_and_resent(stage, receiver, kind):
         call("retry_now")
         wait_until(lambda: subject.arrived() == [2], 60)
         assert call("resend", blocker) == 1
+        assert session.execute("SELECT * FROM outbox.queue_problems()").fetchall() == []
         if kind != "inbox":
             session.execute("CALL outbox.drain_destination(%s, 'a', '5 min')", (kind,))
     wait_until(lambda: subject.arrived() == [2, 1])

@@ -206,6 +206,21 @@ def inbox_with(trap="SELECT", then="SELECT", **options):
 
 
 @contextmanager
+def dead_letters_in_broker(stage):
+    queue = stage.broker.declare(f"{stage.queue}.dlq")
+    stage.write(1)
+    stage.wait_settled()
+    stage.pg.execute(f"""SELECT outbox.alter_relay('default', '{{"watch_queues": ["{stage.queue}"]}}')""")
+    stage.pg.execute(handlers.SCHEMA)
+    handlers.create_inbox(stage.pg, stage.queue)
+    yield
+    with stage.broker.connect() as connection:
+        connection.channel().queue_purge(queue)
+    wait_until(lambda: not problems(stage), 30, "the relay and the inbox have seen the empty queue")
+    stage.broker.delete(queues=[queue])
+
+
+@contextmanager
 def webhook_gone(stage):
     stage.receiver.answer = lambda request: 410
     create_webhook(stage.pg, stage.receiver, "a", max_backlog=1, event_types="t")
@@ -328,6 +343,7 @@ CASES = {
     "behind": (behind, {}),
     "parked events": (unroutable, {"bound": False}),
     "dead events": (unroutable, UNBOUND),
+    "dead letters in broker": (dead_letters_in_broker, {}),
     "handler unavailable": (handler_unavailable, {}),
     "inbox stalled": (inbox_with(), {"bound": False}),
     "inbox behind": (inbox_with("SELECT pg_sleep(0.3)"), {}),
@@ -368,7 +384,7 @@ def test_what_the_runbook_says_of_a_problem_ends_it(stage, receiver, make_server
 
 def test_every_problem_has_a_section():
     elsewhere = "disk full", "node differs", "node unavailable"      # in full_disk.py and citus.py of e2e
-    assert set(problem_sections()) == {*CASES, *elsewhere}
+    assert set(problem_sections()) == {*CASES, *elsewhere, "inbox dead letters in broker"}      # shares its case
 
 
 def test_the_application_can_continue_without_the_library_and_get_its_events_back(stage):

@@ -215,6 +215,7 @@ def receivers(broker, receiver, workdir):
     queues = [deliveries.QUEUE, deliveries.INBOX_QUEUE, operators.QUEUE]
     for queue in queues:
         broker.declare(queue, deliveries.EXCHANGE, exchange_type="fanout", binding="")
+    queues.append(broker.declare(f"{deliveries.INBOX_QUEUE}.dlq", exchange=None))     # the other inbox has none
     with Consumer(broker, deliveries.QUEUE) as consumer, closing(Redis(workdir)) as redis, closing(Receiver()) as second:
         redis.client.config_set("appendonly", "no")     # it is never restarted
         yield Receivers(consumer, redis, receiver, second)

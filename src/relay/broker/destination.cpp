@@ -25,6 +25,7 @@ using transport::Clock;
 
 class BrokerDestination final : public Destination {
   public:
+    explicit BrokerDestination(DeadLetterQueues &dead_letters) : dead_letters_(dead_letters) {}
     std::optional<unsigned> configure(const RelayOptions &options, const Sender &sender) override;
     std::string peer() const override { return hosts_.endpoint().host + ":" + std::to_string(hosts_.endpoint().port); }
     std::string prepare() override;
@@ -36,6 +37,7 @@ class BrokerDestination final : public Destination {
     std::unique_ptr<transport::Publisher> connect_module(const Warn &warn);
     Retry await_lease(const transport::LeaseHeld &held, LeaseAge lease_age);
 
+    DeadLetterQueues &dead_letters_;
     BrokerHosts hosts_;
     AmqpConnection::Limits limits_;
     unsigned version_ = 0;
@@ -54,6 +56,8 @@ try {
     const std::string lane = std::to_string(sender.lane);
     broker->target.connection_name = "outbox_relay " + sender.relay + "/" + lane;
     broker->target.watched_queues = options.watch_queues;
+    static_assert(std::tuple_size_v<DeadLetterQueues> == max_watched_queues);
+    broker->target.dead_letters = sender.lane == 0 ? &dead_letters_ : nullptr;
     if (options.lease)
         broker->target.lease = "outbox_relay.lease." + sender.log_id + "." + sender.relay + "." + lane;
     const int max_depth = options.max_depth.value_or(0);
@@ -165,9 +169,9 @@ Retry BrokerDestination::await_lease(const transport::LeaseHeld &held, LeaseAge 
 
 } // namespace
 
-std::unique_ptr<Destination> make_destination()
+std::unique_ptr<Destination> make_destination(DeadLetterQueues &dead_letters)
 {
-    return std::make_unique<BrokerDestination>();
+    return std::make_unique<BrokerDestination>(dead_letters);
 }
 
 } // namespace outbox::relay

@@ -1,6 +1,7 @@
 // Where a lane publishes. It outlives connections, and remembers what their failures have shown.
 #pragma once
 
+#include "base/dead_letter_queues.hpp"
 #include "relay/message/options.hpp"
 #include "transport/publisher.hpp"
 
@@ -51,6 +52,6 @@ class Destination {
     virtual Retry failed(const std::exception &error, LeaseAge lease_age) = 0;
 };
 
-std::unique_ptr<Destination> make_destination();
+std::unique_ptr<Destination> make_destination(DeadLetterQueues &dead_letters);
 
 } // namespace outbox::relay

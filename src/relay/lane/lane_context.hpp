@@ -11,7 +11,7 @@ struct LaneContext {
     int slot;
     LaneIdentity identity;
     LaneDisplay display{slot, identity};
-    std::unique_ptr<Destination> destination = make_destination();
+    std::unique_ptr<Destination> destination = make_destination(display.counts().dead_letter_queues);
     LanePlace place{};
     LaneConfig config{};            // constant during a session
     std::uint32_t changes_seen = 0; // config_changes() before config was last read

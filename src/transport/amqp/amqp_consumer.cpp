@@ -113,7 +113,11 @@ std::chrono::seconds silence_limit_of(amqp_connection_state_t connection, const 
 AmqpConsumer::AmqpConsumer(const Target &target, const Endpoint &endpoint, const Options &options, LostConsumers &lost)
     : connection_(connect(target, endpoint, options.longest_silence)), queue_(options.queue),
       subject_("queue \"" + options.queue + "\""), prefetch_(options.prefetch), max_size_(target.max_message_size),
-      lost_(lost), silence_limit_(silence_limit_of(state(), target))
+      lost_(lost), silence_limit_(silence_limit_of(state(), target)),
+      dead_letters_(state(), {queue_}, target.dead_letters, [this](amqp_method_number_t id, void *fields, std::size_t) {
+          require_ok(amqp_send_method(state(), DeadLetterWatch::channel, id, fields));
+          return true;
+      })
 {
     limit_rpc(state(), std::chrono::steady_clock::now() + target.connect_timeout);
     require_sole_use(target.url.vhost);
@@ -215,6 +219,7 @@ void AmqpConsumer::watch_queue()
         throw Error(Error::Kind::lost, "connection to the broker lost: it stopped answering");
     if (now - counts_asked_at_ >= count_interval)
         ask_for_counts(false);
+    dead_letters_.ask(now);
 }
 
 void AmqpConsumer::require_reply() const
@@ -238,7 +243,7 @@ std::optional<Incoming> AmqpConsumer::receive()
         }
         require_ok(status);
         note_traffic();
-        if (completes_message(frame)) {
+        if (!dead_letters_.take(frame) && completes_message(frame)) {
             ++unacknowledged_;
             queue_empty_ = false;
             first_asked_at_.reset();

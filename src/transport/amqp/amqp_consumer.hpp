@@ -4,6 +4,7 @@
 
 #include "base/lost_consumers.hpp"
 #include "transport/amqp/amqp_session.hpp"
+#include "transport/amqp/dead_letter_watch.hpp"
 
 #include <optional>
 #include <span>
@@ -93,6 +94,7 @@ class AmqpConsumer {
     std::size_t max_size_;
     LostConsumers &lost_;
     std::chrono::seconds silence_limit_;
+    DeadLetterWatch dead_letters_;
     std::optional<std::uint32_t> earlier_consumers_;
     std::chrono::steady_clock::time_point counts_asked_at_{};
     Incoming partial_;

@@ -6,6 +6,7 @@
 
 #include "transport/amqp/amqp_content.hpp"
 #include "transport/amqp/amqp_session.hpp"
+#include "transport/amqp/dead_letter_watch.hpp"
 #include "transport/amqp/in_flight.hpp"
 #include "transport/amqp/message_sender.hpp"
 #include "transport/amqp/queue_watch.hpp"
@@ -41,7 +42,9 @@ struct AmqpPublisher::Impl {
 
     Impl(const Target &target, const Endpoint &endpoint)
         : max_message_size(target.max_message_size), session(open_session(target, endpoint)),
-          sender(state(), target.url.tls, target.exchange), queues(target.watched_queues, session.lease_queue)
+          sender(state(), target.url.tls, target.exchange), queues(target.watched_queues, session.lease_queue),
+          dead_letters(state(), target.watched_queues, target.dead_letters,
+                       std::bind_front(&MessageSender::send_method, &sender, DeadLetterWatch::channel))
     {
     }
 
@@ -65,6 +68,7 @@ struct AmqpPublisher::Impl {
     OpenSession session;
     MessageSender sender;
     QueueWatch queues;
+    DeadLetterWatch dead_letters;
     InFlight in_flight;             // its times are unblocked_time(), as is the next
     Clock::time_point oldest_since; // when all before the oldest in flight were answered
     Returning returning;
@@ -84,6 +88,8 @@ void AmqpPublisher::Impl::read(const Sink &sink)
             break;
         if (status != AMQP_STATUS_OK)
             throw_lost(status);
+        if (dead_letters.take(frame))
+            continue;
         if (frame.frame_type == AMQP_FRAME_METHOD && frame.channel == QueueWatch::channel)
             queues.take(frame.payload.method, Clock::now());
         else if (frame.frame_type == AMQP_FRAME_METHOD)
@@ -280,8 +286,11 @@ void AmqpPublisher::advance(const std::function<void(const AmqpOutcome &)> &sink
 {
     impl_->read(sink);
     impl_->sender.send_on();
-    if (!impl_->is_blocked)
-        impl_->queues.ask(impl_->sender, Clock::now());
+    if (!impl_->is_blocked) {
+        const auto now = Clock::now();
+        impl_->queues.ask(impl_->sender, now);
+        impl_->dead_letters.ask(now);
+    }
     flush();
 }
 

@@ -33,7 +33,7 @@ inline void leave_openssl_alone()
 #endif
 }
 
-// Of everything but the watch over queues (queue_watch.hpp), which has its own.
+// Of everything but the watches over queues (queue_watch.hpp, dead_letter_watch.hpp), which have their own.
 inline constexpr amqp_channel_t publish_channel = 1;
 
 // librabbitmq only reads from what it is given to send; its type has no const.

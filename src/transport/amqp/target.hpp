@@ -1,6 +1,7 @@
 // Where messages go: a broker and an exchange, and how to reach them.
 #pragma once
 
+#include "base/dead_letter_queues.hpp"
 #include "transport/amqp/amqp_url.hpp"
 #include "transport/tls.hpp"
 
@@ -27,6 +28,8 @@ struct Target {
     std::chrono::seconds heartbeat{10};
     std::chrono::milliseconds connect_timeout{3000};              // all of: resolve, connect, log in, declare
     std::size_t max_message_size = std::size_t{16} * 1024 * 1024; // body bytes
+    // Where the connection records the depths of dead-letter queues; null: it does not ask for them.
+    DeadLetterQueues *dead_letters = nullptr;
     bool operator==(const Target &) const = default;
 };
 

@@ -20,6 +20,7 @@ ADVICE: dict[str | None, dict[str, str]] = {
         "behind": "If the backlog is not falling, raise max_rate, or add batches or lanes.",
         "parked events": "Fix the error of the failing events and retry, or skip them.",
         "dead events": "Fix the cause, and resend the dead letters.",
+        "dead letters in broker": "Fix the queue's consumer. Then move the messages back in RabbitMQ, or purge them.",
         "paused": "Resume the relay, unless this database is a copy that must not publish.",
         "handler unavailable": "Restore the function, the role or its grant. The relay continues within 30 seconds.",
         "events soon lost": "Restore delivery now, or raise max_retained. Beyond it, events are discarded.",
@@ -28,6 +29,7 @@ ADVICE: dict[str | None, dict[str, str]] = {
         "inbox stalled": "Check the broker, and that the queue exists and has no other consumer.",
         "inbox behind": "Make the handler faster, or split the queue among several inboxes.",
         "inbox failures": "Fix the handler. Then retry the failing events, and resend the dead letters.",
+        "inbox dead letters in broker": "Move the messages back to the inbox's queue in RabbitMQ, or purge them.",
         "inbox paused": "Resume the inbox, unless this database is a copy that must not consume.",
     },
     "pull": {

@@ -1,0 +1,103 @@
+#include "transport/amqp/dead_letter_watch.hpp"
+
+#include <algorithm>
+
+namespace outbox::transport {
+
+namespace {
+
+constexpr std::chrono::seconds dead_letter_interval{5};
+constexpr std::chrono::minutes first_refusal_delay{1};
+constexpr std::uint32_t most_doublings = 6;
+constexpr std::chrono::hours channel_limit_delay{24};
+constexpr std::size_t longest_queue_name = 255;
+
+} // namespace
+
+DeadLetterWatch::DeadLetterWatch(amqp_connection_state_t connection, const std::vector<std::string> &queues,
+                                 DeadLetterQueues *known, Send send)
+    : send_(std::move(send))
+{
+    const int channel_max = amqp_get_channel_max(connection);
+    if (known == nullptr || (channel_max != 0 && channel_max < channel))
+        return;
+    for (std::size_t place = 0; place < known->size(); ++place) {
+        const std::string name = place < queues.size() ? queues[place] + ".dlq" : "";
+        DeadLetterQueue &queue = known->at(place);
+        if (const std::size_t key = DeadLetterQueue::key_of(name); queue.key != key)
+            queue = {.key = key};
+        if (!name.empty() && name.size() <= longest_queue_name)
+            watched_.push_back({name, &queue});
+    }
+}
+
+void DeadLetterWatch::ask(Time now)
+{
+    const auto advance = [&](Step next, amqp_method_number_t id, auto fields, std::size_t text = 0) {
+        if (send_(id, &fields, text))
+            step_ = next;
+    };
+    if (step_ == Step::refused)
+        advance(Step::closed, AMQP_CHANNEL_CLOSE_OK_METHOD, amqp_channel_close_ok_t{});
+    if (step_ == Step::answered)
+        advance(Step::closing, AMQP_CHANNEL_CLOSE_METHOD, amqp_channel_close_t{.reply_code = AMQP_REPLY_SUCCESS});
+    if (step_ == Step::open) {
+        const auto &[name, known] = watched_[current_];
+        known->ask_at = now + dead_letter_interval;
+        advance(Step::asked, AMQP_QUEUE_DECLARE_METHOD, amqp_queue_declare_t{.queue = as_bytes(name), .passive = 1},
+                name.size());
+    }
+    if (step_ != Step::closed)
+        return;
+    const auto next = std::ranges::min_element(watched_, {}, [](const Watched &queue) { return queue.known->ask_at; });
+    if (next == watched_.end() || now < next->known->ask_at)
+        return;
+    current_ = static_cast<std::size_t>(next - watched_.begin());
+    advance(Step::opening, AMQP_CHANNEL_OPEN_METHOD, amqp_channel_open_t{});
+}
+
+bool DeadLetterWatch::take(const amqp_frame_t &frame)
+{
+    if (step_ == Step::closed || frame.frame_type != AMQP_FRAME_METHOD)
+        return false;
+    const amqp_method_t &method = frame.payload.method;
+    const Time now = std::chrono::steady_clock::now();
+    if (frame.channel == channel) {
+        take_answer(method, now);
+        return true;
+    }
+    // RabbitMQ refuses a channel beyond a limit by closing the whole connection. The next one must do without.
+    if (step_ == Step::opening && method.id == AMQP_CONNECTION_CLOSE_METHOD &&
+        static_cast<const amqp_connection_close_t *>(method.decoded)->reply_code == AMQP_NOT_ALLOWED)
+        for (const Watched &queue : watched_)
+            queue.known->ask_at = now + channel_limit_delay;
+    return false;
+}
+
+void DeadLetterWatch::take_answer(const amqp_method_t &method, Time now)
+{
+    DeadLetterQueue &known = *watched_[current_].known;
+    switch (method.id) {
+    case AMQP_CHANNEL_OPEN_OK_METHOD:
+        step_ = Step::open;
+        break;
+    case AMQP_QUEUE_DECLARE_OK_METHOD:
+        known.messages = static_cast<const amqp_queue_declare_ok_t *>(method.decoded)->message_count;
+        known.seen_at = now;
+        known.refusals = 0;
+        step_ = Step::answered;
+        break;
+    case AMQP_CHANNEL_CLOSE_METHOD:
+        known.messages = 0;
+        known.ask_at = now + first_refusal_delay * (1U << std::min(known.refusals++, most_doublings));
+        step_ = Step::refused;
+        break;
+    case AMQP_CHANNEL_CLOSE_OK_METHOD:
+        step_ = Step::closed;
+        break;
+    default:
+        break;
+    }
+}
+
+} // namespace outbox::transport
