@@ -1,29 +1,11 @@
 """A cluster of three brokers with quorum queues, in the middle of load: a node is killed, a leader is moved."""
 
-import shutil
-import tempfile
 import time
-from pathlib import Path
 
 import pytest
 
-from harness import processes
-from harness.cluster import Cluster
 from harness.load import CUT, NONE, Fault, Load, cases
 from harness.waiting import wait_until
-
-
-@pytest.fixture(scope="module")
-def cluster(workdir):
-    directory = Path(tempfile.mkdtemp(prefix="cluster.", dir=workdir))
-    processes.own(directory)
-    directory.chmod(0o755)
-    made = Cluster(directory)
-    try:
-        yield made.start()
-    finally:
-        made.remove()
-        shutil.rmtree(directory, ignore_errors=True)
 
 
 @pytest.fixture

@@ -1,10 +1,13 @@
-"""The fixture of the fault table, and the table itself: at the end of a run, and with --write-table in results.csv."""
+"""The fixtures of the fault table, and the table itself: at the end of a run, and with --write-table in results.csv."""
 
+import shutil
+import tempfile
 from pathlib import Path
 
 import pytest
 
-from harness import fault_table
+from harness import fault_table, processes
+from harness.cluster import Cluster
 from harness.load import Load
 
 RESULTS = Path(__file__).resolve().parent / "results.csv"
@@ -13,6 +16,19 @@ PAGE = RESULTS.parents[2] / "docs" / "internals/testing.md"
 
 def pytest_addoption(parser):
     parser.addoption("--write-table", action="store_true", help="keep the fault table in results.csv and docs/internals/testing.md")
+
+
+@pytest.fixture(scope="module")
+def cluster(workdir):
+    directory = Path(tempfile.mkdtemp(prefix="cluster.", dir=workdir))
+    processes.own(directory)
+    directory.chmod(0o755)
+    made = Cluster(directory)
+    try:
+        yield made.start()
+    finally:
+        made.remove()
+        shutil.rmtree(directory, ignore_errors=True)
 
 
 @pytest.fixture
