@@ -54,7 +54,8 @@ class Traffic:
     def assert_resumes(self):
         """An event that is written from now on passes both the relay and the inbox."""
         began, written = time.monotonic(), self.rounds + 1
-        wait_until(lambda: self.pg.value("SELECT max(n) FROM app.handled") > written, RESUME_SECONDS, "the relay and the inbox resume")
+        wait_until(lambda: self.pg.value("SELECT max(n) FROM app.handled") > written, RESUME_SECONDS,
+                   "the relay and the inbox resume")
         self.note(f"resumed after {time.monotonic() - began:.0f} s")
 
     def assert_complete(self, redeliveries):

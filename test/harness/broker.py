@@ -39,12 +39,13 @@ ssl_options.fail_if_no_peer_cert = true
 # Erlang flags for a broker that shares its cores with many others.
 SMALL = "+S 1 +SDcpu 1 +SDio 2 +P 32768 +Q 4096"
 
-# A channel interceptor. The third element of the method is the queue, and the fourth is the flag "passive".
+# A channel interceptor that turns passive declarations into ordinary ones, except those of leases.
+# The third element of the method is the queue, and the fourth is the flag "passive".
 NO_PASSIVE = [
     "-module(no_passive).", "-behaviour(rabbit_channel_interceptor).", "description() -> [].", "init(_) -> none.",
     "applies_to() -> ['queue.declare'].",
     'intercept(M, Content, _) when binary_part(element(3, M), 0, 13) =:= <<"outbox_relay.">> -> {M, Content};'
-    " intercept(M, _, _) when element(4, M) -> rabbit_misc:protocol_error(access_refused, 'configure access refused', []);"
+    " intercept(M, _, _) when element(4, M) -> {setelement(4, M, false), none};"
     " intercept(M, Content, _) -> {M, Content}.",
 ]
 
@@ -220,13 +221,16 @@ class Broker:
 
     @contextmanager
     def refusing_passive_queue_declarations(self):
-        """As RabbitMQ 4.2.6 and 4.3.0 treat a user who may configure only leases."""
+        """Yields the URL of a user who may only read queues, and treats it as RabbitMQ 4.2.6 and 4.3.0 do."""
         self.evaluate(f"Forms = [element(2, erl_parse:parse_form(element(2, erl_scan:string(F)))) || F <- {json.dumps(NO_PASSIVE)}],"
                       ' {ok, M, Code} = compile:forms(Forms, [export_all]), code:load_binary(M, "", Code),'
                       ' rabbit_registry:register(channel_interceptor, <<"no_passive">>, M)')
+        self.change_user("add_user", "reader", "secret")
+        self.change_user("set_permissions", "reader", "/", "^outbox_relay", "^outbox$", ".*")
         try:
-            yield
+            yield self.url("reader", "secret")
         finally:
+            self.change_user("delete_user", "reader")
             self.evaluate('rabbit_registry:unregister(channel_interceptor, <<"no_passive">>)')
 
     @contextmanager

@@ -192,8 +192,10 @@ def test_another_consumer_is_not_taken_for_a_lost_one(stage, pg, proxy, queue, o
         wait_inbox(pg, "detail ~ 'has another consumer'", 10)
 
 
+@pytest.mark.server(connected=False)
 def test_an_inbox_consumes_without_passive_declarations_and_says_so(stage, pg):
-    with stage.broker.refusing_passive_queue_declarations():
+    with stage.broker.refusing_passive_queue_declarations() as url:
+        pg.set(outbox_relay__amqp_url=url)
         with stage.broker.connect() as other:
             other.channel().basic_consume(stage.queue, lambda *_: None)
             create_inbox(pg, stage.queue)
