@@ -40,11 +40,12 @@ ssl_options.fail_if_no_peer_cert = true
 SMALL = "+S 1 +SDcpu 1 +SDio 2 +P 32768 +Q 4096"
 
 # A channel interceptor that turns passive declarations into ordinary ones, except those of leases.
-# The third element of the method is the queue, and the fourth is the flag "passive".
+# The third element of the method is the name. The flag "passive" is the fourth for a queue, and the fifth for an exchange.
 NO_PASSIVE = [
     "-module(no_passive).", "-behaviour(rabbit_channel_interceptor).", "description() -> [].", "init(_) -> none.",
-    "applies_to() -> ['queue.declare'].",
+    "applies_to() -> ['queue.declare', 'exchange.declare'].",
     'intercept(M, Content, _) when binary_part(element(3, M), 0, 13) =:= <<"outbox_relay.">> -> {M, Content};'
+    " intercept(M, _, _) when element(1, M) =:= 'exchange.declare' -> {setelement(5, M, false), none};"
     " intercept(M, _, _) when element(4, M) -> {setelement(4, M, false), none};"
     " intercept(M, Content, _) -> {M, Content}.",
 ]
@@ -220,8 +221,8 @@ class Broker:
             tell("resume")
 
     @contextmanager
-    def refusing_passive_queue_declarations(self):
-        """Yields the URL of a user who may only read queues, and treats it as RabbitMQ 4.2.6 and 4.3.0 do."""
+    def refusing_passive_declarations(self):
+        """Yields the URL of a user who may only publish and consume, and treats it as RabbitMQ 4.2.6 and 4.3.0 do."""
         self.evaluate(f"Forms = [element(2, erl_parse:parse_form(element(2, erl_scan:string(F)))) || F <- {json.dumps(NO_PASSIVE)}],"
                       ' {ok, M, Code} = compile:forms(Forms, [export_all]), code:load_binary(M, "", Code),'
                       ' rabbit_registry:register(channel_interceptor, <<"no_passive">>, M)')

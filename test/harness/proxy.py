@@ -80,9 +80,6 @@ class Connection:
                     pass
                 self.close()
                 return b""
-            if self._proxy.checks_need_configure and self.methods[direction][-1] is spec.Exchange.Declare:
-                frame.method.passive = False
-                data = frame.marshal() + data[size:]
             look(frame)
             sink.sendall(data[:size])
             data = data[size:]
@@ -114,7 +111,6 @@ class Proxy:
         self.pause = 0.0        # seconds before each chunk of `chunk` bytes
         self.chunk = 65536
         self.poison = None      # a frame with these bytes is answered as if it had crashed the broker's channel
-        self.checks_need_configure = False      # as in RabbitMQ 4.2.6 and 4.3.0, for a passive declaration of an exchange
         self._listener = socket.create_server((address, port))
         self.address, self.port = self._listener.getsockname()
         threading.Thread(target=self._accept, daemon=True).start()

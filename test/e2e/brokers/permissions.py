@@ -1,11 +1,8 @@
 """RabbitMQ's permissions and limits can refuse requests that publishing does not need."""
 
-from contextlib import closing
-
 import pytest
 
 from harness.parked import alter
-from harness.proxy import Proxy
 from harness.waiting import wait_until
 
 pytestmark = pytest.mark.server(connected=False)
@@ -16,9 +13,9 @@ LEASES = r"^outbox_relay\.lease\..*"
 @pytest.fixture
 def connect(stage):
     """connect(configure): the relay logs in as a user that may write to the exchange, and gets 20 events."""
-    def as_writer(configure=LEASES, port=stage.broker.port):
+    def as_writer(configure=LEASES):
         stage.broker.change_user("set_permissions", "writer", "/", configure, "^outbox$", "^$")
-        stage.pg.set(outbox_relay__amqp_url=f"amqp://writer:w@127.0.0.1:{port}/%2f")
+        stage.pg.set(outbox_relay__amqp_url=stage.broker.url("writer", "w"))
         stage.write(20)
 
     stage.broker.change_user("add_user", "writer", "w")
@@ -26,10 +23,10 @@ def connect(stage):
     stage.broker.change_user("delete_user", "writer")
 
 
-def test_a_user_that_may_not_check_the_exchange_publishes_and_it_shows(stage, connect):
-    with closing(Proxy(stage.broker.port)) as proxy:
-        proxy.checks_need_configure = True
-        connect(port=proxy.port)
+def test_a_user_that_may_not_check_the_exchange_publishes_and_it_shows(stage):
+    with stage.broker.refusing_passive_declarations() as url:
+        stage.pg.set(outbox_relay__amqp_url=url)
+        stage.write(20)
         stage.wait_confirmed(20, timeout=20)
         assert "publishes without checking the exchange" in stage.wait_state("idle")["detail"]
         assert stage.pg.value("SELECT status FROM outbox.health()") == "ok"

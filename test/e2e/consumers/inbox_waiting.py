@@ -194,7 +194,7 @@ def test_another_consumer_is_not_taken_for_a_lost_one(stage, pg, proxy, queue, o
 
 @pytest.mark.server(connected=False)
 def test_an_inbox_consumes_without_passive_declarations_and_says_so(stage, pg):
-    with stage.broker.refusing_passive_queue_declarations() as url:
+    with stage.broker.refusing_passive_declarations() as url:
         pg.set(outbox_relay__amqp_url=url)
         with stage.broker.connect() as other:
             other.channel().basic_consume(stage.queue, lambda *_: None)
