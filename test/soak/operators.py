@@ -97,7 +97,8 @@ class Repairs:
         pg.execute("SELECT outbox.create_relay(%s, %s)", (FAILING["relay"], json.dumps(handler | {"role": HANDLER_ROLES["relay"]})))
         pg.execute("SELECT outbox.create_inbox(%s, %s)", (FAILING["inbox"], json.dumps(
             handler | {"role": HANDLER_ROLES["inbox"], "queue": QUEUE, "dedup_retention": 60})))
-        pg.execute("""SELECT outbox.create_relay(%s, '{"exchange": "amq.headers", "entities": "none"}')""", (UNROUTED,))
+        pg.execute("SELECT outbox.create_relay(%s, %s)", (UNROUTED, json.dumps(
+            {"exchange": "amq.headers", "entities": "none", "header_templates": {"key": "{ordering_key}"}})))
         # Only retry_now() can make this webhook repeat a request.
         create_webhook(pg, receiver, FAILING["webhook"], entities=TICKET.entity, retry_schedule=[3600])
 
