@@ -2,9 +2,10 @@
 //
 // When a process that is attached to shared memory dies, PostgreSQL ends every session. This process is not attached,
 // so its crash is only a lost connection. It runs as the server's user, so it is no barrier against an exploit.
+// It keeps its lane's oom_score_adj. With a higher one, the kernel would kill it for another program's use of memory,
+// and systemd stops the whole server after such a kill.
 //
 // It talks to its lane over one socket (transport/remote/protocol.hpp). The lane kills it when it is no longer needed.
-#include "base/descriptor.hpp"
 #include "base/module_loader.hpp"
 #include "sender/serve.hpp"
 #include "transport/remote/sender_error.hpp"
@@ -18,6 +19,7 @@
 #include <pthread.h>
 #include <sys/prctl.h>
 #include <sys/resource.h>
+#include <unistd.h>
 
 namespace outbox::sender {
 
@@ -56,15 +58,6 @@ void close_inherited_descriptors()
         if (const long fd = std::strtol(entry->d_name, nullptr, 10); fd > lane_descriptor && fd != dirfd(directory))
             close(static_cast<int>(fd));
     closedir(directory);
-}
-
-// Out of memory, the kernel should kill this process before any of the server's.
-void volunteer_for_the_oom_killer()
-{
-    constexpr std::string_view highest = "1000";
-    const transport::Descriptor file(open("/proc/self/oom_score_adj", O_WRONLY | O_CLOEXEC));
-    if (file.fd() >= 0)
-        std::ignore = write(file.fd(), highest.data(), highest.size());
 }
 
 void raise_descriptor_limit()
@@ -112,7 +105,6 @@ int main(int count, char **arguments)
     exit_with_the_lane();
     ignore_signals();
     close_inherited_descriptors();
-    volunteer_for_the_oom_killer();
     raise_descriptor_limit();
     enlarge_thread_stacks();
     serve(lane_descriptor, [&] { return load(arguments[1]); });

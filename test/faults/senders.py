@@ -139,6 +139,8 @@ def test_twenty_failures_lose_nothing(pg, target, note, fault):
 
 def test_a_sender_shares_nothing_with_the_server_and_counts_in_its_memory(pg, target):
     pg.set(outbox_relay__worker_memory_limit=0)
+    # As under Debian's unit, the postmaster's children get a score of their own. Raising it needs no privilege.
+    pg.environment.update(PG_OOM_ADJUST_FILE="/proc/self/oom_score_adj", PG_OOM_ADJUST_VALUE="999")
     pg.restart()
     handlers.emit(pg, KEYS)
     assert target.duplicates(1) == 0
@@ -148,7 +150,8 @@ def test_a_sender_shares_nothing_with_the_server_and_counts_in_its_memory(pg, ta
         assert not [name for name in ("libcurl", "librdkafka", "libhiredis") if name in maps]
     assert " rw-s " not in processes.run(["cat", f"/proc/{sender}/maps"]).stdout
     assert str(pg.data) not in processes.run(["ls", "-l", f"/proc/{sender}/fd"]).stdout
-    assert Path(f"/proc/{sender}/oom_score_adj").read_text(encoding="ascii") == "1000\n"
+    lane = pg.value("SELECT max(pid) FROM outbox.stats()")
+    assert int(Path(f"/proc/{sender}/oom_score_adj").read_bytes()) == int(Path(f"/proc/{lane}/oom_score_adj").read_bytes())
     senders.send_signal(sender, senders.GROW)
     wait_until(lambda: pg.value("SELECT sum(memory) FROM outbox.stats()") > 200 << 20)
 
