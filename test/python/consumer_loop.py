@@ -31,8 +31,27 @@ def after_commit(event):
 
 def on_event(event):
     transaction.on_commit(lambda: after_commit(event))
+    if event.event_type == "rollback":
+        return transaction.set_rollback(True)
     with connection.cursor() as cursor:
         cursor.execute("INSERT INTO activity VALUES (%s, %s)", (str(event.event_id), event.event_type))
+"""
+UNUSUAL_FAILURES = """
+import contextlib, psycopg
+
+class Errors(Exception):
+    def __len__(self):
+        return 0
+
+def handle(event, connection):
+    connection.execute("INSERT INTO activity VALUES (%s, %s)", (event.event_id, event.event_type))
+    if event.event_type == "swallowed":
+        with contextlib.suppress(psycopg.Error):
+            connection.execute("SELECT 1 / 0")
+    elif event.event_type != "good":
+        raise {"rollback": psycopg.Rollback(), "exit": SystemExit("Zo\\xeb"), "falsy": Errors()}[event.event_type]
+
+Consumer("", "search", handle).run()
 """
 
 
@@ -49,7 +68,7 @@ def running(args, **options):
 
 def check_batch(pg, dbname="postgres"):
     """Emits good events around the failing ones, and waits until each has had its effect, once."""
-    failing = ["bad", "unknown"]
+    failing = ["bad", "unknown", "rollback"]
     pg.execute("SELECT outbox.emit(type, '{}') FROM unnest(%s::text[]) AS type", (["good", "good", *failing, "good"],), dbname)
     wait_until(lambda: pg.value("SELECT backlog = 0 FROM outbox.stats() WHERE relay = 'search'", dbname=dbname), 60)
     assert (pg.execute("SELECT event_id FROM activity ORDER BY 1", dbname=dbname)
@@ -91,11 +110,16 @@ def test_the_loop_raises_an_error_that_reconnecting_cannot_cure(pg, script, code
     assert pg.execute("SELECT backlog, dead FROM outbox.stats()") == [(1, 0)]
 
 
-def test_a_handler_that_exits_fails_its_event(pg, script):
-    pg.execute("SELECT outbox.emit('good', '{}')")
-    with running(**script("Consumer('', 'search', lambda *_: sys.exit('Zo\\xeb')).run()")):
-        (error,), = wait_until(lambda: pg.execute("SELECT error FROM outbox.dead_letters"))
-    assert "SystemExit: Zoë" in error
+def test_only_a_handler_that_returns_acknowledges_its_event(pg, script):
+    types = ["rollback", "good", "rollback", "exit", "good", "falsy", "swallowed", "good"]
+    pg.execute("INSERT INTO known SELECT unnest(%s::text[]) ON CONFLICT DO NOTHING", (types,))
+    pg.execute("SELECT outbox.emit(type, '{}') FROM unnest(%s::text[]) AS type", (types,))
+    with running(**script(UNUSUAL_FAILURES)):
+        wait_until(lambda: pg.value("SELECT backlog = 0 FROM outbox.stats()"), 20)
+    assert pg.execute("SELECT event_type FROM activity") == [("good",)] * 3
+    dead = pg.execute("SELECT event_type, error FROM outbox.dead_letters")
+    assert sorted(event_type for event_type, _ in dead) == ["exit", "falsy", "rollback", "rollback", "swallowed"]
+    assert "SystemExit: Zoë" in dict(dead)["exit"] and "Rollback" in dict(dead)["rollback"]
 
 
 @pytest.mark.parametrize("driver", ["psycopg2", "psycopg3"])

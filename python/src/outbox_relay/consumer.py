@@ -72,6 +72,13 @@ class Database(Protocol):
         """Whether a new connection may help."""
 
 
+class _HandlerError(Exception):
+    """Carries a handler's exception out of its savepoint, where psycopg would swallow a Rollback."""
+
+    def __init__(self, error: BaseException) -> None:
+        self.error = error
+
+
 class Loop:
     """What Consumer and the Django command share."""
 
@@ -119,15 +126,22 @@ class Loop:
             values = dict(zip(_COLUMNS, row))
             try:
                 with self._database.transaction():
-                    result = self._handle(Event(**values | {name: decode(values[name]) for name, decode in _DECODERS.items()}))
+                    result = self._call_handler(values)
                     self._database.execute(_CHECK_CONSTRAINTS)
-            except (Exception, SystemExit) as error:        # exiting would roll back, so the event would come forever
+            except Exception as failure:
+                error = failure.error if isinstance(failure, _HandlerError) else failure
                 self._nack(values["event_id"], error)
-                logger.exception("Event %s has failed", values["event_id"])
+                logger.error("Event %s has failed", values["event_id"], exc_info=error)
                 return
             if inspect.isawaitable(result) or inspect.isgenerator(result) or inspect.isasyncgen(result):
                 raise TypeError("The handler has returned before it has done its work. Use a function without async or yield.")
         self._database.execute("SELECT outbox.ack(%s)", (self._relay,))
+
+    def _call_handler(self, values: dict[str, Any]) -> object:
+        try:
+            return self._handle(Event(**values | {name: decode(values[name]) for name, decode in _DECODERS.items()}))
+        except (Exception, SystemExit) as error:        # exiting would roll back, so the event would come forever
+            raise _HandlerError(error) from error
 
     def _nack(self, event_id: str, error: BaseException) -> None:
         """If the connection is lost, this fails too, so the event uses no attempt."""
