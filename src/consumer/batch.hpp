@@ -31,6 +31,9 @@ struct Batch {
 
     bool has_moved = false; // the position differs from the record
     bool is_held = false;   // by max_parked
+    // Reading has opened, advanced or closed a window. That can cost as much as the whole backlog, and every reader
+    // pays it again until the position is recorded. A record leaves the deliveries outstanding, to be read by ID.
+    bool has_searched = false;
 };
 
 struct BatchLimits {

@@ -104,6 +104,7 @@ void BatchReader::read_log()
     for (check_room(); !is_full_ && end == log::WindowReader::Chunk::more; check_room()) {
         const std::size_t first = batch_.deliveries.size();
         end = reader.read({rows_per_query, max_bytes_, &is_full_}, [this](const auto &event) { take(event); });
+        batch_.has_searched |= reader.position().open != position.open;
         const bool was_full = is_full_;
         if (state_.has_parked_rows)
             set_aside_held_events(first);

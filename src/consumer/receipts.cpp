@@ -40,21 +40,30 @@ Receipt *last_receipt_of(const std::string &relay)
     return found == receipts().rend() ? nullptr : &*found;
 }
 
+// Under the registry's lock. Returns `detail`.
+const char *report_unrecorded(const SharedLane &lane, const Receipt &receipt, const char *detail)
+{
+    if (receipt.batch.has_searched)
+        reserve_for_keeper(lane);
+    return detail;
+}
+
 // Under the registry's lock. A summary of parked events may have seen the changes that are now undone.
 const char *report_rolled_back(const SharedLane &lane, const Receipt &receipt)
 {
     lane.state.parked.none_due_until = {};
     if (!proc_exit_inprogress)
-        return "the last batch was rolled back";
+        return report_unrecorded(lane, receipt, "the last batch was rolled back");
     lane.state.suspects.disconnected(receipt.batch.deliveries.size(), receipt.batch.deliveries.front().row.id);
-    return "the client with the last batch disconnected";
+    return report_unrecorded(lane, receipt, "the client with the last batch disconnected");
 }
 
 const char *report_end(const SharedLane &lane, const Receipt &receipt)
 {
     if (!receipt.is_ended())
-        return "the last batch was not acknowledged";
+        return report_unrecorded(lane, receipt, "the last batch was not acknowledged");
     lane.state.recorded_at = Clock::now();
+    lane.state.wanted_events = 0;
     report_committed(lane, receipt.batch, receipt.settlement);
     return "";
 }
@@ -168,7 +177,8 @@ const Batch &add_receipt(Batch &&batch)
 
 void withdraw_receipt()
 {
-    drop_last_receipt([](const SharedLane &, const Receipt &) { return ""; });
+    drop_last_receipt(
+        [](const SharedLane &lane, const Receipt &receipt) { return report_unrecorded(lane, receipt, ""); });
 }
 
 void add_empty_receipt(const std::string &relay)

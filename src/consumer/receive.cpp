@@ -226,7 +226,7 @@ std::optional<Batch> Receiver::read(int number)
         if (!found)
             return std::nullopt;
         const SharedLane &shared = *found;
-        if (relay_.awaits_keeper() || shared.state.suspects.culprit()) {
+        if (relay_.awaits_keeper() || shared.state.suspects.culprit() || is_reserved_for_keeper(shared)) {
             ask_keeper(shared);
             report_blocked(shared);
             lanes_[number].put_off();
@@ -235,6 +235,7 @@ std::optional<Batch> Receiver::read(int number)
         shared.entry.sleeping = true; // before the snapshot, so that any later commit clears it
         shared.state.looked_at = Clock::now();
         shared.state.looked_by = MyProcPid;
+        shared.state.wanted_events = std::max(shared.state.wanted_events, max_events_); // the read may be canceled
         slot = shared.slot;
         known = shared.state;
     }

@@ -102,6 +102,22 @@ void ask_keeper(const SharedLane &lane)
     }
 }
 
+void reserve_for_keeper(const SharedLane &lane)
+{
+    if (const auto now = Clock::now(); now - lane.state.reserved_at >= std::chrono::seconds(1)) {
+        lane.state.reserved_at = now;
+        lane.state.needs_keeper = true;
+        relay::wake_keeper(MyDatabaseId);
+    }
+}
+
+// The keeper may have no process. The limit is well below a call's patience, so the call still finds its events.
+bool is_reserved_for_keeper(const SharedLane &lane)
+{
+    constexpr std::chrono::milliseconds limit{100};
+    return lane.state.needs_keeper && lane.entry.client_pid == 0 && Clock::now() - lane.state.reserved_at < limit;
+}
+
 // The first is the lock that a lane's worker holds, so a relay can change its kind. DROP EXTENSION begins with the
 // last. Without it, a batch could be acknowledged into the tables of a new installation.
 LaneLocks::LaneLocks(const ConsumerRelay &relay, int lane)

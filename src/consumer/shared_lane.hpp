@@ -31,6 +31,8 @@ struct LaneState {
     Clock::time_point taken_at;        // of the last batch
     Clock::time_point recorded_at;     // by a client
     Clock::time_point keeper_asked_at; // to record what a client could only pass over
+    Clock::time_point reserved_at;     // for the keeper
+    std::size_t wanted_events = 0;     // the most that a client has asked for since the last ack or pass of the keeper
     bool needs_keeper = false;
     bool awaits_standby = false;        // the last batch had to wait long for it, and was not handed over
     std::uint32_t reclaim_requests = 0; // when the batch was taken
@@ -63,6 +65,10 @@ SharedLane shared_lane_at(int slot);
 void offer(const SharedLane &lane);
 // Wakes the keeper, at most once a second. It comes back by itself while it finds work.
 void ask_keeper(const SharedLane &lane);
+// Also keeps clients off the lane for a moment, at most once a second. A client that rolls back and calls again
+// immediately would otherwise always come before the keeper.
+void reserve_for_keeper(const SharedLane &lane);
+bool is_reserved_for_keeper(const SharedLane &lane);
 
 // The locks of a client or the keeper on one lane. They last until the (sub)transaction ends, or until release().
 class LaneLocks {

@@ -137,12 +137,21 @@ class LanePass {
             return;
         ParkedSummary summary = shared_summary();
         const std::optional<log::EventId> culprit = known_.suspects.culprit();
-        batch_ = read_batch(*state, lane_, slot_, culprit ? BatchLimits{1} : limits_of_a_pass, summary);
+        batch_ = read_batch(*state, lane_, slot_, culprit ? BatchLimits{1} : take_limits(), summary);
         share(summary);
         if (!batch_->deliveries.empty() && batch_->deliveries.front().row.id == culprit)
             settlement_ = end_batch(*batch_, 0, disconnects_error());
-        else if (needs_record(*batch_))
+        else if (needs_record(*batch_) || batch_->has_searched)
             settlement_ = end_batch(*batch_, 0);
+    }
+
+    // The record must cover a client's whole batch, or that client would still search for the rest.
+    BatchLimits take_limits() const
+    {
+        BatchLimits limits = limits_of_a_pass;
+        const relay::RegistryLock lock;
+        limits.events = std::max(limits.events, std::exchange(shared_lane(relay_, lane_).state.wanted_events, 0));
+        return limits;
     }
 
     // Both require the lane's locks, so that no client changes the summary between them.

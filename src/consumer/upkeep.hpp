@@ -2,8 +2,9 @@
 //
 // A client that finds nothing for itself writes nothing, so that it can wait without a transaction ID. The keeper
 // therefore records the events that were filtered, belong to other lanes, or wait behind a parked event. Otherwise they
-// would keep their slices, and every client would read them again. It also schedules parked events after a user's
-// decision, fails an event that ends its clients, ends clients that are stuck, and changes the number of lanes.
+// would keep their slices, and every client would read them again. For the same reason, it records where a backlog
+// begins. It also schedules parked events after a user's decision, fails an event that ends its clients, ends clients
+// that are stuck, and changes the number of lanes.
 // C++ regime, outside a transaction.
 #pragma once
 

@@ -89,6 +89,8 @@ def test_a_client_receives_fails_and_acknowledges(brokerless):
     handlers.emit(brokerless, keys=2, per_key=2)
     with clients.client(brokerless) as client:
         brokerless.set(debug_discard_caches=1, autovacuum="off")
+        assert len(client.receive(2)) == 2
+        client.session.rollback()       # the keeper records the search
         assert len(client.receive()) == 4
         client.nack(1)
         assert sorted(client.take(3)) == [("1", 2), ("2", 1), ("2", 2)]
