@@ -118,8 +118,7 @@ class Demo:
                               exchange=EXCHANGE))
             while True:
                 for message in self.consumer.messages(1.0):
-                    if live_console.is_from_the_user(message.envelope):
-                        print_event(message, time.strftime("%H:%M:%S"))
+                    print_live(message, time.strftime("%H:%M:%S"))
 
     def end(self):
         for client in (self.consumer, self.celery, self.receiver):
@@ -138,6 +137,15 @@ def show_progress(done: int, total: int) -> None:
         print(f" {done * 100 // total}%", end="", flush=True)
 
 
+def print_live(message, when):
+    """The user may give the relay another format, or publish anything. That must not end the demo with its servers."""
+    try:
+        if live_console.is_from_the_user(message.envelope):
+            print_event(message, when)
+    except (ValueError, LookupError, TypeError, AttributeError):
+        print(f"  {GREEN}{when}{PLAIN}  {message.event_type or '':<27} {message.body[:80].decode(errors='replace')}", flush=True)
+
+
 def print_event(message, when):
     event = message.envelope
     print(f"  {GREEN}{when}{PLAIN}  {event['event_type']:<27} {DIM}{event['initiator_type']:<13}{PLAIN} {what_changed(event)}",
@@ -146,15 +154,18 @@ def print_event(message, when):
 
 def what_changed(event):
     """One line for a reader: the name of what there is, or the columns that changed."""
-    if not isinstance(event["payload"], dict) or "previous_attributes" not in event["payload"]:     # from outbox.emit()
+    payload = event["payload"] if isinstance(event["payload"], dict) else {}
+    data, previous = payload.get("data"), payload.get("previous_attributes")
+    if not isinstance(data, dict) or not isinstance(previous, dict):     # from outbox.emit(), or a rule's query
         return short(event["payload"])
-    data, previous = event["payload"]["data"], event["payload"]["previous_attributes"]
     noise = ("updated_at", "updated_by_id", "edited_at")
-    changes = [f"{column}: {short(old)} -> {short(data[column])}" for column, old in previous.items()
+    changes = [f"{column}: {short(old)} -> {short(data.get(column))}" for column, old in previous.items()
                if column not in noise]
     if changes:
         return ", ".join(changes)
-    named = next(column for column in NAMES if data.get(column))
+    named = next((column for column in NAMES if data.get(column)), None)
+    if named is None:
+        return ", ".join(f"{column}: {short(value)}" for column, value in list(data.items())[:4])
     return f"{named}: {short(data[named])}" if named.endswith("_id") else short(data[named])
 
 

@@ -3,9 +3,31 @@
 import re
 import subprocess
 
+import psycopg
+
 from harness import build, processes
 from harness.browser import Visitor
 from harness.waiting import wait_until
+
+# What a visitor may try, and what the demo then prints.
+EXPERIMENTS = [
+    ("CREATE TABLE pets (id int PRIMARY KEY, legs int); SELECT outbox.track('pets'); INSERT INTO pets VALUES (1, 4)",
+     "id: 1, legs: 4"),
+    ("TRUNCATE pets", "pets.truncated"),
+    ("""SELECT outbox.emit('t', '{"data": {}, "previous_attributes": {"gone": 1}}')""", "gone: 1 -> null"),
+    ("""SELECT outbox.emit('t', '{"previous_attributes": "no object"}')""", "no object"),
+    ("""SELECT outbox.create_relay('other', '{"exchange": "", "routing_key": "demo", "body": "payload"}');
+        COMMIT; SELECT outbox.emit('t', '["bare"]')""", '["bare"]'),
+]
+
+
+def check_experiments(demo, output):
+    port = re.search(r"-p (\d+) -U postgres", output.read_text()).group(1)
+    with psycopg.connect(host="127.0.0.1", port=port, user="postgres", autocommit=True) as session:
+        for sql, printed in EXPERIMENTS:
+            session.execute(sql)
+            wait_until(lambda: printed in output.read_text() or demo.poll() is not None, 30, f"the demo prints {printed}")
+            assert demo.poll() is None, output.read_text()[-600:]
 
 
 def test_the_demo_has_a_console_with_live_traffic_and_a_webhook_to_repair(chromium, tmp_path):
@@ -30,6 +52,7 @@ def test_the_demo_has_a_console_with_live_traffic_and_a_webhook_to_repair(chromi
         visitor.wait_for("Dead letters 1")
         visitor.click("Wait until drained")
         assert visitor.text("[role=status]").startswith("Drained")
+        check_experiments(demo, output)
     finally:
         chromium.get("about:blank")
         processes.end(demo)
