@@ -78,6 +78,15 @@ def use(stage, host, port, ca=None, client=None, verify="full"):
                  outbox_relay__tls_verify=verify)
 
 
+def use_foreign_server(stage, port, ca, **options):
+    options = {"host": "localhost", "port": port, "tls": "on", "tls_ca_file": ca.ca_file} | options
+    listed = ", ".join(f"{name} '{value}'" for name, value in options.items())
+    stage.pg.execute(f"""
+        CREATE SERVER secure FOREIGN DATA WRAPPER outbox_relay OPTIONS ({listed});
+        CREATE USER MAPPING FOR PUBLIC SERVER secure OPTIONS (user 'guest', password 'guest');
+        SELECT outbox.alter_relay('default', '{{"server": "secure"}}')""")
+
+
 def assert_fails_with(stage, *reasons):
     def said():
         error = stage.stats().get("last_error") or ""
@@ -139,13 +148,9 @@ def test_a_broker_that_wants_a_client_certificate_says_so(stage, authority, clie
 def test_a_missing_client_certificate_is_named_even_if_no_alert_arrives(stage, authority, client, tls_server, protocol):
     stage.write(1)
     silent = tls_server(authority.issue("silent", "DNS:localhost"))
-    stage.pg.execute(f"""
-        CREATE SERVER silent FOREIGN DATA WRAPPER outbox_relay OPTIONS (
-            protocol '{protocol}', host 'localhost', port '{silent.port}', tls 'on', tls_ca_file '{authority.ca_file}');
-        CREATE USER MAPPING FOR PUBLIC SERVER silent OPTIONS (user 'guest', password 'guest');
-        SELECT outbox.alter_relay('default', '{{"server": "silent"}}')""")
+    use_foreign_server(stage, silent.port, authority, protocol=protocol)
     assert_fails_with(stage, "(no client certificate is set)")
-    stage.pg.execute(f"ALTER SERVER silent OPTIONS (tls_cert_file '{client.cert_file}', tls_key_file '{client.key_file}')")
+    stage.pg.execute(f"ALTER SERVER secure OPTIONS (tls_cert_file '{client.cert_file}', tls_key_file '{client.key_file}')")
     wait_until(lambda: "TLS" in (error := stage.stats()["last_error"] or "") and "certificate" not in error, 20,
                "the error has no hint once a certificate is set")
 
@@ -166,12 +171,7 @@ def test_a_certificate_that_has_expired_or_is_another_hosts_is_refused(stage, au
 @pytest.mark.server(connected=False)
 def test_a_foreign_server_has_tls_options_of_its_own(stage, authority, client):
     stage.write(1)
-    stage.pg.execute(f"""
-        CREATE SERVER secure FOREIGN DATA WRAPPER outbox_relay OPTIONS (
-            host 'localhost', port '{stage.broker.tls_port}', tls 'on', tls_ca_file '{authority.ca_file}',
-            tls_cert_file '{client.cert_file}', tls_key_file '{client.key_file}');
-        CREATE USER MAPPING FOR PUBLIC SERVER secure OPTIONS (user 'guest', password 'guest');
-        SELECT outbox.alter_relay('default', '{{"server": "secure"}}')""")
+    use_foreign_server(stage, stage.broker.tls_port, authority, tls_cert_file=client.cert_file, tls_key_file=client.key_file)
     stage.wait_settled(20)
     assert stage.stats()["broker"].startswith("amqps://guest@localhost:")
     assert stage.pg.value("""SELECT outbox.declare_queue('default', 'extra', '{"dead_letters": false}') ? 'extra'""")
