@@ -103,7 +103,6 @@ class WebhookSession final : public Session {
     WaitSet wait_set_{http_.socket()};
     webhook::Scheduler scheduler_{http_, max_requests_, lane_.display.counts()};
     webhook::Router router_{scheduler_, lane_.config.log};
-    bool replicated_ = false;
     bool hears_of_changes_ = false;
     bool fan_out_is_next_ = false; // rather than deferred events
     std::size_t in_round_ = 0;
@@ -130,9 +129,8 @@ std::optional<SessionEnd> WebhookSession::end_requested()
 void WebhookSession::deliver()
 {
     read_events_and_endpoints();
-    replicated_ = standby_.poll();
     const Now now = Now::read();
-    if (replicated_)
+    if (standby_.poll())
         fan_out(now);
     if (!yielding())
         scheduler_.dispatch(now);
@@ -175,7 +173,8 @@ void WebhookSession::wait(const Now & /*before_checkpoint*/)
     const WallTime next_request = yielding() ? WallTime::max() : scheduler_.next_deadline();
     const Time timer = now.steady + (std::min<WallTime>(next_request, now.wall + 1s) - now.wall);
     const Time deadline = std::min({timer, store_deadline(), http_.next_deadline(), standby_.next_poll(now.steady)});
-    wait_set_.wait(false, replicated_ && may_fan_out() ? 0 : sleep_time(deadline, claims_.unsettled() == 0, now),
+    wait_set_.wait(false,
+                   !standby_.is_closed() && may_fan_out() ? 0 : sleep_time(deadline, claims_.unsettled() == 0, now),
                    lane_.display.awaits());
 }
 
@@ -253,7 +252,7 @@ void WebhookSession::transform()
 // others waiting.
 void WebhookSession::catch_up()
 {
-    if (yielding() || (fan_out_is_next_ && replicated_ && claims_.unsettled() > 0))
+    if (yielding() || (fan_out_is_next_ && !standby_.is_closed() && claims_.unsettled() > 0))
         return;
     const Now now = Now::read();
     for (std::size_t left = scheduler_.catching_up();
