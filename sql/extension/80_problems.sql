@@ -54,8 +54,8 @@ CREATE OR REPLACE FUNCTION outbox.relay_problems(max_delay interval) RETURNS SET
     SELECT 'degraded', 'parked events', r.name, NULL,
            concat(format('%s, the oldest since %s: see outbox.parked', count(*), min(p.parked_at)),
                   '; no queue takes routing key "' || min(p.routing_key) FILTER (WHERE p.reason = 'unroutable')
-                  || '": bind or create one that the relay may write to, or discard these events with the option '
-                     'event_types or on_unroutable')
+                  || '": bind a queue, or discard these events with the option event_types or on_unroutable. '
+                     'If the write was denied, grant it instead')
       FROM outbox.parked AS p
       JOIN outbox.relay AS r USING (relay_id)
      WHERE p.state = 'parked'

@@ -82,7 +82,7 @@ std::vector<std::string> text_list(const Option &option)
     for (const Option &item : option.items) {
         if (item.json_type != "string")
             throw OptionError("option \"" + option.key + "\" must be a list of strings, but has a " + item.json_type,
-                              "For example: [\"order.*\", \"!order.draft\"].");
+                              "For example: [\"order.*\", \"invoice.paid\"].");
         texts.push_back(item.text);
     }
     return texts;

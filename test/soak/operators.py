@@ -138,7 +138,7 @@ class Repairs:
 
     def _wait_unrouted(self, count):
         query = "SELECT FROM outbox.parked JOIN outbox.relay USING (relay_id) WHERE name = %s"
-        wait_until(lambda: self._session.execute(query, (UNROUTED,)).rowcount == count, TIMEOUT, f"{count} are parked", interval=0.2)
+        wait_until(lambda: self._session.execute(query, (UNROUTED,)).rowcount == count, TIMEOUT, f"{count} parked", interval=0.2)
 
     def _set_defect(self, is_present):
         self._session.execute("UPDATE defect SET is_present = %s", (is_present,))

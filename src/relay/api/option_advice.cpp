@@ -158,6 +158,10 @@ void warn_of_likely_mistakes(const std::string &json, const std::string &exchang
                  option.json_type != "null")
             warn("a " + exchange_type + " exchange ignores \"binding_keys\", so the queue receives every event",
                  "Use a relay with \"exchange_type\": \"topic\", or filter with \"event_types\".");
+        else if (option.key == "binding_keys" &&
+                 std::ranges::any_of(text_list(option), [](const std::string &key) { return key.starts_with('!'); }))
+            warn("a binding key cannot exclude events, so \"!\" is matched literally",
+                 "List the wanted keys, or exclude events with the relay option \"event_types\".");
         else if (is_one_of(option.key, {"binding_keys", "watch_queues"}))
             check_list(option, "");
         else if (const std::string type = lowercase(std::string(trimmed(option.text)));

@@ -188,12 +188,19 @@ std::vector<QueueNotice> queue_notices(const std::string &queue, const RelayOpti
             {"messages that wait in queue \"" + queue + "\" for an hour are " +
                  (parsed.dead_letters ? "moved to \"" + queue + ".dlq\"" : "deleted"),
              "That is the default of the option \"message_ttl\", and a queue's arguments cannot be changed.",
-             "To keep them, delete the empty queue, and declare it with \"message_ttl\": 0 and a \"max_length\"."});
+             "To keep them, delete the empty queue, and declare it with \"message_ttl\": 0 and a \"max_length\". With "
+             "the relay option \"watch_queues\", outbox.health() reports dead letters."});
     if (on_unroutable == OnUnroutable::park && is_selective(binding_keys(parsed, relay), relay))
         notices.push_back({"queue \"" + queue + "\" takes only some events",
-                           "An event that no queue takes holds back the later events of its row.",
+                           "An event that no queue takes holds back the later events of its row. The queue also keeps "
+                           "any earlier bindings.",
                            "Bind a queue for the other events, or discard them with the relay option \"event_types\" "
                            "or \"on_unroutable\": \"discard\"."});
+    if (!relay.filter.empty())
+        notices.push_back(
+            {"queue \"" + queue + "\" gets only the events that pass the relay's filter",
+             "The relay does not publish the others, even if a binding key matches them.",
+             "If the queue needs more, widen the filter with outbox.alter_relay(), or create another relay."});
     return notices;
 }
 

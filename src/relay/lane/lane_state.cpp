@@ -19,8 +19,8 @@ std::string describe_unroutable(const std::vector<std::string> &routes)
             names.append(names.empty() ? "" : "\", \"")
                 .append(name.size() > room ? name.substr(0, room) + "..." : name);
     return "no queue takes routing key \"" + names +
-           "\": bind or create one that the relay may write to, or discard these events with the option event_types or "
-           "on_unroutable";
+           "\": bind a queue, or discard these events with the option event_types or on_unroutable. If the write was "
+           "denied, grant it instead";
 }
 
 std::string warnings(const LaneSituation &lane)

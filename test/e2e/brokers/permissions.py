@@ -54,7 +54,7 @@ def test_at_a_limit_that_the_lease_exceeds_the_relay_waits_and_names_the_option(
     stage.broker.evaluate(setter % limit)
     try:
         connect()
-        wait_until(lambda: '"lease": false' in str(stage.pg.value("SELECT reasons FROM outbox.health()")), 20, "health names the option")
+        wait_until(lambda: '"lease": false' in str(stage.pg.value("SELECT reasons FROM outbox.health()")), 20, "it is named")
         assert stage.broker.depth(stage.queue) == 0
         alter(stage, '{"lease": false}')
         stage.wait_confirmed(20)

@@ -95,11 +95,15 @@ def test_declare_queue_states_which_events_the_queue_misses_or_loses(stage):
     assert names_both_cures(partial.hint)
     alter(stage, '{"on_unroutable": "discard"}')
     assert said(message_ttl=0, binding_keys="#.deleted") == []
+    assert "cannot exclude" in said(message_ttl=0, binding_keys=["#", "!a.b"])[0].message
+    alter(stage, '{"event_types": "*.deleted"}')
+    assert "pass the relay's filter" in said(message_ttl=0, binding_keys="orders.*")[0].message
 
 
 # The relay cannot see any of these: its option exchange_type only says how to create a missing exchange.
 @pytest.mark.parametrize("first, link", [("headers", None)] + [
-    pytest.param(first, link, marks=pytest.mark.long) for first in ("topic", "direct", "fanout") for link in ("binding", "alternate")])
+    pytest.param(first, link, marks=pytest.mark.long)
+    for first in ("topic", "direct", "fanout") for link in ("binding", "alternate")])
 def test_with_routing_by_headers_unwanted_events_hold_back_no_other_key(stage, request, first, link):
     def bind(tenant):
         channel.queue_bind(stage.queue, "by_headers" if link else "outbox", "", {"tenant": tenant})
