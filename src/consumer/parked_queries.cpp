@@ -4,7 +4,6 @@
 
 #include "pg/typed_query.hpp"
 #include "relay/flow/retry_delay.hpp"
-#include "relay/store/parked_table.hpp"
 
 namespace outbox::consumer {
 
@@ -75,24 +74,6 @@ bool schedule_heads(int relay_id, const std::set<std::int64_t> &keys)
                                   WHERE NOT head.blocking AND head.next_attempt_at IS NULL))
         RETURNING true)sql");
     return !keys.empty() && !update({relay_id, std::vector(keys.begin(), keys.end())}).empty();
-}
-
-// A row that a client is settling is left to it, because waiting for that client could end in a deadlock.
-std::int64_t remove_excluded(const ConsumerRelay &relay)
-{
-    std::vector<std::int64_t> ids;
-    std::ranges::transform(relay::load_excluded(relay.relay_id, relay.options->filter), std::back_inserter(ids),
-                           &log::EventId::value);
-    if (ids.empty())
-        return 0;
-    relay::ParkedChanges changes;
-    for (const auto &[id] : pg::select<std::int64_t>(R"sql(
-            SELECT id FROM outbox.parked
-             WHERE relay_id = $1 AND id = ANY ($2) AND state = 'parked' FOR UPDATE SKIP LOCKED)sql",
-                                                     {relay.relay_id, ids}))
-        changes.remove({id});
-    relay::write_parked(relay.relay_id, changes);
-    return std::ssize(changes.removed());
 }
 
 // An event without a key is its own head. A time beyond longest_retry_delay is from a clock that was set back since.

@@ -24,9 +24,6 @@ std::int64_t count_parked(const ConsumerRelay &relay, int lane, std::int64_t lim
 bool schedule_heads(int relay_id, const std::set<std::int64_t> &keys);
 bool schedule_all_heads(int relay_id);
 
-// Removes the parked events that the relay's filter excludes, and returns their number. Their keys then need new heads.
-std::int64_t remove_excluded(const ConsumerRelay &relay);
-
 struct ParkedNeighbors {
     bool is_parked;                          // the event itself, because a user has skipped it
     std::optional<log::EventId> last_of_key; // that is parked or blocking

@@ -38,24 +38,6 @@ bool release_blocked_keys(const ConsumerRelay &relay)
     return true;
 }
 
-// Returns false if a user has locked the parked events.
-bool filter_parked(const ConsumerRelay &relay)
-{
-    if (relay.options->filter.empty())
-        return true;
-    bool is_locked = false;
-    std::int64_t removed = 0;
-    relay::in_transaction("filtering parked events", [&] {
-        is_locked = relay::lock_parked(relay.relay_id);
-        removed = is_locked ? remove_excluded(relay) : 0;
-        if (removed > 0)
-            relay::announce_relay_change_at_commit();
-    });
-    const relay::RegistryLock lock;
-    stats::change_entry(shared_lane(relay, 0).slot, [&](stats::LaneStats &shown) { shown.filtered += removed; });
-    return is_locked;
-}
-
 // Users' decisions and new options announce a change of relays. The interval is for dead events that expire, and for
 // what a client parks at the same time as such a change. Returns false if it must be repeated soon.
 bool tend_parked(const ConsumerRelay &relay, std::uint32_t relay_changes)
@@ -67,8 +49,6 @@ bool tend_parked(const ConsumerRelay &relay, std::uint32_t relay_changes)
         if (state.scheduled_at_change == relay_changes && Clock::now() - state.scheduled_at < interval)
             return true;
     }
-    if (!filter_parked(relay))
-        return false;
     bool is_locked = false;
     relay::in_transaction("scheduling parked events", [&] {
         is_locked = relay::lock_parked(relay.relay_id);

@@ -111,7 +111,7 @@ def test_a_filter_removes_the_parked_events_of_a_lane_and_a_consumer(stage):
         stage.pg.set(debug_discard_caches=1, autovacuum="off")
         stage.pg.execute("SELECT outbox.declare_queue('default', %s, %s)",
                          (stage.queue, '{"binding_keys": "a", "dead_letters": false}'))
-        session.execute("""SELECT outbox.alter_relay(name, '{"event_types": "a"}') FROM outbox.relay""")
+        stage.pg.execute("""SELECT outbox.alter_relay(name, '{"event_types": "a"}') FROM outbox.relay""")
         wait_parked(0)
 
 

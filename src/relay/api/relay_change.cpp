@@ -12,6 +12,7 @@
 #include "relay/api/option_advice.hpp"
 #include "worker/commit_actions.hpp"
 #include "relay/broker/foreign_server.hpp"
+#include "relay/store/excluded_events.hpp"
 #include "relay/store/installation.hpp"
 #include "relay/lane/lane_keeping.hpp"
 #include "pg/option_sql.hpp"
@@ -88,6 +89,25 @@ void await_open_batches(int relay_id)
         pg::call([&] {
             pg::lock_until_end(pg::lock_of_lane(relay_id, lane), ShareLock);
             pg::unlock_early(pg::lock_of_lane(relay_id, lane), ShareLock);
+        });
+}
+
+void filter_parked(const std::string &name, int relay_id, const RelayOptions &options)
+{
+    if (options.filter.empty() || options.filter == load_filter(relay_id))
+        return;
+    // The lock would stop a handler or consumer until the commit, whereas a broker's lane only puts off its retries.
+    if (options.kind != RelayKind::broker && find_excluded(relay_id, options.filter).empty())
+        return;
+    lock_relay_and_parked(name);
+    const std::vector<log::EventId> ids = find_excluded(relay_id, options.filter);
+    if (ids.empty())
+        return;
+    remove_parked(relay_id, ids);
+    for (const int level : {NOTICE, LOG_SERVER_ONLY})
+        pg::call([&] {
+            ereport(level, errmsg("the new filter of relay \"%s\" discards %zu of its parked events", name.c_str(),
+                                  ids.size()));
         });
 }
 
@@ -235,9 +255,11 @@ std::string alter_relay(const std::string &name, const std::string &changes)
         pg::select_value("SELECT options FROM outbox.relay WHERE relay_id = $1::int", {relay_id});
     require_role_of(old_options);
     std::string options = merge_options(old_options, changes);
-    options = stored_form(options, require_valid_options(options));
+    const RelayOptions parsed = require_valid_options(options);
+    options = stored_form(options, parsed);
     warn_of_likely_mistakes(changes);
     notice_unmatched_types(changes);
+    log::as_owner([&] { filter_parked(name, std::stoi(relay_id), parsed); });
     pg::query("UPDATE outbox.relay SET options = $2::jsonb WHERE relay_id = $1::int", {relay_id, options});
     if (name == default_relay)
         mark_default_relay_used();

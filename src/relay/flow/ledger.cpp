@@ -49,13 +49,6 @@ void Ledger::add_filtered(const Tally &filtered)
     place_.tally.add(filtered);
 }
 
-void Ledger::remove_filtered(const std::vector<log::EventId> &ids)
-{
-    for (const log::EventId id : ids)
-        place_.changes.remove(id);
-    counts_.filtered += std::ssize(ids);
-}
-
 void Ledger::reload(Parking parking, std::vector<log::EventId> skipped, bool probe_now, WallTime now)
 {
     parking.keep_full_routes(parking_);

@@ -36,8 +36,6 @@ class Ledger {
     // Takes an event that Parking::due() has named.
     void add_retry(Claim claim);
     void add_filtered(const Tally &filtered);
-    // Settles parked events that the filter now excludes. reload() must follow, without them.
-    void remove_filtered(const std::vector<log::EventId> &ids);
     // Takes over the table's contents, and drops claims that were skipped or discarded. `skipped` is ascending.
     void reload(Parking parking, std::vector<log::EventId> skipped, bool probe_now, WallTime now);
     // Stores the reader's position in the place, with the unsettled claims as outstanding.

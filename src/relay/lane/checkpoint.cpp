@@ -1,6 +1,7 @@
 #include "relay/lane/checkpoint.hpp"
 
 #include "pg/settings.hpp"
+#include "relay/store/excluded_events.hpp"
 #include "relay/store/tally_table.hpp"
 #include "relay/store/parked_table.hpp"
 #include "worker/notes.hpp"
@@ -37,13 +38,25 @@ log::Progress without_parked(const LanePlace &place)
     return progress;
 }
 
+// If this removes any, the lane is about to load its new options, and with them the parked events.
+void filter_added(int relay_id, const std::map<log::EventId, ParkedRow> &added)
+{
+    if (added.empty())
+        return;
+    auto ids = find_excluded(relay_id, load_filter(relay_id), added.begin()->first, added.rbegin()->first);
+    std::erase_if(ids, [&](log::EventId id) { return !added.contains(id); });
+    remove_parked(relay_id, ids);
+}
+
 void write_place(const LaneIdentity &identity, LanePlace &place, bool with_parked)
 {
     ++place.progress.seq;
     log::record_progress(identity.relay_id, identity.lane, with_parked ? place.progress : without_parked(place));
     record_tally(identity.relay_id, identity.lane, place.tally);
-    if (with_parked)
+    if (with_parked) {
         write_parked(identity.relay_id, place.changes);
+        filter_added(identity.relay_id, place.changes.added());
+    }
 }
 
 void mark_recorded(LanePlace &place, bool with_parked)

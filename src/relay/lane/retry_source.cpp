@@ -21,23 +21,16 @@ void RetrySource::reload(bool probe_now)
     Parking parking(lane_.config.parking, lane_.place.changes,
                     [this](const std::string &route) { return intake_.fails_by_route(route); });
     std::vector<log::EventId> skipped;
-    std::vector<log::EventId> filtered;
     in_transaction("reading parked events", [&] {
         require_extension(lane_.identity);
         if (!lane_.config.parking.dead_blocks)
             release_dead(relay_id);
-        const std::vector<log::EventId> excluded = load_excluded(relay_id, lane_.config.options.filter);
         load_parked(relay_id, [&](const ParkedRow &row) {
-            if (lane_of(row.key, row.id, lane_.config.lanes) != lane_.identity.lane)
-                return;
-            if (std::ranges::binary_search(excluded, row.id))
-                filtered.push_back(row.id);
-            else
+            if (lane_of(row.key, row.id, lane_.config.lanes) == lane_.identity.lane)
                 parking.restore(row);
         });
         skipped = load_skipped(relay_id);
     });
-    ledger_.remove_filtered(filtered);
     ledger_.reload(std::move(parking), std::move(skipped), probe_now, wall_now());
     read_after_ = {};
     locked_out_ = false;

@@ -7,7 +7,6 @@
 #include "pg/encoding.hpp"
 #include "pg/query.hpp"
 #include "pg/transaction_lock.hpp"
-#include "pg/typed_query.hpp"
 #include "base/json_text.hpp"
 #include "relay/store/tally_table.hpp"
 
@@ -238,30 +237,6 @@ void load_parked(int relay_id, const std::function<void(const ParkedRow &)> &eac
         if (found > 0)
             last = std::stoll(*rows.back()[0]);
     }
-}
-
-std::vector<EventId> load_excluded(int relay_id, const Filter &filter)
-{
-    std::vector<EventId> ids;
-    std::int64_t last = 0;
-    for (bool has_more = !filter.empty(); has_more;) {
-        // A waiting event has an error, or is late, only if it was resent.
-        const auto rows = pg::select<std::int64_t, std::string, std::optional<std::string>, std::string>(
-            R"sql(
-            SELECT id, event_type, entity_type, initiator_type FROM outbox.parked
-             WHERE relay_id = $1 AND id > $2 AND state = 'parked'
-               AND NOT (reason = 'waiting' AND (last_error IS NOT NULL OR late))
-             ORDER BY id LIMIT $3)sql",
-            {relay_id, last, std::int64_t{page}});
-        for (const auto &[id, type, entity, initiator] : rows) {
-            if (!filter.passes(in_utf8(type), entity ? std::optional(in_utf8(*entity)) : std::nullopt,
-                               in_utf8(initiator)))
-                ids.push_back({id});
-            last = id;
-        }
-        has_more = rows.size() == page;
-    }
-    return ids;
 }
 
 std::vector<EventId> load_skipped(int relay_id)

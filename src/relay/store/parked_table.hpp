@@ -4,7 +4,6 @@
 #include "log/event.hpp"
 #include "pg/advisory_lock.hpp"
 #include "relay/flow/parked_row.hpp"
-#include "relay/message/filter.hpp"
 #include "relay/store/unsettled.hpp"
 
 #include <chrono>
@@ -32,9 +31,6 @@ std::string copied_columns();
 
 // Calls each for the relay's rows that are parked or blocking, in the order of ids; a page of them is in memory.
 void load_parked(int relay_id, const std::function<void(const ParkedRow &)> &each);
-// The parked events that the filter excludes, in the order of IDs. A dead event that a user has resent is not among
-// them before it has been tried.
-std::vector<log::EventId> load_excluded(int relay_id, const Filter &filter);
 // Ids that were given up by hand.
 std::vector<log::EventId> load_skipped(int relay_id);
 // Dead events block their keys no longer.

@@ -33,11 +33,8 @@ def test_a_wanted_event_waits_for_one_ttl_however_many_unwanted_ones_precede_it(
     wait_parked(stage, 3001, "state = 'dead' AND reason = 'unroutable'")
 
 
-@pytest.mark.parametrize("cure, counter", [
-    ("""outbox.alter_relay('default', '{"event_types": "*.deleted"}')""", "filtered"),
-    ("""outbox.alter_relay('default', '{"on_unroutable": "discard"}')""", "discarded"),
-], ids=["filter", "discard"])
-def test_the_cures_are_named_immediately_and_free_what_is_parked(stage, cure, counter):
+@pytest.mark.parametrize("option, value", [("event_types", "*.deleted"), ("on_unroutable", "discard")])
+def test_the_cures_are_named_immediately_and_free_what_is_parked(stage, option, value):
     change_a_row(stage)
     wait_parked(stage, 12)
     assert names_both_cures(stage.stats()["detail"])
@@ -48,10 +45,10 @@ def test_the_cures_are_named_immediately_and_free_what_is_parked(stage, cure, co
     stage.pg.execute("UPDATE outbox.parked SET next_attempt_at = now() + '1 minute' WHERE reason = 'unroutable'")
     stage.pg.execute("SELECT outbox.resume('default')")
     stage.wait_state("idle")
-    stage.pg.execute(f"SELECT {cure}")
+    said = notices(stage.pg, "postgres", "SELECT outbox.alter_relay('default', %s)", (json.dumps({option: value}),))
     wait_parked(stage, 0, timeout=30)
     assert types(read_queue(stage.broker, stage.queue, (), quiet=0.2)) == ["t.deleted"]
-    assert stage.stats()[counter] == 11
+    assert "discards 11 of" in said[0].message if option == "event_types" else stage.stats()["discarded"] == 11
     assert stage.pg.execute("SELECT DISTINCT problem FROM outbox.verify('default')") == [(None,)]
     assert stage.pg.value("SELECT status FROM outbox.health()") == "ok"
 
@@ -66,8 +63,19 @@ def test_a_filter_also_frees_the_key_of_an_event_that_a_handler_or_consumer_fail
     wait_until(lambda: stage.stats("a")["parked"] == 0)
     subject.repair()
     subject.emit(2, "wanted")
-    wait_until(lambda: subject.arrived() == [2] and stage.stats("a")["filtered"] == 1)
+    wait_until(lambda: subject.arrived() == [2])
     assert stage.pg.execute("SELECT DISTINCT problem FROM outbox.verify('a')") == [(None,)]
+
+
+def test_a_filter_also_applies_to_what_the_lane_parks_before_its_commit(stage):
+    alter(stage, "{}")
+    with stage.pg.connect() as session, session.transaction():
+        session.execute("""SELECT outbox.alter_relay('default', '{"event_types": "*.deleted"}')""")
+        change_a_row(stage)
+        wait_until(lambda: stage.stats()["returned"])
+    wait_until(lambda: stage.broker.depth(stage.queue) == 1)
+    wait_parked(stage, 0)
+    assert stage.pg.execute("SELECT DISTINCT problem FROM outbox.verify('default')") == [(None,)]
 
 
 def test_a_filter_leaves_dead_events_alone_also_when_they_are_resent(stage):
@@ -75,8 +83,10 @@ def test_a_filter_leaves_dead_events_alone_also_when_they_are_resent(stage):
     wait_parked(stage, 1)
     stage.pg.execute("SELECT outbox.skip('default', id, 'later') FROM outbox.parked")
     alter(stage, '{"event_types": "wanted"}')
-    stage.broker.declare(stage.queue)
     assert stage.pg.value("SELECT outbox.resend('relay', 'default', event_id::text) FROM outbox.parked") == 1
+    wait_parked(stage, 1, "reason = 'unroutable'")
+    alter(stage, '{"event_types": "wanted", "max_rate": 1000}')
+    stage.broker.declare(stage.queue)
     wait_until(lambda: stage.broker.depth(stage.queue) == 1)
 
 
