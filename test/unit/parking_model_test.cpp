@@ -55,6 +55,7 @@ struct Event {
     WallTime since{};
     int arrived = 0; // steps
     int sent = 0;
+    bool follows_expired = false;
 };
 
 constexpr int max_attempts = 4;
@@ -194,7 +195,8 @@ class Walk {
 
     void set_reason(Event &event, Reason reason)
     {
-        const bool has_waited = event.reason == Reason::waiting && reason == Reason::unroutable;
+        const bool has_waited =
+            event.follows_expired && event.reason == Reason::waiting && reason == Reason::unroutable;
         if ((event.reason != reason && !has_waited) || event.since == WallTime{})
             event.since = now_;
         event.reason = reason;
@@ -331,13 +333,27 @@ class Walk {
             EXPECT_FALSE(event.key && other.key == event.key && id < event.id && other.arrived < event.sent &&
                          (other.place == Place::parked || other.place == Place::blocking))
                 << event.id.value << " overtook " << id.value;
+        if (event.follows_expired && event.reason == Reason::waiting)
+            mark_next(event);
         event.place = Place::delivered;
         ++deliveries_;
         take_reasons();
     }
 
+    void mark_next(const Event &event)
+    {
+        for (auto &[id, next] : events_)
+            if (event.key && next.key == event.key && id > event.id && next.place != Place::dead &&
+                next.place != Place::delivered) {
+                next.follows_expired = true;
+                return;
+            }
+    }
+
     void die(Event &event)
     {
+        if (event.reason == Reason::unroutable)
+            mark_next(event);
         event.place = dead_blocks_ && event.key ? Place::blocking : Place::dead;
         event.since = now_;
         ++deaths_;

@@ -214,11 +214,11 @@ TEST_F(ParkingTest, TheUnroutableEventsOfAKeyExpireTogether)
 
 TEST_F(ParkingTest, TheWaitForAFullQueueKillsNoEventWhenThatQueueIsDeleted)
 {
-    parking_.mark_full("r", {}, now_);
+    // A new session does not know that the queue was full.
     for (std::int64_t id = 1; id <= 4; ++id)
         parking_.put_behind(event(id, id % 2 == 1 ? key_a : key_b), now_);
     now_ += 2 * rules_.unroutable_ttl;
-    ASSERT_EQ(due(), Ids({1}));
+    ASSERT_EQ(due(1), Ids({1}));
     EXPECT_EQ(parking_.returned(event(1, key_a), "no queue", now_), Parking::Fate::parked);
     EXPECT_EQ(due(), Ids());
     EXPECT_EQ(parking_.expire(now_ + rules_.unroutable_ttl - 1s), 0U);

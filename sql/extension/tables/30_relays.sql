@@ -156,7 +156,7 @@ COMMENT ON COLUMN outbox.parked.next_attempt_at IS
     'written. Null if the event waits for its turn.';
 COMMENT ON COLUMN outbox.parked.parked_at IS 'When the event was parked.';
 COMMENT ON COLUMN outbox.parked.since IS
-    'When the event got its current reason, or became dead. An event that turns from waiting to unroutable keeps its time.';
+    'When the event got its current reason, or became dead. For an unroutable event, the wait behind an expired one counts too.';
 COMMENT ON COLUMN outbox.parked.last_error IS 'The latest error, or the reason why the event was skipped.';
 COMMENT ON COLUMN outbox.parked.late IS
     'Whether a later event of its key may have been delivered. The event then has the header outbox-late.';

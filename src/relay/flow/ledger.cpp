@@ -149,7 +149,9 @@ void Ledger::unroutable(Seq seq, const Outcome &outcome, WallTime now)
     if (parking_.returned(event_of(seq), outcome.error, now) == Parking::Fate::dead)
         report(seq, " is dead: " + outcome.error, config_.dead_hint, "dead");
     // An expired event that does not block its key leaves the retries behind it loaded.
-    claim.parked && !parking_.contains(claim.id) ? settle(seq) : set_aside(seq, now);
+    if (claim.parked && !parking_.contains(claim.id))
+        return settle(seq);
+    set_aside(seq, now);
 }
 
 void Ledger::count_refusal(std::span<const Seq> message, WallTime now)

@@ -58,6 +58,7 @@ void Parking::restore(const ParkedRow &row)
     entry.attempts = row.attempts;
     entry.next = row.next_attempt.value_or(at_once);
     entry.since = row.since;
+    entry.wait_counts = row.reason == Reason::waiting && row.next_attempt;
     if (row.dead || row.reason != Reason::unroutable)
         return;
     // The row of the last probe says when the next one is due; the others say when that was so before.
@@ -111,6 +112,8 @@ ParkedRow Parking::row_of(EventId id, const Entry &entry, const std::string &err
     row.attempts = entry.attempts;
     if (!entry.dead && entry.reason != Reason::waiting)
         row.next_attempt = entry.next;
+    else if (entry.wait_counts) // a waiting row has no time otherwise
+        row.next_attempt = entry.since;
     row.since = entry.since;
     row.error = error;
     row.late = entry.late;
@@ -217,11 +220,26 @@ std::pair<Parking::Entry &, bool> Parking::admit(const Event &event)
 
 void Parking::set_reason(Entry &entry, Reason reason, WallTime now)
 {
-    // The wait behind earlier events counts toward unroutable_ttl. Otherwise their times would add up for the key.
-    const bool continues = entry.reason == reason || (entry.reason == Reason::waiting && reason == Reason::unroutable);
-    if (!continues || entry.since == WallTime{})
+    const bool keeps_time = std::exchange(entry.wait_counts, false) && reason == Reason::unroutable;
+    if ((entry.reason != reason && !keeps_time) || entry.since == WallTime{})
         entry.since = now;
     entry.reason = reason;
+}
+
+// The wait behind an event that has expired counts toward unroutable_ttl, or the times of a key's events would add up.
+// No other wait does: the backlog of a full queue must not die while an operator replaces that queue.
+void Parking::count_wait_of_next(EventId id, const OrderingKey &key)
+{
+    if (!key)
+        return;
+    const std::set<EventId> &ids = keys_.at(*key).ids;
+    const auto next = ids.upper_bound(id);
+    if (next == ids.end())
+        return;
+    if (Entry &entry = entries_.at(*next); entry.reason == Reason::waiting) {
+        entry.wait_counts = true;
+        changes_->change(row_of(*next, entry, {}));
+    }
 }
 
 void Parking::keep(EventId id, Entry &entry, bool is_new, const std::string &error, WallTime now)
@@ -244,6 +262,8 @@ Parking::Fate Parking::give_up(EventId id, Entry &entry, bool is_new, const std:
 {
     unschedule(id, entry);
     release_probe(*entry.route, id);
+    if (entry.reason == Reason::unroutable)
+        count_wait_of_next(id, entry.key);
     entry.dead = true;
     entry.since = now;
     ParkedRow row = row_of(id, entry, error);
@@ -288,25 +308,10 @@ void Parking::dropped(EventId id, WallTime now)
 {
     if (!entries_.contains(id))
         return;
+    if (const Entry &entry = entries_.at(id); entry.wait_counts)
+        count_wait_of_next(id, entry.key);
     changes_->remove(id);
     erase(id, now);
-}
-
-// For a key that has waited for a full queue, which is now gone. Its events must not die while an operator replaces
-// that queue. Those with enough time left are not written again.
-void Parking::restart_ttl(EventId head, WallTime now)
-{
-    const Entry &first = entries_.at(head);
-    if (first.reason == Reason::unroutable)
-        return;
-    for (const EventId id : first.key ? keys_.at(*first.key).ids : std::set{head}) {
-        Entry &entry = entries_.at(id);
-        const bool is_new = entry.since == WallTime{};
-        if (entry.reason == Reason::waiting && !is_new && 2 * (now - entry.since) > rules_.unroutable_ttl) {
-            entry.since = now;
-            changes_->change(row_of(id, entry, {}));
-        }
-    }
 }
 
 Parking::Fate Parking::returned(const Event &event, const std::string &error, WallTime now)
@@ -317,12 +322,8 @@ Parking::Fate Parking::returned(const Event &event, const std::string &error, Wa
                            known->second.reason == Reason::unroutable && known->second.late == event.late &&
                            *known->second.route->name == event.routing_key && known->second.route->probe != event.id;
     const auto [entry, is_new] = admit(event);
-    if (entry.route->full) {
-        restart_ttl(event.id, now);
-        for (const EventId head : entry.route->heads)
-            restart_ttl(head, now);
+    if (entry.route->full)
         free(*entry.route, now);
-    }
     hold(*entry.route, event.id, now);
     set_reason(entry, Reason::unroutable, now);
     entry.next = entry.route->probe_at;

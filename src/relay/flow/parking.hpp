@@ -140,7 +140,8 @@ class Parking {
         Route *route = nullptr;
         Reason reason = Reason::waiting;
         Retry retry = Retry::none;
-        bool dead = false; // blocking
+        bool wait_counts = false; // toward unroutable_ttl
+        bool dead = false;        // blocking
         bool late = false;
         bool loaded = false;
         bool scheduled = false; // in due_, at `due`
@@ -170,7 +171,7 @@ class Parking {
     void keep(log::EventId id, Entry &entry, bool is_new, const std::string &error, WallTime now);
     Fate give_up(log::EventId id, Entry &entry, bool is_new, const std::string &error, WallTime now);
     void erase(log::EventId id, WallTime now);
-    void restart_ttl(log::EventId head, WallTime now);
+    void count_wait_of_next(log::EventId id, const OrderingKey &key);
     static void set_reason(Entry &entry, Reason reason, WallTime now);
 
     bool is_head(log::EventId id, const Entry &entry) const;

@@ -162,6 +162,8 @@ void Parking::schedule(EventId id, Entry &entry, WallTime now)
 {
     if (entry.loaded || entry.dead || entry.scheduled)
         return;
+    if (entry.route->full && std::exchange(entry.wait_counts, false))
+        changes_->change(row_of(id, entry, {}));
     const bool closed = is_closed(*entry.route);
     if (entry.reason == Reason::waiting && closed && !entry.route->full)
         become_unroutable(id, entry, now);

@@ -1,3 +1,3 @@
 
 COMMENT ON COLUMN outbox.parked.since IS
-    'When the event got its current reason, or became dead. An event that turns from waiting to unroutable keeps its time.';
+    'When the event got its current reason, or became dead. For an unroutable event, the wait behind an expired one counts too.';
