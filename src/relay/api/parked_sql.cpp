@@ -61,9 +61,7 @@ void log_decision(const std::string &what, const pg::Value &reason)
 
 std::int64_t retry(const std::string &relay)
 {
-    return count_of("UPDATE outbox.parked SET next_attempt_at = clock_timestamp()"
-                    " WHERE relay_id = $1::integer AND state = 'parked' AND reason <> 'waiting'",
-                    {begin_decision(relay)});
+    return retry_parked(std::stoi(begin_decision(relay)), false);
 }
 
 // No row of the relay was changed: there is none in such a state (a condition), or it is awaited.

@@ -108,8 +108,7 @@ void retry_unroutable(const std::string &relay)
     const std::string relay_id = std::to_string(find_relay(relay));
     if (XactReadOnly || pg::query("SELECT FROM outbox.parked" + is_waiting + " LIMIT 1", {relay_id}).empty())
         return;
-    lock_relay_and_parked(relay);
-    pg::query("UPDATE outbox.parked SET next_attempt_at = clock_timestamp()" + is_waiting, {relay_id});
+    retry_parked(lock_relay_and_parked(relay), true);
     pg::call([] { announce_relay_change_at_commit(); });
 }
 

@@ -61,6 +61,8 @@ void Parking::restore(const ParkedRow &row)
     entry.wait_counts = row.reason == Reason::waiting && row.next_attempt;
     if (row.dead || row.reason != Reason::unroutable)
         return;
+    if (row.next_attempt == row.since) // see retry_parked()
+        entry.retry = Retry::released;
     // The row of the last probe says when the next one is due; the others say when that was so before.
     Route &route = *entry.route;
     if (!route.held || entry.next > route.probe_at) {
@@ -84,21 +86,19 @@ void Parking::keep_full_routes(const Parking &previous)
 
 void Parking::begin(WallTime now, bool asked)
 {
-    for (auto &[name, route] : routes_) // no later than it could be by this clock, which may have been set back
+    for (auto &[name, route] : routes_) { // no later than it could be by this clock, which may have been set back
         route.probe_at = std::min(route.probe_at, asked ? now : now + longest_probe_wait);
-    for (auto &[id, entry] : entries_) {
-        if (asked)
-            entry.retry = Retry::released;
+        if (asked && !is_closed(route))
+            route.wait = first_wait; // any change of any relay asks, so that probe must be small
+    }
+    for (auto &[id, entry] : entries_)
         if (is_head(id, entry))
             schedule(id, entry, now);
-    }
     // A probe that was planned before all heads were known would always be among the first.
-    for (auto &[name, route] : routes_)
-        if (const auto probe = route.probe) {
-            unschedule(*probe, entries_.at(*probe));
-            route.heads.insert(*probe);
-            release_probe(route, *probe);
-        }
+    for (auto &[name, route] : routes_) {
+        withdraw_probe(route);
+        plan_probe(route);
+    }
 }
 
 ParkedRow Parking::row_of(EventId id, const Entry &entry, const std::string &error)
@@ -318,7 +318,7 @@ Parking::Fate Parking::returned(const Event &event, const std::string &error, Wa
 {
     // Of the heads that come back again and again, only the probe has something to store: its route's next attempt.
     const auto known = entries_.find(event.id);
-    const bool is_stored = known != entries_.end() && known->second.retry != Retry::none &&
+    const bool is_stored = known != entries_.end() && known->second.retry == Retry::with_probe &&
                            known->second.reason == Reason::unroutable && known->second.late == event.late &&
                            *known->second.route->name == event.routing_key && known->second.route->probe != event.id;
     const auto [entry, is_new] = admit(event);

@@ -159,6 +159,7 @@ class Parking {
     void mark_full(std::string_view routing_key, WallTime now);
     void free(Route &route, WallTime now);
     void plan_probe(Route &route);
+    void withdraw_probe(Route &route);
     void start_probe(Route &route);
     std::size_t probe_size(const Route &route) const;
     void accompany_probe(Route &route, log::EventId probe);

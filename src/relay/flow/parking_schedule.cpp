@@ -134,6 +134,16 @@ void Parking::start_probe(Route &route)
     schedule_at(id, entries_.at(id), at_once);
 }
 
+// A probe that is not loaded yet becomes an ordinary head again.
+void Parking::withdraw_probe(Route &route)
+{
+    const auto id = std::exchange(route.probe, std::nullopt);
+    if (id && entries_.at(*id).scheduled) {
+        unschedule(*id, entries_.at(*id));
+        route.heads.insert(*id);
+    }
+}
+
 void Parking::release_probe(Route &route, EventId id)
 {
     if (route.probe != id)

@@ -7,6 +7,7 @@
 #include "pg/encoding.hpp"
 #include "pg/query.hpp"
 #include "pg/transaction_lock.hpp"
+#include "pg/typed_query.hpp"
 #include "base/json_text.hpp"
 #include "relay/store/tally_table.hpp"
 
@@ -248,6 +249,16 @@ std::vector<EventId> load_skipped(int relay_id)
                    {std::to_string(relay_id)}))
         ids.push_back({std::stoll(*row[0])});
     return ids;
+}
+
+// Most unroutable rows have a time in the past anyway. One that equals `since` tells the lane to try that event now,
+// instead of in its turn.
+std::int64_t retry_parked(int relay_id, bool only_unroutable)
+{
+    return pg::change(R"sql(
+        UPDATE outbox.parked SET next_attempt_at = CASE reason WHEN 'unroutable' THEN since ELSE clock_timestamp() END
+         WHERE relay_id = $1 AND state = 'parked' AND reason <> 'waiting' AND (reason = 'unroutable' OR NOT $2))sql",
+                      {relay_id, only_unroutable});
 }
 
 void release_dead(int relay_id)

@@ -135,10 +135,11 @@ def test_with_routing_by_headers_unwanted_events_hold_back_no_other_key(stage, r
         emit_for("later", 5)
         wait_parked(stage, 1005)
 
+        stage.pg.execute("""SELECT outbox.create_relay('other', '{"consumer": "postgres"}')""")
         for count in range(1, 11):
             emit_for("wanted", 1)
             stage.wait_confirmed(count, timeout=20)
-        assert stage.stats()["returned"] < 2 * 1005, "a delivery does not make the relay try all the others again"
+        assert stage.stats()["returned"] < 2 * 1005, "neither a delivery nor another relay makes it try all the others again"
 
         bind("later")
         stage.pg.execute("SELECT outbox.retry_now('relay', 'default')")
