@@ -168,7 +168,7 @@ class Walk {
 
     // The other routes are behind an exchange that may route by headers.
     static bool fails_by_route(const std::string &name) { return name < route(routes / 2); }
-    bool closed(const std::string &name) const { return held(name) && fails_by_route(name); }
+    bool barred(const std::string &name) const { return held(name) && fails_by_route(name); }
 
     std::int64_t number(std::int64_t lowest, std::int64_t highest)
     {
@@ -220,7 +220,7 @@ class Walk {
             return; // it would wait as a claim
         Event &kept = events_[id] = event;
         if (parking_.holds_key(event.key) || parking_.holds_route(id, event.route)) {
-            set_reason(kept, closed(event.route) ? Reason::unroutable : Reason::waiting);
+            set_reason(kept, barred(event.route) ? Reason::unroutable : Reason::waiting);
             parking_.put_behind(view(kept), now_);
             take_reasons();
             return;
@@ -267,7 +267,7 @@ class Walk {
         for (const auto &[id, row] : changes_.changed())
             if (Event &event = events_.at(id); event.reason != row.reason) {
                 EXPECT_EQ(row.reason, Reason::unroutable);
-                EXPECT_TRUE(closed(event.route)) << "or so it was when it was decided";
+                EXPECT_TRUE(barred(event.route)) << "or so it was when it was decided";
                 event.reason = row.reason;
                 event.since = row.since;
             }
@@ -313,7 +313,7 @@ class Walk {
             set_reason(event, Reason::refused);
             const bool last = ++event.attempts >= max_attempts;
             EXPECT_EQ(parking_.refused(view(event), "nack", now_) == Parking::Fate::dead, last);
-            EXPECT_FALSE(closed(event.route)) << "a queue was there to refuse it";
+            EXPECT_FALSE(barred(event.route)) << "a queue was there to refuse it";
             if (last)
                 die(event);
         } else {
@@ -327,7 +327,7 @@ class Walk {
     void deliver(Event &event)
     {
         parking_.delivered(view(event), now_);
-        EXPECT_FALSE(closed(event.route));
+        EXPECT_FALSE(barred(event.route));
         // Strict order: nothing of its key that is before it was there when it was sent.
         for (const auto &[id, other] : events_)
             EXPECT_FALSE(event.key && other.key == event.key && id < event.id && other.arrived < event.sent &&
@@ -383,7 +383,7 @@ class Walk {
                 continue;
             const auto [released, is_first] = is_released.try_emplace(event.key, true);
             if (event.key && !is_first && released->second && event.place == Place::parked &&
-                event.reason == Reason::waiting && closed(event.route))
+                event.reason == Reason::waiting && barred(event.route))
                 set_reason(event, Reason::unroutable);
             if (event.place == Place::parked && event.reason == Reason::unroutable && now_ - event.since >= ttl) {
                 die(event);

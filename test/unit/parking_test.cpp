@@ -318,6 +318,35 @@ TEST_F(RoutingByHeadersTest, WhenOneRetryGetsThroughAllOthersAreTriedOnce)
     EXPECT_LE(tries, 1'000 + Parking::heads_per_second);
 }
 
+TEST_F(RoutingByHeadersTest, UnwantedEventsDoNotEndTheWaitForAFullQueue)
+{
+    for (const bool is_deleted : {false, true}) {
+        changes_.clear();
+        restart();
+        park(100);
+        parking_.mark_full("r", {}, now_);
+        parking_.refused(event(101), "nack", now_);
+        for (std::int64_t id = 102; id <= 200; ++id)
+            parking_.put_behind(event(id), now_);
+        for (int minute = 0; parking_.is_full_route("r"); ++minute) {
+            ASSERT_LT(minute, 12);
+            now_ += 60s;
+            const Ids ids = due();
+            ASSERT_EQ(ids.size(), 1U);
+            if (ids[0] != 101 || (minute >= 10 && is_deleted))
+                parking_.returned(event(ids[0]), "no queue", now_);
+            else if (minute >= 10)
+                parking_.delivered(event(101), now_);
+            else
+                parking_.refused(event(101), "nack", now_);
+            ASSERT_TRUE(minute >= 10 || parking_.is_full_route("r"));
+        }
+        const Ids released = due();
+        ASSERT_GT(released.size(), 80U);
+        EXPECT_GT(released.front(), 101) << "those that were returned before keep taking turns";
+    }
+}
+
 TEST_F(RoutingByHeadersTest, ARoundOfRetriesWritesOneRow)
 {
     park(100);

@@ -88,7 +88,7 @@ void Parking::begin(WallTime now, bool asked)
 {
     for (auto &[name, route] : routes_) { // no later than it could be by this clock, which may have been set back
         route.probe_at = std::min(route.probe_at, asked ? now : now + longest_probe_wait);
-        if (asked && !is_closed(route))
+        if (asked && !is_barred(route))
             route.wait = first_wait; // any change of any relay asks, so that probe must be small
     }
     for (auto &[id, entry] : entries_)
@@ -156,7 +156,7 @@ bool Parking::holds_route(EventId id, std::string_view routing_key) const
     if (held_routes_ == 0)
         return false;
     const auto route = routes_.find(routing_key);
-    return route != routes_.end() && is_closed(route->second) && route->second.probe != id;
+    return route != routes_.end() && is_barred(route->second) && route->second.probe != id;
 }
 
 bool Parking::is_full_route(std::string_view routing_key) const
@@ -322,7 +322,7 @@ Parking::Fate Parking::returned(const Event &event, const std::string &error, Wa
                            known->second.reason == Reason::unroutable && known->second.late == event.late &&
                            *known->second.route->name == event.routing_key && known->second.route->probe != event.id;
     const auto [entry, is_new] = admit(event);
-    if (entry.route->full)
+    if (entry.route->full && shows_queue_gone(event.id, entry))
         free(*entry.route, now);
     hold(*entry.route, event.id, now);
     set_reason(entry, Reason::unroutable, now);
@@ -367,7 +367,7 @@ Parking::Fate Parking::unfit(const Event &event, const std::string &error, WallT
 void Parking::put_behind(const Event &event, WallTime now)
 {
     const auto [entry, is_new] = admit(event);
-    if (is_closed(*entry.route) && !entry.route->full) {
+    if (is_barred(*entry.route) && !entry.route->full) {
         set_reason(entry, Reason::unroutable, now);
         entry.next = entry.route->probe_at;
     } else if (is_new) {

@@ -6,7 +6,7 @@
 //   route    A routing key, with a circuit breaker. It is held (the circuit is open) when no queue takes it, or when it
 //            is full (circuit_breaker.hpp). Its events are then parked without being sent, and use no attempts. One
 //            head at a time is the probe, tried with a growing wait; once that is delivered, all its heads are due.
-//   closed   A held route whose failure applies to all its events, as just described. That is not so if RabbitMQ has
+//   barred   A held route whose failure applies to all its events, as just described. That is not so if RabbitMQ has
 //            returned a message, because an exchange may route by headers. Each head is then sent once before it
 //            waits for the probe, and the probe takes further heads along, so that all are tried in turn.
 //   loaded   An entry that due() gave out has a claim (claims.hpp), until its outcome is known or it is unloaded.
@@ -46,7 +46,7 @@ class Parking {
     enum class Fate : std::uint8_t { parked, dead };
 
     static constexpr std::chrono::seconds longest_probe_wait{60};
-    // How many heads a probe takes along for each second that it has waited, unless its route is closed.
+    // How many heads a probe takes along for each second that it has waited, unless its route is barred.
     static constexpr std::size_t heads_per_second = 16;
 
     // See Publisher::fails_by_route(). Empty: true for every route.
@@ -72,7 +72,7 @@ class Parking {
     bool contains(log::EventId id) const { return entries_.contains(id); }
     // A new event of the key must be put behind those that are parked.
     bool holds_key(const OrderingKey &key) const;
-    // The event is not to be sent, because its routing key is closed; the probe of it is.
+    // The event is not to be sent, because its routing key is barred; the probe of it is.
     bool holds_route(log::EventId id, std::string_view routing_key) const;
     bool late(log::EventId id) const { return entries_.at(id).late; }
     bool is_full_route(std::string_view routing_key) const;
@@ -153,8 +153,11 @@ class Parking {
     };
 
     Route &route_of(std::string_view name);
-    bool is_closed(const Route &route) const;
+    bool fails_by_route(const Route &route) const { return !fails_by_route_ || fails_by_route_(*route.name); }
+    bool is_barred(const Route &route) const;
     bool shows_recovery(const Route &route, log::EventId id) const;
+    bool shows_queue_gone(log::EventId id, const Entry &entry) const;
+    std::optional<log::EventId> refused_head(const Route &route) const;
     void hold(Route &route, log::EventId id, WallTime now);
     void mark_full(std::string_view routing_key, WallTime now);
     void free(Route &route, WallTime now);

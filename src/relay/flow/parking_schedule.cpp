@@ -15,9 +15,9 @@ constexpr WallTime at_once = WallTime::min();
 
 } // namespace
 
-bool Parking::is_closed(const Route &route) const
+bool Parking::is_barred(const Route &route) const
 {
-    return route.held && (route.full || !fails_by_route_ || fails_by_route_(*route.name));
+    return route.held && (route.full || fails_by_route(route));
 }
 
 // Whether the route's heads should be retried, now that this event has reached a queue.
@@ -26,11 +26,25 @@ bool Parking::shows_recovery(const Route &route, EventId id) const
     if (!route.held || route.probe == id)
         return route.held;
     // Confirms wait for the disk and refusals do not, so only its probe shows that a full route has room again.
-    if (is_closed(route))
+    if (is_barred(route))
         return !route.full;
     // Wanted and unwanted events can share a routing key. Each wanted one would make all the others go out again.
     const auto entry = entries_.find(id);
     return !route.probe || (entry != entries_.end() && entry->second.retry == Retry::with_probe);
+}
+
+// For an event of a full route that was returned. It may be one that the full queue never wanted.
+bool Parking::shows_queue_gone(EventId id, const Entry &entry) const
+{
+    const Route &route = *entry.route;
+    return fails_by_route(route) || entry.reason == Reason::refused || (route.probe == id && !refused_head(route));
+}
+
+std::optional<EventId> Parking::refused_head(const Route &route) const
+{
+    const auto found =
+        std::ranges::find(route.heads, Reason::refused, [&](EventId id) { return entries_.at(id).reason; });
+    return found == route.heads.end() ? std::nullopt : std::optional(*found);
 }
 
 void Parking::hold(Route &route, EventId id, WallTime now)
@@ -51,12 +65,14 @@ void Parking::hold(Route &route, EventId id, WallTime now)
 void Parking::mark_full(std::string_view routing_key, WallTime now)
 {
     const auto route = routes_.find(routing_key);
-    if (route == routes_.end() || is_closed(route->second))
+    if (route == routes_.end() || is_barred(route->second))
         return;
-    free(route->second, now);
+    withdraw_probe(route->second);
+    reset(route->second);
     route->second.full = true;
     ++full_routes_;
     hold(route->second, {}, now);
+    plan_probe(route->second);
 }
 
 void Parking::mark_full(std::string_view routing_key, const std::vector<std::string> &others, WallTime now)
@@ -79,18 +95,22 @@ void Parking::free(Route &route, WallTime now)
 {
     if (route.full)
         probes_.succeeded();
+    const bool only_has_room = route.full && !fails_by_route(route); // which helps no unroutable event
     reset(route);
     for (const EventId id : std::exchange(route.heads, {})) {
         Entry &entry = entries_.at(id);
         unschedule(id, entry);
-        entry.retry = Retry::released;
+        if (only_has_room && entry.reason == Reason::unroutable)
+            hold(route, id, now);
+        else
+            entry.retry = Retry::released;
         schedule(id, entry, now);
     }
 }
 
 std::size_t Parking::probe_size(const Route &route) const
 {
-    return is_closed(route) ? 1 : heads_per_second * static_cast<std::size_t>(route.wait.count());
+    return is_barred(route) ? 1 : heads_per_second * static_cast<std::size_t>(route.wait.count());
 }
 
 // The heads take turns: it may be the headers of one that no queue takes.
@@ -122,14 +142,18 @@ void Parking::accompany_probe(Route &route, EventId probe)
 }
 
 // A full route is probed with its smallest message: a queue with a limit in bytes may never accept a large one. Every
-// other probe is the newest message, in case the smallest is refused for another reason.
+// other probe is the newest message, in case the smallest is refused for another reason. An unroutable event says
+// nothing about the queue, so a refused one takes its place, and follows it.
 void Parking::start_probe(Route &route)
 {
     if (route.heads.empty())
         return;
-    const EventId smallest =
-        *std::ranges::min_element(route.heads, {}, [&](EventId head) { return entries_.at(head).bytes; });
-    const EventId id = smallest == route.last_probe ? *route.heads.rbegin() : smallest;
+    const auto is_unroutable = [&](EventId id) { return contains(id) && entries_.at(id).reason == Reason::unroutable; };
+    const EventId smallest = *std::ranges::min_element(
+        route.heads, {}, [&](EventId head) { return std::pair(is_unroutable(head), entries_.at(head).bytes); });
+    EventId id = smallest == route.last_probe ? *route.heads.rbegin() : smallest;
+    if (is_unroutable(id) || is_unroutable(route.last_probe))
+        id = refused_head(route).value_or(id);
     route.probe = id;
     schedule_at(id, entries_.at(id), at_once);
 }
@@ -174,10 +198,10 @@ void Parking::schedule(EventId id, Entry &entry, WallTime now)
         return;
     if (entry.route->full && std::exchange(entry.wait_counts, false))
         changes_->change(row_of(id, entry, {}));
-    const bool closed = is_closed(*entry.route);
-    if (entry.reason == Reason::waiting && closed && !entry.route->full)
+    const bool barred = is_barred(*entry.route);
+    if (entry.reason == Reason::waiting && barred && !entry.route->full)
         become_unroutable(id, entry, now);
-    const bool awaits_probe = closed || (entry.route->held && entry.retry == Retry::none);
+    const bool awaits_probe = barred || (entry.route->held && entry.retry == Retry::none);
     if (entry.route->full || (entry.reason == Reason::unroutable && awaits_probe)) {
         entry.route->heads.insert(id);
         plan_probe(*entry.route);
@@ -270,7 +294,7 @@ void Parking::load_followers(EventId head, const Key &key, std::size_t most, std
         return;
     for (auto next = key.ids.upper_bound(head); next != key.ids.end() && ids.size() < most; ++next) {
         Entry &entry = entries_.at(*next);
-        if (entry.dead || entry.loaded || is_closed(*entry.route))
+        if (entry.dead || entry.loaded || is_barred(*entry.route))
             return;
         load(*next, entry);
         ids.push_back(*next);
@@ -290,7 +314,7 @@ void Parking::unload(EventId id, WallTime now)
         return;
     mark_unloaded(found->second);
     // The read had no room for the probe beside its companions. Choosing another would bring new ones, without a wait.
-    if (Route &route = *found->second.route; route.probe == id && !is_closed(route)) {
+    if (Route &route = *found->second.route; route.probe == id && !is_barred(route)) {
         hold(route, id, now);
         found->second.retry = Retry::with_probe;
     }
