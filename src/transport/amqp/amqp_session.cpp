@@ -285,6 +285,7 @@ void Opening::take_lease()
 void Opening::go_without_lease()
 {
     lease_ = Lease::not_permitted;
+    deadline_ += target_.connect_timeout; // these checks take as many round trips as all the rest
     reopen_channel();
     const std::string own = std::exchange(lease_queue_, {});
     for (const std::string &queue : lease_queues(target_.lease)) {

@@ -1,8 +1,11 @@
 """RabbitMQ's permissions and limits can refuse requests that publishing does not need."""
 
+from contextlib import closing
+
 import pytest
 
 from harness.parked import alter
+from harness.proxy import Proxy
 from harness.waiting import wait_until
 
 pytestmark = pytest.mark.server(connected=False)
@@ -13,9 +16,9 @@ LEASES = r"^outbox_relay\.lease\..*"
 @pytest.fixture
 def connect(stage):
     """connect(configure): the relay logs in as a user that may write to the exchange, and gets 20 events."""
-    def as_writer(configure=LEASES):
+    def as_writer(configure=LEASES, port=stage.broker.port):
         stage.broker.change_user("set_permissions", "writer", "/", configure, "^outbox$", "^$")
-        stage.pg.set(outbox_relay__amqp_url=stage.broker.url("writer", "w"))
+        stage.pg.set(outbox_relay__amqp_url=f"amqp://writer:w@127.0.0.1:{port}/%2f")
         stage.write(20)
 
     stage.broker.change_user("add_user", "writer", "w")
@@ -44,6 +47,14 @@ def test_a_user_that_may_only_write_publishes_without_a_lease_but_not_beside_its
 
     alter(stage, '{"lease": false}')
     wait_until(lambda: stage.stats()["state"] == "idle" and not stage.stats()["detail"], 20, "no lease is asked for")
+
+
+@pytest.mark.long
+def test_such_a_user_also_connects_over_a_slow_link(stage, connect):
+    with closing(Proxy(stage.broker.port)) as proxy:
+        proxy.pause = 0.1
+        connect(configure="^$", port=proxy.port)
+        stage.wait_confirmed(20)
 
 
 @pytest.mark.parametrize("setter, limit", [
