@@ -65,6 +65,7 @@ class LostConsumers {
 
     // After a restart of the server, whose clock may have restarted too.
     void forget_time() { timeout_at_ = {}; }
+    bool any() const { return lost_ > 0; }
     Time timeout_at() const { return timeout_at_; }
 
   private:

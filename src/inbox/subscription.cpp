@@ -85,14 +85,23 @@ void Subscription::connect()
     });
 }
 
+const char *Subscription::limitation() const
+{
+    if (!earlier_consumers_)
+        return "consumes without counting other consumers: the broker refuses a passive declaration";
+    if (*earlier_consumers_ > 0 && display_.counts().lost_consumers.any())
+        return "consumes beside another consumer, which it takes for that of its lost connection";
+    return "";
+}
+
 void Subscription::report_earlier_consumers(std::optional<std::uint32_t> count)
 {
-    limitation_ = count ? "" : "consumes without counting other consumers: the broker refuses a passive declaration";
+    earlier_consumers_ = count;
     const bool is_news = worker::notes::add("earlier consumers", worker::notes::forever, count.value_or(UINT32_MAX));
     if (!is_news)
         return;
     if (!count)
-        display_.error(limitation_, "Grant the broker user configure permission on the queue, or upgrade RabbitMQ.");
+        display_.error(limitation(), "Grant the broker user configure permission on the queue, or upgrade RabbitMQ.");
     else if (*count > 0)
         display_.error("resumes although the broker still counts the consumer of a lost connection",
                        "That is normal while a node of the broker is down. Otherwise, look for another consumer.");

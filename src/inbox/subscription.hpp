@@ -52,7 +52,7 @@ class Subscription {
     // The last connection, or attempt, ended with an error.
     bool failed() const { return failed_; }
     // What the last connection had to do without; empty: nothing.
-    const std::string &limitation() const { return limitation_; }
+    const char *limitation() const;
 
     void wait(Time deadline);
 
@@ -83,7 +83,7 @@ class Subscription {
     bool left_backlog_ = false;
     bool stopping_ = false; // until the connection ends
     bool failed_ = false;
-    std::string limitation_;
+    std::optional<std::uint32_t> earlier_consumers_ = 0;
 };
 
 } // namespace outbox::inbox

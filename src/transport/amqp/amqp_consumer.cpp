@@ -16,7 +16,8 @@ constexpr amqp_channel_t channel = publish_channel;
 constexpr std::string_view consumer_tag = "outbox_relay";
 constexpr std::size_t oversized_excerpt = 65'536;
 constexpr std::chrono::milliseconds goodbye_limit{200};
-constexpr std::chrono::seconds drain_limit{2}; // a queue that is not empty may be serving another consumer
+constexpr std::chrono::seconds unsubscribe_limit{1}; // without an answer, the consumer counts as lost
+constexpr std::chrono::seconds drain_limit{2};       // a queue that is not empty may be serving another consumer
 constexpr std::chrono::seconds count_interval{1};
 
 void require_ok(int status)
@@ -129,10 +130,11 @@ AmqpConsumer::AmqpConsumer(const Target &target, const Endpoint &endpoint, const
 AmqpConsumer::~AmqpConsumer()
 {
     // Unlike closing the connection, closing the channel waits for the last acknowledgements.
-    limit_rpc(state(), std::chrono::steady_clock::now() + goodbye_limit);
+    limit_rpc(state(), std::chrono::steady_clock::now() + unsubscribe_limit);
     if (socket() < 0 || amqp_channel_close(state(), channel, AMQP_REPLY_SUCCESS).reply_type != AMQP_RESPONSE_NORMAL)
         return;
     lost_.unsubscribed();
+    limit_rpc(state(), std::chrono::steady_clock::now() + goodbye_limit);
     (void)amqp_connection_close(state(), AMQP_REPLY_SUCCESS);
 }
 
@@ -185,7 +187,11 @@ void AmqpConsumer::subscribe()
         // These two refusals share their codes with others.
         const std::string_view text = error.what();
         if (text.ends_with("in exclusive use"))
-            throw Error(Error::Kind::leased, subject_ + " has another consumer");
+            throw Error(Error::Kind::leased,
+                        subject_ + " has another consumer" +
+                            (earlier_consumers_ ? ""
+                                                : ", or has x-single-active-consumer, for which this broker's user "
+                                                  "needs configure permission on it"));
         if (text.find("rabbit_stream_queue") != std::string_view::npos)
             throw Error(Error::Kind::closed, subject_ + " is a stream, but an inbox needs a classic or quorum queue");
         throw;

@@ -174,6 +174,7 @@ def test_later_workers_also_discount_a_lost_consumer(stage, pg, proxy):
         wait_inbox(pg, "state = 'idle'")
         proxy.freeze()
         wait_until(is_consuming, 20, "the inbox has subscribed again")
+        wait_inbox(pg, "detail ~ 'beside another consumer'")
         for interruption in "pause", "restart":
             INTERRUPTIONS[interruption](pg, 0)
             wait_until(is_consuming, 20, f"the inbox has subscribed after the {interruption}")
@@ -192,6 +193,20 @@ def test_another_consumer_is_not_taken_for_a_lost_one(stage, pg, proxy, queue, o
         wait_inbox(pg, "detail ~ 'has another consumer'", 10)
 
 
+@pytest.mark.long
+def test_a_pause_over_a_slow_link_loses_no_consumer(stage, pg, proxy):
+    create_inbox(pg, QUEUE, handler_timeout=1000)
+    wait_inbox(pg, "state = 'idle'")
+    proxy.pause = 0.15
+    pg.execute("SELECT outbox.pause_destination('inbox', 'in')")
+    wait_until(lambda: not pg.pids("outbox_relay inbox"))
+    proxy.fast()
+    with stage.broker.connect() as other:
+        other.channel().basic_consume(QUEUE, lambda *_: None)
+        pg.execute("SELECT outbox.resume_destination('inbox', 'in')")
+        wait_inbox(pg, "detail ~ 'has another consumer'", 10)
+
+
 @pytest.mark.server(connected=False)
 def test_an_inbox_consumes_without_passive_declarations_and_says_so(stage, pg):
     with stage.broker.refusing_passive_declarations() as url:
@@ -199,7 +214,7 @@ def test_an_inbox_consumes_without_passive_declarations_and_says_so(stage, pg):
         with stage.broker.connect() as other:
             other.channel().basic_consume(stage.queue, lambda *_: None)
             create_inbox(pg, stage.queue)
-            wait_inbox(pg, "detail ~ 'has another consumer'", 10)
+            wait_inbox(pg, "detail ~ 'has another consumer, or has x-single-active-consumer'", 10)
         pg.execute("SELECT outbox.alter_inbox('in', jsonb_build_object('queue', %s::text))", (QUEUE,))
         emit(pg, 5, 2)
         assert_exact(pg, 10)
