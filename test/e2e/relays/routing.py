@@ -68,12 +68,14 @@ def test_a_filter_also_frees_the_key_of_an_event_that_a_handler_or_consumer_fail
 
 
 def test_a_filter_also_applies_to_what_the_lane_parks_before_its_commit(stage):
-    alter(stage, "{}")
+    stage.broker.declare(stage.queue, binding="#.deleted")
+    emit(stage, "first.deleted")
+    stage.wait_confirmed(1)
     with stage.pg.connect() as session, session.transaction():
         session.execute("""SELECT outbox.alter_relay('default', '{"event_types": "*.deleted"}')""")
         change_a_row(stage)
         wait_until(lambda: stage.stats()["returned"])
-    wait_until(lambda: stage.broker.depth(stage.queue) == 1)
+    stage.wait_confirmed(2)
     wait_parked(stage, 0)
     assert stage.pg.execute("SELECT DISTINCT problem FROM outbox.verify('default')") == [(None,)]
 
