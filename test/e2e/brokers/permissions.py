@@ -57,6 +57,7 @@ def test_such_a_user_also_connects_over_a_slow_link(stage, connect):
         stage.wait_confirmed(20)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("setter, limit", [
     ('rabbit_vhost_limit:set(<<"/">>, [{<<"max-queues">>, %d}], <<"test">>)', 0),
     ('rabbit_auth_backend_internal:set_user_limits(<<"writer">>, #{<<"max-channels">> => %d}, <<"test">>)', 1),
