@@ -1,6 +1,7 @@
 """CREATE, DROP, rollback and restart: the workers come and go with the extension, by themselves."""
 
 import contextlib
+import socket
 
 import psycopg
 import pytest
@@ -213,13 +214,24 @@ def test_a_failed_drop_database_gives_the_workers_back(stage):
     assert {message.event_id for message in read_queue(stage.broker, stage.queue, ids)} == ids
 
 
+def wait_for_restart(pg, condition, timeout, what):
+    """PostgreSQL 15's postmaster sets its timeout before it unblocks signals. If the launcher exits in between, an idle
+    server restarts it only after a minute. Empty connections wake the postmaster, as an application's would."""
+    def wake_and_check():
+        socket.create_connection(("127.0.0.1", pg.port)).close()
+        return condition()
+
+    wait_until(wake_and_check, timeout, what, interval=0.1)
+
+
 def test_a_terminated_worker_of_each_kind_is_replaced(stage):
     stage.write(10)
     stage.wait_settled()
     for kind in ("lane", "keeper", "launcher"):
         (pid,) = stage.pg.pids(f"outbox_relay {kind}%")
         stage.pg.execute("SELECT pg_terminate_backend(%s)", (pid,))
-        wait_until(lambda: pid not in (now := stage.pg.pids(f"outbox_relay {kind}%")) and now, 15, f"{kind} is replaced")
+        wait_for_restart(stage.pg, lambda: pid not in (now := stage.pg.pids(f"outbox_relay {kind}%")) and now, 15,
+                         f"{kind} is replaced")
     stage.write(10)
     report = stage.report()
     assert report.exact(), report
@@ -234,7 +246,7 @@ def test_workers_come_up_in_a_server_whose_connections_are_all_taken(stage):
                 session = held.enter_context(stage.pg.connect())
         session.execute("SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE backend_type LIKE 'outbox_relay%'")
         session.execute("SELECT outbox.emit('full', '1')")
-        wait_until(lambda: stage.broker.depth(stage.queue) == 1, 30, "the event is delivered")
+        wait_for_restart(stage.pg, lambda: stage.broker.depth(stage.queue) == 1, 30, "the event is delivered")
 
 
 def test_create_database_copies_a_template_that_has_the_extension_and_the_template_keeps_its_keeper(stage):
