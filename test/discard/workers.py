@@ -76,6 +76,10 @@ def test_an_event_overtakes_a_bulk_write(brokerless, receiver):
 
 def test_a_webhook_with_a_token_sends_a_batch_to_a_path(brokerless, receiver):
     receiver.answer = lambda request: (200, {}, b'{"access_token": "t"}')
+    # The lane starts first. After a minute, the keeper records the history, and then starts no worker for minutes.
+    create_webhook(brokerless, receiver, "first", event_types="first")
+    brokerless.execute("SELECT outbox.emit('first', '{}')")
+    receiver.wait(1)
     brokerless.set(debug_discard_caches=1, autovacuum="off")
     create_webhook(brokerless, receiver, "w", body="batch", requests={"t": "PUT /{entity_id}"},
                    auth={"token_url": receiver.url, "client_id": "a", "client_secret": "b"})
