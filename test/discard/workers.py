@@ -88,13 +88,15 @@ def test_a_webhook_with_a_token_sends_a_batch_to_a_path(brokerless, receiver):
     assert (len(request.json), request.headers["authorization"]) == (2, "Bearer t")
 
 
-def test_a_client_receives_fails_and_acknowledges(brokerless):
+@pytest.mark.parametrize("rolls_back", [False, pytest.param(True, marks=pytest.mark.long)])
+def test_a_client_receives_fails_and_acknowledges(brokerless, rolls_back):
     clients.create_relay(brokerless)
     handlers.emit(brokerless, keys=2, per_key=2)
     with clients.client(brokerless) as client:
         brokerless.set(debug_discard_caches=1, autovacuum="off")
-        assert len(client.receive(2)) == 2
-        client.session.rollback()       # the keeper records the search
+        if rolls_back:
+            assert len(client.receive(2)) == 2
+            client.session.rollback()       # the keeper records the search
         assert len(client.receive()) == 4
         client.nack(1)
         assert sorted(client.take(3)) == [("1", 2), ("2", 1), ("2", 2)]
