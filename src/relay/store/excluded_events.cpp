@@ -1,6 +1,5 @@
 #include "relay/store/excluded_events.hpp"
 
-#include "pg/encoding.hpp"
 #include "pg/typed_query.hpp"
 #include "relay/store/parked_table.hpp"
 #include "relay/store/relay_table.hpp"
@@ -31,8 +30,8 @@ std::vector<log::EventId> find_excluded(int relay_id, const Filter &filter, log:
              WHERE relay_id = $1 AND id BETWEEN $2 AND $3 AND state = 'parked' ORDER BY id LIMIT $4)sql",
             {relay_id, first.value, last.value, rows_per_query});
         for (const auto &[id, type, entity, initiator] : rows) {
-            if (!filter.passes(pg::utf8(type), entity ? std::optional(pg::utf8(*entity)) : std::nullopt,
-                               pg::utf8(initiator)))
+            if (!filter.passes(in_utf8(type), entity ? std::optional(in_utf8(*entity)) : std::nullopt,
+                               in_utf8(initiator)))
                 ids.push_back({id});
             first = {id + 1};
         }

@@ -44,12 +44,6 @@ Reason reason_of(const std::string &name)
     return found->first;
 }
 
-std::string in_utf8(const std::string &text)
-{
-    const std::string_view converted = pg::call([&] { return log::to_utf8(text); });
-    return std::string(converted);
-}
-
 WallTime time_of(const std::string &microseconds)
 {
     return WallTime(std::chrono::microseconds(std::stoll(microseconds)));
@@ -206,6 +200,12 @@ std::string in_database(std::string text)
 {
     pg::make_utf8(text.data());
     const std::string_view converted = pg::call([&] { return log::from_utf8(text); });
+    return std::string(converted);
+}
+
+std::string in_utf8(const std::string &text)
+{
+    const std::string_view converted = pg::call([&] { return log::to_utf8(text); });
     return std::string(converted);
 }
 

@@ -24,6 +24,8 @@ const char *name_of(Reason reason);
 // Texts of the lane and the broker are UTF-8: this one as the database writes it. The broker may have cut its words
 // within a character, which becomes question marks.
 std::string in_database(std::string text);
+// The reverse, as for the events of the log. Unlike pg::utf8(), it accepts bytes that have no equivalent.
+std::string in_utf8(const std::string &text);
 
 // What a copy of an event takes along: the columns that outbox.event and outbox.parked both have in this catalog, those
 // that the library does not know included.

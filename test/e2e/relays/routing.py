@@ -80,6 +80,17 @@ def test_a_filter_also_applies_to_what_the_lane_parks_before_its_commit(stage):
     assert stage.pg.execute("SELECT DISTINCT problem FROM outbox.verify('default')") == [(None,)]
 
 
+def test_a_relay_with_a_filter_parks_and_excludes_an_event_whose_type_is_not_utf8(stage):
+    stage.pg.execute("CREATE DATABASE bytes ENCODING 'SQL_ASCII' LOCALE 'C' TEMPLATE template0")
+    with stage.pg.connect(dbname="bytes", client_encoding="UTF8") as session:
+        session.execute("CREATE EXTENSION outbox_relay")
+        session.execute("""SELECT outbox.alter_relay('default', '{"event_types": "caf*"}')""")
+        session.execute(r"SELECT outbox.emit(E'caf\xe9', '{}')")
+        wait_until(lambda: session.execute("SELECT FROM outbox.parked").rowcount == 1, what="it is parked")
+        session.execute("""SELECT outbox.alter_relay('default', '{"event_types": "other"}')""")
+        assert session.execute("SELECT FROM outbox.parked").rowcount == 0
+
+
 def test_a_filter_leaves_dead_events_alone_also_when_they_are_resent(stage):
     emit(stage, "unwanted", "1")
     wait_parked(stage, 1)
