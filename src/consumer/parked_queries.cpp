@@ -3,7 +3,7 @@
 #include "consumer/parked_queries.hpp"
 
 #include "pg/typed_query.hpp"
-#include "relay/flow/retry_delay.hpp"
+#include "base/failure_policy.hpp"
 
 namespace outbox::consumer {
 
@@ -86,7 +86,7 @@ bool schedule_all_heads(int relay_id)
     static pg::Query<std::int64_t> keys_that_wait(R"sql(
         SELECT DISTINCT key_hash FROM outbox.parked
          WHERE relay_id = $1 AND state = 'parked' AND next_attempt_at IS NULL AND key_hash IS NOT NULL)sql");
-    const bool has_updated = !update({relay_id, pg::Time(relay::wall_now() + 2 * relay::longest_retry_delay)}).empty();
+    const bool has_updated = !update({relay_id, pg::Time(relay::wall_now() + 2 * longest_retry_delay)}).empty();
     std::set<std::int64_t> keys;
     for (const auto &[key] : keys_that_wait({relay_id}))
         keys.insert(key);

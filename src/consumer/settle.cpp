@@ -1,7 +1,7 @@
 #include "consumer/batch.hpp"
 
 #include "consumer/parked_queries.hpp"
-#include "relay/flow/retry_delay.hpp"
+#include "base/failure_policy.hpp"
 #include "relay/lane/lane_config.hpp"
 #include "relay/store/parked_table.hpp"
 #include "relay/store/tally_table.hpp"
@@ -28,7 +28,7 @@ relay::ParkedRow after_failure(const Delivery &delivery, const ConsumerRelay &re
     if (row.dead)
         row.since = now;
     else
-        row.next_attempt = now + relay::retry_delay(row.attempts);
+        row.next_attempt = now + retry_delay(row.attempts);
     return row;
 }
 

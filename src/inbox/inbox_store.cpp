@@ -1,6 +1,6 @@
 #include "inbox/inbox_store.hpp"
 
-#include "relay/flow/retry_delay.hpp"
+#include "base/failure_policy.hpp"
 #include "relay/store/parked_table.hpp"
 
 namespace outbox::inbox {
@@ -96,7 +96,7 @@ void InboxStore::charge(std::int64_t row, KeyHash key_hash, const relay::Handler
         if (failure.permanent || attempts >= max_attempts_)
             give_up({inbox_, row});
         else
-            retry({inbox_, row, relay::retry_delay(attempts).count()});
+            retry({inbox_, row, retry_delay(attempts).count()});
     schedule_head(key_hash);
 }
 

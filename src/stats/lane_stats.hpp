@@ -4,6 +4,7 @@
 #pragma once
 
 #include "base/dead_letter_queues.hpp"
+#include "base/failure_policy.hpp"
 #include "base/lost_consumers.hpp"
 #include "pg/shared_area.hpp"
 #include "stats/lane_counts.hpp"
@@ -70,6 +71,7 @@ struct LaneStats : LaneCounts {
     SenderFailures sender_failures;
     LostConsumers lost_consumers; // of an inbox
     DeadLetterQueues dead_letter_queues;
+    RoutePolicies routes;
 };
 static_assert(std::is_trivially_copyable_v<LaneStats>);
 

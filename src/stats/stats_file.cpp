@@ -29,7 +29,8 @@ struct Header {
     bool operator==(const Header &) const = default;
 };
 
-constexpr Header header_of_1_4{.lane_size = sizeof(LaneStats) - sizeof(LostConsumers) - sizeof(DeadLetterQueues)};
+constexpr Header header_of_1_4{.lane_size = sizeof(LaneStats) - sizeof(LostConsumers) - sizeof(DeadLetterQueues) -
+                                            sizeof(RoutePolicies)};
 constexpr Header header_of_1_3{.lane_size = header_of_1_4.lane_size - sizeof(SenderFailures)};
 
 template <typename T>
@@ -70,6 +71,7 @@ void restore_lane(int slot, const LaneStats &lane)
     entry.sender_failures = lane.sender_failures;
     entry.lost_consumers = lane.lost_consumers;
     entry.lost_consumers.forget_time();
+    entry.routes = lane.routes;
     entry.database = lane.database;
     entry.relay_id = lane.relay_id;
     entry.lane = lane.lane;

@@ -1,6 +1,6 @@
 #include "relay/flow/parking.hpp"
 
-#include "relay/flow/retry_delay.hpp"
+#include "base/failure_policy.hpp"
 
 #include <algorithm>
 

@@ -15,6 +15,7 @@
 // What changes in the table is left in the ParkedChanges, for the record of progress that passes the events.
 #pragma once
 
+#include "base/failure_policy.hpp"
 #include "relay/flow/circuit_breaker.hpp"
 #include "relay/flow/parked_row.hpp"
 
@@ -29,8 +30,10 @@ struct ParkingRules {
     std::size_t max_parked = 100'000;
     int max_attempts = 20;
     std::chrono::seconds unroutable_ttl{172'800};
-    bool dead_blocks = false; // a dead event keeps its key waiting
+    bool dead_blocks = false;      // a dead event keeps its key waiting
+    bool has_strict_limit = false; // see AttemptLimit
     bool operator==(const ParkingRules &) const = default;
+    AttemptLimit attempt_limit() const { return {max_attempts, has_strict_limit}; }
 };
 
 class Parking {

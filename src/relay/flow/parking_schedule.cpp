@@ -1,6 +1,6 @@
 // Which parked events are tried when: heads of keys, probes of routing keys, and what flows behind a delivery.
 #include "relay/flow/parking.hpp"
-#include "relay/flow/retry_delay.hpp"
+#include "base/failure_policy.hpp"
 
 #include <algorithm>
 
