@@ -18,6 +18,8 @@ namespace {
 constexpr std::chrono::milliseconds batch_time{50}; // no event starts later in its transaction
 constexpr int follower_timeout = 1000;              // milliseconds, for all events but the first together
 constexpr int follower_lock_timeout = 20;
+// A deadlock is nobody's fault, so its victim is called again. A handler that always raises this error must not spin.
+constexpr int excused_deadlocks = 5;
 
 // A batch that ran out of time shows how many events fit. Twice as many are offered, in case the handler gets faster.
 std::size_t next_limit(std::size_t limit, std::size_t offered, std::size_t handled, std::size_t most)
@@ -36,8 +38,10 @@ std::optional<HandlerFailure> HandlerRunner::transaction(const std::function<voi
 {
     std::optional<pg::Error> failed;
     retry_with_.reset();
+    handled_ = 0;
     try {
         in_transaction("running the handler", body);
+        deadlocks_ = handled_ > 0 ? 0 : deadlocks_;
         return std::nullopt;
     } catch (const pg::Error &error) {
         if (!retry_with_)
@@ -50,6 +54,10 @@ std::optional<HandlerFailure> HandlerRunner::transaction(const std::function<voi
     limit_ = std::max<std::size_t>(*retry_with_, 1);
     if (*retry_with_ > 0 || stop_requested())
         return std::nullopt;
+    if (failed->sqlstate() == ERRCODE_T_R_DEADLOCK_DETECTED && deadlocks_ < excused_deadlocks) {
+        ++deadlocks_;
+        return std::nullopt;
+    }
     restart_if_plans_are_stale(*failed, std::chrono::seconds(5));
     return failure_of("handler", *failed);
 }

@@ -41,6 +41,7 @@ class HandlerRunner {
     HandlerOptions options_;
     std::size_t limit_ = max_batch;
     std::size_t handled_ = 0;
+    int deadlocks_ = 0;                     // since an event was handled
     std::optional<std::size_t> retry_with_; // while user code runs: the size of the next batch if it fails now
 };
 

@@ -138,6 +138,16 @@ def test_a_batch_does_not_make_the_application_a_deadlock_victim(pg):
     assert_exact(pg, 4)
 
 
+def test_a_deadlock_uses_no_attempt_unless_it_always_occurs(pg):
+    pg.execute("SET ROLE app; CREATE SEQUENCE calls")
+    trap(pg, 1, "DO $$BEGIN IF nextval('app.calls') <= 3 THEN RAISE deadlock_detected; END IF; END$$")
+    trap(pg, 2, "DO $$BEGIN RAISE deadlock_detected; END$$")
+    create_relay(pg, max_attempts=1)
+    emit(pg, 2)
+    wait_until(lambda: pg.execute("SELECT entity_id FROM outbox.parked WHERE state = 'dead'") == [("2",)], 10, "only one is dead")
+    assert_exact(pg, 1)
+
+
 @pytest.mark.extended
 def test_a_handler_recovers_from_a_changed_column_type(pg):
     pg.execute("""SET ROLE app; CREATE TABLE item AS SELECT 1 AS id; CREATE FUNCTION next_id() RETURNS bigint LANGUAGE plpgsql
