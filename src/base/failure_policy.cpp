@@ -104,6 +104,12 @@ FailurePolicy::Time FailurePolicy::next_try(Try kind, Time now, SearchPace pace)
     return std::max(earliest, retried_at + std::clamp<Time::duration>(wait, shortest_probe_wait, longest_probe_wait));
 }
 
+FailurePolicy::Time FailurePolicy::next_costly_try() const
+{
+    const Time last = std::max({first_try_failed_at_, retry_failed_at_, unhindered_since_});
+    return last + std::min<Time::duration>(last - unhindered_since_ + shortest_probe_wait, longest_probe_wait);
+}
+
 AttemptLimit::Verdict AttemptLimit::after_failure(int attempts, Fault fault) const
 {
     if (fault == Fault::destination && !is_strict)

@@ -63,6 +63,8 @@ class FailurePolicy {
     bool is_backing_off() const { return is_backing_off_; }
     // When the route may next be called with such an event. That is `now` or earlier unless it backs off.
     Time next_try(Try kind, Time now, SearchPace pace = {}) const;
+    // The same where each failed try does harm, so that both kinds share one doubling wait. Requires a backoff.
+    Time next_costly_try() const;
     // What goes first if both kinds are due. They take turns, so that slow failures of one cannot starve the other.
     Try turn() const { return retry_failed_at_ >= first_try_failed_at_ ? Try::first : Try::retry; }
 

@@ -149,12 +149,25 @@ TEST_P(DispatcherTest, AnOpenCircuitOnlyProbesAndUsesNoAttempts)
 {
     emit("full", 100);
     run(2h);
-    EXPECT_LE(counts_.refused, 32 + 5 + 2h / ProbeQueue::longest_wait);
+    EXPECT_LE(counts_.refused, 32 + 5 + 2h / FailurePolicy::longest_probe_wait);
     EXPECT_EQ(dead_, 0);
     make_room();
-    run(ProbeQueue::longest_wait + 1s);
+    run(FailurePolicy::longest_probe_wait + 1s);
     EXPECT_EQ(publisher_.delivered.size(), 100U);
-    EXPECT_EQ(ledger_.parking().full_routes(), 0U);
+    EXPECT_TRUE(ledger_.parking().circuits().empty());
+}
+
+TEST_P(DispatcherTest, AFewKeysUseNoAttemptsEitherWhileOtherRoutesWork)
+{
+    for (std::uint64_t key = 1; key <= 5; ++key)
+        emit("full", 2, key);
+    for (int minute = 0; minute < 120; minute++) {
+        emit("good");
+        run(1min);
+    }
+    ASSERT_EQ(place_.changes.added().size(), 10U);
+    for (const auto &[id, row] : place_.changes.added())
+        EXPECT_EQ(row.attempts, 0);
 }
 
 TEST_P(DispatcherTest, ManyFullRoutesShareOneProbePerSecondAndRecoverTogether)

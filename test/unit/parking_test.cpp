@@ -324,22 +324,24 @@ TEST_F(RoutingByHeadersTest, UnwantedEventsDoNotEndTheWaitForAFullQueue)
         changes_.clear();
         restart();
         park(100);
-        parking_.mark_full("r", {}, now_);
-        parking_.refused(event(101), "nack", now_);
+        const auto refuse = [&] {
+            parking_.refused(event(101), "nack", now_,
+                             parking_.judge(event(101), Parking::Refuser::broker, true, now_));
+        };
+        refuse();
         for (std::int64_t id = 102; id <= 200; ++id)
             parking_.put_behind(event(id), now_);
-        for (int minute = 0; parking_.is_full_route("r"); ++minute) {
+        for (int minute = 0; parking_.circuits().is_open("r"); ++minute) {
             ASSERT_LT(minute, 12);
             now_ += 60s;
-            const Ids ids = due();
-            ASSERT_EQ(ids.size(), 1U);
-            if (ids[0] != 101 || (minute >= 10 && is_deleted))
-                parking_.returned(event(ids[0]), "no queue", now_);
-            else if (minute >= 10)
-                parking_.delivered(event(101), now_);
-            else
-                parking_.refused(event(101), "nack", now_);
-            ASSERT_TRUE(minute >= 10 || parking_.is_full_route("r"));
+            for (const std::int64_t id : due())
+                if (id != 101 || (minute >= 10 && is_deleted))
+                    parking_.returned(event(id), "no queue", now_);
+                else if (minute >= 10)
+                    parking_.delivered(event(101), now_);
+                else
+                    refuse();
+            ASSERT_TRUE(minute >= 10 || parking_.circuits().is_open("r"));
         }
         const Ids released = due();
         ASSERT_GT(released.size(), 80U);

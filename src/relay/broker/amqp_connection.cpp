@@ -97,9 +97,9 @@ Outcome AmqpConnection::interpret(const AmqpOutcome &answer)
     if (answer.kind == AmqpOutcome::Kind::unfit)
         return {Outcome::Kind::unfit, answer.token, "the broker does not take it: " + reply};
     if (answer.kind == AmqpOutcome::Kind::refused)
-        return {
-            Outcome::Kind::refused, answer.token, "the broker refused it (basic.nack), exchange " + where,
-            "Check for a full queue with the overflow policy reject-publish. The message is retried automatically."};
+        return {Outcome::Kind::refused, answer.token, "the broker refused it (basic.nack), exchange " + where,
+                "Check for a full queue with the overflow policy reject-publish, or a bound queue whose node is down. "
+                "The message is retried automatically."};
     const std::string error = "no queue takes it: " + reply + ", exchange " + where;
     if (answer.reply_code != AMQP_ACCESS_REFUSED)
         return {Outcome::Kind::unroutable, answer.token, error,

@@ -99,6 +99,7 @@ class Claims {
     // The newest claim, if it waits behind one that is gathered, with nothing in between that is not expected to go
     // along; and the one before it in its key.
     std::optional<std::pair<Seq, Seq>> newest_behind_gathered() const;
+    bool is_at_rest(Seq seq) const { return seq >= first_ && at_rest(claim(seq)); }
     bool gathered_still(Seq seq) const { return seq >= first_ && claim(seq).state == Claim::State::gathered; }
 
     void gathered(Seq seq);  // ready -> gathered

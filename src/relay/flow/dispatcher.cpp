@@ -157,7 +157,7 @@ bool Dispatcher::send(const Now &now)
     rate_.published(selected_.size(), now.steady);
     for (const Seq seq : selected_)
         claims_.published(seq);
-    if (ledger_.parking().is_full_route(message->routing_key))
+    if (ledger_.parking().circuits().is_open(message->routing_key))
         probe_ = token;
     ++in_flight_;
     publisher_.publish(*message, token);
@@ -210,7 +210,7 @@ void Dispatcher::take_outcome(const Outcome &outcome, WallTime now)
     if (probe_ == outcome.token)
         probe_.reset();
     const std::string &route = claims_[outcome.token].message->routing_key;
-    const bool full_route = ledger_.parking().is_full_route(route);
+    const bool full_route = ledger_.parking().circuits().is_open(route);
     if (outcome.kind == Outcome::Kind::confirmed) {
         ++counts_.confirmed;
         full_route ? slow_start() : grow_window(route); // a confirmed probe releases a backlog

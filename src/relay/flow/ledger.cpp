@@ -8,6 +8,11 @@ namespace {
 
 constexpr std::size_t max_warned_routes = 100;
 
+Parking::Refuser refuser_of(const Outcome &outcome)
+{
+    return outcome.kind == Outcome::Kind::refused ? Parking::Refuser::broker : Parking::Refuser::function;
+}
+
 } // namespace
 
 Ledger::Ledger(const FlowConfig &config, LanePlace &place, stats::LaneCounts &counts, Report report)
@@ -51,7 +56,6 @@ void Ledger::add_filtered(const Tally &filtered)
 
 void Ledger::reload(Parking parking, std::vector<log::EventId> skipped, bool probe_now, WallTime now)
 {
-    parking.keep_full_routes(parking_);
     parking.begin(now, probe_now);
     parking_ = std::move(parking);
     skipped_ = std::move(skipped);
@@ -92,15 +96,15 @@ void Ledger::save_in_doubt(const log::Position &position)
 
 void Ledger::apply(const Outcome &outcome, std::span<const Seq> message, WallTime now)
 {
-    if (outcome.kind == Outcome::Kind::refused)
-        count_refusal(message, now);
+    const bool is_refusal = outcome.kind == Outcome::Kind::refused || outcome.kind == Outcome::Kind::failed;
+    const Fault fault = is_refusal ? judge(outcome, message, now) : Fault::event;
     for (const Seq seq : message)
         if (outcome.kind == Outcome::Kind::confirmed)
             confirmed(seq, now);
         else if (given_up(claims_[seq]))
             settle(seq);
-        else if (outcome.kind == Outcome::Kind::refused || outcome.kind == Outcome::Kind::failed)
-            refused(seq, outcome, message.size(), now);
+        else if (is_refusal)
+            refused(seq, outcome, fault, message.size(), now);
         else if (outcome.kind == Outcome::Kind::interrupted)
             claims_.came_back(seq);
         else if (outcome.kind == Outcome::Kind::unfit)
@@ -118,13 +122,12 @@ void Ledger::confirmed(Seq seq, WallTime now)
     counts_.commit_delays.add(now.time_since_epoch().count() - claim.committed_at);
     if (!claim.parked && !given_up(claim))
         place_.tally.add(claim.id, claim.message->type);
-    if (!parking_.empty()) {
+    if (!parking_.empty() || !parking_.circuits().empty()) {
         parking_.delivered(event_of(seq), now);
         if (config_.ordering == Ordering::pipelined)
             parking_.overtaken(claim.key, claim.id);
     }
     reopeners_.erase(claim.id);
-    refusals_.confirmed(claim.message->routing_key);
     place_.warned_of.erase(claim.message->routing_key);
     count_settled(claim);
     claims_.confirmed(seq);
@@ -154,27 +157,25 @@ void Ledger::unroutable(Seq seq, const Outcome &outcome, WallTime now)
     set_aside(seq, now);
 }
 
-void Ledger::count_refusal(std::span<const Seq> message, WallTime now)
+Fault Ledger::judge(const Outcome &outcome, std::span<const Seq> message, WallTime now)
 {
     const Claim &first = claims_[message.front()];
     const std::string &route = first.message->routing_key;
-    if (given_up(first) || parking_.is_full_route(route))
-        return;
-    const std::vector<std::string> tripped = refusals_.add(route, first.id, message.size());
+    if (given_up(first))
+        return Fault::destination; // which charges none of the message's other events
+    last_refusal_ = "event " + first.message->message_id + ": " + outcome.error;
     // An event reopens a circuit only once, because the refusal may be its own fault.
-    if (!tripped.empty() ||
-        (message.size() == 1 && parking_.is_recovering(route, first.bytes) && reopeners_.insert(first.id).second))
-        parking_.mark_full(route, tripped, now);
+    const bool is_full_again = outcome.kind == Outcome::Kind::refused && message.size() == 1 &&
+                               !parking_.circuits().is_open(route) && parking_.is_recovering(route, first.bytes) &&
+                               reopeners_.insert(first.id).second;
+    return parking_.judge(event_of(message.front()), refuser_of(outcome), is_full_again, now);
 }
 
-void Ledger::refused(Seq seq, const Outcome &outcome, std::size_t events, WallTime now)
+void Ledger::refused(Seq seq, const Outcome &outcome, Fault fault, std::size_t events, WallTime now)
 {
-    const transport::Message &message = *claims_[seq].message;
-    if (parking_.is_full_route(message.routing_key))
-        last_refusal_ = "event " + message.message_id + ": " + outcome.error;
-    else if (events > 1)
+    if (events > 1 && !parking_.circuits().is_open(claims_[seq].message->routing_key))
         return split(seq, events);
-    if (parking_.refused(event_of(seq), outcome.error, now) == Parking::Fate::dead)
+    if (parking_.refused(event_of(seq), outcome.error, now, fault, refuser_of(outcome)) == Parking::Fate::dead)
         report(seq, " is dead, as its attempts are used up: " + outcome.error, config_.dead_hint, "dead");
     else
         report(seq, ": " + outcome.error, outcome.hint, "refused");
@@ -210,6 +211,16 @@ void Ledger::filter_out(Seq seq, WallTime now)
             place_.tally.add(claim.id, claim.message->type);
     }
     settle(seq);
+}
+
+void Ledger::function_succeeded(WallTime now)
+{
+    parking_.circuits().succeeded(Circuits::function, {}, now);
+}
+
+bool Ledger::has_failed(const Claim &claim) const
+{
+    return claim.parked && parking_.contains(claim.id) && parking_.was_refused(claim.id);
 }
 
 bool Ledger::route_is_held(Seq seq) const

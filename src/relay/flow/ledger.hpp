@@ -48,6 +48,9 @@ class Ledger {
     void apply(const transport::Outcome &outcome, std::span<const Seq> message, WallTime now);
     // Settles an event that the transform has skipped.
     void filter_out(Seq seq, WallTime now);
+    // The lane's handler or transform has worked for an event.
+    void function_succeeded(WallTime now);
+    bool has_failed(const Claim &claim) const;
     bool route_is_held(Seq seq) const;
     // Parks the event without sending it.
     void hold_back(Seq seq, WallTime now);
@@ -63,9 +66,9 @@ class Ledger {
 
     void confirmed(Seq seq, WallTime now);
     void unroutable(Seq seq, const transport::Outcome &outcome, WallTime now);
-    void refused(Seq seq, const transport::Outcome &outcome, std::size_t events, WallTime now);
+    void refused(Seq seq, const transport::Outcome &outcome, Fault fault, std::size_t events, WallTime now);
     void unfit(Seq seq, const transport::Outcome &outcome, std::size_t events, WallTime now);
-    void count_refusal(std::span<const Seq> message, WallTime now);
+    Fault judge(const transport::Outcome &outcome, std::span<const Seq> message, WallTime now);
     void split(Seq seq, std::size_t events);
 
     const FlowConfig &config_;
@@ -74,7 +77,6 @@ class Ledger {
     Report report_;
     Claims claims_;
     Parking parking_;
-    Refusals refusals_;
     std::set<log::EventId> reopeners_; // undelivered events whose refusal has reopened a circuit
     std::vector<log::EventId> skipped_;
     std::string last_refusal_;

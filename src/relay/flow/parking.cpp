@@ -1,7 +1,5 @@
 #include "relay/flow/parking.hpp"
 
-#include "base/failure_policy.hpp"
-
 #include <algorithm>
 
 namespace outbox::relay {
@@ -59,10 +57,12 @@ void Parking::restore(const ParkedRow &row)
     entry.next = row.next_attempt.value_or(at_once);
     entry.since = row.since;
     entry.wait_counts = row.reason == Reason::waiting && row.next_attempt;
-    if (row.dead || row.reason != Reason::unroutable)
+    if (row.dead || row.reason == Reason::waiting)
         return;
     if (row.next_attempt == row.since) // see retry_parked()
         entry.retry = Retry::released;
+    if (row.reason != Reason::unroutable)
+        return circuits_.restore(row.routing_key, row.id);
     // The row of the last probe says when the next one is due; the others say when that was so before.
     Route &route = *entry.route;
     if (!route.held || entry.next > route.probe_at) {
@@ -77,13 +77,6 @@ void Parking::restore(const ParkedRow &row)
     route.held = true;
 }
 
-void Parking::keep_full_routes(const Parking &previous)
-{
-    for (const auto &[name, route] : previous.routes_)
-        if (route.full)
-            mark_full(name, route.probe_at);
-}
-
 void Parking::begin(WallTime now, bool asked)
 {
     for (auto &[name, route] : routes_) { // no later than it could be by this clock, which may have been set back
@@ -91,6 +84,8 @@ void Parking::begin(WallTime now, bool asked)
         if (asked && !is_barred(route))
             route.wait = first_wait; // any change of any relay asks, so that probe must be small
     }
+    if (asked)
+        circuits_.probe_immediately();
     for (auto &[id, entry] : entries_)
         if (is_head(id, entry))
             schedule(id, entry, now);
@@ -128,6 +123,7 @@ void Parking::erase(EventId id, WallTime now)
     const OrderingKey key = entry.key;
     unschedule(id, entry);
     release_probe(route, id);
+    circuits_.forget(*route.name, id);
     if (key) {
         Key &queue = keys_.at(*key);
         queue.ids.erase(id);
@@ -153,16 +149,10 @@ bool Parking::holds_key(const OrderingKey &key) const
 
 bool Parking::holds_route(EventId id, std::string_view routing_key) const
 {
-    if (held_routes_ == 0)
-        return false;
-    const auto route = routes_.find(routing_key);
-    return route != routes_.end() && is_barred(route->second) && route->second.probe != id;
-}
-
-bool Parking::is_full_route(std::string_view routing_key) const
-{
-    const auto route = full_routes_ == 0 ? routes_.end() : routes_.find(routing_key);
-    return route != routes_.end() && route->second.full;
+    const auto route = held_routes_ == 0 ? routes_.end() : routes_.find(routing_key);
+    if (route != routes_.end() && is_barred(route->second))
+        return route->second.probe != id;
+    return circuits_.any_open() && circuits_.bars(routing_key, id) && !(contains(id) && awaits_queue(entries_.at(id)));
 }
 
 bool Parking::is_recovering(std::string_view routing_key, std::size_t bytes) const
@@ -175,9 +165,9 @@ bool Parking::is_recovering(std::string_view routing_key, std::size_t bytes) con
 std::vector<std::string> Parking::held_routes(std::size_t most) const
 {
     std::vector<std::string> names;
-    most = std::min(most, held_routes_ - full_routes_);
+    most = std::min(most, held_routes_);
     for (auto route = routes_.begin(); route != routes_.end() && names.size() < most; ++route)
-        if (route->second.held && !route->second.full)
+        if (route->second.held)
             names.push_back(route->first);
     return names;
 }
@@ -190,6 +180,7 @@ void Parking::change_route(EventId id, Entry &entry, std::string_view routing_ke
     Route &former = *entry.route;
     unschedule(id, entry);
     release_probe(former, id);
+    circuits_.forget(*former.name, id);
     entry.route = &route_of(routing_key);
     ++entry.route->entries;
     leave(former);
@@ -262,6 +253,7 @@ Parking::Fate Parking::give_up(EventId id, Entry &entry, bool is_new, const std:
 {
     unschedule(id, entry);
     release_probe(*entry.route, id);
+    circuits_.forget(*entry.route->name, id);
     if (entry.reason == Reason::unroutable)
         count_wait_of_next(id, entry.key);
     entry.dead = true;
@@ -283,12 +275,15 @@ void Parking::delivered(const Event &event, WallTime now)
     const auto recovered = [&](const Route &route) { return shows_recovery(route, event.id); };
     if (const auto found = routes_.find(event.routing_key); found != routes_.end()) {
         Route &route = found->second;
-        if (route.full || route.accepted > 0)
+        if (circuits_.is_open(event.routing_key) || route.accepted > 0)
             route.accepted = std::max(route.accepted, event.bytes);
         if (recovered(route))
             free(route, now);
     }
+    circuits_.succeeded(event.routing_key, event.id, now);
+    circuits_.forget(event.routing_key, event.id); // it may have failed in a batch, without being parked
     if (const auto parked = entries_.find(event.id); parked != entries_.end()) {
+        circuits_.succeeded(*parked->second.route->name, event.id, now);
         if (Route &former = *parked->second.route; recovered(former)) // by another template: it may let all of them out
             free(former, now);
         if (event.key)
@@ -322,8 +317,9 @@ Parking::Fate Parking::returned(const Event &event, const std::string &error, Wa
                            known->second.reason == Reason::unroutable && known->second.late == event.late &&
                            *known->second.route->name == event.routing_key && known->second.route->probe != event.id;
     const auto [entry, is_new] = admit(event);
-    if (entry.route->full && shows_queue_gone(event.id, entry))
-        free(*entry.route, now);
+    if (entry.reason == Reason::refused || fails_by_route(*entry.route))
+        circuits_.remove(event.routing_key); // the queue that was full is gone
+    circuits_.forget(event.routing_key, event.id);
     hold(*entry.route, event.id, now);
     set_reason(entry, Reason::unroutable, now);
     entry.next = entry.route->probe_at;
@@ -339,20 +335,38 @@ Parking::Fate Parking::returned(const Event &event, const std::string &error, Wa
     return Fate::parked;
 }
 
-Parking::Fate Parking::refused(const Event &event, const std::string &error, WallTime now)
+Fault Parking::judge(const Event &event, Refuser refuser, bool is_full_again, WallTime now)
 {
+    Circuits::Failure failure{{event.key.value_or(event.id.value)}, event.id, is_full_again};
+    // A queue that fills up confirms earlier messages after it has refused later ones. At a broker, a success thus
+    // speaks only against the next try of an event, and not against all of them.
+    if (const auto found = entries_.find(event.id); found != entries_.end() && was_refused(event.id)) {
+        const Entry &entry = found->second;
+        const auto delay = retry_delay(entry.attempts);
+        failure.first_failed_at =
+            refuser == Refuser::broker && entry.next > entry.since + delay ? entry.next - delay : entry.since;
+    }
+    return circuits_.failed(refuser == Refuser::broker ? event.routing_key : Circuits::function, failure, now);
+}
+
+Parking::Fate Parking::refused(const Event &event, const std::string &error, WallTime now, Fault fault, Refuser refuser)
+{
+    const bool has_found_queue = shows_recovery(route_of(event.routing_key), event.id);
     const auto [entry, is_new] = admit(event);
-    const bool full = entry.route->full;
-    if (full)
-        hold(*entry.route, event.id, now);
-    else if (shows_recovery(*entry.route, event.id))
-        free(*entry.route, now); // a queue was there to refuse it
+    if (has_found_queue)
+        free(*entry.route, now);
     set_reason(entry, Reason::refused, now);
     if (event.key)
         keys_.at(*event.key).flowing = false;
-    if (!full && ++entry.attempts >= rules_.max_attempts)
+    AttemptLimit::Verdict verdict = rules_.attempt_limit().after_failure(entry.attempts, fault);
+    // A broker's outage uses no attempts at all (guarantee G5), so it returns those used before it was recognized.
+    if (refuser == Refuser::broker && fault == Fault::destination)
+        verdict = {entry.since >= circuits_.policy(event.routing_key).failing_since() ? 0 : entry.attempts, false,
+                   retry_delay(1)};
+    entry.attempts = verdict.attempts;
+    if (verdict.is_dead)
         return give_up(event.id, entry, is_new, error, now);
-    entry.next = full ? now : now + retry_delay(entry.attempts);
+    entry.next = now + verdict.delay;
     keep(event.id, entry, is_new, error, now);
     return Fate::parked;
 }
@@ -367,7 +381,7 @@ Parking::Fate Parking::unfit(const Event &event, const std::string &error, WallT
 void Parking::put_behind(const Event &event, WallTime now)
 {
     const auto [entry, is_new] = admit(event);
-    if (is_barred(*entry.route) && !entry.route->full) {
+    if (is_barred(*entry.route)) {
         set_reason(entry, Reason::unroutable, now);
         entry.next = entry.route->probe_at;
     } else if (is_new) {

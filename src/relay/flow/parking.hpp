@@ -3,9 +3,9 @@
 //
 //   key      Its entries go out in the order of their ids. The first is its head; the others wait for it. While one
 //            of them is not loaded, every new event of the key must be put behind it.
-//   route    A routing key, with a circuit breaker. It is held (the circuit is open) when no queue takes it, or when it
-//            is full (circuit_breaker.hpp). Its events are then parked without being sent, and use no attempts. One
-//            head at a time is the probe, tried with a growing wait; once that is delivered, all its heads are due.
+//   route    A routing key. It is held when no queue takes it. Its events are then parked without being sent, and use
+//            no attempts. One head at a time is the probe, tried with a growing wait; once that is delivered, all its
+//            heads are due. Other failures may open a circuit (circuits.hpp), at which heads wait in a similar way.
 //   barred   A held route whose failure applies to all its events, as just described. That is not so if RabbitMQ has
 //            returned a message, because an exchange may route by headers. Each head is then sent once before it
 //            waits for the probe, and the probe takes further heads along, so that all are tried in turn.
@@ -15,8 +15,7 @@
 // What changes in the table is left in the ParkedChanges, for the record of progress that passes the events.
 #pragma once
 
-#include "base/failure_policy.hpp"
-#include "relay/flow/circuit_breaker.hpp"
+#include "relay/flow/circuits.hpp"
 #include "relay/flow/parked_row.hpp"
 
 #include <functional>
@@ -47,6 +46,8 @@ class Parking {
         std::size_t bytes = 0;
     };
     enum class Fate : std::uint8_t { parked, dead };
+    // Who has refused an event: the broker, or the lane's handler or transform.
+    enum class Refuser : std::uint8_t { broker, function };
 
     static constexpr std::chrono::seconds longest_probe_wait{60};
     // How many heads a probe takes along for each second that it has waited, unless its route is barred.
@@ -56,7 +57,8 @@ class Parking {
     using FailsByRoute = std::function<bool(const std::string &)>;
 
     Parking(const ParkingRules &rules, ParkedChanges &changes, FailsByRoute fails_by_route = {})
-        : rules_(rules), changes_(&changes), fails_by_route_(std::move(fails_by_route))
+        : rules_(rules), changes_(&changes), fails_by_route_(std::move(fails_by_route)),
+          circuits_(!rules.has_strict_limit)
     {
     }
     Parking(Parking &&) = default;
@@ -64,8 +66,6 @@ class Parking {
 
     // First, takes over the rows of the table that are parked or blocking; then begins with what is due.
     void restore(const ParkedRow &row);
-    // Which routes are full is not stored in the table.
-    void keep_full_routes(const Parking &previous);
     // asked: somebody has decided about parked events, so each routing key that is held is tried at once.
     void begin(WallTime now, bool asked = false);
 
@@ -75,20 +75,20 @@ class Parking {
     bool contains(log::EventId id) const { return entries_.contains(id); }
     // A new event of the key must be put behind those that are parked.
     bool holds_key(const OrderingKey &key) const;
-    // The event is not to be sent, because its routing key is barred; the probe of it is.
+    // The event is not to be sent, because its routing key is barred or a circuit is open; a probe is.
     bool holds_route(log::EventId id, std::string_view routing_key) const;
     bool late(log::EventId id) const { return entries_.at(id).late; }
-    bool is_full_route(std::string_view routing_key) const;
+    Circuits &circuits() { return circuits_; }
+    const Circuits &circuits() const { return circuits_; }
     // The route was full, has not worked off its events, and has since accepted a message of about this size. A refusal
     // then means that it is full again.
     bool is_recovering(std::string_view routing_key, std::size_t bytes) const;
     bool was_refused(log::EventId id) const { return entries_.at(id).reason == Reason::refused; }
-    std::size_t full_routes() const { return full_routes_; }
     // Routing keys that no queue takes, `most` at most.
     std::vector<std::string> held_routes(std::size_t most) const;
 
-    // Opens the circuit of a route, and of the others that have parked events. An event of the route must follow.
-    void mark_full(std::string_view routing_key, const std::vector<std::string> &others, WallTime now);
+    // Whose fault a refusal is. Call it once for each message, with its first event, and before refused().
+    Fault judge(const Event &event, Refuser refuser, bool is_full_again, WallTime now);
 
     // What happened to an event that was sent, or could not be.
     void delivered(const Event &event, WallTime now);
@@ -96,7 +96,8 @@ class Parking {
     void skipped(const Event &event, WallTime now);
     void dropped(log::EventId id, WallTime now); // it is settled, and no queue has it
     Fate returned(const Event &event, const std::string &error, WallTime now);
-    Fate refused(const Event &event, const std::string &error, WallTime now);
+    Fate refused(const Event &event, const std::string &error, WallTime now, Fault fault = Fault::event,
+                 Refuser refuser = Refuser::broker);
     Fate unfit(const Event &event, const std::string &error, WallTime now);
     // Not sent: its key or its routing key is held.
     void put_behind(const Event &event, WallTime now);
@@ -128,7 +129,6 @@ class Parking {
         const std::string *name = nullptr;
         std::size_t entries = 0;
         bool held = false;
-        bool full = false;        // held because of refusals
         std::size_t accepted = 0; // the largest event delivered since it was full, in bytes
         std::chrono::seconds wait{0};
         WallTime probe_at{};
@@ -136,7 +136,7 @@ class Parking {
         std::optional<log::EventId> probe;
         log::EventId last_probe;
     };
-    // Why an unroutable head is due although its route may be held. It lasts until the head's next outcome.
+    // Why a head is due although its route may be held, or its circuit open. It lasts until the head's next outcome.
     enum class Retry : std::uint8_t { none, with_probe, released };
     struct Entry {
         OrderingKey key;
@@ -159,14 +159,11 @@ class Parking {
     bool fails_by_route(const Route &route) const { return !fails_by_route_ || fails_by_route_(*route.name); }
     bool is_barred(const Route &route) const;
     bool shows_recovery(const Route &route, log::EventId id) const;
-    bool shows_queue_gone(log::EventId id, const Entry &entry) const;
-    std::optional<log::EventId> refused_head(const Route &route) const;
+    static bool awaits_queue(const Entry &entry) { return entry.reason == Reason::unroutable && entry.route->held; }
     void hold(Route &route, log::EventId id, WallTime now);
-    void mark_full(std::string_view routing_key, WallTime now);
     void free(Route &route, WallTime now);
     void plan_probe(Route &route);
     void withdraw_probe(Route &route);
-    void start_probe(Route &route);
     std::size_t probe_size(const Route &route) const;
     void accompany_probe(Route &route, log::EventId probe);
     void reset(Route &route);
@@ -201,8 +198,7 @@ class Parking {
     std::unordered_map<std::uint64_t, Key> keys_;
     std::map<std::string, Route, std::less<>> routes_; // of every entry; they stay where they are
     std::size_t held_routes_ = 0;
-    std::size_t full_routes_ = 0;
-    ProbeQueue probes_; // of full routes
+    Circuits circuits_;
     std::set<std::pair<WallTime, log::EventId>> due_;
 };
 

@@ -1,6 +1,5 @@
 // Which parked events are tried when: heads of keys, probes of routing keys, and what flows behind a delivery.
 #include "relay/flow/parking.hpp"
-#include "base/failure_policy.hpp"
 
 #include <algorithm>
 
@@ -17,93 +16,45 @@ constexpr WallTime at_once = WallTime::min();
 
 bool Parking::is_barred(const Route &route) const
 {
-    return route.held && (route.full || fails_by_route(route));
+    return route.held && fails_by_route(route);
 }
 
 // Whether the route's heads should be retried, now that this event has reached a queue.
 bool Parking::shows_recovery(const Route &route, EventId id) const
 {
-    if (!route.held || route.probe == id)
+    if (!route.held || route.probe == id || is_barred(route))
         return route.held;
-    // Confirms wait for the disk and refusals do not, so only its probe shows that a full route has room again.
-    if (is_barred(route))
-        return !route.full;
     // Wanted and unwanted events can share a routing key. Each wanted one would make all the others go out again.
     const auto entry = entries_.find(id);
     return !route.probe || (entry != entries_.end() && entry->second.retry == Retry::with_probe);
 }
 
-// For an event of a full route that was returned. It may be one that the full queue never wanted.
-bool Parking::shows_queue_gone(EventId id, const Entry &entry) const
-{
-    const Route &route = *entry.route;
-    return fails_by_route(route) || entry.reason == Reason::refused || (route.probe == id && !refused_head(route));
-}
-
-std::optional<EventId> Parking::refused_head(const Route &route) const
-{
-    const auto found =
-        std::ranges::find(route.heads, Reason::refused, [&](EventId id) { return entries_.at(id).reason; });
-    return found == route.heads.end() ? std::nullopt : std::optional(*found);
-}
-
 void Parking::hold(Route &route, EventId id, WallTime now)
 {
-    if (route.full)
-        probes_.failed();
     if (!route.held) {
         route.held = true;
         ++held_routes_;
         route.wait = first_wait;
         route.probe_at = now + route.wait;
     } else if (route.probe == id) {
-        route.wait = std::min(route.wait * 2, route.full ? ProbeQueue::longest_wait : longest_probe_wait);
+        route.wait = std::min(route.wait * 2, longest_probe_wait);
         route.probe_at = now + route.wait;
     }
 }
 
-void Parking::mark_full(std::string_view routing_key, WallTime now)
-{
-    const auto route = routes_.find(routing_key);
-    if (route == routes_.end() || is_barred(route->second))
-        return;
-    withdraw_probe(route->second);
-    reset(route->second);
-    route->second.full = true;
-    ++full_routes_;
-    hold(route->second, {}, now);
-    plan_probe(route->second);
-}
-
-void Parking::mark_full(std::string_view routing_key, const std::vector<std::string> &others, WallTime now)
-{
-    mark_full(*route_of(routing_key).name, now);
-    for (const std::string &other : others)
-        mark_full(other, now);
-}
-
 void Parking::reset(Route &route)
 {
-    if (route.full)
-        probes_.remove(route.probe_at, *route.name);
     held_routes_ -= std::exchange(route.held, false) ? 1 : 0;
-    full_routes_ -= std::exchange(route.full, false) ? 1 : 0;
     route.probe.reset();
 }
 
 void Parking::free(Route &route, WallTime now)
 {
-    if (route.full)
-        probes_.succeeded();
-    const bool only_has_room = route.full && !fails_by_route(route); // which helps no unroutable event
     reset(route);
     for (const EventId id : std::exchange(route.heads, {})) {
         Entry &entry = entries_.at(id);
         unschedule(id, entry);
-        if (only_has_room && entry.reason == Reason::unroutable)
-            hold(route, id, now);
-        else
-            entry.retry = Retry::released;
+        entry.retry = Retry::released;
         schedule(id, entry, now);
     }
 }
@@ -118,8 +69,6 @@ void Parking::plan_probe(Route &route)
 {
     if (!route.held || route.probe || route.heads.empty())
         return;
-    if (route.full)
-        return probes_.add(route.probe_at, *route.name);
     auto next = route.heads.upper_bound(route.last_probe);
     if (next == route.heads.end())
         next = route.heads.begin();
@@ -141,23 +90,6 @@ void Parking::accompany_probe(Route &route, EventId probe)
     }
 }
 
-// A full route is probed with its smallest message: a queue with a limit in bytes may never accept a large one. Every
-// other probe is the newest message, in case the smallest is refused for another reason. An unroutable event says
-// nothing about the queue, so a refused one takes its place, and follows it.
-void Parking::start_probe(Route &route)
-{
-    if (route.heads.empty())
-        return;
-    const auto is_unroutable = [&](EventId id) { return contains(id) && entries_.at(id).reason == Reason::unroutable; };
-    const EventId smallest = *std::ranges::min_element(
-        route.heads, {}, [&](EventId head) { return std::pair(is_unroutable(head), entries_.at(head).bytes); });
-    EventId id = smallest == route.last_probe ? *route.heads.rbegin() : smallest;
-    if (is_unroutable(id) || is_unroutable(route.last_probe))
-        id = refused_head(route).value_or(id);
-    route.probe = id;
-    schedule_at(id, entries_.at(id), at_once);
-}
-
 // A probe that is not loaded yet becomes an ordinary head again.
 void Parking::withdraw_probe(Route &route)
 {
@@ -170,6 +102,7 @@ void Parking::withdraw_probe(Route &route)
 
 void Parking::release_probe(Route &route, EventId id)
 {
+    circuits_.withdraw(*route.name, id);
     if (route.probe != id)
         return;
     route.probe.reset();
@@ -196,18 +129,25 @@ void Parking::schedule(EventId id, Entry &entry, WallTime now)
 {
     if (entry.loaded || entry.dead || entry.scheduled)
         return;
-    if (entry.route->full && std::exchange(entry.wait_counts, false))
-        changes_->change(row_of(id, entry, {}));
-    const bool barred = is_barred(*entry.route);
-    if (entry.reason == Reason::waiting && barred && !entry.route->full)
+    Route &route = *entry.route;
+    if (entry.reason == Reason::waiting && is_barred(route))
         become_unroutable(id, entry, now);
-    const bool awaits_probe = barred || (entry.route->held && entry.retry == Retry::none);
-    if (entry.route->full || (entry.reason == Reason::unroutable && awaits_probe)) {
-        entry.route->heads.insert(id);
-        plan_probe(*entry.route);
-    } else {
-        schedule_at(id, entry, entry.reason == Reason::refused ? entry.next : at_once);
+    if (awaits_queue(entry) && (is_barred(route) || entry.retry == Retry::none)) {
+        circuits_.withdraw(*route.name, id);
+        route.heads.insert(id);
+        return plan_probe(route);
     }
+    const bool is_retry = entry.reason == Reason::refused;
+    if (awaits_queue(entry) || !circuits_.holds(*route.name))
+        return schedule_at(id, entry, is_retry ? entry.next : at_once);
+    if (!circuits_.bars(*route.name, id) || (is_retry && entry.retry == Retry::released)) {
+        circuits_.let_pass(*route.name, id);
+        return schedule_at(id, entry, at_once);
+    }
+    if (std::exchange(entry.wait_counts, false))
+        changes_->change(row_of(id, entry, {}));
+    circuits_.enqueue(*route.name,
+                      {id, is_retry ? FailurePolicy::Try::retry : FailurePolicy::Try::first, entry.bytes, entry.next});
 }
 
 void Parking::schedule_at(EventId id, Entry &entry, WallTime due)
@@ -255,15 +195,16 @@ std::optional<std::pair<WallTime, EventId>> Parking::next(WallTime now) const
 
 std::optional<WallTime> Parking::next_due(WallTime now) const
 {
-    const auto probe = probes_.next_due(now);
+    const auto probe = circuits_.next_due(now);
     const auto first = next(now);
     return first ? std::min(first->first, probe.value_or(WallTime::max())) : probe;
 }
 
 std::vector<EventId> Parking::due(std::size_t most, WallTime now)
 {
-    while (const auto route = probes_.take(now))
-        start_probe(routes_.at(*route));
+    for (const EventId id : circuits_.take_due(now))
+        if (const auto found = entries_.find(id); found != entries_.end() && is_head(id, found->second))
+            schedule(id, found->second, now);
     std::vector<EventId> ids;
     while (ids.size() < most) {
         const auto first = next(now);
@@ -273,9 +214,9 @@ std::vector<EventId> Parking::due(std::size_t most, WallTime now)
         Entry &entry = entries_.at(id);
         if (holds_route(id, *entry.route->name)) {
             unschedule(id, entry);
-            if (entry.reason != Reason::unroutable && !entry.route->full)
+            if (entry.reason != Reason::unroutable && is_barred(*entry.route))
                 become_unroutable(id, entry, now);
-            schedule(id, entry, now);
+            reschedule(id, entry, now);
             continue;
         }
         load(id, entry);
@@ -294,7 +235,7 @@ void Parking::load_followers(EventId head, const Key &key, std::size_t most, std
         return;
     for (auto next = key.ids.upper_bound(head); next != key.ids.end() && ids.size() < most; ++next) {
         Entry &entry = entries_.at(*next);
-        if (entry.dead || entry.loaded || is_barred(*entry.route))
+        if (entry.dead || entry.loaded || holds_route(*next, *entry.route->name))
             return;
         load(*next, entry);
         ids.push_back(*next);

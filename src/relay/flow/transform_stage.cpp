@@ -50,11 +50,15 @@ void TransformStage::select_key(Seq first, bool ahead)
 void TransformStage::apply(TransformResults results, WallTime now)
 {
     auto seq = selected_.begin();
-    for (std::vector<std::string> &bodies : results.bodies)
+    for (std::vector<std::string> &bodies : results.bodies) {
+        // A broken transform may still skip the events that it has no use for.
+        if (!bodies.empty() || ledger_.has_failed(claims_[*seq]))
+            ledger_.function_succeeded(now);
         if (bodies.empty())
             claims_[*seq++].transform = Transform::skipped;
         else
             dispatcher_.set_body(*seq++, std::move(bodies.front()));
+    }
     if (results.failure) {
         claims_[*seq].transform = Transform::failed;
         failures_[*seq] = std::move(*results.failure);
@@ -68,11 +72,14 @@ void TransformStage::settle_decided(WallTime now)
     const std::set<Seq> &ready = claims_.untransformed();
     for (auto next = ready.begin(); next != ready.end();) {
         const Seq seq = *next;
-        if (claims_[seq].transform == Transform::pending) {
+        const bool is_pending = claims_[seq].transform == Transform::pending;
+        if (is_pending && !ledger_.route_is_held(seq)) {
             ++next;
             continue;
         }
-        if (const auto failure = failures_.extract(seq))
+        if (is_pending)
+            ledger_.hold_back(seq, now);
+        else if (const auto failure = failures_.extract(seq))
             ledger_.apply(
                 {transport::Outcome::Kind::failed, seq, failure.mapped().error, failure.mapped().hint.c_str()},
                 {&seq, 1}, now);

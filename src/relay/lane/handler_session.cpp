@@ -35,6 +35,7 @@ class HandlerSession final : public Session {
     void deliver() override;
     Time rate_limited_until() const override { return rate_.next(); }
     void wait(const Now &now) override;
+    void hold_back();
     std::vector<Seq> next_batch() const;
     void handle(const std::vector<Seq> &batch);
     void apply(const transport::Outcome &outcome, const Now &now);
@@ -43,15 +44,28 @@ class HandlerSession final : public Session {
     HandlerRunner runner_{lane_.config.options.handler};
     RateLimit rate_{lane_.config.max_rate};
     bool locked_out_ = false;
+    bool has_failed_ = false; // the last batch
 };
 
 void HandlerSession::deliver()
 {
     locked_out_ = false;
-    if (claims_.unsettled() == 0 && read())
+    // Failures can be slow, so new events must not wait for all the retries that have been read.
+    if ((std::exchange(has_failed_, false) || claims_.unsettled() == 0) && read())
         show_progress(WaitReason::events);
+    hold_back();
     if (claims_.unsettled() > 0 && !yielding() && rate_.allows(transport::Clock::now()))
         handle(next_batch());
+}
+
+// Parks what was read before the handler's circuit opened.
+void HandlerSession::hold_back()
+{
+    if (!ledger_.parking().circuits().any_open())
+        return;
+    for (const Seq seq : claims_.find_at_rest([](const Claim &) { return true; }))
+        if (claims_.is_at_rest(seq) && ledger_.route_is_held(seq))
+            ledger_.hold_back(seq, wall_now());
 }
 
 void HandlerSession::wait(const Now &now)
@@ -80,6 +94,22 @@ std::vector<Seq> HandlerSession::next_batch() const
     if (const double rate = lane_.config.max_rate; rate > 0)
         room = std::min(room, 1 + static_cast<std::size_t>(rate * RateLimit::made_up_for / std::chrono::seconds(1)));
     std::size_t found = 0;
+    if (const Circuits &circuits = ledger_.parking().circuits();
+        !circuits.empty() && circuits.policy(Circuits::function).turn() == FailurePolicy::Try::first) {
+        std::set<OrderingKey> retried;
+        std::vector<Seq> untried = claims_.find_at_rest([&](const Claim &claim) {
+            if (found == room || (claim.key && retried.contains(claim.key)))
+                return false;
+            if (ledger_.has_failed(claim)) {
+                retried.insert(claim.key);
+                return false;
+            }
+            ++found;
+            return true;
+        });
+        if (!untried.empty())
+            return untried;
+    }
     return claims_.find_at_rest([&](const Claim &) { return found++ < room; });
 }
 
@@ -98,12 +128,15 @@ void HandlerSession::handle(const std::vector<Seq> &batch)
         const std::size_t handled = runner_.run(calls);
         const Now now = Now::read();
         lane_.place.uncommitted = true;
+        if (handled > 0)
+            ledger_.function_succeeded(now.wall);
         for (const Seq seq : std::span(batch).first(handled))
             apply({Kind::confirmed, seq}, now);
         checkpoint().join_transaction();
     });
     if (lane_.place.uncommitted)
         checkpoint().committed();
+    has_failed_ = failure.has_value();
     if (failure)
         apply({failure->permanent ? Kind::unfit : Kind::failed, batch.front(), failure->error, failure->hint.c_str()},
               Now::read());

@@ -30,8 +30,8 @@ std::string warnings(const LaneSituation &lane)
     const Parking &parking = lane.ledger.parking();
     if (parking.full())
         add(std::to_string(parking.size()) + " events are parked (max_parked)");
-    if (parking.full_routes() > 0)
-        add(lane.ledger.last_refusal());
+    if (parking.circuits().any_open())
+        add(lane.ledger.last_refusal().empty() ? "the destination has an outage" : lane.ledger.last_refusal());
     if (lane.disk_full)
         add("progress is not recorded because the disk is full");
     else if (lane.locked_out)
@@ -52,7 +52,7 @@ std::pair<LaneState, std::string> describe(const LaneSituation &lane)
                 lane.publisher.detail};
     if (lane.awaits_standby)
         return {LaneState::holding, stats::awaiting_standby};
-    if (lane.ledger.parking().full() || lane.ledger.parking().full_routes() > 0)
+    if (lane.ledger.parking().full() || lane.ledger.parking().circuits().any_open())
         return {lane.probing ? LaneState::probing : LaneState::holding, warnings(lane)};
     if (lane.config.limit)
         return {LaneState::draining, "changing from " + std::to_string(lane.config.lanes) + " to " +

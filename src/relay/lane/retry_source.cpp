@@ -20,6 +20,10 @@ void RetrySource::reload(bool probe_now)
     const int relay_id = lane_.identity.relay_id;
     Parking parking(lane_.config.parking, lane_.place.changes,
                     [this](const std::string &route) { return intake_.fails_by_route(route); });
+    if (is_loaded_)
+        parking.circuits().remember(ledger_.parking().circuits().policies());
+    else
+        parking.circuits().remember(lane_.display.counts().routes);
     std::vector<log::EventId> skipped;
     in_transaction("reading parked events", [&] {
         require_extension(lane_.identity);
@@ -34,6 +38,17 @@ void RetrySource::reload(bool probe_now)
     ledger_.reload(std::move(parking), std::move(skipped), probe_now, wall_now());
     read_after_ = {};
     locked_out_ = false;
+    is_loaded_ = true;
+}
+
+void RetrySource::share_policies() const
+{
+    if (!is_loaded_)
+        return;
+    RoutePolicies &shared = lane_.display.counts().routes;
+    std::vector<RoutePolicy> policies = ledger_.parking().circuits().policies();
+    policies.resize(shared.size());
+    std::ranges::copy(policies, shared.begin());
 }
 
 bool RetrySource::read(std::size_t room)

@@ -21,6 +21,8 @@ class RetrySource {
     void reload(bool probe_now);
     bool read(std::size_t room); // false: nothing was loaded
 
+    // Copies the failure policies to the lane's statistics, for its health and for its next session.
+    void share_policies() const;
     void expire(const Now &now);
     // When the next read is due.
     Time next_deadline(const Now &now) const;
@@ -33,6 +35,7 @@ class RetrySource {
     const log::WindowReader &reader_;
     Time read_after_{};
     Time expire_at_{};
+    bool is_loaded_ = false;
     bool locked_out_ = false; // by a user's transaction
 };
 

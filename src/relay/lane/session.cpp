@@ -17,6 +17,7 @@ namespace {
 
 constexpr std::chrono::seconds longest_wait{1}; // the server must be attended at least this often
 constexpr std::chrono::seconds lasting_lock{1};
+constexpr std::chrono::milliseconds share_interval{250}; // there can be a policy for each parked event
 // A settled claim is kept until all before it are. This limits their span, in multiples of max_claims.
 constexpr std::size_t span_limit = 4;
 
@@ -51,11 +52,13 @@ SessionEnd Session::run()
     try {
         end = loop();
     } catch (const std::exception &error) {
+        retries_.share_policies();
         if (!can_finish(error))
             throw;
         failure = std::current_exception(); // the server must not be called inside a catch block
     }
     finish(end);
+    retries_.share_policies();
     if (!end)
         std::rethrow_exception(failure);
     lane_.place.reconfigured = end == SessionEnd::reconfigured;
@@ -68,7 +71,7 @@ SessionEnd Session::loop()
         throw Busy(parked_are_locked);
     retries_.reload(std::exchange(lane_.place.reconfigured, false));
     start(log_.reader().rereading() || !ledger_.parking().empty());
-    for (;;) {
+    for (Time share_at{};;) {
         if (const auto end = end_requested())
             return *end;
         collect();
@@ -79,6 +82,10 @@ SessionEnd Session::loop()
         deliver();
         const Now now = Now::read();
         retries_.expire(now);
+        if (now.steady >= share_at) {
+            retries_.share_policies();
+            share_at = now.steady + share_interval;
+        }
         checkpoint_.write_if_due(now.steady);
         if (log_.reader().at_limit() && claims_.unsettled() == 0 && lane_.place.recorded())
             throw Dismissed("everything up to the change of the number of lanes is settled");

@@ -256,7 +256,7 @@ std::vector<EventId> load_skipped(int relay_id)
 std::int64_t retry_parked(int relay_id, bool only_unroutable)
 {
     return pg::change(R"sql(
-        UPDATE outbox.parked SET next_attempt_at = CASE reason WHEN 'unroutable' THEN since ELSE clock_timestamp() END
+        UPDATE outbox.parked SET next_attempt_at = since
          WHERE relay_id = $1 AND state = 'parked' AND reason <> 'waiting' AND (reason = 'unroutable' OR NOT $2))sql",
                       {relay_id, only_unroutable});
 }

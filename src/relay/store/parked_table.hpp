@@ -36,6 +36,7 @@ void load_parked(int relay_id, const std::function<void(const ParkedRow &)> &eac
 // Ids that were given up by hand.
 std::vector<log::EventId> load_skipped(int relay_id);
 // Makes the parked events due, or only the unroutable ones, and returns their number. Those that wait are left out.
+// It sets next_attempt_at to `since`, which tells the lane to try the event even if its route backs off.
 std::int64_t retry_parked(int relay_id, bool only_unroutable);
 // Dead events block their keys no longer.
 void release_dead(int relay_id);

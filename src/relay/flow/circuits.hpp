@@ -1,0 +1,106 @@
+// Applies base/failure_policy.hpp to a relay's lane. Plain C++.
+//
+// Each routing key that the broker refuses has a circuit, and so has the lane's handler or transform if it fails. A
+// circuit exists while one of its failed events is pending. It is open while its policy backs off: the oldest events of
+// its keys (parking.hpp calls them heads) then wait here, and only probes pass.
+//
+// One full queue on a fanout exchange refuses every routing key, and each try leaves a duplicate in the healthy queues.
+// So the routing keys of a lane share their evidence, and one probe a second.
+#pragma once
+
+#include "base/failure_policy.hpp"
+#include "relay/flow/parked_row.hpp"
+
+#include <set>
+#include <span>
+
+namespace outbox::relay {
+
+class Circuits {
+  public:
+    // The name of the handler's or transform's circuit, which no routing key can have.
+    static constexpr std::string_view function{"\0", 1};
+
+    struct Failure : FailurePolicy::Failure {
+        log::EventId id;
+        bool is_full_again = false; // the route was working off the backlog of a full queue
+    };
+    struct Head {
+        log::EventId id;
+        FailurePolicy::Try kind;
+        std::size_t bytes;
+        WallTime due; // of a retry. It is stored, so retries keep taking turns when workers do
+    };
+
+    // See AttemptLimit::is_strict.
+    explicit Circuits(bool function_backs_off) : function_backs_off_(function_backs_off) {}
+
+    // With the longest outage first.
+    std::vector<RoutePolicy> policies() const;
+    // Takes the policies of an earlier session. Each applies once restore() names a failed event for it.
+    void remember(std::span<const RoutePolicy> policies);
+    void restore(std::string_view route, log::EventId failed);
+    void probe_immediately();
+
+    bool empty() const { return circuits_.empty(); }
+    bool any_open() const { return open_ > 0; }
+    bool is_open(std::string_view name) const;
+    // Whether the route's events wait, at its own circuit or else at the function's.
+    bool holds(std::string_view route) const { return is_open(gate_of(route)); }
+    // The same, unless this event is a probe.
+    bool bars(std::string_view route, log::EventId id) const;
+    FailurePolicy policy(std::string_view name) const;
+
+    Fault failed(std::string_view name, const Failure &failure, WallTime now);
+    void succeeded(std::string_view name, log::EventId id, WallTime now);
+    // The event is no longer pending, or now fails in a way that says nothing about an outage.
+    void forget(std::string_view route, log::EventId id);
+    void remove(std::string_view name);
+
+    // These two require holds(). The second makes the event a probe immediately.
+    void enqueue(std::string_view route, const Head &head);
+    void let_pass(std::string_view route, log::EventId id);
+    // The event neither waits here nor is a probe any longer.
+    void withdraw(std::string_view route, log::EventId id);
+
+    std::optional<WallTime> next_due(WallTime now) const;
+    // Returns the heads that wait no longer: the probes that are due, and those whose circuit has closed.
+    std::vector<log::EventId> take_due(WallTime now);
+
+  private:
+    struct Queue {
+        std::map<log::EventId, Head> heads;
+        bool takes_smallest = false;
+    };
+    struct Circuit {
+        FailurePolicy policy;
+        std::set<log::EventId> failed;
+        std::set<log::EventId> probes;
+        Queue untried;
+        Queue retries;
+        std::optional<WallTime> probe_at; // its entry in plan_
+        bool is_open = false;
+        bool is_failing = false; // counted in failing_routes_
+        bool is_asked = false;
+        bool probed_untried = false;
+    };
+    using Named = std::map<std::string, Circuit, std::less<>>::iterator;
+
+    std::string_view gate_of(std::string_view route) const { return is_open(route) ? route : function; }
+    static WallTime next_try(Named named, FailurePolicy::Try kind);
+    static log::EventId choose(Queue &queue, FailurePolicy::Try kind, bool size_matters);
+    void update(Named named);
+
+    bool function_backs_off_;
+    std::map<std::string, Circuit, std::less<>> circuits_;
+    std::map<std::uint64_t, FailurePolicy> remembered_;
+    std::optional<FailurePolicy> unlisted_; // for the routes that RoutePolicies had no room for
+    std::set<std::pair<WallTime, std::string_view>> plan_;
+    std::vector<log::EventId> released_;
+    int open_ = 0;
+    int failing_routes_ = 0;
+    WallTime probed_at_{}; // any route
+    int extra_probes_ = 0; // two for each route that has just recovered
+};
+
+} // namespace outbox::relay
