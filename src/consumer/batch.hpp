@@ -1,4 +1,5 @@
 // The next events of a lane: first the parked ones that are due, and then new ones from the log.
+// After a failure, base/try_order.hpp decides instead. While the lane backs off, a batch is a single probe.
 //
 // A lane with a worker keeps its position and its parked events in memory. Here the next batch may go to any session,
 // so each batch reads both from their tables, and its end is one more progress record. Reading writes nothing.
@@ -23,14 +24,17 @@ struct Batch {
     int lane = 0;
     std::vector<Delivery> deliveries;
     log::Progress progress; // the lane's last record, with the position behind all that was read
+    Failures failures;      // before the batch
+    relay::WallTime read_at;
 
     // What was read, and needs no client.
-    std::vector<relay::ParkedRow> waiting; // behind a parked event of their key
+    std::vector<relay::ParkedRow> waiting; // behind a parked event of their key, or passed over for a probe
     relay::Tally filtered;
     std::int64_t passed = 0; // all of these, skipped events, and those of other lanes
 
     bool has_moved = false; // the position differs from the record
     bool is_held = false;   // by max_parked
+    bool backs_off = false;
     // Reading has opened, advanced or closed a window. That can cost as much as the whole backlog, and every reader
     // pays it again until the position is recorded. A record leaves the deliveries outstanding, to be read by ID.
     bool has_searched = false;
@@ -44,10 +48,12 @@ struct BatchLimits {
 };
 
 // Updates the summary. `slot` is that of the lane in the registry.
-Batch read_batch(const RelayState &state, int lane, int slot, const BatchLimits &limits, ParkedSummary &summary);
+Batch read_batch(const RelayState &state, int lane, int slot, const BatchLimits &limits, ParkedSummary &summary,
+                 const Failures &failures);
 
 // Records that the first `acknowledged` deliveries are done. With an error, the next one has failed. All after those
-// will be read again. Returns the row of the failed event.
-std::optional<relay::ParkedRow> settle(const Batch &batch, std::size_t acknowledged, const std::string &error = {});
+// will be read again. Updates `failures`, and returns the row of the failed event.
+std::optional<relay::ParkedRow> settle(const Batch &batch, std::size_t acknowledged, const std::string &error,
+                                       Failures &failures);
 
 } // namespace outbox::consumer

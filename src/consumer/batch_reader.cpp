@@ -20,11 +20,18 @@ constexpr std::int64_t rows_per_query = 1000;
 // A batch that is not full ends after so many passed events, so that its events do not wait for a long search.
 constexpr std::int64_t longest_search = 100'000;
 constexpr std::chrono::minutes recount_interval{1};
+// Each probe may park that many events to get past a run of bad ones, until half of max_parked is used.
+constexpr std::int64_t longest_leap = 1000;
+// A client may stop at its first empty batch, so untried events come without a pause at first.
+constexpr SearchPace client_pace{.at_first = std::chrono::milliseconds(0)};
 
 class BatchReader {
   public:
-    BatchReader(const RelayState &state, int lane, int slot, const BatchLimits &limits, ParkedSummary &summary)
-        : state_(state), slot_(slot), limits_(limits), summary_(summary), batch_{.relay = state.relay, .lane = lane}
+    BatchReader(const RelayState &state, int lane, int slot, const BatchLimits &limits, ParkedSummary &summary,
+                const Failures &failures)
+        : state_(state), slot_(slot), limits_(limits),
+          summary_(summary), batch_{
+                                 .relay = state.relay, .lane = lane, .failures = failures, .read_at = relay::wall_now()}
     {
     }
 
@@ -32,15 +39,24 @@ class BatchReader {
     {
         batch_.progress = log::load_progress(relay_.relay_id, batch_.lane).value_or(log::Progress{});
         update_summary();
-        if (limits_.has_retries && summary_.none_due_until <= Clock::now())
-            read_retries();
-        read_log();
+        if (limits_.has_retries && order_.takes_turns(policy_, now_)) {
+            read_in_turns();
+        } else {
+            if (limits_.has_retries && summary_.none_due_until <= Clock::now() && !read_due(std::nullopt))
+                summary_.none_due_until = next_due(relay_, batch_.lane, now_);
+            read_log();
+        }
         return std::move(batch_);
     }
 
   private:
     void update_summary();
-    void read_retries();
+    void reconsider_failures();
+    void read_in_turns();
+    void read_turn(Try kind);
+    bool read_due(std::optional<Try> kind);
+    void add_parked(std::span<const relay::ParkedRow> rows);
+    void keep_newest_key(std::size_t among);
     void read_log();
     void take(const log::EventView &event);
     bool add(const log::EventView &event, relay::ParkedRow row, bool is_retry);
@@ -50,11 +66,15 @@ class BatchReader {
     const RelayState &state_;
     const ConsumerRelay &relay_ = state_.relay;
     const std::size_t max_bytes_ = pg::settings::kilobytes(pg::settings::batch_bytes);
-    const std::int64_t max_parked_ = static_cast<std::int64_t>(relay::parking_rules(*relay_.options).max_parked);
+    const relay::ParkingRules rules_ = relay::parking_rules(*relay_.options);
+    const std::int64_t max_parked_ = static_cast<std::int64_t>(rules_.max_parked);
     int slot_;
     BatchLimits limits_;
     ParkedSummary &summary_;
     Batch batch_;
+    FailurePolicy &policy_ = batch_.failures.policy;
+    TryOrder &order_ = batch_.failures.order;
+    const relay::WallTime now_ = batch_.read_at;
     std::size_t bytes_ = 0;
     std::unordered_set<std::string_view> event_ids_;
     std::set<log::EventId> retries_;
@@ -68,7 +88,10 @@ void BatchReader::update_summary()
 {
     const std::uint32_t relay_changes = relay::relay_changes();
     const auto now = Clock::now();
+    if (summary_.relay_changes != relay_changes)
+        reconsider_failures();
     if (!state_.has_parked_rows) {
+        order_.nothing_is_parked(now_);
         summary_ = {.relay_changes = relay_changes, .none_due_until = Clock::time_point::max()};
     } else if (summary_.relay_changes != relay_changes ||
                (summary_.rows >= max_parked_ && now - summary_.found_full_at > recount_interval)) {
@@ -78,21 +101,101 @@ void BatchReader::update_summary()
     }
 }
 
-void BatchReader::read_retries()
+// An operator may have asked for retries, or removed the failed events. A restart alone does not end a backoff.
+void BatchReader::reconsider_failures()
 {
-    const relay::WallTime now = relay::wall_now();
-    const std::vector<relay::ParkedRow> due = load_due(relay_, batch_.lane, now, limits_.events);
-    if (due.empty()) {
-        summary_.none_due_until = next_due(relay_, batch_.lane, now);
+    order_ = {};
+    if (policy_.failing_since() == relay::WallTime{})
+        return;
+    if (summary_.relay_changes)
+        policy_.resume_calls(now_);
+    forget_settled_failures(relay_, batch_.lane, batch_.failures);
+}
+
+// If there is nothing to deliver, the summary says when a waiting client must look again.
+void BatchReader::read_in_turns()
+{
+    batch_.backs_off = policy_.is_backing_off() && !rules_.attempt_limit().is_strict;
+    summary_.none_due_until = {};
+    auto next_probe = Clock::time_point::max();
+    for (const Try kind : TryOrder::turns(policy_)) {
+        if (const auto allowed_at = policy_.next_try(kind, now_, client_pace); batch_.backs_off && allowed_at > now_)
+            next_probe = std::min<Clock::time_point>(next_probe, Clock::now() + (allowed_at - now_));
+        else
+            read_turn(kind);
+        if (!batch_.deliveries.empty())
+            return;
+    }
+    summary_.none_due_until = std::min(next_probe, next_due(relay_, batch_.lane, now_));
+}
+
+void BatchReader::read_turn(Try kind)
+{
+    if (!policy_.is_backing_off()) {
+        if (read_due(kind) || kind == Try::first)
+            read_log();
         return;
     }
+    if (kind == Try::first) {
+        const std::size_t leap = std::clamp<std::int64_t>(max_parked_ / 2 - summary_.rows, 1, longest_leap);
+        limits_.events = std::max(limits_.events, leap);
+        read_log();
+        if (!batch_.deliveries.empty())
+            return keep_newest_key(leap);
+    }
+    limits_.events = 1;
+    read_due(kind);
+}
+
+// Returns whether any parked event is due.
+bool BatchReader::read_due(std::optional<Try> kind)
+{
+    const TryOrder::Range range = kind ? order_.range(*kind, now_) : TryOrder::Range{.until = now_};
+    const std::vector<relay::ParkedRow> due = load_due(relay_, batch_.lane, kind, range, limits_.events);
+    if (kind)
+        due.empty() ? order_.found_none(*kind, now_) : order_.found(*kind, due.front().next_attempt.value_or(now_));
+    if (due.empty())
+        return false;
+    for (auto from = due.begin(); from != due.end() && !has_ended_;) {
+        const auto to = std::ranges::is_sorted_until(from, due.end(), {}, &relay::ParkedRow::id);
+        add_parked({from, to});
+        from = to;
+    }
+    return true;
+}
+
+// The IDs must ascend.
+void BatchReader::add_parked(std::span<const relay::ParkedRow> rows)
+{
+    const std::size_t expected = retries_.size() + rows.size();
     std::vector<log::EventId> ids;
-    std::ranges::transform(due, std::back_inserter(ids), &relay::ParkedRow::id);
+    std::ranges::transform(rows, std::back_inserter(ids), &relay::ParkedRow::id);
     relay::read_parked(relay_.relay_id, ids, max_bytes_, [&](const log::EventView &event) {
-        if (add(event, *std::ranges::lower_bound(due, event.id, {}, &relay::ParkedRow::id), true))
+        if (add(event, *std::ranges::lower_bound(rows, event.id, {}, &relay::ParkedRow::id), true))
             retries_.insert(event.id);
     });
-    has_ended_ |= retries_.size() < due.size();
+    has_ended_ |= retries_.size() < expected;
+}
+
+// Of the first `among` events, leaves only the one that begins the last key. The events before it are parked, with
+// times that keep the order of their keys. Those after it may have its key, so they stay in the log.
+void BatchReader::keep_newest_key(std::size_t among)
+{
+    std::vector<Delivery> read = std::exchange(batch_.deliveries, {});
+    std::unordered_set<relay::OrderingKey> keys;
+    std::size_t probe = 0;
+    for (std::size_t place = 0; place < std::min(among, read.size()); ++place)
+        if (relay::ParkedRow &row = read[place].row; !row.key || keys.insert(row.key).second) {
+            row.next_attempt = now_ + std::chrono::microseconds(place);
+            probe = place;
+        }
+    for (const Delivery &passed : std::span(read).first(probe)) {
+        batch_.waiting.push_back(passed.row);
+        ++batch_.progress.settled;
+    }
+    for (const Delivery &later : std::span(read).subspan(probe + 1))
+        batch_.progress.position.outstanding.insert(later.row.id);
+    batch_.deliveries.push_back(std::move(read[probe]));
 }
 
 void BatchReader::read_log()
@@ -186,9 +289,10 @@ void BatchReader::check_room()
 
 } // namespace
 
-Batch read_batch(const RelayState &state, int lane, int slot, const BatchLimits &limits, ParkedSummary &summary)
+Batch read_batch(const RelayState &state, int lane, int slot, const BatchLimits &limits, ParkedSummary &summary,
+                 const Failures &failures)
 {
-    return BatchReader(state, lane, slot, limits, summary).read();
+    return BatchReader(state, lane, slot, limits, summary, failures).read();
 }
 
 } // namespace outbox::consumer

@@ -59,11 +59,11 @@ void show_client(const SharedLane &lane, stats::LaneStats &shown, const char *de
 
 Settlement end_batch(const Batch &batch, std::size_t acknowledged, const std::string &error)
 {
-    Settlement settlement{acknowledged, relay::wall_now()};
+    Settlement settlement{acknowledged, relay::wall_now(), batch.failures};
     settlement.parked = std::ssize(batch.waiting) -
                         std::ranges::count(std::span(batch.deliveries).first(acknowledged), true, &Delivery::is_retry);
     write_as_owner([&] {
-        const std::optional<relay::ParkedRow> failed = settle(batch, acknowledged, error);
+        const std::optional<relay::ParkedRow> failed = settle(batch, acknowledged, error, settlement.failures);
         if (!failed)
             return;
         settlement.parked +=
@@ -154,8 +154,12 @@ void report_empty(const SharedLane &lane, const Batch &batch)
     if (lane.entry.client_pid != 0) // this session has ended an earlier batch, and not yet committed
         return;
     stats::change_entry(lane.slot, [&](stats::LaneStats &shown) {
-        batch.is_held ? enter(shown, stats::LaneState::holding, "max_parked events are parked")
-                      : enter(shown, stats::LaneState::idle, "");
+        if (batch.backs_off)
+            enter(shown, stats::LaneState::holding, "events of several keys have failed, so clients get only probes");
+        else if (batch.is_held)
+            enter(shown, stats::LaneState::holding, "max_parked events are parked");
+        else
+            enter(shown, stats::LaneState::idle, "");
     });
 }
 

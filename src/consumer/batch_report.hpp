@@ -9,6 +9,7 @@ namespace outbox::consumer {
 struct Settlement {
     std::size_t acknowledged = 0;
     relay::WallTime at;
+    Failures failures;       // after the batch
     std::int64_t parked = 0; // the change in the number of events that are parked or blocking
     std::string problem{};   // for outbox.stats(); empty: no event has failed
 };

@@ -3,40 +3,69 @@
 #include "consumer/parked_queries.hpp"
 
 #include "pg/typed_query.hpp"
-#include "base/failure_policy.hpp"
 
 namespace outbox::consumer {
 
-std::vector<relay::ParkedRow> load_due(const ConsumerRelay &relay, int lane, relay::WallTime now, std::size_t most)
+namespace {
+
+std::string due_rows_query(const std::string &condition, const std::string &direction)
 {
-    static pg::Query<std::int64_t, bool, std::int64_t, int, bool, pg::Time> select(R"sql(
-        SELECT head.id, e.blocking, e.id, e.attempts, e.late, CASE e.reason WHEN 'refused' THEN e.since END
+    return R"sql(
+        SELECT head.id, e.blocking, e.id, e.attempts, e.late, CASE e.reason WHEN 'refused' THEN e.since END,
+               e.next_attempt_at
           FROM (SELECT id, key_hash FROM outbox.parked AS p
-                 WHERE relay_id = $1 AND state = 'parked' AND next_attempt_at <= $4
+                 WHERE relay_id = $1 AND state = 'parked' AND next_attempt_at BETWEEN $6 AND $4 AND )sql" +
+           condition + R"sql(
                    AND ($2 = 1 OR outbox.lane_of_key($2, id, entity_type, entity_id, ordering_key) = $3)
                    AND (key_hash IS NULL
                         OR id = (SELECT id FROM outbox.parked
                                   WHERE relay_id = $1 AND key_hash BETWEEN p.key_hash AND p.key_hash
                                     AND (state = 'parked' OR blocking) ORDER BY key_hash, id LIMIT 1))
-                 ORDER BY next_attempt_at OFFSET 0) AS head,
+                 ORDER BY next_attempt_at )sql" +
+           direction + R"sql( OFFSET 0) AS head,
                LATERAL ((SELECT * FROM outbox.parked
                           WHERE relay_id = $1 AND key_hash BETWEEN head.key_hash AND head.key_hash
                             AND (state = 'parked' OR blocking) ORDER BY key_hash, id LIMIT $5)
                         UNION ALL
                         (SELECT * FROM outbox.parked WHERE relay_id = $1 AND id = head.id AND head.key_hash IS NULL
                           OFFSET 0)) AS e
-         LIMIT $5)sql");
+         LIMIT $5)sql";
+}
+
+} // namespace
+
+std::vector<relay::ParkedRow> load_due(const ConsumerRelay &relay, int lane, std::optional<Try> kind,
+                                       TryOrder::Range due, std::size_t most)
+{
+    using Query = pg::Query<std::int64_t, bool, std::int64_t, int, bool, pg::Time, std::optional<pg::Time>>;
+    static Query any(due_rows_query("true", "ASC"));
+    static Query retries(due_rows_query("attempts > 0", "ASC"));
+    static Query untried(due_rows_query("attempts = 0", "DESC"));
+    Query &of_kind = kind == Try::first ? untried : retries;
+    Query &select = kind ? of_kind : any;
     std::vector<relay::ParkedRow> rows;
     std::optional<std::int64_t> blocked_head; // a dead event in the middle of its key holds back the rest
-    for (const auto &[head, is_blocking, id, attempts, late, since] :
-         select({relay.relay_id, relay.lanes, lane, now, static_cast<std::int64_t>(most)})) {
+    for (const auto &[head, is_blocking, id, attempts, late, since, due_at] :
+         select({relay.relay_id, relay.lanes, lane, due.until, static_cast<std::int64_t>(most), due.from})) {
         if (is_blocking)
             blocked_head = head;
         if (head != blocked_head)
-            rows.push_back({.id = {id}, .attempts = attempts, .since = since, .late = late});
+            rows.push_back({.id = {id}, .attempts = attempts, .next_attempt = due_at, .since = since, .late = late});
     }
-    std::ranges::sort(rows, {}, &relay::ParkedRow::id);
+    if (!kind)
+        std::ranges::sort(rows, {}, &relay::ParkedRow::id);
     return rows;
+}
+
+void forget_settled_failures(const ConsumerRelay &relay, int lane, Failures &failures)
+{
+    static pg::Query<> select(R"sql(
+        SELECT FROM outbox.parked
+         WHERE relay_id = $1 AND state = 'parked' AND next_attempt_at IS NOT NULL AND attempts > 0
+           AND ($2 = 1 OR outbox.lane_of_key($2, id, entity_type, entity_id, ordering_key) = $3)
+         ORDER BY next_attempt_at DESC LIMIT 1)sql");
+    if (select({relay.relay_id, relay.lanes, lane}).empty())
+        failures.policy.forget_failures();
 }
 
 // The LIMIT bounds the search among the heads of other lanes.

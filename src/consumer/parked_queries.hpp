@@ -11,8 +11,13 @@
 
 namespace outbox::consumer {
 
-// In the order of their IDs. The rows have no key.
-std::vector<relay::ParkedRow> load_due(const ConsumerRelay &relay, int lane, relay::WallTime now, std::size_t most);
+// Due heads, each followed by the rest of its key. Without a `kind`, all rows are in the order of their IDs instead.
+// The rows have no key.
+std::vector<relay::ParkedRow> load_due(const ConsumerRelay &relay, int lane, std::optional<Try> kind,
+                                       TryOrder::Range due, std::size_t most);
+
+// If no event of the lane awaits a retry any more, nothing is left that could end its outage.
+void forget_settled_failures(const ConsumerRelay &relay, int lane, Failures &failures);
 
 // No event of the lane becomes due between `now` and the result.
 Clock::time_point next_due(const ConsumerRelay &relay, int lane, relay::WallTime now);

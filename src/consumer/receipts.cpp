@@ -81,6 +81,16 @@ void drop_last_receipt(const char *(*report)(const SharedLane &, const Receipt &
     receipts().pop_back();
 }
 
+// Oldest first, because each batch of a lane has continued from the one before it.
+void commit_failures()
+{
+    for (const Receipt &receipt : receipts())
+        if (receipt.slot != no_slot && receipt.is_ended()) {
+            const relay::RegistryLock lock;
+            share_failures(shared_lane_at(receipt.slot), receipt.settlement.failures);
+        }
+}
+
 void on_subtransaction_event(SubXactEvent event, SubTransactionId ending, SubTransactionId, void *)
 {
     if (event != SUBXACT_EVENT_ABORT_SUB)
@@ -100,6 +110,8 @@ void on_transaction_event(XactEvent event, void *)
                 errmsg("cannot PREPARE a transaction that has received events"),
                 errdetail("Nothing could release its lane if the transaction were never finished."),
                 errhint("Use COMMIT."));
+    if (event == XACT_EVENT_COMMIT)
+        commit_failures();
     if (event == XACT_EVENT_COMMIT || event == XACT_EVENT_PREPARE || event == XACT_EVENT_ABORT)
         while (!receipts().empty())
             drop_last_receipt(event == XACT_EVENT_ABORT ? report_rolled_back : report_end);
@@ -185,6 +197,13 @@ void add_empty_receipt(const std::string &relay)
 {
     if (const Receipt *last = last_receipt_of(relay); last == nullptr || last->is_ended())
         append_receipt({.batch = {.relay = {.name = relay}}});
+}
+
+std::optional<Failures> uncommitted_failures(int slot)
+{
+    const auto last = std::find_if(receipts().rbegin(), receipts().rend(),
+                                   [&](const Receipt &receipt) { return receipt.slot == slot && receipt.is_ended(); });
+    return last == receipts().rend() ? std::nullopt : std::optional(last->settlement.failures);
 }
 
 std::size_t ack(const std::string &relay)

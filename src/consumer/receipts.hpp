@@ -18,6 +18,9 @@ void withdraw_receipt();
 // After a receive() without events, so that the usual ack() is no error.
 void add_empty_receipt(const std::string &relay);
 
+// After the last batch that this transaction has ended in the lane with that slot.
+std::optional<Failures> uncommitted_failures(int slot);
+
 // Each returns the number of acknowledged events. Throws pg::Error.
 std::size_t ack(const std::string &relay);
 std::size_t nack(const std::string &relay, std::string_view event_id, const std::string &utf8_error);

@@ -220,6 +220,8 @@ std::optional<Batch> Receiver::read(int number)
 {
     int slot = 0;
     LaneState known;
+    Failures failures;
+    std::optional<Failures> uncommitted;
     {
         const relay::RegistryLock lock;
         const std::optional<SharedLane> found = find_shared_lane(relay_, number);
@@ -238,12 +240,15 @@ std::optional<Batch> Receiver::read(int number)
         shared.state.wanted_events = std::max(shared.state.wanted_events, max_events_); // the read may be canceled
         slot = shared.slot;
         known = shared.state;
+        if (shared.entry.client_pid == MyProcPid)
+            uncommitted = uncommitted_failures(slot);
+        failures = uncommitted.value_or(failures_of(shared));
     }
     std::optional<Batch> batch;
     pg::then_roll_back([&] {
         become_owner();
         if (const auto state = load_state(relay_.name); state && state->relay == relay_)
-            batch = read_batch(*state, number, slot, {known.suspects.batch_limit(max_events_)}, known.parked);
+            batch = read_batch(*state, number, slot, {known.suspects.batch_limit(max_events_)}, known.parked, failures);
     });
     if (!batch) {
         open(std::string(relay_.name));
@@ -253,6 +258,8 @@ std::optional<Batch> Receiver::read(int number)
     const relay::RegistryLock lock;
     const SharedLane shared = shared_lane(relay_, number);
     shared.state.parked = known.parked;
+    if (!uncommitted)
+        share_failures(shared, batch->failures);
     if (batch->deliveries.empty()) {
         report_empty(shared, *batch);
         if (needs_record(*batch))

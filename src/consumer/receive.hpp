@@ -1,7 +1,7 @@
 // outbox.receive(): takes a free lane that has events, or waits for one. C++ regime.
 //
 // A call first looks at every free lane, beginning with the one whose last batch is oldest. It then sleeps without a
-// lock, and looks only at a lane for which a commit has come, a retry is due, or it has to poll. A commit
+// lock, and looks only at a lane for which a commit has come, a retry or probe is due, or it has to poll. A commit
 // wakes one client per lane, so the cost of waiting hardly depends on their number.
 #pragma once
 

@@ -1,7 +1,6 @@
 #include "consumer/batch.hpp"
 
 #include "consumer/parked_queries.hpp"
-#include "base/failure_policy.hpp"
 #include "relay/lane/lane_config.hpp"
 #include "relay/store/parked_table.hpp"
 #include "relay/store/tally_table.hpp"
@@ -18,17 +17,20 @@ relay::ParkedRow to_be_parked(relay::ParkedRow row, const ConsumerRelay &relay, 
     return row;
 }
 
-relay::ParkedRow after_failure(const Delivery &delivery, const ConsumerRelay &relay, relay::WallTime now)
+relay::ParkedRow after_failure(const Delivery &delivery, const ConsumerRelay &relay, FailurePolicy &policy,
+                               relay::WallTime now)
 {
     const relay::ParkingRules rules = relay::parking_rules(*relay.options);
     relay::ParkedRow row = to_be_parked(delivery.row, relay, now);
+    const Fault fault = policy.failed({row.key.value_or(row.id.value), delivery.row.since}, now);
+    const AttemptLimit::Verdict verdict = rules.attempt_limit().after_failure(row.attempts, fault);
     row.reason = relay::Reason::refused;
-    row.dead = ++row.attempts >= rules.max_attempts;
+    row.attempts = verdict.attempts;
+    row.dead = verdict.is_dead;
+    row.next_attempt = row.dead ? std::nullopt : std::optional(now + verdict.delay);
     row.blocking = row.dead && rules.dead_blocks && row.key;
     if (row.dead)
         row.since = now;
-    else
-        row.next_attempt = now + retry_delay(row.attempts);
     return row;
 }
 
@@ -49,20 +51,24 @@ std::set<std::int64_t> changed_keys(const Batch &batch, std::size_t acknowledged
 } // namespace
 
 // An event counts in the tally when it is acknowledged from the log, or by the statement that removes its parked row.
-std::optional<relay::ParkedRow> settle(const Batch &batch, std::size_t acknowledged, const std::string &error)
+std::optional<relay::ParkedRow> settle(const Batch &batch, std::size_t acknowledged, const std::string &error,
+                                       Failures &failures)
 {
     const relay::WallTime now = relay::wall_now();
     log::Progress progress = batch.progress;
     relay::Tally tally = batch.filtered;
     relay::ParkedChanges changes;
     std::optional<relay::ParkedRow> failed;
+    if (acknowledged > 0)
+        failures.policy.succeeded(now);
     for (std::size_t place = 0; place < batch.deliveries.size(); ++place) {
         const Delivery &delivery = batch.deliveries[place];
         if (place < acknowledged) {
             delivery.is_retry ? changes.remove(delivery.row.id)
                               : tally.add(delivery.row.id, delivery.event->event_type);
         } else if (place == acknowledged && !error.empty()) {
-            failed = after_failure(delivery, batch.relay, now);
+            failed = after_failure(delivery, batch.relay, failures.policy, now);
+            failures.order.failed(batch.read_at, now);
             failed->error = error;
             delivery.is_retry ? changes.change(*failed) : changes.add(*failed);
         } else {
@@ -80,6 +86,11 @@ std::optional<relay::ParkedRow> settle(const Batch &batch, std::size_t acknowled
     relay::record_tally(batch.relay.relay_id, batch.lane, tally);
     relay::write_parked(batch.relay.relay_id, changes);
     schedule_heads(batch.relay.relay_id, changed_keys(batch, acknowledged, failed.has_value()));
+    const bool has_died = failed && failed->dead;
+    if (has_died)
+        forget_settled_failures(batch.relay, batch.lane, failures);
+    if (has_died || acknowledged > 0 || !batch.waiting.empty())
+        failures.order.expect_untried();
     return failed;
 }
 

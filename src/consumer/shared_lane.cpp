@@ -3,6 +3,7 @@
 #include "pg/transaction_lock.hpp"
 #include "relay/lane/lane_keeping.hpp"
 #include "relay/store/parked_table.hpp"
+#include "stats/lane_stats.hpp"
 
 extern "C" {
 #include "catalog/pg_extension.h"
@@ -85,6 +86,19 @@ std::optional<SharedLane> find_shared_lane(const ConsumerRelay &relay, int lane)
 SharedLane shared_lane_at(int slot)
 {
     return {slot, relay::lane_entry(slot), shared_slots[slot].state};
+}
+
+Failures failures_of(const SharedLane &lane)
+{
+    Failures failures{.order = lane.state.order};
+    stats::change_entry(lane.slot, [&](const stats::LaneStats &shown) { failures.policy = shown.routes[0].policy; });
+    return failures;
+}
+
+void share_failures(const SharedLane &lane, const Failures &failures)
+{
+    lane.state.order = failures.order;
+    stats::change_entry(lane.slot, [&](stats::LaneStats &shown) { shown.routes[0].policy = failures.policy; });
 }
 
 void offer(const SharedLane &lane)

@@ -3,6 +3,7 @@
 // its tables. C++ regime.
 #pragma once
 
+#include "base/try_order.hpp"
 #include "consumer/consumer_relay.hpp"
 #include "consumer/suspects.hpp"
 #include "pg/advisory_lock.hpp"
@@ -23,7 +24,14 @@ struct ParkedSummary {
     Clock::time_point none_due_until{};
 };
 
+// What a lane knows of its failures. A transaction changes a copy, which becomes the lane's at the commit.
+struct Failures {
+    FailurePolicy policy; // kept with the lane's statistics
+    TryOrder order;
+};
+
 struct LaneState {
+    TryOrder order;
     ParkedSummary parked;
     Suspects suspects;
     Clock::time_point looked_at;
@@ -60,6 +68,10 @@ SharedLane shared_lane(const ConsumerRelay &relay, int lane);
 std::optional<SharedLane> find_shared_lane(const ConsumerRelay &relay, int lane);
 // Under the registry's lock. A lane keeps its slot while a client has a batch.
 SharedLane shared_lane_at(int slot);
+
+// Under the registry's lock, while no other session can read the lane.
+Failures failures_of(const SharedLane &lane);
+void share_failures(const SharedLane &lane, const Failures &failures);
 
 // Has a waiting client look at the lane.
 void offer(const SharedLane &lane);

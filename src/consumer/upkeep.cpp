@@ -81,6 +81,8 @@ class LanePass {
         const relay::RegistryLock lock;
         const SharedLane shared = shared_lane(relay_, lane_);
         shared.state.needs_keeper = false;
+        if (known_.suspects.culprit() && settlement_) // clients keep off the lane while it has a culprit
+            share_failures(shared, settlement_->failures);
         if (known_.suspects.culprit())
             shared.state.suspects = {};
         if (settlement_)
@@ -115,10 +117,10 @@ class LanePass {
         const std::optional<RelayState> state = load_state(relay_.name);
         if (!state || state->relay != relay_)
             return;
-        ParkedSummary summary = shared_summary();
+        auto [summary, failures] = shared_summary();
         const std::optional<log::EventId> culprit = known_.suspects.culprit();
-        batch_ = read_batch(*state, lane_, slot_, culprit ? BatchLimits{1} : take_limits(), summary);
-        share(summary);
+        batch_ = read_batch(*state, lane_, slot_, culprit ? BatchLimits{1} : take_limits(), summary, failures);
+        share(summary, batch_->failures);
         if (!batch_->deliveries.empty() && batch_->deliveries.front().row.id == culprit)
             settlement_ = end_batch(*batch_, 0, disconnects_error());
         else if (needs_record(*batch_) || batch_->has_searched)
@@ -135,16 +137,19 @@ class LanePass {
     }
 
     // Both require the lane's locks, so that no client changes the summary between them.
-    ParkedSummary shared_summary() const
+    std::pair<ParkedSummary, Failures> shared_summary() const
     {
         const relay::RegistryLock lock;
-        return shared_lane(relay_, lane_).state.parked;
+        const SharedLane shared = shared_lane(relay_, lane_);
+        return {shared.state.parked, failures_of(shared)};
     }
 
-    void share(const ParkedSummary &summary) const
+    void share(const ParkedSummary &summary, const Failures &failures) const
     {
         const relay::RegistryLock lock;
-        shared_lane(relay_, lane_).state.parked = summary;
+        const SharedLane shared = shared_lane(relay_, lane_);
+        shared.state.parked = summary;
+        share_failures(shared, failures);
     }
 
     const ConsumerRelay &relay_;

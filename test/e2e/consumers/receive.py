@@ -85,6 +85,50 @@ def test_a_due_retry_ends_a_wait_and_other_keys_go_on(pg, connect):
     assert_counted_once(pg)
 
 
+def fail_uncommitted(one):
+    """Rejects events until none is due, and returns their keys."""
+    keys = []
+    while batch := one.receive(wait="0"):
+        one.session.execute("SELECT outbox.nack('c', %s, 'down')", (one.rows[0][2],))
+        keys.append(int(batch[0][0]))
+    return keys
+
+
+def test_failures_start_probing_within_their_transaction_and_end_with_its_rollback(pg, connect):
+    create_relay(pg)
+    handlers.emit(pg, 30, 2)
+    one = connect()
+    keys = fail_uncommitted(one)
+    assert set(keys) == set(range(1, 31)) and keys.index(30) < keys.index(29)
+    one.session.rollback()
+    assert len(one.receive()) == 60
+
+
+def test_a_probe_ends_a_wait_and_uses_no_attempt_and_retry_now_ends_a_backoff(pg, connect):
+    create_relay(pg)
+    handlers.emit(pg, 30)
+    one = connect()
+    fail_uncommitted(one)
+    one.session.commit()
+    assert len(one.receive(wait=f"{WAKE_UP} s")) == 1
+    one.nack()
+    assert pg.value("SELECT max(attempts) FROM outbox.parked") == 1
+    pg.execute("SELECT outbox.retry_now('relay', 'c')")
+    assert len(one.receive(wait="0")) == 30
+
+
+def test_probes_park_at_most_half_of_max_parked_and_keep_each_key_in_order(pg, connect):
+    create_relay(pg, max_parked=100)
+    handlers.emit(pg, 200, 2)
+    one = connect()
+    for _ in range(30):
+        one.receive()
+        one.nack()
+    assert 0 < pg.value("SELECT count(*) FROM outbox.parked WHERE attempts = 0") < 50
+    assert by_key(one.take(400)) == {str(key): [1, 2] for key in range(1, 201)}
+    assert_counted_once(pg)
+
+
 def test_an_event_that_commits_late_is_not_passed(pg, connect):
     create_relay(pg)
     one = connect()
