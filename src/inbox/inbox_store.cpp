@@ -1,6 +1,5 @@
 #include "inbox/inbox_store.hpp"
 
-#include "base/failure_policy.hpp"
 #include "relay/store/parked_table.hpp"
 
 namespace outbox::inbox {
@@ -32,47 +31,55 @@ void InboxStore::mark_seen(const std::vector<std::string_view> &ids) const
         insert({inbox_, ids});
 }
 
-void InboxStore::park(const InboxItem &item) const
+bool InboxStore::park(const InboxItem &item) const
 {
     static pg::Query<std::int64_t> insert(R"sql(
         INSERT INTO outbox.inbox_parked (id, inbox_id, message_id, event, key_hash, depth, body, properties, next_attempt_at)
         SELECT greatest(max(id) + 1, (extract(epoch FROM clock_timestamp()) * 1000000)::bigint), $1,
                coalesce(nullif($2, ''), nullif($7, '')::jsonb ->> 'message_id'), nullif($3, '')::jsonb, $4, $5,
-               nullif($6, '')::bytea, nullif($7, '')::jsonb, CASE WHEN $4 IS NULL THEN now() END
+               nullif($6, '')::bytea, nullif($7, '')::jsonb, CASE WHEN $4 IS NULL THEN clock_timestamp() END
           FROM outbox.inbox_parked RETURNING id)sql");
     const auto [row] =
         insert({inbox_, item.id, item.envelope, item.key_hash, item.depth, item.raw.body, item.raw.properties}).at(0);
     if (item.failure)
-        charge(row, item.key_hash, *item.failure);
-    else
-        schedule_head(item.key_hash);
+        return charge(row, item.key_hash, *item.failure);
+    schedule_head(item.key_hash);
+    return false;
 }
 
-std::optional<InboxStore::Parked> InboxStore::next_due() const
+std::optional<InboxStore::Parked> InboxStore::next_due(std::optional<Try> kind, TryOrder::Range due) const
 {
-    static pg::Query<std::int64_t, pg::Value, KeyHash, pg::Value, int, pg::Value, pg::Value> select(R"sql(
-        SELECT id, message_id, key_hash, event, depth, body, properties FROM outbox.inbox_parked
-         WHERE inbox_id = $1 AND next_attempt_at <= now() ORDER BY next_attempt_at, id LIMIT 1)sql");
-    const auto rows = select({inbox_});
+    using Query = pg::Query<std::int64_t, pg::Value, KeyHash, pg::Value, int, pg::Value, pg::Value, pg::Time, pg::Time>;
+    static const std::string select = R"sql(
+        SELECT id, message_id, key_hash, event, depth, body, properties, next_attempt_at,
+               CASE WHEN attempts > 0 THEN parked_at END
+          FROM outbox.inbox_parked WHERE inbox_id = $1 AND next_attempt_at BETWEEN $2 AND $3 )sql";
+    static Query any(select + "ORDER BY next_attempt_at, id LIMIT 1");
+    static Query retry(select + "AND attempts > 0 ORDER BY next_attempt_at, id LIMIT 1");
+    static Query untried(select + "AND attempts = 0 ORDER BY next_attempt_at DESC, id DESC LIMIT 1");
+    Query &of_kind = kind == Try::first ? untried : retry;
+    const auto rows = (kind ? of_kind : any)({inbox_, due.from, due.until});
     if (rows.empty())
         return std::nullopt;
-    const auto &[row, id, key_hash, event, depth, body, properties] = rows.front();
+    const auto &[row, id, key_hash, event, depth, body, properties, due_at, first_failed_at] = rows.front();
     return Parked{row,
                   {.kind = event ? InboxItem::Kind::event : InboxItem::Kind::invalid,
                    .id = id.value_or(""),
                    .key_hash = key_hash,
                    .envelope = event.value_or(""),
                    .depth = depth,
-                   .raw = {body.value_or(""), properties.value_or("{}")}}};
+                   .raw = {body.value_or(""), properties.value_or("{}")}},
+                  due_at,
+                  first_failed_at};
 }
 
-std::optional<std::chrono::milliseconds> InboxStore::time_to_next_attempt() const
+std::optional<pg::Time> InboxStore::next_attempt_after(pg::Time now) const
 {
-    static pg::Query<std::optional<std::int64_t>> select(R"sql(
-        SELECT ceil(extract(epoch FROM min(next_attempt_at) - clock_timestamp()) * 1000)::bigint
-          FROM outbox.inbox_parked WHERE inbox_id = $1 AND next_attempt_at IS NOT NULL)sql");
-    const auto [wait] = select({inbox_}).at(0);
-    return wait ? std::optional(std::chrono::milliseconds(*wait)) : std::nullopt;
+    static pg::Query<pg::Time> select(R"sql(
+        SELECT next_attempt_at FROM outbox.inbox_parked WHERE inbox_id = $1 AND next_attempt_at > $2
+         ORDER BY next_attempt_at LIMIT 1)sql");
+    const auto rows = select({inbox_, now});
+    return rows.empty() ? std::nullopt : std::optional(std::get<0>(rows.front()));
 }
 
 void InboxStore::remove(const Parked &parked) const
@@ -82,28 +89,31 @@ void InboxStore::remove(const Parked &parked) const
     schedule_head(parked.item.key_hash);
 }
 
-void InboxStore::charge(std::int64_t row, KeyHash key_hash, const relay::HandlerFailure &failure) const
+bool InboxStore::charge(std::int64_t row, KeyHash key_hash, const relay::HandlerFailure &failure, Fault fault) const
 {
-    static pg::Query<int> count(R"sql(
-        UPDATE outbox.inbox_parked SET attempts = attempts + 1, last_error = $3, failed_at = clock_timestamp()
-         WHERE inbox_id = $1 AND id = $2 RETURNING attempts)sql");
-    static pg::Query<> retry(R"sql(
-        UPDATE outbox.inbox_parked SET state = 'parked', next_attempt_at = failed_at + $3 * interval '1 second'
+    static pg::Query<int> select(
+        "SELECT attempts FROM outbox.inbox_parked WHERE inbox_id = $1 AND id = $2 AND state = 'parked'");
+    static pg::Query<> update(R"sql(
+        UPDATE outbox.inbox_parked
+           SET attempts = $3, last_error = $4, failed_at = $5, next_attempt_at = $6,
+               state = CASE WHEN $6 IS NULL THEN 'dead' ELSE 'parked' END
          WHERE inbox_id = $1 AND id = $2)sql");
-    static pg::Query<> give_up(
-        "UPDATE outbox.inbox_parked SET state = 'dead', next_attempt_at = NULL WHERE inbox_id = $1 AND id = $2");
-    for (const auto &[attempts] : count({inbox_, row, relay::in_database(failure.error)}))
-        if (failure.permanent || attempts >= max_attempts_)
-            give_up({inbox_, row});
-        else
-            retry({inbox_, row, retry_delay(attempts).count()});
+    bool is_dead = true; // also if a user has just skipped or discarded it
+    for (const auto &[attempts] : select({inbox_, row})) {
+        const pg::Time now = relay::wall_now();
+        const AttemptLimit::Verdict verdict = limit_.after_failure(attempts, fault);
+        is_dead = failure.permanent || verdict.is_dead;
+        update({inbox_, row, verdict.attempts, relay::in_database(failure.error), now,
+                is_dead ? pg::Time{} : now + verdict.delay});
+    }
     schedule_head(key_hash);
+    return is_dead;
 }
 
 void InboxStore::schedule_head(KeyHash key_hash) const
 {
     static pg::Query<> update(R"sql(
-        UPDATE outbox.inbox_parked SET next_attempt_at = now()
+        UPDATE outbox.inbox_parked SET next_attempt_at = clock_timestamp()
          WHERE inbox_id = $1 AND state = 'parked' AND next_attempt_at IS NULL
            AND id = (SELECT id FROM outbox.inbox_parked
                       WHERE inbox_id = $1 AND key_hash = $2 AND (state = 'parked' OR $3)
@@ -134,6 +144,14 @@ bool InboxStore::awaits_first_attempt() const
 {
     static pg::Query<> select(
         "SELECT FROM outbox.inbox_parked WHERE inbox_id = $1 AND next_attempt_at IS NOT NULL AND attempts = 0 LIMIT 1");
+    return !select({inbox_}).empty();
+}
+
+bool InboxStore::awaits_retry() const
+{
+    static pg::Query<> select(R"sql(
+        SELECT FROM outbox.inbox_parked WHERE inbox_id = $1 AND next_attempt_at IS NOT NULL AND attempts > 0
+         ORDER BY next_attempt_at DESC LIMIT 1)sql");
     return !select({inbox_}).empty();
 }
 

@@ -244,6 +244,8 @@ void InboxWorker::show_state()
         display_.enter(LaneState::holding, stats::awaiting_standby);
     else if (processor_->catching_up())
         display_.enter(LaneState::relaying, "handling parked events before it takes more messages");
+    else if (processor_->backs_off() && !subscription_->failed())
+        display_.enter(LaneState::holding, std::string("the handler keeps failing: ") + display_.counts().last_error);
     else if (!subscription_->failed())
         display_.enter(is_active ? LaneState::relaying : LaneState::idle, subscription_->limitation());
 }
@@ -255,7 +257,7 @@ Clock::time_point InboxWorker::work()
         process(false); // first, because it works without the handler
         return Clock::now();
     }
-    processor_->maintain();
+    processor_->maintain(subscription_ && can_process());
     if (!subscription_) {
         display_.enter(LaneState::unconfigured, "no broker is set: set outbox_relay.amqp_url or the option \"server\"");
         return processor_->next_deadline();

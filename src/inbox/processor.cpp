@@ -1,8 +1,10 @@
 #include "inbox/processor.hpp"
 
+#include "base/fnv1a.hpp"
 #include "log/utf8.hpp"
 #include "pg/settings.hpp"
 #include "relay/store/parked_table.hpp"
+#include "worker/notes.hpp"
 #include "worker/worker.hpp"
 
 #include <unordered_set>
@@ -45,8 +47,35 @@ void InboxProcessor::reload()
         (void)lock();
         store_.reschedule();
         parked_ = store_.count_parked();
+        parked_changed(true);
     });
+    order_ = {};
+    // An operator may have asked for retries, also between two turns. A restart alone does not end a backoff.
+    constexpr std::string_view topic = "changes seen";
+    if (worker::notes::find(topic).value_or(changes_seen_) != changes_seen_)
+        policy_.resume_calls(relay::wall_now());
+    worker::notes::add(topic, worker::notes::forever, changes_seen_);
+}
+
+// Events were parked, or have left. Once none awaits a retry, nothing is left that could end an outage.
+void InboxProcessor::parked_changed(bool has_death)
+{
     retry_at_ = {};
+    is_counted_ = false;
+    order_.expect_untried();
+    if (has_death && !store_.awaits_retry())
+        policy_.forget_failures();
+}
+
+Fault InboxProcessor::blame(const InboxItem &item, const relay::HandlerFailure &failure, pg::Time first_failed_at,
+                            pg::Time began)
+{
+    if (failure.permanent)
+        return Fault::event;
+    const pg::Time now = relay::wall_now();
+    order_.failed(began, now);
+    return policy_.failed(
+        {item.key_hash ? static_cast<std::uint64_t>(*item.key_hash) : fnv1a(item.id), first_failed_at}, now);
 }
 
 void InboxProcessor::accept(std::vector<transport::Incoming> &messages)
@@ -96,9 +125,8 @@ void InboxProcessor::store(std::span<const InboxItem> items, std::span<const Act
         if (items[i].kind == Kind::event && actions[i] != Action::duplicate)
             new_ids.emplace_back(items[i].id);
         if (actions[i] == Action::park) {
-            store_.park(items[i]);
+            parked_changed(store_.park(items[i]));
             ++parked_;
-            retry_at_ = {};
         }
     }
     store_.mark_seen(new_ids);
@@ -106,6 +134,12 @@ void InboxProcessor::store(std::span<const InboxItem> items, std::span<const Act
 
 std::vector<transport::Receipt> InboxProcessor::process(bool may_handle)
 {
+    if (!may_handle) {
+        catching_up_ = true;
+        retry_at_ = {};
+    }
+    may_handle = may_handle && !policy_.is_backing_off();
+    const pg::Time began = relay::wall_now();
     const std::span<InboxItem> batch =
         std::span(items_).first(std::min(items_.size(), may_handle ? runner_.batch_limit() : parking_batch));
     std::vector<std::size_t> called; // positions in the batch
@@ -126,13 +160,13 @@ std::vector<transport::Receipt> InboxProcessor::process(bool may_handle)
         ForceSyncCommit(); // workers commit asynchronously, but an acknowledged message does not come back
         committed = std::move(actions);
     });
-    if (failure)
+    if (failure) {
+        blame(batch[called.front()], *failure, {}, began);  // a first failure counts, whoever is at fault
         batch[called.front()].failure = std::move(failure); // the next batch parks it
-
-    if (!may_handle) {
-        catching_up_ = true;
-        retry_at_ = {};
     }
+    if (std::ranges::find(committed, Action::handle) != committed.end())
+        policy_.succeeded(relay::wall_now());
+
     std::vector<transport::Receipt> receipts;
     for (std::size_t i = 0; i < committed.size(); ++i) {
         count(committed[i], batch[i]);
@@ -163,49 +197,84 @@ void InboxProcessor::report(const InboxItem &item, const relay::HandlerFailure &
         display_.error("event " + item.id + ": " + failure.error, failure.hint, "failed");
 }
 
+// If no event may be tried now, it sets the time of the next look.
+std::optional<InboxStore::Parked> InboxProcessor::choose_parked()
+{
+    const pg::Time now = relay::wall_now();
+    pg::Time next = pg::Time::max();
+    if (order_.takes_turns(policy_, now)) {
+        for (const Try kind : TryOrder::turns(policy_)) {
+            if (const pg::Time allowed_at = policy_.next_try(kind, now); backs_off() && allowed_at > now) {
+                next = std::min(next, allowed_at);
+            } else if (auto due = store_.next_due(kind, order_.range(kind, now))) {
+                order_.found(kind, due->due_at);
+                return due;
+            } else {
+                order_.found_none(kind, now);
+            }
+        }
+    } else if (auto due = store_.next_due(std::nullopt, {.until = now})) {
+        return due;
+    }
+    next = std::min(next, store_.next_attempt_after(now).value_or(next));
+    retry_at_ = next == pg::Time::max() ? Time::max() : Clock::now() + (next - now);
+    return std::nullopt;
+}
+
 void InboxProcessor::retry_next()
 {
+    const pg::Time began = relay::wall_now();
     std::optional<InboxStore::Parked> due;
     bool handled = false;
     const auto failure = runner_.transaction([&] {
         if (!lock())
             return;
-        due = store_.next_due();
-        if (!due) {
-            const auto wait = store_.time_to_next_attempt();
-            retry_at_ = wait ? Clock::now() + *wait : Time::max();
-        } else if (due->item.kind == Kind::invalid) { // redriven: the options may fit now
+        due = choose_parked();
+        if (!due)
+            return;
+        if (due->item.kind == Kind::invalid) { // redriven: the options may fit now
             const std::vector<InboxItem> items = decode(due->item.raw, options_);
             if (items.front().failure)
-                return store_.charge(due->row, {}, *items.front().failure);
+                return parked_changed(store_.charge(due->row, {}, *items.front().failure));
             store(items, plan(items, false));
             store_.remove(*due);
+            parked_changed();
         } else if (runner_.run(std::array{call_of(due->item)}) == 1) {
             store_.remove(*due);
             handled = true;
         }
     });
-    if (handled)
+    if (handled) {
         count(Action::handle, due->item);
+        policy_.succeeded(relay::wall_now());
+        parked_changed();
+    }
     if (!failure)
         return;
     report(due->item, *failure);
+    const Fault fault = blame(due->item, *failure, due->first_failed_at, began);
     in_transaction("recording a failure", [&] {
         (void)lock();
-        store_.charge(due->row, due->item.key_hash, *failure);
+        if (store_.charge(due->row, due->item.key_hash, *failure, fault))
+            parked_changed(true);
     });
 }
 
-void InboxProcessor::maintain()
+void InboxProcessor::maintain(bool has_messages)
 {
     const Time start = Clock::now();
-    if (start >= retry_at_) {
+    // A probe also lets new messages go first, because it should take the newest.
+    const bool gives_way = has_messages && order_.is_within_turn(relay::wall_now()) &&
+                           (policy_.turn() == Try::first || policy_.is_backing_off());
+    if (start >= retry_at_ && !gives_way) {
         while (Clock::now() >= retry_at_ && Clock::now() < start + retry_time &&
                relay::config_changes() == changes_seen_)
             retry_next();
-        if (full())
+        if (full() && !is_counted_) {
             in_transaction("reading parked events", [&] { parked_ = store_.count_parked(); });
-        if (catching_up_)
+            is_counted_ = true;
+        }
+        if (catching_up())
             in_transaction("reading parked events", [&] { catching_up_ = store_.awaits_first_attempt(); });
     }
     if (start < expire_at_)
@@ -215,7 +284,7 @@ void InboxProcessor::maintain()
             return;
         if (pg::settings::dead_retention > 0)
             store_.expire_dead(pg::settings::dead_retention);
-        retry_at_ = {};
+        parked_changed();
         expire_at_ = start + std::min(expire_interval, std::chrono::seconds(options_.dedup_retention));
     });
 }
