@@ -100,7 +100,7 @@ def test_keys_that_keep_timing_out_do_not_stop_the_inbox(stage, pg):
     pg.execute("INSERT INTO app.trap SELECT i::text, 'SELECT pg_sleep(5)' FROM generate_series(1, 30) AS i")
     create_inbox(pg, QUEUE, handler_timeout=500)
     emit(pg, 30)
-    wait_inbox(pg, "detail ~ 'handling parked events'")
+    wait_inbox(pg, "(state, parked) = ('holding', 30) AND detail ~ 'keeps failing'")
     pg.execute("SELECT outbox.emit('t', '{}', 'thing', 'healthy')")
     handlers.wait_calls(pg, 1, 40)
 
