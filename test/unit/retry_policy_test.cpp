@@ -25,7 +25,8 @@ struct Simulation {
 
     void add()
     {
-        pending.push_back({.delivery = {.id = ++last_id, .next_attempt = now}});
+        ++last_id;
+        pending.push_back({.delivery = {.id = last_id, .key = last_id, .next_attempt = now}});
         ++endpoint.state.backlog;
     }
 

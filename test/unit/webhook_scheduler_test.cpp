@@ -25,7 +25,7 @@ class WebhookScheduler : public testing::Test {
     void send(WebhookId webhook, int keys, const std::string &body = {})
     {
         if (!scheduler_.endpoints().contains(webhook))
-            scheduler_.configure({.id = webhook, .key = "secret"}, {});
+            scheduler_.configure({.id = webhook, .key = "secret"}, {}, now_.wall);
         for (int key = 0; key < keys; key++)
             scheduler_.add(
                 {.webhook = webhook, .key = key, .content = std::make_shared<Content>(Content{.body = body})},

@@ -27,7 +27,7 @@ class WebhookTransforms : public testing::Test {
     {
         Config config{.id = id, .name = name, .key = "secret"};
         config.options.transform.function = name;
-        scheduler_.configure(config, {});
+        scheduler_.configure(config, {}, now_.wall);
     }
 
     // Also brings back a delivery that has failed, as the table would.

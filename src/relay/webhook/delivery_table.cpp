@@ -13,11 +13,6 @@ namespace {
 
 constexpr std::size_t statement_bytes = 1 << 20;
 
-std::string in_utf8(const std::string &text)
-{
-    return std::string(pg::call([&] { return log::to_utf8(text); }));
-}
-
 std::string_view from_utf8(std::string_view text)
 {
     return pg::call([&] { return log::from_utf8(text); });
@@ -48,12 +43,18 @@ void insert(std::vector<Delivery> &deliveries)
     std::set<std::pair<WebhookId, std::int64_t>> keys;
     pg::Batch rows;
     std::size_t bytes = 0;
+    // Many are added at the same time. Distinct times let the index tell which key is the newest.
+    WallTime::duration lead(deliveries.size());
     for (const Delivery &each : deliveries) {
+        --lead;
+        const WallTime due = each.first_failed_at == WallTime{} && each.next_attempt != WallTime{}
+                                 ? each.next_attempt - lead
+                                 : each.next_attempt;
         const Content &content = *each.content;
         const bool first = !each.dead && keys.emplace(each.webhook, each.key).second;
         rows.add(each.webhook, each.id, each.key, each.attempts, each.dead, content.message_id,
                  relay::in_database(content.event_type), content.content_type, from_utf8(content.body),
-                 first ? each.next_attempt : WallTime{}, each.first_failed_at, content.job,
+                 first ? due : WallTime{}, each.first_failed_at, content.job,
                  each.context.empty() ? std::nullopt : std::optional(from_utf8(each.context)), each.awaits_transform,
                  content.event_id, each.queued_at);
         if ((bytes += content.body.size()) > statement_bytes) {
@@ -118,15 +119,38 @@ void write_deaths(const std::vector<Death> &deaths)
     rows.run(update);
 }
 
+// Version 1.1 has no first_failed_at, so there all deliveries become due.
+void write_recoveries(const Changes &changes)
+{
+    static pg::Query<> update_1_1(R"sql(
+        UPDATE outbox.webhook_delivery SET next_attempt_at = now() WHERE webhook_id = $1 AND next_attempt_at > now())sql");
+    static pg::Query<> update_1_2(R"sql(
+        UPDATE outbox.webhook_delivery SET next_attempt_at = now()
+         WHERE webhook_id = $1 AND next_attempt_at > now() AND first_failed_at >= $2)sql");
+    for (const auto &[id, since] : changes.recovered)
+        if (pg::has_catalog(pg::Catalog::v1_2))
+            update_1_2({id, since});
+        else
+            update_1_1({id});
+}
+
 using DueQuery = pg::Query<std::int64_t, std::int64_t, int, std::string, std::string, std::string, std::string,
                            WallTime, WallTime, std::string, bool, std::optional<std::int64_t>, pg::Value, int, bool>;
 
+// $4 asks for untried keys. No index tells them from the others, so the search reads only the two ends of the due keys.
+// New events are at the recent end. A key that fails moves there too, which leaves an untried backlog at the other.
 std::string due_deliveries(const char *new_columns)
 {
     return std::string(R"sql(
-        WITH keys AS (SELECT key_hash FROM outbox.webhook_delivery
-                       WHERE webhook_id = $1 AND next_attempt_at <= now() AND key_hash <> ALL ($2)
-                       ORDER BY next_attempt_at LIMIT $3)
+        WITH heads AS NOT MATERIALIZED (SELECT key_hash, attempts, next_attempt_at FROM outbox.webhook_delivery
+                                         WHERE webhook_id = $1 AND next_attempt_at <= now() AND key_hash <> ALL ($2)),
+        keys AS (SELECT DISTINCT key_hash FROM (
+                     (SELECT key_hash FROM heads WHERE NOT $4 ORDER BY next_attempt_at LIMIT $3)
+                     UNION ALL
+                     SELECT key_hash FROM (TABLE heads ORDER BY next_attempt_at DESC LIMIT $5) AS newest WHERE $4 AND attempts = 0
+                     UNION ALL
+                     SELECT key_hash FROM (TABLE heads ORDER BY next_attempt_at LIMIT $5) AS oldest WHERE $4 AND attempts = 0
+                     LIMIT $3) AS found)
         SELECT id, key_hash, attempts, message_id, event_type, content_type, body, queued_at, )sql")
         .append(new_columns)
         .append(R"sql(
@@ -178,6 +202,7 @@ void write_deliveries(Changes &changes)
     }
     if (pg::has_catalog(pg::Catalog::v1_3))
         write_envelopes(changes.envelopes);
+    write_recoveries(changes);
 }
 
 void load_deliveries(Scheduler &scheduler)
@@ -195,34 +220,32 @@ void load_deliveries(Scheduler &scheduler)
          WHERE webhook_id = $1 AND next_attempt_at IS NOT NULL AND key_hash <> ALL ($2)
          ORDER BY next_attempt_at LIMIT 1)sql");
     const Endpoint &endpoint = scheduler.next_to_refill();
-    const Options &options = endpoint.config.options;
-    const int rows_per_request = std::max(32, options.sends_batches() ? options.batch_events : 0);
     const WebhookId id = endpoint.config.id;
     std::set<std::int64_t> keys;
     for (const Delivery &delivery : endpoint.queue)
         keys.insert(delivery.key);
     const std::vector in_memory(keys.begin(), keys.end());
-    const int rows = scheduler.memory_is_tight() ? 1 : endpoint.failures > 0 ? endpoint.probe_size : rows_per_request;
-    const int limit = std::min<int>(endpoint.window * rows, Scheduler::max_queue);
+    const bool wants_untried = endpoint.search.load == Try::first;
 
     std::vector<Delivery> deliveries;
     for (const auto &[delivery_id, key, attempts, message_id, event_type, content_type, body, queued_at,
                       first_failed_at, headers, awaits_transform, job, event_id, part, has_next_part] :
-         select({id, in_memory, limit}))
-        deliveries.push_back({.webhook = id,
-                              .id = delivery_id,
-                              .key = key,
-                              .content = std::make_shared<Content>(
-                                  Content{message_id, in_utf8(event_type), content_type, in_utf8(body), job, event_id}),
-                              .context = in_utf8(headers),
-                              .attempts = attempts,
-                              .first_failed_at = first_failed_at,
-                              .queued_at = queued_at,
-                              .part = part,
-                              .has_next_part = has_next_part,
-                              .awaits_transform = awaits_transform,
-                              .stored = true});
-    if (!deliveries.empty())
+         select({id, in_memory, scheduler.load_size(endpoint), wants_untried, Search::depth}))
+        deliveries.push_back(
+            {.webhook = id,
+             .id = delivery_id,
+             .key = key,
+             .content = std::make_shared<Content>(
+                 Content{message_id, relay::in_utf8(event_type), content_type, relay::in_utf8(body), job, event_id}),
+             .context = relay::in_utf8(headers),
+             .attempts = attempts,
+             .first_failed_at = first_failed_at,
+             .queued_at = queued_at,
+             .part = part,
+             .has_next_part = has_next_part,
+             .awaits_transform = awaits_transform,
+             .stored = true});
+    if (!deliveries.empty() || wants_untried)
         return scheduler.loaded(id, std::move(deliveries), {});
     const auto later = next({id, in_memory});
     scheduler.loaded(id, {}, later.empty() ? WallTime::max() : std::get<0>(later.front()));
@@ -259,6 +282,11 @@ std::vector<std::string> skip_deliveries(WebhookId id, const std::string &event_
              WHERE webhook_id = $1 AND NOT dead AND $2::uuid IN (message_id, event_id) RETURNING message_id)sql",
                                                       {id, event_id, reason}))
         messages.push_back(std::move(message_id));
+    pg::change(R"sql(
+        UPDATE outbox.webhook_state SET failing_since = NULL
+         WHERE webhook_id = $1 AND failing_since IS NOT NULL
+           AND NOT EXISTS (SELECT FROM outbox.webhook_delivery WHERE webhook_id = $1 AND NOT dead AND first_failed_at IS NOT NULL))sql",
+               {id});
     return messages;
 }
 

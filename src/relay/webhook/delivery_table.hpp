@@ -18,6 +18,7 @@ void schedule_resent(WebhookId id);
 // Ends the waits of the webhook and its keys. Their attempts keep counting. These two need version 1.3.
 void make_deliveries_due(WebhookId id);
 // Makes the pending deliveries of the event dead, and returns their message IDs. schedule_resent() must follow.
+// The webhook stops failing if no delivery that has failed is left.
 std::vector<std::string> skip_deliveries(WebhookId id, const std::string &event_id, const std::string &reason);
 
 // Makes every key of the webhook due now, with fresh attempts.

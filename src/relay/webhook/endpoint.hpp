@@ -1,6 +1,7 @@
 // A webhook and its deliveries, as the worker holds them in memory. Plain C++.
 #pragma once
 
+#include "base/failure_policy.hpp"
 #include "relay/flow/intake.hpp"
 #include "relay/flow/rate_limit.hpp"
 #include "relay/message/transform.hpp"
@@ -13,6 +14,7 @@ namespace outbox::webhook {
 
 using relay::Now;
 using relay::WallTime;
+using Try = FailurePolicy::Try;
 using WebhookId = std::int64_t; // from the clock of event ids: the webhook receives later events
 
 inline constexpr const char *ping_type = "outbox.webhook.ping";
@@ -80,7 +82,7 @@ struct State {
     WallTime failing_since{};
     WallTime disabled_at{};
     WallTime not_before{};
-    WallTime outage_since{};    // when a second delivery failed, without a success since the first
+    WallTime outage_since{};    // when a second key failed, without a success since the first
     std::int64_t filtered = 0;  // skipped by the transform
     std::int64_t deferred = 0;  // events that wait in the log for room in the backlog
     std::int64_t next_page = 0; // of their IDs; not a column
@@ -117,6 +119,18 @@ struct Overload {
     std::chrono::microseconds gap{}; // between two requests
 };
 
+// The search for untried keys, which may overtake those that have been due for longer (Scheduler::await_table()).
+struct Search {
+    static constexpr int depth = 500; // due keys that it reads at each end of the backlog
+
+    Try load = Try::retry; // what the pending or last load asks for: the newest untried keys, or the longest due
+    bool may_find = true;
+    WallTime began_at{};
+    WallTime rests_until{};         // after it has found nothing
+    WallTime::duration time_lost{}; // to failures, since the untried keys last had their turn
+    WallTime turn_until{};
+};
+
 struct Endpoint {
     Config config;
     State state;
@@ -126,7 +140,10 @@ struct Endpoint {
     int window = 1;                             // of concurrent requests
     int failures = 0;                           // in a row
     int probe_size = 1;                         // deliveries to load while it is failing
-    std::optional<std::int64_t> first_to_fail;  // the id of a delivery, since the last success
+    FailurePolicy policy;
+    Search search;
+    transport::Token newest_failed_request = 0;
+    bool has_failure_notice = false; // and none of a recovery since
     relay::RateLimit rate{0};
     relay::RateLimit::Time sent_at{}; // of the last request
     Overload overload;
@@ -136,10 +153,10 @@ struct Endpoint {
     WallTime load_at{}; // when the table may have a due delivery
     WallTime wake_at{}; // its timer, if it has one
     WallTime transform_hung_at{};
-    bool transform_failed_last = false; // the last of the failures is not a request's
-    bool transform_was_slow = false;    // in its last run
-    int ids_in_page = 0;                // state.next_page has so many
-    bool ready = false;                 // these four: it is in the scheduler's list of that name
+    bool only_transform_fails = false; // none of the failures in a row is a request's
+    bool transform_was_slow = false;   // in its last run
+    int ids_in_page = 0;               // state.next_page has so many
+    bool ready = false;                // these four: it is in the scheduler's list of that name
     bool at_request_limit = false;
     bool needs_refill = false;
     bool needs_deferred = false;
@@ -156,6 +173,11 @@ struct Endpoint {
     bool must_transform(const Delivery &delivery) const
     {
         return delivery.awaits_transform && config.options.has_transform();
+    }
+    void note_table_change()
+    {
+        load_at = {};
+        search.may_find = true;
     }
     std::int64_t room() const { return config.options.max_backlog - state.backlog; }
     bool all_in_memory() const { return state.backlog == std::ssize(queue); }

@@ -94,7 +94,7 @@ void load_endpoint(Router &router, WebhookId id)
     router.configure({id, name, encoded_url(pg::utf8(url)), std::move(options), pg::utf8(secret), from_hex(key),
                       from_hex(old_key), old_key_until, paused.value_or(false), std::move(credentials),
                       pg::has_catalog(pg::Catalog::v1_2)},
-                     state);
+                     state, relay::wall_now());
     router.scheduler().note_lost(id, lost, relay::wall_now());
 }
 
@@ -151,7 +151,7 @@ std::string upsert_states(const std::string &new_columns, const std::string &new
            new_assignments;
 }
 
-// Version 1.1 has no outage_since, so there a reload restarts the outage. That only delays disabling the endpoint.
+// Version 1.1 has no outage_since, so there a new worker restarts the outage. That only delays disabling the endpoint.
 void write_states(const Changes &changes, const Scheduler::Endpoints &endpoints)
 {
     static pg::Query<> upsert_1_1(upsert_states("", ""));

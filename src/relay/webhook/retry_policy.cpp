@@ -18,15 +18,15 @@ constexpr int gone = 410;
 constexpr int content_too_large = 413;
 constexpr int unprocessable_content = 422;
 constexpr int too_many_requests = 429;
+constexpr int internal_server_error = 500;
 constexpr int bad_gateway = 502;
 constexpr int service_unavailable = 503;
 constexpr int gateway_timeout = 504;
 
-// One timeout may be the fault of its event, and must not delay other keys. Several in a row are not.
-constexpr int failures_before_backoff = 5;
+// A receiver of batches expects few requests.
+constexpr SearchPace pace_of_batches{.at_first = 150ms};
 constexpr int pauses_before_split = 2; // of a batch, in a row
 constexpr seconds shortest_backoff = 1s;
-constexpr seconds longest_backoff = 60s; // also the longest that a recovery goes unnoticed
 constexpr seconds longest_retry_after = 24h;
 constexpr int max_jitter_permille = 100; // spreads the retries of deliveries that failed together
 
@@ -46,9 +46,12 @@ bool is_permanent(const HttpResponse &response)
            response.ends_sender;
 }
 
-bool is_unavailable(int status)
+// A timeout is an ordinary failure, because one event can cause it.
+bool is_unavailable(const Endpoint &endpoint, const HttpResponse &response)
 {
-    return status == no_response || (status >= bad_gateway && status <= gateway_timeout);
+    if (response.status == no_response)
+        return response.duration < std::chrono::milliseconds(endpoint.config.options.timeout) * 9 / 10;
+    return response.status >= bad_gateway && response.status <= gateway_timeout;
 }
 
 // The sum of the first delays of the schedule, or of all.
@@ -59,10 +62,10 @@ seconds scheduled_time(const Endpoint &endpoint, int retries = INT_MAX)
 }
 
 // A delivery that outlives its schedule repeats the last delay.
-seconds next_delay(const Endpoint &endpoint, const Delivery &delivery)
+seconds next_delay(const Endpoint &endpoint, int attempts)
 {
     const std::vector<int> &schedule = endpoint.config.options.retry_schedule;
-    return seconds(schedule[std::min<std::size_t>(delivery.attempts, schedule.size() - 1)]);
+    return seconds(schedule[std::min<std::size_t>(attempts, schedule.size() - 1)]);
 }
 
 std::chrono::milliseconds with_jitter(seconds delay, WallTime now)
@@ -70,41 +73,68 @@ std::chrono::milliseconds with_jitter(seconds delay, WallTime now)
     return delay + std::chrono::milliseconds(delay.count() * (now.time_since_epoch().count() % max_jitter_permille));
 }
 
-void count_endpoint_failure(Endpoint &endpoint, WallTime now)
+void count_failure(Endpoint &endpoint)
 {
     endpoint.window = endpoint.probe_size = 1;
-    endpoint.transform_failed_last = false;
+    endpoint.only_transform_fails = false;
     ++endpoint.failures;
-    if (endpoint.state.failing_since == WallTime{})
-        endpoint.state.failing_since = now;
 }
 
-void count_failure(Endpoint &endpoint, Delivery &delivery, WallTime now)
+// The stored state has neither the last success nor the key that fails alone, so the next failure fills them in. An
+// endpoint that is not failing has had a success since each failure. A delivery that was queued after the failures
+// began, and is the oldest of its key, has another key than the one that began them.
+void complete_policy(Endpoint &endpoint, const Delivery &delivery, WallTime now)
+{
+    FailurePolicy &policy = endpoint.policy;
+    const WallTime since = endpoint.state.failing_since;
+    if (since == WallTime{} && policy.succeeded_at() == WallTime{})
+        policy.succeeded(now);
+    if (since != WallTime{} && policy.failing_since() == WallTime{})
+        policy.failed({static_cast<std::uint64_t>(delivery.queued_at > since ? ~delivery.key : delivery.key)}, since);
+}
+
+// Only what the search has found is a first try to the policy, so that the two ends of the backlog take turns. A
+// failure that begins `now` is a retry which cannot be the event's fault.
+WallTime reported_first_failure(const Endpoint &endpoint, const Delivery &delivery, int status, WallTime now)
+{
+    if (endpoint.search.load == Try::first && delivery.attempts == 0)
+        return {};
+    if (status == too_many_requests)
+        return now;
+    if (delivery.first_failed_at != WallTime{})
+        return delivery.first_failed_at;
+    return delivery.attempts > 0 ? delivery.queued_at : now; // catalogs before 1.2 store only the attempts
+}
+
+Fault report_failure(Endpoint &endpoint, const Delivery &delivery, int status, WallTime now)
 {
     State &state = endpoint.state;
-    count_endpoint_failure(endpoint, now);
-    // Catalogs before 1.2 store only the attempts, which have taken at least this long.
-    if (delivery.first_failed_at == WallTime{})
-        delivery.first_failed_at = now - scheduled_time(endpoint, delivery.attempts);
-    if (!endpoint.first_to_fail)
-        endpoint.first_to_fail = delivery.id;
-    if (endpoint.first_to_fail != delivery.id && state.outage_since == WallTime{})
-        state.outage_since = now;
+    count_failure(endpoint);
+    complete_policy(endpoint, delivery, now);
+    const Fault fault = endpoint.policy.failed(
+        {static_cast<std::uint64_t>(delivery.key), reported_first_failure(endpoint, delivery, status, now)}, now);
+    state.failing_since = endpoint.policy.failing_since();
+    state.outage_since = endpoint.policy.outage_since();
+    if (endpoint.policy.is_backing_off())
+        state.not_before = std::max(state.not_before,
+                                    std::min(next_try(endpoint, Try::first, now), next_try(endpoint, Try::retry, now)));
+    return fault;
 }
 
+// Requires that the endpoint is failing.
 seconds growing_backoff(const Endpoint &endpoint, WallTime now)
 {
     const auto failing_for = std::chrono::floor<seconds>(now - endpoint.state.failing_since);
-    return std::clamp(failing_for / 2, shortest_backoff, longest_backoff);
+    return std::clamp(failing_for / 2, shortest_backoff, FailurePolicy::longest_probe_wait);
 }
 
-// How long all requests to the endpoint wait.
+// How long all requests to the endpoint wait. If the answer names the receiver, other events would fare no better.
 seconds backoff(const Endpoint &endpoint, const HttpResponse &response, WallTime now)
 {
     if (response.retry_after > 0s)
         return std::min(response.retry_after, longest_retry_after);
     const bool overloaded = response.status == too_many_requests ||
-                            (is_unavailable(response.status) && endpoint.failures >= failures_before_backoff);
+                            (is_unavailable(endpoint, response) && endpoint.policy.is_backing_off());
     return overloaded ? growing_backoff(endpoint, now) : 0s;
 }
 
@@ -141,25 +171,41 @@ bool note_overload(Overload &overload, const Delivery &delivery, const HttpRespo
 }
 
 // An endpoint that is overloaded or unavailable says when to retry. Such a retry does not advance the schedule.
-bool is_extra_retry(const HttpResponse &response)
+bool is_extra_retry(const Endpoint &endpoint, const HttpResponse &response)
 {
-    return response.status == too_many_requests || (is_unavailable(response.status) && response.retry_after > 0s);
+    return response.status == too_many_requests || (is_unavailable(endpoint, response) && response.retry_after > 0s);
 }
 
-bool is_dead(const Endpoint &endpoint, const Delivery &delivery, const HttpResponse &response, WallTime now)
+bool is_dead(const Endpoint &endpoint, const Delivery &delivery, const HttpResponse &response, Fault fault,
+             WallTime now)
 {
-    if (response.status == too_many_requests || now - delivery.first_failed_at < scheduled_time(endpoint))
+    if (fault == Fault::destination || response.status == too_many_requests ||
+        !has_outlasted_schedule(endpoint, delivery.first_failed_at, now))
         return false;
     const bool another_succeeded = endpoint.state.failing_since > delivery.first_failed_at;
-    const bool fails_alone = endpoint.state.outage_since == WallTime{};
-    return another_succeeded || (is_permanent(response) && fails_alone);
+    return fault == Fault::event || another_succeeded || is_permanent(response);
 }
 
 void forget_failures(Endpoint &endpoint)
 {
     endpoint.state.failing_since = endpoint.state.outage_since = endpoint.tokens.failing_since = {};
-    endpoint.first_to_fail.reset();
+    endpoint.policy.forget_failures();
     endpoint.failures = 0;
+}
+
+// A backoff has left not_before about a second after the last probe.
+void restore_outage(Endpoint &endpoint, WallTime now)
+{
+    const State &state = endpoint.state;
+    FailurePolicy &policy = endpoint.policy;
+    count_failure(endpoint);
+    policy.failed({}, state.failing_since);
+    policy.begin_outage(state.outage_since);
+    if (state.not_before <= state.outage_since)
+        return;
+    const WallTime probed_at = std::max(state.outage_since, std::min(state.not_before - shortest_backoff, now));
+    policy.back_off(probed_at);
+    policy.failed({.first_failed_at = probed_at}, probed_at);
 }
 
 } // namespace
@@ -174,8 +220,15 @@ void apply_success(Endpoint &endpoint, WallTime now)
 {
     endpoint.overload.accepted_at = now;
     endpoint.overload.gap = endpoint.overload.gap < shortest_gap / 2 ? 0us : endpoint.overload.gap * 9 / 10;
+    endpoint.policy.succeeded(now + 1us); // it follows the failures that were read at the same time
     forget_failures(endpoint);
     endpoint.window = std::min(endpoint.window + 1, endpoint.config.options.max_in_flight);
+}
+
+WallTime next_try(const Endpoint &endpoint, Try kind, WallTime now)
+{
+    return endpoint.policy.next_try(kind, now,
+                                    endpoint.config.options.sends_batches() ? pace_of_batches : SearchPace{});
 }
 
 bool apply_skip(Endpoint &endpoint)
@@ -186,13 +239,24 @@ bool apply_skip(Endpoint &endpoint)
     return recovered;
 }
 
-void restart_retries(Endpoint &endpoint)
+void apply_state(Endpoint &endpoint, const State &state, WallTime now)
 {
-    forget_failures(endpoint);
-    for (Delivery &delivery : endpoint.queue) {
-        delivery.attempts = 0;
-        delivery.first_failed_at = {};
+    // A user has resumed it. A delivery that remembered its failure would seem to have seen a success since.
+    if (endpoint.state.failing_since != WallTime{} && state.failing_since == WallTime{}) {
+        forget_failures(endpoint);
+        for (Delivery &delivery : endpoint.queue) {
+            delivery.attempts = 0;
+            delivery.first_failed_at = {};
+        }
     }
+    endpoint.state = state;
+    endpoint.has_failure_notice = state.failing_since != WallTime{};
+    if (state.failing_since == WallTime{})
+        endpoint.policy.forget_failures(); // the key of a skipped event must not count toward an outage
+    else if (state.outage_since != WallTime{} && !endpoint.policy.is_outage())
+        restore_outage(endpoint, now);
+    else if (state.not_before == WallTime{}) // as outbox.retry_now() leaves it
+        endpoint.policy.resume_calls(now);
 }
 
 bool apply_failure(Endpoint &endpoint, Delivery &delivery, const HttpResponse &response, WallTime now)
@@ -205,9 +269,13 @@ bool apply_failure(Endpoint &endpoint, Delivery &delivery, const HttpResponse &r
         return false;
     }
     const bool is_overloaded = note_overload(endpoint.overload, delivery, response, now);
-    count_failure(endpoint, delivery, now);
+    const Fault fault = report_failure(endpoint, delivery, response.status, now);
+    // Catalogs before 1.2 store only the attempts, which have taken at least this long.
+    if (delivery.first_failed_at == WallTime{})
+        delivery.first_failed_at = now - scheduled_time(endpoint, delivery.attempts);
     const WallTime resume_at = now + backoff(endpoint, response, now);
-    state.not_before = std::max(state.not_before, resume_at);
+    if (resume_at > now)
+        state.not_before = std::max(state.not_before, resume_at);
     delivery.next_attempt = resume_at;
     if (says_endpoint_is_gone(delivery, response) || has_outlasted_schedule(endpoint, state.outage_since, now))
         return disable(endpoint, now);
@@ -217,43 +285,44 @@ bool apply_failure(Endpoint &endpoint, Delivery &delivery, const HttpResponse &r
         return false;
     }
 
-    if (!is_extra_retry(response)) {
-        delivery.next_attempt = now + with_jitter(next_delay(endpoint, delivery), now);
-        ++delivery.attempts;
+    if (!is_extra_retry(endpoint, response)) {
+        const int step = fault == Fault::destination ? 0 : delivery.attempts;
+        delivery.next_attempt = now + with_jitter(next_delay(endpoint, step), now);
+        delivery.attempts = std::max(delivery.attempts, step + 1);
     }
-    delivery.dead = is_dead(endpoint, delivery, response, now);
-    if (delivery.dead && state.backlog == 1)
-        forget_failures(endpoint); // nothing is left that fails
-    else if (delivery.dead && endpoint.first_to_fail == delivery.id)
-        endpoint.first_to_fail.reset();
+    delivery.dead = is_dead(endpoint, delivery, response, fault, now);
+    if (delivery.dead)
+        forget_failures(endpoint); // there is no outage, so no other key has a part in them
     return false;
 }
 
 // Any event of the batch may be the cause, so it is halved. Only a receiver that limits its rate gets the whole batch
 // again at first, because smaller ones would add to its load. A lasting outage thus ends in single requests, and those
-// decide about disabling the endpoint.
+// decide about disabling the endpoint. The policy sees only the first key, which stays the same until a half succeeds,
+// so the search for one bad event is no outage.
 void apply_batch_failure(Endpoint &endpoint, std::span<const Position> deliveries, const HttpResponse &response,
                          WallTime now)
 {
     const bool is_limited =
-        note_overload(endpoint.overload, *deliveries.front(), response, now) || is_extra_retry(response);
+        note_overload(endpoint.overload, *deliveries.front(), response, now) || is_extra_retry(endpoint, response);
     const bool stays_whole = is_limited && endpoint.failures < pauses_before_split;
     const auto limit = static_cast<std::uint16_t>(stays_whole ? deliveries.size() : (deliveries.size() + 1) / 2);
     if (!stays_whole)
         for (const Position &delivery : deliveries)
             delivery->batch_limit = limit;
-    if (!is_limited && !is_unavailable(response.status) && response.retry_after <= 0s)
-        return;
-    count_endpoint_failure(endpoint, now);
+    report_failure(endpoint, *deliveries.front(), response.status, now);
     endpoint.probe_size = limit; // the deliveries leave memory during a pause, and forget their limit
     const seconds pause = std::max(backoff(endpoint, response, now), stays_whole ? shortest_backoff : 0s);
-    endpoint.state.not_before = std::max(endpoint.state.not_before, now + pause);
+    if (pause > 0s)
+        endpoint.state.not_before = std::max(endpoint.state.not_before, now + pause);
 }
 
 bool apply_token_failure(Endpoint &endpoint, const HttpResponse &response, WallTime now)
 {
     State &state = endpoint.state;
-    count_endpoint_failure(endpoint, now);
+    count_failure(endpoint);
+    if (state.failing_since == WallTime{})
+        state.failing_since = now;
     if (endpoint.tokens.failing_since == WallTime{})
         endpoint.tokens.failing_since = now;
     state.not_before =
@@ -263,8 +332,9 @@ bool apply_token_failure(Endpoint &endpoint, const HttpResponse &response, WallT
 
 bool apply_transform_failure(Endpoint &endpoint, Delivery &delivery, bool timed_out, WallTime now)
 {
-    const bool disabled = apply_failure(endpoint, delivery, {}, now);
-    endpoint.transform_failed_last = true;
+    const bool only_transform_fails = endpoint.failures == 0 || endpoint.only_transform_fails;
+    const bool disabled = apply_failure(endpoint, delivery, {.status = internal_server_error}, now);
+    endpoint.only_transform_fails = only_transform_fails;
     if (timed_out)
         endpoint.transform_hung_at = now;
     if (timed_out && endpoint.state.failing_since != WallTime{})
@@ -272,10 +342,13 @@ bool apply_transform_failure(Endpoint &endpoint, Delivery &delivery, bool timed_
     return disabled;
 }
 
-void apply_transform_success(Endpoint &endpoint)
+// It says nothing about the receiver, so it ends only a backoff that the transform has caused.
+void apply_transform_success(Endpoint &endpoint, WallTime now)
 {
-    if (std::exchange(endpoint.transform_failed_last, false))
-        endpoint.failures = 0;
+    if (!std::exchange(endpoint.only_transform_fails, false))
+        return;
+    endpoint.failures = 0;
+    endpoint.policy.resume_calls(now);
 }
 
 } // namespace outbox::webhook

@@ -1,9 +1,11 @@
-// What a response means for its delivery and its endpoint. Plain C++.
+// What a response means for its delivery and its endpoint. FailurePolicy decides whose fault an ordinary failure is.
+// Plain C++.
 //
-// Three rules hold whatever the receiver answers:
+// Four rules hold whatever the receiver answers:
 //   - A delivery is retried for at least the sum of its schedule, unless it has no valid path.
 //   - It dies only if the failure is its own: its status is permanent, or the endpoint has accepted another request.
-//   - Except by status 410, one failing delivery never disables the endpoint. That takes an outage: several deliveries
+//   - In an outage it neither dies nor moves down its schedule.
+//   - Except by status 410, one failing delivery never disables the endpoint. That takes an outage: several keys
 //     fail, and none succeeds, for the sum of the schedule.
 #pragma once
 
@@ -17,11 +19,14 @@ namespace outbox::webhook {
 bool is_success(const Route &route, const transport::HttpResponse &response);
 void apply_success(Endpoint &endpoint, WallTime now);
 
+// When the policy allows such a request. The endpoint's not_before applies too.
+WallTime next_try(const Endpoint &endpoint, Try kind, WallTime now);
+
 // After a transform has skipped an event. Returns whether that has ended the failures, because nothing else is left.
 bool apply_skip(Endpoint &endpoint);
 
-// Forgets the failures of the endpoint and of its deliveries in memory. Either alone would look like a success since.
-void restart_retries(Endpoint &endpoint);
+// Takes over the stored state, after a start of the worker or a user's change, and brings the policy in line with it.
+void apply_state(Endpoint &endpoint, const State &state, WallTime now);
 
 // Returns whether this failure has disabled the endpoint. The delivery then stays pending.
 bool apply_failure(Endpoint &endpoint, Delivery &delivery, const transport::HttpResponse &response, WallTime now);
@@ -31,9 +36,9 @@ bool apply_token_failure(Endpoint &endpoint, const transport::HttpResponse &resp
 void apply_batch_failure(Endpoint &endpoint, std::span<const Position> deliveries,
                          const transport::HttpResponse &response, WallTime now);
 
-// Like apply_failure(). A failed transform counts as a request without a response. A timeout also pauses the endpoint.
+// Like apply_failure(). A timeout also pauses the endpoint.
 bool apply_transform_failure(Endpoint &endpoint, Delivery &delivery, bool timed_out, WallTime now);
 // A call has succeeded, so earlier failures of the transform are no longer in a row.
-void apply_transform_success(Endpoint &endpoint);
+void apply_transform_success(Endpoint &endpoint, WallTime now);
 
 } // namespace outbox::webhook

@@ -25,11 +25,11 @@ Delivery delivery_of(const Config &config, const log::EventView &event, std::sha
 
 } // namespace
 
-void Router::configure(Config config, const State &state)
+void Router::configure(Config config, const State &state, WallTime now)
 {
     const WebhookId id = config.id;
     unlist(id);
-    scheduler_.configure(std::move(config), state);
+    scheduler_.configure(std::move(config), state, now);
     const Config &kept = scheduler_.endpoints().at(id).config;
     by_tenant_.emplace(tenant_of(kept), &kept);
 }

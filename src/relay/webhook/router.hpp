@@ -13,7 +13,7 @@ class Router {
     Scheduler &scheduler() { return scheduler_; }
 
     // These two also update the scheduler.
-    void configure(Config config, const State &state);
+    void configure(Config config, const State &state, WallTime now);
     void remove(WebhookId id);
 
     // Returns the number of deliveries. An event that was parked is never deferred, because it may have left the log.

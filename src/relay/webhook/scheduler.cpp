@@ -11,6 +11,13 @@ namespace {
 constexpr int logged_successes = 10;
 constexpr int logged_failures = 20;
 
+// A turn of the untried keys empties the queue, so quick failures must add up to this first.
+constexpr std::chrono::milliseconds shortest_turn{500};
+// Each new event may be an untried key, and a busy endpoint must not cause a query for each.
+constexpr std::chrono::seconds rest_after_search{1};
+// A shorter one is probably a few bad events in a row, which keep their schedule.
+constexpr std::chrono::seconds shortest_real_outage{1};
+
 WebhookId pop(std::deque<WebhookId> &ids)
 {
     const WebhookId id = ids.front();
@@ -36,7 +43,31 @@ WallTime earliest_request(const Endpoint &endpoint, const Now &now)
 
 bool may_use_reserved_request(const Endpoint &endpoint)
 {
-    return endpoint.requests == 0 && endpoint.state.failing_since == WallTime{};
+    return endpoint.requests == 0 && endpoint.failures == 0 && endpoint.state.failing_since == WallTime{};
+}
+
+// Called after a failure. Untried keys get as much time as failures have taken, or until one of them fails too.
+bool changes_turn(Endpoint &endpoint, WallTime now)
+{
+    Search &search = endpoint.search;
+    if (endpoint.policy.turn() != Try::first)
+        search.turn_until = {};
+    if (search.time_lost < shortest_turn)
+        return false;
+    const auto length =
+        std::min<WallTime::duration>(std::exchange(search.time_lost, {}), FailurePolicy::longest_probe_wait);
+    if (endpoint.policy.turn() == Try::first)
+        search.turn_until = std::max(now, endpoint.state.not_before) + length;
+    return true;
+}
+
+// Older untried keys may belong to the run of bad events. Each key keeps its order.
+void put_newest_keys_first(std::vector<Delivery> &deliveries)
+{
+    std::unordered_map<std::int64_t, std::int64_t> heads;
+    for (const Delivery &each : deliveries)
+        heads.try_emplace(each.key, each.id);
+    std::ranges::sort(deliveries, {}, [&](const Delivery &each) { return std::pair(-heads.at(each.key), each.id); });
 }
 
 bool have_same_credentials(const Config &one, const Config &other)
@@ -52,7 +83,7 @@ std::size_t Scheduler::size_of(const Delivery &delivery)
     return sizeof(Delivery) + sizeof(Content) + delivery.content->body.capacity() + delivery.context.size() + envelope;
 }
 
-void Scheduler::configure(Config config, const State &state)
+void Scheduler::configure(Config config, const State &state, WallTime now)
 {
     Endpoint &endpoint = endpoints_[config.id];
     const double old_rate = endpoint.config.options.max_rate;
@@ -64,9 +95,7 @@ void Scheduler::configure(Config config, const State &state)
     else
         endpoint.tokens = {};
     endpoint.config = std::move(config);
-    if (endpoint.state.failing_since != WallTime{} && state.failing_since == WallTime{})
-        restart_retries(endpoint); // a user has resumed it
-    endpoint.state = state;
+    apply_state(endpoint, state, now);
     if (has_new_rate && old_rate > 0 && state.failing_since == WallTime{})
         endpoint.state.not_before = {}; // it was a wait for the old rate
     endpoint.logged_successes = std::max(endpoint.logged_successes, state.delivered);
@@ -92,9 +121,14 @@ void Scheduler::remove(WebhookId id)
 void Scheduler::loaded(WebhookId id, std::vector<Delivery> deliveries, WallTime next)
 {
     Endpoint &endpoint = endpoints_.at(id);
+    if (endpoint.search.load == Try::first)
+        put_newest_keys_first(deliveries);
     for (Delivery &delivery : deliveries)
         bytes_ += size_of(endpoint.queue.emplace_back(std::move(delivery)));
-    endpoint.load_at = next;
+    if (Search &search = endpoint.search; search.load == Try::retry)
+        endpoint.load_at = next;
+    else if (deliveries.empty())
+        search = {.may_find = false, .rests_until = search.began_at + rest_after_search};
     list(endpoint);
 }
 
@@ -120,7 +154,7 @@ void Scheduler::add(Delivery delivery, WallTime now)
         ++unstored_;
     } else {
         spill(std::move(delivery));
-        endpoint.load_at = {};
+        endpoint.note_table_change();
     }
     ++state.backlog;
     list(endpoint);
@@ -181,13 +215,24 @@ void Scheduler::serve(Endpoint &endpoint, const Now &now)
 }
 
 // Every key in memory has a request in flight, but the table may have other keys.
+//
+// Keys are normally loaded in the order in which they became due. During a backoff the queue is empty, and each load is
+// one probe. The newest untried keys then take turns with that order, as they do after slow failures.
 void Scheduler::await_table(Endpoint &endpoint, WallTime now)
 {
     if (endpoint.all_in_memory())
         return;
-    if (endpoint.load_at > now)
-        set_timer(endpoint, endpoint.load_at);
-    else if (!std::exchange(endpoint.needs_refill, true))
+    Search &search = endpoint.search;
+    WallTime search_at = now < search.turn_until ? now : WallTime::max();
+    if (endpoint.policy.is_backing_off())
+        search_at =
+            search.may_find ? std::max(search.rests_until, next_try(endpoint, Try::first, now)) : WallTime::max();
+    const WallTime retry_at = std::max(endpoint.load_at, next_try(endpoint, Try::retry, now));
+    if (std::min(search_at, retry_at) > now)
+        return set_timer(endpoint, std::min(search_at, retry_at));
+    search.load = search_at > now ? Try::retry : retry_at > now ? Try::first : endpoint.policy.turn();
+    search.began_at = now;
+    if (!std::exchange(endpoint.needs_refill, true))
         needs_refill_.push_back(endpoint.config.id);
 }
 
@@ -197,17 +242,28 @@ void Scheduler::await_shared_request(Endpoint &endpoint)
         at_request_limit_.push_back(endpoint.config.id);
 }
 
-void Scheduler::succeed(Endpoint &endpoint, std::span<const Position> deliveries, WallTime now)
+// The end of an outage makes its deliveries due together, so that they form whole batches. That includes those which
+// moved down their schedule before it was recognized: a long one often begins with some requests still succeeding.
+void Scheduler::note_success(Endpoint &endpoint, WallTime now)
 {
-    if (endpoint.state.failing_since != WallTime{})
+    WallTime since = endpoint.state.failing_since;
+    if (now - since >= FailurePolicy::search_time)
+        since -= FailurePolicy::search_time;
+    if (endpoint.policy.is_outage() && now - since >= shortest_real_outage)
+        changes_.recovered.emplace_back(endpoint.config.id, since);
+    if (std::exchange(endpoint.has_failure_notice, false))
         notify({Notice::Kind::recovered, endpoint.config.id}, now);
     apply_success(endpoint, now);
+}
+
+void Scheduler::succeed(Endpoint &endpoint, std::span<const Position> deliveries)
+{
     for (const Position &position : deliveries)
         write_behind(take(endpoint, position), false);
     counts_.confirmed += std::ssize(deliveries);
     endpoint.state.delivered += std::ssize(deliveries);
     endpoint.state.backlog -= std::ssize(deliveries);
-    endpoint.load_at = {};
+    endpoint.note_table_change();
 }
 
 // The delivery leaves memory. Unless it is dead, it comes back from the table when it is due.
@@ -229,8 +285,9 @@ void Scheduler::fail(Endpoint &endpoint, Position position, Attempt attempt)
         --endpoint.state.backlog;
     }
     // The later deliveries of its key must not overtake it. If the whole endpoint waits, the others free their memory
-    // too.
-    evict(endpoint, endpoint.is_sending(now) ? std::optional(delivery.key) : std::nullopt);
+    // too. At the end of a turn, they make way.
+    const bool keeps_others = !changes_turn(endpoint, now) && endpoint.is_sending(now);
+    evict(endpoint, keeps_others ? std::optional(delivery.key) : std::nullopt);
     const bool keep = !delivery.dead || keep_as_dead(endpoint, delivery, attempt);
     log_attempt(endpoint, std::move(attempt));
     write_behind(std::move(delivery), keep);
@@ -240,11 +297,13 @@ void Scheduler::fail(Endpoint &endpoint, Position position, Attempt attempt)
 void Scheduler::note_failure(Endpoint &endpoint, const Attempt &attempt, const std::function<bool()> &apply)
 {
     ++counts_.refused;
+    endpoint.search.time_lost += attempt.response.duration;
     const bool was_failing = endpoint.state.failing_since != WallTime{};
     if (apply())
         changes_.disabled.push_back(endpoint.config.id);
     else if (!was_failing && endpoint.state.failing_since != WallTime{})
         notify({Notice::Kind::failing, endpoint.config.id, attempt.response.problem()}, attempt.at);
+    endpoint.has_failure_notice |= endpoint.state.failing_since != WallTime{};
 }
 
 // max_backlog also limits the dead letters, or an endpoint that rejects everything could fill the disk.
@@ -314,7 +373,7 @@ void Scheduler::evict(Endpoint &endpoint, std::optional<std::int64_t> key)
     for (auto next = endpoint.queue.begin(); next != endpoint.queue.end();)
         if (const auto position = next++; !position->in_flight && position->key == key.value_or(position->key))
             spill(take(endpoint, position));
-    endpoint.load_at = {};
+    endpoint.note_table_change();
 }
 
 Changes Scheduler::take_changes()
@@ -336,6 +395,14 @@ const Endpoint &Scheduler::next_to_refill()
     Endpoint &endpoint = endpoints_.at(pop(needs_refill_));
     endpoint.needs_refill = false;
     return endpoint;
+}
+
+int Scheduler::load_size(const Endpoint &endpoint) const
+{
+    const Options &options = endpoint.config.options;
+    const int rows_per_request = std::max(32, options.sends_batches() ? options.batch_events : 0);
+    const int rows = bytes_ >= soft_memory_limit ? 1 : endpoint.failures > 0 ? endpoint.probe_size : rows_per_request;
+    return std::min<int>(endpoint.window * rows, max_queue);
 }
 
 } // namespace outbox::webhook

@@ -52,6 +52,7 @@ struct Changes {
     std::vector<TakenIds> taken;
     std::set<WebhookId> touched;
     std::map<std::pair<WebhookId, std::int64_t>, Attempt> attempts; // by their slot in the endpoint's log
+    std::vector<std::pair<WebhookId, WallTime>> recovered;          // whatever first failed since that time is due now
     std::vector<WebhookId> disabled;
     std::vector<Notice> notices;
 };
@@ -73,7 +74,7 @@ class Scheduler {
 
     const Endpoints &endpoints() const { return endpoints_; }
     // These three require that all changes were taken and written.
-    void configure(Config config, const State &state);
+    void configure(Config config, const State &state, WallTime now);
     void remove(WebhookId id);
     // `next`: when to look into the table again.
     void loaded(WebhookId id, std::vector<Delivery> deliveries, WallTime next);
@@ -103,11 +104,11 @@ class Scheduler {
     Changes take_changes();
     // The next endpoint with room for deliveries from the table. Requires wants_load().
     const Endpoint &next_to_refill();
+    int load_size(const Endpoint &endpoint) const;
 
     bool has_changes() const { return !changes_.touched.empty(); }
     bool wants_load() const { return !needs_refill_.empty() && bytes_ < hard_memory_limit; }
     std::size_t catching_up() const { return needs_deferred_.size(); }
-    bool memory_is_tight() const { return bytes_ >= soft_memory_limit; }
     std::size_t unstored() const { return unstored_; } // in the queues
     // So much waits only to be written that no more should be added.
     bool must_write() const { return spilled_bytes_ > max_spilled_bytes; }
@@ -145,7 +146,8 @@ class Scheduler {
     void serve(Endpoint &endpoint, const Now &now);
     void await_table(Endpoint &endpoint, WallTime now);
     void await_shared_request(Endpoint &endpoint);
-    void succeed(Endpoint &endpoint, std::span<const Position> deliveries, WallTime now);
+    void succeed(Endpoint &endpoint, std::span<const Position> deliveries);
+    void note_success(Endpoint &endpoint, WallTime now);
     void fail(Endpoint &endpoint, Position position, Attempt attempt);
     // Calls `apply`, a function of retry_policy.hpp, and reports what that has changed about the endpoint.
     void note_failure(Endpoint &endpoint, const Attempt &attempt, const std::function<bool()> &apply);

@@ -16,9 +16,10 @@ constexpr int unauthorized = 401;
 // A receiver that refuses every token costs one new token in this time, rather than one for each request.
 constexpr std::chrono::minutes time_of_a_refused_token{1};
 
+// One attempt does not make a delivery suspect, because each probe of an outage has one.
 std::size_t batch_limit_of(const Delivery &delivery)
 {
-    return delivery.attempts > 0 ? 1 : delivery.batch_limit;
+    return delivery.attempts > 1 ? 1 : delivery.batch_limit;
 }
 
 struct CollectedBatch {
@@ -226,9 +227,14 @@ void Scheduler::conclude(Endpoint &endpoint, Request request, transport::HttpRes
                     .response = std::move(response),
                     .request = std::move(request.logged)};
     if (attempt.succeeded) {
-        succeed(endpoint, deliveries, now.wall);
+        succeed(endpoint, deliveries);
+        // When an outage begins, earlier requests may still succeed. That does not show that the receiver works.
+        if (attempt.response.token > endpoint.newest_failed_request || endpoint.state.failing_since == WallTime{} ||
+            endpoint.state.backlog == 0)
+            note_success(endpoint, now.wall);
         return log_attempt(endpoint, std::move(attempt));
     }
+    endpoint.newest_failed_request = std::max(endpoint.newest_failed_request, attempt.response.token);
     name_expired_certificate(endpoint.config, attempt);
     if (deliveries.size() == 1)
         return fail(endpoint, deliveries.front(), std::move(attempt));

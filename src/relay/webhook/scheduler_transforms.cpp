@@ -95,7 +95,7 @@ bool Scheduler::end_transforms(relay::TransformResults results, WallTime began, 
         note_served(endpoint);
         keep_own_part(*position, bodies);
         has_new_bodies |= !bodies.empty();
-        apply_transform_success(*endpoint);
+        apply_transform_success(*endpoint, now);
         if (bodies.empty())
             skip(*endpoint, position, now);
         else
@@ -104,6 +104,7 @@ bool Scheduler::end_transforms(relay::TransformResults results, WallTime began, 
     if (results.failure) {
         const auto [endpoint, position] = *next;
         note_served(endpoint);
+        endpoint->search.time_lost += now - began;
         const relay::TransformFailure &failure = *results.failure;
         fail(*endpoint, position,
              {.at = now,
@@ -142,10 +143,10 @@ void Scheduler::skip(Endpoint &endpoint, Position position, WallTime now)
     --endpoint.state.backlog;
     ++endpoint.state.filtered;
     ++counts_.filtered;
-    if (apply_skip(endpoint))
+    if (apply_skip(endpoint) && std::exchange(endpoint.has_failure_notice, false))
         notify({Notice::Kind::recovered, delivery.webhook}, now);
     write_behind(std::move(delivery), false);
-    endpoint.load_at = {};
+    endpoint.note_table_change();
 }
 
 // The results are never dropped, even if they take the backlog above its limit.

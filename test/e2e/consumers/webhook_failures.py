@@ -73,7 +73,7 @@ def test_one_failing_event_neither_disables_the_endpoint_nor_dies_until_another_
     wait_webhook(pg, "a", "(state, delivered, dead) = ('active', 1, 1)", 20)
 
 
-def test_an_outage_is_remembered_through_a_restart(pg, receiver):
+def test_an_outage_is_remembered_through_a_restart_until_its_events_are_skipped(pg, receiver):
     receiver.answer = lambda request: 500
     create_webhook(pg, receiver, "a", retry_schedule=[1] * 100)
     emit(pg, 2)
@@ -81,6 +81,8 @@ def test_an_outage_is_remembered_through_a_restart(pg, receiver):
     pg.restart()
     wait_webhook(pg, "a", f"failed > {len(receiver.requests)}")
     assert pg.value("SELECT outage_since FROM outbox.webhook_state") == began
+    pg.execute("SELECT outbox.skip_event('webhook', 'a', event_id::text) FROM outbox.event")
+    wait_webhook(pg, "a", "(state, backlog) = ('active', 0)", 10)
 
 
 @pytest.mark.extended
