@@ -38,8 +38,9 @@ CREATE OR REPLACE FUNCTION outbox.stats(
     OUT last_error_at    timestamptz,
     OUT counted_since    timestamptz
 ) RETURNS SETOF record
-    -- Counting a long backlog is estimated high: compiling for it would take longer than the count.
-    LANGUAGE c STRICT SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off SET enable_seqscan = off
+    -- Counting a long backlog is estimated high: compiling for it would take longer than the count. A bitmap scan would
+    -- read all of it.
+    LANGUAGE c STRICT SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off SET enable_seqscan = off SET enable_bitmapscan = off
     AS 'MODULE_PATHNAME', 'outbox_stats';
 COMMENT ON FUNCTION outbox.stats IS 'Returns the state and counters of each relay and lane. See docs/reference/functions.md.';
 
@@ -161,6 +162,6 @@ $$;
 COMMENT ON FUNCTION outbox.pull_stats IS 'Returns the state, lag and counters of each adopted foreign table.';
 
 CREATE OR REPLACE FUNCTION outbox.metrics() RETURNS text
-    LANGUAGE c SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET jit = off
+    LANGUAGE c SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET enable_bitmapscan = off SET jit = off
     AS 'MODULE_PATHNAME', 'outbox_metrics';
 COMMENT ON FUNCTION outbox.metrics IS 'Returns the statistics and problems of this database in the OpenMetrics text format.';

@@ -1,7 +1,8 @@
 // How many events a lane has yet to settle (C++ regime, inside a transaction).
 //
 // After hours without a broker there are millions, and counting them would take longer than anybody waits who asks what
-// is wrong. So the first 100,000 are counted, and of more the number is estimated, from a sample of the log's pages.
+// is wrong. So the lanes that are behind share a budget of 100,000 rows. Beyond a lane's share, the number is estimated
+// from a sample of the log's pages. A session keeps its estimates for a second, because one scrape asks several times.
 #pragma once
 
 #include "pg/query.hpp"
@@ -21,6 +22,7 @@ struct LanePosition {
     pg::Value upper;
     pg::Value last_id;
     std::string outstanding;
+    bool is_dormant; // it is unused, and has no backlog
 };
 
 struct Backlog {
@@ -28,6 +30,7 @@ struct Backlog {
     std::int64_t oldest; // since when the oldest has waited, as TimestampTz; 0: there is none
 };
 
-Backlog count_backlog(const LanePosition &position);
+// In the order of the positions.
+std::vector<Backlog> count_backlogs(const std::vector<LanePosition> &positions);
 
 } // namespace outbox::stats

@@ -38,13 +38,15 @@ SELECT r.name, r.relay_id, l.lane, r.lanes, r.takes_all, r.resting, r.detail,
 )sql";
 
 // The backlog of a full route is in outbox.parked. It counts as pending, so that it raises the same alerts.
-void add_held_events(const std::string &relay_id, Backlog &backlog)
+// A key that already failed while others succeeded is left out, or it would make the shortest outage late.
+void add_held_events(const std::string &relay_id, const FailurePolicy &policy, Backlog &backlog)
 {
-    const auto rows =
-        pg::query("SELECT (extract(epoch FROM min(parked_at) - '2000-01-01 00:00:00+00') * 1000000)::bigint"
-                  "  FROM outbox.parked WHERE relay_id = $1::int AND state = 'parked' AND reason <> 'unroutable'",
-                  {relay_id});
-    const std::int64_t oldest = pg::time_of(rows.front().front());
+    const std::int64_t oldest = pg::time_of(
+        pg::select_value<pg::Value>(R"sql(
+        SELECT (extract(epoch FROM min(parked_at) - '2000-01-01 00:00:00+00') * 1000000)::bigint
+          FROM (SELECT min(parked_at) FROM outbox.parked WHERE relay_id = $1::int AND state = 'parked' AND reason <> 'unroutable'
+                 GROUP BY coalesce(key_hash, id) HAVING bool_or(attempts > 1 AND parked_at < $2) IS NOT TRUE) AS keys (parked_at))sql",
+                                    {relay_id, policy.is_backing_off() ? policy.succeeded_at() : pg::Time{}}));
     if (oldest != 0 && (backlog.oldest == 0 || oldest < backlog.oldest))
         backlog.oldest = oldest;
 }
@@ -56,7 +58,7 @@ void describe_consumer_lane(LaneReport &report)
     constexpr std::chrono::seconds longest_pause{10};
     const LaneStats &shown = report.shown;
     const bool is_read = std::chrono::steady_clock::now() - shown.moved_at < longest_pause;
-    if (shown.pid != 0 || (is_read && shown.state == LaneState::holding))
+    if (shown.pid != 0 || (is_read && (shown.state == LaneState::holding || shown.state == LaneState::probing)))
         return;
     if (report.backlog.events == 0) {
         report.state = name_of(LaneState::idle);
@@ -69,25 +71,30 @@ void describe_consumer_lane(LaneReport &report)
     }
 }
 
-LaneReport report_of(const pg::Row &row, bool is_dormant)
+LanePosition position_of(const pg::Row &row, bool default_is_dormant)
 {
-    const LanePosition position{.relay_id = *row[1],
-                                .lane = *row[2],
-                                .lanes = std::stoi(*row[3]),
-                                .takes_all = *row[4] == "t",
-                                .done = *row[8],
-                                .upper = row[9],
-                                .last_id = row[10],
-                                .outstanding = *row[11]};
+    return {.relay_id = *row[1],
+            .lane = *row[2],
+            .lanes = std::stoi(*row[3]),
+            .takes_all = *row[4] == "t",
+            .done = *row[8],
+            .upper = row[9],
+            .last_id = row[10],
+            .outstanding = *row[11],
+            .is_dormant = default_is_dormant && row[1] == "1"};
+}
+
+LaneReport report_of(const pg::Row &row, const LanePosition &position, const Backlog &backlog)
+{
     LaneReport report{.relay = *row[0],
                       .lane = std::stoi(*row[2]),
-                      .backlog = is_dormant ? Backlog{} : count_backlog(position),
+                      .backlog = backlog,
                       .parked = std::stoll(*row[12]),
                       .dead = std::stoll(*row[13]),
                       .discarded = std::stoll(*row[14]),
                       .shown = shown_by(std::stoi(*row[1]), std::stoi(*row[2]))};
     const LaneStats &shown = report.shown;
-    if (is_dormant) {
+    if (position.is_dormant) {
         report.state = "unused";
         return report;
     }
@@ -101,7 +108,7 @@ LaneReport report_of(const pg::Row &row, bool is_dormant)
     report.since = shown.since;
     report.detail = shown.detail;
     if (shown.state == LaneState::holding || shown.state == LaneState::probing)
-        add_held_events(position.relay_id, report.backlog);
+        add_held_events(position.relay_id, shown.routes[0].policy, report.backlog);
     if (row[15] == "t") {
         describe_consumer_lane(report);
         return report;
@@ -124,9 +131,16 @@ std::vector<LaneReport> report_lanes()
 {
     const bool default_is_dormant =
         pg::has_catalog(pg::Catalog::v1_2) && pg::select_value<bool>("SELECT outbox.is_dormant(1)");
+    const std::vector<pg::Row> rows = pg::query(lanes_query, {pg::function_for(pg::Verb::resume)});
+    std::vector<LanePosition> positions;
+    positions.reserve(rows.size());
+    for (const pg::Row &row : rows)
+        positions.push_back(position_of(row, default_is_dormant));
+    const std::vector<Backlog> backlogs = count_backlogs(positions);
     std::vector<LaneReport> reports;
-    for (const pg::Row &row : pg::query(lanes_query, {pg::function_for(pg::Verb::resume)}))
-        reports.push_back(report_of(row, default_is_dormant && row[1] == "1"));
+    reports.reserve(rows.size());
+    for (std::size_t i = 0; i < rows.size(); ++i)
+        reports.push_back(report_of(rows[i], positions[i], backlogs[i]));
     return reports;
 }
 

@@ -65,3 +65,21 @@ def test_the_exporter_s_queries_give_the_same_metrics(stage):
             assert {name for name in columns if not name.startswith("seconds_")} == set(described), prefix
             exported |= {f"{prefix}_{name}" for name, usage in described.items() if usage != "LABEL"}
     assert exported == own
+
+
+def test_all_relays_share_one_budget_of_rows(brokerless):
+    create = "SELECT outbox.create_relay(%s || i, %s) FROM generate_series(1, %s) AS i"
+    emit = "SELECT count(outbox.emit(CASE mod(i, 2) WHEN 0 THEN 't' ELSE 'u' END, '1')) FROM generate_series(1, %s) AS i"
+    brokerless.execute(create, ("all", '{"consumer": "postgres"}', 15))
+    brokerless.execute(create, ("half", '{"consumer": "postgres", "event_types": "t"}', 15))
+    brokerless.execute(emit, (20_000,))
+    brokerless.execute(create, ("new", '{"consumer": "postgres"}', 1))
+    brokerless.execute(emit, (500,))
+    with brokerless.connect(autocommit=False) as session:
+        session.execute("SELECT outbox.metrics()")
+        read, = session.execute("SELECT sum(seq_tup_read + idx_tup_fetch) FROM pg_stat_xact_all_tables"
+                                " WHERE relname ~ '^event_[0-7]$'").fetchone()
+        backlogs = dict(session.execute("SELECT relay, backlog FROM outbox.stats() WHERE oldest_pending IS NOT NULL"))
+    assert read < 300_000
+    assert backlogs.pop("new1") == 500 and len(backlogs) == 30
+    assert all(0.85 < backlog / (20_500 if "all" in name else 10_250) < 1.15 for name, backlog in backlogs.items())
