@@ -9,7 +9,7 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: 'Events of {{ $labels.database }} are not delivered in time'
+          summary: 'Events of {{ $labels.database }} are late or lost'
           description: 'For the reasons, run SELECT * FROM outbox.health().'
 
       - alert: OutboxDegraded

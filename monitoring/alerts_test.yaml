@@ -17,7 +17,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, database: app}
             exp_annotations:
-              summary: 'Events of app are not delivered in time'
+              summary: 'Events of app are late or lost'
               description: 'For the reasons, run SELECT * FROM outbox.health().'
       - {eval_time: 20m, alertname: OutboxFailing}
 

@@ -166,7 +166,7 @@ outbox_webhook:
 
 outbox_health:
   query: |
-    SELECT current_database() AS database, severity, problem AS kind, coalesce(relay, '') AS relay,
+    SELECT DISTINCT current_database() AS database, severity, problem AS kind, coalesce(relay, '') AS relay,
            coalesce(lane::text, '') AS lane, 1 AS problem
       FROM outbox.problems()
   master: true

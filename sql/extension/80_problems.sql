@@ -3,64 +3,7 @@
 
 CREATE OR REPLACE FUNCTION outbox.relay_problems(max_delay interval) RETURNS SETOF outbox.problem
     LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
-    WITH lanes AS MATERIALIZED (
-        -- The delay does not count from before the relay was created or resumed.
-        SELECT s.*, coalesce(greatest(s.oldest_pending, r.created_at, r.resumed_at) < clock_timestamp() - max_delay, false)
-                    AND s.oldest_pending IS NOT NULL AS late, outbox.relay_kind(r.options) AS kind,
-               f.failures, f.last_at AS failed_at, f.cause,
-               coalesce(s.state = 'backing off' AND f.last_at >= s.last_error_at, false) AS lacks_sender
-          FROM outbox.stats() AS s
-          LEFT JOIN outbox.relay AS r ON r.name = s.relay
-          LEFT JOIN outbox.sender_failures() AS f ON (f.relay_id, f.lane) = (r.relay_id, s.lane)
-         WHERE NOT pg_is_in_recovery()
-    )
-    SELECT CASE WHEN l.state = 'failing' OR l.late AND l.state <> 'paused' THEN 'failing' ELSE 'degraded' END,
-           CASE WHEN l.lacks_sender THEN 'sender failed'
-                WHEN l.state = 'backing off'
-                     AND (l.kind <> 'broker' OR (l.relay, l.lane) IN (SELECT * FROM outbox.lanes_without_transform()))
-                THEN 'handler unavailable'
-                WHEN l.state = 'waiting for consumer' THEN 'no consumer'
-                ELSE coalesce(trouble.problem, 'behind') END,
-           l.relay, l.lane,
-           concat_ws('; ', l.detail, CASE WHEN l.backlog > 0
-                                          THEN format('%s events wait, the oldest since %s', l.backlog, l.oldest_pending) END)
-      FROM lanes AS l
-      LEFT JOIN (VALUES ('unconfigured',      'no broker'),
-                        ('connecting',        'broker away'),
-                        ('backing off',       'broker away'),
-                        ('waiting for lease', 'no lease'),
-                        ('blocked',           'broker blocks'),
-                        ('waiting for queue', 'consumers behind'),
-                        ('holding',           'held'),
-                        ('probing',           'held'),
-                        ('paused',            'paused'),
-                        ('stopped',           'no worker'),
-                        ('failing',           'lane fails')) AS trouble (state, problem) USING (state)
-     WHERE l.late
-        OR CASE l.state WHEN 'connecting' THEN l.last_error_at > l.since - interval '1 minute' -- not the first try
-                        WHEN 'stopped' THEN l.backlog > 0
-                        ELSE trouble.problem IS NOT NULL END
-    UNION ALL
-    SELECT 'degraded', 'sender failed', l.relay, l.lane,
-           format('at %s, %s (failures: %s)', date_trunc('second', l.failed_at), l.cause, l.failures)
-      FROM lanes AS l
-     WHERE l.failed_at > clock_timestamp() - max_delay AND NOT l.lacks_sender
-    UNION ALL
-    SELECT 'degraded', 'dead events', l.relay, NULL, format('%s: see outbox.dead_letters', l.dead)
-      FROM lanes AS l
-     WHERE l.dead > 0
-    UNION ALL
-    -- An unroutable event is reported immediately, because no retry helps until an operator acts.
-    SELECT 'degraded', 'parked events', r.name, NULL,
-           concat(format('%s, the oldest since %s: see outbox.parked', count(*), min(p.parked_at)),
-                  '; no queue takes routing key "' || min(p.routing_key) FILTER (WHERE p.reason = 'unroutable')
-                  || '": bind a queue, or discard these events with the option event_types or on_unroutable. '
-                     'If the write was denied, grant it instead')
-      FROM outbox.parked AS p
-      JOIN outbox.relay AS r USING (relay_id)
-     WHERE p.state = 'parked'
-     GROUP BY r.name
-    HAVING min(p.parked_at) < clock_timestamp() - max_delay OR bool_or(p.reason = 'unroutable')
+    SELECT severity, problem, name, lane, detail FROM outbox.destination_status(max_delay, 'relay') WHERE severity <> 'ok'
 $$;
 COMMENT ON FUNCTION outbox.relay_problems IS
     'Internal. The part of outbox.problems() that concerns lanes, their senders and their parked events.';
@@ -96,19 +39,7 @@ COMMENT ON FUNCTION outbox.database_problems IS 'Internal. The part of outbox.pr
 
 CREATE OR REPLACE FUNCTION outbox.inbox_problems(max_delay interval) RETURNS SETOF outbox.problem
     LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
-    SELECT CASE WHEN p.failing THEN 'failing' ELSE 'degraded' END, p.problem, s.inbox, NULL::smallint, p.detail
-      FROM outbox.inbox_stats() AS s
-      JOIN outbox.inbox AS i ON i.name = s.inbox
-     CROSS JOIN LATERAL (SELECT clock_timestamp() - greatest(s.since, i.created_at, pg_postmaster_start_time())) AS state (age)
-     CROSS JOIN LATERAL (VALUES
-           ('inbox stalled', s.state NOT IN ('idle', 'relaying', 'paused') AND (s.state NOT IN ('stopped', 'starting', 'holding') OR age > '2 seconds'),
-                             s.state = 'failing' OR age > max_delay, concat_ws(': ', s.state, s.detail)),
-           ('inbox behind', s.state = 'relaying' AND age > max_delay, false, format('the queue has not been empty since %s', s.since)),
-           ('inbox paused', s.state = 'paused', false, s.detail),
-           ('inbox failures', s.dead > 0 OR s.oldest_parked < clock_timestamp() - max_delay, false,
-                              format('%s dead and %s parked events: see outbox.inbox_parked', s.dead, s.parked))
-           ) AS p (problem, present, failing, detail)
-     WHERE p.present AND NOT pg_is_in_recovery()
+    SELECT severity, problem, name, lane, detail FROM outbox.destination_status(max_delay, 'inbox') WHERE severity <> 'ok'
 $$;
 COMMENT ON FUNCTION outbox.inbox_problems IS 'Internal. The part of outbox.problems() that concerns inboxes.';
 
@@ -130,41 +61,14 @@ COMMENT ON FUNCTION outbox.queue_problems IS 'Internal. The part of outbox.probl
 
 CREATE OR REPLACE FUNCTION outbox.webhook_problems(max_delay interval) RETURNS SETOF outbox.problem
     LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
-    -- The highest id that has used half of the log's retention, by time or by size, and the same for max_retained.
-    WITH older_half (of_retention, of_limit) AS MATERIALIZED (
-        SELECT greatest((extract(epoch FROM clock_timestamp() - current_setting('outbox_relay.retention')::interval / 2) * 1000000)::bigint,
-                        max(highest) FILTER (WHERE size_from_here > outbox.retention_size() / 2)),
-               max(highest) FILTER (WHERE size_from_here > outbox.max_retained('{}') / 2)
-          FROM (SELECT highest, sum(pg_total_relation_size(format('outbox.event_%s', s.slice))) OVER (ORDER BY s.until DESC NULLS FIRST)
-                  FROM outbox.slice AS s, LATERAL (SELECT max(id) FROM outbox.event AS e WHERE e.slice = s.slice) AS e (highest)
-                 WHERE highest IS NOT NULL) AS slices (highest, size_from_here)
-    )
-    -- One tenant's endpoint must not page the operator, unless its option "critical" says so.
-    SELECT CASE WHEN bool_or(p.failing) THEN 'failing' ELSE 'degraded' END, p.problem, NULL, NULL::smallint,
-           format('%s of the webhooks in outbox.webhooks, such as "%s"', count(*), coalesce(min(w.name) FILTER (WHERE p.failing), min(w.name)))
-      FROM outbox.webhooks AS w
-     -- VALUES would set up its subqueries again for each webhook, which takes most of the time.
-     CROSS JOIN LATERAL (
-           SELECT 'webhook failures', w.state = 'disabled' OR w.dead > 0 OR w.state = 'failing' AND w.since < clock_timestamp() - max_delay, false
-           UNION ALL
-           SELECT 'webhook behind', w.backlog > 0 AND outbox.has_pending_since(w.webhook_id, clock_timestamp() - max_delay),
-                  w.state <> 'paused' AND outbox.is_critical(w.options)
-           UNION ALL
-           SELECT 'webhook events soon lost',
-                  w.deferred > 0 AND (SELECT lowest_id FROM outbox.webhook_deferred AS d WHERE d.webhook_id = w.webhook_id ORDER BY page LIMIT 1)
-                                     <= CASE WHEN outbox.is_critical(w.options) AND w.state = 'active' THEN (SELECT of_limit FROM older_half)
-                                             ELSE (SELECT greatest(of_retention, of_limit) FROM older_half) END,
-                  outbox.is_critical(w.options)
-           UNION ALL
-           SELECT 'webhook backlog high', w.backlog > outbox.half_max_backlog(w.options), false
-           UNION ALL
-           SELECT 'webhooks restored',
-                  w.state = 'paused' AND w.webhook_id IN (SELECT id FROM outbox.destination_state WHERE kind = 'webhook' AND restored AND NOT paused),
-                  false
-           UNION ALL
-           SELECT 'webhook overflow', w.dropped_at IS NOT NULL, false) AS p (problem, present, failing)
-     WHERE p.present AND NOT (p.problem = 'webhook behind' AND pg_is_in_recovery())
-     GROUP BY p.problem
+    -- There can be thousands, so each problem has one row, which names the worst.
+    SELECT severity, problem, NULL, NULL::smallint,
+           concat(format('%s of the webhooks in outbox.webhooks, such as "%s"', webhooks, name),
+                  (SELECT ': ' || last_error FROM outbox.webhooks AS w
+                    WHERE w.name = worst.name AND (state IN ('failing', 'disabled') OR problem = 'webhook failures')))
+      FROM (SELECT DISTINCT ON (problem) severity, problem, name, count(*) OVER (PARTITION BY problem) AS webhooks
+              FROM outbox.destination_status(max_delay, 'webhook') WITH ORDINALITY
+             WHERE severity <> 'ok' ORDER BY problem, ordinality) AS worst
 $$;
 COMMENT ON FUNCTION outbox.webhook_problems IS 'Internal. The part of outbox.problems() that concerns webhooks.';
 
@@ -201,16 +105,6 @@ COMMENT ON FUNCTION outbox.worker_problems IS
 
 CREATE OR REPLACE FUNCTION outbox.pull_problems(max_delay interval) RETURNS SETOF outbox.problem
     LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
-    SELECT CASE WHEN p.failing THEN 'failing' ELSE 'degraded' END, p.problem, s.source, NULL::smallint, p.detail
-      FROM outbox.pull_stats() AS s
-     CROSS JOIN LATERAL (VALUES
-           ('pull stalled', s.state IN ('backing off', 'failing', 'holding') OR s.state <> 'paused' AND s.lag > max_delay,
-                            s.state = 'failing' OR s.lag > max_delay,
-                            format('not caught up for %s: %s', date_trunc('second', s.lag), concat_ws(': ', s.state, s.detail))),
-           ('pull incomplete', s.state IN ('idle', 'relaying') AND s.detail IS NOT NULL, false, s.detail),
-           ('pull paused', s.state = 'paused', false, s.detail),
-           ('pull failures', s.dead > 0, false, format('%s invalid rows: see outbox.dead_letters', s.dead))
-           ) AS p (problem, present, failing, detail)
-     WHERE p.present AND NOT pg_is_in_recovery()
+    SELECT severity, problem, name, lane, detail FROM outbox.destination_status(max_delay, 'pull') WHERE severity <> 'ok'
 $$;
 COMMENT ON FUNCTION outbox.pull_problems IS 'Internal. The part of outbox.problems() that concerns adopted foreign tables.';

@@ -21,7 +21,8 @@ CREATE OR REPLACE FUNCTION outbox.lost_trigger_problems() RETURNS SETOF outbox.p
         EXCEPT
         SELECT target, trigger_name FROM present
     )
-    SELECT 'degraded', 'capture disabled', NULL, NULL::smallint,
+    -- A disabled trigger is an operator's choice, but nobody may know of a missing one.
+    SELECT 'failing', 'capture disabled', NULL, NULL::smallint,
            format('a trigger is missing from %s of the tracked or adopted tables, such as %s',
                   count(DISTINCT target), (array_agg(format('"%s" on %s', trigger_name, target) ORDER BY target::text, trigger_name))[1])
       FROM lost
@@ -55,7 +56,7 @@ CREATE OR REPLACE FUNCTION outbox.trigger_problems() RETURNS SETOF outbox.proble
     SELECT * FROM outbox.lost_trigger_problems()
     UNION ALL
     -- Several lists may share a table, and so a trigger.
-    SELECT 'degraded', 'capture disabled', NULL, NULL, format('the lists of table %s do not match the triggers on their tables', min(parent::text))
+    SELECT 'failing', 'capture disabled', NULL, NULL, format('the lists of table %s do not match the triggers on their tables', min(parent::text))
       FROM (SELECT tgconstrrelid::regclass, count(*),
                    bool_and(EXISTS (SELECT FROM pg_trigger AS twin WHERE (twin.tgrelid, twin.tgfoid, twin.tgconstrrelid) = (t.tgrelid, t.tgfoid, 0)))
               FROM pg_trigger AS t WHERE tgfoid = 'outbox.capture_list'::regproc AND tgconstrrelid <> 0 AND tgparentid = 0

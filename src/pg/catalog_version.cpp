@@ -13,9 +13,12 @@ struct Version {
     const char *number;
     const char *first_function;
 };
-constexpr std::array versions{Version{"1.0", "capture"}, Version{"1.1", "guard_handler_role"},
-                              Version{"1.2", "database_problems"}, Version{"1.3", "lanes_without_transform"},
-                              Version{"1.4", "lost_trigger_problems"}};
+constexpr std::array versions{Version{"1.0", "capture"},
+                              Version{"1.1", "guard_handler_role"},
+                              Version{"1.2", "database_problems"},
+                              Version{"1.3", "lanes_without_transform"},
+                              Version{"1.4", "lost_trigger_problems"},
+                              Version{"1.5", "queue_problems"}};
 
 const Version &describe(Catalog version)
 {

@@ -193,8 +193,10 @@ void Housekeeping::truncate(int slice)
         truncated = log::claim_slice(slice, *look);
         if (!truncated)
             return;
+        const std::string note_loss = pg::has_catalog(pg::Catalog::v1_5) ? ", lost_at = clock_timestamp()" : "";
         for (const Loss &loss : losses)
-            pg::query("UPDATE outbox.relay SET discarded = discarded + $2::bigint WHERE relay_id = $1::integer",
+            pg::query("UPDATE outbox.relay SET discarded = discarded + $2::bigint" + note_loss +
+                          " WHERE relay_id = $1::integer",
                       {loss.relay_id, loss.events});
         log::truncate_slice(slice);
         tell_webhooks_of_truncation();

@@ -105,6 +105,8 @@ void write_entry(int slot, LaneStats *own)
     LWLockAcquire(&locks[slot].lock, LW_EXCLUSIVE);
     if (entries[slot].counted_since != own->counted_since)
         reset(own, entries[slot].counted_since);
+    if (own->confirmed > entries[slot].confirmed)
+        own->delivered_at = GetCurrentTimestamp();
     entries[slot] = *own;
     LWLockRelease(&locks[slot].lock);
 }

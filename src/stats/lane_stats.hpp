@@ -72,6 +72,7 @@ struct LaneStats : LaneCounts {
     LostConsumers lost_consumers; // of an inbox
     DeadLetterQueues dead_letter_queues;
     RoutePolicies routes;
+    std::int64_t delivered_at; // when its worker last showed a higher `confirmed`
 };
 static_assert(std::is_trivially_copyable_v<LaneStats>);
 

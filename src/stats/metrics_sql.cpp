@@ -213,7 +213,7 @@ void Metrics::add_problems()
 {
     double worst = 0;
     out_.begin("outbox_health_problem", Type::gauge, "", "1 for everything that is wrong now (outbox.problems()).");
-    for (const pg::Row &row : pg::query("SELECT severity, problem, relay, lane FROM outbox.problems()")) {
+    for (const pg::Row &row : pg::query("SELECT DISTINCT severity, problem, relay, lane FROM outbox.problems()")) {
         out_.add(labels({{"severity", *row[0]},
                          {"kind", *row[1]},
                          {"relay", row[2].value_or("")},

@@ -30,7 +30,7 @@ struct Header {
 };
 
 constexpr Header header_of_1_4{.lane_size = sizeof(LaneStats) - sizeof(LostConsumers) - sizeof(DeadLetterQueues) -
-                                            sizeof(RoutePolicies)};
+                                            sizeof(RoutePolicies) - sizeof(LaneStats::delivered_at)};
 constexpr Header header_of_1_3{.lane_size = header_of_1_4.lane_size - sizeof(SenderFailures)};
 
 template <typename T>
@@ -72,6 +72,7 @@ void restore_lane(int slot, const LaneStats &lane)
     entry.lost_consumers = lane.lost_consumers;
     entry.lost_consumers.forget_time();
     entry.routes = lane.routes;
+    entry.delivered_at = lane.delivered_at;
     entry.database = lane.database;
     entry.relay_id = lane.relay_id;
     entry.lane = lane.lane;

@@ -16,6 +16,7 @@ extern "C" {
 OUTBOX_SQL_FUNCTION(outbox_stats)
 OUTBOX_SQL_FUNCTION(outbox_queue_stats)
 OUTBOX_SQL_FUNCTION(outbox_dead_letter_depth)
+OUTBOX_SQL_FUNCTION(outbox_lane_outcomes)
 
 namespace outbox::stats {
 
@@ -84,6 +85,17 @@ void store_row(ReturnSetInfo *result, const LaneReport &lane, const std::string 
     out.store(result);
 }
 
+void store_outcomes(ReturnSetInfo *result, const LaneStats &shown)
+{
+    constexpr std::chrono::sys_days server_epoch{std::chrono::days(POSTGRES_EPOCH_JDATE - UNIX_EPOCH_JDATE)};
+    const FailurePolicy &policy = shown.routes[0].policy;
+    RowBuilder out;
+    for (const FailurePolicy::Time time : {policy.failing_since(), policy.outage_since(), policy.succeeded_at()})
+        out.time(time == FailurePolicy::Time{} ? 0 : (time - server_epoch).count());
+    out.time(shown.delivered_at);
+    out.store(result);
+}
+
 constexpr const char *relays_query = "SELECT name, relay_id, lanes FROM outbox.relay ORDER BY relay_id";
 
 // Every lane of a relay watches the same queues: the one that looked last knows best. Empty: none.
@@ -146,6 +158,16 @@ Datum outbox_dead_letter_depth(PG_FUNCTION_ARGS)
     pg::require_preload();
     PG_RETURN_INT64(
         pg::entry([&] { return stats::dead_letter_depth(PG_GETARG_INT32(0), pg::text_argument(fcinfo, 1)); }));
+}
+
+Datum outbox_lane_outcomes(PG_FUNCTION_ARGS)
+{
+    using namespace outbox;
+    pg::require_preload();
+    pg::compat::init_materialized_srf(fcinfo);
+    stats::store_outcomes(reinterpret_cast<ReturnSetInfo *>(fcinfo->resultinfo),
+                          stats::shown_by(PG_GETARG_INT32(0), PG_GETARG_INT32(1)));
+    return Datum{0};
 }
 
 Datum outbox_queue_stats(PG_FUNCTION_ARGS)

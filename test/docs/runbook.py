@@ -182,6 +182,23 @@ def events_soon_lost(stage):
 
 
 @contextmanager
+def events_lost(stage):
+    stage.pg.execute("""SELECT outbox.alter_relay('default', '{"max_retained": 1}')""")
+    wait_until(lambda: stage.write(300) or "events lost" in problems(stage), 60, "the log is above its limit")
+    yield
+    stage.pg.execute("""SELECT outbox.alter_relay('default', '{"max_retained": null}')""")
+
+
+@contextmanager
+def queue_not_watched(stage):
+    stage.pg.execute("""SELECT outbox.alter_relay('default', '{"watch_queues": "misspelled"}')""")
+    stage.write(1)
+    yield
+    stage.pg.execute(f"""SELECT outbox.alter_relay('default', '{{"watch_queues": "{stage.queue}"}}')""")
+    wait_until(lambda: stage.pg.execute("SELECT 1 FROM outbox.queue_stats() WHERE messages IS NOT NULL"))
+
+
+@contextmanager
 def handler_unavailable(stage):
     stage.pg.execute(handlers.SCHEMA)
     handlers.create_relay(stage.pg)
@@ -366,6 +383,8 @@ CASES = {
     "capture failures": (capture_failures, {}),
     "archive fails": (archive_fails, {"outbox_relay__retention": "1s"}),
     "log full": (log_full, {"connected": False, "outbox_relay__retention": "1s"}),
+    "queue not watched": (queue_not_watched, {}),
+    "events lost": (events_lost, {"connected": False, "outbox_relay__retention": "1s"}),
     "events soon lost": (events_soon_lost, {"connected": False, "outbox_relay__retention": "1s", "outbox_relay__max_retained": "4MB"}),
 }
 

@@ -21,6 +21,7 @@ GRANT EXECUTE ON FUNCTION
     outbox.claim_count,
     outbox.claimed_at,
     outbox.delay_stats,
+    outbox.destination_status,
     outbox.events,
     outbox.find_relay,
     outbox.free_disk_space,

@@ -25,7 +25,8 @@ CREATE TABLE outbox.relay (
     paused            boolean     NOT NULL GENERATED ALWAYS AS (paused_at IS NOT NULL AND resumed_at IS NULL) STORED,
     unused            boolean     NOT NULL DEFAULT false,
     guarded_at        timestamptz,
-    filter_changed_at timestamptz
+    filter_changed_at timestamptz,
+    lost_at           timestamptz
 );
 COMMENT ON TABLE outbox.relay IS 'Relays and their options: change them with outbox.alter_relay().';
 COMMENT ON COLUMN outbox.relay.lanes IS 'The current number of lanes. The option of the same name has the requested number.';
@@ -38,6 +39,7 @@ COMMENT ON COLUMN outbox.relay.start IS
     'The relay skips the events that are visible in this snapshot, up to start_id if that is set. Null if it started with the '
     'first event.';
 COMMENT ON COLUMN outbox.relay.discarded IS 'The number of events that were discarded manually or because of max_retained.';
+COMMENT ON COLUMN outbox.relay.lost_at IS 'When it last lost events to max_retained. That is a problem until it is resumed.';
 COMMENT ON COLUMN outbox.relay.paused_at IS
     'The start of the last pause, which may have ended. paused_by and pause_reason describe the same pause.';
 COMMENT ON COLUMN outbox.relay.resumed_at IS 'When resumed_by ended the last pause. Null if it has not ended.';

@@ -68,6 +68,7 @@ def test_a_dropped_trigger_is_reported_until_the_rule_is_restored(pg: Postgres) 
         assert warnings_of(pg, drop) == [warning(trigger) for trigger in triggers]
         assert problems(pg) == missing(triggers[0])
         assert missing(triggers[0])[0] in str(pg.value("SELECT reasons FROM outbox.health()"))
+        assert pg.value("SELECT status FROM outbox.health()") == "failing"
         assert warnings_of(pg, REPAIR, "postgres") == []
         assert problems(pg) == [] and captures_by_its_rule(pg)
 
@@ -149,6 +150,7 @@ def test_unrelated_ddl_does_not_wait_for_maintenance_of_the_record(pg: Postgres)
 def test_a_trigger_that_fires_only_for_replication_is_reported_without_any(pg: Postgres) -> None:
     pg.execute(f'ALTER TABLE orders ENABLE REPLICA TRIGGER "{ROW}"')
     assert problems(pg) == ["1 of the tracked or adopted tables, such as public.orders"]
+    assert pg.value("SELECT status FROM outbox.health()") == "degraded"
     pg.execute("SELECT pg_replication_origin_create('another_tool')")
     assert problems(pg) == []
 
@@ -168,6 +170,7 @@ def test_the_triggers_of_a_list_are_reported(pg: Postgres) -> None:
     for trigger in ("!outbox_list_orders", "!outbox_lists_truncate"):
         assert warnings_of(pg, f'DROP TRIGGER "{trigger}" ON lines') == [warning(trigger, table="lines")]
         assert problems(pg) == ["the lists of table public.orders do not match the triggers on their tables"]
+        assert pg.value("SELECT status FROM outbox.health()") == "failing"
         pg.execute(REPAIR)
         assert problems(pg) == []
     pg.execute(f'{DROP_BOTH}; DROP TRIGGER "!outbox_list_orders" ON lines; {REPAIR}')

@@ -111,9 +111,10 @@ def test_a_standby_is_not_blamed_for_relaying_nothing(stage, make_server):
 
 
 def test_every_problem_is_in_the_runbook():
-    script = "".join(path.read_text(encoding="utf-8") for path in TOP.glob("sql/extension/*problems.sql"))
-    body = "".join(re.findall(r"RETURNS SETOF outbox\.problem\n.*?^\$\$;", script, re.DOTALL | re.MULTILINE))
-    patterns = (r"'degraded', '([a-z ]+)'", r"(?<!IN )\('[a-z ]+', +'([a-z ]+)'\)", r"(?:\(|SELECT )'((?:inbox|webhooks?) [a-z ]+)',")
+    script = "".join(path.read_text(encoding="utf-8") for path in TOP.glob("sql/extension/*.sql"))
+    body = "".join(re.findall(r"RETURNS SETOF outbox\.(?:problem|status)\n.*?^\$\$;", script, re.DOTALL | re.MULTILINE))
+    patterns = (r"(?:SELECT '(?:degraded|failing)'|'working'|'losing'|END), '([a-z]+ [a-z ]+)'", r"(?:VALUES| ) \('[a-z ]+', +'([a-z ]+)'\)",
+                r", '((?:inbox|pull|webhooks?) [a-z ]+)',")
     problems = {"behind", *(problem for pattern in patterns for problem in re.findall(pattern, body))}
-    assert len(problems) > 20
+    assert len(problems) > 35
     assert problems - set(problem_sections()) == set()

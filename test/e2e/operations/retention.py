@@ -252,3 +252,7 @@ def test_above_max_retained_a_relay_loses_the_oldest_events_and_says_how_many(st
     wait_until(lambda: 'relay "impatient" lost ' in stage.pg.log_text(), 10, "the log says so")
     wait_until(lambda: stage.stats("impatient")["backlog"] == stage.pg.value("SELECT count(*) FROM outbox.event WHERE event_type = 't'"),
                10, "what is left is what the relay still has to do")
+    lost = "SELECT severity, relay FROM outbox.problems() WHERE problem = 'events lost'"
+    assert stage.pg.execute(lost) == [("failing", "impatient")]
+    stage.pg.execute("SELECT outbox.pause_destination('relay', 'impatient')")
+    wait_until(lambda: stage.pg.execute(lost) == [("degraded", "impatient")])

@@ -1,0 +1,270 @@
+
+-- The status of destinations. Only this file judges them: outbox.problems(), the metrics and the console read the result.
+--
+-- A destination is stalled if it delivers nothing on some route. That is degraded within seconds, and failing once events are
+-- late. A bad event among good ones is never failing, and neither are the events of its key that wait behind it.
+
+CREATE OR REPLACE FUNCTION outbox.lane_outcomes(id integer, lane integer)
+    RETURNS TABLE (failing_since timestamptz, outage_since timestamptz, succeeded_at timestamptz, delivered_at timestamptz)
+    LANGUAGE c STRICT ROWS 1 SET search_path = pg_catalog, pg_temp
+    AS 'MODULE_PATHNAME', 'outbox_lane_outcomes';
+COMMENT ON FUNCTION outbox.lane_outcomes IS
+    'Internal. The times of the failure policy of a lane or inbox, and about when its worker last delivered on any route.';
+
+-- A few bad events in a row look like an outage until the next success.
+CREATE OR REPLACE FUNCTION outbox.is_stalled(failing_since timestamptz, outage_since timestamptz, blocks_events boolean) RETURNS boolean
+    LANGUAGE sql
+    RETURN (coalesce(outage_since, CASE WHEN blocks_events THEN failing_since END) < clock_timestamp() - interval '2 seconds') IS TRUE;
+COMMENT ON FUNCTION outbox.is_stalled IS
+    'Internal. Whether nothing has succeeded for a while, because of an outage, or of a failing event that others wait behind.';
+
+CREATE OR REPLACE FUNCTION outbox.lane_status(max_delay interval, lanes outbox.stat_relay[]) RETURNS SETOF outbox.status
+    LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
+    WITH lanes AS MATERIALIZED (
+        SELECT s.*, o.*, r.relay_id, r.lanes, greatest(r.created_at, r.resumed_at) AS started_at, outbox.relay_kind(r.options) AS kind,
+               f.failures, f.last_at AS failed_at, f.cause,
+               coalesce(s.state = 'backing off' AND f.last_at >= s.last_error_at, false) AS lacks_sender,
+               -- delivered_at is noted late, so it can follow a failure of the same batch.
+               max(greatest(succeeded_at, delivered_at - interval '1 second')) OVER (PARTITION BY s.relay) > failing_since AS others_flow
+          FROM unnest($2) AS s
+          LEFT JOIN outbox.relay AS r ON r.name = s.relay
+          LEFT JOIN outbox.lane_outcomes(r.relay_id, s.lane) AS o ON true
+          LEFT JOIN outbox.sender_failures() AS f ON (f.relay_id, f.lane) = (r.relay_id, s.lane)
+    ), parked AS (
+        SELECT relay_id, lane, sum(events)::bigint AS events, min(oldest) AS oldest, bool_or(is_refused AND events > 1) AS blocks_events
+          FROM (SELECT relay_id, CASE r.lanes WHEN 1 THEN 0 ELSE outbox.lane_of_key(r.lanes, id, entity_type, entity_id, ordering_key) END,
+                       count(*), min(parked_at), bool_or(reason = 'refused')
+                  FROM outbox.parked JOIN (SELECT DISTINCT relay_id, lanes FROM lanes WHERE failing_since IS NOT NULL) AS r USING (relay_id)
+                 WHERE state = 'parked' GROUP BY 1, 2, coalesce(key_hash, id)) AS keys (relay_id, lane, events, oldest, is_refused)
+         GROUP BY relay_id, lane
+    ), judged AS (
+        -- The delay does not count from before the relay was created or resumed.
+        SELECT l.*, stalled, backlog + coalesce(p.events, 0) AS events, least(oldest_pending, p.oldest) AS oldest,
+               waits_since IS NOT NULL AND greatest(waits_since, started_at) < clock_timestamp() - max_delay AS late
+          FROM lanes AS l LEFT JOIN parked AS p USING (relay_id, lane),
+               LATERAL (SELECT outbox.is_stalled(failing_since, outage_since, blocks_events AND others_flow IS NOT TRUE)
+                               AND (backlog > 0 OR p.events IS NOT NULL)) AS s (stalled),
+               least(oldest_pending, CASE WHEN stalled THEN failing_since END) AS waits_since
+    )
+    SELECT 'relay', relay, lane, CASE WHEN state = 'failing' OR late AND state <> 'paused' THEN 'failing' ELSE 'degraded' END,
+           CASE WHEN state = 'paused' THEN 'paused' WHEN problem = 'behind' THEN 'late' ELSE 'stalled' END, problem,
+           -- A lane changes its state with each attempt to connect.
+           CASE state WHEN 'paused' THEN since ELSE least(CASE WHEN stalled THEN failing_since ELSE since END, oldest_pending) END,
+           oldest, events, true,
+           concat_ws('; ', detail, CASE WHEN stalled AND strpos(coalesce(detail, ''), last_error) = 0 THEN 'last error: ' || last_error END,
+                     CASE WHEN events > 0 THEN format('%s events wait, the oldest since %s', events, oldest) END)
+      FROM judged
+      LEFT JOIN (VALUES ('unconfigured',      'no broker'),
+                        ('connecting',        'broker away'),
+                        ('backing off',       'broker away'),
+                        ('waiting for lease', 'no lease'),
+                        ('blocked',           'broker blocks'),
+                        ('waiting for queue', 'consumers behind'),
+                        ('holding',           'held'),
+                        ('probing',           'held'),
+                        ('paused',            'paused'),
+                        ('stopped',           'no worker'),
+                        ('failing',           'lane fails')) AS troubles (state, trouble) USING (state),
+           LATERAL (SELECT CASE WHEN lacks_sender THEN 'sender failed'
+                                WHEN state = 'backing off'
+                                     AND (kind <> 'broker' OR (relay, lane) IN (SELECT * FROM outbox.lanes_without_transform()))
+                                THEN 'handler unavailable'
+                                WHEN state = 'waiting for consumer' THEN 'no consumer'
+                                ELSE coalesce(trouble, CASE WHEN stalled THEN 'held' ELSE 'behind' END) END) AS p (problem)
+     WHERE late OR stalled
+        OR CASE state WHEN 'connecting' THEN last_error_at > since - interval '1 minute' -- not the first try
+                      WHEN 'stopped' THEN backlog > 0
+                      ELSE trouble IS NOT NULL END
+    UNION ALL
+    SELECT 'relay', relay, lane, 'degraded', 'working', 'sender failed', failed_at, oldest_pending, backlog, true,
+           format('at %s, %s (failures: %s)', date_trunc('second', failed_at), cause, failures)
+      FROM lanes
+     WHERE failed_at > clock_timestamp() - max_delay AND NOT lacks_sender
+$$;
+COMMENT ON FUNCTION outbox.lane_status IS 'Internal. The part of outbox.relay_status() that concerns these lanes and their senders.';
+
+-- Unroutable events do not feed the failure policy, so the same evidence is taken from the parked events: several keys, or one
+-- that has got another event since the relay last delivered anything.
+CREATE OR REPLACE FUNCTION outbox.unroutable_since(relay_id integer, lanes integer) RETURNS timestamptz
+    LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
+    WITH keys AS (
+        SELECT count(*) AS events, min(parked_at) AS oldest, max(created_at) AS newest FROM outbox.parked
+         WHERE relay_id = $1 AND state = 'parked'
+         GROUP BY coalesce(key_hash, id)
+        HAVING bool_or(routing_key IN (SELECT routing_key FROM outbox.parked WHERE relay_id = $1 AND (state, reason) = ('parked', 'unroutable')))
+         ORDER BY oldest LIMIT 2
+    )
+    SELECT CASE WHEN count(*) > 1 THEN max(oldest)
+                WHEN delivered_at IS NULL OR bool_or(events > 1 AND newest > delivered_at) THEN greatest(max(oldest), delivered_at) END
+      FROM keys, (SELECT max(delivered_at) FROM generate_series(0, $2 - 1) AS lane, outbox.lane_outcomes($1, lane)) AS l (delivered_at)
+     GROUP BY delivered_at
+$$;
+COMMENT ON FUNCTION outbox.unroutable_since IS 'Internal. Since when unroutable events have stalled the relay. Null if they have not.';
+
+CREATE OR REPLACE FUNCTION outbox.relay_status(max_delay interval) RETURNS SETOF outbox.status
+    LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
+    WITH lanes AS MATERIALIZED (
+        SELECT s AS stats, s.* FROM outbox.stat_relay AS s WHERE NOT pg_is_in_recovery()
+    ), of_lanes AS MATERIALIZED (
+        SELECT * FROM outbox.lane_status(max_delay, ARRAY(SELECT stats FROM lanes))
+    ), relays AS MATERIALIZED (
+        SELECT r.name, r.lost_at, r.resumed_at, p.*, l.dead, l.detail, l.state, l.backlog + p.parked AS events,
+               least(l.oldest_pending, p.parked_at) AS oldest, NOT r.paused AND l.state <> 'paused' AS may_page,
+               CASE WHEN unroutable IS NOT NULL THEN outbox.unroutable_since(r.relay_id, r.lanes) END AS stalled_since
+          FROM outbox.relay AS r LEFT JOIN lanes AS l ON (l.relay, l.lane) = (r.name, 0),
+               LATERAL (SELECT count(*), min(parked_at), min(routing_key) FILTER (WHERE reason = 'unroutable')
+                          FROM outbox.parked WHERE relay_id = r.relay_id AND state = 'parked') AS p (parked, parked_at, unroutable)
+    )
+    TABLE of_lanes
+    UNION ALL
+    -- An unroutable event is reported immediately, because no retry helps until an operator acts.
+    SELECT 'relay', name, NULL,
+           CASE WHEN may_page AND stalled_since IS NOT NULL AND greatest(stalled_since, resumed_at) < clock_timestamp() - max_delay THEN 'failing'
+                WHEN unroutable IS NOT NULL OR parked_at < clock_timestamp() - max_delay THEN 'degraded' ELSE 'ok' END,
+           CASE WHEN may_page AND stalled_since IS NOT NULL THEN 'stalled' ELSE 'retrying' END, 'parked events', parked_at, oldest, events, true,
+           concat(format('%s, the oldest since %s: see outbox.parked', parked, parked_at),
+                  '; no queue takes routing key "' || unroutable
+                  || '": bind a queue, or discard these events with the option event_types or on_unroutable. '
+                     'If the write was denied, grant it instead')
+      FROM relays
+     WHERE parked > 0 AND (unroutable IS NOT NULL OR name NOT IN (SELECT name FROM of_lanes WHERE problem = 'held'))
+    UNION ALL
+    SELECT 'relay', name, NULL, 'degraded', 'working', 'dead events', NULL, oldest, events, true, format('%s: see outbox.dead_letters', dead)
+      FROM relays WHERE dead > 0
+    UNION ALL
+    SELECT 'relay', name, NULL, CASE WHEN may_page THEN 'failing' ELSE 'degraded' END, 'losing', 'events lost', lost_at, oldest, events, true,
+           format('the log was above max_retained, last at %s: outbox.resume_destination() clears this report', date_trunc('second', lost_at))
+      FROM relays WHERE lost_at > coalesce(resumed_at, '-infinity')
+    UNION ALL
+    -- The lane has no detail until the broker has answered.
+    SELECT 'relay', name, NULL, 'degraded', 'working', 'queue not watched', NULL, oldest, events, true, detail
+      FROM relays
+     WHERE state IN ('idle', 'relaying', 'throttled') AND detail IS NOT NULL
+       AND name IN (SELECT relay FROM outbox.queue_stats() WHERE messages IS NULL)
+$$;
+COMMENT ON FUNCTION outbox.relay_status IS 'Internal. The part of outbox.destination_status() that concerns relays.';
+
+CREATE OR REPLACE FUNCTION outbox.inbox_status(max_delay interval) RETURNS SETOF outbox.status
+    LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
+    WITH inboxes AS MATERIALIZED (
+        SELECT s.*, failing_since, age, oldest_parked < clock_timestamp() - max_delay AS has_late_events,
+               state NOT IN ('idle', 'relaying', 'paused')
+               AND (state NOT IN ('stopped', 'starting', 'holding', 'probing') OR age > '2 seconds') AS stopped,
+               state <> 'paused' AND parked > 0
+               AND outbox.is_stalled(failing_since, outage_since,
+                                     EXISTS (SELECT FROM outbox.inbox_parked WHERE inbox_id = i.inbox_id AND state = 'parked' AND key_hash IS NOT NULL
+                                              GROUP BY key_hash HAVING count(*) > 1 AND max(attempts) > 0)) AS stalled
+          FROM outbox.inbox_stats() AS s JOIN outbox.inbox AS i ON i.name = s.inbox, outbox.lane_outcomes(i.inbox_id, 0),
+               LATERAL (SELECT clock_timestamp() - greatest(s.since, i.created_at, pg_postmaster_start_time())) AS a (age)
+         WHERE NOT pg_is_in_recovery()
+    )
+    SELECT 'inbox', inbox, NULL::smallint, p.severity, p.condition, p.problem, p.since, oldest_parked, parked, true, p.detail
+      FROM inboxes AS s, LATERAL (VALUES
+           ('stalled', 'inbox stalled', stopped OR stalled,
+            CASE WHEN state = 'failing' OR stopped AND age > max_delay OR stalled AND failing_since < clock_timestamp() - max_delay
+                 THEN 'failing' ELSE 'degraded' END,
+            CASE WHEN stalled THEN failing_since ELSE since END,
+            concat_ws('; ', CASE WHEN stopped THEN concat_ws(': ', state, detail) END, CASE WHEN stalled THEN 'last error: ' || last_error END)),
+           ('late', 'inbox behind', state = 'relaying' AND age > max_delay AND NOT stalled, 'degraded', since,
+            format('the queue has not been empty since %s', since)),
+           ('paused', 'inbox paused', state = 'paused', 'degraded', since, detail),
+           (CASE WHEN parked > 0 THEN 'retrying' ELSE 'working' END, 'inbox failures', dead > 0 OR parked > 0 AND NOT stalled,
+            CASE WHEN dead > 0 OR has_late_events THEN 'degraded' ELSE 'ok' END, oldest_parked,
+            format('%s dead and %s parked events: see outbox.inbox_parked', dead, parked))
+           ) AS p (condition, problem, present, severity, since, detail)
+     WHERE p.present
+$$;
+COMMENT ON FUNCTION outbox.inbox_status IS 'Internal. The part of outbox.destination_status() that concerns inboxes.';
+
+-- The rows have no detail, because it is slow to look up the last errors of thousands of webhooks.
+CREATE OR REPLACE FUNCTION outbox.webhook_status(max_delay interval) RETURNS SETOF outbox.status
+    LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
+    -- The highest id that has used half of the log's retention, by time or by size, and the same for max_retained.
+    WITH older_half (of_retention, of_limit) AS MATERIALIZED (
+        SELECT greatest((extract(epoch FROM clock_timestamp() - current_setting('outbox_relay.retention')::interval / 2) * 1000000)::bigint,
+                        max(highest) FILTER (WHERE size_from_here > outbox.retention_size() / 2)),
+               max(highest) FILTER (WHERE size_from_here > outbox.max_retained('{}') / 2)
+          FROM (SELECT highest, sum(pg_total_relation_size(format('outbox.event_%s', s.slice))) OVER (ORDER BY s.until DESC NULLS FIRST)
+                  FROM outbox.slice AS s, LATERAL (SELECT max(id) FROM outbox.event AS e WHERE e.slice = s.slice) AS e (highest)
+                 WHERE highest IS NOT NULL) AS slices (highest, size_from_here)
+    ), webhooks AS MATERIALIZED (
+        SELECT webhook_id, name, options, state, since, w.backlog, w.dead, w.deferred, w.dropped_at, d.lowest_id,
+               outbox.is_critical(options) AS critical, least(k.oldest, d.queued_at) AS oldest,
+               least(k.oldest_untried, d.queued_at) AS oldest_untried, coalesce(s.failing_since, '-infinity') AS failing_since,
+               -- One event is enough evidence if the receiver has asked for a pause, is unavailable, or does not answer.
+               state = 'disabled' OR state = 'failing' AND w.backlog > 0 AND outbox.is_stalled(
+                   s.failing_since, s.outage_since,
+                   blocks_events OR s.not_before > s.failing_since
+                   OR was_sent AND (SELECT coalesce(status, 0) IN (0, 502, 503, 504) FROM outbox.webhook_attempt
+                                     WHERE webhook_id = w.webhook_id AND s.outage_since IS NULL ORDER BY finished_at DESC LIMIT 1)) AS stalled
+          FROM outbox.webhooks AS w
+          LEFT JOIN outbox.webhook_state AS s USING (webhook_id)
+          LEFT JOIN LATERAL (SELECT lowest_id, queued_at FROM outbox.webhook_deferred
+                              WHERE webhook_id = w.webhook_id AND w.deferred > 0 ORDER BY page LIMIT 1) AS d ON true,
+               LATERAL (SELECT min(oldest) AS oldest, min(oldest) FILTER (WHERE attempts = 0) AS oldest_untried,
+                               bool_or(events > 1 AND failed_at >= s.failing_since) AS blocks_events, bool_or(was_sent) AS was_sent
+                          FROM (SELECT count(*), min(queued_at), max(attempts), max(first_failed_at), bool_or(NOT awaits_transform)
+                                  FROM outbox.webhook_delivery WHERE webhook_id = w.webhook_id AND NOT dead AND w.backlog > 0
+                                 GROUP BY key_hash) AS keys (events, oldest, attempts, failed_at, was_sent)) AS k
+         WHERE state <> 'active' OR w.backlog > 0 OR w.dead > 0 OR w.dropped_at IS NOT NULL
+    )
+    -- One tenant's endpoint must not page the operator, unless its option "critical" says so.
+    SELECT 'webhook', name, NULL::smallint, CASE WHEN p.pages AND critical THEN 'failing' WHEN p.is_minor THEN 'ok' ELSE 'degraded' END,
+           p.condition, p.problem, p.since, oldest, backlog, critical, NULL
+      FROM webhooks AS w, (SELECT clock_timestamp() - max_delay) AS t (late_before)
+     -- VALUES would set up its subqueries again for each webhook, which takes most of the time.
+     CROSS JOIN LATERAL (
+           SELECT CASE WHEN stalled THEN 'stalled' WHEN state = 'failing' THEN 'retrying' ELSE 'working' END, 'webhook failures', since,
+                  state IN ('failing', 'disabled') OR dead > 0, false, NOT stalled AND dead = 0 AND since >= late_before
+           UNION ALL
+           SELECT CASE WHEN state = 'paused' THEN 'paused' WHEN stalled THEN 'stalled' ELSE 'late' END, 'webhook behind', coalesce(since, oldest),
+                  oldest < late_before AND NOT pg_is_in_recovery(),
+                  state <> 'paused' AND (oldest_untried < late_before OR stalled AND failing_since < late_before), false
+           UNION ALL
+           SELECT 'losing', 'webhook events soon lost', oldest,
+                  deferred > 0 AND lowest_id <= CASE WHEN critical AND state = 'active' THEN (SELECT of_limit FROM older_half)
+                                                     ELSE (SELECT greatest(of_retention, of_limit) FROM older_half) END, true, false
+           UNION ALL
+           SELECT 'working', 'webhook backlog high', NULL, backlog > outbox.half_max_backlog(options), false, false
+           UNION ALL
+           SELECT 'paused', 'webhooks restored', NULL,
+                  state = 'paused' AND webhook_id IN (SELECT id FROM outbox.destination_state WHERE kind = 'webhook' AND restored AND NOT paused),
+                  false, false
+           UNION ALL
+           SELECT 'losing', 'webhook overflow', dropped_at, dropped_at IS NOT NULL, state <> 'paused', false
+           ) AS p (condition, problem, since, present, pages, is_minor)
+     WHERE p.present
+$$;
+COMMENT ON FUNCTION outbox.webhook_status IS 'Internal. The part of outbox.destination_status() that concerns webhooks.';
+
+CREATE OR REPLACE FUNCTION outbox.pull_status(max_delay interval) RETURNS SETOF outbox.status
+    LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
+    SELECT 'pull', s.source, NULL::smallint, CASE WHEN p.failing THEN 'failing' ELSE 'degraded' END, p.condition, p.problem,
+           CASE p.condition WHEN 'stalled' THEN clock_timestamp() - s.lag WHEN 'paused' THEN s.since END, NULL::timestamptz, NULL::bigint, true, p.detail
+      FROM outbox.pull_stats() AS s
+     CROSS JOIN LATERAL (VALUES
+           ('stalled', 'pull stalled', s.state IN ('backing off', 'failing', 'holding') OR s.state <> 'paused' AND s.lag > max_delay,
+            s.state = 'failing' OR s.lag > max_delay,
+            format('not caught up for %s: %s', date_trunc('second', s.lag), concat_ws(': ', s.state, s.detail))),
+           ('working', 'pull incomplete', s.state IN ('idle', 'relaying') AND s.detail IS NOT NULL, false, s.detail),
+           ('paused', 'pull paused', s.state = 'paused', false, s.detail),
+           ('working', 'pull failures', s.dead > 0, false, format('%s invalid rows: see outbox.dead_letters', s.dead))
+           ) AS p (condition, problem, present, failing, detail)
+     WHERE p.present AND NOT pg_is_in_recovery()
+$$;
+COMMENT ON FUNCTION outbox.pull_status IS 'Internal. The part of outbox.destination_status() that concerns adopted foreign tables.';
+
+-- However many tenants' endpoints are down, the operator's own trouble comes before them.
+CREATE OR REPLACE FUNCTION outbox.destination_status(max_delay interval DEFAULT '5 minutes', of_kind text DEFAULT NULL)
+    RETURNS SETOF outbox.status
+    LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off AS $$
+    SELECT * FROM (SELECT * FROM outbox.relay_status(max_delay) WHERE coalesce(of_kind = 'relay', true)
+                   UNION ALL SELECT * FROM outbox.inbox_status(max_delay) WHERE coalesce(of_kind = 'inbox', true)
+                   UNION ALL SELECT * FROM outbox.webhook_status(max_delay) WHERE coalesce(of_kind = 'webhook', true)
+                   UNION ALL SELECT * FROM outbox.pull_status(max_delay) WHERE coalesce(of_kind = 'pull', true)) AS s
+     ORDER BY array_position('{failing, degraded, ok}', severity), is_critical AND condition NOT IN ('paused', 'working') DESC,
+              array_position('{losing, stalled, late, retrying, paused, working}', condition), backlog DESC NULLS LAST,
+              kind, name, lane, problem DESC
+$$;
+COMMENT ON FUNCTION outbox.destination_status IS
+    'Internal. Returns what is wrong with each destination, worst first. Its first row is its status, and a healthy one has no row.';
