@@ -31,7 +31,7 @@ def test_a_failing_endpoint_is_found_by_its_host_corrected_and_gets_the_last_hou
         old.wait(3)
         old.answer = lambda request: (503, {}, b"we have moved")
         pg.execute(EMIT, (MARKUP, 2))
-        oncall.wait_for("new webhook failures Failing for")
+        oncall.wait_for("degraded webhook failures Failing for")
         assert f"HTTP status 503 webhook hook-17 {host} · {MARKUP}" in oncall.words("tbody") and oncall.shows_markup_as_text()
 
         oncall.click("Destinations")
@@ -64,6 +64,20 @@ def test_a_failing_endpoint_is_found_by_its_host_corrected_and_gets_the_last_hou
     oncall.wait_for("Show the request")
     oncall.find("#requests summary")[0].click()
     assert '"event_type": "t"' in oncall.text("#requests pre") and not oncall.find("#since")
+
+
+def test_each_failing_destination_is_listed_once_and_tenants_come_after_a_relay(pg, receiver, oncall):
+    receiver.answer = lambda request: 410 if int(request.path[1:]) > 4 else 500
+    for number in range(1, 14):
+        create_webhook(pg, receiver, str(number), workspace_id=str(number), max_backlog=20)
+        pg.execute(EMIT, (str(number), number + 1))
+    pg.execute("SELECT outbox.create_relay('brokerless')")
+    handlers.emit(pg, 1)
+    worst_first = ["brokerless", *map(str, range(13, 0, -1))]
+    wait_until(lambda: oncall.words("td[data-label=Where] a").split() == worst_first, 20, "each is listed once, worst first")
+    assert oncall.words("td[data-label=Severity]").split() == ["degraded"] * 14
+    assert oncall.words("td[data-label=Destination] a").split() == worst_first[:8]
+    assert "webhook failures, webhook backlog high Disabled for" in oncall.words("td[data-label=Problem]")
 
 
 def test_a_secret_is_shown_once_and_is_in_no_log(pg, receiver, oncall, tmp_path):

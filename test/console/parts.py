@@ -98,19 +98,6 @@ def test_an_error_loses_its_event_id_and_keeps_its_cause():
         "an event is dea…" + "x" * 14 + ": no such queue")
 
 
-def test_a_webhook_is_listed_once_among_the_problems_and_before_they_report_it():
-    def problem(name, count, example, severity="degraded"):
-        return {"severity": severity, "problem": name, "relay": None,
-                "detail": f'{count} of the webhooks in outbox.webhooks, such as "{example}"'}
-
-    failing = [{"kind": "webhook", "name": name, "state": "failing", "total": 3} for name in ("new", "old")]
-    problems = [problem("webhook behind", 1, "old", "failing"), problem("webhook failures", 1, "old"),
-                problem("webhook backlog high", 2, "old")]
-    assert [(row["severity"], row.get("name"), row["names"]) for row in advice.listed(problems, failing)] == [
-        ("failing", "old", ["webhook behind", "webhook failures"]), ("degraded", None, ["webhook backlog high"]),
-        ("new", None, ["further failing webhooks"]), ("new", "new", [])]
-
-
 def test_indenting_a_payload_changes_only_its_white_space():
     assert formats.indented(r'''{"a":[1.10000000000000000001,{}], "a" : "[,\" :\\"}''') == "\n".join(
         ["{", '  "a": [', "    1.10000000000000000001,", "    {}", "  ],", r'''  "a": "[,\" :\\"''', "}"])

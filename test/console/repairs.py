@@ -93,6 +93,7 @@ def test_lost_events_come_first_and_are_never_green(pg, receiver, visitor, passw
         wait_webhook(pg, "lossy", "dead = 1 AND backlog = 0")
     wait_webhook(pg, "lossy", "dropped = 1")
     pg.execute("SELECT outbox.discard_dead('webhook', 'lossy', older_than => '0')")
+    assert pg.execute("SELECT severity, problem FROM outbox.problems()") == [("failing", "webhook overflow")]
     visitor.log_in("oncall", password, "/destinations")
     assert visitor.words("tbody tr:first-child").startswith("webhook lossy")
     assert "1 lost" in visitor.text("tbody tr:first-child .bad")

@@ -78,11 +78,12 @@ def ping() -> ResponseReturnValue:
 
 @blueprint.post("/acknowledge")
 def acknowledge() -> ResponseReturnValue:
-    """Resuming clears a webhook's report of lost events. It must not also end a pause that the page did not show."""
-    done = query("SELECT outbox.resume_destination('webhook', name) FROM outbox.webhooks"
-                 " WHERE name = %(name)s AND state IN ('active', 'failing')", name=request.form["name"])
+    """Resuming clears the report of lost events. It must not also end a pause that the page did not show."""
+    done = query("SELECT outbox.resume_destination(kind, name) FROM outbox.destinations"
+                 " WHERE kind = %(kind)s AND name = %(name)s AND state NOT IN ('paused', 'disabled')",
+                 kind=request.form["kind"], name=request.form["name"])
     g.connection.commit()
-    report("Acknowledged." if done else "Nothing was changed, because the webhook is now paused or disabled.", [], bool(done))
+    report("Acknowledged." if done else "Nothing was changed, because it is now paused or disabled.", [], bool(done))
     return redirect_to("pages.destination")
 
 

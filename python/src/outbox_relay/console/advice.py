@@ -1,7 +1,5 @@
 """What to do about each problem of outbox.problems(). docs/how-to/troubleshooting.md has the long form."""
 
-import re
-
 from outbox_relay.console.database import Row
 
 # By what the problem concerns: a kind of destination, another page, or neither.
@@ -11,7 +9,7 @@ ADVICE: dict[str | None, dict[str, str]] = {
         "no broker": "Set outbox_relay.amqp_url and reload the server, or drop the relay.",
         "broker blocks": "Clear the broker's memory or disk alarm, or check the topic's leaders. The relay then continues.",
         "consumers behind": "Fix the consumers of the watched queue, or raise max_depth.",
-        "held": "Make room in the full queue, bind the missing one, or start the synchronous standby. Then retry.",
+        "held": "Fix the error, make room in the full queue, or start the synchronous standby. The relay then continues.",
         "no lease": "Wait for three heartbeats. If another server holds the lease, stop that copy of this database.",
         "sender failed": "Nothing is lost. If this lasts, reinstall the extension, and update the client library.",
         "lane fails": "Read the server log. To start the lane again now, pause and resume the relay.",
@@ -24,9 +22,11 @@ ADVICE: dict[str | None, dict[str, str]] = {
         "paused": "Resume the relay, unless this database is a copy that must not publish.",
         "handler unavailable": "Restore the function, the role or its grant. The relay continues within 30 seconds.",
         "events soon lost": "Restore delivery now, or raise max_retained. Beyond it, events are discarded.",
+        "events lost": "Restore delivery, backfill the tables, and then acknowledge the loss.",
+        "queue not watched": "Correct the name in watch_queues, declare the queue, or grant the broker user a permission on it.",
     },
     "inbox": {
-        "inbox stalled": "Check the broker, and that the queue exists and has no other consumer.",
+        "inbox stalled": "Fix the handler's error, or check the broker, and that the queue exists and has no other consumer.",
         "inbox behind": "Make the handler faster, or split the queue among several inboxes.",
         "inbox failures": "Fix the handler. Then retry the failing events, and resend the dead letters.",
         "inbox dead letters in broker": "Move the messages back to the inbox's queue in RabbitMQ, or purge them.",
@@ -75,8 +75,6 @@ FOR_WEBHOOK_STATE = {
     "failing": "Its requests fail, and are retried automatically. Fix the receiver and retry, or skip an event that it rejects.",
     "paused": "It is paused, and its events wait until you resume it.",
 }
-# A problem of webhooks has one row for all of them, and only its detail names one.
-AFFECTED_WEBHOOKS = re.compile(r'(\d+) of the webhooks .*?such as "(.*)"\Z', re.DOTALL)
 
 
 def for_webhook(webhook: Row) -> str | None:
@@ -85,32 +83,9 @@ def for_webhook(webhook: Row) -> str | None:
 
 
 def explain(problem: Row) -> Row:
-    """Adds `advice` and `subject`, and the `kind` and `name` of the destination if the problem has one."""
+    """Adds `advice` and `subject`, and the `kind` of the destination if the problem has one."""
     subject, text = next(((subject, texts[problem["problem"]]) for subject, texts in ADVICE.items() if problem["problem"] in texts),
                          (None, "See the page Troubleshooting of the manual."))
-    explained = problem | {"advice": text, "subject": subject, "kind": subject if subject in DESTINATION_KINDS else None,
-                           "name": problem["relay"]}
-    if subject == "webhook" and (affected := AFFECTED_WEBHOOKS.search(problem["detail"])):
-        count = int(affected.group(1))
-        explained |= {"name": affected.group(2), "detail": None} if count == 1 else {"detail": f"{count:,} webhooks"}
-    return explained
-
-
-def listed(problems: list[Row], failing_webhooks: list[Row]) -> list[Row]:
-    """A webhook has one row with all its problems. One that fails has it before outbox.problems() reports it."""
-    own: dict[str, Row] = {
-        webhook["name"]: webhook | {"severity": "new", "names": [], "advice": FOR_WEBHOOK_STATE[webhook["state"]]}
-        for webhook in failing_webhooks}
-    others = []
-    for problem in map(explain, problems):
-        if problem["kind"] != "webhook" or problem["name"] is None:
-            others.append(problem | {"names": [problem["problem"]]})
-            continue
-        row = own.setdefault(problem["name"], problem | {"names": []})
-        if not row["names"] or problem["problem"] == "webhook overflow":       # the worst comes first, but a loss is worse
-            row |= {"severity": problem["severity"], "problem": problem["problem"], "advice": problem["advice"]}
-        row["names"].append(problem["problem"])
-    if failing_webhooks and (more := failing_webhooks[0]["total"] - len(failing_webhooks)):
-        others.append({"severity": "new", "names": ["further failing webhooks"], "detail": f"{more:,} more", "kind": "webhook",
-                       "advice": "If many began at once, check the network, the proxy and outbox_relay.webhook_allowed_networks."})
-    return sorted([*others, *own.values()], key=lambda row: ("failing", "degraded", "new").index(row["severity"]))
+    if problem["problem"] in ("webhook failures", "webhook behind"):
+        text = FOR_WEBHOOK_STATE.get(problem.get("state", ""), text)
+    return problem | {"advice": text, "subject": subject, "kind": subject if subject in DESTINATION_KINDS else None}

@@ -6,38 +6,35 @@ from flask import Blueprint, abort, render_template, request
 from flask.typing import ResponseReturnValue
 
 from outbox_relay.console import advice, plot as charts
-from outbox_relay.console.destinations import DESTINATIONS, OWN_TABLES, WEBHOOK_RELAY, WORST_FIRST, with_details
+from outbox_relay.console.destinations import (DESTINATIONS, OWN_TABLES, PROBLEMS, WEBHOOK_RELAY, WORST_FIRST, with_details,
+                                               with_status)
 from outbox_relay.console.queries import MAX_PAYLOAD, OF_DESTINATION, PAGE_SIZE, arguments, latest_requests, may_use, paged, query
 
 blueprint = Blueprint("pages", __name__)
 
 RETRIES_PER_PAGE = 10
-MAX_NAMED_WEBHOOKS = 5      # among the problems
-PROBLEMS = "SELECT *, max(severity) OVER () AS worst FROM outbox.problems() ORDER BY severity DESC, problem, relay, lane"
-FAILING_WEBHOOKS = f"""
-    SELECT 'webhook' AS kind, name, state, since, host, workspace_id, project_id, count(*) OVER () AS total
-      FROM outbox.webhooks WHERE state IN ('failing', 'disabled') ORDER BY since DESC, name LIMIT {MAX_NAMED_WEBHOOKS}"""
+ALL_PROBLEMS = "SELECT *, relay AS name FROM outbox.problems() ORDER BY severity DESC, problem, lane"
 MATCHES_SEARCH = "strpos(lower(concat_ws(' ', name, host, workspace_id, project_id)), lower(%(search)s)) > 0"
 
 
 @blueprint.get("/")
 def overview() -> str:
     # outbox.health() is the worst severity, and calling it too would do the work twice.
-    problems = paged(PROBLEMS)
+    problems = paged(with_status(PROBLEMS))
     if not problems.rows and problems.number > 1:
         abort(404, "There are fewer problems now.")
     status = problems.rows[0]["worst"] if problems.rows else "ok"
     # The relay for webhooks also counts what they have lost, so the two must not be added.
-    worst = query(f"""
+    worst = query(with_status(f"""
         SELECT *, count(*) OVER () AS total, sum(backlog) OVER () AS total_backlog, sum(dead) OVER () AS total_dead,
                max(waiting) OVER () AS longest_wait,
                coalesce(sum(lost) FILTER (WHERE kind = 'relay' AND name <> %(relay)s) OVER (), 0)
                + greatest(sum(lost) FILTER (WHERE kind = 'webhook') OVER (),
                           sum(lost) FILTER (WHERE kind = 'relay' AND name = %(relay)s) OVER (), 0) AS total_lost
-          FROM ({DESTINATIONS}) AS d {WORST_FIRST} LIMIT 8""", relay=WEBHOOK_RELAY)
+          FROM ({DESTINATIONS}) AS d {WORST_FIRST} LIMIT 8"""), relay=WEBHOOK_RELAY)
     totals = worst[0] if worst else {"total": 0, "total_backlog": 0, "total_dead": 0, "longest_wait": None, "total_lost": 0}
-    failing = with_details(query(FAILING_WEBHOOKS)) if problems.number == 1 else []
-    return render_template("overview.html", status=status, page=problems, problems=advice.listed(problems.rows, failing),
+    explained = [advice.explain(row) for row in with_details(problems.rows)]
+    return render_template("overview.html", status=status, page=problems, problems=explained,
                            totals=totals, destinations=with_details(worst))
 
 
@@ -53,8 +50,8 @@ def plot() -> ResponseReturnValue:
 def destinations() -> str:
     search = request.args.get("search", "").strip()
     pasted_url = re.match(r"https?://([^/?#]*)", search, re.IGNORECASE)
-    page = paged(f"SELECT * FROM ({DESTINATIONS}) AS d"
-                 f" WHERE %(kind)s IN ('', kind) AND {MATCHES_SEARCH} {WORST_FIRST}",
+    page = paged(with_status(f"SELECT * FROM ({DESTINATIONS}) AS d"
+                             f" WHERE %(kind)s IN ('', kind) AND {MATCHES_SEARCH} {WORST_FIRST}"),
                  kind=request.args.get("kind", ""), search=pasted_url[1] if pasted_url else search)
     return render_template("destinations.html", page=page, destinations=with_details(page.rows))
 
@@ -62,12 +59,12 @@ def destinations() -> str:
 @blueprint.get("/destination")
 def destination() -> str:
     given = arguments("kind", "name")
-    found = query(f"{DESTINATIONS} WHERE kind = %(kind)s AND name = %(name)s", **given)
+    found = query(with_status(f"{DESTINATIONS} WHERE kind = %(kind)s AND name = %(name)s"), **given)
     if not found:
         abort(404, "There is no such destination. It may have been dropped.")
     is_webhook = given["kind"] == "webhook"
     # outbox.problems() names only one webhook per problem, so a webhook's page goes by its state.
-    problems = [row for row in map(advice.explain, [] if is_webhook else query(PROBLEMS))
+    problems = [row for row in map(advice.explain, [] if is_webhook else query(ALL_PROBLEMS))
                 if (row["kind"], row["name"]) == (given["kind"], given["name"])]
     retries = paged("SELECT *, next_attempt_at < now() AS is_due, count(*) OVER () AS total FROM outbox.retries"
                     f" WHERE {OF_DESTINATION} ORDER BY error IS NULL, attempts DESC, event_id",
@@ -83,10 +80,10 @@ def destination() -> str:
 
 @blueprint.get("/consumers")
 def consumers() -> str:
-    return render_template("consumers.html", page=paged(f"""
+    return render_template("consumers.html", page=paged(with_status(f"""
         SELECT d.*, lanes FROM ({DESTINATIONS}) AS d
           JOIN (SELECT relay AS name, count(*) AS lanes FROM outbox.stats() GROUP BY relay) AS s USING (name)
-         WHERE kind = 'relay' AND consumer IS NOT NULL {WORST_FIRST}"""))
+         WHERE kind = 'relay' AND consumer IS NOT NULL {WORST_FIRST}""")))
 
 
 @blueprint.get("/tables")
