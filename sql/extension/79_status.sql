@@ -51,7 +51,8 @@ CREATE OR REPLACE FUNCTION outbox.lane_status(max_delay interval, lanes outbox.s
            -- A lane changes its state with each attempt to connect.
            CASE state WHEN 'paused' THEN since ELSE least(CASE WHEN stalled THEN failing_since ELSE since END, oldest_pending) END,
            oldest, events, true,
-           concat_ws('; ', detail, CASE WHEN stalled AND strpos(coalesce(detail, ''), last_error) = 0 THEN 'last error: ' || last_error END,
+           concat_ws('; ', detail, CASE WHEN (stalled OR outage_since IS NOT NULL) AND strpos(coalesce(detail, ''), last_error) = 0
+                                        THEN 'last error: ' || last_error END,
                      CASE WHEN events > 0 THEN format('%s events wait, the oldest since %s', events, oldest) END)
       FROM judged
       LEFT JOIN (VALUES ('unconfigured',      'no broker'),
@@ -110,6 +111,7 @@ CREATE OR REPLACE FUNCTION outbox.relay_status(max_delay interval) RETURNS SETOF
     ), relays AS MATERIALIZED (
         SELECT r.name, r.lost_at, r.resumed_at, p.*, l.dead, l.detail, l.state, l.backlog + p.parked AS events,
                least(l.oldest_pending, p.parked_at) AS oldest, NOT r.paused AND l.state <> 'paused' AS may_page,
+               (SELECT '; last error: ' || last_error FROM lanes WHERE relay = r.name ORDER BY last_error_at DESC NULLS LAST LIMIT 1) AS error,
                CASE WHEN unroutable IS NOT NULL THEN outbox.unroutable_since(r.relay_id, r.lanes) END AS stalled_since
           FROM outbox.relay AS r LEFT JOIN lanes AS l ON (l.relay, l.lane) = (r.name, 0),
                LATERAL (SELECT count(*), min(parked_at), min(routing_key) FILTER (WHERE reason = 'unroutable')
@@ -125,11 +127,12 @@ CREATE OR REPLACE FUNCTION outbox.relay_status(max_delay interval) RETURNS SETOF
            concat(format('%s, the oldest since %s: see outbox.parked', parked, parked_at),
                   '; no queue takes routing key "' || unroutable
                   || '": bind a queue, or discard these events with the option event_types or on_unroutable. '
-                     'If the write was denied, grant it instead')
+                     'If the write was denied, grant it instead', error)
       FROM relays
      WHERE parked > 0 AND (unroutable IS NOT NULL OR name NOT IN (SELECT name FROM of_lanes WHERE problem = 'held'))
     UNION ALL
-    SELECT 'relay', name, NULL, 'degraded', 'working', 'dead events', NULL, oldest, events, true, format('%s: see outbox.dead_letters', dead)
+    SELECT 'relay', name, NULL, 'degraded', 'working', 'dead events', NULL, oldest, events, true,
+           format('%s: see outbox.dead_letters%s', dead, error)
       FROM relays WHERE dead > 0
     UNION ALL
     SELECT 'relay', name, NULL, CASE WHEN may_page THEN 'failing' ELSE 'degraded' END, 'losing', 'events lost', lost_at, oldest, events, true,
@@ -170,7 +173,7 @@ CREATE OR REPLACE FUNCTION outbox.inbox_status(max_delay interval) RETURNS SETOF
            ('paused', 'inbox paused', state = 'paused', 'degraded', since, detail),
            (CASE WHEN parked > 0 THEN 'retrying' ELSE 'working' END, 'inbox failures', dead > 0 OR parked > 0 AND NOT stalled,
             CASE WHEN dead > 0 OR has_late_events THEN 'degraded' ELSE 'ok' END, oldest_parked,
-            format('%s dead and %s parked events: see outbox.inbox_parked', dead, parked))
+            format('%s dead and %s parked events: see outbox.inbox_parked%s', dead, parked, '; last error: ' || last_error))
            ) AS p (condition, problem, present, severity, since, detail)
      WHERE p.present
 $$;

@@ -65,8 +65,8 @@ CREATE OR REPLACE FUNCTION outbox.webhook_problems(max_delay interval) RETURNS S
     SELECT severity, problem, NULL, NULL::smallint,
            concat(format('%s of the webhooks in outbox.webhooks, such as "%s"', webhooks, name),
                   (SELECT ': ' || last_error FROM outbox.webhooks AS w
-                    WHERE w.name = worst.name AND (state IN ('failing', 'disabled') OR problem = 'webhook failures')))
-      FROM (SELECT DISTINCT ON (problem) severity, problem, name, count(*) OVER (PARTITION BY problem) AS webhooks
+                    WHERE w.name = worst.name AND (last_error_at >= oldest_pending OR problem = 'webhook failures')))
+      FROM (SELECT DISTINCT ON (problem) severity, problem, name, oldest_pending, count(*) OVER (PARTITION BY problem) AS webhooks
               FROM outbox.destination_status(max_delay, 'webhook') WITH ORDINALITY
              WHERE severity <> 'ok' ORDER BY problem, ordinality) AS worst
 $$;

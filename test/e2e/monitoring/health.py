@@ -69,7 +69,7 @@ def test_parked_events_are_degraded_once_they_wait_too_long_and_so_are_dead_ones
     assert health(stage.pg) == ("ok", [])
     wait_for(stage.pg, "degraded", "relay default: parked events", "1, the oldest since", max_delay="0")
     stage.pg.set(outbox_relay__max_attempts=1)
-    wait_for(stage.pg, "degraded", "relay default: dead events")
+    wait_for(stage.pg, "degraded", "relay default: dead events", "basic.nack")
     stage.pg.execute("SELECT outbox.discard('default')")
     wait_for(stage.pg, "ok")
 

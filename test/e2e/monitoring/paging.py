@@ -109,6 +109,7 @@ def test_a_bad_event_pages_nobody_as_the_last_one_or_with_its_key_behind_it(stag
         wait_until(lambda n=events: pg.value("SELECT count(*) FROM outbox.destinations WHERE backlog = %s", (n,)) == 3)
         assert_no_page(pg)
         assert problems(pg) == {}
+        assert all("by zero" in reason or "status 500" in reason for reason in pg.value("SELECT reasons FROM outbox.health('0')"))
 
 
 @pytest.mark.extended
