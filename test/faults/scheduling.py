@@ -1,18 +1,15 @@
 """Scheduling, replacing and cancelling under crashes, a failover and a clock that jumps."""
 
-import os
 import random
-import struct
-import subprocess
 import threading
 import time
 from contextlib import suppress
-from pathlib import Path
 
 import psycopg
 import pytest
 
 from harness import schedules, seeds
+from harness.clock import Clock
 from harness.waiting import wait_until
 
 OUTCOME = """
@@ -62,13 +59,9 @@ def test_each_surviving_event_is_released_once_and_none_early(brokerless, make_s
 @pytest.fixture
 def set_clock(brokerless):
     """A function that sets the server's clock to so many seconds from the real time."""
-    library, offset = brokerless.directory / "clock_offset.so", brokerless.directory / "offset"
-    subprocess.run(["cc", "-shared", "-fPIC", "-o", library, Path(schedules.__file__).with_name("clock_offset.c")], check=True)
-    with open(offset, "wb", buffering=0) as file:
-        file.write(struct.pack("l", 0))
-        brokerless.environment |= {"LD_PRELOAD": str(library), "CLOCK_OFFSET": str(offset)}
-        brokerless.restart()
-        yield lambda seconds: os.pwrite(file.fileno(), struct.pack("l", seconds), 0)
+    clock = Clock(brokerless)
+    brokerless.restart()
+    return clock.set
 
 
 @pytest.mark.extended

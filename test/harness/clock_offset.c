@@ -2,8 +2,10 @@
 // libfaketime misses the workers of PostgreSQL 15, which are forked from a signal handler that interrupts select().
 #define _GNU_SOURCE
 #include <dlfcn.h>
+#include <errno.h>
 #include <fcntl.h>
 #include <stdlib.h>
+#include <string.h>
 #include <sys/mman.h>
 #include <sys/time.h>
 #include <time.h>
@@ -18,6 +20,9 @@ __attribute__((constructor)) static void start(void)
     offset = mmap(NULL, sizeof *offset, PROT_READ, MAP_SHARED, file, 0);
     close(file);
     real_clock_gettime = dlsym(RTLD_NEXT, "clock_gettime");
+    // Senders keep the real time, because librdkafka passes absolute deadlines to the kernel.
+    if (strcmp(program_invocation_short_name, "postgres") == 0)
+        unsetenv("LD_PRELOAD");
 }
 
 int clock_gettime(clockid_t clock, struct timespec *now)
