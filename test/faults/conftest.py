@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from harness import fault_table, processes
+from harness import fault_table, matrix, processes
 from harness.cluster import Cluster
 from harness.load import Load
 
@@ -44,10 +44,16 @@ def load(request, broker, make_server):
         made.close()
 
 
+def recorded(terminalreporter, wanted):
+    return [value for listed in terminalreporter.stats.values() for report in listed if getattr(report, "when", None) == "call"
+            for kind, value in report.user_properties if kind == wanted]
+
+
 def pytest_terminal_summary(terminalreporter, config):
-    rows = [fault_table.Row(**value) for listed in terminalreporter.stats.values() for report in listed
-            if getattr(report, "when", None) == "call"
-            for kind, value in report.user_properties if kind == "fault"]
+    if cells := recorded(terminalreporter, "cell"):
+        terminalreporter.section("failure matrix")
+        terminalreporter.line(matrix.with_remarks(cells))
+    rows = [fault_table.Row(**value) for value in recorded(terminalreporter, "fault")]
     if not rows:
         return
     terminalreporter.section("fault table")

@@ -1,0 +1,289 @@
+"""Every kind of destination in every situation of failure, with default options, and with a restart or turn in the middle.
+
+A situation is a script for one destination. All kinds follow it at once on one server, and each is judged separately.
+This prints the whole matrix:
+
+    cd test && /usr/bin/python3 -m pytest faults/failure_matrix.py -m '' -n 3
+"""
+
+import re
+import time
+from contextlib import ExitStack, suppress
+
+import pytest
+
+from harness.breakable import KINDS, NAME, OTHER, BatchWebhook, Inbox, RabbitMQ
+from harness.clock import Clock
+from harness.lockstep import DISTURBANCES, Lockstep
+from harness.waiting import wait_until
+
+MINUTE, HOUR, DAY = 60, 3600, 86400
+LATE = 6 * MINUTE       # for outbox.health()
+STEPS_A_DAY = 30        # each allows one retry, and an event has 20 attempts
+RECOVERY = 90
+QUEUE_TTL = 15          # real seconds, because the broker's clock does not move
+
+
+def keys(prefix, count):
+    return [f"{prefix} {number}" for number in range(count)]
+
+
+def within(seconds, condition, interval=0.1):
+    with suppress(AssertionError):
+        return wait_until(condition, seconds, interval=interval)
+
+
+def require_arrival(it, events, what, seconds=MINUTE):
+    if not within(seconds, lambda: set(events) <= set(it.arrived())):
+        state = it.execute("SELECT state, last_error FROM outbox.destinations WHERE name = %s", NAME)[0]
+        raise AssertionError(f"{len(set(events) - set(it.arrived()))} of {len(events)} {what} did not arrive in time: {state}")
+
+
+def expect_order(it):
+    newest = {}
+    for key, number in it.arrived():
+        it.expect(number > newest.get(key, 0), "a key's events arrived out of order")
+        newest[key] = number
+
+
+def health(it):
+    return it.execute("SELECT status, reasons FROM outbox.health()")[0]
+
+
+def expect_health(it, when, statuses, cause=None):
+    def is_right():
+        status, reasons = health(it)
+        return status in statuses and (cause is None or any(NAME in reason and cause in reason for reason in reasons))
+
+    if not within(5, is_right, interval=0.4):
+        it.faults.append(f"{when}, health is not {' or '.join(statuses)} with the cause {cause!r}: {health(it)}")
+
+
+def wait_first_failure(it):
+    wait_until(it.failures, MINUTE, "an event fails", interval=0.1)
+
+
+def skip(world, it, seconds, failing_key):
+    """A worker waits for its next retry by the steady clock. It looks at the wall clock again when it parks an event."""
+    world.skip(seconds)
+    it.emit([failing_key])
+
+
+# The situations
+
+def one_bad_event(world, it):
+    """It dies alone, its key then goes on, and nobody is paged. A webhook retries it for over three days."""
+    def is_settled():
+        backlog, dead = it.execute("SELECT sum(backlog), sum(dead) FROM outbox.destinations")[0]
+        return backlog == (0 if dead else 1 + sum(key == "bad 0" for key, _ in it.good))
+
+    it.emit(["good 0", "bad 0", "bad 0", "good 1"])
+    wait_first_failure(it)
+    for step in range(50):
+        require_arrival(it, it.emit(keys("good", 2)), "good events")
+        # A good event that is pending while the clock jumps would be late.
+        wait_until(is_settled, MINUTE, "only the bad event's key waits", interval=0.15)
+        if step % 4 == 1:
+            status, reasons = health(it)
+            if status == "failing":
+                raise AssertionError(f"one bad event pages: {reasons}")
+        if step == 4:
+            world.disturb()
+        if step >= 4 and it.dead():
+            break
+        failures = it.failures()
+        skip(world, it, LATE if step < 4 else 6 * HOUR, "bad 0")
+        within(0.5, lambda: it.failures() > failures or it.dead())
+    it.expect(it.dead() == 1, f"{it.dead()} events died instead of one")
+    require_arrival(it, it.good, "good events", 10)
+    expect_health(it, "after its death", ["degraded"], it.event_cause)
+
+
+def a_run_of_bad_events(world, it):
+    """1,000 of them hold back no good event for over a minute, neither at first nor when all their retries are due."""
+    it.emit(keys("bad", 1000))
+    wait_first_failure(it)
+    world.disturb()
+    require_arrival(it, it.emit(keys("good", 5) * 3), "good events behind the run")
+    skip(world, it, LATE, "bad 0")
+    require_arrival(it, it.emit(keys("good", 100)), "good events beside the retries")
+    expect_health(it, "once they are late", ["degraded", "failing"], it.event_cause)
+
+
+def slow_failures(world, it):
+    """Twenty keys each fail after a second. A healthy key waits for at most five of those failures."""
+    def expect_short_wait(when):
+        event, = it.emit([f"good {when}"])
+        before = it.slow_failures()
+        wait_until(lambda: event in it.arrived() or it.slow_failures() - before > 20, MINUTE, f"a healthy key arrives {when}")
+        waited = it.slow_failures() - before
+        it.expect(waited <= 5, f"{when}, a healthy key waited for {waited if waited <= 20 else 'over 20'} failures")
+
+    it.emit(keys("slow", 20))
+    wait_first_failure(it)
+    expect_short_wait("at first")
+    world.disturb()
+    expect_short_wait("later")
+    skip(world, it, LATE, "slow 0")
+    expect_short_wait("with all retries due")
+    it.expect(not it.dead(), "an event died early")
+    expect_health(it, "once they are late", ["degraded", "failing"], it.event_cause)
+
+
+def an_outage(world, it, key_count=5, meanwhile=lambda: None, at_last=lambda: None):
+    """For a day, every try fails with an ordinary error."""
+    def pass_time(seconds, steps):
+        for _ in range(steps):
+            failures = it.failures()
+            skip(world, it, seconds // steps, "key 0")
+            meanwhile()
+            within(1, lambda: it.failures() > failures)
+
+    def expect_few_tries(when, new_keys):
+        world.meet()
+        began, before = world.now(), it.failures()
+        world.disturb()
+        it.emit(new_keys)
+        time.sleep(3)
+        tries, seconds = it.failures() - before, world.now() - began
+        it.expect(tries <= seconds + 2, f"{when}, it got {tries} tries in {seconds:.0f} s")     # one more at each end
+
+    it.set_outage(True)
+    it.emit(keys("key", key_count) * 3)
+    wait_first_failure(it)
+    expect_health(it, "at first", ["degraded"], it.outage_cause)
+    pass_time(MINUTE, 3)
+    expect_few_tries("after a minute", [])
+    pass_time(LATE, 1)
+    expect_health(it, "once events are late", ["failing"], it.outage_cause)
+    pass_time(DAY, STEPS_A_DAY)
+    expect_few_tries("after a day", keys("new", 50))
+    expect_health(it, "after a day", ["failing"], it.outage_cause)
+    at_last()
+    if dead := it.dead():
+        raise AssertionError(f"{dead} events died")
+    recover(world, it)
+
+
+def recover(world, it):
+    """The first minute is skipped. The real seconds that remain are too few for these events at the pace of probes."""
+    world.meet()
+    it.set_outage(False)
+    deadline = world.now() + RECOVERY
+    skip(world, it, MINUTE, "key 0")
+    require_arrival(it, it.good, "events of the outage", deadline - world.now())
+    require_arrival(it, it.emit(keys("key", 200)), "events after the outage", deadline - world.now())
+    expect_health(it, "after the outage", ["ok"])
+
+
+def an_outage_of_one_route(world, it):
+    """The successes of another route neither wait for it, nor put the blame on its events."""
+    an_outage(world, it, meanwhile=lambda: require_arrival(it, it.emit(keys("good", 3), OTHER), "events of the other route", 20))
+
+
+def an_outage_beyond_ttl_and_retention(world, it):
+    """Events of many keys outlast the place where they came from."""
+    def outlast():
+        time.sleep(QUEUE_TTL)
+        wait_until(lambda: not it.execute("SELECT FROM outbox.event WHERE entity_id = 'first'")
+                   or it.value("SELECT sum(backlog) FROM outbox.stats()"), MINUTE, "only a backlog keeps events in the log")
+
+    if isinstance(it, Inbox):
+        it.expiration = str(QUEUE_TTL * 1000)
+    an_outage(world, it, key_count=200, at_last=outlast)
+
+
+SITUATIONS = [one_bad_event, a_run_of_bad_events, slow_failures, an_outage, an_outage_of_one_route,
+              an_outage_beyond_ttl_and_retention]
+SETTINGS = {an_outage_beyond_ttl_and_retention: {"outbox_relay__retention": "1min"}}
+NOT_APPLICABLE = {
+    slow_failures: dict.fromkeys(["RabbitMQ", "Kafka", "Redis"], "it refuses a message immediately, or is slow for all keys"),
+    an_outage_of_one_route: dict.fromkeys(["handler", "consumer", "inbox", "transform"], "it has only one route"),
+}
+CORE = [(an_outage, "restart")]
+
+
+@pytest.fixture
+def run(make_server):
+    """run(situation, {label: class}, broker): returns the destinations by label, with their faults."""
+    def run_situation(situation, kinds, broker, disturbance="undisturbed"):
+        def script(world, it):
+            require_arrival(it, it.emit(["first"]), "events before the failures", 30)
+            world.meet()
+            situation(world, it)
+            expect_order(it)
+
+        # Each jump of the clock would start autovacuum in every database.
+        pg = make_server(installed=True, autovacuum="off", outbox_relay__webhook_allowed_networks="127.0.0.1/32",
+                         **SETTINGS.get(situation, {}))
+        clock = Clock(pg)
+        pg.start().install().execute("SELECT outbox.drop_relay('default')")
+        pg.set(outbox_relay__amqp_url=broker.url())
+        with ExitStack() as resources:
+            destinations = {label: kind(pg, broker, resources) for label, kind in kinds.items()}
+            Lockstep(pg, clock, disturbance).run(script, list(destinations.values()))
+            pg.stop()
+        return destinations
+
+    return run_situation
+
+
+def assert_no_faults(destinations):
+    if faults := [f"{label}: {fault}" for label, it in destinations.items() for fault in it.faults]:
+        pytest.fail("\n".join(faults), pytrace=False)
+
+
+@pytest.mark.parametrize("situation, disturbance", [
+    pytest.param(situation, disturbance, marks=pytest.mark.extended if (situation, disturbance) in CORE else pytest.mark.long)
+    for disturbance in DISTURBANCES for situation in SITUATIONS])
+def test_every_kind_follows_the_failure_policy(run, broker, record_property, situation, disturbance):
+    excused = NOT_APPLICABLE.get(situation, {})
+    destinations = run(situation, {label: kind for label, kind in KINDS.items() if label not in excused}, broker, disturbance)
+    row = f"{situation.__name__.replace('_', ' ')} ({disturbance})"
+    for label in KINDS:
+        remarks = [f"not applicable, because {excused[label]}"] if label in excused else destinations[label].faults
+        record_property("cell", (row, label, "n/a" if label in excused else "FAILED" if remarks else "ok", remarks))
+    assert_no_faults(destinations)
+
+
+@pytest.mark.long
+def test_an_outage_neither_floods_a_batch_webhook_nor_breaks_up_its_batches(run, broker, note):
+    def situation(world, it):
+        it.set_outage(True)
+        it.emit(keys("key", 2000))
+        time.sleep(30)
+        it.set_outage(False)
+        it.expect(it.failures() <= 300, f"it got {it.failures()} requests in 30 s")
+        skip(world, it, MINUTE, "key 0")
+        require_arrival(it, it.good, "events of the outage", RECOVERY - MINUTE)
+        sizes = [len(batch) for batch in it.batches[1:]]
+        note(f"{it.status}: {it.failures()} requests failed, and then {len(sizes)} had up to {max(sizes)} events")
+        it.expect(sizes.count(500) >= 3, f"{len(sizes)} requests followed, of which {sizes.count(500)} were full")
+
+    options = {"body": "batch", "batch_events": 500}
+    assert_no_faults(run(situation, {status: type("Large", (BatchWebhook,), {"status": status, "options": options})
+                                     for status in (500, 401, 404)}, broker))
+
+
+@pytest.mark.long
+def test_a_classic_queue_on_a_stopped_node_uses_no_attempts(run, cluster):
+    home, *_, away = cluster.nodes
+
+    class OnStoppedNode(RabbitMQ):
+        def create(self):
+            away.declare(self.database, exchange=None)
+            super().create()
+
+        def set_outage(self, is_out):
+            away.stop() if is_out else away.start()
+
+    def situation(world, it):
+        def check():
+            attempts = it.value("SELECT sum(attempts) FROM outbox.parked")
+            it.expect(attempts == 0, f"the events used {attempts} attempts")
+            hints = set(re.findall("HINT: +(.*)", it.pg.log_text()))
+            it.expect(any("full" in hint and "node" in hint for hint in hints), f"no hint names both causes: {hints}")
+
+        an_outage(world, it, at_last=check)
+
+    assert_no_faults(run(situation, {"RabbitMQ": OnStoppedNode}, home))
