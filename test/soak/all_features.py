@@ -59,7 +59,7 @@ SETTINGS = AUTOVACUUM | {
 REQUIRED = ("commits", "rollbacks", "truncations", "rows changed again after a CTE", "rows changed again in RETURNING",
             "rows changed again by a trigger", "disturbances", "backfills", "stored bodies", "deferred webhook events",
             "transactions with runs on Redis", "pauses", "drains", "repairs", "equal events on the replica", "killed senders",
-            "tokens", "batches of webhook events", "batches acknowledged", "batches rolled back", "scheduled events")
+            "tokens", "batches of webhook events", "batches acknowledged", "batches rolled back", "scheduled events", "outages")
 
 
 class Receivers(NamedTuple):
@@ -120,7 +120,10 @@ class Soak:
 
     def load(self, seconds):
         """Returns whether the server stayed up."""
-        with Activities(self._seed, self.findings) as activities:
+        # The last outage needs its client until it is over.
+        with Activities(self._seed, self.findings) as lasting, Activities(self._seed, self.findings) as activities:
+            lasting.repeat("the failing client", partial(client.accept_tickets, self._connect("failing client", client.ROLE)),
+                           CLIENT_INTERVAL)
             self._start_application(activities)
             self._start_administration(activities)
             for each in self._clients:
@@ -167,7 +170,7 @@ class Soak:
         pauses = operators.Pauses(self._connect("pauses", "oncall"), self.findings, stop_workers=not WORKER_SLOTS)
         activities.repeat("pauses", pauses.pause_next, PAUSE_INTERVAL)
         activities.repeat("killing senders", self._kill_a_sender, SENDER_KILL_INTERVAL)
-        activities.repeat("repairs", self._repairs.fail_and_repair, REPAIR_INTERVAL)
+        activities.repeat("repairs", self._repairs.fail_next, REPAIR_INTERVAL)
 
     def _kill_a_sender(self, chance):
         if running := senders.of(self._pg):

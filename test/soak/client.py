@@ -2,12 +2,28 @@
 
 import json
 
+import psycopg
+
 RELAY, ROLE = "consumer", "cat"
+FAILING_RELAY = "failing_consumer"      # see operators.Repairs
 RECEIVE = f"SELECT (to_jsonb(e) - 'headers')::text FROM outbox.receive('{RELAY}', %s, '100 ms') AS e"
 
 
 def create(pg):
     pg.execute("SELECT outbox.create_relay(%s, %s)", (RELAY, json.dumps({"consumer": ROLE, "lanes": 2})))
+
+
+def accept_tickets(session, _):
+    with session.transaction():
+        batch = session.execute("SELECT event_id, to_jsonb(e)::text FROM outbox.receive(%s, 100, '0') AS e", (FAILING_RELAY,))
+        for event_id, event in batch.fetchall():
+            try:
+                with session.transaction():
+                    session.execute("SELECT public.accept(%s)", (event,))
+            except psycopg.errors.RaiseException as error:
+                session.execute("SELECT outbox.nack(%s, %s, %s)", (FAILING_RELAY, event_id, str(error)))
+                return
+        session.execute("SELECT outbox.ack(%s)", (FAILING_RELAY,))
 
 
 class Client:

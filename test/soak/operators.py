@@ -4,6 +4,7 @@ import itertools
 import json
 import time
 
+import client
 import deliveries
 import streams
 from harness import roles
@@ -30,7 +31,8 @@ TABLES = """
 QUEUE = "soak.failing"
 FAILING = {"relay": "failing_relay", "inbox": "failing_inbox", "webhook": "failing_webhook"}
 UNROUTED = "failing_routes"     # a relay without a queue
-HANDLER_ROLES = {"relay": "auditor", "inbox": "clerk"}
+HANDLER_ROLES = {"relay": "auditor", "inbox": "clerk", "consumer": client.ROLE}
+OUTAGE_TICKETS = range(4, 29)       # enough keys for a destination to back off immediately
 
 
 def call(session, verb, *arguments):
@@ -80,7 +82,8 @@ class Pauses:
 
 
 class Repairs:
-    """Lets three keys fail at a relay, an inbox and a webhook, and releases each key in another way.
+    """Lets three keys fail at a relay, an inbox and a webhook, and releases each key in another way. In between, those
+    and a consumer have an outage, from which they must recover without the operator.
 
     These destinations get only tickets, and have no copy. All others must never fail, and must keep every key in order.
     """
@@ -99,14 +102,37 @@ class Repairs:
             handler | {"role": HANDLER_ROLES["inbox"], "queue": QUEUE, "dedup_retention": 60})))
         pg.execute("SELECT outbox.create_relay(%s, %s)", (UNROUTED, json.dumps(
             {"exchange": "amq.headers", "entities": "none", "header_templates": {"key": "{ordering_key}"}})))
-        # Only retry_now() can make this webhook repeat a request.
+        pg.execute("SELECT outbox.create_relay(%s, %s)",
+                   (client.FAILING_RELAY, json.dumps({"consumer": client.ROLE, "entities": TICKET.entity})))
+        self._steps = itertools.cycle((self._fail_and_repair, self._sit_out_an_outage))
+        # Outside an outage, only retry_now() can make this webhook repeat a request.
         create_webhook(pg, receiver, FAILING["webhook"], entities=TICKET.entity, retry_schedule=[3600])
 
     @staticmethod
     def create_tables(pg):
         roles.run(pg, TICKET.owner, TABLES)
 
-    def fail_and_repair(self, _):
+    def fail_next(self, _):
+        next(self._steps)()
+
+    def _sit_out_an_outage(self):
+        failing = FAILING | {"consumer": client.FAILING_RELAY}
+        backing_off = "SELECT name FROM outbox.destinations WHERE state IN ('holding', 'probing', 'failing')"
+        self._set_defect(True)
+        first, second = (self._write_tickets(is_poison=True, ids=OUTAGE_TICKETS) for _ in range(2))
+        for name in failing.values():
+            wait_until(lambda: (name,) in self._operator.execute(backing_off), TIMEOUT, f"{name} backs off", interval=0.2)
+        self._set_defect(False)
+        for kind, name in failing.items():
+            wait_until(lambda: {*first, *second} <= {*self._arrivals(kind)}, TIMEOUT, f"{name} recovers", interval=0.2)
+            arrivals = self._arrivals(kind)
+            for pair in zip(first, second):
+                self._findings.expect("an outage reordered or repeated events", [each for each in arrivals if each in pair],
+                                      list(pair), name)
+        self._expect_arrivals(first + second, order=sorted)
+        self._findings.count("outages")
+
+    def _fail_and_repair(self):
         self._set_defect(True)
         self._filter_unrouted(TICKET.entity)
         retried, resent, discarded = self._write_tickets(is_poison=True)
@@ -144,11 +170,11 @@ class Repairs:
         self._session.execute("UPDATE defect SET is_present = %s", (is_present,))
         self._has_defect = is_present
 
-    def _write_tickets(self, is_poison):
-        """Returns the event IDs of the three tickets."""
+    def _write_tickets(self, is_poison, ids=(1, 2, 3)):
+        """Returns the IDs of their events."""
         with self._session.transaction():
-            self._session.execute("INSERT INTO ticket SELECT generate_series(1, 3), %s"
-                                  " ON CONFLICT (id) DO UPDATE SET is_poison = excluded.is_poison", (is_poison,))
+            self._session.execute("INSERT INTO ticket SELECT unnest(%s::int[]), %s"
+                                  " ON CONFLICT (id) DO UPDATE SET is_poison = excluded.is_poison", (list(ids), is_poison))
             return [event_id for event_id, in self._session.execute(
                 "SELECT event_id::text FROM outbox.event WHERE xid = pg_current_xact_id() ORDER BY id")]
 
