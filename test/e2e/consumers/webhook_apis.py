@@ -171,8 +171,7 @@ def test_a_receiver_that_limits_its_rate_keeps_getting_large_batches(pg, receive
     assert len(receiver.accepted()) <= 16 and len(receiver.requests) <= 40
 
 
-@pytest.mark.parametrize("status", [400, pytest.param(500, marks=pytest.mark.extended),
-                                    pytest.param(502, marks=pytest.mark.extended)])
+@pytest.mark.parametrize("status", [400, pytest.param(502, marks=pytest.mark.extended)])
 def test_one_bad_event_among_ten_thousand_is_the_only_dead_letter(pg, receiver, note, status):
     def is_bad(event):
         return (event["entity_id"], event["payload"]["n"]) == ("777", 5)

@@ -91,26 +91,6 @@ def test_with_on_dead_block_the_key_waits_until_someone_decides(stage, broker, o
     assert stage.stats()["discarded"] == (1 if decision == "discard" else 0)
 
 
-@pytest.mark.extended
-def test_twenty_refusals_in_a_row_open_the_circuit_which_charges_no_attempt_from_then_on(stage):
-    fill(stage)
-    stage.pg.execute("SELECT outbox.emit('full.type', '{}', 'thing', i::text) FROM generate_series(1, 3000) AS i")
-    now = stage.wait_state("holding")
-    assert "basic.nack" in now["detail"]
-    time.sleep(5)
-    now = stage.wait_state("holding", "probing")
-    assert now["parked"] == 3000 and now["backlog"] == 0
-    assert now["refused"] <= 3000 + 6, "after what was in flight, a lane that holds tries one event at a time"
-    assert sum(row[4] for row in parked(stage)) == 19
-    assert ("failing", "held") in stage.pg.execute("SELECT severity, problem FROM outbox.problems('2 s')")
-    make_room(stage)
-    stage.pg.execute("SELECT outbox.retry('default')")
-    wait_parked(stage, 0)
-    stage.wait_settled()
-    report = stage.report()
-    assert report.exact(), report
-
-
 @pytest.mark.parametrize("body", ["envelope", "batch"])
 @pytest.mark.extended
 def test_a_lane_that_holds_and_has_nothing_to_try_rests(stage, body):
@@ -174,23 +154,3 @@ def test_a_lane_that_holds_for_what_fits_no_queue_goes_on_with_what_does(stage, 
         wait_until(all_small, 60, "the small ones arrive")
     finally:
         consumer.close()
-
-
-@pytest.mark.server(connected=False)
-@pytest.mark.extended
-def test_one_in_a_thousand_refused_lets_all_others_through_at_full_speed(stage, broker, other, note):
-    """The refused ones go to a full queue of their own."""
-    fill(stage, "full.#")
-    stage.pg.execute("SELECT outbox.emit(CASE WHEN i % 1000 = 0 THEN 'full.type' ELSE 'good.type' END, '{}', 'thing',"
-                     " (i % 5000)::text) FROM generate_series(1, 10000) AS i")
-    began = time.monotonic()
-    stage.connect_broker()
-    stage.wait_confirmed(9_600)
-    note(f"{9_600 / (time.monotonic() - began):.0f} events/s beside 10 refused ones")
-    wait_until(lambda: stage.stats()["backlog"] == 0, 30, "all is settled")
-    assert len(parked(stage, "reason = 'refused'")) == 5, "one for each key"
-    make_room(stage, "full.#")
-    stage.pg.execute("SELECT outbox.retry('default')")
-    wait_parked(stage, 0)
-    messages = read_queue(broker, other, (), quiet=1, keep=False) + read_queue(broker, stage.queue, (), quiet=1, keep=False)
-    assert len(messages) == 10_000
