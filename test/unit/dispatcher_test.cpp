@@ -235,6 +235,20 @@ TEST_P(DispatcherTest, ASmallEventThatIsAlwaysRefusedDoesNotKeepTheCircuitOpen)
     EXPECT_EQ(dead_, 1);
 }
 
+TEST_P(DispatcherTest, GoodEventsKeepPassingARunOfBadOnesOfTheSameSize)
+{
+    publisher_.answer = [](const Message &message) {
+        return std::ranges::min(ids_in(message)) <= 1000 ? Kind::refused : Kind::confirmed;
+    };
+    emit("one", 1000, {}, 50);
+    for (std::size_t round = 1; round <= 10; ++round) {
+        run(5s);
+        emit("one", 100, {}, 50);
+        run(1min);
+        ASSERT_EQ(publisher_.delivered.size(), 100 * round);
+    }
+}
+
 TEST_P(DispatcherTest, ASlowStartDoublesPerRoundTrip)
 {
     for (int route = 0; route < 100; route++)

@@ -10,6 +10,7 @@ using Try = FailurePolicy::Try;
 namespace {
 
 constexpr std::chrono::seconds probe_spacing{1};
+constexpr int most_passed_newest = 1000; // then the oldest events have their turn again
 
 } // namespace
 
@@ -94,13 +95,26 @@ void Circuits::succeeded(std::string_view name, EventId id, WallTime now)
     const auto named = circuits_.find(name);
     if (named == circuits_.end())
         return;
-    if (named->second.is_open && name != function) {
-        // Confirms wait for the disk and refusals do not, so only a probe shows that a full queue has room again.
-        if (!named->second.probes.contains(id))
-            return;
+    Circuit &circuit = named->second;
+    const bool is_open_route = circuit.is_open && name != function;
+    // Confirms wait for the disk and refusals do not, so only a probe shows that a full queue has room again.
+    if (is_open_route && !circuit.probes.contains(id))
+        return;
+    circuit.policy.succeeded(now);
+    if (!is_open_route) {
+        circuit.closed_by = id < circuit.closed_by ? EventId{} : circuit.closed_by;
+    } else if (circuit.closed_by != EventId{} && circuit.probed_untried && !circuit.untried.empty() &&
+               ++circuit.passed_newest < most_passed_newest) {
+        // When the circuit last closed, its oldest events opened it again. They may be a run of bad events, which would
+        // let only one good event pass each time. So the newest events go on while they succeed.
+        circuit.policy.back_off(now);
+        for (int more = 2; more > 0 && !circuit.untried.empty(); --more)
+            start_probe(circuit, circuit.untried.rbegin()->first);
+    } else {
+        circuit.closed_by = circuit.probed_untried ? id : EventId{};
+        circuit.passed_newest = 0;
         extra_probes_ += 2;
     }
-    named->second.policy.succeeded(now);
     update(named);
 }
 
@@ -126,7 +140,7 @@ void Circuits::enqueue(std::string_view route, const Head &head)
 {
     withdraw(route, head.id);
     const auto named = circuits_.find(gate_of(route));
-    (head.kind == Try::first ? named->second.untried : named->second.retries).heads.emplace(head.id, head);
+    (head.kind == Try::first ? named->second.untried : named->second.retries).emplace(head.id, head);
     update(named);
 }
 
@@ -144,16 +158,16 @@ void Circuits::withdraw(std::string_view route, EventId id)
             continue;
         const auto named = circuits_.find(name);
         Circuit &circuit = named->second;
-        if (circuit.probes.erase(id) + circuit.untried.heads.erase(id) + circuit.retries.heads.erase(id) > 0)
+        if (circuit.probes.erase(id) + circuit.untried.erase(id) + circuit.retries.erase(id) > 0)
             update(named);
     }
 }
 
-// WallTime::max() if no such event waits. next_due() deals with a clock that was set back.
+// WallTime::max() if no such event waits. next_probe() deals with a clock that was set back.
 WallTime Circuits::next_try(Named named, Try kind)
 {
     const auto &[name, circuit] = *named;
-    if ((kind == Try::first ? circuit.untried : circuit.retries).heads.empty())
+    if ((kind == Try::first ? circuit.untried : circuit.retries).empty())
         return WallTime::max();
     if (circuit.is_asked)
         return {};
@@ -172,7 +186,7 @@ void Circuits::update(Named named)
     if (!circuit.is_open) {
         circuit.probes.clear();
         for (Queue *queue : {&circuit.untried, &circuit.retries})
-            for (const auto &[id, head] : std::exchange(queue->heads, {}))
+            for (const auto &[id, head] : std::exchange(*queue, {}))
                 released_.push_back(id);
     }
     const WallTime due = std::min(next_try(named, Try::first), next_try(named, Try::retry));
@@ -184,8 +198,11 @@ void Circuits::update(Named named)
 
 std::optional<WallTime> Circuits::next_due(WallTime now) const
 {
-    if (!released_.empty())
-        return now;
+    return released_.empty() ? next_probe(now) : now;
+}
+
+std::optional<WallTime> Circuits::next_probe(WallTime now) const
+{
     if (plan_.empty())
         return std::nullopt;
     auto [due, name] = *plan_.begin();
@@ -194,39 +211,44 @@ std::optional<WallTime> Circuits::next_due(WallTime now) const
     return due > now + FailurePolicy::longest_probe_wait ? now : due; // the clock was set back
 }
 
-// Untried events go newest first, and retries in turn. At a broker, every other probe is the smallest message instead,
+// Untried events go newest first, and retries in turn. At a broker, the smallest message replaces every other retry,
 // because a queue with a limit in bytes may never accept a large one.
-EventId Circuits::choose(Queue &queue, Try kind, bool size_matters)
+EventId Circuits::choose(Circuit &circuit, bool size_matters)
 {
-    const bool by_size = std::exchange(queue.takes_smallest, size_matters && !queue.takes_smallest);
-    if (kind == Try::first && !by_size)
-        return queue.heads.rbegin()->first;
-    const auto rank = [&](const auto &each) {
-        const Head &head = each.second;
-        return std::tuple(by_size ? head.bytes : 0, kind == Try::retry ? head.due : WallTime{}, -head.id.value);
-    };
-    return std::ranges::min_element(queue.heads, {}, rank)->first;
+    if (circuit.probed_untried)
+        return circuit.untried.rbegin()->first;
+    const Head *chosen =
+        &std::ranges::min_element(circuit.retries, {}, [](const auto &each) { return each.second.due; })->second;
+    if (std::exchange(circuit.probes_smallest, size_matters && !circuit.probes_smallest))
+        for (const Queue *queue : {&circuit.untried, &circuit.retries})
+            for (const auto &[id, head] : *queue)
+                chosen = head.bytes < chosen->bytes ? &head : chosen;
+    return chosen->id;
+}
+
+void Circuits::start_probe(Circuit &circuit, EventId id)
+{
+    circuit.untried.erase(id);
+    circuit.retries.erase(id);
+    circuit.probes.insert(id);
+    released_.push_back(id);
 }
 
 std::vector<EventId> Circuits::take_due(WallTime now)
 {
-    std::vector<EventId> ids = std::exchange(released_, {});
-    while (next_due(now).value_or(WallTime::max()) <= now) {
+    while (next_probe(now).value_or(WallTime::max()) <= now) {
         const auto named = circuits_.find(plan_.begin()->second);
         auto &[name, circuit] = *named;
         const WallTime due = std::max(now, plan_.begin()->first);
         circuit.probed_untried =
             next_try(named, Try::first) <= due && (next_try(named, Try::retry) > due || !circuit.probed_untried);
-        Queue &queue = circuit.probed_untried ? circuit.untried : circuit.retries;
-        ids.push_back(choose(queue, circuit.probed_untried ? Try::first : Try::retry, name != function));
-        queue.heads.erase(ids.back());
-        circuit.probes.insert(ids.back());
+        start_probe(circuit, choose(circuit, name != function));
         circuit.is_asked = false;
         update(named);
         probed_at_ = now;
         extra_probes_ = std::max(extra_probes_ - 1, 0);
     }
-    return ids;
+    return std::exchange(released_, {});
 }
 
 } // namespace outbox::relay

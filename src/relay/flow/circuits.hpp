@@ -68,10 +68,7 @@ class Circuits {
     std::vector<log::EventId> take_due(WallTime now);
 
   private:
-    struct Queue {
-        std::map<log::EventId, Head> heads;
-        bool takes_smallest = false;
-    };
+    using Queue = std::map<log::EventId, Head>;
     struct Circuit {
         FailurePolicy policy;
         std::set<log::EventId> failed;
@@ -83,12 +80,17 @@ class Circuits {
         bool is_failing = false; // counted in failing_routes_
         bool is_asked = false;
         bool probed_untried = false;
+        bool probes_smallest = false;
+        log::EventId closed_by; // a probe, until an older event has succeeded too
+        int passed_newest = 0;  // since it last closed
     };
     using Named = std::map<std::string, Circuit, std::less<>>::iterator;
 
     std::string_view gate_of(std::string_view route) const { return is_open(route) ? route : function; }
     static WallTime next_try(Named named, FailurePolicy::Try kind);
-    static log::EventId choose(Queue &queue, FailurePolicy::Try kind, bool size_matters);
+    static log::EventId choose(Circuit &circuit, bool size_matters);
+    void start_probe(Circuit &circuit, log::EventId id);
+    std::optional<WallTime> next_probe(WallTime now) const;
     void update(Named named);
 
     bool function_backs_off_;

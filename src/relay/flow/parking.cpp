@@ -283,7 +283,8 @@ void Parking::delivered(const Event &event, WallTime now)
     circuits_.succeeded(event.routing_key, event.id, now);
     circuits_.forget(event.routing_key, event.id); // it may have failed in a batch, without being parked
     if (const auto parked = entries_.find(event.id); parked != entries_.end()) {
-        circuits_.succeeded(*parked->second.route->name, event.id, now);
+        if (const std::string &name = *parked->second.route->name; name != event.routing_key)
+            circuits_.succeeded(name, event.id, now);
         if (Route &former = *parked->second.route; recovered(former)) // by another template: it may let all of them out
             free(former, now);
         if (event.key)
