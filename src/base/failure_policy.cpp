@@ -7,6 +7,7 @@ namespace outbox {
 namespace {
 
 constexpr std::chrono::seconds shortest_probe_wait{1};
+constexpr std::chrono::milliseconds time_before_backoff{500};
 
 } // namespace
 
@@ -47,7 +48,7 @@ Fault FailurePolicy::failed(const Failure &failure, Time now)
     // A few bad events in a row are common, and must not slow a busy route down.
     begin_outage(now);
     is_backing_off_ =
-        is_backing_off_ || ++failures_ >= failures_before_backoff || now - unhindered_since_ >= shortest_probe_wait;
+        is_backing_off_ || ++failures_ >= failures_before_backoff || now - unhindered_since_ >= time_before_backoff;
     return Fault::destination;
 }
 

@@ -325,7 +325,7 @@ TEST_P(WebhookOutage, SlowFailuresAndNewEventsTakeTurns)
     emit(20);
     for (int round = 1; round <= 60; ++round) {
         emit(10, 1000);
-        run(GetParam() ? 15s : 5s); // each halving of a batch is a failure too
+        run(GetParam() ? 10s : 5s); // each split of a batch is a failure too
         ASSERT_EQ(state().delivered, 10 * round);
     }
 }

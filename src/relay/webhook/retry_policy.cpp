@@ -26,6 +26,9 @@ constexpr int gateway_timeout = 504;
 // A receiver of batches expects few requests.
 constexpr SearchPace pace_of_batches{.at_first = 150ms};
 constexpr int pauses_before_split = 2; // of a batch, in a row
+// The good events of a batch wait for each round of splitting, so slow failures get fewer rounds.
+constexpr auto slow_failure = 500ms;
+constexpr std::size_t parts_of_slow_batch = 8;
 constexpr seconds shortest_backoff = 1s;
 constexpr seconds longest_retry_after = 24h;
 constexpr int max_jitter_permille = 100; // spreads the retries of deliveries that failed together
@@ -306,7 +309,9 @@ void apply_batch_failure(Endpoint &endpoint, std::span<const Position> deliverie
     const bool is_limited =
         note_overload(endpoint.overload, *deliveries.front(), response, now) || is_extra_retry(endpoint, response);
     const bool stays_whole = is_limited && endpoint.failures < pauses_before_split;
-    const auto limit = static_cast<std::uint16_t>(stays_whole ? deliveries.size() : (deliveries.size() + 1) / 2);
+    const std::size_t parts = response.duration < slow_failure ? 2 : parts_of_slow_batch;
+    const auto limit =
+        static_cast<std::uint16_t>(stays_whole ? deliveries.size() : (deliveries.size() + parts - 1) / parts);
     if (!stays_whole)
         for (const Position &delivery : deliveries)
             delivery->batch_limit = limit;
