@@ -88,9 +88,9 @@ def test_the_update_keeps_the_planner_settings_of_its_transaction(make_server):
 
 def test_the_update_does_not_compare_each_delivery_with_each_event_of_its_job(make_server, receiver):
     pg = make_server(outbox_relay__webhook_allowed_networks="127.0.0.1", autovacuum="off").start()
-    pg.execute("""CREATE EXTENSION outbox_relay VERSION '1.1'; CREATE TABLE t (id int PRIMARY KEY);
-                  INSERT INTO t SELECT generate_series(1, 2000); SELECT outbox.track('t')""")
-    receiver.answer = lambda request: 500
+    pg.execute("""CREATE EXTENSION outbox_relay VERSION '1.1'; CREATE TABLE t (id int PRIMARY KEY, key int DEFAULT 1);
+                  INSERT INTO t SELECT generate_series(1, 2000); SELECT outbox.track('t', '{"ordering_key": "key"}')""")
+    receiver.answer = lambda request: 500       # with several keys, this would be an outage, for which the job waits
     create_webhook(pg, receiver, "a", event_types=["t.*"])
     jobs.backfill(pg, "t", webhook="a")
     wait_until(lambda: pg.value("SELECT count(*) = 2000 FROM outbox.webhook_delivery"), 60, "the deliveries are stored")
