@@ -67,7 +67,8 @@ BEGIN
             INSERT INTO outbox.webhook_change (webhook_id, retry, retry_now) VALUES (destination, false, true);
             due := (SELECT count(*) FROM outbox.webhook_delivery WHERE webhook_id = destination AND next_attempt_at IS NOT NULL);
         WHEN 'inbox' THEN
-            UPDATE outbox.inbox_parked SET next_attempt_at = least(next_attempt_at, clock_timestamp())
+            -- The time failed_at also tells the worker to end its backoff.
+            UPDATE outbox.inbox_parked SET next_attempt_at = least(next_attempt_at, failed_at, clock_timestamp())
              WHERE inbox_id = destination AND next_attempt_at IS NOT NULL;
             GET DIAGNOSTICS due = ROW_COUNT;
         WHEN 'pull' THEN

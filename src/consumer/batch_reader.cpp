@@ -101,13 +101,13 @@ void BatchReader::update_summary()
     }
 }
 
-// An operator may have asked for retries, or removed the failed events. A restart alone does not end a backoff.
+// An operator may have asked for retries, or removed the failed events. Or only another relay has changed.
 void BatchReader::reconsider_failures()
 {
     order_ = {};
     if (policy_.failing_since() == relay::WallTime{})
         return;
-    if (summary_.relay_changes)
+    if (has_requested_retry(relay_.relay_id))
         policy_.resume_calls(now_);
     forget_settled_failures(relay_, batch_.lane, batch_.failures);
 }

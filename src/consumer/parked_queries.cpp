@@ -57,6 +57,14 @@ std::vector<relay::ParkedRow> load_due(const ConsumerRelay &relay, int lane, std
     return rows;
 }
 
+bool has_requested_retry(int relay_id)
+{
+    static pg::Query<> select(R"sql(
+        SELECT FROM outbox.parked
+         WHERE relay_id = $1 AND state = 'parked' AND attempts > 0 AND next_attempt_at = since LIMIT 1)sql");
+    return !select({relay_id}).empty();
+}
+
 void forget_settled_failures(const ConsumerRelay &relay, int lane, Failures &failures)
 {
     static pg::Query<> select(R"sql(

@@ -16,6 +16,9 @@ namespace outbox::consumer {
 std::vector<relay::ParkedRow> load_due(const ConsumerRelay &relay, int lane, std::optional<Try> kind,
                                        TryOrder::Range due, std::size_t most);
 
+// See relay::retry_parked().
+bool has_requested_retry(int relay_id);
+
 // If no event of the lane awaits a retry any more, nothing is left that could end its outage.
 void forget_settled_failures(const ConsumerRelay &relay, int lane, Failures &failures);
 

@@ -1,5 +1,6 @@
 #include "inbox/inbox_store.hpp"
 
+#include "pg/catalog_version.hpp"
 #include "relay/store/parked_table.hpp"
 
 namespace outbox::inbox {
@@ -153,6 +154,13 @@ bool InboxStore::awaits_retry() const
         SELECT FROM outbox.inbox_parked WHERE inbox_id = $1 AND next_attempt_at IS NOT NULL AND attempts > 0
          ORDER BY next_attempt_at DESC LIMIT 1)sql");
     return !select({inbox_}).empty();
+}
+
+bool InboxStore::has_requested_retry() const
+{
+    static pg::Query<> select(
+        "SELECT FROM outbox.inbox_parked WHERE inbox_id = $1 AND next_attempt_at = failed_at LIMIT 1");
+    return !pg::has_catalog(pg::Catalog::v1_5) || !select({inbox_}).empty();
 }
 
 bool InboxStore::expire_seen(int seconds) const

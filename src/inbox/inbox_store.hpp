@@ -46,6 +46,8 @@ class InboxStore {
     // Whether a scheduled event has not been attempted yet.
     bool awaits_first_attempt() const;
     bool awaits_retry() const;
+    // By outbox.retry_now(). Before catalog 1.5 that leaves no sign, so any change may be such a request.
+    bool has_requested_retry() const;
 
     // Deletes a page of expired IDs. True: there may be more.
     bool expire_seen(int seconds) const;

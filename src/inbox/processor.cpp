@@ -4,7 +4,6 @@
 #include "log/utf8.hpp"
 #include "pg/settings.hpp"
 #include "relay/store/parked_table.hpp"
-#include "worker/notes.hpp"
 #include "worker/worker.hpp"
 
 #include <unordered_set>
@@ -48,13 +47,10 @@ void InboxProcessor::reload()
         store_.reschedule();
         parked_ = store_.count_parked();
         parked_changed(true);
+        if (policy_.is_backing_off() && store_.has_requested_retry())
+            policy_.resume_calls(relay::wall_now());
     });
     order_ = {};
-    // An operator may have asked for retries, also between two turns. A restart alone does not end a backoff.
-    constexpr std::string_view topic = "changes seen";
-    if (worker::notes::find(topic).value_or(changes_seen_) != changes_seen_)
-        policy_.resume_calls(relay::wall_now());
-    worker::notes::add(topic, worker::notes::forever, changes_seen_);
 }
 
 // Events were parked, or have left. Once none awaits a retry, nothing is left that could end an outage.
