@@ -79,6 +79,7 @@ Fault Circuits::failed(std::string_view name, const Failure &failure, WallTime n
     const auto named = circuits_.try_emplace(std::string(name)).first;
     Circuit &circuit = named->second;
     circuit.failed.insert(failure.id);
+    circuit.passed_newest = 0;
     const Fault fault = circuit.policy.failed(failure, now);
     const bool has_company =
         name != function && fault != Fault::event && failing_routes_ > (circuit.is_failing ? 1 : 0);
@@ -231,6 +232,7 @@ void Circuits::start_probe(Circuit &circuit, EventId id)
     circuit.untried.erase(id);
     circuit.retries.erase(id);
     circuit.probes.insert(id);
+    circuit.newest_probed = std::max(circuit.newest_probed, id);
     released_.push_back(id);
 }
 
@@ -240,8 +242,12 @@ std::vector<EventId> Circuits::take_due(WallTime now)
         const auto named = circuits_.find(plan_.begin()->second);
         auto &[name, circuit] = *named;
         const WallTime due = std::max(now, plan_.begin()->first);
+        // An event that has just arrived may take a retry's turn, but not twice in a row.
+        const bool has_arrival = !circuit.untried.empty() && circuit.untried.rbegin()->first > circuit.newest_probed;
+        const bool is_untried_turn = !circuit.probed_untried || (has_arrival && !circuit.probed_arrival);
+        circuit.probed_arrival = has_arrival;
         circuit.probed_untried =
-            next_try(named, Try::first) <= due && (next_try(named, Try::retry) > due || !circuit.probed_untried);
+            next_try(named, Try::first) <= due && (next_try(named, Try::retry) > due || is_untried_turn);
         start_probe(circuit, choose(circuit, name != function));
         circuit.is_asked = false;
         update(named);

@@ -80,9 +80,11 @@ class Circuits {
         bool is_failing = false; // counted in failing_routes_
         bool is_asked = false;
         bool probed_untried = false;
+        bool probed_arrival = false;
         bool probes_smallest = false;
+        log::EventId newest_probed;
         log::EventId closed_by; // a probe, until an older event has succeeded too
-        int passed_newest = 0;  // since it last closed
+        int passed_newest = 0;  // in a row
     };
     using Named = std::map<std::string, Circuit, std::less<>>::iterator;
 

@@ -173,9 +173,8 @@ Fault Ledger::judge(const Outcome &outcome, std::span<const Seq> message, WallTi
 
 void Ledger::refused(Seq seq, const Outcome &outcome, Fault fault, std::size_t events, WallTime now)
 {
-    // Untried probes are split even in an outage, or good ones would be taken for the bad ones beside them.
-    const bool is_open = parking_.circuits().is_open(claims_[seq].message->routing_key);
-    if (events > 1 && !(is_open && (route_is_held(seq) || has_failed(claims_[seq]))))
+    // An event stays untried until it has failed alone, or probes would take it for the bad ones beside it.
+    if (events > 1 && !(has_failed(claims_[seq]) && parking_.circuits().is_open(claims_[seq].message->routing_key)))
         return split(seq, events);
     if (parking_.refused(event_of(seq), outcome.error, now, fault, refuser_of(outcome)) == Parking::Fate::dead)
         report(seq, " is dead, as its attempts are used up: " + outcome.error, config_.dead_hint, "dead");
