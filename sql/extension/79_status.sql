@@ -9,7 +9,8 @@ CREATE OR REPLACE FUNCTION outbox.lane_outcomes(id integer, lane integer)
     LANGUAGE c STRICT ROWS 1 SET search_path = pg_catalog, pg_temp
     AS 'MODULE_PATHNAME', 'outbox_lane_outcomes';
 COMMENT ON FUNCTION outbox.lane_outcomes IS
-    'Internal. The times of the failure policy of a lane or inbox, and about when its worker last delivered on any route.';
+    'Internal. The times of the failure policy of a lane or inbox, and about when its worker last delivered on any route. '
+    'outage_since is null while only events fail that had failed before the last success.';
 
 -- A few bad events in a row look like an outage until the next success.
 CREATE OR REPLACE FUNCTION outbox.is_stalled(failing_since timestamptz, outage_since timestamptz, blocks_events boolean) RETURNS boolean
@@ -31,18 +32,18 @@ CREATE OR REPLACE FUNCTION outbox.lane_status(max_delay interval, lanes outbox.s
           LEFT JOIN outbox.lane_outcomes(r.relay_id, s.lane) AS o ON true
           LEFT JOIN outbox.sender_failures() AS f ON (f.relay_id, f.lane) = (r.relay_id, s.lane)
     ), parked AS (
-        SELECT relay_id, lane, sum(events)::bigint AS events, min(oldest) AS oldest, bool_or(is_refused AND events > 1) AS blocks_events
+        SELECT relay_id, lane, sum(events)::bigint AS events, min(oldest) AS oldest, max(newest) FILTER (WHERE is_refused AND events > 1) AS blocked_at
           FROM (SELECT relay_id, CASE r.lanes WHEN 1 THEN 0 ELSE outbox.lane_of_key(r.lanes, id, entity_type, entity_id, ordering_key) END,
-                       count(*), min(parked_at), bool_or(reason = 'refused')
+                       count(*), min(parked_at), max(since), bool_or(reason = 'refused')
                   FROM outbox.parked JOIN (SELECT DISTINCT relay_id, lanes FROM lanes WHERE failing_since IS NOT NULL) AS r USING (relay_id)
-                 WHERE state = 'parked' GROUP BY 1, 2, coalesce(key_hash, id)) AS keys (relay_id, lane, events, oldest, is_refused)
+                 WHERE state = 'parked' GROUP BY 1, 2, coalesce(key_hash, id)) AS keys (relay_id, lane, events, oldest, newest, is_refused)
          GROUP BY relay_id, lane
     ), judged AS (
         -- The delay does not count from before the relay was created or resumed.
         SELECT l.*, stalled, backlog + coalesce(p.events, 0) AS events, least(oldest_pending, p.oldest) AS oldest,
                waits_since IS NOT NULL AND greatest(waits_since, started_at) < clock_timestamp() - max_delay AS late
           FROM lanes AS l LEFT JOIN parked AS p USING (relay_id, lane),
-               LATERAL (SELECT outbox.is_stalled(failing_since, outage_since, blocks_events AND others_flow IS NOT TRUE)
+               LATERAL (SELECT outbox.is_stalled(failing_since, outage_since, blocked_at >= coalesce(succeeded_at, '-infinity') AND others_flow IS NOT TRUE)
                                AND (backlog > 0 OR p.events IS NOT NULL)) AS s (stalled),
                least(oldest_pending, CASE WHEN stalled THEN failing_since END) AS waits_since
     )
@@ -156,7 +157,8 @@ CREATE OR REPLACE FUNCTION outbox.inbox_status(max_delay interval) RETURNS SETOF
                state <> 'paused' AND parked > 0
                AND outbox.is_stalled(failing_since, outage_since,
                                      EXISTS (SELECT FROM outbox.inbox_parked WHERE inbox_id = i.inbox_id AND state = 'parked' AND key_hash IS NOT NULL
-                                              GROUP BY key_hash HAVING count(*) > 1 AND max(attempts) > 0)) AS stalled
+                                              GROUP BY key_hash HAVING count(*) > 1 AND max(attempts) > 0
+                                                 AND (max(parked_at) < succeeded_at AND s.state = 'holding') IS NOT TRUE)) AS stalled
           FROM outbox.inbox_stats() AS s JOIN outbox.inbox AS i ON i.name = s.inbox, outbox.lane_outcomes(i.inbox_id, 0),
                LATERAL (SELECT clock_timestamp() - greatest(s.since, i.created_at, pg_postmaster_start_time())) AS a (age)
          WHERE NOT pg_is_in_recovery()
@@ -164,7 +166,8 @@ CREATE OR REPLACE FUNCTION outbox.inbox_status(max_delay interval) RETURNS SETOF
     SELECT 'inbox', inbox, NULL::smallint, p.severity, p.condition, p.problem, p.since, oldest_parked, parked, true, p.detail
       FROM inboxes AS s, LATERAL (VALUES
            ('stalled', 'inbox stalled', stopped OR stalled,
-            CASE WHEN state = 'failing' OR stopped AND age > max_delay OR stalled AND failing_since < clock_timestamp() - max_delay
+            CASE WHEN state = 'failing' OR stopped AND age > max_delay AND (state <> 'holding' OR failing_since IS NULL)
+                      OR stalled AND failing_since < clock_timestamp() - max_delay
                  THEN 'failing' ELSE 'degraded' END,
             CASE WHEN stalled THEN failing_since ELSE since END,
             concat_ws('; ', CASE WHEN stopped THEN concat_ws(': ', state, detail) END, CASE WHEN stalled THEN 'last error: ' || last_error END)),
@@ -196,8 +199,8 @@ CREATE OR REPLACE FUNCTION outbox.webhook_status(max_delay interval) RETURNS SET
                least(k.oldest_untried, d.queued_at) AS oldest_untried, coalesce(s.failing_since, '-infinity') AS failing_since,
                -- One event is enough evidence if the receiver has asked for a pause, is unavailable, or does not answer.
                state = 'disabled' OR state = 'failing' AND w.backlog > 0 AND outbox.is_stalled(
-                   s.failing_since, s.outage_since,
-                   blocks_events OR s.not_before > s.failing_since
+                   s.failing_since, CASE WHEN has_new_failure THEN s.outage_since END,
+                   blocks_events OR s.not_before > s.failing_since AND s.outage_since IS NULL
                    OR was_sent AND (SELECT coalesce(status, 0) IN (0, 502, 503, 504) FROM outbox.webhook_attempt
                                      WHERE webhook_id = w.webhook_id AND s.outage_since IS NULL ORDER BY finished_at DESC LIMIT 1)) AS stalled
           FROM outbox.webhooks AS w
@@ -205,10 +208,11 @@ CREATE OR REPLACE FUNCTION outbox.webhook_status(max_delay interval) RETURNS SET
           LEFT JOIN LATERAL (SELECT lowest_id, queued_at FROM outbox.webhook_deferred
                               WHERE webhook_id = w.webhook_id AND w.deferred > 0 ORDER BY page LIMIT 1) AS d ON true,
                LATERAL (SELECT min(oldest) AS oldest, min(oldest) FILTER (WHERE attempts = 0) AS oldest_untried,
-                               bool_or(events > 1 AND failed_at >= s.failing_since) AS blocks_events, bool_or(was_sent) AS was_sent
-                          FROM (SELECT count(*), min(queued_at), max(attempts), max(first_failed_at), bool_or(NOT awaits_transform)
+                               bool_or(events > 1 AND failed_at >= s.failing_since) AS blocks_events, bool_or(was_sent) AS was_sent,
+                               bool_or(attempts = 0 OR greatest(failed_at, newest) >= s.failing_since) AS has_new_failure
+                          FROM (SELECT count(*), min(queued_at), max(queued_at), max(attempts), max(first_failed_at), bool_or(NOT awaits_transform)
                                   FROM outbox.webhook_delivery WHERE webhook_id = w.webhook_id AND NOT dead AND w.backlog > 0
-                                 GROUP BY key_hash) AS keys (events, oldest, attempts, failed_at, was_sent)) AS k
+                                 GROUP BY key_hash) AS keys (events, oldest, newest, attempts, failed_at, was_sent)) AS k
          WHERE state <> 'active' OR w.backlog > 0 OR w.dead > 0 OR w.dropped_at IS NOT NULL
     )
     -- One tenant's endpoint must not page the operator, unless its option "critical" says so.

@@ -8,6 +8,7 @@ namespace {
 
 constexpr std::chrono::seconds shortest_probe_wait{1};
 constexpr std::chrono::milliseconds time_before_backoff{500};
+constexpr std::chrono::seconds success_lifetime{45};
 
 } // namespace
 
@@ -17,19 +18,10 @@ std::chrono::seconds retry_delay(int failed_attempts)
     return std::min(std::chrono::seconds(1 << doublings), longest_retry_delay);
 }
 
-// An event that began to fail in a long outage is probably a good one. It is blamed only while others keep succeeding,
-// or one lucky call would let the whole backlog die.
-bool FailurePolicy::is_own_fault(const Failure &failure, Time now) const
-{
-    if (failure.first_failed_at == Time{} || failure.first_failed_at >= succeeded_at_)
-        return false;
-    return failure.first_failed_at > recovered_at_ || now - succeeded_at_ < search_time;
-}
-
 Fault FailurePolicy::failed(const Failure &failure, Time now)
 {
-    for (Time *time : {&succeeded_at_, &recovered_at_, &failing_since_, &outage_since_, &unhindered_since_,
-                       &first_try_failed_at_, &retry_failed_at_})
+    for (Time *time : {&succeeded_at_, &failing_since_, &outage_since_, &unhindered_since_, &first_try_failed_at_,
+                       &retry_failed_at_})
         *time = std::min(*time, now); // the clock may have been set back
     (failure.first_failed_at == Time{} ? first_try_failed_at_ : retry_failed_at_) = now;
 
@@ -37,11 +29,16 @@ Fault FailurePolicy::failed(const Failure &failure, Time now)
     if (keys_ == 0 || (keys_ == 1 && failure.key != last_key_))
         ++keys_;
     last_key_ = failure.key;
-    if (failing_since_ == Time{}) {
-        if (is_own_fault(failure, now))
-            return Fault::event;
-        failing_since_ = now;
+    has_new_failure_ |= failure.first_failed_at == Time{} || failure.first_failed_at >= succeeded_at_;
+    // A success expires as evidence against several keys, or one lucky call would let them all die. That does not apply
+    // to a full lane, in which nothing could succeed until these events are dead.
+    if (!has_new_failure_ && (keys_ == 1 || now - succeeded_at_ < success_lifetime || failure.is_lane_full)) {
+        if (is_outage())
+            forget_failures();
+        return Fault::event;
     }
+    if (failing_since_ == Time{})
+        failing_since_ = now;
     if (keys_ == 1 && !is_outage())
         return Fault::unknown;
 
@@ -65,13 +62,11 @@ void FailurePolicy::begin_outage(Time now)
 void FailurePolicy::back_off(Time now)
 {
     begin_outage(now);
-    is_backing_off_ = true;
+    is_backing_off_ = has_new_failure_ = true;
 }
 
 void FailurePolicy::succeeded(Time now)
 {
-    if (is_outage() && now - outage_since_ >= search_time)
-        recovered_at_ = now;
     succeeded_at_ = now;
     forget_failures();
 }
@@ -80,7 +75,7 @@ void FailurePolicy::forget_failures()
 {
     failing_since_ = outage_since_ = {};
     keys_ = failures_ = 0;
-    is_backing_off_ = false;
+    is_backing_off_ = has_new_failure_ = false;
 }
 
 void FailurePolicy::resume_calls(Time now)

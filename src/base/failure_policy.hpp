@@ -4,7 +4,7 @@
 //
 // An ordinary error does not say whether the event or the destination has caused it, so the other events decide:
 //
-//   - If another event has succeeded since this one began to fail, the fault is the event's.
+//   - If this event fails again although another has just succeeded, the fault is the event's.
 //   - If events of several keys have failed since the last success, the destination has an outage. No event dies then.
 //   - If only one key has failed, the fault is unknown, and the caller applies its own rule.
 //
@@ -40,8 +40,9 @@ class FailurePolicy {
     enum class Try : std::uint8_t { first, retry };
 
     struct Failure {
-        std::uint64_t key;      // an event without an ordering key uses its ID
-        Time first_failed_at{}; // of this event; Time{} if this is its first failure
+        std::uint64_t key;         // an event without an ordering key uses its ID
+        Time first_failed_at{};    // of this event; Time{} if this is its first failure
+        bool is_lane_full = false; // so it reads no new events
     };
 
     static constexpr int failures_before_backoff = 20;
@@ -60,6 +61,8 @@ class FailurePolicy {
     void resume_calls(Time now);
 
     bool is_outage() const { return outage_since_ != Time{}; }
+    // An event has begun to fail since the last success. Otherwise an outage may be just bad events on a quiet route.
+    bool has_new_failure() const { return has_new_failure_; }
     bool is_backing_off() const { return is_backing_off_; }
     // When the route may next be called with such an event. That is `now` or earlier unless it backs off.
     Time next_try(Try kind, Time now, SearchPace pace = {}) const;
@@ -74,10 +77,7 @@ class FailurePolicy {
     Time succeeded_at() const { return succeeded_at_; }
 
   private:
-    bool is_own_fault(const Failure &failure, Time now) const;
-
     Time succeeded_at_{};
-    Time recovered_at_{}; // from the last outage that outlasted search_time
     Time failing_since_{};
     Time outage_since_{};
     Time unhindered_since_{}; // in this outage
@@ -87,6 +87,7 @@ class FailurePolicy {
     std::uint8_t keys_ = 0;     // that have failed since the last success, up to 2
     std::uint8_t failures_ = 0; // that count toward failures_before_backoff
     bool is_backing_off_ = false;
+    bool has_new_failure_ = false;
 };
 
 // What a lane keeps of its policies from one connection, turn or restart to the next, with the longest outage first.
@@ -110,7 +111,7 @@ struct AttemptLimit {
         bool is_dead;
         std::chrono::seconds delay; // until the event is due again
     };
-    // A first failure always counts, so an event without attempts has never been tried.
+    // A first failure always counts, which tells consumers and inboxes that the event has been tried.
     Verdict after_failure(int attempts, Fault fault) const;
 };
 

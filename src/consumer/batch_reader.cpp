@@ -39,6 +39,7 @@ class BatchReader {
     {
         batch_.progress = log::load_progress(relay_.relay_id, batch_.lane).value_or(log::Progress{});
         update_summary();
+        batch_.is_held = summary_.rows >= max_parked_;
         if (limits_.has_retries && order_.takes_turns(policy_, now_)) {
             read_in_turns();
         } else {

@@ -154,7 +154,7 @@ void report_empty(const SharedLane &lane, const Batch &batch)
     if (lane.entry.client_pid != 0) // this session has ended an earlier batch, and not yet committed
         return;
     stats::change_entry(lane.slot, [&](stats::LaneStats &shown) {
-        if (batch.backs_off)
+        if (batch.backs_off && !batch.is_held)
             enter(shown, stats::LaneState::holding, "events of several keys have failed, so clients get only probes");
         else if (batch.is_held)
             enter(shown, stats::LaneState::holding, "max_parked events are parked");

@@ -17,12 +17,12 @@ relay::ParkedRow to_be_parked(relay::ParkedRow row, const ConsumerRelay &relay, 
     return row;
 }
 
-relay::ParkedRow after_failure(const Delivery &delivery, const ConsumerRelay &relay, FailurePolicy &policy,
-                               relay::WallTime now)
+relay::ParkedRow after_failure(const Delivery &delivery, const Batch &batch, FailurePolicy &policy, relay::WallTime now)
 {
+    const ConsumerRelay &relay = batch.relay;
     const relay::ParkingRules rules = relay::parking_rules(*relay.options);
     relay::ParkedRow row = to_be_parked(delivery.row, relay, now);
-    const Fault fault = policy.failed({row.key.value_or(row.id.value), delivery.row.since}, now);
+    const Fault fault = policy.failed({row.key.value_or(row.id.value), delivery.row.since, batch.is_held}, now);
     const AttemptLimit::Verdict verdict = rules.attempt_limit().after_failure(row.attempts, fault);
     row.reason = relay::Reason::refused;
     row.attempts = verdict.attempts;
@@ -67,7 +67,7 @@ std::optional<relay::ParkedRow> settle(const Batch &batch, std::size_t acknowled
             delivery.is_retry ? changes.remove(delivery.row.id)
                               : tally.add(delivery.row.id, delivery.event->event_type);
         } else if (place == acknowledged && !error.empty()) {
-            failed = after_failure(delivery, batch.relay, failures.policy, now);
+            failed = after_failure(delivery, batch, failures.policy, now);
             failures.order.failed(batch.read_at, now);
             failed->error = error;
             delivery.is_retry ? changes.change(*failed) : changes.add(*failed);

@@ -71,7 +71,7 @@ Fault InboxProcessor::blame(const InboxItem &item, const relay::HandlerFailure &
     const pg::Time now = relay::wall_now();
     order_.failed(began, now);
     return policy_.failed(
-        {item.key_hash ? static_cast<std::uint64_t>(*item.key_hash) : fnv1a(item.id), first_failed_at}, now);
+        {item.key_hash ? static_cast<std::uint64_t>(*item.key_hash) : fnv1a(item.id), first_failed_at, full()}, now);
 }
 
 void InboxProcessor::accept(std::vector<transport::Incoming> &messages)

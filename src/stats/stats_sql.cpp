@@ -90,7 +90,9 @@ void store_outcomes(ReturnSetInfo *result, const LaneStats &shown)
     constexpr std::chrono::sys_days server_epoch{std::chrono::days(POSTGRES_EPOCH_JDATE - UNIX_EPOCH_JDATE)};
     const FailurePolicy &policy = shown.routes[0].policy;
     RowBuilder out;
-    for (const FailurePolicy::Time time : {policy.failing_since(), policy.outage_since(), policy.succeeded_at()})
+    for (const FailurePolicy::Time time :
+         {policy.failing_since(), policy.has_new_failure() ? policy.outage_since() : FailurePolicy::Time{},
+          policy.succeeded_at()})
         out.time(time == FailurePolicy::Time{} ? 0 : (time - server_epoch).count());
     out.time(shown.delivered_at);
     out.store(result);

@@ -25,25 +25,27 @@ TEST(FailurePolicyTest, OneKeyIsUnknownAndASecondMakesAnOutage)
     EXPECT_TRUE(policy.is_backing_off());
 }
 
-TEST(FailurePolicyTest, BadEventsStayAtFaultWhileTheRouteIsQuiet)
+TEST(FailurePolicyTest, ASuccessSpeaksAgainstSeveralKeysOnlyBrieflyUnlessTheLaneIsFull)
 {
     FailurePolicy policy;
-    for (const std::uint64_t key : {1U, 2U, 3U})
-        policy.failed({key}, start);
     policy.succeeded(start + 1ms);
-    for (const std::uint64_t key : {1U, 2U, 3U})
-        EXPECT_EQ(policy.failed({key, start}, start + 1h), Fault::event);
-    EXPECT_EQ(policy.failed({4}, start + 1h), Fault::destination);
+    for (const std::uint64_t key : {1U, 2U})
+        EXPECT_EQ(policy.failed({key, start}, start + 1s), Fault::event);
+    EXPECT_EQ(policy.failed({1, start}, start + 1min), Fault::destination);
+    EXPECT_FALSE(policy.has_new_failure());
+    EXPECT_EQ(policy.failed({2, start, true}, start + 1h), Fault::event);
+    EXPECT_FALSE(policy.is_outage());
+    policy.failed({3}, start + 1h);
+    EXPECT_EQ(policy.failed({4, {}, true}, start + 1h), Fault::destination);
+    EXPECT_TRUE(policy.has_new_failure());
 }
 
-TEST(FailurePolicyTest, OneLuckyCallDoesNotEndALongOutageForGood)
+TEST(FailurePolicyTest, OneBadEventStaysAtFaultWhileTheRouteIsQuiet)
 {
     FailurePolicy policy;
-    policy.failed({1}, start);
-    policy.failed({2}, start);
-    policy.succeeded(start + 1h);
-    EXPECT_EQ(policy.failed({1, start}, start + 1h + 1s), Fault::event);
-    EXPECT_EQ(policy.failed({2, start}, start + 1h + 1min), Fault::destination);
+    policy.succeeded(start + 1ms);
+    EXPECT_EQ(policy.failed({1, start}, start + 1h), Fault::event);
+    EXPECT_EQ(policy.failed({1, start}, start + 2h), Fault::event);
 }
 
 TEST(FailurePolicyTest, ANewEventDoesNotWaitForTheNextRetry)
@@ -161,6 +163,8 @@ TEST_P(FailureModelTest, WhateverHappensOnlyBadEventsDie)
         failure_time_ = 500ms * number(3);
         for (unsigned key = 0; key < keys; ++key)
             emit(key);
+        if (routes_ == 1 && refuser_ == Refuser::function) // one lucky call
+            parking_.circuits().succeeded(Circuits::function, {}, now_ += 1ms);
         for (const WallTime began = now_; now_ < began + outage;) {
             emit(number(2 * keys));
             if (number(4) == 0)

@@ -182,11 +182,10 @@ bool is_extra_retry(const Endpoint &endpoint, const HttpResponse &response)
 bool is_dead(const Endpoint &endpoint, const Delivery &delivery, const HttpResponse &response, Fault fault,
              WallTime now)
 {
-    if (fault == Fault::destination || response.status == too_many_requests ||
-        !has_outlasted_schedule(endpoint, delivery.first_failed_at, now))
+    if (response.status == too_many_requests || !has_outlasted_schedule(endpoint, delivery.first_failed_at, now))
         return false;
     const bool another_succeeded = endpoint.state.failing_since > delivery.first_failed_at;
-    return fault == Fault::event || another_succeeded || is_permanent(response);
+    return fault == Fault::event || another_succeeded || (fault == Fault::unknown && is_permanent(response));
 }
 
 void forget_failures(Endpoint &endpoint)
@@ -294,8 +293,8 @@ bool apply_failure(Endpoint &endpoint, Delivery &delivery, const HttpResponse &r
         delivery.attempts = std::max(delivery.attempts, step + 1);
     }
     delivery.dead = is_dead(endpoint, delivery, response, fault, now);
-    if (delivery.dead)
-        forget_failures(endpoint); // there is no outage, so no other key has a part in them
+    if (delivery.dead && (fault != Fault::destination || !endpoint.policy.has_new_failure() || state.backlog == 1))
+        forget_failures(endpoint); // no event that may be a good one has a part in them
     return false;
 }
 

@@ -4,7 +4,7 @@
 // Four rules hold whatever the receiver answers:
 //   - A delivery is retried for at least the sum of its schedule, unless it has no valid path.
 //   - It dies only if the failure is its own: its status is permanent, or the endpoint has accepted another request.
-//   - In an outage it neither dies nor moves down its schedule.
+//   - In an outage it does not move down its schedule.
 //   - Except by status 410, one failing delivery never disables the endpoint. That takes an outage: several keys
 //     fail, and none succeeds, for the sum of the schedule.
 #pragma once
