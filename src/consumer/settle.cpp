@@ -4,6 +4,7 @@
 #include "relay/lane/lane_config.hpp"
 #include "relay/store/parked_table.hpp"
 #include "relay/store/tally_table.hpp"
+#include "stats/lane_stats.hpp"
 
 namespace outbox::consumer {
 
@@ -22,7 +23,10 @@ relay::ParkedRow after_failure(const Delivery &delivery, const Batch &batch, Fai
     const ConsumerRelay &relay = batch.relay;
     const relay::ParkingRules rules = relay::parking_rules(*relay.options);
     relay::ParkedRow row = to_be_parked(delivery.row, relay, now);
-    const Fault fault = policy.failed({row.key.value_or(row.id.value), delivery.row.since, batch.is_held}, now);
+    Fault fault = policy.failed({row.key.value_or(row.id.value), delivery.row.since, batch.is_held}, now);
+    if (fault == Fault::unknown &&
+        stats::other_lanes_fail(relay.relay_id, batch.lane, relay.lanes, policy.failing_since()))
+        fault = Fault::destination;
     const AttemptLimit::Verdict verdict = rules.attempt_limit().after_failure(row.attempts, fault);
     row.reason = relay::Reason::refused;
     row.attempts = verdict.attempts;

@@ -100,6 +100,9 @@ void change_entry(int slot, const F &change)
 int find_entry(Oid database, int relay_id, int lane);
 // What a lane of this database shows; all zero if it never ran.
 LaneStats shown_by(int relay_id, int lane);
+// Whether another lane of the relay is failing too, and none has delivered since the last began to. A key can be alone
+// in its lane, whose policy then cannot tell an outage.
+bool other_lanes_fail(int relay_id, int lane, int lanes, FailurePolicy::Time failing_since);
 // Makes the entry that of the lane: with the counts that it has had, if the server knows them from before a restart.
 void take_entry(int slot, Oid database, int relay_id, int lane);
 // Nobody will work here again: the entry is nobody's.

@@ -6,6 +6,7 @@ This prints the whole matrix:
     cd test && /usr/bin/python3 -m pytest faults/failure_matrix.py -m '' -n 3
 """
 
+import json
 import re
 import time
 from contextlib import ExitStack, suppress
@@ -287,3 +288,47 @@ def test_a_classic_queue_on_a_stopped_node_uses_no_attempts(run, cluster):
         an_outage(world, it, at_last=check)
 
     assert_no_faults(run(situation, {"RabbitMQ": OnStoppedNode}, home))
+
+
+def some_kinds(*labels):
+    return {label: KINDS[label] for label in labels}
+
+
+def alter(it, **options):
+    it.execute(f"SELECT outbox.alter_{'inbox' if isinstance(it, Inbox) else 'relay'}(%s, %s)", NAME, json.dumps(options))
+
+
+@pytest.mark.long
+def test_an_outage_kills_no_key_that_is_alone_in_its_lane(run, broker):
+    def situation(world, it):
+        alter(it, lanes=8)
+        wait_until(lambda: it.value("SELECT count(*) = 8 FROM outbox.stats() WHERE state = 'idle'"), MINUTE, "it has 8 lanes")
+        it.set_outage(True)
+        for _ in range(25):
+            it.emit(keys("k", 5))
+            time.sleep(1.1)
+            world.skip(LATE)
+        it.expect(not it.dead(), f"{it.dead()} events died")
+        recover(world, it)
+
+    assert_no_faults(run(situation, some_kinds("handler", "consumer"), broker))
+
+
+@pytest.mark.long
+def test_bad_events_that_good_ones_have_passed_do_not_page_on_a_quiet_route(run, broker):
+    def situation(world, it):
+        it.emit(keys("bad", 2))
+        time.sleep(3)
+        world.skip(MINUTE)
+        require_arrival(it, it.emit(keys("good", 3)), "good events")
+        for _ in range(5):
+            time.sleep(2)
+            it.expect(health(it)[0] != "failing", f"it pages: {health(it)}")
+            world.skip(LATE)
+        for _ in range(2):
+            it.emit(keys("bad", 2))
+            time.sleep(2)
+            world.skip(LATE)
+        expect_health(it, "once newer events are late", ["failing"])
+
+    assert_no_faults(run(situation, some_kinds("handler", "consumer", "inbox", "webhook", "transform"), broker))

@@ -15,9 +15,11 @@ Parking::Refuser refuser_of(const Outcome &outcome)
 
 } // namespace
 
-Ledger::Ledger(const FlowConfig &config, LanePlace &place, stats::LaneCounts &counts, Report report)
+Ledger::Ledger(const FlowConfig &config, LanePlace &place, stats::LaneCounts &counts, Report report,
+               OtherLanesFail other_lanes_fail)
     : config_(config), place_(place), counts_(counts), report_(std::move(report)),
-      claims_(place.progress.highest, config.ordering), parking_(config.parking, place.changes)
+      other_lanes_fail_(std::move(other_lanes_fail)), claims_(place.progress.highest, config.ordering),
+      parking_(config.parking, place.changes)
 {
 }
 
@@ -168,7 +170,11 @@ Fault Ledger::judge(const Outcome &outcome, std::span<const Seq> message, WallTi
     const bool is_full_again = outcome.kind == Outcome::Kind::refused && message.size() == 1 &&
                                !parking_.circuits().is_open(route) && parking_.is_recovering(route, first.bytes) &&
                                reopeners_.insert(first.id).second;
-    return parking_.judge(event_of(message.front()), refuser_of(outcome), is_full_again, now);
+    const Fault fault = parking_.judge(event_of(message.front()), refuser_of(outcome), is_full_again, now);
+    if (fault != Fault::unknown || !other_lanes_fail_)
+        return fault;
+    const auto circuit = outcome.kind == Outcome::Kind::refused ? std::string_view(route) : Circuits::function;
+    return other_lanes_fail_(parking_.circuits().policy(circuit).failing_since()) ? Fault::destination : fault;
 }
 
 void Ledger::refused(Seq seq, const Outcome &outcome, Fault fault, std::size_t events, WallTime now)

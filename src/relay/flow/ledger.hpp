@@ -21,8 +21,10 @@ struct DeliveryProblem {
 class Ledger {
   public:
     using Report = std::function<void(const DeliveryProblem &)>;
+    using OtherLanesFail = std::function<bool(WallTime failing_since)>; // see stats::other_lanes_fail()
 
-    Ledger(const FlowConfig &config, LanePlace &place, stats::LaneCounts &counts, Report report);
+    Ledger(const FlowConfig &config, LanePlace &place, stats::LaneCounts &counts, Report report,
+           OtherLanesFail other_lanes_fail = {});
 
     Claims &claims() { return claims_; }
     const Claims &claims() const { return claims_; }
@@ -75,6 +77,7 @@ class Ledger {
     LanePlace &place_;
     stats::LaneCounts &counts_;
     Report report_;
+    OtherLanesFail other_lanes_fail_;
     Claims claims_;
     Parking parking_;
     std::set<log::EventId> reopeners_; // undelivered events whose refusal has reopened a circuit

@@ -24,10 +24,15 @@ constexpr std::size_t span_limit = 4;
 // A ledger that reports to the lane's statistics and the server log.
 Ledger make_ledger(LaneContext &lane)
 {
-    return {lane.config, lane.place, lane.display.counts(), [&lane](const DeliveryProblem &problem) {
+    return {lane.config, lane.place, lane.display.counts(),
+            [&lane](const DeliveryProblem &problem) {
                 const LogScope scope(
                     {.relay = lane.identity.relay_name, .lane = lane.identity.lane, .event_id = problem.event_id});
                 lane.display.error(problem.message, problem.hint, problem.topic);
+            },
+            [&lane](WallTime failing_since) {
+                return stats::other_lanes_fail(lane.identity.relay_id, lane.identity.lane, lane.config.lanes,
+                                               failing_since);
             }};
 }
 
