@@ -103,6 +103,19 @@ CREATE OR REPLACE FUNCTION outbox.unroutable_since(relay_id integer, lanes integ
 $$;
 COMMENT ON FUNCTION outbox.unroutable_since IS 'Internal. Since when unroutable events have stalled the relay. Null if they have not.';
 
+-- With a low max_attempts, the events of an outage die before they are late. Relays and inboxes share their IDs.
+CREATE OR REPLACE FUNCTION outbox.only_deaths(id integer, lanes integer, max_delay interval) RETURNS boolean
+    LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
+    SELECT min(key) <> max(key) AND max(parked_at) - min(parked_at) > max_delay
+      FROM (SELECT coalesce(key_hash, id), parked_at FROM outbox.parked WHERE relay_id = $1 AND state = 'dead' AND reason <> 'skipped'
+            UNION ALL
+            SELECT coalesce(key_hash, id), parked_at FROM outbox.inbox_parked WHERE inbox_id = $1 AND state = 'dead' AND NOT skipped) AS d (key, parked_at)
+     WHERE parked_at > (SELECT coalesce(max(greatest(succeeded_at, delivered_at)), pg_postmaster_start_time())
+                          FROM generate_series(0, $2 - 1) AS lane, outbox.lane_outcomes($1, lane))
+$$;
+COMMENT ON FUNCTION outbox.only_deaths IS
+    'Internal. Whether events of several keys have died at a relay or inbox for longer than max_delay, without a delivery since.';
+
 CREATE OR REPLACE FUNCTION outbox.relay_status(max_delay interval) RETURNS SETOF outbox.status
     LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
     WITH lanes AS MATERIALIZED (
@@ -110,7 +123,7 @@ CREATE OR REPLACE FUNCTION outbox.relay_status(max_delay interval) RETURNS SETOF
     ), of_lanes AS MATERIALIZED (
         SELECT * FROM outbox.lane_status(max_delay, ARRAY(SELECT stats FROM lanes))
     ), relays AS MATERIALIZED (
-        SELECT r.name, r.lost_at, r.resumed_at, p.*, l.dead, l.detail, l.state, l.backlog + p.parked AS events,
+        SELECT r.name, r.relay_id, r.lanes, r.lost_at, r.resumed_at, p.*, l.dead, l.detail, l.state, l.backlog + p.parked AS events,
                least(l.oldest_pending, p.parked_at) AS oldest, NOT r.paused AND l.state <> 'paused' AS may_page,
                (SELECT '; last error: ' || last_error FROM lanes WHERE relay = r.name ORDER BY last_error_at DESC NULLS LAST LIMIT 1) AS error,
                CASE WHEN unroutable IS NOT NULL THEN outbox.unroutable_since(r.relay_id, r.lanes) END AS stalled_since
@@ -132,13 +145,14 @@ CREATE OR REPLACE FUNCTION outbox.relay_status(max_delay interval) RETURNS SETOF
       FROM relays
      WHERE parked > 0 AND (unroutable IS NOT NULL OR name NOT IN (SELECT name FROM of_lanes WHERE problem = 'held'))
     UNION ALL
-    SELECT 'relay', name, NULL, 'degraded', 'working', 'dead events', NULL, oldest, events, true,
+    SELECT 'relay', name, NULL, CASE WHEN stalled THEN 'failing' ELSE 'degraded' END, CASE WHEN stalled THEN 'stalled' ELSE 'working' END,
+           'dead events', NULL, oldest, events, true,
            format('%s: see outbox.dead_letters%s', dead, error)
-      FROM relays WHERE dead > 0
+      FROM (SELECT *, may_page AND outbox.only_deaths(relay_id, lanes, max_delay) AS stalled FROM relays WHERE dead > 0) AS r
     UNION ALL
     SELECT 'relay', name, NULL, CASE WHEN may_page THEN 'failing' ELSE 'degraded' END, 'losing', 'events lost', lost_at, oldest, events, true,
            format('the log was above max_retained, last at %s: outbox.resume_destination() clears this report', date_trunc('second', lost_at))
-      FROM relays WHERE lost_at > coalesce(resumed_at, '-infinity')
+      FROM relays WHERE lost_at IS NOT NULL
     UNION ALL
     -- The lane has no detail until the broker has answered.
     SELECT 'relay', name, NULL, 'degraded', 'working', 'queue not watched', NULL, oldest, events, true, detail
@@ -151,7 +165,7 @@ COMMENT ON FUNCTION outbox.relay_status IS 'Internal. The part of outbox.destina
 CREATE OR REPLACE FUNCTION outbox.inbox_status(max_delay interval) RETURNS SETOF outbox.status
     LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
     WITH inboxes AS MATERIALIZED (
-        SELECT s.*, failing_since, age, oldest_parked < clock_timestamp() - max_delay AS has_late_events,
+        SELECT s.*, i.inbox_id, failing_since, age, oldest_parked < clock_timestamp() - max_delay AS has_late_events,
                state NOT IN ('idle', 'relaying', 'paused')
                AND (state NOT IN ('stopped', 'starting', 'holding', 'probing') OR age > '2 seconds') AS stopped,
                state <> 'paused' AND parked > 0
@@ -175,7 +189,8 @@ CREATE OR REPLACE FUNCTION outbox.inbox_status(max_delay interval) RETURNS SETOF
             format('the queue has not been empty since %s', since)),
            ('paused', 'inbox paused', state = 'paused', 'degraded', since, detail),
            (CASE WHEN parked > 0 THEN 'retrying' ELSE 'working' END, 'inbox failures', dead > 0 OR parked > 0 AND NOT stalled,
-            CASE WHEN dead > 0 OR has_late_events THEN 'degraded' ELSE 'ok' END, oldest_parked,
+            CASE WHEN dead > 0 AND state <> 'paused' AND outbox.only_deaths(inbox_id, 1, max_delay) THEN 'failing'
+                 WHEN dead > 0 OR has_late_events THEN 'degraded' ELSE 'ok' END, oldest_parked,
             format('%s dead and %s parked events: see outbox.inbox_parked%s', dead, parked, '; last error: ' || last_error))
            ) AS p (condition, problem, present, severity, since, detail)
      WHERE p.present

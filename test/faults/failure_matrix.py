@@ -332,3 +332,20 @@ def test_bad_events_that_good_ones_have_passed_do_not_page_on_a_quiet_route(run,
         expect_health(it, "once newer events are late", ["failing"])
 
     assert_no_faults(run(situation, some_kinds("handler", "consumer", "inbox", "webhook", "transform"), broker))
+
+
+@pytest.mark.long
+def test_an_outage_pages_even_if_its_events_die_before_they_are_late(run, broker):
+    def situation(world, it):
+        alter(it, max_attempts=1)
+        it.set_outage(True)
+        for dead, status in (5, "degraded"), (10, "failing"):
+            world.skip(LATE)
+            it.emit(keys("key", 5))
+            wait_until(lambda: it.dead() == dead, MINUTE, "all are dead")
+            expect_health(it, f"after {dead} deaths", [status], it.outage_cause)
+        it.set_outage(False)
+        require_arrival(it, it.emit(["good"]), "events after the outage")
+        expect_health(it, "after the outage", ["degraded"])
+
+    assert_no_faults(run(situation, some_kinds("handler", "consumer", "inbox"), broker))

@@ -309,6 +309,8 @@ void resume_relay(const std::string &name)
               "       start = CASE log_id WHEN $2::uuid THEN start END, log_id = $2::uuid"
               " WHERE relay_id = $1::int",
               {std::to_string(relay_id), own_the_log()});
+    if (pg::has_catalog(pg::Catalog::v1_5))
+        pg::query("UPDATE outbox.relay SET lost_at = NULL WHERE relay_id = $1::int", {std::to_string(relay_id)});
     if (const auto relay = load_relay(relay_id))
         forget_crashes_of(*relay); // the keeper may not have seen the pause
     warn_if_slots_are_short();

@@ -165,7 +165,8 @@ Fault Ledger::judge(const Outcome &outcome, std::span<const Seq> message, WallTi
     const std::string &route = first.message->routing_key;
     if (given_up(first))
         return Fault::destination; // which charges none of the message's other events
-    last_refusal_ = "event " + first.message->message_id + ": " + outcome.error;
+    if (outcome.kind == Outcome::Kind::refused)
+        last_refusal_ = "event " + first.message->message_id + ": " + outcome.error;
     // An event reopens a circuit only once, because the refusal may be its own fault.
     const bool is_full_again = outcome.kind == Outcome::Kind::refused && message.size() == 1 &&
                                !parking_.circuits().is_open(route) && parking_.is_recovering(route, first.bytes) &&

@@ -31,7 +31,8 @@ std::string warnings(const LaneSituation &lane)
     if (parking.full())
         add(std::to_string(parking.size()) + " events are parked (max_parked)");
     if (parking.circuits().any_open())
-        add(lane.ledger.last_refusal().empty() ? "the destination has an outage" : lane.ledger.last_refusal());
+        add(lane.ledger.last_refusal().empty() ? "events keep failing, so the lane sends only probes"
+                                               : lane.ledger.last_refusal());
     if (lane.disk_full)
         add("progress is not recorded because the disk is full");
     else if (lane.locked_out)
