@@ -7,6 +7,7 @@ This prints the whole matrix:
 """
 
 import json
+import os
 import re
 import time
 from contextlib import ExitStack, suppress
@@ -267,6 +268,8 @@ def test_an_outage_neither_floods_a_batch_webhook_nor_breaks_up_its_batches(run,
 
 
 @pytest.mark.long
+@pytest.mark.skipif("OUTBOX_RABBITMQ_BIN" not in os.environ,
+                    reason="Debian's RabbitMQ 3.10 returns these events as unroutable; the part rabbitmq4 runs this")
 def test_a_classic_queue_on_a_stopped_node_uses_no_attempts(run, cluster):
     home, *_, away = cluster.nodes
 
