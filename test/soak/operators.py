@@ -104,6 +104,7 @@ class Repairs:
             {"exchange": "amq.headers", "entities": "none", "header_templates": {"key": "{ordering_key}"}})))
         pg.execute("SELECT outbox.create_relay(%s, %s)",
                    (client.FAILING_RELAY, json.dumps({"consumer": client.ROLE, "entities": TICKET.entity})))
+        self._pg = pg
         self._steps = itertools.cycle((self._fail_and_repair, self._sit_out_an_outage))
         # Outside an outage, only retry_now() can make this webhook repeat a request.
         create_webhook(pg, receiver, FAILING["webhook"], entities=TICKET.entity, retry_schedule=[3600])
@@ -118,8 +119,10 @@ class Repairs:
     def _sit_out_an_outage(self):
         failing = FAILING | {"consumer": client.FAILING_RELAY}
         backing_off = "SELECT name FROM outbox.destinations WHERE state IN ('holding', 'probing', 'failing')"
+        self._set_schedule([1, 3600])       # an event is probed no earlier than after the first delay
         self._set_defect(True)
-        first, second = (self._write_tickets(is_poison=True, ids=OUTAGE_TICKETS) for _ in range(2))
+        first, second = (self._write_tickets(is_poison, OUTAGE_TICKETS) for is_poison in (True, False))
+        assert len(first) == len(second) == len(OUTAGE_TICKETS)     # an update that changes nothing has no event
         for name in failing.values():
             wait_until(lambda: (name,) in self._operator.execute(backing_off), TIMEOUT, f"{name} backs off", interval=0.2)
         self._set_defect(False)
@@ -130,7 +133,11 @@ class Repairs:
                 self._findings.expect("an outage reordered or repeated events", [each for each in arrivals if each in pair],
                                       list(pair), name)
         self._expect_arrivals(first + second, order=sorted)
+        self._set_schedule([3600])
         self._findings.count("outages")
+
+    def _set_schedule(self, delays):
+        self._pg.execute("SELECT outbox.alter_webhook(%s, %s)", (FAILING["webhook"], json.dumps({"retry_schedule": delays})))
 
     def _fail_and_repair(self):
         self._set_defect(True)
