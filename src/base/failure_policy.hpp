@@ -57,7 +57,7 @@ class FailurePolicy {
     void succeeded(Time now);
     // No event that has failed is left.
     void forget_failures();
-    // An operator has asked for retries, or has changed the destination. An outage goes on, but backs off anew.
+    // An operator has asked for retries, or has changed the destination. An outage goes on, but its backoff restarts.
     void resume_calls(Time now);
 
     bool is_outage() const { return outage_since_ != Time{}; }

@@ -63,7 +63,7 @@ void InboxProcessor::parked_changed(bool has_death)
         policy_.forget_failures();
 }
 
-Fault InboxProcessor::blame(const InboxItem &item, const relay::HandlerFailure &failure, pg::Time first_failed_at,
+Fault InboxProcessor::judge(const InboxItem &item, const relay::HandlerFailure &failure, pg::Time first_failed_at,
                             pg::Time began)
 {
     if (failure.permanent)
@@ -157,7 +157,7 @@ std::vector<transport::Receipt> InboxProcessor::process(bool may_handle)
         committed = std::move(actions);
     });
     if (failure) {
-        blame(batch[called.front()], *failure, {}, began);  // a first failure counts, whoever is at fault
+        judge(batch[called.front()], *failure, {}, began);  // a first failure counts, whoever is at fault
         batch[called.front()].failure = std::move(failure); // the next batch parks it
     }
     if (std::ranges::find(committed, Action::handle) != committed.end())
@@ -248,7 +248,7 @@ void InboxProcessor::retry_next()
     if (!failure)
         return;
     report(due->item, *failure);
-    const Fault fault = blame(due->item, *failure, due->first_failed_at, began);
+    const Fault fault = judge(due->item, *failure, due->first_failed_at, began);
     in_transaction("recording a failure", [&] {
         (void)lock();
         if (store_.charge(due->row, due->item.key_hash, *failure, fault))

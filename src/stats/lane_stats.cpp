@@ -1,5 +1,6 @@
 #include "stats/lane_stats.hpp"
 
+#include "log/unix_time.hpp"
 #include "pg/settings.hpp"
 
 extern "C" {
@@ -137,14 +138,13 @@ LaneStats shown_by(int relay_id, int lane)
 bool other_lanes_fail(int relay_id, int lane, int lanes, FailurePolicy::Time failing_since)
 {
     using Time = FailurePolicy::Time;
-    constexpr Time postgres_epoch{std::chrono::days(POSTGRES_EPOCH_JDATE - UNIX_EPOCH_JDATE)};
     Time delivered_at{};
     bool is_shared = false;
     for (int other = 0; other < lanes; ++other) {
         const LaneStats shown = shown_by(relay_id, other);
         const FailurePolicy &policy = shown.routes[0].policy;
         // A worker notes its deliveries up to a second late.
-        const Time noted_at = postgres_epoch + std::chrono::microseconds(shown.delivered_at) - std::chrono::seconds(1);
+        const Time noted_at{std::chrono::microseconds(log::to_unix_microseconds(shown.delivered_at) - USECS_PER_SEC)};
         delivered_at = std::max({delivered_at, policy.succeeded_at(), noted_at});
         is_shared |= other != lane && policy.failing_since() != Time{};
         failing_since = std::max(failing_since, policy.failing_since());

@@ -1,4 +1,5 @@
 // outbox.stats(): a row per relay and lane. outbox.queue_stats(): a row per queue that a relay watches.
+#include "log/unix_time.hpp"
 #include "pg/compat.hpp"
 #include "pg/encoding.hpp"
 #include "pg/extension.hpp"
@@ -87,13 +88,12 @@ void store_row(ReturnSetInfo *result, const LaneReport &lane, const std::string 
 
 void store_outcomes(ReturnSetInfo *result, const LaneStats &shown)
 {
-    constexpr std::chrono::sys_days server_epoch{std::chrono::days(POSTGRES_EPOCH_JDATE - UNIX_EPOCH_JDATE)};
     const FailurePolicy &policy = shown.routes[0].policy;
     RowBuilder out;
     for (const FailurePolicy::Time time :
          {policy.failing_since(), policy.has_new_failure() ? policy.outage_since() : FailurePolicy::Time{},
           policy.succeeded_at()})
-        out.time(time == FailurePolicy::Time{} ? 0 : (time - server_epoch).count());
+        out.time(time == FailurePolicy::Time{} ? 0 : time.time_since_epoch().count() - log::to_unix_microseconds(0));
     out.time(shown.delivered_at);
     out.store(result);
 }

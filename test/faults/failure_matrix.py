@@ -65,9 +65,9 @@ def wait_first_failure(it):
     wait_until(it.failures, MINUTE, "an event fails", interval=0.1)
 
 
-def skip(world, it, seconds, failing_key):
+def advance(world, it, seconds, failing_key):
     """A worker waits for its next retry by the steady clock. It looks at the wall clock again when it parks an event."""
-    world.skip(seconds)
+    world.advance(seconds)
     it.emit([failing_key])
 
 
@@ -94,7 +94,7 @@ def one_bad_event(world, it):
         if step >= 4 and it.dead():
             break
         failures = it.failures()
-        skip(world, it, LATE if step < 4 else 6 * HOUR, "bad 0")
+        advance(world, it, LATE if step < 4 else 6 * HOUR, "bad 0")
         within(0.5, lambda: it.failures() > failures or it.dead())
     it.expect(it.dead() == 1, f"{it.dead()} events died instead of one")
     require_arrival(it, it.good, "good events", 10)
@@ -107,7 +107,7 @@ def a_run_of_bad_events(world, it):
     wait_first_failure(it)
     world.disturb()
     require_arrival(it, it.emit(keys("good", 5) * 3), "good events behind the run")
-    skip(world, it, LATE, "bad 0")
+    advance(world, it, LATE, "bad 0")
     require_arrival(it, it.emit(keys("good", 100)), "good events beside the retries")
     expect_health(it, "once they are late", ["degraded", "failing"], it.event_cause)
 
@@ -126,7 +126,7 @@ def slow_failures(world, it):
     expect_short_wait("at first")
     world.disturb()
     expect_short_wait("later")
-    skip(world, it, LATE, "slow 0")
+    advance(world, it, LATE, "slow 0")
     expect_short_wait("with all retries due")
     it.expect(not it.dead(), "an event died early")
     expect_health(it, "once they are late", ["degraded", "failing"], it.event_cause)
@@ -137,7 +137,7 @@ def an_outage(world, it, key_count=5, meanwhile=lambda: None, at_last=lambda: No
     def pass_time(seconds, steps):
         for _ in range(steps):
             failures = it.failures()
-            skip(world, it, seconds // steps, "key 0")
+            advance(world, it, seconds // steps, "key 0")
             meanwhile()
             within(1, lambda: it.failures() > failures)
 
@@ -172,7 +172,7 @@ def recover(world, it):
     world.meet()
     it.set_outage(False)
     deadline = world.now() + RECOVERY
-    skip(world, it, MINUTE, "key 0")
+    advance(world, it, MINUTE, "key 0")
     require_arrival(it, it.good, "events of the outage", deadline - world.now())
     require_arrival(it, it.emit(keys("key", 200)), "events after the outage", deadline - world.now())
     expect_health(it, "after the outage", ["ok"])
@@ -256,7 +256,7 @@ def test_an_outage_neither_floods_a_batch_webhook_nor_breaks_up_its_batches(run,
         time.sleep(30)
         it.set_outage(False)
         it.expect(it.failures() <= 300, f"it got {it.failures()} requests in 30 s")
-        skip(world, it, MINUTE, "key 0")
+        advance(world, it, MINUTE, "key 0")
         require_arrival(it, it.good, "events of the outage", RECOVERY - MINUTE)
         sizes = [len(batch) for batch in it.batches[1:]]
         note(f"{it.status}: {it.failures()} requests failed, and then {len(sizes)} had up to {max(sizes)} events")
@@ -310,7 +310,7 @@ def test_an_outage_kills_no_key_that_is_alone_in_its_lane(run, broker):
         for _ in range(25):
             it.emit(keys("k", 5))
             time.sleep(1.1)
-            world.skip(LATE)
+            world.advance(LATE)
         it.expect(not it.dead(), f"{it.dead()} events died")
         recover(world, it)
 
@@ -322,16 +322,16 @@ def test_bad_events_that_good_ones_have_passed_do_not_page_on_a_quiet_route(run,
     def situation(world, it):
         it.emit(keys("bad", 2))
         time.sleep(3)
-        world.skip(MINUTE)
+        world.advance(MINUTE)
         require_arrival(it, it.emit(keys("good", 3)), "good events")
         for _ in range(5):
             time.sleep(2)
             it.expect(health(it)[0] != "failing", f"it pages: {health(it)}")
-            world.skip(LATE)
+            world.advance(LATE)
         for _ in range(2):
             it.emit(keys("bad", 2))
             time.sleep(2)
-            world.skip(LATE)
+            world.advance(LATE)
         expect_health(it, "once newer events are late", ["failing"])
 
     assert_no_faults(run(situation, some_kinds("handler", "consumer", "inbox", "webhook", "transform"), broker))
@@ -343,7 +343,7 @@ def test_an_outage_pages_even_if_its_events_die_before_they_are_late(run, broker
         alter(it, max_attempts=1)
         it.set_outage(True)
         for dead, status in (5, "degraded"), (10, "failing"):
-            world.skip(LATE)
+            world.advance(LATE)
             it.emit(keys("key", 5))
             wait_until(lambda: it.dead() == dead, MINUTE, "all are dead")
             expect_health(it, f"after {dead} deaths", [status], it.outage_cause)

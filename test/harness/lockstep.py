@@ -41,7 +41,7 @@ class Lockstep:
         self._changed = threading.Condition()
         self._running = self._waiting = self._steps = 0
 
-    def skip(self, seconds: int) -> None:
+    def advance(self, seconds: int) -> None:
         self._together(lambda: self._clock.advance(seconds))
 
     def disturb(self) -> None:
