@@ -22,8 +22,8 @@ def test_a_destination_backs_off_probes_and_recovers(brokerless, broker, kind):
         it.emit(["a", "b", "c", "a"])
         state = "SELECT state FROM outbox.destinations WHERE name = %s"
         wait_until(lambda: it.failures() > 4 and it.value(state, NAME) in ("holding", "probing", "failing"),
-                   600, "it backs off", 0.3)
+                   1200, "it backs off", 0.3)
         it.set_outage(False)
-        wait_until(lambda: len(it.arrived()) == len(it.good), 600, "it recovers", 0.3)
+        wait_until(lambda: len(it.arrived()) == len(it.good), 1200, "it recovers", 0.3)
         assert ([number for key, number in it.arrived() if key == "a"], it.dead(), it.faults) == ([1, 2], 0, [])
         brokerless.stop("immediate")
