@@ -5,6 +5,7 @@
 #include "capture/utility/object_hook.hpp"
 #include "capture/event/trace_context.hpp"
 #include "consumer/shared_lane.hpp"
+#include "consumer/statement.hpp"
 #include "capture/write/schedule.hpp"
 #include "log/write/append.hpp"
 #include "log/write/clock.hpp"
@@ -139,6 +140,7 @@ void _PG_init()
     outbox::capture::install_ddl_hook();
     outbox::capture::install_object_hook();
     outbox::capture::install_trigger_watch();
+    outbox::consumer::install_statement_hook();
     outbox::relay::install_utility_hook();
     outbox::replica::install_apply_hooks();
 

@@ -1,0 +1,27 @@
+// What the statement that has called outbox.receive() does with its rows. The plan shows whether it can drop or reorder
+// them, and an executor hook sees whether the client stops fetching. Rows that a driver fetches and then drops cannot
+// be seen, and neither can the query around a function that calls receive().
+#pragma once
+
+#include "consumer/plan_effects.hpp"
+
+#include <memory>
+
+namespace outbox::consumer {
+
+struct Statement {
+    PlanEffects plan;
+    std::uint64_t rows = 0;    // returned so far
+    bool is_suspended = false; // the last fetch has stopped at its row limit
+
+    bool has_unread_events(std::size_t events) const { return is_suspended && !plan.aggregates && rows < events; }
+    // For a client that has named no event: whether its query is the cause.
+    bool has_hidden_all() const { return plan.filters && (rows == 0 || plan.aggregates); }
+};
+
+// C++ regime. The result is kept up to date until the statement ends.
+std::shared_ptr<const Statement> watch_statement(FunctionCallInfo receive_call);
+
+void install_statement_hook();
+
+} // namespace outbox::consumer
