@@ -24,6 +24,8 @@ Fault FailurePolicy::failed(const Failure &failure, Time now)
                        &retry_failed_at_})
         *time = std::min(*time, now); // the clock may have been set back
     (failure.first_failed_at == Time{} ? first_try_failed_at_ : retry_failed_at_) = now;
+    if (failure.is_own_fault)
+        return Fault::event;
 
     // A key counts even if its event has been blamed: an outage often begins with some calls still succeeding.
     if (keys_ == 0 || (keys_ == 1 && failure.key != last_key_))

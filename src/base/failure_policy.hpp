@@ -43,6 +43,7 @@ class FailurePolicy {
         std::uint64_t key;         // an event without an ordering key uses its ID
         Time first_failed_at{};    // of this event; Time{} if this is its first failure
         bool is_lane_full = false; // so it reads no new events
+        bool is_own_fault = false; // the caller knows that the event is at fault, so this only ends a turn
     };
 
     static constexpr int failures_before_backoff = 20;

@@ -35,6 +35,7 @@ struct Batch {
     bool has_moved = false; // the position differs from the record
     bool is_held = false;   // by max_parked
     bool backs_off = false;
+    bool has_one_per_key = false;
     // Reading has opened, advanced or closed a window. That can cost as much as the whole backlog, and every reader
     // pays it again until the position is recorded. A record leaves the deliveries outstanding, to be read by ID.
     bool has_searched = false;
@@ -51,9 +52,7 @@ struct BatchLimits {
 Batch read_batch(const RelayState &state, int lane, int slot, const BatchLimits &limits, ParkedSummary &summary,
                  const Failures &failures);
 
-// Records that the first `acknowledged` deliveries are done. With an error, the next one has failed. All after those
-// will be read again. Updates `failures`, and returns the row of the failed event.
-std::optional<relay::ParkedRow> settle(const Batch &batch, std::size_t acknowledged, const std::string &error,
-                                       Failures &failures);
+// Leaves only the first event of each key. No query can then break the order of a key, whatever it hides or reorders.
+void keep_one_per_key(Batch &batch);
 
 } // namespace outbox::consumer

@@ -241,7 +241,7 @@ void BatchReader::take(const log::EventView &event)
     check_room();
 }
 
-// nack() names an event by its event_id, which a replayed copy shares with its original. So they are never in one
+// A client names an event by its event_id, which a replayed copy shares with its original. So they are never in one
 // batch.
 bool BatchReader::add(const log::EventView &event, relay::ParkedRow row, bool is_retry)
 {
@@ -294,6 +294,18 @@ Batch read_batch(const RelayState &state, int lane, int slot, const BatchLimits 
                  const Failures &failures)
 {
     return BatchReader(state, lane, slot, limits, summary, failures).read();
+}
+
+void keep_one_per_key(Batch &batch)
+{
+    std::unordered_set<relay::OrderingKey> keys;
+    for (Delivery &delivery : std::exchange(batch.deliveries, {})) {
+        if (!delivery.row.key || keys.insert(delivery.row.key).second)
+            batch.deliveries.push_back(std::move(delivery));
+        else if (!delivery.is_retry)
+            batch.progress.position.outstanding.insert(delivery.row.id);
+    }
+    batch.has_one_per_key = true;
 }
 
 } // namespace outbox::consumer

@@ -1,6 +1,7 @@
 #include "consumer/batch_report.hpp"
 
 #include "base/handler_error.hpp"
+#include "consumer/settle.hpp"
 #include "pg/guard.hpp"
 #include "pg/verbs.hpp"
 #include "relay/store/parked_table.hpp"
@@ -57,23 +58,24 @@ void show_client(const SharedLane &lane, stats::LaneStats &shown, const char *de
 
 } // namespace
 
-Settlement end_batch(const Batch &batch, std::size_t acknowledged, const std::string &error)
+Settlement end_batch(const Batch &batch, const Outcome &outcome)
 {
-    Settlement settlement{acknowledged, relay::wall_now(), batch.failures};
-    settlement.parked = std::ssize(batch.waiting) -
-                        std::ranges::count(std::span(batch.deliveries).first(acknowledged), true, &Delivery::is_retry);
+    Settlement settlement{outcome, relay::wall_now(), batch.failures, std::ssize(batch.waiting)};
+    for (std::size_t place = 0; place < batch.deliveries.size(); ++place)
+        if (batch.deliveries[place].is_retry && outcome.fates[place] != Fate::again)
+            --settlement.parked;
+    if (outcome.is_postponed())
+        settlement.problem = fit_to_last_error("postponed: " + relay::in_database(outcome.error));
     write_as_owner([&] {
-        const std::optional<relay::ParkedRow> failed = settle(batch, acknowledged, error, settlement.failures);
-        if (!failed)
-            return;
-        settlement.parked +=
-            (!failed->dead || failed->blocking ? 1 : 0) - (batch.deliveries[acknowledged].is_retry ? 1 : 0);
-        const std::string problem = "event " + std::string(batch.deliveries[acknowledged].event->event_id) +
-                                    (failed->dead ? " is dead, as its attempts are used up: " : ": ") +
-                                    relay::in_database(error);
-        if (failed->dead)
-            log_dead(batch, problem);
-        settlement.problem = fit_to_last_error(problem);
+        for (const auto &[delivery, row] : settle(batch, outcome, settlement.failures)) {
+            settlement.parked += !row.dead || row.blocking ? 1 : 0;
+            const std::string problem = "event " + std::string(delivery->event->event_id) +
+                                        (row.dead ? " is dead, as its attempts are used up: " : ": ") +
+                                        relay::in_database(row.error);
+            if (row.dead)
+                log_dead(batch, problem);
+            settlement.problem = fit_to_last_error(problem);
+        }
     });
     return settlement;
 }
@@ -96,15 +98,20 @@ void report_taken(const SharedLane &lane, const Batch &batch)
 
 void report_committed(const SharedLane &lane, const Batch &batch, const Settlement &settlement)
 {
-    const bool has_failure = !settlement.problem.empty();
+    const Outcome &outcome = settlement.outcome;
+    const std::size_t settled = outcome.fates.size() - outcome.count(Fate::again);
+    const auto failures = static_cast<std::int64_t>(settled - outcome.count(Fate::acknowledged));
     lane.state.parked.rows += settlement.parked;
-    if (has_failure || !batch.waiting.empty())
+    if (failures > 0 || !batch.waiting.empty())
         lane.state.parked.none_due_until = {};
-    if (settlement.acknowledged > 0 || has_failure)
-        lane.state.suspects.settled(settlement.acknowledged + (has_failure ? 1 : 0));
+    if (settled > 0)
+        lane.state.suspects.settled(settled);
     const std::int64_t now = settlement.at.time_since_epoch().count();
     stats::change_entry(lane.slot, [&](stats::LaneStats &shown) {
-        for (const Delivery &delivery : std::span(batch.deliveries).first(settlement.acknowledged)) {
+        for (std::size_t place = 0; place < batch.deliveries.size(); ++place) {
+            if (outcome.fates[place] != Fate::acknowledged)
+                continue;
+            const Delivery &delivery = batch.deliveries[place];
             ++shown.confirmed;
             shown.order_breaks += delivery.row.late ? 1 : 0;
             shown.delivered.add();
@@ -112,8 +119,8 @@ void report_committed(const SharedLane &lane, const Batch &batch, const Settleme
             shown.commit_delays.add(now - delivery.event->committed_at);
         }
         shown.filtered += batch.filtered.total();
-        if (has_failure) {
-            ++shown.refused;
+        shown.refused += failures;
+        if (!settlement.problem.empty()) {
             shown.last_error_at = GetCurrentTimestamp();
             strlcpy(shown.last_error, settlement.problem.c_str(), sizeof shown.last_error);
         }

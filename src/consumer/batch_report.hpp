@@ -1,21 +1,21 @@
 // What the start and the end of a batch change in shared memory and in the server log. C++ regime.
 #pragma once
 
-#include "consumer/batch.hpp"
+#include "consumer/outcome.hpp"
 
 namespace outbox::consumer {
 
 // The end of a batch, until its transaction commits.
 struct Settlement {
-    std::size_t acknowledged = 0;
+    Outcome outcome;
     relay::WallTime at;
     Failures failures;       // after the batch
     std::int64_t parked = 0; // the change in the number of events that are parked or blocking
-    std::string problem{};   // for outbox.stats(); empty: no event has failed
+    std::string problem{};   // for outbox.stats(); may be empty
 };
 
-// Calls settle(), and logs an event that is now dead. `error` is UTF-8.
-Settlement end_batch(const Batch &batch, std::size_t acknowledged, const std::string &error = {});
+// Calls settle(), and logs the events that are now dead.
+Settlement end_batch(const Batch &batch, const Outcome &outcome);
 
 // These require the registry's lock. They raise no error, so a transaction callback can call them.
 void report_taken(const SharedLane &lane, const Batch &batch);

@@ -1,6 +1,6 @@
-// outbox.receive(), ack() and nack(). Any role may call them, because the relay names the role that it serves.
+// outbox.receive() and its acknowledgements. Any role may call them, because the relay names the role that it serves.
 #include "base/handler_error.hpp"
-#include "consumer/receipts.hpp"
+#include "consumer/acknowledge.hpp"
 #include "consumer/receive.hpp"
 #include "log/event_columns.hpp"
 #include "log/unix_time.hpp"
@@ -15,6 +15,7 @@
 extern "C" {
 #include "funcapi.h"
 #include "miscadmin.h"
+#include "utils/array.h"
 #include "utils/builtins.h"
 #include "utils/fmgrprotos.h"
 #include "utils/memutils.h"
@@ -24,6 +25,7 @@ extern "C" {
 }
 
 OUTBOX_SQL_FUNCTION(outbox_receive)
+OUTBOX_SQL_FUNCTION(outbox_ack_events)
 OUTBOX_SQL_FUNCTION(outbox_ack)
 OUTBOX_SQL_FUNCTION(outbox_nack)
 
@@ -32,6 +34,7 @@ namespace outbox::consumer {
 namespace {
 
 constexpr int most_events = 10'000;
+constexpr int most_event_ids = 100'000; // a join may repeat its events
 // The caller's snapshot keeps VACUUM from removing rows for that long.
 constexpr std::chrono::seconds longest_wait{60};
 constexpr std::size_t max_error_size = 2000;
@@ -56,6 +59,23 @@ Clock::duration wait_argument(Datum interval)
                 errhint("Use 0 to %d seconds, and call outbox.receive() again in a new transaction.",
                         static_cast<int>(longest_wait.count())));
     return std::chrono::duration_cast<Clock::duration>(wait);
+}
+
+// Null is no IDs, because that is what array_agg() makes of no rows.
+std::span<const pg_uuid_t> event_ids_argument(NullableDatum argument)
+{
+    if (argument.isnull)
+        return {};
+    ArrayType *array = DatumGetArrayTypeP(argument.value);
+    const int count = ArrayGetNItems(ARR_NDIM(array), ARR_DIMS(array));
+    if (count > most_event_ids)
+        ereport(ERROR, errcode(ERRCODE_PROGRAM_LIMIT_EXCEEDED),
+                errmsg("event_ids has %d elements, but the limit is %d", count, most_event_ids),
+                errhint("Name each event of the batch at most once."));
+    if (array_contains_nulls(array))
+        ereport(ERROR, errcode(ERRCODE_NULL_VALUE_NOT_ALLOWED), errmsg("event_ids must not contain nulls"),
+                errhint("Pass the event_id of each event that was handled."));
+    return {reinterpret_cast<const pg_uuid_t *>(ARR_DATA_PTR(array)), static_cast<std::size_t>(count)};
 }
 
 char *in_database_encoding(std::string_view utf8)
@@ -111,6 +131,20 @@ void store_batch(FunctionCallInfo fcinfo, const Batch &batch)
     }
 }
 
+std::string text_of(const pg_uuid_t &uuid)
+{
+    std::string text(log::uuid_text_size, '\0');
+    log::write_uuid_text(text.data(), uuid.data);
+    return text;
+}
+
+// The message of an exception can be null, as in Java.
+std::string error_argument(FunctionCallInfo fcinfo, int number)
+{
+    const std::string message = PG_ARGISNULL(number) ? "no message" : pg::utf8(pg::text_argument(fcinfo, number));
+    return handler_error_text("handler", message.substr(0, max_error_size), sqlstate_of_a_client);
+}
+
 void require_writable_transaction()
 {
     PreventCommandIfReadOnly("outbox.receive()");
@@ -131,10 +165,28 @@ Datum outbox_receive(PG_FUNCTION_ARGS)
     const auto wait = consumer::wait_argument(PG_GETARG_DATUM(2));
     pg::compat::init_materialized_srf(fcinfo);
     pg::entry([&] {
-        if (const consumer::Batch *batch = consumer::receive(pg::text_argument(fcinfo, 0), max_events, wait))
+        if (const consumer::Batch *batch =
+                consumer::receive(pg::text_argument(fcinfo, 0), max_events, wait, consumer::watch_statement(fcinfo)))
             consumer::store_batch(fcinfo, *batch);
     });
     PG_RETURN_VOID();
+}
+
+Datum outbox_ack_events(PG_FUNCTION_ARGS)
+{
+    using namespace outbox;
+    pg::require_preload();
+    pg::require_arguments(fcinfo, {"relay"});
+    const std::span<const pg_uuid_t> event_ids = consumer::event_ids_argument(fcinfo->args[1]);
+    PG_RETURN_INT32(static_cast<int32>(pg::entry([&] {
+        consumer::NamedEvents named;
+        std::ranges::transform(event_ids, std::back_inserter(named.handled), consumer::text_of);
+        if (!PG_ARGISNULL(2))
+            named.failed = consumer::text_of(*PG_GETARG_UUID_P(2));
+        if (named.failed || !PG_ARGISNULL(3))
+            named.error = consumer::error_argument(fcinfo, 3);
+        return consumer::ack_events(pg::text_argument(fcinfo, 0), named);
+    })));
 }
 
 Datum outbox_ack(PG_FUNCTION_ARGS)
@@ -149,12 +201,9 @@ Datum outbox_nack(PG_FUNCTION_ARGS)
 {
     using namespace outbox;
     pg::require_preload();
-    pg::require_arguments(fcinfo, {"relay", "event_id", "error"});
-    std::array<char, log::uuid_text_size> event_id{};
-    log::write_uuid_text(event_id.data(), PG_GETARG_UUID_P(1)->data);
+    pg::require_arguments(fcinfo, {"relay", "event_id"});
     PG_RETURN_INT32(static_cast<int32>(pg::entry([&] {
-        const std::string message = pg::utf8(pg::text_argument(fcinfo, 2)).substr(0, consumer::max_error_size);
-        return consumer::nack(pg::text_argument(fcinfo, 0), {event_id.data(), event_id.size()},
-                              handler_error_text("handler", message, consumer::sqlstate_of_a_client));
+        return consumer::nack(pg::text_argument(fcinfo, 0), consumer::text_of(*PG_GETARG_UUID_P(1)),
+                              consumer::error_argument(fcinfo, 2));
     })));
 }

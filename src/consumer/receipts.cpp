@@ -18,6 +18,7 @@ constexpr int no_slot = -1;
 
 struct Receipt {
     Batch batch;
+    std::shared_ptr<const Statement> statement;
     int slot = no_slot; // of an empty batch
     SubTransactionId received_in = GetCurrentSubTransactionId();
     SubTransactionId ended_in = InvalidSubTransactionId;
@@ -65,7 +66,7 @@ const char *report_end(const SharedLane &lane, const Receipt &receipt)
     lane.state.recorded_at = Clock::now();
     lane.state.wanted_events = 0;
     report_committed(lane, receipt.batch, receipt.settlement);
-    return "";
+    return receipt.settlement.outcome.is_postponed() ? "the client has postponed its events" : "";
 }
 
 // The transaction may have had several batches of a lane, and keeps the lane until the last of them goes.
@@ -153,17 +154,9 @@ Receipt &open_receipt(const std::string &relay)
     if (receipt->is_ended())
         throw pg::Error("the batch of relay \"" + relay + "\" has already ended",
                         ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
-                        "Call either outbox.ack() or outbox.nack(), once. After outbox.nack(), leave the remaining "
-                        "events for the next outbox.receive().");
+                        "Call outbox.ack_events() once, with all events that were handled. The others come again with "
+                        "the next outbox.receive().");
     return *receipt;
-}
-
-std::size_t end_receipt(Receipt &receipt, std::size_t acknowledged, const std::string &error)
-{
-    if (receipt.slot != no_slot)
-        receipt.settlement = end_batch(receipt.batch, acknowledged, error);
-    receipt.ended_in = GetCurrentSubTransactionId();
-    return acknowledged;
 }
 
 } // namespace
@@ -172,14 +165,14 @@ void require_no_open_batch(const std::string &relay)
 {
     if (const Receipt *last = last_receipt_of(relay); last != nullptr && last->slot != no_slot && !last->is_ended())
         throw pg::Error("this transaction already has a batch of relay \"" + relay + "\"",
-                        ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE, "Call outbox.ack() or outbox.nack() first.");
+                        ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE, "Call outbox.ack_events() first.");
 }
 
-const Batch &add_receipt(Batch &&batch)
+const Batch &add_receipt(Batch &&batch, std::shared_ptr<const Statement> statement)
 {
     if (Receipt *last = last_receipt_of(batch.relay.name))
         drop_payloads(last->batch);
-    Receipt &receipt = append_receipt({std::move(batch)});
+    Receipt &receipt = append_receipt({std::move(batch), std::move(statement)});
     const relay::RegistryLock lock;
     const SharedLane lane = shared_lane(receipt.batch.relay, receipt.batch.lane);
     receipt.slot = lane.slot;
@@ -193,10 +186,10 @@ void withdraw_receipt()
         [](const SharedLane &lane, const Receipt &receipt) { return report_unrecorded(lane, receipt, ""); });
 }
 
-void add_empty_receipt(const std::string &relay)
+void add_empty_receipt(const ConsumerRelay &relay)
 {
-    if (const Receipt *last = last_receipt_of(relay); last == nullptr || last->is_ended())
-        append_receipt({.batch = {.relay = {.name = relay}}});
+    if (const Receipt *last = last_receipt_of(relay.name); last == nullptr || last->is_ended())
+        append_receipt({{.relay = relay}, std::make_shared<Statement>()});
 }
 
 std::optional<Failures> uncommitted_failures(int slot)
@@ -206,22 +199,18 @@ std::optional<Failures> uncommitted_failures(int slot)
     return last == receipts().rend() ? std::nullopt : std::optional(last->settlement.failures);
 }
 
-std::size_t ack(const std::string &relay)
+OpenBatch open_batch(const std::string &relay)
 {
-    Receipt &receipt = open_receipt(relay);
-    return end_receipt(receipt, receipt.batch.deliveries.size(), {});
+    const Receipt &receipt = open_receipt(relay);
+    return {receipt.batch, *receipt.statement};
 }
 
-std::size_t nack(const std::string &relay, std::string_view event_id, const std::string &utf8_error)
+void end_receipt(const std::string &relay, const Outcome &outcome)
 {
     Receipt &receipt = open_receipt(relay);
-    const std::vector<Delivery> &deliveries = receipt.batch.deliveries;
-    const auto failed = std::ranges::find(deliveries, event_id, [](const auto &each) { return each.event->event_id; });
-    if (failed == deliveries.end())
-        throw pg::Error("event " + std::string(event_id) + " is not in the batch of relay \"" + relay + "\"",
-                        ERRCODE_UNDEFINED_OBJECT,
-                        "Pass the event_id of a row that the last outbox.receive() returned.");
-    return end_receipt(receipt, static_cast<std::size_t>(failed - deliveries.begin()), utf8_error);
+    if (receipt.slot != no_slot)
+        receipt.settlement = end_batch(receipt.batch, outcome);
+    receipt.ended_in = GetCurrentSubTransactionId();
 }
 
 } // namespace outbox::consumer

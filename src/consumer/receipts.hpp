@@ -3,7 +3,7 @@
 // C++ regime.
 #pragma once
 
-#include "consumer/batch.hpp"
+#include "consumer/outcome.hpp"
 
 namespace outbox::consumer {
 
@@ -12,17 +12,21 @@ namespace outbox::consumer {
 void require_no_open_batch(const std::string &relay);
 
 // The transaction must hold the lane's locks. It becomes the lane's client.
-const Batch &add_receipt(Batch &&batch);
+const Batch &add_receipt(Batch &&batch, std::shared_ptr<const Statement> statement);
 // Takes back the last of those, whose events the client has not seen.
 void withdraw_receipt();
 // After a receive() without events, so that the usual ack() is no error.
-void add_empty_receipt(const std::string &relay);
+void add_empty_receipt(const ConsumerRelay &relay);
 
 // After the last batch that this transaction has ended in the lane with that slot.
 std::optional<Failures> uncommitted_failures(int slot);
 
-// Each returns the number of acknowledged events. Throws pg::Error.
-std::size_t ack(const std::string &relay);
-std::size_t nack(const std::string &relay, std::string_view event_id, const std::string &utf8_error);
+struct OpenBatch {
+    const Batch &batch;
+    const Statement &statement;
+};
+// Both throw pg::Error unless the transaction has a batch of this relay that it has not ended.
+OpenBatch open_batch(const std::string &relay);
+void end_receipt(const std::string &relay, const Outcome &outcome);
 
 } // namespace outbox::consumer

@@ -13,6 +13,8 @@
 extern "C" {
 #include "postmaster/interrupt.h"
 #include "storage/condition_variable.h"
+
+bool pq_check_connection(); // libpq/libpq.h needs the headers of Kerberos
 }
 
 namespace outbox::consumer {
@@ -33,15 +35,28 @@ void sleep_until(Time time)
     pg::call([] { CHECK_FOR_INTERRUPTS(); });
 }
 
+// A session that waits does not notice that its client has gone. If it then took a batch, the lane would suspect those
+// events of having ended the client. So the session ends instead, as with client_connection_check_interval.
+bool has_client()
+{
+    if (MyProcPort == nullptr || pg::call([] { return pq_check_connection(); }))
+        return true;
+    ClientConnectionLost = 1;
+    InterruptPending = 1;
+    return false;
+}
+
 class Receiver {
   public:
-    Receiver(const std::string &name, std::size_t max_events, Clock::duration wait)
-        : max_events_(max_events), deadline_(Clock::now() + wait)
+    Receiver(const std::string &name, std::size_t max_events, Clock::duration wait,
+             std::shared_ptr<const Statement> statement)
+        : max_events_(max_events), deadline_(Clock::now() + wait), statement_(std::move(statement))
     {
         open(name);
     }
 
     const Batch *run();
+    const ConsumerRelay &relay() const { return relay_; }
 
   private:
     struct Lane {
@@ -78,6 +93,7 @@ class Receiver {
 
     std::size_t max_events_;
     Time deadline_;
+    std::shared_ptr<const Statement> statement_;
     ConsumerRelay relay_;
     std::uint32_t relay_changes_ = 0;
     std::vector<Lane> lanes_;
@@ -260,6 +276,8 @@ std::optional<Batch> Receiver::read(int number)
     shared.state.parked = known.parked;
     if (!uncommitted)
         share_failures(shared, batch->failures);
+    if (!statement_->plan.keeps_sequence() && shared_lane(relay_, 0).state.has_named_events)
+        keep_one_per_key(*batch);
     if (batch->deliveries.empty()) {
         report_empty(shared, *batch);
         if (needs_record(*batch))
@@ -268,10 +286,10 @@ std::optional<Batch> Receiver::read(int number)
     return batch;
 }
 
-// Returns nothing if the synchronous standby does not get the batch's commits in time.
+// Returns nothing if the synchronous standby does not get the batch's commits in time, or if the client has gone.
 const Batch *Receiver::hand_over(Batch batch, LaneLocks &locks)
 {
-    const Batch &kept = add_receipt(std::move(batch));
+    const Batch &kept = add_receipt(std::move(batch), statement_);
     bool is_standby_reported = false;
     {
         const relay::RegistryLock lock;
@@ -282,7 +300,7 @@ const Batch *Receiver::hand_over(Batch batch, LaneLocks &locks)
                 shared.entry.client_pid == 0 && !shared.entry.sleeping)
                 offer(shared);
     }
-    if (wait_for_standby(kept.lane, is_standby_reported))
+    if (wait_for_standby(kept.lane, is_standby_reported) && has_client())
         return &kept;
     withdraw_receipt();
     locks.release();
@@ -316,12 +334,14 @@ bool Receiver::wait_for_standby(int number, bool is_reported)
 
 } // namespace
 
-const Batch *receive(const std::string &relay, std::size_t max_events, Clock::duration wait)
+const Batch *receive(const std::string &relay, std::size_t max_events, Clock::duration wait,
+                     std::shared_ptr<const Statement> statement)
 {
     require_no_open_batch(relay);
-    const Batch *batch = Receiver(relay, max_events, wait).run();
+    Receiver receiver(relay, max_events, wait, std::move(statement));
+    const Batch *batch = receiver.run();
     if (batch == nullptr)
-        add_empty_receipt(relay);
+        add_empty_receipt(receiver.relay());
     return batch;
 }
 

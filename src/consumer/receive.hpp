@@ -6,10 +6,12 @@
 #pragma once
 
 #include "consumer/batch.hpp"
+#include "consumer/statement.hpp"
 
 namespace outbox::consumer {
 
 // Returns the batch, which belongs to the transaction (receipts.hpp). Null: there were no events. Throws pg::Error.
-const Batch *receive(const std::string &relay, std::size_t max_events, Clock::duration wait);
+const Batch *receive(const std::string &relay, std::size_t max_events, Clock::duration wait,
+                     std::shared_ptr<const Statement> statement);
 
 } // namespace outbox::consumer

@@ -1,4 +1,4 @@
-#include "consumer/batch.hpp"
+#include "consumer/settle.hpp"
 
 #include "consumer/parked_queries.hpp"
 #include "relay/lane/lane_config.hpp"
@@ -18,12 +18,14 @@ relay::ParkedRow to_be_parked(relay::ParkedRow row, const ConsumerRelay &relay, 
     return row;
 }
 
-relay::ParkedRow after_failure(const Delivery &delivery, const Batch &batch, FailurePolicy &policy, relay::WallTime now)
+relay::ParkedRow after_failure(const Delivery &delivery, Fate fate, const Batch &batch, FailurePolicy &policy,
+                               relay::WallTime now)
 {
     const ConsumerRelay &relay = batch.relay;
     const relay::ParkingRules rules = relay::parking_rules(*relay.options);
     relay::ParkedRow row = to_be_parked(delivery.row, relay, now);
-    Fault fault = policy.failed({row.key.value_or(row.id.value), delivery.row.since, batch.is_held}, now);
+    Fault fault =
+        policy.failed({row.key.value_or(row.id.value), delivery.row.since, batch.is_held, fate == Fate::hidden}, now);
     if (fault == Fault::unknown &&
         stats::other_lanes_fail(relay.relay_id, batch.lane, relay.lanes, policy.failing_since()))
         fault = Fault::destination;
@@ -38,16 +40,22 @@ relay::ParkedRow after_failure(const Delivery &delivery, const Batch &batch, Fai
     return row;
 }
 
-std::set<std::int64_t> changed_keys(const Batch &batch, std::size_t acknowledged, bool has_failure)
+std::string omissions_error()
+{
+    return "its client left it out of outbox.ack_events() " + std::to_string(Omissions::times_to_fail) +
+           " times in a row; a WHERE, or a join to a deleted row, may hide it";
+}
+
+std::set<std::int64_t> changed_keys(const Batch &batch, const Outcome &outcome)
 {
     std::set<std::int64_t> keys;
     const auto add = [&](const relay::ParkedRow &row) {
         if (row.key)
             keys.insert(static_cast<std::int64_t>(*row.key));
     };
-    for (const Delivery &delivery : std::span(batch.deliveries).first(acknowledged + (has_failure ? 1 : 0)))
-        if (delivery.is_retry)
-            add(delivery.row);
+    for (std::size_t place = 0; place < batch.deliveries.size(); ++place)
+        if (batch.deliveries[place].is_retry && outcome.fates[place] != Fate::again)
+            add(batch.deliveries[place].row);
     std::ranges::for_each(batch.waiting, add);
     return keys;
 }
@@ -55,30 +63,34 @@ std::set<std::int64_t> changed_keys(const Batch &batch, std::size_t acknowledged
 } // namespace
 
 // An event counts in the tally when it is acknowledged from the log, or by the statement that removes its parked row.
-std::optional<relay::ParkedRow> settle(const Batch &batch, std::size_t acknowledged, const std::string &error,
-                                       Failures &failures)
+std::vector<FailedDelivery> settle(const Batch &batch, const Outcome &outcome, Failures &failures)
 {
     const relay::WallTime now = relay::wall_now();
     log::Progress progress = batch.progress;
     relay::Tally tally = batch.filtered;
     relay::ParkedChanges changes;
-    std::optional<relay::ParkedRow> failed;
-    if (acknowledged > 0)
+    std::vector<FailedDelivery> failed;
+    const bool has_succeeded = outcome.count(Fate::acknowledged) > 0;
+    if (has_succeeded)
         failures.policy.succeeded(now);
+    failures.omissions = outcome.omissions;
     for (std::size_t place = 0; place < batch.deliveries.size(); ++place) {
         const Delivery &delivery = batch.deliveries[place];
-        if (place < acknowledged) {
-            delivery.is_retry ? changes.remove(delivery.row.id)
-                              : tally.add(delivery.row.id, delivery.event->event_type);
-        } else if (place == acknowledged && !error.empty()) {
-            failed = after_failure(delivery, batch, failures.policy, now);
-            failures.order.failed(batch.read_at, now);
-            failed->error = error;
-            delivery.is_retry ? changes.change(*failed) : changes.add(*failed);
-        } else {
+        const Fate fate = outcome.fates[place];
+        if (fate == Fate::again) {
             if (!delivery.is_retry)
                 progress.position.outstanding.insert(delivery.row.id);
             continue;
+        }
+        if (fate == Fate::acknowledged) {
+            delivery.is_retry ? changes.remove(delivery.row.id)
+                              : tally.add(delivery.row.id, delivery.event->event_type);
+        } else {
+            relay::ParkedRow row = after_failure(delivery, fate, batch, failures.policy, now);
+            row.error = fate == Fate::failed ? outcome.error : omissions_error();
+            failures.order.failed(batch.read_at, now);
+            delivery.is_retry ? changes.change(row) : changes.add(row);
+            failed.push_back({&delivery, std::move(row)});
         }
         progress.settled += delivery.is_retry ? 0 : 1;
     }
@@ -89,11 +101,11 @@ std::optional<relay::ParkedRow> settle(const Batch &batch, std::size_t acknowled
     log::record_progress(batch.relay.relay_id, batch.lane, progress);
     relay::record_tally(batch.relay.relay_id, batch.lane, tally);
     relay::write_parked(batch.relay.relay_id, changes);
-    schedule_heads(batch.relay.relay_id, changed_keys(batch, acknowledged, failed.has_value()));
-    const bool has_died = failed && failed->dead;
+    schedule_heads(batch.relay.relay_id, changed_keys(batch, outcome));
+    const bool has_died = std::ranges::any_of(failed, [](const FailedDelivery &each) { return each.row.dead; });
     if (has_died)
         forget_settled_failures(batch.relay, batch.lane, failures);
-    if (has_died || acknowledged > 0 || !batch.waiting.empty())
+    if (has_died || has_succeeded || !batch.waiting.empty())
         failures.order.expect_untried();
     return failed;
 }

@@ -24,14 +24,25 @@ struct ParkedSummary {
     Clock::time_point none_due_until{};
 };
 
+// How often the client has left out the event that leads its batches. See outcome.hpp.
+struct Omissions {
+    static constexpr int times_to_fail = 3;
+
+    log::EventId leader;
+    log::EventId newest; // of the first such batch; a later event may only have been too new for a join's snapshot
+    int times = 0;
+};
+
 // What a lane knows of its failures. A transaction changes a copy, which becomes the lane's at the commit.
 struct Failures {
     FailurePolicy policy; // kept with the lane's statistics
     TryOrder order;
+    Omissions omissions;
 };
 
 struct LaneState {
     TryOrder order;
+    Omissions omissions;
     ParkedSummary parked;
     Suspects suspects;
     Clock::time_point looked_at;
@@ -48,6 +59,8 @@ struct LaneState {
     // Only in lane 0: when the keeper last scheduled the relay's heads (parked_queries.hpp).
     Clock::time_point scheduled_at;
     std::uint32_t scheduled_at_change = 0;
+    // Only in lane 0: a client has called ack_events(). Until then, batches stay as programs for release 1.4 know them.
+    bool has_named_events = false;
 };
 
 struct SharedLane {

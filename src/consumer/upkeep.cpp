@@ -122,9 +122,9 @@ class LanePass {
         batch_ = read_batch(*state, lane_, slot_, culprit ? BatchLimits{1} : take_limits(), summary, failures);
         share(summary, batch_->failures);
         if (!batch_->deliveries.empty() && batch_->deliveries.front().row.id == culprit)
-            settlement_ = end_batch(*batch_, 0, disconnects_error());
+            settlement_ = end_batch(*batch_, outcome_of_prefix(*batch_, 0, disconnects_error()));
         else if (needs_record(*batch_) || batch_->has_searched)
-            settlement_ = end_batch(*batch_, 0);
+            settlement_ = end_batch(*batch_, outcome_of_prefix(*batch_, 0));
     }
 
     // The record must cover a client's whole batch, or that client would still search for the rest.

@@ -25,9 +25,9 @@ class Client:
     def __init__(self, session):
         self.session, self.pid, self.rows = session, session.info.backend_pid, []
 
-    def receive(self, max_events=100, wait="30 s"):
+    def receive(self, max_events=100, wait="30 s", clause=""):
         """Returns (key, n) for each event."""
-        self.rows = self.session.execute(RECEIVE, (max_events, wait)).fetchall()
+        self.rows = self.session.execute(f"{RECEIVE} {clause}", (max_events, wait)).fetchall()
         return [row[:2] for row in self.rows]
 
     def finds_nothing(self):
@@ -49,6 +49,11 @@ class Client:
 
     def ack(self):
         self.session.execute("SELECT outbox.ack('c')")
+        self.session.commit()
+
+    def ack_events(self, places=(), failed=None, error=None):
+        self.session.execute("SELECT outbox.ack_events('c', %s, %s, %s)",
+                             ([self.rows[place][2] for place in places], None if failed is None else self.rows[failed][2], error))
         self.session.commit()
 
     def nack(self, place=0, error="it broke"):

@@ -6,7 +6,8 @@ SELECT no_plan();
 SELECT results_eq($$
     SELECT p.oid::regprocedure::text FROM pg_proc p, aclexplode(coalesce(p.proacl, acldefault('f', p.proowner))) AS a
      WHERE p.pronamespace = 'outbox'::regnamespace AND a.grantee = 0 ORDER BY p.proname$$,
-    ARRAY['outbox.ack(text)', 'outbox.capture()', 'outbox.capture_list()', 'outbox.is_hypertable(regclass)',
+    ARRAY['outbox.ack(text)', 'outbox.ack_events(text,uuid[],uuid,text)',
+          'outbox.capture()', 'outbox.capture_list()', 'outbox.is_hypertable(regclass)',
           'outbox.nack(text,uuid,text)', 'outbox.receive(text,integer,interval)'],
     'PUBLIC can execute only the trigger functions, which new partitions need, a function of the view outbox.rules, '
     'and those that check the option consumer themselves');

@@ -48,7 +48,7 @@ SELECT functions_are('outbox', ARRAY[
     'note_filter_change', 'filter_caveat',
     'event_number', 'record_undelivered', 'undelivered_at', 'is_critical', 'holds_log', 'has_pending_since', 'revive_deliveries', 'discard_deliveries', 'discard_parked',
     'resting_state', 'warn_if_resting', 'pause_destination', 'resume_destination', 'retry_now', 'skip_event', 'relay_to_drain', 'drain_destination',
-    'ascii_json', 'sender_failures', 'receive', 'ack', 'nack', 'schedule', 'unschedule', 'schedule_problems',
+    'ascii_json', 'sender_failures', 'receive', 'ack_events', 'ack', 'nack', 'schedule', 'unschedule', 'schedule_problems',
     'distribute_config', 'fetch_shared_config', 'is_citus_coordinator', 'node_problems', 'node_report', 'shared_config',
     'shared_config_hash', 'shared_objects',
     'history', 'next_samples', 'record_history',

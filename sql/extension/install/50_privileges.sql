@@ -11,7 +11,7 @@ GRANT EXECUTE ON FUNCTION outbox.capture, outbox.capture_list TO PUBLIC;
 GRANT EXECUTE ON FUNCTION outbox.is_hypertable TO PUBLIC;
 
 -- They check the relay's option "consumer" themselves.
-GRANT EXECUTE ON FUNCTION outbox.receive, outbox.ack, outbox.nack TO PUBLIC;
+GRANT EXECUTE ON FUNCTION outbox.receive, outbox.ack_events, outbox.ack, outbox.nack TO PUBLIC;
 
 GRANT USAGE ON SCHEMA outbox TO pg_monitor;
 GRANT SELECT (deliver_at) ON outbox.scheduled TO pg_monitor;

@@ -1,5 +1,7 @@
 """Several sessions on a relay with a consumer. sql/consumers.sql has what one session can show."""
 
+import os
+import socket
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, suppress
 
@@ -339,6 +341,47 @@ def test_an_event_that_ends_every_client_fails_alone(pg, connect):
             one.ack()
     assert pg.execute("SELECT entity_id, last_error ~ 'disconnected 3 times' FROM outbox.parked") == [("17", True)]
     assert deaths <= 6 + 3
+
+
+def test_clients_that_are_killed_while_they_wait_cost_no_attempt(pg, connect):
+    create_relay(pg, max_attempts=1)
+    for one in [connect() for _ in range(3)]:
+        one.start_waiting(pg)
+        with socket.socket(fileno=os.dup(one.session.fileno())) as connection:
+            connection.shutdown(socket.SHUT_RDWR)
+    handlers.emit(pg, 1)
+    wait_until(lambda: not pg.execute("SELECT 1 FROM pg_stat_activity WHERE usename = 'app'"), WAKE_UP)
+    assert connect().receive(wait="2 s") == [("1", 1)]
+
+
+def test_events_that_a_where_hides_are_parked_and_reported_and_stall_no_other_key(pg, connect):
+    create_relay(pg)
+    handlers.emit(pg, 300, 2)
+    one, taken, batches = connect(), [], 0
+    while len(taken) < 20:
+        seen = one.receive(clause="WHERE entity_id::int > 290 OR payload ->> 'n' = '2'")
+        try:
+            one.ack_events(range(len(seen)))
+            taken += seen
+        except psycopg.errors.InvalidParameterValue:
+            assert batches == 0
+            one.session.rollback()
+        batches += 1
+    assert by_key(taken) == {str(key): [1, 2] for key in range(291, 301)} and batches < 100
+    (severity, detail), = pg.execute("SELECT severity, detail FROM outbox.problems('0') WHERE problem = 'parked events'")
+    assert severity == "degraded" and "left it out" in detail
+    assert by_key(one.take(580)) == {str(key): [1, 2] for key in range(1, 291)}
+    assert_counted_once(pg)
+
+
+def test_a_client_that_names_nothing_has_an_outage(pg, connect):
+    create_relay(pg)
+    handlers.emit(pg, 30)
+    one = connect()
+    for _ in range(3 * 21):
+        last = one.receive()
+        one.ack_events()
+    assert len(last) == 1 and pg.value("SELECT max(attempts) FROM outbox.parked") == 1
 
 
 @pytest.mark.parametrize("how", ["outbox.reclaim()", pytest.param("claim_timeout", marks=pytest.mark.extended)])

@@ -5,3 +5,4 @@ REVOKE ALL ON FUNCTION outbox.dead_letter_depth, outbox.queue_problems FROM PUBL
 REVOKE ALL ON FUNCTION outbox.destination_status, outbox.inbox_status, outbox.is_stalled, outbox.lane_outcomes, outbox.lane_status,
     outbox.pull_status, outbox.relay_status, outbox.only_deaths, outbox.unroutable_since, outbox.webhook_status FROM PUBLIC;
 GRANT EXECUTE ON FUNCTION outbox.destination_status TO pg_monitor;
+GRANT EXECUTE ON FUNCTION outbox.ack_events TO PUBLIC;

@@ -1,0 +1,98 @@
+#include "consumer/acknowledge.hpp"
+
+#include "consumer/receipts.hpp"
+
+namespace outbox::consumer {
+
+namespace {
+
+// Why the client may not have seen a row that comes before one that it has seen. Null: it has.
+const char *cause_of_gaps(const PlanEffects &plan)
+{
+    if (plan.filters)
+        return "A join or a condition in the statement that called outbox.receive() can hide events.";
+    return plan.reorders ? "The statement that called outbox.receive() can reorder its events." : nullptr;
+}
+
+// The same for any row.
+const char *cause_of_unseen(const Statement &statement, std::size_t events)
+{
+    if (statement.plan.limits)
+        return "The statement that called outbox.receive() has a LIMIT.";
+    if (statement.has_unread_events(events))
+        return "The client has not fetched all rows of outbox.receive().";
+    return cause_of_gaps(statement.plan);
+}
+
+void warn_of_unseen(const char *function, const std::string &relay, std::size_t acknowledged, const char *cause)
+{
+    if (acknowledged > 0 && cause != nullptr)
+        pg::call([&] {
+            ereport(
+                WARNING,
+                errmsg("%s may acknowledge events of relay \"%s\" that were not handled", function, relay.c_str()),
+                errdetail("%s", cause),
+                errhint("Name the handled events with outbox.ack_events(), which needs version 1.5 of the extension."));
+        });
+}
+
+// Retries are not reported again.
+void warn_of_left_out(const Batch &batch, const Outcome &outcome)
+{
+    int events = 0;
+    for (std::size_t place = 0; place < batch.deliveries.size(); ++place)
+        if ((outcome.fates[place] == Fate::left_out || outcome.fates[place] == Fate::hidden) &&
+            batch.deliveries[place].row.attempts == 0)
+            ++events;
+    if (events > 0)
+        pg::call([&] {
+            ereport(WARNING,
+                    errmsg_plural("parking %d event of relay \"%s\" that the client keeps leaving out",
+                                  "parking %d events of relay \"%s\" that the client keeps leaving out", events, events,
+                                  batch.relay.name.c_str()),
+                    errdetail("A WHERE, or a join to a deleted row, hides an event every time. The later events of its "
+                              "key wait for it."),
+                    errhint("Also name the events that need no work. Filter with the relay's options, and read other "
+                            "tables in a second statement."));
+        });
+}
+
+// This outlasts a rollback, so a query that has broken the order of a key succeeds when it is repeated.
+void note_named_events(const ConsumerRelay &relay)
+{
+    const relay::RegistryLock lock;
+    if (const std::optional<SharedLane> first = find_shared_lane(relay, 0))
+        first->state.has_named_events = true;
+}
+
+} // namespace
+
+std::size_t ack_events(const std::string &relay, const NamedEvents &named)
+{
+    const auto [batch, statement] = open_batch(relay);
+    note_named_events(batch.relay);
+    const Outcome outcome = outcome_of_named(batch, statement, named);
+    end_receipt(relay, outcome);
+    warn_of_left_out(batch, outcome);
+    return outcome.count(Fate::acknowledged);
+}
+
+std::size_t ack(const std::string &relay)
+{
+    const auto [batch, statement] = open_batch(relay);
+    const std::size_t events = batch.deliveries.size();
+    end_receipt(relay, outcome_of_prefix(batch, events));
+    warn_of_unseen("outbox.ack()", relay, events, cause_of_unseen(statement, events));
+    return events;
+}
+
+std::size_t nack(const std::string &relay, std::string_view event_id, const std::string &utf8_error)
+{
+    const auto [batch, statement] = open_batch(relay);
+    const std::size_t place = place_in(batch, event_id);
+    end_receipt(relay, outcome_of_prefix(batch, place, utf8_error));
+    warn_of_unseen("outbox.nack()", relay, place, cause_of_gaps(statement.plan));
+    return place;
+}
+
+} // namespace outbox::consumer
