@@ -22,18 +22,20 @@ async function receiveBatch(client) {
   // Otherwise a deferred constraint fails the commit, where no event can be blamed.
   await client.query("SET CONSTRAINTS ALL IMMEDIATE");
   const { rows } = await client.query("SELECT * FROM outbox.receive($1, 50, '2 s')", [relay]);
+  const handled = [];
   for (const event of rows) {
     await client.query("SAVEPOINT event");
     try {
       await handle(client, event);
       await client.query("RELEASE event");
+      handled.push(event.event_id);
     } catch (error) {
       await client.query("ROLLBACK TO event");
-      await client.query("SELECT outbox.nack($1, $2, $3)", [relay, event.event_id, String(error)]);
+      await client.query("SELECT outbox.ack_events($1, $2, $3, $4)", [relay, handled, event.event_id, String(error)]);
       return;
     }
   }
-  await client.query("SELECT outbox.ack($1)", [relay]);
+  await client.query("SELECT outbox.ack_events($1, $2)", [relay, handled]);
 }
 
 async function main() {

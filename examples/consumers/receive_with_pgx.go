@@ -37,14 +37,16 @@ func receiveBatch(ctx context.Context, tx pgx.Tx, relay string) error {
 	if err != nil {
 		return err
 	}
+	var handled []string
 	for _, e := range events {
 		// A nested transaction is a savepoint.
 		if failure := pgx.BeginFunc(ctx, tx, func(tx pgx.Tx) error { return handle(ctx, tx, e) }); failure != nil {
-			_, err = tx.Exec(ctx, "SELECT outbox.nack($1, $2, $3)", relay, e.EventID, failure.Error())
+			_, err = tx.Exec(ctx, "SELECT outbox.ack_events($1, $2, $3, $4)", relay, handled, e.EventID, failure.Error())
 			return err
 		}
+		handled = append(handled, e.EventID)
 	}
-	_, err = tx.Exec(ctx, "SELECT outbox.ack($1)", relay)
+	_, err = tx.Exec(ctx, "SELECT outbox.ack_events($1, $2)", relay, handled)
 	return err
 }
 
