@@ -1,6 +1,7 @@
-"""The consumer loop of the manual, the Django command, and the examples for Node and Go."""
+"""The consumer loop of the manual, the Django command, and the examples for Node, Go and JDBC."""
 
 import os
+import re
 import shutil
 import signal
 import subprocess
@@ -8,7 +9,7 @@ from contextlib import contextmanager
 
 import pytest
 
-from harness import build, node
+from harness import build, java, node, releases
 from harness.pages import blocks, section
 from harness.waiting import wait_until
 
@@ -36,6 +37,27 @@ def on_event(event):
     with connection.cursor() as cursor:
         cursor.execute("INSERT INTO activity VALUES (%s, %s)", (str(event.event_id), event.event_type))
 """
+SECOND_DATABASE = """
+from django.db import connections
+
+def on_event(event):
+    with connections["other"].cursor() as cursor:
+        cursor.execute("SELECT 1" if event.event_type == "good" else "SELECT pg_terminate_backend(pg_backend_pid())")
+"""
+# Its payload says how many seconds an event takes. The first two calls for an event with an entity find a service down.
+PRINTING = """
+import time, outbox_relay.consumer
+refusals = [1, 2]
+
+def handle(event, connection):
+    print(event.id, flush=True)
+    time.sleep(event.payload)
+    connection.execute("INSERT INTO activity VALUES (%s, %s)", (event.event_id, event.event_type))
+    if event.entity_id and refusals:
+        raise outbox_relay.consumer.NotNow(f"down {refusals.pop()}")
+
+Consumer("", "search", handle).run()
+"""
 UNUSUAL_FAILURES = """
 import contextlib, psycopg
 
@@ -59,7 +81,7 @@ Consumer("", "search", handle).run()
 def running(args, **options):
     with subprocess.Popen(args, **options) as process:
         try:
-            yield
+            yield process
             process.send_signal(signal.SIGTERM)
             assert process.wait(30) == 0
         finally:
@@ -122,18 +144,100 @@ def test_only_a_handler_that_returns_acknowledges_its_event(pg, script):
     assert "SystemExit: Zoë" in dict(dead)["exit"] and "Rollback" in dict(dead)["rollback"]
 
 
-@pytest.mark.parametrize("driver", ["psycopg2", "psycopg3"])
-def test_the_django_command_survives_failing_events_and_a_restart(make_server, make_project):
-    pg = make_server().start()
-    project = make_project(pg)
-    (project.directory / "shop/events.py").write_text(DJANGO_HANDLER, encoding="utf-8")
+def emit_slow(pg, count, seconds):
+    pg.execute("SELECT count(outbox.emit('good', to_jsonb(%s::float))) FROM generate_series(1, %s::int)", (seconds, count))
+
+
+def event_ids(pg):
+    return [number for number, in pg.execute("SELECT id FROM outbox.event ORDER BY id")]
+
+
+def wait_handled(pg, count):
+    wait_until(lambda: pg.value("SELECT count(*) FROM activity") == count, 60)
+
+
+@pytest.fixture
+def calls(script, tmp_path):
+    """calls(): the events for which PRINTING has been called. calls.process() runs it."""
+    def read():
+        return [int(line) for line in (tmp_path / "calls").read_text().split()]
+
+    with (tmp_path / "calls").open("a") as output:
+        options = script(PRINTING)
+        read.process = lambda: running(**options, stdout=output)
+        yield read
+
+
+@pytest.mark.parametrize("restarts, seconds", [(1, 0.4), pytest.param(10, 6.5, marks=pytest.mark.long)])
+def test_a_slow_handler_commits_in_time_and_repeats_no_call(pg, calls, note, restarts, seconds):
+    pg.set(outbox_relay__claim_timeout="15s")
+    emit_slow(pg, 150, seconds)
+    for _ in range(restarts):
+        before = len(calls())
+        with calls.process():
+            wait_until(lambda: len(calls()) > pg.value("SELECT count(*) FROM activity") > before, 14)
+            begun = len(calls())
+        assert len(calls()) <= begun + 1
+    handled = pg.value("SELECT count(*) FROM activity")
+    note(f"{restarts} restarts: {len(calls())} calls for {handled} events")
+    assert calls() == event_ids(pg)[:handled]
+
+
+@pytest.mark.parametrize("catalog", ["current", "1.4"])
+def test_not_now_keeps_the_finished_work_and_uses_no_attempt(pg, calls, capfd, catalog):
+    if catalog == "1.4":
+        pg.execute("DROP TABLE activity, known; DROP EXTENSION outbox_relay; CREATE EXTENSION outbox_relay VERSION '1.4';"
+                   + SCHEMA.format(role="indexer"))
+    pg.execute("SELECT outbox.emit('good', '0'), outbox.emit('good', '0', 'thing', '1'), outbox.emit('bad', '0'),"
+               " outbox.emit('good', '0')")
+    first, postponed, *rest = event_ids(pg)
+    with calls.process():
+        wait_handled(pg, 3)
+        assert calls() == [first, postponed, postponed, postponed, *rest]
+        if catalog == "1.4":
+            releases.update(pg)
+        emit_slow(pg, 2, 0)
+        wait_handled(pg, 5)
+    assert pg.execute("SELECT event_type FROM outbox.parked") == [("bad",)]
+    assert "Trying again in 0.5 s, after NotNow: down 1" in capfd.readouterr().err
+
+
+def test_the_loop_logs_why_the_server_has_ended_its_session(pg, calls, capfd):
+    pg.execute("ALTER ROLE indexer SET idle_in_transaction_session_timeout = 300")
+    emit_slow(pg, 1, 0.6)
+    with calls.process():
+        wait_until(lambda: len(calls()) > 1, 10)
+    assert re.search("Reconnecting .* due to idle-in-transaction timeout", capfd.readouterr().err)
+
+
+@contextmanager
+def django_command(pg, project, handler):
+    """Yields the name of its database."""
+    (project.directory / "shop/events.py").write_text(handler, encoding="utf-8")
     dbname, role = project.manage("shell", "-v0", "-c", "from django.db import connection as c;"
                                   " print(c.settings_dict['NAME'], c.settings_dict['USER'])").split()
     pg.execute(SCHEMA.format(role=role), dbname=dbname)
     with running([project.python, "manage.py", "outbox_consume", "search", "shop.events.on_event"], cwd=project.directory,
                  env=project.variables):
+        yield dbname
+
+
+@pytest.mark.parametrize("driver", ["psycopg2", "psycopg3"])
+def test_the_django_command_survives_failing_events_and_a_restart(make_server, make_project):
+    pg = make_server().start()
+    project = make_project(pg)
+    with django_command(pg, project, DJANGO_HANDLER) as dbname:
         check_reconnecting(pg, dbname)
     assert (project.directory / "callbacks").read_text(encoding="utf-8").split() == ["good"] * 6
+
+
+def test_the_django_command_replaces_a_broken_connection_to_another_database(make_server, make_project):
+    pg = make_server().start()
+    pg.execute("CREATE DATABASE other")
+    with django_command(pg, make_project(pg, CONN_MAX_AGE="600"), SECOND_DATABASE) as dbname:
+        pg.execute("SELECT outbox.emit(type, '{}') FROM unnest('{good, breaks, good, good}'::text[]) AS type", dbname=dbname)
+        wait_until(lambda: pg.value("SELECT backlog = 0 FROM outbox.stats() WHERE relay = 'search'", dbname=dbname), 60)
+    assert pg.execute("SELECT event_type FROM outbox.dead_letters", dbname=dbname) == [("breaks",)]
 
 
 def test_the_node_example(pg):
@@ -149,3 +253,13 @@ def test_the_go_example(pg, tmp_path):
         subprocess.run(["go", *command], cwd=tmp_path, check=True)
     with running([tmp_path / "example", "search"], env=os.environ | pg.client_variables(user="indexer")):
         check_batch(pg)
+
+
+def test_the_jdbc_example(pg, tmp_path):
+    with subprocess.Popen([*java.command(tmp_path), "ReceiveWithJdbc", java.url(pg, "indexer"), "search"]) as process:
+        try:
+            check_batch(pg)
+            process.terminate()
+            process.wait(30)
+        finally:
+            process.kill()

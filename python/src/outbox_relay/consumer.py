@@ -9,6 +9,7 @@ import json
 import logging
 import signal
 import threading
+import time
 from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager
 from dataclasses import dataclass, fields
@@ -24,7 +25,9 @@ logger = logging.getLogger(__name__)
 # Beyond 64 savepoints with writes in one transaction, PostgreSQL's snapshots get slower for all sessions.
 DEFAULT_MAX_EVENTS = 50
 _WAIT = "2 s"       # also how long an idle consumer takes to stop
-_FIRST_DELAY, _LONGEST_DELAY = 0.25, 10.0
+_FIRST_DELAY, _LONGEST_DELAY = 0.25, 8.0        # after 10 seconds, the server reports that no client calls
+# No event begins later in a batch. The server ends a session that keeps its batch too long, which undoes all of its work.
+_BATCH_SECONDS = 1.0
 
 # A deferred constraint would otherwise fail at the commit, where no event can be blamed. The rollback restores its mode.
 _CHECK_CONSTRAINTS = "SAVEPOINT constraints; SET CONSTRAINTS ALL IMMEDIATE; ROLLBACK TO constraints; RELEASE constraints"
@@ -48,6 +51,13 @@ class Event:
     schema_version: str | None
     headers: dict[str, Any]
     created_at: datetime
+
+
+class NotNow(Exception):
+    """A handler raises it if it cannot work at present, and the event is not at fault.
+
+    The loop commits the events before this one, and tries it again after a growing delay. That uses no attempt.
+    """
 
 
 # The drivers differ in which types they decode.
@@ -79,15 +89,23 @@ class _HandlerError(Exception):
         self.error = error
 
 
+@dataclass(frozen=True)
+class _Failure:
+    event_id: str
+    error: BaseException
+
+
 class Loop:
     """What Consumer and the Django command share."""
 
     def __init__(self, database: Database, relay: str, handle: Callable[[Event], object], max_events: int) -> None:
         self._database, self._relay, self._handle, self._max_events = database, relay, handle, max_events
         self._stopping = threading.Event()
+        self._delay = _FIRST_DELAY
+        self._names_events: bool | None = None      # whether the catalog has outbox.ack_events(); None: not asked yet
 
     def stop(self) -> None:
-        """Lets run() return after the current batch. Another thread may call it."""
+        """Lets run() return after the current event. Another thread may call it."""
         self._stopping.set()
 
     def run(self) -> None:
@@ -107,35 +125,70 @@ class Loop:
             self._database.close()
 
     def _run_batches(self) -> None:
-        delay = _FIRST_DELAY
         while not self._stopping.is_set():
             try:
                 with self._database.transaction():
-                    self._run_batch()
-                delay = _FIRST_DELAY
+                    failure = self._run_batch()
             except Exception as error:
                 if not self._database.is_unavailable(error):
                     raise
-                logger.warning("Reconnecting in %s s, after: %s", delay, error)
                 self._database.close()
-                self._stopping.wait(delay)
-                delay = min(2 * delay, _LONGEST_DELAY)
+                self._names_events = None
+                self._back_off("Reconnecting", self._first_cause(error))
+                continue
+            if failure is not None and isinstance(failure.error, NotNow):
+                self._back_off("Trying again", failure.error)
+            else:
+                self._delay = _FIRST_DELAY
 
-    def _run_batch(self) -> None:
-        for row in self._database.execute(_RECEIVE, (self._relay, self._max_events, _WAIT)):
-            values = dict(zip(_COLUMNS, row))
+    def _back_off(self, action: str, cause: BaseException) -> None:
+        logger.warning("%s in %s s, after %s: %s", action, self._delay, type(cause).__name__, cause)
+        self._stopping.wait(self._delay)
+        self._delay = min(2 * self._delay, _LONGEST_DELAY)
+
+    def _first_cause(self, error: BaseException) -> BaseException:
+        """Only the first error of a lost connection has the server's reason. The later ones say that it is closed."""
+        earlier: BaseException | None = error
+        while earlier is not None:
+            if isinstance(earlier, Exception) and self._database.is_unavailable(earlier):
+                error = earlier
+            earlier = earlier.__context__
+        return error
+
+    def _batch_size(self) -> int:
+        """The catalog of 1.4 cannot acknowledge a part of a batch without failing an event."""
+        if not self._names_events:
+            (has_function,), = self._database.execute("SELECT to_regproc('outbox.ack_events') IS NOT NULL")
+            if not has_function and self._names_events is None:
+                logger.warning("Taking one event at a time until ALTER EXTENSION outbox_relay UPDATE has run")
+            self._names_events = has_function
+        return self._max_events if self._names_events else min(self._max_events, 1)
+
+    def _run_batch(self) -> _Failure | None:
+        rows = self._database.execute(_RECEIVE, (self._relay, self._batch_size(), _WAIT))
+        began = time.monotonic()
+        handled: list[str] = []
+        for values in (dict(zip(_COLUMNS, row)) for row in rows):
+            if self._stopping.is_set() or time.monotonic() - began > _BATCH_SECONDS:
+                break
             try:
                 with self._database.transaction():
                     result = self._call_handler(values)
                     self._database.execute(_CHECK_CONSTRAINTS)
-            except Exception as failure:
-                error = failure.error if isinstance(failure, _HandlerError) else failure
-                self._nack(values["event_id"], error)
-                logger.error("Event %s has failed", values["event_id"], exc_info=error)
-                return
+            except Exception as error:
+                failure = _Failure(values["event_id"], error.error if isinstance(error, _HandlerError) else error)
+                if not isinstance(failure.error, NotNow):
+                    logger.error("Event %s has failed, %.1f s into its batch", failure.event_id, time.monotonic() - began,
+                                 exc_info=failure.error)
+                self._end_batch(handled, failure)       # if the connection is lost, this fails too, and no attempt is used
+                return failure
             if inspect.isawaitable(result) or inspect.isgenerator(result) or inspect.isasyncgen(result):
                 raise TypeError("The handler has returned before it has done its work. Use a function without async or yield.")
-        self._database.execute("SELECT outbox.ack(%s)", (self._relay,))
+            handled.append(values["event_id"])
+            self._delay = _FIRST_DELAY
+        if handled:
+            self._end_batch(handled, None)
+        return None
 
     def _call_handler(self, values: dict[str, Any]) -> object:
         try:
@@ -143,17 +196,25 @@ class Loop:
         except (Exception, SystemExit) as error:        # exiting would roll back, so the event would come forever
             raise _HandlerError(error) from error
 
-    def _nack(self, event_id: str, error: BaseException) -> None:
-        """If the connection is lost, this fails too, so the event uses no attempt."""
+    def _end_batch(self, handled: list[str], failure: _Failure | None) -> None:
+        failed = None if failure is None or isinstance(failure.error, NotNow) else failure.event_id
+        text = None if failure is None else self._storable_text(failure.error)
+        if self._names_events:
+            self._database.execute("SELECT outbox.ack_events(%s, %s::uuid[], %s, %s)", (self._relay, handled, failed, text))
+        elif failed:
+            self._database.execute("SELECT outbox.nack(%s, %s, %s)", (self._relay, failed, text))
+        elif handled:
+            self._database.execute("SELECT outbox.ack(%s)", (self._relay,))
+
+    def _storable_text(self, error: BaseException) -> str:
         (is_utf8,), = self._database.execute("SELECT getdatabaseencoding() = 'UTF8' AND pg_client_encoding() = 'UTF8'")
         text = f"{type(error).__name__}: {error}".replace("\0", "\\x00")
-        storable = text.encode("utf-8" if is_utf8 else "ascii", "backslashreplace").decode()
-        self._database.execute("SELECT outbox.nack(%s, %s, %s)", (self._relay, event_id, storable))
+        return text.encode("utf-8" if is_utf8 else "ascii", "backslashreplace").decode()
 
 
 def is_transient(sqlstate: str | None) -> bool:
     """For an OperationalError or InternalError. A former primary refuses to write, and the client's errors have no code."""
-    return sqlstate is None or sqlstate.startswith(("08", "25006", "40", "53", "55", "57P"))
+    return sqlstate is None or sqlstate.startswith(("08", "25006", "25P03", "25P04", "40", "53", "55", "57P"))
 
 
 class _Psycopg:
@@ -192,6 +253,7 @@ class Consumer(Loop):
     """Calls handle(event, connection) for each event of the relay. It needs psycopg 3.
 
     If the handler raises an exception, the event is retried later, and the later events of its key wait for it.
+    NotNow postpones all events instead.
     """
 
     def __init__(self, conninfo: str, relay: str, handle: Callable[[Event, "psycopg.Connection[Any]"], object], *,

@@ -28,12 +28,21 @@ class _Django:
     def transaction(self) -> Iterator[None]:
         connection = db.connections[self._alias]
         is_batch = not connection.in_atomic_block
+        if is_batch:
+            self._begin_request()
         with transaction.atomic(using=self._alias):
             yield
             # Django drops the callbacks behind one that fails. Here they belong to other events, which are acknowledged.
             if is_batch:
                 connection.run_on_commit[:] = [(savepoints, partial(_call_and_log, callback), *rest)
                                                for savepoints, callback, *rest in connection.run_on_commit]
+
+    def _begin_request(self) -> None:
+        """What Django does between requests. The loop keeps its own connection, and replaces it when that is lost."""
+        db.reset_queries()
+        for connection in db.connections.all(initialized_only=True):
+            if connection.alias != self._alias:
+                connection.close_if_unusable_or_obsolete()
 
     def execute(self, sql: str, parameters: Sequence[object] | None = None) -> list[Any]:
         with db.connections[self._alias].cursor() as cursor:
