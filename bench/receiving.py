@@ -43,6 +43,13 @@ def fill_log(session: Session, events: int) -> None:
 
 
 def take_from_relay(session: Session) -> int:
+    cursor = session.execute("SELECT event_id, payload FROM outbox.receive('c', %s)", (BATCH,))
+    ids = [cursor.pgresult.get_value(row, 0) for row in range(cursor.rowcount)]
+    session.execute("SELECT outbox.ack_events('c', %s)", (f"{{{b','.join(ids).decode()}}}",))
+    return len(ids)
+
+
+def take_whole_batch(session: Session) -> int:
     ids = ids_of(session.execute("SELECT id, payload FROM outbox.receive('c', %s)", (BATCH,)))
     session.execute("SELECT outbox.ack('c')")
     return len(ids)
@@ -84,14 +91,15 @@ def take_from_table(session: Session) -> int:
     return len(ids)
 
 
-RELAY = Queue("outbox.receive()", fill_log, take_from_relay)
+RELAY = Queue("outbox.receive() and ack_events()", fill_log, take_from_relay)
 
 
 def create_queues(session: Session) -> list[Queue]:
     session.execute(INSTALL)
     session.execute("CREATE EXTENSION pgq; SELECT pgq.create_queue('q'), pgq.register_consumer('q', 'c')")
     session.execute("CREATE TABLE plain (id bigserial PRIMARY KEY, payload json); CREATE TABLE position (id bigint PRIMARY KEY)")
-    queues = [RELAY, Queue("A plain SELECT and one INSERT", fill_table, take_from_table), Queue("PgQ", fill_pgq, take_from_pgq)]
+    queues = [RELAY, Queue("outbox.receive() and ack()", fill_log, take_whole_batch),
+              Queue("A plain SELECT and one INSERT", fill_table, take_from_table), Queue("PgQ", fill_pgq, take_from_pgq)]
     if script := os.environ.get("PGMQ_SQL"):
         session.execute(Path(script).read_bytes())
         session.execute("SELECT pgmq.create('q')")

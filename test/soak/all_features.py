@@ -59,7 +59,8 @@ SETTINGS = AUTOVACUUM | {
 REQUIRED = ("commits", "rollbacks", "truncations", "rows changed again after a CTE", "rows changed again in RETURNING",
             "rows changed again by a trigger", "disturbances", "backfills", "stored bodies", "deferred webhook events",
             "transactions with runs on Redis", "pauses", "drains", "repairs", "equal events on the replica", "killed senders",
-            "tokens", "batches of webhook events", "batches acknowledged", "batches rolled back", "scheduled events", "outages")
+            "tokens", "batches of webhook events", "batches acknowledged", "batches rolled back", "scheduled events", "outages",
+            "partial acknowledgements")
 
 
 class Receivers(NamedTuple):

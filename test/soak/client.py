@@ -6,7 +6,8 @@ import psycopg
 
 RELAY, ROLE = "consumer", "cat"
 FAILING_RELAY = "failing_consumer"      # see operators.Repairs
-RECEIVE = f"SELECT (to_jsonb(e) - 'headers')::text FROM outbox.receive('{RELAY}', %s, '100 ms') AS e"
+RECEIVE = f"SELECT event_id, (to_jsonb(e) - 'headers')::text FROM outbox.receive('{RELAY}', %s, '100 ms') AS e"
+HIDING = f"{RECEIVE} WHERE random() < 0.7"
 
 
 def create(pg):
@@ -29,12 +30,19 @@ def accept_tickets(session, _):
 class Client:
     def __init__(self, session, findings):
         self._session, self._findings = session, findings
+        self._has_named = False
 
     def transaction(self, chance):
         with self._session.transaction(force_rollback=(rolls_back := chance.random() < 0.1)):
-            events = self._session.execute(RECEIVE, (chance.choice([5, 1000]),)).fetchall()
+            # Only after a first call of ack_events() is a WHERE sure to keep the order of each key.
+            query = HIDING if self._has_named and chance.random() < 0.2 else RECEIVE
+            events = self._session.execute(query, (chance.choice([5, 1000]),)).fetchall()
+            handled = events[:chance.randint(0, len(events))] if chance.random() < 0.3 else events
             self._session.execute("INSERT INTO handled (role, seen, event) SELECT current_user, seen(), unnest(%s::jsonb[])",
-                                  ([event for event, in events],))
-            self._session.execute("SELECT outbox.ack(%s)", (RELAY,))
+                                  ([event for _, event in handled],))
+            self._session.execute("SELECT outbox.ack_events(%s, %s)", (RELAY, [event_id for event_id, _ in handled]))
+        self._has_named = True
+        if handled != events and not rolls_back:
+            self._findings.count("partial acknowledgements")
         if events:
             self._findings.count("batches rolled back" if rolls_back else "batches acknowledged")
