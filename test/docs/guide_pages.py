@@ -48,7 +48,7 @@ def test_the_readme_example_needs_no_broker_and_its_events_are_delivered_later(f
     pg = fresh
     first, to_rabbitmq, to_webhook = examples("../README.md")
     (event,) = examples("../README.md", "text")
-    assert pg.psql("-qAt", "-F", " | ", *(f"-c{statement}" for statement in first.split(";"))).endswith(event + "1\n")
+    assert run_sql(pg, first, "-qAt", "-F", " | ").endswith(event + "1\n")
     pg.set(outbox_relay__amqp_url=broker.url())
     assert parked_once_at_rest(pg) == 1
     pg.psql("-c", to_rabbitmq)
