@@ -48,6 +48,9 @@ BEGIN; SELECT FROM :events LIMIT 2; SELECT outbox.nack('c', pg_temp.id(2), NULL)
 BEGIN; SELECT payload FROM :events ORDER BY id DESC; SELECT pg_temp.ack('{4, 3, 2, 1}'); ROLLBACK;
 BEGIN; SELECT payload FROM :events ORDER BY id DESC; SELECT pg_temp.ack('{4, 2, 1}'); SELECT pg_temp.next(); ROLLBACK;
 
+-- A join with no rows does not call receive().
+BEGIN; SELECT FROM :events JOIN thing ON false; SELECT pg_temp.ack('{}'); COMMIT;
+
 -- Misuse leaves the batch open. IDs may repeat, and come in any order.
 SELECT pg_temp.ack('{1}');
 \set ON_ERROR_ROLLBACK on

@@ -57,6 +57,18 @@ void warn_of_left_out(const Batch &batch, const Outcome &outcome)
         });
 }
 
+// Such a client's loop runs without a pause, so one warning per session is enough.
+void warn_of_skipped_call(const std::string &relay)
+{
+    static bool has_warned = false;
+    if (!std::exchange(has_warned, true))
+        pg::call([&] {
+            ereport(WARNING, errmsg("this transaction has not called outbox.receive() for relay \"%s\"", relay.c_str()),
+                    errdetail("A join skips that call, and its wait, if the other side has no rows."),
+                    errhint("Run BEGIN before outbox.receive(), and read other tables in a second statement."));
+        });
+}
+
 // This outlasts a rollback, so a query that has broken the order of a key succeeds when it is repeated.
 void note_named_events(const ConsumerRelay &relay)
 {
@@ -69,6 +81,11 @@ void note_named_events(const ConsumerRelay &relay)
 
 std::size_t ack_events(const std::string &relay, const NamedEvents &named)
 {
+    if (named.handled.empty() && !named.failed && !has_receipt(relay)) {
+        note_named_events(open_relay(relay));
+        warn_of_skipped_call(relay);
+        return 0;
+    }
     const auto [batch, statement] = open_batch(relay);
     note_named_events(batch.relay);
     const Outcome outcome = outcome_of_named(batch, statement, named);

@@ -199,6 +199,11 @@ std::optional<Failures> uncommitted_failures(int slot)
     return last == receipts().rend() ? std::nullopt : std::optional(last->settlement.failures);
 }
 
+bool has_receipt(const std::string &relay)
+{
+    return last_receipt_of(relay) != nullptr;
+}
+
 OpenBatch open_batch(const std::string &relay)
 {
     const Receipt &receipt = open_receipt(relay);

@@ -21,6 +21,8 @@ void add_empty_receipt(const ConsumerRelay &relay);
 // After the last batch that this transaction has ended in the lane with that slot.
 std::optional<Failures> uncommitted_failures(int slot);
 
+bool has_receipt(const std::string &relay);
+
 struct OpenBatch {
     const Batch &batch;
     const Statement &statement;

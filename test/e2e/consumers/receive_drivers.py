@@ -92,6 +92,8 @@ def test_events_that_are_always_hidden_are_parked_and_reported(pg, client, query
 
 @pytest.mark.parametrize("form", FORMS)
 def test_acknowledging_the_whole_batch_warns_if_the_server_can_tell(pg, client, note, driver, form):
+    # A join with an empty table would not call receive(), and ack() would fail.
+    pg.execute("SET LOCAL session_replication_role = replica; INSERT INTO orders VALUES (0, 0)")
     with client(*FORMS[form], WHOLE):
         write_orders(pg)
         wait_lanes(pg, f"confirmed = {ORDERS * VERSIONS}")
