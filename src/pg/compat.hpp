@@ -156,6 +156,16 @@ inline bool is_sql_json(const Node *node)
 #endif
 }
 
+// Whether this transaction has truncated or rewritten the table.
+inline bool has_new_storage(Relation table)
+{
+#if PG_VERSION_NUM >= 160000
+    return table->rd_firstRelfilelocatorSubid != InvalidSubTransactionId;
+#else
+    return table->rd_firstRelfilenodeSubid != InvalidSubTransactionId;
+#endif
+}
+
 inline bool owns_table(Oid table, Oid role)
 {
 #if PG_VERSION_NUM >= 160000

@@ -1,6 +1,7 @@
 #include "capture/adopt/adopted_row.hpp"
 
 #include "capture/write/emit.hpp"
+#include "capture/write/restored_rows.hpp"
 #include "capture/write/schedule.hpp"
 #include "log/log_owner.hpp"
 #include "stats/capture_counts.hpp"
@@ -20,6 +21,8 @@ namespace {
 
 HeapTuple on_insert(const TriggerData &call)
 {
+    if (is_restored_row(call))
+        return call.tg_trigtuple;
     TupleDesc columns = RelationGetDescr(call.tg_relation);
     const RowReader reader = RowReader::of_trigger(*call.tg_trigger, call.tg_relation);
     if (TRIGGER_FIRED_BEFORE(call.tg_event))

@@ -9,6 +9,7 @@
 #include "capture/queue/replicated_truncate.hpp"
 #include "capture/rule/target.hpp"
 #include "capture/write/capture_off.hpp"
+#include "capture/write/restored_rows.hpp"
 #include "capture/write/row_changes.hpp"
 #include "capture/write/trigger_rows.hpp"
 #include "pg/extension.hpp"
@@ -121,7 +122,7 @@ Datum outbox_capture_list(PG_FUNCTION_ARGS)
     outbox::pg::require_preload();
     if (TRIGGER_FIRED_BY_TRUNCATE(call->tg_event))
         capture_truncation(call);
-    else
+    else if (!is_restored_row(*call))
         capture_row(call);
     return PointerGetDatum(nullptr);
 }

@@ -6,6 +6,7 @@
 // Server regime.
 #include "capture/write/capture_off.hpp"
 #include "capture/write/change_order.hpp"
+#include "capture/write/restored_rows.hpp"
 #include "capture/write/row_changes.hpp"
 #include "capture/write/trigger_rows.hpp"
 #include "capture/queue/commit_queue.hpp"
@@ -238,7 +239,7 @@ Datum outbox_capture(PG_FUNCTION_ARGS)
 
     if (unlikely(capture_is_off()))
         let_by(fcinfo, call);
-    else
+    else if (likely(!is_restored_row(*call)))
         capture(fcinfo, call);
     return PointerGetDatum(nullptr);
 }

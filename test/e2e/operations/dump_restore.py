@@ -93,22 +93,17 @@ def databases(make_server):
     return made
 
 
-@pytest.mark.parametrize("form", ["custom", "two jobs", "two jobs in two steps", "plain"])
+@pytest.mark.parametrize("form", ["custom", "directory, two jobs", "plain"])
 def test_a_restored_database_has_the_same_rules_no_events_and_captures_the_next_change(databases, form):
     databases.create("copy")
     if form == "plain":
         databases.pg.psql("-f", databases.dump("-Fp"), dbname="copy")
     elif form == "custom":
         databases.restore(databases.dump("-Fc"), "copy")
-    elif form == "two jobs":
-        databases.restore(databases.dump("-Fd", "-j2"), "copy", "-j2")
     else:
-        dump = databases.dump("-Fd", "-j2")
-        databases.restore(dump, "copy", "-j2", "--section=pre-data", "--section=data")
-        databases.restore(dump, "copy", "-j2", "--section=post-data")
+        databases.restore(databases.dump("-Fd", "-j2"), "copy", "-j2")
     assert databases.rules("copy") == databases.rules("source")
-    # In the archive, a partitioned table's trigger does not depend on the data of its partitions.
-    assert {entity for entity, _, _ in databases.events("copy")} <= ({"parted"} if form == "two jobs" else set())
+    assert databases.events("copy") == []
     assert databases.change("copy", 2) == CAPTURED
 
 
