@@ -6,13 +6,14 @@
 #include "capture/lists/entity_plan.hpp"
 #include "capture/rule/column_names.hpp"
 #include "capture/rule/inheritance.hpp"
+#include "capture/rule/secret_names.hpp"
 #include "capture/watch/lost_triggers.hpp"
 
 extern "C" {
+#include "access/genam.h"
 #include "access/htup_details.h"
 #include "access/relation.h"
 #include "catalog/pg_inherits.h"
-#include "parser/parse_coerce.h"
 #include "utils/json.h"
 #include "utils/lsyscache.h"
 }
@@ -20,38 +21,6 @@ extern "C" {
 namespace outbox::capture {
 
 namespace {
-
-// In lowercase, with an underscore before and after each word: "apiKeyHash" becomes "_api_key_hash_".
-std::string_view words_of(std::string_view name)
-{
-    StringInfo words = makeStringInfo();
-    for (std::size_t i = 0; i < name.size(); i++) {
-        if (i == 0 || (isupper(static_cast<unsigned char>(name[i])) != 0 &&
-                       islower(static_cast<unsigned char>(name[i - 1])) != 0))
-            appendStringInfoChar(words, '_');
-        appendStringInfoChar(words, static_cast<char>(pg_ascii_tolower(name[i])));
-    }
-    appendStringInfoChar(words, '_');
-    return words->data;
-}
-
-// "token_identifier" is a secret, and "token_count" is not, so a word inside the name counts only for text and bytes.
-bool looks_secret(Oid table, const char *column)
-{
-    constexpr std::string_view endings[] = {"password", "passwd", "passwordhash", "passworddigest", "secret",
-                                            "token",    "apikey", "secretkey",    "privatekey"};
-    constexpr std::string_view words[] = {"_password_",    "_secret_",      "_token_",      "_cookie_",
-                                          "_credentials_", "_api_key_",     "_access_key_", "_private_key_",
-                                          "_session_key_", "_session_data_"};
-    const Oid type = get_atttype(table, get_attnum(table, column));
-    const bool is_text = OidIsValid(type) && (TypeCategory(type) == TYPCATEGORY_STRING || type == BYTEAOID ||
-                                              type == JSONBOID || type == JSONOID);
-    return std::ranges::any_of(endings,
-                               [letters = letters_of(column)](auto ending) { return letters.ends_with(ending); }) ||
-           (is_text && std::ranges::any_of(words, [name = words_of(column)](auto word) {
-                return name.find(word) != std::string_view::npos;
-            }));
-}
 
 // A migration may copy an excluded column into one such as salary_new, which is hidden only once it has the old name.
 bool is_named_after_excluded(const Rule &rule, const char *column)
@@ -123,6 +92,39 @@ void warn_of_shared_entity(const Rule &rule)
         }
 }
 
+// Whether entity_id is unique, but only by a constraint that is checked after the statement or at the commit.
+bool has_deferrable_key(Relation table, const Rule &rule)
+{
+    bool is_unique = false;
+    bool is_immediate = false;
+    ListCell *cell = nullptr;
+    foreach (cell, RelationGetIndexList(table)) {
+        Relation index = index_open(lfirst_oid(cell), AccessShareLock);
+        const std::span<const AttrNumber> key(index->rd_index->indkey.values, index->rd_index->indnkeyatts);
+        if (index->rd_index->indisunique && RelationGetIndexPredicate(index) == NIL &&
+            std::ranges::all_of(key, [&](AttrNumber column) {
+                return column > 0 && rule.entity_id.has(get_attname(rule.table, column, false));
+            })) {
+            is_unique = true;
+            is_immediate |= index->rd_index->indimmediate;
+        }
+        index_close(index, AccessShareLock);
+    }
+    return is_unique && !is_immediate;
+}
+
+void warn_of_deferrable_key(const Rule &rule)
+{
+    Relation table = relation_open(rule.table, AccessShareLock);
+    if (!rule.coalesces() && has_deferrable_key(table, rule))
+        ereport(
+            WARNING, errmsg("the key of table \"%s\" is deferrable", RelationGetRelationName(table)),
+            errdetail(
+                "While two rows have the same key, the delete event of one makes a consumer's copy lose the other."),
+            errhint("Add \"coalesce\": true to the rule."));
+    relation_close(table, AccessShareLock);
+}
+
 void warn_of_wider_key(const Rule &rule)
 {
     Relation table = relation_open(rule.table, AccessShareLock);
@@ -140,6 +142,9 @@ void advise_on_command(const Rule &rule, const AlterTableCmd &command)
 {
     if (command.subtype == AT_AddConstraint && castNode(Constraint, command.def)->contype == CONSTR_PRIMARY)
         warn_of_wider_key(rule);
+    if (command.subtype == AT_AddConstraint && castNode(Constraint, command.def)->deferrable &&
+        castNode(Constraint, command.def)->contype != CONSTR_FOREIGN)
+        warn_of_deferrable_key(rule);
     if (command.subtype != AT_AddColumn)
         return;
     const char *column = castNode(ColumnDef, command.def)->colname;
@@ -200,6 +205,7 @@ void advise_on_rule(Relation table, const Rule &given, const Rule &rule)
                            RelationGetRelationName(table)),
                     errhint("If it marks deleted rows, add \"soft_delete\": \"%s\" to the rule.", column));
     }
+    warn_of_deferrable_key(rule);
     // A hidden column may have been renamed or copied while the table had no rule.
     ListCell *cell = nullptr;
     foreach (cell, columns_changed_since_loss(rule.table))

@@ -45,3 +45,30 @@ def test_track_warns_of_a_secret_key_that_the_payload_excludes(with_roles):
     rule = json.dumps({"exclude": "session_key", "mask": {"session_data": "null"}})
     assert roles.warnings(with_roles, "bob", "SELECT outbox.track('sessions', %s)", (rule,)) == [
         'events of table "sessions" will include column "session_key" as their entity_id']
+
+
+# Excerpts from authentication tables. A column is text unless it has a type, and * marks a secret.
+AUTHENTICATION = {
+    # Redmine, Devise and Rails
+    "tokens": "action *value", "settings": "name *value", "custom_values": "value", "sessions": "*data",
+    "users": "login *hashed_password *salt *twofa_totp_key twofa_scheme twofa_totp_last_used_at:int must_change_passwd:bool"
+             " passwd_changed_on:timestamp *encrypted_password *reset_password_token *otp_backup_codes:text[]",
+    # Django, REST framework, django-otp and OAuth Toolkit
+    "django_session": "*session_key *session_data", "authtoken_token": "*key", "otp_totp_totpdevice": "name *key",
+    "oauth2_provider_grant": "*code scope",
+    # Keycloak
+    "credential": "type user_label *salt:bytea *secret_data *credential_data", "component_config": "name *value",
+    "realm": "password_policy otp_policy_alg reset_credentials_flow revoke_refresh_token:bool",
+    # Supabase
+    "refresh_tokens": "*token *parent session_id:uuid", "flow_state": "*auth_code provider_type", "mfa_challenges": "*otp_code",
+}
+
+
+def test_track_warns_of_the_secrets_in_well_known_tables(with_roles):
+    statements, expected = [], []
+    for table, text in AUTHENTICATION.items():
+        columns = [column.partition(":") for column in text.split()]
+        definitions = ", ".join(f"{name.lstrip('*')} {kind or 'text'}" for name, _, kind in columns)
+        statements.append(f"CREATE TABLE {table} (id int PRIMARY KEY, {definitions}); SELECT outbox.track('{table}')")
+        expected += [f'events of table "{table}" will include column "{name[1:]}"' for name, *_ in columns if name[0] == "*"]
+    assert roles.warnings(with_roles, "bob", ";".join(statements)) == expected
