@@ -9,6 +9,7 @@ extern "C" {
 #include "access/xact.h"
 #include "catalog/pg_am.h"
 #include "nodes/makefuncs.h"
+#include "nodes/nodeFuncs.h"
 #include "optimizer/optimizer.h"
 #include "storage/bufmgr.h"
 #include "utils/lsyscache.h"
@@ -36,6 +37,63 @@ bool covers(Relation index, const Condition *condition)
     List *predicate = RelationGetIndexPredicate(index);
     return predicate == NIL ||
            (condition != nullptr && predicate_implied_by(predicate, make_ands_implicit(condition->expression), false));
+}
+
+Node *without_relabeling(void *operand)
+{
+    return IsA(operand, RelabelType) ? reinterpret_cast<Node *>(static_cast<RelabelType *>(operand)->arg)
+                                     : static_cast<Node *>(operand);
+}
+
+bool is_index_column(void *operand, Relation index, int position)
+{
+    const Node *bare = without_relabeling(operand);
+    const AttrNumber column = index->rd_index->indkey.values[position];
+    return column != 0 && IsA(bare, Var) && reinterpret_cast<const Var *>(bare)->varattno == column;
+}
+
+// Returns false unless the clause allows this column of the index only one value, as `owner_type = 'Issue'` does.
+bool make_fixed_key(Node *clause, Relation index, int position, ScanKey key)
+{
+    const auto number = static_cast<AttrNumber>(position + 1);
+    if (IsA(clause, NullTest)) {
+        const NullTest *test = castNode(NullTest, clause);
+        ScanKeyEntryInitialize(key, SK_ISNULL | SK_SEARCHNULL, number, InvalidStrategy, InvalidOid, InvalidOid,
+                               InvalidOid, 0);
+        return test->nulltesttype == IS_NULL && !test->argisrow && is_index_column(test->arg, index, position);
+    }
+    // The planner has reduced a comparison with true or false to the column itself.
+    if (const bool is_negated = is_notclause(clause);
+        is_index_column(is_negated ? static_cast<void *>(get_notclausearg(clause)) : clause, index, position)) {
+        ScanKeyInit(key, number, BTEqualStrategyNumber, equality_of(index, position), BoolGetDatum(!is_negated));
+        return true;
+    }
+    if (!is_opclause(clause) || get_rightop(clause) == nullptr)
+        return false;
+    const OpExpr *comparison = castNode(OpExpr, clause);
+    const bool is_reversed = IsA(get_leftop(clause), Const);
+    Node *value = is_reversed ? get_leftop(clause) : get_rightop(clause);
+    const Oid equals = is_reversed ? get_commutator(comparison->opno) : comparison->opno;
+    if (!is_index_column(is_reversed ? get_rightop(clause) : get_leftop(clause), index, position) ||
+        !IsA(value, Const) || castNode(Const, value)->constisnull ||
+        get_op_opfamily_strategy(equals, index->rd_opfamily[position]) != BTEqualStrategyNumber ||
+        !agree_on_equality(index->rd_indcollation[position], comparison->inputcollid))
+        return false;
+    Oid column_type = InvalidOid;
+    Oid value_type = InvalidOid;
+    op_input_types(equals, &column_type, &value_type);
+    ScanKeyEntryInitialize(key, 0, number, BTEqualStrategyNumber, value_type, index->rd_indcollation[position],
+                           get_opcode(equals), castNode(Const, value)->constvalue);
+    return column_type == index->rd_opcintype[position];
+}
+
+bool find_fixed_key(const Condition *condition, Relation index, int position, ScanKey key)
+{
+    ListCell *cell = nullptr;
+    foreach (cell, condition != nullptr ? make_ands_implicit(condition->expression) : NIL)
+        if (make_fixed_key(static_cast<Node *>(lfirst(cell)), index, position, key))
+            return true;
+    return false;
 }
 
 // Under SERIALIZABLE, a scan with an MVCC snapshot takes predicate locks, and two writers of one entity would then fail
@@ -89,22 +147,32 @@ int KeyedTable::part_of(Relation index, int position) const
     return compares_alike && agree_on_equality(index->rd_indcollation[position], key_[number].collation) ? number : -1;
 }
 
-// The best index starts with the most key columns. Among equals, a partial one skips the rows outside the list.
+// An index serves as far as its leading columns belong to the key, or have a value that the condition fixes. The best
+// one has the most key columns. Among equals, fixed values and a predicate skip the rows outside the list.
 void KeyedTable::consider_index(Relation index, const Condition *condition)
 {
     if (index->rd_rel->relam != BTREE_AM_OID || !index->rd_index->indisvalid || !covers(index, condition))
         return;
+    const std::span<IndexKey> keys = pg::make_array<IndexKey>(IndexRelationGetNumberOfKeyAttributes(index));
     int count = 0;
-    while (count < IndexRelationGetNumberOfKeyAttributes(index) && part_of(index, count) >= 0)
-        count++;
-    const int best = static_cast<int>(scan_keys_.size());
-    if (count == 0 || count < best || (count == best && RelationGetIndexPredicate(index) == NIL))
+    for (; count < std::ssize(keys); count++) {
+        IndexKey &next = keys[count];
+        next.part = part_of(index, count);
+        if (next.part >= 0)
+            ScanKeyEntryInitialize(&next.key, 0, static_cast<AttrNumber>(count + 1), BTEqualStrategyNumber, InvalidOid,
+                                   index->rd_indcollation[count], equality_of(index, count), 0);
+        else if (!find_fixed_key(condition, index, count, &next.key))
+            break;
+    }
+    const auto merit_of = [](std::span<IndexKey> used) {
+        return std::pair(std::ranges::count_if(used, [](const IndexKey &each) { return each.part >= 0; }), used.size());
+    };
+    const auto merit = merit_of(keys.first(count));
+    const auto best = merit_of(scan_keys_);
+    if (merit.first == 0 || merit < best || (merit == best && RelationGetIndexPredicate(index) == NIL))
         return;
     index_ = RelationGetRelid(index);
-    scan_keys_ = pg::make_array<ScanKeyData>(count);
-    for (int i = 0; i < count; i++)
-        ScanKeyEntryInitialize(&scan_keys_[i], 0, static_cast<AttrNumber>(i + 1), BTEqualStrategyNumber, InvalidOid,
-                               index->rd_indcollation[i], equality_of(index, i), Int32GetDatum(part_of(index, i)));
+    scan_keys_ = keys.first(count);
 }
 
 bool KeyedTable::read_key(TupleTableSlot *row, KeyValues *key) const
@@ -129,8 +197,10 @@ KeyedTable::Scan KeyedTable::begin_scan(const KeyValues &key) const
     ScanKeyData keys[INDEX_MAX_KEYS];
     const int count = static_cast<int>(scan_keys_.size());
     for (int i = 0; i < count; i++) {
-        const int part = DatumGetInt32(scan_keys_[i].sk_argument);
-        keys[i] = scan_keys_[i];
+        const int part = scan_keys_[i].part;
+        keys[i] = scan_keys_[i].key;
+        if (part < 0)
+            continue;
         keys[i].sk_argument = key[part];
         if (!convert_key(&keys[i].sk_argument, key_[part].type, parts_[part].type))
             return scan;

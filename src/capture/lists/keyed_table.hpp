@@ -15,8 +15,8 @@ namespace outbox::capture {
 
 class KeyedTable {
   public:
-    // `names` are the table's columns that hold the key. With a condition, a partial index that covers it can be used.
-    // The key must outlive this object.
+    // `names` are the table's columns that hold the key. A scan may skip rows that do not meet the condition.
+    // The key and the condition must outlive this object.
     KeyedTable(Relation table, const EntityKey &key, const Value &names, const Condition *condition);
 
     Oid oid() const { return table_; }
@@ -41,6 +41,10 @@ class KeyedTable {
         AttrNumber number;
         Oid type;
     };
+    struct IndexKey {
+        ScanKeyData key;
+        int part; // whose value begin_scan() makes the argument; -1: the condition has fixed it
+    };
     struct Scan {
         Relation table;
         TupleTableSlot *row;
@@ -59,8 +63,7 @@ class KeyedTable {
     std::span<KeyColumn> key_;
     std::span<Part> parts_;
     Oid index_ = InvalidOid;
-    std::span<ScanKeyData>
-        scan_keys_; // templates: begin_scan() replaces each argument, a key column's number, with its value
+    std::span<IndexKey> scan_keys_;
 };
 
 } // namespace outbox::capture
