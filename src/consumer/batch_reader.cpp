@@ -79,7 +79,8 @@ class BatchReader {
     std::size_t bytes_ = 0;
     std::unordered_set<std::string_view> event_ids_;
     std::set<log::EventId> retries_;
-    std::optional<log::EventId> left_over_; // read from the log, but not taken
+    std::set<relay::OrderingKey> waiting_keys_; // they stay held, even if the dead event before them expires meanwhile
+    std::optional<log::EventId> left_over_;     // read from the log, but not taken
     bool is_full_ = false;
     bool has_ended_ = false; // an event did not fit, and none may overtake it
 };
@@ -268,10 +269,13 @@ void BatchReader::set_aside_held_events(std::size_t first)
     std::size_t place = first;
     for (const auto &[is_parked, last_of_key] : find_neighbors(relay_.relay_id, rows)) {
         Delivery &delivery = deliveries[place++];
-        if (!is_parked && (!last_of_key || retries_.contains(*last_of_key)))
+        if (!is_parked && !waiting_keys_.contains(delivery.row.key) &&
+            (!last_of_key || retries_.contains(*last_of_key)))
             continue;
-        if (!is_parked)
+        if (!is_parked) {
             batch_.waiting.push_back(delivery.row);
+            waiting_keys_.insert(delivery.row.key);
+        }
         ++batch_.passed;
         ++batch_.progress.settled;
         bytes_ -= delivery.event->payload.size();
