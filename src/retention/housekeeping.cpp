@@ -6,6 +6,7 @@
 #include "pg/settings.hpp"
 #include "retention/archive.hpp"
 #include "retention/archiver.hpp"
+#include "retention/dead_events.hpp"
 #include "retention/history.hpp"
 #include "worker/disk_reserve.hpp"
 #include "worker/notes.hpp"
@@ -14,6 +15,7 @@
 #include "worker/worker.hpp"
 
 #include <algorithm>
+#include <exception>
 
 namespace outbox::relay {
 
@@ -128,15 +130,27 @@ void Housekeeping::keep()
     if (rest() > 0ms)
         return;
     kept_at_ = Clock::now();
-    truncate();
-    worker::with_disk_reserve(worker::DiskNeed::truncation, [&] { turn(); });
+    // A lock that is in the way of one step must not starve the later ones. The keeper still learns of it.
+    std::exception_ptr obstacle;
+    const auto step = [&](const auto &work) {
+        try {
+            work();
+        } catch (const pg::Error &error) {
+            if (error.sqlstate() != ERRCODE_LOCK_NOT_AVAILABLE || stop_requested())
+                throw;
+            obstacle = std::current_exception();
+        }
+    };
+    truncate(); // it passes over locked slices itself
+    step([&] { worker::with_disk_reserve(worker::DiskNeed::truncation, [&] { turn(); }); });
     worker::refill_disk_reserve();
-    archive();
-    forget_emitted();
-    if (pg::settings::dead_retention > 0)
-        discard_dead();
-    discard_dead_deliveries();
+    step([&] { archive(); });
+    step([&] { forget_emitted(); });
+    step(&discard_dead);
+    step(&discard_dead_deliveries);
     retention::record_history_if_due();
+    if (obstacle)
+        std::rethrow_exception(obstacle);
 }
 
 void Housekeeping::turn()
@@ -247,14 +261,8 @@ void Housekeeping::forget_emitted()
 
 void Housekeeping::discard_dead()
 {
-    in_transaction("discarding dead events", [&] {
-        pg::query("SELECT outbox.discard(name, reason => 'older than outbox_relay.dead_retention',"
-                  "                      older_than => $1::interval)"
-                  "  FROM outbox.relay AS r"
-                  " WHERE EXISTS (SELECT FROM outbox.parked AS p WHERE p.relay_id = r.relay_id AND state = 'dead'"
-                  "                  AND since < clock_timestamp() - $1::interval)",
-                  {std::to_string(pg::settings::dead_retention) + " seconds"});
-    });
+    if (const int seconds = pg::settings::dead_retention; seconds > 0)
+        in_transaction("discarding dead events", [&] { retention::expire_dead_events(seconds); });
 }
 
 } // namespace outbox::relay

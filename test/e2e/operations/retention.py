@@ -6,7 +6,7 @@ import uuid
 
 import pytest
 
-from harness import checker
+from harness import checker, clients
 from harness.consumer import read_queue
 from harness.waiting import wait_until
 
@@ -192,6 +192,31 @@ def test_dead_events_have_a_retention_of_their_own(stage):
     wait_until(lambda: stage.pg.value("SELECT count(*) FROM outbox.parked WHERE state = 'dead'") == 1, 10, "it is dead")
     wait_until(lambda: stage.pg.value("SELECT count(*) FROM outbox.parked") == 0, 20, "it is discarded")
     assert stage.stats()["discarded"] == 1
+
+
+@pytest.mark.extended
+def test_dead_events_and_slices_go_beside_an_open_batch_and_other_locks(brokerless):
+    pg = brokerless
+    emit = "SELECT outbox.emit('t', jsonb_build_object('n', %s::int), 'thing', %s)"
+    pg.set(outbox_relay__retention="2s")
+    clients.create_relay(pg, max_attempts=1, on_dead="block")
+    with clients.client(pg) as client, pg.connect(autocommit=False) as other:
+        pg.execute(emit, (1, "a"))
+        client.receive()
+        client.nack()
+        wait_until(lambda: pg.value("SELECT count(until) FROM outbox.slice") or not pg.execute("TABLE outbox.event"))
+        pg.execute(emit, (2, "a"))
+        pg.execute(emit, (3, "b"))
+        assert client.receive() == [("b", 3)]
+        assert pg.value("SELECT count(*) FROM outbox.dead_letters") == 1
+        other.execute("LOCK outbox.emitted")        # for the step that follows a truncation
+        wait_until(lambda: not pg.execute("SELECT 1 FROM outbox.event WHERE payload ->> 'n' = '1'"), 20, "the slice is truncated")
+        pg.set(outbox_relay__dead_retention="1s")
+        wait_until(lambda: not pg.execute("TABLE outbox.dead_letters"), 10, "the dead event is discarded")
+        other.rollback()
+        client.ack()
+        assert client.receive(wait="10 s") == [("a", 2)]
+    assert pg.value("SELECT discarded FROM outbox.relay WHERE name = 'c'") == 1
 
 
 def write_half_a_megabyte(stage):
