@@ -30,6 +30,12 @@ COMMENT ON FUNCTION outbox.unschedule IS
     'Cancels the event that has this key. Returns false if there is none, or if it was already released. Errors: '
     'insufficient_privilege if the key belongs to another role.';
 
+CREATE OR REPLACE FUNCTION outbox.note_scheduled() RETURNS trigger
+    LANGUAGE c SET search_path = pg_catalog, pg_temp
+    AS 'MODULE_PATHNAME', 'outbox_note_scheduled';
+COMMENT ON FUNCTION outbox.note_scheduled IS
+    'Internal. Tells the scheduler the time of a new or changed row, and tells later calls in the transaction where that row is.';
+
 CREATE OR REPLACE VIEW outbox.scheduled AS
     SELECT key, deliver_at, first_scheduled_at, scheduled_by, event_id, event_type, payload, entity_type, entity_id,
            ordering_key, workspace_id, project_id, initiator_id, initiator_type, schema_version, headers

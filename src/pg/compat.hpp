@@ -6,6 +6,7 @@
 extern "C" {
 #include "access/attmap.h"
 #include "access/genam.h"
+#include "access/heapam.h"
 #include "access/nbtree.h"
 #include "access/transam.h"
 #include "commands/tablecmds.h"
@@ -31,6 +32,17 @@ namespace outbox::pg::compat {
 
 // Whether a function in LANGUAGE sql keeps its plans itself. From 18 on they are in the plan cache.
 inline constexpr bool sql_functions_keep_plans = PG_VERSION_NUM < 180000;
+
+// The caller adds the index entries.
+inline void update_heap_row(Relation table, ItemPointer place, HeapTuple row)
+{
+#if PG_VERSION_NUM >= 160000
+    TU_UpdateIndexes ignored = TU_None;
+    simple_heap_update(table, place, row, &ignored);
+#else
+    simple_heap_update(table, place, row);
+#endif
+}
 
 // Memory for a setting's value or its check hook's `extra`; null if there is none (16 has its own allocator).
 inline void *guc_allocate(std::size_t size)

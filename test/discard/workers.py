@@ -125,7 +125,7 @@ def test_an_event_is_scheduled_replaced_and_released(brokerless):
     brokerless.set(debug_discard_caches=1, autovacuum="off")
     brokerless.execute("SELECT outbox.schedule(key, now(), 't', to_jsonb(n))"
                        " FROM unnest('{a, a, b}'::text[]) WITH ORDINALITY AS k (key, n);"
-                       " SELECT outbox.unschedule('b')")
+                       " SELECT outbox.unschedule('b'), outbox.unschedule('c'); UPDATE outbox.scheduled SET deliver_at = now()")
     assert wait_until(lambda: brokerless.execute("SELECT payload FROM outbox.event"), 300) == [(2,)]
 
 

@@ -29,6 +29,7 @@ SCHEMA = """
 
 def transaction(session, chance):
     with session.transaction(force_rollback=chance.random() < 0.1):
-        session.execute("SELECT act(%s, %s::interval)",
-                        (str(chance.randint(1, 50)), chance.choice([None, "0", "20 ms", "100 ms", "400 ms", "5 s"])))
+        key = str(chance.randint(1, 50))
+        for _ in range(chance.choice([1, 1, 3])):
+            session.execute("SELECT act(%s, %s::interval)", (key, chance.choice([None, "0", "20 ms", "100 ms", "400 ms", "5 s"])))
         time.sleep(chance.choice([0, 0, 0.02]))

@@ -51,3 +51,6 @@ ALTER TABLE outbox.webhook ENABLE ALWAYS TRIGGER guard_transform_role;
 
 CREATE TRIGGER note_filter_change BEFORE UPDATE OF options ON outbox.relay FOR EACH ROW EXECUTE FUNCTION outbox.note_filter_change();
 CREATE TRIGGER note_filter_change BEFORE UPDATE OF options ON outbox.webhook FOR EACH ROW EXECUTE FUNCTION outbox.note_filter_change();
+
+CREATE TRIGGER note_scheduled AFTER INSERT OR UPDATE ON outbox.scheduled_event FOR EACH ROW EXECUTE FUNCTION outbox.note_scheduled();
+ALTER TABLE outbox.scheduled_event ENABLE ALWAYS TRIGGER note_scheduled;

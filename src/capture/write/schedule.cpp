@@ -11,6 +11,7 @@
 #include "capture/event/emitted_ids.hpp"
 #include "capture/event/trace_headers.hpp"
 #include "capture/write/emit.hpp"
+#include "capture/write/own_schedule.hpp"
 #include "log/log_owner.hpp"
 #include "log/write/clock.hpp"
 #include "pg/nested_settings.hpp"
@@ -18,14 +19,17 @@
 
 extern "C" {
 #include "catalog/pg_type.h"
+#include "commands/trigger.h"
 #include "executor/spi.h"
 #include "utils/acl.h"
 #include "utils/builtins.h"
+#include "utils/fmgroids.h"
 #include "utils/timestamp.h"
 }
 
 OUTBOX_SQL_FUNCTION(outbox_schedule)
 OUTBOX_SQL_FUNCTION(outbox_unschedule)
+OUTBOX_SQL_FUNCTION(outbox_note_scheduled)
 
 namespace outbox::capture {
 
@@ -41,13 +45,15 @@ constexpr int max_wait_argument = 13;
 
 // $3 is the time of the call. A key keeps its first role, so that this role can still cancel what an operator has
 // replaced. Roles are stored by name, so that any dump can be restored. A key whose role is gone goes to the caller.
-#define INSERT_SCHEDULED                                                                                               \
-    "INSERT INTO outbox.scheduled_event AS s (key, deliver_at, first_scheduled_at, number, scheduled_by, event_id,"    \
-    " event_type, payload, entity_type, entity_id, ordering_key, workspace_id, project_id, initiator_id,"              \
-    " initiator_type, schema_version, headers, log_id)"                                                                \
-    " VALUES ($1, least($2, $3 + $4), $3, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15, coalesce($16, 'USER'),"    \
-    " $17, $18, (SELECT log_id FROM outbox.installation)) ON CONFLICT (key) "
-#define RETURNING_OWNER " RETURNING scheduled_by, deliver_at"
+#define SCHEDULED_VALUES                                                                                               \
+    "VALUES ($1, least($2, $3 + $4), $5, $3, $6, (SELECT log_id FROM outbox.installation), $7, $8, $9, $10, $11, $12," \
+    " $13, $14, $15, coalesce($16, 'USER'), $17, $18)"
+#define INSERT_SCHEDULED "INSERT INTO outbox.scheduled_event AS s " SCHEDULED_VALUES " ON CONFLICT (key) "
+#define RETURNING_OWNER " RETURNING key, deliver_at, number, first_scheduled_at, scheduled_by"
+
+// The same in the table, and in the result of each statement.
+enum class ScheduledColumn : std::uint8_t { key = 1, deliver_at, number, first_scheduled_at, scheduled_by };
+constexpr int scheduled_columns = 18;
 
 constexpr const char *insert_if_new = INSERT_SCHEDULED "DO NOTHING" RETURNING_OWNER;
 constexpr const char *insert_or_replace = INSERT_SCHEDULED
@@ -65,12 +71,29 @@ struct ScheduleRequest {
     const char *role;
     log::NewEvent event;
     TimestampTz now = GetCurrentTimestamp();
+    TimestampTz first_call = now;
 };
 
 struct StoredRow {
     const char *scheduled_by; // null: no row was changed
     TimestampTz deliver_at;
+    TimestampTz first_scheduled_at;
 };
+
+Datum scheduled_value(HeapTuple row, TupleDesc columns, ScheduledColumn column)
+{
+    bool is_null = false;
+    return SPI_getbinval(row, columns, static_cast<int>(column), &is_null);
+}
+
+StoredRow stored_row(HeapTuple row, TupleDesc columns)
+{
+    if (row == nullptr)
+        return {};
+    return {TextDatumGetCString(scheduled_value(row, columns, ScheduledColumn::scheduled_by)),
+            DatumGetTimestampTz(scheduled_value(row, columns, ScheduledColumn::deliver_at)),
+            DatumGetTimestampTz(scheduled_value(row, columns, ScheduledColumn::first_scheduled_at))};
+}
 
 struct Parameter {
     Oid type;
@@ -80,8 +103,10 @@ struct Parameter {
     static Parameter pointer(Oid type, const void *value) { return {type, PointerGetDatum(value), value == nullptr}; }
 };
 
+// With `own`, the statement only computes the row, which then replaces that version.
 template <std::size_t Count>
-StoredRow change_row(SPIPlanPtr *plan, const char *statement, const Parameter (&parameters)[Count])
+StoredRow change_row(SPIPlanPtr *plan, const char *statement, const Parameter (&parameters)[Count],
+                     const OwnVersion *own = nullptr)
 {
     std::array<Oid, Count> types{};
     std::array<Datum, Count> values{};
@@ -98,9 +123,12 @@ StoredRow change_row(SPIPlanPtr *plan, const char *statement, const Parameter (&
         *plan = pg::kept_plan(statement, Count, types.data(), CURSOR_OPT_GENERIC_PLAN);
     (void)SPI_execute_plan(*plan, values.data(), nulls.data(), false, 0);
     StoredRow row{};
-    if (bool is_null = false; SPI_processed > 0)
-        row = {MemoryContextStrdup(caller, SPI_getvalue(SPI_tuptable->vals[0], SPI_tuptable->tupdesc, 1)),
-               DatumGetTimestampTz(SPI_getbinval(SPI_tuptable->vals[0], SPI_tuptable->tupdesc, 2, &is_null))};
+    if (SPI_processed > 0) {
+        row = stored_row(SPI_tuptable->vals[0], SPI_tuptable->tupdesc);
+        row.scheduled_by = MemoryContextStrdup(caller, row.scheduled_by);
+        if (own != nullptr)
+            own->replace(SPI_tuptable->vals[0]);
+    }
     SPI_finish();
     pg::leave_own_statement(nest_level);
     return row;
@@ -115,7 +143,8 @@ bool is_due_immediately(const ScheduleRequest &request)
 
 // A handler may schedule its own next call for ever. Only a loop without a delay counts toward the limit on depth.
 // The event gets its event_id now, so that a standby or a dump that releases it again makes a duplicate of it.
-StoredRow store(SPIPlanPtr *plan, const char *statement, const ScheduleRequest &request)
+StoredRow store(SPIPlanPtr *plan, const char *statement, const ScheduleRequest &request,
+                const OwnVersion *own = nullptr)
 {
     const log::NewEvent &event = request.event;
     check_event_type(event.event_type);
@@ -128,7 +157,7 @@ StoredRow store(SPIPlanPtr *plan, const char *statement, const ScheduleRequest &
         change_row(plan, statement,
                    {of_text(request.key),
                     {TIMESTAMPTZOID, TimestampTzGetDatum(std::max(request.deliver_at, now))},
-                    {TIMESTAMPTZOID, TimestampTzGetDatum(now)},
+                    {TIMESTAMPTZOID, TimestampTzGetDatum(request.first_call)},
                     Parameter::pointer(INTERVALOID, request.max_wait),
                     {INT8OID, Int64GetDatum(number.value)},
                     of_text(cstring_to_text(request.role)),
@@ -143,15 +172,40 @@ StoredRow store(SPIPlanPtr *plan, const char *statement, const ScheduleRequest &
                     of_text(event.initiator_id),
                     of_text(event.initiator_type),
                     of_text(event.schema_version),
-                    Parameter::pointer(JSONBOID, is_due_immediately(request) ? with_depth_header(headers) : headers)});
+                    Parameter::pointer(JSONBOID, is_due_immediately(request) ? with_depth_header(headers) : headers)},
+                   own);
     if (row.scheduled_by != nullptr)
         on_event_scheduled(row.deliver_at);
+    return row;
+}
+
+// Both ways keep the key's first call and role, by the same rules.
+StoredRow store_or_replace(ScheduleRequest request)
+{
+    static SPIPlanPtr upsert_plan;
+    static SPIPlanPtr values_plan;
+    const std::optional<OwnVersion> own = find_own_version(request.key, scheduled_columns);
+    if (!own)
+        return store(&upsert_plan, insert_or_replace, request);
+    if (const StoredRow before = stored_row(own->row, RelationGetDescr(own->table)); before.scheduled_by != nullptr) {
+        request.first_call = before.first_scheduled_at;
+        if (OidIsValid(get_role_oid(before.scheduled_by, true)))
+            request.role = before.scheduled_by;
+    }
+    const StoredRow row = store(&values_plan, SCHEDULED_VALUES, request, &*own);
+    own->close();
     return row;
 }
 
 // The statistics may say that the table is empty. log::become_caller() undoes the settings.
 StoredRow remove_row(const text *key)
 {
+    if (const std::optional<OwnVersion> own = find_own_version(key, scheduled_columns)) {
+        const StoredRow row = stored_row(own->row, RelationGetDescr(own->table));
+        own->remove();
+        own->close();
+        return row;
+    }
     static SPIPlanPtr plan;
     pg::set_nested({{"enable_seqscan", "off"}, {"enable_indexscan", "on"}});
     return change_row(&plan, "DELETE FROM outbox.scheduled_event WHERE key = $1" RETURNING_OWNER,
@@ -231,10 +285,9 @@ Datum outbox_schedule(PG_FUNCTION_ARGS)
                             PG_ARGISNULL(max_wait_argument) ? nullptr
                                                             : checked_max_wait(PG_GETARG_INTERVAL_P(max_wait_argument)),
                             GetUserNameFromId(GetUserId(), false)};
-    static SPIPlanPtr plan;
     const log::CallerIdentity caller = log::become_log_owner();
     request.event = event_of_arguments(fcinfo, first_event_argument);
-    const StoredRow row = store(&plan, insert_or_replace, request);
+    const StoredRow row = store_or_replace(request);
     const bool is_overdue = row.deliver_at < request.now;
     if (is_overdue) {
         remove_row(request.key);
@@ -259,4 +312,23 @@ Datum outbox_unschedule(PG_FUNCTION_ARGS)
     if (row.scheduled_by != nullptr)
         require_right_to_change(key, row.scheduled_by);
     PG_RETURN_BOOL(row.scheduled_by != nullptr);
+}
+
+// Also sees the rows that users and restores write. A restore may run on a server that has not preloaded the library.
+Datum outbox_note_scheduled(PG_FUNCTION_ARGS)
+{
+    using namespace outbox;
+    using namespace capture;
+    const auto *call = CALLED_AS_TRIGGER(fcinfo) ? reinterpret_cast<TriggerData *>(fcinfo->context) : nullptr;
+    if (call == nullptr || !TRIGGER_FIRED_AFTER(call->tg_event) || !TRIGGER_FIRED_FOR_ROW(call->tg_event) ||
+        RelationGetRelid(call->tg_relation) != pg::table_oid("scheduled_event"))
+        ereport(ERROR, errcode(ERRCODE_E_R_I_E_TRIGGER_PROTOCOL_VIOLATED),
+                errmsg("outbox.note_scheduled() must be an AFTER ROW trigger of outbox.scheduled_event"));
+    if (pg::preloaded()) {
+        HeapTuple row = TRIGGER_FIRED_BY_UPDATE(call->tg_event) ? call->tg_newtuple : call->tg_trigtuple;
+        TupleDesc columns = RelationGetDescr(call->tg_relation);
+        note_own_version(call->tg_relation, DatumGetTextPP(scheduled_value(row, columns, ScheduledColumn::key)), row);
+        on_event_scheduled(DatumGetTimestampTz(scheduled_value(row, columns, ScheduledColumn::deliver_at)));
+    }
+    return PointerGetDatum(nullptr);
 }

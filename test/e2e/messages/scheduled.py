@@ -1,5 +1,6 @@
 """The release of scheduled events. sql/scheduling.sql has what one session can show."""
 
+import random
 import time
 from concurrent.futures import ThreadPoolExecutor
 
@@ -52,6 +53,71 @@ def test_an_earlier_event_wakes_the_scheduler_and_so_does_a_late_commit(pg):
         schedule(pg, "quick")
         wait_released(pg, ["quick"])
     wait_released(pg, ["quick", "slow", "slow and later"])
+
+
+def test_an_update_of_the_view_wakes_the_scheduler(pg):
+    schedule(pg, "later", "1 hour")
+    schedule(pg, "first")
+    wait_released(pg, ["first"])
+    pg.execute("UPDATE outbox.scheduled SET deliver_at = now()")
+    wait_released(pg, ["first", "later"])
+
+
+def test_the_work_for_a_key_does_not_grow_with_its_calls_in_the_transaction(pg):
+    blocks = "SELECT pg_stat_get_xact_blocks_fetched('outbox.scheduled_event'::regclass)"
+    replace = "outbox.schedule('k', now() + '1 day', 't', to_jsonb(i))"
+    for calls in replace, f"outbox.unschedule('k'), {replace}":
+        with pg.connect(autocommit=False) as session:
+            totals = []
+            for _ in range(2):
+                session.execute(f"SELECT {calls} FROM generate_series(1, 500) AS i")
+                totals += session.execute(blocks).fetchone()
+        assert totals[1] < 2.2 * totals[0]
+        assert pg.execute("SELECT payload FROM outbox.scheduled") == [(500,)]
+
+
+def test_a_key_keeps_one_row_through_repeated_calls_savepoints_and_direct_changes(pg):
+    pg.execute("CREATE EXTENSION amcheck; CREATE INDEX ON outbox.scheduled_event (upper(key)) WHERE key <> 'a'")
+    chance, expected, saved = random.Random(1), {}, {}
+    with pg.connect(autocommit=False) as session:
+        session.execute("SAVEPOINT s")
+        for n in range(1000):
+            (key, other), step = chance.sample("abc", 2), chance.randrange(40)
+            if step < 18:
+                expected[key] = chance.randbytes(4000).hex() if step == 0 else str(n)
+                session.execute(SCHEDULE, (key, "1 day", expected[key]))
+            elif step < 28:
+                assert session.execute("SELECT outbox.unschedule(%s)", (key,)).fetchone() == (bool(expected.pop(key, None)),)
+            elif step < 30:
+                session.execute("DELETE FROM outbox.scheduled WHERE key = %s", (key,))
+                expected.pop(key, None)
+            elif step < 35 and key in expected and other not in expected:
+                session.execute("UPDATE outbox.scheduled SET key = %s WHERE key = %s", (other, key))
+                expected[other] = expected.pop(key)
+            elif step in (35, 36):
+                session.execute("ROLLBACK TO s")
+                expected = dict(saved)
+            elif step in (37, 38):
+                session.execute("SAVEPOINT s" if step == 37 else "COMMIT AND CHAIN; SAVEPOINT s")
+                saved = dict(expected)
+            elif step == 39:
+                session.execute("CLUSTER outbox.scheduled_event USING scheduled_event_pkey")
+            assert sorted(session.execute("SELECT key, payload FROM outbox.scheduled")) == sorted(expected.items())
+        for key in "aabbcc":
+            schedule(session, key, "1 day")
+    pg.execute("SELECT bt_index_check(indexrelid, true) FROM pg_index WHERE indrelid = 'outbox.scheduled_event'::regclass")
+
+
+def test_another_session_waits_for_a_key_that_was_scheduled_and_cancelled(pg):
+    with ThreadPoolExecutor(1) as pool, pg.connect() as second:
+        with pg.connect(autocommit=False) as first:
+            schedule(first, "k", "1 day")
+            first.execute("SELECT outbox.unschedule('k')")
+            call = pool.submit(second.execute, SCHEDULE, ("k", "1 day", "second"))
+            wait_until(lambda: pg.value("SELECT pg_blocking_pids(%s)", (second.info.backend_pid,)))
+            schedule(first, "k", "1 day")
+        call.result()
+    assert pg.execute("SELECT payload FROM outbox.scheduled") == [("second",)]
 
 
 def test_many_events_of_one_time_keep_the_order_of_their_calls(pg):
