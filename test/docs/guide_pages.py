@@ -4,6 +4,7 @@ import subprocess
 import sys
 from contextlib import contextmanager
 
+import psycopg
 import pytest
 
 from harness import processes
@@ -116,6 +117,18 @@ def test_the_recipes_for_scheduling_make_one_reminder_and_one_event_for_the_edit
     released = "SELECT event_type, entity_id FROM outbox.event WHERE event_type NOT LIKE 'pages.%' ORDER BY 1"
     wait_until(lambda: len(brokerless.execute(released)) >= 2 and not brokerless.execute("TABLE outbox.scheduled"))
     assert brokerless.execute(released) == [("page.settled", "1"), ("task.due_soon", "1")]
+    brokerless.execute("CREATE ROLE app LOGIN; GRANT ALL ON tasks TO app; GRANT USAGE ON SCHEMA outbox TO app;"
+                       " GRANT EXECUTE ON FUNCTION outbox.schedule, outbox.unschedule TO app")
+    postpone = "UPDATE tasks SET due_at = due_at + '1 week' WHERE id = 1"
+    with brokerless.connect(user="app") as app:
+        for session in app, brokerless, app:
+            session.execute(postpone)
+        assert brokerless.execute("SELECT key FROM outbox.scheduled, tasks WHERE deliver_at = due_at - interval '1 day'") == [
+            ("remind/1",)]
+        assert app.execute("SELECT has_function_privilege('remind()', 'EXECUTE')").fetchone() == (False,)
+        brokerless.execute("ALTER FUNCTION remind SECURITY INVOKER")
+        with pytest.raises(psycopg.errors.InsufficientPrivilege, match="SECURITY DEFINER"):
+            app.execute(postpone)
 
 
 def test_the_tour_serves_four_purposes_with_one_table(pg, broker, receiver):

@@ -219,10 +219,13 @@ void require_right_to_change(const text *key, const char *scheduled_by)
     if (!OidIsValid(owner) || has_privs_of_role(GetUserId(), owner) ||
         pg_class_aclcheck(pg::table_oid("scheduled"), GetUserId(), ACL_DELETE) == ACLCHECK_OK)
         return;
+    const bool is_in_trigger = DatumGetInt32(OidFunctionCall0(F_PG_TRIGGER_DEPTH)) > 0;
     ereport(ERROR, errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
             errmsg("permission denied to change the scheduled event \"%s\"", text_to_cstring(key)),
             errdetail("Role \"%s\" has scheduled it.", scheduled_by),
-            errhint("Use another key, or a member of that role, or grant DELETE on outbox.scheduled."));
+            is_in_trigger ? errhint("If several roles write the table, make the trigger's function SECURITY DEFINER. "
+                                    "Its owner needs DELETE on outbox.scheduled to change the existing events.")
+                          : errhint("Use another key, or a member of that role, or grant DELETE on outbox.scheduled."));
 }
 
 text *checked_key(text *key)
