@@ -1,6 +1,7 @@
 #include "scheduler/release.hpp"
 
 #include "capture/event/emitted_ids.hpp"
+#include "log/utf8.hpp"
 #include "log/write/append.hpp"
 #include "pg/catalog_version.hpp"
 #include "pg/extension.hpp"
@@ -54,17 +55,39 @@ struct DueRow {
     }
     Place place() const { return {DatumGetTimestampTz(get(Field::deliver_at)), DatumGetInt64(get(Field::number))}; }
 
-    log::NewEvent event() const
+    log::NewEvent event(bool with_payload = true) const
     {
         log::NewEvent event{.event_id = DatumGetUUIDP(get(Field::event_id))};
         if (const Datum headers = get(Field::headers))
             event.headers = DatumGetJsonbP(headers);
         for (int offset = 0; const auto member : text_members)
-            if (const Datum value = get(Field::first_text, offset++))
+            if (const Datum value = get(Field::first_text, offset++);
+                value != 0 && (with_payload || member != &log::NewEvent::payload))
                 event.*member = DatumGetTextPP(value);
         return event;
     }
 };
+
+std::optional<std::string_view> utf8_of(const text *value)
+{
+    if (value == nullptr)
+        return std::nullopt;
+    return log::to_utf8({VARDATA_ANY(value), VARSIZE_ANY_EXHDR(value)});
+}
+
+bool is_held(const DueRow &row, HeldEvents &held)
+{
+    if (held.relays().empty())
+        return false;
+    const log::NewEvent event = row.event(false);
+    const log::EventView view{.event_type = utf8_of(event.event_type).value_or(""),
+                              .entity_type = utf8_of(event.entity_type),
+                              .entity_id = utf8_of(event.entity_id),
+                              .ordering_key = utf8_of(event.ordering_key),
+                              .initiator_type = utf8_of(event.initiator_type).value_or("")};
+    const std::int64_t number = row.place().number;
+    return pg::entry([&] { return held.holds(number, view); });
+}
 
 SPITupleTable *select_due(const Range &range)
 {
@@ -115,7 +138,7 @@ struct Released {
 
 // SKIP LOCKED would not say which rows it has skipped, and would write each row twice. A row that a commit has replaced
 // since the snapshot needs nothing, because that commit sets the alarm.
-Scan release_rows(Relation table, const SPITupleTable &rows)
+Scan release_rows(Relation table, const SPITupleTable &rows, HeldEvents &held)
 {
     Scan scan;
     Released released;
@@ -125,14 +148,16 @@ Scan release_rows(Relation table, const SPITupleTable &rows)
         MemoryContextReset(per_row);
         const DueRow row{rows.vals[i], rows.tupdesc};
         const Place place = row.place();
-        TM_FailureData ignored;
-        const TM_Result result =
-            table_tuple_delete(table, reinterpret_cast<ItemPointer>(DatumGetPointer(row.get(Field::ctid))),
-                               GetCurrentCommandId(true), GetActiveSnapshot(), InvalidSnapshot, false, &ignored, false);
-        if (result == TM_Ok)
-            released.append(row.event());
-        else if (result == TM_BeingModified)
-            extend(scan.locked, {{place.time, place.number - 1}, place.time});
+        if (!is_held(row, held)) {
+            TM_FailureData ignored;
+            const TM_Result result = table_tuple_delete(
+                table, reinterpret_cast<ItemPointer>(DatumGetPointer(row.get(Field::ctid))), GetCurrentCommandId(true),
+                GetActiveSnapshot(), InvalidSnapshot, false, &ignored, false);
+            if (result == TM_Ok)
+                released.append(row.event());
+            else if (result == TM_BeingModified)
+                extend(scan.locked, {{place.time, place.number - 1}, place.time});
+        }
         if (i + 1 == events_per_transaction || released.bytes >= pg::settings::kilobytes(pg::settings::batch_bytes))
             scan.stopped_after = place;
     }
@@ -142,7 +167,7 @@ Scan release_rows(Relation table, const SPITupleTable &rows)
 }
 
 // The lock comes before the snapshot, because a rewrite of the table changes the places of its rows.
-std::optional<Scan> release_range(const Range &range)
+std::optional<Scan> release_range(const Range &range, HeldEvents &held)
 {
     Relation table = table_open(pg::table_oid("scheduled_event"), RowExclusiveLock);
     const int nest_level = NewGUCNestLevel();
@@ -153,7 +178,7 @@ std::optional<Scan> release_range(const Range &range)
     const auto may_release = [&](HeapTuple row) { return DueRow{row, rows->tupdesc}.get(Field::may_release) != 0; };
     std::optional<Scan> scan;
     if (std::all_of(rows->vals, rows->vals + rows->numvals, may_release))
-        scan = release_rows(table, *rows);
+        scan = release_rows(table, *rows, held);
     if (scan && !scan->stopped_after)
         scan->next_due = first_time_after(range.until);
     SPI_finish();
@@ -165,11 +190,11 @@ std::optional<Scan> release_range(const Range &range)
 
 } // namespace
 
-std::optional<Scan> release(const Range &range)
+std::optional<Scan> release(const Range &range, HeldEvents &held)
 {
     if (!OidIsValid(pg::call([] { return pg::table_oid("scheduled_event"); })))
         throw pg::Error("the extension was dropped", ERRCODE_UNDEFINED_TABLE);
-    return pg::call([&] { return release_range(range); });
+    return pg::call([&] { return release_range(range, held); });
 }
 
 // The locks are read before the rows, or a COMMIT PREPARED between the two queries could hide its events from both.

@@ -242,15 +242,27 @@ def test_a_setting_holds_all_events(pg):
 
 
 @pytest.mark.extended
-def test_events_wait_while_a_relay_is_near_its_max_retained(pg):
+@pytest.mark.parametrize("end", ["a higher limit", "a loss"])
+def test_a_relay_near_its_max_retained_holds_only_its_own_events_and_their_keys(pg, end):
+    fill = "SELECT count(outbox.emit('t', to_jsonb(repeat('x', 500)))) FROM generate_series(1, %s)"
+    numbers = "SELECT array_agg(payload::text::int ORDER BY id) FROM outbox.event WHERE entity_type = 'task'"
+    pg.set(outbox_relay__retention="10s")       # the keeper then looks five times a second
     pg.execute(handlers.SCHEMA)
-    handlers.create_relay(pg, max_retained="4MB")
+    handlers.create_relay(pg, max_retained="4MB", event_types="t")
     pg.execute("SELECT outbox.pause_destination('relay', 'audit')")
-    pg.execute("SELECT count(outbox.emit('t', to_jsonb(repeat('x', 500)))) FROM generate_series(1, 3500)")
-    schedule(pg, "held")
+    pg.execute(fill, (3500,))
+    pg.execute("""SELECT outbox.schedule(n::text, now(), type, to_jsonb(n), 'task', task)
+                    FROM (VALUES (1, 't', 'a'), (2, 'reminder', 'a'), (3, 'reminder', 'b')) AS e (n, type, task)""")
     wait_until(lambda: pg.execute("SELECT 1 FROM outbox.problems('0') WHERE problem ~ 'scheduled' AND detail ~ 'max_retained'"))
-    pg.execute("""SELECT outbox.alter_relay('audit', '{"max_retained": null}')""")
-    wait_until(lambda: not pg.execute("TABLE outbox.scheduled"))
+    assert pg.value(numbers) == [3]
+    if end == "a loss":
+        wait_until(lambda: pg.value("SELECT count(until) FROM outbox.slice"))
+        pg.execute(fill, (3500,))
+        wait_until(lambda: pg.value("SELECT sum(discarded) FROM outbox.relay"))
+    else:
+        pg.execute("""SELECT outbox.alter_relay('audit', '{"max_retained": null}')""")
+    wait_until(lambda: not pg.execute("TABLE outbox.scheduled"), 20)
+    assert pg.value(numbers)[-2:] == [1, 2]
 
 
 @pytest.mark.extended
