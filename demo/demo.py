@@ -11,6 +11,7 @@ from pathlib import Path
 
 import automations
 import live_console
+import reminders
 import story
 import webhook
 from harness import build, processes, tracker
@@ -45,7 +46,9 @@ KEPT = """
 {bold}Servers are running{plain}, until Ctrl-C. In another terminal:
       {psql} -h 127.0.0.1 -p {pg_port} -U postgres
   and there, for example:
-      UPDATE issues SET priority = 'urgent' WHERE sequence_id = 1;
+      UPDATE issues SET priority = 'urgent' WHERE sequence_id = 1;    -- the consumer schedules a reminder
+      SELECT key, deliver_at FROM outbox.scheduled;
+      SELECT outbox.schedule('tea', now() + interval '5 s', 'reminder.due', '"Tea is ready"');
       SELECT * FROM outbox.rules;
       SELECT id, event_type, entity_id, created_at FROM outbox.event ORDER BY id DESC LIMIT 5;
       SELECT relay, state, confirmed, backlog, delay_p50 FROM outbox.stats();
@@ -62,6 +65,7 @@ class Demo:
         self.consumer = None
         self.celery = None
         self.receiver = None
+        self.reminders = None
 
     def prepare(self):
         began = time.monotonic()
@@ -122,7 +126,7 @@ class Demo:
                     print_live(message, time.strftime("%H:%M:%S"))
 
     def end(self):
-        for client in (self.consumer, self.celery, self.receiver):
+        for client in (self.reminders, self.consumer, self.celery, self.receiver):
             if client:
                 client.close()
         for server in (self.pg, self.broker):
@@ -200,6 +204,10 @@ def main():
         right &= automations.show(demo.pg, demo.celery)
         print(f"\n{BOLD}Webhook{PLAIN} (demo/webhook.py)")
         right &= webhook.show(demo.pg, demo.receiver)
+        print(f"\n{BOLD}Consumer and scheduled event{PLAIN} (demo/reminders.py)")
+        demo.reminders = reminders.Reminders(demo.pg)
+        right &= demo.reminders.show()
+        demo.consumer.wait_for(2)       # the broker has both events too, and --keep must not print them as the user's
         print(f"\n{BOLD}SELECT * FROM outbox.stats(){PLAIN}")
         print(demo.pg.psql("-x", "-c", "SELECT * FROM outbox.stats() WHERE relay = 'default'").rstrip())
         if keep:

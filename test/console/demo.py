@@ -11,6 +11,8 @@ from harness.waiting import wait_until
 
 # What a visitor may try, and what the demo then prints.
 EXPERIMENTS = [
+    ("UPDATE issues SET priority = 'urgent' WHERE sequence_id = 1", "received epic.updated, and scheduled a reminder"),
+    ("UPDATE outbox.scheduled SET deliver_at = now()", "the consumer received reminder.due (Review the sprint)"),
     ("CREATE TABLE pets (id int PRIMARY KEY, legs int); SELECT outbox.track('pets'); INSERT INTO pets VALUES (1, 4)",
      "id: 1, legs: 4"),
     ("TRUNCATE pets", "pets.truncated"),
@@ -43,6 +45,7 @@ def test_the_demo_has_a_console_with_live_traffic_and_a_webhook_to_repair(chromi
         visitor.log_in(*found.groups()[1:])
         wait_until(visitor.charted, 30, "the chart shows a rate", interval=0.3)
         assert re.search(r"webhook globex \S+ · \S+ disabled .* webhook acme \S+ · \S+ active", visitor.words())
+        assert "reminders" in visitor.words()
         visitor.screenshot("demo")
         visitor.click("globex")
         visitor.click("Resume")
