@@ -32,4 +32,5 @@ CREATE OR REPLACE FUNCTION outbox.nack(relay text, event_id uuid, error text) RE
     AS 'MODULE_PATHNAME', 'outbox_nack';
 COMMENT ON FUNCTION outbox.nack IS
     'Ends the batch at an event that has failed, and parks that event for a retry. Acknowledges the events before it, and '
-    'returns their number. Those after it come again. Errors: those of outbox.ack(), and undefined_object.';
+    'returns their number. Those after it come again. Prefer outbox.ack_events(), which acknowledges only what it names. '
+    'Errors: those of outbox.ack(), and undefined_object.';

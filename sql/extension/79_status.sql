@@ -52,7 +52,8 @@ CREATE OR REPLACE FUNCTION outbox.lane_status(max_delay interval, lanes outbox.s
            -- A lane changes its state with each attempt to connect.
            CASE state WHEN 'paused' THEN since ELSE least(CASE WHEN stalled THEN failing_since ELSE since END, oldest_pending) END,
            oldest, events, true,
-           concat_ws('; ', detail, CASE WHEN (stalled OR outage_since IS NOT NULL) AND strpos(coalesce(detail, ''), last_error) = 0
+           concat_ws('; ', detail, CASE WHEN (stalled OR outage_since IS NOT NULL OR kind = 'consumer' AND last_error_at > oldest_pending)
+                                             AND strpos(coalesce(detail, ''), last_error) = 0
                                         THEN 'last error: ' || last_error END,
                      CASE WHEN events > 0 THEN format('%s events wait, the oldest since %s', events, oldest) END)
       FROM judged

@@ -1,6 +1,11 @@
 #include "consumer/acknowledge.hpp"
 
 #include "consumer/receipts.hpp"
+#include "pg/before_commit.hpp"
+
+extern "C" {
+#include "access/xact.h"
+}
 
 namespace outbox::consumer {
 
@@ -28,11 +33,10 @@ void warn_of_unseen(const char *function, const std::string &relay, std::size_t 
 {
     if (acknowledged > 0 && cause != nullptr)
         pg::call([&] {
-            ereport(
-                WARNING,
-                errmsg("%s may acknowledge events of relay \"%s\" that were not handled", function, relay.c_str()),
-                errdetail("%s", cause),
-                errhint("Name the handled events with outbox.ack_events(), which needs version 1.5 of the extension."));
+            ereport(WARNING,
+                    errmsg("%s may acknowledge events of relay \"%s\" that were not handled", function, relay.c_str()),
+                    errdetail("%s", cause),
+                    errhint("Name the handled events with outbox.ack_events() instead (new in version 1.5)."));
         });
 }
 
@@ -92,6 +96,20 @@ std::size_t ack_events(const std::string &relay, const NamedEvents &named)
     end_receipt(relay, outcome);
     warn_of_left_out(batch, outcome);
     return outcome.count(Fate::acknowledged);
+}
+
+// Programs for release 1.4 hide events on purpose, and their next ack() covers them. They never get one event per key.
+void end_at_commit_if_hidden(const Batch &batch)
+{
+    constexpr auto end_hidden_batches = [] {
+        pg::entry([] {
+            for (const std::string &relay : relays_with_hidden_batch())
+                if (open_batch(relay).batch.has_one_per_key)
+                    ack_events(relay, {});
+        });
+    };
+    if (batch.has_one_per_key && IsTransactionBlock())
+        pg::call([&] { pg::before_commit(end_hidden_batches); });
 }
 
 std::size_t ack(const std::string &relay)

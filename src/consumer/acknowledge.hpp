@@ -10,4 +10,8 @@ std::size_t ack_events(const std::string &relay, const NamedEvents &named);
 std::size_t ack(const std::string &relay);
 std::size_t nack(const std::string &relay, std::string_view event_id, const std::string &utf8_error);
 
+// A client that gets no rows has no reason to acknowledge anything, so events that its query hides would stall the
+// lane. The commit of its transaction block therefore counts as an empty ack_events(). Call this for each new batch.
+void end_at_commit_if_hidden(const Batch &batch);
+
 } // namespace outbox::consumer

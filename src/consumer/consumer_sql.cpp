@@ -166,8 +166,10 @@ Datum outbox_receive(PG_FUNCTION_ARGS)
     pg::compat::init_materialized_srf(fcinfo);
     pg::entry([&] {
         if (const consumer::Batch *batch =
-                consumer::receive(pg::text_argument(fcinfo, 0), max_events, wait, consumer::watch_statement(fcinfo)))
+                consumer::receive(pg::text_argument(fcinfo, 0), max_events, wait, consumer::watch_statement(fcinfo))) {
             consumer::store_batch(fcinfo, *batch);
+            consumer::end_at_commit_if_hidden(*batch);
+        }
     });
     PG_RETURN_VOID();
 }

@@ -15,6 +15,7 @@ namespace outbox::consumer {
 namespace {
 
 constexpr int no_slot = -1;
+constexpr const char *hidden_batch = "the client's query hid the last batch";
 
 struct Receipt {
     Batch batch;
@@ -25,6 +26,7 @@ struct Receipt {
     Settlement settlement{};
 
     bool is_ended() const { return ended_in != InvalidSubTransactionId; }
+    bool is_hidden() const { return !is_ended() && statement->plan.filters && statement->rows == 0; }
 };
 
 // It is never destroyed, because a backend that exits aborts its transaction from an exit handler.
@@ -54,7 +56,7 @@ const char *report_rolled_back(const SharedLane &lane, const Receipt &receipt)
 {
     lane.state.parked.none_due_until = {};
     if (!proc_exit_inprogress)
-        return report_unrecorded(lane, receipt, "the last batch was rolled back");
+        return report_unrecorded(lane, receipt, receipt.is_hidden() ? hidden_batch : "the last batch was rolled back");
     lane.state.suspects.disconnected(receipt.batch.deliveries.size(), receipt.batch.deliveries.front().row.id);
     return report_unrecorded(lane, receipt, "the client with the last batch disconnected");
 }
@@ -62,7 +64,8 @@ const char *report_rolled_back(const SharedLane &lane, const Receipt &receipt)
 const char *report_end(const SharedLane &lane, const Receipt &receipt)
 {
     if (!receipt.is_ended())
-        return report_unrecorded(lane, receipt, "the last batch was not acknowledged");
+        return report_unrecorded(lane, receipt,
+                                 receipt.is_hidden() ? hidden_batch : "the last batch was not acknowledged");
     lane.state.recorded_at = Clock::now();
     lane.state.wanted_events = 0;
     report_committed(lane, receipt.batch, receipt.settlement);
@@ -149,7 +152,8 @@ Receipt &open_receipt(const std::string &relay)
         open_relay(relay); // a wrong name or role is the likelier mistake
         throw pg::Error("this transaction has not called outbox.receive() for relay \"" + relay + "\"",
                         ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
-                        "Run BEGIN before outbox.receive(), and end the batch on the same connection before COMMIT.");
+                        "Call both in one transaction: COMMIT, ROLLBACK and autocommit end a batch. To undo the work "
+                        "for one event, use a savepoint.");
     }
     if (receipt->is_ended())
         throw pg::Error("the batch of relay \"" + relay + "\" has already ended",
@@ -202,6 +206,15 @@ std::optional<Failures> uncommitted_failures(int slot)
 bool has_receipt(const std::string &relay)
 {
     return last_receipt_of(relay) != nullptr;
+}
+
+std::vector<std::string> relays_with_hidden_batch()
+{
+    std::vector<std::string> relays;
+    for (const Receipt &receipt : receipts())
+        if (receipt.is_hidden())
+            relays.push_back(receipt.batch.relay.name);
+    return relays;
 }
 
 OpenBatch open_batch(const std::string &relay)

@@ -22,6 +22,8 @@ void add_empty_receipt(const ConsumerRelay &relay);
 std::optional<Failures> uncommitted_failures(int slot);
 
 bool has_receipt(const std::string &relay);
+// The relays with an open batch of which the client has seen nothing, because its query has hidden every event.
+std::vector<std::string> relays_with_hidden_batch();
 
 struct OpenBatch {
     const Batch &batch;

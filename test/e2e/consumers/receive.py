@@ -358,16 +358,15 @@ def test_events_that_a_where_hides_are_parked_and_reported_and_stall_no_other_ke
     create_relay(pg)
     handlers.emit(pg, 300, 2)
     one, taken, batches = connect(), [], 0
-    while len(taken) < 20:
+    one.receive()
+    one.ack_events(error="not now")
+    assert "not now" in pg.value("SELECT reasons::text FROM outbox.health('0')")
+    while len(taken) < 20 and batches < 100:
         seen = one.receive(clause="WHERE entity_id::int > 290 OR payload ->> 'n' = '2'")
-        try:
-            one.ack_events(range(len(seen)))
-            taken += seen
-        except psycopg.errors.InvalidParameterValue:
-            assert batches == 0
-            one.session.rollback()
+        one.ack_events(range(len(seen))) if seen else one.session.commit()
+        taken += seen
         batches += 1
-    assert by_key(taken) == {str(key): [1, 2] for key in range(291, 301)} and batches < 100
+    assert by_key(taken) == {str(key): [1, 2] for key in range(291, 301)}
     (severity, detail), = pg.execute("SELECT severity, detail FROM outbox.problems('0') WHERE problem = 'parked events'")
     assert severity == "degraded" and "left it out" in detail
     assert by_key(one.take(580)) == {str(key): [1, 2] for key in range(1, 291)}
