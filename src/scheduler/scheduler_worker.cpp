@@ -167,7 +167,7 @@ relay::End Scheduler::run()
             return relay::End::obsolete;
         const Clock::time_point next = next_work();
         worker::report_next_work(next);
-        // The next turn would pass the same held events again, and might never get behind them.
+        // The next turn would pass the same held events again, and might never get past them.
         const bool is_passing_held = !held_.empty() && agenda_.is_behind() && held_until_ <= Clock::now() &&
                                      Clock::now() - held_since_ < hold_interval;
         if (worker::yield_requested() && !is_passing_held) {

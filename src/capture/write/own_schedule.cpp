@@ -9,6 +9,7 @@ extern "C" {
 #include "access/heapam.h"
 #include "access/xact.h"
 #include "catalog/index.h"
+#include "commands/trigger.h"
 #include "common/hashfn.h"
 #include "storage/bufmgr.h"
 #include "utils/builtins.h"
@@ -48,12 +49,22 @@ VersionNote *version_note(const text *key, HASHACTION action)
     return static_cast<VersionNote *>(hash_search(version_notes, &hash, action, nullptr));
 }
 
-// Only the executor serves a column or trigger that someone has added, as pg_repack does.
+// Only the executor serves a column, constraint or trigger that someone has added, as pg_repack does.
 bool is_as_installed(Relation table, int columns)
 {
-    constexpr int own_triggers = 2;
+    constexpr int own_triggers = 2; // note_scheduled and skip_replicated_row
+    const TupleConstr *constraints = RelationGetDescr(table)->constr;
     return table->rd_tableam == GetHeapamTableAmRoutine() && RelationGetNumberOfAttributes(table) == columns &&
-           table->trigdesc != nullptr && table->trigdesc->numtriggers == own_triggers;
+           (constraints == nullptr || constraints->num_check == 0) && table->trigdesc != nullptr &&
+           table->trigdesc->numtriggers == own_triggers &&
+           std::ranges::none_of(std::span(table->trigdesc->triggers, own_triggers),
+                                [](const Trigger &each) { return each.tgenabled == TRIGGER_DISABLED; });
+}
+
+// Such a statement may have written versions for which the trigger has yet to fire.
+bool is_used_by_open_statement(Relation table)
+{
+    return table->rd_refcnt > 1;
 }
 
 // Returns a copy. The note may be of another key with the same hash, or from before a TRUNCATE.
@@ -116,7 +127,7 @@ std::optional<OwnVersion> find_own_version(const text *key, int columns)
     if (note == nullptr || !TransactionIdIsCurrentTransactionId(note->written_by))
         return std::nullopt;
     OwnVersion version{table_open(pg::table_oid("scheduled_event"), RowExclusiveLock), key, nullptr};
-    if (is_as_installed(version.table, columns)) {
+    if (is_as_installed(version.table, columns) && !is_used_by_open_statement(version.table)) {
         CommandCounterIncrement();
         version.row = fetch_noted(version.table, *note, key, SnapshotSelf);
         if (version.row != nullptr ||

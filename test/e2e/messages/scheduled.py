@@ -76,6 +76,14 @@ def test_the_work_for_a_key_does_not_grow_with_its_calls_in_the_transaction(pg):
         assert pg.execute("SELECT payload FROM outbox.scheduled") == [(500,)]
 
 
+def test_a_key_keeps_one_row_when_a_statement_changes_and_schedules_it(pg):
+    pg.execute("""BEGIN; SELECT outbox.schedule('k', now() + '1 day', 't', '1');
+                  SAVEPOINT s; SELECT outbox.unschedule('k'); ROLLBACK TO s;
+                  WITH moved AS (UPDATE outbox.scheduled SET deliver_at = now() + '2 days' RETURNING key)
+                  SELECT outbox.schedule(key, now() + '1 day', 't', '2') FROM moved; COMMIT""")
+    assert pg.execute("SELECT key, payload FROM outbox.scheduled") == [("k", 2)]
+
+
 def test_a_key_keeps_one_row_through_repeated_calls_savepoints_and_direct_changes(pg):
     pg.execute("CREATE EXTENSION amcheck; CREATE INDEX ON outbox.scheduled_event (upper(key)) WHERE key <> 'a'")
     chance, expected, saved = random.Random(1), {}, {}
