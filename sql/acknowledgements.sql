@@ -20,6 +20,7 @@ SELECT count(outbox.emit('named', to_jsonb(n), 'thing', key, event_id => pg_temp
 
 -- ack() is quiet if the client has seen all events in order.
 BEGIN; SELECT FROM :events; :ack
+BEGIN; SELECT FROM :events LIMIT 9; :ack
 BEGIN; SELECT FROM :events WITH ORDINALITY ORDER BY ordinality; :ack
 BEGIN; WITH e AS (SELECT payload, id FROM :events) SELECT FROM e ORDER BY id; :ack
 BEGIN; SELECT FROM :events AS e, lower(e.entity_id); :ack
@@ -36,6 +37,8 @@ BEGIN; DECLARE batch CURSOR FOR SELECT FROM :events; FETCH 3 batch; CLOSE batch;
 \set VERBOSITY terse
 BEGIN; WITH e AS (SELECT * FROM :events) SELECT FROM e WHERE entity_id = 'a'; :ack
 BEGIN; SELECT FROM (SELECT :events AS e) AS s WHERE (e).entity_id = 'a'; :ack
+BEGIN; SELECT count(*) FILTER (WHERE entity_id = 'a') FROM :events; :ack
+BEGIN; SELECT generate_series(4, payload::text::integer) FROM :events; :ack
 BEGIN; SELECT ARRAY(SELECT entity_id FROM :events OFFSET 1); :ack
 BEGIN; DO $$ DECLARE e record; BEGIN SELECT * INTO e FROM outbox.receive('c', wait => '60 s'); END $$; :ack
 BEGIN; SELECT FROM :events WHERE entity_id = 'b'; SELECT outbox.nack('c', pg_temp.id(2), 'broke'); ROLLBACK;
@@ -68,6 +71,9 @@ SELECT pg_temp.ack('{3, 1, 3}');
 SELECT pg_temp.next();
 ROLLBACK;
 \set ON_ERROR_ROLLBACK off
+
+-- After an error of order, any query gets one event of each key, until it acknowledges them all.
+BEGIN; SELECT pg_temp.next(); :ack
 
 -- A failure acknowledges only the named events.
 BEGIN; SELECT FROM :events; SELECT pg_temp.ack('{4}', 2, 'broke'); SELECT pg_temp.next(); TABLE failures; ROLLBACK;

@@ -19,10 +19,10 @@ const char *cause_of_gaps(const PlanEffects &plan)
     return plan.reorders ? "The statement that called outbox.receive() can reorder its events." : nullptr;
 }
 
-// The same for any row.
+// Why the client may not have seen all events. Null: it has.
 const char *cause_of_unseen(const Statement &statement, std::size_t events)
 {
-    if (statement.plan.limits)
+    if (statement.plan.limits && statement.rows < events)
         return "The statement that called outbox.receive() has a LIMIT.";
     if (statement.has_unread_events(events))
         return "The client has not fetched all rows of outbox.receive().";
@@ -73,12 +73,24 @@ void warn_of_skipped_call(const std::string &relay)
         });
 }
 
-// This outlasts a rollback, so a query that has broken the order of a key succeeds when it is repeated.
-void note_named_events(const ConsumerRelay &relay)
+// Whether this session's last acknowledgement was by ack_events().
+bool session_names_events = false;
+
+void note_form(const ConsumerRelay &relay, bool names_events)
 {
+    session_names_events = names_events;
     const relay::RegistryLock lock;
     if (const std::optional<SharedLane> first = find_shared_lane(relay, 0))
-        first->state.has_named_events = true;
+        first->state.has_named_events = names_events;
+}
+
+std::size_t finish(const Batch &batch, const Outcome &outcome)
+{
+    end_receipt(batch.relay.name, outcome);
+    const std::size_t acknowledged = outcome.count(Fate::acknowledged);
+    if (batch.has_one_per_key && acknowledged > 0 && acknowledged == batch.deliveries.size())
+        note_order_error(batch, false);
+    return acknowledged;
 }
 
 } // namespace
@@ -86,19 +98,18 @@ void note_named_events(const ConsumerRelay &relay)
 std::size_t ack_events(const std::string &relay, const NamedEvents &named)
 {
     if (named.handled.empty() && !named.failed && !has_receipt(relay)) {
-        note_named_events(open_relay(relay));
+        note_form(open_relay(relay), true);
         warn_of_skipped_call(relay);
         return 0;
     }
     const auto [batch, statement] = open_batch(relay);
-    note_named_events(batch.relay);
+    note_form(batch.relay, true);
     const Outcome outcome = outcome_of_named(batch, statement, named);
-    end_receipt(relay, outcome);
     warn_of_left_out(batch, outcome);
-    return outcome.count(Fate::acknowledged);
+    return finish(batch, outcome);
 }
 
-// Programs for release 1.4 hide events on purpose, and their next ack() covers them. They never get one event per key.
+// Other sessions hide events on purpose: an operator only looks, and the next ack() of an older program covers them.
 void end_at_commit_if_hidden(const Batch &batch)
 {
     constexpr auto end_hidden_batches = [] {
@@ -108,7 +119,7 @@ void end_at_commit_if_hidden(const Batch &batch)
                     ack_events(relay, {});
         });
     };
-    if (batch.has_one_per_key && IsTransactionBlock())
+    if (session_names_events && batch.has_one_per_key && IsTransactionBlock())
         pg::call([&] { pg::before_commit(end_hidden_batches); });
 }
 
@@ -116,18 +127,18 @@ std::size_t ack(const std::string &relay)
 {
     const auto [batch, statement] = open_batch(relay);
     const std::size_t events = batch.deliveries.size();
-    end_receipt(relay, outcome_of_prefix(batch, events));
+    note_form(batch.relay, false);
     warn_of_unseen("outbox.ack()", relay, events, cause_of_unseen(statement, events));
-    return events;
+    return finish(batch, outcome_of_prefix(batch, events));
 }
 
 std::size_t nack(const std::string &relay, std::string_view event_id, const std::string &utf8_error)
 {
     const auto [batch, statement] = open_batch(relay);
     const std::size_t place = place_in(batch, event_id);
-    end_receipt(relay, outcome_of_prefix(batch, place, utf8_error));
+    note_form(batch.relay, false);
     warn_of_unseen("outbox.nack()", relay, place, cause_of_gaps(statement.plan));
-    return place;
+    return finish(batch, outcome_of_prefix(batch, place, utf8_error));
 }
 
 } // namespace outbox::consumer

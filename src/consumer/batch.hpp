@@ -54,5 +54,6 @@ Batch read_batch(const RelayState &state, int lane, int slot, const BatchLimits 
 
 // Leaves only the first event of each key. No query can then break the order of a key, whatever it hides or reorders.
 void keep_one_per_key(Batch &batch);
+void keep_first(Batch &batch, std::size_t events);
 
 } // namespace outbox::consumer

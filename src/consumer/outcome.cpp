@@ -50,10 +50,12 @@ void require_key_order(const Batch &batch, const PlanEffects &plan, const std::v
         const std::size_t earlier = key ? std::exchange(latest.try_emplace(key, place).first->second, place) : place;
         if (earlier == place || fates[place] == Fate::again)
             continue;
-        if (fates[earlier] != Fate::acknowledged || (plan.reorders && ranks[earlier] > ranks[place]))
+        if (fates[earlier] != Fate::acknowledged || (plan.reorders && ranks[earlier] > ranks[place])) {
+            note_order_error(batch, true);
             throw pg::Error(event_at(batch, place) + " was handled before " + event_at(batch, earlier) +
                                 ", which precedes it in its ordering key",
                             ERRCODE_INVALID_PARAMETER_VALUE, hint);
+        }
     }
 }
 
@@ -76,6 +78,12 @@ void count_omission(const Batch &batch, const Statement &statement, Outcome &out
 }
 
 } // namespace
+
+void note_order_error(const Batch &batch, bool has_error)
+{
+    const relay::RegistryLock lock;
+    shared_lane(batch.relay, batch.lane).state.has_order_error = has_error;
+}
 
 std::size_t place_in(const Batch &batch, std::string_view event_id)
 {

@@ -14,8 +14,8 @@ enum class Fate : std::uint8_t {
     again,
     acknowledged,
     failed,   // with the client's error
-    left_out, // too often; the client may have an outage
-    hidden,   // too often, by the client's query
+    left_out, // by the client, three times; the failure policy judges it like an error
+    hidden,   // by the client's query, three times; that is never an outage
 };
 
 struct Outcome {
@@ -36,6 +36,10 @@ struct NamedEvents {
 
 // Throws pg::Error if the batch has no such event.
 std::size_t place_in(const Batch &batch, std::string_view event_id);
+
+// While it has such an error, the batch's lane hands out one event per key, so that the client's next try succeeds. A
+// rollback does not undo this.
+void note_order_error(const Batch &batch, bool has_error);
 
 // The first deliveries are acknowledged. With an error, the next one has failed.
 Outcome outcome_of_prefix(const Batch &batch, std::size_t acknowledged, const std::string &error = {});

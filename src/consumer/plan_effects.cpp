@@ -9,6 +9,7 @@ extern "C" {
 #include "catalog/pg_operator_d.h"
 #include "miscadmin.h"
 #include "nodes/plannodes.h"
+#include "optimizer/optimizer.h"
 #include "parser/parsetree.h"
 }
 
@@ -49,6 +50,17 @@ bool keeps_outer_rows(const Plan &loop)
     return join.jointype == JOIN_LEFT ||
            (join.jointype == JOIN_INNER && join.joinqual == NIL && loop.righttree->qual == NIL && inner != nullptr &&
             IsA(inner->funcexpr, FuncExpr) && !reinterpret_cast<FuncExpr *>(inner->funcexpr)->funcretset);
+}
+
+bool has_filtered_aggregate(const Plan &plan)
+{
+    List *inputs =
+        pg::call([&] { return pull_var_clause(reinterpret_cast<Node *>(plan.targetlist), PVC_INCLUDE_AGGREGATES); });
+    ListCell *cell = nullptr;
+    foreach (cell, inputs)
+        if (IsA(lfirst(cell), Aggref) && static_cast<Aggref *>(lfirst(cell))->aggfilter != nullptr)
+            return true;
+    return false;
 }
 
 class PlanWalk {
@@ -125,15 +137,18 @@ PlanEffects PlanWalk::of_node(const Plan &plan, bool is_inner_side) const
     case T_FunctionScan:
     case T_Material:
     case T_ModifyTable:
-    case T_ProjectSet:
     case T_Result:
     case T_SubqueryScan:
     case T_WindowAgg:
         return {};
+    case T_ProjectSet: // another function in the select list may return no rows
+        return {.filters = !of_other_inputs(plan)};
     case T_Limit:
         return {.filters = node_as<Limit>(plan).limitOffset != nullptr, .limits = true};
     case T_Agg:
-        return {.reorders = node_as<Agg>(plan).aggstrategy != AGG_PLAIN, .aggregates = true};
+        return {.filters = has_filtered_aggregate(plan),
+                .reorders = node_as<Agg>(plan).aggstrategy != AGG_PLAIN,
+                .aggregates = true};
     case T_Sort:
         return {.reorders = node_as<Sort>(plan).sortOperators[0] != Int8LessOperator ||
                             !is_position(*plan.lefttree, node_as<Sort>(plan).sortColIdx[0])};

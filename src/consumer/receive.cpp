@@ -276,7 +276,8 @@ std::optional<Batch> Receiver::read(int number)
     shared.state.parked = known.parked;
     if (!uncommitted)
         share_failures(shared, batch->failures);
-    if (!statement_->plan.keeps_sequence() && shared_lane(relay_, 0).state.has_named_events)
+    if (shared.state.has_order_error ||
+        (!statement_->plan.keeps_sequence() && shared_lane(relay_, 0).state.has_named_events))
         keep_one_per_key(*batch);
     if (batch->deliveries.empty()) {
         report_empty(shared, *batch);
@@ -286,9 +287,22 @@ std::optional<Batch> Receiver::read(int number)
     return batch;
 }
 
-// Returns nothing if the synchronous standby does not get the batch's commits in time, or if the client has gone.
+// Returns nothing if the events are too new for the statement, the synchronous standby does not get them in time, or
+// the client has gone.
 const Batch *Receiver::hand_over(Batch batch, LaneLocks &locks)
 {
+    // A join would take the rows of newer events for deleted. The client's next statement sees them.
+    const auto first_unseen = std::ranges::find_if(batch.deliveries, [&](const Delivery &each) {
+        return !each.is_retry && statement_->misses_rows_of(each.event->xid);
+    });
+    keep_first(batch, first_unseen - batch.deliveries.begin());
+    if (batch.deliveries.empty()) {
+        locks.release();
+        const relay::RegistryLock lock;
+        if (const std::optional<SharedLane> shared = find_shared_lane(relay_, batch.lane))
+            offer(*shared);
+        return nullptr;
+    }
     const Batch &kept = add_receipt(std::move(batch), statement_);
     bool is_standby_reported = false;
     {

@@ -53,13 +53,15 @@ struct LaneState {
     Clock::time_point reserved_at;     // for the keeper
     std::size_t wanted_events = 0;     // the most that a client has asked for since the last ack or pass of the keeper
     bool needs_keeper = false;
+    bool has_order_error = false;       // of ack_events(), since a client last acknowledged a whole batch
     bool awaits_standby = false;        // the last batch had to wait long for it, and was not handed over
     std::uint32_t reclaim_requests = 0; // when the batch was taken
 
     // Only in lane 0: when the keeper last scheduled the relay's heads (parked_queries.hpp).
     Clock::time_point scheduled_at;
     std::uint32_t scheduled_at_change = 0;
-    // Only in lane 0: a client has called ack_events(). Until then, batches stay as programs for release 1.4 know them.
+    // Only in lane 0: the last acknowledgement was by ack_events(). Otherwise batches stay as programs for release 1.4
+    // know them.
     bool has_named_events = false;
 };
 

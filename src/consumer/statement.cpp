@@ -5,7 +5,9 @@
 #include <map>
 
 extern "C" {
+#include "access/transam.h"
 #include "executor/executor.h"
+#include "utils/snapmgr.h"
 }
 
 namespace outbox::consumer {
@@ -42,7 +44,28 @@ void forget_at_end(EState *execution)
     MemoryContextRegisterResetCallback(execution->es_query_cxt, callback);
 }
 
+// The target of an INSERT is only written.
+bool reads_tables(const PlannedStmt &plan)
+{
+    int tables = 0;
+    ListCell *cell = nullptr;
+    foreach (cell, plan.rtable)
+        if (const RangeTblEntry *entry = lfirst_node(RangeTblEntry, cell);
+            entry->rtekind == RTE_RELATION && entry->relkind != RELKIND_VIEW)
+            ++tables;
+    return tables > (plan.commandType == CMD_INSERT ? 1 : 0);
+}
+
 } // namespace
+
+// A snapshot has IDs of 32 bits, so it would misjudge a very old transaction.
+bool Statement::misses_rows_of(std::uint64_t xid) const
+{
+    return snapshot != nullptr && pg::call([&] {
+               return U64FromFullTransactionId(ReadNextFullTransactionId()) - xid < PG_INT32_MAX &&
+                      XidInMVCCSnapshot(static_cast<TransactionId>(xid), snapshot);
+           });
+}
 
 std::shared_ptr<const Statement> watch_statement(FunctionCallInfo receive_call)
 {
@@ -51,6 +74,8 @@ std::shared_ptr<const Statement> watch_statement(FunctionCallInfo receive_call)
     if (execution == nullptr || execution->es_plannedstmt == nullptr)
         return statement;
     statement->plan = effects_on_call(*execution->es_plannedstmt, receive_call->flinfo->fn_expr);
+    if (reads_tables(*execution->es_plannedstmt))
+        statement->snapshot = execution->es_snapshot;
     pg::call([&] { forget_at_end(execution); });
     watched_statements().emplace(execution, statement);
     return statement;

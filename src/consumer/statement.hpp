@@ -7,13 +7,18 @@
 
 #include <memory>
 
+struct SnapshotData;
+
 namespace outbox::consumer {
 
 struct Statement {
     PlanEffects plan;
-    std::uint64_t rows = 0;    // returned so far
-    bool is_suspended = false; // the last fetch has stopped at its row limit
+    std::uint64_t rows = 0;           // returned so far
+    bool is_suspended = false;        // the last fetch has stopped at its row limit
+    SnapshotData *snapshot = nullptr; // null if it reads no table
 
+    // Whether it reads tables with a snapshot from before that transaction's commit. Only during the call of receive().
+    bool misses_rows_of(std::uint64_t xid) const;
     bool has_unread_events(std::size_t events) const { return is_suspended && !plan.aggregates && rows < events; }
     // For a client that has named no event: whether its query is the cause.
     bool has_hidden_all() const { return plan.filters && (rows == 0 || plan.aggregates); }

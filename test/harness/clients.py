@@ -33,13 +33,13 @@ class Client:
     def finds_nothing(self):
         return self.receive(wait="0") == []
 
-    def start_waiting(self, pg, wait="60 s"):
+    def start_waiting(self, pg, wait="60 s", clause=""):
         """Returns the Future of receive(), once that sleeps."""
         result = Future()
 
         def run():
             try:
-                result.set_result(self.receive(wait=wait))
+                result.set_result(self.receive(wait=wait, clause=clause))
             except Exception as error:
                 result.set_exception(error)
 

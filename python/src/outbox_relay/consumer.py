@@ -26,7 +26,7 @@ logger = logging.getLogger(__name__)
 DEFAULT_MAX_EVENTS = 50
 _WAIT = "2 s"       # also how long an idle consumer takes to stop
 _FIRST_DELAY, _LONGEST_DELAY = 0.25, 8.0        # after 10 seconds, the server reports that no client calls
-# No event begins later in a batch. The server ends a session that keeps its batch too long, which undoes all of its work.
+# A batch ends once it has run this long. The server ends a session that keeps its batch for minutes, which undoes its work.
 _BATCH_SECONDS = 1.0
 
 # A deferred constraint would otherwise fail at the commit, where no event can be blamed. The rollback restores its mode.

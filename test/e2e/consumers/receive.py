@@ -373,6 +373,29 @@ def test_events_that_a_where_hides_are_parked_and_reported_and_stall_no_other_ke
     assert_counted_once(pg)
 
 
+def test_looking_at_events_with_a_where_fails_none(pg, connect):
+    create_relay(pg, max_attempts=1)
+    handlers.emit(pg, 2)
+    one, operator = connect(), connect()
+    one.receive()
+    one.ack_events([0])
+    for _ in range(4):
+        operator.receive(clause="WHERE entity_id = 'other'")
+        operator.session.commit()
+    assert one.receive(wait="2 s") == [("2", 1)]
+
+
+def test_a_join_gets_no_event_whose_row_it_cannot_see_yet(pg, connect):
+    create_relay(pg)
+    pg.execute("CREATE TABLE t (key text); GRANT SELECT ON t TO app")
+    one, join = connect(), "LEFT JOIN public.t ON key = entity_id"
+    result = one.start_waiting(pg, clause=join)
+    pg.execute("""INSERT INTO t VALUES ('1'); SELECT outbox.emit('t', '{"n": 1}', 'thing', '1')""")
+    assert result.result(WAKE_UP) == []
+    one.ack()
+    assert one.receive(clause=join) == [("1", 1)]
+
+
 def test_a_client_that_names_nothing_has_an_outage(pg, connect):
     create_relay(pg)
     handlers.emit(pg, 30)
