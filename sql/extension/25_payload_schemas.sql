@@ -5,7 +5,7 @@ CREATE OR REPLACE FUNCTION outbox.payload_columns(target regclass) RETURNS TABLE
     LANGUAGE c SET search_path = pg_catalog, pg_temp
     AS 'MODULE_PATHNAME', 'outbox_payload_columns';
 COMMENT ON FUNCTION outbox.payload_columns IS
-    'Internal. Returns the members of data and previous_attributes under the rule of a table.';
+    'Internal. Returns the members of data, previous_attributes and excluded_changes under the rule of a table.';
 
 CREATE OR REPLACE FUNCTION outbox.value_schema(type regtype, nullable boolean DEFAULT true, style text DEFAULT 'plain') RETURNS jsonb
     LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
@@ -55,7 +55,7 @@ CREATE OR REPLACE FUNCTION outbox.payload_schema(target regclass) RETURNS jsonb
                CASE WHEN part LIKE 'item%' THEN jsonb_agg(schema) -> 0
                     ELSE jsonb_build_object('type', 'object', 'required', jsonb_agg(name ORDER BY name COLLATE "C"),
                                             'properties', jsonb_object_agg(name, schema)) END AS item
-          FROM columns WHERE part NOT IN ('data', 'previous_attributes') GROUP BY part
+          FROM columns WHERE part NOT IN ('data', 'previous_attributes', 'excluded_changes') GROUP BY part
     ), members AS (
         SELECT * FROM columns WHERE part IN ('data', 'previous_attributes')
         UNION ALL
@@ -66,7 +66,9 @@ CREATE OR REPLACE FUNCTION outbox.payload_schema(target regclass) RETURNS jsonb
                '$schema', 'http://json-schema.org/draft-07/schema#', 'type', 'object', 'required', '["data", "previous_attributes"]'::jsonb,
                'properties', '{"truncated": {"const": true}, "size": {"type": "integer"}}' || jsonb_build_object(
                    'data', jsonb_build_object('type', 'object', 'properties', coalesce(data, '{}')),
-                   'previous_attributes', jsonb_build_object('type', 'object', 'properties', coalesce(previous, '{}'))),
+                   'previous_attributes', jsonb_build_object('type', 'object', 'properties', coalesce(previous, '{}')))
+                   || CASE WHEN EXISTS (SELECT FROM columns WHERE part = 'excluded_changes')
+                           THEN '{"excluded_changes": {"type": "array", "items": {"type": "string"}}}' ELSE '{}' END::jsonb,
                'if', '{"required": ["truncated"]}'::jsonb,
                'else', jsonb_set('{"properties": {"data": {"type": "object"}}}', '{properties, data, required}', coalesce(names, '[]')))
       FROM (SELECT jsonb_object_agg(name, schema) FILTER (WHERE part = 'data'), jsonb_object_agg(name, schema) FILTER (WHERE part <> 'data'),

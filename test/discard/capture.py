@@ -26,6 +26,7 @@ def events(pg):
 
 
 WRITERS = {"plain": (PLAIN + track(condition="positive(id)", mask={"mood": "redact"}), None),
+           "excluded changes": (PLAIN + track(columns=["id", "name"], watch=["name", "mood"], excluded_changes=True), None),
            "enrich": (PLAIN + track(**ENRICH), []),
            "at commit": (PARTITIONED + track(serialize="commit", **ENRICH), ["x"]),
            "coalesce": (PLAIN + track(coalesce=True, on_failure="record", **ENRICH), ["x"]),

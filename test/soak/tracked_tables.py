@@ -127,7 +127,7 @@ PARTITIONS = """ PARTITION BY HASH (id);
     CREATE TABLE {name}_1 PARTITION OF {name} FOR VALUES WITH (MODULUS 2, REMAINDER 1)"""
 FEATURES = ("coalesce", "lists", "enrich", "condition", "serialize", "on_failure", "variant", "mask", "ignore", "partitions")
 # Whatever the seed, SQL runs at commit and in mid-transaction, and for both owners.
-FIXED_MIXES = [("shop", {"coalesce", "enrich"}), ("shop", {"enrich"}), ("bob", {"enrich"})]
+FIXED_MIXES = [("shop", {"coalesce", "enrich", "exclude", "watch", "excluded_changes"}), ("shop", {"enrich"}), ("bob", {"enrich"})]
 RANDOM_MIXES = 4
 # The tables that IMPORTER truncates. Their events are written immediately, at commit, or merged with those of a list.
 RELOADED = {"reloaded0": set(), "reloaded1": {"serialize", "enrich", "partitions"}, "reloaded2": {"lists", "enrich"}}
@@ -138,10 +138,12 @@ def create_mixed(pg, name, owner, features):
     keys = {"coalesce": True, "enrich": {"seen": "seen()"}, "condition": "is_listed(amount)", "serialize": "commit",
             "lists": {"tags": {"table": f"{name}_tag", "key": "item", "value": "tag", "condition": "deleted_at IS NULL"}},
             "on_failure": "record", "variant": "CASE WHEN is_listed((coalesce($1, $2)).id) THEN 'listed' END",
-            "mask": {"note": "redact"}, "ignore": ["updated_at"]}
+            "mask": {"note": "redact"}, "ignore": ["updated_at"], "exclude": ["note"], "excluded_changes": True,
+            "watch": ["id", "workspace_id", "amount", "note", "updated_at", "deleted_at"]}
     roles.run(pg, owner, MIXED.format(name=name, partitioning=PARTITIONS.format(name=name) * ("partitions" in features)))
     roles.track(pg, owner, name, **{key: value for key, value in keys.items() if key in features})
-    additions = {"lists": with_list("tags", f"{name}_tag", "item", "tag"), "mask": """ || '{"note": "[redacted]"}'""",
+    additions = {"exclude": " - 'note'",
+                 "lists": with_list("tags", f"{name}_tag", "item", "tag"), "mask": """ || '{"note": "[redacted]"}'""",
                  "enrich": f" || '{json.dumps({'seen': seen_by_rule(owner)})}'"}
     tags = Table(f"{name}_tag", None, {"tag": "%(v)s"}, "tag = %(v)s", parent="item", owner=owner)
     return Table(name, name, {"workspace_id": "(ARRAY['shared', 'shared', 'ann', 'bob'])[1 + mod(%(n)s, 4)]", "amount": "%(v)s",

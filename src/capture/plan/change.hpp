@@ -22,7 +22,8 @@ struct Change {
     Row latest; // the row as the user left it, which says who that was; of a removed one, as it was
     std::int16_t changed[MaxHeapAttributeNumber]; // places in plan.columns
     int changed_count;
-    bool before_unknown; // nothing is said about what the row was
+    bool before_unknown;            // nothing is said about what the row was
+    bool before_is_rebuilt = false; // from an earlier event, which lacks the excluded columns
 
     std::span<const ListEdit> list_edits; // one for each list of the rule, or none
     const char *previous_lists = nullptr; // members of previous_attributes, if they are known instead of the edits

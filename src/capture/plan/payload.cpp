@@ -1,5 +1,6 @@
 #include "capture/plan/payload.hpp"
 
+#include "capture/plan/diff.hpp"
 #include "capture/plan/queries.hpp"
 
 extern "C" {
@@ -54,6 +55,23 @@ void write_previous(StringInfo out, const CapturePlan &plan, const Change &chang
     write_literal(out, "}");
 }
 
+// An empty array says that none has changed, so the member is left out unless both rows are known.
+void write_excluded_changes(StringInfo out, const CapturePlan &plan, const Change &change)
+{
+    if (change.old_row == nullptr || change.new_row == nullptr || change.before_is_rebuilt)
+        return;
+    write_literal(out, ",\"excluded_changes\":[");
+    const int start = out->len;
+    for (const Column &column : std::span(plan.watched_excluded.columns, plan.watched_excluded.count)) {
+        if (!value_changed(column, change.before, change.row))
+            continue;
+        // The key is `,"name":`.
+        const int comma = out->len == start ? 1 : 0;
+        append_bytes(out, column.key + comma, column.key_size - comma - 1);
+    }
+    write_literal(out, "]");
+}
+
 } // namespace
 
 text *write_payload(CapturePlan *plan, const Change &change, const Answers *answers)
@@ -64,6 +82,8 @@ text *write_payload(CapturePlan *plan, const Change &change, const Answers *answ
     write_data(&out, *plan, change, answers);
     write_literal(&out, ",\"previous_attributes\":");
     write_previous(&out, *plan, change, answers);
+    if (plan->names_excluded_changes)
+        write_excluded_changes(&out, *plan, change);
     write_literal(&out, "}");
 
     plan->payload_size = std::max(plan->payload_size, std::min(out.len + 1, largest_first_size));

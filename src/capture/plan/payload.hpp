@@ -9,6 +9,7 @@ struct Answers;
 
 // data: every captured column of the row, and what the rule's queries add, or have in its place; previous_attributes:
 // the old values of the changed columns, or what previous_query gave. answers: null if the rule has no queries.
+// A rule can ask for a third member, excluded_changes.
 text *write_payload(CapturePlan *plan, const Change &change, const Answers *answers);
 
 // Of a row of which nothing but its identity is to be told.

@@ -63,6 +63,16 @@ void compile_captured_columns(const Rule &rule, Relation table, CapturePlan *pla
                 errhint("Exclude fewer columns."), errtable(table));
 }
 
+void compile_excluded_changes(const Rule &rule, CapturePlan *plan)
+{
+    plan->names_excluded_changes = true;
+    ColumnList &list = plan->watched_excluded;
+    list.columns = static_cast<Column *>(palloc(sizeof(Column) * plan->watch.count));
+    for (int i = 0; i < plan->watch.count; i++)
+        if (!rule.captures(rule.watch.items[i]))
+            list.columns[list.count++] = plan->watch.columns[i];
+}
+
 // Two members of one name would leave it to the reader which one counts.
 void refuse_enriched_columns(const Rule &rule, Relation table, const CapturePlan &plan)
 {
@@ -193,6 +203,8 @@ CapturePlan *compile_plan(const Rule &rule, Relation table)
     refuse_enriched_columns(rule, table, *plan);
     plan->condition = compile_condition(rule, table);
     plan->watch = compile_list(rule.watch, columns, plan);
+    if (rule.excluded_changes.is("true"))
+        compile_excluded_changes(rule, plan);
     plan->entity_id = compile_list(rule.entity_id, columns, plan);
     plan->identity = compile_list(rule.entity_id, columns, plan);
     if (rule.numbers.is("string"))

@@ -25,6 +25,8 @@ struct CapturePlan {
 
     Condition *condition; // null: every row counts
     ColumnList watch;     // none: an update counts if any captured column changed
+    bool names_excluded_changes;
+    ColumnList watched_excluded; // filled only if their changes are named
 
     ColumnList entity_id;
     ColumnList identity; // the same columns as data shows them

@@ -196,6 +196,7 @@ bool find_change_since(const Reconciliation &run, log::EventId event, TupleTable
         if (!is_soft_deleted(plan, row_of(plan, before)))
             before = nullptr;
     }
+    change->before_is_rebuilt = true;
     if (!plan.has_lists)
         return find_change(plan, {.before = before, .after = present}, change);
     const char *lists = previous_lists(plan, told.changed);

@@ -107,6 +107,7 @@ constexpr KeyDefinition key_definitions[] = {
     {"max_event_size", &Rule::max_event_size, &size_or_null},
     {"on_oversize", &Rule::on_oversize, &oversize_policy},
     {"on_failure", &Rule::on_failure, &failure_policy},
+    {"excluded_changes", &Rule::excluded_changes, &flag},
 };
 
 struct ListKeyDefinition {
@@ -380,6 +381,12 @@ void refuse_contradictions(const Rule &rule)
                     errmsg("column \"%s\" is in both \"watch\" and \"ignore\"", rule.ignore.items[i]),
                     errhint("Remove it from one of the two keys."));
 
+    if (rule.excluded_changes.is("true") && rule.watch.count == 0)
+        ereport(ERROR, errcode(ERRCODE_INVALID_PARAMETER_VALUE),
+                errmsg("rule key \"excluded_changes\" requires \"watch\""),
+                errdetail("An excluded column is compared only if it is watched."),
+                errhint("List all columns whose change should produce an event in \"watch\", also the excluded ones."));
+
     const auto not_captured = [&](Operation operation) {
         return rule.verb(operation).given && rule.verb(operation).count == 0;
     };
@@ -503,10 +510,11 @@ Jsonb *rule_to_jsonb(const Rule &rule, bool only_given)
     JsonbParseState *state = nullptr;
     pushJsonbValue(&state, WJB_BEGIN_OBJECT, nullptr);
     for (const KeyDefinition &key : key_definitions) {
-        if (only_given && !(rule.*key.value).given)
+        const Value &value = rule.*key.value;
+        if ((only_given && !value.given) || (key.shape == &flag && !value.is("true")))
             continue;
         push_string(&state, WJB_KEY, key.name);
-        push_value(&state, *key.shape, rule.*key.value);
+        push_value(&state, *key.shape, value);
     }
     if (rule.coalesces()) {
         push_string(&state, WJB_KEY, coalesce_key);

@@ -66,6 +66,7 @@ struct Rule {
     Value columns;                // none: all but exclude
     Value exclude;
     Value watch; // none: every captured column
+    Value excluded_changes;
     Value ignore;
     Value condition;
     Value soft_delete;
@@ -125,7 +126,7 @@ inline constexpr ColumnDefault column_defaults[] = {{&Rule::soft_delete, "delete
 Rule parse_rule(Jsonb *json);
 
 // only_given: leaves out the keys that the rule leaves out, so that their defaults still apply.
-// "coalesce" and "lists" appear only if they are in use, so an older library can read every other rule.
+// "excluded_changes", "coalesce" and "lists" appear only if in use, so an older library can read every other rule.
 Jsonb *rule_to_jsonb(const Rule &rule, bool only_given = false);
 
 // A key that names columns.

@@ -55,11 +55,12 @@ def test_a_wrong_type_or_a_missing_column_does_not_validate(make_server, note):
 def test_masked_oversized_and_truncate_events_validate(brokerless):
     brokerless.set(outbox_relay__mask_salt="salt")
     brokerless.execute("""
-        CREATE TABLE t (id bigint PRIMARY KEY, a int NOT NULL, b int, c int, body text);
+        CREATE TABLE t (id bigint PRIMARY KEY, a int NOT NULL, b int, c int, body text, d int);
         SELECT outbox.track('t', '{"mask": {"a": "null", "b": "redact", "c": "sha256"}, "numbers": "string",
-                                   "max_event_size": 500, "enrich": {"next": "$1.id + 1"}}');
+                                   "max_event_size": 500, "enrich": {"next": "$1.id + 1"},
+                                   "exclude": ["d"], "watch": ["a", "d"], "excluded_changes": true}');
         INSERT INTO t VALUES (1, 1, 1, NULL, ''), (2, 1, 1, 1, repeat('x', 1000));
-        UPDATE t SET a = 2, b = 2, c = 2;
+        UPDATE t SET a = 2, b = 2, c = 2, d = 2;
         TRUNCATE t""")
     assert schemas.validate_log(brokerless) == 5
 
