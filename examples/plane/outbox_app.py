@@ -41,6 +41,8 @@ class OutboxConfig(AppConfig):
     name = "plane.outbox_app"
 
     def ready(self) -> None:
+        # This comes first, so that it runs inside the transaction.
+        _wrap("plane.api.serializers.base.BaseSerializer.save", _mark_as_v1)
         for method in ATOMIC_METHODS:
             _wrap(method, _run_atomically)
         _wrap("celery.app.task.Task.delay", _queue_at_commit)
@@ -83,6 +85,13 @@ def _wrap(path: str, wrapper: Function) -> None:
 def _run_atomically(method: Function, /, *args: Any, **kwargs: Any) -> Any:
     with transaction.atomic():
         return method(*args, **kwargs)
+
+
+def _mark_as_v1(save: Function, /, *args: Any, **kwargs: Any) -> Any:
+    """Webhooks name a field as the API that changed it does. The rules of wire_format.sql read this setting at commit."""
+    with connection.cursor() as cursor:
+        cursor.execute("SET LOCAL plane.api = 'v1'")
+    return save(*args, **kwargs)
 
 
 def _queue_at_commit(delay: Function, task: Any, /, *args: Any, **kwargs: Any) -> Any:

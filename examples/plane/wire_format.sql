@@ -1,6 +1,11 @@
 -- A transform that turns the events of demo/plane.sql into the requests of Plane's webhooks. The owner of the tables runs
 -- this file. README.md lists what differs from Plane's own sender.
 
+-- The transform needs two more facts from the rules: whether the description has changed, and which API has made the change.
+-- outbox_app.py sets plane.api.
+SELECT count(outbox.alter_rule(target, keys || '{"enrich": {"api": "nullif(current_setting(''plane.api'', true), '''')"}}')) AS altered
+  FROM (VALUES ('issues'::regclass, '{"excluded_changes": true}'::jsonb), ('modules', '{}')) AS rules (target, keys);
+
 -- Python's json.dumps(), because some receivers parse the body and serialize it again before they verify it.
 CREATE OR REPLACE FUNCTION plane_json(value jsonb) RETURNS text LANGUAGE sql IMMUTABLE AS $$
     SELECT outbox.ascii_json(coalesce(value, 'null'))
@@ -21,6 +26,20 @@ BEGIN
                   FROM (SELECT key, octet_length(key) + 6 + octet_length(plane_json(value)) FROM jsonb_each(object)) AS s (key, size)) AS f
          WHERE used > room));
 END
+$$;
+
+-- Django REST framework names a foreign key without "_id".
+CREATE OR REPLACE FUNCTION plane_key(name text) RETURNS text LANGUAGE sql IMMUTABLE AS $$
+    SELECT regexp_replace(name, '(?<!^external|^sequence)_id$', '')
+$$;
+
+-- Plane's activity.field is the key in the request, and its two APIs differ. Any other change has the web app's names.
+CREATE OR REPLACE FUNCTION plane_field(kind text, name text, api text) RETURNS text
+    LANGUAGE sql IMMUTABLE SET search_path = public, pg_temp AS $$
+    SELECT CASE WHEN name = 'type_id' THEN name
+                WHEN api = 'v1' THEN regexp_replace(plane_key(name), '_ids$', 's')
+                WHEN (kind, name) IN (('issue', 'state_id'), ('issue', 'parent_id'), ('module', 'lead_id')) THEN name
+                ELSE plane_key(name) END
 $$;
 
 -- A column's value as Django REST framework shows it.
@@ -52,9 +71,9 @@ DECLARE
                                             WHEN 'cycle' THEN (SELECT to_jsonb(t) FROM cycles AS t WHERE id = row_id)
                                             WHEN 'module' THEN (SELECT to_jsonb(t) FROM modules AS t WHERE id = row_id)
                                             WHEN 'issue_comment' THEN (SELECT to_jsonb(t) FROM issue_comments AS t WHERE id = row_id) END;
-    -- The API names a foreign key without "_id". Plane sets a comment's description_id just after the INSERT.
-    data CONSTANT jsonb := (SELECT jsonb_object_agg(regexp_replace(key, '(?<!^external|^sequence)_id$', ''), plane_value(key, value))
-                              FROM jsonb_each(coalesce(current_row, '{}') || (captured - 'description_id')));
+    -- Plane sets a comment's description_id just after the INSERT.
+    data CONSTANT jsonb := (SELECT jsonb_object_agg(plane_key(key), plane_value(key, value))
+                              FROM jsonb_each(coalesce(current_row, '{}') || (captured - 'description_id' - 'api')));
 BEGIN
     RETURN CASE kind
         WHEN 'issue' THEN data - 'assignee_ids' - 'label_ids' || jsonb_build_object(
@@ -71,6 +90,28 @@ BEGIN
 END
 $$;
 
+-- The [field, new value, old value] of each request for an update, or null if it makes none. A save that changes nothing for
+-- the user must make none: a receiver that saves what it is sent would otherwise trigger itself forever.
+CREATE OR REPLACE FUNCTION plane_changes(kind text, payload jsonb, data jsonb) RETURNS jsonb
+    LANGUAGE plpgsql STABLE SET search_path = public, pg_temp AS $$
+DECLARE
+    previous CONSTANT jsonb := (payload -> 'previous_attributes') - '{created_at, created_by_id, updated_at, updated_by_id}'::text[];
+    -- Plane derives these columns from others, and reports no change of them. Every save of a completed issue sets completed_at.
+    derived CONSTANT text[] := '{completed_at, edited_at, comment_stripped, description_id}';
+BEGIN
+    -- The event does not say what has changed: it is oversized, or comes from outbox.reconcile() or an earlier rule.
+    IF previous = '{}' AND NOT payload ? 'excluded_changes' THEN
+        RETURN '[[null, null, null]]';
+    END IF;
+    RETURN (SELECT jsonb_agg(jsonb_build_array(field, new_value, old_value) ORDER BY field)
+              FROM (SELECT plane_field(kind, key, payload #>> '{data,api}'), plane_value(key, payload -> 'data' -> key), plane_value(key, value)
+                      FROM jsonb_each(previous - derived)
+                    UNION ALL
+                    SELECT 'description_html', data -> 'description_html', NULL
+                     WHERE payload -> 'excluded_changes' ? 'description_html') AS changes (field, new_value, old_value));
+END
+$$;
+
 -- One body per changed field. The destination is plane/WEBHOOK_ID/KIND (webhooks.sql). Other events, such as those of a
 -- backfill or a ping, are skipped.
 CREATE OR REPLACE FUNCTION plane_webhook_bodies(event jsonb, destination text) RETURNS SETOF text
@@ -80,9 +121,6 @@ DECLARE
     action CONSTANT text := substring(event ->> 'event_type' FROM '\.(created|updated|deleted)$');
     -- An event above the rule's max_event_size names no changed field, and may lack even its key.
     captured CONSTANT jsonb := jsonb_build_object('id', event -> 'entity_id') || (event #> '{payload,data}');
-    -- Plane derives these columns from others, and reports no change of them.
-    previous CONSTANT jsonb := (event #> '{payload,previous_attributes}')
-                               - '{created_at, created_by_id, updated_at, updated_by_id, completed_at, edited_at, comment_stripped, description_id}'::text[];
     -- Code can name any text as the initiator.
     user_id CONSTANT uuid := substring(event ->> 'initiator_id' FROM '(?i)^[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}$');
     changes jsonb;
@@ -95,12 +133,7 @@ BEGIN
         RETURN;
     END IF;
     data := CASE action WHEN 'deleted' THEN jsonb_build_object('id', event -> 'entity_id') ELSE plane_data(kind, captured) END;
-    changes := CASE WHEN action <> 'updated' OR event -> 'payload' ? 'truncated' THEN '[[null, null, null]]'
-                    -- The rule for issues watches the description, but does not capture it.
-                    WHEN kind = 'issue' AND previous = '{}'
-                    THEN jsonb_build_array(jsonb_build_array('description_html', data -> 'description_html', NULL))
-                    ELSE (SELECT jsonb_agg(jsonb_build_array(key, plane_value(key, captured -> key), plane_value(key, value)) ORDER BY key)
-                            FROM jsonb_each(previous)) END;
+    changes := CASE action WHEN 'updated' THEN plane_changes(kind, event -> 'payload', data) ELSE '[[null, null, null]]' END;
     IF changes IS NULL THEN
         RETURN;
     END IF;

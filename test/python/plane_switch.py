@@ -124,6 +124,15 @@ def test_an_import_keeps_its_author_and_date(pg, project, public_edition, webhoo
         ("workitem.created", BOB), ("workitem.comment.created", BOB), ("workitem.link.created", BOB)]
 
 
+def test_the_two_apis_name_a_field_differently(project, public_edition, webhook, receiver):
+    public_edition()
+    with running(project) as (call, _):
+        issue = call(ANN, "create", name="n", assignees=[])
+        call(ANN, "v1/assign", issue_id=issue, assignee_id=BOB)
+        call(ANN, "assign", issue=issue, assignees=[CY])
+    assert [request.json["activity"]["field"] for request in receiver.wait(3)] == [None, "assignees", "assignee_ids"]
+
+
 def test_the_sql_alone_chooses_the_sender_and_the_log(pg, project, public_edition, webhook, receiver):
     pg.execute("INSERT INTO workspaces VALUES (%s, 'acme')", (WORKSPACE,))
     logs = f"acme/webhook-logs/{webhook}"

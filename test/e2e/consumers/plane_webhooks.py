@@ -89,6 +89,48 @@ def test_an_existing_receiver_gets_planes_requests(pg, plane, receiver, note):
     note(f"{len(requests)} of {len(requests)} requests accepted")
 
 
+def reported(pg, receiver):
+    return [request.json["activity"]["field"] for request in settled(pg, receiver)]
+
+
+def test_a_description_is_reported_only_if_it_has_changed(pg, plane, receiver):
+    plane("INSERT INTO webhooks (workspace_id, url, issue) VALUES (%s, %s, true)", WORKSPACE, receiver.url)
+    plane("INSERT INTO issues (workspace_id, name) VALUES (%s, 'a')", WORKSPACE)
+    switch(pg)
+    # Each save of a completed work item does the first, so a receiver that saves what it is sent would never stop.
+    for change in ("completed_at = now(), updated_at = now()", "description_stripped = 'a'", "description_binary = 'a'",
+                   "description_json = '[1]'", "name = 'b', description_html = 'b'"):
+        plane(f"UPDATE issues SET {change}")
+    assert reported(pg, receiver) == ["description_html", "name"]
+
+    # Events like these are in the backlog of an upgrade.
+    plane("""SELECT outbox.alter_rule('issues', '{"excluded_changes": false}')""")
+    for change in "completed_at = now()", "description_html = 'c', updated_at = now()", "name = 'c'":
+        plane(f"UPDATE issues SET {change}")
+    assert reported(pg, receiver) == [None, "name"]
+
+
+def test_a_field_has_the_name_of_the_api_that_changed_it(pg, plane, receiver):
+    plane("INSERT INTO webhooks (workspace_id, url, issue, project, module, cycle) VALUES (%s, %s, true, true, true, true)",
+          WORKSPACE, receiver.url)
+    columns = {"issues": ["estimate_point_id", "external_id", "parent_id", "type_id"], "projects": ["project_lead_id"],
+               "modules": ["lead_id"], "cycles": ["owned_by_id"]}
+    switch(pg)
+    for api, names in (("v1", "assignees estimate_point external_id lead members owned_by parent project_lead type_id"),
+                       ("", "assignee_ids estimate_point external_id lead_id member_ids owned_by parent_id project_lead type_id")):
+        row = uuid.uuid4()
+        plane("SELECT set_config('plane.api', %s, false)", api)
+        plane("INSERT INTO issue_types (id, name) VALUES (%s, 'n')", row)
+        for table, changed in columns.items():
+            plane(f"INSERT INTO {table} (id, workspace_id, name) VALUES (%s, %s, 'n')", row, WORKSPACE)
+            plane(f"UPDATE {table} SET {', '.join(f'{column} = id' for column in changed)} WHERE id = %s", row)
+        plane("INSERT INTO issue_assignees (issue_id, assignee_id) VALUES (%s, %s)", row, row)
+        plane("INSERT INTO module_members (module_id, member_id) VALUES (%s, %s)", row, row)
+        bodies = [request.json for request in settled(pg, receiver)]
+        assert sorted(body["activity"]["field"] for body in bodies if body["action"] == "updated") == names.split()
+        assert not any("api" in body["data"] for body in bodies)
+
+
 def test_a_large_description_with_few_escapes_is_formatted_as_python_does(pg, plane):
     switch(pg)
     for value in {"html": "é" + "x" * 2_000_000 + NAME}, NAME, "", "é\uffff\U00010000\U0010ffff", None, [1.5, {}]:

@@ -1,11 +1,13 @@
-"""Each view inserts a row, and then gives it the author and date that the request names."""
+"""Each list view inserts a row, and then gives it the author and date that the request names."""
 
 from django.db import connection
+from rest_framework import serializers
 from rest_framework.response import Response
 from rest_framework.views import APIView
 
 from plane import tasks
-from plane.db.models import Comment, Issue, Link
+from plane.api.serializers.base import BaseSerializer
+from plane.db.models import Comment, Issue, IssueAssignee, Link
 
 
 def insert(model, request, **values):
@@ -20,6 +22,21 @@ def insert(model, request, **values):
 class IssueListCreateAPIEndpoint(APIView):
     def post(self, request):
         return insert(Issue, request, name="imported")
+
+
+class AssigneeSerializer(BaseSerializer):
+    issue_id = serializers.UUIDField()
+    assignee_id = serializers.UUIDField()
+
+    def create(self, validated_data):
+        return IssueAssignee.objects.create(**validated_data)
+
+
+class AssignAPIEndpoint(APIView):
+    def post(self, request):
+        serializer = AssigneeSerializer(data=request.data)
+        serializer.is_valid(raise_exception=True)
+        return Response(str(serializer.save().pk))
 
 
 class IssueCommentListCreateAPIEndpoint(APIView):
