@@ -20,6 +20,11 @@ COMMENT ON FUNCTION outbox.guard_rules IS
     'Internal. Event trigger function: updates rules when columns are renamed or dropped, and raises '
     'dependent_objects_still_exist for DDL that would break a rule.';
 
+CREATE OR REPLACE FUNCTION outbox.index_rules() RETURNS void
+    LANGUAGE c SET search_path = pg_catalog, pg_temp
+    AS 'MODULE_PATHNAME', 'outbox_index_rules';
+COMMENT ON FUNCTION outbox.index_rules IS 'Internal. Adds all rules to outbox.rule_index, and marks it as complete.';
+
 CREATE OR REPLACE FUNCTION outbox.track(target regclass, rule jsonb DEFAULT '{}') RETURNS jsonb
     LANGUAGE c SET search_path = pg_catalog, pg_temp
     AS 'MODULE_PATHNAME', 'outbox_track';

@@ -65,7 +65,7 @@ BEGIN
                   HINT = 'Give each table with a contract its own "prefix".';
         END IF;
     END IF;
-    SELECT * INTO old FROM outbox.schema_history WHERE source = 'rule' AND (name = new.name OR target = table_name)
+    SELECT * INTO old FROM outbox.schema_history WHERE (source = 'rule' AND name = new.name OR target = table_name)
      ORDER BY created_at DESC LIMIT 1;
     IF (old.schema, old.event_types) = (new.schema, new.event_types) THEN
         UPDATE outbox.schema_history SET target = table_name WHERE source = 'rule' AND name = new.name AND target <> table_name;
@@ -75,7 +75,7 @@ BEGIN
     FOR baseline IN
         SELECT h.* FROM outbox.schema_history AS h,
                LATERAL (SELECT (h.xmin::text::bigint - own_xid) & 4294967295) AS x (distance)
-         WHERE source = 'rule' AND (name = new.name OR target = table_name) AND level = 'compatible'
+         WHERE (source = 'rule' AND name = new.name OR target = table_name) AND level = 'compatible'
            AND CASE WHEN created_at < transaction_timestamp() OR distance >= 2147483648 THEN true
                     ELSE pg_xact_status((own_xid + distance)::text::xid8) <> 'in progress' END
          ORDER BY created_at DESC LIMIT 1

@@ -1,6 +1,7 @@
 #include "capture/ddl/ddl_report.hpp"
 
 extern "C" {
+#include "catalog/pg_depend.h"
 #include "access/genam.h"
 #include "access/htup_details.h"
 #include "access/table.h"
@@ -63,6 +64,24 @@ List *scan_catalog(Oid catalog, AttrNumber column, Oid value, Oid (*oid_of)(Heap
         oids = list_append_unique_oid(oids, oid_of(tuple));
     systable_endscan(scan);
     table_close(rows, AccessShareLock);
+    return oids;
+}
+
+List *dependents_of(Oid object_catalog, Oid object, Oid wanted_catalog)
+{
+    std::array<ScanKeyData, 2> keys{};
+    ScanKeyInit(&keys.front(), Anum_pg_depend_refclassid, BTEqualStrategyNumber, F_OIDEQ,
+                ObjectIdGetDatum(object_catalog));
+    ScanKeyInit(&keys.back(), Anum_pg_depend_refobjid, BTEqualStrategyNumber, F_OIDEQ, ObjectIdGetDatum(object));
+    Relation catalog = table_open(DependRelationId, AccessShareLock);
+    SysScanDesc scan = systable_beginscan(catalog, DependReferenceIndexId, true, nullptr, keys.size(), keys.data());
+    List *oids = NIL;
+    while (HeapTuple row = systable_getnext(scan))
+        if (const auto *dependency = reinterpret_cast<Form_pg_depend>(GETSTRUCT(row));
+            dependency->classid == wanted_catalog)
+            oids = list_append_unique_oid(oids, dependency->objid);
+    systable_endscan(scan);
+    table_close(catalog, AccessShareLock);
     return oids;
 }
 

@@ -48,7 +48,7 @@ void run_checks()
     for (int i = 0; i < checks.size(); i++) {
         const Check &check = checks.at(i);
         ListCell *cell = nullptr;
-        foreach (cell, stored_rules(lappend_oid(NIL, check.table), NIL)) {
+        foreach (cell, rules_of(check.table)) {
             const auto &stored = *static_cast<StoredRule *>(lfirst(cell));
             if (check.list == nullptr)
                 check_key_types(stored);

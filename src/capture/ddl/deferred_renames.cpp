@@ -1,5 +1,6 @@
 #include "capture/ddl/deferred_renames.hpp"
 
+#include "capture/rule/target.hpp"
 #include "capture/ddl/meaning_guard.hpp"
 #include "capture/ddl/rule_edit.hpp"
 #include "capture/schema/contract.hpp"
@@ -68,8 +69,12 @@ bool is_waiting(const StoredRule &stored)
 
 void follow_in_waiting_rules()
 {
+    List *tables = NIL;
+    for (int i = 0; i < waiting_triggers.size(); i++)
+        if (const FormData_pg_trigger *trigger = trigger_row(waiting_triggers.at(i)))
+            tables = lappend_oid(tables, trigger->tgrelid);
     ListCell *cell = nullptr;
-    foreach (cell, stored_rules())
+    foreach (cell, stored_rules(tables))
         if (auto *stored = static_cast<StoredRule *>(lfirst(cell)); is_waiting(*stored))
             follow_all(stored);
 }

@@ -1,5 +1,6 @@
 #include "capture/ddl/list_edit.hpp"
 
+#include "capture/ddl/rule_names.hpp"
 #include "capture/ddl/deferred_list_checks.hpp"
 #include "capture/ddl/list_triggers.hpp"
 #include "capture/ddl/rule_dependency.hpp"
@@ -159,7 +160,7 @@ bool is_in_lists(const Rule &rule, const SchemaChange &change)
     return std::ranges::any_of(rule.lists, [&](const ListRule &list) {
         return is_column_of(rule, list, change) &&
                (list.key.has(change.name) || list.value.has(change.name) ||
-                mentions_any(condition_rule(rule, list, change.object), lappend(NIL, pstrdup(change.name))));
+                sql_may_name(condition_rule(rule, list, change.object), nullptr, change.name));
     });
 }
 

@@ -72,9 +72,8 @@ void drop_list_triggers(Oid oid, Oid parent)
 }
 
 // The copies on partitions do not count.
-bool is_list_trigger(HeapTuple row)
+bool is_list_trigger(const FormData_pg_trigger *trigger)
 {
-    const auto *trigger = reinterpret_cast<Form_pg_trigger>(GETSTRUCT(row));
     return !trigger->tgisinternal && !OidIsValid(trigger->tgparentid) &&
            trigger->tgfoid == pg::function_oid(list_trigger_function);
 }
@@ -83,10 +82,13 @@ bool is_list_trigger(HeapTuple row)
 
 List *tables_reporting_to(Oid parent)
 {
-    List *tables = scan_catalog(TriggerRelationId, Anum_pg_trigger_tgconstrrelid, parent, [](HeapTuple row) {
-        return is_list_trigger(row) ? reinterpret_cast<Form_pg_trigger>(GETSTRUCT(row))->tgrelid : InvalidOid;
-    });
-    return list_delete_oid(tables, InvalidOid);
+    List *tables = NIL;
+    ListCell *cell = nullptr;
+    foreach (cell, dependents_of(RelationRelationId, parent, TriggerRelationId))
+        if (const FormData_pg_trigger *trigger = trigger_row(lfirst_oid(cell));
+            trigger != nullptr && trigger->tgconstrrelid == parent && is_list_trigger(trigger))
+            tables = list_append_unique_oid(tables, trigger->tgrelid);
+    return tables;
 }
 
 List *parents_of_list_table(Oid table)
@@ -94,7 +96,8 @@ List *parents_of_list_table(Oid table)
     List *parents = scan_catalog(
         TriggerRelationId, Anum_pg_trigger_tgrelid, table,
         [](HeapTuple row) {
-            return is_list_trigger(row) ? reinterpret_cast<Form_pg_trigger>(GETSTRUCT(row))->tgconstrrelid : InvalidOid;
+            const auto *trigger = reinterpret_cast<Form_pg_trigger>(GETSTRUCT(row));
+            return is_list_trigger(trigger) ? trigger->tgconstrrelid : InvalidOid;
         },
         TriggerRelidNameIndexId);
     return list_delete_oid(parents, InvalidOid);

@@ -1,12 +1,14 @@
 #include "capture/ddl/rule_dependency.hpp"
 
-#include "capture/ddl/stored_rule.hpp"
+#include "pg/extension.hpp"
+#include "capture/ddl/rule_names.hpp"
+#include "capture/ddl/rule_lookup.hpp"
 #include "capture/json/canonical_settings.hpp"
 #include "capture/rule/rule_sql.hpp"
-#include "capture/rule/search_path.hpp"
 #include "capture/rule/sql_tokens.hpp"
 
 extern "C" {
+#include "catalog/pg_type.h"
 #include "utils/lsyscache.h"
 #include "utils/syscache.h"
 }
@@ -35,18 +37,9 @@ bool mentions(const Rule &rule, const char *name)
     return name != nullptr && any_token(rule, [&](const Token &token, const Token &) { return token.is_name(name); });
 }
 
-bool mentions_qualified(const Rule &rule, const char *schema, const char *name)
-{
-    bool after_schema = false;
-    return any_token(rule, [&](const Token &token, const Token &next) {
-        return std::exchange(after_schema, token.is_name(schema)) && token.text == "." && next.is_name(name);
-    });
-}
-
 bool mentions_object(const Rule &rule, const char *schema, const char *name)
 {
-    return mentions(rule, name) && (schema == nullptr || rule.search_path.count == 0 || names_schema(rule, schema) ||
-                                    mentions_qualified(rule, schema, name));
+    return name != nullptr && sql_may_name(rule, schema, name);
 }
 
 // By its name, a star or a whole row. count(*) and coalesce($1, $2) use no column.
@@ -119,34 +112,23 @@ bool may_depend_on_any(const Rule &rule, List *changes)
 
 List *rules_near(List *changes)
 {
-    List *tables = NIL;
-    List *names = NIL;
+    // Without changes, this may be the ROLLBACK of a failed transaction, which must read no catalog.
+    if (changes == NIL || !OidIsValid(pg::function_oid("capture")))
+        return NIL;
+    RuleLookup lookup;
     ListCell *cell = nullptr;
     foreach (cell, changes) {
         const auto &change = *static_cast<SchemaChange *>(lfirst(cell));
-        if (get_rel_relkind(change.object) == RELKIND_COMPOSITE_TYPE)
-            return stored_rules();
-        tables = lappend_oid(tables, change.object);
-        if (const char *name = change.is_of_column() ? get_rel_name(change.object) : change.name)
-            names = lappend(names, pstrdup(name));
+        if (change.kind == SchemaChange::Kind::value_renamed) {
+            lookup.add_with_dependents(TypeRelationId, change.object);
+        } else if (get_rel_relkind(change.object) == RELKIND_COMPOSITE_TYPE) {
+            lookup.add_with_dependents(RelationRelationId, change.object);
+        } else {
+            lookup.add_table(change.object);
+            lookup.add_name(change.schema, change.is_of_column() ? get_rel_name(change.object) : change.name);
+        }
     }
-    return stored_rules(tables, names);
-}
-
-bool mentions_any(const Rule &rule, List *names)
-{
-    ListCell *name = nullptr;
-    foreach (name, names)
-        for (const ListRule &list : rule.lists)
-            if (may_contain(list.table.text(), static_cast<const char *>(lfirst(name))))
-                return true;
-    return any_token(rule, [&](const Token &token, const Token &) {
-        ListCell *cell = nullptr;
-        foreach (cell, names)
-            if (token.is_name(static_cast<const char *>(lfirst(cell))))
-                return true;
-        return false;
-    });
+    return lookup.rules();
 }
 
 } // namespace outbox::capture

@@ -19,7 +19,4 @@ Dependency sql_dependency(const Rule &rule, const SchemaChange &change);
 bool may_depend_on_any(const Rule &rule, List *changes);
 List *rules_near(List *changes);
 
-// Whether the SQL has one of the names (strings) as an identifier, or a list may have it as its table.
-bool mentions_any(const Rule &rule, List *names);
-
 } // namespace outbox::capture

@@ -1,10 +1,12 @@
 #include "capture/ddl/schema_change.hpp"
 
+#include "pg/transaction_list.hpp"
 #include "capture/ddl/ddl_report.hpp"
 #include "pg/compat.hpp"
 
 extern "C" {
-#include "access/htup_details.h"
+#include "catalog/pg_type.h"
+#include "utils/syscache.h"
 #include "catalog/namespace.h"
 #include "catalog/pg_inherits.h"
 #include "nodes/parsenodes.h"
@@ -16,6 +18,22 @@ namespace outbox::capture {
 namespace {
 
 using Kind = SchemaChange::Kind;
+
+// After SET SCHEMA, neither the command nor the catalog says where a relation was.
+struct Move {
+    Oid relation;
+    Oid from;
+};
+pg::TransactionList<Move> moves;
+
+// Null: unknown.
+const char *schema_before_move(Oid relation)
+{
+    for (int i = moves.size() - 1; i >= 0; i--)
+        if (moves.at(i).relation == relation)
+            return get_namespace_name(moves.at(i).from);
+    return nullptr;
+}
 
 List *add(List *changes, const SchemaChange &change)
 {
@@ -37,19 +55,21 @@ List *with_descendants(Oid relation)
 {
     if (get_rel_relkind(relation) != RELKIND_COMPOSITE_TYPE)
         return find_all_inheritors(relation, NoLock, nullptr);
-    List *typed_tables =
-        scan_catalog(RelationRelationId, Anum_pg_class_reloftype, get_rel_type_id(relation),
-                     [](HeapTuple tuple) { return reinterpret_cast<Form_pg_class>(GETSTRUCT(tuple))->oid; });
+    const Oid type = get_rel_type_id(relation);
     List *relations = lappend_oid(NIL, relation);
     ListCell *cell = nullptr;
-    foreach (cell, typed_tables)
-        relations = list_concat(relations, with_descendants(lfirst_oid(cell)));
+    foreach (cell, dependents_of(TypeRelationId, type, RelationRelationId))
+        if (GetSysCacheOid1(RELOID, Anum_pg_class_reloftype, ObjectIdGetDatum(lfirst_oid(cell))) == type)
+            relations = list_concat(relations, with_descendants(lfirst_oid(cell)));
     return relations;
 }
 
 // Adds the change for the relation, and for each that the command reaches through it.
 List *add_with_descendants(List *changes, Oid named, SchemaChange change)
 {
+    if (!change.is_of_column() && change.schema == nullptr)
+        change.schema =
+            change.renames_relation() ? get_namespace_name(get_rel_namespace(named)) : schema_before_move(named);
     ListCell *relation = nullptr;
     foreach (relation, with_descendants(named)) {
         change.object = lfirst_oid(relation);
@@ -93,6 +113,16 @@ List *intended_column_changes(const AlterTableStmt &alter)
             changes = add_intended(changes, alter.relation, part->name);
         else if (part->subtype == AT_AddColumn)
             changes = add_intended(changes, alter.relation, castNode(ColumnDef, part->def)->colname);
+    return changes;
+}
+
+List *intended_move(const AlterObjectSchemaStmt &move)
+{
+    List *changes = add_intended(NIL, move.relation, nullptr);
+    if (changes != NIL) {
+        const Oid relation = static_cast<SchemaChange *>(linitial(changes))->object;
+        moves.add({relation, get_rel_namespace(relation)});
+    }
     return changes;
 }
 
@@ -157,7 +187,7 @@ List *intended_changes(Node *command)
     case T_AlterTableStmt:
         return intended_column_changes(*castNode(AlterTableStmt, command));
     case T_AlterObjectSchemaStmt:
-        return add_intended(NIL, castNode(AlterObjectSchemaStmt, command)->relation, nullptr);
+        return intended_move(*castNode(AlterObjectSchemaStmt, command));
     case T_DropStmt:
         return intended_drops(*castNode(DropStmt, command));
     default:
@@ -176,7 +206,11 @@ List *altered_objects(Node *command)
             return add_altered(NIL, {.kind = Kind::object_gone, .name = moved->relname, .schema = moved->schemaname});
     if (IsA(command, AlterEnumStmt))
         if (const char *value = castNode(AlterEnumStmt, command)->oldVal)
-            return add(NIL, {.kind = Kind::value_renamed, .name = value});
+            if (const List *types =
+                    reported("SELECT objid, NULL::text FROM pg_catalog.pg_event_trigger_ddl_commands()"))
+                return add(NIL, {.kind = Kind::value_renamed,
+                                 .object = static_cast<Reported *>(linitial(types))->object,
+                                 .name = value});
     return NIL;
 }
 

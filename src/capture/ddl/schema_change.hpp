@@ -20,7 +20,7 @@ struct SchemaChange {
     };
 
     Kind kind;
-    Oid object;           // of a column: its table, view or composite type
+    Oid object;           // of a column: its table, view or composite type; of a value: its enum
     const char *name;     // of the column, object or value, before the change
     const char *new_name; // of a renamed column or relation
     const char *schema;   // of the object; null: unknown

@@ -2,7 +2,7 @@
 
 #include "capture/ddl/ddl_report.hpp"
 #include "capture/ddl/list_edit.hpp"
-#include "capture/ddl/stored_rule.hpp"
+#include "capture/ddl/rule_lookup.hpp"
 #include "capture/rule/search_path.hpp"
 
 extern "C" {
@@ -14,10 +14,17 @@ namespace outbox::capture {
 
 namespace {
 
+List *rules_naming_schema(const char *schema)
+{
+    RuleLookup lookup;
+    lookup.add_schema(schema);
+    return lookup.rules();
+}
+
 void check_schema(const char *verb, const char *schema)
 {
     ListCell *cell = nullptr;
-    foreach (cell, stored_rules()) {
+    foreach (cell, rules_naming_schema(schema)) {
         const auto &stored = *static_cast<StoredRule *>(lfirst(cell));
         if (stored.rule.has_sql() && names_schema(stored.rule, schema))
             ereport(
@@ -38,7 +45,7 @@ void guard_renamed_schema(Node *command)
     const RenameStmt &rename = *castNode(RenameStmt, command);
     check_schema("rename", rename.subname);
     ListCell *cell = nullptr;
-    foreach (cell, stored_rules())
+    foreach (cell, rules_naming_schema(rename.subname))
         if (auto *stored = static_cast<StoredRule *>(lfirst(cell));
             rename_schema_in_lists(&stored->rule, rename.subname, rename.newname))
             store_rule(*stored);

@@ -1,5 +1,6 @@
 #include "capture/ddl/stored_rule.hpp"
 
+#include "capture/ddl/rule_names.hpp"
 #include "capture/plan/trigger_rule.hpp"
 #include "capture/rule/hypertable.hpp"
 #include "capture/rule/target.hpp"
@@ -8,6 +9,7 @@
 #include "pg/table_owner.hpp"
 
 extern "C" {
+#include "utils/lsyscache.h"
 #include "access/genam.h"
 #include "access/htup_details.h"
 #include "access/table.h"
@@ -15,7 +17,6 @@ extern "C" {
 #include "catalog/indexing.h"
 #include "catalog/pg_inherits.h"
 #include "catalog/pg_trigger.h"
-#include "commands/comment.h"
 #include "storage/lmgr.h"
 #include "utils/builtins.h"
 #include "utils/fmgroids.h"
@@ -27,20 +28,22 @@ namespace outbox::capture {
 namespace {
 
 // Calls visit(catalog, tuple, form, argument) for each trigger that passes one argument to outbox.capture().
+// Without a table, it reads the whole catalog.
 template <typename F>
-void for_each_trigger(LOCKMODE mode, F &&visit)
+void for_each_trigger(std::optional<Oid> table, LOCKMODE mode, F &&visit)
 {
     const Oid capture = pg::function_oid("capture");
     if (!OidIsValid(capture))
         return;
     ScanKeyData key;
-    ScanKeyInit(&key, Anum_pg_trigger_tgfoid, BTEqualStrategyNumber, F_OIDEQ, ObjectIdGetDatum(capture));
+    ScanKeyInit(&key, table ? Anum_pg_trigger_tgrelid : Anum_pg_trigger_tgfoid, BTEqualStrategyNumber, F_OIDEQ,
+                ObjectIdGetDatum(table.value_or(capture)));
     Relation catalog = table_open(TriggerRelationId, mode);
-    SysScanDesc scan = systable_beginscan(catalog, InvalidOid, false, nullptr, 1, &key);
+    SysScanDesc scan = systable_beginscan(catalog, TriggerRelidNameIndexId, table.has_value(), nullptr, 1, &key);
     while (HeapTuple tuple = systable_getnext(scan)) {
         const auto *form = reinterpret_cast<Form_pg_trigger>(GETSTRUCT(tuple));
         bool is_null = false;
-        if (form->tgnargs == 1)
+        if (form->tgfoid == capture && form->tgnargs == 1)
             visit(
                 catalog, tuple, *form,
                 TextDatumGetCString(heap_getattr(tuple, Anum_pg_trigger_tgargs, RelationGetDescr(catalog), &is_null)));
@@ -54,62 +57,97 @@ bool is_copy(const FormData_pg_trigger &form)
     return OidIsValid(form.tgparentid) || OidIsValid(hypertable_of_trigger(form.tgrelid, NameStr(form.tgname)));
 }
 
-// is_wanted(form, argument) decides before the rule is parsed.
-template <typename F>
-List *rules_if(F &&is_wanted)
+// All tenants may share an entity, so the search ends at the second schema.
+struct EntitySearch {
+    const char *entity;
+    List *tables = NIL;
+
+    static bool visit(Oid table, void *context)
+    {
+        auto &[entity, tables] = *static_cast<EntitySearch *>(context);
+        if (tables != NIL && get_rel_namespace(linitial_oid(tables)) == get_rel_namespace(table))
+            return true;
+        ListCell *cell = nullptr;
+        foreach (cell, rules_of(table))
+            if (static_cast<StoredRule *>(lfirst(cell))->rule.entity.is(entity))
+                tables = list_append_unique_oid(tables, table);
+        return list_length(tables) < 2;
+    }
+};
+
+List *tables_with_entity(const char *entity)
 {
-    List *rules = NIL;
-    for_each_trigger(AccessShareLock, [&](Relation, HeapTuple, const FormData_pg_trigger &form, const char *argument) {
-        if (OidIsValid(form.tgparentid) || !TRIGGER_FOR_ROW(form.tgtype) || !is_wanted(form, argument) || is_copy(form))
-            return;
-        auto *stored = static_cast<StoredRule *>(palloc(sizeof(StoredRule)));
-        stored->trigger = {.tgoid = form.oid,
-                           .tgname = pstrdup(NameStr(form.tgname)),
-                           .tgtype = form.tgtype,
-                           .tgnargs = 1,
-                           .tgargs = new (palloc(sizeof(char *))) char *(pstrdup(argument))};
-        if (pg::attempt([&] { stored->rule = parse_trigger_rule(stored->trigger); }) != nullptr)
-            return; // it never worked
-        stored->rule.table = form.tgrelid;
-        stored->rule.owner = pg::table_owner(form.tgrelid);
-        rules = lappend(rules, stored);
-    });
-    return rules;
+    EntitySearch search{entity};
+    if (!search_index(entity, entity_scope, EntitySearch::visit, &search))
+        for (const RuleText &rule : all_rule_texts())
+            if (rule.may_contain(entity) && !EntitySearch::visit(rule.table, &search))
+                break;
+    return search.tables;
 }
 
 } // namespace
 
-bool may_contain(const char *argument, const char *name)
+List *rules_of(Oid table)
 {
-    const std::string_view text = name;
-    return !std::ranges::all_of(text, [](char c) { return c >= ' ' && c <= '~' && strchr(R"("'\/)", c) == nullptr; }) ||
-           strcasestr(argument, name) != nullptr;
+    List *rules = NIL;
+    for_each_trigger(table, AccessShareLock,
+                     [&](Relation, HeapTuple, const FormData_pg_trigger &form, const char *argument) {
+                         if (!TRIGGER_FOR_ROW(form.tgtype) || is_copy(form))
+                             return;
+                         auto *stored = static_cast<StoredRule *>(palloc(sizeof(StoredRule)));
+                         stored->trigger = {.tgoid = form.oid,
+                                            .tgname = pstrdup(NameStr(form.tgname)),
+                                            .tgtype = form.tgtype,
+                                            .tgnargs = 1,
+                                            .tgargs = new (palloc(sizeof(char *))) char *(pstrdup(argument))};
+                         if (pg::attempt([&] { stored->rule = parse_trigger_rule(stored->trigger); }) != nullptr)
+                             return; // it never worked
+                         stored->rule.table = form.tgrelid;
+                         stored->rule.owner = pg::table_owner(form.tgrelid);
+                         rules = lappend(rules, stored);
+                     });
+    return rules;
+}
+
+List *stored_rules(List *tables, List *entities)
+{
+    tables = list_copy(tables);
+    ListCell *cell = nullptr;
+    foreach (cell, entities)
+        tables = list_concat(tables, tables_with_entity(static_cast<const char *>(lfirst(cell))));
+    list_sort(tables, list_oid_cmp);
+    list_deduplicate_oid(tables);
+    List *rules = NIL;
+    foreach (cell, tables) {
+        CHECK_FOR_INTERRUPTS();
+        rules = list_concat(rules, rules_of(lfirst_oid(cell)));
+    }
+    return rules;
 }
 
 List *stored_rules()
 {
-    return rules_if([](const FormData_pg_trigger &, const char *) { return true; });
+    List *tables = NIL;
+    for (const RuleText &rule : all_rule_texts())
+        tables = lappend_oid(tables, rule.table);
+    return stored_rules(tables);
 }
 
-List *stored_rules(List *tables, List *names)
+bool RuleText::may_contain(const char *name) const
 {
-    if (tables == NIL && names == NIL)
-        return NIL;
-    return rules_if([&](const FormData_pg_trigger &form, const char *argument) {
-        ListCell *cell = nullptr;
-        foreach (cell, names)
-            if (may_contain(argument, static_cast<const char *>(lfirst(cell))))
-                return true;
-        return list_member_oid(tables, form.tgrelid);
-    });
+    const auto is_plain = [](char c) { return c >= ' ' && c <= '~' && strchr(R"("'\/)", c) == nullptr; };
+    return !std::ranges::all_of(std::string_view(name), is_plain) || strcasestr(text, name) != nullptr;
 }
 
-List *rules_with_comment(const char *text)
+std::span<const RuleText> all_rule_texts()
 {
-    return rules_if([&](const FormData_pg_trigger &form, const char *) {
-        const char *comment = GetComment(form.oid, TriggerRelationId, 0);
-        return comment != nullptr && strstr(comment, text) != nullptr;
-    });
+    pg::Vector<RuleText> texts;
+    for_each_trigger(std::nullopt, AccessShareLock,
+                     [&](Relation, HeapTuple, const FormData_pg_trigger &form, const char *argument) {
+                         if (TRIGGER_FOR_ROW(form.tgtype) && !OidIsValid(form.tgparentid))
+                             texts.push_back({form.tgrelid, form.oid, argument});
+                     });
+    return {texts.begin(), texts.end()};
 }
 
 void store_rule(const StoredRule &stored)
@@ -118,21 +156,22 @@ void store_rule(const StoredRule &stored)
     Datum arguments = PointerGetDatum(cstring_to_text_with_len(json, static_cast<int>(strlen(json)) + 1));
     // This mode blocks trigger DDL but no writers, which may be waiting for the table that the caller alters.
     LockRelationOid(stored.rule.table, RowExclusiveLock);
-    List *partitions = find_all_inheritors(stored.rule.table, RowExclusiveLock, nullptr);
-    for_each_trigger(RowExclusiveLock,
-                     [&](Relation catalog, HeapTuple tuple, const FormData_pg_trigger &form, const char *argument) {
-                         const bool related = form.tgrelid == stored.rule.table ||
-                                              (list_member_oid(partitions, form.tgrelid) && is_copy(form));
-                         if (!related || strcmp(argument, stored.trigger.tgargs[0]) != 0)
-                             return;
-                         int column = Anum_pg_trigger_tgargs;
-                         bool is_null = false;
-                         CatalogTupleUpdate(catalog, &tuple->t_self,
-                                            heap_modify_tuple_by_cols(tuple, RelationGetDescr(catalog), 1, &column,
-                                                                      &arguments, &is_null));
-                         CacheInvalidateRelcacheByRelid(form.tgrelid);
-                     });
+    const auto update = [&](Relation catalog, HeapTuple tuple, const FormData_pg_trigger &form, const char *argument) {
+        const bool related = form.tgrelid == stored.rule.table || is_copy(form);
+        if (!related || strcmp(argument, stored.trigger.tgargs[0]) != 0)
+            return;
+        int column = Anum_pg_trigger_tgargs;
+        bool is_null = false;
+        CatalogTupleUpdate(
+            catalog, &tuple->t_self,
+            heap_modify_tuple_by_cols(tuple, RelationGetDescr(catalog), 1, &column, &arguments, &is_null));
+        CacheInvalidateRelcacheByRelid(form.tgrelid);
+    };
+    ListCell *cell = nullptr;
+    foreach (cell, find_all_inheritors(stored.rule.table, RowExclusiveLock, nullptr))
+        for_each_trigger(lfirst_oid(cell), RowExclusiveLock, update);
     CommandCounterIncrement();
+    index_rules_of(stored.rule.table, OtherKeys::keep);
 }
 
 const ErrorData *try_rule(StoredRule stored)

@@ -15,16 +15,23 @@ struct StoredRule {
     Rule rule;       // with table and owner, but without the defaults that come from the table
 };
 
-// False only if the text certainly lacks the name. JSON or SQL may escape some of its characters.
-bool may_contain(const char *argument, const char *name);
+// These return lists of StoredRule: the row triggers with a readable rule, without the copies on partitions. To find
+// the rules that depend on an object, use rule_lookup.hpp.
+List *rules_of(Oid table);
+// Those of the tables (OIDs). For each of the entities (strings), it adds rules that have it, from up to two schemas.
+List *stored_rules(List *tables, List *entities = NIL);
 
-// A list of StoredRule: the row triggers with a readable rule, without the copies on partitions.
+// These two read every trigger of the database. The second parses no rule.
 List *stored_rules();
-// Only those of the tables (OIDs), and those whose text may contain one of the names (strings). This skips the parsing
-// of all others.
-List *stored_rules(List *tables, List *names);
-// Only those whose trigger has a comment that contains the text.
-List *rules_with_comment(const char *text);
+struct RuleText {
+    Oid table;
+    Oid trigger;
+    const char *text;
+
+    // False only if the text certainly lacks the name. JSON or SQL may escape some of its characters.
+    bool may_contain(const char *name) const;
+};
+std::span<const RuleText> all_rule_texts();
 
 // Writes stored.rule to its trigger, the trigger's TRUNCATE twin and its copies on partitions. Unlike CREATE OR REPLACE
 // TRIGGER, this needs no privilege on the extension and keeps everything else about the triggers.

@@ -24,7 +24,7 @@ namespace {
 bool warn_of_other_schema(const Rule &rule, Relation table)
 {
     const Oid original = rule.has_sql() ? namesake_in_path(rule, table) : InvalidOid;
-    if (!OidIsValid(original) || stored_rules(list_make1_oid(original), NIL) == NIL)
+    if (!OidIsValid(original) || rules_of(original) == NIL)
         return false;
     const char *other = get_namespace_name(get_rel_namespace(original));
     const char *name = qualified_name(table);

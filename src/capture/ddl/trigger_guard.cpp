@@ -1,5 +1,6 @@
 #include "capture/ddl/trigger_guard.hpp"
 
+#include "capture/ddl/rule_names.hpp"
 #include "capture/ddl/citus_guard.hpp"
 #include "capture/ddl/ddl_report.hpp"
 #include "capture/ddl/trigger_advice.hpp"
@@ -76,8 +77,10 @@ void guard_new_trigger(Oid oid)
         return;
     Relation table = relation_open(row->tgrelid, AccessShareLock);
     const Trigger *trigger = find_capture_trigger(oid, table);
-    if (trigger != nullptr)
+    if (trigger != nullptr) {
         check_author(*trigger, table);
+        index_rules_of(row->tgrelid, OtherKeys::keep); // the utility hook does not see the triggers of a hypertable
+    }
     guard_citus_triggers(RelationGetRelid(table));
     if (trigger != nullptr)
         advise_on_trigger(*trigger, table);

@@ -8,6 +8,7 @@
 // outbox.capture_failure and outbox.pull in step with their tables.
 //
 // Server regime.
+#include "capture/ddl/rule_names.hpp"
 #include "capture/adopt/adopt.hpp"
 #include "capture/ddl/citus_guard.hpp"
 #include "capture/ddl/contract_guard.hpp"
@@ -278,6 +279,7 @@ Datum outbox_guard_rules(PG_FUNCTION_ARGS)
         forget_dropped_tables();
         forget_dropped_pulls();
         drop_orphaned_list_triggers();
+        unindex_dropped_rules();
     } else if (IsA(call->parsetree, CreateTrigStmt)) {
         guard_new_triggers();
         forget_settled_losses();

@@ -1,5 +1,7 @@
 #include "capture/migration/former_names.hpp"
 
+#include "capture/ddl/rule_lookup.hpp"
+#include "capture/rule/target.hpp"
 #include "capture/ddl/ddl_report.hpp"
 #include "capture/ddl/list_edit.hpp"
 #include "capture/ddl/list_triggers.hpp"
@@ -120,8 +122,12 @@ void report(const StoredRule &stored, const Reuse &reuse)
 
 void report_unused()
 {
+    List *tables = NIL;
+    for (int i = 0; i < reuses.size(); i++)
+        if (const FormData_pg_trigger *trigger = trigger_row(reuses.at(i).trigger))
+            tables = lappend_oid(tables, trigger->tgrelid);
     ListCell *cell = nullptr;
-    foreach (cell, rules_with_notes()) {
+    foreach (cell, stored_rules(tables)) {
         const auto &stored = *static_cast<StoredRule *>(lfirst(cell));
         for (int i = 0; i < reuses.size(); i++)
             if (const Reuse &reuse = reuses.at(i); reuse.trigger == stored.trigger.tgoid && exists(reuse.object) &&
@@ -135,8 +141,11 @@ void check_at_commit(const Object &object)
 {
     if (get_rel_persistence(object.relation) == RELPERSISTENCE_TEMP)
         return;
+    RuleLookup lookup;
+    lookup.add_relation(object.relation);
+    lookup.add_note(name_in(Rule{}, object)); // for the rules that no longer read the relation
     ListCell *cell = nullptr;
-    foreach (cell, rules_with_comment(quote_identifier(removal_of(object).name))) {
+    foreach (cell, lookup.rules()) {
         const auto &stored = *static_cast<StoredRule *>(lfirst(cell));
         if (const char *name = name_in(stored.rule, object); has_note(stored, name)) {
             const Reuse reuse{stored.trigger.tgoid, kept(name), {object.relation, kept(object.column)}};

@@ -1,5 +1,7 @@
 #include "capture/migration/rule_notes.hpp"
 
+#include "capture/ddl/rule_names.hpp"
+
 extern "C" {
 #include "access/xact.h"
 #include "catalog/pg_trigger.h"
@@ -23,6 +25,7 @@ void set_comment(const StoredRule &stored, const char *comment)
 {
     CreateComments(stored.trigger.tgoid, TriggerRelationId, 0, comment);
     CommandCounterIncrement();
+    index_rules_of(stored.rule.table, OtherKeys::keep);
 }
 
 // Returns the line break before the note; null: there is no such note.
@@ -56,11 +59,6 @@ bool remove_note(const StoredRule &stored, const char *note)
     if (found != nullptr)
         set_comment(stored, psprintf("%s%s", pnstrdup(comment, found - comment), found + 1 + strlen(note)));
     return found != nullptr;
-}
-
-List *rules_with_notes()
-{
-    return rules_with_comment(heading);
 }
 
 } // namespace outbox::capture

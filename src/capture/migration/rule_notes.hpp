@@ -14,7 +14,4 @@ void add_note(const StoredRule &stored, const char *note);
 // Returns false if there was no such note.
 bool remove_note(const StoredRule &stored, const char *note);
 
-// A list of StoredRule.
-List *rules_with_notes();
-
 } // namespace outbox::capture

@@ -1,5 +1,6 @@
 #include "capture/utility/before_ddl.hpp"
 
+#include "capture/ddl/rule_names.hpp"
 #include "capture/ddl/meaning_guard.hpp"
 #include "capture/ddl/trigger_guard.hpp"
 #include "capture/event/key_wait.hpp"
@@ -82,6 +83,9 @@ void on_utility(PlannedStmt *planned, const char *text, bool read_only_tree, Pro
     if (IsA(planned->utilityStmt, TransactionStmt) &&
         castNode(TransactionStmt, planned->utilityStmt)->kind == TRANS_STMT_PREPARE)
         note_prepare();
+    // Other statements, such as ROLLBACK, may free their own parse tree.
+    const volatile bool may_change_rule =
+        IsA(planned->utilityStmt, CreateTrigStmt) || IsA(planned->utilityStmt, CommentStmt);
     const bool outer = writes_immediately;
     writes_immediately = outer || endangers_queue;
     PG_TRY();
@@ -96,6 +100,8 @@ void on_utility(PlannedStmt *planned, const char *text, bool read_only_tree, Pro
             pg::hold_commit_tasks(false);
     }
     PG_END_TRY();
+    if (may_change_rule)
+        index_rules_after(planned->utilityStmt);
 }
 
 } // namespace

@@ -47,7 +47,7 @@ List *tracked_near(List *tables)
     ListCell *cell = nullptr;
     foreach (cell, tables)
         tracked = list_concat_unique_oid(tracked, parents_of_list_table(lfirst_oid(cell)));
-    foreach (cell, stored_rules(tables, NIL))
+    foreach (cell, stored_rules(tables))
         if (const Rule &rule = static_cast<StoredRule *>(lfirst(cell))->rule; !rule.lists.empty())
             tracked = list_append_unique_oid(tracked, rule.table);
     return tracked;
@@ -57,7 +57,7 @@ List *tracked_near(List *tables)
 bool has_rule_above_partitions(List *tables)
 {
     ListCell *cell = nullptr;
-    foreach (cell, stored_rules(tables, NIL))
+    foreach (cell, stored_rules(tables))
         if (const Rule &rule = static_cast<StoredRule *>(lfirst(cell))->rule;
             get_rel_relkind(rule.table) == RELKIND_PARTITIONED_TABLE && (rule.coalesces() || rule.has_queries()))
             return true;

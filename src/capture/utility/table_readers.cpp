@@ -1,22 +1,18 @@
 #include "capture/utility/table_readers.hpp"
 
 #include "capture/ddl/ddl_report.hpp"
-#include "capture/ddl/stored_rule.hpp"
+#include "capture/ddl/rule_lookup.hpp"
 #include "capture/rule/rule_context.hpp"
 #include "capture/rule/rule_sql.hpp"
 #include "pg/attempt.hpp"
 #include "pg/compat.hpp"
 
 extern "C" {
-#include "access/genam.h"
 #include "access/htup_details.h"
-#include "access/table.h"
 #include "catalog/namespace.h"
 #include "catalog/pg_class.h"
-#include "catalog/pg_depend.h"
 #include "catalog/pg_rewrite.h"
 #include "parser/parser.h"
-#include "utils/fmgroids.h"
 #include "utils/lsyscache.h"
 }
 
@@ -97,25 +93,6 @@ List *relations_named_by(Rule rule)
     return error == nullptr ? finder.relations() : NIL;
 }
 
-// The index of pg_depend starts with the catalog of the referenced object, so this scan needs two keys.
-List *rewrite_rules_using(Oid relation)
-{
-    std::array<ScanKeyData, 2> keys{};
-    ScanKeyInit(&keys.front(), Anum_pg_depend_refclassid, BTEqualStrategyNumber, F_OIDEQ,
-                ObjectIdGetDatum(RelationRelationId));
-    ScanKeyInit(&keys.back(), Anum_pg_depend_refobjid, BTEqualStrategyNumber, F_OIDEQ, ObjectIdGetDatum(relation));
-    Relation catalog = table_open(DependRelationId, AccessShareLock);
-    SysScanDesc scan = systable_beginscan(catalog, DependReferenceIndexId, true, nullptr, keys.size(), keys.data());
-    List *rules = NIL;
-    while (HeapTuple row = systable_getnext(scan))
-        if (const auto *dependency = reinterpret_cast<Form_pg_depend>(GETSTRUCT(row));
-            dependency->classid == RewriteRelationId)
-            rules = list_append_unique_oid(rules, dependency->objid);
-    systable_endscan(scan);
-    table_close(catalog, AccessShareLock);
-    return rules;
-}
-
 // Reading a materialized view does not touch the tables of its query.
 Oid view_defined_by(HeapTuple row)
 {
@@ -130,7 +107,7 @@ List *with_views(List *tables)
     List *relations = list_copy(tables);
     for (int i = 0; i < list_length(relations); i++) {
         ListCell *cell = nullptr;
-        foreach (cell, rewrite_rules_using(list_nth_oid(relations, i))) {
+        foreach (cell, dependents_of(RelationRelationId, list_nth_oid(relations, i), RewriteRelationId)) {
             List *view = scan_catalog(RewriteRelationId, Anum_pg_rewrite_oid, lfirst_oid(cell), view_defined_by,
                                       RewriteOidIndexId);
             relations = list_concat_unique_oid(relations, list_delete_oid(view, InvalidOid));
@@ -153,13 +130,12 @@ bool reads_any(const Rule &rule, const List *relations)
 List *tracked_readers_of(List *tables)
 {
     const List *relations = with_views(tables);
-    List *names = NIL;
+    RuleLookup lookup;
     ListCell *cell = nullptr;
     foreach (cell, relations)
-        if (char *name = get_rel_name(lfirst_oid(cell)))
-            names = lappend(names, name);
+        lookup.add_relation(lfirst_oid(cell));
     List *tracked = NIL;
-    foreach (cell, stored_rules(NIL, names))
+    foreach (cell, lookup.rules())
         if (const Rule &rule = static_cast<StoredRule *>(lfirst(cell))->rule;
             !list_member_oid(tables, rule.table) && reads_any(rule, relations))
             tracked = list_append_unique_oid(tracked, rule.table);

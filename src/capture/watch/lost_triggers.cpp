@@ -26,10 +26,14 @@ constexpr const char *insert_loss = R"sql(
 // not exist. Unlike a query of pg_class, it also knows tables that are younger than the transaction's snapshot.
 constexpr const char *delete_settled = R"sql(
     WITH restored AS (
-        DELETE FROM outbox.lost_trigger AS lost USING pg_trigger AS t
-         WHERE (tgrelid, tgname) = (lost.target, lost.trigger_name)
-           AND tgfoid IN ('outbox.capture'::regproc, 'outbox.adopted_row'::regproc)
-        RETURNING t.oid, comment
+        DELETE FROM outbox.lost_trigger AS lost
+         USING outbox.lost_trigger AS known, LATERAL (
+                   SELECT oid FROM pg_trigger
+                    WHERE (tgrelid, tgname) = (known.target, known.trigger_name)
+                      AND tgfoid IN ('outbox.capture'::regproc, 'outbox.adopted_row'::regproc)
+                    LIMIT 1) AS t -- a plain join could read all triggers
+         WHERE (lost.target, lost.trigger_name) = (known.target, known.trigger_name)
+        RETURNING t.oid, lost.comment
     ), dropped AS (
         DELETE FROM outbox.lost_trigger WHERE pg_table_is_visible(target) IS NULL
     )
