@@ -25,24 +25,22 @@ CREATE OR REPLACE FUNCTION outbox.index_rules() RETURNS void
     AS 'MODULE_PATHNAME', 'outbox_index_rules';
 COMMENT ON FUNCTION outbox.index_rules IS 'Internal. Adds all rules to outbox.rule_index, and marks it as complete.';
 
+-- These three fix their search_path themselves, because they pass the caller's on to the users' event triggers.
 CREATE OR REPLACE FUNCTION outbox.track(target regclass, rule jsonb DEFAULT '{}') RETURNS jsonb
-    LANGUAGE c SET search_path = pg_catalog, pg_temp
-    AS 'MODULE_PATHNAME', 'outbox_track';
+    LANGUAGE c AS 'MODULE_PATHNAME', 'outbox_track';
 COMMENT ON FUNCTION outbox.track IS
     'Starts capturing a table, or replaces its rule. Returns the rule with its defaults filled in. An equal rule changes '
     'nothing. Errors: invalid_parameter_value, undefined_column, wrong_object_type, invalid_table_definition if the table has '
     'no usable key, duplicate_object if it has a conflicting trigger.';
 
 CREATE OR REPLACE FUNCTION outbox.untrack(target regclass, if_exists boolean DEFAULT false) RETURNS void
-    LANGUAGE c SET search_path = pg_catalog, pg_temp
-    AS 'MODULE_PATHNAME', 'outbox_untrack_any';
+    LANGUAGE c AS 'MODULE_PATHNAME', 'outbox_untrack_any';
 COMMENT ON FUNCTION outbox.untrack IS
     'Stops capturing a tracked or adopted table. Existing events are still delivered. Errors: undefined_object if the table is '
     'not tracked and if_exists is false.';
 
 CREATE OR REPLACE FUNCTION outbox.alter_rule(target regclass, changes jsonb) RETURNS jsonb
-    LANGUAGE c SET search_path = pg_catalog, pg_temp
-    AS 'MODULE_PATHNAME', 'outbox_alter_rule';
+    LANGUAGE c AS 'MODULE_PATHNAME', 'outbox_alter_rule';
 COMMENT ON FUNCTION outbox.alter_rule IS
     'Changes the given keys of a table''s rule, keeps the others, and returns the new rule. verbs, mask, enrich and lists are '
     'merged by member. Errors: undefined_object if the table is not tracked, and those of outbox.track().';

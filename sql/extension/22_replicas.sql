@@ -87,7 +87,10 @@ BEGIN
 
     FOR target, trigger_name IN SELECT tgrelid, tgname FROM pg_trigger
                                  WHERE tgfoid = ANY (functions) AND tgenabled = ANY (other_modes) LOOP
-        EXECUTE format('ALTER TABLE ONLY %s ENABLE %s TRIGGER %I', target, CASE WHEN enabled THEN 'ALWAYS' END, trigger_name);
+        -- The users' event triggers expect the session's search_path, which must not apply to another role.
+        EXECUTE format('%s ALTER TABLE ONLY %s ENABLE %s TRIGGER %I; SET LOCAL search_path = pg_catalog, pg_temp',
+                       CASE WHEN current_user = session_user THEN 'SET LOCAL search_path TO DEFAULT;' END,
+                       target, CASE WHEN enabled THEN 'ALWAYS' END, trigger_name);
     END LOOP;
 
     -- A publication may be narrow on purpose, so these are no errors.

@@ -1,4 +1,5 @@
 // outbox.adopt() and outbox.untrack() for a foreign table, and the statistics of pulls.
+#include "capture/rule/own_ddl.hpp"
 #include "log/as_owner.hpp"
 #include "pg/compat.hpp"
 #include "pg/modules.hpp"
@@ -145,13 +146,22 @@ Datum outbox_adopt_any(PG_FUNCTION_ARGS)
     return result;
 }
 
-Datum outbox_untrack_any(PG_FUNCTION_ARGS)
+namespace {
+
+Datum untrack_any(PG_FUNCTION_ARGS)
 {
     if (!pull::is_own_foreign_table(fcinfo))
         return outbox_untrack(fcinfo);
     pg::require_arguments(fcinfo, {"target", "if_exists"});
     pg::entry([&] { pull::end_pull(PG_GETARG_OID(0), PG_GETARG_BOOL(1)); });
     PG_RETURN_VOID();
+}
+
+} // namespace
+
+Datum outbox_untrack_any(PG_FUNCTION_ARGS)
+{
+    return capture::with_fixed_search_path(untrack_any, fcinfo);
 }
 
 Datum outbox_pull_worker_stats(PG_FUNCTION_ARGS)

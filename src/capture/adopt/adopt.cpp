@@ -1,5 +1,6 @@
 #include "capture/adopt/adopt.hpp"
 
+#include "capture/rule/own_ddl.hpp"
 #include "capture/adopt/adoption.hpp"
 #include "capture/adopt/marker_check.hpp"
 #include "capture/rule/inheritance.hpp"
@@ -14,7 +15,6 @@
 extern "C" {
 #include "access/relation.h"
 #include "commands/trigger.h"
-#include "executor/spi.h"
 #include "utils/builtins.h"
 #include "utils/lsyscache.h"
 }
@@ -114,10 +114,8 @@ bool end_adoption(Oid table)
     relation_close(relation, AccessShareLock);
     if (!adopted)
         return false;
-    SPI_connect();
     for (const char *trigger : {adopt_trigger_name, mark_trigger_name})
-        (void)SPI_execute(psprintf("DROP TRIGGER IF EXISTS %s ON %s", quote_identifier(trigger), name), false, 0);
-    SPI_finish();
+        run_own_ddl(psprintf("DROP TRIGGER IF EXISTS %s ON %s", quote_identifier(trigger), name));
     return true;
 }
 

@@ -1,5 +1,6 @@
 #include "capture/ddl/list_triggers.hpp"
 
+#include "capture/rule/own_ddl.hpp"
 #include "capture/ddl/ddl_report.hpp"
 #include "capture/lists/list_table.hpp"
 #include "capture/plan/trigger_rule.hpp"
@@ -21,7 +22,6 @@ extern "C" {
 #include "catalog/pg_trigger.h"
 #include "commands/defrem.h"
 #include "commands/trigger.h"
-#include "executor/spi.h"
 #include "storage/lmgr.h"
 #include "utils/builtins.h"
 #include "utils/lsyscache.h"
@@ -199,9 +199,7 @@ void ListTriggers::establish() const
 {
     ListCell *cell = nullptr;
     foreach (cell, commands_)
-        if (const auto *command = static_cast<const char *>(lfirst(cell));
-            SPI_execute(command, false, 0) != SPI_OK_UTILITY)
-            elog(ERROR, "could not run: %s", command);
+        run_own_ddl(static_cast<const char *>(lfirst(cell)));
     foreach (cell, unwanted_)
         drop_list_triggers(lfirst_oid(cell), parent_);
 }

@@ -28,7 +28,6 @@ class ListTriggers {
     bool match() const { return commands_ == NIL && unwanted_ == NIL; }
     // Waits for the writers of the tables whose triggers or lists change, so that none sees two versions of a list.
     void lock() const;
-    // Needs an SPI connection.
     void establish() const;
 
   private:

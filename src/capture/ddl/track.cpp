@@ -6,6 +6,7 @@
 // server's business. What the commands need is read before the first one runs: they rebuild the relation's cache.
 //
 // Server regime.
+#include "capture/rule/own_ddl.hpp"
 #include "capture/adopt/adopt.hpp"
 #include "capture/ddl/citus_guard.hpp"
 #include "capture/ddl/list_triggers.hpp"
@@ -28,7 +29,6 @@
 extern "C" {
 #include "access/relation.h"
 #include "catalog/pg_trigger.h"
-#include "executor/spi.h"
 #include "storage/lmgr.h"
 #include "utils/builtins.h"
 #include "utils/fmgrprotos.h"
@@ -102,12 +102,6 @@ Twin examine_twin(Relation table, const char *name, bool row, int events, const 
                 .matches = trigger != nullptr ? trigger_matches(*trigger, type, rule) : events == 0};
 }
 
-void run_command(const char *command)
-{
-    if (SPI_execute(command, false, 0) != SPI_OK_UTILITY)
-        elog(ERROR, "could not run: %s", command);
-}
-
 const char *events_clause(int events)
 {
     StringInfoData clause;
@@ -125,7 +119,7 @@ const char *events_clause(int events)
 
 void drop_trigger(const char *table, const Twin &twin)
 {
-    run_command(psprintf("DROP TRIGGER %s ON %s", quote_identifier(twin.name), table));
+    run_own_ddl(psprintf("DROP TRIGGER %s ON %s", quote_identifier(twin.name), table));
 }
 
 void establish_trigger(Oid table_oid, const char *table, const Twin &twin, const char *rule, Disabled disabled)
@@ -200,13 +194,11 @@ Tracking examine(Relation table, Jsonb *rule_json, Disabled disabled)
 
 void establish_triggers(Oid table, const Tracking &tracking, Disabled disabled = Disabled::enable)
 {
-    SPI_connect();
     as_own_commands([&] {
         tracking.lists.establish(); // first, because the row trigger is checked when it is created
         establish_trigger(table, tracking.table, tracking.row, tracking.rule_text, disabled);
         establish_trigger(table, tracking.table, tracking.truncate, tracking.rule_text, disabled);
     });
-    SPI_finish();
 }
 
 // CREATE TRIGGER begins with this lock; DROP TRIGGER ends with its own, after those of the partitions, and would so end
@@ -298,6 +290,22 @@ void untrack(Oid table_oid, bool if_exists)
     warn_of_remaining_trigger(table_oid);
 }
 
+Datum call_track(PG_FUNCTION_ARGS)
+{
+    pg::require_arguments(fcinfo, {"target", "rule"});
+    Jsonb *rule = pg::limited_jsonb(fcinfo, 1, pg::max_rule_values);
+    PG_RETURN_JSONB_P(track(PG_GETARG_OID(0), [&](Relation) { return rule; }));
+}
+
+Datum call_alter_rule(PG_FUNCTION_ARGS)
+{
+    pg::require_arguments(fcinfo, {"target", "changes"});
+    Jsonb *changes = pg::limited_jsonb(fcinfo, 1, pg::max_rule_values);
+    bool is_first = true;
+    const auto merged = [&](Relation table) { return merged_rule(table, changes, std::exchange(is_first, false)); };
+    PG_RETURN_JSONB_P(track(PG_GETARG_OID(0), merged, Disabled::keep));
+}
+
 } // namespace
 
 } // namespace outbox::capture
@@ -308,19 +316,12 @@ OUTBOX_SQL_FUNCTION(outbox_untrack)
 
 Datum outbox_track(PG_FUNCTION_ARGS)
 {
-    outbox::pg::require_arguments(fcinfo, {"target", "rule"});
-    Jsonb *rule = outbox::pg::limited_jsonb(fcinfo, 1, outbox::pg::max_rule_values);
-    PG_RETURN_JSONB_P(outbox::capture::track(PG_GETARG_OID(0), [&](Relation) { return rule; }));
+    return outbox::capture::with_fixed_search_path(outbox::capture::call_track, fcinfo);
 }
 
 Datum outbox_alter_rule(PG_FUNCTION_ARGS)
 {
-    using namespace outbox::capture;
-    outbox::pg::require_arguments(fcinfo, {"target", "changes"});
-    Jsonb *changes = outbox::pg::limited_jsonb(fcinfo, 1, outbox::pg::max_rule_values);
-    bool is_first = true;
-    const auto merged = [&](Relation table) { return merged_rule(table, changes, std::exchange(is_first, false)); };
-    PG_RETURN_JSONB_P(track(PG_GETARG_OID(0), merged, Disabled::keep));
+    return outbox::capture::with_fixed_search_path(outbox::capture::call_alter_rule, fcinfo);
 }
 
 Datum outbox_untrack(PG_FUNCTION_ARGS)

@@ -1,5 +1,6 @@
 #include "capture/rule/trigger_modes.hpp"
 
+#include "capture/rule/own_ddl.hpp"
 #include "capture/rule/target.hpp"
 #include "log/as_owner.hpp"
 #include "pg/catalog_version.hpp"
@@ -9,7 +10,6 @@ extern "C" {
 #include "access/relation.h"
 #include "catalog/pg_inherits.h"
 #include "commands/trigger.h"
-#include "executor/spi.h"
 #include "utils/builtins.h"
 }
 
@@ -66,10 +66,7 @@ void replace_trigger(const char *command, Oid table, const char *trigger, Disabl
                                    quote_identifier(trigger));
         relation_close(relation, NoLock);
     }
-    SPI_connect();
-    if (SPI_execute(command, false, 0) != SPI_OK_UTILITY)
-        elog(ERROR, "could not run: %s", command);
-    SPI_finish();
+    run_own_ddl(command);
 }
 
 } // namespace outbox::capture
