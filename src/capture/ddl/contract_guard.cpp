@@ -1,14 +1,10 @@
 #include "capture/ddl/contract_guard.hpp"
 
+#include "capture/watch/restoring.hpp"
 #include "capture/ddl/rule_lookup.hpp"
 #include "capture/schema/contract.hpp"
 #include "pg/before_commit.hpp"
 #include "pg/read_only.hpp"
-
-extern "C" {
-#include "utils/guc.h"
-#include "utils/rls.h"
-}
 
 namespace outbox::capture {
 
@@ -37,8 +33,8 @@ void guard_contract(const StoredRule &stored)
 
 void guard_contracts(bool drops)
 {
-    // A restore sets these two. It brings its own history, which a parallel restore may load after the triggers.
-    if (!check_function_bodies && !row_security)
+    // A restore brings its own history, which a parallel restore may load after the triggers.
+    if (is_restoring())
         return;
     RuleLookup lookup;
     lookup.add_reported(drops);

@@ -6,6 +6,8 @@
 // server's business. What the commands need is read before the first one runs: they rebuild the relation's cache.
 //
 // Server regime.
+#include "capture/ddl/contract_baseline.hpp"
+#include "capture/ddl/stored_rule.hpp"
 #include "capture/rule/own_ddl.hpp"
 #include "capture/adopt/adopt.hpp"
 #include "capture/ddl/citus_guard.hpp"
@@ -240,6 +242,7 @@ Jsonb *track(Oid table_oid, F &&rule_for, Disabled disabled = Disabled::enable)
     advise_on_lists(tracking.parsed, *tracking.plan);
     recommend_commit(table, tracking.parsed, *tracking.plan);
     relation_close(table, AccessShareLock);
+    record_baselines(rules_of(table_oid));
     establish_triggers(table_oid, tracking, disabled);
     (void)forget_lost_triggers(table_oid);
     record_contract(tracking.parsed);

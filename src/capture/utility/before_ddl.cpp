@@ -1,5 +1,6 @@
 #include "capture/utility/before_ddl.hpp"
 
+#include "capture/ddl/contract_baseline.hpp"
 #include "capture/ddl/rule_names.hpp"
 #include "capture/ddl/meaning_guard.hpp"
 #include "capture/ddl/trigger_guard.hpp"
@@ -76,8 +77,10 @@ void on_utility(PlannedStmt *planned, const char *text, bool read_only_tree, Pro
         flush_unless_flushing();
         pg::hold_commit_tasks(true);
     }
-    if (context != PROCESS_UTILITY_SUBCOMMAND)
+    if (context != PROCESS_UTILITY_SUBCOMMAND) {
+        record_baselines_before(planned->utilityStmt);
         record_meanings(planned->utilityStmt);
+    }
     if (IsA(planned->utilityStmt, CreateTrigStmt))
         require_capture_privilege(*castNode(CreateTrigStmt, planned->utilityStmt));
     if (IsA(planned->utilityStmt, TransactionStmt) &&

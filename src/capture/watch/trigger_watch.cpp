@@ -1,5 +1,6 @@
 #include "capture/watch/trigger_watch.hpp"
 
+#include "capture/watch/restoring.hpp"
 #include "capture/adopt/column_map.hpp"
 #include "capture/lists/list_table.hpp"
 #include "capture/rule/citus.hpp"
@@ -22,9 +23,7 @@ extern "C" {
 #include "catalog/pg_trigger.h"
 #include "commands/comment.h"
 #include "utils/builtins.h"
-#include "utils/guc.h"
 #include "utils/lsyscache.h"
-#include "utils/rls.h"
 }
 
 namespace outbox::capture {
@@ -183,8 +182,8 @@ void report(const Note &note, Origin origin)
     // The triggers of a list need no record, because outbox.health() compares them with the rule.
     if (origin == Origin::track || origin == Origin::adopt)
         record_lost_trigger(note.table, NameStr(note.name), note.rule, note.comment);
-    // A restore sets these two. It drops only the triggers that it is about to create.
-    if (!check_function_bodies && !row_security)
+    // A restore drops only the triggers that it is about to create.
+    if (is_restoring())
         return;
     ereport(WARNING,
             errmsg("capture trigger \"%s\" of table \"%s\" was %s", NameStr(note.name), get_rel_name(note.table), fate),
