@@ -31,6 +31,23 @@ $$;
 COMMENT ON FUNCTION outbox.lost_trigger_problems IS
     'Internal. The part of outbox.problems() that concerns triggers that were dropped, replaced or renamed.';
 
+CREATE OR REPLACE FUNCTION outbox.replaced_table_problems() RETURNS SETOF outbox.problem
+    LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
+    SELECT 'failing', 'capture disabled', NULL, NULL::smallint,
+           format('a table without triggers has replaced %s of the %s, such as %s', count(*),
+                  CASE WHEN is_list THEN 'tables of lists' ELSE 'tracked or adopted tables' END, min(c.oid::regclass::text))
+      FROM outbox.vacated_name
+      JOIN pg_namespace AS n ON nspname = schema_name
+      JOIN pg_class AS c ON (relnamespace, relname) = (n.oid, table_name) AND relkind IN ('r', 'p')
+     WHERE NOT EXISTS (SELECT FROM pg_trigger
+                        WHERE tgrelid = c.oid AND CASE WHEN is_list THEN tgfoid = 'outbox.capture_list'::regproc
+                                                       ELSE tgfoid IN ('outbox.capture'::regproc, 'outbox.adopted_row'::regproc) END)
+       AND (NOT is_list OR EXISTS (SELECT FROM pg_trigger WHERE tgrelid = source AND tgfoid = 'outbox.capture'::regproc))
+     GROUP BY is_list
+$$;
+COMMENT ON FUNCTION outbox.replaced_table_problems IS
+    'Internal. The part of outbox.problems() that concerns tables that have taken the name of a captured table.';
+
 CREATE OR REPLACE FUNCTION outbox.trigger_problems() RETURNS SETOF outbox.problem
     LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
     WITH triggers AS (
@@ -54,6 +71,8 @@ CREATE OR REPLACE FUNCTION outbox.trigger_problems() RETURNS SETOF outbox.proble
     HAVING count(*) > 0
     UNION ALL
     SELECT * FROM outbox.lost_trigger_problems()
+    UNION ALL
+    SELECT * FROM outbox.replaced_table_problems()
     UNION ALL
     -- Several lists may share a table, and so a trigger.
     SELECT 'failing', 'capture disabled', NULL, NULL, format('the lists of table %s do not match the triggers on their tables', min(parent::text))

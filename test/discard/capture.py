@@ -103,3 +103,10 @@ def test_a_rule_follows_a_migration(discarding, brokerless):
 def test_a_list_is_tracked_and_follows_a_migration(discarding, brokerless):
     discarding(PLAIN).execute(track(**LISTS) + "ALTER TABLE tags RENAME tag TO label")
     assert brokerless.value("SELECT rule #>> '{lists,tags,value}' FROM outbox.rules") == "label"
+
+
+def test_a_rebuilt_table_gets_its_rule_back(discarding, brokerless):
+    session = discarding(PLAIN + track(entity="thing") + "CREATE TABLE copy (LIKE t INCLUDING ALL)")
+    session.execute("DROP TABLE t; ALTER TABLE copy RENAME TO t")
+    assert 'the new table "t" is not tracked' in brokerless.log_text()
+    assert brokerless.value("SELECT outbox.alter_rule('t', '{}') ->> 'entity'") == "thing"

@@ -17,6 +17,14 @@ ALTERATIONS = ("ALTER TABLE {0} ALTER updated_at SET STATISTICS 50", "ALTER TABL
 # A dropped column takes memory in every session for good. Without a limit, they would look like a leak.
 ADD_AND_DROP = "ALTER TABLE {0} ADD spare int; ALTER TABLE {0} DROP spare"
 MAX_DROPPED_COLUMNS = 50
+# The contract has no history, as after a schema-only restore.
+REBUILD = """
+    CREATE TABLE IF NOT EXISTS rebuilt (id int PRIMARY KEY);
+    SELECT outbox.track('rebuilt', '{"contract": "compatible", "condition": "id > 0"}');
+    DELETE FROM outbox.schema_history WHERE name = 'rebuilt';
+    CREATE TABLE rebuilt_copy (LIKE rebuilt INCLUDING ALL); DROP TABLE rebuilt; ALTER TABLE rebuilt_copy RENAME TO rebuilt;
+    SELECT outbox.alter_rule('rebuilt', '{}')
+"""
 OWN_TABLES = "SELECT oid::regclass::text FROM pg_class WHERE relnamespace = 'outbox'::regnamespace AND relkind = 'r' ORDER BY 1"
 
 
@@ -34,7 +42,7 @@ class Disturbances:
 
     def disturb(self, chance):
         weights = {self._analyze: 6, self._vacuum_full: 3, self._grant: 3, self._replace_function: 3, self._alter_table: 4,
-                   self._reload: 1, self._create_temporary_table: 1, self._monitor: 1}
+                   self._reload: 1, self._create_temporary_table: 1, self._monitor: 1, self._rebuild_table: 1}
         chance.choices(list(weights), weights.values())[0](chance)
         self._findings.count("disturbances")
 
@@ -59,6 +67,10 @@ class Disturbances:
         alteration = chance.choice(ALTERATIONS + (ADD_AND_DROP,) * (self._dropped_columns < MAX_DROPPED_COLUMNS))
         self._dropped_columns += alteration == ADD_AND_DROP
         self._session.execute(alteration.format(chance.choice(self._written)))
+
+    def _rebuild_table(self, _):
+        with self._pg.connect() as session:
+            session.execute(REBUILD)
 
     def _reload(self, chance):
         # ALTER SYSTEM replaces the file atomically. Workers start all the time, and must not read one that is half written.

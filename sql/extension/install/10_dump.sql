@@ -12,7 +12,8 @@ BEGIN
                               outbox.inbox, outbox.inbox_seen, outbox.inbox_parked,
                               outbox.webhook, outbox.webhook_change, outbox.webhook_state, outbox.webhook_attempt,
                               outbox.webhook_delivery, outbox.schema_history, outbox.pull, outbox.pull_dead,
-                              outbox.webhook_deferred, outbox.lost_trigger, outbox.scheduled_event}'::regclass[] LOOP
+                              outbox.webhook_deferred, outbox.lost_trigger, outbox.scheduled_event,
+                              outbox.vacated_name}'::regclass[] LOOP
         PERFORM pg_catalog.pg_extension_config_dump(target, '');
     END LOOP;
 END

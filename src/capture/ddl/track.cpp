@@ -6,6 +6,7 @@
 // server's business. What the commands need is read before the first one runs: they rebuild the relation's cache.
 //
 // Server regime.
+#include "capture/watch/vacated_names.hpp"
 #include "capture/ddl/contract_baseline.hpp"
 #include "capture/ddl/stored_rule.hpp"
 #include "capture/rule/own_ddl.hpp"
@@ -285,6 +286,7 @@ void untrack(Oid table_oid, bool if_exists)
 {
     as_own_commands([&] { if_exists |= end_adoption(table_oid); });
     if_exists |= forget_lost_triggers(table_oid);
+    if_exists |= forget_predecessor(table_oid);
     const Tracking tracking = find_triggers(table_oid, if_exists);
     if (!tracking.matches()) {
         lock_for(tracking, table_oid);

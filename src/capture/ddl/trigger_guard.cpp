@@ -1,5 +1,6 @@
 #include "capture/ddl/trigger_guard.hpp"
 
+#include "capture/watch/vacated_names.hpp"
 #include "capture/ddl/rule_names.hpp"
 #include "capture/ddl/citus_guard.hpp"
 #include "capture/ddl/ddl_report.hpp"
@@ -77,6 +78,7 @@ void guard_new_trigger(Oid oid)
         return;
     Relation table = relation_open(row->tgrelid, AccessShareLock);
     const Trigger *trigger = find_capture_trigger(oid, table);
+    check_successor(row->tgrelid);
     if (trigger != nullptr) {
         check_author(*trigger, table);
         index_rules_of(row->tgrelid, OtherKeys::keep); // the utility hook does not see the triggers of a hypertable

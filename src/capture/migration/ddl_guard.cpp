@@ -8,6 +8,7 @@
 // outbox.capture_failure and outbox.pull in step with their tables.
 //
 // Server regime.
+#include "capture/watch/vacated_names.hpp"
 #include "capture/ddl/rule_names.hpp"
 #include "capture/adopt/adopt.hpp"
 #include "capture/ddl/citus_guard.hpp"
@@ -276,6 +277,9 @@ Datum outbox_guard_rules(PG_FUNCTION_ARGS)
     if (drops) {
         guard_dropped_schemas();
         guard(dropped_objects());
+        if (reported("SELECT objid, NULL::text FROM pg_catalog.pg_event_trigger_dropped_objects()"
+                     " WHERE object_type IN ('table', 'schema') AND NOT is_temporary") != NIL)
+            update_vacated_names();
         forget_dropped_tables();
         forget_dropped_pulls();
         drop_orphaned_list_triggers();

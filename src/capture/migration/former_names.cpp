@@ -1,5 +1,7 @@
 #include "capture/migration/former_names.hpp"
 
+#include "capture/watch/vacated_names.hpp"
+#include "capture/watch/trigger_watch.hpp"
 #include "capture/ddl/rule_lookup.hpp"
 #include "capture/rule/target.hpp"
 #include "capture/ddl/ddl_report.hpp"
@@ -8,12 +10,12 @@
 #include "capture/ddl/rule_dependency.hpp"
 #include "capture/ddl/rule_edit.hpp"
 #include "capture/migration/rule_notes.hpp"
-#include "capture/plan/capture_triggers.hpp"
 #include "pg/before_commit.hpp"
 #include "pg/transaction_list.hpp"
 
 extern "C" {
-#include "access/relation.h"
+#include "catalog/namespace.h"
+#include "catalog/pg_namespace.h"
 #include "utils/builtins.h"
 #include "utils/lsyscache.h"
 }
@@ -37,14 +39,8 @@ struct Reuse {
     Object object;
 };
 
-struct RenamedTable {
-    Oid schema;
-    const char *name;
-};
-
 pg::TransactionList<Reuse> renamed_in_lists; // these have no object
 pg::TransactionList<Reuse> reuses;
-pg::TransactionList<RenamedTable> renamed_tracked_tables;
 
 const char *kept(const char *text)
 {
@@ -160,21 +156,21 @@ void check_at_commit(const Object &object)
     }
 }
 
-// The rule has gone with the old table, which the migration may even have dropped. So this needs no comment.
-void report_untracked_replacements()
+void vacate(Oid table, const char *schema, const char *name)
 {
-    for (int i = 0; i < renamed_tracked_tables.size(); i++) {
-        const auto &[schema, name] = renamed_tracked_tables.at(i);
-        const Oid oid = get_relname_relid(name, schema);
-        if (const char kind = get_rel_relkind(oid); kind != RELKIND_RELATION && kind != RELKIND_PARTITIONED_TABLE)
-            continue;
-        Relation table = relation_open(oid, AccessShareLock);
-        if (capture_triggers(table) == NIL)
-            ereport(WARNING, errmsg("the new table \"%s\" is not tracked", name),
-                    errdetail("This transaction gave it the name of a tracked table."),
-                    errhint("Call outbox.track() if its changes should make events."));
-        relation_close(table, NoLock);
-    }
+    ListCell *cell = nullptr;
+    foreach (cell, dependents_of(RelationRelationId, table, TriggerRelationId))
+        report_former_name(table, lfirst_oid(cell), schema, name);
+}
+
+void follow_renamed_schema(const RenameStmt &rename)
+{
+    ListCell *cell = nullptr;
+    foreach (cell, dependents_of(NamespaceRelationId, get_namespace_oid(rename.newname, true), RelationRelationId))
+        if (const char *name = get_rel_name(lfirst_oid(cell))) {
+            vacate(lfirst_oid(cell), rename.subname, name);
+            check_successor(lfirst_oid(cell));
+        }
 }
 
 void remember_column(const StoredRule &stored, const SchemaChange &change)
@@ -187,18 +183,10 @@ void remember_column(const StoredRule &stored, const SchemaChange &change)
         renamed_in_lists.add({.trigger = stored.trigger.tgoid, .name = kept(name)});
 }
 
-// A table that was moved without naming its schema is assumed to have been beside the rule's own.
 void remember_table(const StoredRule &stored, const SchemaChange &change)
 {
-    if (change.object != stored.rule.table) {
-        const Oid neighbor = change.renames_relation() ? change.object : stored.rule.table;
-        if (uses(stored.rule, change))
-            add_note(stored,
-                     name_of_table(change.schema != nullptr ? change.schema : schema_of(neighbor), change.name));
-    } else if (change.renames_relation()) {
-        renamed_tracked_tables.add({get_rel_namespace(change.object), kept(change.name)});
-        pg::before_commit(report_untracked_replacements);
-    }
+    if (change.object != stored.rule.table && change.schema != nullptr && uses(stored.rule, change))
+        add_note(stored, name_of_table(change.schema, change.name));
 }
 
 bool names_a_table(const Node *command)
@@ -226,8 +214,16 @@ void guard_former_names(Node *command, List *changes)
         if (const auto &change = *static_cast<SchemaChange *>(lfirst(cell));
             change.kind == Kind::column_added || change.kind == Kind::column_renamed)
             check_at_commit({change.object, change.new_name != nullptr ? change.new_name : change.name});
-    foreach (cell, names_a_table(command) ? reported_tables() : NIL)
+    // The first change is that of the named table. Its descendants keep their names.
+    if (const auto *first = changes != NIL ? static_cast<SchemaChange *>(linitial(changes)) : nullptr;
+        first != nullptr && first->kind == Kind::object_gone && first->schema != nullptr)
+        vacate(first->object, first->schema, first->name);
+    if (IsA(command, RenameStmt) && castNode(RenameStmt, command)->renameType == OBJECT_SCHEMA)
+        follow_renamed_schema(*castNode(RenameStmt, command));
+    foreach (cell, names_a_table(command) ? reported_tables() : NIL) {
         check_at_commit({.relation = lfirst_oid(cell)});
+        check_successor(lfirst_oid(cell));
+    }
 }
 
 } // namespace outbox::capture

@@ -1,5 +1,6 @@
 #include "capture/watch/lost_triggers.hpp"
 
+#include "capture/watch/vacated_names.hpp"
 #include "capture/rule/target.hpp"
 #include "log/as_owner.hpp"
 #include "pg/catalog_version.hpp"
@@ -71,7 +72,7 @@ char *lost_rule(Oid table)
                  {table, row_trigger_name}))
             rule = pg::call([&] { return pstrdup(std::get<0>(row).c_str()); });
     });
-    return rule;
+    return rule != nullptr ? rule : rule_of_predecessor(table);
 }
 
 } // namespace

@@ -1,5 +1,7 @@
 #include "capture/watch/trigger_watch.hpp"
 
+#include "capture/watch/vacated_names.hpp"
+#include "pg/table_owner.hpp"
 #include "capture/watch/restoring.hpp"
 #include "capture/adopt/column_map.hpp"
 #include "capture/lists/list_table.hpp"
@@ -14,6 +16,7 @@
 #include <optional>
 
 extern "C" {
+#include "catalog/namespace.h"
 #include "access/htup_details.h"
 #include "access/relation.h"
 #include "access/table.h"
@@ -45,6 +48,7 @@ struct Note {
     const char *comment;
     bool has_filter; // WHEN, or UPDATE OF
     bool is_checked;
+    std::optional<VacatedName> vacated; // if the table is dropped too
 };
 
 object_access_hook_type previous_hook;
@@ -83,6 +87,34 @@ std::optional<Note> read_trigger(Oid trigger)
     return note;
 }
 
+// The triggers of a chunk, of a shard, and of a table on a Citus worker are copies, whose original is reported instead.
+// Citus can also make a table the shard of a new one, and then renames its triggers.
+bool follows_original(const Note &note)
+{
+    const std::optional<Note> now = read_trigger(note.trigger);
+    return OidIsValid(hypertable_of(note.table)) || is_shard_trigger(note.table, NameStr((now ? *now : note).name)) ||
+           (is_citus_worker() && citus_kind(note.table) != CitusKind::none);
+}
+
+// What the trigger's table leaves behind when it loses its current name. Empty for the second trigger of a pair.
+std::optional<VacatedName> name_left_by(const Note &note)
+{
+    const std::optional<Origin> origin = origin_of(note);
+    const char *schema = get_namespace_name(get_rel_namespace(note.table));
+    const char *name = get_rel_name(note.table);
+    if (!origin || schema == nullptr || name == nullptr || !TRIGGER_FOR_ROW(note.type) ||
+        !TRIGGER_FOR_AFTER(note.type) || get_rel_persistence(note.table) == RELPERSISTENCE_TEMP ||
+        follows_original(note))
+        return std::nullopt;
+    return VacatedName{.schema = MemoryContextStrdup(TopTransactionContext, schema),
+                       .name = MemoryContextStrdup(TopTransactionContext, name),
+                       .is_list = origin == Origin::list,
+                       .source = origin == Origin::list ? note.list_parent : note.table,
+                       .owner = pg::table_owner(note.table),
+                       .rule = origin == Origin::track ? note.rule : nullptr,
+                       .comment = note.comment};
+}
+
 // The server's own drops, such as those of DETACH PARTITION, fire no event trigger.
 bool may_remove(ObjectAccessType access, const void *argument)
 {
@@ -103,6 +135,8 @@ void on_object_access(ObjectAccessType access, Oid catalog, Oid object, int part
             note->rule = MemoryContextStrdup(TopTransactionContext, note->rule);
         if (const char *comment = GetComment(object, TriggerRelationId, 0))
             note->comment = MemoryContextStrdup(TopTransactionContext, comment);
+        if (access == OAT_DROP)
+            note->vacated = name_left_by(*note);
         notes.add(*note);
     }
 }
@@ -164,17 +198,11 @@ const char *hint_for(const Note &note, Origin origin, Oid source)
     return psprintf("%s%s", now ? "First drop or rename the new trigger. " : "", repair_hint(origin, source));
 }
 
-// The triggers of a chunk, of a shard, and of a table on a Citus worker are copies, whose original is reported instead.
-// Citus can also make a table the shard of a new one, and then renames its triggers.
-bool follows_original(const Note &note)
-{
-    const std::optional<Note> now = read_trigger(note.trigger);
-    return OidIsValid(hypertable_of(note.table)) || is_shard_trigger(note.table, NameStr((now ? *now : note).name)) ||
-           (is_citus_worker() && citus_kind(note.table) != CitusKind::none);
-}
-
 void report(const Note &note, Origin origin)
 {
+    if (note.vacated && get_rel_name(note.table) == nullptr &&
+        OidIsValid(get_namespace_oid(note.vacated->schema, true)))
+        record_vacated_name(*note.vacated);
     const Oid source = source_of_events(note, origin);
     const char *fate = OidIsValid(source) ? fate_of(note, origin) : nullptr;
     if (fate == nullptr || follows_original(note))
@@ -208,6 +236,17 @@ void report_lost_triggers()
             continue;
         if (const std::optional<Origin> origin = origin_of(note))
             report(note, *origin);
+    }
+}
+
+void report_former_name(Oid table, Oid trigger, const char *schema, const char *name)
+{
+    const std::optional<Note> note = read_trigger(trigger);
+    if (std::optional<VacatedName> vacated = note && note->table == table ? name_left_by(*note) : std::nullopt) {
+        vacated->schema = schema;
+        vacated->name = name;
+        vacated->comment = GetComment(trigger, TriggerRelationId, 0);
+        record_vacated_name(*vacated);
     }
 }
 

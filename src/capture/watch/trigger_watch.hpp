@@ -10,6 +10,8 @@
 // Server regime.
 #pragma once
 
+#include "pg/postgres.hpp"
+
 namespace outbox::capture {
 
 // From _PG_init.
@@ -17,5 +19,8 @@ void install_trigger_watch();
 
 // In any event trigger.
 void report_lost_triggers();
+
+// After a table was renamed or moved. Records its former name, if this trigger captures it (vacated_names.hpp).
+void report_former_name(Oid table, Oid trigger, const char *schema, const char *name);
 
 } // namespace outbox::capture

@@ -88,13 +88,6 @@ def test_replacing_a_dropped_column_that_the_rule_named_is_reported(pg):
     assert warnings_of(pg, replace) == ['the rule of table "kinds" does not use the new column label, which will be published']
 
 
-def test_replacing_a_tracked_table_with_an_untracked_one_is_reported(pg):
-    replace = "CREATE TABLE u (LIKE t INCLUDING ALL); ALTER TABLE t RENAME TO old; ALTER TABLE u RENAME TO t; DROP TABLE old"
-    pg.execute("CREATE TABLE t (id int PRIMARY KEY); SELECT outbox.track('t')")
-    assert warnings_of(pg, f"{replace}; SELECT outbox.track('t')") == []
-    assert warnings_of(pg, replace) == ['the new table "t" is not tracked']
-
-
 def test_swapping_a_table_that_a_rule_reads_is_reported_across_sessions(pg):
     pg.execute("CREATE SCHEMA attic")
     for table, away in (("tags", "RENAME TO old_tags"), ("kinds", "RENAME TO old_kinds"), ("notes", "SET SCHEMA attic")):

@@ -12,3 +12,19 @@ CREATE INDEX rule_index_names ON outbox.rule_index (name_hash, scope_hash);
 CREATE INDEX rule_index_targets ON outbox.rule_index (target);
 COMMENT ON TABLE outbox.rule_index IS
     'Internal. Leads from a name to the tables whose rules may use it. The row with target 0 says that no rule is missing.';
+
+CREATE TABLE outbox.vacated_name (
+    schema_name name,
+    table_name  name,
+    is_list     boolean,
+    source      oid         NOT NULL,
+    owner       name,
+    rule        text,
+    comment     text,
+    vacated_at  timestamptz NOT NULL DEFAULT now(),
+    PRIMARY KEY (schema_name, table_name, is_list)
+);
+COMMENT ON TABLE outbox.vacated_name IS
+    'The names that captured tables had before they were dropped, renamed or moved, with their last rules. A row stays until a '
+    'table of that name is captured or passed to outbox.untrack(), or until its schema is dropped.';
+COMMENT ON COLUMN outbox.vacated_name.source IS 'The table that had the name. For the table of a list, the one that had the rule.';

@@ -1,0 +1,237 @@
+#include "capture/watch/vacated_names.hpp"
+
+#include "capture/rule/inheritance.hpp"
+#include "capture/rule/target.hpp"
+#include "capture/watch/restoring.hpp"
+#include "log/as_owner.hpp"
+#include "pg/before_commit.hpp"
+#include "pg/table_owner.hpp"
+#include "pg/transaction_list.hpp"
+#include "pg/typed_query.hpp"
+
+extern "C" {
+#include "access/xact.h"
+#include "catalog/namespace.h"
+#include "commands/comment.h"
+#include "commands/extension.h"
+#include "commands/trigger.h"
+#include "storage/lmgr.h"
+#include "utils/builtins.h"
+#include "utils/lsyscache.h"
+}
+
+namespace outbox::capture {
+
+namespace {
+
+// A table that has a successor is retired. Its later names, such as "tmp" in a swap, mean nothing to the application.
+constexpr const char *insert_vacated = R"sql(
+    INSERT INTO outbox.vacated_name (schema_name, table_name, is_list, source, owner, rule, comment)
+    SELECT $1, $2, $3, $4, pg_get_userbyid($5), nullif($6, ''), nullif($7, '')
+     WHERE $3 OR NOT EXISTS (
+               SELECT FROM outbox.vacated_name
+                WHERE schema_name = $1::name AND source = $4 AND NOT is_list
+                  AND (SELECT c.oid FROM pg_class AS c JOIN pg_namespace AS n ON n.oid = relnamespace
+                        WHERE (nspname, relname) = (schema_name, table_name) AND relkind IN ('r', 'p')) <> source)
+        ON CONFLICT (schema_name, table_name, is_list) DO UPDATE
+       SET (source, owner, rule, comment, vacated_at) = (excluded.source, excluded.owner, excluded.rule, excluded.comment, now()))sql";
+
+constexpr const char *select_vacated = R"sql(
+    SELECT is_list, CASE owner WHEN pg_get_userbyid($3) THEN rule END, comment FROM outbox.vacated_name
+     WHERE schema_name = $1::name AND table_name = $2::name)sql";
+
+// If the table has returned to its own name, those that it had in between mean nothing either.
+constexpr const char *delete_vacated = R"sql(
+    WITH settled AS (
+        DELETE FROM outbox.vacated_name WHERE schema_name = $1::name AND table_name = $2::name AND is_list = $3 RETURNING source
+    )
+    DELETE FROM outbox.vacated_name
+     WHERE schema_name = $1::name AND table_name <> $2::name AND NOT is_list AND source = $4 AND $4 IN (TABLE settled))sql";
+
+// A table that has lost its triggers still counts as captured. Names go with their schema, so a tenant leaves none.
+constexpr const char *follow_drops = R"sql(
+    WITH schemas AS (
+        SELECT object_name::name FROM pg_event_trigger_dropped_objects() WHERE object_type = 'schema'
+    ), forgotten AS (
+        DELETE FROM outbox.vacated_name WHERE schema_name = ANY (ARRAY(TABLE schemas))
+    )
+    INSERT INTO outbox.vacated_name (schema_name, table_name, is_list, source, rule, comment)
+    SELECT schema_name, object_name, false, objid, rule, comment
+      FROM pg_event_trigger_dropped_objects() JOIN outbox.lost_trigger ON target = objid
+     WHERE object_type = 'table' AND schema_name NOT IN (TABLE schemas)
+     ORDER BY trigger_name
+        ON CONFLICT DO NOTHING)sql";
+
+struct TableName {
+    const char *schema;
+    const char *name;
+};
+
+struct Predecessor {
+    bool was_tracked;
+    bool was_list;
+    char *rule;
+    const char *comment;
+};
+
+pg::TransactionList<TableName> names_to_check;
+
+bool records_names()
+{
+    return OidIsValid(pg::table_oid("vacated_name"));
+}
+
+// Unrelated DDL must not wait for maintenance of our tables.
+bool is_available(const char *own_table)
+{
+    const Oid oid = pg::table_oid(own_table);
+    return OidIsValid(oid) && ConditionalLockRelationOid(oid, RowExclusiveLock);
+}
+
+// The body is in the C++ regime.
+template <typename F>
+void with_vacated_names(F &&body)
+{
+    if (records_names())
+        pg::entry([&] { log::as_owner(body); });
+}
+
+bool is_permanent_table(Oid relation)
+{
+    const char kind = get_rel_relkind(relation);
+    return (kind == RELKIND_RELATION || kind == RELKIND_PARTITIONED_TABLE) &&
+           get_rel_persistence(relation) != RELPERSISTENCE_TEMP;
+}
+
+bool is_tracked_or_adopted(Oid table)
+{
+    return has_trigger_of(table, "capture") || has_trigger_of(table, "adopted_row");
+}
+
+TableName current_name(Oid table)
+{
+    return {get_namespace_name(get_rel_namespace(table)), get_rel_name(table)};
+}
+
+Predecessor predecessor_of(Oid table)
+{
+    const TableName name = current_name(table);
+    const Oid owner = pg::table_owner(table);
+    Predecessor found{};
+    if (name.schema == nullptr || name.name == nullptr)
+        return found;
+    with_vacated_names([&] {
+        for (const auto &row : pg::select<bool, pg::Value, pg::Value>(select_vacated, {name.schema, name.name, owner}))
+            pg::call([&] {
+                const auto &[is_list, rule, comment] = row;
+                (is_list ? found.was_list : found.was_tracked) = true;
+                if (rule)
+                    found.rule = pstrdup(rule->c_str());
+                if (comment && !is_list)
+                    found.comment = pstrdup(comment->c_str());
+            });
+    });
+    return found;
+}
+
+void forget_name(Oid table, bool is_list)
+{
+    const TableName name = current_name(table);
+    with_vacated_names([&] { (void)pg::change(delete_vacated, {name.schema, name.name, is_list, table}); });
+}
+
+void warn_of_untracked_successors()
+{
+    for (int i = 0; i < names_to_check.size(); i++) {
+        const auto &[schema, name] = names_to_check.at(i);
+        const Oid table = get_relname_relid(name, get_namespace_oid(schema, true));
+        if (!is_permanent_table(table) || is_tracked_or_adopted(table))
+            continue;
+        const Predecessor predecessor = predecessor_of(table);
+        if (records_names() && !predecessor.was_tracked)
+            continue;
+        const char *repair = predecessor.rule != nullptr
+                                 ? psprintf("Restore the rule with SELECT outbox.alter_rule(%s, '{}')",
+                                            quote_literal_cstr(quote_qualified_identifier(schema, name)))
+                                 : "Call outbox.track() or outbox.adopt()";
+        ereport(WARNING, errmsg("the new table \"%s\" is not tracked", name),
+                errdetail("It has taken the name of a tracked or adopted table."),
+                errhint("%s, and recover missed changes with outbox.reconcile().%s", repair,
+                        records_names() ? " If it should make no events, call outbox.untrack()." : ""));
+    }
+}
+
+// A restore creates the triggers in a later transaction.
+void check_name_at_commit(const TableName &name)
+{
+    const auto is_same = [&](const TableName &other) {
+        return strcmp(other.schema, name.schema) == 0 && strcmp(other.name, name.name) == 0;
+    };
+    if (is_restoring() || names_to_check.find(is_same) != nullptr)
+        return;
+    names_to_check.add({MemoryContextStrdup(TopTransactionContext, name.schema),
+                        MemoryContextStrdup(TopTransactionContext, name.name)});
+    pg::before_commit(warn_of_untracked_successors);
+}
+
+// The comment has the names of the columns that stay hidden if they return.
+void inherit_comment(Oid table, const char *comment)
+{
+    const Oid trigger = get_trigger_oid(table, row_trigger_name, true);
+    if (comment == nullptr || !OidIsValid(trigger) || GetComment(trigger, TriggerRelationId, 0) != nullptr)
+        return;
+    CreateComments(trigger, TriggerRelationId, 0, comment);
+    CommandCounterIncrement();
+}
+
+} // namespace
+
+void record_vacated_name(const VacatedName &vacated)
+{
+    if (!records_names() && !vacated.is_list)
+        check_name_at_commit({vacated.schema, vacated.name});
+    with_vacated_names([&] {
+        (void)pg::change(insert_vacated, {vacated.schema, vacated.name, vacated.is_list, vacated.source, vacated.owner,
+                                          vacated.rule != nullptr ? vacated.rule : "",
+                                          vacated.comment != nullptr ? vacated.comment : ""});
+    });
+}
+
+// The guards of lists have their own warnings.
+void check_successor(Oid table)
+{
+    if (creating_extension || !is_permanent_table(table) || !is_available("vacated_name"))
+        return;
+    const Predecessor predecessor = predecessor_of(table);
+    if (predecessor.was_list && has_trigger_of(table, "capture_list"))
+        forget_name(table, true);
+    if (!predecessor.was_tracked)
+        return;
+    if (!is_tracked_or_adopted(table))
+        return check_name_at_commit(current_name(table));
+    inherit_comment(table, predecessor.comment);
+    forget_name(table, false);
+}
+
+char *rule_of_predecessor(Oid table)
+{
+    return predecessor_of(table).rule;
+}
+
+bool forget_predecessor(Oid table)
+{
+    const Predecessor predecessor = predecessor_of(table);
+    if (predecessor.was_list)
+        forget_name(table, true);
+    if (predecessor.was_tracked)
+        forget_name(table, false);
+    return predecessor.was_list || predecessor.was_tracked;
+}
+
+void update_vacated_names()
+{
+    if (!creating_extension && is_available("vacated_name") && is_available("lost_trigger"))
+        with_vacated_names([] { (void)pg::change(follow_drops, {}); });
+}
+
+} // namespace outbox::capture

@@ -1,0 +1,39 @@
+// The table outbox.vacated_name: the names that captured tables had before they were dropped, renamed or moved.
+//
+// Triggers stay with their table, but the application writes to a name. If a migration gives that name to a copy,
+// capture ends. The commit then warns, and outbox.health() reports the copy for as long as it has the name and lacks
+// the trigger. Catalogs before 1.5 record nothing, and warn only if one transaction takes both steps.
+//
+// Server regime.
+#pragma once
+
+#include "pg/postgres.hpp"
+
+namespace outbox::capture {
+
+struct VacatedName {
+    const char *schema;
+    const char *name;
+    bool is_list;
+    Oid source; // the table itself, or the one that has the list
+    Oid owner;
+    const char *rule; // null unless outbox.track() has created the trigger
+    const char *comment;
+};
+
+void record_vacated_name(const VacatedName &vacated);
+
+// After the table has got its name, or a trigger.
+void check_successor(Oid table);
+
+// The rule of the table's predecessor. Null: there is none, or it had another owner, whose SQL must not run as this
+// one.
+char *rule_of_predecessor(Oid table);
+
+// For outbox.untrack(). Returns true if the table had a predecessor.
+bool forget_predecessor(Oid table);
+
+// In the event trigger on sql_drop, before the lost triggers of dropped tables are forgotten.
+void update_vacated_names();
+
+} // namespace outbox::capture

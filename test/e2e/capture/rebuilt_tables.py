@@ -1,0 +1,84 @@
+"""A migration gives the name of a captured table to a copy, which has no triggers."""
+
+from collections.abc import Callable
+
+import psycopg
+import pytest
+
+from harness import roles
+from harness.postgres import Postgres
+
+SCHEMA = """
+    CREATE SCHEMA app; CREATE SCHEMA attic;
+    CREATE TABLE app.orders (id int PRIMARY KEY, card text, pin text);
+    SELECT outbox.track('app.orders', '{"entity": "order", "exclude": ["card", "pin"]}');
+    ALTER TABLE app.orders DROP pin;
+"""
+COPY = "CREATE TABLE copy (LIKE orders INCLUDING ALL)"
+CREATE = "CREATE TABLE orders (id int PRIMARY KEY, card text)"
+SWAP = ("ALTER TABLE orders RENAME TO tmp", "ALTER TABLE copy RENAME TO orders", "ALTER TABLE tmp RENAME TO copy")
+REBUILDS = ((COPY, "DROP TABLE orders", "ALTER TABLE copy RENAME TO orders"), (COPY, *SWAP, "DROP TABLE copy"),
+            ("ALTER TABLE orders SET SCHEMA attic", CREATE, "DROP TABLE attic.orders"),
+            ("ALTER SCHEMA app RENAME TO old", "CREATE SCHEMA app", CREATE, "DROP SCHEMA old CASCADE"))
+WARNING = ['the new table "orders" is not tracked']
+REPAIR = "SELECT outbox.alter_rule('orders', '{}')"
+
+
+@pytest.fixture
+def pg(start_installed: Callable[..., Postgres]) -> Postgres:
+    server = start_installed(outbox_relay__databases="none")
+    server.execute(SCHEMA)
+    return server
+
+
+def migrate(pg: Postgres, *transactions: str) -> list[str]:
+    return [warning for sql in transactions for warning in roles.warnings(pg, "postgres", f"SET search_path = app; {sql}")]
+
+
+def replaced(pg: Postgres, dbname: str = "postgres") -> list[str]:
+    rows = pg.execute("SELECT detail FROM outbox.problems() WHERE (problem, severity) = ('capture disabled', 'failing')",
+                      dbname=dbname)
+    return [detail.split()[-1] for detail, in rows]
+
+
+def test_a_rebuilt_table_is_reported_until_its_rule_is_restored(pg: Postgres) -> None:
+    for steps in REBUILDS:
+        for transactions in (["; ".join(steps)], steps):
+            assert (migrate(pg, *transactions), replaced(pg)) == (WARNING, ["app.orders"]), transactions
+            assert (migrate(pg, REPAIR), replaced(pg)) == ([], [])
+    migrate(pg, "ALTER TABLE orders ADD pin text; INSERT INTO orders VALUES (1, 'secret', 'secret')")
+    assert pg.execute("SELECT event_type, payload -> 'data' FROM outbox.event") == [("order.created", {"id": 1})]
+
+
+def test_swapping_back_track_and_untrack_end_the_problem(pg: Postgres) -> None:
+    migrate(pg, COPY, *SWAP, *SWAP)
+    assert replaced(pg) == []
+    assert migrate(pg, f"DROP TABLE orders; {CREATE}; SELECT outbox.track('orders')") == [
+        'new rule of table "orders" publishes previously hidden columns: card']
+    assert migrate(pg, f"DROP TABLE orders; {CREATE}; SELECT outbox.untrack('orders')") == []
+    assert replaced(pg) == [] and pg.execute("TABLE outbox.vacated_name") == []
+
+
+def test_the_problem_survives_a_dump_and_the_rule_does_not_pass_to_another_owner(pg: Postgres) -> None:
+    migrate(pg, "DROP TABLE orders", CREATE, "CREATE ROLE other; ALTER TABLE orders OWNER TO other")
+    with pytest.raises(psycopg.errors.UndefinedObject):
+        migrate(pg, REPAIR)
+    pg.execute("CREATE DATABASE copy")
+    pg.run_client("pg_dump", "--format=custom", "--file", pg.directory / "dump")
+    pg.run_client("pg_restore", "--exit-on-error", "--dbname=copy", pg.directory / "dump")
+    assert replaced(pg, "copy") == ["app.orders"]
+
+
+def test_adopted_tables_lists_and_tables_that_lost_their_trigger_are_reported_too(pg: Postgres) -> None:
+    add_list = """SELECT outbox.alter_rule('orders', '{"lists": {"skus": {"table": "lines", "key": "id", "value": "sku"}}}')"""
+    for table, columns, capture in (("messages", "id uuid, type text, payload jsonb", "SELECT outbox.adopt('messages')"),
+                                    ("lines", "id int PRIMARY KEY, sku text", add_list)):
+        migrate(pg, f"CREATE TABLE {table} ({columns}); {capture}")
+        assert len(migrate(pg, f"DROP TABLE {table}", f"CREATE TABLE {table} ({columns})")) == 1
+        assert replaced(pg) == [f"app.{table}"]
+        migrate(pg, capture)
+        assert replaced(pg) == []
+    migrate(pg, 'DROP TRIGGER "!outbox_capture" ON orders')
+    assert (migrate(pg, "DROP TABLE orders", CREATE), replaced(pg)) == (WARNING, ["app.orders"])
+    migrate(pg, "DROP SCHEMA app CASCADE")
+    assert pg.execute("TABLE outbox.vacated_name") == []
