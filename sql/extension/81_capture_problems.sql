@@ -51,11 +51,11 @@ COMMENT ON FUNCTION outbox.replaced_table_problems IS
 CREATE OR REPLACE FUNCTION outbox.trigger_problems() RETURNS SETOF outbox.problem
     LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
     WITH triggers AS (
-        -- Rows lie in the partitions, which have their own copies of a trigger.
+        -- Rows lie in the partitions, which have their own copies of a row trigger.
         SELECT tgrelid::regclass AS target, tgenabled
           FROM pg_trigger JOIN pg_class AS c ON c.oid = tgrelid
          WHERE tgfoid IN ('outbox.capture'::regproc, 'outbox.capture_list'::regproc, 'outbox.adopted_row'::regproc)
-           AND tgtype & 1 = 1 AND relkind <> 'p'
+           AND CASE tgtype & 1 WHEN 1 THEN relkind <> 'p' ELSE tgenabled = 'D' END
     ), subscribed AS (
         SELECT srrelid FROM pg_subscription_rel JOIN pg_subscription AS s ON s.oid = srsubid WHERE subenabled
     )
@@ -67,12 +67,25 @@ CREATE OR REPLACE FUNCTION outbox.trigger_problems() RETURNS SETOF outbox.proble
     HAVING count(*) > 0
     UNION ALL
     SELECT 'degraded', 'capture disabled', NULL, NULL, format('DDL is not checked against the rules: event trigger %s is disabled', min(evtname::text))
-      FROM pg_event_trigger WHERE evtfoid = 'outbox.guard_rules'::regproc AND evtenabled = 'D'
+      FROM pg_event_trigger WHERE evtfoid = 'outbox.guard_rules'::regproc AND evtenabled IN ('D', 'R')
     HAVING count(*) > 0
     UNION ALL
     SELECT * FROM outbox.lost_trigger_problems()
     UNION ALL
     SELECT * FROM outbox.replaced_table_problems()
+    UNION ALL
+    -- outbox.track() creates neither WHEN nor UPDATE OF, and leaves out only the operations without a verb. A manual trigger
+    -- may have the same name, but its rule lacks the defaults.
+    SELECT 'degraded', 'capture disabled', NULL, NULL,
+           format('the trigger of table %s fires for fewer changes than its rule captures', min(tgrelid::regclass::text))
+      FROM pg_trigger AS t
+     WHERE tgfoid = 'outbox.capture'::regproc AND tgname = '!outbox_capture' AND tgparentid = 0
+       AND CASE WHEN tgqual IS NOT NULL OR cardinality(tgattr) > 0
+                     OR EXISTS (SELECT FROM (VALUES ('insert', 4), ('delete', 8), ('update', 16)) AS o (operation, flag)
+                                 WHERE CASE tgtype & flag WHEN 0 THEN outbox.rule_of(tgargs) -> 'verbs' -> operation IS DISTINCT FROM 'null' END)
+                THEN (SELECT bool_or(outbox.rule_of(tgargs) ?& '{verbs, watch, numbers, on_oversize}')
+                        FROM pg_trigger WHERE (tgrelid, tgfoid) = (t.tgrelid, t.tgfoid)) END
+    HAVING count(*) > 0
     UNION ALL
     -- Several lists may share a table, and so a trigger.
     SELECT 'failing', 'capture disabled', NULL, NULL, format('the lists of table %s do not match the triggers on their tables', min(parent::text))

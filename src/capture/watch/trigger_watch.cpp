@@ -1,5 +1,6 @@
 #include "capture/watch/trigger_watch.hpp"
 
+#include "pg/before_commit.hpp"
 #include "capture/watch/vacated_names.hpp"
 #include "pg/table_owner.hpp"
 #include "capture/watch/restoring.hpp"
@@ -16,6 +17,7 @@
 #include <optional>
 
 extern "C" {
+#include "commands/trigger.h"
 #include "catalog/namespace.h"
 #include "access/htup_details.h"
 #include "access/relation.h"
@@ -47,6 +49,7 @@ struct Note {
     const char *rule; // null: its function takes none
     const char *comment;
     bool has_filter; // WHEN, or UPDATE OF
+    bool is_disabled;
     bool is_checked;
     std::optional<VacatedName> vacated; // if the table is dropped too
 };
@@ -78,6 +81,7 @@ std::optional<Note> read_trigger(Oid trigger)
         note = Note{trigger, form->tgrelid, form->tgfoid, form->tgconstrrelid, form->tgtype, form->tgname};
         note->has_filter =
             form->tgattr.dim1 > 0 || !heap_attisnull(tuple, Anum_pg_trigger_tgqual, RelationGetDescr(catalog));
+        note->is_disabled = form->tgenabled == TRIGGER_DISABLED;
         bool is_null = false;
         if (form->tgnargs == 1 && form->tgfoid == pg::function_oid("capture"))
             note->rule =
@@ -176,17 +180,20 @@ const char *repair_hint(Origin origin, Oid source)
         quote_qualified_identifier(get_namespace_name(get_rel_namespace(source)), get_rel_name(source)));
     switch (origin) {
     case Origin::track:
-        return psprintf("Restore it with SELECT outbox.alter_rule(%s, '{}'), or end capture with outbox.untrack().",
+        return psprintf("Restore it with SELECT outbox.alter_rule(%s, '{}') and recover missed changes with "
+                        "outbox.reconcile(), or end capture with outbox.untrack().",
                         table);
     case Origin::list:
-        return psprintf("Restore it with SELECT outbox.alter_rule(%s, '{}'), or remove the list from that rule.",
+        return psprintf("Restore it with SELECT outbox.alter_rule(%s, '{}') and recover missed changes with "
+                        "outbox.reconcile(), or remove the list from that rule.",
                         table);
     case Origin::adopt:
         return "Call outbox.adopt() again before the next insert, or end the adoption with outbox.untrack().";
     case Origin::manual:
         break;
     }
-    return "If that is not intended, create the trigger again. outbox.health() does not report a manual trigger.";
+    return "If that is not intended, create the trigger again, and recover missed changes with outbox.reconcile(). "
+           "outbox.health() does not report a manual trigger.";
 }
 
 // What has become of the trigger would be in the way of a new one.
@@ -198,11 +205,37 @@ const char *hint_for(const Note &note, Origin origin, Oid source)
     return psprintf("%s%s", now ? "First drop or rename the new trigger. " : "", repair_hint(origin, source));
 }
 
+bool has_become_disabled(const Note &note)
+{
+    const std::optional<Note> now = note.is_disabled ? std::nullopt : read_trigger(note.trigger);
+    return now && now->is_disabled && !follows_original(note);
+}
+
+// A transaction that enables its triggers again has kept out all other writers, and gets no warning.
+void warn_of_disabled_triggers()
+{
+    List *tables = NIL;
+    for (int i = 0; i < notes.size(); i++) {
+        const Note &note = notes.at(i);
+        if (list_member_oid(tables, note.table) || !has_become_disabled(note))
+            continue;
+        tables = lappend_oid(tables, note.table);
+        ereport(
+            WARNING,
+            errmsg("capture trigger \"%s\" of table \"%s\" is disabled", NameStr(note.name), get_rel_name(note.table)),
+            errhint("%s", origin_of(note) == Origin::adopt
+                              ? "Enable it again before the next insert."
+                              : "After you enable it again, recover missed changes with outbox.reconcile()."));
+    }
+}
+
 void report(const Note &note, Origin origin)
 {
     if (note.vacated && get_rel_name(note.table) == nullptr &&
         OidIsValid(get_namespace_oid(note.vacated->schema, true)))
         record_vacated_name(*note.vacated);
+    if (has_become_disabled(note) && !is_restoring())
+        pg::before_commit(warn_of_disabled_triggers);
     const Oid source = source_of_events(note, origin);
     const char *fate = OidIsValid(source) ? fate_of(note, origin) : nullptr;
     if (fate == nullptr || follows_original(note))

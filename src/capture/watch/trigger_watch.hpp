@@ -1,5 +1,5 @@
-// Notices that a command drops, replaces or renames a trigger that captures changes. Schema tools do that to the
-// triggers that their model lacks.
+// Notices that a command drops, replaces, renames or disables a trigger that captures changes. Schema tools do that to
+// the triggers that their model lacks.
 //
 // The command is never refused: pg_restore --clean and some migrations drop a trigger and create it again, often in
 // another transaction. It gets a warning, and the loss is recorded (lost_triggers.hpp) until the trigger is back.

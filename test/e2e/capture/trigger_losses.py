@@ -133,6 +133,21 @@ def test_a_trigger_that_gets_a_condition_counts_as_replaced(pg: Postgres) -> Non
     replace = f"""CREATE OR REPLACE TRIGGER "{ROW}" AFTER INSERT OR UPDATE OR DELETE ON orders
                   FOR EACH ROW WHEN (false) EXECUTE FUNCTION outbox.capture('{{}}')"""
     assert warnings_of(pg, replace, "postgres") == [warning(ROW, "replaced")]
+    assert problems(pg) == ["the trigger of table public.orders fires for fewer changes than its rule captures"]
+    pg.execute(REPAIR)
+    assert problems(pg) == []
+
+
+def test_a_trigger_that_stays_disabled_is_reported_with_the_way_to_recover(pg: Postgres) -> None:
+    enable = "ALTER TABLE orders ENABLE TRIGGER USER"
+    for trigger in (ROW, TRUNCATE):
+        disable = f'ALTER TABLE orders DISABLE TRIGGER "{trigger}"'
+        assert warnings_of(pg, f"{disable}; {enable}") == []
+        assert warnings_of(pg, disable) == [f'capture trigger "{trigger}" of table "orders" is disabled']
+        assert problems(pg) == ["1 of the tracked or adopted tables, such as public.orders"]
+        pg.execute(enable)
+    pg.execute(DROP_ROW)
+    assert pg.log_text().count("outbox.reconcile()") == 3
 
 
 def test_the_problem_ends_when_the_table_becomes_a_partition_of_a_tracked_one(pg: Postgres) -> None:
@@ -238,6 +253,8 @@ def test_an_older_catalog_warns_and_its_update_finds_the_loss(make_server: MakeS
     pg = make_server(outbox_relay__databases="none").start()
     pg.execute(f"CREATE EXTENSION outbox_relay VERSION '{release}'; {SCHEMA}")
     assert warnings_of(pg, DROP_ROW) == [warning(ROW)]
+    pg.execute("CREATE TABLE t (id int PRIMARY KEY); SELECT outbox.track('t')")
+    assert warnings_of(pg, "ALTER TABLE t RENAME TO u; CREATE TABLE t ()", "postgres") == ['the new table "t" is not tracked']
     update(pg)
     assert problems(pg) == missing(ROW)
     assert "is missing" in pg.value("SELECT reason FROM outbox.track_schema('public') WHERE target = 'orders'::regclass")
