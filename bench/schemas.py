@@ -2,6 +2,7 @@
 
 from statistics import median
 
+import tenants
 from backfill import seconds
 from harness.postgres import Postgres
 
@@ -31,4 +32,6 @@ def run(pg: Postgres, rounds: int) -> None:
     print(f"| | {SIZES[0]} tables, ms | {SIZES[1]} tables, ms | Ratio |\n|---|---|---|---|")
     for name, small, large in zip(STEPS, few, many):
         print(f"| {name} | {small * 1000:,.0f} | {large * 1000:,.0f} | {large / small:.1f} |", flush=True)
+    pg.execute(RESET)
+    tenants.run(pg)
     pg.execute(RESET)
