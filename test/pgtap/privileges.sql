@@ -21,9 +21,9 @@ SELECT is_empty($$
 SELECT is_empty($$
     SELECT p.oid::regprocedure FROM pg_proc p
      WHERE p.pronamespace = 'outbox'::regnamespace AND p.prosqlbody IS NULL
-       AND p.proname NOT IN ('adopt', 'adopted_row', 'capture', 'capture_list', 'commit_time', 'drain', 'drain_destination', 'lane_of', 'state_of', 'claimed_at', 'claim_count', 'processed_at')
+       AND p.proname NOT IN ('track', 'alter_rule', 'untrack', 'adopt', 'adopted_row', 'capture', 'capture_list', 'commit_time', 'drain', 'drain_destination', 'lane_of', 'state_of', 'claimed_at', 'claim_count', 'processed_at')
        AND NOT coalesce(p.proconfig @> ARRAY['search_path=pg_catalog, pg_temp'], false)$$,
-    'every function has a fixed search_path, but adopt, which passes the session''s on to the table''s triggers, drain, which could not end its transaction, and those called for each row, which a SET would cost more than they do: they look no unqualified name up, or fix the path themselves');
+    'every function has a fixed search_path, but track, alter_rule, untrack and adopt, which pass the session''s on to the users'' triggers, drain, which could not end its transaction, and those called for each row, which a SET would cost more than they do: they look no unqualified name up, or fix the path themselves');
 SELECT is(ARRAY(SELECT p.proname FROM pg_proc p WHERE p.pronamespace = 'outbox'::regnamespace AND p.prosecdef ORDER BY 1)::text,
     '{asyncapi,breaking_changes,cancel_job,declare_queue,delay_stats,destination_status,discard_dead,discard_inbox,discard_webhook,distribute_config,drop_inbox,drop_webhook,emit,event_schema,find_relay,history,inbox_stats,kept_by,log_size,metrics,pause_destination,pause_inbox,pause_webhook,ping_webhook,problems,pull_stats,queue_stats,redrive_inbox,redrive_webhook,register_schema,replay,resend,reset_stats,resume_destination,resume_inbox,resume_webhook,retry_now,rotate_webhook_secret,skip_event,stats,trace,trace_entity,trace_event,trace_row,unsettled,unsettled_in,verify}', 'only these functions run as their owner');
 

@@ -7,7 +7,7 @@ SELECT has_extension('outbox_relay');
 SELECT tables_are('outbox', ARRAY['event', 'slice', 'capture_failure', 'emitted', 'installation', 'relay', 'dropped_default', 'progress', 'tally', 'parked', 'archive', 'archiving',
                                   'inbox', 'inbox_parked', 'inbox_seen', 'job', 'schema_history',
                                   'pull', 'pull_dead', 'webhook', 'webhook_attempt', 'webhook_change', 'webhook_delivery', 'webhook_state',
-                                  'lost_trigger', 'sample', 'scheduled_event', 'undelivered', 'webhook_deferred']
+                                  'lost_trigger', 'rule_index', 'vacated_name', 'sample', 'scheduled_event', 'undelivered', 'webhook_deferred']
                             || ARRAY(SELECT t || '_' || i FROM unnest(ARRAY['event', 'progress', 'tally']) AS t, generate_series(0, 7) AS i));
 SELECT views_are('outbox', ARRAY['rules', 'stat_relay', 'blocked_keys', 'slices', 'stat_archive', 'outbox', 'webhooks', 'webhook_attempts', 'jobs',
                                  'destinations', 'destination_counters', 'destination_state', 'dead_letters', 'retries', 'scheduled']);
@@ -26,7 +26,7 @@ SELECT functions_are('outbox', ARRAY[
     'pause', 'preview', 'problems', 'processed_at',
     'queue_stats',
     'reclaim', 'reconcile', 'redrive', 'refuse_foreign_row', 'reset_stats', 'resume', 'retention_size', 'retry',
-    'rule_of',
+    'index_rules', 'replaced_table_problems', 'rule_of',
     'skip', 'skip_replicated_row', 'start_keeper', 'state_of', 'stats',
     'trace', 'track', 'track_schema', 'turn_due',
     'unsettled', 'unsettled_in', 'untrack', 'verify',
@@ -97,7 +97,8 @@ SELECT results_eq($$SELECT unnest(extconfig)::regclass::text FROM pg_extension W
     ARRAY['outbox.relay', 'outbox.dropped_default', 'outbox.parked', 'outbox.archive',
           'outbox.inbox', 'outbox.inbox_seen', 'outbox.inbox_parked', 'outbox.webhook', 'outbox.webhook_change',
           'outbox.webhook_state', 'outbox.webhook_attempt', 'outbox.webhook_delivery', 'outbox.schema_history',
-          'outbox.pull', 'outbox.pull_dead', 'outbox.webhook_deferred', 'outbox.lost_trigger', 'outbox.scheduled_event'],
+          'outbox.pull', 'outbox.pull_dead', 'outbox.webhook_deferred', 'outbox.lost_trigger', 'outbox.scheduled_event',
+          'outbox.vacated_name'],
     'a dump carries relays, parked and dead events, and where to archive, and neither the log nor its positions');
 SELECT is((SELECT extrelocatable FROM pg_extension WHERE extname = 'outbox_relay'), false, 'the extension stays in its schema');
 SELECT sequences_are('outbox', ARRAY['relay_id'], 'no sequence but that of relays: lastval() belongs to the application');
