@@ -5,7 +5,7 @@
 #include "capture/ddl/rule_lookup.hpp"
 #include "capture/rule/target.hpp"
 #include "capture/ddl/ddl_report.hpp"
-#include "capture/ddl/list_edit.hpp"
+#include "capture/migration/list_edit.hpp"
 #include "capture/ddl/list_triggers.hpp"
 #include "capture/ddl/rule_dependency.hpp"
 #include "capture/ddl/rule_edit.hpp"

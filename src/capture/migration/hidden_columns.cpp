@@ -1,6 +1,6 @@
 #include "capture/migration/hidden_columns.hpp"
 
-#include "capture/ddl/list_edit.hpp"
+#include "capture/migration/list_edit.hpp"
 #include "capture/migration/rule_notes.hpp"
 
 extern "C" {

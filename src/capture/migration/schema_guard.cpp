@@ -1,7 +1,7 @@
-#include "capture/ddl/schema_guard.hpp"
+#include "capture/migration/schema_guard.hpp"
 
 #include "capture/ddl/ddl_report.hpp"
-#include "capture/ddl/list_edit.hpp"
+#include "capture/migration/list_edit.hpp"
 #include "capture/ddl/rule_lookup.hpp"
 #include "capture/rule/search_path.hpp"
 

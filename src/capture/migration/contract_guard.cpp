@@ -1,4 +1,4 @@
-#include "capture/ddl/contract_guard.hpp"
+#include "capture/migration/contract_guard.hpp"
 
 #include "capture/watch/restoring.hpp"
 #include "capture/ddl/rule_lookup.hpp"

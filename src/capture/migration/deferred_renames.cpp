@@ -1,4 +1,4 @@
-#include "capture/ddl/deferred_renames.hpp"
+#include "capture/migration/deferred_renames.hpp"
 
 #include "capture/rule/target.hpp"
 #include "capture/ddl/meaning_guard.hpp"
@@ -26,7 +26,7 @@ pg::TransactionList<Oid> waiting_triggers;
 pg::TransactionList<Rename> renames;
 
 // The new name is looked up, because the rename may have been repeated or rolled back.
-bool follow(StoredRule *stored, const Rename &rename)
+bool follow_rename(StoredRule *stored, const Rename &rename)
 {
     SchemaChange change = rename.change;
     change.new_name =
@@ -43,7 +43,7 @@ void follow_all(StoredRule *stored)
     for (; rounds < round_limit; rounds++) {
         bool edited = false;
         for (int i = 0; i < renames.size(); i++)
-            edited |= follow(stored, renames.at(i));
+            edited |= follow_rename(stored, renames.at(i));
         if (!edited)
             break;
     }

@@ -1,7 +1,7 @@
-#include "capture/ddl/list_edit.hpp"
+#include "capture/migration/list_edit.hpp"
 
 #include "capture/ddl/rule_names.hpp"
-#include "capture/ddl/deferred_list_checks.hpp"
+#include "capture/migration/deferred_list_checks.hpp"
 #include "capture/ddl/list_triggers.hpp"
 #include "capture/ddl/rule_dependency.hpp"
 #include "capture/ddl/rule_edit.hpp"

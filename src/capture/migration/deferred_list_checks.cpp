@@ -1,4 +1,4 @@
-#include "capture/ddl/deferred_list_checks.hpp"
+#include "capture/migration/deferred_list_checks.hpp"
 
 #include "capture/lists/list_table.hpp"
 #include "pg/before_commit.hpp"
