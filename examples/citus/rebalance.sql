@@ -18,6 +18,9 @@ DECLARE
     paused jsonb;
     d record;
 BEGIN
+    -- Citus moves no shard while a new node lacks a reference table.
+    PERFORM replicate_reference_tables();
+    COMMIT;
     FOR move IN SELECT DISTINCT ON (colocationid, shardminvalue) plan.*
                   FROM get_rebalance_table_shards_plan(drain_only => drain_only) AS plan
                   JOIN pg_dist_shard USING (shardid) JOIN pg_dist_partition USING (logicalrelid) LOOP
