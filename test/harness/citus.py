@@ -12,7 +12,7 @@ from harness.waiting import wait_until
 SETTINGS = {"shared_preload_libraries": "citus,outbox_relay", "citus.enable_unsafe_triggers": "on", "wal_level": "logical",
             "citus.shard_count": "6", "citus.recover_2pc_interval": "1s", "citus.node_connection_timeout": "2s",
             "max_prepared_transactions": "60", "ssl": "off", "citus.node_conninfo": "sslmode=disable",
-            "outbox_relay.webhook_allowed_networks": "127.0.0.1/32"}
+            "citus.enable_statistics_collection": "off", "outbox_relay.webhook_allowed_networks": "127.0.0.1/32"}
 # For tests without Citus: its catalog, with a distributed table, a reference table, and one that is neither.
 IMITATION = """
     SET allow_system_table_mods = on;
@@ -21,6 +21,16 @@ IMITATION = """
     CREATE TABLE reference (id int PRIMARY KEY);
     CREATE TABLE ordinary (id int PRIMARY KEY);
     INSERT INTO pg_dist_partition VALUES ('t', 'h', 1, 's'), ('reference', 'n', 2, 't')"""
+# In addition, this makes the server a coordinator whose worker is down.
+IMITATED_NODES = """
+    CREATE TABLE pg_catalog.pg_dist_local_group AS SELECT 0 AS groupid;
+    CREATE TABLE pg_catalog.pg_dist_node AS SELECT 1 AS groupid;
+    CREATE TABLE pg_catalog.pg_dist_shard (logicalrelid regclass, shardid bigint);
+    CREATE TABLE pg_catalog.pg_dist_placement (shardid bigint, groupid int);
+    CREATE FUNCTION pg_catalog.run_command_on_workers(text) RETURNS TABLE (nodename text, nodeport int, success bool, result text)
+        LANGUAGE sql AS $$SELECT 'worker', 5432, false, 'down'$$;
+    CREATE FUNCTION pg_catalog.run_command_on_coordinator(text, OUT success bool, OUT result text)
+        LANGUAGE plpgsql AS $$BEGIN success := true; EXECUTE $1 INTO result; END$$"""
 
 
 def is_installed() -> bool:
@@ -28,6 +38,15 @@ def is_installed() -> bool:
 
 
 needed = pytest.mark.skipif(not is_installed(), reason="Citus is not installed in this PostgreSQL")
+
+
+def caveats(node: Postgres, sql: str) -> list[str | None]:
+    """The severity of each message which says that the statement leaves out the workers."""
+    messages = []
+    with node.connect() as session:
+        session.add_notice_handler(lambda said: messages.append((said.severity, said.message_primary or "")))
+        session.execute(sql)
+    return [severity for severity, text in messages if "only the Citus coordinator" in text]
 
 
 class Cluster:
@@ -65,6 +84,14 @@ class Cluster:
 
     def wait_healthy(self) -> None:
         wait_until(lambda: not self.problems(), 60, "no node has a problem")
+
+    def move_shard(self, table: str, key: int, mode: str = "block_writes") -> None:
+        """Moves the shard that has this key to another worker."""
+        (shard, source), = self.coordinator.execute("SELECT shardid, nodeport FROM pg_dist_shard_placement"
+                                                    f" WHERE shardid = get_shard_id_for_distribution_column('{table}', {key})")
+        target = next(worker.port for worker in self.workers if worker.port != source)
+        self.coordinator.execute(
+            f"SELECT citus_move_shard_placement({shard}, '127.0.0.1', {source}, '127.0.0.1', {target}, '{mode}')")
 
     def install_rebalancing(self) -> None:
         self.coordinator.execute((DOCS.parent / "examples/citus/rebalance.sql").read_text(encoding="utf-8"))

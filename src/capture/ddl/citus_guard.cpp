@@ -8,6 +8,7 @@
 #include "capture/plan/trigger_rule.hpp"
 #include "capture/rule/citus.hpp"
 #include "capture/rule/target.hpp"
+#include "capture/watch/citus_notes.hpp"
 #include "log/as_owner.hpp"
 #include "pg/attempt.hpp"
 #include "pg/catalog_version.hpp"
@@ -209,9 +210,12 @@ void guard_citus_triggers(Oid oid)
     if (!is_citus_worker())
         check_table_on_coordinator(table);
     ListCell *cell = nullptr;
-    foreach (cell, capture_triggers(table))
-        if (const auto &trigger = *static_cast<Trigger *>(lfirst(cell)); is_shard_trigger(oid, trigger.tgname))
+    foreach (cell, capture_triggers(table)) {
+        const auto &trigger = *static_cast<Trigger *>(lfirst(cell));
+        if (is_shard_trigger(oid, trigger.tgname))
             check_shard(trigger, table);
+        inherit_notes(trigger, table);
+    }
     relation_close(table, AccessShareLock);
 }
 

@@ -121,6 +121,52 @@ def test_distributing_a_table_with_rows_makes_no_event(cluster, pg):
     cluster.wait_healthy()
 
 
+def drop_hidden_columns(pg, table, *before):
+    for statement in (f"CREATE TABLE {table} (id int PRIMARY KEY, n int, token text, email text)", *before,
+                      track({"exclude": ["token"], "mask": {"email": "redact"}, "verbs": {"truncate": None}}, table),
+                      f"ALTER TABLE {table} DROP token", f"ALTER TABLE {table} RENAME email TO old_email"):
+        pg.execute(statement)
+
+
+def add_hidden_columns(pg, table):
+    transaction(pg, f"ALTER TABLE {table} ADD token text, ADD email text",
+                f"INSERT INTO {table} (id, token, email) SELECT generate_series(1, 20), 'hunter2', 'hunter2'")
+
+
+def test_a_replaced_column_stays_hidden_after_citus_has_recreated_the_triggers(cluster):
+    pg = cluster.coordinator
+    distribute = "SELECT create_distributed_table('{}', 'id', colocate_with => 'none')"
+    for table, mode in ("moved", "force_logical"), ("long" * 15, "block_writes"):
+        drop_hidden_columns(pg, table, distribute.format(table))
+        cluster.move_shard(table, 1, mode)
+        add_hidden_columns(pg, table)
+    for table, *before, change in [
+            ("distributed", distribute), ("managed", "SELECT citus_add_local_table_to_metadata('{}')"),
+            ("split", distribute, "SELECT isolate_tenant_to_new_shard('{}', 1, shard_transfer_mode => 'block_writes')"),
+            ("resharded", distribute, "SELECT alter_distributed_table('{}', shard_count => 3)"),
+            ("undistributed", distribute, "SELECT undistribute_table('{}')")]:
+        drop_hidden_columns(pg, table, *(statement.format(table) for statement in before))
+        pg.execute(change.format(table))
+        add_hidden_columns(pg, table)
+    events = cluster.events("entity_type, payload::text")
+    assert len(events) == 7 * 20
+    assert not " ".join({table for table, payload in events if "hunter2" in payload})
+    cluster.wait_healthy()
+
+
+def test_a_shard_that_publishes_a_hidden_column_is_reported(cluster):
+    pg = cluster.coordinator
+    drop_hidden_columns(pg, "t", "SELECT create_distributed_table('t', 'id')")
+    cluster.workers[0].execute("DELETE FROM pg_description WHERE classoid = 'pg_trigger'::regclass")    # as after a move in 1.4
+    add_hidden_columns(pg, "t")
+    assert cluster.problems() == [("node differs", f"node 127.0.0.1:{cluster.workers[0].port}: a shard of public.t does not hide"
+                                                   " all columns that its rule hides")]
+    cluster.follow_guide("Repair the rule of a shard", issues="t")
+    pg.execute("INSERT INTO t (id, token, email) SELECT generate_series(21, 40), 'hunter3', 'hunter3'")
+    assert cluster.events("payload::text ~ 'hunter3'") == [(False,)] * 40
+    assert cluster.problems() == []
+
+
 def test_one_call_gives_every_node_the_destinations_secrets_and_grants(cluster, pg, receiver):
     for statement in ("CREATE ROLE ann LOGIN", "GRANT USAGE ON SCHEMA outbox TO ann",
                       "GRANT EXECUTE ON FUNCTION outbox.track, outbox.distribute_config TO ann",
@@ -199,6 +245,7 @@ def test_the_guide_runs_and_a_moved_shard_keeps_its_order_despite_a_backlog(make
     cluster.follow_guide("Backfill", **{'"relay": "kafka"': '"webhook": "w"'})
     wait_until(lambda: sum(each.json["event_type"] == "issues.snapshot" for each in receiver.requests) == 20)
 
+    transaction(pg, "CREATE TABLE kinds (id int PRIMARY KEY)", "SELECT create_reference_table('kinds')")
     cluster.workers.append(new := cluster.new_node())
     cluster.follow_guide("Add a node", **{"SELECT * FROM outbox.distribute_config();": ""})
     cluster.install_rebalancing()
