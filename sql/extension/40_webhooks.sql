@@ -224,12 +224,13 @@ CREATE OR REPLACE VIEW outbox.webhooks AS
       LEFT JOIN outbox.webhook ON webhook.webhook_id = w.id     -- the planner drops this outer join unless a query reads host
       LEFT JOIN outbox.webhook_state AS s ON s.webhook_id = w.id
      CROSS JOIN LATERAL (SELECT w.restored AND NOT w.paused AND s.disabled_at IS NULL) AS r (only_restored)
-     WHERE w.kind = 'webhook';
+     WHERE w.kind = 'webhook' AND outbox.note_other_nodes();
 COMMENT ON VIEW outbox.webhooks IS 'The state and counters of each webhook, without secrets.';
 
 CREATE OR REPLACE VIEW outbox.webhook_attempts AS
     SELECT name, message_id, event_type, finished_at, duration, status, error, response, request_headers, request_body
-      FROM outbox.webhook_attempt JOIN outbox.webhook USING (webhook_id);
+      FROM outbox.webhook_attempt JOIN outbox.webhook USING (webhook_id)
+     WHERE outbox.note_other_nodes();
 COMMENT ON VIEW outbox.webhook_attempts IS 'The last 10 successful and 20 failed requests of each webhook.';
 
 CREATE OR REPLACE FUNCTION outbox.ascii_json(value jsonb) RETURNS text

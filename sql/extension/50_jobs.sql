@@ -46,5 +46,6 @@ CREATE OR REPLACE VIEW outbox.jobs AS
            CASE WHEN state = 'running' AND done BETWEEN 1 AND total THEN ceil((total - done) / greatest(rate, 0.01)) * interval '1 second' END AS time_left,
            started_at, finished_at
       FROM outbox.job AS j LEFT JOIN outbox.relay AS r USING (relay_id)
-     CROSS JOIN LATERAL (SELECT nullif(done, 0) / greatest(extract(epoch FROM coalesce(finished_at, clock_timestamp()) - started_at), 0.001)) AS a (rate);
+     CROSS JOIN LATERAL (SELECT nullif(done, 0) / greatest(extract(epoch FROM coalesce(finished_at, clock_timestamp()) - started_at), 0.001)) AS a (rate)
+     WHERE outbox.note_other_nodes();
 COMMENT ON VIEW outbox.jobs IS 'The progress of backfills and replays.';

@@ -44,7 +44,7 @@ CREATE OR REPLACE FUNCTION outbox.stats(
     AS 'MODULE_PATHNAME', 'outbox_stats';
 COMMENT ON FUNCTION outbox.stats IS 'Returns the state and counters of each relay and lane. See docs/reference/functions.md.';
 
-CREATE OR REPLACE VIEW outbox.stat_relay AS SELECT * FROM outbox.stats();
+CREATE OR REPLACE VIEW outbox.stat_relay AS SELECT * FROM outbox.stats() WHERE outbox.note_other_nodes();
 COMMENT ON VIEW outbox.stat_relay IS 'outbox.stats() as a view.';
 
 CREATE OR REPLACE FUNCTION outbox.reset_stats(relay text DEFAULT NULL) RETURNS void

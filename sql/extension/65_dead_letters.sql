@@ -12,6 +12,7 @@ CREATE OR REPLACE VIEW outbox.destinations AS
            (array_agg(last_error ORDER BY last_error_at DESC NULLS LAST))[1] AS last_error, max(last_error_at) AS last_error_at,
            (SELECT options ->> 'consumer' FROM outbox.relay AS r WHERE r.name = s.relay) AS consumer
       FROM outbox.stats() AS s, LATERAL (SELECT CASE state WHEN 'failing' THEN 0 WHEN 'relaying' THEN 2 WHEN 'idle' THEN 3 ELSE 1 END) AS l (rank)
+     WHERE outbox.note_other_nodes()
      GROUP BY relay
     UNION ALL
     SELECT 'webhook', name, state, pause_reason, backlog,
@@ -47,7 +48,8 @@ CREATE OR REPLACE VIEW outbox.dead_letters WITH (security_barrier) AS
         -- A cast of the table to text would depend on the reader's search_path. The rows outlive their pull.
         SELECT 'pull', coalesce((pg_identify_object('pg_class'::regclass, p.target, 0)).identity, d.source), d.id::text, NULL, 1, d.error,
                d.failed_at, d.fields::text
-          FROM outbox.pull_dead AS d LEFT JOIN outbox.pull AS p USING (pull_id)) AS letters;
+          FROM outbox.pull_dead AS d LEFT JOIN outbox.pull AS p USING (pull_id)) AS letters
+     WHERE outbox.note_other_nodes();
 COMMENT ON VIEW outbox.dead_letters IS
     'The dead letters of all relays, webhooks, inboxes and pulls, with their payloads. See outbox.resend() and '
     'outbox.discard_dead().';
@@ -68,7 +70,8 @@ CREATE OR REPLACE VIEW outbox.retries WITH (security_barrier) AS
         UNION ALL
         SELECT 'inbox', i.name, coalesce(p.message_id, '#' || p.id), p.event ->> 'event_type', p.attempts, p.last_error, p.next_attempt_at
           FROM outbox.inbox_parked AS p JOIN outbox.inbox AS i USING (inbox_id)
-         WHERE p.state = 'parked' AND p.attempts > 0) AS failed;
+         WHERE p.state = 'parked' AND p.attempts > 0) AS failed
+     WHERE outbox.note_other_nodes();
 COMMENT ON VIEW outbox.retries IS
     'The events of all relays, webhooks and inboxes that have failed and wait for a retry. See outbox.retry_now() and '
     'outbox.skip_event().';
@@ -79,6 +82,7 @@ BEGIN
     IF kind IS NULL OR name IS NULL THEN
         RAISE null_value_not_allowed USING MESSAGE = 'kind and name must not be null', HINT = 'outbox.destinations lists both.';
     END IF;
+    PERFORM outbox.warn_of_other_nodes() WHERE kind IN ('relay', 'webhook');
     CASE kind
         WHEN 'relay' THEN
             PERFORM FROM outbox.relay AS r WHERE r.name = $2 FOR UPDATE;

@@ -150,6 +150,7 @@ BEGIN
     IF max_events BETWEEN 1 AND 1000 IS NOT TRUE THEN
         RAISE invalid_parameter_value USING MESSAGE = 'max_events must be from 1 to 1000', HINT = 'Query outbox.event for a longer history.';
     END IF;
+    PERFORM outbox.warn_of_other_nodes();
     RETURN QUERY
     WITH latest AS MATERIALIZED (
         -- A replayed copy has the event_id of its original. Parked events outlive the log.

@@ -4,6 +4,7 @@
 #include "capture/rule/citus.hpp"
 #include "jobs/job.hpp"
 #include "log/as_owner.hpp"
+#include "log/citus_nodes.hpp"
 #include "pg/encoding.hpp"
 #include "pg/json_options.hpp"
 #include "pg/option_sql.hpp"
@@ -102,6 +103,7 @@ std::int64_t start_replay(const std::string &relay, const GivenOptions &options)
             .at(0);
     require_retained(first - 1);
     job.last = last;
+    log::warn_of_other_nodes();
     return insert_job(job, options, count);
 }
 

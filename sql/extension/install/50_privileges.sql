@@ -9,6 +9,8 @@ REVOKE ALL ON ALL TABLES IN SCHEMA outbox FROM PUBLIC;
 GRANT EXECUTE ON FUNCTION outbox.capture, outbox.capture_list TO PUBLIC;
 -- Any role that may read the view outbox.rules calls it.
 GRANT EXECUTE ON FUNCTION outbox.is_hypertable TO PUBLIC;
+-- The same holds for the views of destinations and jobs.
+GRANT EXECUTE ON FUNCTION outbox.note_other_nodes TO PUBLIC;
 
 -- They check the relay's option "consumer" themselves.
 GRANT EXECUTE ON FUNCTION outbox.receive, outbox.ack_events, outbox.ack, outbox.nack TO PUBLIC;

@@ -12,13 +12,17 @@
 #include "capture/reconcile/reconciliation.hpp"
 #include "capture/queue/commit_queue.hpp"
 #include "capture/event/row_image.hpp"
+#include "capture/rule/citus.hpp"
 #include "capture/rule/inheritance.hpp"
 #include "capture/rule/rule_context.hpp"
 #include "capture/plan/tracked_table.hpp"
+#include "capture/plan/trigger_rule.hpp"
 #include "capture/reconcile/untold_rows.hpp"
 #include "capture/schema/contract.hpp"
+#include "log/citus_nodes.hpp"
 #include "pg/compat.hpp"
 #include "pg/extension.hpp"
+#include "pg/guard.hpp"
 
 extern "C" {
 #include "access/table.h"
@@ -120,9 +124,26 @@ struct Arguments {
     const char *created_at;
 };
 
+// The search by time takes a row without an event in this log for a missed change. Even a shard's events may be in
+// another log, because they stay behind when it moves. Only a local table of Citus never leaves the coordinator.
+void require_events_on_this_node(const Trigger &trigger, Relation table)
+{
+    const Oid tracked = table_of_rule(trigger, table);
+    const bool is_shard = is_shard_trigger(tracked, trigger.tgname);
+    const CitusKind kind = citus_kind(is_shard ? table_of_shard(tracked) : tracked);
+    const bool is_local = kind == CitusKind::local ? !is_citus_worker() : kind == CitusKind::none && !is_shard;
+    if (!is_local && pg::entry(log::is_in_citus_cluster))
+        ereport(ERROR, errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
+                errmsg("cannot reconcile table \"%s\" by time on Citus", RelationGetRelationName(table)),
+                errdetail("Its events may be in the logs of other nodes, so delivered changes would look missed."),
+                errhint("Send the changed rows with outbox.backfill() and its option \"where\", for each shard."));
+}
+
 void reconcile(Relation table, const Arguments &arguments, ReturnSetInfo *result)
 {
     const Trigger &trigger = main_trigger(table);
+    if (arguments.since != nullptr)
+        require_events_on_this_node(trigger, table);
     const pg::Caller context = enter_rule_context(owner_of_rule(trigger, table), catalog_only);
     SPI_connect();
     Rule rule{};

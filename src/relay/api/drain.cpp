@@ -2,8 +2,9 @@
 // A procedure, for only that may end the caller's transaction: a snapshot held for minutes would keep vacuum from its
 // work, and a transaction that repeats its reads would never see the lanes' progress.
 #include "log/as_owner.hpp"
+#include "log/citus_nodes.hpp"
 #include "pg/extension.hpp"
-#include "pg/query.hpp"
+#include "pg/typed_query.hpp"
 #include "worker/registry.hpp"
 #include "worker/worker.hpp"
 
@@ -114,6 +115,25 @@ void drain_destination(const std::string &kind, const std::string &name, Timesta
                         ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE, "outbox.destinations shows its state and backlog.");
 }
 
+// Repeats the call on all Citus workers at once, for the time that is left. As for outbox.health(), the owner connects.
+void drain_workers(const char *procedure, std::vector<std::string> arguments, TimestampTz deadline)
+{
+    if (!log::is_called_for_cluster())
+        return;
+    arguments.push_back(std::to_string(TimestampDifferenceMilliseconds(GetCurrentTimestamp(), deadline)) + " ms");
+    log::as_owner([&] {
+        const auto failures = pg::select_value<pg::Value>(R"sql(
+            SELECT string_agg(format('node %s:%s: %s', nodename, nodeport, result), '; ' ORDER BY nodename, nodeport)
+              FROM run_command_on_workers((SELECT format('CALL outbox.%I(%s)', $1, string_agg(quote_literal(value), ', '))
+                                             FROM unnest($2) AS value))
+             WHERE NOT success)sql",
+                                                          {procedure, arguments});
+        if (failures)
+            throw pg::Error("could not drain " + *failures, ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
+                            "outbox.health() shows the problems of all Citus nodes.");
+    });
+}
+
 TimestampTz deadline_after(Datum timeout)
 {
     return DatumGetTimestampTz(
@@ -156,6 +176,7 @@ Datum outbox_drain(PG_FUNCTION_ARGS)
                 errmsg("relay \"%s\" has yet to settle %lld events that were committed before the call", relay,
                        static_cast<long long>(left.events)),
                 errdetail("Pending event types: %s.", left.types), errhint("Check the lane states in outbox.stats()."));
+    pg::entry([&] { relay::drain_workers("drain", {relay}, deadline); });
     SPI_finish();
     PG_RETURN_VOID();
 }
@@ -170,7 +191,10 @@ Datum outbox_drain_destination(PG_FUNCTION_ARGS)
     const char *kind = text_to_cstring(PG_GETARG_TEXT_PP(0));
     const char *name = text_to_cstring(PG_GETARG_TEXT_PP(1));
     relay::connect_for_commits();
-    pg::entry([&] { relay::drain_destination(kind, name, deadline); });
+    pg::entry([&] {
+        relay::drain_destination(kind, name, deadline);
+        relay::drain_workers("drain_destination", {kind, name}, deadline);
+    });
     SPI_finish();
     PG_RETURN_VOID();
 }

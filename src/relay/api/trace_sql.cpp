@@ -1,5 +1,6 @@
 // outbox.trace(): where one event is, for each relay, and what it waits for there. The answer puts together what the
 // views show apart: the event's state and its row in outbox.parked, its relay, and what the lane shows of itself.
+#include "log/citus_nodes.hpp"
 #include "log/event_id.hpp"
 #include "log/read/open_writer.hpp"
 #include "pg/catalog_version.hpp"
@@ -214,6 +215,9 @@ Trace trace_absent(const std::optional<std::string> &id, const std::string &even
                                             "WHERE event_id = $1::uuid LIMIT 1",
                                             {event_id}))
             return {.state = "scheduled", .detail = row.front()};
+    // What follows goes by the time in the ID, which says nothing about the event of another node.
+    if (log::is_in_citus_cluster())
+        return {.state = "unknown", .detail = "this Citus node does not have it, but another may"};
     if (id) {
         if (const auto open = trace_open(*id))
             return *open;

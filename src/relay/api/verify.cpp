@@ -2,6 +2,7 @@
 // compared: the log, of which positions say what is pending, and outbox.tally, where lanes count what they settle
 // (tally.hpp). Both are read in one snapshot, and a lane writes both in one transaction, so it holds at any time, under
 // load too.
+#include "log/citus_nodes.hpp"
 #include "log/unix_time.hpp"
 #include "pg/compat.hpp"
 #include "pg/extension.hpp"
@@ -120,6 +121,7 @@ Datum outbox_verify(PG_FUNCTION_ARGS)
     const std::int64_t until = PG_ARGISNULL(2) ? relay::last_minute : relay::minute_of(PG_GETARG_TIMESTAMPTZ(2)) + 1;
     pg::entry([&] {
         const std::string relay_id = std::to_string(relay::find_relay(pg::text_argument(fcinfo, 0)));
+        log::warn_of_other_nodes();
         // So that nothing is truncated between two looks.
         pg::query("LOCK TABLE outbox.event, outbox.tally IN ACCESS SHARE MODE");
         const std::int64_t first = std::stoll(*pg::query(relay::first_minute_query, {relay_id}).front().front());

@@ -61,3 +61,22 @@ def test_a_table_in_the_catalog_of_citus_gets_only_the_rules_that_work_on_shards
     assert "no effect on the shards" in roles.warnings(pg, "postgres", "SELECT outbox.capture_off()")[0]
     with pytest.raises(psycopg.errors.ObjectNotInPrerequisiteState, match="not the coordinator"):
         pg.execute("SELECT outbox.distribute_config()")
+
+
+def test_a_call_on_a_coordinator_reaches_the_workers_or_says_that_it_does_not(brokerless):
+    pg = brokerless
+    pg.execute(f"""{HANDLER} SELECT outbox.create_relay('r', '{{"handler": "see"}}')""")
+    assert citus.caveats(pg, "TABLE outbox.destinations") == []
+    with pg.connect() as session:
+        session.execute(f"{citus.IMITATION}; {citus.IMITATED_NODES}; SELECT outbox.track('t')")
+    for view in "destinations", "webhooks", "webhook_attempts", "dead_letters", "retries", "jobs", "stat_relay":
+        assert citus.caveats(pg, f"TABLE outbox.{view}") == ["NOTICE"], view
+    for call in ("""replay('r', '{"from": "beginning"}')""", "trace_row('t', '1')", "verify('r')", "resend('relay', 'r')",
+                 "pause_destination('relay', 'r')", "resume_destination('relay', 'r')"):
+        assert citus.caveats(pg, f"SELECT outbox.{call}") == ["WARNING"], call
+    assert citus.caveats(pg, "SELECT outbox.health()") == []
+    assert "another may" in pg.value("SELECT detail FROM outbox.trace_event(gen_random_uuid())")
+    with pytest.raises(psycopg.errors.ObjectNotInPrerequisiteState, match="node worker:5432: down"):
+        pg.execute("CALL outbox.drain_destination('relay', 'r')")
+    with pytest.raises(psycopg.errors.FeatureNotSupported, match="by time on Citus"):
+        pg.execute("SELECT outbox.reconcile('t', now())")
