@@ -51,7 +51,7 @@ SELECT functions_are('outbox', ARRAY[
     'ascii_json', 'sender_failures', 'receive', 'ack_events', 'ack', 'nack', 'schedule', 'unschedule', 'note_scheduled',
     'schedule_problems',
     'distribute_config', 'fetch_shared_config', 'is_citus_coordinator', 'node_problems', 'node_report', 'shared_config',
-    'shared_config_hash', 'shared_objects',
+    'shared_config_hash', 'shared_objects', 'hidden_by_trigger', 'note_other_nodes', 'warn_of_other_nodes',
     'history', 'next_samples', 'record_history',
     'inheritance_problems', 'is_hypertable', 'dead_letter_depth', 'queue_problems',
     'destination_status', 'inbox_status', 'is_stalled', 'lane_outcomes', 'lane_status', 'only_deaths', 'pull_status', 'relay_status', 'unroutable_since', 'webhook_status',

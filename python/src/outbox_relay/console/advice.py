@@ -48,7 +48,7 @@ ADVICE: dict[str | None, dict[str, str]] = {
     },
     "jobs": {
         "node unavailable": "Check that this Citus worker is running, and that the coordinator can connect to it.",
-        "node differs": "Call outbox.distribute_config() on the coordinator.",
+        "node differs": "Call outbox.distribute_config() on the coordinator. If a shard is named, repair its rule instead.",
         "scheduled events late": "End the transaction that has changed them, or resume the relays, as the detail says.",
         "job failed": "Fix the cause and start the job again, or dismiss it with outbox.cancel_job().",
     },
