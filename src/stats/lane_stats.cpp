@@ -1,6 +1,5 @@
 #include "stats/lane_stats.hpp"
 
-#include "log/unix_time.hpp"
 #include "pg/settings.hpp"
 
 extern "C" {
@@ -144,7 +143,7 @@ bool other_lanes_fail(int relay_id, int lane, int lanes, FailurePolicy::Time fai
         const LaneStats shown = shown_by(relay_id, other);
         const FailurePolicy &policy = shown.routes[0].policy;
         // A worker notes its deliveries up to a second late.
-        const Time noted_at{std::chrono::microseconds(log::to_unix_microseconds(shown.delivered_at) - USECS_PER_SEC)};
+        const Time noted_at = server_epoch + std::chrono::microseconds(shown.delivered_at) - std::chrono::seconds(1);
         delivered_at = std::max({delivered_at, policy.succeeded_at(), noted_at});
         is_shared |= other != lane && policy.failing_since() != Time{};
         failing_since = std::max(failing_since, policy.failing_since());

@@ -100,6 +100,9 @@ void change_entry(int slot, const F &change)
 int find_entry(Oid database, int relay_id, int lane);
 // What a lane of this database shows; all zero if it never ran.
 LaneStats shown_by(int relay_id, int lane);
+// A TimestampTz counts from here.
+inline constexpr FailurePolicy::Time server_epoch{std::chrono::sys_days(std::chrono::year(2000) / 1 / 1)};
+
 // Whether another lane of the relay is failing too, and none has delivered since the last began to. A key can be alone
 // in its lane, whose policy then cannot tell an outage.
 bool other_lanes_fail(int relay_id, int lane, int lanes, FailurePolicy::Time failing_since);

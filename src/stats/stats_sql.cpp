@@ -1,5 +1,4 @@
 // outbox.stats(): a row per relay and lane. outbox.queue_stats(): a row per queue that a relay watches.
-#include "log/unix_time.hpp"
 #include "pg/compat.hpp"
 #include "pg/encoding.hpp"
 #include "pg/extension.hpp"
@@ -93,7 +92,7 @@ void store_outcomes(ReturnSetInfo *result, const LaneStats &shown)
     for (const FailurePolicy::Time time :
          {policy.failing_since(), policy.has_new_failure() ? policy.outage_since() : FailurePolicy::Time{},
           policy.succeeded_at()})
-        out.time(time == FailurePolicy::Time{} ? 0 : time.time_since_epoch().count() - log::to_unix_microseconds(0));
+        out.time(time == FailurePolicy::Time{} ? 0 : (time - server_epoch).count());
     out.time(shown.delivered_at);
     out.store(result);
 }

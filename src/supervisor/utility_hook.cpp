@@ -13,6 +13,7 @@
 #include "pg/compat.hpp"
 #include "pg/extension.hpp"
 #include "pg/guard.hpp"
+#include "pg/restoring.hpp"
 #include "relay/store/migration_guard.hpp"
 #include "supervisor/giving_way.hpp"
 #include "worker/commit_actions.hpp"
@@ -34,7 +35,6 @@ extern "C" {
 #include "tcop/utility.h"
 #include "utils/acl.h"
 #include "utils/guc.h"
-#include "utils/rls.h"
 #include "utils/syscache.h"
 #include "utils/timestamp.h"
 }
@@ -116,22 +116,16 @@ bool updates_extension(Node *statement)
            std::strcmp(castNode(AlterExtensionStmt, statement)->extname, "outbox_relay") == 0;
 }
 
-// pg_dump and pg_restore begin with both settings.
-bool is_restoring()
-{
-    return !check_function_bodies && !row_security;
-}
-
 bool restores_extension(Node *statement)
 {
-    return IsA(statement, CreateExtensionStmt) && is_restoring() &&
+    return IsA(statement, CreateExtensionStmt) && pg::is_restoring() &&
            std::strcmp(castNode(CreateExtensionStmt, statement)->extname, "outbox_relay") == 0;
 }
 
 // A dump's subscriptions are disabled, and it may still be loading the relays.
 bool subscribes(Node *statement)
 {
-    return (IsA(statement, CreateSubscriptionStmt) || IsA(statement, AlterSubscriptionStmt)) && !is_restoring() &&
+    return (IsA(statement, CreateSubscriptionStmt) || IsA(statement, AlterSubscriptionStmt)) && !pg::is_restoring() &&
            !XactReadOnly;
 }
 

@@ -3,7 +3,7 @@
 #include "capture/ddl/rule_lookup.hpp"
 #include "capture/rule/schema_history.hpp"
 #include "capture/schema/contract.hpp"
-#include "capture/watch/restoring.hpp"
+#include "pg/restoring.hpp"
 #include "log/as_owner.hpp"
 #include "pg/attempt.hpp"
 #include "pg/typed_query.hpp"
@@ -135,7 +135,7 @@ void record_baselines(List *rules)
 void record_baselines_before(Node *statement)
 {
     void *subject = subject_of(statement);
-    if (subject == nullptr || is_restoring() || creating_extension || XactReadOnly ||
+    if (subject == nullptr || pg::is_restoring() || creating_extension || XactReadOnly ||
         !OidIsValid(pg::function_oid("capture")))
         return;
     RuleLookup lookup;

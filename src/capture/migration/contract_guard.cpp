@@ -1,6 +1,6 @@
 #include "capture/migration/contract_guard.hpp"
 
-#include "capture/watch/restoring.hpp"
+#include "pg/restoring.hpp"
 #include "capture/ddl/rule_lookup.hpp"
 #include "capture/schema/contract.hpp"
 #include "pg/before_commit.hpp"
@@ -34,7 +34,7 @@ void guard_contract(const StoredRule &stored)
 void guard_contracts(bool drops)
 {
     // A restore brings its own history, which a parallel restore may load after the triggers.
-    if (is_restoring())
+    if (pg::is_restoring())
         return;
     RuleLookup lookup;
     lookup.add_reported(drops);

@@ -3,7 +3,7 @@
 #include "pg/before_commit.hpp"
 #include "capture/watch/vacated_names.hpp"
 #include "pg/table_owner.hpp"
-#include "capture/watch/restoring.hpp"
+#include "pg/restoring.hpp"
 #include "capture/adopt/column_map.hpp"
 #include "capture/lists/list_table.hpp"
 #include "capture/rule/citus.hpp"
@@ -234,7 +234,7 @@ void report(const Note &note, Origin origin)
     if (note.vacated && get_rel_name(note.table) == nullptr &&
         OidIsValid(get_namespace_oid(note.vacated->schema, true)))
         record_vacated_name(*note.vacated);
-    if (has_become_disabled(note) && !is_restoring())
+    if (has_become_disabled(note) && !pg::is_restoring())
         pg::before_commit(warn_of_disabled_triggers);
     const Oid source = source_of_events(note, origin);
     const char *fate = OidIsValid(source) ? fate_of(note, origin) : nullptr;
@@ -244,7 +244,7 @@ void report(const Note &note, Origin origin)
     if (origin == Origin::track || origin == Origin::adopt)
         record_lost_trigger(note.table, NameStr(note.name), note.rule, note.comment);
     // A restore drops only the triggers that it is about to create.
-    if (is_restoring())
+    if (pg::is_restoring())
         return;
     ereport(WARNING,
             errmsg("capture trigger \"%s\" of table \"%s\" was %s", NameStr(note.name), get_rel_name(note.table), fate),

@@ -2,7 +2,7 @@
 
 #include "capture/rule/inheritance.hpp"
 #include "capture/rule/target.hpp"
-#include "capture/watch/restoring.hpp"
+#include "pg/restoring.hpp"
 #include "log/as_owner.hpp"
 #include "pg/before_commit.hpp"
 #include "pg/table_owner.hpp"
@@ -167,7 +167,7 @@ void check_name_at_commit(const TableName &name)
     const auto is_same = [&](const TableName &other) {
         return strcmp(other.schema, name.schema) == 0 && strcmp(other.name, name.name) == 0;
     };
-    if (is_restoring() || names_to_check.find(is_same) != nullptr)
+    if (pg::is_restoring() || names_to_check.find(is_same) != nullptr)
         return;
     names_to_check.add({MemoryContextStrdup(TopTransactionContext, name.schema),
                         MemoryContextStrdup(TopTransactionContext, name.name)});

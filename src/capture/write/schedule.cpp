@@ -86,7 +86,7 @@ Datum scheduled_value(HeapTuple row, TupleDesc columns, ScheduledColumn column)
     return SPI_getbinval(row, columns, static_cast<int>(column), &is_null);
 }
 
-StoredRow stored_row(HeapTuple row, TupleDesc columns)
+StoredRow read_stored_row(HeapTuple row, TupleDesc columns)
 {
     if (row == nullptr)
         return {};
@@ -124,7 +124,7 @@ StoredRow change_row(SPIPlanPtr *plan, const char *statement, const Parameter (&
     (void)SPI_execute_plan(*plan, values.data(), nulls.data(), false, 0);
     StoredRow row{};
     if (SPI_processed > 0) {
-        row = stored_row(SPI_tuptable->vals[0], SPI_tuptable->tupdesc);
+        row = read_stored_row(SPI_tuptable->vals[0], SPI_tuptable->tupdesc);
         row.scheduled_by = MemoryContextStrdup(caller, row.scheduled_by);
         if (own != nullptr)
             own->replace(SPI_tuptable->vals[0]);
@@ -187,7 +187,8 @@ StoredRow store_or_replace(ScheduleRequest request)
     const std::optional<OwnVersion> own = find_own_version(request.key, scheduled_columns);
     if (!own)
         return store(&upsert_plan, insert_or_replace, request);
-    if (const StoredRow before = stored_row(own->row, RelationGetDescr(own->table)); before.scheduled_by != nullptr) {
+    if (const StoredRow before = read_stored_row(own->row, RelationGetDescr(own->table));
+        before.scheduled_by != nullptr) {
         request.first_call = before.first_scheduled_at;
         if (OidIsValid(get_role_oid(before.scheduled_by, true)))
             request.role = before.scheduled_by;
@@ -201,7 +202,7 @@ StoredRow store_or_replace(ScheduleRequest request)
 StoredRow remove_row(const text *key)
 {
     if (const std::optional<OwnVersion> own = find_own_version(key, scheduled_columns)) {
-        const StoredRow row = stored_row(own->row, RelationGetDescr(own->table));
+        const StoredRow row = read_stored_row(own->row, RelationGetDescr(own->table));
         own->remove();
         own->close();
         return row;

@@ -8,7 +8,7 @@ extern "C" {
 #include "utils/rls.h"
 }
 
-namespace outbox::capture {
+namespace outbox::pg {
 
 // The scripts of pg_dump turn both settings off.
 inline bool is_restoring()
@@ -16,4 +16,4 @@ inline bool is_restoring()
     return !check_function_bodies && !row_security;
 }
 
-} // namespace outbox::capture
+} // namespace outbox::pg
