@@ -6,8 +6,10 @@ import psycopg
 
 RELAY, ROLE = "consumer", "cat"
 FAILING_RELAY = "failing_consumer"      # see operators.Repairs
-RECEIVE = f"SELECT event_id, (to_jsonb(e) - 'headers')::text FROM outbox.receive('{RELAY}', %s, '100 ms') AS e"
-HIDING = f"{RECEIVE} WHERE random() < 0.7"
+RECEIVE = ("SELECT event_id, (to_jsonb(e) - 'headers' - 'ordinality')::text"
+           f" FROM outbox.receive('{RELAY}', %s, '100 ms') WITH ORDINALITY AS e")
+# The first event is always named. Left out three times, it would fail, which counts as a fault here.
+HIDING = f"{RECEIVE} WHERE ordinality = 1 OR random() < 0.7"
 
 
 def create(pg):
@@ -37,7 +39,7 @@ class Client:
             # Only after a first call of ack_events() is a WHERE sure to keep the order of each key.
             query = HIDING if self._has_named and chance.random() < 0.2 else RECEIVE
             events = self._session.execute(query, (chance.choice([5, 1000]),)).fetchall()
-            handled = events[:chance.randint(0, len(events))] if chance.random() < 0.3 else events
+            handled = events[:chance.randint(1, len(events))] if events and chance.random() < 0.3 else events
             self._session.execute("INSERT INTO handled (role, seen, event) SELECT current_user, seen(), unnest(%s::jsonb[])",
                                   ([event for _, event in handled],))
             self._session.execute("SELECT outbox.ack_events(%s, %s)", (RELAY, [event_id for event_id, _ in handled]))
