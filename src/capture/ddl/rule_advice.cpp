@@ -51,8 +51,10 @@ void warn_of_published(const Rule &rule, const char *column)
 
 List *parents_of(Oid child)
 {
-    return scan_catalog(InheritsRelationId, Anum_pg_inherits_inhrelid, child,
-                        [](HeapTuple row) { return reinterpret_cast<Form_pg_inherits>(GETSTRUCT(row))->inhparent; });
+    return scan_catalog(
+        InheritsRelationId, Anum_pg_inherits_inhrelid, child,
+        [](HeapTuple row) { return reinterpret_cast<Form_pg_inherits>(GETSTRUCT(row))->inhparent; },
+        InheritsRelidSeqnoIndexId);
 }
 
 // An inheritance child has its parents' columns, but not their rules. `rules` is a list of StoredRule.

@@ -5,6 +5,7 @@
 extern "C" {
 #include "catalog/namespace.h"
 #include "executor/spi.h"
+#include "parser/parser.h"
 }
 
 namespace outbox::capture {
@@ -58,8 +59,14 @@ void run_own_ddl(const char *commands)
     const int nest_level = NewGUCNestLevel();
     pg::set_nested({{"search_path", path_for_event_triggers()}});
     SPI_connect();
-    if (SPI_execute(commands, false, 0) != SPI_OK_UTILITY)
-        elog(ERROR, "could not run: %s", commands);
+    // One at a time, because Citus passes the whole text on to its workers.
+    ListCell *cell = nullptr;
+    foreach (cell, raw_parser(commands, RAW_PARSE_DEFAULT)) {
+        const RawStmt *parsed = lfirst_node(RawStmt, cell);
+        const char *rest = commands + parsed->stmt_location;
+        if (SPI_execute(parsed->stmt_len > 0 ? pnstrdup(rest, parsed->stmt_len) : rest, false, 0) != SPI_OK_UTILITY)
+            elog(ERROR, "could not run: %s", commands);
+    }
     SPI_finish();
     AtEOXact_GUC(true, nest_level);
 }

@@ -167,6 +167,13 @@ def test_a_shard_that_publishes_a_hidden_column_is_reported(cluster):
     assert cluster.problems() == []
 
 
+def test_a_rule_can_change_while_its_trigger_is_disabled(cluster, pg):
+    for statement in (DISTRIBUTE, "SELECT outbox.track('issues')", 'ALTER TABLE issues DISABLE TRIGGER "!outbox_capture"',
+                      """SELECT outbox.alter_rule('issues', '{"prefix": "task"}')"""):
+        pg.execute(statement)
+    assert pg.execute("SELECT enabled, rule ->> 'prefix' FROM outbox.rules") == [(False, "task")]
+
+
 def test_one_call_gives_every_node_the_destinations_secrets_and_grants(cluster, pg, receiver):
     for statement in ("CREATE ROLE ann LOGIN", "GRANT USAGE ON SCHEMA outbox TO ann",
                       "GRANT EXECUTE ON FUNCTION outbox.track, outbox.distribute_config TO ann",
