@@ -6,7 +6,9 @@ extern "C" {
 #include "catalog/pg_proc.h"
 #include "commands/extension.h"
 #include "utils/builtins.h"
+#include "utils/guc.h"
 #include "utils/lsyscache.h"
+#include "utils/rls.h"
 #include "utils/syscache.h"
 }
 
@@ -64,6 +66,12 @@ void require_arguments(FunctionCallInfo fcinfo, std::initializer_list<const char
         if (PG_ARGISNULL(number++))
             ereport(ERROR, errcode(ERRCODE_NULL_VALUE_NOT_ALLOWED), errmsg("argument \"%s\" must not be null", name),
                     errhint("Pass a value, or omit an optional argument to use its default."));
+}
+
+// Both begin by turning these settings off.
+bool is_restoring()
+{
+    return !check_function_bodies && !row_security;
 }
 
 void require_new_snapshots(const char *function, const char *why)

@@ -29,4 +29,7 @@ void require_arguments(FunctionCallInfo fcinfo, std::initializer_list<const char
 // invalid_transaction_state under REPEATABLE READ and SERIALIZABLE.
 void require_new_snapshots(const char *function, const char *why);
 
+// Whether the session runs a script of pg_dump, or pg_restore.
+bool is_restoring();
+
 } // namespace outbox::pg

@@ -13,7 +13,6 @@
 #include "pg/compat.hpp"
 #include "pg/extension.hpp"
 #include "pg/guard.hpp"
-#include "pg/restoring.hpp"
 #include "relay/store/migration_guard.hpp"
 #include "supervisor/giving_way.hpp"
 #include "worker/commit_actions.hpp"

@@ -3,7 +3,7 @@
 #include "capture/ddl/rule_lookup.hpp"
 #include "capture/rule/schema_history.hpp"
 #include "capture/schema/contract.hpp"
-#include "pg/restoring.hpp"
+#include "pg/extension.hpp"
 #include "log/as_owner.hpp"
 #include "pg/attempt.hpp"
 #include "pg/typed_query.hpp"

@@ -3,7 +3,6 @@
 #include "pg/before_commit.hpp"
 #include "capture/watch/vacated_names.hpp"
 #include "pg/table_owner.hpp"
-#include "pg/restoring.hpp"
 #include "capture/adopt/column_map.hpp"
 #include "capture/lists/list_table.hpp"
 #include "capture/rule/citus.hpp"

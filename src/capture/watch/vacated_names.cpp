@@ -2,7 +2,7 @@
 
 #include "capture/rule/inheritance.hpp"
 #include "capture/rule/target.hpp"
-#include "pg/restoring.hpp"
+#include "pg/extension.hpp"
 #include "log/as_owner.hpp"
 #include "pg/before_commit.hpp"
 #include "pg/table_owner.hpp"
