@@ -84,6 +84,19 @@ char *in_database_encoding(std::string_view utf8)
     return pnstrdup(text.data(), text.size());
 }
 
+// For the text that write_uuid_text() makes. uuid_in() would take about 3% of a client's time on the server.
+pg_uuid_t uuid_of(std::string_view text)
+{
+    std::array<char, std::size_t{2} * UUID_LEN> digits{};
+    std::size_t count = 0;
+    for (const char each : text)
+        if (each != '-' && count < digits.size())
+            digits[count++] = each;
+    pg_uuid_t uuid;
+    hex_decode(digits.data(), digits.size(), reinterpret_cast<char *>(uuid.data));
+    return uuid;
+}
+
 // The column `slice` stays null, because a parked event has none.
 void store_event(ReturnSetInfo *result, const log::EventColumns &columns, const log::EventView &event)
 {
@@ -113,7 +126,8 @@ void store_event(ReturnSetInfo *result, const log::EventColumns &columns, const 
         }
     set(Column::id, Int64GetDatum(event.id.value));
     set(Column::xid, FullTransactionIdGetDatum(FullTransactionIdFromU64(event.xid)));
-    set(Column::event_id, DirectFunctionCall1(uuid_in, CStringGetDatum(in_database_encoding(event.event_id))));
+    const pg_uuid_t event_id = uuid_of(event.event_id);
+    set(Column::event_id, UUIDPGetDatum(&event_id));
     if (event.headers)
         set(Column::headers, DirectFunctionCall1(jsonb_in, CStringGetDatum(in_database_encoding(*event.headers))));
     set(Column::created_at, TimestampTzGetDatum(event.created_at - log::to_unix_microseconds(0)));

@@ -105,6 +105,10 @@ Outcome outcome_of_prefix(const Batch &batch, std::size_t acknowledged, const st
 
 Outcome outcome_of_named(const Batch &batch, const Statement &statement, const NamedEvents &named)
 {
+    const auto event_id_of = [](const Delivery &delivery) { return delivery.event->event_id; };
+    if (!named.failed && named.error.empty() &&
+        std::ranges::equal(batch.deliveries, named.handled, std::equal_to<>(), event_id_of))
+        return outcome_of_prefix(batch, named.handled.size()); // the usual case needs no lookups
     const std::vector<int> ranks = ranks_of(batch, named.handled);
     Outcome outcome{{}, named.error, batch.failures.omissions};
     for (const int rank : ranks)
