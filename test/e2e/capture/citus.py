@@ -171,7 +171,7 @@ def test_a_rule_can_change_while_its_trigger_is_disabled(cluster, pg):
     for statement in (DISTRIBUTE, "SELECT outbox.track('issues')", 'ALTER TABLE issues DISABLE TRIGGER "!outbox_capture"',
                       """SELECT outbox.alter_rule('issues', '{"prefix": "task"}')"""):
         pg.execute(statement)
-    assert pg.execute("SELECT enabled, rule ->> 'prefix' FROM outbox.rules") == [(False, "task")]
+    assert pg.execute("SELECT enabled, rule ->> 'prefix' FROM outbox.rules") == [("disabled", "task")]
 
 
 def test_one_call_gives_every_node_the_destinations_secrets_and_grants(cluster, pg, receiver):
