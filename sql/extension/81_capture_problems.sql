@@ -34,8 +34,9 @@ COMMENT ON FUNCTION outbox.lost_trigger_problems IS
 CREATE OR REPLACE FUNCTION outbox.replaced_table_problems() RETURNS SETOF outbox.problem
     LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
     SELECT 'failing', 'capture disabled', NULL, NULL::smallint,
-           format('a table without triggers has replaced %s of the %s, such as %s', count(*),
-                  CASE WHEN is_list THEN 'tables of lists' ELSE 'tracked or adopted tables' END, min(c.oid::regclass::text))
+           format('a table without triggers has replaced %s of the %s, such as %s: %s, or call outbox.untrack()', count(*),
+                  CASE WHEN is_list THEN 'tables of lists' ELSE 'tracked or adopted tables' END, min(c.oid::regclass::text),
+                  CASE WHEN is_list THEN 'define the list again' ELSE 'restore its rule with outbox.alter_rule(table, ''{}'')' END)
       FROM outbox.vacated_name
       JOIN pg_namespace AS n ON nspname = schema_name
       JOIN pg_class AS c ON (relnamespace, relname) = (n.oid, table_name) AND relkind IN ('r', 'p')

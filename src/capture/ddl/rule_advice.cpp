@@ -7,6 +7,7 @@
 #include "capture/rule/column_names.hpp"
 #include "capture/rule/inheritance.hpp"
 #include "capture/rule/secret_names.hpp"
+#include "capture/watch/exposed_columns.hpp"
 #include "capture/watch/lost_triggers.hpp"
 
 extern "C" {
@@ -150,7 +151,8 @@ void advise_on_command(const Rule &rule, const AlterTableCmd &command)
     if (command.subtype != AT_AddColumn)
         return;
     const char *column = castNode(ColumnDef, command.def)->colname;
-    if (rule.mask.count > 0 || looks_secret(rule.table, column) || is_named_after_excluded(rule, column))
+    if (rule.mask.count > 0 || looks_secret(rule.table, column) || is_named_after_excluded(rule, column) ||
+        is_generated_from_hidden(rule, column))
         warn_of_published(rule, column);
     for (const auto &[key, name] : column_defaults)
         if (strcmp(column, name) == 0 && (rule.*key).given && (rule.*key).count == 0)
@@ -189,7 +191,8 @@ void advise_on_rule(Relation table, const Rule &given, const Rule &rule)
     List *inherited_rules = parents != NIL ? stored_rules(parents, NIL) : NIL;
     for (int i = 0; i < RelationGetNumberOfAttributes(table); i++) {
         const char *column = pstrdup(NameStr(TupleDescAttr(RelationGetDescr(table), i)->attname));
-        if (looks_secret(rule.table, column) || is_hidden_by_any(inherited_rules, column)) {
+        if (looks_secret(rule.table, column) || is_hidden_by_any(inherited_rules, column) ||
+            is_generated_from_hidden(rule, column)) {
             warn_of_published(rule, column);
             warn_of_secret_key(given, rule, column);
         }

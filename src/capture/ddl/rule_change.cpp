@@ -3,6 +3,7 @@
 #include "capture/lists/list_table.hpp"
 #include "capture/plan/trigger_rule.hpp"
 #include "capture/rule/target.hpp"
+#include "capture/watch/exposed_columns.hpp"
 #include "capture/watch/lost_triggers.hpp"
 #include "pg/attempt.hpp"
 #include "pg/typed_query.hpp"
@@ -94,20 +95,7 @@ void warn_of_lost_protection(Relation table, const Rule &rule)
     if (!current.lists.empty() && !rule.coalesce.given && rule.lists.empty())
         ereport(WARNING, errmsg("new rule of table \"%s\" removes its lists", RelationGetRelationName(table)),
                 errhint("Repeat the key \"lists\", or change single keys with outbox.alter_rule()."));
-    StringInfoData exposed;
-    initStringInfo(&exposed);
-    for (int i = 0; i < RelationGetNumberOfAttributes(table); i++) {
-        Form_pg_attribute column = TupleDescAttr(RelationGetDescr(table), i);
-        const char *name = NameStr(column->attname);
-        if (can_capture(column) && rule.publishes(name) && !current.publishes(name))
-            appendStringInfo(&exposed, "%s%s", exposed.len > 0 ? ", " : "", quote_identifier(name));
-    }
-    if (exposed.len > 0)
-        ereport(WARNING,
-                errmsg("new rule of table \"%s\" publishes previously hidden columns: %s",
-                       RelationGetRelationName(table), exposed.data),
-                errhint("Name them in \"exclude\" or \"mask\" to keep them hidden. outbox.track() replaces the whole "
-                        "rule; outbox.alter_rule() replaces single keys."));
+    warn_of_exposed_columns(table, current, rule);
 }
 
 void recommend_commit(Relation table, const Rule &rule, const CapturePlan &plan)

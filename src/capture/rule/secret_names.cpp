@@ -48,7 +48,7 @@ bool has_secret_word(std::string_view words)
                                 "_code_verifier_",
                                 "_backup_code",
                                 "_recovery_code"}) &&
-           !contains_any(words, {"_policy_"}) && !ends_with_any(words, {"_type_", "_method_", "_flow_"});
+           !contains_any(words, {"_policy_"}) && !ends_with_any(words, {"_type_", "_method_", "_flow_", "_token_url_"});
 }
 
 // In a table such as "tokens", the secret has a name that means nothing by itself.
@@ -58,7 +58,7 @@ bool is_secret_by_table(std::string_view table, std::string_view words)
                      {"token", "secret", "credential", "password", "session", "apikey", "accesskey", "totp", "oauth"}))
         return ends_with_any(words, {"_value_", "_key_", "_code_", "_hash_", "_digest_"}) || words == "_data_" ||
                words == "_parent_";
-    return ends_with_any(table, {"config", "configs", "configurations", "settings"}) && words == "_value_";
+    return contains_any(table, {"config", "settings", "clientattributes"}) && words == "_value_";
 }
 
 } // namespace

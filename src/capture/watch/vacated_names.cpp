@@ -1,15 +1,20 @@
 #include "capture/watch/vacated_names.hpp"
 
+#include "capture/plan/trigger_rule.hpp"
 #include "capture/rule/inheritance.hpp"
 #include "capture/rule/target.hpp"
-#include "pg/extension.hpp"
+#include "capture/watch/exposed_columns.hpp"
+#include "capture/watch/own_commands.hpp"
 #include "log/as_owner.hpp"
+#include "pg/attempt.hpp"
 #include "pg/before_commit.hpp"
+#include "pg/extension.hpp"
 #include "pg/table_owner.hpp"
 #include "pg/transaction_list.hpp"
 #include "pg/typed_query.hpp"
 
 extern "C" {
+#include "access/relation.h"
 #include "access/xact.h"
 #include "catalog/namespace.h"
 #include "commands/comment.h"
@@ -37,7 +42,7 @@ constexpr const char *insert_vacated = R"sql(
        SET (source, owner, rule, comment, vacated_at) = (excluded.source, excluded.owner, excluded.rule, excluded.comment, now()))sql";
 
 constexpr const char *select_vacated = R"sql(
-    SELECT is_list, CASE owner WHEN pg_get_userbyid($3) THEN rule END, comment FROM outbox.vacated_name
+    SELECT is_list, owner IS NOT DISTINCT FROM pg_get_userbyid($3), rule, comment FROM outbox.vacated_name
      WHERE schema_name = $1::name AND table_name = $2::name)sql";
 
 // If the table has returned to its own name, those that it had in between mean nothing either.
@@ -70,6 +75,7 @@ struct TableName {
 struct Predecessor {
     bool was_tracked;
     bool was_list;
+    bool has_same_owner;
     char *rule;
     const char *comment;
 };
@@ -121,12 +127,15 @@ Predecessor predecessor_of(Oid table)
     if (name.schema == nullptr || name.name == nullptr)
         return found;
     with_vacated_names([&] {
-        for (const auto &row : pg::select<bool, pg::Value, pg::Value>(select_vacated, {name.schema, name.name, owner}))
+        for (const auto &row :
+             pg::select<bool, bool, pg::Value, pg::Value>(select_vacated, {name.schema, name.name, owner}))
             pg::call([&] {
-                const auto &[is_list, rule, comment] = row;
+                const auto &[is_list, has_same_owner, rule, comment] = row;
                 (is_list ? found.was_list : found.was_tracked) = true;
-                if (rule)
+                if (rule) {
                     found.rule = pstrdup(rule->c_str());
+                    found.has_same_owner = has_same_owner;
+                }
                 if (comment && !is_list)
                     found.comment = pstrdup(comment->c_str());
             });
@@ -150,7 +159,7 @@ void warn_of_untracked_successors()
         const Predecessor predecessor = predecessor_of(table);
         if (records_names() && !predecessor.was_tracked)
             continue;
-        const char *repair = predecessor.rule != nullptr
+        const char *repair = predecessor.has_same_owner
                                  ? psprintf("Restore the rule with SELECT outbox.alter_rule(%s, '{}')",
                                             quote_literal_cstr(quote_qualified_identifier(schema, name)))
                                  : "Call outbox.track() or outbox.adopt()";
@@ -172,6 +181,20 @@ void check_name_at_commit(const TableName &name)
     names_to_check.add({MemoryContextStrdup(TopTransactionContext, name.schema),
                         MemoryContextStrdup(TopTransactionContext, name.name)});
     pg::before_commit(warn_of_untracked_successors);
+}
+
+// The table has come with a rule of its own, for example from an older dump.
+void compare_with_predecessor(Oid oid, char *former_text)
+{
+    Relation table = relation_open(oid, AccessShareLock);
+    if (const Trigger *trigger = find_trigger(table, row_trigger_name)) {
+        Trigger former = *trigger;
+        former.tgnargs = 1;
+        former.tgargs = &former_text;
+        (void)pg::attempt(
+            [&] { warn_of_exposed_columns(table, parse_trigger_rule(former), parse_trigger_rule(*trigger)); });
+    }
+    relation_close(table, AccessShareLock);
 }
 
 // The comment has the names of the columns that stay hidden if they return.
@@ -209,13 +232,16 @@ void check_successor(Oid table)
         return;
     if (!is_tracked_or_adopted(table))
         return check_name_at_commit(current_name(table));
+    if (predecessor.rule != nullptr && !in_own_command) // outbox.track() compares the rules itself
+        compare_with_predecessor(table, predecessor.rule);
     inherit_comment(table, predecessor.comment);
     forget_name(table, false);
 }
 
 char *rule_of_predecessor(Oid table)
 {
-    return predecessor_of(table).rule;
+    const Predecessor predecessor = predecessor_of(table);
+    return predecessor.has_same_owner ? predecessor.rule : nullptr;
 }
 
 bool forget_predecessor(Oid table)

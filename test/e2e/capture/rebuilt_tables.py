@@ -38,7 +38,7 @@ def migrate(pg: Postgres, *transactions: str) -> list[str]:
 def replaced(pg: Postgres, dbname: str = "postgres") -> list[str]:
     rows = pg.execute("SELECT detail FROM outbox.problems() WHERE (problem, severity) = ('capture disabled', 'failing')",
                       dbname=dbname)
-    return [detail.split()[-1] for detail, in rows]
+    return [detail.split(":")[0].split()[-1] for detail, in rows]
 
 
 def test_a_rebuilt_table_is_reported_until_its_rule_is_restored(pg: Postgres) -> None:
@@ -57,6 +57,15 @@ def test_swapping_back_track_and_untrack_end_the_problem(pg: Postgres) -> None:
         'new rule of table "orders" publishes previously hidden columns: card']
     assert migrate(pg, f"DROP TABLE orders; {CREATE}; SELECT outbox.untrack('orders')") == []
     assert replaced(pg) == [] and pg.execute("TABLE outbox.vacated_name") == []
+
+
+def test_a_copy_with_a_rule_that_hides_less_gets_a_warning(pg: Postgres) -> None:
+    exposed = 'new rule of table "orders" publishes previously hidden columns: card'
+    assert migrate(pg, COPY, "SELECT outbox.track('copy')", "DROP TABLE orders; ALTER TABLE copy RENAME TO orders") == [exposed]
+    pg.run_client("pg_dump", "--clean", "--table=app.orders", "--file", pg.directory / "dump")
+    migrate(pg, """SELECT outbox.alter_rule('orders', '{"exclude": "card"}')""")
+    pg.psql("-f", pg.directory / "dump")
+    assert pg.log_text().count(exposed) == 2
 
 
 def test_the_problem_survives_a_dump_and_the_rule_does_not_pass_to_another_owner(pg: Postgres) -> None:

@@ -58,6 +58,7 @@ AUTHENTICATION = {
     "oauth2_provider_grant": "*code scope",
     # Keycloak
     "credential": "type user_label *salt:bytea *secret_data *credential_data", "component_config": "name *value",
+    "authenticator_config_entry": "*value", "client_attributes": "*value",
     "realm": "password_policy otp_policy_alg reset_credentials_flow revoke_refresh_token:bool",
     # Supabase
     "refresh_tokens": "*token *parent session_id:uuid", "flow_state": "*auth_code provider_type", "mfa_challenges": "*otp_code",
