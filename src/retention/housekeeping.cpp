@@ -94,6 +94,17 @@ void forget_undelivered()
     });
 }
 
+// A name that a table has stays, because it is a problem until someone decides about that table.
+void forget_vacated_names()
+{
+    in_transaction("forgetting former names of tables", [] {
+        if (pg::has_catalog(pg::Catalog::v1_5))
+            pg::query(R"sql(
+                DELETE FROM outbox.vacated_name
+                 WHERE vacated_at < now() - interval '30 days' AND to_regclass(format('%I.%I', schema_name, table_name)) IS NULL)sql");
+    });
+}
+
 // outbox_relay.dead_retention does not apply to webhooks: it was released without them, and an update must delete
 // nothing. The keeper has other work, so it takes a limited number of webhooks, and none that a user is changing.
 void discard_dead_deliveries()
@@ -148,6 +159,7 @@ void Housekeeping::keep()
     step([&] { forget_emitted(); });
     step(&discard_dead);
     step(&discard_dead_deliveries);
+    step(&forget_vacated_names);
     retention::record_history_if_due();
     if (obstacle)
         std::rethrow_exception(obstacle);

@@ -78,14 +78,16 @@ CREATE TABLE outbox.vacated_name (
     schema_name name,
     table_name  name,
     is_list     boolean,
-    source      oid         NOT NULL,
+    source      regclass,
     owner       name,
     rule        text,
     comment     text,
     vacated_at  timestamptz NOT NULL DEFAULT now(),
     PRIMARY KEY (schema_name, table_name, is_list)
 );
+CREATE INDEX vacated_name_sources ON outbox.vacated_name (source);
+CREATE INDEX vacated_name_times ON outbox.vacated_name (vacated_at);
 COMMENT ON TABLE outbox.vacated_name IS
     'The names that captured tables had before they were dropped, renamed or moved, with their last rules. A row stays until a '
-    'table of that name is captured or passed to outbox.untrack(), or until its schema is dropped.';
-COMMENT ON COLUMN outbox.vacated_name.source IS 'The table that had the name. For the table of a list, the one that had the rule.';
+    'table of that name is captured or passed to outbox.untrack(). A name that no table has expires after 30 days.';
+COMMENT ON COLUMN outbox.vacated_name.source IS 'The table that had the name. For the table of a list, the one that had the rule. Null once it is dropped.';

@@ -278,7 +278,7 @@ Datum outbox_guard_rules(PG_FUNCTION_ARGS)
         guard_dropped_schemas();
         guard(dropped_objects());
         if (reported("SELECT objid, NULL::text FROM pg_catalog.pg_event_trigger_dropped_objects()"
-                     " WHERE object_type IN ('table', 'schema') AND NOT is_temporary") != NIL)
+                     " WHERE object_type = 'table' AND NOT is_temporary") != NIL)
             update_vacated_names();
         forget_dropped_tables();
         forget_dropped_pulls();

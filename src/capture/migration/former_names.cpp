@@ -161,6 +161,7 @@ void vacate(Oid table, const char *schema, const char *name)
     ListCell *cell = nullptr;
     foreach (cell, dependents_of(RelationRelationId, table, TriggerRelationId))
         report_former_name(table, lfirst_oid(cell), schema, name);
+    record_name_if_trigger_is_lost(table, schema, name);
 }
 
 void follow_renamed_schema(const RenameStmt &rename)

@@ -25,6 +25,7 @@ const char *describe(const char *column, const ListRule *list)
     return list != nullptr ? psprintf("%s of list %s", own, quote_identifier(list->name)) : own;
 }
 
+// watch/vacated_names.cpp reads these notes too.
 const char *note_for(const char *column, const ListRule *list, const char *way)
 {
     return psprintf("%s, hidden by %s", describe(column, list), way);

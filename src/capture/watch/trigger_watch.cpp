@@ -17,7 +17,6 @@
 
 extern "C" {
 #include "commands/trigger.h"
-#include "catalog/namespace.h"
 #include "access/htup_details.h"
 #include "access/relation.h"
 #include "access/table.h"
@@ -230,8 +229,7 @@ void warn_of_disabled_triggers()
 
 void report(const Note &note, Origin origin)
 {
-    if (note.vacated && get_rel_name(note.table) == nullptr &&
-        OidIsValid(get_namespace_oid(note.vacated->schema, true)))
+    if (note.vacated && get_rel_name(note.table) == nullptr)
         record_vacated_name(*note.vacated);
     if (has_become_disabled(note) && !pg::is_restoring())
         pg::before_commit(warn_of_disabled_triggers);

@@ -41,9 +41,30 @@ constexpr const char *insert_vacated = R"sql(
         ON CONFLICT (schema_name, table_name, is_list) DO UPDATE
        SET (source, owner, rule, comment, vacated_at) = (excluded.source, excluded.owner, excluded.rule, excluded.comment, now()))sql";
 
+// The rule may have changed since the table lost its earlier names.
+constexpr const char *refresh_vacated = R"sql(
+    UPDATE outbox.vacated_name SET (owner, rule, comment) = (pg_get_userbyid($2), $3, nullif($4, ''))
+     WHERE source = $1 AND NOT is_list)sql";
+
+// While the predecessor is still tracked under another name, its trigger has the current rule.
 constexpr const char *select_vacated = R"sql(
-    SELECT is_list, owner IS NOT DISTINCT FROM pg_get_userbyid($3), rule, comment FROM outbox.vacated_name
+    SELECT is_list, coalesce(relowner = $3, owner = pg_get_userbyid($3), false),
+           CASE WHEN t.oid IS NULL THEN rule ELSE outbox.rule_of(tgargs)::text END,
+           coalesce(obj_description(t.oid, 'pg_trigger'), comment)
+      FROM outbox.vacated_name
+      LEFT JOIN pg_trigger AS t ON (tgrelid, tgname, tgfoid) = (source, '!outbox_capture', 'outbox.capture'::regproc) AND NOT is_list
+      LEFT JOIN pg_class AS c ON c.oid = tgrelid
      WHERE schema_name = $1::name AND table_name = $2::name)sql";
+
+// A copy may already have a column that the predecessor would have hidden on its return. The notes in the comment ($2)
+// are those of migration/hidden_columns.cpp. A rule with "columns" publishes no others anyway.
+constexpr const char *hide_returned_columns = R"sql(
+    SELECT $1::jsonb || jsonb_strip_nulls(jsonb_build_object(
+               'exclude', coalesce(nullif($1::jsonb -> 'exclude', 'null'), '[]') || jsonb_agg(attname) FILTER (WHERE way = 'exclude'),
+               'mask', coalesce(nullif($1::jsonb -> 'mask', 'null'), '{}') || jsonb_object_agg(attname, way) FILTER (WHERE way <> 'exclude')))
+      FROM pg_attribute, unnest(ARRAY['exclude', 'null', 'redact', 'sha256']) AS way
+     WHERE attrelid = $3 AND strpos($2, format(E'\ncolumn %I, hidden by %s\n', attname, way)) > 0 AND $1::jsonb ->> 'columns' IS NULL
+       AND ($1::jsonb -> 'exclude' ? attname OR $1::jsonb -> 'mask' ? attname) IS NOT TRUE)sql";
 
 // If the table has returned to its own name, those that it had in between mean nothing either.
 constexpr const char *delete_vacated = R"sql(
@@ -53,17 +74,21 @@ constexpr const char *delete_vacated = R"sql(
     DELETE FROM outbox.vacated_name
      WHERE schema_name = $1::name AND table_name <> $2::name AND NOT is_list AND source = $4 AND $4 IN (TABLE settled))sql";
 
-// A table that has lost its triggers still counts as captured. Names go with their schema, so a tenant leaves none.
+// A table that has lost its triggers still counts as captured. The OID of a dropped table may be used again.
 constexpr const char *follow_drops = R"sql(
-    WITH schemas AS (
-        SELECT object_name::name FROM pg_event_trigger_dropped_objects() WHERE object_type = 'schema'
-    ), forgotten AS (
-        DELETE FROM outbox.vacated_name WHERE schema_name = ANY (ARRAY(TABLE schemas))
+    WITH tables AS (
+        SELECT * FROM pg_event_trigger_dropped_objects() WHERE object_type = 'table'
+    ), orphaned AS (
+        UPDATE outbox.vacated_name SET source = NULL WHERE source::oid = ANY (ARRAY(SELECT objid FROM tables))
     )
-    INSERT INTO outbox.vacated_name (schema_name, table_name, is_list, source, rule, comment)
-    SELECT schema_name, object_name, false, objid, rule, comment
-      FROM pg_event_trigger_dropped_objects() JOIN outbox.lost_trigger ON target = objid
-     WHERE object_type = 'table' AND schema_name NOT IN (TABLE schemas)
+    INSERT INTO outbox.vacated_name (schema_name, table_name, is_list, rule, comment)
+    SELECT schema_name, object_name, false, rule, comment FROM tables JOIN outbox.lost_trigger ON target = objid
+     ORDER BY trigger_name
+        ON CONFLICT DO NOTHING)sql";
+
+constexpr const char *follow_rename_without_trigger = R"sql(
+    INSERT INTO outbox.vacated_name (schema_name, table_name, is_list, source, owner, rule, comment)
+    SELECT $1, $2, false, target, pg_get_userbyid($4), rule, comment FROM outbox.lost_trigger WHERE target = $3
      ORDER BY trigger_name
         ON CONFLICT DO NOTHING)sql";
 
@@ -183,17 +208,29 @@ void check_name_at_commit(const TableName &name)
     pg::before_commit(warn_of_untracked_successors);
 }
 
+// Requires a predecessor with a rule.
+char *rule_for_successor(Oid table, const Predecessor &predecessor)
+{
+    char *rule = predecessor.rule;
+    if (predecessor.comment != nullptr)
+        with_vacated_names([&] {
+            const std::string merged =
+                pg::select_value(hide_returned_columns, {static_cast<const char *>(rule), predecessor.comment, table});
+            rule = pg::call([&] { return pstrdup(merged.c_str()); });
+        });
+    return rule;
+}
+
 // The table has come with a rule of its own, for example from an older dump.
-void compare_with_predecessor(Oid oid, char *former_text)
+void compare_with_predecessor(Oid oid, const Predecessor &predecessor)
 {
     Relation table = relation_open(oid, AccessShareLock);
-    if (const Trigger *trigger = find_trigger(table, row_trigger_name)) {
-        Trigger former = *trigger;
-        former.tgnargs = 1;
-        former.tgargs = &former_text;
-        (void)pg::attempt(
-            [&] { warn_of_exposed_columns(table, parse_trigger_rule(former), parse_trigger_rule(*trigger)); });
-    }
+    if (find_trigger(table, row_trigger_name) != nullptr)
+        (void)pg::attempt([&] {
+            char *former = rule_for_successor(oid, predecessor);
+            const Rule rule = parse_trigger_rule(*find_trigger(table, row_trigger_name));
+            warn_of_exposed_columns(table, parse_trigger_rule({.tgnargs = 1, .tgargs = &former}), rule);
+        });
     relation_close(table, AccessShareLock);
 }
 
@@ -214,10 +251,21 @@ void record_vacated_name(const VacatedName &vacated)
     if (!records_names() && !vacated.is_list)
         check_name_at_commit({vacated.schema, vacated.name});
     with_vacated_names([&] {
+        const char *comment = vacated.comment != nullptr ? vacated.comment : "";
+        if (vacated.rule != nullptr)
+            (void)pg::change(refresh_vacated, {vacated.source, vacated.owner, vacated.rule, comment});
         (void)pg::change(insert_vacated, {vacated.schema, vacated.name, vacated.is_list, vacated.source, vacated.owner,
-                                          vacated.rule != nullptr ? vacated.rule : "",
-                                          vacated.comment != nullptr ? vacated.comment : ""});
+                                          vacated.rule != nullptr ? vacated.rule : "", comment});
     });
+}
+
+void record_name_if_trigger_is_lost(Oid table, const char *schema, const char *name)
+{
+    if (creating_extension || !is_permanent_table(table) || !is_available("vacated_name") ||
+        !is_available("lost_trigger"))
+        return;
+    const Oid owner = pg::table_owner(table);
+    with_vacated_names([&] { (void)pg::change(follow_rename_without_trigger, {schema, name, table, owner}); });
 }
 
 // The guards of lists have their own warnings.
@@ -232,8 +280,9 @@ void check_successor(Oid table)
         return;
     if (!is_tracked_or_adopted(table))
         return check_name_at_commit(current_name(table));
-    if (predecessor.rule != nullptr && !in_own_command) // outbox.track() compares the rules itself
-        compare_with_predecessor(table, predecessor.rule);
+    // outbox.track() has compared the rules itself, if it could inherit the former one.
+    if (predecessor.rule != nullptr && !(in_own_command && predecessor.has_same_owner))
+        compare_with_predecessor(table, predecessor);
     inherit_comment(table, predecessor.comment);
     forget_name(table, false);
 }
@@ -241,7 +290,7 @@ void check_successor(Oid table)
 char *rule_of_predecessor(Oid table)
 {
     const Predecessor predecessor = predecessor_of(table);
-    return predecessor.has_same_owner ? predecessor.rule : nullptr;
+    return predecessor.has_same_owner ? rule_for_successor(table, predecessor) : nullptr;
 }
 
 bool forget_predecessor(Oid table)

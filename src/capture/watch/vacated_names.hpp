@@ -22,6 +22,8 @@ struct VacatedName {
 };
 
 void record_vacated_name(const VacatedName &vacated);
+// After a table was renamed or moved. It still counts as captured while outbox.lost_trigger has it.
+void record_name_if_trigger_is_lost(Oid table, const char *schema, const char *name);
 
 // After the table has got its name, or a trigger.
 void check_successor(Oid table);

@@ -121,7 +121,7 @@ def test_a_column_that_cannot_be_hidden_is_said_to_be_published(pg: Postgres) ->
     assert migrate(pg, "ALTER TABLE people ADD pay text GENERATED ALWAYS AS (salary::text) STORED,"
                        " ADD twice int GENERATED ALWAYS AS (2 * id) STORED") == [
         'events of table "people" will include column "pay"']
-    migrate(pg, "ALTER TABLE people DROP salary")
+    migrate(pg, "ALTER TABLE people DROP pay, DROP salary")
     track(pg, {"columns": ["id", "email", "salary_new"], "mask": {"email": "redact"}})
     assert 'the new column salary of table "people" will be published' in migrate(
         pg, "ALTER TABLE people RENAME salary_new TO salary")

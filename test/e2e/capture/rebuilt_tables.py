@@ -7,6 +7,7 @@ import pytest
 
 from harness import roles
 from harness.postgres import Postgres
+from harness.waiting import wait_until
 
 SCHEMA = """
     CREATE SCHEMA app; CREATE SCHEMA attic;
@@ -19,7 +20,9 @@ CREATE = "CREATE TABLE orders (id int PRIMARY KEY, card text)"
 SWAP = ("ALTER TABLE orders RENAME TO tmp", "ALTER TABLE copy RENAME TO orders", "ALTER TABLE tmp RENAME TO copy")
 REBUILDS = ((COPY, "DROP TABLE orders", "ALTER TABLE copy RENAME TO orders"), (COPY, *SWAP, "DROP TABLE copy"),
             ("ALTER TABLE orders SET SCHEMA attic", CREATE, "DROP TABLE attic.orders"),
-            ("ALTER SCHEMA app RENAME TO old", "CREATE SCHEMA app", CREATE, "DROP SCHEMA old CASCADE"))
+            ("ALTER SCHEMA app RENAME TO old", "CREATE SCHEMA app", CREATE, "DROP SCHEMA old CASCADE"),
+            ("CREATE SCHEMA new CREATE TABLE orders (id int PRIMARY KEY, card text)", "DROP SCHEMA app CASCADE",
+             "ALTER SCHEMA new RENAME TO app"))
 WARNING = ['the new table "orders" is not tracked']
 REPAIR = "SELECT outbox.alter_rule('orders', '{}')"
 
@@ -48,6 +51,15 @@ def test_a_rebuilt_table_is_reported_until_its_rule_is_restored(pg: Postgres) ->
             assert (migrate(pg, REPAIR), replaced(pg)) == ([], [])
     migrate(pg, "ALTER TABLE orders ADD pin text; INSERT INTO orders VALUES (1, 'secret', 'secret')")
     assert pg.execute("SELECT event_type, payload -> 'data' FROM outbox.event") == [("order.created", {"id": 1})]
+
+
+@pytest.mark.parametrize("last_step", ["SELECT", "DROP TABLE old"])
+def test_the_repair_hides_all_that_the_old_table_hid_in_the_end(pg: Postgres, last_step: str) -> None:
+    migrate(pg, "ALTER TABLE orders RENAME TO old; ALTER TABLE old ADD iban text, ADD phone text",
+            """SELECT outbox.alter_rule('old', '{"exclude": ["card", "iban"], "mask": {"phone": "null"}}')""",
+            "CREATE TABLE orders (LIKE old INCLUDING ALL, pin text); ALTER TABLE old DROP phone", last_step, REPAIR,
+            "INSERT INTO orders VALUES (1, 'secret', 'secret', 'secret', 'secret')")
+    assert pg.value("SELECT payload -> 'data' FROM outbox.event") == {"id": 1, "phone": None}
 
 
 def test_swapping_back_track_and_untrack_end_the_problem(pg: Postgres) -> None:
@@ -89,5 +101,12 @@ def test_adopted_tables_lists_and_tables_that_lost_their_trigger_are_reported_to
         assert replaced(pg) == []
     migrate(pg, 'DROP TRIGGER "!outbox_capture" ON orders')
     assert (migrate(pg, "DROP TABLE orders", CREATE), replaced(pg)) == (WARNING, ["app.orders"])
-    migrate(pg, "DROP SCHEMA app CASCADE")
-    assert pg.execute("TABLE outbox.vacated_name") == []
+    migrate(pg, "SELECT outbox.track('orders')", 'DROP TRIGGER "!outbox_capture" ON orders')
+    assert (migrate(pg, "ALTER TABLE orders RENAME TO old", CREATE, "DROP TABLE old"), replaced(pg)) == (WARNING, ["app.orders"])
+
+
+def test_only_a_name_that_no_table_has_expires(pg: Postgres) -> None:
+    migrate(pg, "ALTER TABLE orders RENAME TO old", "DROP TABLE old", CREATE)
+    assert len(pg.execute("UPDATE outbox.vacated_name SET vacated_at = now() - interval '31 days' RETURNING 1")) == 2
+    pg.set(outbox_relay__databases="postgres", outbox_relay__retention="10s")
+    wait_until(lambda: pg.execute("SELECT table_name FROM outbox.vacated_name") == [("orders",)])
