@@ -12,9 +12,9 @@ extern "C" {
 #include "catalog/pg_namespace.h"
 #include "access/xact.h"
 #include "catalog/namespace.h"
-#include "catalog/pg_trigger.h"
 #include "catalog/pg_type.h"
 #include "commands/extension.h"
+#include "commands/tablecmds.h"
 #include "storage/lmgr.h"
 }
 
@@ -22,12 +22,24 @@ namespace outbox::capture {
 
 namespace {
 
-// outbox.record_contract() lets a transaction return to the version from before it began, which this one describes.
+// A transaction may return to the version from before it began. The baseline must count as that version.
 constexpr const char *backdate_baseline = R"sql(
     UPDATE outbox.schema_history SET created_at = transaction_timestamp() - interval '1 us'
      WHERE source = 'rule' AND name = $1)sql";
 
-void record_baseline(const StoredRule &stored)
+// Takes the lock that the command will need anyway, with its check of ownership. Upgrading a weaker one could deadlock.
+void lock_subject(Node *statement)
+{
+    if (IsA(statement, AlterTableStmt)) {
+        AlterTableStmt *alter = castNode(AlterTableStmt, statement);
+        (void)AlterTableLookupRelation(alter, AlterTableGetLockLevel(alter->cmds));
+    } else if (IsA(statement, RenameStmt) && castNode(RenameStmt, statement)->relation != nullptr) {
+        (void)RangeVarGetRelidExtended(castNode(RenameStmt, statement)->relation, AccessExclusiveLock, RVR_MISSING_OK,
+                                       RangeVarCallbackOwnsRelation, nullptr);
+    }
+}
+
+void record_baseline(const StoredRule &stored, Node *statement)
 {
     Rule rule = stored.rule;
     const char *table = get_rel_name(rule.table);
@@ -37,10 +49,12 @@ void record_baseline(const StoredRule &stored)
     const auto has_history = [&] { return newest_version("rule", rule.prefix.text()).version > 0; };
     if (has_history())
         return;
+    if (statement != nullptr)
+        lock_subject(statement);
     // A rule that does not work has no version, and the command may be its repair.
     (void)pg::attempt([&] {
-        // A second migration waits here, before it holds a lock on the table that the first is about to alter.
-        LockDatabaseObject(TriggerRelationId, stored.trigger.tgoid, 0, ShareUpdateExclusiveLock);
+        // Only one migration records it.
+        LockRelationOid(rule.table, ShareUpdateExclusiveLock);
         if (has_history())
             return;
         record_contract(rule);
@@ -125,11 +139,11 @@ void *subject_of(Node *statement)
 
 } // namespace
 
-void record_baselines(List *rules)
+void record_baselines(List *rules, Node *statement)
 {
     ListCell *cell = nullptr;
     foreach (cell, rules)
-        record_baseline(*static_cast<StoredRule *>(lfirst(cell)));
+        record_baseline(*static_cast<StoredRule *>(lfirst(cell)), statement);
 }
 
 void record_baselines_before(Node *statement)
@@ -138,6 +152,11 @@ void record_baselines_before(Node *statement)
     if (subject == nullptr || pg::is_restoring() || creating_extension || XactReadOnly ||
         !OidIsValid(pg::function_oid("capture")))
         return;
+    if (IsA(statement, CreateStmt) && castNode(CreateStmt, statement)->if_not_exists) {
+        const RangeVar *table = castNode(RangeVar, subject);
+        if (OidIsValid(get_relname_relid(table->relname, RangeVarGetCreationNamespace(table))))
+            return;
+    }
     RuleLookup lookup;
     if (IsA(statement, DropStmt) && castNode(DropStmt, statement)->removeType == OBJECT_SCHEMA) {
         ListCell *cell = nullptr;
@@ -146,7 +165,7 @@ void record_baselines_before(Node *statement)
     } else {
         add_subjects(&lookup, subject);
     }
-    record_baselines(lookup.rules());
+    record_baselines(lookup.rules(), statement);
 }
 
 } // namespace outbox::capture

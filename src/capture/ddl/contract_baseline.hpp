@@ -12,8 +12,8 @@ extern "C" {
 
 namespace outbox::capture {
 
-// Takes a list of StoredRule.
-void record_baselines(List *rules);
+// Takes a list of StoredRule, and the command that is about to run, if there is one.
+void record_baselines(List *rules, Node *statement = nullptr);
 
 // Before a utility statement runs.
 void record_baselines_before(Node *statement);

@@ -43,7 +43,7 @@ std::string with_dependents(const char *changed)
                    UNION ALL -- a composite type does not depend on the relation that has its attributes
                    SELECT 'pg_type'::regclass, reltype FROM pg_class WHERE (tableoid, oid) = (catalog, object) AND relkind = 'c'
                    OFFSET 0) AS d
-         WHERE classid IN ('pg_class'::regclass, 'pg_type'::regclass, 'pg_proc'::regclass))
+         WHERE classid IN ('pg_class'::regclass, 'pg_type'::regclass, 'pg_proc'::regclass, 'pg_operator'::regclass))
     SELECT CASE catalog WHEN 'pg_class'::regclass THEN object
                         WHEN 'pg_trigger'::regclass THEN (SELECT tgrelid FROM pg_trigger WHERE oid = object) END,
            coalesce((SELECT nspname::text FROM pg_namespace WHERE oid = schema), old_schema), coalesce(name::text, old_name)
@@ -51,6 +51,7 @@ std::string with_dependents(const char *changed)
                SELECT relnamespace, relname FROM pg_class WHERE catalog = 'pg_class'::regclass AND oid = object
                UNION ALL SELECT pronamespace, proname FROM pg_proc WHERE catalog = 'pg_proc'::regclass AND oid = object
                UNION ALL SELECT typnamespace, typname FROM pg_type WHERE catalog = 'pg_type'::regclass AND oid = object
+               UNION ALL SELECT oprnamespace, oprname FROM pg_operator WHERE catalog = 'pg_operator'::regclass AND oid = object
                OFFSET 0) AS named (schema, name) ON true)sql");
 }
 

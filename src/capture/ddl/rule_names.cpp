@@ -36,11 +36,14 @@ void for_each_name_in_sql(const Rule &rule, F &&visit)
         const auto tokens = tokens_of(sql);
         for (std::size_t i = 0; i < tokens.size(); i++) {
             CHECK_FOR_INTERRUPTS();
-            if (tokens[i].name == nullptr)
+            const std::string_view text = tokens[i].text;
+            const bool is_operator = text.find_first_not_of("+-*/<>=~!@#%^&|`?") == std::string_view::npos;
+            const char *name = is_operator ? pnstrdup(text.data(), text.size()) : tokens[i].name;
+            if (name == nullptr)
                 continue;
-            visit(nullptr, tokens[i].name);
+            visit(nullptr, name);
             if (i >= 2 && tokens[i - 1].text == "." && tokens[i - 2].name != nullptr)
-                visit(tokens[i - 2].name, tokens[i].name);
+                visit(tokens[i - 2].name, name);
         }
     });
 }
@@ -79,9 +82,10 @@ bool path_may_find(const Rule &rule, const char *schema, const char *name)
             ? names_schema(rule, schema)
             : !OidIsValid(rule.table) || get_rel_namespace(rule.table) == get_namespace_oid(schema, true))
         return true;
-    // An implicit schema comes last, so a tenant's own table hides its namesake there.
+    // An implicit schema comes last, so a tenant's own table hides a table of the same name there, but not a function.
+    const bool is_relation = OidIsValid(get_relname_relid(name, get_namespace_oid(schema, true)));
     ListCell *cell = nullptr;
-    foreach (cell, fixed_schemas(rule))
+    foreach (cell, is_relation ? fixed_schemas(rule) : NIL)
         if (OidIsValid(get_relname_relid(name, get_namespace_oid(static_cast<const char *>(lfirst(cell)), true))))
             return false;
     return is_implicit_schema(schema);

@@ -1,6 +1,7 @@
 """DDL finds the rules that depend on its objects, wherever they came from, and touches no others."""
 
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 
 import psycopg
@@ -9,6 +10,7 @@ import pytest
 from harness import roles
 from harness.postgres import Postgres
 from harness.releases import update
+from harness.waiting import wait_blocked
 
 TENANT = """
     CREATE SCHEMA s{0};
@@ -111,6 +113,30 @@ def test_rules_contracts_and_former_names_hold_after_a_schema_only_restore(pg: P
             pg.execute(change, dbname="copy")
     pg.execute("ALTER TABLE s0.orders ADD note text; ALTER TABLE s0.orders DROP note; CREATE TABLE s0.plans ()", dbname="copy")
     assert "does not use the new table s0.plans" in pg.log_text()
+
+
+def test_two_migrations_of_a_contract_without_history_do_not_deadlock(pg: Postgres) -> None:
+    pg.execute("""CREATE TABLE t (id int PRIMARY KEY); SELECT outbox.track('t', '{"contract": "compatible"}')""")
+    for n, first_step in enumerate(("LOCK t", "INSERT INTO t VALUES (1)")):
+        pg.execute("DELETE FROM outbox.schema_history")
+        with ThreadPoolExecutor(1) as pool, pg.connect() as session:
+            session.execute(f"BEGIN; {first_step}")
+            other = pool.submit(pg.psql, "-c", f"ALTER TABLE t ADD b{n} int")
+            wait_blocked(pg)
+            session.execute(f"ALTER TABLE t ADD c{n} int; COMMIT")
+            other.result(30)
+
+
+def test_rules_are_found_through_an_operator_and_a_function_that_is_named_like_a_table(pg: Postgres) -> None:
+    pg.execute("""CREATE EXTENSION citext; CREATE TYPE e AS ENUM ('x'); CREATE FUNCTION plans() RETURNS int RETURN 1;
+                  CREATE FUNCTION f(int, e) RETURNS bool IMMUTABLE RETURN true;
+                  CREATE OPERATOR s0.@@@ (leftarg = int, rightarg = e, function = f);
+                  CREATE TABLE s0.t (id int PRIMARY KEY, c citext);
+                  SELECT outbox.track('s0.t', $${"condition": "id @@@ 'x'", "enrich": {"n": "plans()"}, "search_path": "s0",
+                                                 "contract": "compatible"}$$)""")
+    for change in ("ALTER TYPE e RENAME VALUE 'x' TO 'z'", "DROP FUNCTION plans; CREATE FUNCTION plans() RETURNS text RETURN 'a'"):
+        with pytest.raises(psycopg.errors.DependentObjectsStillExist):
+            pg.execute(change)
 
 
 def test_ddl_needs_no_privilege_on_the_system_catalogs(pg: Postgres) -> None:
