@@ -68,7 +68,7 @@ void require_arguments(FunctionCallInfo fcinfo, std::initializer_list<const char
                     errhint("Pass a value, or omit an optional argument to use its default."));
 }
 
-// Both begin by turning these settings off.
+// The scripts of pg_dump begin by turning these settings off.
 bool is_restoring()
 {
     return !check_function_bodies && !row_security;

@@ -1,9 +1,9 @@
 #include "capture/adopt/adopt.hpp"
 
-#include "capture/rule/own_ddl.hpp"
 #include "capture/adopt/adoption.hpp"
 #include "capture/adopt/marker_check.hpp"
 #include "capture/rule/inheritance.hpp"
+#include "capture/rule/own_ddl.hpp"
 #include "capture/rule/target.hpp"
 #include "capture/rule/trigger_modes.hpp"
 #include "log/log_owner.hpp"

@@ -3,15 +3,15 @@
 #include "capture/ddl/rule_lookup.hpp"
 #include "capture/rule/schema_history.hpp"
 #include "capture/schema/contract.hpp"
-#include "pg/extension.hpp"
 #include "log/as_owner.hpp"
 #include "pg/attempt.hpp"
+#include "pg/extension.hpp"
 #include "pg/typed_query.hpp"
 
 extern "C" {
-#include "catalog/pg_namespace.h"
 #include "access/xact.h"
 #include "catalog/namespace.h"
+#include "catalog/pg_namespace.h"
 #include "catalog/pg_type.h"
 #include "commands/extension.h"
 #include "commands/tablecmds.h"

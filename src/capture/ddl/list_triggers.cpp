@@ -1,11 +1,11 @@
 #include "capture/ddl/list_triggers.hpp"
 
-#include "capture/rule/own_ddl.hpp"
 #include "capture/ddl/ddl_report.hpp"
 #include "capture/lists/list_table.hpp"
 #include "capture/plan/trigger_rule.hpp"
 #include "capture/rule/column_names.hpp"
 #include "capture/rule/hypertable.hpp"
+#include "capture/rule/own_ddl.hpp"
 #include "capture/rule/target.hpp"
 #include "pg/attempt.hpp"
 #include "pg/catalog_version.hpp"

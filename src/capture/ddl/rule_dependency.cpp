@@ -1,11 +1,11 @@
 #include "capture/ddl/rule_dependency.hpp"
 
-#include "pg/extension.hpp"
-#include "capture/ddl/rule_names.hpp"
 #include "capture/ddl/rule_lookup.hpp"
+#include "capture/ddl/rule_names.hpp"
 #include "capture/json/canonical_settings.hpp"
 #include "capture/rule/rule_sql.hpp"
 #include "capture/rule/sql_tokens.hpp"
+#include "pg/extension.hpp"
 
 extern "C" {
 #include "catalog/pg_type.h"

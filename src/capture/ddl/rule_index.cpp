@@ -3,11 +3,11 @@
 #include "pg/extension.hpp"
 
 extern "C" {
-#include "access/xlog.h"
 #include "access/genam.h"
 #include "access/htup_details.h"
 #include "access/table.h"
 #include "access/xact.h"
+#include "access/xlog.h"
 #include "catalog/indexing.h"
 #include "catalog/pg_proc.h"
 #include "common/hashfn.h"

@@ -1,16 +1,16 @@
 #include "capture/ddl/schema_change.hpp"
 
-#include "pg/transaction_list.hpp"
 #include "capture/ddl/ddl_report.hpp"
 #include "pg/compat.hpp"
+#include "pg/transaction_list.hpp"
 
 extern "C" {
-#include "catalog/pg_type.h"
-#include "utils/syscache.h"
 #include "catalog/namespace.h"
 #include "catalog/pg_inherits.h"
+#include "catalog/pg_type.h"
 #include "nodes/parsenodes.h"
 #include "utils/lsyscache.h"
+#include "utils/syscache.h"
 }
 
 namespace outbox::capture {

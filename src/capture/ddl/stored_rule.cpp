@@ -9,7 +9,6 @@
 #include "pg/table_owner.hpp"
 
 extern "C" {
-#include "utils/lsyscache.h"
 #include "access/genam.h"
 #include "access/htup_details.h"
 #include "access/table.h"
@@ -21,6 +20,7 @@ extern "C" {
 #include "utils/builtins.h"
 #include "utils/fmgroids.h"
 #include "utils/inval.h"
+#include "utils/lsyscache.h"
 }
 
 namespace outbox::capture {

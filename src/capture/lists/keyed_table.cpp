@@ -153,10 +153,10 @@ void KeyedTable::consider_index(Relation index, const Condition *condition)
 {
     if (index->rd_rel->relam != BTREE_AM_OID || !index->rd_index->indisvalid || !covers(index, condition))
         return;
-    const std::span<IndexKey> keys = pg::make_array<IndexKey>(IndexRelationGetNumberOfKeyAttributes(index));
+    const std::span<SearchKey> keys = pg::make_array<SearchKey>(IndexRelationGetNumberOfKeyAttributes(index));
     int count = 0;
     for (; count < std::ssize(keys); count++) {
-        IndexKey &next = keys[count];
+        SearchKey &next = keys[count];
         next.part = part_of(index, count);
         if (next.part >= 0)
             ScanKeyEntryInitialize(&next.key, 0, static_cast<AttrNumber>(count + 1), BTEqualStrategyNumber, InvalidOid,
@@ -164,8 +164,9 @@ void KeyedTable::consider_index(Relation index, const Condition *condition)
         else if (!find_fixed_key(condition, index, count, &next.key))
             break;
     }
-    const auto merit_of = [](std::span<IndexKey> used) {
-        return std::pair(std::ranges::count_if(used, [](const IndexKey &each) { return each.part >= 0; }), used.size());
+    const auto merit_of = [](std::span<SearchKey> used) {
+        return std::pair(std::ranges::count_if(used, [](const SearchKey &each) { return each.part >= 0; }),
+                         used.size());
     };
     const auto merit = merit_of(keys.first(count));
     const auto best = merit_of(scan_keys_);

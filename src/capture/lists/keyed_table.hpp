@@ -41,7 +41,7 @@ class KeyedTable {
         AttrNumber number;
         Oid type;
     };
-    struct IndexKey {
+    struct SearchKey {
         ScanKeyData key;
         int part; // whose value begin_scan() makes the argument; -1: the condition has fixed it
     };
@@ -63,7 +63,7 @@ class KeyedTable {
     std::span<KeyColumn> key_;
     std::span<Part> parts_;
     Oid index_ = InvalidOid;
-    std::span<IndexKey> scan_keys_;
+    std::span<SearchKey> scan_keys_;
 };
 
 } // namespace outbox::capture

@@ -1,9 +1,9 @@
 #include "capture/migration/contract_guard.hpp"
 
-#include "pg/extension.hpp"
 #include "capture/ddl/rule_lookup.hpp"
 #include "capture/schema/contract.hpp"
 #include "pg/before_commit.hpp"
+#include "pg/extension.hpp"
 #include "pg/read_only.hpp"
 
 namespace outbox::capture {

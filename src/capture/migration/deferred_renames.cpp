@@ -1,8 +1,8 @@
 #include "capture/migration/deferred_renames.hpp"
 
-#include "capture/rule/target.hpp"
 #include "capture/ddl/meaning_guard.hpp"
 #include "capture/ddl/rule_edit.hpp"
+#include "capture/rule/target.hpp"
 #include "capture/schema/contract.hpp"
 #include "pg/before_commit.hpp"
 #include "pg/read_only.hpp"

@@ -6,8 +6,8 @@
 
 extern "C" {
 #include "catalog/pg_collation.h"
-#include "utils/fmgroids.h"
 #include "utils/builtins.h"
+#include "utils/fmgroids.h"
 #include "utils/jsonb.h"
 }
 

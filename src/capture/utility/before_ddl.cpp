@@ -1,8 +1,8 @@
 #include "capture/utility/before_ddl.hpp"
 
 #include "capture/ddl/contract_baseline.hpp"
-#include "capture/ddl/rule_names.hpp"
 #include "capture/ddl/meaning_guard.hpp"
+#include "capture/ddl/rule_names.hpp"
 #include "capture/ddl/trigger_guard.hpp"
 #include "capture/event/key_wait.hpp"
 #include "capture/queue/commit_queue.hpp"

@@ -17,8 +17,8 @@ namespace outbox::capture {
 
 namespace {
 
-// The coordinator is in the middle of a command, so this must lock none of the tables. It also asks itself in this
-// way, because another session still sees the trigger of a table that is being rebuilt.
+// The coordinator is in the middle of a command, so this must lock none of the tables. The query runs in another
+// session even on the coordinator, because only that still sees the trigger of a table that is being rebuilt.
 constexpr const char *select_committed_comments = R"sql(
     SELECT success, result FROM run_command_on_coordinator($$
         SELECT pg_catalog.json_agg(found) FROM (

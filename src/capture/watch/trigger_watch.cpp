@@ -1,8 +1,5 @@
 #include "capture/watch/trigger_watch.hpp"
 
-#include "pg/before_commit.hpp"
-#include "capture/watch/vacated_names.hpp"
-#include "pg/table_owner.hpp"
 #include "capture/adopt/column_map.hpp"
 #include "capture/lists/list_table.hpp"
 #include "capture/rule/citus.hpp"
@@ -10,13 +7,15 @@
 #include "capture/rule/target.hpp"
 #include "capture/watch/lost_triggers.hpp"
 #include "capture/watch/own_commands.hpp"
+#include "capture/watch/vacated_names.hpp"
+#include "pg/before_commit.hpp"
 #include "pg/extension.hpp"
+#include "pg/table_owner.hpp"
 #include "pg/transaction_list.hpp"
 
 #include <optional>
 
 extern "C" {
-#include "commands/trigger.h"
 #include "access/htup_details.h"
 #include "access/relation.h"
 #include "access/table.h"
@@ -25,6 +24,7 @@ extern "C" {
 #include "catalog/objectaddress.h"
 #include "catalog/pg_trigger.h"
 #include "commands/comment.h"
+#include "commands/trigger.h"
 #include "utils/builtins.h"
 #include "utils/lsyscache.h"
 }

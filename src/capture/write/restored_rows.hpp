@@ -16,7 +16,7 @@ extern "C" {
 
 namespace outbox::capture {
 
-// Any client can use that name, but an owner could also disable the trigger.
+// Any client can call itself pg_restore, so only an owner is believed, who could also disable the trigger.
 inline bool is_restored_row(const TriggerData &call)
 {
     return call.tg_trigger->tgisclone && pg::compat::has_new_storage(call.tg_relation) &&
