@@ -128,13 +128,14 @@ def test_two_migrations_of_a_contract_without_history_do_not_deadlock(pg: Postgr
 
 
 def test_rules_are_found_through_an_operator_and_a_function_that_is_named_like_a_table(pg: Postgres) -> None:
-    pg.execute("""CREATE EXTENSION citext; CREATE TYPE e AS ENUM ('x'); CREATE FUNCTION plans() RETURNS int RETURN 1;
+    pg.execute("""CREATE EXTENSION citext; CREATE TYPE e AS ENUM ('x'); CREATE FUNCTION plans() RETURNS int STABLE RETURN 1;
                   CREATE FUNCTION f(int, e) RETURNS bool IMMUTABLE RETURN true;
                   CREATE OPERATOR s0.@@@ (leftarg = int, rightarg = e, function = f);
                   CREATE TABLE s0.t (id int PRIMARY KEY, c citext);
                   SELECT outbox.track('s0.t', $${"condition": "id @@@ 'x'", "enrich": {"n": "plans()"}, "search_path": "s0",
                                                  "contract": "compatible"}$$)""")
-    for change in ("ALTER TYPE e RENAME VALUE 'x' TO 'z'", "DROP FUNCTION plans; CREATE FUNCTION plans() RETURNS text RETURN 'a'"):
+    for change in ("ALTER TYPE e RENAME VALUE 'x' TO 'z'",
+                   "DROP FUNCTION plans; CREATE FUNCTION plans() RETURNS text STABLE RETURN 'a'"):
         with pytest.raises(psycopg.errors.DependentObjectsStillExist):
             pg.execute(change)
 
