@@ -120,7 +120,7 @@ void write_index(Oid table, std::span<IndexKey> keys, OtherKeys others)
     if (rows == nullptr)
         return;
     std::ranges::sort(keys);
-    keys = keys.first(keys.size() - std::ranges::unique(keys).size());
+    keys = keys.first(std::unique(keys.begin(), keys.end()) - keys.begin());
     auto *is_stored = static_cast<bool *>(palloc0(keys.size()));
     bool has_written = false;
     scan_rows_of(rows, table, [&](HeapTuple tuple, const IndexRow &row) {

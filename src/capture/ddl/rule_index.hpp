@@ -18,7 +18,7 @@ struct IndexKey {
     std::int32_t name;
     std::int32_t scope; // usually a schema
 
-    auto operator<=>(const IndexKey &) const = default;
+    auto operator<=>(const IndexKey &) const = default; // NOLINT(modernize-use-nullptr): a false report
 };
 
 IndexKey index_key(std::string_view name, std::string_view scope);
