@@ -3,6 +3,8 @@
 #include "consumer/receipts.hpp"
 #include "pg/before_commit.hpp"
 
+#include <set>
+
 extern "C" {
 #include "access/xact.h"
 }
@@ -73,12 +75,14 @@ void warn_of_skipped_call(const std::string &relay)
         });
 }
 
-// Whether this session's last acknowledgement was by ack_events().
-bool session_names_events = false;
+std::set<int> relays_with_named_events; // of this session
 
 void note_form(const ConsumerRelay &relay, bool names_events)
 {
-    session_names_events = names_events;
+    if (names_events)
+        relays_with_named_events.insert(relay.relay_id);
+    else
+        relays_with_named_events.erase(relay.relay_id);
     const relay::RegistryLock lock;
     if (const std::optional<SharedLane> first = find_shared_lane(relay, 0))
         first->state.has_named_events = names_events;
@@ -94,6 +98,11 @@ std::size_t finish(const Batch &batch, const Outcome &outcome)
 }
 
 } // namespace
+
+bool session_names_events(const ConsumerRelay &relay)
+{
+    return relays_with_named_events.contains(relay.relay_id);
+}
 
 std::size_t ack_events(const std::string &relay, const NamedEvents &named)
 {
@@ -119,7 +128,7 @@ void end_at_commit_if_hidden(const Batch &batch)
                     ack_events(relay, {});
         });
     };
-    if (session_names_events && batch.has_one_per_key && IsTransactionBlock())
+    if (session_names_events(batch.relay) && batch.has_one_per_key && IsTransactionBlock())
         pg::call([&] { pg::before_commit(end_hidden_batches); });
 }
 

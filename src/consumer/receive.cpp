@@ -1,5 +1,6 @@
 #include "consumer/receive.hpp"
 
+#include "consumer/acknowledge.hpp"
 #include "consumer/batch_report.hpp"
 #include "consumer/receipts.hpp"
 #include "consumer/upkeep.hpp"
@@ -276,8 +277,8 @@ std::optional<Batch> Receiver::read(int number)
     shared.state.parked = known.parked;
     if (!uncommitted)
         share_failures(shared, batch->failures);
-    if (shared.state.has_order_error ||
-        (!statement_->plan.keeps_sequence() && shared_lane(relay_, 0).state.has_named_events))
+    const bool names_events = session_names_events(relay_) || shared_lane(relay_, 0).state.has_named_events;
+    if (shared.state.has_order_error || (!statement_->plan.keeps_sequence() && names_events))
         keep_one_per_key(*batch);
     if (batch->deliveries.empty()) {
         report_empty(shared, *batch);
