@@ -56,7 +56,7 @@ class Cell:
 
     def __init__(self, pg, session, definition):
         self.pg, self.session = pg, session
-        pg.execute("DROP SCHEMA bob CASCADE; CREATE SCHEMA bob AUTHORIZATION bob")
+        pg.execute("DROP SCHEMA bob CASCADE; DELETE FROM outbox.vacated_name; CREATE SCHEMA bob AUTHORIZATION bob")
         session.execute(definition)
         self.table = '''"Odd ""Name'"''' if "Odd" in definition else "t"
         self.insert(OLD)
