@@ -58,6 +58,8 @@ class OperationTests(CommittingTestCase):
         sys.path.remove(directory)
         for name in [name for name in sys.modules if name.split(".")[0] == APP]:
             del sys.modules[name]
+        # Otherwise the next test's tables would be reported as untracked replacements.
+        execute("SELECT outbox.untrack(oid, if_exists => true) FROM pg_class WHERE relname ~* '^ledger' AND relkind = 'r'")
         execute("""DROP TABLE IF EXISTS ledger_entry, "Ledger's Accounts", ledger_member""")
         execute("DELETE FROM django_migrations WHERE app = %s", [APP])
         execute("DROP TABLE IF EXISTS django_rule_history")
