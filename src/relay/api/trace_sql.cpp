@@ -10,7 +10,7 @@
 #include "pg/settings.hpp"
 #include "pg/verbs.hpp"
 #include "relay/store/relay_table.hpp"
-#include "relay/webhook/delivery_trace.hpp"
+#include "relay/webhook_store/delivery_trace.hpp"
 #include "stats/lane_stats.hpp"
 #include "stats/visible_error.hpp"
 

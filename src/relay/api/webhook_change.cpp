@@ -15,7 +15,7 @@
 #include "relay/store/parked_table.hpp"
 #include "relay/store/relay_table.hpp"
 #include "relay/store/worker_demand.hpp"
-#include "relay/webhook/endpoint_table.hpp"
+#include "relay/webhook_store/endpoint_table.hpp"
 #include "relay/webhook/url.hpp"
 #include "transport/http/address_policy.hpp"
 #include "transport/pem.hpp"

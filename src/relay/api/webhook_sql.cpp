@@ -5,8 +5,8 @@
 #include "pg/query.hpp"
 #include "relay/api/relay_change.hpp"
 #include "relay/api/webhook_change.hpp"
-#include "relay/webhook/announce.hpp"
-#include "relay/webhook/endpoint_table.hpp"
+#include "relay/webhook_store/announce.hpp"
+#include "relay/webhook_store/endpoint_table.hpp"
 
 OUTBOX_SQL_FUNCTION(outbox_create_webhook)
 OUTBOX_SQL_FUNCTION(outbox_alter_webhook)

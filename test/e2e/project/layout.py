@@ -15,7 +15,7 @@ LAYERS = {
     "pg": [".", "roles"],
     "transport": [".", "amqp http kafka postgres redis", "remote sqs"],
     "log": [".", "write read"],
-    "relay": ["message", "flow", "store", "broker handler webhook", "lane", "api"],
+    "relay": ["message", "flow", "store", "broker handler webhook", "webhook_store", "lane", "api"],
     "capture": ["json", "rule", "lists", "plan", "schema", "event", "queue", "write", "adopt reconcile backfill", "watch",
                 "ddl", "migration utility"],
 }
@@ -82,5 +82,6 @@ def test_the_namespace_of_a_new_file_follows_its_folder():
     older = (SRC.parent / "test/lint/exempt.txt").read_text(encoding="utf-8").splitlines()
     for path in FILES:
         opened = re.findall(r"^} // namespace (outbox[\w:]*)$", (SRC / path).read_text(encoding="utf-8"), re.MULTILINE)
-        allowed = {"outbox", "base", path.stem} if path.parts[0] == "base" else {*path.parent.parts, path.stem}
+        folders = [name.removesuffix("_store") for name in path.parent.parts]       # the tables of the folder with that name
+        allowed = {"outbox", "base", path.stem} if path.parts[0] == "base" else {*folders, path.stem}
         assert f"src/{path}" in older or all(name.split("::")[-1] in allowed for name in opened), path

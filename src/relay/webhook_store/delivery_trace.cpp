@@ -1,10 +1,10 @@
-#include "relay/webhook/delivery_trace.hpp"
+#include "relay/webhook_store/delivery_trace.hpp"
 
 #include "pg/catalog_version.hpp"
 #include "pg/typed_query.hpp"
 #include "pg/verbs.hpp"
 #include "relay/store/relay_table.hpp"
-#include "relay/webhook/delivery_table.hpp"
+#include "relay/webhook_store/delivery_table.hpp"
 
 namespace outbox::webhook {
 

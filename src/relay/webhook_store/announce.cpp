@@ -1,4 +1,4 @@
-#include "relay/webhook/announce.hpp"
+#include "relay/webhook_store/announce.hpp"
 
 #include "log/write/append.hpp"
 #include "pg/attempt.hpp"

@@ -1,4 +1,4 @@
-#include "relay/webhook/endpoint_table.hpp"
+#include "relay/webhook_store/endpoint_table.hpp"
 
 #include "base/handler_error.hpp"
 #include "pg/catalog_version.hpp"
@@ -6,8 +6,8 @@
 #include "pg/json_options.hpp"
 #include "pg/typed_query.hpp"
 #include "relay/store/parked_table.hpp"
-#include "relay/webhook/deferred_table.hpp"
-#include "relay/webhook/delivery_table.hpp"
+#include "relay/webhook_store/deferred_table.hpp"
+#include "relay/webhook_store/delivery_table.hpp"
 #include "relay/webhook/url.hpp"
 
 extern "C" {

@@ -1,4 +1,4 @@
-#include "relay/webhook/deferred_table.hpp"
+#include "relay/webhook_store/deferred_table.hpp"
 
 #include "pg/typed_query.hpp"
 #include "relay/store/parked_table.hpp"

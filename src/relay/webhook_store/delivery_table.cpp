@@ -1,6 +1,6 @@
 // The plans are made while the table is empty. Subqueries with LIMIT force an index probe per row, whatever the
 // statistics.
-#include "relay/webhook/delivery_table.hpp"
+#include "relay/webhook_store/delivery_table.hpp"
 
 #include "log/utf8.hpp"
 #include "pg/catalog_version.hpp"
