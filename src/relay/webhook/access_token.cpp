@@ -1,10 +1,8 @@
 #include "relay/webhook/access_token.hpp"
 
+#include "relay/webhook/json_members.hpp"
 #include "relay/webhook/signature.hpp"
 #include "relay/webhook/url.hpp"
-
-#include <charconv>
-#include <map>
 
 namespace outbox::webhook {
 
@@ -14,51 +12,6 @@ using namespace std::chrono_literals;
 
 constexpr std::size_t max_token_size = 16'384;
 constexpr std::chrono::seconds longest_token_use = 24h;
-
-// Takes a JSON string whose opening quote is already gone. A token is visible ASCII, so an escape for anything else
-// only has to become a character that read_token() refuses.
-std::string take_json_string(std::string_view &json)
-{
-    const auto take = [&](std::size_t size) {
-        return std::exchange(json, json.substr(std::min(size, json.size()))).substr(0, size);
-    };
-    std::string text;
-    for (std::string_view next = take(1); !next.empty() && next != "\""; next = take(1)) {
-        if (next != "\\") {
-            text += next;
-        } else if (next = take(1); next != "u") {
-            text += relay::is_one_of(next, {"/", "\\", "\""}) ? next : " ";
-        } else {
-            const std::string_view digits = take(4);
-            unsigned code = ' ';
-            std::from_chars(digits.data(), digits.data() + digits.size(), code, 16);
-            text += static_cast<char>(std::min(code, 0x7FU));
-        }
-    }
-    return text;
-}
-
-// The strings and numbers among the members of a JSON object. The server's parser would need a transaction.
-std::map<std::string, std::string> scalar_members(std::string_view json)
-{
-    std::map<std::string, std::string> members;
-    std::string name;
-    bool is_value = false;
-    for (int depth = 0; !json.empty();) {
-        const char c = std::exchange(json, json.substr(1)).front();
-        depth += (c == '{' || c == '[') - (c == '}' || c == ']');
-        const std::string text = c == '"' ? take_json_string(json) : std::string(1, c);
-        if (depth != 1)
-            continue;
-        if (c == ':' || c == ',')
-            is_value = c == ':';
-        else if (c == '"')
-            (is_value ? members[name] : name) = text;
-        else if (is_value && c > ' ')
-            members[name] += c;
-    }
-    return members;
-}
 
 // The margin covers the time that a request takes to arrive. Without a valid lifetime, a 401 ends the token.
 transport::Clock::duration time_of_use(const std::string &expires_in)
@@ -93,7 +46,7 @@ transport::HttpRequest make_token_request(const Credentials &credentials, std::c
 
 TokenAnswer read_token(const transport::HttpResponse &response, transport::Clock::time_point now)
 {
-    std::map<std::string, std::string> members = scalar_members(response.excerpt);
+    std::map<std::string, std::string> members = json_members(response.excerpt);
     const auto failure = [](const std::string &cause) {
         return TokenAnswer{nullptr, "could not get an access token: " + cause};
     };

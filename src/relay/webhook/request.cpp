@@ -21,8 +21,19 @@ std::string header_line(std::string_view name, std::string_view value)
     return line;
 }
 
+// A transform makes its own lines. An envelope has line breaks only as white space of a json value.
+void append_lines(std::string &body, const Options &options, std::string_view event)
+{
+    body += event;
+    if (!options.has_transform())
+        std::replace_if(
+            body.end() - std::ssize(event), body.end(), [](char c) { return c == '\n' || c == '\r'; }, ' ');
+    if (!body.ends_with('\n'))
+        body += '\n';
+}
+
 // The ID depends on all events, so that a receiver never takes another batch for a duplicate of this one.
-std::shared_ptr<const Content> content_of_batch(std::span<const Position> deliveries)
+std::shared_ptr<const Content> content_of_batch(const Options &options, std::span<const Position> deliveries)
 {
     std::string ids;
     std::string body;
@@ -31,11 +42,16 @@ std::shared_ptr<const Content> content_of_batch(std::span<const Position> delive
                         [](std::size_t sum, const Position &each) { return sum + each->content->body.size(); }));
     for (const Position &delivery : deliveries) {
         ids += delivery->content->message_id;
-        body.append(body.empty() ? "[" : ",").append(delivery->content->body);
+        if (options.sends_lines)
+            append_lines(body, options, delivery->content->body);
+        else
+            body.append(body.empty() ? "[" : ",").append(delivery->content->body);
     }
-    body += ']';
-    return std::make_shared<Content>(
-        Content{derived_message_id(ids, 0), shared_event_type(deliveries), "application/json", std::move(body)});
+    if (!options.sends_lines)
+        body += ']';
+    return std::make_shared<Content>(Content{derived_message_id(ids, 0), shared_event_type(deliveries),
+                                             options.sends_lines ? "application/x-ndjson" : "application/json",
+                                             std::move(body)});
 }
 
 std::shared_ptr<const Content> content_of_request(const Options &options, std::span<const Position> deliveries)
@@ -43,7 +59,7 @@ std::shared_ptr<const Content> content_of_request(const Options &options, std::s
     const Delivery &first = *deliveries.front();
     if (!transport::has_body(first.route->method))
         return std::make_shared<Content>(Content{first.content->message_id, first.content->event_type});
-    return options.sends_batches() ? content_of_batch(deliveries) : first.content;
+    return options.sends_batches() ? content_of_batch(options, deliveries) : first.content;
 }
 
 } // namespace
@@ -70,7 +86,8 @@ transport::HttpRequest make_request(const Endpoint &endpoint, std::span<const Po
                                    .headers = config.options.headers.literal,
                                    .body = {kept, &content.body},
                                    .timeout = std::chrono::milliseconds(config.options.timeout),
-                                   .method = route.method};
+                                   .method = route.method,
+                                   .needs_body = !config.options.error_member.empty()};
     if (config.credentials)
         request.identity = config.credentials->identity;
     request.headers.reserve(request.headers.size() + config.options.headers.templates.size() + 9);

@@ -214,7 +214,7 @@ void restore_outage(Endpoint &endpoint, WallTime now)
 
 bool is_success(const Route &route, const HttpResponse &response)
 {
-    return response.succeeded() ||
+    return (response.succeeded() && response.error.empty()) ||
            (route.method == "DELETE" && (response.status == not_found || response.status == gone));
 }
 

@@ -4,6 +4,7 @@
 // alone can use up a retry. After a batch has failed, or a token was outdated, the deliveries stay in the queue, and
 // are sent again in smaller batches or with a new token.
 #include "relay/webhook/event_context.hpp"
+#include "relay/webhook/json_members.hpp"
 #include "relay/webhook/request.hpp"
 #include "relay/webhook/retry_policy.hpp"
 #include "relay/webhook/scheduler.hpp"
@@ -86,6 +87,20 @@ void forget_routes(std::span<const Position> deliveries)
 {
     for (const Position &delivery : deliveries)
         delivery->route.reset();
+}
+
+// Bulk APIs report a refused item under status 200. Requests that carry no items go to other parts of such an API,
+// whose responses need not have the member.
+std::string error_in_body(const std::string &member, const Delivery &first, std::string_view body)
+{
+    const auto members = json_members(body);
+    const auto found = members.find(member);
+    const bool carries_items = transport::has_body(first.route->method) && first.content->event_type != ping_type;
+    if (found == members.end())
+        return carries_items ? "the response is not a JSON object with the member \"" + member + "\"" : "";
+    if (relay::is_one_of(found->second, {"false", "null", "0", "", "[]", "{}"}))
+        return "";
+    return "the response reports a failure in \"" + member + "\": see outbox.webhook_attempts";
 }
 
 // Servers such as nginx answer only with status 400.
@@ -212,6 +227,9 @@ void Scheduler::conclude(Endpoint &endpoint, Request request, transport::HttpRes
         delivery->in_flight = false;
         endpoint.busy_keys.erase(delivery->key);
     }
+    if (const std::string &member = endpoint.config.options.error_member; !member.empty() && response.succeeded())
+        response.error = error_in_body(member, *deliveries.front(), response.excerpt);
+    response.excerpt = response.excerpt.substr(0, transport::excerpt_size);
     if (request.token) {
         if (response.status == unauthorized && renews_token(endpoint, *request.token, deliveries, now))
             return forget_routes(deliveries);

@@ -22,6 +22,17 @@ void keep_own_part(const Delivery &delivery, std::vector<std::string> &bodies)
         bodies.resize(1);
 }
 
+// The lines of an event may depend on each other, as an action and its document do, so no batch may separate them.
+void join_lines(std::vector<std::string> &bodies)
+{
+    std::string lines;
+    for (const std::string &body : bodies)
+        lines.append(body).append(body.empty() || body.ends_with('\n') ? "" : "\n");
+    bodies.clear();
+    if (!lines.empty())
+        bodies.push_back(std::move(lines));
+}
+
 // The first result keeps the ID of the event.
 std::shared_ptr<const Content> content_of_part(const Content &event, std::size_t part, std::string body)
 {
@@ -94,6 +105,8 @@ bool Scheduler::end_transforms(relay::TransformResults results, WallTime began, 
         const auto [endpoint, position] = *next++;
         note_served(endpoint);
         keep_own_part(*position, bodies);
+        if (endpoint->config.options.sends_lines)
+            join_lines(bodies);
         has_new_bodies |= !bodies.empty();
         apply_transform_success(*endpoint, now);
         if (bodies.empty())

@@ -2,6 +2,7 @@
 
 #include <charconv>
 #include <climits>
+#include <cstring>
 
 namespace outbox::webhook {
 
@@ -12,10 +13,12 @@ using relay::whole_number;
 namespace {
 
 constexpr std::size_t max_ca_size = 32'768;
+constexpr std::size_t max_member_name = 100;
 constexpr std::size_t max_retries = 100;
 constexpr int max_retry_delay = 7 * 24 * 3600;
-constexpr std::array<std::string_view, 4> body_names{"envelope", "payload", "cloudevents", "batch"};
-constexpr std::array bodies{relay::Body::envelope, relay::Body::payload, relay::Body::cloudevents, relay::Body::batch};
+constexpr std::array<std::string_view, 5> body_names{"envelope", "payload", "cloudevents", "batch", "ndjson"};
+constexpr std::array bodies{relay::Body::envelope, relay::Body::payload, relay::Body::cloudevents, relay::Body::batch,
+                            relay::Body::batch};
 
 // A missing ID in the application must not subscribe one tenant to the events of all.
 template <std::string Options::*Id>
@@ -59,6 +62,23 @@ void set_batch_limit(Options &options, const Option &option)
     options.*To = parsed.*From;
 }
 
+void set_body(Options &options, const Option &option)
+{
+    const auto chosen = relay::choice<std::size_t>(option, body_names);
+    options.body = bodies.at(chosen);
+    options.sends_lines = body_names.at(chosen) == "ndjson";
+}
+
+void set_error_member(Options &options, const Option &option)
+{
+    const auto is_plain = [](char c) { return c > ' ' && c <= '~' && std::strchr(".[/\"'", c) == nullptr; };
+    if (option.text.empty() || option.text.size() > max_member_name || !std::ranges::all_of(option.text, is_plain))
+        throw OptionError("invalid value for option \"error_member\"",
+                          "Name a top-level member of the response, such as \"errors\", in up to " +
+                              std::to_string(max_member_name) + " ASCII characters.");
+    options.error_member = option.text;
+}
+
 void set_ca(Options &options, const Option &option)
 {
     if (option.text.empty() || option.text.size() > max_ca_size)
@@ -83,14 +103,14 @@ constexpr relay::KnownOption<Options> known_options[] = {
     {"auth", "object", refuse_secret},
     {"batch_body_size", "number", set_batch_limit<&Options::batch_body_size, &relay::RelayOptions::batch_body_size>},
     {"batch_events", "number", set_batch_limit<&Options::batch_events, &relay::RelayOptions::batch_events>},
-    {"body", "string",
-     [](Options &to, const Option &from) { to.body = bodies.at(relay::choice<std::size_t>(from, body_names)); }},
+    {"body", "string", set_body},
     {"ca", "string", set_ca},
     // The worker does not need this value, so it is only checked. Its readers call outbox.is_critical().
     {"critical", "boolean", [](Options &, const Option &from) { relay::truth(from); }},
     {"dead_retention", "number",
      [](Options &to, const Option &from) { to.dead_retention = whole_number(from, "seconds", 1, INT_MAX); }},
     {"entities", relay::text_or_list, relay::set_filter<&relay::Filter::entities>},
+    {"error_member", "string", set_error_member},
     {"event_types", relay::text_or_list, relay::set_filter<&relay::Filter::event_types>},
     {"header_templates", "object", [](Options &to, const Option &from) { set_template_headers(to.headers, from); }},
     {"headers", "object", [](Options &to, const Option &from) { set_literal_headers(to.headers, from); }},
@@ -138,7 +158,7 @@ Options parse_options(const std::vector<Option> &options)
                           "Omit them, or set them to null.");
     if (parsed.has_transform() && parsed.body != relay::Body::envelope && !parsed.sends_batches())
         throw OptionError("a transform replaces the envelope, which this \"body\" does not have",
-                          "Use the body envelope or batch.");
+                          "Use the body envelope, batch or ndjson.");
     return parsed;
 }
 

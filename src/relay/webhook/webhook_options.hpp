@@ -12,9 +12,11 @@ struct Options {
     std::string workspace_id; // these two: "" matches every event
     std::string project_id;
     relay::Body body = relay::Body::envelope;
+    bool sends_lines = false;          // the body "ndjson" is a batch with this
     int batch_events = 50;             // these three: of the body "batch"
     int batch_body_size = 1024 * 1024; // bytes
     int linger = 5;                    // milliseconds
+    std::string error_member;
     Routes requests;
     HeaderOptions headers;
     std::optional<bool> trace_headers;
@@ -41,6 +43,7 @@ struct Options {
         return !headers.templates.empty() || !headers.signature.name.empty() || log_requests || has_transform() ||
                dead_retention > 0 || !requests.empty();
     }
+    bool needs_catalog_1_5() const { return sends_lines || !error_member.empty(); }
 
     bool matches(const log::EventView &event) const
     {

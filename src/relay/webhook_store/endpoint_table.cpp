@@ -203,6 +203,8 @@ Options options_of(const std::string &json)
     Options options = webhook::parse_options(pg::options_of_json(json));
     if (options.needs_catalog_1_2())
         pg::require_catalog(pg::Catalog::v1_2, "these webhook options need");
+    if (options.needs_catalog_1_5())
+        pg::require_catalog(pg::Catalog::v1_5, "these webhook options need");
     return options;
 }
 

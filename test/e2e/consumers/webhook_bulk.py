@@ -1,0 +1,54 @@
+"""Bulk APIs: batches as lines, and failures that a response reports under status 200."""
+
+import json
+
+import psycopg
+import pytest
+
+from harness.handlers import emit
+from harness.receiver import create_webhook, wait_webhook
+from harness.waiting import wait_until
+
+
+def test_the_results_of_an_event_are_lines_that_stay_in_one_request(brokerless, receiver):
+    pg = brokerless
+    pg.execute(r"""CREATE FUNCTION lines(event jsonb, destination text) RETURNS SETOF text LANGUAGE sql
+                   AS $$ VALUES (E'a\nb\n'), (''), (event ->> 'entity_id') $$;
+                   CREATE FUNCTION number(event jsonb, destination text) RETURNS text LANGUAGE sql RETURN event ->> 'entity_id';
+                   CREATE TABLE t (id int PRIMARY KEY, value json); SELECT outbox.track('t')""")
+    batches = {"batch_events": 2, "linger": 1000}
+    create_webhook(pg, receiver, "lines", body="ndjson", transform="lines", **batches)
+    create_webhook(pg, receiver, "envelopes", body="ndjson", **batches)
+    create_webhook(pg, receiver, "array", body="batch", transform="number", **batches)
+    pg.execute(r"INSERT INTO t VALUES (1, E'[1,\r\n2]'), (2, '3')")
+    lines, envelopes, array = (receiver.wait(1, path)[0] for path in ("/lines", "/envelopes", "/array"))
+    assert (lines.body, lines.headers["content-type"]) == (b"a\nb\n1\na\nb\n2\n", "application/x-ndjson")
+    assert [json.loads(line)["payload"]["data"]["value"] for line in envelopes.body.splitlines()] == [[1, 2], 3]
+    assert (array.body, array.headers["content-type"]) == (b"[1,2]", "application/json")
+
+
+def test_a_response_succeeds_only_if_its_error_member_is_readable_and_empty(brokerless, receiver):
+    pg = brokerless
+    good = [f'{{"items": [{{"errors": true, "text": "{"}" * 1000}"}}], "errors": {value}}}'
+            for value in ("false", "null", "0", "[ ]", "{}", '""')]
+    bad = [*(f'{{"errors": {value}}}' for value in ("true", "2", "[[]]", '[""]', '{"a": 0}', '"no"')),
+           "", "<html>", '{"a": {"errors": false}}', '[{"errors": false}]', '{"errors": ', '{"errors": false}' + " " * 70_000]
+    receiver.answer = lambda request: (200, {}, (good + bad)[int(request.path[2:])].encode())
+    for number in range(len(good + bad)):
+        create_webhook(pg, receiver, f"w{number:02}", error_member="errors", retry_schedule=[3600])
+    emit(pg, 1)
+    wait_until(lambda: pg.value("SELECT bool_and(delivered + failed > 0) FROM outbox.webhooks"))
+    assert pg.execute("SELECT delivered FROM outbox.webhooks ORDER BY name") == [(1,)] * len(good) + [(0,)] * len(bad)
+    assert pg.value("SELECT max(length(response)) FROM outbox.webhook_attempts") == 256
+    with pytest.raises(psycopg.errors.InvalidParameterValue, match="top-level member"):
+        create_webhook(pg, receiver, "path", error_member="$.errors")
+
+
+def test_a_batch_with_a_refused_item_is_split(brokerless, receiver):
+    def answer(request):
+        return 200, {}, json.dumps({"errors": b'"entity_id":"7"' in request.body}).encode()
+
+    receiver.answer = answer
+    create_webhook(brokerless, receiver, "w", body="ndjson", error_member="errors", retry_schedule=[3600])
+    emit(brokerless, 20)
+    wait_webhook(brokerless, "w", "(delivered, backlog) = (19, 1) AND last_error ~ 'reports a failure'")
