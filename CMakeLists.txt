@@ -51,6 +51,7 @@ list(APPEND PLAIN_SOURCES
     src/relay/webhook/event_context.cpp
     src/relay/webhook/header_options.cpp
     src/relay/webhook/json_members.cpp
+    src/relay/webhook/mirror.cpp
     src/relay/webhook/request.cpp
     src/relay/webhook/retry_policy.cpp
     src/relay/webhook/routes.cpp

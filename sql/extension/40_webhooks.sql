@@ -158,12 +158,14 @@ CREATE OR REPLACE FUNCTION outbox.ping_webhook(name text) RETURNS uuid
 COMMENT ON FUNCTION outbox.ping_webhook IS 'Sends a test event to this webhook only. Returns its message_id.';
 
 -- The worker schedules the oldest delivery of each key when it reloads. With its old queued_at, a delivery would overtake the
--- backlog of all keys, and outbox.health() would report it as late.
+-- backlog of all keys, and outbox.health() would report it as late. A dead TRUNCATE has let later rows pass, which it
+-- must not remove.
 CREATE OR REPLACE FUNCTION outbox.revive_deliveries(webhook_id bigint, event_id uuid) RETURNS bigint
     LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
     WITH revived AS (
         UPDATE outbox.webhook_delivery AS d
            SET dead = false, skipped = false, queued_at = now(), attempts = 0, first_failed_at = NULL, last_error = NULL, envelope = NULL,
+               effect = CASE effect WHEN 'truncate' THEN 'partial truncate' ELSE effect END,
                body = CASE WHEN w.options ? 'transform' THEN coalesce(envelope, body) ELSE body END,
                awaits_transform = awaits_transform OR w.options ? 'transform' AND envelope IS NOT NULL
           FROM outbox.webhook AS w
@@ -219,7 +221,8 @@ CREATE OR REPLACE VIEW outbox.webhooks AS
            (SELECT error FROM outbox.webhook_attempt AS a
              WHERE a.webhook_id = w.id AND error IS NOT NULL ORDER BY finished_at DESC LIMIT 1) AS last_error,
            coalesce(s.filtered, 0) AS filtered, coalesce(s.deferred, 0) AS deferred,
-           (SELECT max(finished_at) FROM outbox.webhook_attempt AS a WHERE a.webhook_id = w.id AND error IS NOT NULL) AS last_error_at
+           (SELECT max(finished_at) FROM outbox.webhook_attempt AS a WHERE a.webhook_id = w.id AND error IS NOT NULL) AS last_error_at,
+           coalesce(s.replaced, 0) AS replaced
       FROM outbox.destination_state AS w
       LEFT JOIN outbox.webhook ON webhook.webhook_id = w.id     -- the planner drops this outer join unless a query reads host
       LEFT JOIN outbox.webhook_state AS s ON s.webhook_id = w.id

@@ -9,6 +9,9 @@
 
 namespace outbox::log {
 
+// On the event of a TRUNCATE that has left other tables of its entity type alone.
+inline constexpr const char *partial_header = "outbox-partial";
+
 inline bool is_own_header(std::string_view name)
 {
     constexpr std::string_view names[] = {"created-at", "entity-type",  "entity-id",      "workspace-id",

@@ -78,7 +78,7 @@ CREATE TABLE outbox.undelivered (
     lowest_id      bigint      NOT NULL,
     highest_id     bigint      NOT NULL,
     since          timestamptz NOT NULL DEFAULT clock_timestamp(),
-    state          text        NOT NULL CHECK (state IN ('discarded', 'dropped')),
+    state          text        NOT NULL CHECK (state IN ('discarded', 'dropped', 'replaced')),
     ids            bigint[]    NOT NULL
 );
 CREATE INDEX undelivered_highest ON outbox.undelivered (highest_id);

@@ -6,6 +6,7 @@
 #include "relay/flow/rate_limit.hpp"
 #include "relay/message/transform.hpp"
 #include "relay/webhook/access_token.hpp"
+#include "relay/webhook/mirror.hpp"
 
 #include <list>
 #include <unordered_set>
@@ -35,7 +36,8 @@ struct Delivery {
     std::int64_t id = 0;  // increases per webhook
     std::int64_t key = 0; // an unordered event has a key to itself
     std::shared_ptr<const Content> content;
-    std::string context{}; // event_context.hpp
+    std::string context{};                        // event_context.hpp
+    std::shared_ptr<const MirrorChange> change{}; // null unless the webhook is a mirror
     int attempts = 0;
     WallTime next_attempt{};
     WallTime first_failed_at{};
@@ -48,10 +50,13 @@ struct Delivery {
     bool dead = false;
     bool stored = false; // it has a row in outbox.webhook_delivery
     bool in_flight = false;
-    // These three are not stored.
+    // These four are not stored.
+    bool only_to_transform = false; // its results go back to the table, which decides what they replace
     bool was_unauthorized = false;
     std::uint16_t batch_limit = UINT16_MAX; // lower after it was in a batch that failed
     std::shared_ptr<const Route> route{};   // null until it is needed
+
+    bool has_effect(Effect effect) const { return change && change->effect == effect; }
 };
 
 using Position = std::list<Delivery>::iterator;
@@ -137,6 +142,7 @@ struct Endpoint {
     std::list<Delivery> queue;                  // of each key, the oldest part of its backlog
     std::unordered_set<std::int64_t> busy_keys; // with a request in flight
     int requests = 0;                           // in flight
+    int truncations = 0;                        // in the queue of a mirror
     int window = 1;                             // of concurrent requests
     int failures = 0;                           // in a row
     int probe_size = 1;                         // deliveries to load while it is failing

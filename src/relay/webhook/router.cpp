@@ -13,13 +13,23 @@ std::string_view tenant_of(const Config &config)
     return config.options.workspace_id.empty() ? config.options.project_id : config.options.workspace_id;
 }
 
+// A mirror orders by entity. Rows that share an ordering key would wait for each other's failures, and a row that
+// changes its ordering key could overtake itself.
+std::int64_t delivery_key(const Options &options, log::EventView event)
+{
+    if (options.mirror && event.entity_id)
+        event.ordering_key.reset();
+    return static_cast<std::int64_t>(relay::ordering_key_of(event).value_or(event.id.value));
+}
+
 Delivery delivery_of(const Config &config, const log::EventView &event, std::shared_ptr<const Content> content)
 {
     return {.webhook = config.id,
             .id = event.id.value,
-            .key = static_cast<std::int64_t>(relay::ordering_key_of(event).value_or(event.id.value)),
+            .key = delivery_key(config.options, event),
             .content = std::move(content),
             .context = context_of(config.options, event),
+            .change = config.options.mirror ? std::make_shared<MirrorChange>(mirror_change_of(event)) : nullptr,
             .awaits_transform = config.options.has_transform()};
 }
 

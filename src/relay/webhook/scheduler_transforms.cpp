@@ -175,6 +175,7 @@ void Scheduler::replace(Endpoint &endpoint, Position position, std::vector<std::
                         .key = event.key,
                         .content = content_of_part(*event.content, part, std::move(bodies[part])),
                         .context = event.context,
+                        .change = event.change,
                         .next_attempt = event.next_attempt,
                         .queued_at = event.queued_at,
                         .envelope = keeps_envelope ? event.content : nullptr,

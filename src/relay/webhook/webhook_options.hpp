@@ -17,6 +17,7 @@ struct Options {
     int batch_body_size = 1024 * 1024; // bytes
     int linger = 5;                    // milliseconds
     std::string error_member;
+    bool mirror = false;
     Routes requests;
     HeaderOptions headers;
     std::optional<bool> trace_headers;
@@ -43,7 +44,7 @@ struct Options {
         return !headers.templates.empty() || !headers.signature.name.empty() || log_requests || has_transform() ||
                dead_retention > 0 || !requests.empty();
     }
-    bool needs_catalog_1_5() const { return sends_lines || !error_member.empty(); }
+    bool needs_catalog_1_5() const { return mirror || sends_lines || !error_member.empty(); }
 
     bool matches(const log::EventView &event) const
     {

@@ -18,6 +18,23 @@ std::string_view from_utf8(std::string_view text)
     return pg::call([&] { return log::from_utf8(text); });
 }
 
+std::array<std::optional<std::string_view>, 3> mirror_columns(const Delivery &delivery)
+{
+    if (!delivery.change)
+        return {};
+    const auto &[effect, entity_type, row_key] = *delivery.change;
+    return {effect_names.at(static_cast<std::size_t>(effect)), from_utf8(entity_type),
+            row_key ? std::optional(from_utf8(*row_key)) : std::nullopt};
+}
+
+std::shared_ptr<const MirrorChange> stored_change(const std::string &effect, const std::string &entity_type,
+                                                  const pg::Value &row_key)
+{
+    return std::make_shared<MirrorChange>(
+        MirrorChange{static_cast<Effect>(std::ranges::find(effect_names, effect) - effect_names.begin()),
+                     relay::in_utf8(entity_type), row_key ? pg::Value(relay::in_utf8(*row_key)) : std::nullopt});
+}
+
 std::string insert_statement(const std::string &new_columns)
 {
     return R"sql(
@@ -29,16 +46,20 @@ std::string insert_statement(const std::string &new_columns)
                                                WHERE webhook_id = c.webhook AND key_hash = c.key AND NOT dead ORDER BY id LIMIT 1) IS NULL
                     THEN due END)sql" +
            new_columns + R"sql(
-          FROM unnest($1, $2, $3, $4, $5, $6::uuid[], $7, $8, $9, $10, $11, $12, $13, $14, $15::uuid[], $16)
+          FROM unnest($1, $2, $3, $4, $5, $6::uuid[], $7, $8, $9, $10, $11, $12, $13, $14, $15::uuid[], $16, $17, $18, $19)
                AS c (webhook, id, key, attempts, dead, message_id, event_type, content_type, body, due, first_failed_at, job_id, headers,
-                     awaits_transform, event_id, queued_at))sql";
+                     awaits_transform, event_id, queued_at, effect, entity_type, row_key))sql";
 }
 
 void insert(std::vector<Delivery> &deliveries)
 {
     static pg::Query<> insert_1_1(insert_statement(""));
     static pg::Query<> insert_1_2(insert_statement(", first_failed_at, job_id, headers, awaits_transform, event_id"));
-    pg::Query<> &statement = pg::has_catalog(pg::Catalog::v1_2) ? insert_1_2 : insert_1_1;
+    static pg::Query<> insert_1_5(insert_statement(
+        ", first_failed_at, job_id, headers, awaits_transform, event_id, effect, entity_type, row_key"));
+    pg::Query<> &statement = pg::has_catalog(pg::Catalog::v1_5)   ? insert_1_5
+                             : pg::has_catalog(pg::Catalog::v1_2) ? insert_1_2
+                                                                  : insert_1_1;
     std::ranges::sort(deliveries, {}, &Delivery::id);
     std::set<std::pair<WebhookId, std::int64_t>> keys;
     pg::Batch rows;
@@ -52,11 +73,12 @@ void insert(std::vector<Delivery> &deliveries)
                                  : each.next_attempt;
         const Content &content = *each.content;
         const bool first = !each.dead && keys.emplace(each.webhook, each.key).second;
+        const auto [effect, entity_type, row_key] = mirror_columns(each);
         rows.add(each.webhook, each.id, each.key, each.attempts, each.dead, content.message_id,
                  relay::in_database(content.event_type), content.content_type, from_utf8(content.body),
                  first ? due : WallTime{}, each.first_failed_at, content.job,
                  each.context.empty() ? std::nullopt : std::optional(from_utf8(each.context)), each.awaits_transform,
-                 content.event_id, each.queued_at);
+                 content.event_id, each.queued_at, effect, entity_type, row_key);
         if ((bytes += content.body.size()) > statement_bytes) {
             rows.run(statement);
             bytes = 0;
@@ -134,12 +156,49 @@ void write_recoveries(const Changes &changes)
             update_1_1({id});
 }
 
-using DueQuery = pg::Query<std::int64_t, std::int64_t, int, std::string, std::string, std::string, std::string,
-                           WallTime, WallTime, std::string, bool, std::optional<std::int64_t>, pg::Value, int, bool>;
+using DueQuery =
+    pg::Query<std::int64_t, std::int64_t, int, std::string, std::string, std::string, std::string, WallTime, WallTime,
+              std::string, bool, std::optional<std::int64_t>, pg::Value, int, bool, pg::Value, pg::Value, pg::Value>;
+
+// For DueQuery. Constants stand for the columns that an older catalog lacks.
+std::string select_list(pg::Catalog catalog)
+{
+    return std::string(" SELECT id, key_hash, attempts, message_id, event_type, content_type, body, queued_at")
+        .append(catalog >= pg::Catalog::v1_2
+                    ? ", first_failed_at, coalesce(headers, ''), awaits_transform, job_id, event_id"
+                    : ", NULL::timestamptz, '', false, NULL::bigint, NULL")
+        .append(catalog >= pg::Catalog::v1_3 ? ", part, has_next_part" : ", 0, false")
+        .append(catalog >= pg::Catalog::v1_5 ? ", effect, entity_type, row_key" : ", NULL, NULL, NULL");
+}
+
+std::vector<Delivery> read_deliveries(const Config &config, DueQuery &select, const pg::Arguments &arguments)
+{
+    std::vector<Delivery> deliveries;
+    for (const auto &[id, key, attempts, message_id, event_type, content_type, body, queued_at, first_failed_at,
+                      headers, awaits_transform, job, event_id, part, has_next_part, effect, entity_type, row_key] :
+         select(arguments))
+        deliveries.push_back(
+            {.webhook = config.id,
+             .id = id,
+             .key = key,
+             .content = std::make_shared<Content>(
+                 Content{message_id, relay::in_utf8(event_type), content_type, relay::in_utf8(body), job, event_id}),
+             .context = relay::in_utf8(headers),
+             .change =
+                 config.options.mirror && effect ? stored_change(*effect, entity_type.value_or(""), row_key) : nullptr,
+             .attempts = attempts,
+             .first_failed_at = first_failed_at,
+             .queued_at = queued_at,
+             .part = part,
+             .has_next_part = has_next_part,
+             .awaits_transform = awaits_transform,
+             .stored = true});
+    return deliveries;
+}
 
 // $4 asks for untried keys. No index tells them from the others, so the search reads only the two ends of the due keys.
 // New events are at the recent end. A key that fails moves there too, which leaves an untried backlog at the other.
-std::string due_deliveries(const char *new_columns)
+std::string due_deliveries(pg::Catalog catalog)
 {
     return std::string(R"sql(
         WITH heads AS NOT MATERIALIZED (SELECT key_hash, attempts, next_attempt_at FROM outbox.webhook_delivery
@@ -150,9 +209,8 @@ std::string due_deliveries(const char *new_columns)
                      SELECT key_hash FROM (TABLE heads ORDER BY next_attempt_at DESC LIMIT $5) AS newest WHERE $4 AND attempts = 0
                      UNION ALL
                      SELECT key_hash FROM (TABLE heads ORDER BY next_attempt_at LIMIT $5) AS oldest WHERE $4 AND attempts = 0
-                     LIMIT $3) AS found)
-        SELECT id, key_hash, attempts, message_id, event_type, content_type, body, queued_at, )sql")
-        .append(new_columns)
+                     LIMIT $3) AS found))sql")
+        .append(select_list(catalog))
         .append(R"sql(
           FROM (SELECT d.*, sum(octet_length(body)) OVER (ORDER BY id) - octet_length(body) AS bytes_before
                   FROM keys, LATERAL (SELECT * FROM outbox.webhook_delivery
@@ -207,12 +265,12 @@ void write_deliveries(Changes &changes)
 
 void load_deliveries(Scheduler &scheduler)
 {
-    static DueQuery select_1_1(due_deliveries("NULL::timestamptz, '', false, NULL::bigint, NULL, 0, false"));
-    static DueQuery select_1_2(
-        due_deliveries("first_failed_at, coalesce(headers, ''), awaits_transform, job_id, event_id, 0, false"));
-    static DueQuery select_1_3(due_deliveries(
-        "first_failed_at, coalesce(headers, ''), awaits_transform, job_id, event_id, part, has_next_part"));
-    DueQuery &select = pg::has_catalog(pg::Catalog::v1_3)   ? select_1_3
+    static DueQuery select_1_1(due_deliveries(pg::Catalog::v1_1));
+    static DueQuery select_1_2(due_deliveries(pg::Catalog::v1_2));
+    static DueQuery select_1_3(due_deliveries(pg::Catalog::v1_3));
+    static DueQuery select_1_5(due_deliveries(pg::Catalog::v1_5));
+    DueQuery &select = pg::has_catalog(pg::Catalog::v1_5)   ? select_1_5
+                       : pg::has_catalog(pg::Catalog::v1_3) ? select_1_3
                        : pg::has_catalog(pg::Catalog::v1_2) ? select_1_2
                                                             : select_1_1;
     static pg::Query<WallTime> next(R"sql(
@@ -227,24 +285,8 @@ void load_deliveries(Scheduler &scheduler)
     const std::vector in_memory(keys.begin(), keys.end());
     const bool wants_untried = endpoint.search.load == Try::first;
 
-    std::vector<Delivery> deliveries;
-    for (const auto &[delivery_id, key, attempts, message_id, event_type, content_type, body, queued_at,
-                      first_failed_at, headers, awaits_transform, job, event_id, part, has_next_part] :
-         select({id, in_memory, scheduler.load_size(endpoint), wants_untried, Search::depth}))
-        deliveries.push_back(
-            {.webhook = id,
-             .id = delivery_id,
-             .key = key,
-             .content = std::make_shared<Content>(
-                 Content{message_id, relay::in_utf8(event_type), content_type, relay::in_utf8(body), job, event_id}),
-             .context = relay::in_utf8(headers),
-             .attempts = attempts,
-             .first_failed_at = first_failed_at,
-             .queued_at = queued_at,
-             .part = part,
-             .has_next_part = has_next_part,
-             .awaits_transform = awaits_transform,
-             .stored = true});
+    std::vector<Delivery> deliveries = read_deliveries(
+        endpoint.config, select, {id, in_memory, scheduler.load_size(endpoint), wants_untried, Search::depth});
     if (!deliveries.empty() || wants_untried)
         return scheduler.loaded(id, std::move(deliveries), {});
     const auto later = next({id, in_memory});

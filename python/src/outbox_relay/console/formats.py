@@ -13,7 +13,7 @@ from markupsafe import Markup, escape
 NOTHING = "–"
 TONES = {"good": {"ok", "active", "idle", "relaying", "processed", "done"},
          "bad": {"failing", "disabled", "dead", "failed", "discarded", "dropped"},
-         "quiet": {"unused", "left out", "cancelled", "gone", "unknown", "running", "scheduled"}}
+         "quiet": {"unused", "left out", "replaced", "cancelled", "gone", "unknown", "running", "scheduled"}}
 JSON_TOKEN = re.compile(r'''"(?:[^"\\]|\\.)*"|\{\s*\}|\[\s*\]|[][{},:]|[^][{},:"\s]+''')
 MAX_INDENT = 20
 NAMED_EVENT = re.compile(r"\Aevent \S+?(: | (?=is |was |has ))")

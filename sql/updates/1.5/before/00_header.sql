@@ -4,4 +4,5 @@
 -- sql/updates/1.5/after.
 
 -- Wait for a VACUUM before taking any lock that blocks other sessions. List each table that the script alters.
-LOCK outbox.relay, outbox.scheduled_event IN SHARE UPDATE EXCLUSIVE MODE;
+LOCK outbox.relay, outbox.scheduled_event, outbox.webhook_delivery, outbox.webhook_state, outbox.undelivered
+  IN SHARE UPDATE EXCLUSIVE MODE;

@@ -1,0 +1,37 @@
+#include "relay/webhook/mirror.hpp"
+
+#include "base/json_text.hpp"
+#include "log/header_names.hpp"
+#include "relay/message/audience.hpp"
+
+namespace outbox::webhook {
+
+namespace {
+
+// A rule can give TRUNCATE any verb, so only the payload tells. The second form has been stored as jsonb at a source.
+bool is_truncation(const log::EventView &event)
+{
+    return event.entity_type && !event.entity_id &&
+           (event.payload == R"({"data":{},"previous_attributes":{}})" ||
+            event.payload == R"({"data": {}, "previous_attributes": {}})");
+}
+
+} // namespace
+
+MirrorChange mirror_change_of(const log::EventView &event)
+{
+    MirrorChange change{.entity_type = std::string(event.entity_type.value_or(""))};
+    const bool is_replayed = relay::integer_header(event, "outbox-replay").has_value();
+    if (is_truncation(event)) {
+        const bool is_partial = is_replayed || relay::find_header<bool>(event, log::partial_header).has_value();
+        change.effect = is_partial ? Effect::partial_truncate : Effect::truncate;
+    } else if (event.entity_id) {
+        change.effect = is_replayed ? Effect::none : Effect::row;
+        // Tenants with a schema each have the same entity types and IDs.
+        relay::append_json_string(change.row_key.emplace(), *event.entity_id);
+        change.row_key->append(event.workspace_id.value_or(""));
+    }
+    return change;
+}
+
+} // namespace outbox::webhook

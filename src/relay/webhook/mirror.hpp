@@ -1,0 +1,29 @@
+// What an event means to a webhook with the option "mirror", which keeps a copy of a table. The rules that follow from
+// it are in webhook_store/mirror_table.hpp. Plain C++.
+#pragma once
+
+#include "log/event.hpp"
+
+#include <array>
+#include <string>
+
+namespace outbox::webhook {
+
+enum class Effect : std::uint8_t {
+    none,             // it is replayed, or has no entity_id
+    row,              // it has the newest state of its row
+    truncate,         // all earlier rows of its entity type are gone
+    partial_truncate, // some rows of its type remain, or have been sent since; no request can say which
+};
+// As they are stored.
+inline constexpr std::array<std::string_view, 4> effect_names{"none", "row", "truncate", "partial truncate"};
+
+struct MirrorChange {
+    Effect effect = Effect::none;
+    std::string entity_type;
+    std::optional<std::string> row_key{};
+};
+
+MirrorChange mirror_change_of(const log::EventView &event);
+
+} // namespace outbox::webhook
