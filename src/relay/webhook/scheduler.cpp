@@ -124,7 +124,7 @@ void Scheduler::loaded(WebhookId id, std::vector<Delivery> deliveries, WallTime 
     if (endpoint.search.load == Try::first)
         put_newest_keys_first(deliveries);
     for (Delivery &delivery : deliveries)
-        bytes_ += size_of(endpoint.queue.emplace_back(std::move(delivery)));
+        put(endpoint, endpoint.queue.end(), std::move(delivery));
     if (Search &search = endpoint.search; search.load == Try::retry)
         endpoint.load_at = next;
     else if (deliveries.empty())
@@ -132,9 +132,27 @@ void Scheduler::loaded(WebhookId id, std::vector<Delivery> deliveries, WallTime 
     list(endpoint);
 }
 
-// A delivery that cannot be sent soon would only take memory. And one must not overtake those that are in the table.
-bool Scheduler::may_keep_in_memory(const Endpoint &endpoint, WallTime now) const
+void Scheduler::load_again(WebhookId id)
 {
+    Endpoint &endpoint = endpoints_.at(id);
+    endpoint.note_table_change();
+    list(endpoint);
+}
+
+void Scheduler::note_replaced(WebhookId id, std::int64_t pending, std::int64_t dead)
+{
+    State &state = endpoints_.at(id).state;
+    state.backlog -= pending;
+    state.dead -= dead;
+}
+
+// A delivery that cannot be sent soon would only take memory. And one must not overtake those that are in the table.
+// Only a load applies the rules of a mirror (webhook_store/mirror_table.hpp).
+bool Scheduler::may_keep_in_memory(const Endpoint &endpoint, const Delivery &delivery, WallTime now) const
+{
+    if (delivery.change &&
+        (endpoint.state.dead > 0 || endpoint.truncations > 0 || delivery.has_effect(Effect::truncate)))
+        return false;
     const std::size_t memory_limit = endpoint.queue.empty() ? hard_memory_limit : soft_memory_limit;
     const bool has_room = endpoint.queue.size() < max_queue && bytes_ < memory_limit;
     return has_room && endpoint.is_sending(now) && endpoint.all_in_memory();
@@ -149,9 +167,8 @@ void Scheduler::add(Delivery delivery, WallTime now)
     delivery.next_attempt = now;
     if (delivery.queued_at == WallTime{})
         delivery.queued_at = now; // the results of a transform inherit it
-    if (may_keep_in_memory(endpoint, now)) {
-        bytes_ += size_of(endpoint.queue.emplace_back(std::move(delivery)));
-        ++unstored_;
+    if (may_keep_in_memory(endpoint, delivery, now)) {
+        put(endpoint, endpoint.queue.end(), std::move(delivery));
     } else {
         spill(std::move(delivery));
         endpoint.note_table_change();
@@ -351,12 +368,21 @@ void Scheduler::notify(Notice notice, WallTime now)
         changes_.notices.push_back(std::move(notice));
 }
 
+Delivery &Scheduler::put(Endpoint &endpoint, Position before, Delivery delivery)
+{
+    bytes_ += size_of(delivery);
+    unstored_ += delivery.stored ? 0 : 1;
+    endpoint.truncations += delivery.has_effect(Effect::truncate) ? 1 : 0;
+    return *endpoint.queue.insert(before, std::move(delivery));
+}
+
 Delivery Scheduler::take(Endpoint &endpoint, Position position)
 {
     Delivery delivery = std::move(*position);
     endpoint.queue.erase(position);
     bytes_ -= size_of(delivery);
     unstored_ -= delivery.stored ? 0 : 1;
+    endpoint.truncations -= delivery.has_effect(Effect::truncate) ? 1 : 0;
     return delivery;
 }
 

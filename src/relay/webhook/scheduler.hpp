@@ -78,6 +78,10 @@ class Scheduler {
     void remove(WebhookId id);
     // `next`: when to look into the table again.
     void loaded(WebhookId id, std::vector<Delivery> deliveries, WallTime next);
+    // Instead of loaded(), if the load has only changed the table.
+    void load_again(WebhookId id);
+    // A load has removed so many stored deliveries of a mirror, and has counted them in the stored state.
+    void note_replaced(WebhookId id, std::int64_t pending, std::int64_t dead);
 
     // Forgets the request for this message, if one is in flight. Same requirement.
     void abandon(WebhookId id, const std::string &message_id);
@@ -141,7 +145,7 @@ class Scheduler {
     WallTime next_timer() const { return timers_.empty() ? WallTime::max() : timers_.begin()->first; }
     void list(Endpoint &endpoint);
     void set_timer(Endpoint &endpoint, WallTime at);
-    bool may_keep_in_memory(const Endpoint &endpoint, WallTime now) const;
+    bool may_keep_in_memory(const Endpoint &endpoint, const Delivery &delivery, WallTime now) const;
     bool shared_requests_are_taken() const { return in_flight() >= max_requests_ / 2; }
     void serve(Endpoint &endpoint, const Now &now);
     void await_table(Endpoint &endpoint, WallTime now);
@@ -155,6 +159,7 @@ class Scheduler {
     void write_behind(Delivery delivery, bool keep);
     void log_attempt(Endpoint &endpoint, Attempt attempt);
     void notify(Notice notice, WallTime now);
+    Delivery &put(Endpoint &endpoint, Position before, Delivery delivery);
     Delivery take(Endpoint &endpoint, Position position);
     void spill(Delivery delivery);
     void evict(Endpoint &endpoint, std::optional<std::int64_t> key);

@@ -20,7 +20,7 @@ constexpr std::chrono::minutes time_of_a_refused_token{1};
 // One attempt does not make a delivery suspect, because each probe of an outage has one.
 std::size_t batch_limit_of(const Delivery &delivery)
 {
-    return delivery.attempts > 1 ? 1 : delivery.batch_limit;
+    return delivery.attempts > 1 || delivery.has_effect(Effect::truncate) ? 1 : delivery.batch_limit;
 }
 
 struct CollectedBatch {
@@ -95,7 +95,8 @@ std::string error_in_body(const std::string &member, const Delivery &first, std:
 {
     const auto members = json_members(body);
     const auto found = members.find(member);
-    const bool carries_items = transport::has_body(first.route->method) && first.content->event_type != ping_type;
+    const bool carries_items = transport::has_body(first.route->method) && first.content->event_type != ping_type &&
+                               !first.has_effect(Effect::truncate);
     if (found == members.end())
         return carries_items ? "the response is not a JSON object with the member \"" + member + "\"" : "";
     if (relay::is_one_of(found->second, {"false", "null", "0", "", "[]", "{}"}))

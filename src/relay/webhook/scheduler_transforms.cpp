@@ -169,26 +169,25 @@ void Scheduler::replace(Endpoint &endpoint, Position position, std::vector<std::
     const Delivery event = take(endpoint, position);
     const bool keeps_envelope = event.content->body.size() * bodies.size() <= max_envelope_copies;
     for (std::size_t part = 0; part < bodies.size(); ++part) {
-        const Delivery &delivery = *endpoint.queue.insert(
-            following, {.webhook = event.webhook,
-                        .id = event.id + static_cast<std::int64_t>(part),
-                        .key = event.key,
-                        .content = content_of_part(*event.content, part, std::move(bodies[part])),
-                        .context = event.context,
-                        .change = event.change,
-                        .next_attempt = event.next_attempt,
-                        .queued_at = event.queued_at,
-                        .envelope = keeps_envelope ? event.content : nullptr,
-                        .part = event.part + static_cast<int>(part),
-                        .has_next_part = event.has_next_part || part + 1 < bodies.size(),
-                        .stored = event.stored && part == 0});
-        bytes_ += size_of(delivery);
+        const Delivery &delivery = put(endpoint, following,
+                                       {.webhook = event.webhook,
+                                        .id = event.id + static_cast<std::int64_t>(part),
+                                        .key = event.key,
+                                        .content = content_of_part(*event.content, part, std::move(bodies[part])),
+                                        .context = event.context,
+                                        .change = event.change,
+                                        .next_attempt = event.next_attempt,
+                                        .queued_at = event.queued_at,
+                                        .envelope = keeps_envelope ? event.content : nullptr,
+                                        .part = event.part + static_cast<int>(part),
+                                        .has_next_part = event.has_next_part || part + 1 < bodies.size(),
+                                        .stored = event.stored && part == 0});
         if (delivery.stored)
             changes_.transformed.push_back(delivery);
-        else
-            ++unstored_;
     }
     endpoint.state.backlog += std::ssize(bodies) - 1;
+    if (event.only_to_transform)
+        evict(endpoint, event.key);
 }
 
 } // namespace outbox::webhook

@@ -6,6 +6,7 @@
 #include "pg/catalog_version.hpp"
 #include "pg/typed_query.hpp"
 #include "relay/store/parked_table.hpp"
+#include "relay/webhook_store/mirror_table.hpp"
 
 namespace outbox::webhook {
 
@@ -156,6 +157,16 @@ void write_recoveries(const Changes &changes)
             update_1_1({id});
 }
 
+// The rows are pairs of a webhook and a key.
+void schedule_keys(pg::Batch &keys)
+{
+    static pg::Query<> schedule(R"sql(
+        UPDATE outbox.webhook_delivery SET next_attempt_at = now() WHERE next_attempt_at IS NULL AND ctid = ANY (ARRAY(
+            SELECT (SELECT ctid FROM outbox.webhook_delivery WHERE webhook_id = c.webhook AND key_hash = c.key AND NOT dead ORDER BY id LIMIT 1)
+              FROM (SELECT DISTINCT * FROM unnest($1, $2)) AS c (webhook, key))))sql");
+    keys.run(schedule);
+}
+
 using DueQuery =
     pg::Query<std::int64_t, std::int64_t, int, std::string, std::string, std::string, std::string, WallTime, WallTime,
               std::string, bool, std::optional<std::int64_t>, pg::Value, int, bool, pg::Value, pg::Value, pg::Value>;
@@ -235,10 +246,6 @@ void write_deliveries(Changes &changes)
           FROM unnest($1, $2, $3, $4, $5, $6) AS c (webhook, id, key, attempts, dead, due),
                LATERAL (SELECT ctid FROM outbox.webhook_delivery WHERE webhook_id = c.webhook AND id = c.id LIMIT 1) AS found
          WHERE d.ctid = found.ctid)sql");
-    static pg::Query<> schedule(R"sql(
-        UPDATE outbox.webhook_delivery SET next_attempt_at = now() WHERE next_attempt_at IS NULL AND ctid = ANY (ARRAY(
-            SELECT (SELECT ctid FROM outbox.webhook_delivery WHERE webhook_id = c.webhook AND key_hash = c.key AND NOT dead ORDER BY id LIMIT 1)
-              FROM (SELECT DISTINCT * FROM unnest($1, $2)) AS c (webhook, key))))sql");
     pg::Batch rows;
     pg::Batch keys;
     for (const Delivery &each : changes.deleted) {
@@ -252,7 +259,7 @@ void write_deliveries(Changes &changes)
         keys.add(each.webhook, each.key);
     }
     rows.run(update);
-    keys.run(schedule);
+    schedule_keys(keys);
     insert(changes.inserted);
     if (pg::has_catalog(pg::Catalog::v1_2)) {
         write_first_failures(changes.updated);
@@ -261,6 +268,7 @@ void write_deliveries(Changes &changes)
     if (pg::has_catalog(pg::Catalog::v1_3))
         write_envelopes(changes.envelopes);
     write_recoveries(changes);
+    schedule_for_mirrors(changes);
 }
 
 void load_deliveries(Scheduler &scheduler)
@@ -287,16 +295,37 @@ void load_deliveries(Scheduler &scheduler)
 
     std::vector<Delivery> deliveries = read_deliveries(
         endpoint.config, select, {id, in_memory, scheduler.load_size(endpoint), wants_untried, Search::depth});
+    if (endpoint.config.options.mirror && !deliveries.empty()) {
+        screen_for_mirror(scheduler, endpoint, deliveries);
+        if (deliveries.empty())
+            return scheduler.load_again(id);
+    }
     if (!deliveries.empty() || wants_untried)
         return scheduler.loaded(id, std::move(deliveries), {});
     const auto later = next({id, in_memory});
     scheduler.loaded(id, {}, later.empty() ? WallTime::max() : std::get<0>(later.front()));
 }
 
+Delivery read_delivery(const Config &config, std::int64_t id)
+{
+    static DueQuery select(select_list(pg::Catalog::v1_5) +
+                           " FROM outbox.webhook_delivery WHERE webhook_id = $1 AND id = $2 LIMIT 1");
+    return read_deliveries(config, select, {config.id, id}).at(0);
+}
+
+void schedule_heads(WebhookId id, const std::vector<std::int64_t> &keys)
+{
+    pg::Batch rows;
+    for (const std::int64_t key : keys)
+        rows.add(id, key);
+    schedule_keys(rows);
+}
+
 // Of the pending deliveries of a key, exactly one has a next_attempt_at: the oldest, its head. load_deliveries() finds
 // keys by that column. A head without it would never be sent, and a second row with it would make the key due while its
 // head still waits for a retry. A resend can add an older row and a skip can remove the head, so this sets the column
-// of each head that lacks it, and clears that of every other row.
+// of each head that lacks it, and clears that of every other row. Heads behind a mirror's truncation lack it too,
+// and the next load clears it again if they still have to wait.
 void schedule_resent(WebhookId id)
 {
     static pg::Query<> update(R"sql(

@@ -11,6 +11,12 @@ void write_deliveries(Changes &changes);
 // Gives the next endpoint that needs a refill its due deliveries, except those of keys that it has in memory.
 void load_deliveries(Scheduler &scheduler);
 
+// Requires that it exists, and version 1.5.
+Delivery read_delivery(const Config &config, std::int64_t id);
+
+// Makes the oldest pending delivery of each key due, unless it already has a next attempt.
+void schedule_heads(WebhookId id, const std::vector<std::int64_t> &keys);
+
 // outbox.resend() leaves its deliveries without a next attempt. This makes each the head of its key if it is the
 // oldest.
 void schedule_resent(WebhookId id);

@@ -1,0 +1,228 @@
+// The queries that run only after a failure or a TRUNCATE are planned each time, for the table's size at that moment.
+#include "relay/webhook_store/mirror_table.hpp"
+
+#include "pg/typed_query.hpp"
+#include "relay/store/parked_table.hpp"
+#include "relay/webhook_store/delivery_table.hpp"
+
+namespace outbox::webhook {
+
+namespace {
+
+constexpr std::size_t successor_bytes_per_load = 1 << 20;
+
+// The successor of the delivery `earlier`. One whose transform has failed waits until it is the head of its key, and
+// then follows its own retry schedule.
+constexpr const char *successor_of_earlier = R"sql(
+    (SELECT id, awaits_transform, queued_at FROM outbox.webhook_delivery
+      WHERE webhook_id = earlier.webhook_id AND key_hash = earlier.key_hash AND NOT dead AND id + 0 > earlier.id
+        AND effect = 'row' AND (entity_type, row_key) = (earlier.entity_type, earlier.row_key)
+        AND coalesce(event_id, message_id) <> coalesce(earlier.event_id, earlier.message_id)
+        AND (NOT awaits_transform OR first_failed_at IS NULL OR next_attempt_at IS NOT NULL)
+      ORDER BY id DESC LIMIT 1))sql";
+
+// These two give the IDs of what the deliveries $2 of webhook $1 replace.
+constexpr const char *earlier_of_rows = R"sql(
+    SELECT d.id FROM outbox.webhook_delivery AS s, LATERAL (
+               SELECT * FROM outbox.webhook_delivery WHERE webhook_id = $1 AND key_hash = s.key_hash AND NOT dead
+               UNION ALL
+               SELECT * FROM outbox.webhook_delivery WHERE webhook_id + 0 = $1 AND key_hash = s.key_hash AND dead AND row_key IS NOT NULL
+               OFFSET 0) AS d
+     WHERE s.webhook_id = $1 AND s.id = ANY ($2) AND d.id < s.id AND (d.entity_type, d.row_key) = (s.entity_type, s.row_key)
+       AND coalesce(d.event_id, d.message_id) <> coalesce(s.event_id, s.message_id))sql";
+constexpr const char *earlier_of_type = R"sql(
+    SELECT d.id FROM outbox.webhook_delivery AS s JOIN outbox.webhook_delivery AS d USING (webhook_id, entity_type)
+     WHERE webhook_id = $1 AND s.id = ANY ($2) AND d.id < s.id AND d.key_hash <> s.key_hash)sql";
+
+void postpone_keys(WebhookId id, const std::vector<std::int64_t> &keys)
+{
+    pg::change(R"sql(
+        UPDATE outbox.webhook_delivery SET next_attempt_at = clock_timestamp() + '50 ms'
+         WHERE webhook_id = $1 AND key_hash = ANY ($2) AND NOT dead AND next_attempt_at IS NOT NULL)sql",
+               {id, keys});
+}
+
+// Returns whether all are gone. A user's open transaction may have locked dead letters to resend or discard them.
+// Waiting for it would stop all webhooks, and could deadlock.
+bool remove_replaced(Scheduler &scheduler, WebhookId id, const char *earlier, const std::vector<std::int64_t> &newer)
+{
+    using Count = std::int64_t;
+    const std::string statement = std::string("WITH found AS MATERIALIZED (") + earlier + R"sql(),
+        gone AS (DELETE FROM outbox.webhook_delivery WHERE webhook_id = $1 AND id = ANY (ARRAY(
+                     SELECT id FROM outbox.webhook_delivery WHERE webhook_id = $1 AND id = ANY (ARRAY(TABLE found)) FOR UPDATE SKIP LOCKED))
+                 RETURNING dead, coalesce(event_id, message_id) AS event_id)
+        SELECT (SELECT count(*) FROM found), count(*) FILTER (WHERE dead),
+               outbox.record_undelivered($1, 'replaced', array_agg(outbox.event_number(event_id)))
+          FROM gone)sql";
+    const auto [found, dead, removed] = pg::select<Count, Count, Count>(statement, {id, newer}).at(0);
+    if (removed > 0) {
+        pg::change(R"sql(
+            UPDATE outbox.webhook_state SET backlog = backlog - $2, dead = dead - $3, replaced = replaced + $2 + $3
+             WHERE webhook_id = $1)sql",
+                   {id, removed - dead, dead});
+        scheduler.note_replaced(id, removed - dead, dead);
+    }
+    return removed == found;
+}
+
+struct Barrier {
+    std::string entity_type;
+    std::int64_t id = 0;
+    std::int64_t key = 0; // which only the results of its transform share
+
+    bool concerns(const Delivery &other) const
+    {
+        return other.change && other.change->entity_type == entity_type && other.key != key;
+    }
+};
+
+// The oldest pending truncation of each entity type. "NOT dead" would make the index of all pending rows suit too.
+std::vector<Barrier> barriers_of(WebhookId webhook)
+{
+    static pg::Query<std::string, std::int64_t, std::int64_t> select(R"sql(
+        SELECT DISTINCT ON (entity_type) entity_type, id, key_hash FROM outbox.webhook_delivery
+         WHERE webhook_id = $1 AND effect = 'truncate' AND dead::integer = 0 ORDER BY entity_type, id)sql");
+    std::vector<Barrier> barriers;
+    for (const auto &[entity_type, id, key] : select({webhook}))
+        barriers.push_back({relay::in_utf8(entity_type), id, key});
+    return barriers;
+}
+
+// Their keys are not due until the truncation ends, or they would fill every load.
+void hold_later_events(WebhookId webhook, const Barrier &barrier, std::vector<Delivery> &deliveries)
+{
+    if (std::erase_if(deliveries,
+                      [&](const Delivery &each) { return barrier.concerns(each) && each.id > barrier.id; }) > 0)
+        pg::change(R"sql(
+            UPDATE outbox.webhook_delivery SET next_attempt_at = NULL
+             WHERE webhook_id = $1 AND next_attempt_at IS NOT NULL AND entity_type = $2 AND id + 0 > $3)sql",
+                   {webhook, relay::in_database(barrier.entity_type), barrier.id});
+}
+
+// Follows hold_later_events(), so the other deliveries of its type in the load are earlier ones.
+void screen_truncation(Scheduler &scheduler, const Endpoint &endpoint, const Barrier &barrier,
+                       std::vector<Delivery> &deliveries)
+{
+    const auto truncation = std::ranges::find(deliveries, barrier.id, &Delivery::id);
+    if (truncation == deliveries.end())
+        return;
+    truncation->only_to_transform = endpoint.must_transform(*truncation);
+    if (truncation->only_to_transform)
+        return;
+    const auto is_of_type = [&](const Delivery &each) { return barrier.concerns(each); };
+    std::erase_if(deliveries, is_of_type);
+    if (std::ranges::none_of(endpoint.queue, is_of_type) &&
+        remove_replaced(scheduler, endpoint.config.id, earlier_of_type, {barrier.id}))
+        return;
+    std::erase_if(deliveries, [&](const Delivery &each) { return each.key == barrier.key; });
+    postpone_keys(endpoint.config.id, {barrier.key});
+}
+
+struct FailedKey {
+    std::int64_t head = 0;
+    std::optional<std::int64_t> successor;
+    bool awaits_transform = false; // the successor does
+};
+
+// The keys of a load that have a dead letter or a failed head. A pending row before the loaded head was dead when the
+// load read the table, and has been resent since.
+std::map<std::int64_t, FailedKey> failed_keys(const Endpoint &endpoint, const std::vector<Delivery> &deliveries)
+{
+    std::set<std::int64_t> seen;
+    std::vector<std::int64_t> keys;
+    std::vector<std::int64_t> heads;
+    for (const Delivery &each : deliveries)
+        if (seen.insert(each.key).second && (endpoint.state.dead > 0 || each.first_failed_at != WallTime{})) {
+            keys.push_back(each.key);
+            heads.push_back(each.id);
+        }
+    if (keys.empty())
+        return {};
+    const std::string query = std::string(R"sql(
+        SELECT DISTINCT ON (key) key, head, successor.id, successor.awaits_transform IS TRUE
+          FROM unnest($2, $3) AS c (key, head) CROSS JOIN LATERAL (
+               SELECT * FROM (SELECT * FROM outbox.webhook_delivery WHERE webhook_id = $1 AND key_hash = key AND NOT dead
+                               ORDER BY id LIMIT 1) AS oldest
+                WHERE first_failed_at IS NOT NULL OR id < head
+               UNION ALL
+               SELECT * FROM outbox.webhook_delivery WHERE webhook_id + 0 = $1 AND key_hash = key AND dead AND row_key IS NOT NULL
+               OFFSET 0) AS earlier
+          LEFT JOIN LATERAL )sql") +
+                              successor_of_earlier + " AS successor ON true ORDER BY key, successor.id";
+    std::map<std::int64_t, FailedKey> failed;
+    for (const auto &[key, head, successor, awaits_transform] :
+         pg::select<std::int64_t, std::int64_t, std::optional<std::int64_t>, bool>(query,
+                                                                                   {endpoint.config.id, keys, heads}))
+        failed[key] = {head, successor, awaits_transform && endpoint.config.options.has_transform()};
+    return failed;
+}
+
+// A key with a successor leaves this load, and stays due for the next. One without keeps only its head, because a later
+// event may still become a successor.
+void screen_failed_keys(Scheduler &scheduler, const Endpoint &endpoint, std::vector<Delivery> &deliveries)
+{
+    const std::map<std::int64_t, FailedKey> failed = failed_keys(endpoint, deliveries);
+    std::erase_if(deliveries, [&](const Delivery &each) {
+        const auto found = failed.find(each.key);
+        return found != failed.end() && (found->second.successor || each.id != found->second.head);
+    });
+    std::vector<std::int64_t> keys;
+    std::vector<std::int64_t> successors;
+    std::size_t bytes = 0;
+    for (const auto &[key, each] : failed) {
+        if (each.successor && !each.awaits_transform) {
+            keys.push_back(key);
+            successors.push_back(*each.successor);
+        } else if (each.successor && bytes < successor_bytes_per_load) {
+            Delivery &successor = deliveries.emplace_back(read_delivery(endpoint.config, *each.successor));
+            successor.only_to_transform = true;
+            bytes += successor.content->body.size();
+        }
+    }
+    if (keys.empty())
+        return;
+    const WebhookId id = endpoint.config.id;
+    const bool all_are_gone = remove_replaced(scheduler, id, earlier_of_rows, successors);
+    schedule_heads(id, keys);
+    if (!all_are_gone)
+        postpone_keys(id, keys);
+}
+
+} // namespace
+
+void screen_for_mirror(Scheduler &scheduler, const Endpoint &endpoint, std::vector<Delivery> &deliveries)
+{
+    for (const Barrier &barrier : barriers_of(endpoint.config.id)) {
+        hold_later_events(endpoint.config.id, barrier, deliveries);
+        screen_truncation(scheduler, endpoint, barrier, deliveries);
+    }
+    screen_failed_keys(scheduler, endpoint, deliveries);
+}
+
+// A key with a successor counts as new and untried, so that it need not wait for its turn among the failed ones.
+void schedule_for_mirrors(const Changes &changes)
+{
+    static pg::Query<> make_due(std::string(R"sql(
+        UPDATE outbox.webhook_delivery AS d SET next_attempt_at = now(), attempts = 0, queued_at = successor.queued_at
+          FROM (SELECT DISTINCT * FROM unnest($1, $2)) AS c (webhook, key),
+               LATERAL (SELECT ctid, * FROM outbox.webhook_delivery WHERE webhook_id = c.webhook AND key_hash = c.key AND NOT dead
+                         ORDER BY id LIMIT 1) AS earlier,
+               LATERAL )sql") + successor_of_earlier +
+                                R"sql( AS successor
+         WHERE d.ctid = earlier.ctid AND earlier.first_failed_at IS NOT NULL AND (earlier.attempts > 0 OR earlier.next_attempt_at > now()))sql");
+    pg::Batch keys;
+    std::set<WebhookId> released;
+    for (const auto *written : {&changes.inserted, &changes.updated, &changes.deleted})
+        for (const Delivery &each : *written) {
+            const bool is_pending = written != &changes.deleted && !each.dead;
+            if (is_pending && each.change && each.change->row_key)
+                keys.add(each.webhook, each.key);
+            else if (!is_pending && each.has_effect(Effect::truncate))
+                released.insert(each.webhook);
+        }
+    keys.run(make_due);
+    for (const WebhookId id : released)
+        schedule_resent(id);
+}
+
+} // namespace outbox::webhook
