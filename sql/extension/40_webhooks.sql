@@ -34,6 +34,26 @@ CREATE OR REPLACE FUNCTION outbox.passes_webhook_filter(options jsonb, event_typ
 COMMENT ON FUNCTION outbox.passes_webhook_filter IS
     'Internal. Whether the filter patterns in the options of a webhook let such an event through.';
 
+-- Another table counts as truncated too if it is empty, and this transaction has locked it so that it stays empty.
+CREATE OR REPLACE FUNCTION outbox.is_partial_truncation(truncated oid, event_type text, entity_type text, initiator_type text) RETURNS boolean
+    LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET jit = off AS $$
+BEGIN
+    PERFORM FROM outbox.webhook WHERE (options ->> 'mirror')::boolean AND outbox.passes_webhook_filter(options, $2, $3, $4) LIMIT 1;
+    IF NOT FOUND THEN
+        RETURN false;
+    END IF;
+    RETURN EXISTS (
+        WITH others AS MATERIALIZED (SELECT target FROM outbox.rules JOIN pg_class ON oid = target
+                                      WHERE target <> truncated AND coalesce(rule ->> 'entity', relname::text) = $3)
+        SELECT FROM others
+         WHERE CASE WHEN target IN (SELECT relation FROM pg_locks WHERE pid = pg_backend_pid() AND mode = 'AccessExclusiveLock')
+                    THEN pg_relation_size(target) > 0 OR EXISTS (SELECT FROM pg_partition_tree(target) WHERE pg_relation_size(relid) > 0)
+                    ELSE true END);
+END
+$$;
+COMMENT ON FUNCTION outbox.is_partial_truncation IS
+    'Internal. Whether a mirror subscribes to the event of this TRUNCATE, while another table of its entity type may have rows.';
+
 -- The library has the same default, in src/relay/webhook/webhook_options.hpp.
 CREATE OR REPLACE FUNCTION outbox.half_max_backlog(options jsonb) RETURNS numeric
     LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$

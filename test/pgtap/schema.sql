@@ -40,7 +40,7 @@ SELECT functions_are('outbox', ARRAY[
     'may_publish', 'payload_columns', 'payload_schema', 'record_contract', 'value_schema',
     'apply_config', 'apply_config_entry', 'apply_config_to_default', 'apply_webhook_secrets', 'config_differences', 'config_entries', 'export_config',
     'discard_dead', 'event_uuid', 'lock_destination', 'resend', 'warn_of_no_dead_letter',
-    'passes_webhook_filter', 'trace_entity', 'trace_event', 'trace_row', 'trace_webhooks',
+    'is_partial_truncation', 'passes_webhook_filter', 'trace_entity', 'trace_event', 'trace_row', 'trace_webhooks',
     'half_max_backlog', 'routing_key_of', 'lanes_without_transform', 'schema_breaks',
     'capture_replicated', 'subscription_findings', 'subscription_problems',
     'skips_failed_commits', 'compare_with_source', 'capturing_tables', 'captured_subscriptions', 'stall_of', 'apply_problems',

@@ -6,6 +6,7 @@
 // Server regime.
 #include "capture/write/capture_off.hpp"
 #include "capture/write/change_order.hpp"
+#include "capture/write/partial_truncation.hpp"
 #include "capture/write/restored_rows.hpp"
 #include "capture/write/row_changes.hpp"
 #include "capture/write/trigger_rows.hpp"
@@ -188,6 +189,8 @@ void capture_rows(FunctionCallInfo fcinfo, const TriggerData *call, CapturePlan 
     if (!made)
         return;
     pending.event.headers = with_depth_header(trace_headers());
+    if (unlikely(pending.operation == Operation::truncate))
+        mark_if_partial(pending.table, &pending.event);
     if (plan->at_commit || has_pending_events() || may_overtake(*plan, *call)) {
         pending.order = order_of_change(*plan, *call, rows, pending.operation == Operation::remove);
         return queue_event(pending);

@@ -1,0 +1,45 @@
+#include "capture/write/partial_truncation.hpp"
+
+#include "log/as_owner.hpp"
+#include "log/event.hpp"
+#include "log/header_names.hpp"
+#include "pg/catalog_version.hpp"
+#include "pg/text_view.hpp"
+#include "pg/typed_query.hpp"
+
+extern "C" {
+#include "utils/fmgrprotos.h"
+#include "utils/jsonb.h"
+}
+
+namespace outbox::capture {
+
+namespace {
+
+// C++ regime.
+bool is_partial_for_a_mirror(Oid table, const log::NewEvent &event)
+{
+    static pg::Query<> select("SELECT WHERE outbox.is_partial_truncation($1, $2, $3, $4)");
+    const std::string_view initiator_type =
+        event.initiator_type != nullptr ? pg::view_of(event.initiator_type) : log::default_initiator_type;
+    bool is_partial = false;
+    if (pg::has_catalog(pg::Catalog::v1_5))
+        log::as_owner([&] {
+            is_partial =
+                !select({table, pg::view_of(event.event_type), pg::view_of(event.entity_type), initiator_type}).empty();
+        });
+    return is_partial;
+}
+
+} // namespace
+
+void mark_if_partial(Oid truncated_table, log::NewEvent *event)
+{
+    if (!pg::entry([&] { return is_partial_for_a_mirror(truncated_table, *event); }))
+        return;
+    const Datum mark = DirectFunctionCall1(jsonb_in, CStringGetDatum(psprintf("{\"%s\": true}", log::partial_header)));
+    event->headers = DatumGetJsonbP(
+        event->headers == nullptr ? mark : DirectFunctionCall2(jsonb_concat, JsonbPGetDatum(event->headers), mark));
+}
+
+} // namespace outbox::capture

@@ -1,0 +1,120 @@
+"""The option "mirror": newer events replace failed ones, and a TRUNCATE is ordered with the rows."""
+
+import json
+import threading
+
+import pytest
+
+from harness.receiver import create_webhook, wait_webhook
+from harness.waiting import wait_until
+
+SCHEMA = """
+    CREATE TABLE t (id int PRIMARY KEY, name text, team int DEFAULT 1, workspace_id int DEFAULT 1);
+    CREATE TABLE other (LIKE t INCLUDING ALL);
+    SELECT outbox.track('t', '{"ordering_key": "team", "verbs": {"truncate": "emptied"}}');
+    CREATE FUNCTION label(event jsonb, destination text) RETURNS SETOF text LANGUAGE sql AS $$
+        SELECT CASE name WHEN 'error' THEN name::int::text ELSE nullif(name, 'skip') END
+          FROM string_to_table(CASE WHEN event ->> 'event_type' ~ 'deleted|emptied' THEN event ->> 'event_type'
+                                    ELSE event #>> '{payload,data,name}' END, '+') AS name $$"""
+
+
+@pytest.fixture
+def pg(brokerless, receiver):
+    brokerless.execute(SCHEMA)
+    receiver.answer = lambda request: 400 if b"bad" == request.body else 200
+    create_webhook(brokerless, receiver, "w", mirror=True, transform="label", retry_schedule=[3600])
+    return brokerless
+
+
+def accepted(receiver):
+    return [request.body.decode() for request in receiver.accepted()]
+
+
+def write(pg, sql, then):
+    pg.execute(sql)
+    wait_webhook(pg, "w", then, 20)
+
+
+def give_up(pg, dead):
+    write(pg, "SELECT outbox.skip_event('webhook', 'w', message_id::text) FROM outbox.webhook_delivery WHERE attempts > 0",
+          f"dead = {dead}")
+
+
+RESEND = "SELECT outbox.resend('webhook', 'w', event_id) FROM outbox.dead_letters"
+
+
+@pytest.mark.parametrize("is_dead", [False, True])
+def test_a_correction_and_a_delete_replace_refused_events_of_their_own_rows(pg, receiver, is_dead):
+    write(pg, "INSERT INTO t VALUES (1, 'bad'), (2, 'error'), (3, 'bad')", "failed = 3")
+    if is_dead:
+        give_up(pg, 3)
+    write(pg, "UPDATE t SET name = 'good', team = 2 WHERE id = 1; DELETE FROM t WHERE id = 2",
+          "(delivered, replaced, backlog + dead) = (2, 2, 1)")
+    assert sorted(accepted(receiver)) == ["good", "t.deleted"]
+    assert pg.value("""SELECT array_agg(t.state ORDER BY entity_id) FROM outbox.event, outbox.trace_event(event_id) AS t
+                        WHERE event_type = 't.created' AND kind = 'webhook'""") == [
+        "replaced", "replaced", "dead" if is_dead else "parked"]
+
+
+@pytest.mark.extended
+def test_nothing_is_replaced_by_a_skipped_or_replayed_event_or_by_another_tenant(pg, receiver):
+    pg.execute("""SELECT outbox.track('other', '{"entity": "t"}')""")
+    write(pg, "INSERT INTO t VALUES (1, 'old'); UPDATE t SET name = 'bad+part'", "(delivered, failed) = (1, 1)")
+    write(pg, "UPDATE t SET name = 'skip'", "(filtered, backlog, failed) = (1, 2, 2)")
+    give_up(pg, 2)
+    write(pg, """SELECT outbox.replay('outbox.webhooks', '{"webhook": "w", "from": "beginning", "event_types": "t.created"}');
+                 INSERT INTO other VALUES (1, 'tenant', 1, 2)""", "(delivered, dead, replaced) = (3, 2, 0)")
+    write(pg, "UPDATE t SET name = 'a+b'; UPDATE t SET name = 'skip'", "(backlog, dead, replaced) = (0, 0, 2)")
+    assert accepted(receiver)[3:] == ["a", "b"]
+
+
+@pytest.mark.extended
+def test_an_open_resend_holds_only_its_row_and_brings_back_no_older_state(pg, receiver):
+    write(pg, "INSERT INTO t VALUES (1, 'bad')", "failed = 1")
+    give_up(pg, 1)
+    receiver.answer = lambda request: 200
+    with pg.connect() as operator, operator.transaction():
+        operator.execute(RESEND)
+        write(pg, "UPDATE t SET name = 'good'; INSERT INTO t VALUES (2, 'other')", "(delivered, backlog) = (1, 1)")
+    wait_webhook(pg, "w", "backlog + dead = 0")
+    assert accepted(receiver) in (["other", "bad", "good"], ["other", "good"])
+
+
+def test_a_truncate_waits_for_earlier_requests_and_holds_later_rows_of_its_type(pg, receiver):
+    release, refused = threading.Event(), {b"bad", b"t.emptied"}
+    receiver.answer = lambda request: 400 if request.body in refused else (request.body != b"slow" or release.wait(30)) and 200
+    write(pg, "SELECT outbox.track('other'); INSERT INTO t VALUES (1, 'bad'), (2, 'a'), (3, 'a')", "(delivered, failed) = (2, 1)")
+    pg.execute("INSERT INTO t VALUES (4, 'slow')")
+    wait_until(lambda: receiver.requests[-1].body == b"slow")
+    write(pg, "TRUNCATE t; INSERT INTO t VALUES (4, 'new'), (5, 'new'); INSERT INTO other VALUES (1, 'other')", "delivered = 3")
+    assert b"t.emptied" not in [request.body for request in receiver.requests]
+    release.set()
+    wait_webhook(pg, "w", "(delivered, failed, replaced, backlog) = (4, 2, 1, 3)")
+    pg.restart()
+    write(pg, "INSERT INTO t VALUES (6, 'new'); INSERT INTO other VALUES (2, 'other')", "delivered = 5")
+    refused.clear()
+    write(pg, "SELECT outbox.retry_now('webhook', 'w')", "backlog = 0")
+    assert accepted(receiver)[2:] == ["slow", "other", "other", "t.emptied", "new", "new", "new"]
+
+
+@pytest.mark.extended
+def test_a_resent_or_replayed_truncate_does_not_remove_later_rows(pg, receiver):
+    receiver.answer = lambda request: 500 if request.body == b"t.emptied" else 200
+    write(pg, "TRUNCATE t; INSERT INTO t VALUES (1, 'new')", "failed = 1")
+    give_up(pg, 1)
+    receiver.answer = lambda request: 200
+    pg.execute(RESEND)
+    pg.execute("SELECT outbox.replay('outbox.webhooks', %s)",
+               (json.dumps({"webhook": "w", "from": "beginning", "event_types": "t.emptied"}),))
+    wait_webhook(pg, "w", "(dead, failed, backlog) = (2, 3, 0)")
+    assert accepted(receiver) == ["new"]
+
+
+@pytest.mark.extended
+def test_only_a_truncate_of_all_tables_of_a_type_is_sent(pg, receiver):
+    pg.execute("""SELECT outbox.track('other', '{"entity": "t", "verbs": {"truncate": "emptied"}}')""")
+    write(pg, "INSERT INTO t VALUES (1, 'a')", "delivered = 1")
+    write(pg, "TRUNCATE other, t; INSERT INTO t VALUES (1, 'b')", "delivered = 4")
+    write(pg, "LOCK t; TRUNCATE other; DROP TABLE other", "dead = 1 AND last_error ~ 'rows that still exist'")
+    assert accepted(receiver) == ["a", "t.emptied", "t.emptied", "b"]
+    write(pg, "TRUNCATE t", "(delivered, dead) = (5, 0)")
