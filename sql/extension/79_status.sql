@@ -210,7 +210,7 @@ CREATE OR REPLACE FUNCTION outbox.webhook_status(max_delay interval) RETURNS SET
                   FROM outbox.slice AS s, LATERAL (SELECT max(id) FROM outbox.event AS e WHERE e.slice = s.slice) AS e (highest)
                  WHERE highest IS NOT NULL) AS slices (highest, size_from_here)
     ), webhooks AS MATERIALIZED (
-        SELECT webhook_id, name, options, state, since, w.backlog, w.dead, w.deferred, w.dropped_at, d.lowest_id,
+        SELECT webhook_id, name, options, state, since, w.backlog, w.dead, w.deferred, w.dropped_at, d.lowest_id, deletes_nothing,
                outbox.is_critical(options) AS critical, least(k.oldest, d.queued_at) AS oldest,
                least(k.oldest_untried, d.queued_at) AS oldest_untried, coalesce(s.failing_since, '-infinity') AS failing_since,
                -- One event is enough evidence if the receiver has asked for a pause, is unavailable, or does not answer.
@@ -223,13 +223,14 @@ CREATE OR REPLACE FUNCTION outbox.webhook_status(max_delay interval) RETURNS SET
           LEFT JOIN outbox.webhook_state AS s USING (webhook_id)
           LEFT JOIN LATERAL (SELECT lowest_id, queued_at FROM outbox.webhook_deferred
                               WHERE webhook_id = w.webhook_id AND w.deferred > 0 ORDER BY page LIMIT 1) AS d ON true,
+               LATERAL (SELECT s.delete_routes @? '$.* ? (@ == false)') AS r (deletes_nothing),
                LATERAL (SELECT min(oldest) AS oldest, min(oldest) FILTER (WHERE attempts = 0) AS oldest_untried,
                                bool_or(events > 1 AND failed_at >= s.failing_since) AS blocks_events, bool_or(was_sent) AS was_sent,
                                bool_or(attempts = 0 OR greatest(failed_at, newest) >= s.failing_since) AS has_new_failure
                           FROM (SELECT count(*), min(queued_at), max(queued_at), max(attempts), max(first_failed_at), bool_or(NOT awaits_transform)
                                   FROM outbox.webhook_delivery WHERE webhook_id = w.webhook_id AND NOT dead AND w.backlog > 0
                                  GROUP BY key_hash) AS keys (events, oldest, newest, attempts, failed_at, was_sent)) AS k
-         WHERE state <> 'active' OR w.backlog > 0 OR w.dead > 0 OR w.dropped_at IS NOT NULL
+         WHERE state <> 'active' OR w.backlog > 0 OR w.dead > 0 OR w.dropped_at IS NOT NULL OR deletes_nothing
     )
     -- One tenant's endpoint must not page the operator, unless its option "critical" says so.
     SELECT 'webhook', name, NULL::smallint, CASE WHEN p.pages AND critical THEN 'failing' WHEN p.is_minor THEN 'ok' ELSE 'degraded' END,
@@ -249,6 +250,8 @@ CREATE OR REPLACE FUNCTION outbox.webhook_status(max_delay interval) RETURNS SET
                                                      ELSE (SELECT greatest(of_retention, of_limit) FROM older_half) END, true, false
            UNION ALL
            SELECT 'working', 'webhook backlog high', NULL, backlog > outbox.half_max_backlog(options), false, false
+           UNION ALL
+           SELECT 'working', 'webhook deletes nothing', NULL, deletes_nothing, false, false
            UNION ALL
            SELECT 'paused', 'webhooks restored', NULL,
                   state = 'paused' AND webhook_id IN (SELECT id FROM outbox.destination_state WHERE kind = 'webhook' AND restored AND NOT paused),

@@ -103,6 +103,9 @@ std::int64_t start_replay(const std::string &relay, const GivenOptions &options)
             .at(0);
     require_retained(first - 1);
     job.last = last;
+    if (job.receiver.is_mirror())
+        pg::warn("a replay can put older states of rows into the copy of a mirror",
+                 "outbox.backfill() sends their current state.");
     log::warn_of_other_nodes();
     return insert_job(job, options, count);
 }

@@ -19,6 +19,7 @@ class Receiver {
     int relay_id() const { return relay_id_; }
     WebhookId webhook_id() const { return webhook_id_; }
     const relay::Filter &filter() const { return options_.filter; }
+    bool is_mirror() const { return options_.mirror; }
     // By its filter and tenant.
     bool wants(const log::EventView &event) const { return options_.matches(event); }
     // And the event is not addressed to another receiver.

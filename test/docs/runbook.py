@@ -255,6 +255,14 @@ def webhook_loses_events(stage):
 
 
 @contextmanager
+def webhook_deletes_nothing(stage):
+    stage.receiver.answer = lambda request: 404
+    create_webhook(stage.pg, stage.receiver, "a", requests={"t": "DELETE /{entity_id}"})
+    handlers.emit(stage.pg, 1)
+    yield
+
+
+@contextmanager
 def webhook_far_behind(stage):
     create_webhook(stage.pg, stage.receiver, "a", max_backlog=1, event_types="t")
     stage.pg.execute("SELECT outbox.pause_webhook('a')")
@@ -378,6 +386,7 @@ CASES = {
     "job failed": (job_failed, {}),
     "webhooks restored": (webhooks_restored, LOOPBACK),
     "webhook events soon lost": (webhook_far_behind, LOOPBACK),
+    "webhook deletes nothing": (webhook_deletes_nothing, LOOPBACK),
     "webhook overflow": (webhook_loses_events, LOOPBACK),
     "paused": (paused, {}),
     "capture failures": (capture_failures, {}),

@@ -55,12 +55,15 @@ CREATE TABLE outbox.webhook_state (
     outage_since  timestamptz,
     filtered      bigint NOT NULL DEFAULT 0,
     deferred      bigint NOT NULL DEFAULT 0,
-    replaced      bigint NOT NULL DEFAULT 0
+    replaced      bigint NOT NULL DEFAULT 0,
+    delete_routes jsonb
 ) WITH (fillfactor = 45);
 COMMENT ON TABLE outbox.webhook_state IS 'The counters and health of each webhook. Only the worker writes them.';
 COMMENT ON COLUMN outbox.webhook_state.outage_since IS
     'When a second delivery failed, without a success since the first. Meaningless if failing_since is null.';
 COMMENT ON COLUMN outbox.webhook_state.deferred IS 'The number of IDs in outbox.webhook_deferred. They are not in backlog.';
+COMMENT ON COLUMN outbox.webhook_state.delete_routes IS
+    'For each pattern of the option "requests" that has sent a DELETE, whether any has found its resource. Resuming clears it.';
 
 CREATE TABLE outbox.webhook_attempt (
     webhook_id      bigint,

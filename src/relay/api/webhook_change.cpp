@@ -10,6 +10,7 @@
 #include "pg/typed_query.hpp"
 #include "relay/api/option_advice.hpp"
 #include "relay/api/relay_change.hpp"
+#include "relay/api/webhook_advice.hpp"
 #include "relay/handler/lookup.hpp"
 #include "relay/store/installation.hpp"
 #include "relay/store/parked_table.hpp"
@@ -172,6 +173,7 @@ std::string create_webhook(const std::string &name, const std::string &url, cons
     warn_of_uppercase_uuid(kept);
     notice_unmatched_types(kept);
     kept = with_plain_retention(kept);
+    warn_of_wrong_copy(name, "{}", kept);
     std::string result;
     log::as_owner([&] {
         const std::int64_t id = insert_webhook(name, trimmed_url, kept);
@@ -212,6 +214,7 @@ std::string alter_webhook(const std::string &name, const std::string &changes)
     check_webhook(name, url, options, auth);
     notice_unmatched_types(changes);
     options = with_plain_retention(options);
+    warn_of_wrong_copy(name, old_options, options);
     if (pg::select_value<bool>(R"sql(
             SELECT ($1::jsonb ->> 'workspace_id', $1::jsonb ->> 'project_id')
                    IS DISTINCT FROM ($2::jsonb ->> 'workspace_id', $2::jsonb ->> 'project_id'))sql",

@@ -218,6 +218,11 @@ bool is_success(const Route &route, const HttpResponse &response)
            (route.method == "DELETE" && (response.status == not_found || response.status == gone));
 }
 
+bool has_found_resource(const HttpResponse &response)
+{
+    return response.status != not_found;
+}
+
 void apply_success(Endpoint &endpoint, WallTime now)
 {
     endpoint.overload.accepted_at = now;

@@ -17,6 +17,8 @@ namespace outbox::webhook {
 
 // What was to be deleted may already be gone.
 bool is_success(const Route &route, const transport::HttpResponse &response);
+// Of a DELETE that has succeeded. A wrong path looks like a resource that is already gone.
+bool has_found_resource(const transport::HttpResponse &response);
 void apply_success(Endpoint &endpoint, WallTime now);
 
 // When the policy allows such a request. The endpoint's not_before applies too.

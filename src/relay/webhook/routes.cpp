@@ -111,7 +111,7 @@ Route Routes::find(const log::EventView &event, bool wildcards) const
 // An empty segment names the collection instead of one document. With any empty field, a DELETE could match too much.
 Route Routes::Entry::expand(const log::EventView &event) const
 {
-    Route route{.method = method};
+    Route route{.method = method, .delete_pattern = method == "DELETE" ? pattern : ""};
     for (const EventTemplate &segment : segments) {
         const std::string text = expand_part(segment, event, route);
         if (!segment.constant() && (text.empty() || is_dot_segment(text)))

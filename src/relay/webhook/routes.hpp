@@ -12,7 +12,8 @@ struct Route {
     std::string target{};    // the path and query that are added to the URL
     bool has_fields = false; // so it names one resource, and not the endpoint
     bool has_empty_field = false;
-    std::string problem{}; // why the event has no valid path; it quotes no value
+    std::string problem{};        // why the event has no valid path; it quotes no value
+    std::string delete_pattern{}; // the pattern that has matched, if the method is DELETE
 
     bool operator==(const Route &) const = default;
 };

@@ -53,6 +53,7 @@ struct Changes {
     std::set<WebhookId> touched;
     std::map<std::pair<WebhookId, std::int64_t>, Attempt> attempts; // by their slot in the endpoint's log
     std::vector<std::pair<WebhookId, WallTime>> recovered;          // whatever first failed since that time is due now
+    std::map<std::pair<WebhookId, std::string>, bool> deletes; // by their pattern, whether any has found its resource
     std::vector<WebhookId> disabled;
     std::vector<Notice> notices;
 };

@@ -172,6 +172,16 @@ void write_states(const Changes &changes, const Scheduler::Endpoints &endpoints)
                                                   : upsert_1_1);
 }
 
+// A route that has found a resource once stays true.
+void write_delete_routes(const Changes &changes)
+{
+    static pg::Query<> update(R"sql(
+        UPDATE outbox.webhook_state SET delete_routes = coalesce(delete_routes, '{}') || jsonb_build_object($2, $3)
+         WHERE webhook_id = $1 AND coalesce((delete_routes -> $2)::boolean < $3, true))sql");
+    for (const auto &[route, has_found] : changes.deletes)
+        update({route.first, relay::in_database(route.second), has_found});
+}
+
 // What the rows of outbox.webhook_change ask of one webhook, besides a reload.
 struct Request {
     bool resumes = false;
@@ -245,6 +255,8 @@ void load_changed_endpoints(Router &router)
         if (request.resumes) {
             enable({id});
             retry_deliveries(id);
+            if (pg::has_catalog(pg::Catalog::v1_5))
+                pg::change("UPDATE outbox.webhook_state SET delete_routes = NULL WHERE webhook_id = $1", {id});
         } else {
             schedule_resent(id);
         }
@@ -259,6 +271,8 @@ void write_endpoints(const Changes &changes, const Scheduler::Endpoints &endpoin
     write_attempts(changes);
     if (pg::has_catalog(pg::Catalog::v1_3))
         write_deferred(changes);
+    if (pg::has_catalog(pg::Catalog::v1_5))
+        write_delete_routes(changes);
 }
 
 } // namespace outbox::webhook

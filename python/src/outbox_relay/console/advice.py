@@ -44,6 +44,7 @@ ADVICE: dict[str | None, dict[str, str]] = {
         "webhook backlog high": "Resume it if it is paused, or fix the receiver. After a bulk write, this ends by itself.",
         "webhook events soon lost": "Fix the receiver and resume now, or raise max_backlog. The log's retention will drop events.",
         "webhooks restored": "Resume the webhooks if this database replaces the original. Drop them in a test copy.",
+        "webhook deletes nothing": "Every DELETE of a route has got status 404. Check its path in the option requests.",
         "webhook overflow": "Events are lost. Fix the receiver, replay or backfill them, and then acknowledge the loss.",
     },
     "jobs": {

@@ -7,6 +7,8 @@ COMMENT ON COLUMN outbox.webhook_delivery.effect IS
     'Set only for a webhook with the option "mirror", like entity_type and row_key: none, row, truncate or partial truncate.';
 COMMENT ON COLUMN outbox.webhook_delivery.row_key IS 'The entity_id together with the workspace_id.';
 
-ALTER TABLE outbox.webhook_state ADD replaced bigint NOT NULL DEFAULT 0;
+ALTER TABLE outbox.webhook_state ADD replaced bigint NOT NULL DEFAULT 0, ADD delete_routes jsonb;
+COMMENT ON COLUMN outbox.webhook_state.delete_routes IS
+    'For each pattern of the option "requests" that has sent a DELETE, whether any has found its resource. Resuming clears it.';
 
 ALTER TABLE outbox.undelivered DROP CONSTRAINT undelivered_state_check, ADD CHECK (state IN ('discarded', 'dropped', 'replaced'));

@@ -1,0 +1,12 @@
+// Warns of valid webhook options that would leave the receiver's copy of a table wrong. C++ regime, inside a
+// transaction.
+#pragma once
+
+#include <string>
+
+namespace outbox::relay {
+
+// Both are stored options, as JSON. Says nothing unless an option that matters has changed.
+void warn_of_wrong_copy(const std::string &webhook, const std::string &old_options, const std::string &options);
+
+} // namespace outbox::relay
