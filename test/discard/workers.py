@@ -53,6 +53,22 @@ def test_a_busy_key_reaches_redis_in_a_run(brokerless, workdir):
 
 
 @pytest.mark.long
+@pytest.mark.timeout(900)
+def test_a_mirror_replaces_a_failed_event_and_orders_a_truncate(brokerless, receiver, discarding):
+    brokerless.execute("""CREATE TABLE t (id int PRIMARY KEY); CREATE TABLE u (id int PRIMARY KEY);
+                          SELECT outbox.track('t'), outbox.track('u')""")
+    receiver.answer = lambda request: 400 if request.json["event_type"] == "t.created" else 200
+    create_webhook(brokerless, receiver, "w", mirror=True, retry_schedule=[3600])
+    session = discarding("INSERT INTO t VALUES (1)")
+    wait_webhook(brokerless, "w", "failed = 1")
+    brokerless.execute("SELECT outbox.pause_destination('webhook', 'w')")
+    session.execute("DELETE FROM t; TRUNCATE u; INSERT INTO u VALUES (1)")
+    resume_with_discarded_caches(brokerless, "webhook", "w")
+    types = [request.json["event_type"] for request in receiver.wait(3, timeout=800)]
+    assert [each for each in types if each != "t.deleted"] == ["u.truncated", "u.created"]
+
+
+@pytest.mark.long
 def test_a_webhook_catches_up_with_its_deferred_events(brokerless, receiver):
     create_webhook(brokerless, receiver, "w", max_backlog=2)
     brokerless.execute("SELECT outbox.pause_destination('webhook', 'w')")

@@ -6,6 +6,8 @@ The event of a TRUNCATE has no key, and can arrive before or after its neighbors
 """
 
 import bisect
+import json
+import threading
 from collections import defaultdict
 
 from tracked_tables import RELOADED
@@ -26,6 +28,11 @@ def difference(found, expected):
         return "is missing" if found is None else "should not exist"
     names = sorted(name for name in found.keys() | expected.keys() if found.get(name, ...) != expected.get(name, ...))
     return ", ".join(f"has {name} = {found.get(name)!r:.200} instead of {expected.get(name)!r:.200}" for name in names)
+
+
+def differing_rows(rows, expected):
+    return [f"{key} {difference(rows.get(key), expected.get(key))}" for key in sorted(rows.keys() | expected.keys())
+            if rows.get(key) != expected.get(key)]
 
 
 class Copy:
@@ -89,5 +96,35 @@ class Copy:
         rows = {key: data for key, (last, data) in self._rows.items() if not self._is_truncated(key, last)}
         misplaced = [f"{key} {'has no' if vanished else 'outlives a'} truncation between the events {first} and {second}"
                      for key, first, second, vanished in self._gaps if self._is_truncated(key, first, second) != vanished]
-        return misplaced + [f"{key} {difference(rows.get(key), expected.get(key))}" for key in sorted(rows.keys() | expected.keys())
-                            if rows.get(key) != expected.get(key)]
+        return misplaced + differing_rows(rows, expected)
+
+
+class MirrorCopy:
+    """Applies the reloaded tables' events as they arrive, a TRUNCATE too. It refuses some once, so that they may be replaced."""
+
+    def __init__(self):
+        self._rows, self._refused, self._applied = {}, set(), set()
+        self._lock = threading.Lock()
+
+    def answer(self, request):
+        event = request.json
+        with self._lock:
+            refuses = int(event["id"]) % 11 == 0 and event["id"] not in self._refused
+            if not refuses and event["id"] not in self._applied:
+                self._apply(event)
+            (self._refused if refuses else self._applied).add(event["id"])
+        return 200, {}, json.dumps({"errors": refuses}).encode()
+
+    def _apply(self, event):
+        key, verb, data = (event["entity_type"], event["entity_id"]), event["event_type"].split(".")[-1], event["payload"]["data"]
+        if verb == "truncated":
+            self._rows = {other: row for other, row in self._rows.items() if other[0] != key[0]}
+        elif verb in DELETING or data["deleted_at"] is not None:
+            self._rows.pop(key, None)
+        else:
+            self._rows[key] = compared(data)
+
+    def differences(self, tables):
+        expected = {key: compared(data) for key, data in tables.items() if key[0] in RELOADED}
+        with self._lock:
+            return differing_rows(self._rows, expected)

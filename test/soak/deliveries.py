@@ -1,17 +1,18 @@
-"""The destinations of the soak test: a queue, an inbox behind another, a stream, a handler, a consumer and three webhooks."""
+"""The destinations of the soak test: a queue, an inbox behind another, a stream, a handler, a consumer and four webhooks."""
 
 import json
 
 import client
-from copies import Copy
+from copies import Copy, MirrorCopy
 from harness import roles, schedules
 from harness.receiver import create_webhook
-from tracked_tables import Table, seen_by_rule
+from tracked_tables import RELOADED, Table, seen_by_rule
 
 EXCHANGE = "plane.event_stream"
 QUEUE, INBOX_QUEUE = "soak", "soak.inbox"
 HANDLER_ROLES = {"handler": "auditor", "inbox": "clerk", client.RELAY: client.ROLE}
 TRANSFORM_ROLES = ("ann", "bob")
+MIRROR = "failing_mirror"
 STORED_ENTITY = "state"     # only its events get the large stored body
 
 # The handler also writes to a tracked table, so a rule runs inside a worker, and calls the same function as the handler.
@@ -62,12 +63,13 @@ def create(pg, receiver):
     pg.execute("SELECT outbox.create_relay('handler', %s)", (json.dumps({"handler": "public.handle", "role": "auditor"}),))
     pg.execute("SELECT outbox.create_inbox('inbox', %s)",
                (json.dumps({"queue": INBOX_QUEUE, "handler": "public.handle", "role": "clerk", "dedup_retention": 60}),))
-    receiver.answer = lambda request: (200, {}, TOKEN) if request.path == "/token" else 200
     as_an_api = {"body": "batch", "requests": {"*.updated": "PUT /updates", "*.created": "POST /new/{entity_type}"},
                  "auth": {"token_url": f"{receiver.url}/token", "client_id": "soak", "client_secret": "secret"}}
     for role, options in zip(TRANSFORM_ROLES, ({}, as_an_api)):
         create_webhook(pg, receiver, role, transform="public.with_seen", role=role, **WEBHOOK, **options)
     create_webhook(pg, receiver, "stored", transform="public.stored_body", role="ann", entities=STORED_ENTITY, **WEBHOOK)
+    create_webhook(pg, receiver, MIRROR, mirror=True, entities=list(RELOADED), body="ndjson", batch_events=1, error_member="errors",
+                   retry_schedule=WEBHOOK["retry_schedule"])
 
 
 class Deliveries:
@@ -85,6 +87,13 @@ class Deliveries:
         self._stored_body = session.execute("SELECT body FROM stored").fetchone()[0]
         self._stored_due, self._stored_arrived = set(), set()
         self._deferred = 0
+        self._mirror = MirrorCopy()
+        receiver.answer = self._answer
+
+    def _answer(self, request):
+        if request.path == f"/{MIRROR}":
+            return self._mirror.answer(request)
+        return (200, {}, TOKEN) if request.path == "/token" else 200
 
     def collect(self, _=None):
         for message in self._consumer.messages():
@@ -119,7 +128,7 @@ class Deliveries:
             self._stored_arrived.add(request.headers["webhook-id"])
             self._findings.expect("a stored body was damaged", request.json == self._stored_body, True, "equal")
             self._findings.count("stored bodies")
-        else:
+        elif name != MIRROR:
             results = request.json if isinstance(request.json, list) else [request.json]
             self._findings.count("batches of webhook events", len(results) > 1)
             for result in results:
@@ -142,5 +151,6 @@ class Deliveries:
             found[f"{name} lacks an event that others got"] = sorted(changes - copy.changes)
             if len(copy.snapshots) != snapshots[name]:
                 found[f"{name} did not get its backfills"] = [f"{len(copy.snapshots)} of {snapshots[name]} snapshots"]
+        found["the mirror differs from the tables"] = self._mirror.differences(tables)
         found |= self._replica.differences(tables)
         return {kind: examples for kind, examples in found.items() if examples}
