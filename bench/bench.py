@@ -29,6 +29,7 @@ import remote
 import scale
 import scheduling
 import schemas
+import search_index
 import sender_cost
 import sharding
 import slots
@@ -56,9 +57,9 @@ WITHOUT_BROKER = {
     "console": console.run, "webhooks": lambda pg, rounds: webhooks.run(pg, build_programs(), rounds),
     "neighbours": lambda pg, _: neighbours.run(pg), "sender_cost": sender_cost.run, "backfill": backfill.run,
     "schemas": schemas.run, "capture_instructions": lambda pg, _: capture_instructions.run(pg),
-    "capture": run_capture, "plane": plane.run, "pgbench": pgbench.run}
+    "search_index": search_index.run, "capture": run_capture, "plane": plane.run, "pgbench": pgbench.run}
 PARTS = [*DELIVERY, *live.PARTS, *WITHOUT_BROKER]
-ROUNDS = {"debezium": 3}
+ROUNDS = {"debezium": 3, "search_index": 3}
 PROGRAMS = ["bare_publisher", "bare_consumer", "bare_http", "bare_destinations"]
 
 

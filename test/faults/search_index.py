@@ -1,68 +1,134 @@
-"""The statements of the guide keep a real search index equal to a table."""
+"""The statements of the guide keep a search index equal to a table, whatever happens on the way."""
 
 import random
-import shutil
-import threading
 import time
-from contextlib import suppress
+from collections import Counter
 
-import psycopg
 import pytest
 
 from harness import seeds
 from harness.http_servers import Meilisearch, OpenSearch
+from harness.index_gateway import BulkIndex, forward
 from harness.pages import examples
-from harness.receiver import wait_webhook
+from harness.receiver import reset
 from harness.waiting import wait_until
 
-TABLE, FOR_MEILISEARCH, FOR_OPENSEARCH = examples("how-to/search-index.md")
-CHANGES = ("INSERT INTO issues VALUES (%(id)s, %(name)s) ON CONFLICT DO NOTHING",
-           "UPDATE issues SET name = %(name)s WHERE id = %(id)s", "DELETE FROM issues WHERE id = %(id)s",
-           "UPDATE issues SET id = id + 1 WHERE id = %(id)s AND NOT EXISTS (SELECT FROM issues WHERE id = %(id)s + 1)")
+TABLE, FOR_OPENSEARCH, FOR_MEILISEARCH = examples("how-to/search-index.md")
+LOAD = "INSERT INTO issues SELECT i, to_jsonb('loaded ' || i), 'hidden' FROM generate_series({id}, {id} + {rows}) AS i"
+REFUSED = """'{{"refused": 1}}'"""
+STATEMENTS = {
+    "inserts": (20, "INSERT INTO issues VALUES ({id}, {name}) ON CONFLICT DO NOTHING"),
+    "updates": (30, "UPDATE issues SET name = {name} WHERE id = {id}"),
+    "key changes": (8, "UPDATE issues SET id = id + 1 WHERE id = {id} AND id + 1 NOT IN (SELECT id FROM issues)"),
+    "deletes": (10, "DELETE FROM issues WHERE id = {id}"),
+    "refused documents": (6, f"UPDATE issues SET name = {REFUSED} WHERE id = {{id}}"),
+    "resends": (2, "SELECT outbox.resend('webhook', 'search')"),
+    "reloads": (0.3, f"TRUNCATE issues; {LOAD}"),
+}
 
 
-def change_rows(pg, rows, stop, changes):
-    chance = random.Random(seeds.chosen())
-    while not stop.wait(0.05):
-        with suppress(psycopg.OperationalError), pg.connect() as session:
-            while not stop.wait(0.005):
-                row = {"id": chance.randint(1, chance.choice((10, rows + 1000))), "name": f"changed {chance.random()}"}
-                changes.append(session.execute(chance.choice(CHANGES), row).rowcount)
+class Trial:
+    def __init__(self, pg, receiver, index, answer, rows):
+        self.pg, self.receiver, self.index, self.rows = pg, receiver, index, rows
+        self.chance, self.counts = random.Random(seeds.chosen()), Counter()
+        self.answer = receiver.answer = answer
+
+    def follow_guide(self, statements):
+        self.pg.execute(TABLE.replace("name text", "name jsonb"))
+        self.pg.execute(LOAD.format(id=1, rows=self.rows))
+        self.pg.execute(statements.replace(":7700", ":9200").replace("http://localhost:9200", self.receiver.url)
+                        .replace('"transform"', '"retry_schedule": [1], "transform_timeout": 5000, "transform"'))
+
+    def run(self, kind):
+        row = self.chance.randint(1, self.chance.choice((30, self.rows)))
+        self.pg.execute(STATEMENTS[kind][1].format(id=row, name=f"""'"{self.chance.random()}"'""", rows=self.rows))
+        self.counts[kind] += 1
+
+    def write(self, statements):
+        for kind in self.chance.choices(list(STATEMENTS), [weight for weight, _ in STATEMENTS.values()], k=statements):
+            self.run(kind)
+            time.sleep(0.005)
+
+    def outage(self):
+        """In the last kind, the index applies the requests, but its responses are lost."""
+        self.receiver.answer = self.chance.choice(
+            [lambda request: 503, lambda request: reset, lambda request: self.answer(request) and reset])
+        self.write(30)
+        self.receiver.answer = self.answer
+        self.counts["outages"] += 1
+
+    def crash(self):
+        self.pg.restart("immediate")
+        self.counts["crashes"] += 1
+
+    def restart_index(self):
+        self.index.stop()
+        self.write(30)
+        self.index.start()
+        self.counts["restarts of the index"] += 1
+
+    def round(self, *further):
+        """Compares after each, because a later TRUNCATE would hide a difference."""
+        troubles = [self.outage, self.crash, lambda: self.run("reloads"), *further]
+        for trouble in self.chance.sample(troubles, len(troubles)):
+            trouble()
+            self.write(60)
+        self.settle()
+        self.counts["dead letters"] += self.pg.value("SELECT dead FROM outbox.webhooks")
+        self.write(30)
+        self.pg.execute("""DELETE FROM issues WHERE name ? 'refused' AND mod(id, 2) = 0;
+                           UPDATE issues SET name = '"corrected"' WHERE name ? 'refused'""")
+        wait_until(lambda: self.run("resends") or self.settle() == 0, 120)
+        documents, = wait_until(lambda: (found := self.index.documents()) is not None and [found], 600)
+        assert sorted(documents, key=lambda each: each["id"]) == self.pg.value(
+            "SELECT jsonb_agg(jsonb_build_object('id', id, 'name', name) ORDER BY id) FROM issues")
+
+    def settle(self):
+        """Waits until nothing is pending, and returns the number of dead letters."""
+        def is_idle():
+            # The short schedule soon disables the webhook, and a refused event dies only after another has succeeded.
+            self.pg.execute("SELECT outbox.resume_destination('webhook', name) FROM outbox.webhooks WHERE state = 'disabled'")
+            if self.pg.value("SELECT backlog > 0 FROM outbox.webhooks"):
+                self.pg.execute("INSERT INTO issues SELECT least(min(id), 0) - 1, '\"other\"' FROM issues")
+                return False
+            return self.pg.value("SELECT state = 'done' FROM outbox.jobs") and self.pg.value(
+                "SELECT sum(backlog) = 0 FROM outbox.stats() WHERE relay = 'outbox.webhooks'") and self.pg.value(
+                "SELECT backlog = 0 FROM outbox.webhooks")
+
+        wait_until(is_idle, 180, interval=0.4)
+        return self.pg.value("SELECT dead FROM outbox.webhooks")
+
+    def summary(self):
+        self.counts["replaced events"] = self.pg.value("SELECT replaced FROM outbox.webhooks")
+        assert self.counts["replaced events"] > 0 and self.pg.execute("TABLE outbox.webhook_delivery") == []
+        return "the index equals the table after " + ", ".join(f"{count} {kind}" for kind, count in sorted(self.counts.items()))
 
 
-@pytest.mark.parametrize("kind, statements, rows", [
-    pytest.param(Meilisearch, FOR_MEILISEARCH, 3000, id="meilisearch-3000", marks=[
-        pytest.mark.extended, pytest.mark.skipif(not shutil.which("micromamba"), reason="Meilisearch needs micromamba")]),
-    pytest.param(Meilisearch, FOR_MEILISEARCH, 100_000, marks=pytest.mark.long, id="meilisearch-100000"),
-    pytest.param(OpenSearch, FOR_OPENSEARCH, 100_000, marks=pytest.mark.long, id="opensearch-100000")])
 @pytest.mark.timeout(1800)
-def test_the_index_equals_the_table_after_a_backfill_with_changes_and_restarts(brokerless, note, kind, statements, rows):
-    pg, stop, changes = brokerless, threading.Event(), []
-    pg.execute(TABLE)
-    pg.execute(f"INSERT INTO issues SELECT i, 'issue ' || i, 'hidden' FROM generate_series(1, {rows}) AS i")
-    writer = threading.Thread(target=change_rows, args=(pg, rows, stop, changes))
-    with kind(pg.directory / "index") as index:
+@pytest.mark.parametrize("rounds", [pytest.param(1, marks=pytest.mark.extended), pytest.param(10, marks=pytest.mark.long)])
+def test_a_stand_in_ends_equal_to_the_table(brokerless, receiver, note, rounds):
+    index = BulkIndex()
+    trial = Trial(brokerless, receiver, index, index.answer, rows=200)
+    trial.follow_guide(FOR_OPENSEARCH)
+    for _ in range(rounds):
+        trial.round()
+    note(trial.summary())
+
+
+@pytest.mark.long
+@pytest.mark.timeout(1800)
+@pytest.mark.parametrize("kind, statements", [(OpenSearch, FOR_OPENSEARCH), (Meilisearch, FOR_MEILISEARCH)],
+                         ids=["opensearch", "meilisearch"])
+def test_a_real_index_ends_equal_to_the_table(brokerless, receiver, note, kind, statements):
+    def answer(request):
+        """Meilisearch itself refuses a document only after its 202, so here a gateway does."""
+        return 400 if kind is Meilisearch and b"refused" in request.body else forward(index, request)
+
+    with kind(brokerless.directory / "index") as index:
         index.create()
-        writer.start()
-        try:
-            pg.execute(statements.replace("http://localhost:7700", index.url).replace("http://localhost:9200", index.url)
-                       .replace('"transform"', '"retry_schedule": [1, 2, 5, 5, 5, 5, 3600], "transform"'))
-            wait_webhook(pg, "search", f"delivered >= {rows // 5}", 600)
-            index.stop()
-            wait_webhook(pg, "search", "state = 'failing'")
-            index.start()
-            pg.execute("SELECT outbox.retry_now('webhook', 'search')")
-            wait_webhook(pg, "search", f"delivered >= {rows // 2}", 600)
-            pg.restart("immediate")
-            wait_until(lambda: pg.value("SELECT state = 'done' FROM outbox.jobs"), 900)
-            time.sleep(1)
-        finally:
-            stop.set()
-            writer.join()
-        pg.execute("CALL outbox.drain_destination('webhook', 'search', '10 min')")
-        documents = wait_until(index.documents, 600, interval=1)
-    assert sorted((each["id"], each["name"]) for each in documents) == pg.execute("SELECT id, name FROM issues ORDER BY id")
-    assert all(len(each) == 2 for each in documents)
-    failed, dead = pg.execute("SELECT failed, dead FROM outbox.webhooks")[0]
-    note(f"{len(documents)} documents equal the table, after {sum(changes)} concurrent changes and {failed} failed requests")
-    assert dead == 0
+        trial = Trial(brokerless, receiver, index, answer, rows=2000)
+        trial.follow_guide(statements)
+        trial.round(trial.restart_index)
+        for _ in range(4):
+            trial.round()
+    note(trial.summary())

@@ -137,7 +137,9 @@ class OpenSearch(Server):
         return self.call("/_cluster/health?wait_for_status=yellow&timeout=1s")
 
     def create(self):
-        """The first document creates the index."""
+        """It refuses a name that is an object. A deleted document's version stays for seconds, as the tests' retries do."""
+        self.call("/_index_template/issues", {"index_patterns": ["issues"], "template": {
+            "settings": {"gc_deletes": "5s"}, "mappings": {"properties": {"id": {"type": "long"}, "name": {"type": "text"}}}}})
 
     def documents(self):
         self.call("/issues/_refresh")
