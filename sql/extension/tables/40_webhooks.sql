@@ -109,7 +109,7 @@ CREATE TABLE outbox.webhook_delivery (
     skipped          boolean     NOT NULL DEFAULT false,
     effect           text,
     entity_type      text,
-    row_key          text,
+    entity_id        text,
     PRIMARY KEY (id, webhook_id)
 ) WITH (autovacuum_vacuum_scale_factor = 0.02);
 CREATE INDEX webhook_delivery_key ON outbox.webhook_delivery (webhook_id, key_hash, id) WHERE NOT dead;
@@ -118,7 +118,7 @@ CREATE INDEX webhook_delivery_dead ON outbox.webhook_delivery (webhook_id, died_
 -- For traces. Pending deliveries are left out, so that sending them costs no more.
 CREATE INDEX webhook_delivery_dead_message ON outbox.webhook_delivery (message_id) WHERE dead;
 CREATE INDEX webhook_delivery_dead_event ON outbox.webhook_delivery (event_id) WHERE dead AND event_id IS NOT NULL;
-CREATE INDEX webhook_delivery_dead_row ON outbox.webhook_delivery (key_hash) WHERE dead AND row_key IS NOT NULL;
+CREATE INDEX webhook_delivery_dead_row ON outbox.webhook_delivery (key_hash) WHERE dead AND entity_id IS NOT NULL;
 CREATE INDEX webhook_delivery_truncation ON outbox.webhook_delivery (webhook_id, entity_type, id) WHERE effect = 'truncate';
 COMMENT ON TABLE outbox.webhook_delivery IS 'Pending and dead webhook deliveries.';
 COMMENT ON COLUMN outbox.webhook_delivery.next_attempt_at IS 'Null if the delivery is dead, or waits behind another of its key.';
@@ -141,8 +141,7 @@ COMMENT ON COLUMN outbox.webhook_delivery.part IS 'Its place among the results o
 COMMENT ON COLUMN outbox.webhook_delivery.has_next_part IS 'It was not the last result. Set with envelope.';
 COMMENT ON COLUMN outbox.webhook_delivery.skipped IS 'outbox.skip_event() has made it dead.';
 COMMENT ON COLUMN outbox.webhook_delivery.effect IS
-    'Set only for a webhook with the option "mirror", like entity_type and row_key: none, row, truncate or partial truncate.';
-COMMENT ON COLUMN outbox.webhook_delivery.row_key IS 'The entity_id together with the workspace_id.';
+    'Set only for a webhook with the option "mirror", like entity_type and entity_id: none, row, truncate or partial truncate.';
 
 -- The last page of a webhook is updated in place, and the free space keeps the updates HOT.
 CREATE TABLE outbox.webhook_deferred (

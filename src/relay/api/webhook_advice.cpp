@@ -47,6 +47,7 @@ struct RuleEventType {
     std::string operation;
     int key_columns = 0;
     bool coalesces = false;
+    bool has_several_tables = false;
 };
 
 struct CopyMistake {
@@ -65,11 +66,18 @@ std::optional<CopyMistake> mistake_with(const webhook::Options &options, const R
     };
     const webhook::Route route = route_for(type.name);
     if (type.operation == "truncate") {
+        if (options.mirror && !(options.workspace_id.empty() && options.project_id.empty()))
+            return CopyMistake{"have no tenant, so a TRUNCATE does not reach this mirror",
+                               "Empty the table with DELETE."};
         if (options.mirror && !options.requests.empty() && route == route_for(type.name + "-other"))
             return CopyMistake{"have no request of their own, so a TRUNCATE may not empty the copy",
                                "Map this type to the API's request that deletes all documents."};
         return std::nullopt;
     }
+    if (options.mirror && type.has_several_tables && type.operation == "insert")
+        return CopyMistake{
+            "come from several tables, and a mirror takes equal entity IDs for one row",
+            "If the IDs can repeat, add a column that tells the tables apart to the rules' \"entity_id\"."};
     if (type.key_columns > 1 && route.target.find(sample_id) != std::string::npos)
         return CopyMistake{"have a composite key, so {entity_id} is a JSON array",
                            "Make sure that the receiver has the event's entity_id as the ID of each document."};
@@ -85,13 +93,13 @@ std::optional<CopyMistake> mistake_with(const webhook::Options &options, const R
 void warn_of_unsuitable_rules(const webhook::Options &options)
 {
     std::set<std::string_view> named;
-    for (const auto &[name, entity, operation, key_columns, coalesces] :
-         pg::select<std::string, std::string, std::string, int, bool>(R"sql(
+    for (const auto &[name, entity, operation, key_columns, coalesces, has_several_tables] :
+         pg::select<std::string, std::string, std::string, int, bool, bool>(R"sql(
             SELECT DISTINCT event_type, entity, operation, jsonb_array_length(jsonb_path_query_array(rule, 'lax $.entity_id[*]')),
-                   (rule @> '{"coalesce": true}' OR rule ? 'lists') IS TRUE
+                   (rule @> '{"coalesce": true}' OR rule ? 'lists') IS TRUE, count(*) OVER (PARTITION BY event_type, operation) > 1
               FROM outbox.rules, outbox.captured_types_of(target) WHERE rule IS NOT NULL ORDER BY 1)sql"))
-        if (const auto mistake =
-                mistake_with(options, {pg::utf8(name), pg::utf8(entity), operation, key_columns, coalesces});
+        if (const auto mistake = mistake_with(
+                options, {pg::utf8(name), pg::utf8(entity), operation, key_columns, coalesces, has_several_tables});
             mistake && named.insert(mistake->problem).second)
             pg::warn("events of type \"" + name + "\" " + mistake->problem, mistake->hint);
 }

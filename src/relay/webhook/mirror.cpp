@@ -1,6 +1,5 @@
 #include "relay/webhook/mirror.hpp"
 
-#include "base/json_text.hpp"
 #include "log/header_names.hpp"
 #include "relay/message/audience.hpp"
 
@@ -16,6 +15,13 @@ bool is_truncation(const log::EventView &event)
             event.payload == R"({"data": {}, "previous_attributes": {}})");
 }
 
+// An application may emit other events about the same entity.
+bool has_state_of_row(const log::EventView &event)
+{
+    return event.payload.starts_with(R"({"data":)") &&
+           event.payload.rfind(R"("previous_attributes":)") != std::string_view::npos;
+}
+
 } // namespace
 
 MirrorChange mirror_change_of(const log::EventView &event)
@@ -26,10 +32,8 @@ MirrorChange mirror_change_of(const log::EventView &event)
         const bool is_partial = is_replayed || relay::find_header<bool>(event, log::partial_header).has_value();
         change.effect = is_partial ? Effect::partial_truncate : Effect::truncate;
     } else if (event.entity_id) {
-        change.effect = is_replayed ? Effect::none : Effect::row;
-        // Tenants with a schema each have the same entity types and IDs.
-        relay::append_json_string(change.row_key.emplace(), *event.entity_id);
-        change.row_key->append(event.workspace_id.value_or(""));
+        change.effect = is_replayed || !has_state_of_row(event) ? Effect::none : Effect::row;
+        change.entity_id = *event.entity_id;
     }
     return change;
 }

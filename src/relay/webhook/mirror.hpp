@@ -10,7 +10,7 @@
 namespace outbox::webhook {
 
 enum class Effect : std::uint8_t {
-    none,             // it is replayed, or has no entity_id
+    none,             // it is replayed, or no rule has made it
     row,              // it has the newest state of its row
     truncate,         // all earlier rows of its entity type are gone
     partial_truncate, // some rows of its type remain, or have been sent since; no request can say which
@@ -21,7 +21,7 @@ inline constexpr std::array<std::string_view, 4> effect_names{"none", "row", "tr
 struct MirrorChange {
     Effect effect = Effect::none;
     std::string entity_type;
-    std::optional<std::string> row_key{};
+    std::optional<std::string> entity_id{};
 };
 
 MirrorChange mirror_change_of(const log::EventView &event);

@@ -23,17 +23,17 @@ std::array<std::optional<std::string_view>, 3> mirror_columns(const Delivery &de
 {
     if (!delivery.change)
         return {};
-    const auto &[effect, entity_type, row_key] = *delivery.change;
+    const auto &[effect, entity_type, entity_id] = *delivery.change;
     return {effect_names.at(static_cast<std::size_t>(effect)), from_utf8(entity_type),
-            row_key ? std::optional(from_utf8(*row_key)) : std::nullopt};
+            entity_id ? std::optional(from_utf8(*entity_id)) : std::nullopt};
 }
 
 std::shared_ptr<const MirrorChange> stored_change(const std::string &effect, const std::string &entity_type,
-                                                  const pg::Value &row_key)
+                                                  const pg::Value &entity_id)
 {
     return std::make_shared<MirrorChange>(
         MirrorChange{static_cast<Effect>(std::ranges::find(effect_names, effect) - effect_names.begin()),
-                     relay::in_utf8(entity_type), row_key ? pg::Value(relay::in_utf8(*row_key)) : std::nullopt});
+                     relay::in_utf8(entity_type), entity_id ? pg::Value(relay::in_utf8(*entity_id)) : std::nullopt});
 }
 
 std::string insert_statement(const std::string &new_columns)
@@ -49,7 +49,7 @@ std::string insert_statement(const std::string &new_columns)
            new_columns + R"sql(
           FROM unnest($1, $2, $3, $4, $5, $6::uuid[], $7, $8, $9, $10, $11, $12, $13, $14, $15::uuid[], $16, $17, $18, $19)
                AS c (webhook, id, key, attempts, dead, message_id, event_type, content_type, body, due, first_failed_at, job_id, headers,
-                     awaits_transform, event_id, queued_at, effect, entity_type, row_key))sql";
+                     awaits_transform, event_id, queued_at, effect, entity_type, entity_id))sql";
 }
 
 void insert(std::vector<Delivery> &deliveries)
@@ -57,7 +57,7 @@ void insert(std::vector<Delivery> &deliveries)
     static pg::Query<> insert_1_1(insert_statement(""));
     static pg::Query<> insert_1_2(insert_statement(", first_failed_at, job_id, headers, awaits_transform, event_id"));
     static pg::Query<> insert_1_5(insert_statement(
-        ", first_failed_at, job_id, headers, awaits_transform, event_id, effect, entity_type, row_key"));
+        ", first_failed_at, job_id, headers, awaits_transform, event_id, effect, entity_type, entity_id"));
     pg::Query<> &statement = pg::has_catalog(pg::Catalog::v1_5)   ? insert_1_5
                              : pg::has_catalog(pg::Catalog::v1_2) ? insert_1_2
                                                                   : insert_1_1;
@@ -74,12 +74,12 @@ void insert(std::vector<Delivery> &deliveries)
                                  : each.next_attempt;
         const Content &content = *each.content;
         const bool first = !each.dead && keys.emplace(each.webhook, each.key).second;
-        const auto [effect, entity_type, row_key] = mirror_columns(each);
+        const auto [effect, entity_type, entity_id] = mirror_columns(each);
         rows.add(each.webhook, each.id, each.key, each.attempts, each.dead, content.message_id,
                  relay::in_database(content.event_type), content.content_type, from_utf8(content.body),
                  first ? due : WallTime{}, each.first_failed_at, content.job,
                  each.context.empty() ? std::nullopt : std::optional(from_utf8(each.context)), each.awaits_transform,
-                 content.event_id, each.queued_at, effect, entity_type, row_key);
+                 content.event_id, each.queued_at, effect, entity_type, entity_id);
         if ((bytes += content.body.size()) > statement_bytes) {
             rows.run(statement);
             bytes = 0;
@@ -179,14 +179,14 @@ std::string select_list(pg::Catalog catalog)
                     ? ", first_failed_at, coalesce(headers, ''), awaits_transform, job_id, event_id"
                     : ", NULL::timestamptz, '', false, NULL::bigint, NULL")
         .append(catalog >= pg::Catalog::v1_3 ? ", part, has_next_part" : ", 0, false")
-        .append(catalog >= pg::Catalog::v1_5 ? ", effect, entity_type, row_key" : ", NULL, NULL, NULL");
+        .append(catalog >= pg::Catalog::v1_5 ? ", effect, entity_type, entity_id" : ", NULL, NULL, NULL");
 }
 
 std::vector<Delivery> read_deliveries(const Config &config, DueQuery &select, const pg::Arguments &arguments)
 {
     std::vector<Delivery> deliveries;
     for (const auto &[id, key, attempts, message_id, event_type, content_type, body, queued_at, first_failed_at,
-                      headers, awaits_transform, job, event_id, part, has_next_part, effect, entity_type, row_key] :
+                      headers, awaits_transform, job, event_id, part, has_next_part, effect, entity_type, entity_id] :
          select(arguments))
         deliveries.push_back(
             {.webhook = config.id,
@@ -195,8 +195,8 @@ std::vector<Delivery> read_deliveries(const Config &config, DueQuery &select, co
              .content = std::make_shared<Content>(
                  Content{message_id, relay::in_utf8(event_type), content_type, relay::in_utf8(body), job, event_id}),
              .context = relay::in_utf8(headers),
-             .change =
-                 config.options.mirror && effect ? stored_change(*effect, entity_type.value_or(""), row_key) : nullptr,
+             .change = config.options.mirror && effect ? stored_change(*effect, entity_type.value_or(""), entity_id)
+                                                       : nullptr,
              .attempts = attempts,
              .first_failed_at = first_failed_at,
              .queued_at = queued_at,

@@ -16,7 +16,7 @@ constexpr std::size_t successor_bytes_per_load = 1 << 20;
 constexpr const char *successor_of_earlier = R"sql(
     (SELECT id, awaits_transform, queued_at FROM outbox.webhook_delivery
       WHERE webhook_id = earlier.webhook_id AND key_hash = earlier.key_hash AND NOT dead AND id + 0 > earlier.id
-        AND effect = 'row' AND (entity_type, row_key) = (earlier.entity_type, earlier.row_key)
+        AND effect = 'row' AND (entity_type, entity_id) = (earlier.entity_type, earlier.entity_id)
         AND coalesce(event_id, message_id) <> coalesce(earlier.event_id, earlier.message_id)
         AND (NOT awaits_transform OR first_failed_at IS NULL OR next_attempt_at IS NOT NULL)
       ORDER BY id DESC LIMIT 1))sql";
@@ -26,9 +26,9 @@ constexpr const char *earlier_of_rows = R"sql(
     SELECT d.id FROM outbox.webhook_delivery AS s, LATERAL (
                SELECT * FROM outbox.webhook_delivery WHERE webhook_id = $1 AND key_hash = s.key_hash AND NOT dead
                UNION ALL
-               SELECT * FROM outbox.webhook_delivery WHERE webhook_id + 0 = $1 AND key_hash = s.key_hash AND dead AND row_key IS NOT NULL
+               SELECT * FROM outbox.webhook_delivery WHERE webhook_id + 0 = $1 AND key_hash = s.key_hash AND dead AND entity_id IS NOT NULL
                OFFSET 0) AS d
-     WHERE s.webhook_id = $1 AND s.id = ANY ($2) AND d.id < s.id AND (d.entity_type, d.row_key) = (s.entity_type, s.row_key)
+     WHERE s.webhook_id = $1 AND s.id = ANY ($2) AND d.id < s.id AND (d.entity_type, d.entity_id) = (s.entity_type, s.entity_id)
        AND coalesce(d.event_id, d.message_id) <> coalesce(s.event_id, s.message_id))sql";
 constexpr const char *earlier_of_type = R"sql(
     SELECT d.id FROM outbox.webhook_delivery AS s JOIN outbox.webhook_delivery AS d USING (webhook_id, entity_type)
@@ -145,7 +145,7 @@ std::map<std::int64_t, FailedKey> failed_keys(const Endpoint &endpoint, const st
                                ORDER BY id LIMIT 1) AS oldest
                 WHERE first_failed_at IS NOT NULL OR id < head
                UNION ALL
-               SELECT * FROM outbox.webhook_delivery WHERE webhook_id + 0 = $1 AND key_hash = key AND dead AND row_key IS NOT NULL
+               SELECT * FROM outbox.webhook_delivery WHERE webhook_id + 0 = $1 AND key_hash = key AND dead AND entity_id IS NOT NULL
                OFFSET 0) AS earlier
           LEFT JOIN LATERAL )sql") +
                               successor_of_earlier + " AS successor ON true ORDER BY key, successor.id";
@@ -215,7 +215,7 @@ void schedule_for_mirrors(const Changes &changes)
     for (const auto *written : {&changes.inserted, &changes.updated, &changes.deleted})
         for (const Delivery &each : *written) {
             const bool is_pending = written != &changes.deleted && !each.dead;
-            if (is_pending && each.change && each.change->row_key)
+            if (is_pending && each.change && each.change->entity_id)
                 keys.add(each.webhook, each.key);
             else if (!is_pending && each.has_effect(Effect::truncate))
                 released.insert(each.webhook);

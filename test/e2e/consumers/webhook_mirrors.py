@@ -48,7 +48,7 @@ def test_a_correction_and_a_delete_replace_refused_events_of_their_own_rows(pg, 
     write(pg, "INSERT INTO t VALUES (1, 'bad'), (2, 'error'), (3, 'bad')", "failed = 3")
     if is_dead:
         give_up(pg, 3)
-    write(pg, "UPDATE t SET name = 'good', team = 2 WHERE id = 1; DELETE FROM t WHERE id = 2",
+    write(pg, "UPDATE t SET name = 'good', team = 2, workspace_id = 2 WHERE id = 1; DELETE FROM t WHERE id = 2",
           "(delivered, replaced, backlog + dead) = (2, 2, 1)")
     assert sorted(accepted(receiver)) == ["good", "t.deleted"]
     assert pg.value("""SELECT array_agg(t.state ORDER BY entity_id) FROM outbox.event, outbox.trace_event(event_id) AS t
@@ -57,13 +57,13 @@ def test_a_correction_and_a_delete_replace_refused_events_of_their_own_rows(pg, 
 
 
 @pytest.mark.extended
-def test_nothing_is_replaced_by_a_skipped_or_replayed_event_or_by_another_tenant(pg, receiver):
-    pg.execute("""SELECT outbox.track('other', '{"entity": "t"}')""")
+def test_nothing_is_replaced_by_a_skipped_replayed_or_emitted_event(pg, receiver):
     write(pg, "INSERT INTO t VALUES (1, 'old'); UPDATE t SET name = 'bad+part'", "(delivered, failed) = (1, 1)")
     write(pg, "UPDATE t SET name = 'skip'", "(filtered, backlog, failed) = (1, 2, 2)")
     give_up(pg, 2)
     write(pg, """SELECT outbox.replay('outbox.webhooks', '{"webhook": "w", "from": "beginning", "event_types": "t.created"}');
-                 INSERT INTO other VALUES (1, 'tenant', 1, 2)""", "(delivered, dead, replaced) = (3, 2, 0)")
+                 SELECT outbox.emit('t.commented', '{"data": {"name": "comment"}}', 't', '1')""",
+          "(delivered, dead, replaced) = (3, 2, 0)")
     write(pg, "UPDATE t SET name = 'a+b'; UPDATE t SET name = 'skip'", "(backlog, dead, replaced) = (0, 0, 2)")
     assert accepted(receiver)[3:] == ["a", "b"]
 

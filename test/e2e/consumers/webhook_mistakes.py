@@ -8,6 +8,8 @@ from harness.receiver import create_webhook, wait_webhook
 TABLES = """
     CREATE TABLE t (id int PRIMARY KEY); CREATE TABLE pair (a int, b int, PRIMARY KEY (a, b));
     SELECT outbox.track('t', '{"coalesce": true}'), outbox.track('pair');
+    CREATE TABLE a (id int PRIMARY KEY); CREATE TABLE b (id int PRIMARY KEY);
+    SELECT outbox.track(name, '{"entity": "shared", "coalesce": true}') FROM unnest('{a, b}'::regclass[]) AS name;
     CREATE FUNCTION lines(event jsonb, destination text) RETURNS text LANGUAGE sql RETURN 'a'"""
 MISTAKES = [
     *(({"requests": {"t.*": f"PUT /doc/{field}"}}, f"has {field}, which is sent literally")
@@ -15,6 +17,8 @@ MISTAKES = [
     ({"requests": {"t.deleted": "DELETE /doc/entity_id"}}, "the same DELETE for every row"),
     ({"requests": {"pair.deleted": "DELETE /{entity_id}"}}, "a composite key"),
     ({"body": "batch", "transform": "lines"}, "into a JSON array"),
+    ({"mirror": True, "entities": "shared"}, "several tables"),
+    ({"mirror": True, "entities": "t", "workspace_id": 1}, "have no tenant"),
     ({"mirror": True, "entities": "pair"}, "when a row's key changes"),
     ({"mirror": True, "entities": "t", "requests": {"t.*": "POST /doc"}}, "no request of their own"),
     ({"mirror": True, "entities": "t", "requests": {"*": "PUT /{entity_id}", "*.truncated": "DELETE /all"}}, None),
