@@ -76,34 +76,40 @@ struct Barrier {
     }
 };
 
-// The oldest pending truncation of each entity type. "NOT dead" would make the index of all pending rows suit too.
-std::vector<Barrier> barriers_of(WebhookId webhook)
+// The oldest and the newest pending truncation of each entity type. "NOT dead" would make the index of all pending rows
+// suit too.
+std::vector<std::pair<Barrier, Barrier>> barriers_of(WebhookId webhook)
 {
-    static pg::Query<std::string, std::int64_t, std::int64_t> select(R"sql(
-        SELECT DISTINCT ON (entity_type) entity_type, id, key_hash FROM outbox.webhook_delivery
-         WHERE webhook_id = $1 AND effect = 'truncate' AND dead::integer = 0 ORDER BY entity_type, id)sql");
-    std::vector<Barrier> barriers;
-    for (const auto &[entity_type, id, key] : select({webhook}))
-        barriers.push_back({relay::in_utf8(entity_type), id, key});
+    static pg::Query<std::string, std::int64_t, std::int64_t, std::int64_t, std::int64_t> select(R"sql(
+        SELECT entity_type, min(id), (min(ARRAY[id, key_hash]))[2], max(id), (max(ARRAY[id, key_hash]))[2] FROM outbox.webhook_delivery
+         WHERE webhook_id = $1 AND effect = 'truncate' AND dead::integer = 0 GROUP BY entity_type)sql");
+    std::vector<std::pair<Barrier, Barrier>> barriers;
+    for (const auto &[type, oldest_id, oldest_key, newest_id, newest_key] : select({webhook}))
+        barriers.emplace_back(Barrier{relay::in_utf8(type), oldest_id, oldest_key},
+                              Barrier{relay::in_utf8(type), newest_id, newest_key});
     return barriers;
 }
 
-// Their keys are not due until the truncation ends, or they would fill every load.
-void hold_later_events(WebhookId webhook, const Barrier &barrier, std::vector<Delivery> &deliveries)
+// Their keys are not due until the oldest truncation ends, or they would fill every load. The newest truncation need
+// not wait, because it replaces all that it overtakes.
+void hold_later_events(WebhookId webhook, const Barrier &oldest, const Barrier &newest,
+                       std::vector<Delivery> &deliveries)
 {
-    if (std::erase_if(deliveries,
-                      [&](const Delivery &each) { return barrier.concerns(each) && each.id > barrier.id; }) > 0)
+    const auto must_wait = [&](const Delivery &each) {
+        return oldest.concerns(each) && each.id > oldest.id && each.key != newest.key;
+    };
+    if (std::erase_if(deliveries, must_wait) > 0)
         pg::change(R"sql(
             UPDATE outbox.webhook_delivery SET next_attempt_at = NULL
-             WHERE webhook_id = $1 AND next_attempt_at IS NOT NULL AND entity_type = $2 AND id + 0 > $3)sql",
-                   {webhook, relay::in_database(barrier.entity_type), barrier.id});
+             WHERE webhook_id = $1 AND next_attempt_at IS NOT NULL AND entity_type = $2 AND id + 0 > $3 AND key_hash <> $4)sql",
+                   {webhook, relay::in_database(oldest.entity_type), oldest.id, newest.key});
 }
 
-// Follows hold_later_events(), so the other deliveries of its type in the load are earlier ones.
+// A truncation is ready to be sent only when nothing else of its type is in the load or in memory.
 void screen_truncation(Scheduler &scheduler, const Endpoint &endpoint, const Barrier &barrier,
                        std::vector<Delivery> &deliveries)
 {
-    const auto truncation = std::ranges::find(deliveries, barrier.id, &Delivery::id);
+    const auto truncation = std::ranges::find(deliveries, barrier.key, &Delivery::key);
     if (truncation == deliveries.end())
         return;
     truncation->only_to_transform = endpoint.must_transform(*truncation);
@@ -192,9 +198,11 @@ void screen_failed_keys(Scheduler &scheduler, const Endpoint &endpoint, std::vec
 
 void screen_for_mirror(Scheduler &scheduler, const Endpoint &endpoint, std::vector<Delivery> &deliveries)
 {
-    for (const Barrier &barrier : barriers_of(endpoint.config.id)) {
-        hold_later_events(endpoint.config.id, barrier, deliveries);
-        screen_truncation(scheduler, endpoint, barrier, deliveries);
+    for (const auto &[oldest, newest] : barriers_of(endpoint.config.id)) {
+        hold_later_events(endpoint.config.id, oldest, newest, deliveries);
+        screen_truncation(scheduler, endpoint, newest, deliveries);
+        if (oldest.key != newest.key)
+            screen_truncation(scheduler, endpoint, oldest, deliveries);
     }
     screen_failed_keys(scheduler, endpoint, deliveries);
 }

@@ -98,6 +98,15 @@ def test_a_truncate_waits_for_earlier_requests_and_holds_later_rows_of_its_type(
 
 
 @pytest.mark.extended
+def test_a_truncate_replaces_a_failed_one_and_the_reloads_between_them(pg, receiver):
+    receiver.answer = lambda request: 400
+    write(pg, "TRUNCATE t; INSERT INTO t VALUES (1, 'old')", "failed = 1")
+    receiver.answer = lambda request: 200
+    write(pg, "TRUNCATE t; INSERT INTO t VALUES (1, 'new');" * 3, "(delivered, replaced, backlog) = (2, 6, 0)")
+    assert accepted(receiver) == ["t.emptied", "new"]
+
+
+@pytest.mark.extended
 def test_a_resent_or_replayed_truncate_does_not_remove_later_rows(pg, receiver):
     receiver.answer = lambda request: 500 if request.body == b"t.emptied" else 200
     write(pg, "TRUNCATE t; INSERT INTO t VALUES (1, 'new')", "failed = 1")
@@ -114,7 +123,7 @@ def test_a_resent_or_replayed_truncate_does_not_remove_later_rows(pg, receiver):
 def test_only_a_truncate_of_all_tables_of_a_type_is_sent(pg, receiver):
     pg.execute("""SELECT outbox.track('other', '{"entity": "t", "verbs": {"truncate": "emptied"}}')""")
     write(pg, "INSERT INTO t VALUES (1, 'a')", "delivered = 1")
-    write(pg, "TRUNCATE other, t; INSERT INTO t VALUES (1, 'b')", "delivered = 4")
+    write(pg, "TRUNCATE other, t; INSERT INTO t VALUES (1, 'b')", "delivered + replaced = 4")
     write(pg, "LOCK t; TRUNCATE other; DROP TABLE other", "dead = 1 AND last_error ~ 'rows that still exist'")
-    assert accepted(receiver) == ["a", "t.emptied", "t.emptied", "b"]
-    write(pg, "TRUNCATE t", "(delivered, dead) = (5, 0)")
+    assert accepted(receiver)[-2:] == ["t.emptied", "b"]
+    write(pg, "TRUNCATE t", "(delivered + replaced, dead) = (6, 0)")
