@@ -223,7 +223,8 @@ CREATE OR REPLACE FUNCTION outbox.webhook_status(max_delay interval) RETURNS SET
           LEFT JOIN outbox.webhook_state AS s USING (webhook_id)
           LEFT JOIN LATERAL (SELECT lowest_id, queued_at FROM outbox.webhook_deferred
                               WHERE webhook_id = w.webhook_id AND w.deferred > 0 ORDER BY page LIMIT 1) AS d ON true,
-               LATERAL (SELECT s.delete_routes @? '$.* ? (@ == false)') AS r (deletes_nothing),
+               -- One or two rows may never have reached the receiver.
+               LATERAL (SELECT s.delete_routes @? '$.* ? (@ > 2)') AS r (deletes_nothing),
                LATERAL (SELECT min(oldest) AS oldest, min(oldest) FILTER (WHERE attempts = 0) AS oldest_untried,
                                bool_or(events > 1 AND failed_at >= s.failing_since) AS blocks_events, bool_or(was_sent) AS was_sent,
                                bool_or(attempts = 0 OR greatest(failed_at, newest) >= s.failing_since) AS has_new_failure

@@ -258,7 +258,7 @@ def webhook_loses_events(stage):
 def webhook_deletes_nothing(stage):
     stage.receiver.answer = lambda request: 404
     create_webhook(stage.pg, stage.receiver, "a", requests={"t": "DELETE /{entity_id}"})
-    handlers.emit(stage.pg, 1)
+    handlers.emit(stage.pg, 3)
     yield
 
 

@@ -63,7 +63,7 @@ COMMENT ON COLUMN outbox.webhook_state.outage_since IS
     'When a second delivery failed, without a success since the first. Meaningless if failing_since is null.';
 COMMENT ON COLUMN outbox.webhook_state.deferred IS 'The number of IDs in outbox.webhook_deferred. They are not in backlog.';
 COMMENT ON COLUMN outbox.webhook_state.delete_routes IS
-    'For each pattern of the option "requests" that has sent a DELETE, whether any has found its resource. Resuming clears it.';
+    'For each pattern of the option "requests", how many DELETEs have got status 404, or null once any has found its resource.';
 
 CREATE TABLE outbox.webhook_attempt (
     webhook_id      bigint,

@@ -39,6 +39,11 @@ struct TakenIds {
     std::vector<std::int64_t> lost; // those that were no longer in the log
 };
 
+struct DeleteCounts {
+    int found = 0;
+    int missed = 0;
+};
+
 // What the next checkpoint has to write.
 struct Changes {
     std::vector<Delivery> inserted;
@@ -53,7 +58,7 @@ struct Changes {
     std::set<WebhookId> touched;
     std::map<std::pair<WebhookId, std::int64_t>, Attempt> attempts; // by their slot in the endpoint's log
     std::vector<std::pair<WebhookId, WallTime>> recovered;          // whatever first failed since that time is due now
-    std::map<std::pair<WebhookId, std::string>, bool> deletes; // by their pattern, whether any has found its resource
+    std::map<std::pair<WebhookId, std::string>, DeleteCounts> deletes; // by their pattern
     std::vector<WebhookId> disabled;
     std::vector<Notice> notices;
 };

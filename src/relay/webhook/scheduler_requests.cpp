@@ -246,8 +246,10 @@ void Scheduler::conclude(Endpoint &endpoint, Request request, transport::HttpRes
                     .response = std::move(response),
                     .request = std::move(request.logged)};
     if (attempt.succeeded) {
-        if (const std::string &pattern = deliveries.front()->route->delete_pattern; !pattern.empty())
-            changes_.deletes[{endpoint.config.id, pattern}] |= has_found_resource(attempt.response);
+        if (const std::string &pattern = deliveries.front()->route->delete_pattern; !pattern.empty()) {
+            DeleteCounts &counts = changes_.deletes[{endpoint.config.id, pattern}];
+            ++(has_found_resource(attempt.response) ? counts.found : counts.missed);
+        }
         succeed(endpoint, deliveries);
         // When an outage begins, earlier requests may still succeed. That does not show that the receiver works.
         if (attempt.response.token > endpoint.newest_failed_request || endpoint.state.failing_since == WallTime{} ||

@@ -172,14 +172,16 @@ void write_states(const Changes &changes, const Scheduler::Endpoints &endpoints)
                                                   : upsert_1_1);
 }
 
-// A route that has found a resource once stays true.
+// A route that has found a resource once stays null.
 void write_delete_routes(const Changes &changes)
 {
     static pg::Query<> update(R"sql(
-        UPDATE outbox.webhook_state SET delete_routes = coalesce(delete_routes, '{}') || jsonb_build_object($2, $3)
-         WHERE webhook_id = $1 AND coalesce((delete_routes -> $2)::boolean < $3, true))sql");
-    for (const auto &[route, has_found] : changes.deletes)
-        update({route.first, relay::in_database(route.second), has_found});
+        UPDATE outbox.webhook_state
+           SET delete_routes = coalesce(delete_routes, '{}')
+                               || jsonb_build_object($2, CASE $3 WHEN 0 THEN coalesce((delete_routes ->> $2)::bigint, 0) + $4 END)
+         WHERE webhook_id = $1 AND delete_routes -> $2 IS DISTINCT FROM 'null')sql");
+    for (const auto &[route, counts] : changes.deletes)
+        update({route.first, relay::in_database(route.second), counts.found, counts.missed});
 }
 
 // What the rows of outbox.webhook_change ask of one webhook, besides a reload.

@@ -43,7 +43,7 @@ def test_a_likely_mistake_gets_one_warning(brokerless, receiver):
 def test_a_route_is_reported_until_one_of_its_deletes_finds_something(brokerless, receiver):
     receiver.answer = lambda request: int(request.path[-3:])
     create_webhook(brokerless, receiver, "w", requests={"a": "DELETE /a/{entity_id}", "b": "DELETE /b/{entity_id}"})
-    steps = [("a", "404", True), ("b", "200", True), ("a", "200", False), ("a", "404", False)]
+    steps = [*[("a", "404", False)] * 2, ("a", "404", True), ("b", "200", True), ("a", "200", False), *[("a", "404", False)] * 3]
     for number, (event_type, status, is_reported) in enumerate(steps, 1):
         brokerless.execute("SELECT outbox.emit(%s, '{}', 'thing', %s)", (event_type, status))
         wait_webhook(brokerless, "w", f"delivered = {number}")

@@ -8,6 +8,6 @@ COMMENT ON COLUMN outbox.webhook_delivery.effect IS
 
 ALTER TABLE outbox.webhook_state ADD replaced bigint NOT NULL DEFAULT 0, ADD delete_routes jsonb;
 COMMENT ON COLUMN outbox.webhook_state.delete_routes IS
-    'For each pattern of the option "requests" that has sent a DELETE, whether any has found its resource. Resuming clears it.';
+    'For each pattern of the option "requests", how many DELETEs have got status 404, or null once any has found its resource.';
 
 ALTER TABLE outbox.undelivered DROP CONSTRAINT undelivered_state_check, ADD CHECK (state IN ('discarded', 'dropped', 'replaced'));
