@@ -74,11 +74,13 @@ DELETE FROM "Odd ""schema"".x"."Tab.le'\ ""q""";
 SELECT event_type, entity_id, payload FROM seen WHERE entity_type LIKE 'Tab%' ORDER BY id DESC LIMIT 1;
 SELECT outbox.untrack('"Odd ""schema"".x"."Tab.le''\ ""q"""');
 -- standard_conforming_strings off changes how our commands would be read.
-SET standard_conforming_strings = off;
-SET escape_string_warning = off;
-SELECT outbox.track('"Odd ""schema"".x"."Tab.le''\\ ""q"""') IS NOT NULL AS tracked;
+DO $$ BEGIN
+    SET standard_conforming_strings = off;
+    SET escape_string_warning = off;
+EXCEPTION WHEN feature_not_supported THEN   -- from PostgreSQL 19 on
+END $$;
+SELECT outbox.track(E'"Odd ""schema"".x"."Tab.le''\\ ""q"""') IS NOT NULL AS tracked;
 RESET standard_conforming_strings;
-RESET escape_string_warning;
 SELECT target, rule -> 'entity_id' AS entity_id FROM outbox.rules WHERE rule ->> 'entity' LIKE 'Tab%';
 
 -- 63 bytes, each of them.

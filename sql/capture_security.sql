@@ -87,14 +87,16 @@ SELECT outbox.track('item', '{"enrich": {"one": "sets_path()", "null": "$1.n = N
     "exclude": ["day"], "condition": "day = ''02/03/2025''"}') IS NOT NULL AS tracked;
 SET DateStyle = 'ISO, DMY';
 SET transform_null_equals = on;
-SET standard_conforming_strings = off;
-SET escape_string_warning = off;
+DO $$ BEGIN
+    SET standard_conforming_strings = off;
+    SET escape_string_warning = off;
+EXCEPTION WHEN feature_not_supported THEN   -- from PostgreSQL 19 on
+END $$;
 INSERT INTO item VALUES (6, NULL, '2025-03-02'), (7, NULL, '2025-02-03');
 SHOW search_path;
 RESET DateStyle;
 RESET transform_null_equals;
 RESET standard_conforming_strings;
-RESET escape_string_warning;
 RESET ROLE;
 SELECT entity_id, payload -> 'data' AS data FROM seen WHERE entity_type = 'item' ORDER BY id DESC LIMIT 1;
 

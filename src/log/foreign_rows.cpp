@@ -6,9 +6,10 @@
 // neither stop nor mix two installations. With the role `replica` alone, a restore may write what a dump carries.
 #include "log/foreign_rows.hpp"
 
+#include "pg/compat.hpp"
+
 extern "C" {
 #include "commands/trigger.h"
-#include "replication/origin.h"
 #include "utils/rel.h"
 }
 
@@ -53,7 +54,7 @@ Datum outbox::log::skip_replicated_row(FunctionCallInfo fcinfo)
     const bool carried_by_dumps = data->tg_trigger->tgnargs > 0;
     // pg_restore --disable-triggers leaves it as one that fires in every session.
     if (SessionReplicationRole == SESSION_REPLICATION_ROLE_REPLICA &&
-        (!carried_by_dumps || replorigin_session_origin != InvalidRepOriginId))
-        return PointerGetDatum(nullptr);
+        (!carried_by_dumps || outbox::pg::compat::replication_origin().is_set))
+        return Datum{0};
     return PointerGetDatum(TRIGGER_FIRED_BY_UPDATE(data->tg_event) ? data->tg_newtuple : data->tg_trigtuple);
 }

@@ -1,4 +1,4 @@
-// What differs between PostgreSQL 15 and 18. The only place that asks for the server's version.
+// What differs between PostgreSQL 15 and 19. The only place that asks for the server's version.
 #pragma once
 
 #include "pg/postgres.hpp"
@@ -9,13 +9,20 @@ extern "C" {
 #include "access/heapam.h"
 #include "access/nbtree.h"
 #include "access/transam.h"
+#include "access/xact.h"
+#include "catalog/pg_subscription.h"
 #include "commands/tablecmds.h"
 #include "funcapi.h"
 #include "nodes/nodeFuncs.h"
+#include "optimizer/clauses.h"
+#include "parser/parser.h"
+#include "replication/origin.h"
 #include "storage/latch.h"
 #include "storage/proc.h"
+#include "tcop/tcopprot.h"
 #include "utils/acl.h"
 #include "utils/guc.h"
+#include "utils/jsonb.h"
 #include "utils/memutils.h"
 #include "utils/wait_event.h"
 #if PG_VERSION_NUM >= 160000
@@ -25,6 +32,10 @@ extern "C" {
 #endif
 #if PG_VERSION_NUM >= 180000
 #include "storage/waiteventset.h"
+#endif
+#if PG_VERSION_NUM >= 190000
+#include "replication/worker_internal.h"
+#include "utils/syscache.h"
 #endif
 }
 
@@ -208,10 +219,12 @@ inline AttrMap *map_columns(TupleDesc from, TupleDesc to)
 #endif
 }
 
-// 18 added instrumentation.
+// 18 added instrumentation, and 19 flags.
 inline IndexScanDesc index_beginscan(Relation table, Relation index, Snapshot snapshot, int keys = 0)
 {
-#if PG_VERSION_NUM >= 180000
+#if PG_VERSION_NUM >= 190000
+    return ::index_beginscan(table, index, snapshot, nullptr, keys, 0, SO_NONE);
+#elif PG_VERSION_NUM >= 180000
     return ::index_beginscan(table, index, snapshot, nullptr, keys, 0);
 #else
     return ::index_beginscan(table, index, snapshot, keys, 0);
@@ -267,6 +280,170 @@ inline void init_materialized_srf(FunctionCallInfo fcinfo)
     InitMaterializedSRF(fcinfo, 0);
 #else
     SetSingleFuncCall(fcinfo, 0); // 15.2 and later also know the newer name
+#endif
+}
+
+inline TableScanDesc scan_table(Relation table, Snapshot snapshot)
+{
+#if PG_VERSION_NUM >= 190000
+    return table_beginscan(table, snapshot, 0, nullptr, SO_NONE);
+#else
+    return table_beginscan(table, snapshot, 0, nullptr);
+#endif
+}
+
+// Fires no triggers.
+inline TM_Result delete_row(Relation table, ItemPointer place, Snapshot snapshot, bool wait)
+{
+    TM_FailureData ignored;
+#if PG_VERSION_NUM >= 190000
+    return table_tuple_delete(table, place, GetCurrentCommandId(true), 0, snapshot, InvalidSnapshot, wait, &ignored);
+#else
+    return table_tuple_delete(table, place, GetCurrentCommandId(true), snapshot, InvalidSnapshot, wait, &ignored,
+                              false);
+#endif
+}
+
+// Must follow the last change to the result of CreateTemplateTupleDesc(). Otherwise 19 reads its rows wrongly.
+inline void finalize_columns(TupleDesc columns)
+{
+#if PG_VERSION_NUM >= 190000
+    TupleDescFinalize(columns);
+#else
+    (void)columns;
+#endif
+}
+
+// The second parameter of a syscache callback.
+#if PG_VERSION_NUM >= 190000
+using CacheId = SysCacheIdentifier;
+#else
+using CacheId = int;
+#endif
+
+// A jsonb value under construction. Initialize it with {}.
+#if PG_VERSION_NUM >= 190000
+using JsonbState = JsonbInState;
+#else
+using JsonbState = JsonbParseState *;
+#endif
+
+// Closes the outermost object.
+inline Jsonb *finish_jsonb_object(JsonbState *state)
+{
+#if PG_VERSION_NUM >= 190000
+    pushJsonbValue(state, WJB_END_OBJECT, nullptr);
+    return JsonbValueToJsonb(state->result);
+#else
+    return JsonbValueToJsonb(pushJsonbValue(state, WJB_END_OBJECT, nullptr));
+#endif
+}
+
+inline PlannedStmt *plan_query(::Query *query, const char *text, int options)
+{
+#if PG_VERSION_NUM >= 190000
+    return pg_plan_query(query, text, options, nullptr, nullptr);
+#else
+    return pg_plan_query(query, text, options, nullptr);
+#endif
+}
+
+// The body of a function in FROM, or null if it cannot be inlined.
+inline ::Query *inline_function(PlannerInfo *planner, RangeTblEntry *call)
+{
+#if PG_VERSION_NUM >= 190000
+    return inline_function_in_from(planner, call);
+#else
+    return inline_set_returning_function(planner, call);
+#endif
+}
+
+// 19 cannot turn standard_conforming_strings off.
+inline bool has_standard_strings()
+{
+#if PG_VERSION_NUM >= 190000
+    return true;
+#else
+    return standard_conforming_strings;
+#endif
+}
+
+// A template, so that only the caller needs parser/scanner.h with its macros.
+inline void scan_standard_strings(auto &scanner_state)
+{
+#if PG_VERSION_NUM >= 190000
+    (void)scanner_state;
+#else
+    scanner_state.standard_conforming_strings = true;
+#endif
+}
+
+// The table that CLUSTER or REPACK (19) names. Null if it names none, and for other statements.
+inline RangeVar *repacked_table(Node *statement)
+{
+#if PG_VERSION_NUM >= 190000
+    const VacuumRelation *table = IsA(statement, RepackStmt) ? castNode(RepackStmt, statement)->relation : nullptr;
+    return table != nullptr ? table->relation : nullptr;
+#else
+    return IsA(statement, ClusterStmt) ? castNode(ClusterStmt, statement)->relation : nullptr;
+#endif
+}
+
+// The commit at the source that this session replicates.
+struct Origin {
+    bool is_set;
+    XLogRecPtr position;
+    TimestampTz committed_at;
+};
+
+inline Origin replication_origin()
+{
+#if PG_VERSION_NUM >= 190000
+    return {replorigin_xact_state.origin != InvalidReplOriginId, replorigin_xact_state.origin_lsn,
+            replorigin_xact_state.origin_timestamp};
+#else
+    return {replorigin_session_origin != InvalidRepOriginId, replorigin_session_origin_lsn,
+            replorigin_session_origin_timestamp};
+#endif
+}
+
+// Whether this logical replication worker copies sequences (19). Like an apply worker, it has no table.
+inline bool is_sequence_worker()
+{
+#if PG_VERSION_NUM >= 190000
+    return am_sequencesync_worker();
+#else
+    return false;
+#endif
+}
+
+// From 19 on it may come from a foreign server. That fails if the owner has lost the user mapping or the privilege.
+inline const char *connection_string_of(Oid subscription)
+{
+#if PG_VERSION_NUM >= 190000
+    return SubscriptionConninfo(GetSubscription(subscription, false));
+#else
+    return GetSubscription(subscription, false)->conninfo;
+#endif
+}
+
+inline bool is_regdatabase(Oid type)
+{
+#if PG_VERSION_NUM >= 190000
+    return type == REGDATABASEOID;
+#else
+    (void)type;
+    return false;
+#endif
+}
+
+// In the unit of 18 and earlier. 19 needs twice the setting for as many locks, and has doubled the default.
+inline int locks_per_transaction()
+{
+#if PG_VERSION_NUM >= 190000
+    return max_locks_per_xact / 2;
+#else
+    return max_locks_per_xact;
 #endif
 }
 

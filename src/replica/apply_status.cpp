@@ -1,9 +1,10 @@
 #include "replica/apply_status.hpp"
 
+#include "pg/compat.hpp"
+
 extern "C" {
 #include "access/xact.h"
 #include "mb/pg_wchar.h"
-#include "replication/origin.h"
 #include "replication/worker_internal.h"
 #include "storage/lwlock.h"
 #include "utils/timestamp.h"
@@ -101,8 +102,11 @@ void on_log(ErrorData *report)
 // The origin's position is set by the worker's first commit of replicated changes. Earlier commits prove nothing.
 void on_transaction(XactEvent event, void *)
 {
-    if (likely(MyLogicalRepWorker == nullptr) || has_failed || replorigin_session_origin_lsn == InvalidXLogRecPtr ||
+    if (likely(MyLogicalRepWorker == nullptr) || has_failed ||
         (event != XACT_EVENT_COMMIT && event != XACT_EVENT_PREPARE))
+        return;
+    const pg::compat::Origin origin = pg::compat::replication_origin();
+    if (origin.position == InvalidXLogRecPtr)
         return;
     const TimestampTz now = GetCurrentTimestamp();
     LWLockAcquire(lock, LW_EXCLUSIVE);
@@ -110,8 +114,8 @@ void on_transaction(XactEvent event, void *)
         *error = {};
     // The worker also commits transactions of its own, which leave the origin's time as it is.
     if (SubscriptionStatus &status = entry_of(MyLogicalRepWorker->subid);
-        !OidIsValid(MyLogicalRepWorker->relid) && status.committed_at != replorigin_session_origin_timestamp) {
-        status.committed_at = replorigin_session_origin_timestamp;
+        !OidIsValid(MyLogicalRepWorker->relid) && status.committed_at != origin.committed_at) {
+        status.committed_at = origin.committed_at;
         status.applied_at = now;
     }
     LWLockRelease(lock);

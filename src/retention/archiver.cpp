@@ -32,6 +32,7 @@
 extern "C" {
 #include "commands/dbcommands.h"
 #include "storage/ipc.h"
+#include "utils/lsyscache.h"
 
 PGDLLEXPORT void outbox_archiver_main(Datum argument);
 }

@@ -4,6 +4,7 @@
 #include "log/utf8.hpp"
 #include "log/write/append.hpp"
 #include "pg/catalog_version.hpp"
+#include "pg/compat.hpp"
 #include "pg/extension.hpp"
 #include "pg/nested_settings.hpp"
 #include "pg/settings.hpp"
@@ -149,10 +150,9 @@ Scan release_rows(Relation table, const SPITupleTable &rows, HeldEvents &held)
         const DueRow row{rows.vals[i], rows.tupdesc};
         const Place place = row.place();
         if (!is_held(row, held)) {
-            TM_FailureData ignored;
-            const TM_Result result = table_tuple_delete(
-                table, reinterpret_cast<ItemPointer>(DatumGetPointer(row.get(Field::ctid))), GetCurrentCommandId(true),
-                GetActiveSnapshot(), InvalidSnapshot, false, &ignored, false);
+            const TM_Result result =
+                pg::compat::delete_row(table, reinterpret_cast<ItemPointer>(DatumGetPointer(row.get(Field::ctid))),
+                                       GetActiveSnapshot(), false);
             if (result == TM_Ok)
                 released.append(row.event());
             else if (result == TM_BeingModified)

@@ -6,6 +6,7 @@
 extern "C" {
 #include "utils/lsyscache.h"
 #include "utils/timestamp.h"
+#include "utils/tuplestore.h"
 }
 
 OUTBOX_SQL_FUNCTION(outbox_capture_stats)

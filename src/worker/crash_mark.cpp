@@ -31,10 +31,10 @@ struct MarkPath {
 std::atomic<bool> *own_flag;
 
 // The server sends it to all when one process has crashed, and when it is shut down at once.
-void on_quit(int signal)
+void on_quit(auto... signal)
 {
     *own_flag = false;
-    SignalHandlerForCrashExit(signal);
+    SignalHandlerForCrashExit(signal...);
 }
 
 void count_crash(const WorkerKey &lane)

@@ -17,6 +17,7 @@ extern "C" {
 #include "storage/procsignal.h"
 #include "tcop/tcopprot.h"
 #include "utils/guc.h"
+#include "utils/lsyscache.h"
 #include "utils/memutils.h"
 #include "utils/snapmgr.h"
 #include "utils/timeout.h"
@@ -44,7 +45,7 @@ void end_statement()
 
 // The server's timeouts come as a SIGINT of the process to itself. One that somebody else sent (pg_cancel_backend) must
 // not break a transaction of ours: there is no statement of a user to cancel.
-void on_cancel(int)
+void on_cancel(SIGNAL_ARGS)
 {
     const int saved_errno = errno;
     if (get_timeout_indicator(LOCK_TIMEOUT, false) || get_timeout_indicator(STATEMENT_TIMEOUT, false))
@@ -55,11 +56,11 @@ void on_cancel(int)
 
 volatile std::sig_atomic_t stop_ends_statements = 0;
 
-void on_stop(int signal)
+void on_stop(auto... signal)
 {
     if (stop_ends_statements != 0)
         end_statement();
-    SignalHandlerForShutdownRequest(signal);
+    SignalHandlerForShutdownRequest(signal...);
 }
 
 std::string resting_activity;

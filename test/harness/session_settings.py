@@ -28,5 +28,7 @@ def random_settings(rng, locale):
 
 
 def apply(session, settings):
+    if session.info.server_version >= 190000:       # which cannot turn it off
+        settings = {**settings, "standard_conforming_strings": "on"}
     calls = ", ".join(["pg_catalog.set_config(%s, %s, false)"] * len(settings))
     session.execute(f"SELECT {calls}", [part for setting in settings.items() for part in setting])

@@ -4,6 +4,7 @@
 #include "capture/write/restored_rows.hpp"
 #include "capture/write/schedule.hpp"
 #include "log/log_owner.hpp"
+#include "pg/compat.hpp"
 #include "stats/capture_counts.hpp"
 
 extern "C" {
@@ -32,10 +33,9 @@ HeapTuple on_insert(const TriggerData &call)
     emit_row(reader, call.tg_trigtuple, columns, RelationGetRelid(call.tg_relation));
     // Skipping the insert instead would break RETURNING and row counts, on which ORMs rely.
     if (!reader.keeps_rows()) {
-        TM_FailureData ignored; // another trigger has changed the row
         CommandCounterIncrement();
-        (void)table_tuple_delete(call.tg_relation, &call.tg_trigtuple->t_self, GetCurrentCommandId(true), SnapshotSelf,
-                                 InvalidSnapshot, true, &ignored, false);
+        // It fails if another trigger has changed the row.
+        (void)pg::compat::delete_row(call.tg_relation, &call.tg_trigtuple->t_self, SnapshotSelf, true);
     }
     return nullptr;
 }

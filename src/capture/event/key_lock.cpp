@@ -51,7 +51,7 @@ void lock_entity(const LOCKTAG &entity)
 // Of a transaction: a share of the lock table that many of its kind leave room for.
 int single_key_limit()
 {
-    return max_locks_per_xact * (MaxBackends + max_prepared_xacts) / 32;
+    return pg::compat::locks_per_transaction() * (MaxBackends + max_prepared_xacts) / 32;
 }
 
 KeyHash key_of(const text *entity_type, std::string_view key)

@@ -4,6 +4,7 @@
 #include "capture/rule/rule.hpp"
 #include "capture/rule/rule_context.hpp"
 #include "pg/attempt.hpp"
+#include "pg/compat.hpp"
 
 extern "C" {
 #include "executor/executor.h"
@@ -25,7 +26,7 @@ char *text_of(Oid type, Datum value)
     return OidOutputFunctionCall(output, value);
 }
 
-void push_member(JsonbParseState **state, const char *name, const char *text)
+void push_member(pg::compat::JsonbState *state, const char *name, const char *text)
 {
     push_string(state, WJB_KEY, name);
     if (text != nullptr)
@@ -41,7 +42,7 @@ Jsonb *image_of_row(Relation table, TupleTableSlot *row, const bool *wanted)
     TupleDesc columns = RelationGetDescr(table);
     slot_getallattrs(row);
     const int nest_level = enter_rule_settings(image_search_path);
-    JsonbParseState *state = nullptr;
+    pg::compat::JsonbState state{};
     pushJsonbValue(&state, WJB_BEGIN_OBJECT, nullptr);
     bool empty = true;
     for (int i = 0; i < columns->natts; i++) {
@@ -55,7 +56,7 @@ Jsonb *image_of_row(Relation table, TupleTableSlot *row, const bool *wanted)
         push_member(&state, NameStr(column->attname), text);
         empty = false;
     }
-    Jsonb *image = JsonbValueToJsonb(pushJsonbValue(&state, WJB_END_OBJECT, nullptr));
+    Jsonb *image = pg::compat::finish_jsonb_object(&state);
     leave_rule_settings(nest_level);
     return empty ? nullptr : image;
 }

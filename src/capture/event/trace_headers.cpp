@@ -2,6 +2,7 @@
 
 #include "capture/json/jsonb_build.hpp"
 #include "capture/event/trace_context.hpp"
+#include "pg/compat.hpp"
 #include "pg/settings.hpp"
 
 extern "C" {
@@ -25,7 +26,7 @@ Made made;
 
 Jsonb *build(const char *traceparent, const char *tracestate)
 {
-    JsonbParseState *state = nullptr;
+    pg::compat::JsonbState state{};
     pushJsonbValue(&state, WJB_BEGIN_OBJECT, nullptr);
     push_string(&state, WJB_KEY, "traceparent");
     push_string(&state, WJB_VALUE, traceparent);
@@ -34,7 +35,7 @@ Jsonb *build(const char *traceparent, const char *tracestate)
         push_string(&state, WJB_KEY, "tracestate");
         push_string(&state, WJB_VALUE, kept.data());
     }
-    return JsonbValueToJsonb(pushJsonbValue(&state, WJB_END_OBJECT, nullptr));
+    return pg::compat::finish_jsonb_object(&state);
 }
 
 void forget_made()

@@ -1,7 +1,7 @@
 // Pieces of a jsonb value that is being put together. Server regime.
 #pragma once
 
-#include "pg/postgres.hpp"
+#include "pg/compat.hpp"
 
 extern "C" {
 #include "utils/jsonb.h"
@@ -9,7 +9,7 @@ extern "C" {
 
 namespace outbox::capture {
 
-inline void push_string(JsonbParseState **state, JsonbIteratorToken token, const char *string)
+inline void push_string(pg::compat::JsonbState *state, JsonbIteratorToken token, const char *string)
 {
     JsonbValue value;
     value.type = jbvString;
@@ -18,7 +18,7 @@ inline void push_string(JsonbParseState **state, JsonbIteratorToken token, const
     pushJsonbValue(state, token, &value);
 }
 
-inline void push_null(JsonbParseState **state)
+inline void push_null(pg::compat::JsonbState *state)
 {
     JsonbValue value;
     value.type = jbvNull;

@@ -107,6 +107,7 @@ void compile_values(const Rule &rule, const ListRule &list, Relation table, List
         plan->order[i].collation = attribute->attcollation;
         appendStringInfo(signature, ";%u", attribute->atttypid);
     }
+    pg::compat::finalize_columns(plan->attributes);
     plan->signature = signature->data;
 }
 

@@ -192,7 +192,7 @@ KeyedTable::Scan KeyedTable::begin_scan(const KeyValues &key) const
     Scan scan{.table = table_open(table_, NoLock)};
     scan.row = table_slot_create(scan.table, nullptr);
     if (!has_index()) {
-        scan.sequential = table_beginscan(scan.table, scan_snapshot(), 0, nullptr);
+        scan.sequential = pg::compat::scan_table(scan.table, scan_snapshot());
         return scan;
     }
     ScanKeyData keys[INDEX_MAX_KEYS];

@@ -5,6 +5,7 @@
 #include "capture/plan/trigger_rule.hpp"
 #include "capture/rule/target.hpp"
 #include "pg/attempt.hpp"
+#include "pg/compat.hpp"
 
 extern "C" {
 #include "catalog/pg_trigger.h"
@@ -52,13 +53,13 @@ void relation_changed(Datum, Oid relation)
 }
 
 // A condition holds functions, and bodies of functions, as they were when it was compiled.
-void function_changed(Datum, int, uint32)
+void function_changed(Datum, pg::compat::CacheId, uint32)
 {
     mark_stale([](const CachedPlan &cached) { return cached.plan->condition != nullptr || cached.plan->has_lists; });
 }
 
 // The rule's SQL finds names by the names of schemas.
-void schema_changed(Datum, int, uint32)
+void schema_changed(Datum, pg::compat::CacheId, uint32)
 {
     mark_stale([](const CachedPlan &cached) {
         return cached.plan->condition != nullptr || cached.plan->queries != nullptr || cached.plan->has_lists;
@@ -66,7 +67,7 @@ void schema_changed(Datum, int, uint32)
 }
 
 // Which settings a type is written by depends on whether it has a cast to json.
-void cast_changed(Datum, int, uint32)
+void cast_changed(Datum, pg::compat::CacheId, uint32)
 {
     mark_stale([](const CachedPlan &) { return true; });
 }

@@ -1,5 +1,7 @@
 #include "capture/queue/record_sort.hpp"
 
+#include "pg/compat.hpp"
+
 extern "C" {
 #include "catalog/pg_type.h"
 #include "utils/builtins.h"
@@ -36,6 +38,7 @@ void RecordSort::begin_server_sort()
 {
     TupleDesc description = CreateTemplateTupleDesc(1);
     TupleDescInitEntry(description, 1, "record", BYTEAOID, -1, 0);
+    pg::compat::finalize_columns(description);
     slot_ = MakeSingleTupleTableSlot(description, &TTSOpsMinimalTuple);
     AttrNumber column = 1;
     Oid less_than = lookup_type_cache(BYTEAOID, TYPECACHE_LT_OPR)->lt_opr;
@@ -78,7 +81,7 @@ std::span<char> RecordSort::next()
         return {};
     }
     bool is_null = false;
-    const char *value = DatumGetPointer(slot_getattr(slot_, 1, &is_null));
+    const auto *value = static_cast<const char *>(DatumGetPointer(slot_getattr(slot_, 1, &is_null)));
     const std::size_t size = VARSIZE_ANY_EXHDR(value);
     current_ = static_cast<char *>(MemoryContextAlloc(memory_, size));
     std::memcpy(current_, VARDATA_ANY(value), size);

@@ -3,6 +3,7 @@
 #include "capture/queue/change_queue.hpp"
 #include "capture/queue/commit_queue.hpp"
 #include "log/foreign_rows.hpp"
+#include "pg/compat.hpp"
 #include "pg/extension.hpp"
 
 extern "C" {
@@ -42,7 +43,7 @@ void watch_catalogs()
         return;
     CacheRegisterRelcacheCallback([](Datum, Oid) { must_check_triggers = true; }, 0);
     CacheRegisterSyscacheCallback(
-        SUBSCRIPTIONRELMAP, [](Datum, int, uint32) { must_check_triggers = true; }, 0);
+        SUBSCRIPTIONRELMAP, [](Datum, pg::compat::CacheId, uint32) { must_check_triggers = true; }, 0);
 }
 
 // Those whose changes this worker applies. Locking a table that is still being copied would wait for the copy.
@@ -179,5 +180,5 @@ Datum outbox_skip_replicated_row(PG_FUNCTION_ARGS)
     if (!CALLED_AS_TRIGGER(fcinfo) || !call->tg_trigger->tgisinternal)
         return outbox::log::skip_replicated_row(fcinfo);
     outbox::capture::before_replicated_truncate();
-    return PointerGetDatum(nullptr);
+    return Datum{0};
 }

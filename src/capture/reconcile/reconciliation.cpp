@@ -5,6 +5,7 @@
 
 extern "C" {
 #include "utils/builtins.h"
+#include "utils/tuplestore.h"
 }
 
 namespace outbox::capture {

@@ -3,6 +3,7 @@
 
 #include "base/values.hpp"
 #include "capture/json/jsonb_build.hpp"
+#include "pg/compat.hpp"
 
 extern "C" {
 #include "lib/stringinfo.h"
@@ -425,7 +426,7 @@ void complete_choices(Rule *rule)
             rule->*key.value = single_value(key.shape->choices[0]);
 }
 
-void push_item(JsonbParseState **state, JsonbIteratorToken token, const Shape &shape, const char *item)
+void push_item(pg::compat::JsonbState *state, JsonbIteratorToken token, const Shape &shape, const char *item)
 {
     JsonbValue value;
     if (takes(shape, boolean) && find_choice(shape, item) == nullptr) {
@@ -442,7 +443,7 @@ void push_item(JsonbParseState **state, JsonbIteratorToken token, const Shape &s
     }
 }
 
-void push_value(JsonbParseState **state, const Shape &shape, const Value &value)
+void push_value(pg::compat::JsonbState *state, const Shape &shape, const Value &value)
 {
     if (value.count == 0) {
         push_null(state);
@@ -463,7 +464,7 @@ void push_value(JsonbParseState **state, const Shape &shape, const Value &value)
     }
 }
 
-void push_lists(JsonbParseState **state, std::span<const ListRule> lists)
+void push_lists(pg::compat::JsonbState *state, std::span<const ListRule> lists)
 {
     pushJsonbValue(state, WJB_BEGIN_OBJECT, nullptr);
     for (const ListRule &list : lists) {
@@ -507,7 +508,7 @@ Rule parse_rule(Jsonb *json)
 
 Jsonb *rule_to_jsonb(const Rule &rule, bool only_given)
 {
-    JsonbParseState *state = nullptr;
+    pg::compat::JsonbState state{};
     pushJsonbValue(&state, WJB_BEGIN_OBJECT, nullptr);
     for (const KeyDefinition &key : key_definitions) {
         const Value &value = rule.*key.value;
@@ -533,7 +534,7 @@ Jsonb *rule_to_jsonb(const Rule &rule, bool only_given)
         push_value(&state, string_or_null, rule.verbs[i]);
     }
     pushJsonbValue(&state, WJB_END_OBJECT, nullptr);
-    return JsonbValueToJsonb(pushJsonbValue(&state, WJB_END_OBJECT, nullptr));
+    return pg::compat::finish_jsonb_object(&state);
 }
 
 int column_keys(const Rule &rule, ColumnKey *keys)

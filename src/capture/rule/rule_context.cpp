@@ -1,6 +1,7 @@
 #include "capture/rule/rule_context.hpp"
 
 #include "capture/json/canonical_settings.hpp"
+#include "pg/compat.hpp"
 
 extern "C" {
 #include "parser/parse_expr.h"
@@ -18,7 +19,7 @@ namespace {
 // are written, the canonical settings say.
 constexpr FixedSetting sql_settings[] = {
     {"DateStyle", "ISO, MDY", [] { return DateOrder == DATEORDER_MDY; }},
-    {"standard_conforming_strings", "on", [] { return standard_conforming_strings; }},
+    {"standard_conforming_strings", "on", pg::compat::has_standard_strings},
     {"transform_null_equals", "off", [] { return !Transform_null_equals; }},
     {"array_nulls", "on", [] { return Array_nulls; }},
     {"backslash_quote", "safe_encoding", [] { return backslash_quote == BACKSLASH_QUOTE_SAFE_ENCODING; }},

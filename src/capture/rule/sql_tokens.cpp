@@ -1,6 +1,7 @@
 #include "capture/rule/sql_tokens.hpp"
 
 #include "pg/attempt.hpp"
+#include "pg/compat.hpp"
 
 extern "C" {
 #include "parser/scanner.h"
@@ -16,7 +17,7 @@ std::span<const Token> tokens_of(const char *sql)
     (void)pg::attempt([&] {
         core_yy_extra_type state;
         core_yyscan_t scanner = scanner_init(sql, &state, &ScanKeywords, ScanKeywordTokens);
-        state.standard_conforming_strings = true;
+        pg::compat::scan_standard_strings(state);
         core_YYSTYPE value;
         int start = 0;
         while (const int kind = core_yylex(&value, &start, scanner)) {

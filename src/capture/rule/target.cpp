@@ -2,6 +2,7 @@
 
 #include "capture/rule/citus.hpp"
 #include "capture/rule/hypertable.hpp"
+#include "pg/compat.hpp"
 #include "pg/extension.hpp"
 
 extern "C" {
@@ -216,7 +217,7 @@ void warn_of_earlier_triggers(Relation table)
 bool has_own_rows(Relation table)
 {
     TupleTableSlot *row = table_slot_create(table, nullptr);
-    TableScanDesc scan = table_beginscan(table, SnapshotSelf, 0, nullptr);
+    TableScanDesc scan = pg::compat::scan_table(table, SnapshotSelf);
     const bool found = table_scan_getnextslot(scan, ForwardScanDirection, row);
     table_endscan(scan);
     ExecDropSingleTupleTableSlot(row);

@@ -12,6 +12,7 @@ extern "C" {
 #include "access/table.h"
 #include "utils/builtins.h"
 #include "utils/plancache.h"
+#include "utils/tuplestore.h"
 }
 
 OUTBOX_SQL_FUNCTION(outbox_payload_columns)

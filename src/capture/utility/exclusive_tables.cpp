@@ -134,6 +134,8 @@ List *with_default_partition(Oid parent)
 
 List *exclusive_targets(Node *statement)
 {
+    if (RangeVar *table = pg::compat::repacked_table(statement))
+        return add(NIL, {.name = table});
     switch (nodeTag(statement)) {
     case T_AlterTableStmt:
         return altered_by(*castNode(AlterTableStmt, statement));
@@ -141,8 +143,6 @@ List *exclusive_targets(Node *statement)
         return renamed_by(*castNode(RenameStmt, statement));
     case T_AlterObjectSchemaStmt:
         return add(NIL, {.name = castNode(AlterObjectSchemaStmt, statement)->relation});
-    case T_ClusterStmt:
-        return add(NIL, {.name = castNode(ClusterStmt, statement)->relation});
     case T_CreateStmt:
         return partitioned_by(*castNode(CreateStmt, statement));
     case T_CreatePolicyStmt:

@@ -15,6 +15,7 @@
 #include "capture/event/trace_headers.hpp"
 #include "log/write/append.hpp"
 #include "log/header_names.hpp"
+#include "pg/compat.hpp"
 #include "pg/extension.hpp"
 #include "pg/jsonb_size.hpp"
 #include "pg/settings.hpp"
@@ -173,7 +174,7 @@ Jsonb *take_headers(Jsonb *given)
     if (!JB_ROOT_IS_OBJECT(given))
         ereport(ERROR, errcode(ERRCODE_INVALID_PARAMETER_VALUE), errmsg("headers must be a JSON object"),
                 errhint("Leave headers out, or give an object such as {\"tenant\": \"blue\"}."));
-    JsonbParseState *state = nullptr;
+    pg::compat::JsonbState state{};
     pushJsonbValue(&state, WJB_BEGIN_OBJECT, nullptr);
     JsonbValue name;
     JsonbValue value;
@@ -188,7 +189,7 @@ Jsonb *take_headers(Jsonb *given)
         pushJsonbValue(&state, WJB_KEY, &name);
         pushJsonbValue(&state, WJB_VALUE, &value);
     }
-    Jsonb *headers = JsonbValueToJsonb(pushJsonbValue(&state, WJB_END_OBJECT, nullptr));
+    Jsonb *headers = pg::compat::finish_jsonb_object(&state);
     if (VARSIZE(headers) > max_headers_size)
         ereport(ERROR, errcode(ERRCODE_PROGRAM_LIMIT_EXCEEDED),
                 errmsg("headers of %u bytes are too large", static_cast<unsigned>(VARSIZE(headers))),

@@ -12,6 +12,7 @@
 #include "capture/write/restored_rows.hpp"
 #include "capture/write/row_changes.hpp"
 #include "capture/write/trigger_rows.hpp"
+#include "pg/compat.hpp"
 #include "pg/extension.hpp"
 #include "pg/transaction_lock.hpp"
 #include "stats/capture_counts.hpp"
@@ -63,7 +64,7 @@ void remove_all(const CapturePlan &plan, const ListPlan &list, const ListPartiti
 {
     Relation table = table_open(partition.rows.oid(), AccessShareLock);
     TupleTableSlot *row = table_slot_create(table, nullptr);
-    TableScanDesc scan = table_beginscan(table, GetActiveSnapshot(), 0, nullptr);
+    TableScanDesc scan = pg::compat::scan_table(table, GetActiveSnapshot());
     MemoryContext memory = AllocSetContextCreate(CurrentMemoryContext, "outbox truncated row", ALLOCSET_DEFAULT_SIZES);
     // The last writer of a row is not the initiator of the TRUNCATE.
     ListPartition anonymous = partition;
@@ -124,5 +125,5 @@ Datum outbox_capture_list(PG_FUNCTION_ARGS)
         capture_truncation(call);
     else if (!is_restored_row(*call))
         capture_row(call);
-    return PointerGetDatum(nullptr);
+    return Datum{0};
 }

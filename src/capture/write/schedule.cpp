@@ -334,5 +334,5 @@ Datum outbox_note_scheduled(PG_FUNCTION_ARGS)
         note_own_version(call->tg_relation, DatumGetTextPP(scheduled_value(row, columns, ScheduledColumn::key)), row);
         on_event_scheduled(DatumGetTimestampTz(scheduled_value(row, columns, ScheduledColumn::deliver_at)));
     }
-    return PointerGetDatum(nullptr);
+    return Datum{0};
 }

@@ -244,5 +244,5 @@ Datum outbox_capture(PG_FUNCTION_ARGS)
         let_by(fcinfo, call);
     else if (likely(!is_restored_row(*call)))
         capture(fcinfo, call);
-    return PointerGetDatum(nullptr);
+    return Datum{0};
 }

@@ -132,7 +132,7 @@ void learn_columns(Relation relation, WriteTarget *target)
     target->columns = EventColumns::of(RelationGetDescr(relation));
     require_nullable(RelationGetDescr(relation), target->columns);
     // The descriptor is copied: the relation cache's own may go while the slot is kept.
-    target->slot = MakeTupleTableSlot(CreateTupleDescCopy(RelationGetDescr(relation)), &TTSOpsHeapTuple);
+    target->slot = MakeSingleTupleTableSlot(CreateTupleDescCopy(RelationGetDescr(relation)), &TTSOpsHeapTuple);
     target->default_initiator_type = cstring_to_text(default_initiator_type);
 }
 

@@ -123,7 +123,7 @@ PlannedStmt *substitute_for(FunctionPlan *function, const char *text)
     MemoryContext caller = MemoryContextSwitchTo(substitute.memory);
     auto *query = static_cast<Query *>(copyObjectImpl(function->query));
     add_all_policies(query);
-    substitute.plan = pg_plan_query(query, text, function->options, nullptr);
+    substitute.plan = compat::plan_query(query, text, function->options);
     MemoryContextSwitchTo(caller);
     substitute.viewer = Viewer::current();
     substitute.subtransaction = GetCurrentSubTransactionId();

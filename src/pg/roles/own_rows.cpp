@@ -7,7 +7,6 @@
 
 extern "C" {
 #include "access/xact.h"
-#include "optimizer/clauses.h"
 #include "optimizer/optimizer.h"
 #include "optimizer/planner.h"
 #include "tcop/tcopprot.h"
@@ -72,7 +71,7 @@ void inline_if_restricted(RangeTblEntry *call, Walk *walk)
     planner->glob = makeNode(PlannerGlobal);
     auto *copy = static_cast<RangeTblEntry *>(copyObjectImpl(call));
     copy->functions = castNode(List, eval_const_expressions(nullptr, reinterpret_cast<Node *>(copy->functions)));
-    Query *body = inline_set_returning_function(planner, copy);
+    Query *body = compat::inline_function(planner, copy);
     Walk inner{.exempt = true};
     (void)visit(reinterpret_cast<Node *>(body), &inner);
     if (!inner.found)
@@ -107,14 +106,14 @@ bool visit(Node *node, void *context)
     return false;
 }
 
-PlannedStmt *plan_with_exemption(Query *query, const char *text, int options, ParamListInfo parameters)
+PlannedStmt *plan_with_exemption(Query *query, const char *text, int options, ParamListInfo parameters, auto... more)
 {
     Walk walk{.exempt = exempt_role() == GetUserId()};
     // A client's own prepared statement never runs inside a rule.
     if (walk.exempt || (query->hasRowSecurity && text != debug_query_string))
         (void)visit(reinterpret_cast<Node *>(query), &walk);
     PlannedStmt *planned =
-        (previous_planner != nullptr ? previous_planner : standard_planner)(query, text, options, parameters);
+        (previous_planner != nullptr ? previous_planner : standard_planner)(query, text, options, parameters, more...);
     // The second: the planner has inlined a function whose body has policies.
     if (!walk.found && !(planned->dependsOnRole && text != debug_query_string))
         return planned;
@@ -130,10 +129,11 @@ PlannedStmt *plan_with_exemption(Query *query, const char *text, int options, Pa
     return planned;
 }
 
-PlannedStmt *plan(Query *query, const char *text, int options, ParamListInfo parameters)
+// The hook has one more parameter from 19 on.
+PlannedStmt *plan(Query *query, const char *text, int options, ParamListInfo parameters, auto... more)
 {
     Query *of_function = copy_function_query(query);
-    PlannedStmt *planned = plan_with_exemption(query, text, options, parameters);
+    PlannedStmt *planned = plan_with_exemption(query, text, options, parameters, more...);
     if (of_function != nullptr)
         watch_function_plan(planned, of_function, options);
     return planned;

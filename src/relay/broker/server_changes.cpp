@@ -3,6 +3,7 @@
 // repeated resets would stop its delivery. The catalogs are therefore compared with what they were.
 #include "relay/broker/server_changes.hpp"
 
+#include "pg/compat.hpp"
 #include "pg/guard.hpp"
 #include "worker/worker.hpp"
 
@@ -25,7 +26,7 @@ namespace {
 
 bool is_invalidated = true;
 
-void on_invalidation(Datum, int, std::uint32_t)
+void on_invalidation(Datum, pg::compat::CacheId, std::uint32_t)
 {
     is_invalidated = true;
 }

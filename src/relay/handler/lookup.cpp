@@ -176,5 +176,5 @@ Datum outbox_guard_handler_role(PG_FUNCTION_ARGS)
         relay::require_role(relay::noun_of(json),
                             pg::select_value("SELECT coalesce($1::jsonb ->> 'role', '')", {json}));
     });
-    return PointerGetDatum(nullptr);
+    return Datum{0};
 }

@@ -5,6 +5,7 @@
 
 extern "C" {
 #include "commands/dbcommands.h"
+#include "utils/lsyscache.h"
 }
 
 namespace outbox::relay {
