@@ -172,11 +172,11 @@ void require_no_open_batch(const std::string &relay)
                         ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE, "Call outbox.ack_events() first.");
 }
 
-const Batch &add_receipt(Batch &&batch, std::shared_ptr<const Statement> statement)
+const Batch &add_receipt(Batch &&batch, const std::shared_ptr<const Statement> &statement)
 {
     if (Receipt *last = last_receipt_of(batch.relay.name))
         drop_payloads(last->batch);
-    Receipt &receipt = append_receipt({std::move(batch), std::move(statement)});
+    Receipt &receipt = append_receipt({std::move(batch), statement});
     const relay::RegistryLock lock;
     const SharedLane lane = shared_lane(receipt.batch.relay, receipt.batch.lane);
     receipt.slot = lane.slot;

@@ -12,7 +12,7 @@ namespace outbox::consumer {
 void require_no_open_batch(const std::string &relay);
 
 // The transaction must hold the lane's locks. It becomes the lane's client.
-const Batch &add_receipt(Batch &&batch, std::shared_ptr<const Statement> statement);
+const Batch &add_receipt(Batch &&batch, const std::shared_ptr<const Statement> &statement);
 // Takes back the last of those, whose events the client has not seen.
 void withdraw_receipt();
 // After a receive() without events, so that the usual ack() is no error.

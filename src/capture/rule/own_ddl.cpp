@@ -35,7 +35,7 @@ const char *path_for_event_triggers()
 
 Datum with_fixed_search_path(PGFunction body, FunctionCallInfo fcinfo)
 {
-    const CallersPath outer = std::exchange(callers_path, {GetUserId(), pstrdup(namespace_search_path)});
+    const volatile CallersPath outer = std::exchange(callers_path, {GetUserId(), pstrdup(namespace_search_path)});
     volatile Datum result = 0;
     PG_TRY();
     {
@@ -46,11 +46,11 @@ Datum with_fixed_search_path(PGFunction body, FunctionCallInfo fcinfo)
     }
     PG_CATCH();
     {
-        callers_path = outer;
+        callers_path = {outer.role, outer.path};
         PG_RE_THROW();
     }
     PG_END_TRY();
-    callers_path = outer;
+    callers_path = {outer.role, outer.path};
     return result;
 }
 
