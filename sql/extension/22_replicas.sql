@@ -14,9 +14,12 @@ CREATE OR REPLACE FUNCTION outbox.capture_replicated(enabled boolean DEFAULT tru
 DECLARE
     functions CONSTANT regproc[] := '{outbox.capture, outbox.capture_list, outbox.adopted_row}';
     other_modes CONSTANT "char"[] := CASE WHEN enabled THEN '{O}' ELSE '{A,R}' END;
-    copying text := (SELECT min(srrelid::regclass::text) FROM pg_subscription_rel WHERE srsubstate <> 'r');
+    -- From PostgreSQL 19 on, subscriptions also have sequences, which make no events.
+    subscribed CONSTANT pg_subscription_rel[] := ARRAY(SELECT r FROM pg_subscription_rel AS r
+                                                        WHERE srrelid NOT IN (SELECT seqrelid FROM pg_sequence));
+    copying text := (SELECT min(srrelid::regclass::text) FROM unnest(subscribed) WHERE srsubstate <> 'r');
     applies_early name := (SELECT min(subname::text) FROM pg_subscription
-                            WHERE oid IN (SELECT srsubid FROM pg_subscription_rel) AND (subtwophasestate <> 'd' OR substream::text = 'p'));
+                            WHERE oid IN (SELECT srsubid FROM unnest(subscribed)) AND (subtwophasestate <> 'd' OR substream::text = 'p'));
     tables regclass[];
     busy regclass;
     is_waiting boolean;
@@ -43,13 +46,13 @@ BEGIN
     END IF;
     -- An initial copy would make an event for every row. Later copies are meant to, so that a new table loses no change.
     IF enabled AND NOT (SELECT captures_replicated FROM outbox.installation) THEN
-        IF NOT EXISTS (SELECT FROM pg_subscription_rel) THEN
+        IF cardinality(subscribed) = 0 THEN
             RAISE object_not_in_prerequisite_state USING MESSAGE = 'no subscription replicates a table into this database',
                   HINT = 'Run CREATE SUBSCRIPTION first, with a publication that has tables.';
         ELSIF copying IS NOT NULL THEN
             RAISE object_not_in_prerequisite_state USING MESSAGE = format('the initial copy of table %s has not finished', copying),
                   DETAIL = coalesce((SELECT 'The last error was: ' || detail
-                                       FROM (SELECT srsubid, array_agg(srrelid) FROM pg_subscription_rel
+                                       FROM (SELECT srsubid, array_agg(srrelid) FROM unnest(subscribed)
                                               WHERE srsubstate <> 'r' GROUP BY 1) AS unfinished (subid, relids),
                                             outbox.subscription_findings(subid)
                                       WHERE finding = 'error' AND (relid = 0 OR relid = ANY (relids)) LIMIT 1), 'No error has occurred.'),

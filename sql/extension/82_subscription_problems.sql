@@ -18,7 +18,8 @@ CREATE OR REPLACE FUNCTION outbox.captured_subscriptions(or_pending boolean DEFA
      WHERE NOT pg_is_in_recovery()
        AND s.oid IN (SELECT srsubid FROM outbox.installation AS i, pg_subscription_rel
                        LEFT JOIN outbox.capturing_tables() AS t ON relid = srrelid
-                      WHERE i.captures_replicated OR t.captures_replicated OR (or_pending AND relid IS NOT NULL))
+                      WHERE srrelid NOT IN (SELECT seqrelid FROM pg_sequence)
+                        AND (i.captures_replicated OR t.captures_replicated OR (or_pending AND relid IS NOT NULL)))
 $$;
 COMMENT ON FUNCTION outbox.captured_subscriptions IS 'Internal. Returns the subscriptions of this database whose changes make events.';
 

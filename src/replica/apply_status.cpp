@@ -93,7 +93,8 @@ void record(const ErrorData &report)
 
 void on_log(ErrorData *report)
 {
-    if (report->elevel == ERROR && MyLogicalRepWorker != nullptr && OidIsValid(MyLogicalRepWorker->subid))
+    if (report->elevel == ERROR && MyLogicalRepWorker != nullptr && OidIsValid(MyLogicalRepWorker->subid) &&
+        !pg::compat::is_sequence_worker())
         record(*report);
     if (previous_hook != nullptr)
         previous_hook(report);

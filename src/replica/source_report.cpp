@@ -1,5 +1,7 @@
 #include "replica/source_report.hpp"
 
+#include "pg/attempt.hpp"
+#include "pg/compat.hpp"
 #include "pg/encoding.hpp"
 #include "pg/typed_query.hpp"
 #include "pull/source_session.hpp"
@@ -19,7 +21,7 @@ constexpr std::chrono::seconds patience{2};
 
 // It needs a password exactly when the subscription's own worker does. That rule is new in version 16.
 constexpr const char *select_subscription = R"sql(
-    SELECT subconninfo, subslotname, subpublications, NOT rolsuper AND to_jsonb(s) @> '{"subpasswordrequired": true}'
+    SELECT subslotname, subpublications, NOT rolsuper AND to_jsonb(s) @> '{"subpasswordrequired": true}'
       FROM pg_subscription AS s JOIN pg_roles AS r ON r.oid = subowner WHERE s.oid = $1 AND subslotname IS NOT NULL)sql";
 
 // Version 16 invalidates a slot for other reasons too, and then also shows it as lost.
@@ -53,7 +55,8 @@ constexpr const char *select_missing_columns = R"sql(
 
 constexpr const char *select_unpublished_table = R"sql(
     SELECT srrelid::regclass FROM pg_subscription_rel
-     WHERE srsubid = $2 AND NOT EXISTS (SELECT FROM published WHERE target = srrelid) ORDER BY 1 LIMIT 1)sql";
+     WHERE srsubid = $2 AND srrelid NOT IN (SELECT seqrelid FROM pg_sequence)
+       AND NOT EXISTS (SELECT FROM published WHERE target = srrelid) ORDER BY 1 LIMIT 1)sql";
 
 constexpr const char *select_other_type = R"sql(
     SELECT format('column %I of table %s has the type %s at the source, but %s here', name, target, type, here)
@@ -68,10 +71,15 @@ struct SourceState {
 
 std::optional<SourceState> ask_source(Oid subscription)
 {
-    const auto rows = pg::select<std::string, std::string, std::string, bool>(select_subscription, {subscription});
+    const auto rows = pg::select<std::string, std::string, bool>(select_subscription, {subscription});
     if (rows.empty())
         return std::nullopt;
-    const auto &[connection_string, slot, publications, requires_password] = rows.front();
+    const auto &[slot, publications, requires_password] = rows.front();
+    // The subscription's worker gets the same error, and health() reports that one.
+    const char *connection_string = nullptr;
+    auto look_up = [&] { connection_string = pg::compat::connection_string_of(subscription); };
+    if (pg::call([&] { return pg::attempt(look_up); }) != nullptr)
+        return std::nullopt;
     const auto deadline = std::chrono::steady_clock::now() + patience;
     const auto attend = [&] {
         pg::call([] { CHECK_FOR_INTERRUPTS(); });

@@ -41,8 +41,8 @@ def ask(pg_config, what):
     return subprocess.run([pg_config, f"--{what}"], check=True, stdout=subprocess.PIPE, text=True).stdout.strip()
 
 
-def major_version():
-    return re.search(r"\d+", ask(system_pg_config(), "version")).group()
+def major_version(pg_config=None):
+    return re.search(r"\d+", ask(pg_config or system_pg_config(), "version")).group()
 
 
 def directory(source=SOURCE):

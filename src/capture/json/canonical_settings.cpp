@@ -1,5 +1,7 @@
 #include "capture/json/canonical_settings.hpp"
 
+#include "pg/compat.hpp"
+
 extern "C" {
 #include "access/htup_details.h"
 #include "access/transam.h"
@@ -95,7 +97,7 @@ SettingsMask settings_of_builtin(Oid type)
     case REGROLEOID:
         return quoting;
     default:
-        return 0;
+        return pg::compat::is_regdatabase(type) ? SettingsMask{quoting} : 0;
     }
 }
 

@@ -21,6 +21,7 @@ extern "C" {
 #include "storage/lmgr.h"
 #include "utils/fmgroids.h"
 #include "utils/inval.h"
+#include "utils/lsyscache.h"
 #include "utils/memutils.h"
 #include "utils/syscache.h"
 }
@@ -59,7 +60,8 @@ List *applied_tables()
     List *tables = NIL;
     while (HeapTuple row = systable_getnext(scan))
         if (const auto *table = reinterpret_cast<Form_pg_subscription_rel>(GETSTRUCT(row));
-            table->srsubstate == SUBREL_STATE_READY || table->srsubstate == SUBREL_STATE_SYNCDONE)
+            (table->srsubstate == SUBREL_STATE_READY || table->srsubstate == SUBREL_STATE_SYNCDONE) &&
+            get_rel_relkind(table->srrelid) != RELKIND_SEQUENCE)
             tables = lappend_oid(tables, table->srrelid);
     systable_endscan(scan);
     table_close(catalog, AccessShareLock);
