@@ -248,6 +248,9 @@ class Postgres:
     def version_number(self):
         return int(self.value("SHOW server_version_num"))
 
+    def offers(self, extension):
+        return self.value("SELECT %s IN (SELECT name FROM pg_available_extensions)", (extension,))
+
     def run_client(self, program, *arguments, dbname="postgres", user="postgres", timeout=300, check=True):
         """Output of a client program such as pg_dump, run against this server."""
         self._kept.close()

@@ -189,7 +189,7 @@ def test_the_random_writers_find_the_fault_when_the_lock_is_left_out(pg):
 def test_a_bulk_load_under_rules_with_sql_does_not_exhaust_the_lock_table(pg):
     locks = "SELECT count(*) FROM pg_locks WHERE locktype = 'advisory' AND pid = pg_backend_pid()"
     with pg.connect(autocommit=False) as session:
-        assert session.execute("SHOW max_locks_per_transaction").fetchone()[0] == "64"
+        assert session.execute("SELECT source FROM pg_settings WHERE name = 'max_locks_per_transaction'").fetchone()[0] == "default"
         session.execute("INSERT INTO issues (name) SELECT 'issue ' || i FROM generate_series(1, 8000) AS i")
         session.execute("INSERT INTO issue_assignees (issue_id, assignee_id) SELECT id, %s FROM issues", (PEOPLE[0],))
         assert session.execute(locks).fetchone()[0] <= 64 * 100 // 16      # of the table's room for 100 connections

@@ -32,6 +32,8 @@ def test_rules_use_the_operators_of_types_in_other_schemas(pg):
 
 
 def test_a_postgis_value_without_geojson_is_written_as_text(pg):
+    if not pg.offers("postgis"):
+        pytest.skip("this server lacks postgis")
     pg.execute("""
         CREATE EXTENSION postgis;
         CREATE TABLE place (id int PRIMARY KEY, name text, shape geometry, shapes geometry[]);

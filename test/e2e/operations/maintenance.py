@@ -9,8 +9,20 @@ from harness.waiting import wait_blocked, wait_until
 
 
 def pg_repack(pg):
+    if not pg.offers("pg_repack"):
+        pytest.skip("this server lacks pg_repack")
     pg.execute("CREATE EXTENSION pg_repack")
     pg.run_client("pg_repack")
+
+
+def repack_concurrently(pg):
+    if pg.version_number() < 190000:
+        pytest.skip("needs PostgreSQL 19")
+    pg.execute("ALTER TABLE outbox.event_0 REPLICA IDENTITY USING INDEX event_0_id")
+    for table, in pg.execute("""SELECT oid::regclass::text FROM pg_class
+                                 WHERE relnamespace::regnamespace::text IN ('public', 'outbox') AND relkind = 'r'
+                                   AND relpersistence = 'p' AND pg_get_replica_identity_index(oid) IS NOT NULL"""):
+        pg.execute(f"REPACK (CONCURRENTLY) {table}")
 
 
 def vacuum_full(pg):
@@ -27,7 +39,7 @@ def reindex_concurrently(pg):
 
 
 @pytest.mark.parametrize("relay", ["running", pytest.param("paused", marks=pytest.mark.long)])
-@pytest.mark.parametrize("maintain", [pg_repack, vacuum_full, cluster, reindex_concurrently])
+@pytest.mark.parametrize("maintain", [pg_repack, repack_concurrently, vacuum_full, cluster, reindex_concurrently])
 @pytest.mark.extended
 def test_maintenance_of_the_whole_database_under_load_loses_no_event(stage, note, maintain, relay):
     pg = stage.pg
@@ -147,6 +159,8 @@ def test_the_owner_creates_and_attaches_partitions_but_no_capture_trigger(pg):
 
 
 def test_pg_partman_adds_captured_partitions_as_the_owner(pg):
+    if not pg.offers("pg_partman"):
+        pytest.skip("this server lacks pg_partman")
     pg.execute("CREATE SCHEMA partman AUTHORIZATION app; CREATE EXTENSION pg_partman SCHEMA partman;"
                " GRANT ALL ON ALL TABLES IN SCHEMA partman TO app")
     kind = pg.value("SELECT CASE WHEN extversion < '5' THEN 'native' ELSE 'range' END"
