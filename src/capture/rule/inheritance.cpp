@@ -30,10 +30,15 @@ const char *name_of_child(Oid parent)
 
 void warn_of(Oid child, Oid parent)
 {
+    const bool can_track =
+        get_rel_relkind(child) != RELKIND_FOREIGN_TABLE && get_rel_persistence(child) != RELPERSISTENCE_TEMP;
     ereport(
         WARNING, errmsg("rows of table \"%s\" make no events", get_rel_name(child)),
         errdetail("It inherits from \"%s\", but triggers are not inherited.", get_rel_name(parent)),
-        errhint("Call outbox.track() or outbox.adopt() for it too. Repeat the parent's rule, if that hides columns."));
+        can_track
+            ? errhint(
+                  "Call outbox.track() or outbox.adopt() for it too. Repeat the parent's rule, if that hides columns.")
+            : errhint("A temporary or foreign table cannot be tracked. Write its events with outbox.emit()."));
 }
 
 constexpr const char *list_hint = "Use a partitioned table, or read the rows with a query in \"enrich\".";

@@ -27,6 +27,18 @@ def test_the_children_of_a_tracked_table_are_reported(with_roles):
     assert problems(pg) == []
 
 
+def test_the_hint_suggests_tracking_only_for_a_child_that_can_be_tracked(brokerless):
+    brokerless.execute(f"""{TABLES}; SELECT outbox.track('issues');
+                           CREATE FOREIGN DATA WRAPPER nothing; CREATE SERVER remote FOREIGN DATA WRAPPER nothing""")
+    hints = []
+    with brokerless.connect() as session:
+        session.add_notice_handler(lambda notice: hints.append(notice.message_hint))
+        session.execute("CREATE TABLE old_issues () INHERITS (issues)")
+        session.execute("CREATE TEMPORARY TABLE draft_issues () INHERITS (issues)")
+        session.execute("CREATE FOREIGN TABLE remote_issues () INHERITS (issues) SERVER remote")
+    assert ["outbox.track()" in hint for hint in hints] == [True, False, False]
+
+
 def test_a_child_that_would_publish_what_its_parent_hides_gets_a_warning(with_roles):
     pg = with_roles
     roles.run(pg, "ann", """CREATE TABLE staff (id int PRIMARY KEY, name text, salary int, phone text);
