@@ -174,6 +174,8 @@ def built_in_types(session):
            AND NOT EXISTS (SELECT FROM pg_type e WHERE e.typarray = t.oid) ORDER BY typname""").fetchall()
     found = {name: details for name, *details in rows}
     known = {*values.BUILT_IN, *values.OBJECTS, *values.SERVERS_OWN}
+    if session.info.server_version < 190000:
+        known -= {"oid8", "regdatabase"}
     assert set(found) == known, f"types without a generator: {set(found) - known}, generators without a type: {known - set(found)}"
     return [_built_in_type(session, name, *details) for name, details in found.items()]
 

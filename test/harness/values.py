@@ -323,7 +323,7 @@ BUILT_IN = {
     "bool": lambda rng: rng.choice("tf"),
     "int2": integer(16), "int4": integer(32), "int8": integer(64),
     "float4": floating(single=True), "float8": floating(), "numeric": numeric, "money": money,
-    "oid": unsigned(32), "xid": unsigned(32), "cid": unsigned(32), "xid8": unsigned(64),
+    "oid": unsigned(32), "xid": unsigned(32), "cid": unsigned(32), "xid8": unsigned(64), "oid8": unsigned(64),
     "text": text, "varchar": text, "bpchar": text, "refcursor": text,
     "name": lambda rng: text(rng)[:15],
     "char": lambda rng: rng.choice(("é", "漢", chr(rng.randrange(1, 128)))),
@@ -348,7 +348,7 @@ BUILT_IN = {
 OBJECTS = {
     "regclass": "pg_class", "regcollation": "pg_collation", "regconfig": "pg_ts_config", "regdictionary": "pg_ts_dict",
     "regnamespace": "pg_namespace", "regoper": "pg_operator", "regoperator": "pg_operator", "regproc": "pg_proc",
-    "regprocedure": "pg_proc", "regrole": "pg_authid", "regtype": "pg_type",
+    "regprocedure": "pg_proc", "regrole": "pg_authid", "regtype": "pg_type", "regdatabase": "pg_database",
 }
 
 # The server's own values of types whose input functions refuse everything.
