@@ -57,25 +57,33 @@ BEGIN
                  SELECT member FROM family ORDER BY 1);
 END $$;
 
--- Null if the rows cannot be known from here on: a capture trigger is disabled, or a partition is foreign or half detached.
-CREATE FUNCTION oracle.rows_of(tab oid) RETURNS text[] LANGUAGE plpgsql
+-- The query is planned under the script's search_path, which the expressions of the table's indexes may need.
+CREATE FUNCTION oracle.fetch_as_payload(query refcursor, OUT result text[]) LANGUAGE plpgsql
     SET DateStyle = ISO SET IntervalStyle = postgres SET TimeZone = UTC SET extra_float_digits = 1 SET bytea_output = hex
     SET lc_monetary = 'C' SET quote_all_identifiers = off SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    FETCH query INTO result;
+    CLOSE query;
+END $$;
+
+-- Null if the rows cannot be known from here on: a capture trigger is disabled, or a partition is foreign or half detached.
+CREATE FUNCTION oracle.rows_of(tab oid) RETURNS text[] LANGUAGE plpgsql AS $$
 DECLARE
     is_partitioned boolean := (SELECT relkind = 'p' FROM pg_class WHERE oid = tab);
     parts oid[] := CASE WHEN is_partitioned THEN oracle.families(ARRAY[tab]) ELSE ARRAY[tab] END;
-    result text[];
+    query refcursor;
 BEGIN
     IF EXISTS (SELECT FROM pg_trigger WHERE tgrelid = ANY (parts) AND tgname = '!outbox_capture' AND tgenabled = 'D')
        OR EXISTS (SELECT FROM pg_inherits WHERE inhrelid = ANY (parts) AND inhdetachpending)
        OR EXISTS (SELECT FROM pg_foreign_table WHERE ftrelid = ANY (parts)) THEN
         RETURN NULL;
     END IF;
+    OPEN query FOR
     EXECUTE format('SELECT ARRAY(SELECT to_json(r.*)::text FROM (SELECT %s FROM %s %s WHERE %s) AS r)',
                    (SELECT string_agg(quote_ident(attname), ', ' ORDER BY attnum) FROM oracle.columns WHERE attrelid = tab),
                    CASE WHEN NOT is_partitioned THEN 'ONLY' END, tab::regclass,
-                   coalesce(oracle.rule_of(tab) ->> 'condition', 'true')) INTO result;
-    RETURN result;
+                   coalesce(oracle.rule_of(tab) ->> 'condition', 'true'));
+    RETURN oracle.fetch_as_payload(query);
 END $$;
 
 CREATE FUNCTION oracle.checkpoint(kind text, tabs oid[]) RETURNS void LANGUAGE plpgsql AS $$
@@ -143,7 +151,8 @@ BEGIN
         tabs := ARRAY(SELECT objid FROM pg_event_trigger_ddl_commands() WHERE object_type = 'table' AND command_tag !~ '^ALTER');
         FOR tab IN SELECT oid FROM oracle.tables WHERE oid = ANY (tabs) LOOP
             EXECUTE format('CREATE OR REPLACE TRIGGER "~compare" BEFORE TRUNCATE ON %1$s EXECUTE FUNCTION oracle.on_truncate();
-                            CREATE OR REPLACE TRIGGER "!baseline" AFTER TRUNCATE ON %1$s EXECUTE FUNCTION oracle.on_truncate()', tab);
+                            CREATE OR REPLACE TRIGGER "!baseline" AFTER TRUNCATE ON %1$s EXECUTE FUNCTION oracle.on_truncate()',
+                           tab);
         END LOOP;
     END IF;
     IF oracle.is_alone() OR tag LIKE 'CREATE %' THEN
