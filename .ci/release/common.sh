@@ -9,8 +9,8 @@ debian_version=$(sed -n '1s/.*(\(.*\)).*/\1/p' "$top/debian/changelog")
 
 # Each name starts with the tag of the official postgres image that it is built in. Debian's release is always named,
 # because another one may sort text differently.
-images=({15..18}-{trixie,alpine} 18-trixie-volume)
-packages=({15..18}-{bookworm,trixie})
+images=({15..19}-{trixie,alpine} {18,19}-trixie-volume)
+packages=({15..19}-{bookworm,trixie})
 architectures=(amd64 arm64)
 
 fail() {

@@ -31,14 +31,15 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        postgresql: [15, 16, 17, 18]
+        postgresql: [15, 16, 17, 18, 19]
     env:
       PG_CONFIG: /usr/lib/postgresql/${{ matrix.postgresql }}/bin/pg_config
     steps:
       - uses: actions/checkout@v4
+      # A prerelease has a component of its own.
       - name: Add the PostgreSQL package repository
         run: |
           sudo apt-get update
           sudo apt-get install -y postgresql-common
-          sudo /usr/share/postgresql-common/pgdg/apt.postgresql.org.sh -y
+          sudo /usr/share/postgresql-common/pgdg/apt.postgresql.org.sh -y -c ${{ matrix.postgresql }}
       - run: bash test/run regress pgtap servers deadlines extended

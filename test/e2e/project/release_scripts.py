@@ -22,8 +22,9 @@ pytestmark = pytest.mark.extended
 SOURCES = ("outbox_relay.control", "META.json", "CHANGELOG.md", "python/pyproject.toml", "debian/changelog", "debian/control.in")
 TAG = f"v{CURRENT}"
 ARCHITECTURES = ["amd64", "arm64"]
-IMAGES = [f"{major}-{system}" for major in range(15, 19) for system in ("trixie", "alpine")] + ["18-trixie-volume"]
-PACKAGES = [f"{major}-{release}" for major in range(15, 19) for release in ("bookworm", "trixie")]
+IMAGES = [f"{major}-{system}" for major in range(15, 20) for system in ("trixie", "alpine")]
+IMAGES += ["18-trixie-volume", "19-trixie-volume"]
+PACKAGES = [f"{major}-{release}" for major in range(15, 20) for release in ("bookworm", "trixie")]
 # It fails if its arguments match $FAILING. The list of releases is $IS_DRAFT.
 STUB = """#!/bin/bash
 echo "${0##*/} $*" >> "$CALLS"
