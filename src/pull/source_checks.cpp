@@ -6,13 +6,16 @@ namespace outbox::pull {
 
 namespace {
 
-// The columns of the primary key, or else of a unique index whose columns are NOT NULL.
+// The columns of the primary key, or else of a unique index whose columns are NOT NULL, in old rows too.
 constexpr const char *find_key = R"sql(
     WITH chosen AS (
         SELECT indrelid, (indkey::int2[])[0:indnkeyatts - 1] AS columns FROM pg_index
          WHERE indrelid = $1::regclass AND indisunique AND indisvalid AND indpred IS NULL AND indexprs IS NULL
            AND NOT EXISTS (SELECT FROM pg_attribute
                             WHERE attrelid = indrelid AND attnum = ANY ((indkey::int2[])[0:indnkeyatts - 1]) AND NOT attnotnull)
+           AND NOT EXISTS (SELECT FROM pg_constraint
+                            WHERE conrelid = indrelid AND contype = 'n' AND NOT convalidated
+                              AND conkey[1] = ANY ((indkey::int2[])[0:indnkeyatts - 1]))
          ORDER BY NOT indisprimary, indexrelid LIMIT 1)
     SELECT quote_ident(attname), format_type(atttypid, atttypmod), indrelid
       FROM chosen, unnest(columns) WITH ORDINALITY AS k (number, place), pg_attribute

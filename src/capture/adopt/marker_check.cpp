@@ -126,8 +126,9 @@ void warn_of_keys_and_policies(Relation table, const NewRow &row)
     ListCell *cell = nullptr;
     foreach (cell, static_cast<List *>(copyObjectImpl(RelationGetFKeyList(table))))
         if (const auto *key = lfirst_node(ForeignKeyCacheInfo, cell);
-            std::any_of(key->conkey, key->conkey + key->nkeys,
-                        [&](AttrNumber number) { return bms_is_member(member_of(number), row.markers); }))
+            pg::is_enforced(*key) && std::any_of(key->conkey, key->conkey + key->nkeys, [&](AttrNumber number) {
+                return bms_is_member(member_of(number), row.markers);
+            }))
             warn_of("foreign key", get_constraint_name(key->conoid), table);
     foreach (cell, table->rd_rsdesc != nullptr ? table->rd_rsdesc->policies : NIL)
         if (const auto *policy = static_cast<RowSecurityPolicy *>(lfirst(cell));
@@ -147,7 +148,8 @@ void check_table(Relation table, const ColumnMap &map, bool warn)
                 errdetail("A trigger cannot move a new row to another partition."), errhint("%s", unmap_hint));
     if (const TupleConstr *constraints = CreateTupleDescCopyConstr(RelationGetDescr(table))->constr)
         for (const ConstrCheck &constraint : std::span(constraints->check, constraints->num_check))
-            check_constraint(constraint, table, row, warn);
+            if (pg::is_enforced(constraint))
+                check_constraint(constraint, table, row, warn);
     if (warn)
         warn_of_keys_and_policies(table, row);
 }

@@ -95,7 +95,8 @@ void compile_values(const Rule &rule, const ListRule &list, Relation table, List
         Form_pg_attribute attribute = list_column(table, list, "value", list.value.items[i]);
         TupleDescCopyEntry(plan->attributes, static_cast<AttrNumber>(i + 1), RelationGetDescr(table),
                            attribute->attnum);
-        TupleDescAttr(plan->attributes, i)->attnotnull = attribute->attnotnull;
+        TupleDescAttr(plan->attributes, i)->attnotnull =
+            pg::is_never_null(RelationGetDescr(table), attribute->attnum - 1);
         Column &column = plan->columns.columns[i];
         column = describe_column(plan->attributes, i);
         if (column.format.format == Format::other)

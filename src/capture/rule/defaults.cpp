@@ -39,11 +39,13 @@ enum class KeyKind : std::uint8_t { primary, replica_identity, unique };
 bool is_key(HeapTuple tuple, TupleDesc columns, KeyKind kind)
 {
     const auto *index = reinterpret_cast<Form_pg_index>(GETSTRUCT(tuple));
-    if (kind != KeyKind::unique)
-        return kind == KeyKind::primary ? index->indisprimary : index->indisreplident;
+    if (kind == KeyKind::primary)
+        return index->indisprimary;
+    if (kind == KeyKind::replica_identity && !index->indisreplident)
+        return false;
     return index->indisunique && index->indisvalid && heap_attisnull(tuple, Anum_pg_index_indpred, nullptr) &&
            std::all_of(index->indkey.values, index->indkey.values + index->indnkeyatts,
-                       [&](AttrNumber number) { return number > 0 && TupleDescAttr(columns, number - 1)->attnotnull; });
+                       [&](AttrNumber number) { return number > 0 && pg::is_never_null(columns, number - 1); });
 }
 
 bool is_key(Oid index, TupleDesc columns, KeyKind kind)
@@ -75,6 +77,17 @@ Value index_columns(Oid index_oid, TupleDesc columns)
     return value;
 }
 
+// A hint that asks for a key would puzzle someone whose key only lacks validation.
+const char *validation_hint(Relation table)
+{
+    TupleDesc columns = RelationGetDescr(table);
+    for (int i = 0; i < columns->natts; i++)
+        if (TupleDescAttr(columns, i)->attnotnull && !pg::is_never_null(columns, i))
+            return psprintf(" Column \"%s\" counts as NOT NULL only after VALIDATE CONSTRAINT.",
+                            NameStr(TupleDescAttr(columns, i)->attname));
+    return "";
+}
+
 Value require_key_columns(Relation table)
 {
     const Value key = key_columns(table);
@@ -82,7 +95,8 @@ Value require_key_columns(Relation table)
         ereport(ERROR, errcode(ERRCODE_INVALID_TABLE_DEFINITION),
                 errmsg("table \"%s\" has no primary key", RelationGetRelationName(table)),
                 errdetail("Each event names the row it is about."),
-                errhint("Add a primary key, or name the identifying columns: {\"entity_id\": [\"...\"]}."));
+                errhint("Add a primary key, or name the identifying columns: {\"entity_id\": [\"...\"]}.%s",
+                        validation_hint(table)));
     return key;
 }
 
@@ -166,7 +180,8 @@ void require_unique_entities(Relation table, const Rule &rule)
                    RelationGetRelationName(table)),
             errdetail("Changes of different rows would be merged into one event."),
             errhint("Use the primary key, or a unique index on NOT NULL columns. To report rows as part of another "
-                    "entity, give that entity's rule \"lists\"."));
+                    "entity, give that entity's rule \"lists\".%s",
+                    validation_hint(table)));
 }
 
 void complete_names(Rule *rule, const char *entity_name)

@@ -10,6 +10,7 @@
 #pragma once
 
 #include "pg/postgres.hpp"
+#include "pg/tables/definitions.hpp"
 
 #include <span>
 

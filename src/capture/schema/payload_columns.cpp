@@ -43,7 +43,8 @@ void add(const ReturnSetInfo &result, const char *part, TupleDesc attributes, st
     for (const Column &column : columns) {
         const auto *attribute = TupleDescAttr(attributes, column.index);
         Datum values[] = {CStringGetTextDatum(part), CStringGetTextDatum(NameStr(attribute->attname)),
-                          ObjectIdGetDatum(attribute->atttypid), BoolGetDatum(!attribute->attnotnull),
+                          ObjectIdGetDatum(attribute->atttypid),
+                          BoolGetDatum(!pg::is_never_null(attributes, column.index)),
                           CStringGetTextDatum(style_of(column.format.format))};
         bool nulls[std::size(values)] = {};
         tuplestore_putvalues(result.setResult, result.setDesc, values, nulls);

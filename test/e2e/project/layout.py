@@ -12,7 +12,7 @@ SRC = Path(__file__).resolve().parents[3] / "src"
 LAYERS = {
     "src": ["base", "pg transport", "log sender stats worker", "capture relay",
             "consumer inbox jobs pull retention scheduler", "replica supervisor"],
-    "pg": [".", "roles"],
+    "pg": [".", "roles tables"],
     "transport": [".", "amqp http kafka postgres redis", "remote sqs"],
     "log": [".", "write read"],
     "relay": ["message", "flow", "store", "broker handler webhook", "webhook_store", "lane", "api"],
