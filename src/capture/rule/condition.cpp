@@ -1,14 +1,11 @@
 #include "capture/rule/condition.hpp"
 
-#include "capture/json/canonical_settings.hpp"
 #include "capture/rule/rule_context.hpp"
 #include "capture/rule/search_path.hpp"
 #include "pg/compat.hpp"
 
 extern "C" {
 #include "access/sysattr.h"
-#include "access/transam.h"
-#include "executor/executor.h"
 #include "nodes/makefuncs.h"
 #include "nodes/nodeFuncs.h"
 #include "optimizer/optimizer.h"
@@ -16,7 +13,6 @@ extern "C" {
 #include "parser/parse_collate.h"
 #include "parser/parse_relation.h"
 #include "parser/parser.h"
-#include "utils/fmgroids.h"
 #include "utils/lsyscache.h"
 }
 
@@ -58,32 +54,6 @@ Node *parse_expression(const char *sql)
     return expression;
 }
 
-// quote_ident() looks at quote_all_identifiers; no other function that the server calls immutable looks at a setting.
-bool is_function_with_context(Oid function, void *)
-{
-    return function >= FirstNormalObjectId || function == F_QUOTE_IDENT;
-}
-
-// The text of some types, such as bytea and float8, is immutable to the server though settings say how it is written.
-bool writes_by_settings(Node *node)
-{
-    List *looked_into = NIL;
-    if (IsA(node, CoerceViaIO))
-        return settings_of_type(exprType(reinterpret_cast<Node *>(castNode(CoerceViaIO, node)->arg)), &looked_into) !=
-               0;
-    return IsA(node, XmlExpr) || pg::compat::is_sql_json(node);
-}
-
-bool needs_context(Node *node, void *context)
-{
-    if (node == nullptr)
-        return false;
-    if (IsA(node, CoerceToDomain) || writes_by_settings(node) ||
-        check_functions_in_node(node, is_function_with_context, nullptr))
-        return true;
-    return pg::compat::walk_tree(node, needs_context, context);
-}
-
 // Turns each XML expression into a COALESCE of its arguments, with the same type.
 bool reduce_xml_to_arguments(Node *node, void *context)
 {
@@ -123,7 +93,7 @@ void check_references(Node *expression, Relation table)
 }
 
 // The table goes by the name of the one that the rule was written for, also if it is a partition of that.
-Expr *analyze(const char *sql, Relation table, Oid written_for)
+Node *analyze(const char *sql, Relation table, Oid written_for)
 {
     ParseState *state = make_parsestate(nullptr);
     state->p_sourcetext = sql;
@@ -134,21 +104,7 @@ Expr *analyze(const char *sql, Relation table, Oid written_for)
     assign_expr_collations(state, expression);
     check_references(expression, table);
     free_parsestate(state);
-    return expression_planner(reinterpret_cast<Expr *>(expression));
-}
-
-Evaluation prepare(const Condition &condition)
-{
-    return {.state = ExecInitExpr(condition.expression, nullptr), .context = CreateStandaloneExprContext()};
-}
-
-bool evaluate(const Evaluation &evaluation, TupleTableSlot *row)
-{
-    ResetExprContext(evaluation.context);
-    evaluation.context->ecxt_scantuple = row;
-    bool is_null = false;
-    const Datum result = ExecEvalExprSwitchContext(evaluation.state, evaluation.context, &is_null);
-    return !is_null && DatumGetBool(result);
+    return expression;
 }
 
 } // namespace
@@ -157,19 +113,14 @@ Condition *compile_condition(const Rule &rule, Relation table)
 {
     if (rule.condition.count == 0)
         return nullptr;
-    auto *condition = static_cast<Condition *>(palloc(sizeof(Condition)));
-    condition->owner = rule.owner;
-    condition->search_path = effective_search_path(rule, list_make1_oid(RelationGetRelid(table)));
+    const char *search_path = effective_search_path(rule, list_make1_oid(RelationGetRelid(table)));
     // Constants are read now, by the settings that hold now; and functions of constants are called.
-    const pg::Caller context = enter_rule_context(condition->owner, condition->search_path);
+    const pg::Caller context = enter_rule_context(rule.owner, search_path);
     ErrorContextCallback description{
         .previous = error_context_stack, .callback = describe_error, .arg = const_cast<char *>(rule.condition.text())};
     error_context_stack = &description;
-    Expr *expression = analyze(rule.condition.text(), table, rule.table);
-    condition->needs_context = needs_context(reinterpret_cast<Node *>(expression), nullptr);
-    condition->expression = expression;
-    if (!condition->needs_context)
-        condition->evaluation = prepare(*condition);
+    auto *condition = new (palloc(sizeof(Condition)))
+        Condition{compile_expression(analyze(rule.condition.text(), table, rule.table), rule.owner, search_path)};
     error_context_stack = description.previous;
     pg::leave_user_code(context);
     return condition;
@@ -177,14 +128,8 @@ Condition *compile_condition(const Rule &rule, Relation table)
 
 bool meets(const Condition &condition, TupleTableSlot *row)
 {
-    if (likely(!condition.needs_context))
-        return evaluate(condition.evaluation, row);
-    const pg::Caller context = enter_rule_context(condition.owner, condition.search_path);
-    const Evaluation evaluation = prepare(condition);
-    const bool met = evaluate(evaluation, row);
-    FreeExprContext(evaluation.context, true);
-    pg::leave_user_code(context);
-    return met;
+    const NullableDatum result = evaluate(condition, row, true, sizeof(bool));
+    return !result.isnull && DatumGetBool(result.value);
 }
 
 } // namespace outbox::capture

@@ -5,31 +5,12 @@
 // Server regime.
 #pragma once
 
+#include "capture/rule/row_expression.hpp"
 #include "capture/rule/rule.hpp"
-
-extern "C" {
-#include "executor/tuptable.h"
-#include "nodes/execnodes.h"
-}
 
 namespace outbox::capture {
 
-// Holds one row at a time.
-struct Evaluation {
-    ExprState *state;
-    ExprContext *context;
-};
-
-struct Condition {
-    Expr *expression;
-    // Functions of the user's need the owner and the settings; what writes values as text may need the settings. Such
-    // functions may also change rows of the table themselves, which asks again before the first answer is there: each
-    // row then has an evaluation of its own. Without all that it costs nanoseconds.
-    bool needs_context;
-    Evaluation evaluation; // of a condition that needs none
-    Oid owner;
-    const char *search_path;
-};
+struct Condition : RowExpression {};
 
 // Compiles in the current memory context; null if the rule has no condition. Raises what is wrong with it.
 Condition *compile_condition(const Rule &rule, Relation table);
