@@ -3,6 +3,7 @@
 #include "capture/ddl/stored_rule.hpp"
 #include "capture/lists/entity_plan.hpp"
 #include "capture/plan/queries.hpp"
+#include "capture/plan/query_check.hpp"
 #include "capture/plan/trigger_rule.hpp"
 #include "pg/attempt.hpp"
 #include "pg/compat.hpp"
@@ -22,6 +23,7 @@ namespace outbox::replica {
 
 namespace {
 
+using capture::is_changed_row;
 using capture::Operation;
 
 constexpr AttrNumber whole_row = 0;
@@ -110,16 +112,6 @@ struct Reader {
         const auto *query = list_nth_node(Query, queries, static_cast<int>(variable.varlevelsup));
         if (const RangeTblEntry *entry = rt_fetch(variable.varno, query->rtable); entry->rtekind == RTE_RELATION)
             input_of(*entry).add(variable.varattno);
-    }
-
-    // $1, $2, or coalesce() of them.
-    static bool is_changed_row(const void *node)
-    {
-        if (IsA(node, CoalesceExpr)) {
-            const List *choices = static_cast<const CoalesceExpr *>(node)->args;
-            return list_length(choices) == 2 && is_changed_row(linitial(choices)) && is_changed_row(lsecond(choices));
-        }
-        return IsA(node, Param) && static_cast<const Param *>(node)->paramkind == PARAM_EXTERN;
     }
 };
 

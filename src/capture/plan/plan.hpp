@@ -5,6 +5,7 @@
 #include "capture/json/columns.hpp"
 #include "capture/plan/soft_delete.hpp"
 #include "capture/rule/rule.hpp"
+#include "capture/rule/virtual_columns.hpp"
 
 extern "C" {
 #include "access/attmap.h"

@@ -11,6 +11,7 @@
 extern "C" {
 #include "access/htup_details.h"
 #include "access/tupconvert.h"
+#include "access/relation.h"
 #include "access/xact.h"
 #include "catalog/pg_class.h"
 #include "mb/pg_wchar.h"
@@ -138,10 +139,13 @@ void compile_object(const char *key, const Value &sql, Oid row_type, Query *quer
 // not outlive the call.
 Datum composite(const Queries &queries, TupleTableSlot *row)
 {
-    if (queries.places != nullptr)
+    if (queries.places != nullptr) {
+        queries.written_for->tts_tableOid = row->tts_tableOid;
         row = execute_attr_map_slot(queries.places, row, queries.written_for);
+    }
     bool owned = false;
-    HeapTuple tuple = ExecFetchSlotHeapTuple(row, false, &owned);
+    HeapTuple tuple = queries.virtual_columns.empty() ? ExecFetchSlotHeapTuple(row, false, &owned)
+                                                      : queries.virtual_columns.tuple_of(row);
     if (HeapTupleHasExternal(tuple)) {
         tuple = heap_copytuple(tuple);
         tuple->t_data->t_infomask &= ~HEAP_HASEXTERNAL;
@@ -308,6 +312,38 @@ text *answer_object(const char *key, const ReadyQuery &ready, Call *call, const 
     return object;
 }
 
+bool shows_hidden_value(const Rule &rule, Relation table, int index)
+{
+    const auto is_hidden = [&](int number) {
+        const char *name = get_attname(rule.table, static_cast<AttrNumber>(number), false);
+        return rule.exclude.has(name) || rule.mask.has_name(name);
+    };
+    ListCell *cell = nullptr;
+    foreach (cell, stored_inputs(table, rule.table, index))
+        if (is_hidden(lfirst_node(Var, cell)->varattno))
+            return true;
+    return is_hidden(index + 1);
+}
+
+// SQL such as to_jsonb($1) - 'card' must not publish the card under another name. A virtual column that shows a hidden
+// value therefore stays null, unless the SQL names it.
+void compile_virtual_inputs(const Rule &rule, Queries *queries)
+{
+    RowUse use;
+    for (SPIPlanPtr plan : {queries->values.plan, queries->data.plan, queries->previous.plan})
+        if (plan != nullptr)
+            use.add(plan);
+    TupleDesc columns = lookup_rowtype_tupdesc_copy(get_rel_type_id(rule.table), -1);
+    for (int i = 0; i < columns->natts; i++) {
+        if (!pg::is_virtual(TupleDescAttr(columns, i)))
+            continue;
+        Relation table = relation_open(rule.table, AccessShareLock);
+        if (list_member_int(use.named, i + 1) || (use.is_whole && !shows_hidden_value(rule, table, i)))
+            queries->virtual_columns.add(table, rule.table, rule.owner, i);
+        relation_close(table, AccessShareLock);
+    }
+}
+
 Queries *compile_in_path(const Rule &rule, Relation table, const char *search_path)
 {
     auto *queries = static_cast<Queries *>(palloc0(sizeof(Queries)));
@@ -347,6 +383,7 @@ Queries *compile_queries(const Rule &rule, Relation table)
     if (strcmp(path, queries->search_path) != 0)
         queries = compile_in_path(rule, table, path);
     queries->tables = tables;
+    compile_virtual_inputs(rule, queries);
     return queries;
 }
 

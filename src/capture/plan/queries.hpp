@@ -38,6 +38,7 @@ struct Queries {
     // the columns. Null: that is the table itself.
     AttrMap *places;
     TupleTableSlot *written_for;
+    VirtualColumns virtual_columns; // those that the SQL reads, in the places of that table
 };
 
 // Compiles in the current memory context; null if the rule has no such SQL. Raises the server's own error if the SQL

@@ -6,7 +6,6 @@ extern "C" {
 #include "nodes/parsenodes.h"
 #include "optimizer/optimizer.h"
 #include "utils/plancache.h"
-#include "utils/typcache.h"
 }
 
 namespace outbox::capture {
@@ -31,22 +30,20 @@ void check_reads(Query *query)
                "Declare a function of your own STABLE if it only reads; leave others, such as random(), out.");
 }
 
-// Of the rows $1 and $2, a trigger is not given the columns that are computed when they are read.
-bool check_columns(Node *node, void *context)
+bool find_row_use(Node *node, void *found)
 {
     if (node == nullptr)
         return false;
-    const auto *field = IsA(node, FieldSelect) ? castNode(FieldSelect, node) : nullptr;
-    if (field != nullptr && IsA(field->arg, Param)) {
-        TupleDesc columns = lookup_rowtype_tupdesc_copy(castNode(Param, field->arg)->paramtype, -1);
-        Form_pg_attribute column = TupleDescAttr(columns, field->fieldnum - 1);
-        if (!can_capture(column))
-            ereport(ERROR, errcode(ERRCODE_INVALID_PARAMETER_VALUE),
-                    errmsg("SQL in a rule cannot use column \"%s\"", NameStr(column->attname)),
-                    errdetail("It is a virtual generated column, which has no value yet when the event is made."),
-                    errhint("Repeat its expression, or make the column STORED."));
-    }
-    return pg::compat::walk_tree(node, check_columns, context);
+    RowUse &use = *static_cast<RowUse *>(found);
+    if (IsA(node, FieldSelect) && is_changed_row(castNode(FieldSelect, node)->arg))
+        use.named = list_append_unique_int(use.named, castNode(FieldSelect, node)->fieldnum);
+    else if (IsA(node, NullTest) && is_changed_row(castNode(NullTest, node)->arg)) // the key alone decides IS NULL
+        use.is_whole |= castNode(NullTest, node)->argisrow && castNode(NullTest, node)->nulltesttype == IS_NOT_NULL;
+    else if (is_changed_row(node))
+        use.is_whole = true;
+    else
+        return pg::compat::walk_tree(node, find_row_use, found);
+    return false;
 }
 
 const CachedPlanSource &only_statement(SPIPlanPtr plan)
@@ -128,11 +125,24 @@ bool is_whole_object(const ColumnList &columns)
     return format == Format::json || format == Format::jsonb;
 }
 
+bool is_changed_row(const void *node)
+{
+    if (IsA(node, CoalesceExpr)) {
+        const List *choices = static_cast<const CoalesceExpr *>(node)->args;
+        return list_length(choices) == 2 && is_changed_row(linitial(choices)) && is_changed_row(lsecond(choices));
+    }
+    return IsA(node, Param) && static_cast<const Param *>(node)->paramkind == PARAM_EXTERN;
+}
+
+void RowUse::add(SPIPlanPtr plan)
+{
+    (void)find_row_use(static_cast<Node *>(linitial(only_statement(plan).query_list)), this);
+}
+
 void check_rule_query(SPIPlanPtr plan, QueryGives gives)
 {
     const CachedPlanSource &statement = only_statement(plan);
     check_reads(linitial_node(Query, statement.query_list));
-    (void)check_columns(static_cast<Node *>(linitial(statement.query_list)), nullptr);
     if (gives == QueryGives::one_value)
         check_one_value(statement);
     else if (gives == QueryGives::members)

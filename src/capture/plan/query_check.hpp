@@ -21,6 +21,17 @@ enum class QueryGives : std::uint8_t {
 // Raises invalid_parameter_value, duplicate_column, insufficient_privilege.
 void check_rule_query(SPIPlanPtr plan, QueryGives gives);
 
+// Whether the node is $1, $2, or coalesce() of them.
+bool is_changed_row(const void *node);
+
+// What queries read of $1 and $2.
+struct RowUse {
+    List *named = NIL; // attribute numbers
+    bool is_whole = false;
+
+    void add(SPIPlanPtr plan);
+};
+
 bool is_whole_object(const ColumnList &columns);
 
 } // namespace outbox::capture

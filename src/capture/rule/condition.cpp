@@ -3,6 +3,7 @@
 #include "capture/rule/rule_context.hpp"
 #include "capture/rule/search_path.hpp"
 #include "pg/compat.hpp"
+#include "capture/rule/virtual_columns.hpp"
 
 extern "C" {
 #include "access/sysattr.h"
@@ -78,16 +79,13 @@ bool is_mutable(const Node *expression)
     return contain_mutable_functions(copy);
 }
 
-void check_references(Node *expression, Relation table)
+void check_references(Node *expression)
 {
     Bitmapset *columns = nullptr;
     pull_varattnos(expression, 1, &columns);
-    for (int member = -1; (member = bms_next_member(columns, member)) >= 0;) {
-        const int number = member + FirstLowInvalidHeapAttributeNumber;
-        if (number <= 0 || !can_capture(TupleDescAttr(RelationGetDescr(table), number - 1)))
-            refuse("It refers to a system column, to a column that is computed when it is read, or to the whole row.",
-                   "Use columns that are stored in the table.");
-    }
+    if (const int lowest = bms_next_member(columns, -1);
+        lowest >= 0 && lowest + FirstLowInvalidHeapAttributeNumber <= 0)
+        refuse("It refers to a system column or to the whole row.", "Use columns that are stored in the table.");
     if (is_mutable(expression))
         refuse("It calls a function that is not immutable.", "Use only immutable functions and operators.");
 }
@@ -102,7 +100,8 @@ Node *analyze(const char *sql, Relation table, Oid written_for)
     addNSItemToQuery(state, row, false, true, true);
     Node *expression = transformWhereClause(state, parse_expression(sql), EXPR_KIND_TRIGGER_WHEN, "condition");
     assign_expr_collations(state, expression);
-    check_references(expression, table);
+    expression = expand_virtual_columns(expression, table, written_for);
+    check_references(expression);
     free_parsestate(state);
     return expression;
 }

@@ -1,6 +1,5 @@
 """Generated columns that are computed when they are read, from PostgreSQL 18 on: a trigger is not given their values."""
 
-import psycopg
 import pytest
 
 
@@ -16,10 +15,3 @@ def test_they_are_left_out(priced):
     priced.execute("SELECT outbox.track('priced')")
     priced.execute("INSERT INTO priced VALUES (1, 2, 3)")
     assert priced.value("SELECT payload -> 'data' FROM outbox.event") == {"id": 1, "a": 2, "b": 3}
-
-
-@pytest.mark.parametrize("rule", ['{"enrich": {"sum": "$1.total"}}', '{"enrich": {"sum": "(SELECT max(n) FROM (VALUES ($1.total)) AS v (n))"}}',
-                                  '{"variant": "CASE WHEN $1.total > 1 THEN \'dear\' END"}', '{"data_query": "SELECT $1.*"}'])
-def test_sql_in_a_rule_cannot_use_them(priced, rule):
-    with pytest.raises(psycopg.errors.InvalidParameterValue, match='cannot use column "total"'):
-        priced.execute("SELECT outbox.track('priced', %s)", (rule,))
