@@ -66,7 +66,7 @@ BEGIN
                     LATERAL (SELECT coalesce(jsonb_object_agg(key, attname ORDER BY attname = key), '{}')
                                FROM unnest('{workspace_id, project_id, initiator_id}'::text[]) AS key
                                JOIN pg_attribute ON attrelid = target AND translate(lower(attname), ignored, '') = translate(key, ignored, '')
-                              WHERE (own -> 'mask' ? attname) IS NOT TRUE) AS c (context)
+                              WHERE (own -> 'mask' ? attname) IS NOT TRUE AND attgenerated <> 'v') AS c (context)
               WHERE reason IS NULL;
         EXCEPTION
             WHEN syntax_error_or_access_rule_violation THEN

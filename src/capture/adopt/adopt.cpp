@@ -4,6 +4,7 @@
 #include "capture/adopt/marker_check.hpp"
 #include "capture/rule/inheritance.hpp"
 #include "capture/rule/own_ddl.hpp"
+#include "capture/rule/rule.hpp"
 #include "capture/rule/target.hpp"
 #include "capture/rule/trigger_modes.hpp"
 #include "log/log_owner.hpp"
@@ -35,7 +36,7 @@ Adoption lock_and_examine(Oid oid)
     if (find_trigger(table, row_trigger_name) != nullptr)
         ereport(ERROR, errcode(ERRCODE_DUPLICATE_OBJECT), errmsg("table \"%s\" is already tracked", get_rel_name(oid)),
                 errhint("Call outbox.untrack() first."));
-    const Adoption adoption{{oid, qualified_name(table), CreateTupleDescCopy(RelationGetDescr(table)),
+    const Adoption adoption{{oid, qualified_name(table), CreateTupleDescCopyConstr(RelationGetDescr(table)),
                              ColumnMap::guess(RelationGetDescr(table))},
                             find_trigger(table, adopt_trigger_name) != nullptr};
     relation_close(table, NoLock);
@@ -51,6 +52,12 @@ void advise(const Adoption &adoption)
     if (adoption.map.columns[ColumnMap::event_id] == nullptr)
         ereport(NOTICE, errmsg("events get new IDs, because no column of type uuid was found"),
                 errhint("If a column holds UUIDs, map \"event_id\" in \"columns\"."));
+    for (int field = 0; field < ColumnMap::field_count; field++)
+        if (const char *name = ColumnMap::name_of(field);
+            adoption.map.columns[field] == nullptr && std::ranges::count(ColumnMap::markers, field) == 0 &&
+            find_column(adoption.columns, name) >= 0 && find_stored_column(adoption.columns, name) < 0)
+            ereport(NOTICE, errmsg("events will not use the virtual column \"%s\"", name),
+                    errhint("To use it, add \"columns\": {\"%s\": \"%s\"}.", name, name));
     warn_of_silent_children(adoption.table);
 }
 

@@ -1,5 +1,6 @@
 #include "capture/adopt/adopted_row.hpp"
 
+#include "capture/plan/trigger_rule.hpp"
 #include "capture/write/emit.hpp"
 #include "capture/write/restored_rows.hpp"
 #include "capture/write/schedule.hpp"
@@ -20,7 +21,21 @@ namespace outbox::capture {
 
 namespace {
 
-HeapTuple on_insert(const TriggerData &call)
+// Each statement has an FmgrInfo for each partition, which keeps the compiled columns.
+HeapTuple complete_row(const RowReader &reader, const TriggerData &call, FmgrInfo *function)
+{
+    if (likely(!reader.has_virtual_columns()))
+        return call.tg_trigtuple;
+    if (function->fn_extra == nullptr) {
+        MemoryContext caller = MemoryContextSwitchTo(function->fn_mcxt);
+        function->fn_extra = new (palloc(sizeof(VirtualColumns)))
+            VirtualColumns(reader.virtual_columns(call.tg_relation, table_of_rule(*call.tg_trigger, call.tg_relation)));
+        MemoryContextSwitchTo(caller);
+    }
+    return static_cast<VirtualColumns *>(function->fn_extra)->tuple_of(call.tg_trigslot);
+}
+
+HeapTuple on_insert(const TriggerData &call, FmgrInfo *function)
 {
     if (is_restored_row(call))
         return call.tg_trigtuple;
@@ -30,7 +45,7 @@ HeapTuple on_insert(const TriggerData &call)
         return reader.marked(call.tg_trigtuple, columns,
                              reader.has(ColumnMap::status) ? ColumnMap::of_trigger(*call.tg_trigger).processed_status
                                                            : nullptr);
-    emit_row(reader, call.tg_trigtuple, columns, RelationGetRelid(call.tg_relation));
+    emit_row(reader, complete_row(reader, call, function), columns, RelationGetRelid(call.tg_relation));
     // Skipping the insert instead would break RETURNING and row counts, on which ORMs rely.
     if (!reader.keeps_rows()) {
         CommandCounterIncrement();
@@ -68,5 +83,5 @@ Datum outbox_adopted_row(PG_FUNCTION_ARGS)
         ereport(ERROR, errcode(ERRCODE_E_R_I_E_TRIGGER_PROTOCOL_VIOLATED),
                 errmsg("function outbox.adopted_row() can only be a table's row trigger on INSERT"),
                 errhint("Use outbox.adopt()."));
-    return PointerGetDatum(capture::on_insert(*call));
+    return PointerGetDatum(capture::on_insert(*call, fcinfo->flinfo));
 }

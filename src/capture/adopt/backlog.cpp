@@ -41,8 +41,7 @@ template <typename F>
 const char *first_column(Relation table, F &&matches)
 {
     for (int i = 0; i < RelationGetNumberOfAttributes(table); i++)
-        if (Form_pg_attribute column = TupleDescAttr(RelationGetDescr(table), i);
-            can_capture(column) && matches(column))
+        if (Form_pg_attribute column = TupleDescAttr(RelationGetDescr(table), i); is_stored(column) && matches(column))
             return pstrdup(NameStr(column->attname));
     return nullptr;
 }

@@ -104,7 +104,8 @@ Oid ColumnMap::type_of(Field field, TupleDesc table) const
 }
 
 // Headers, and IDs in a text column, are not guessed: values that are invalid for us would make inserts fail. Nor is
-// deliver_at: such a column may belong to the retries of a poller.
+// deliver_at: such a column may belong to the retries of a poller. A virtual column is guessed only for a required
+// field.
 ColumnMap ColumnMap::guess(TupleDesc table)
 {
     ColumnMap map;
@@ -115,10 +116,14 @@ ColumnMap ColumnMap::guess(TupleDesc table)
             const Oid type = column_type(table, column);
             if (OidIsValid(type) && std::ranges::count(markers, field) > 0 && is_generated(table, column))
                 continue;
+            if (OidIsValid(type) && field != payload && find_stored_column(table, column) < 0)
+                continue;
             if (map.columns[field] == nullptr &&
                 (field == event_id ? type == UUIDOID : field == payload || suits(fields[field], type)))
                 map.columns[field] = column;
         }
+    if (map.columns[event_type] == nullptr)
+        map.columns[event_type] = similar_column(table, name_of(event_type));
     return map;
 }
 
@@ -175,6 +180,10 @@ void ColumnMap::check(TupleDesc table) const
                            columns[field] != nullptr ? columns[field] : name_of(field)),
                     errhint("Call outbox.adopt() with {\"columns\": {\"%s\": \"...\"}}. The columns are: %s.",
                             name_of(field), list_columns(table)));
+        if (std::ranges::count(markers, field) > 0 && find_stored_column(table, columns[field]) < 0)
+            ereport(ERROR, errcode(ERRCODE_GENERATED_ALWAYS),
+                    errmsg("virtual column \"%s\" cannot mark rows as processed", columns[field]),
+                    errhint("Map the column that it is computed from."));
         if (!suits(fields[field], type))
             ereport(ERROR, errcode(ERRCODE_DATATYPE_MISMATCH),
                     errmsg("column \"%s\" of type %s cannot be the %s", columns[field], format_type_be(type),

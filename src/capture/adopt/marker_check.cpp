@@ -105,7 +105,8 @@ void check_constraint(const ConstrCheck &constraint, Relation table, const NewRo
 {
     bool doubtful = false;
     ListCell *cell = nullptr;
-    foreach (cell, make_ands_implicit(static_cast<Expr *>(stringToNode(constraint.ccbin)))) {
+    Node *check = pg::expand_virtual(static_cast<Node *>(stringToNode(constraint.ccbin)), table);
+    foreach (cell, make_ands_implicit(reinterpret_cast<Expr *>(check))) {
         auto *condition = static_cast<Expr *>(lfirst(cell));
         if (!bms_overlap(columns_in(condition), row.markers))
             continue;

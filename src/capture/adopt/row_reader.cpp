@@ -2,6 +2,7 @@
 
 #include "capture/json/json_writer.hpp"
 #include "capture/rule/column_names.hpp"
+#include "pg/table_owner.hpp"
 
 extern "C" {
 #include "access/htup_details.h"
@@ -49,6 +50,7 @@ RowReader::RowReader(const ColumnMap &map, TupleDesc columns) : keeps_rows_(map.
         if (map.columns[field] != nullptr) {
             numbers_[field] = static_cast<AttrNumber>(find_column(columns, map.columns[field]) + 1);
             types_[field] = map.type_of(static_cast<ColumnMap::Field>(field), columns);
+            has_virtual_columns_ |= pg::is_virtual(TupleDescAttr(columns, numbers_[field] - 1));
         }
 }
 
@@ -65,6 +67,15 @@ RowReader RowReader::of_trigger(const Trigger &trigger, Relation table)
     map.check(RelationGetDescr(table));
     cached = {trigger.tgoid, RelationGetRelid(table), RowReader(map, RelationGetDescr(table))};
     return cached.reader;
+}
+
+VirtualColumns RowReader::virtual_columns(Relation table, Oid adopted) const
+{
+    VirtualColumns computed;
+    for (const AttrNumber number : numbers_)
+        if (number != InvalidAttrNumber)
+            computed.add(table, adopted, pg::table_owner(adopted), number - 1);
+    return computed;
 }
 
 std::optional<Datum> RowReader::value_of(int field, HeapTuple row, TupleDesc columns) const

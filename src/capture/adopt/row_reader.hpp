@@ -3,6 +3,7 @@
 #pragma once
 
 #include "capture/adopt/column_map.hpp"
+#include "capture/rule/virtual_columns.hpp"
 
 namespace outbox::capture {
 
@@ -16,6 +17,10 @@ class RowReader {
 
     bool keeps_rows() const { return keeps_rows_; }
     bool has(ColumnMap::Field field) const { return numbers_[field] != InvalidAttrNumber; }
+
+    // A trigger's row lacks these. They are compiled in the current memory context.
+    bool has_virtual_columns() const { return has_virtual_columns_; }
+    VirtualColumns virtual_columns(Relation table, Oid adopted) const;
 
     // The event may point into the row.
     log::NewEvent event_of(HeapTuple row, TupleDesc columns) const;
@@ -31,6 +36,7 @@ class RowReader {
     std::array<AttrNumber, ColumnMap::field_count> numbers_{};
     std::array<Oid, ColumnMap::field_count> types_{}; // of a domain, its base type
     bool keeps_rows_ = true;
+    bool has_virtual_columns_ = false;
 };
 
 } // namespace outbox::capture

@@ -65,7 +65,7 @@ class KeyScan {
                      order_.sort_list(key_, BTLessStrategyNumber), size);
         const char *row = comma_list(columns_->natts, [&](int i) {
             auto *column = TupleDescAttr(columns_, i);
-            return can_capture(column) ? quote_identifier(NameStr(column->attname)) : "NULL";
+            return is_stored(column) ? quote_identifier(NameStr(column->attname)) : "NULL";
         });
         // The table would hide an alias of its own name.
         const char *alias = strcmp(RelationGetRelationName(table_), "outbox_keys") == 0 ? "next_keys" : "outbox_keys";

@@ -69,7 +69,7 @@ template <typename F>
 void for_each_event(const Backfill &backfill, const Source &source, Relation table, List *rows, F &&visit)
 {
     CapturePlan *plan = source.plan;
-    WhenClause when(*source.trigger);
+    WhenClause when(*source.trigger, table);
     MemoryContext memory = AllocSetContextCreate(CurrentMemoryContext, "outbox snapshot", ALLOCSET_DEFAULT_SIZES);
     MemoryContext caller = MemoryContextSwitchTo(memory);
     ListCell *cell = nullptr;

@@ -42,9 +42,19 @@ const char *json_items(const Value &value, const char *more)
     return json->data;
 }
 
+// Only where a stored column would be in the payload.
+void note_omitted_virtual(const Rule &rule, const char *column)
+{
+    if (pg::is_virtual(rule.table, column) && rule.columns.count == 0 && rule.data_query.count == 0 &&
+        !rule.exclude.has(column) && !rule.enrich.has_name(column))
+        ereport(NOTICE,
+                errmsg("events of table \"%s\" will omit the virtual column \"%s\"", get_rel_name(rule.table), column),
+                errhint("To publish it, list it with the other columns in the rule's \"columns\"."));
+}
+
 void warn_of_published(const Rule &rule, const char *column)
 {
-    if (rule.publishes(column) && rule.columns.count == 0)
+    if (rule.publishes(column) && rule.columns.count == 0 && !pg::is_virtual(rule.table, column))
         ereport(WARNING, errmsg("events of table \"%s\" will include column \"%s\"", get_rel_name(rule.table), column),
                 errhint("If it is confidential, set \"exclude\": [%s] or a \"mask\" with outbox.alter_rule().",
                         json_items(rule.exclude, column)));
@@ -151,6 +161,7 @@ void advise_on_command(const Rule &rule, const AlterTableCmd &command)
     if (command.subtype != AT_AddColumn)
         return;
     const char *column = castNode(ColumnDef, command.def)->colname;
+    note_omitted_virtual(rule, column);
     if (rule.mask.count > 0 || looks_secret(rule.table, column) || is_named_after_excluded(rule, column) ||
         is_generated_from_hidden(rule, column))
         warn_of_published(rule, column);
@@ -191,6 +202,7 @@ void advise_on_rule(Relation table, const Rule &given, const Rule &rule)
     List *inherited_rules = parents != NIL ? stored_rules(parents, NIL) : NIL;
     for (int i = 0; i < RelationGetNumberOfAttributes(table); i++) {
         const char *column = pstrdup(NameStr(TupleDescAttr(RelationGetDescr(table), i)->attname));
+        note_omitted_virtual(rule, column);
         if (looks_secret(rule.table, column) || is_hidden_by_any(inherited_rules, column) ||
             is_generated_from_hidden(rule, column)) {
             warn_of_published(rule, column);

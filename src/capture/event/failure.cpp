@@ -37,6 +37,16 @@ Value identifying_columns(Relation table, const Rule &rule)
     return key.count > 0 ? key : rule.entity_id;
 }
 
+// The late event of a deleted row computes its virtual columns from the image.
+void want_inputs(Relation table, const Rule &rule, bool *wanted)
+{
+    ListCell *cell = nullptr;
+    for (int i = 0; i < RelationGetNumberOfAttributes(table); i++)
+        foreach (cell, wanted[i] ? stored_inputs(table, rule.table, i) : NIL)
+            if (const AttrNumber input = lfirst_node(Var, cell)->varattno; input > 0)
+                wanted[input - 1] = true;
+}
+
 // What the event would be made of. What the rule leaves out may be meant to be kept out of the log; but SQL of the rule
 // may look at any column.
 bool *wanted_columns(Relation table, const Rule &rule)
@@ -44,13 +54,14 @@ bool *wanted_columns(Relation table, const Rule &rule)
     TupleDesc columns = RelationGetDescr(table);
     auto *wanted = static_cast<bool *>(palloc0(columns->natts));
     for (int i = 0; i < columns->natts; i++) {
-        const char *name = NameStr(TupleDescAttr(columns, i)->attname);
-        wanted[i] = rule.has_sql() || rule.captures(name);
+        Form_pg_attribute column = TupleDescAttr(columns, i);
+        wanted[i] = (rule.has_sql() && is_stored(column)) || rule.captures(column);
     }
     want(identifying_columns(table, rule), columns, wanted);
     for (const Value *names : {&rule.entity_id, &rule.ordering_key, &rule.soft_delete, &rule.workspace_id,
                                &rule.project_id, &rule.initiator_id})
         want(*names, columns, wanted);
+    want_inputs(table, rule, wanted);
     return wanted;
 }
 
@@ -126,7 +137,8 @@ log::EventId record_failure(const TriggerData &call, const CapturePlan *plan, co
                             const ErrorData &error)
 {
     Relation table = call.tg_relation;
-    const Rule rule = parse_trigger_rule(*call.tg_trigger);
+    Rule rule = parse_trigger_rule(*call.tg_trigger);
+    rule.table = plan != nullptr ? plan->table : table_of_rule(*call.tg_trigger, table);
     const Owed owed = what_was_to_tell(plan, rows);
     TupleDesc columns = RelationGetDescr(table);
     auto *key = static_cast<bool *>(palloc0(columns->natts));

@@ -3,6 +3,7 @@
 #include "capture/json/jsonb_build.hpp"
 #include "capture/rule/rule.hpp"
 #include "capture/rule/rule_context.hpp"
+#include "capture/rule/virtual_columns.hpp"
 #include "pg/attempt.hpp"
 #include "pg/compat.hpp"
 
@@ -26,6 +27,16 @@ char *text_of(Oid type, Datum value)
     return OidOutputFunctionCall(output, value);
 }
 
+// Null for a null. A virtual column may be what identifies the row.
+char *text_of_column(Relation table, TupleTableSlot *slot, int index)
+{
+    VirtualColumns computed;
+    computed.add(table, RelationGetRelid(table), table->rd_rel->relowner, index);
+    const Row row = computed.empty() ? Row{slot->tts_values, slot->tts_isnull} : computed.row_of(slot);
+    return row.nulls[index] ? nullptr
+                            : text_of(TupleDescAttr(RelationGetDescr(table), index)->atttypid, row.values[index]);
+}
+
 void push_member(pg::compat::JsonbState *state, const char *name, const char *text)
 {
     push_string(state, WJB_KEY, name);
@@ -47,11 +58,11 @@ Jsonb *image_of_row(Relation table, TupleTableSlot *row, const bool *wanted)
     bool empty = true;
     for (int i = 0; i < columns->natts; i++) {
         Form_pg_attribute column = TupleDescAttr(columns, i);
-        if (!wanted[i] || !can_capture(column))
+        if (!wanted[i] || column->attisdropped)
             continue;
         const char *text = nullptr;
-        if (!row->tts_isnull[i] &&
-            pg::attempt([&] { text = text_of(column->atttypid, row->tts_values[i]); }) != nullptr)
+        if ((!row->tts_isnull[i] || pg::is_virtual(column)) &&
+            pg::attempt([&] { text = text_of_column(table, row, i); }) != nullptr)
             continue;
         push_member(&state, NameStr(column->attname), text);
         empty = false;
@@ -68,7 +79,7 @@ TupleTableSlot *row_of_image(Relation table, Jsonb *image)
     const int nest_level = enter_rule_settings(image_search_path);
     for (int i = 0; i < columns->natts; i++) {
         Form_pg_attribute column = TupleDescAttr(columns, i);
-        const char *text = can_capture(column) ? image_text(image, NameStr(column->attname)) : nullptr;
+        const char *text = is_stored(column) ? image_text(image, NameStr(column->attname)) : nullptr;
         row->tts_isnull[i] = text == nullptr;
         row->tts_values[i] = text != nullptr ? value_of_text(column, text) : Datum{0};
     }

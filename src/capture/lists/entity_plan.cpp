@@ -65,7 +65,8 @@ void check_key(const Rule &rule, const ListRule &list, Relation table, const Ent
 // Two members of one name would leave it to the reader which one counts.
 void refuse_taken_name(const Rule &rule, const char *name, TupleDesc columns)
 {
-    if ((find_column(columns, name) >= 0 && rule.captures(name)) || rule.enrich.has_name(name))
+    const int place = find_column(columns, name);
+    if ((place >= 0 && rule.captures(TupleDescAttr(columns, place))) || rule.enrich.has_name(name))
         ereport(ERROR, errcode(ERRCODE_DUPLICATE_COLUMN),
                 errmsg("list \"%s\" has the name of another member of the payload", name),
                 errhint("Choose another name, or exclude the column."));
@@ -123,8 +124,10 @@ ListPartition compile_partition(const Rule &rule, const ListRule &list, Oid tabl
                        .initiator_id = {.columns = pg::make_array<Column>(rule.initiator_id.count).data()}};
     for (int i = 0; i < list.value.count; i++)
         plan.values[i] = static_cast<AttrNumber>(find_column(columns, list.value.items[i]) + 1);
+    for (const AttrNumber number : plan.values)
+        plan.virtual_values.add(partition, table, rule.owner, number - 1);
     for (const char *name : std::span(rule.initiator_id.items, rule.initiator_id.count)) {
-        const int place = find_column(columns, name);
+        const int place = find_stored_column(columns, name);
         if (place < 0 || list.mask.has_name(name))
             continue;
         plan.initiator_id.columns[plan.initiator_id.count++] = describe_column(columns, place);

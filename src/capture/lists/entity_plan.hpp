@@ -4,6 +4,7 @@
 
 #include "capture/json/canonical_settings.hpp"
 #include "capture/lists/keyed_table.hpp"
+#include "capture/rule/virtual_columns.hpp"
 #include "pg/array.hpp"
 
 extern "C" {
@@ -19,6 +20,7 @@ struct ListPartition {
     std::span<AttrNumber> values; // the columns of an item
     ColumnList initiator_id;      // those of the rule's columns that this table has too
     int attributes;               // how many must be deformed for them
+    VirtualColumns virtual_values;
 };
 
 // How a column sorts the items. Without a function, their JSON decides.

@@ -125,6 +125,12 @@ KeyedTable::KeyedTable(Relation table, const EntityKey &key, const Value &names,
     for (std::size_t i = 0; i < parts_.size(); i++) {
         Form_pg_attribute column =
             TupleDescAttr(RelationGetDescr(table), find_column(RelationGetDescr(table), names.items[i]));
+        if (pg::is_virtual(column))
+            ereport(ERROR, errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
+                    errmsg("virtual column \"%s\" cannot link a list to its entity", names.items[i]),
+                    errdetail("It cannot have an index, so each event would read all of table \"%s\".",
+                              RelationGetRelationName(table)),
+                    errhint("Use a STORED column."));
         parts_[i] = {.number = column->attnum, .type = getBaseType(column->atttypid)};
     }
     ListCell *cell = nullptr;

@@ -25,6 +25,13 @@ Row values_of(const ListPartition &partition, TupleTableSlot *row)
     const auto nulls = pg::make_array<bool>(partition.values.size());
     for (std::size_t i = 0; i < values.size(); i++)
         values[i] = slot_getattr(row, partition.values[i], &nulls[i]);
+    if (unlikely(!partition.virtual_values.empty())) {
+        const Row computed = partition.virtual_values.row_of(row);
+        for (std::size_t i = 0; i < values.size(); i++) {
+            values[i] = computed.values[partition.values[i] - 1];
+            nulls[i] = computed.nulls[partition.values[i] - 1];
+        }
+    }
     return {.values = values.data(), .nulls = nulls.data()};
 }
 

@@ -105,7 +105,8 @@ void report(const StoredRule &stored, const Reuse &reuse)
     }) != nullptr;
     // The rule may also have hidden the earlier column, which versions before 1.4 did not note.
     const bool is_published = reuse.object.relation == stored.rule.table && reuse.object.column != nullptr &&
-                              stored.rule.publishes(reuse.object.column);
+                              stored.rule.publishes(reuse.object.column) &&
+                              !pg::is_virtual(stored.rule.table, reuse.object.column);
     ereport(refuses ? ERROR : WARNING, errcode(ERRCODE_DEPENDENT_OBJECTS_STILL_EXIST),
             errmsg("the rule of table \"%s\" does not use the new %s%s", get_rel_name(stored.rule.table), reuse.name,
                    is_published ? ", which will be published" : ""),

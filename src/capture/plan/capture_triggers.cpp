@@ -58,7 +58,10 @@ bool when_needs_old_row(const Trigger &trigger)
            rangeTableEntry_used(static_cast<Node *>(stringToNode(trigger.tgqual)), PRS2_OLD_VARNO, 0);
 }
 
-WhenClause::WhenClause(const Trigger &trigger) : text_(trigger.tgqual), needs_old_row_(when_needs_old_row(trigger)) {}
+WhenClause::WhenClause(const Trigger &trigger, Relation table)
+    : table_(table), text_(trigger.tgqual), needs_old_row_(when_needs_old_row(trigger))
+{
+}
 
 bool WhenClause::passes(const RowVersions &rows)
 {
@@ -67,6 +70,7 @@ bool WhenClause::passes(const RowVersions &rows)
     if (state_ == nullptr) {
         MemoryContext caller = MemoryContextSwitchTo(memory_);
         auto *when = static_cast<Node *>(stringToNode(text_));
+        when = pg::expand_virtual(pg::expand_virtual(when, table_, PRS2_OLD_VARNO), table_, PRS2_NEW_VARNO);
         ChangeVarNodes(when, PRS2_OLD_VARNO, INNER_VAR, 0);
         ChangeVarNodes(when, PRS2_NEW_VARNO, OUTER_VAR, 0);
         state_ = CreateExecutorState();
@@ -85,9 +89,9 @@ void WhenClause::end()
         FreeExecutorState(std::exchange(state_, nullptr));
 }
 
-bool passes_when(const Trigger &trigger, const RowVersions &rows)
+bool passes_when(const Trigger &trigger, Relation table, const RowVersions &rows)
 {
-    WhenClause when(trigger);
+    WhenClause when(trigger, table);
     const bool passes = when.passes(rows);
     when.end();
     return passes;

@@ -30,12 +30,13 @@ bool when_needs_old_row(const Trigger &trigger);
 // A trigger's WHEN clause, prepared at its first use. It needs the rule's context.
 class WhenClause {
   public:
-    explicit WhenClause(const Trigger &trigger);
+    WhenClause(const Trigger &trigger, Relation table);
     // True without a clause, and if that needs an old row and there is none.
     bool passes(const RowVersions &rows);
     void end();
 
   private:
+    Relation table_;
     const char *text_;
     bool needs_old_row_;
     MemoryContext memory_ = CurrentMemoryContext;
@@ -44,6 +45,6 @@ class WhenClause {
 };
 
 // The same for a single row.
-bool passes_when(const Trigger &trigger, const RowVersions &rows);
+bool passes_when(const Trigger &trigger, Relation table, const RowVersions &rows);
 
 } // namespace outbox::capture

@@ -47,11 +47,9 @@ void compile_captured_columns(const Rule &rule, Relation table, CapturePlan *pla
     TupleDesc columns = RelationGetDescr(table);
     plan->columns = static_cast<Column *>(palloc(sizeof(Column) * std::max(columns->natts, 1)));
     for (int i = 0; i < columns->natts; i++) {
-        if (!can_capture(TupleDescAttr(columns, i)))
+        if (!rule.captures(TupleDescAttr(columns, i)))
             continue;
         const char *name = NameStr(TupleDescAttr(columns, i)->attname);
-        if (!rule.captures(name))
-            continue;
         Column *column = &plan->columns[plan->column_count++];
         *column = compile_column(columns, i, plan);
         column->format = shown_format(rule.numbers, rule.mask, name, column->format);
@@ -63,14 +61,22 @@ void compile_captured_columns(const Rule &rule, Relation table, CapturePlan *pla
                 errhint("Exclude fewer columns."), errtable(table));
 }
 
-void compile_excluded_changes(const Rule &rule, CapturePlan *plan)
+void compile_excluded_changes(const Rule &rule, TupleDesc columns, CapturePlan *plan)
 {
     plan->names_excluded_changes = true;
     ColumnList &list = plan->watched_excluded;
     list.columns = static_cast<Column *>(palloc(sizeof(Column) * plan->watch.count));
     for (int i = 0; i < plan->watch.count; i++)
-        if (!rule.captures(rule.watch.items[i]))
+        if (!rule.captures(TupleDescAttr(columns, plan->watch.columns[i].index)))
             list.columns[list.count++] = plan->watch.columns[i];
+}
+
+void compile_virtual_columns(const Rule &rule, Relation table, CapturePlan *plan)
+{
+    for (const Value &names : {rule.columns, rule.watch, rule.entity_id, rule.ordering_key, rule.workspace_id,
+                               rule.project_id, rule.initiator_id, rule.soft_delete})
+        for (const char *name : std::span(names.items, names.count))
+            plan->virtual_columns.add(table, rule.table, rule.owner, find_column(RelationGetDescr(table), name));
 }
 
 // Two members of one name would leave it to the reader which one counts.
@@ -189,6 +195,8 @@ text *event_type_of(const char *prefix, const char *verb)
 
 Row row_of(const CapturePlan &plan, TupleTableSlot *slot)
 {
+    if (unlikely(!plan.virtual_columns.empty()))
+        return plan.virtual_columns.row_of(slot);
     slot_getsomeattrs(slot, plan.attributes);
     return Row{.values = slot->tts_values, .nulls = slot->tts_isnull};
 }
@@ -204,7 +212,7 @@ CapturePlan *compile_plan(const Rule &rule, Relation table)
     plan->condition = compile_condition(rule, table);
     plan->watch = compile_list(rule.watch, columns, plan);
     if (rule.excluded_changes.is("true"))
-        compile_excluded_changes(rule, plan);
+        compile_excluded_changes(rule, columns, plan);
     plan->entity_id = compile_list(rule.entity_id, columns, plan);
     plan->identity = compile_list(rule.entity_id, columns, plan);
     if (rule.numbers.is("string"))
@@ -215,6 +223,7 @@ CapturePlan *compile_plan(const Rule &rule, Relation table)
     plan->initiator_id = compile_list(rule.initiator_id, columns, plan);
     plan->soft_delete = compile_soft_delete(rule, table);
     plan->attributes = std::max(plan->attributes, plan->soft_delete.index + 1);
+    compile_virtual_columns(rule, table, plan);
 
     compile_names(rule, plan);
     plan->max_payload_size = rule.max_event_size.count > 0 ? pg_strtoint32(rule.max_event_size.text()) : 0;

@@ -22,7 +22,8 @@ struct Queries;
 struct CapturePlan {
     int column_count; // what data holds, in the table's order
     Column *columns;
-    int attributes; // how many of the row's attributes must be taken apart
+    int attributes;                 // how many of the row's attributes must be taken apart
+    VirtualColumns virtual_columns; // those that the rule's keys name
 
     Condition *condition; // null: every row counts
     ColumnList watch;     // none: an update counts if any captured column changed
@@ -70,7 +71,8 @@ struct CapturePlan {
     int payload_size;      // of the largest payload up to now, within limits: the next buffer's size
 };
 
-// Takes apart as much of the slot's row as the plan needs. The row stays valid as long as the slot holds it.
+// Takes apart as much of the slot's row as the plan needs. The row stays valid as long as the slot holds it, and the
+// current memory context lives.
 Row row_of(const CapturePlan &plan, TupleTableSlot *slot);
 
 // The type of an event: raises invalid_parameter_value if it is too long to be a routing key.

@@ -58,6 +58,19 @@ bool lock_tables(EntityPlan *entity)
     return true;
 }
 
+Row mapped_row(const AttrMap *places, TupleTableSlot *row)
+{
+    slot_getallattrs(row);
+    const auto values = pg::make_array<Datum>(places->maplen);
+    const auto nulls = pg::make_array<bool>(places->maplen);
+    for (int i = 0; i < places->maplen; i++) {
+        const AttrNumber number = places->attnums[i]; // 0: a dropped column
+        nulls[i] = number == 0 || row->tts_isnull[number - 1];
+        values[i] = nulls[i] ? Datum{0} : row->tts_values[number - 1];
+    }
+    return {.values = values.data(), .nulls = nulls.data()};
+}
+
 } // namespace
 
 void encode_change(StringInfo record, const EntityChange &change)
@@ -101,15 +114,10 @@ Row table_row_of(const CapturePlan &plan, const AttrMap *places, TupleTableSlot 
 {
     if (places == nullptr)
         return row_of(plan, row);
-    slot_getallattrs(row);
-    const auto values = pg::make_array<Datum>(places->maplen);
-    const auto nulls = pg::make_array<bool>(places->maplen);
-    for (int i = 0; i < places->maplen; i++) {
-        const AttrNumber number = places->attnums[i]; // 0: a dropped column
-        nulls[i] = number == 0 || row->tts_isnull[number - 1];
-        values[i] = nulls[i] ? Datum{0} : row->tts_values[number - 1];
-    }
-    return {.values = values.data(), .nulls = nulls.data()};
+    if (likely(plan.virtual_columns.empty()))
+        return mapped_row(places, row);
+    return row_of(plan, store_content(content_of_row(plan, places, row),
+                                      MakeSingleTupleTableSlot(plan.entity->columns, &TTSOpsHeapTuple)));
 }
 
 std::string_view content_of_row(const CapturePlan &plan, const AttrMap *places, TupleTableSlot *row)
@@ -118,7 +126,7 @@ std::string_view content_of_row(const CapturePlan &plan, const AttrMap *places, 
     if (places == nullptr) {
         tuple = ExecCopySlotHeapTuple(row);
     } else {
-        const Row mapped = table_row_of(plan, places, row);
+        const Row mapped = mapped_row(places, row);
         tuple =
             heap_form_tuple(plan.entity->columns, const_cast<Datum *>(mapped.values), const_cast<bool *>(mapped.nulls));
     }

@@ -73,7 +73,7 @@ void emit_owed(const Reconciliation &run, const KnownEvents &known, const OwedEv
     Jsonb *data = row_data_of(owed);
     TupleTableSlot *present = find_and_lock(run.lookup, data);
     // The trigger fired for the recorded row, but would not have published what the row has become.
-    if (present != nullptr && !passes_when(*run.trigger, {.after = present}))
+    if (present != nullptr && !passes_when(*run.trigger, run.table, {.after = present}))
         present = row_of_image(run.table, data);
     const Operation operation = owed.inserted ? Operation::insert : Operation::update;
     emitted->reason = "failed";

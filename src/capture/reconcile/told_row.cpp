@@ -63,11 +63,13 @@ bool has_member(Jsonb *object, const char *name)
     return getKeyJsonValueFromContainer(&object->root, name, static_cast<int>(strlen(name)), &value) != nullptr;
 }
 
-bool is_any_masked(const CapturePlan &plan, Relation table, Jsonb *members)
+// Neither a masked value nor a virtual one gives back what the row had stored.
+bool is_any_derived(const CapturePlan &plan, Relation table, Jsonb *members)
 {
     return std::any_of(plan.columns, plan.columns + plan.column_count, [&](const Column &column) {
-        return is_masked(column.format) &&
-               has_member(members, NameStr(TupleDescAttr(RelationGetDescr(table), column.index)->attname));
+        Form_pg_attribute attribute = TupleDescAttr(RelationGetDescr(table), column.index);
+        return (is_masked(column.format) || pg::is_virtual(attribute)) &&
+               has_member(members, NameStr(attribute->attname));
     });
 }
 
@@ -98,7 +100,7 @@ Told compare_with_event(log::EventId event, const text *now)
 
 TupleTableSlot *told_row(const CapturePlan &plan, Relation table, TupleTableSlot *present, Jsonb *changed)
 {
-    if (is_any_masked(plan, table, changed))
+    if (is_any_derived(plan, table, changed))
         return nullptr;
     TupleTableSlot *row = nullptr;
     (void)pg::attempt([&] {

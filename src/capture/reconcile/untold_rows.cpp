@@ -250,7 +250,7 @@ void emit_if_untold(const Reconciliation &run, const KnownEvents &known, TupleTa
     // Whoever has deleted it, or changed it in the meantime, has told so.
     if (present == nullptr || has_event_since(known, entity_id, changed_at))
         return;
-    if (!passes_when(*run.trigger, {.after = present}) ||
+    if (!passes_when(*run.trigger, run.table, {.after = present}) ||
         !make_untold(run, latest_event(known, entity_id), present, is_new, emitted))
         return;
     append(run, emitted);

@@ -26,7 +26,7 @@ const char *resolve_column(TupleDesc columns, const char *name)
     const char *found = nullptr;
     for (int i = 0; i < columns->natts; i++) {
         const char *candidate = NameStr(TupleDescAttr(columns, i)->attname);
-        if (!can_capture(TupleDescAttr(columns, i)) || !is_keyword(bare, candidate))
+        if (TupleDescAttr(columns, i)->attisdropped || !is_keyword(bare, candidate))
             continue;
         if (found != nullptr)
             ereport(ERROR, errcode(ERRCODE_AMBIGUOUS_COLUMN), errmsg("column name \"%s\" is ambiguous", name),

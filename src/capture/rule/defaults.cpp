@@ -22,14 +22,11 @@ namespace {
 
 constexpr const char *default_verbs[operation_count] = {"created", "updated", "deleted", "truncated"};
 
-// PostgreSQL 18: computed when read, so a trigger's tuple does not hold it.
-constexpr char attribute_generated_virtual = 'v';
-
 void default_to_column(Value *value, TupleDesc columns, const char *name)
 {
     if (value->given)
         return;
-    if (find_column(columns, name) >= 0)
+    if (find_stored_column(columns, name) >= 0)
         *value = single_value(name);
     value->given = true;
 }
@@ -114,9 +111,9 @@ void refuse_masked_identity(const Rule &rule, Relation table)
 
 } // namespace
 
-bool can_capture(Form_pg_attribute column)
+bool is_stored(Form_pg_attribute column)
 {
-    return !column->attisdropped && column->attgenerated != attribute_generated_virtual;
+    return !column->attisdropped && !pg::is_virtual(column);
 }
 
 const char *list_columns(TupleDesc columns)
@@ -125,7 +122,7 @@ const char *list_columns(TupleDesc columns)
     initStringInfo(&list);
     for (int i = 0; i < columns->natts; i++) {
         Form_pg_attribute column = TupleDescAttr(columns, i);
-        if (can_capture(column))
+        if (!column->attisdropped)
             appendStringInfo(&list, "%s%s", list.len > 0 ? ", " : "", NameStr(column->attname));
     }
     return list.data;
@@ -135,10 +132,16 @@ int find_column(TupleDesc columns, const char *name)
 {
     for (int i = 0; i < columns->natts; i++) {
         Form_pg_attribute column = TupleDescAttr(columns, i);
-        if (can_capture(column) && strcmp(NameStr(column->attname), name) == 0)
+        if (!column->attisdropped && strcmp(NameStr(column->attname), name) == 0)
             return i;
     }
     return -1;
+}
+
+int find_stored_column(TupleDesc columns, const char *name)
+{
+    const int place = find_column(columns, name);
+    return place >= 0 && is_stored(TupleDescAttr(columns, place)) ? place : -1;
 }
 
 Oid key_index(Relation table)

@@ -100,6 +100,13 @@ struct Rule {
     {
         return data_query.count == 0 && captures(column) && !mask.has_name(column);
     }
+    // These also know that a virtual column is captured only if "columns" names it.
+    bool captures(Form_pg_attribute column) const
+    {
+        return !column->attisdropped && captures(NameStr(column->attname)) &&
+               (columns.count > 0 || !pg::is_virtual(column));
+    }
+    bool publishes(Form_pg_attribute column) const { return captures(column) && publishes(NameStr(column->attname)); }
 
     // SQL that runs when an event is made; the condition, an expression over the row alone, is not meant.
     bool has_queries() const
@@ -165,14 +172,16 @@ void complete_names(Rule *rule, const char *entity_name);
 void check_columns(const Rule &rule, Relation table);
 
 // False for dropped columns, and for those that are computed when they are read.
-bool can_capture(Form_pg_attribute column);
+bool is_stored(Form_pg_attribute column);
 
-// The names of those that can be, for a hint.
+// The names of the columns, for a hint.
 const char *list_columns(TupleDesc columns);
 // The place of the column that the rule's key names. Raises undefined_column.
 int require_column(Relation table, const char *name, const char *key);
 
-// The zero-based place of a column that can be captured; -1: there is none of this name.
+// The zero-based place of a column; -1: there is none of this name.
 int find_column(TupleDesc columns, const char *name);
+// The same for a default, which never chooses a virtual column.
+int find_stored_column(TupleDesc columns, const char *name);
 
 } // namespace outbox::capture

@@ -17,7 +17,7 @@ void warn_of_exposed_columns(Relation table, const Rule &current, const Rule &ru
     for (int i = 0; i < RelationGetNumberOfAttributes(table); i++) {
         Form_pg_attribute column = TupleDescAttr(RelationGetDescr(table), i);
         const char *name = NameStr(column->attname);
-        if (can_capture(column) && rule.publishes(name) && !current.publishes(name))
+        if (rule.publishes(column) && !current.publishes(name))
             appendStringInfo(&exposed, "%s%s", exposed.len > 0 ? ", " : "", quote_identifier(name));
     }
     if (exposed.len > 0)
@@ -31,7 +31,7 @@ void warn_of_exposed_columns(Relation table, const Rule &current, const Rule &ru
 bool is_generated_from_hidden(const Rule &rule, const char *column)
 {
     const AttrNumber number = get_attnum(rule.table, column);
-    if (number <= 0 || get_attgenerated(rule.table, number) != ATTRIBUTE_GENERATED_STORED)
+    if (number <= 0 || get_attgenerated(rule.table, number) == '\0')
         return false;
     Relation table = relation_open(rule.table, AccessShareLock);
     List *inputs = pull_var_clause(build_column_default(table, number), 0);

@@ -133,7 +133,7 @@ void preview_rows(const Trigger &trigger, Relation table, const RowVersions &row
     CapturePlan *plan = plan_of(trigger, table);
     warn_of_incomplete_lists(plan->entity);
     RowVersions parts[2];
-    const int count = passes_when(trigger, rows) ? split(*plan, rows, parts) : 0;
+    const int count = passes_when(trigger, table, rows) ? split(*plan, rows, parts) : 0;
     Change change;
     for (int i = 0; i < count; i++)
         if (plan->coalesces ? find_net_change(*plan, parts[i], false, &change) : find_change(*plan, parts[i], &change))

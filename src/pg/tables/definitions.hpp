@@ -7,6 +7,7 @@
 extern "C" {
 #include "nodes/parsenodes.h"
 #include "rewrite/rewriteHandler.h"
+#include "utils/lsyscache.h"
 #include "utils/rel.h"
 }
 
@@ -18,6 +19,12 @@ inline constexpr char generated_virtual = 'v';
 inline bool is_virtual(const FormData_pg_attribute *column)
 {
     return column->attgenerated == generated_virtual;
+}
+
+inline bool is_virtual(Oid table, const char *column)
+{
+    const AttrNumber number = get_attnum(table, column);
+    return number > 0 && get_attgenerated(table, number) == generated_virtual;
 }
 
 // Replaces the virtual columns of range table entry `varno` with their expressions.
