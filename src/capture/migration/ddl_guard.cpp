@@ -12,6 +12,7 @@
 #include "capture/ddl/rule_names.hpp"
 #include "capture/adopt/adopt.hpp"
 #include "capture/ddl/citus_guard.hpp"
+#include "capture/migration/changed_values.hpp"
 #include "capture/migration/contract_guard.hpp"
 #include "capture/ddl/ddl_report.hpp"
 #include "capture/migration/deferred_list_checks.hpp"
@@ -301,5 +302,7 @@ Datum outbox_guard_rules(PG_FUNCTION_ARGS)
         advise_on_inheritance(call->parsetree);
     }
     guard_contracts(drops);
+    if (!drops)
+        guard_changed_values(call->parsetree);
     PG_RETURN_NULL();
 }
