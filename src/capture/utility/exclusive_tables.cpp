@@ -1,6 +1,7 @@
 #include "capture/utility/exclusive_tables.hpp"
 
 #include "pg/compat.hpp"
+#include "pg/tables/definitions.hpp"
 
 extern "C" {
 #include "catalog/index.h"
@@ -26,7 +27,8 @@ bool reaches_partitions(const AlterTableCmd &command)
 {
     switch (command.subtype) {
     case AT_AddConstraint: // an index is built under a weaker lock
-        return castNode(Constraint, command.def)->contype == CONSTR_CHECK;
+        return castNode(Constraint, command.def)->contype == CONSTR_CHECK ||
+               castNode(Constraint, command.def)->contype == CONSTR_NOTNULL;
     case AT_AddColumn:
     case AT_AlterColumnType:
     case AT_ColumnDefault:
@@ -38,7 +40,7 @@ bool reaches_partitions(const AlterTableCmd &command)
     case AT_SetStorage:
         return true;
     default:
-        return false;
+        return pg::sets_expression(command);
     }
 }
 
