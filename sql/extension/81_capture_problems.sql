@@ -31,23 +31,46 @@ $$;
 COMMENT ON FUNCTION outbox.lost_trigger_problems IS
     'Internal. The part of outbox.problems() that concerns triggers that were dropped, replaced or renamed.';
 
+-- A view hides no writes if it reads the table that had its name, which is still captured, or reads only captured tables.
+CREATE OR REPLACE FUNCTION outbox.is_compatibility_view(target regclass, source regclass, is_list boolean) RETURNS boolean
+    LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET jit = off AS $$
+    WITH RECURSIVE reached (relation) AS (
+        SELECT target::oid
+        UNION
+        SELECT refobjid FROM reached
+          JOIN pg_rewrite AS r ON ev_class = relation AND ev_type = '1'
+          JOIN pg_depend ON (classid, objid, refclassid) = ('pg_rewrite'::regclass, r.oid, 'pg_class'::regclass)
+    )
+    SELECT (bool_or(is_captured AND (is_list OR relation = source)) OR bool_and(is_captured)) IS TRUE
+      FROM reached JOIN pg_class AS c ON c.oid = relation AND relkind IN ('r', 'p', 'f'),
+           LATERAL (SELECT count(*) > 0 FROM pg_trigger
+                     WHERE tgrelid = relation
+                       AND CASE WHEN is_list THEN tgfoid = 'outbox.capture_list'::regproc AND tgconstrrelid = source
+                                ELSE tgfoid IN ('outbox.capture'::regproc, 'outbox.adopted_row'::regproc) END) AS t (is_captured)
+$$;
+COMMENT ON FUNCTION outbox.is_compatibility_view IS 'Internal. Whether a view with a name from outbox.vacated_name shows captured rows.';
+
 CREATE OR REPLACE FUNCTION outbox.replaced_table_problems() RETURNS SETOF outbox.problem
     LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
     SELECT 'failing', 'capture disabled', NULL, NULL::smallint,
-           format('a table without triggers has replaced %s of the %s, such as %s: %s, or call outbox.untrack()', count(*),
+           format('%s has replaced %s of the %s, such as %s: %s, or call outbox.untrack()',
+                  CASE WHEN is_view THEN 'a view' ELSE 'a table without triggers' END, count(*),
                   CASE WHEN is_list THEN 'tables of lists' ELSE 'tracked or adopted tables' END, min(c.oid::regclass::text),
-                  CASE WHEN is_list THEN 'define the list again' ELSE 'restore its rule with outbox.alter_rule(table, ''{}'')' END)
+                  CASE WHEN is_list THEN 'define the list again' WHEN is_view THEN 'track the tables that it reads'
+                       ELSE 'restore its rule with outbox.alter_rule(table, ''{}'')' END)
       FROM outbox.vacated_name
       JOIN pg_namespace AS n ON nspname = schema_name
-      JOIN pg_class AS c ON (relnamespace, relname) = (n.oid, table_name) AND relkind IN ('r', 'p')
+      JOIN pg_class AS c ON (relnamespace, relname) = (n.oid, table_name) AND relkind IN ('r', 'p', 'v', 'm'),
+           LATERAL (SELECT relkind IN ('v', 'm')) AS kind (is_view)
      WHERE NOT EXISTS (SELECT FROM pg_trigger
                         WHERE tgrelid = c.oid AND CASE WHEN is_list THEN tgfoid = 'outbox.capture_list'::regproc
                                                        ELSE tgfoid IN ('outbox.capture'::regproc, 'outbox.adopted_row'::regproc) END)
        AND (NOT is_list OR EXISTS (SELECT FROM pg_trigger WHERE tgrelid = source AND tgfoid = 'outbox.capture'::regproc))
-     GROUP BY is_list
+       AND NOT (is_view AND outbox.is_compatibility_view(c.oid, source, is_list))
+     GROUP BY is_list, is_view
 $$;
 COMMENT ON FUNCTION outbox.replaced_table_problems IS
-    'Internal. The part of outbox.problems() that concerns tables that have taken the name of a captured table.';
+    'Internal. The part of outbox.problems() that concerns tables and views that have taken the name of a captured table.';
 
 CREATE OR REPLACE FUNCTION outbox.trigger_problems() RETURNS SETOF outbox.problem
     LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$

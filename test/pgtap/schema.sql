@@ -26,7 +26,7 @@ SELECT functions_are('outbox', ARRAY[
     'pause', 'preview', 'problems', 'processed_at',
     'queue_stats',
     'reclaim', 'reconcile', 'redrive', 'refuse_foreign_row', 'reset_stats', 'resume', 'retention_size', 'retry',
-    'index_rules', 'replaced_table_problems', 'rule_of',
+    'index_rules', 'is_compatibility_view', 'replaced_table_problems', 'rule_of',
     'skip', 'skip_replicated_row', 'start_keeper', 'state_of', 'stats',
     'trace', 'track', 'track_schema', 'turn_due',
     'unsettled', 'unsettled_in', 'untrack', 'verify',

@@ -284,6 +284,8 @@ void warn_of_remaining_trigger(Oid table_oid)
 
 void untrack(Oid table_oid, bool if_exists)
 {
+    if (dismiss_view(table_oid, if_exists))
+        return;
     as_own_commands([&] { if_exists |= end_adoption(table_oid); });
     if_exists |= forget_lost_triggers(table_oid);
     if_exists |= forget_predecessor(table_oid);

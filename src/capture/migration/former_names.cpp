@@ -226,6 +226,10 @@ void guard_former_names(Node *command, List *changes)
         check_at_commit({.relation = lfirst_oid(cell)});
         check_successor(lfirst_oid(cell));
     }
+    if (names_a_table(command) || IsA(command, ViewStmt))
+        foreach (cell, reported("SELECT objid, NULL::text FROM pg_catalog.pg_event_trigger_ddl_commands()"
+                                " WHERE object_type IN ('view', 'materialized view')"))
+            check_successor(static_cast<Reported *>(lfirst(cell))->object);
 }
 
 } // namespace outbox::capture

@@ -8,6 +8,7 @@
 #include "log/as_owner.hpp"
 #include "pg/attempt.hpp"
 #include "pg/before_commit.hpp"
+#include "pg/compat.hpp"
 #include "pg/extension.hpp"
 #include "pg/table_owner.hpp"
 #include "pg/transaction_list.hpp"
@@ -55,6 +56,10 @@ constexpr const char *select_vacated = R"sql(
       LEFT JOIN pg_trigger AS t ON (tgrelid, tgname, tgfoid) = (source, '!outbox_capture', 'outbox.capture'::regproc) AND NOT is_list
       LEFT JOIN pg_class AS c ON c.oid = tgrelid
      WHERE schema_name = $1::name AND table_name = $2::name)sql";
+
+constexpr const char *select_hidden_by_view = R"sql(
+    SELECT FROM outbox.vacated_name
+     WHERE schema_name = $1::name AND table_name = $2::name AND NOT is_list AND NOT outbox.is_compatibility_view($3, source, false))sql";
 
 // A copy may already have a column that the predecessor would have hidden on its return. The notes in the comment ($2)
 // are those of migration/hidden_columns.cpp. A rule with "columns" publishes no others anyway.
@@ -134,6 +139,12 @@ bool is_permanent_table(Oid relation)
            get_rel_persistence(relation) != RELPERSISTENCE_TEMP;
 }
 
+bool is_view(Oid relation)
+{
+    const char kind = get_rel_relkind(relation);
+    return (kind == RELKIND_VIEW || kind == RELKIND_MATVIEW) && get_rel_persistence(relation) != RELPERSISTENCE_TEMP;
+}
+
 bool is_tracked_or_adopted(Oid table)
 {
     return has_trigger_of(table, "capture") || has_trigger_of(table, "adopted_row");
@@ -174,11 +185,28 @@ void forget_name(Oid table, bool is_list)
     with_vacated_names([&] { (void)pg::change(delete_vacated, {name.schema, name.name, is_list, table}); });
 }
 
+// The name stays vacated under a compatibility view, which may be redefined or replaced later.
+void warn_of_view(Oid view)
+{
+    const TableName name = current_name(view);
+    bool ends_capture = false;
+    with_vacated_names([&] {
+        ends_capture = !pg::select<>(select_hidden_by_view, {name.schema, name.name, view}).empty();
+    });
+    if (ends_capture)
+        ereport(WARNING, errmsg("the new view \"%s\" shows rows that are not tracked", name.name),
+                errdetail("It has taken the name of a tracked or adopted table."),
+                errhint("Track or adopt the tables that it reads; outbox.vacated_name has the old rule. If it should "
+                        "make no events, call outbox.untrack() for the view."));
+}
+
 void warn_of_untracked_successors()
 {
     for (int i = 0; i < names_to_check.size(); i++) {
         const auto &[schema, name] = names_to_check.at(i);
         const Oid table = get_relname_relid(name, get_namespace_oid(schema, true));
+        if (is_view(table))
+            warn_of_view(table);
         if (!is_permanent_table(table) || is_tracked_or_adopted(table))
             continue;
         const Predecessor predecessor = predecessor_of(table);
@@ -271,7 +299,7 @@ void record_name_if_trigger_is_lost(Oid table, const char *schema, const char *n
 // The guards of lists have their own warnings.
 void check_successor(Oid table)
 {
-    if (creating_extension || !is_permanent_table(table) || !is_available("vacated_name"))
+    if (creating_extension || !(is_permanent_table(table) || is_view(table)) || !is_available("vacated_name"))
         return;
     const Predecessor predecessor = predecessor_of(table);
     if (predecessor.was_list && has_trigger_of(table, "capture_list"))
@@ -301,6 +329,15 @@ bool forget_predecessor(Oid table)
     if (predecessor.was_tracked)
         forget_name(table, false);
     return predecessor.was_list || predecessor.was_tracked;
+}
+
+bool dismiss_view(Oid relation, bool if_exists)
+{
+    if (!is_view(relation))
+        return false;
+    if (!pg::compat::owns_table(relation, GetUserId()))
+        aclcheck_error(ACLCHECK_NOT_OWNER, OBJECT_VIEW, get_rel_name(relation));
+    return forget_predecessor(relation) || if_exists;
 }
 
 void update_vacated_names()

@@ -3,6 +3,7 @@
 // Triggers stay with their table, but the application writes to a name. If a migration gives that name to a copy,
 // capture ends. The commit then warns, and outbox.health() reports the copy for as long as it has the name and lacks
 // the trigger. Catalogs before 1.5 record nothing, and warn only if one transaction takes both steps.
+// A view that takes the name is reported too, unless it shows the rows of captured tables.
 //
 // Server regime.
 #pragma once
@@ -25,7 +26,7 @@ void record_vacated_name(const VacatedName &vacated);
 // After a table was renamed or moved. It still counts as captured while outbox.lost_trigger has it.
 void record_name_if_trigger_is_lost(Oid table, const char *schema, const char *name);
 
-// After the table has got its name, or a trigger.
+// After a table or view has got its name, or a table a trigger.
 void check_successor(Oid table);
 
 // The rule of the table's predecessor. Null: there is none, or it had another owner, whose SQL must not run as this
@@ -34,6 +35,8 @@ char *rule_of_predecessor(Oid table);
 
 // For outbox.untrack(). Returns true if the table had a predecessor.
 bool forget_predecessor(Oid table);
+// Returns true if the relation is a view, and outbox.untrack() has nothing more to do or to refuse.
+bool dismiss_view(Oid relation, bool if_exists);
 
 // In the event trigger on sql_drop, before the lost triggers of dropped tables are forgotten.
 void update_vacated_names();

@@ -110,3 +110,26 @@ def test_only_a_name_that_no_table_has_expires(pg: Postgres) -> None:
     assert len(pg.execute("UPDATE outbox.vacated_name SET vacated_at = now() - interval '31 days' RETURNING 1")) == 2
     pg.set(outbox_relay__databases="postgres", outbox_relay__retention="10s")
     wait_until(lambda: pg.execute("SELECT table_name FROM outbox.vacated_name") == [("orders",)])
+
+
+def test_a_view_that_takes_the_name_is_reported_until_it_is_dismissed(pg: Postgres) -> None:
+    migrate(pg, COPY, "DROP TABLE orders; CREATE TABLE users (id int PRIMARY KEY); SELECT outbox.track('users')")
+    for view in ("CREATE MATERIALIZED VIEW orders AS TABLE copy",
+                 "DROP MATERIALIZED VIEW orders; CREATE VIEW v AS TABLE copy; ALTER VIEW v RENAME TO orders",
+                 "CREATE OR REPLACE VIEW orders AS SELECT * FROM copy JOIN users USING (id)"):
+        assert (migrate(pg, view), replaced(pg)) == (['the new view "orders" shows rows that are not tracked'], ["app.orders"])
+    assert (migrate(pg, "SELECT outbox.track('copy')"), replaced(pg)) == ([], [])
+    assert (migrate(pg, "SELECT outbox.untrack('copy')"), replaced(pg)) == ([], ["app.orders"])
+    pg.execute("CREATE ROLE other; GRANT USAGE ON SCHEMA app, outbox TO other; GRANT EXECUTE ON FUNCTION outbox.untrack TO other")
+    with pytest.raises(psycopg.errors.InsufficientPrivilege, match="owner of view"):
+        migrate(pg, "SET ROLE other; SELECT outbox.untrack('orders')")
+    assert (migrate(pg, "SELECT outbox.untrack('orders'), outbox.untrack('orders', if_exists => true)"), replaced(pg)) == ([], [])
+
+
+def test_a_compatibility_view_is_not_reported(pg: Postgres) -> None:
+    migrate(pg, """CREATE TABLE lines (id int PRIMARY KEY, sku text); CREATE TABLE notes (id int);
+                   SELECT outbox.alter_rule('orders', '{"lists": {"skus": {"table": "lines", "key": "id", "value": "sku"}}}')""")
+    assert migrate(pg, "ALTER TABLE lines RENAME TO items", "CREATE VIEW lines AS TABLE items",
+                   "ALTER TABLE orders RENAME TO sales; CREATE VIEW shown AS TABLE sales",
+                   "CREATE VIEW orders AS SELECT * FROM shown LEFT JOIN notes USING (id)") == []
+    assert replaced(pg) == []

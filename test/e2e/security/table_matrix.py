@@ -158,7 +158,7 @@ FUNCTIONS = [track, alter_rule, untrack, track_schema, preview, backfill, reconc
 NAMES = [function.__name__ for function in FUNCTIONS]
 # `contract` stands for these. The last one only asks where the table is stored.
 INTERNAL = {"captured_types_of", "payload_columns", "payload_schema", "record_contract", "schema_or_warning", "free_disk_space",
-            "is_hypertable"}
+            "is_compatibility_view", "is_hypertable"}
 
 # Every other cell works.
 EXCEPTIONS = {
