@@ -98,10 +98,14 @@ void forget_undelivered()
 void forget_vacated_names()
 {
     in_transaction("forgetting former names of tables", [] {
-        if (pg::has_catalog(pg::Catalog::v1_5))
-            pg::query(R"sql(
-                DELETE FROM outbox.vacated_name
-                 WHERE vacated_at < now() - interval '30 days' AND to_regclass(format('%I.%I', schema_name, table_name)) IS NULL)sql");
+        if (!pg::has_catalog(pg::Catalog::v1_5))
+            return;
+        // The drop of an untracked table leaves its OID behind if it finds outbox.vacated_name locked.
+        pg::query("UPDATE outbox.vacated_name SET source = NULL WHERE source IS NOT NULL AND "
+                  "pg_table_is_visible(source) IS NULL");
+        pg::query(R"sql(
+            DELETE FROM outbox.vacated_name
+             WHERE vacated_at < now() - interval '30 days' AND to_regclass(format('%I.%I', schema_name, table_name)) IS NULL)sql");
     });
 }
 

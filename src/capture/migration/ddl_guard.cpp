@@ -29,6 +29,7 @@
 #include "capture/migration/hidden_columns.hpp"
 #include "capture/reconcile/owed_events.hpp"
 #include "capture/watch/lost_triggers.hpp"
+#include "capture/watch/own_tables.hpp"
 #include "capture/watch/trigger_watch.hpp"
 #include "log/log_owner.hpp"
 #include "pg/catalog_version.hpp"
@@ -39,7 +40,6 @@
 extern "C" {
 #include "commands/event_trigger.h"
 #include "executor/spi.h"
-#include "storage/lmgr.h"
 #include "utils/lsyscache.h"
 }
 
@@ -211,14 +211,14 @@ void forget_dropped_tables()
     List *tables =
         reported("SELECT objid, object_identity FROM pg_catalog.pg_event_trigger_dropped_objects()"
                  " WHERE classid = 'pg_catalog.pg_class'::regclass AND object_type = 'table' AND NOT is_temporary");
-    const Oid failures = pg::table_oid("capture_failure");
-    if (tables == NIL || !OidIsValid(failures))
+    if (tables == NIL || !OidIsValid(pg::table_oid("capture_failure")))
         return;
-    forget_settled_losses();
     // Dropping an untracked table does not wait for maintenance of ours. Triggers of foreign keys do not count.
-    if (!ConditionalLockRelationOid(failures, RowExclusiveLock) &&
-        reported("SELECT objid, NULL::text FROM pg_catalog.pg_event_trigger_dropped_objects()"
-                 " WHERE object_type = 'trigger' AND address_names[3] !~ '^RI_'") == NIL)
+    const bool had_triggers = reported("SELECT objid, NULL::text FROM pg_catalog.pg_event_trigger_dropped_objects()"
+                                       " WHERE object_type = 'trigger' AND address_names[3] !~ '^RI_'") != NIL;
+    update_vacated_names(had_triggers);
+    forget_settled_losses();
+    if (!had_triggers && !is_available("capture_failure"))
         return;
     SPI_connect();
     ListCell *cell = nullptr;
@@ -278,9 +278,6 @@ Datum outbox_guard_rules(PG_FUNCTION_ARGS)
     if (drops) {
         guard_dropped_schemas();
         guard(dropped_objects());
-        if (reported("SELECT objid, NULL::text FROM pg_catalog.pg_event_trigger_dropped_objects()"
-                     " WHERE object_type = 'table' AND NOT is_temporary") != NIL)
-            update_vacated_names();
         forget_dropped_tables();
         forget_dropped_pulls();
         drop_orphaned_list_triggers();

@@ -1,6 +1,7 @@
 #include "capture/watch/lost_triggers.hpp"
 
 #include "capture/rule/target.hpp"
+#include "capture/watch/own_tables.hpp"
 #include "capture/watch/vacated_names.hpp"
 #include "log/as_owner.hpp"
 #include "pg/catalog_version.hpp"
@@ -11,7 +12,6 @@ extern "C" {
 #include "access/xact.h"
 #include "catalog/pg_trigger.h"
 #include "commands/comment.h"
-#include "storage/lmgr.h"
 }
 
 namespace outbox::capture {
@@ -97,9 +97,7 @@ bool forget_lost_triggers(Oid table)
 
 void forget_settled_losses()
 {
-    // Unrelated DDL must not wait for maintenance of the table. outbox.health() ignores the rows that this leaves.
-    if (const Oid losses = pg::table_oid("lost_trigger");
-        !OidIsValid(losses) || !ConditionalLockRelationOid(losses, RowExclusiveLock))
+    if (!is_available("lost_trigger")) // outbox.health() ignores the rows that this leaves
         return;
     with_losses([] {
         for (const auto &row : pg::select<std::int64_t, std::string>(delete_settled, {}))

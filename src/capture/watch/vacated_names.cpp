@@ -5,6 +5,7 @@
 #include "capture/rule/target.hpp"
 #include "capture/watch/exposed_columns.hpp"
 #include "capture/watch/own_commands.hpp"
+#include "capture/watch/own_tables.hpp"
 #include "log/as_owner.hpp"
 #include "pg/attempt.hpp"
 #include "pg/before_commit.hpp"
@@ -21,7 +22,6 @@ extern "C" {
 #include "commands/comment.h"
 #include "commands/extension.h"
 #include "commands/trigger.h"
-#include "storage/lmgr.h"
 #include "utils/builtins.h"
 #include "utils/lsyscache.h"
 }
@@ -79,15 +79,20 @@ constexpr const char *delete_vacated = R"sql(
     DELETE FROM outbox.vacated_name
      WHERE schema_name = $1::name AND table_name <> $2::name AND NOT is_list AND source = $4 AND $4 IN (TABLE settled))sql";
 
-// A table that has lost its triggers still counts as captured. The OID of a dropped table may be used again.
-constexpr const char *follow_drops = R"sql(
-    WITH tables AS (
-        SELECT * FROM pg_event_trigger_dropped_objects() WHERE object_type = 'table'
-    ), orphaned AS (
-        UPDATE outbox.vacated_name SET source = NULL WHERE source::oid = ANY (ARRAY(SELECT objid FROM tables))
-    )
+// The OID of a dropped table may be used again.
+constexpr const char *forget_dropped_sources = R"sql(
+    UPDATE outbox.vacated_name SET source = NULL
+     WHERE source::oid = ANY (ARRAY(SELECT objid FROM pg_event_trigger_dropped_objects() WHERE object_type = 'table')))sql";
+
+// A table that has lost its triggers still counts as captured. It is looked up first, so that only such a table waits
+// for outbox.vacated_name.
+constexpr const char *select_drops_without_trigger = R"sql(
+    SELECT objid, schema_name, object_name FROM pg_event_trigger_dropped_objects()
+     WHERE object_type = 'table' AND objid IN (SELECT target FROM outbox.lost_trigger))sql";
+
+constexpr const char *follow_drop_without_trigger = R"sql(
     INSERT INTO outbox.vacated_name (schema_name, table_name, is_list, rule, comment)
-    SELECT schema_name, object_name, false, rule, comment FROM tables JOIN outbox.lost_trigger ON target = objid
+    SELECT $1, $2, false, rule, comment FROM outbox.lost_trigger WHERE target = $3
      ORDER BY trigger_name
         ON CONFLICT DO NOTHING)sql";
 
@@ -115,13 +120,6 @@ pg::TransactionList<TableName> names_to_check;
 bool records_names()
 {
     return OidIsValid(pg::table_oid("vacated_name"));
-}
-
-// Unrelated DDL must not wait for maintenance of our tables.
-bool is_available(const char *own_table)
-{
-    const Oid oid = pg::table_oid(own_table);
-    return OidIsValid(oid) && ConditionalLockRelationOid(oid, RowExclusiveLock);
 }
 
 // The body is in the C++ regime.
@@ -289,11 +287,13 @@ void record_vacated_name(const VacatedName &vacated)
 
 void record_name_if_trigger_is_lost(Oid table, const char *schema, const char *name)
 {
-    if (creating_extension || !is_permanent_table(table) || !is_available("vacated_name") ||
-        !is_available("lost_trigger"))
+    if (creating_extension || !is_permanent_table(table) || !is_available("lost_trigger"))
         return;
     const Oid owner = pg::table_owner(table);
-    with_vacated_names([&] { (void)pg::change(follow_rename_without_trigger, {schema, name, table, owner}); });
+    with_vacated_names([&] {
+        if (!pg::select<>("SELECT FROM outbox.lost_trigger WHERE target = $1", {table}).empty())
+            (void)pg::change(follow_rename_without_trigger, {schema, name, table, owner});
+    });
 }
 
 // The guards of lists have their own warnings.
@@ -340,10 +340,18 @@ bool dismiss_view(Oid relation, bool if_exists)
     return forget_predecessor(relation) || if_exists;
 }
 
-void update_vacated_names()
+void update_vacated_names(bool may_wait)
 {
-    if (!creating_extension && is_available("vacated_name") && is_available("lost_trigger"))
-        with_vacated_names([] { (void)pg::change(follow_drops, {}); });
+    if (creating_extension)
+        return;
+    if (may_wait || is_available("lost_trigger"))
+        with_vacated_names([] {
+            for (const auto &[table, schema, name] :
+                 pg::select<Oid, std::string, std::string>(select_drops_without_trigger, {}))
+                (void)pg::change(follow_drop_without_trigger, {schema, name, table});
+        });
+    if (may_wait || is_available("vacated_name"))
+        with_vacated_names([] { (void)pg::change(forget_dropped_sources, {}); });
 }
 
 } // namespace outbox::capture

@@ -39,6 +39,7 @@ bool forget_predecessor(Oid table);
 bool dismiss_view(Oid relation, bool if_exists);
 
 // In the event trigger on sql_drop, before the lost triggers of dropped tables are forgotten.
-void update_vacated_names();
+// Without `may_wait`, it skips a locked table, and housekeeping clears the OIDs that remain.
+void update_vacated_names(bool may_wait);
 
 } // namespace outbox::capture

@@ -1,6 +1,7 @@
 """A migration gives the name of a captured table to a copy, which has no triggers."""
 
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 
 import psycopg
 import pytest
@@ -133,3 +134,26 @@ def test_a_compatibility_view_is_not_reported(pg: Postgres) -> None:
                    "ALTER TABLE orders RENAME TO sales; CREATE VIEW shown AS TABLE sales",
                    "CREATE VIEW orders AS SELECT * FROM shown LEFT JOIN notes USING (id)") == []
     assert replaced(pg) == []
+
+
+@pytest.mark.parametrize("locked, lost, command", [
+    ("lost_trigger", ["!outbox_capture"], "DROP TABLE orders"),
+    ("vacated_name", ["!outbox_capture", "!outbox_capture_truncate"], "DROP TABLE orders"),
+    ("vacated_name", ["!outbox_capture"], "ALTER TABLE orders RENAME TO old")])
+def test_a_name_is_recorded_during_maintenance(pg: Postgres, locked: str, lost: list[str], command: str) -> None:
+    migrate(pg, *(f'DROP TRIGGER "{trigger}" ON orders' for trigger in lost))
+    with ThreadPoolExecutor() as pool, pg.connect(autocommit=False) as maintenance:
+        maintenance.execute(f"LOCK outbox.{locked}")
+        done = pool.submit(migrate, pg, command)
+        wait_until(lambda: done.done() or pg.execute("SELECT 1 FROM pg_locks WHERE NOT granted"))
+    done.result()
+    assert migrate(pg, CREATE) == WARNING
+
+
+def test_the_drop_of_an_untracked_table_does_not_wait_and_its_oid_is_forgotten_later(pg: Postgres) -> None:
+    migrate(pg, "ALTER TABLE orders RENAME TO old; SELECT outbox.untrack('old')")
+    with pg.connect(autocommit=False) as maintenance:
+        maintenance.execute("LOCK outbox.vacated_name, outbox.lost_trigger")
+        migrate(pg, "SET lock_timeout = '1s'; DROP TABLE old")
+    pg.set(outbox_relay__databases="postgres", outbox_relay__retention="10s")
+    wait_until(lambda: pg.execute("SELECT source FROM outbox.vacated_name") == [(None,)], 20)
