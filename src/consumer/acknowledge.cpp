@@ -88,6 +88,12 @@ void note_form(const ConsumerRelay &relay, bool names_events)
         first->state.has_named_events = names_events;
 }
 
+// Other sessions hide events on purpose: an operator only looks, and the next ack() of an older program covers them.
+bool ends_when_hidden(const Batch &batch)
+{
+    return session_names_events(batch.relay) && batch.has_one_per_key;
+}
+
 std::size_t finish(const Batch &batch, const Outcome &outcome)
 {
     end_receipt(batch.relay.name, outcome);
@@ -118,17 +124,16 @@ std::size_t ack_events(const std::string &relay, const NamedEvents &named)
     return finish(batch, outcome);
 }
 
-// Other sessions hide events on purpose: an operator only looks, and the next ack() of an older program covers them.
 void end_at_commit_if_hidden(const Batch &batch)
 {
     constexpr auto end_hidden_batches = [] {
         pg::entry([] {
             for (const std::string &relay : relays_with_hidden_batch())
-                if (open_batch(relay).batch.has_one_per_key)
+                if (ends_when_hidden(open_batch(relay).batch))
                     ack_events(relay, {});
         });
     };
-    if (session_names_events(batch.relay) && batch.has_one_per_key && IsTransactionBlock())
+    if (ends_when_hidden(batch) && IsTransactionBlock())
         pg::call([&] { pg::before_commit(end_hidden_batches); });
 }
 

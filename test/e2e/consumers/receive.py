@@ -397,6 +397,22 @@ def test_looking_at_events_with_a_where_fails_none(pg, connect):
     assert one.receive(wait="2 s") == [("2", 1)]
 
 
+def test_the_client_of_another_relay_may_look_too(pg, connect):
+    create_relay(pg, max_attempts=1)
+    pg.execute("""SELECT outbox.create_relay('own', '{"consumer": "app"}')""")
+    handlers.emit(pg, 8)
+    one, other = connect(), connect()
+    one.receive()
+    one.ack_events([0])
+    for _ in range(6):
+        other.receive(wait="0", clause="WHERE entity_id = 'other'")
+        event_id, = other.session.execute("SELECT event_id FROM outbox.receive('own', 1, '30 s') WHERE id > 0").fetchone()
+        other.session.execute("SELECT outbox.ack_events('own', %s)", ([event_id],))
+        other.session.commit()
+    assert pg.value("SELECT count(*) FROM outbox.parked WHERE attempts > 0") == 0
+    assert len(one.receive(wait="2 s")) == 7
+
+
 def test_a_join_gets_no_event_whose_row_it_cannot_see_yet(pg, connect):
     create_relay(pg)
     pg.execute("CREATE TABLE t (key text); GRANT SELECT ON t TO app")
