@@ -63,8 +63,8 @@ void InboxProcessor::parked_changed(bool has_death)
         policy_.forget_failures();
 }
 
-Fault InboxProcessor::judge(const InboxItem &item, const relay::HandlerFailure &failure, pg::Time first_failed_at,
-                            pg::Time began)
+Fault InboxProcessor::classify_failure(const InboxItem &item, const relay::HandlerFailure &failure,
+                                       pg::Time first_failed_at, pg::Time began)
 {
     if (failure.permanent)
         return Fault::event;
@@ -157,8 +157,8 @@ std::vector<transport::Receipt> InboxProcessor::process(bool may_handle)
         committed = std::move(actions);
     });
     if (failure) {
-        judge(batch[called.front()], *failure, {}, began);  // a first failure counts, whoever is at fault
-        batch[called.front()].failure = std::move(failure); // the next batch parks it
+        classify_failure(batch[called.front()], *failure, {}, began); // a first failure counts, whoever is at fault
+        batch[called.front()].failure = std::move(failure);           // the next batch parks it
     }
     if (std::ranges::find(committed, Action::handle) != committed.end())
         policy_.succeeded(relay::wall_now());
@@ -248,7 +248,7 @@ void InboxProcessor::retry_next()
     if (!failure)
         return;
     report(due->item, *failure);
-    const Fault fault = judge(due->item, *failure, due->first_failed_at, began);
+    const Fault fault = classify_failure(due->item, *failure, due->first_failed_at, began);
     in_transaction("recording a failure", [&] {
         (void)lock();
         if (store_.charge(due->row, due->item.key_hash, *failure, fault))

@@ -51,7 +51,8 @@ class InboxProcessor {
     std::vector<Action> plan(std::span<const InboxItem> items, bool may_handle) const;
     void store(std::span<const InboxItem> items, std::span<const Action> actions);
     void count(Action action, const InboxItem &item);
-    Fault judge(const InboxItem &item, const relay::HandlerFailure &failure, pg::Time first_failed_at, pg::Time began);
+    Fault classify_failure(const InboxItem &item, const relay::HandlerFailure &failure, pg::Time first_failed_at,
+                           pg::Time began);
     void parked_changed(bool has_death = false);
     std::optional<InboxStore::Parked> choose_parked();
     void retry_next();

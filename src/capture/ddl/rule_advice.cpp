@@ -91,7 +91,7 @@ void warn_of_secret_key(const Rule &given, const Rule &rule, const char *column)
 void warn_of_shared_entity(const Rule &rule)
 {
     ListCell *cell = nullptr;
-    foreach (cell, stored_rules(NIL, lappend(NIL, pstrdup(rule.entity.text()))))
+    foreach (cell, rules_with_entity(rule.entity.text()))
         if (const Rule &other = static_cast<StoredRule *>(lfirst(cell))->rule;
             other.table != rule.table && other.entity.is(rule.entity.text()) &&
             get_rel_namespace(other.table) != get_rel_namespace(rule.table)) {
@@ -198,8 +198,7 @@ bool adds_parent(Node *command)
 
 void advise_on_rule(Relation table, const Rule &given, const Rule &rule)
 {
-    List *parents = parents_of(rule.table);
-    List *inherited_rules = parents != NIL ? stored_rules(parents, NIL) : NIL;
+    List *inherited_rules = stored_rules(parents_of(rule.table));
     for (int i = 0; i < RelationGetNumberOfAttributes(table); i++) {
         const char *column = pstrdup(NameStr(TupleDescAttr(RelationGetDescr(table), i)->attname));
         note_omitted_virtual(rule, column);
@@ -251,7 +250,7 @@ void advise_on_alter(const AlterTableStmt &alter)
 {
     ListCell *stored = nullptr;
     ListCell *command = nullptr;
-    foreach (stored, stored_rules(list_truncate(reported_tables(), 1), NIL))
+    foreach (stored, stored_rules(list_truncate(reported_tables(), 1)))
         foreach (command, alter.cmds)
             advise_on_command(static_cast<StoredRule *>(lfirst(stored))->rule, *lfirst_node(AlterTableCmd, command));
 }

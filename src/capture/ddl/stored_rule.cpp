@@ -109,20 +109,23 @@ List *rules_of(Oid table)
     return rules;
 }
 
-List *stored_rules(List *tables, List *entities)
+List *stored_rules(List *tables)
 {
     tables = list_copy(tables);
-    ListCell *cell = nullptr;
-    foreach (cell, entities)
-        tables = list_concat(tables, tables_with_entity(static_cast<const char *>(lfirst(cell))));
     list_sort(tables, list_oid_cmp);
     list_deduplicate_oid(tables);
     List *rules = NIL;
+    ListCell *cell = nullptr;
     foreach (cell, tables) {
         CHECK_FOR_INTERRUPTS();
         rules = list_concat(rules, rules_of(lfirst_oid(cell)));
     }
     return rules;
+}
+
+List *rules_with_entity(const char *entity)
+{
+    return stored_rules(tables_with_entity(entity));
 }
 
 List *stored_rules()

@@ -18,8 +18,10 @@ struct StoredRule {
 // These return lists of StoredRule: the row triggers with a readable rule, without the copies on partitions. To find
 // the rules that depend on an object, use rule_lookup.hpp.
 List *rules_of(Oid table);
-// Those of the tables (OIDs). For each of the entities (strings), it adds rules that have it, from up to two schemas.
-List *stored_rules(List *tables, List *entities = NIL);
+// Those of the tables (OIDs).
+List *stored_rules(List *tables);
+// Those of tables that have the entity, from up to two schemas.
+List *rules_with_entity(const char *entity);
 
 // These two read every trigger of the database. The second parses no rule.
 List *stored_rules();

@@ -99,7 +99,7 @@ void Ledger::save_in_doubt(const log::Position &position)
 void Ledger::apply(const Outcome &outcome, std::span<const Seq> message, WallTime now)
 {
     const bool is_refusal = outcome.kind == Outcome::Kind::refused || outcome.kind == Outcome::Kind::failed;
-    const Fault fault = is_refusal ? judge(outcome, message, now) : Fault::event;
+    const Fault fault = is_refusal ? classify_failure(outcome, message, now) : Fault::event;
     for (const Seq seq : message)
         if (outcome.kind == Outcome::Kind::confirmed)
             confirmed(seq, now);
@@ -159,7 +159,7 @@ void Ledger::unroutable(Seq seq, const Outcome &outcome, WallTime now)
     set_aside(seq, now);
 }
 
-Fault Ledger::judge(const Outcome &outcome, std::span<const Seq> message, WallTime now)
+Fault Ledger::classify_failure(const Outcome &outcome, std::span<const Seq> message, WallTime now)
 {
     const Claim &first = claims_[message.front()];
     const std::string &route = first.message->routing_key;

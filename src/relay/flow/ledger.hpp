@@ -70,7 +70,7 @@ class Ledger {
     void unroutable(Seq seq, const transport::Outcome &outcome, WallTime now);
     void refused(Seq seq, const transport::Outcome &outcome, Fault fault, std::size_t events, WallTime now);
     void unfit(Seq seq, const transport::Outcome &outcome, std::size_t events, WallTime now);
-    Fault judge(const transport::Outcome &outcome, std::span<const Seq> message, WallTime now);
+    Fault classify_failure(const transport::Outcome &outcome, std::span<const Seq> message, WallTime now);
     void split(Seq seq, std::size_t events);
 
     const FlowConfig &config_;
