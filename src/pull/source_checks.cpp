@@ -38,6 +38,11 @@ constexpr const char *find_sequence = R"sql(
 constexpr const char *find_children = R"sql(
     SELECT FROM pg_inherits JOIN pg_class AS c ON c.oid = inhrelid WHERE inhparent = $1::regclass AND NOT relispartition LIMIT 1)sql";
 
+// attgenerated is new in version 12.
+constexpr const char *find_generated_column = R"sql(
+    SELECT FROM pg_attribute AS a
+     WHERE attrelid = $1::regclass AND quote_ident(attname) = $2 AND to_jsonb(a.*) ->> 'attgenerated' <> '')sql";
+
 // A default is taken to generate the value.
 constexpr const char *find_unique_column = R"sql(
     SELECT FROM pg_attribute WHERE attrelid = $1::regclass AND quote_ident(attname) = $2
@@ -96,6 +101,17 @@ bool lacks_index(SourceSession &session, const Plan &plan, const std::string &re
            std::ranges::any_of(session.select("EXPLAIN " + read, {"1"}), has_filter);
 }
 
+// IMPORT FOREIGN SCHEMA makes a virtual column an ordinary one, so it may have been detected as a marker.
+void refuse_generated_markers(SourceSession &session, const Plan &plan)
+{
+    for (const ColumnMap::Field marker : ColumnMap::markers)
+        if (const std::string &column = plan.columns[marker];
+            !column.empty() && !session.select(find_generated_column, {plan.table, column}).empty())
+            throw SourceError("column " + column + " is generated at the source, and cannot mark rows as processed",
+                              R"(Ignore it with "columns": {")" + std::string(ColumnMap::name_of(marker)) +
+                                  R"(": null}.)");
+}
+
 // The order is detected as for a local table (capture/adopt/backlog.cpp).
 std::vector<std::string> find_order(SourceSession &session, const Plan &plan, const TableShape &shape)
 {
@@ -136,6 +152,8 @@ TableShape find_shape(SourceSession &session, const Plan &plan)
         throw SourceError("table " + plan.table +
                               " has inheritance children at the source, which its key does not cover",
                           "Use declarative partitions, or adopt a table without children.");
+    if (!plan.marker_assignments.empty())
+        refuse_generated_markers(session, plan);
     shape.order = find_order(session, plan, shape);
     shape.is_ordered_by_time = shape.order == std::vector{plan.time_of_insert} && shape.order != shape.key;
     if (shape.order.size() == 1)
