@@ -3,6 +3,7 @@
 #include "relay/webhook/json_members.hpp"
 #include "relay/webhook/signature.hpp"
 #include "relay/webhook/url.hpp"
+#include "transport/redaction.hpp"
 
 namespace outbox::webhook {
 
@@ -13,12 +14,61 @@ using namespace std::chrono_literals;
 constexpr std::size_t max_token_size = 16'384;
 constexpr std::chrono::seconds longest_token_use = 24h;
 
+using Members = std::map<std::string, std::string>;
+
 // The margin covers the time that a request takes to arrive. Without a valid lifetime, a 401 ends the token.
 transport::Clock::duration time_of_use(const std::string &expires_in)
 {
     const auto lifetime = relay::whole_number_of(expires_in.substr(0, expires_in.find('.')), longest_token_use.count());
     const std::chrono::milliseconds whole = lifetime ? std::chrono::seconds(*lifetime) : longest_token_use;
     return std::max<std::chrono::milliseconds>(whole - std::min<std::chrono::milliseconds>(whole / 5, 1min), 1s);
+}
+
+std::string basic_login(const Auth &auth)
+{
+    return base64(url_component(auth.client_id) + ":" + url_component(auth.client_secret));
+}
+
+// Within a longer text, the base64 of a secret depends on its offset, so there are three of each spelling.
+std::vector<std::string> secrets_of_request(const Auth &auth)
+{
+    std::vector<std::string> given = secrets_of_url(auth.token_url);
+    std::erase(given, "client_credentials"); // some servers want the grant in the query
+    given.push_back(auth.client_secret);
+    std::vector<std::string> secrets = given;
+    secrets.push_back(basic_login(auth));
+    for (const std::string &secret : given)
+        for (const std::string &spelling : {secret, url_component(secret)})
+            for (std::size_t offset = 0; offset < std::min<std::size_t>(3, spelling.size()); ++offset)
+                secrets.push_back(base64(spelling.substr(offset)));
+    return secrets;
+}
+
+std::string first_member(const Members &members, std::initializer_list<const char *> names)
+{
+    for (const char *name : names)
+        if (const auto found = members.find(name);
+            found != members.end() && !relay::is_one_of(found->second, {"", "null", "[]", "[ ]", "{}", "{ }"}))
+            return found->second;
+    return "";
+}
+
+// Such as ", invalid_client: Unknown client", or empty. The first name of each list is the standard's.
+std::string stated_reason(const Auth &auth, const Members &members)
+{
+    std::vector<std::string> secrets = secrets_of_request(auth);
+    secrets.push_back(first_member(members, {"access_token"}));
+    const std::string code = first_member(members, {"error", "errorCode", "ErrorCode"});
+    const bool is_standard =
+        relay::is_one_of(code, {"access_denied", "invalid_client", "invalid_grant", "invalid_request", "invalid_scope",
+                                "invalid_target", "unauthorized_client", "unsupported_grant_type"});
+    std::string reason;
+    if (!code.empty())
+        reason.append(", ").append(is_standard ? code : transport::without_secrets(code, secrets));
+    if (const auto text = first_member(members, {"error_description", "errorSummary", "Error", "message"});
+        !text.empty())
+        reason.append(": ").append(transport::without_secrets(text, secrets));
+    return reason;
 }
 
 } // namespace
@@ -31,34 +81,33 @@ transport::HttpRequest make_token_request(const Credentials &credentials, std::c
         form.append("&scope=").append(url_component(auth.scope));
     if (!auth.audience.empty())
         form.append("&audience=").append(url_component(auth.audience));
-    transport::HttpRequest request{
-        .url = encoded_url(auth.token_url),
-        .headers = {"authorization: Basic " +
-                        base64(url_component(auth.client_id) + ":" + url_component(auth.client_secret)),
-                    "content-type: application/x-www-form-urlencoded", "accept: application/json"},
-        .body = std::make_shared<const std::string>(std::move(form)),
-        .timeout = timeout,
-        .needs_body = true,
-        .identity = credentials.identity};
+    transport::HttpRequest request{.url = encoded_url(auth.token_url),
+                                   .headers = {"authorization: Basic " + basic_login(auth),
+                                               "content-type: application/x-www-form-urlencoded",
+                                               "accept: application/json"},
+                                   .body = std::make_shared<const std::string>(std::move(form)),
+                                   .timeout = timeout,
+                                   .needs_body = true,
+                                   .identity = credentials.identity};
     request.identity->pool += " tokens";
     return request;
 }
 
-TokenAnswer read_token(const transport::HttpResponse &response, transport::Clock::time_point now)
+TokenAnswer read_token(const Auth &auth, const transport::HttpResponse &response, transport::Clock::time_point now)
 {
-    std::map<std::string, std::string> members = json_members(response.excerpt);
+    Members members = json_members(response.excerpt);
     const auto failure = [](const std::string &cause) {
         return TokenAnswer{nullptr, "could not get an access token: " + cause};
     };
-    if (const std::string &code = members["error"];
-        relay::is_one_of(code, {"access_denied", "invalid_client", "invalid_grant", "invalid_request", "invalid_scope",
-                                "invalid_target", "unauthorized_client", "unsupported_grant_type"}))
-        return failure("HTTP status " + std::to_string(response.status) + ", " + code);
-    if (!response.succeeded())
-        return failure(response.problem());
-    const std::string &text = members["access_token"];
-    if (text.empty() || text == "null")
-        return failure("the response is not a JSON object with an access_token");
+    const std::string text = first_member(members, {"access_token"});
+    if (!response.error.empty())
+        return failure(response.error);
+    if (!response.succeeded() || text.empty()) {
+        const std::string reason = stated_reason(auth, members);
+        if (response.succeeded() && reason.empty())
+            return failure("the response is not a JSON object with an access_token");
+        return failure("HTTP status " + std::to_string(response.status) + reason);
+    }
     if (text.size() > max_token_size || !std::ranges::all_of(text, [](char c) { return c > ' ' && c <= '~'; }))
         return failure("the access_token does not fit into a header");
     if (!relay::is_one_of(relay::lowercase(members["token_type"]), {"", "bearer"}))

@@ -1,7 +1,7 @@
 // The client credentials grant of OAuth2 (RFC 6749, section 4.4). Plain C++.
 //
-// A token lives only in the worker's memory. No part of the token server's response is stored or logged, apart from
-// its status and a standard error code, because it may repeat the secret.
+// A token lives only in the worker's memory. Of a refusal, only the status, the code and the reason are stored or
+// logged, and the secrets that they may repeat are removed first.
 #pragma once
 
 #include "relay/webhook/credentials.hpp"
@@ -20,7 +20,7 @@ struct TokenAnswer {
     std::shared_ptr<const AccessToken> token; // null: there is a problem
     std::string problem{};
 };
-TokenAnswer read_token(const transport::HttpResponse &response, transport::Clock::time_point now);
+TokenAnswer read_token(const Auth &auth, const transport::HttpResponse &response, transport::Clock::time_point now);
 
 // A receiver may quote the token that it refuses, and the excerpt may end in the middle of it.
 void redact_token(std::string &excerpt, const AccessToken &token);

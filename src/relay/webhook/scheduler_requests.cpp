@@ -204,7 +204,7 @@ void Scheduler::take_token(Endpoint &endpoint, const Credentials &asked_with, co
     endpoint.is_fetching_token = false;
     if (endpoint.config.credentials.get() != &asked_with)
         return;
-    TokenAnswer answer = read_token(response, now.steady);
+    TokenAnswer answer = read_token(asked_with.auth, response, now.steady);
     endpoint.tokens.current = std::move(answer.token);
     if (endpoint.tokens.current) {
         endpoint.tokens.failing_since = {};

@@ -127,6 +127,22 @@ bool is_https(const std::string &url)
     return relay::lowercase(url).starts_with("https://");
 }
 
+std::vector<std::string> secrets_of_url(std::string_view url)
+{
+    constexpr std::size_t shortest_key = 16;
+    constexpr std::size_t shortest_value = 4; // unlike the 1 of version=1
+    const UrlParts parts = parts_of(url);
+    std::vector<std::string> secrets{std::string(parts.login)};
+    for (std::size_t begin = 0, end = 0; begin < parts.rest.size(); begin = end) {
+        const bool is_value = parts.rest[begin] == '=';
+        end = parts.rest.find_first_of(is_value ? "&" : "/?=", begin + 1);
+        if (const auto piece = parts.rest.substr(begin + 1, end - begin - 1);
+            piece.size() >= (is_value ? shortest_value : shortest_key))
+            secrets.emplace_back(piece);
+    }
+    return secrets;
+}
+
 std::string with_target(std::string_view url, std::string_view target)
 {
     const auto split_query = [](std::string_view text) {

@@ -1,10 +1,12 @@
 """OAuth2, client certificates and a CA per webhook."""
 
+import base64
 import itertools
 import json
 import socket
 import time
 from contextlib import closing
+from urllib.parse import quote, quote_plus
 
 import psycopg
 import pytest
@@ -49,6 +51,16 @@ def pem(certificate):
     return {"certificate": certificate.cert_file.read_text(), "key": certificate.key_file.read_text()}
 
 
+def refusal(code, reason, status=401):
+    return status, {}, json.dumps({"error": code, "error_description": reason}).encode()
+
+
+def token_errors(pg):
+    wait_until(lambda: pg.value("SELECT every(last_error IS NOT NULL) FROM outbox.webhooks"), 20)
+    return [error.removeprefix("could not get an access token: ")
+            for error, in pg.execute("SELECT last_error FROM outbox.webhooks ORDER BY webhook_id")]
+
+
 def assert_hidden(pg, *secrets):
     shown = pg.value(SHOWN) + pg.log_text()
     assert [secret for secret in secrets if secret in shown] == []
@@ -76,8 +88,9 @@ def test_a_receiver_that_refuses_every_token_costs_only_one_more(pg, receiver, t
 
 def test_a_failure_of_the_token_server_is_named_and_uses_no_retry(pg, receiver, tokens):
     answers = {
-        "HTTP status 401, invalid_client": (401, {}, b'{"error": "invalid_client", "error_description": "not very secret"}'),
-        "HTTP status 500": (500, {}, b'{"error": "very secret"}'),
+        "HTTP status 401, invalid_client: not [redacted]":
+            (401, {}, b'{"error": "invalid_client", "error_description": "not very secret"}'),
+        "HTTP status 500, [redacted]": (500, {}, b'{"error": "very secret"}'),
         "the response is not a JSON object with an access_token": (200, {}, b'<html>{"nested": {"access_token": "t"}}'),
         "the access_token does not fit into a header": (200, {}, b'{"access_token": "a\\r\\nInjected: 1"}'),
         "the token_type is not Bearer": (200, {}, b'{"access_token": "t", "token_type": "DPoP"}'),
@@ -96,6 +109,24 @@ def test_a_failure_of_the_token_server_is_named_and_uses_no_retry(pg, receiver, 
     assert_hidden(pg, "very secret")
     tokens.answer = lambda request: (200, {}, b'{"a": [{"b": "}"}],\n"access_token": "a\\/b\\u002Bc", "expires_in": "3599"}')
     assert {token_of(request) for request in receiver.wait(len(answers))} == {"a/b+c"}
+
+
+def test_a_token_servers_reason_is_shown_without_any_spelling_of_a_secret(pg, receiver, tokens):
+    secret = 'Zq+8/K= é%41"w7>>>Xv???3Tj'
+    encoded = quote(secret, safe="")
+    spellings = [secret, encoded, quote_plus(secret), quote(encoded), encoded.replace("%2B", "%2b"), "Url9Key5Hx2Q"]
+    spellings += [encode((before + text).encode()).decode() for encode in (base64.b64encode, base64.urlsafe_b64encode)
+                  for before in ("", "m", "me", "me:") for text in (secret, encoded)]
+    quotations = [form for text in spellings for form in (text, f"'{text[:10]}...'", f"***{text[-10:]}")]
+    reasons = {f"Got {text} from you.\r\nTry again": "Got [redacted] from you. Try again" for text in quotations}
+    reasons["x" * 297 + " " + secret * 500] = "x" * 297 + " [redacted]..."
+    tokens.answer = lambda request: refusal("own_code", [*reasons][int(request.path[1:].partition("?")[0])])
+    for number in range(len(reasons)):
+        create_webhook(pg, receiver, str(number),
+                       auth=tokens.auth | {"token_url": f"{tokens.url}/{number}?key=Url9Key5Hx2Q", "client_secret": secret})
+    emit(pg, 1)
+    assert token_errors(pg) == [f"HTTP status 401, own_code: {shown}" for shown in reasons.values()]
+    assert_hidden(pg, *spellings)
 
 
 @pytest.mark.extended
