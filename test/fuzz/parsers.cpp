@@ -46,8 +46,8 @@ const std::array<std::function<void(const std::string &)>, 13> parsers{
         webhook::Routes({.items = {{"*", "string", "PUT /" + text}}}).find({.entity_id = text}, true);
     },
     [](const std::string &text) {
-        webhook::read_token({.token_url = text, .client_secret = text.substr(text.size() / 2)},
-                            {.status = 200, .excerpt = text}, {});
+        webhook::TokenClient().take({.token_url = text, .client_secret = text.substr(text.size() / 2)},
+                                    {.status = 200, .excerpt = text}, {});
     },
     [](const std::string &text) { transport::parse_amqp_url(text); },
     [](const std::string &text) { relay::credentials_of_lines(text); },

@@ -35,6 +35,9 @@ std::vector<std::string> secrets_of_request(const Auth &auth)
     std::vector<std::string> given = secrets_of_url(auth.token_url);
     std::erase(given, "client_credentials"); // some servers want the grant in the query
     given.push_back(auth.client_secret);
+    for (const auto &[name, value] : auth.parameters)
+        if (names_secret(name))
+            given.push_back(value);
     std::vector<std::string> secrets = given;
     secrets.push_back(basic_login(auth));
     for (const std::string &secret : given)
@@ -71,34 +74,10 @@ std::string stated_reason(const Auth &auth, const Members &members)
     return reason;
 }
 
-} // namespace
-
-transport::HttpRequest make_token_request(const Credentials &credentials, std::chrono::milliseconds timeout)
-{
-    const Auth &auth = credentials.auth;
-    std::string form = "grant_type=client_credentials";
-    if (!auth.scope.empty())
-        form.append("&scope=").append(url_component(auth.scope));
-    if (!auth.audience.empty())
-        form.append("&audience=").append(url_component(auth.audience));
-    transport::HttpRequest request{.url = encoded_url(auth.token_url),
-                                   .headers = {"authorization: Basic " + basic_login(auth),
-                                               "content-type: application/x-www-form-urlencoded",
-                                               "accept: application/json"},
-                                   .body = std::make_shared<const std::string>(std::move(form)),
-                                   .timeout = timeout,
-                                   .needs_body = true,
-                                   .identity = credentials.identity};
-    request.identity->pool += " tokens";
-    return request;
-}
-
 TokenAnswer read_token(const Auth &auth, const transport::HttpResponse &response, transport::Clock::time_point now)
 {
     Members members = json_members(response.excerpt);
-    const auto failure = [](const std::string &cause) {
-        return TokenAnswer{nullptr, "could not get an access token: " + cause};
-    };
+    const auto failure = [](const std::string &cause) { return TokenAnswer{nullptr, cause}; };
     const std::string text = first_member(members, {"access_token"});
     if (!response.error.empty())
         return failure(response.error);
@@ -110,9 +89,73 @@ TokenAnswer read_token(const Auth &auth, const transport::HttpResponse &response
     }
     if (text.size() > max_token_size || !std::ranges::all_of(text, [](char c) { return c > ' ' && c <= '~'; }))
         return failure("the access_token does not fit into a header");
-    if (!relay::is_one_of(relay::lowercase(members["token_type"]), {"", "bearer"}))
+    // Servers have many names for a bearer token, so only the types that are known to be something else are refused.
+    if (relay::is_one_of(relay::lowercase(members["token_type"]), {"dpop", "mac", "n_a", "pop"}))
         return failure("the token_type is not Bearer");
     return {std::make_shared<AccessToken>(AccessToken{text, now, now + time_of_use(members["expires_in"])})};
+}
+
+// Some servers refuse under status 200. One that objects to the scope or the resource has found the credentials.
+bool may_refuse_login(const transport::HttpResponse &response)
+{
+    const std::string code = first_member(json_members(response.excerpt), {"error"});
+    if (response.retry_after > 0s || relay::is_one_of(code, {"invalid_scope", "invalid_target"}))
+        return false;
+    constexpr std::array refusals{400, 401, 403, 422};
+    return response.succeeded() ? !code.empty() : std::ranges::count(refusals, response.status) > 0;
+}
+
+} // namespace
+
+transport::HttpRequest TokenClient::request(const Credentials &credentials, std::chrono::milliseconds timeout) const
+{
+    const Auth &auth = credentials.auth;
+    std::string form = "grant_type=client_credentials";
+    const auto add = [&](std::string_view name, const std::string &value) {
+        if (!value.empty())
+            form.append("&").append(name).append("=").append(url_component(value));
+    };
+    add("scope", auth.scope);
+    add("audience", auth.audience);
+    for (const auto &[name, value] : auth.parameters)
+        add(name, value);
+    std::vector<std::string> headers{"content-type: application/x-www-form-urlencoded", "accept: application/json"};
+    if (uses_body_) {
+        add("client_id", auth.client_id);
+        add("client_secret", auth.client_secret);
+    } else {
+        headers.insert(headers.begin(), "authorization: Basic " + basic_login(auth));
+    }
+    transport::HttpRequest request{.url = encoded_url(auth.token_url),
+                                   .headers = std::move(headers),
+                                   .body = std::make_shared<const std::string>(std::move(form)),
+                                   .timeout = timeout,
+                                   .needs_body = true,
+                                   .identity = credentials.identity};
+    request.identity->pool += " tokens";
+    return request;
+}
+
+TokenAnswer TokenClient::take(const Auth &auth, const transport::HttpResponse &response,
+                              transport::Clock::time_point now)
+{
+    TokenAnswer answer = read_token(auth, response, now);
+    std::string problem = std::exchange(first_refusal_, {});
+    if (answer.token)
+        return answer;
+    if (!problem.empty()) {
+        if (problem != answer.problem)
+            problem.append(uses_body_ ? "; with the credentials in the body: " : "; with HTTP Basic: ")
+                .append(answer.problem);
+        uses_body_ = !uses_body_;
+    } else if (may_refuse_login(response)) {
+        first_refusal_ = std::move(answer.problem);
+        uses_body_ = !uses_body_;
+        return {};
+    } else {
+        problem = std::move(answer.problem);
+    }
+    return {nullptr, "could not get an access token: " + problem};
 }
 
 void redact_token(std::string &excerpt, const AccessToken &token)

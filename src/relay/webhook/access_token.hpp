@@ -14,13 +14,24 @@ struct AccessToken {
     transport::Clock::time_point renew_at;
 };
 
-transport::HttpRequest make_token_request(const Credentials &credentials, std::chrono::milliseconds timeout);
-
+// With neither a token nor a problem, the next request is due immediately.
 struct TokenAnswer {
-    std::shared_ptr<const AccessToken> token; // null: there is a problem
+    std::shared_ptr<const AccessToken> token;
     std::string problem{};
 };
-TokenAnswer read_token(const Auth &auth, const transport::HttpResponse &response, transport::Clock::time_point now);
+
+// Asks for tokens, one request at a time. Servers take the client's credentials by HTTP Basic or in the body, and may
+// refuse a request that has both. They agree on no error code for the wrong place. So a refusal is followed by one try
+// in the other place, and the place that has worked comes first from then on.
+class TokenClient {
+  public:
+    transport::HttpRequest request(const Credentials &credentials, std::chrono::milliseconds timeout) const;
+    TokenAnswer take(const Auth &auth, const transport::HttpResponse &response, transport::Clock::time_point now);
+
+  private:
+    bool uses_body_ = false;
+    std::string first_refusal_; // while the other place is tried
+};
 
 // A receiver may quote the token that it refuses, and the excerpt may end in the middle of it.
 void redact_token(std::string &excerpt, const AccessToken &token);

@@ -13,6 +13,7 @@ struct Auth {
     std::string client_secret;
     std::string scope;
     std::string audience;
+    std::vector<std::pair<std::string, std::string>> parameters; // further ones of the token request
     // In PEM.
     std::string certificate;
     std::string key;
@@ -25,6 +26,9 @@ struct Credentials {
     transport::HttpIdentity identity; // its pool is different for each webhook, and changes with the credentials
     std::chrono::sys_seconds certificate_expires;
 };
+
+// Whether a parameter or header of this name probably carries a secret.
+bool names_secret(const std::string &name);
 
 // Both throw OptionError. The check parses certificates, which the worker need not repeat.
 Auth parse_auth(const std::vector<relay::Option> &members);

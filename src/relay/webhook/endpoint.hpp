@@ -113,6 +113,7 @@ struct Tokens {
     std::shared_ptr<const AccessToken> current{};
     bool follows_refusal = false; // the previous token got a 401, and no request has succeeded with this one
     WallTime failing_since{};     // of the token server, which is no outage of the receiver
+    TokenClient client{};
 };
 
 // What tells a receiver that sheds load from an event that it cannot handle (retry_policy.cpp).

@@ -75,7 +75,7 @@ bool renews_token(Endpoint &endpoint, const AccessToken &used, std::span<const P
     if (is_current && tokens.follows_refusal && now.steady - used.received_at < time_of_a_refused_token)
         return false;
     if (is_current)
-        tokens = {.follows_refusal = true};
+        tokens = {.follows_refusal = true, .client = tokens.client};
     bool is_first_refusal = true;
     for (const Position &delivery : deliveries)
         is_first_refusal &= !std::exchange(delivery->was_unauthorized, true);
@@ -129,9 +129,10 @@ void Scheduler::send(Endpoint &endpoint, Position first, const Now &now)
 {
     const Config &config = endpoint.config;
     if (endpoint.needs_token(now.steady)) {
-        start_request(endpoint,
-                      make_token_request(*config.credentials, std::chrono::milliseconds(config.options.timeout)),
-                      {.webhook = config.id, .token_for = config.credentials});
+        start_request(
+            endpoint,
+            endpoint.tokens.client.request(*config.credentials, std::chrono::milliseconds(config.options.timeout)),
+            {.webhook = config.id, .token_for = config.credentials});
         endpoint.is_fetching_token = true;
         return;
     }
@@ -204,12 +205,14 @@ void Scheduler::take_token(Endpoint &endpoint, const Credentials &asked_with, co
     endpoint.is_fetching_token = false;
     if (endpoint.config.credentials.get() != &asked_with)
         return;
-    TokenAnswer answer = read_token(asked_with.auth, response, now.steady);
+    TokenAnswer answer = endpoint.tokens.client.take(asked_with.auth, response, now.steady);
     endpoint.tokens.current = std::move(answer.token);
     if (endpoint.tokens.current) {
         endpoint.tokens.failing_since = {};
         return;
     }
+    if (answer.problem.empty())
+        return;
     Attempt attempt{.message_id = "00000000-0000-0000-0000-000000000000",
                     .at = now.wall,
                     .response = {.error = std::move(answer.problem),

@@ -129,6 +129,35 @@ def test_a_token_servers_reason_is_shown_without_any_spelling_of_a_secret(pg, re
     assert_hidden(pg, *spellings)
 
 
+def test_a_token_server_may_want_the_credentials_in_the_body_and_further_parameters(pg, receiver, tokens):
+    def answer(request):
+        if "authorization" in request.headers:
+            return refusal("invalid_request", "No ID", 400)
+        return refusal("invalid_client", "Hx2Q9 is old") if b"Hx2Q9" in request.body else issue(request)
+
+    issue, tokens.answer = tokens.answer, answer
+    receiver.answer = lambda request: 401 if token_of(request) == "token-no-2" else 200
+    auth = tokens.auth | {"client_secret": "a+/=", "parameters": {"resource": "https://api", "organization": 7}}
+    create_webhook(pg, receiver, "w", auth=auth)
+    emit(pg, 1)
+    wait_webhook(pg, "w", "(delivered, failed) = (1, 0)")
+    form = b"grant_type=client_credentials&resource=https%3A%2F%2Fapi&organization=7"
+    assert [request.body for request in tokens.requests] == [form] + [form + b"&client_id=me&client_secret=a%2B%2F%3D"] * 2
+    alter_webhook(pg, "w", auth=auth | {"parameters": {"api_key": "Hx2Q9"}})
+    emit(pg, 1)
+    assert token_errors(pg) == ["HTTP status 400, invalid_request: No ID; "
+                                "with the credentials in the body: HTTP status 401, invalid_client: [redacted] is old"]
+
+
+def test_a_bearer_token_may_have_another_name(pg, receiver, tokens):
+    types = ["BearerToken", "bearer", "JWT", "Application Access Token", None]
+    tokens.answer = lambda each: (200, {}, json.dumps({"access_token": "t", "token_type": types[int(each.path[1:])]}).encode())
+    for number in range(len(types)):
+        create_webhook(pg, receiver, str(number), auth=tokens.auth | {"token_url": f"{tokens.url}/{number}"})
+    emit(pg, 1)
+    assert {request.headers["authorization"] for request in receiver.wait(len(types), timeout=20)} == {"Bearer t"}
+
+
 @pytest.mark.extended
 def test_only_a_lasting_outage_of_the_token_server_disables_a_webhook(pg, receiver, tokens):
     issue = tokens.answer
@@ -169,6 +198,11 @@ def test_invalid_credentials_are_refused_at_the_call_without_quoting_them(pg, au
             ({"auth": "Bearer SECRET"}, "must be an object"), ({"auth": {}}, "is incomplete"),
             ({"auth": {"client_secret": "SECRET"}}, "is incomplete"), ({"auth": {"key": good["key"]}}, "is incomplete"),
             ({"auth": oauth | {"token_url": "SECRET.example"}}, "invalid token_url"),
+            ({"auth": oauth | {"parameters": "key=SECRET"}}, "object"),
+            ({"auth": oauth | {"parameters": {"key=SECRET": ""}}}, "a name must"),
+            ({"auth": oauth | {"parameters": {"key": ["SECRET"]}}}, "must be a string"),
+            ({"auth": oauth | {"parameters": {"client_secret": "SECRET"}}}, "belongs directly"),
+            ({"auth": oauth | {"parameters": {"grant_type": "password"}}}, "always client_credentials"),
             ({"auth": oauth, "headers": {"authorization": "SECRET"}}, "is set twice"),
             ({"auth": good | {"key": other["key"]}}, "does not belong"),
             ({"auth": good | {"key": encrypted.stdout}}, "has a passphrase"),
