@@ -16,7 +16,7 @@ struct AccessToken {
 
 // With neither a token nor a problem, the next request is due immediately.
 struct TokenAnswer {
-    std::shared_ptr<const AccessToken> token;
+    std::shared_ptr<AccessToken> token;
     std::string problem{};
 };
 

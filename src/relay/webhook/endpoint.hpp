@@ -110,7 +110,7 @@ struct Attempt {
 };
 
 struct Tokens {
-    std::shared_ptr<const AccessToken> current{};
+    std::shared_ptr<AccessToken> current{};
     bool follows_refusal = false; // the previous token got a 401, and no request has succeeded with this one
     WallTime failing_since{};     // of the token server, which is no outage of the receiver
     TokenClient client{};

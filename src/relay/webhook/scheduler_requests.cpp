@@ -14,6 +14,7 @@ namespace outbox::webhook {
 namespace {
 
 constexpr int unauthorized = 401;
+constexpr int forbidden = 403;
 // A receiver that refuses every token costs one new token in this time, rather than one for each request.
 constexpr std::chrono::minutes time_of_a_refused_token{1};
 
@@ -239,6 +240,8 @@ void Scheduler::conclude(Endpoint &endpoint, Request request, transport::HttpRes
             return forget_routes(deliveries);
         if (response.succeeded() && request.token == endpoint.tokens.current)
             endpoint.tokens.follows_refusal = false;
+        if (const auto &token = endpoint.tokens.current; response.status == forbidden && token == request.token)
+            token->renew_at = std::min(token->renew_at, token->received_at + time_of_a_refused_token);
         redact_token(response.excerpt, *request.token);
     }
     const bool succeeded = is_success(*deliveries.front()->route, response);

@@ -15,6 +15,7 @@ from harness import processes, releases, roles
 from harness.certificates import Authority
 from harness.handlers import emit
 from harness.http_servers import Nginx, TokenServer
+from harness.keycloak import Keycloak
 from harness.receiver import Receiver, alter_webhook, create_webhook, first_arrivals, in_order, wait_webhook
 from harness.waiting import wait_until
 
@@ -156,6 +157,23 @@ def test_a_bearer_token_may_have_another_name(pg, receiver, tokens):
         create_webhook(pg, receiver, str(number), auth=tokens.auth | {"token_url": f"{tokens.url}/{number}"})
     emit(pg, 1)
     assert {request.headers["authorization"] for request in receiver.wait(len(types), timeout=20)} == {"Bearer t"}
+
+
+def test_each_repair_after_a_403_fetches_a_token(pg, receiver, tokens):
+    repairs = ["retry_now('webhook', 'w')", "resume_destination('webhook', 'w')", "ping_webhook('w')",
+               f"alter_webhook('w', '{json.dumps({'auth': tokens.auth})}')"]
+    for repair in repairs:
+        outdated = f"token-no-{len(tokens.requests) + 1}"
+        receiver.answer = lambda request, outdated=outdated: 403 if token_of(request) == outdated else 200
+        create_webhook(pg, receiver, "w", auth=tokens.auth, retry_schedule=[3600])
+        emit(pg, 1)
+        wait_webhook(pg, "w", "last_error = 'HTTP status 403'")
+        pg.execute(f"SELECT outbox.{repair}")
+        if repair.startswith("alter"):
+            pg.execute("SELECT outbox.emit('next', '{}')")
+        wait_webhook(pg, "w", "(delivered, failed) = (1, 1)", 20)
+        pg.execute("SELECT outbox.drop_webhook('w')")
+    assert len(tokens.requests) == 2 * len(repairs)
 
 
 @pytest.mark.extended
@@ -319,3 +337,33 @@ def test_token_servers_that_hang_delay_none_of_a_thousand_other_webhooks(pg, rec
         assert len({(request.path, token_of(request)) for request in requests}) == len({*map(token_of, requests)}) == 1000
         assert all(server.accepts(token_of(request), request.path[1:]) for request in requests[-20:])
     note(f"1,000 tokens and 2,000 requests in {requests[-1].at - began:.1f} s, beside 100 token requests that hang")
+
+
+@pytest.mark.long
+def test_a_role_that_keycloak_grants_after_a_403_takes_effect(pg, receiver, note):
+    def answer(request):
+        claims = json.loads(base64.urlsafe_b64decode(token_of(request).split(".")[1] + "=="))
+        assert claims["exp"] - claims["iat"] > 3000
+        return 200 if "writer" in claims["realm_access"]["roles"] else 403
+
+    secret, receiver.answer = "Zq+8/Kw7Xv3Tj==", answer
+    with Keycloak(pg.directory / "keycloak") as keycloak:
+        keycloak.admin("/roles", {"name": "writer"})
+        auth = keycloak.create_client("retried", secret)
+        create_webhook(pg, receiver, "retried", auth=auth, retry_schedule=[3600])
+        create_webhook(pg, receiver, "unattended", auth=keycloak.create_client("unattended", secret), retry_schedule=[5] * 20)
+        create_webhook(pg, receiver, "secret", auth=auth | {"client_secret": secret + "x"})
+        create_webhook(pg, receiver, "scope", auth=auth | {"scope": "unknown"})
+        emit(pg, 1)
+        errors = token_errors(pg)
+        assert errors == ["HTTP status 403", "HTTP status 403",
+                          "HTTP status 401, unauthorized_client: Invalid client or Invalid client credentials",
+                          "HTTP status 400, invalid_scope: Invalid scopes: unknown"]
+        for client in "retried", "unattended":
+            keycloak.grant(client, "writer")
+        granted = time.time()
+        pg.execute("SELECT outbox.retry_now('webhook', 'retried')")
+        retried, unattended = receiver.wait(1, "/retried", 20)[0], receiver.wait(1, "/unattended", 90)[0]
+    assert len({*map(token_of, receiver.requests)}) == 4
+    assert_hidden(pg, secret, token_of(retried))
+    note(f"{errors}; delivered {retried.at - granted:.1f} s after the grant with a retry, {unattended.at - granted:.0f} s without")
