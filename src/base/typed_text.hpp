@@ -32,7 +32,10 @@ inline bool is_enclosed(std::string_view text)
 
 inline bool has_unreplaced_variable(std::string_view text)
 {
-    return contains_any(text, {"${", "{{"});
+    const bool is_bare_name =
+        text.size() > 3 && (text.starts_with('$') || (text.starts_with('%') && text.ends_with('%'))) &&
+        text.find_first_not_of("ABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789_%", 1) == std::string_view::npos;
+    return is_bare_name || text.starts_with("$(") || contains_any(text, {"${", "{{"});
 }
 
 inline bool is_utf16(std::string_view text)

@@ -2,6 +2,7 @@
 
 #include "base/deleter.hpp"
 #include "base/option_error.hpp"
+#include "base/typed_text.hpp"
 #include "transport/tls.hpp"
 
 #include <memory>
@@ -41,14 +42,40 @@ std::vector<Certificate> read_certificates(const std::string &text)
     return certificates;
 }
 
+// 0 if any of them is damaged.
+int count_pem_blocks(const std::string &text)
+{
+    const auto reader = reader_of(text);
+    char *name = nullptr;
+    char *header = nullptr;
+    unsigned char *data = nullptr;
+    int blocks = 0;
+    for (long size = 0; reader && PEM_read_bio(reader.get(), &name, &header, &data, &size) == 1; ++blocks) {
+        OPENSSL_free(name);
+        OPENSSL_free(header);
+        OPENSSL_clear_free(data, size);
+    }
+    const bool is_whole = ERR_GET_REASON(ERR_peek_last_error()) == PEM_R_NO_START_LINE;
+    ERR_clear_error();
+    return is_whole ? blocks : 0;
+}
+
+std::string pem_hint(const std::string &text, const std::string &first_line)
+{
+    if (contains_any(text, {"\\n"}))
+        return "It has a backslash and an n in place of each line break.";
+    if (text.starts_with("LS0tLS1CRUdJT"))
+        return "It is the base64 of a PEM file. Decode it first.";
+    if (contains_any(text, {"-----BEGIN"}) && !contains_any(text, {"-----END"}))
+        return "It is cut off before its line -----END.";
+    return hint_with_cause(text, "Give the text of the file, not its path, with its line breaks. It begins with " +
+                                     first_line + ".");
+}
+
 [[noreturn]] void refuse_pem(const std::string &what, const std::string &text, const std::string &first_line)
 {
     ERR_clear_error();
-    throw OptionError(what + " is not valid PEM",
-                      text.find("\\n") != std::string::npos
-                          ? "It has a backslash and an n in place of each line break."
-                          : "Give the text of the file, not its path, with its line breaks. It begins with " +
-                                first_line + ".");
+    throw OptionError(what + " is not valid PEM", pem_hint(text, first_line));
 }
 
 std::vector<Certificate> require_certificates(const std::string &what, const std::string &text)
@@ -60,6 +87,20 @@ std::vector<Certificate> require_certificates(const std::string &what, const std
 }
 
 } // namespace
+
+std::string tidy_pem(const std::string &text)
+{
+    std::string tidy;
+    for (const char next : text) {
+        const bool is_indentation = static_cast<unsigned char>(next) <= ' ' && (tidy.empty() || tidy.ends_with('\n'));
+        if (is_indentation || static_cast<unsigned char>(next) > '~' || next == '"' || next == '\'')
+            continue;
+        if (next == '-' && tidy.ends_with("-----"))
+            tidy += '\n';
+        tidy += next == '\r' ? '\n' : next;
+    }
+    return tidy != text && count_pem_blocks(tidy) > count_pem_blocks(text) ? tidy : text;
+}
 
 void check_client_certificate(const std::string &chain, const std::string &key)
 {

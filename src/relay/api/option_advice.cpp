@@ -7,6 +7,7 @@
 #include "pg/guard.hpp"
 #include "pg/json_options.hpp"
 #include "pg/typed_query.hpp"
+#include "relay/api/pasted_values.hpp"
 #include "relay/message/options.hpp"
 #include "relay/store/parked_table.hpp"
 
@@ -152,6 +153,7 @@ void warn_of_split_keys(const RelayOptions &options)
 void warn_of_likely_mistakes(const std::string &json, const std::string &exchange_type)
 {
     for (const Option &option : pg::options_of_json(json)) {
+        warn_if_pasted(option);
         if (is_one_of(option.key, {"event_types", "entities", "initiator_types"}))
             check_list(option, "#%");
         else if (option.key == "binding_keys" && is_one_of(exchange_type, {"fanout", "headers"}) &&

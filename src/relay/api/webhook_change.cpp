@@ -9,6 +9,7 @@
 #include "pg/settings.hpp"
 #include "pg/typed_query.hpp"
 #include "relay/api/option_advice.hpp"
+#include "relay/api/pasted_values.hpp"
 #include "relay/api/relay_change.hpp"
 #include "relay/api/webhook_advice.hpp"
 #include "relay/handler/lookup.hpp"
@@ -170,6 +171,7 @@ std::string create_webhook(const std::string &name, const std::string &url, cons
     std::string kept = pg::select_value("SELECT $1::jsonb - '{secret, auth}'::text[]", {options});
     const pg::Value auth = changed_auth(std::nullopt, options);
     check_webhook(name, trimmed_url, kept, auth);
+    warn_of_pasted_secrets(options);
     warn_of_uppercase_uuid(kept);
     notice_unmatched_types(kept);
     kept = with_plain_retention(kept);
@@ -212,6 +214,7 @@ std::string alter_webhook(const std::string &name, const std::string &changes)
                                            {merge_options(old_options, changes)});
     const pg::Value auth = changed_auth(old_auth, changes);
     check_webhook(name, url, options, auth);
+    warn_of_pasted_secrets(changes);
     notice_unmatched_types(changes);
     options = with_plain_retention(options);
     warn_of_wrong_copy(name, old_options, options);

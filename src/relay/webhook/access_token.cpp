@@ -155,6 +155,8 @@ TokenAnswer TokenClient::take(const Auth &auth, const transport::HttpResponse &r
     } else {
         problem = std::move(answer.problem);
     }
+    if (const auto oddities = oddities_of(auth); !oddities.empty() && response.status != 0)
+        problem.append(" (").append(oddities.front()).append(")");
     return {nullptr, "could not get an access token: " + problem};
 }
 

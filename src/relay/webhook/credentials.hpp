@@ -27,6 +27,10 @@ struct Credentials {
     std::chrono::sys_seconds certificate_expires;
 };
 
+// For each OAuth2 member that looks pasted by mistake, a clause such as: "scope" includes quotes or brackets. Those are
+// still sent as they were given (transport/login_doubt.hpp).
+std::vector<std::string> oddities_of(const Auth &auth);
+
 // Whether a parameter or header of this name probably carries a secret.
 bool names_secret(const std::string &name);
 

@@ -33,6 +33,33 @@ def test_a_url_or_secret_that_is_valid_but_mistyped_gets_a_warning(brokerless, r
                                          (name, receiver.url + path, json.dumps(options)))[0]
 
 
+SLIPS = {"s3cret\u00a0": "invisible", '"s3cret"': "quote", "\u201cs3cret\u201d": "quote", "<s3cret>": "brackets",
+         "${s3cret}": "not replaced", "$API_KEY": "not replaced", "%API_KEY%": "not replaced", "s3cret # live": "comment"}
+
+
+def assert_one_warning(pg, cause, sql, parameters=None):
+    warning, = roles.warnings(pg, "postgres", sql, parameters)
+    assert cause in warning and "s3cret" not in warning
+
+
+def test_a_slip_in_any_value_of_a_webhook_is_named_at_the_call(brokerless, receiver):
+    auth = {"token_url": f" {receiver.url}\n", "client_id": "me", "client_secret": "a+/="}
+    cases = [({"requests": {"*": "PUT /documents\u00a0"}}, "invisible"), ({"headers": {"Authorization": "Bearer "}}, "no cred"),
+             ({"auth": auth | {"token_url": f"{receiver.url}/s3cret\u00a0"}}, "invisible"),
+             ({"auth": auth | {"client_secret": "s3cret\n"}}, "whitespace"), ({"workspace_id": "${s3cret}"}, "not replaced")]
+    for text, cause in SLIPS.items():
+        cases += [(options, cause) for options in (
+            {"secret": text}, {"headers": {"Authorization": f"Bearer {text}"}}, {"headers": {"X-Api-Key": text}},
+            {"auth": auth | {"parameters": {"resource": text}}},
+            *({"auth": auth | {member: text}} for member in ("client_id", "client_secret", "scope", "audience")))]
+    create = "SELECT outbox.create_webhook(%s, %s, %s)"
+    for number, (options, cause) in enumerate(cases):
+        assert_one_warning(brokerless, cause, create, (str(number), receiver.url, json.dumps(options)))
+    meant = {"auth": auth, "secret": "$a+/=", "headers": {"If-Match": '"1"', "X-Meta": '{"a": 1}', "X-Auth": 'Token token="a"'}}
+    assert roles.warnings(brokerless, "postgres", create, ("meant", receiver.url, json.dumps(meant))) == []
+    assert_one_warning(brokerless, "not replaced", """SELECT outbox.alter_webhook('meant', '{"secret": "${s3cret}"}')""")
+
+
 def test_hosts_may_have_spaces_and_a_password_among_them_is_not_quoted(brokerless):
     create = "CREATE SERVER s FOREIGN DATA WRAPPER outbox_relay OPTIONS (host '{}')"
     for host in "relay:s3cret@mq", "host=mq password=s3cret":

@@ -4,8 +4,10 @@ import base64
 import itertools
 import json
 import socket
+import ssl
 import time
 from contextlib import closing
+from textwrap import indent
 from urllib.parse import quote, quote_plus
 
 import psycopg
@@ -176,6 +178,33 @@ def test_each_repair_after_a_403_fetches_a_token(pg, receiver, tokens):
     assert len(tokens.requests) == 2 * len(repairs)
 
 
+def test_a_secret_with_a_line_end_is_tried_as_given_and_named_after_a_refusal(pg, receiver, tokens):
+    tokens.answer = lambda _: 401
+    create_webhook(pg, receiver, "w", auth=tokens.auth | {"client_secret": "s3cret\n"})
+    emit(pg, 1)
+    assert token_errors(pg) == ['HTTP status 401 ("client_secret" starts or ends with whitespace)']
+    assert tokens.requests[1].body.endswith(b"=s3cret%0A")
+
+
+@pytest.mark.extended
+def test_pasted_pem_is_read_as_it_was_meant(pg, authority):
+    own = authority.issue("pasted", "IP:127.0.0.1")
+    ca, other = authority.ca_file.read_text(), authority.issue("unrelated").cert_file.read_text()
+    forms = [lambda text: indent(text, "    "), lambda text: indent(text, "\t").strip(), lambda text: indent(text, "\u00a0"),
+             lambda text: text.replace("\n", "\r"), lambda text: text.replace("\n", "\n\n"), '"{}"'.format,
+             lambda text: text.replace("-\n-", "--")]
+    with closing(Receiver(own)) as receiver:
+        receiver.socket.context.load_verify_locations(authority.ca_file)
+        receiver.socket.context.verify_mode = ssl.CERT_REQUIRED
+        for number, form in enumerate(forms):
+            create_webhook(pg, receiver, str(number), ca=form(ca + other), auth={key: form(text) for key, text in pem(own).items()})
+        create_webhook(pg, receiver, "second", ca=other + indent(ca, "  "), auth=pem(own))
+        create_webhook(pg, receiver, "comment", ca=other + indent(ca, "# "), auth=pem(own))
+        emit(pg, 1)
+        wait_webhook(pg, "comment", "last_error ~ 'SSL certificate'")
+        assert len(receiver.wait(len(forms) + 1, timeout=20)) == len(forms) + 1
+
+
 @pytest.mark.extended
 def test_only_a_lasting_outage_of_the_token_server_disables_a_webhook(pg, receiver, tokens):
     issue = tokens.answer
@@ -227,6 +256,8 @@ def test_invalid_credentials_are_refused_at_the_call_without_quoting_them(pg, au
             ({"auth": good | {"key": "/etc/SECRET.key"}}, "not its path"),
             ({"auth": good | {"certificate": good["certificate"].replace("\n", "\\n")}}, "a backslash and an n"),
             ({"auth": good | {"certificate": good["certificate"] + other["certificate"][:500]}}, "not valid PEM"),
+            ({"auth": good | {"key": "${SECRET}"}}, "not replaced"), ({"auth": good | {"key": good["key"][:500]}}, "cut off"),
+            ({"auth": good | {"key": base64.b64encode(good["key"].encode()).decode()}}, "Decode it"),
             ({"auth": pem(authority.issue("old", expired=True))}, "has expired"),
             ({"ca": good["certificate"] + good["key"]}, "contains a private key"), ({"ca": "ca.pem"}, "not valid PEM")]:
         with pytest.raises(psycopg.errors.InvalidParameterValue, match=error) as raised:
