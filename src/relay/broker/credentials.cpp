@@ -1,6 +1,7 @@
 #include "relay/broker/credentials.hpp"
 
 #include "base/typed_json.hpp"
+#include "base/typed_text.hpp"
 #include "pg/guard.hpp"
 #include "base/command_output.hpp"
 #include "relay/broker/credentials_text.hpp"
@@ -37,7 +38,7 @@ std::string file_text(const std::string &path, const std::string &prefix)
     if (!file.is_open() || file.bad())
         throw OptionError("could not read " + prefix + "credentials_file \"" + path +
                               "\": " + (errno != 0 ? strerror(errno) : "it is no file"),
-                          "Make the file readable by the server's operating system user.");
+                          hint_with_cause(path, "Make the file readable by the server's operating system user."));
     text.resize(static_cast<std::size_t>(file.gcount()));
     if (text.size() > longest)
         throw OptionError(prefix + "credentials_file \"" + path + "\" is longer than 65536 bytes",

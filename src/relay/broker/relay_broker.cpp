@@ -2,6 +2,7 @@
 
 #include "pg/settings.hpp"
 #include "relay/broker/foreign_server.hpp"
+#include "transport/file_doubt.hpp"
 
 namespace outbox::relay {
 
@@ -33,6 +34,11 @@ std::optional<RelayBroker> load_broker(const RelayOptions &options)
     target.tls.ca_file = given.ca_file.value_or(target.tls.ca_file);
     target.tls.cert_file = given.cert_file.value_or(target.tls.cert_file);
     target.tls.key_file = given.key_file.value_or(target.tls.key_file);
+    // The error about a missing file would show the key.
+    if (target.url.tls && !target.tls.cert_file.empty() &&
+        transport::is_pem_text(target.tls.cert_file + target.tls.key_file))
+        throw OptionError("tls_cert_file or tls_key_file is PEM text, not a path",
+                          "Save the text in a file on the server, and give its path.");
     if (given.verify)
         target.tls.verify = *given.verify ? transport::Tls::Verify::full : transport::Tls::Verify::off;
     target.exchange = options.exchange;

@@ -3,6 +3,7 @@
 #pragma once
 
 #include "base/descriptor.hpp"
+#include "transport/file_doubt.hpp"
 #include "transport/http/curl_transfer.hpp"
 
 #include <list>
@@ -249,6 +250,8 @@ inline void CurlClient::finish(CURL *easy, CURLcode result)
         response.retry_after = std::chrono::seconds(retry_after);
     } else {
         response.error = error_of(*transfer, result, config_);
+        if (result == CURLE_SSL_CACERT_BADFILE)
+            response.error += file_doubt(config_.ca_file);
     }
     curl_multi_remove_handle(multi_.get(), easy);
     transfer->request = {};

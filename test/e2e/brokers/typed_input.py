@@ -1,11 +1,13 @@
 """URLs, hosts, secrets and configuration as people paste them: read as meant, or refused with the cause."""
 
 import json
+from textwrap import indent
 
 import psycopg
 import pytest
 
 from harness import roles
+from harness.certificates import Authority
 from harness.waiting import wait_until
 
 
@@ -58,6 +60,40 @@ def test_a_slip_in_any_value_of_a_webhook_is_named_at_the_call(brokerless, recei
     meant = {"auth": auth, "secret": "$a+/=", "headers": {"If-Match": '"1"', "X-Meta": '{"a": 1}', "X-Auth": 'Token token="a"'}}
     assert roles.warnings(brokerless, "postgres", create, ("meant", receiver.url, json.dumps(meant))) == []
     assert_one_warning(brokerless, "not replaced", """SELECT outbox.alter_webhook('meant', '{"secret": "${s3cret}"}')""")
+
+
+def test_a_slip_in_a_brokers_login_or_path_is_named_at_the_call(brokerless):
+    pg = brokerless
+    pg.execute("CREATE SERVER s FOREIGN DATA WRAPPER outbox_relay OPTIONS (host '127.0.0.1:1', tls 'on', tls_ca_file 'a');"
+               " CREATE USER MAPPING FOR PUBLIC SERVER s OPTIONS (user 'me', password 'a')")
+    for text, cause in (SLIPS | {"s3cret\n": "whitespace"}).items():
+        assert_one_warning(pg, cause, f"ALTER USER MAPPING FOR PUBLIC SERVER s OPTIONS (SET password '{text}')")
+        assert_one_warning(pg, cause, f"ALTER SERVER s OPTIONS (SET tls_ca_file '{text}')")
+
+
+@pytest.mark.extended
+def test_a_tls_file_that_cannot_be_loaded_is_reported_with_its_slip(brokerless, receiver):
+    pg = brokerless
+    text = Authority(pg.directory / "authority").ca_file.read_text()
+    files = {"is indented": indent(text, "  ").encode(), "lost line breaks": text.replace("\n", "\\n").encode(),
+             "UTF-16": text.encode("utf-16"), "in quotes": f'"{text}"'.encode()}
+    slips = {"invisible": "tls_ca_file 'ca.pem\u00a0'", "not a path": "tls_cert_file 'a', tls_key_file '-----BEGIN s3cret'"}
+    for number, (cause, content) in enumerate(files.items()):
+        (pg.directory / f"{number}.pem").write_bytes(content)
+        slips[cause] = f"tls_ca_file '{pg.directory}/{number}.pem'"
+    host = receiver.url.removeprefix("http://")
+    cases = [(f"host '{host}', tls 'on', {options}", cause) for cause, options in slips.items()]
+    cases += [(f"{options}, {slips['is indented']}", "is indented") for options in (
+        f"protocol 'kafka', host '{host}', tls 'on'", f"protocol 'redis', host '{host}', tls 'on'",
+        f"protocol 'sqs', region 'a', endpoint 'https://{host}'")]
+    for number, (options, cause) in enumerate(cases):
+        pg.execute(f"""CREATE SERVER s{number} FOREIGN DATA WRAPPER outbox_relay OPTIONS ({options});
+                       CREATE USER MAPPING FOR PUBLIC SERVER s{number} OPTIONS (user 'me', password 'pw12');
+                       SELECT outbox.create_relay('r', '{{"server": "s{number}", "routing_key": "q"}}')""")
+        pg.execute("SELECT outbox.emit('t', '{}')")
+        wait_until(lambda cause=cause: cause in str(pg.execute("SELECT last_error FROM outbox.stats()")), 20, options)
+        pg.execute("SELECT outbox.drop_relay('r')")
+    assert "s3cret" not in pg.log_text()
 
 
 def test_hosts_may_have_spaces_and_a_password_among_them_is_not_quoted(brokerless):
