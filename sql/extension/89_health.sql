@@ -17,6 +17,7 @@ CREATE OR REPLACE FUNCTION outbox.problems(
     UNION ALL SELECT * FROM outbox.queue_problems()
     UNION ALL SELECT * FROM outbox.pull_problems(max_delay)
     UNION ALL SELECT * FROM outbox.webhook_problems(max_delay)
+    UNION ALL SELECT * FROM outbox.certificate_problems()
     UNION ALL SELECT * FROM outbox.job_problems()
     UNION ALL SELECT * FROM outbox.schedule_problems(max_delay)
     UNION ALL SELECT * FROM outbox.trigger_problems()

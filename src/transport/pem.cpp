@@ -139,4 +139,15 @@ std::chrono::sys_seconds expiry_of(const std::string &chain)
     return std::chrono::sys_seconds(std::chrono::seconds(timegm(&time)));
 }
 
+std::chrono::seconds lifetime_of(const std::string &chain)
+{
+    const std::vector<Certificate> certificates = read_certificates(chain);
+    int days = 0;
+    int seconds = 0;
+    if (!certificates.empty())
+        ASN1_TIME_diff(&days, &seconds, X509_get0_notBefore(certificates.front().get()),
+                       X509_get0_notAfter(certificates.front().get()));
+    return std::chrono::days(days) + std::chrono::seconds(seconds);
+}
+
 } // namespace outbox::transport

@@ -16,5 +16,7 @@ void check_authorities(const std::string &certificates);
 
 // Of the first certificate. The latest time if it cannot be read.
 std::chrono::sys_seconds expiry_of(const std::string &chain);
+// How long the first certificate is valid in all. Zero if it cannot be read.
+std::chrono::seconds lifetime_of(const std::string &chain);
 
 } // namespace outbox::transport

@@ -29,6 +29,7 @@ def test_a_failing_event_is_skipped_and_resent(stage, receiver, kind):
         wait_until(lambda: subject.arrived() == [2], 60)
         assert call("resend", blocker) == 1
         assert session.execute("SELECT * FROM outbox.queue_problems()").fetchall() == []
+        assert session.execute("SELECT * FROM outbox.certificate_problems()").fetchall() == []
         if kind != "inbox":
             session.execute("CALL outbox.drain_destination(%s, 'a', '5 min')", (kind,))
     wait_until(lambda: subject.arrived() == [2, 1])

@@ -7,9 +7,10 @@ import psycopg
 import pytest
 
 from harness import handlers, jobs, processes, replicas, senders, sources
+from harness.certificates import Authority
 from harness.consumer import read_queue
 from harness.pages import blocks, problem_sections, run_sql, section
-from harness.receiver import create_webhook, wait_webhook
+from harness.receiver import alter_webhook, create_webhook, wait_webhook
 from harness.waiting import wait_until
 
 pytestmark = pytest.mark.extended
@@ -272,6 +273,20 @@ def webhook_far_behind(stage):
 
 
 @contextmanager
+def certificate_expires(stage):
+    def install(days):
+        made = authority.issue("client", days=days)
+        alter_webhook(stage.pg, "a", url=stage.receiver.url.replace("http", "https"),
+                      auth={"certificate": made.cert_file.read_text(), "key": made.key_file.read_text()})
+
+    authority = Authority(stage.pg.directory / "authority")
+    create_webhook(stage.pg, stage.receiver, "a")
+    install(days=1)
+    yield
+    install(days=30)
+
+
+@contextmanager
 def webhooks_restored(stage):
     create_webhook(stage.pg, stage.receiver, "a")
     create_webhook(stage.pg, stage.receiver, "unpaid")
@@ -383,6 +398,7 @@ CASES = {
     "webhook behind": (webhook_paused, LOOPBACK),
     "webhook backlog high": (webhook_paused, LOOPBACK),
     "scheduled events late": (restored_schedule, {}),
+    "certificate expires": (certificate_expires, LOOPBACK),
     "job failed": (job_failed, {}),
     "webhooks restored": (webhooks_restored, LOOPBACK),
     "webhook events soon lost": (webhook_far_behind, LOOPBACK),

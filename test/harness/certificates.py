@@ -42,14 +42,15 @@ class Authority:
         self._openssl("req", "-x509", "-newkey", "rsa:2048", "-nodes", "-subj", f"/CN={self.directory.name}",
                       "-keyout", self.directory / "ca.key", "-out", self.ca_file, "-days", "30")
 
-    def issue(self, name, *alternative_names, expired=False):
-        """A certificate for the names ("DNS:localhost", "IP:127.0.0.1")."""
+    def issue(self, name, *alternative_names, expired=False, days=30, old=False):
+        """A certificate for the names ("DNS:localhost", "IP:127.0.0.1"). An old one has been valid since 2020."""
         made = Certificate(self.directory / f"{name}.pem", self.directory / f"{name}.key")
         request = self.directory / f"{name}.csr"
         names = ["-addext", "subjectAltName=" + ",".join(alternative_names)] if alternative_names else []
         self._openssl("req", "-newkey", "rsa:2048", "-nodes", "-subj", f"/CN={name}", "-keyout", made.key_file,
                       "-out", request, *names)
-        validity = ["-startdate", "20200101000000Z", "-enddate", "20200102000000Z"] if expired else ["-days", "30"]
+        validity = ["-startdate", "20200101000000Z"] if expired or old else []
+        validity += ["-enddate", "20200102000000Z"] if expired else ["-days", days]
         self._openssl("ca", "-batch", "-notext", "-config", self.directory / "openssl.cnf", "-in", request,
                       "-out", made.cert_file, *validity)
         return made

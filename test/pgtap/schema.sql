@@ -53,7 +53,7 @@ SELECT functions_are('outbox', ARRAY[
     'distribute_config', 'fetch_shared_config', 'is_citus_coordinator', 'node_problems', 'node_report', 'shared_config',
     'shared_config_hash', 'shared_objects', 'hidden_by_trigger', 'note_other_nodes', 'warn_of_other_nodes',
     'history', 'next_samples', 'record_history',
-    'inheritance_problems', 'is_hypertable', 'dead_letter_depth', 'queue_problems',
+    'inheritance_problems', 'is_hypertable', 'dead_letter_depth', 'queue_problems', 'certificate_problems', 'imminent_expiry',
     'destination_status', 'inbox_status', 'is_stalled', 'lane_outcomes', 'lane_status', 'only_deaths', 'pull_status', 'relay_status', 'unroutable_since', 'webhook_status',
     'is_dormant', 'lost_trigger_problems', 'trigger_problems', 'wake_workers', 'worker_problems', 'workers',
     'database_problems', 'inflate', 'inbox_problems', 'job_problems', 'message_text', 'pull_problems', 'pull_stats', 'pull_worker_stats', 'relay_kind', 'relay_problems', 'webhook_problems']);

@@ -3,7 +3,7 @@
 #include "pg/guard.hpp"
 #include "pg/json_options.hpp"
 #include "relay/store/parked_table.hpp"
-#include "relay/webhook/endpoint_table.hpp"
+#include "relay/webhook_store/endpoint_table.hpp"
 #include "transport/login_doubt.hpp"
 
 namespace outbox::relay {

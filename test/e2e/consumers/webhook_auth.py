@@ -206,6 +206,34 @@ def test_pasted_pem_is_read_as_it_was_meant(pg, authority):
 
 
 @pytest.mark.extended
+def test_health_warns_before_the_client_certificate_of_any_destination_expires(with_roles, receiver, authority):
+    def warning():
+        (reasons,), = roles.run(pg, "monitor", "SELECT reasons FROM outbox.health()")
+        return "".join(reason for reason in reasons if "certificate expires" in reason)
+
+    pg, host = with_roles, receiver.url.removeprefix("http://")
+    made = authority.issue("expiring", days=1, old=True)
+    pg.execute("SELECT outbox.create_webhook('w', %s, %s)", (f"https://{host}", json.dumps({"auth": pem(made)})))
+    assert '1 of the destinations, such as webhook "w", whose client certificate expires at' in warning()
+    alter_webhook(pg, "w", auth=pem(authority.issue("renewed", days=15)))
+    assert warning() == ""
+    pg.execute(f"""CREATE SERVER s FOREIGN DATA WRAPPER outbox_relay
+                       OPTIONS (host '{host}', tls 'on', tls_cert_file '{made.cert_file}');
+                   CREATE USER MAPPING FOR PUBLIC SERVER s OPTIONS (user 'a', password 'b');
+                   CREATE FUNCTION handle(jsonb) RETURNS void LANGUAGE sql AS '';
+                   SELECT outbox.create_relay('r', '{{"server": "s"}}'),
+                          outbox.create_inbox('i', '{{"server": "s", "queue": "q", "handler": "handle"}}')""")
+    assert '2 of the destinations, such as inbox "i"' in warning()
+    pg.execute("DROP SERVER s CASCADE")
+    assert warning() == ""
+    pg.execute("SELECT outbox.create_relay('by_url')")
+    pg.set(outbox_relay__amqp_url=f"amqps://{host}", outbox_relay__tls_cert_file=str(made.cert_file))
+    wait_until(lambda: 'relay "by_url"' in warning(), 20)
+    authority.issue("expiring", days=1)       # short-lived, and just renewed
+    assert warning() == ""
+
+
+@pytest.mark.extended
 def test_only_a_lasting_outage_of_the_token_server_disables_a_webhook(pg, receiver, tokens):
     issue = tokens.answer
     failures = {"/short": iter([500]), "/lasting": itertools.repeat(500)}

@@ -62,6 +62,7 @@ ADVICE: dict[str | None, dict[str, str]] = {
     None: {
         "no keeper": "Read the server log, and check outbox_relay.databases and outbox_relay.max_lanes.",
         "no worker slot": "Raise max_worker_processes, and restart the server.",
+        "certificate expires": "Have a new client certificate issued. Give it to the webhook, or replace the broker's files.",
         "disk full": "Add disk space, or restore delivery and shorten outbox_relay.retention.",
         "log full": "Resolve the cause in the column kept_by of outbox.slices.",
         "archive fails": "Fix the error in outbox.stat_archive. The log grows until a retry succeeds.",
