@@ -21,6 +21,13 @@ using WebhookId = std::int64_t; // from the clock of event ids: the webhook rece
 inline constexpr const char *ping_type = "outbox.webhook.ping";
 inline constexpr const char *disabled_type = "outbox.webhook.disabled";
 
+// A ping whose request has no body needs no transform, which was written for rows and would probably skip it.
+inline bool transforms_pings(const Options &options)
+{
+    return options.has_transform() &&
+           transport::has_body(options.requests.find({.event_type = ping_type}, false).method);
+}
+
 // The deliveries of an event share one per body format.
 struct Content {
     std::string message_id;

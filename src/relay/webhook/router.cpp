@@ -30,7 +30,8 @@ Delivery delivery_of(const Config &config, const log::EventView &event, std::sha
             .content = std::move(content),
             .context = context_of(config.options, event),
             .change = config.options.mirror ? std::make_shared<MirrorChange>(mirror_change_of(event)) : nullptr,
-            .awaits_transform = config.options.has_transform()};
+            .awaits_transform =
+                event.event_type == ping_type ? transforms_pings(config.options) : config.options.has_transform()};
 }
 
 } // namespace

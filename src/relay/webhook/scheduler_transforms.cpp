@@ -156,6 +156,11 @@ void Scheduler::skip(Endpoint &endpoint, Position position, WallTime now)
     --endpoint.state.backlog;
     ++endpoint.state.filtered;
     ++counts_.filtered;
+    if (delivery.content->event_type == ping_type)
+        log_attempt(endpoint, {.message_id = delivery.content->message_id,
+                               .event_type = ping_type,
+                               .at = now,
+                               .response = {.error = "the ping was not sent: the transform returned nothing for it"}});
     if (apply_skip(endpoint) && std::exchange(endpoint.has_failure_notice, false))
         notify({Notice::Kind::recovered, delivery.webhook}, now);
     write_behind(std::move(delivery), false);

@@ -7,6 +7,7 @@
 #include "relay/message/audience.hpp"
 #include "relay/store/parked_table.hpp"
 #include "relay/store/relay_table.hpp"
+#include "relay/webhook_store/endpoint_table.hpp"
 #include "relay/webhook/router.hpp"
 #include "worker/notes.hpp"
 
@@ -75,6 +76,23 @@ void write_to_log(const Notice &notice)
     }
 }
 
+// The worker runs the transform later and as another role, so the call cannot know its result.
+void notice_obstacles_to_ping(const std::string &name)
+{
+    const auto [options, backoff_until] =
+        pg::select<std::string, pg::Value>("SELECT options, backoff_until FROM outbox.webhooks WHERE name = $1", {name})
+            .at(0);
+    if (const char *until = backoff_until ? backoff_until->c_str() : nullptr)
+        pg::call([&] { ereport(NOTICE, errmsg("the ping waits for the webhook's backoff, until %s", until)); });
+    if (transforms_pings(options_of(options)))
+        pg::call([] {
+            ereport(NOTICE, errmsg("the ping is sent only if the transform returns a body for it"),
+                    errhint("outbox.webhook_attempts will show the result. To bypass the transform, add \"%s\": \"GET "
+                            "/\" to the option \"requests\".",
+                            ping_type));
+        });
+}
+
 } // namespace
 
 pg_uuid_t ping(const std::string &name)
@@ -91,6 +109,7 @@ pg_uuid_t ping(const std::string &name)
     if (state == "paused" || state == "disabled")
         throw pg::Error("webhook \"" + name + "\" is " + state, ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
                         "Call " + pg::function_for(pg::Verb::resume, "webhook") + " first.");
+    notice_obstacles_to_ping(name);
     const log::NewEvent event{.event_type = as_text(ping_type),
                               .payload = as_text(payload),
                               .workspace_id = as_text(workspace_id),

@@ -233,6 +233,25 @@ def test_health_warns_before_the_client_certificate_of_any_destination_expires(w
     assert warning() == ""
 
 
+def test_a_ping_that_a_transform_would_skip_is_sent_or_says_why_not(pg, receiver):
+    pg.execute("CREATE FUNCTION document(event jsonb, destination text) RETURNS jsonb RETURN event #> '{payload,data}'")
+    create_webhook(pg, receiver, "w", transform="document", body="batch")
+    notices = []
+    with pg.connect() as session:
+        session.add_notice_handler(lambda notice: notices.append(notice.message_primary))
+        session.execute("SELECT outbox.ping_webhook('w')")
+        assert notices == ["the ping is sent only if the transform returns a body for it"]
+        wait_webhook(pg, "w", "state = 'active' AND last_error = 'the ping was not sent: the transform returned nothing for it'")
+        assert pg.execute("SELECT * FROM outbox.problems('0') WHERE problem ~ 'webhook'") == []
+        receiver.answer = lambda _: (429, {"retry-after": "600"}, b"")
+        alter_webhook(pg, "w", requests={"outbox.webhook.ping": "GET /health"})
+        session.execute("SELECT outbox.ping_webhook('w')")
+        wait_webhook(pg, "w", "backoff_until IS NOT NULL")
+        assert [(request.method, request.path) for request in receiver.requests] == [("GET", "/w/health")]
+        session.execute("SELECT outbox.ping_webhook('w')")
+        assert [notice.partition(",")[0] for notice in notices[1:]] == ["the ping waits for the webhook's backoff"]
+
+
 @pytest.mark.extended
 def test_only_a_lasting_outage_of_the_token_server_disables_a_webhook(pg, receiver, tokens):
     issue = tokens.answer
