@@ -36,10 +36,8 @@ List *reported_tables()
 {
     List *tables = NIL;
     ListCell *cell = nullptr;
-    foreach (
-        cell,
-        reported(
-            "SELECT objid, NULL::text FROM pg_catalog.pg_event_trigger_ddl_commands() WHERE object_type = 'table'"))
+    foreach (cell, reported("SELECT objid, NULL::text FROM pg_catalog.pg_event_trigger_ddl_commands()"
+                            " WHERE object_type IN ('table', 'foreign table')"))
         tables = list_append_unique_oid(tables, static_cast<Reported *>(lfirst(cell))->object);
     return tables;
 }

@@ -188,9 +188,10 @@ void warn_of_missing_index(const pg::Vector<Partition> &partitions, const Value 
 
 bool adds_parent(Node *command)
 {
-    if (IsA(command, CreateStmt))
-        return castNode(CreateStmt, command)->inhRelations != NIL &&
-               castNode(CreateStmt, command)->partbound == nullptr;
+    if (IsA(command, CreateStmt) || IsA(command, CreateForeignTableStmt)) {
+        const auto *create = reinterpret_cast<const CreateStmt *>(command); // the second begins with the first
+        return create->inhRelations != NIL && create->partbound == nullptr;
+    }
     return has_subcommand(command, AT_AddInherit);
 }
 
