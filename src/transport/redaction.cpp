@@ -41,12 +41,14 @@ std::string as_ascii_line(std::string_view text)
     return line;
 }
 
-// A form has + for a space, and base64url has - and _ for + and /.
+// A form has + for a space, and base64url has - and _ for + and /. Servers also quote in another case.
 std::string in_one_alphabet(std::string text)
 {
     std::ranges::replace(text, ' ', '+');
     std::ranges::replace(text, '-', '+');
     std::ranges::replace(text, '_', '/');
+    std::ranges::transform(text, text.begin(),
+                           [](char c) { return c >= 'A' && c <= 'Z' ? static_cast<char>(c - 'A' + 'a') : c; });
     return text;
 }
 
@@ -82,7 +84,7 @@ std::string without_secrets(std::string_view text, const std::vector<std::string
     for (std::size_t begin = 0, end = 0; begin < line.size(); begin = end + 1) {
         bool hides = false;
         for (end = begin; end < line.size() && line[end] != ' '; ++end)
-            hides |= is_secret[end];
+            hides |= is_secret[end] || line.substr(end).starts_with("&#"); // HTML escapes can break up every run
         if (!hides || !shown.ends_with(mark))
             shown.append(shown.empty() ? "" : " ").append(hides ? mark : line.substr(begin, end - begin));
     }

@@ -118,6 +118,7 @@ def test_a_token_servers_reason_is_shown_without_any_spelling_of_a_secret(pg, re
     secret = 'Zq+8/K= é%41"w7>>>Xv???3Tj'
     encoded = quote(secret, safe="")
     spellings = [secret, encoded, quote_plus(secret), quote(encoded), encoded.replace("%2B", "%2b"), "Url9Key5Hx2Q"]
+    spellings += ["uRL9kEY5hX2q", "".join(f"&#{ord(each)};" for each in secret)]
     spellings += [encode((before + text).encode()).decode() for encode in (base64.b64encode, base64.urlsafe_b64encode)
                   for before in ("", "m", "me", "me:") for text in (secret, encoded)]
     quotations = [form for text in spellings for form in (text, f"'{text[:10]}...'", f"***{text[-10:]}")]
