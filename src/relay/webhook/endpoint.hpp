@@ -121,6 +121,7 @@ struct Tokens {
     bool follows_refusal = false; // the previous token got a 401, and no request has succeeded with this one
     WallTime failing_since{};     // of the token server, which is no outage of the receiver
     TokenClient client{};
+    std::shared_ptr<AccessToken> set_aside{}; // by a reload; it serves again if the token server is unavailable
 };
 
 // What tells a receiver that sheds load from an event that it cannot handle (retry_policy.cpp).

@@ -94,7 +94,8 @@ void Scheduler::configure(Config config, const State &state, WallTime now)
         config.credentials = endpoint.config.credentials;
     else
         endpoint.tokens = {};
-    endpoint.tokens.current.reset(); // whoever retries, resumes or pings may have granted the client a right
+    if (endpoint.tokens.current) // whoever retries, resumes or pings may have granted the client a right
+        endpoint.tokens.set_aside = std::exchange(endpoint.tokens.current, nullptr);
     endpoint.config = std::move(config);
     apply_state(endpoint, state, now);
     if (has_new_rate && old_rate > 0 && state.failing_since == WallTime{})

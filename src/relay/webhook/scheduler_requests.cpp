@@ -208,6 +208,10 @@ void Scheduler::take_token(Endpoint &endpoint, const Credentials &asked_with, co
         return;
     TokenAnswer answer = endpoint.tokens.client.take(asked_with.auth, response, now.steady);
     endpoint.tokens.current = std::move(answer.token);
+    const bool is_unavailable = response.status == 0 || response.status / 100 == 5;
+    if (auto old = std::exchange(endpoint.tokens.set_aside, nullptr);
+        old && is_unavailable && now.steady < old->renew_at)
+        endpoint.tokens.current = std::move(old);
     if (endpoint.tokens.current) {
         endpoint.tokens.failing_since = {};
         return;

@@ -254,6 +254,16 @@ def test_a_ping_that_a_transform_would_skip_is_sent_or_says_why_not(pg, receiver
 
 
 @pytest.mark.extended
+def test_a_ping_keeps_a_valid_token_while_the_token_server_is_down(pg, receiver, tokens):
+    create_webhook(pg, receiver, "w", auth=tokens.auth)
+    emit(pg, 1)
+    receiver.wait(1)
+    tokens.answer = lambda _: 503
+    pg.execute("SELECT outbox.ping_webhook('w')")
+    assert (token_of(receiver.wait(2)[1]), len(tokens.requests)) == ("token-no-1", 2)
+
+
+@pytest.mark.extended
 def test_only_a_lasting_outage_of_the_token_server_disables_a_webhook(pg, receiver, tokens):
     issue = tokens.answer
     failures = {"/short": iter([500]), "/lasting": itertools.repeat(500)}
