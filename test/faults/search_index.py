@@ -86,8 +86,7 @@ class Trial:
     def settle(self):
         """Waits until nothing is pending, and returns the number of dead letters."""
         def is_idle():
-            # The short schedule soon disables the webhook, and a refused event dies only after another has succeeded.
-            self.pg.execute("SELECT outbox.resume_destination('webhook', name) FROM outbox.webhooks WHERE state = 'disabled'")
+            # A refused event dies only after another has succeeded.
             if self.pg.value("SELECT backlog > 0 FROM outbox.webhooks"):
                 self.pg.execute("INSERT INTO issues SELECT least(min(id), 0) - 1, '\"other\"' FROM issues")
                 return False

@@ -284,7 +284,9 @@ bool apply_failure(Endpoint &endpoint, Delivery &delivery, const HttpResponse &r
     if (resume_at > now)
         state.not_before = std::max(state.not_before, resume_at);
     delivery.next_attempt = resume_at;
-    if (says_endpoint_is_gone(delivery, response) || has_outlasted_schedule(endpoint, state.outage_since, now))
+    // Two refused rows of a quiet table look like an outage, and a disabled mirror would not send their corrections.
+    if (says_endpoint_is_gone(delivery, response) ||
+        (!endpoint.config.options.mirror && has_outlasted_schedule(endpoint, state.outage_since, now)))
         return disable(endpoint, now);
     const auto failing_for = now - delivery.first_failed_at;
     if (is_overloaded && endpoint.config.stores_first_failures && failing_for < longest_excuse) {

@@ -102,7 +102,7 @@ std::string error_in_body(const std::string &member, const Delivery &first, std:
         return carries_items ? "the response is not a JSON object with the member \"" + member + "\"" : "";
     if (relay::is_one_of(found->second, {"false", "null", "0", "", "[]", "{}"}))
         return "";
-    return "the response reports a failure in \"" + member + "\": see outbox.webhook_attempts";
+    return "the response reports a failure in \"" + member + "\": see outbox.webhook_attempts.response";
 }
 
 // Servers such as nginx answer only with status 400.

@@ -5,7 +5,7 @@ import threading
 
 import pytest
 
-from harness.receiver import create_webhook, wait_webhook
+from harness.receiver import alter_webhook, create_webhook, wait_webhook
 from harness.waiting import wait_until
 
 SCHEMA = """
@@ -66,6 +66,13 @@ def test_nothing_is_replaced_by_a_skipped_replayed_or_emitted_event(pg, receiver
           "(delivered, dead, replaced) = (3, 2, 0)")
     write(pg, "UPDATE t SET name = 'a+b'; UPDATE t SET name = 'skip'", "(backlog, dead, replaced) = (0, 0, 2)")
     assert accepted(receiver)[3:] == ["a", "b"]
+
+
+@pytest.mark.extended
+def test_refused_rows_do_not_disable_a_mirror(pg, receiver):
+    alter_webhook(pg, "w", retry_schedule=[1])
+    write(pg, "INSERT INTO t VALUES (1, 'bad'), (2, 'bad')", "failed >= 4")
+    write(pg, "UPDATE t SET name = 'good'", "(delivered, state) = (2, 'active')")
 
 
 @pytest.mark.extended
