@@ -20,7 +20,8 @@ echo "$name" >> calls
 [[ ! -e $name.hang ]] || { echo $$ > pid.new; mv pid.new pid; exec sleep 60; }
 [[ ! -e $name.fail ]]
 """
-PARTS = ["unit", "regress", "pgtap", "faults", "monitor", "fuzz", "image", "git", "readme", "bookworm", "trixie", "forky"]
+PARTS = ["unit", "regress", "pgtap", "faults", "monitor", "fuzz", "image", "git", "readme", "bookworm", "trixie", "forky",
+         "experimental"]
 
 
 class Checkout:
@@ -61,7 +62,7 @@ def checkout(tmp_path):
 def test_only_the_failed_part_is_repeated(checkout):
     checkout.write("regress.fail", "")
     assert checkout.run() == (1, PARTS)
-    assert "| regress | FAILED |" in checkout.output and "11 of 12 parts have passed" in checkout.output
+    assert "| regress | FAILED |" in checkout.output and "12 of 13 parts have passed" in checkout.output
     (checkout.top / "regress.fail").unlink()
     assert checkout.run("--status") == (1, [])
     assert checkout.run() == (0, ["regress"])
