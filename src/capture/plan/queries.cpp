@@ -312,17 +312,20 @@ text *answer_object(const char *key, const ReadyQuery &ready, Call *call, const 
     return object;
 }
 
-bool shows_hidden_value(const Rule &rule, Relation table, int index)
+// An input that "columns" omits, or that the SQL may remove by its name, counts too, unless the rule asks for the
+// result.
+bool shows_hidden_value(const Rule &rule, const RowUse &use, Relation table, int index)
 {
-    const auto is_hidden = [&](int number) {
-        const char *name = get_attname(rule.table, static_cast<AttrNumber>(number), false);
-        return rule.exclude.has(name) || rule.mask.has_name(name);
-    };
+    const auto is_hidden = [&](const char *name) { return rule.exclude.has(name) || rule.mask.has_name(name); };
+    Form_pg_attribute column = TupleDescAttr(RelationGetDescr(table), index);
+    const bool is_wanted = rule.captures(column) || use.has_in_string(NameStr(column->attname));
     ListCell *cell = nullptr;
-    foreach (cell, stored_inputs(table, rule.table, index))
-        if (is_hidden(lfirst_node(Var, cell)->varattno))
+    foreach (cell, stored_inputs(table, rule.table, index)) {
+        const char *input = get_attname(rule.table, lfirst_node(Var, cell)->varattno, false);
+        if (is_hidden(input) || (!is_wanted && (!rule.captures(input) || use.has_in_string(input))))
             return true;
-    return is_hidden(index + 1);
+    }
+    return is_hidden(NameStr(column->attname));
 }
 
 // SQL such as to_jsonb($1) - 'card' must not publish the card under another name. A virtual column that shows a hidden
@@ -338,7 +341,9 @@ void compile_virtual_inputs(const Rule &rule, Queries *queries)
         if (!pg::is_virtual(TupleDescAttr(columns, i)))
             continue;
         Relation table = relation_open(rule.table, AccessShareLock);
-        if (list_member_int(use.named, i + 1) || (use.is_whole && !shows_hidden_value(rule, table, i)))
+        const bool is_selected = list_member_int(use.named, i + 1); // also by $1.*
+        const bool is_named = is_selected && use.has_identifier(NameStr(TupleDescAttr(columns, i)->attname));
+        if (is_named || ((is_selected || use.is_whole) && !shows_hidden_value(rule, use, table, i)))
             queries->virtual_columns.add(table, rule.table, rule.owner, i);
         relation_close(table, AccessShareLock);
     }

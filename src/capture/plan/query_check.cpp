@@ -1,5 +1,6 @@
 #include "capture/plan/query_check.hpp"
 
+#include "capture/rule/sql_tokens.hpp"
 #include "pg/compat.hpp"
 
 extern "C" {
@@ -43,6 +44,28 @@ bool find_row_use(Node *node, void *found)
         use.is_whole = true;
     else
         return pg::compat::walk_tree(node, find_row_use, found);
+    return false;
+}
+
+template <typename F>
+bool has_token(const List *texts, F &&matches)
+{
+    ListCell *cell = nullptr;
+    foreach (cell, texts)
+        for (const Token &token : tokens_of(static_cast<const char *>(lfirst(cell))))
+            if (matches(token))
+                return true;
+    return false;
+}
+
+bool has_enclosed_word(std::string_view text, std::string_view word)
+{
+    const auto is_boundary = [&](std::size_t at) {
+        return at < text.size() && strchr("'\"${}, \t\n", text[at]) != nullptr;
+    };
+    for (std::size_t at = 0; (at = text.find(word, at + 1)) != std::string_view::npos;)
+        if (is_boundary(at - 1) && is_boundary(at + word.size()))
+            return true;
     return false;
 }
 
@@ -137,6 +160,18 @@ bool is_changed_row(const void *node)
 void RowUse::add(SPIPlanPtr plan)
 {
     (void)find_row_use(static_cast<Node *>(linitial(only_statement(plan).query_list)), this);
+    texts = lappend(texts, pstrdup(only_statement(plan).query_string));
+}
+
+bool RowUse::has_identifier(const char *name) const
+{
+    return has_token(texts, [&](const Token &token) { return token.is_name(name); });
+}
+
+bool RowUse::has_in_string(const char *name) const
+{
+    return has_token(texts,
+                     [&](const Token &token) { return token.name == nullptr && has_enclosed_word(token.text, name); });
 }
 
 void check_rule_query(SPIPlanPtr plan, QueryGives gives)

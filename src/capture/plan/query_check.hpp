@@ -28,8 +28,12 @@ bool is_changed_row(const void *node);
 struct RowUse {
     List *named = NIL; // attribute numbers
     bool is_whole = false;
+    List *texts = NIL; // of the queries
 
     void add(SPIPlanPtr plan);
+    bool has_identifier(const char *name) const;
+    // As a word of a string, such as '{card,pin}'.
+    bool has_in_string(const char *name) const;
 };
 
 bool is_whole_object(const ColumnList &columns);

@@ -80,6 +80,14 @@ def test_a_whole_row_shows_no_hidden_value_unless_the_sql_names_the_column(price
             assert events(priced, f"{DATA} -> 'shown'", LIFE[0], LIFE[-1])[0] == total
 
 
+def test_a_value_that_the_sql_removes_does_not_return_in_a_virtual_column(priced):
+    for hiding, sql, total in [({}, "to_jsonb($1) - 'id'", 6), ({}, "to_jsonb($1) - '{id,b}'::text[]", None),
+                               ({"columns": "id"}, "to_jsonb($1)", None),
+                               ({"exclude": "b"}, "(SELECT to_jsonb(r) FROM (SELECT $1.*) AS r)", None)]:
+        track(priced, hiding | {"enrich": {"shown": sql}})
+        assert events(priced, f"{DATA} #> '{{shown,total}}'", LIFE[0], LIFE[-1])[0] == total, sql
+
+
 def test_the_keys_of_a_rule_can_name_them(either):
     either.execute("ALTER TABLE priced ADD is_gone bool GENERATED ALWAYS AS (a > 3)")
     context = dict.fromkeys(["ordering_key", "workspace_id", "project_id", "initiator_id"], "total")
