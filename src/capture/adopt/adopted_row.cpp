@@ -1,6 +1,5 @@
 #include "capture/adopt/adopted_row.hpp"
 
-#include "capture/plan/trigger_rule.hpp"
 #include "capture/write/emit.hpp"
 #include "capture/write/restored_rows.hpp"
 #include "capture/write/schedule.hpp"
@@ -21,7 +20,8 @@ namespace outbox::capture {
 
 namespace {
 
-// Each statement has an FmgrInfo for each partition, which keeps the compiled columns.
+// Each statement has an FmgrInfo for each partition, which keeps the compiled columns. They are the partition's own,
+// because locking its parent now could deadlock with a migration.
 HeapTuple complete_row(const RowReader &reader, const TriggerData &call, FmgrInfo *function)
 {
     if (likely(!reader.has_virtual_columns()))
@@ -29,7 +29,7 @@ HeapTuple complete_row(const RowReader &reader, const TriggerData &call, FmgrInf
     if (function->fn_extra == nullptr) {
         MemoryContext caller = MemoryContextSwitchTo(function->fn_mcxt);
         function->fn_extra = new (palloc(sizeof(VirtualColumns)))
-            VirtualColumns(reader.virtual_columns(call.tg_relation, table_of_rule(*call.tg_trigger, call.tg_relation)));
+            VirtualColumns(reader.virtual_columns(call.tg_relation, RelationGetRelid(call.tg_relation)));
         MemoryContextSwitchTo(caller);
     }
     return static_cast<VirtualColumns *>(function->fn_extra)->tuple_of(call.tg_trigslot);

@@ -214,6 +214,17 @@ def test_an_adopted_table_can_map_them(priced):
         priced.execute("ALTER TABLE outbox ADD CHECK (NOT sent) NOT VALID")
 
 
+def test_a_write_to_an_adopted_partition_does_not_lock_its_parent(priced):
+    priced.execute(OUTBOX.removesuffix(";") + """PARTITION BY RANGE (id); CREATE TABLE part PARTITION OF outbox DEFAULT;
+                                                 SELECT outbox.adopt('outbox')""")
+    insert = MESSAGE.replace("outbox", "part")
+    with priced.connect() as writer:
+        writer.execute(insert)
+        writer.execute(f"BEGIN; {insert}")
+        assert priced.execute("SELECT mode FROM pg_locks WHERE relation = 'outbox'::regclass AND pid = %s",
+                              (writer.info.backend_pid,)) == []
+
+
 def test_a_pull_reads_them_at_the_source(priced, make_server):
     source = sources.open_source(make_server(shared_preload_libraries=""))
     sources.prepare(priced, source, OUTBOX + MESSAGE)
