@@ -66,10 +66,10 @@ bool *wanted_columns(Relation table, const Rule &rule)
 }
 
 // A row too large for a JSON value leaves no image.
-Jsonb *try_image(Relation table, TupleTableSlot *row, const bool *wanted)
+Jsonb *try_image(Relation table, Oid written_for, TupleTableSlot *row, const bool *wanted)
 {
     Jsonb *image = nullptr;
-    (void)pg::attempt([&] { image = image_of_row(table, row, wanted); });
+    (void)pg::attempt([&] { image = image_of_row(table, written_for, row, wanted); });
     return image;
 }
 
@@ -156,8 +156,8 @@ log::EventId record_failure(const TriggerData &call, const CapturePlan *plan, co
         {.column = "xid", .value = FullTransactionIdGetDatum(GetTopFullTransactionId())},
         {.column = "target", .value = ObjectIdGetDatum(target)},
         log::NamedValue::of("operation", cstring_to_text(name_of(owed.operation))),
-        log::NamedValue::of("row_key", try_image(table, owed.row, key)),
-        log::NamedValue::of("row_data", try_image(table, owed.row, wanted_columns(table, rule))),
+        log::NamedValue::of("row_key", try_image(table, rule.table, owed.row, key)),
+        log::NamedValue::of("row_data", try_image(table, rule.table, owed.row, wanted_columns(table, rule))),
         log::NamedValue::of("sqlstate", cstring_to_text(unpack_sql_state(error.sqlerrcode))),
         log::NamedValue::of("message", cstring_to_text(error.message != nullptr ? error.message : "")),
         log::NamedValue::of("detail", optional_text(error.detail)),

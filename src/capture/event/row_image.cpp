@@ -28,10 +28,10 @@ char *text_of(Oid type, Datum value)
 }
 
 // Null for a null. A virtual column may be what identifies the row.
-char *text_of_column(Relation table, TupleTableSlot *slot, int index)
+char *text_of_column(Relation table, Oid written_for, TupleTableSlot *slot, int index)
 {
     VirtualColumns computed;
-    computed.add(table, RelationGetRelid(table), table->rd_rel->relowner, index);
+    computed.add(table, written_for, table->rd_rel->relowner, index);
     const Row row = computed.empty() ? Row{slot->tts_values, slot->tts_isnull} : computed.row_of(slot);
     return row.nulls[index] ? nullptr
                             : text_of(TupleDescAttr(RelationGetDescr(table), index)->atttypid, row.values[index]);
@@ -48,7 +48,7 @@ void push_member(pg::compat::JsonbState *state, const char *name, const char *te
 
 } // namespace
 
-Jsonb *image_of_row(Relation table, TupleTableSlot *row, const bool *wanted)
+Jsonb *image_of_row(Relation table, Oid written_for, TupleTableSlot *row, const bool *wanted)
 {
     TupleDesc columns = RelationGetDescr(table);
     slot_getallattrs(row);
@@ -62,7 +62,7 @@ Jsonb *image_of_row(Relation table, TupleTableSlot *row, const bool *wanted)
             continue;
         const char *text = nullptr;
         if ((!row->tts_isnull[i] || pg::is_virtual(column)) &&
-            pg::attempt([&] { text = text_of_column(table, row, i); }) != nullptr)
+            pg::attempt([&] { text = text_of_column(table, written_for, row, i); }) != nullptr)
             continue;
         push_member(&state, NameStr(column->attname), text);
         empty = false;

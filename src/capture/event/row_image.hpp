@@ -16,7 +16,7 @@ extern "C" {
 namespace outbox::capture {
 
 // `wanted`: a flag for each of the table's attributes. A value that cannot be read is left out; null: nothing is left.
-Jsonb *image_of_row(Relation table, TupleTableSlot *row, const bool *wanted);
+Jsonb *image_of_row(Relation table, Oid written_for, TupleTableSlot *row, const bool *wanted);
 
 // A slot that holds the row. Raises what a type's input function does.
 TupleTableSlot *row_of_image(Relation table, Jsonb *image);

@@ -242,7 +242,8 @@ void emit_if_untold(const Reconciliation &run, const KnownEvents &known, TupleTa
     const text *entity_id = entity_id_of(run, row);
     if (has_event_since(known, entity_id, changed_at))
         return;
-    TupleTableSlot *present = find_and_lock(run.lookup, image_of_row(run.table, row, run.lookup.identity));
+    TupleTableSlot *present =
+        find_and_lock(run.lookup, image_of_row(run.table, RelationGetRelid(run.table), row, run.lookup.identity));
     // The lock of the row does not stop the writers of its lists.
     if (present != nullptr && run.plan->has_lists)
         lock_key(entity_key_of(*run.plan, row_of(*run.plan, present)));

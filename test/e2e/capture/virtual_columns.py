@@ -175,6 +175,12 @@ def test_reconcile_finds_rows_by_them_and_computes_them_for_deleted_rows(priced)
         ("docs.deleted", "a", "a" * 2000), ("docs.created", "b", "b" * 2000)]
 
 
+def test_a_failure_records_the_value_that_the_tracked_table_gives(either):
+    track(either, NAMED | {"on_failure": "record", "enrich": {"fails": "1 / ($1.a - 2)"}})
+    either.execute(LIFE[0])
+    assert '"total": "6"' in either.value("SELECT to_jsonb(f)::text FROM outbox.capture_failure AS f")
+
+
 def test_a_rule_follows_their_migrations(either):
     track(either, NAMED | {"condition": "total > 0", "enrich": {"again": "$1.total"}})
     assert events(either, DATA, LIFE[0], "ALTER TABLE priced RENAME total TO sum",
