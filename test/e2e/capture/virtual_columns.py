@@ -5,14 +5,18 @@ import json
 import psycopg
 import pytest
 
-from harness import replicas, roles, sources
+from harness import build, replicas, roles, sources
 from harness.waiting import wait_until
+
+
+@pytest.fixture(scope="module", autouse=True)
+def needs_18(pg_config):
+    if int(build.major_version(pg_config)) < 18:
+        pytest.skip("needs PostgreSQL 18")
 
 
 @pytest.fixture
 def priced(brokerless):
-    if brokerless.version_number() < 180000:
-        pytest.skip("this server has none")
     brokerless.execute("CREATE TABLE priced (id int PRIMARY KEY, a int, b int, total int GENERATED ALWAYS AS (a * b) VIRTUAL)")
     return brokerless
 

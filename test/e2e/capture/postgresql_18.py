@@ -6,7 +6,7 @@ from concurrent.futures import ThreadPoolExecutor
 import psycopg
 import pytest
 
-from harness import roles, sources
+from harness import build, roles, sources
 from harness.postgres import Postgres
 from harness.waiting import wait_blocked
 
@@ -17,10 +17,14 @@ UNVALIDATED = """
 RATES = "CREATE TABLE rates (id int4range, valid int4range, price int, PRIMARY KEY (id, valid WITHOUT OVERLAPS));"
 
 
+@pytest.fixture(scope="module", autouse=True)
+def needs_18(pg_config):
+    if int(build.major_version(pg_config)) < 18:
+        pytest.skip("needs PostgreSQL 18")
+
+
 @pytest.fixture
 def pg(brokerless: Postgres) -> Postgres:
-    if brokerless.version_number() < 180000:
-        pytest.skip("this server is too old")
     return brokerless
 
 
