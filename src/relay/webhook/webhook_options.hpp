@@ -12,17 +12,17 @@ struct Options {
     std::string workspace_id; // these two: "" matches every event
     std::string project_id;
     relay::Body body = relay::Body::envelope;
-    bool sends_lines = false;          // the body "ndjson" is a batch with this
     int batch_events = 50;             // these three: of the body "batch"
     int batch_body_size = 1024 * 1024; // bytes
     int linger = 5;                    // milliseconds
     std::string error_member;
-    bool mirror = false;
     Routes requests;
     HeaderOptions headers;
     std::optional<bool> trace_headers;
     std::string ca; // PEM
     bool log_requests = false;
+    bool mirror = false;
+    bool sends_lines = false; // the body "ndjson" is a batch with this
     relay::HandlerOptions transform{.timeout = relay::default_transform_timeout};
     int timeout = 15'000; // milliseconds
     double max_rate = 0;  // requests per second; 0: no limit
