@@ -78,7 +78,7 @@ std::optional<SourceState> ask_source(Oid subscription)
     // The subscription's worker gets the same error, and health() reports that one.
     const char *connection_string = nullptr;
     auto look_up = [&] { connection_string = pg::compat::connection_string_of(subscription); };
-    if (pg::call([&] { return pg::attempt(look_up); }) != nullptr)
+    if (pg::call([&] { return pg::attempt(look_up); }) != nullptr || connection_string == nullptr)
         return std::nullopt;
     const auto deadline = std::chrono::steady_clock::now() + patience;
     const auto attend = [&] {
