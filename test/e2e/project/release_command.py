@@ -90,10 +90,10 @@ def test_a_part_that_may_have_left_out_tests_does_not_count_as_passed(checkout):
 
 def test_a_platform_waits_for_the_package_that_it_upgrades_from(checkout):
     checkout.write("bookworm.fail", "")
-    assert checkout.run() == (1, PARTS[:-2])
+    assert checkout.run() == (1, PARTS[:-3])
     assert "| trixie | not run: needs the package of bookworm |" in checkout.output
     (checkout.top / "bookworm.fail").unlink()
-    assert checkout.run() == (0, PARTS[-3:])
+    assert checkout.run() == (0, PARTS[-4:])
 
 
 def test_an_interruption_stops_the_running_part_and_the_next_call_starts_with_it(checkout):

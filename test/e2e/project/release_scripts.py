@@ -106,8 +106,8 @@ def test_nothing_is_published_if_a_file_is_missing(checkout: Checkout, pattern: 
 
 
 @pytest.mark.parametrize("variables, status, publications", [
-    ({}, 0, ["create", *["push"] * 9, "edit"]),
-    ({"IS_DRAFT": "true"}, 0, ["delete", "create", *["push"] * 9, "edit"]),
+    ({}, 0, ["create", *["push"] * 12, "edit"]),
+    ({"IS_DRAFT": "true"}, 0, ["delete", "create", *["push"] * 12, "edit"]),
     ({"IS_DRAFT": "false"}, 1, []),
     ({"FAILING": "api *"}, 1, []),
     ({"FAILING": "manifest add *volume_arm64*"}, 1, []),
