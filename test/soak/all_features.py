@@ -121,14 +121,14 @@ class Soak:
 
     def load(self, seconds):
         """Returns whether the server stayed up."""
-        # The last outage needs its client until it is over.
+        # The operator's last step may wait for a consumer to drain or to recover, so the clients stop after it.
         with Activities(self._seed, self.findings) as lasting, Activities(self._seed, self.findings) as activities:
             lasting.repeat("the failing client", partial(client.accept_tickets, self._connect("failing client", client.ROLE)),
                            CLIENT_INTERVAL)
+            for each in self._clients:
+                lasting.repeat("a client", each.transaction, CLIENT_INTERVAL)
             self._start_application(activities)
             self._start_administration(activities)
-            for each in self._clients:
-                activities.repeat("a client", each.transaction, CLIENT_INTERVAL)
             activities.repeat("the consumers", self._deliveries.collect, COLLECT_INTERVAL)
             for name, levels in self.levels.items():
                 activities.repeat(f"measuring {name}", levels.sample, SAMPLE_INTERVAL)
