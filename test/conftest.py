@@ -46,6 +46,12 @@ def pytest_collection_modifyitems(items):
     items.sort(key=lambda item: (item.path.parent.name != "faults" and item.path.stem not in SLOW_FILES, -tests_in[item.path], item.path))
 
 
+def pytest_runtest_setup(item):
+    since = item.get_closest_marker("since")
+    if since and int(build.major_version(os.environ.get("OUTBOX_PG_CONFIG"))) < since.args[0]:
+        pytest.skip(f"needs PostgreSQL {since.args[0]}")
+
+
 @pytest.fixture(scope="session")
 def workdir():
     path = Path(tempfile.mkdtemp(prefix="outbox_relay.", dir=os.environ.get("OUTBOX_WORK")))

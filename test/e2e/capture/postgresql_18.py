@@ -6,7 +6,7 @@ from concurrent.futures import ThreadPoolExecutor
 import psycopg
 import pytest
 
-from harness import build, roles, sources
+from harness import roles, sources
 from harness.postgres import Postgres
 from harness.waiting import wait_blocked
 
@@ -16,11 +16,7 @@ UNVALIDATED = """
 # An id of another type would need btree_gist.
 RATES = "CREATE TABLE rates (id int4range, valid int4range, price int, PRIMARY KEY (id, valid WITHOUT OVERLAPS));"
 
-
-@pytest.fixture(scope="module", autouse=True)
-def needs_18(pg_config):
-    if int(build.major_version(pg_config)) < 18:
-        pytest.skip("needs PostgreSQL 18")
+pytestmark = pytest.mark.since(18)
 
 
 @pytest.fixture

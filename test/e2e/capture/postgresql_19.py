@@ -6,16 +6,12 @@ from concurrent.futures import ThreadPoolExecutor
 import psycopg
 import pytest
 
-from harness import build, replicas
+from harness import replicas
 from harness.waiting import wait_until
 
 ITEM = "CREATE TABLE item (id serial PRIMARY KEY, n int, note text)"
 
-
-@pytest.fixture(scope="module", autouse=True)
-def needs_19(pg_config):
-    if int(build.major_version(pg_config)) < 19:
-        pytest.skip("needs PostgreSQL 19")
+pytestmark = pytest.mark.since(19)
 
 
 @pytest.fixture(params=[{}, {"coalesce": True}], ids=["plain", "coalescing"])

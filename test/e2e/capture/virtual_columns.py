@@ -5,14 +5,10 @@ import json
 import psycopg
 import pytest
 
-from harness import build, replicas, roles, sources
+from harness import replicas, roles, sources
 from harness.waiting import wait_until
 
-
-@pytest.fixture(scope="module", autouse=True)
-def needs_18(pg_config):
-    if int(build.major_version(pg_config)) < 18:
-        pytest.skip("needs PostgreSQL 18")
+pytestmark = pytest.mark.since(18)
 
 
 @pytest.fixture
