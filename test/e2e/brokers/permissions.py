@@ -16,8 +16,8 @@ LEASES = r"^outbox_relay\.lease\..*"
 @pytest.fixture
 def connect(stage):
     """connect(configure): the relay logs in as a user that may write to the exchange, and gets 20 events."""
-    def as_writer(configure=LEASES, port=stage.broker.port):
-        stage.broker.change_user("set_permissions", "writer", "/", configure, "^outbox$", "^$")
+    def as_writer(configure=LEASES, write="^outbox$", port=stage.broker.port):
+        stage.broker.change_user("set_permissions", "writer", "/", configure, write, "^$")
         stage.pg.set(outbox_relay__amqp_url=f"amqp://writer:w@127.0.0.1:{port}/%2f")
         stage.write(20)
 
@@ -39,8 +39,9 @@ def test_a_user_that_may_only_write_publishes_without_a_lease_but_not_beside_its
     lease = stage.pg.value("SELECT format('outbox_relay.lease.%s.default.0-2', log_id) FROM outbox.installation")
     with stage.broker.connect() as other:
         other.channel().queue_declare(lease, exclusive=True)
-        connect(configure="^$")
+        connect(configure="^$", write=".*")     # since 4.2.6, RabbitMQ hides a queue from users without any permission on it
         assert stage.wait_state("waiting for lease", timeout=20)["published"] == 0
+        stage.broker.change_user("set_permissions", "writer", "/", "^$", "^outbox$", "^$")
     stage.wait_settled()
     assert stage.wait_state("idle")["detail"] == "publishes without a lease: the broker's user may not declare queues"
     assert stage.report().exact()
