@@ -1,5 +1,6 @@
 #include "capture/plan/trigger_rule.hpp"
 
+#include "capture/rule/defaults.hpp"
 #include "capture/rule/hypertable.hpp"
 #include "capture/rule/target.hpp"
 #include "pg/attempt.hpp"
@@ -79,10 +80,12 @@ CapturePlan *compile_trigger_rule(Rule *rule, const Trigger &trigger, Relation t
 
     // TRUNCATE needs nothing of the rows, and goes by also if the rule does not fit them any more.
     const bool of_table = TRIGGER_FOR_TRUNCATE(trigger.tgtype);
-    if (of_table)
+    if (of_table) {
         complete_names(rule, entity_name);
-    else
+    } else {
+        default_to_unvalidated_key(rule, table);
         complete_rule(rule, table, entity_name);
+    }
     // Making a partition asks for no privilege on the rule: its owner must not lend the SQL his own.
     rule->table = written_for;
     rule->owner = owner;

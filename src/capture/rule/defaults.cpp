@@ -1,6 +1,7 @@
 // What a rule says about a table: defaults taken from the table, and names that must be columns of it.
 #include "capture/rule/rule.hpp"
 
+#include "capture/rule/defaults.hpp"
 #include "capture/rule/search_path.hpp"
 
 extern "C" {
@@ -31,7 +32,7 @@ void default_to_column(Value *value, TupleDesc columns, const char *name)
     value->given = true;
 }
 
-enum class KeyKind : std::uint8_t { primary, replica_identity, unique };
+enum class KeyKind : std::uint8_t { primary, replica_identity, unique, unvalidated };
 
 bool is_key(HeapTuple tuple, TupleDesc columns, KeyKind kind)
 {
@@ -40,9 +41,12 @@ bool is_key(HeapTuple tuple, TupleDesc columns, KeyKind kind)
         return index->indisprimary;
     if (kind == KeyKind::replica_identity && !index->indisreplident)
         return false;
+    const auto is_not_null = [&](AttrNumber number) {
+        return number > 0 && (kind == KeyKind::unvalidated ? TupleDescAttr(columns, number - 1)->attnotnull
+                                                           : pg::is_never_null(columns, number - 1));
+    };
     return index->indisunique && index->indisvalid && heap_attisnull(tuple, Anum_pg_index_indpred, nullptr) &&
-           std::all_of(index->indkey.values, index->indkey.values + index->indnkeyatts,
-                       [&](AttrNumber number) { return number > 0 && pg::is_never_null(columns, number - 1); });
+           std::all_of(index->indkey.values, index->indkey.values + index->indnkeyatts, is_not_null);
 }
 
 bool is_key(Oid index, TupleDesc columns, KeyKind kind)
@@ -162,6 +166,16 @@ Value key_columns(Relation table)
 {
     const Oid index = key_index(table);
     return index_columns(index, RelationGetDescr(table));
+}
+
+void default_to_unvalidated_key(Rule *rule, Relation table)
+{
+    if (rule->entity_id.given || OidIsValid(key_index(table)))
+        return;
+    ListCell *cell = nullptr;
+    foreach (cell, RelationGetIndexList(table))
+        if (!rule->entity_id.given && is_key(lfirst_oid(cell), RelationGetDescr(table), KeyKind::unvalidated))
+            rule->entity_id = index_columns(lfirst_oid(cell), RelationGetDescr(table));
 }
 
 void require_unique_entities(Relation table, const Rule &rule)

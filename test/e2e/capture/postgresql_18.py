@@ -42,6 +42,12 @@ def test_a_column_is_a_key_only_once_not_null_is_validated(pg: Postgres) -> None
     assert changes(pg) == ["t.created 7"]
 
 
+def test_a_manual_trigger_keeps_the_only_key_that_it_had_in_1_4(pg: Postgres) -> None:
+    pg.execute(UNVALIDATED + """CREATE TRIGGER own AFTER INSERT ON t FOR EACH ROW EXECUTE FUNCTION outbox.capture('{}');
+                                INSERT INTO t VALUES (7)""")
+    assert changes(pg) == ["t.created 7"]
+
+
 def test_a_rule_and_its_backfill_take_the_next_key(pg: Postgres) -> None:
     roles.install(pg).execute(UNVALIDATED + "ALTER TABLE t ADD id int NOT NULL UNIQUE DEFAULT 5")
     roles.track(pg, "postgres", "t", columns=["id", "code"])
