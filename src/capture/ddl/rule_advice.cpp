@@ -49,7 +49,9 @@ void note_omitted_virtual(const Rule &rule, const char *column)
         !rule.exclude.has(column) && !rule.enrich.has_name(column))
         ereport(NOTICE,
                 errmsg("events of table \"%s\" will omit the virtual column \"%s\"", get_rel_name(rule.table), column),
-                errhint("To publish it, list it with the other columns in the rule's \"columns\"."));
+                errhint("To publish it, name it in the rule's \"columns\", with every other column to publish, or add "
+                        "(coalesce($1, $2)).%s to \"enrich\".",
+                        quote_identifier(column)));
 }
 
 void warn_of_published(const Rule &rule, const char *column)
@@ -77,6 +79,20 @@ bool is_hidden_by_any(List *rules, const char *column)
             get_attnum(rule.table, column) != InvalidAttrNumber && !rule.publishes(column))
             return true;
     return false;
+}
+
+// A masked column is refused as a key. One that is generated from it may be a digest, or may be the value itself.
+void warn_of_revealing_key(const Rule &given, const Rule &rule, const char *column)
+{
+    const std::array keys{given.entity_id, rule.ordering_key, rule.workspace_id, rule.project_id, rule.initiator_id};
+    if (rule.mask.count + rule.exclude.count > 0 &&
+        std::ranges::any_of(keys, [&](const Value &key) { return key.has(column); }) &&
+        is_generated_from_hidden(rule, column))
+        ereport(WARNING,
+                errmsg("key column \"%s\" of table \"%s\" is generated from a hidden one", column,
+                       get_rel_name(rule.table)),
+                errdetail("The identity and the context of an event are sent as they are."),
+                errhint("If it is confidential, name another column with outbox.alter_rule()."));
 }
 
 void warn_of_secret_key(const Rule &given, const Rule &rule, const char *column)
@@ -203,6 +219,7 @@ void advise_on_rule(Relation table, const Rule &given, const Rule &rule)
     for (int i = 0; i < RelationGetNumberOfAttributes(table); i++) {
         const char *column = pstrdup(NameStr(TupleDescAttr(RelationGetDescr(table), i)->attname));
         note_omitted_virtual(rule, column);
+        warn_of_revealing_key(given, rule, column);
         if (looks_secret(rule.table, column) || is_hidden_by_any(inherited_rules, column) ||
             is_generated_from_hidden(rule, column)) {
             warn_of_published(rule, column);

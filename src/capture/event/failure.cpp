@@ -37,16 +37,6 @@ Value identifying_columns(Relation table, const Rule &rule)
     return key.count > 0 ? key : rule.entity_id;
 }
 
-// The late event of a deleted row computes its virtual columns from the image.
-void want_inputs(Relation table, const Rule &rule, bool *wanted)
-{
-    ListCell *cell = nullptr;
-    for (int i = 0; i < RelationGetNumberOfAttributes(table); i++)
-        foreach (cell, wanted[i] ? stored_inputs(table, rule.table, i) : NIL)
-            if (const AttrNumber input = lfirst_node(Var, cell)->varattno; input > 0)
-                wanted[input - 1] = true;
-}
-
 // What the event would be made of. What the rule leaves out may be meant to be kept out of the log; but SQL of the rule
 // may look at any column.
 bool *wanted_columns(Relation table, const Rule &rule)
@@ -61,7 +51,6 @@ bool *wanted_columns(Relation table, const Rule &rule)
     for (const Value *names : {&rule.entity_id, &rule.ordering_key, &rule.soft_delete, &rule.workspace_id,
                                &rule.project_id, &rule.initiator_id})
         want(*names, columns, wanted);
-    want_inputs(table, rule, wanted);
     return wanted;
 }
 

@@ -27,14 +27,23 @@ char *text_of(Oid type, Datum value)
     return OidOutputFunctionCall(output, value);
 }
 
-// Null for a null. A virtual column may be what identifies the row.
-char *text_of_column(Relation table, Oid written_for, TupleTableSlot *slot, int index)
+// The image keeps the result, because the rule may hide the inputs. It is null if the expression fails.
+char *text_of_virtual(Relation table, Oid written_for, TupleTableSlot *slot, int index)
 {
-    VirtualColumns computed;
-    computed.add(table, written_for, table->rd_rel->relowner, index);
-    const Row row = computed.empty() ? Row{slot->tts_values, slot->tts_isnull} : computed.row_of(slot);
-    return row.nulls[index] ? nullptr
-                            : text_of(TupleDescAttr(RelationGetDescr(table), index)->atttypid, row.values[index]);
+    char *text = nullptr;
+    (void)pg::attempt([&] {
+        VirtualColumns computed;
+        computed.add(table, written_for, table->rd_rel->relowner, index);
+        if (const Row row = computed.row_of(slot); !row.nulls[index])
+            text = text_of(TupleDescAttr(RelationGetDescr(table), index)->atttypid, row.values[index]);
+    });
+    return text;
+}
+
+bool is_in_image(Jsonb *image, const char *column)
+{
+    JsonbValue found;
+    return getKeyJsonValueFromContainer(&image->root, column, static_cast<int>(strlen(column)), &found) != nullptr;
 }
 
 void push_member(pg::compat::JsonbState *state, const char *name, const char *text)
@@ -61,8 +70,10 @@ Jsonb *image_of_row(Relation table, Oid written_for, TupleTableSlot *row, const 
         if (!wanted[i] || column->attisdropped)
             continue;
         const char *text = nullptr;
-        if ((!row->tts_isnull[i] || pg::is_virtual(column)) &&
-            pg::attempt([&] { text = text_of_column(table, written_for, row, i); }) != nullptr)
+        if (pg::is_virtual(column))
+            text = text_of_virtual(table, written_for, row, i);
+        else if (!row->tts_isnull[i] &&
+                 pg::attempt([&] { text = text_of(column->atttypid, row->tts_values[i]); }) != nullptr)
             continue;
         push_member(&state, NameStr(column->attname), text);
         empty = false;
@@ -79,6 +90,8 @@ TupleTableSlot *row_of_image(Relation table, Jsonb *image)
     const int nest_level = enter_rule_settings(image_search_path);
     for (int i = 0; i < columns->natts; i++) {
         Form_pg_attribute column = TupleDescAttr(columns, i);
+        if (pg::is_virtual(column) && is_in_image(image, NameStr(column->attname)))
+            column->attgenerated = ATTRIBUTE_GENERATED_STORED; // in this slot, so that it is not computed again
         const char *text = is_stored(column) ? image_text(image, NameStr(column->attname)) : nullptr;
         row->tts_isnull[i] = text == nullptr;
         row->tts_values[i] = text != nullptr ? value_of_text(column, text) : Datum{0};

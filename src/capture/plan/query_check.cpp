@@ -47,6 +47,15 @@ bool find_row_use(Node *node, void *found)
     return false;
 }
 
+// CASE WHEN $1 IS NULL THEN $2 ELSE $1 END, which is coalesce() written out.
+bool chooses_present_row(const CaseExpr &choice)
+{
+    const auto *first = linitial_node(CaseWhen, choice.args);
+    const auto *test = IsA(first->expr, NullTest) ? castNode(NullTest, first->expr) : nullptr;
+    return list_length(choice.args) == 1 && test != nullptr && test->nulltesttype == IS_NULL &&
+           is_changed_row(test->arg) && is_changed_row(first->result) && is_changed_row(choice.defresult);
+}
+
 template <typename F>
 bool has_token(const List *texts, F &&matches)
 {
@@ -150,6 +159,8 @@ bool is_whole_object(const ColumnList &columns)
 
 bool is_changed_row(const void *node)
 {
+    if (IsA(node, CaseExpr))
+        return chooses_present_row(*static_cast<const CaseExpr *>(node));
     if (IsA(node, CoalesceExpr)) {
         const List *choices = static_cast<const CoalesceExpr *>(node)->args;
         return list_length(choices) == 2 && is_changed_row(linitial(choices)) && is_changed_row(lsecond(choices));

@@ -39,6 +39,9 @@ Node *expression_of_column(Relation table, Oid written_for, int index)
 void describe_column_error(void *name)
 {
     errcontext("computing virtual column \"%s\" for an event", static_cast<const char *>(name));
+    if (ERRCODE_TO_CATEGORY(geterrcode()) == ERRCODE_DATA_EXCEPTION)
+        errhint("To correct or delete a row whose expression fails, give the rule \"on_failure\": \"record\", change "
+                "the row, and call outbox.reconcile().");
 }
 
 } // namespace
@@ -82,6 +85,8 @@ Row VirtualColumns::row_of(TupleTableSlot *slot) const
     std::copy_n(slot->tts_isnull, nulls.size(), nulls.begin());
     for (const auto &[index, expression] : columns_) {
         Form_pg_attribute column = TupleDescAttr(slot->tts_tupleDescriptor, index);
+        if (column->attgenerated == ATTRIBUTE_GENERATED_STORED) // by row_of_image()
+            continue;
         ErrorContextCallback description{
             .previous = error_context_stack, .callback = describe_column_error, .arg = NameStr(column->attname)};
         error_context_stack = &description;

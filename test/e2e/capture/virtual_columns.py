@@ -31,6 +31,7 @@ PARTITIONED = """
 LIFE = ["INSERT INTO priced VALUES (1, 2, 3)", "UPDATE priced SET a = 3, b = 2", "UPDATE priced SET a = 4", "DELETE FROM priced"]
 MODES = [{}, {"serialize": "commit"}, {"coalesce": True, "on_failure": "record"}]
 NAMED = {"columns": ["id", "total"]}
+EITHER_ROW = "CASE WHEN $1 IS NULL THEN $2 ELSE $1 END"
 DATA = "payload -> 'data'"
 CHANGE = f"event_type, {DATA} -> 'total', payload -> 'previous_attributes'"
 
@@ -75,7 +76,7 @@ def test_sql_in_a_rule_gets_their_values(either, sql):
 
 def test_a_whole_row_shows_no_hidden_value_unless_the_sql_names_the_column(priced):
     for hiding in {"exclude": "b"}, {"mask": {"b": "redact"}}, {"exclude": "total"}:
-        for sql, total in ("to_jsonb($1) -> 'total'", None), ("$1.total", 6):
+        for sql, total in ("to_jsonb($1) -> 'total'", None), ("$1.total", 6), (f"({EITHER_ROW}).total", 6):
             track(priced, hiding | {"enrich": {"shown": sql}})
             assert events(priced, f"{DATA} -> 'shown'", LIFE[0], LIFE[-1])[0] == total
 
@@ -86,6 +87,13 @@ def test_a_value_that_the_sql_removes_does_not_return_in_a_virtual_column(priced
                                ({"exclude": "b"}, "(SELECT to_jsonb(r) FROM (SELECT $1.*) AS r)", None)]:
         track(priced, hiding | {"enrich": {"shown": sql}})
         assert events(priced, f"{DATA} #> '{{shown,total}}'", LIFE[0], LIFE[-1])[0] == total, sql
+
+
+def test_a_key_that_is_generated_from_a_hidden_column_gets_a_warning(priced):
+    warning = 'key column "total" of table "priced" is generated from a hidden one'
+    for key in "entity_id", "ordering_key", "initiator_id":
+        assert warning not in track(priced, {key: "total"})
+        assert warning in track(priced, {key: "total", "mask": {"b": "redact"}})
 
 
 def test_the_keys_of_a_rule_can_name_them(either):
@@ -120,7 +128,7 @@ def test_a_failing_expression_matters_only_to_a_rule_that_uses_it(priced):
     track(priced, NAMED | {"enrich": {"new": "$2 IS NULL AND (coalesce($1, $2)).total = 0"}})
     assert events(priced, DATA, "INSERT INTO priced VALUES (1, 2, 0)") == [{"id": 1, "total": 0, "new": True}]
     track(priced, {"columns": "ratio"})
-    with pytest.raises(psycopg.errors.DivisionByZero, match='virtual column "ratio"'):
+    with pytest.raises(psycopg.errors.DivisionByZero, match='(?s)"on_failure".*virtual column "ratio"'):
         priced.execute("UPDATE priced SET b = 1")
     for mode in MODES:
         track(priced, mode | {"columns": "ratio", "on_failure": "record"})
@@ -179,6 +187,17 @@ def test_a_failure_records_the_value_that_the_tracked_table_gives(either):
     track(either, NAMED | {"on_failure": "record", "enrich": {"fails": "1 / ($1.a - 2)"}})
     either.execute(LIFE[0])
     assert '"total": "6"' in either.value("SELECT to_jsonb(f)::text FROM outbox.capture_failure AS f")
+
+
+@pytest.mark.parametrize("mode", MODES, ids=str)
+def test_a_failure_keeps_no_unpublished_input_and_a_deleted_row_needs_none(priced, mode):
+    priced.execute("ALTER TABLE priced ADD ratio int GENERATED ALWAYS AS (a / (b - 3));" + LIFE[0])
+    track(priced, mode | {"columns": ["total", "ratio"], "on_failure": "record"})
+    assert events(priced, DATA, LIFE[-1]) == []
+    assert priced.value("SELECT row_data FROM outbox.capture_failure") == {"id": "1", "total": "6", "ratio": None}
+    assert events(priced, f"event_type, {DATA}", "SELECT outbox.reconcile('priced')") == [
+        ("priced.deleted", {"total": 6, "ratio": None})]
+    assert priced.execute("TABLE outbox.capture_failure") == []
 
 
 def test_a_rule_follows_their_migrations(either):
