@@ -86,7 +86,10 @@ void warn_of_changed_values(const Rule &rule, const SchemaChange &column)
     ereport(WARNING, errmsg("this change alters the data of table \"%s\" without events", get_rel_name(rule.table)),
             errdetail("Its rule uses column \"%s\" of \"%s\". Consumers keep the old values.", column.name,
                       get_rel_name(column.object)),
-            errhint("Send the rows again with outbox.backfill()."));
+            errhint("Send the rows again with outbox.backfill().%s",
+                    column.object == rule.table && rule.entity_id.has(column.name)
+                        ? " Their entity_id changes, so consumers must also remove the old entities."
+                        : ""));
 }
 
 // A constant of the enum's type has refused the command by now. A string, as in state::text = 'paid', may mean

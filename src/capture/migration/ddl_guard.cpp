@@ -137,9 +137,14 @@ bool check(StoredRule stored, const SchemaChange &change, bool command_alters_co
         detail = psprintf("%s The change affects list \"%s\", which reads table \"%s\".", detail, list->name,
                           list->table.text());
     if (dependency != Dependency::other || (command_alters_columns && rule.on_failure.is("block")))
-        ereport(ERROR, errcode(ERRCODE_DEPENDENT_OBJECTS_STILL_EXIST),
-                errmsg("this change would break the rule of table \"%s\"", table), errdetail("%s", detail),
-                errhint("%s", hint_for(stored)));
+        ereport(
+            ERROR, errcode(ERRCODE_DEPENDENT_OBJECTS_STILL_EXIST),
+            errmsg("this change would break the rule of table \"%s\"", table), errdetail("%s", detail),
+            errhint("%s%s", hint_for(stored),
+                    change.kind == Kind::value_renamed
+                        ? " A rule cannot name the new value yet. In one transaction, remove the SQL that names the "
+                          "old one, rename it, and put the SQL back."
+                        : ""));
     ereport(WARNING, errmsg("this change breaks the rule of table \"%s\"", table), errdetail("%s", detail),
             errhint("Restore what the rule reads, or change the rule, before the next write to the table."));
     return false;

@@ -42,6 +42,17 @@ def test_each_rule_that_uses_the_values_gets_a_warning(brokerless: Postgres) -> 
         *(f'this change alters the data of table "{table}" without events' for table in sorted(AFFECTED))]
 
 
+def test_the_hint_for_a_value_in_a_condition_can_be_followed(brokerless: Postgres) -> None:
+    brokerless.execute(TYPES)
+    roles.track(brokerless, "postgres", "lines", condition="state = 'paid'")
+    with pytest.raises(psycopg.errors.DependentObjectsStillExist, match="In one transaction"):
+        brokerless.execute(RENAME)
+    alter = "SELECT outbox.alter_rule('lines', jsonb_build_object('condition', {}))".format
+    brokerless.execute(";".join([alter("NULL"), RENAME, alter("$$state = 'settled'$$")]))
+    brokerless.execute("INSERT INTO lines VALUES (1, 'new'), (2, 'settled')")
+    assert brokerless.execute("SELECT entity_id FROM outbox.event") == [("2",)]
+
+
 def test_an_adopted_table_keeps_its_processed_status(brokerless: Postgres) -> None:
     brokerless.execute(TYPES + """
         CREATE TABLE messages (type text, payload json, status state);
