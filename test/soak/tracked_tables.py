@@ -141,6 +141,9 @@ def create_mixed(pg, name, owner, features):
             "mask": {"note": "redact"}, "ignore": ["updated_at"], "exclude": ["note"], "excluded_changes": True,
             "watch": ["id", "workspace_id", "amount", "note", "updated_at", "deleted_at"]}
     roles.run(pg, owner, MIXED.format(name=name, partitioning=PARTITIONS.format(name=name) * ("partitions" in features)))
+    if "enrich" in features and pg.version_number() >= 180000:
+        roles.run(pg, owner, f"ALTER TABLE {name} ADD computed text GENERATED ALWAYS AS (upper(workspace_id)) VIRTUAL")
+        keys["enrich"]["computed"] = "(coalesce($1, $2)).computed"
     roles.track(pg, owner, name, **{key: value for key, value in keys.items() if key in features})
     additions = {"exclude": " - 'note'",
                  "lists": with_list("tags", f"{name}_tag", "item", "tag"), "mask": """ || '{"note": "[redacted]"}'""",
