@@ -9,12 +9,6 @@
 
 namespace outbox::jobs {
 
-namespace {
-
-constexpr int max_webhook_backlog = 2000;
-
-} // namespace
-
 Receiver::Receiver(int relay_id, WebhookId webhook_id) : relay_id_(relay_id), webhook_id_(webhook_id)
 {
     const auto rows =
@@ -72,13 +66,16 @@ std::string Receiver::address() const
     return webhook_id_ ? to_relay + "," + member(relay::to_webhook_header, *webhook_id_) : to_relay;
 }
 
+// The ORDER BY asks for a plain index scan. A bitmap scan would not mark the entries of delivered rows as dead, and
+// would read them all again at each call.
 bool Receiver::has_settled(std::uint64_t xid, log::EventId id) const
 {
     static pg::Query<> unsettled(R"sql(
         SELECT FROM outbox.relay, generate_series(0, lanes - 1) AS lane
          WHERE relay_id = $1 AND outbox.state_of(relay_id, lane::int2, $2, $3::xid8) <> 'processed'
          UNION ALL
-        SELECT FROM outbox.webhook_delivery WHERE webhook_id = $4 AND next_attempt_at IS NOT NULL AND attempts = 0 AND id + 0 <= $2
+        (SELECT FROM outbox.webhook_delivery WHERE webhook_id = $4 AND next_attempt_at IS NOT NULL AND attempts = 0 AND id + 0 <= $2
+          ORDER BY next_attempt_at LIMIT 1)
          LIMIT 1)sql");
     static pg::Query<> deferred(
         "SELECT FROM outbox.webhook_deferred WHERE webhook_id = $1 AND lowest_id <= $2 ORDER BY page LIMIT 1");
@@ -99,7 +96,7 @@ bool Receiver::is_paused() const
 int Receiver::room(JobId job_id) const
 {
     if (webhook_id_)
-        return std::clamp(options_.max_backlog / 2, 1, max_webhook_backlog) -
+        return std::clamp(options_.max_backlog / 2, 1, options_.max_queue()) -
                pg::select_value<int>(
                    "SELECT coalesce(max(backlog), 0)::int FROM outbox.webhook_state WHERE webhook_id = $1",
                    {webhook_id_});

@@ -58,6 +58,7 @@ class WebhookTransforms : public testing::Test {
         else
             results.bodies.push_back({"body"});
         now_.wall += 200ms;
+        now_.steady += 200ms;
         scheduler_.end_transforms(std::move(results), began, now_.wall);
         scheduler_.take_changes();
         return 200ms;
@@ -103,6 +104,34 @@ TEST_F(WebhookTransforms, ASlowTransformLeavesHalfOfTheTimeToRequests)
     while (scheduler_.endpoints().at(2).state.backlog > 0)
         turn();
     EXPECT_NEAR(static_cast<double>(scheduler_.endpoints().at(1).state.delivered), 10, 1); // 2000 turns last 10 runs
+}
+
+TEST_F(WebhookTransforms, TheTransformOfABacklogMayFillABatchForTheLingerTime)
+{
+    Config config{.id = 1, .name = "slow", .key = "secret"};
+    config.options.transform.function = "slow";
+    config.options.body = relay::Body::batch;
+    config.options.linger = 900;
+    scheduler_.configure(config, {}, now_.wall);
+    for (int i = 0; i < 20; i++)
+        add(1);
+    now_.wall += 1min;
+    now_.steady += 1min;
+    while (counts_.published < 2)
+        turn();
+    EXPECT_EQ(counts_.published, 1 + 5); // the first request did not wait, and a result takes 200 ms
+}
+
+TEST_F(WebhookTransforms, OnlyAnOverdueResultGetsItsEnvelopeStored)
+{
+    create(1, "slow");
+    const WallTime queued_at = now_.wall;
+    add(1);
+    turn();
+    add(1);
+    EXPECT_EQ(scheduler_.take_changes(queued_at).envelopes.size(), 0U);
+    add(1);
+    EXPECT_EQ(scheduler_.take_changes(now_.wall).envelopes.size(), 1U);
 }
 
 TEST_F(WebhookTransforms, ATimeoutPausesItsEndpoint)

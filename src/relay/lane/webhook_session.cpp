@@ -38,6 +38,7 @@ constexpr std::size_t round_size = 256;
 constexpr auto round_time = 40ms;
 constexpr auto load_interval = 5ms; // between loads from the table, and the most time that they take
 constexpr auto change_interval = 50ms;
+constexpr auto usual_delivery_time = 2s;
 
 struct ClientSettings {
     std::string proxy = pg::settings::webhook_proxy();
@@ -104,6 +105,7 @@ class WebhookSession final : public Session {
     webhook::Scheduler scheduler_{http_, max_requests_, lane_.display.counts()};
     webhook::Router router_{scheduler_, lane_.config.log};
     bool hears_of_changes_ = false;
+    bool is_finishing_ = false;
     bool fan_out_is_next_ = false; // rather than deferred events
     std::size_t in_round_ = 0;
     Time round_began_{};
@@ -279,7 +281,8 @@ void WebhookSession::store(bool reload)
         require_extension(lane_.identity);
         wait_for_parked(lane_.identity.relay_id); // outbox.drop_relay() holds this lock until it commits
         require_relay();
-        webhook::Changes changes = scheduler_.take_changes();
+        webhook::Changes changes =
+            scheduler_.take_changes(is_finishing_ ? WallTime::max() : wall_now() - usual_delivery_time);
         webhook::write_deliveries(changes);
         webhook::write_endpoints(changes, scheduler_.endpoints());
         webhook::announce(changes);
@@ -298,6 +301,7 @@ void WebhookSession::finish(std::optional<SessionEnd> end)
 {
     if (end != SessionEnd::yielded)
         await_responses(end == SessionEnd::oversized);
+    is_finishing_ = true;
     store();
 }
 

@@ -94,7 +94,7 @@ void Scheduler::configure(Config config, const State &state, WallTime now)
         config.credentials = endpoint.config.credentials;
     else
         endpoint.tokens = {};
-    if (endpoint.tokens.current) // whoever retries, resumes or pings may have granted the client a right
+    if (endpoint.tokens.current) // the operator may have granted the client a right
         endpoint.tokens.set_aside = std::exchange(endpoint.tokens.current, nullptr);
     endpoint.config = std::move(config);
     apply_state(endpoint, state, now);
@@ -156,7 +156,7 @@ bool Scheduler::may_keep_in_memory(const Endpoint &endpoint, const Delivery &del
         (endpoint.state.dead > 0 || endpoint.truncations > 0 || delivery.has_effect(Effect::truncate)))
         return false;
     const std::size_t memory_limit = endpoint.queue.empty() ? hard_memory_limit : soft_memory_limit;
-    const bool has_room = endpoint.queue.size() < max_queue && bytes_ < memory_limit;
+    const bool has_room = std::ssize(endpoint.queue) < endpoint.config.options.max_queue() && bytes_ < memory_limit;
     return has_room && endpoint.is_sending(now) && endpoint.all_in_memory();
 }
 
@@ -404,13 +404,13 @@ void Scheduler::evict(Endpoint &endpoint, std::optional<std::int64_t> key)
     endpoint.note_table_change();
 }
 
-Changes Scheduler::take_changes()
+Changes Scheduler::take_changes(WallTime overdue)
 {
     for (const WebhookId id : changes_.touched)
         for (Delivery &delivery : endpoints_.at(id).queue)
             if (!std::exchange(delivery.stored, true)) {
                 changes_.inserted.push_back(delivery);
-            } else if (delivery.envelope) {
+            } else if (delivery.envelope && delivery.queued_at < overdue) {
                 bytes_ -= delivery.envelope->body.size();
                 store_envelope(delivery);
             }
@@ -430,7 +430,7 @@ int Scheduler::load_size(const Endpoint &endpoint) const
     const Options &options = endpoint.config.options;
     const int rows_per_request = std::max(32, options.sends_batches() ? options.batch_events : 0);
     const int rows = bytes_ >= soft_memory_limit ? 1 : endpoint.failures > 0 ? endpoint.probe_size : rows_per_request;
-    return std::min<int>(endpoint.window * rows, max_queue);
+    return std::min(endpoint.window * rows, options.max_queue());
 }
 
 } // namespace outbox::webhook

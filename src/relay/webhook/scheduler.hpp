@@ -67,8 +67,6 @@ class Scheduler {
   public:
     // Of deferred events. A page of this size is not stored out of line, and is about one round of requests.
     static constexpr int ids_per_page = 200;
-    // Of one endpoint's deliveries in memory. It bounds the search for the next key without a request.
-    static constexpr std::size_t max_queue = 2000;
     // A longer wait for max_rate is stored as the endpoint's backoff, so that it survives the worker.
     static constexpr std::chrono::seconds longest_unstored_wait{1};
     using Endpoints = std::unordered_map<WebhookId, Endpoint>;
@@ -110,8 +108,9 @@ class Scheduler {
     // No other method may be called between these two. Returns whether there are new bodies to commit.
     std::vector<relay::TransformCall> begin_transforms(WallTime now);
     bool end_transforms(relay::TransformResults results, WallTime began, WallTime now);
-    // Every pending delivery counts as stored afterwards.
-    Changes take_changes();
+    // Every pending delivery counts as stored afterwards. A transform's result that stays in memory gets its envelope
+    // stored only if it was queued before `overdue`.
+    Changes take_changes(WallTime overdue = WallTime::max());
     // The next endpoint with room for deliveries from the table. Requires wants_load().
     const Endpoint &next_to_refill();
     int load_size(const Endpoint &endpoint) const;

@@ -68,6 +68,18 @@ CollectedBatch collect_batch(Endpoint &endpoint, Position first)
     return batch;
 }
 
+// The events of a backlog are older than the option "linger". So the time that their transform gets to fill the batch
+// counts from the last request.
+WallTime lingers_until(const Endpoint &endpoint, const CollectedBatch &batch, const Now &now)
+{
+    WallTime since = batch.deliveries.front()->queued_at;
+    if (!batch.may_grow || since > now.wall)
+        return {};
+    if (batch.untransformed != nullptr)
+        since = std::max(since, now.wall - std::chrono::ceil<WallTime::duration>(now.steady - endpoint.sent_at));
+    return since + std::chrono::milliseconds(endpoint.config.options.linger);
+}
+
 // Returns whether the deliveries get another try, with a new token.
 bool renews_token(Endpoint &endpoint, const AccessToken &used, std::span<const Position> deliveries, const Now &now)
 {
@@ -138,11 +150,10 @@ void Scheduler::send(Endpoint &endpoint, Position first, const Now &now)
         return;
     }
     CollectedBatch batch = collect_batch(endpoint, first);
-    const std::chrono::milliseconds linger(config.options.linger);
-    if (batch.may_grow && first->queued_at <= now.wall && now.wall < first->queued_at + linger) {
+    if (const WallTime until = lingers_until(endpoint, batch, now); now.wall < until) {
         if (batch.untransformed != nullptr)
             await_transform(endpoint, *batch.untransformed, now.wall);
-        return set_timer(endpoint, first->queued_at + linger);
+        return set_timer(endpoint, until);
     }
     transport::HttpRequest message = make_request(endpoint, batch.deliveries, now.wall);
     auto logged = config.options.log_requests ? std::optional(log_request(config, message)) : std::nullopt;

@@ -129,7 +129,7 @@ bool Scheduler::end_transforms(relay::TransformResults results, WallTime began, 
         endpoint->transform_was_slow = endpoint == served.back() && now - began > slow_run;
         transform_turns_.remove(endpoint->config.id);
         changes_.touched.insert(endpoint->config.id);
-        if (endpoint->queue.size() > 2 * max_queue || bytes_ >= hard_memory_limit)
+        if (std::ssize(endpoint->queue) / 2 > endpoint->config.options.max_queue() || bytes_ >= hard_memory_limit)
             evict(*endpoint, std::nullopt);
         list(*endpoint);
     }
@@ -137,7 +137,7 @@ bool Scheduler::end_transforms(relay::TransformResults results, WallTime began, 
     return has_new_bodies;
 }
 
-// Most results are delivered within one checkpoint, so the envelope is written only for those that take longer.
+// Most results are delivered soon, so the envelope is written only for those that take longer.
 void Scheduler::store_envelope(Delivery &delivery)
 {
     if (!delivery.envelope)

@@ -33,6 +33,9 @@ struct Options {
 
     bool has_transform() const { return !transform.function.empty(); }
     bool sends_batches() const { return body == relay::Body::batch; }
+    // How many deliveries the worker keeps in memory: enough to fill the concurrent requests. The limit bounds the
+    // search for the next key without a request.
+    int max_queue() const { return std::clamp(sends_batches() ? batch_events * max_in_flight : 0, 2000, 8000); }
     // A trace is internal, so a tenant gets it only on request. In a batch, each envelope has its own.
     bool sends_trace() const
     {

@@ -223,7 +223,9 @@ void schedule_for_mirrors(const Changes &changes)
     for (const auto *written : {&changes.inserted, &changes.updated, &changes.deleted})
         for (const Delivery &each : *written) {
             const bool is_pending = written != &changes.deleted && !each.dead;
-            if (is_pending && each.change && each.change->entity_id)
+            // It is still in memory, so no failed head of its key waits in the table.
+            const bool is_queued = written == &changes.inserted && each.stored;
+            if (is_pending && !is_queued && each.change && each.change->entity_id)
                 keys.add(each.webhook, each.key);
             else if (!is_pending && each.has_effect(Effect::truncate))
                 released.insert(each.webhook);
