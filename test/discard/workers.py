@@ -62,7 +62,10 @@ def test_a_mirror_replaces_a_failed_event_and_orders_a_truncate(brokerless, rece
     session = discarding("INSERT INTO t VALUES (1)")
     wait_webhook(brokerless, "w", "failed = 1")
     brokerless.execute("SELECT outbox.pause_destination('webhook', 'w')")
-    session.execute("DELETE FROM t; TRUNCATE u; INSERT INTO u VALUES (1)")
+    hints = []
+    session.add_notice_handler(lambda notice: hints.append(notice.message_hint))
+    session.execute("ALTER TABLE t ADD n int DEFAULT 1; DELETE FROM t; TRUNCATE u; INSERT INTO u VALUES (1)")
+    assert hints == ["Afterwards, send the rows with outbox.backfill()."]
     resume_with_discarded_caches(brokerless, "webhook", "w")
     types = [request.json["event_type"] for request in receiver.wait(3, timeout=800)]
     assert [each for each in types if each != "t.deleted"] == ["u.truncated", "u.created"]

@@ -15,7 +15,7 @@ AUTOVACUUM = {"autovacuum_naptime": "1s", "autovacuum_vacuum_threshold": "20", "
 ALTERATIONS = ("ALTER TABLE {0} ALTER updated_at SET STATISTICS 50", "ALTER TABLE {0} ALTER updated_at SET DEFAULT now()",
                "ALTER TABLE {0} ADD CONSTRAINT harmless CHECK (id IS NOT NULL) NOT VALID; ALTER TABLE {0} DROP CONSTRAINT harmless")
 # A dropped column takes memory in every session for good. Without a limit, they would look like a leak.
-ADD_AND_DROP = "ALTER TABLE {0} ADD spare int; ALTER TABLE {0} DROP spare"
+ADD_AND_DROP = "ALTER TABLE {0} ADD spare int DEFAULT 1; ALTER TABLE {0} DROP spare"
 MAX_DROPPED_COLUMNS = 50
 # The contract has no history, as after a schema-only restore.
 REBUILD = """

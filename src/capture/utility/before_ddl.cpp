@@ -7,6 +7,7 @@
 #include "capture/event/key_wait.hpp"
 #include "capture/queue/commit_queue.hpp"
 #include "capture/utility/entity_locks.hpp"
+#include "capture/utility/mirror_advice.hpp"
 #include "pg/before_commit.hpp"
 
 extern "C" {
@@ -80,6 +81,7 @@ void on_utility(PlannedStmt *planned, const char *text, bool read_only_tree, Pro
     if (context != PROCESS_UTILITY_SUBCOMMAND) {
         record_baselines_before(planned->utilityStmt);
         record_meanings(planned->utilityStmt);
+        warn_of_stale_mirrors(planned->utilityStmt);
     }
     if (IsA(planned->utilityStmt, CreateTrigStmt))
         require_capture_privilege(*castNode(CreateTrigStmt, planned->utilityStmt));

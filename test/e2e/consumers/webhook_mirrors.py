@@ -5,6 +5,7 @@ import threading
 
 import pytest
 
+from harness import roles
 from harness.receiver import alter_webhook, create_webhook, wait_webhook
 from harness.waiting import wait_until
 
@@ -134,3 +135,19 @@ def test_only_a_truncate_of_all_tables_of_a_type_is_sent(pg, receiver):
     write(pg, "LOCK t; TRUNCATE other; DROP TABLE other", "dead = 1 AND last_error ~ 'rows that still exist'")
     assert accepted(receiver)[-2:] == ["t.emptied", "b"]
     write(pg, "TRUNCATE t", "(delivered + replaced, dead) = (6, 0)")
+
+
+def test_a_command_that_changes_mirrored_rows_without_events_gets_a_warning(pg):
+    pg.execute("""CREATE TABLE p (id int PRIMARY KEY) PARTITION BY LIST (id); CREATE TABLE empty PARTITION OF p FOR VALUES IN (0);
+                  CREATE TABLE rest PARTITION OF p DEFAULT PARTITION BY LIST (id); CREATE TABLE leaf PARTITION OF rest DEFAULT;
+                  CREATE TABLE loose (LIKE p); INSERT INTO p VALUES (1); INSERT INTO loose VALUES (2); SELECT outbox.track('p')""")
+
+    def warns(command):
+        return 'this change will not reach the mirror of table "p"' in roles.warnings(pg, "postgres", f"BEGIN; {command}; ROLLBACK")
+
+    silent = ["TRUNCATE leaf", "DROP TABLE rest", "ALTER TABLE p DETACH PARTITION rest", "ALTER TABLE p ADD n int DEFAULT 1",
+              "ALTER TABLE rest ATTACH PARTITION loose FOR VALUES IN (2)"]
+    harmless = ["TRUNCATE leaf, p", "DROP TABLE IF EXISTS empty, missing", "ALTER TABLE p ADD n int", "TRUNCATE loose"]
+    assert list(filter(warns, silent + harmless)) == silent
+    alter_webhook(pg, "w", event_types="t.*")
+    assert not any(map(warns, silent))
