@@ -1,0 +1,134 @@
+-- Columns: what a table has right now, and which of its types are safe to convert to JSON.
+
+IF NOT is_update THEN
+    CREATE TYPE outbox.table_column AS (
+        number      int,
+        name        text,
+        type        oid,
+        base_type   oid,        -- without domains
+        conversion  text,       -- see conversion_of()
+        starts_live boolean     -- see starts_live()
+    );
+END IF;
+
+CREATE OR REPLACE FUNCTION outbox.is_built_in(type oid) RETURNS boolean LANGUAGE sql IMMUTABLE RETURN type < 10000;
+
+-- to_json() runs a user-defined type's cast to json, and the trigger would run it with the installer's privileges.
+--   built-in  to_json() looks for no cast.
+--   text      An enum or another scalar without a cast, or an array of them. Its text gives the same JSON, and runs no
+--             cast that its owner may add later.
+--   checked   Any other type, also one that is too new for the snapshot. Each row must ask is_trusted().
+CREATE OR REPLACE FUNCTION outbox.conversion_of(type oid) RETURNS text LANGUAGE sql STABLE
+RETURN CASE WHEN outbox.is_built_in(type) THEN 'built-in'
+            WHEN EXISTS (SELECT FROM pg_type AS scalar
+                          WHERE scalar.oid = (SELECT coalesce(nullif(typelem, 0), oid) FROM pg_type WHERE oid = type)
+                            AND typtype NOT IN ('c', 'd')
+                            AND NOT EXISTS (SELECT FROM pg_cast WHERE castsource = scalar.oid AND casttarget = 'json'::regtype))
+            THEN 'text' ELSE 'checked' END;
+
+-- Whether a catalog row has a newer version than the snapshot shows.
+CREATE OR REPLACE FUNCTION outbox.is_outdated(catalog text, xmax xid, ctid tid) RETURNS boolean LANGUAGE sql
+RETURN xmax <> 0 AND currtid2(catalog, ctid) <> ctid;
+
+-- A type is trusted if the installer or a superuser owns it, its cast and all types in it. Looking only at casts would not
+-- do, because a type's owner can create one at any moment. Arrays and domains never use casts of their own.
+CREATE OR REPLACE FUNCTION outbox.is_trusted(whole oid) RETURNS boolean
+    LANGUAGE plpgsql SET plan_cache_mode = force_generic_plan SET jit = off AS $$
+DECLARE
+    is_trusted boolean;
+    has_changed boolean;
+BEGIN
+    WITH RECURSIVE parts (type) AS (
+        SELECT whole
+        UNION ALL
+        SELECT part FROM parts, LATERAL (SELECT typrelid, typbasetype, typelem FROM pg_type WHERE oid = type OFFSET 0) AS t,
+               LATERAL (SELECT atttypid FROM pg_attribute WHERE attrelid = typrelid AND attnum > 0
+                        UNION ALL SELECT greatest(typbasetype, typelem)) AS inner_types(part)
+         WHERE NOT outbox.is_built_in(part))
+    SELECT bool_and(pg_has_role(owner, current_user, 'MEMBER')), bool_or(is_outdated) INTO is_trusted, has_changed
+      FROM parts, LATERAL (SELECT typtype, typelem, typowner, typrelid, xmax, ctid FROM pg_type WHERE oid = type OFFSET 0) AS t,
+           LATERAL (SELECT CASE WHEN typtype <> 'd' AND typelem = 0 THEN typowner END, outbox.is_outdated('pg_type', xmax, ctid)
+                    UNION ALL
+                    SELECT proowner, outbox.is_outdated('pg_proc', xmax, ctid) FROM pg_proc
+                     WHERE oid = (SELECT castfunc FROM pg_cast WHERE castsource = type AND casttarget = 'json'::regtype)
+                    UNION ALL
+                    SELECT NULL, outbox.is_outdated('pg_class', xmax, ctid) FROM pg_class WHERE oid = typrelid
+                    UNION ALL
+                    SELECT NULL, outbox.is_outdated('pg_attribute', xmax, ctid) FROM pg_attribute WHERE attrelid = typrelid
+                   ) AS facts(owner, is_outdated);
+    IF has_changed AND current_setting('transaction_isolation') IN ('repeatable read', 'serializable') THEN
+        RAISE serialization_failure USING HINT = 'Retry the transaction.',
+            MESSAGE = format('type %s has changed since the snapshot of this transaction', whole::regtype);
+    END IF;
+    RETURN has_changed IS FALSE AND is_trusted IS NOT FALSE;    -- has_changed is null if the snapshot lacks the type
+END $$;
+
+CREATE OR REPLACE FUNCTION outbox.is_number(type oid) RETURNS boolean LANGUAGE sql STABLE
+RETURN type::regtype::text IN ('smallint', 'integer', 'bigint', 'real', 'double precision', 'numeric');
+
+-- Whether a new row has null, false or 0 here. If not, the column cannot show with certainty that a row is soft-deleted.
+-- A default that uses other objects is not printed: in an old snapshot they may be gone, and pg_get_expr() would fail.
+CREATE OR REPLACE FUNCTION outbox.starts_live(target regclass, c outbox.table_column) RETURNS boolean LANGUAGE sql STABLE
+RETURN (SELECT CASE
+            WHEN attnotnull AND c.base_type <> 'boolean'::regtype AND NOT outbox.is_number(c.base_type) THEN false
+            WHEN attgenerated <> '' THEN true
+            WHEN EXISTS (SELECT FROM pg_depend WHERE classid = 'pg_attrdef'::regclass AND objid = d.oid
+                                                 AND deptype = 'n' AND refobjid <> c.type) THEN false
+            ELSE coalesce(pg_get_expr(adbin, adrelid), typdefault) ~ $$^[(']*(NULL|false|0|0\.0+)[)']*(::[^+*/-]+)?\Z$$ END
+          FROM pg_attribute JOIN pg_type AS t ON t.oid = atttypid
+          LEFT JOIN pg_attrdef AS d ON adrelid = attrelid AND adnum = attnum
+         WHERE attrelid = target AND attnum = c.number) IS NOT FALSE;
+
+-- In a REPEATABLE READ transaction, pg_attribute can show the columns from before an ALTER TABLE, while rows have the new
+-- ones. Names and types decide what is hidden and safe, so they come from the catalog cache, which ignores snapshots.
+-- Virtual columns are left out, because a trigger does not get their values.
+CREATE OR REPLACE FUNCTION outbox.columns_of(target regclass) RETURNS outbox.table_column[] LANGUAGE plpgsql AS $$
+DECLARE
+    columns outbox.table_column[] := '{}';
+    c outbox.table_column;
+BEGIN
+    FOR number IN 1 .. 1600 LOOP
+        c.number := number;
+        c.name := (pg_identify_object_as_address('pg_class'::regclass, target, number)).object_names[3];
+        EXIT WHEN c.name IS NULL;
+        CONTINUE WHEN has_column_privilege(target, number::smallint, 'SELECT') IS NULL;     -- dropped
+        CONTINUE WHEN EXISTS (SELECT FROM pg_attribute WHERE attrelid = target AND attnum = number AND attgenerated = 'v');
+        EXECUTE format('SELECT pg_typeof(%1$s), pg_typeof(coalesce(%1$s, NULL))', format('(NULL::%s).%I', target, c.name))
+           INTO c.type, c.base_type;
+        c.conversion := outbox.conversion_of(c.base_type);
+        c.starts_live := outbox.starts_live(target, c);
+        columns := columns || c;
+    END LOOP;
+    RETURN columns;
+END $$;
+
+CREATE OR REPLACE FUNCTION outbox.column_names(columns outbox.table_column[]) RETURNS text[] LANGUAGE sql IMMUTABLE
+RETURN ARRAY(SELECT name FROM unnest(columns));
+
+-- The columns of the primary key, else of the replica identity, else of the oldest unique index on NOT NULL columns.
+CREATE OR REPLACE FUNCTION outbox.key_of(target regclass, columns outbox.table_column[]) RETURNS text[] LANGUAGE sql STABLE
+RETURN (SELECT array_agg(c.name ORDER BY place)
+          FROM pg_index CROSS JOIN unnest(indkey) WITH ORDINALITY AS k(number, place)
+          LEFT JOIN unnest(columns) AS c USING (number) LEFT JOIN pg_attribute ON attrelid = target AND attnum = c.number
+         WHERE indrelid = target AND indisunique AND (indisvalid OR indisprimary) AND indpred IS NULL AND place <= indnkeyatts
+         GROUP BY indexrelid HAVING bool_and(attnotnull IS TRUE)
+         ORDER BY bool_or(indisprimary) DESC, bool_or(indisreplident) DESC, indexrelid LIMIT 1);
+
+-- Column numbers keep their meaning for as long as this stays the same. A restore into another cluster can repeat an OID.
+CREATE OR REPLACE FUNCTION outbox.identity_of(target regclass) RETURNS text LANGUAGE sql
+RETURN format('%s/%s', (pg_control_system()).system_identifier, target::oid);
+
+CREATE OR REPLACE FUNCTION outbox.digest(value text) RETURNS text LANGUAGE sql STABLE
+RETURN encode(sha256(convert_to(value, getdatabaseencoding())), 'hex');
+
+CREATE OR REPLACE FUNCTION outbox.fingerprint(target regclass, columns outbox.table_column[]) RETURNS text LANGUAGE sql
+RETURN outbox.digest(outbox.identity_of(target) || columns::text);
+
+-- IMMUTABLE is untrue on purpose, and stands in for event triggers, which need a superuser. The planner replaces a call with
+-- its result, and a plan with a regclass constant is discarded when that table is altered. So a session runs this once,
+-- and again after each ALTER TABLE.
+CREATE OR REPLACE FUNCTION outbox.cached_fingerprint(target regclass) RETURNS text LANGUAGE plpgsql IMMUTABLE AS $$
+BEGIN
+    RETURN outbox.fingerprint(target, outbox.columns_of(target));
+END $$;
+
