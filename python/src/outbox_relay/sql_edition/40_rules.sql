@@ -1,0 +1,199 @@
+-- Rules: checks one, and brings it into the extension's normal form (src/capture/rule/rule.cpp).
+
+-- A rule that the extension has returned names every key. So an unsupported key is accepted with its default value.
+-- "hides": ignoring this unsupported key would publish columns or rows.
+CREATE OR REPLACE FUNCTION outbox.rule_keys() RETURNS TABLE (key text, kind text, is_nullable boolean, default_value jsonb)
+    LANGUAGE sql IMMUTABLE AS $$
+    SELECT unnest(keys::text[]), kind, is_nullable, default_value::jsonb FROM (VALUES
+        ('{entity, prefix}',                                'string',      false, NULL),
+        ('{schema_version}',                                'string',      true,  'null'),
+        ('{verbs}',                                         'verbs',       false, NULL),
+        ('{numbers}',                                       'numbers',     false, '"number"'),
+        ('{excluded_changes}',                              'flag',        true,  NULL),
+        ('{soft_delete, workspace_id, project_id}',         'column',      true,  'null'),
+        ('{entity_id}',                                     'columns',     false, NULL),
+        ('{ordering_key, initiator_id}',                    'columns',     true,  'null'),
+        ('{columns, exclude, watch, ignore}',               'column list', true,  'null'),
+        ('{initiator_id_setting, initiator_type_setting}',  'settings',    true,  'null'),
+        ('{condition, mask, data_query, previous_query}',   'hides',       true,  'null'),
+        ('{variant, enrich, search_path, serialize}',       'unsupported', true,  'null'),
+        ('{contract, max_event_size}',                      'unsupported', true,  'null'),
+        ('{coalesce, lists}',                               'unsupported', true,  NULL),
+        ('{on_oversize}',                                   'unsupported', false, '"truncate"'),
+        ('{on_failure}',                                    'unsupported', false, '"block"')
+    ) AS k(keys, kind, is_nullable, default_value)
+$$;
+
+CREATE OR REPLACE FUNCTION outbox.captures_nothing(rule jsonb) RETURNS boolean LANGUAGE sql IMMUTABLE
+RETURN EXISTS (SELECT FROM outbox.rule_keys() WHERE kind = 'hides' AND rule -> key <> 'null');
+
+-- A value of a rule holds no name, one, or an array of them. These two functions convert it to an array and back.
+CREATE OR REPLACE FUNCTION outbox.names_in(value jsonb) RETURNS text[] LANGUAGE sql IMMUTABLE
+RETURN ARRAY(SELECT jsonb_array_elements_text('[]' || nullif(value, 'null')));
+
+CREATE OR REPLACE FUNCTION outbox.value_of(names text[], kind text) RETURNS jsonb LANGUAGE sql STABLE
+RETURN CASE WHEN coalesce(cardinality(names), 0) = 0 THEN 'null'
+            WHEN cardinality(names) = 1 AND kind <> 'column list' THEN to_jsonb(names[1]) ELSE to_jsonb(names) END;
+
+CREATE OR REPLACE FUNCTION outbox.is_published(rule jsonb, name text) RETURNS boolean LANGUAGE sql IMMUTABLE
+RETURN (rule -> 'columns' = 'null' OR rule -> 'columns' ? name) AND NOT rule -> 'exclude' ? name;
+
+CREATE OR REPLACE FUNCTION outbox.is_name(value jsonb) RETURNS boolean LANGUAGE sql IMMUTABLE
+RETURN jsonb_typeof(value) = 'string' AND value <> '""';
+
+CREATE OR REPLACE FUNCTION outbox.require_value(is_valid boolean, key text, expected text) RETURNS void LANGUAGE plpgsql AS $$
+BEGIN
+    IF is_valid IS NOT TRUE THEN
+        RAISE invalid_parameter_value USING MESSAGE = format('value of rule key "%s" is not valid', key),
+            HINT = format('It takes %s.', expected);
+    END IF;
+END $$;
+
+-- A name may be quoted, or differ in case if only one column matches.
+CREATE OR REPLACE FUNCTION outbox.resolve_column(given text, key text, columns text[]) RETURNS text LANGUAGE plpgsql AS $$
+DECLARE
+    matches CONSTANT text[] := ARRAY(SELECT name FROM unnest(columns) AS name
+                                      WHERE lower(name) = lower(trim(given)) OR format('"%s"', name) = trim(given));
+BEGIN
+    IF given = ANY (columns) THEN
+        RETURN given;
+    ELSIF matches = '{}' THEN
+        RAISE undefined_column USING MESSAGE = format('table has no column "%s" to capture', given),
+            DETAIL = format('The rule''s key "%s" names it.', key),
+            HINT = format('Columns that can be captured: %s.', array_to_string(columns, ', '));
+    ELSIF cardinality(matches) > 1 THEN
+        RAISE ambiguous_column USING MESSAGE = format('column name "%s" is ambiguous', given),
+            HINT = format('Write "%s" or "%s" exactly.', matches[1], matches[2]);
+    END IF;
+    RETURN matches[1];
+END $$;
+
+CREATE OR REPLACE FUNCTION outbox.parse_names(key text, kind text, value jsonb, columns text[]) RETURNS jsonb LANGUAGE plpgsql AS $$
+DECLARE
+    names text[] := outbox.names_in(value);
+BEGIN
+    PERFORM outbox.require_value(coalesce(bool_and(outbox.is_name(item)), key IN ('exclude', 'ignore')), key, 'one or more names')
+       FROM jsonb_array_elements('[]' || value) AS item;
+    IF kind = 'settings' THEN
+        PERFORM current_setting(name, true) FROM unnest(names) AS name;     -- fails now, not at a write, if it is restricted
+    ELSE
+        IF cardinality(names) = 1 AND NOT names <@ columns THEN
+            names := regexp_split_to_array(names[1], ' *, *');
+        END IF;
+        names := ARRAY(SELECT outbox.resolve_column(name, key, columns) FROM unnest(names) AS name);
+    END IF;
+    PERFORM outbox.require_value(count(DISTINCT name) = count(*), key, 'each name once') FROM unnest(names) AS name;
+    PERFORM outbox.require_value(kind <> 'column' OR outbox.is_name(value) AND cardinality(names) = 1,
+                                 key, 'the name of one column');
+    RETURN outbox.value_of(names, kind);
+END $$;
+
+CREATE OR REPLACE FUNCTION outbox.parse_verbs(given jsonb) RETURNS jsonb LANGUAGE plpgsql AS $$
+DECLARE
+    verbs CONSTANT jsonb := '{"insert": "created", "update": "updated", "delete": "deleted", "truncate": "truncated"}';
+    expected CONSTANT text := 'an object with a verb or null for insert, update, delete or truncate';
+BEGIN
+    PERFORM outbox.require_value(jsonb_typeof(given) = 'object', 'verbs', expected);
+    PERFORM outbox.require_value(verbs ? lower(key) AND (value = 'null' OR outbox.is_name(value)), 'verbs', expected)
+       FROM jsonb_each(given);
+    RETURN verbs || (SELECT coalesce(jsonb_object_agg(lower(key), value), '{}') FROM jsonb_each(given));
+END $$;
+
+-- The value in its normal form, or SQL null if that form omits the key.
+CREATE OR REPLACE FUNCTION outbox.parse_value(key text, value jsonb, columns text[]) RETURNS jsonb LANGUAGE plpgsql AS $$
+DECLARE
+    word CONSTANT text := lower(value #>> '{}');
+    known record;
+BEGIN
+    SELECT * INTO known FROM outbox.rule_keys() AS k WHERE k.key = parse_value.key;
+    IF NOT FOUND THEN
+        RAISE invalid_parameter_value USING MESSAGE = format('unknown rule key "%s"', key),
+            HINT = (SELECT format('Known keys: %s.', string_agg(k.key, ', ')) FROM outbox.rule_keys() AS k
+                     WHERE kind NOT IN ('hides', 'unsupported'));
+    ELSIF value = known.default_value OR value = 'null' AND known.is_nullable
+          OR (key, word) IN (('coalesce', 'false'), ('mask', '{}'), ('enrich', '{}'), ('lists', '{}')) THEN
+        RETURN known.default_value;
+    END IF;
+    CASE known.kind
+    WHEN 'hides', 'unsupported' THEN
+        RETURN value;
+    WHEN 'string' THEN
+        PERFORM outbox.require_value(outbox.is_name(value) OR key = 'schema_version' AND jsonb_typeof(value) = 'number',
+                                     key, 'a string that is not empty');
+        RETURN to_jsonb(value #>> '{}');
+    WHEN 'numbers' THEN
+        PERFORM outbox.require_value(word IN ('number', 'string'), key, '"number" or "string"');
+        RETURN to_jsonb(word);
+    WHEN 'flag' THEN
+        PERFORM outbox.require_value(word IN ('true', 'on', 'yes', '1', 'false', 'off', 'no', '0'), key, 'true or false');
+        RETURN to_jsonb(nullif(word::boolean, false));
+    WHEN 'verbs' THEN
+        RETURN outbox.parse_verbs(value);
+    ELSE
+        RETURN outbox.parse_names(key, known.kind, value, columns);
+    END CASE;
+END $$;
+
+CREATE OR REPLACE FUNCTION outbox.default_rule(target regclass, columns outbox.table_column[]) RETURNS jsonb LANGUAGE sql STABLE
+RETURN (SELECT jsonb_object_agg(key, default_value) FROM outbox.rule_keys() WHERE default_value IS NOT NULL)
+    || (SELECT coalesce(jsonb_object_agg(CASE name WHEN 'deleted_at' THEN 'soft_delete' ELSE name END, name), '{}')
+          FROM unnest(columns) WHERE name IN ('deleted_at', 'workspace_id', 'project_id', 'initiator_id'))
+    || jsonb_build_object('entity', (pg_identify_object_as_address('pg_class'::regclass, target, 0)).object_names[2],
+                          'entity_id', outbox.value_of(outbox.key_of(target, columns), 'columns'),
+                          'verbs', outbox.parse_verbs('{}'));
+
+CREATE OR REPLACE FUNCTION outbox.refuse_contradictions(rule jsonb) RETURNS void LANGUAGE plpgsql AS $$
+BEGIN
+    IF rule -> 'columns' <> 'null' AND rule -> 'exclude' <> 'null' THEN
+        RAISE invalid_parameter_value USING MESSAGE = 'a rule takes "columns" or "exclude", not both',
+            HINT = 'List either the columns to capture or the columns to omit, and set the other key to null.';
+    ELSIF rule -> 'watch' ?| outbox.names_in(rule -> 'ignore') THEN
+        RAISE invalid_parameter_value USING MESSAGE = 'a column is in both "watch" and "ignore"',
+            HINT = 'Remove it from one of the two keys.';
+    ELSIF rule ? 'excluded_changes' AND rule -> 'watch' = 'null' THEN
+        RAISE invalid_parameter_value USING MESSAGE = 'rule key "excluded_changes" requires "watch"',
+            HINT = 'List all columns whose change should produce an event in "watch", also the excluded ones.';
+    ELSIF rule -> 'verbs' @> '{"insert": null, "update": null, "delete": null}' THEN
+        RAISE invalid_parameter_value USING MESSAGE = 'rule must capture insert, update or delete',
+            HINT = 'Omit a verb to use its default, or stop capturing with outbox.untrack().';
+    END IF;
+END $$;
+
+CREATE OR REPLACE FUNCTION outbox.parse_rule(target regclass, given jsonb, columns outbox.table_column[]) RETURNS jsonb
+    LANGUAGE plpgsql AS $$
+DECLARE
+    rule jsonb;
+BEGIN
+    SELECT outbox.default_rule(target, columns) || coalesce(jsonb_object_agg(key, parsed), '{}') INTO rule
+      FROM jsonb_each(given), outbox.parse_value(key, value, outbox.column_names(columns)) AS parsed WHERE parsed IS NOT NULL;
+    rule := jsonb_build_object('prefix', rule -> 'entity') || rule;
+    PERFORM outbox.refuse_contradictions(rule);
+    PERFORM outbox.check_event_type((rule ->> 'prefix') || '.' || value) FROM jsonb_each_text(rule -> 'verbs');
+    IF rule -> 'entity_id' = 'null' THEN
+        RAISE invalid_table_definition USING MESSAGE = format('table %s has no primary key', target),
+            HINT = 'Add a primary key, or name the identifying columns: {"entity_id": ["..."]}.';
+    ELSIF NOT EXISTS (SELECT FROM unnest(columns) WHERE outbox.is_published(rule, name)) THEN
+        RAISE invalid_parameter_value USING MESSAGE = format('rule excludes every column of table %s', target),
+            HINT = 'Capture at least its key.';
+    END IF;
+    RETURN rule;
+END $$;
+
+CREATE OR REPLACE FUNCTION outbox.refuse_unsupported_keys(target regclass, rule jsonb) RETURNS void LANGUAGE plpgsql AS $$
+BEGIN
+    PERFORM outbox.refuse(format('the rule key "%s"', key),
+                          CASE key WHEN 'mask' THEN 'Hide the column with "exclude".'
+                                   ELSE 'Leave it out, or use the extension on a logical replica.' END,
+                          CASE kind WHEN 'hides' THEN format('The key can hide data, so table %s makes no events.', target)
+                                    ELSE 'It is ignored.' END)
+       FROM outbox.rule_keys() WHERE kind IN ('hides', 'unsupported') AND rule -> key IS DISTINCT FROM default_value;
+END $$;
+
+-- For outbox.alter_rule(): objects are merged by member. Null skips a verb, and removes any other member.
+CREATE OR REPLACE FUNCTION outbox.merged_rule(rule jsonb, changes jsonb) RETURNS jsonb LANGUAGE sql STABLE
+RETURN (SELECT rule || coalesce(jsonb_object_agg(key, CASE
+                   WHEN jsonb_typeof(value) <> 'object' OR jsonb_typeof(rule -> key) IS DISTINCT FROM 'object' THEN value
+                   WHEN key = 'verbs' THEN (rule -> key) - ARRAY(SELECT lower(jsonb_object_keys(value))) || value
+                   ELSE jsonb_strip_nulls((rule -> key) || value) END), '{}')
+          FROM jsonb_each(changes));
+

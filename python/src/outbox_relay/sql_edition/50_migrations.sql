@@ -1,0 +1,118 @@
+-- Migrations: carries a rule from the columns that it was written for to those that the table has now.
+--
+-- Nothing here can refuse a migration, or see its single steps. Whatever it did, writes must go on, and a hidden column must
+-- stay hidden. Where that takes a guess, the tracking gets a warning, which every write raises until the rule is set again.
+
+IF NOT is_update THEN
+    -- All that is known about a tracked table.
+    CREATE TYPE outbox.tracking AS (
+        function_name  text,
+        rule           jsonb,
+        table_identity text,
+        columns        outbox.table_column[],
+        vacated_names  text[],      -- former names of excluded columns: the next column of such a name is excluded too
+        warning        text
+    );
+END IF;
+
+-- Maps each recorded name to the column's current one. A restore renumbers the columns, so in a copy only names are left.
+CREATE OR REPLACE FUNCTION outbox.current_names(recorded outbox.table_column[], columns outbox.table_column[], is_copy boolean)
+    RETURNS jsonb LANGUAGE sql STABLE
+RETURN (SELECT coalesce(jsonb_object_agg(was.name, c.name), '{}')
+          FROM unnest(recorded) AS was
+          JOIN unnest(columns) AS c ON CASE WHEN is_copy THEN c.name = was.name ELSE c.number = was.number END);
+
+-- Renames the columns of a rule, and removes the dropped ones. A key keeps a name that a new column has taken over.
+CREATE OR REPLACE FUNCTION outbox.renamed_rule(rule jsonb, current_names jsonb, added text[]) RETURNS jsonb LANGUAGE sql STABLE
+RETURN (SELECT rule || jsonb_object_agg(key, outbox.value_of(ARRAY(
+                   SELECT coalesce(current_names ->> name, name) FROM unnest(outbox.names_in(rule -> key)) AS name
+                    WHERE current_names ? name OR key IN ('entity_id', 'ordering_key') AND name = ANY (added)), kind))
+          FROM outbox.rule_keys() WHERE kind IN ('column', 'columns', 'column list'));
+
+CREATE OR REPLACE FUNCTION outbox.without(names text[], removed text[]) RETURNS text[] LANGUAGE sql IMMUTABLE
+RETURN ARRAY(SELECT name FROM unnest(names) AS name WHERE name <> ALL (removed));
+
+-- The columns of a copy that could be a hidden one under another name. A dump can be made after a migration and before the
+-- write that would have recorded it. Columns keep their order, so a hidden one is at its recorded place or an earlier one.
+-- A column there is suspect if its name is new or out of order, or if it borders on the gap that a hidden name has left.
+CREATE OR REPLACE FUNCTION outbox.suspect_columns(rule jsonb, recorded text[], names text[]) RETURNS text[] LANGUAGE sql STABLE
+RETURN ARRAY(
+    SELECT c.name FROM unnest(names) WITH ORDINALITY AS c(name, place), array_position(recorded, c.name) AS was_at
+     WHERE outbox.is_published(rule, c.name) AND NOT rule -> 'entity_id' ? c.name AND EXISTS (
+           SELECT FROM unnest(recorded) WITH ORDINALITY AS hidden(name, place)
+            WHERE NOT outbox.is_published(rule, hidden.name) AND c.place <= hidden.place
+              AND (was_at IS NULL
+                   OR names[:c.place - 1] && recorded[was_at + 1:] OR names[c.place + 1:] && recorded[:was_at - 1]
+                   OR NOT array_remove(recorded[least(was_at, hidden.place):greatest(was_at, hidden.place)], c.name) && names)));
+
+-- A list of columns stays a list, even an empty one, because null would mean all columns.
+CREATE OR REPLACE FUNCTION outbox.hiding(rule jsonb, names text[]) RETURNS jsonb LANGUAGE sql STABLE
+RETURN CASE WHEN rule -> 'columns' <> 'null' THEN jsonb_set(rule, '{columns}', (rule -> 'columns') - names)
+            ELSE jsonb_set(rule, '{exclude}', outbox.value_of(outbox.without(outbox.names_in(rule -> 'exclude'), names) || names,
+                                                              'column list')) END;
+
+-- As in the extension, "columns" and "watch" fall back to the key when they lose their last column.
+CREATE OR REPLACE FUNCTION outbox.refilled_rule(rule jsonb, old_rule jsonb) RETURNS jsonb LANGUAGE sql STABLE
+RETURN (SELECT rule || coalesce(jsonb_object_agg(key, outbox.names_in(rule -> 'entity_id')), '{}')
+          FROM unnest('{columns, watch}'::text[]) AS key WHERE rule -> key = 'null' AND old_rule -> key <> 'null');
+
+-- A part of a key would give different rows one ID. So the table's key replaces it, unless that is hidden.
+CREATE OR REPLACE FUNCTION outbox.with_new_key(tracking outbox.tracking, target regclass) RETURNS outbox.tracking
+    LANGUAGE plpgsql AS $$
+DECLARE
+    key text[] := outbox.key_of(target, tracking.columns);
+BEGIN
+    IF EXISTS (SELECT FROM unnest(key) AS name WHERE NOT outbox.is_published(tracking.rule, name)) THEN
+        key := NULL;
+    END IF;
+    tracking.rule := jsonb_set(tracking.rule, '{entity_id}', outbox.value_of(key, 'columns'));
+    tracking.warning := concat_ws(' ', tracking.warning,
+                                  format('A column of "entity_id" is gone, so it is now %s.', tracking.rule -> 'entity_id'));
+    RETURN tracking;
+END $$;
+
+-- In a copy, a missing name may have been dropped or renamed.
+CREATE OR REPLACE FUNCTION outbox.without_suspects(tracking outbox.tracking, was outbox.tracking) RETURNS outbox.tracking
+    LANGUAGE plpgsql AS $$
+DECLARE
+    recorded CONSTANT text[] := outbox.column_names(was.columns);
+    suspects CONSTANT text[] := outbox.suspect_columns(was.rule, recorded, outbox.column_names(tracking.columns));
+BEGIN
+    tracking.rule := outbox.hiding(tracking.rule, suspects);
+    IF tracking.rule <> was.rule THEN
+        tracking.warning := 'The table was restored with other columns than its rule knew, so its events may lack some.';
+    END IF;
+    RETURN tracking;
+END $$;
+
+CREATE OR REPLACE FUNCTION outbox.follow_migrations(was outbox.tracking, target regclass) RETURNS outbox.tracking
+    LANGUAGE plpgsql STRICT AS $$
+DECLARE
+    tracking outbox.tracking := was;
+    columns CONSTANT outbox.table_column[] := outbox.columns_of(target);
+    names CONSTANT text[] := outbox.column_names(columns);
+    is_copy CONSTANT boolean := was.table_identity <> outbox.identity_of(target);
+    current_names CONSTANT jsonb := outbox.current_names(was.columns, columns, is_copy);
+    added CONSTANT text[] := outbox.without(names, ARRAY(SELECT value FROM jsonb_each_text(current_names)));
+    hidden_names CONSTANT text[] := outbox.names_in(was.rule -> 'exclude') || was.vacated_names;
+BEGIN
+    tracking.table_identity := outbox.identity_of(target);
+    tracking.columns := columns;
+    tracking.vacated_names := outbox.without(hidden_names, names);
+    tracking.rule := outbox.refilled_rule(outbox.renamed_rule(was.rule, current_names, added), was.rule);
+    IF tracking.rule -> 'columns' = 'null' THEN
+        tracking.rule := outbox.hiding(tracking.rule, ARRAY(
+            SELECT name FROM unnest(names) AS name WHERE name = ANY (hidden_names) AND outbox.is_published(tracking.rule, name)));
+    END IF;
+    IF is_copy THEN
+        tracking := outbox.without_suspects(tracking, was);
+    END IF;
+    IF cardinality(outbox.names_in(tracking.rule -> 'entity_id')) < cardinality(outbox.names_in(was.rule -> 'entity_id')) THEN
+        tracking := outbox.with_new_key(tracking, target);
+    END IF;
+    IF cardinality(outbox.names_in(tracking.rule -> 'ordering_key')) < cardinality(outbox.names_in(was.rule -> 'ordering_key')) THEN
+        tracking.warning := concat_ws(' ', tracking.warning, 'A column of "ordering_key" is gone.');
+    END IF;
+    RETURN tracking;
+END $$;
+
