@@ -1,0 +1,170 @@
+-- Statements: turns a rule into one INSERT for each operation. Every function named *_sql returns SQL text.
+--
+-- "source", "old_row" and "new_row" are the SQL for a row: OLD or NEW in a trigger function, or a parameter of EXECUTE.
+-- A value of a user-defined type is only passed to functions that take any type, so that no cast of it can run.
+
+-- Always quoted, because PL/pgSQL reserves words that quote_ident() does not know.
+CREATE OR REPLACE FUNCTION outbox.field_sql(source text, c outbox.table_column) RETURNS text LANGUAGE sql IMMUTABLE
+RETURN source || '."' || replace(c.name, '"', '""') || '"';
+
+-- The columns that a key of the rule names, in its order.
+CREATE OR REPLACE FUNCTION outbox.columns_in(t outbox.tracking, key text) RETURNS SETOF outbox.table_column
+    LANGUAGE sql STABLE AS $$
+    SELECT c FROM unnest(outbox.names_in(t.rule -> key)) WITH ORDINALITY AS k(name, place) JOIN unnest(t.columns) AS c USING (name)
+     ORDER BY place
+$$;
+
+CREATE OR REPLACE FUNCTION outbox.published_columns(t outbox.tracking) RETURNS SETOF outbox.table_column LANGUAGE sql STABLE AS $$
+    SELECT c FROM unnest(t.columns) AS c WHERE outbox.is_published(t.rule, name)
+$$;
+
+CREATE OR REPLACE FUNCTION outbox.parse_array(literal text) RETURNS text[] LANGUAGE plpgsql IMMUTABLE SET array_nulls = on AS $$
+BEGIN
+    RETURN literal::text[];
+END $$;
+
+-- concat() calls the type's output function. IS NULL would also be true for a composite of nulls.
+CREATE OR REPLACE FUNCTION outbox.output_sql(source text, c outbox.table_column) RETURNS text LANGUAGE sql STABLE
+RETURN format('CASE WHEN num_nulls(%1$s) = 0 THEN %2$s(concat(%1$s)) END', outbox.field_sql(source, c),
+              (SELECT 'outbox.parse_array' FROM pg_type WHERE oid = c.base_type AND typcategory = 'A' AND typdelim = ','));
+
+-- The column's value, in a type that is safe for to_json().
+CREATE OR REPLACE FUNCTION outbox.value_sql(source text, c outbox.table_column, rule jsonb) RETURNS text LANGUAGE sql STABLE
+RETURN CASE WHEN c.conversion = 'checked'
+            THEN format('CASE WHEN outbox.is_trusted(%s) THEN to_json(%s) ELSE to_json(%s) END',
+                        c.base_type, outbox.field_sql(source, c), outbox.output_sql(source, c))
+            WHEN c.conversion = 'text' OR rule ->> 'numbers' = 'string' AND c.base_type::regtype::text IN ('bigint', 'numeric')
+            THEN outbox.output_sql(source, c)
+            ELSE outbox.field_sql(source, c) END;
+
+CREATE OR REPLACE FUNCTION outbox.json_sql(source text, c outbox.table_column, rule jsonb) RETURNS text LANGUAGE sql STABLE
+RETURN format($$coalesce(to_json(%s)::text, 'null')$$, outbox.value_sql(source, c, rule));
+
+CREATE OR REPLACE FUNCTION outbox.unquoted(value json) RETURNS text LANGUAGE plpgsql IMMUTABLE AS $$
+BEGIN
+    RETURN CASE json_typeof(value) WHEN 'string' THEN value #>> '{}' ELSE value::text END;
+END $$;
+
+-- The value as in JSON, without quotes. For the usual types of keys, a cast gives the same at less cost.
+CREATE OR REPLACE FUNCTION outbox.text_sql(source text, c outbox.table_column) RETURNS text LANGUAGE sql STABLE
+RETURN format(CASE WHEN c.base_type::regtype::text IN ('smallint', 'integer', 'bigint', 'uuid', 'text', 'character varying')
+                   THEN '%s::text' ELSE 'outbox.unquoted(to_json(%s))' END, outbox.value_sql(source, c, '{}'));
+
+-- One column gives its text, and several give a JSON array.
+CREATE OR REPLACE FUNCTION outbox.key_sql(source text, t outbox.tracking, key text) RETURNS text LANGUAGE sql STABLE
+RETURN (SELECT CASE count(*) WHEN 0 THEN 'NULL' WHEN 1 THEN min(outbox.text_sql(source, c))
+                    ELSE format($$'[' || %s || ']'$$, string_agg(outbox.json_sql(source, c, '{}'), $$ || ',' || $$)) END
+          FROM outbox.columns_in(t, key) AS c);
+
+CREATE OR REPLACE FUNCTION outbox.entity_id_sql(source text, t outbox.tracking) RETURNS text LANGUAGE sql STABLE
+RETURN (SELECT format($$CASE WHEN num_nulls(%s) = 0 THEN %s ELSE outbox.fail('not_null_violation', %L, %L) END$$,
+                      string_agg(outbox.field_sql(source, c), ', '), outbox.key_sql(source, t, 'entity_id'),
+                      format('column "%s" is null, but identifies the row in its event', string_agg(name, '" or "')),
+                      'Make the column NOT NULL, or give the rule another "entity_id".')
+          FROM outbox.columns_in(t, 'entity_id') AS c HAVING count(*) > 0);
+
+-- Values are compared in their stored form, so 1.0 and 1.00 differ. For the listed types, an operator does that at less cost.
+CREATE OR REPLACE FUNCTION outbox.changed_sql(old_row text, new_row text, c outbox.table_column) RETURNS text LANGUAGE sql STABLE
+RETURN format(CASE WHEN c.type::regtype::text IN ('smallint', 'integer', 'bigint', 'boolean', 'uuid', 'date',
+                                                  'timestamp with time zone', 'timestamp without time zone')
+                   THEN '%s IS DISTINCT FROM %s'
+                   WHEN c.type::regtype::text IN ('text', 'character varying') THEN '%s IS DISTINCT FROM %s COLLATE "C"'
+                   ELSE 'record_image_ne(ROW(%s), ROW(%s))' END, outbox.field_sql(old_row, c), outbox.field_sql(new_row, c));
+
+-- The row's state: 0 is live, 2 is soft-deleted, and 1 is a value such as 'infinity' or -1, which could mean either.
+-- An update that raises the state is a delete. A DELETE makes no second event only in state 2.
+CREATE OR REPLACE FUNCTION outbox.state_sql(source text, t outbox.tracking) RETURNS text LANGUAGE sql STABLE
+RETURN coalesce((
+    SELECT format('CASE WHEN num_nulls(%1$s) = 1 THEN 0 ' || CASE
+               WHEN type_name = 'boolean' THEN 'WHEN %1$s THEN %2$s ELSE 0 END'
+               WHEN outbox.is_number(base_type)
+               THEN $$WHEN %1$s = 0 THEN 0 WHEN %1$s > 0 AND %1$s::text <> 'NaN' THEN %2$s ELSE 1 END$$
+               WHEN type_name IN ('date', 'timestamp with time zone', 'timestamp without time zone')
+               THEN $$WHEN %1$s > date '1970-01-02' AND %1$s < current_date + 3653 THEN %2$s ELSE 1 END$$
+               WHEN type_name = 'uuid' THEN $$WHEN %1$s <> '00000000-0000-0000-0000-000000000000' THEN %2$s ELSE 1 END$$
+               ELSE 'ELSE 1 END' END, outbox.field_sql(source, c), CASE WHEN starts_live THEN 2 ELSE 1 END)
+      FROM outbox.columns_in(t, 'soft_delete') AS c, format_type(base_type, NULL) AS type_name), '0');
+
+CREATE OR REPLACE FUNCTION outbox.is_news_sql(old_row text, new_row text, t outbox.tracking) RETURNS text LANGUAGE sql STABLE
+RETURN (SELECT coalesce(string_agg(outbox.changed_sql(old_row, new_row, c), ' OR '), 'false') FROM unnest(t.columns) AS c
+         WHERE CASE WHEN t.rule -> 'watch' IN ('null', '[]')
+                    THEN outbox.is_published(t.rule, name) AND NOT t.rule -> 'ignore' ? name
+                    ELSE t.rule -> 'watch' ? name END);
+
+-- The members of a JSON object or array, of which the null ones are left out. concat_ws() would take only 100.
+CREATE OR REPLACE FUNCTION outbox.members_sql(members text[]) RETURNS text LANGUAGE sql STABLE
+RETURN format($$array_to_string(ARRAY[%s]::text[], ',')$$, array_to_string(members, E',\n                '));
+
+CREATE OR REPLACE FUNCTION outbox.previous_sql(old_row text, new_row text, t outbox.tracking) RETURNS text LANGUAGE sql STABLE
+RETURN outbox.members_sql(ARRAY(
+    SELECT format('CASE WHEN %s THEN %L || %s END', outbox.changed_sql(old_row, new_row, c), to_json(name)::text || ':',
+                  outbox.json_sql(old_row, c, t.rule))
+      FROM outbox.published_columns(t) AS c));
+
+CREATE OR REPLACE FUNCTION outbox.excluded_changes_sql(old_row text, new_row text, t outbox.tracking) RETURNS text
+    LANGUAGE sql STABLE
+RETURN outbox.members_sql(ARRAY(
+    SELECT format('CASE WHEN %s THEN %L END', outbox.changed_sql(old_row, new_row, c), to_json(name))
+      FROM outbox.columns_in(t, 'watch') AS c WHERE NOT outbox.is_published(t.rule, name)));
+
+-- It reads the subquery "data" of insert_sql().
+CREATE OR REPLACE FUNCTION outbox.payload_sql(operation text, old_row text, new_row text, t outbox.tracking) RETURNS text
+    LANGUAGE sql STABLE
+RETURN format($$concat('{"data":', row_to_json(data.*), ',"previous_attributes":{', %s)::json$$, CASE
+    WHEN operation <> 'UPDATE' THEN $$'}}'$$
+    WHEN NOT t.rule ? 'excluded_changes' THEN format($$%s, '}}'$$, outbox.previous_sql(old_row, new_row, t))
+    ELSE format($$%s, '},"excluded_changes":[', %s, ']}'$$, outbox.previous_sql(old_row, new_row, t),
+                outbox.excluded_changes_sql(old_row, new_row, t)) END);
+
+-- The first of the settings that is not empty.
+CREATE OR REPLACE FUNCTION outbox.setting_sql(settings jsonb, otherwise text) RETURNS text LANGUAGE sql STABLE
+RETURN (SELECT format('coalesce(%s%s)', string_agg(format($$nullif(current_setting(%L, true), ''), $$, name), ''), otherwise)
+          FROM unnest(outbox.names_in(settings)) AS name);
+
+CREATE OR REPLACE FUNCTION outbox.initiator_type_sql(rule jsonb) RETURNS text LANGUAGE sql STABLE
+RETURN outbox.setting_sql(rule -> 'initiator_type_setting', $$'USER'$$);
+
+CREATE OR REPLACE FUNCTION outbox.is_anonymous(initiator_type text) RETURNS boolean LANGUAGE sql STABLE
+RETURN initiator_type <> 'USER' AND current_setting('outbox.initiator_anonymous', true) ~* '^(on|1|t|tru?|true|ye?|yes)$';
+
+CREATE OR REPLACE FUNCTION outbox.initiator_id_sql(source text, t outbox.tracking) RETURNS text LANGUAGE sql STABLE
+RETURN outbox.setting_sql(t.rule -> 'initiator_id_setting', coalesce((
+    SELECT format('CASE WHEN outbox.is_anonymous(%s) THEN NULL ELSE coalesce(%s) END', outbox.initiator_type_sql(t.rule),
+                  string_agg(outbox.text_sql(source, c), ', '))
+      FROM outbox.columns_in(t, 'initiator_id') AS c HAVING count(*) > 0), 'NULL'));
+
+CREATE OR REPLACE FUNCTION outbox.type_sql(rule jsonb, operation text) RETURNS text LANGUAGE sql STABLE
+RETURN quote_nullable((rule ->> 'prefix') || '.' || (rule -> 'verbs' ->> lower(operation)));
+
+-- Its value is null if the change makes no event.
+CREATE OR REPLACE FUNCTION outbox.event_type_sql(operation text, old_row text, new_row text, t outbox.tracking) RETURNS text
+    LANGUAGE sql STABLE
+RETURN CASE
+    WHEN outbox.captures_nothing(t.rule) THEN 'NULL'
+    -- Without a key and without data, the event of a row would look like that of a TRUNCATE.
+    WHEN t.rule -> 'entity_id' = 'null' AND NOT EXISTS (SELECT FROM outbox.published_columns(t)) THEN 'NULL'
+    WHEN operation = 'UPDATE'
+    THEN format('CASE WHEN %s > %s THEN %s WHEN %s THEN %s END', outbox.state_sql(new_row, t), outbox.state_sql(old_row, t),
+                outbox.type_sql(t.rule, 'DELETE'), outbox.is_news_sql(old_row, new_row, t), outbox.type_sql(t.rule, 'UPDATE'))
+    WHEN operation = 'DELETE'
+    THEN format('CASE WHEN %s < 2 THEN %s END', outbox.state_sql(old_row, t), outbox.type_sql(t.rule, 'DELETE'))
+    ELSE outbox.type_sql(t.rule, operation) END;
+
+-- "event_type" is the SQL for the value that event_type_sql() has given.
+CREATE OR REPLACE FUNCTION outbox.insert_sql(operation text, old_row text, new_row text, event_type text, t outbox.tracking)
+    RETURNS text LANGUAGE sql STABLE
+RETURN (SELECT format($$
+            INSERT INTO outbox.sql_edition_event (event_type, entity_type, schema_version, entity_id, ordering_key, workspace_id,
+                                                  project_id, initiator_id, initiator_type, payload)
+            SELECT %s
+              FROM (SELECT %s) AS data$$,
+           concat_ws(E',\n                ', event_type,
+                     quote_literal(t.rule ->> 'entity'), quote_nullable(t.rule ->> 'schema_version'),
+                     coalesce(outbox.entity_id_sql(source, t), 'NULL'), outbox.key_sql(source, t, 'ordering_key'),
+                     outbox.key_sql(source, t, 'workspace_id'), outbox.key_sql(source, t, 'project_id'),
+                     outbox.initiator_id_sql(source, t), outbox.initiator_type_sql(t.rule),
+                     outbox.payload_sql(operation, old_row, new_row, t)),
+           (SELECT string_agg(format('%s AS %I', outbox.value_sql(source, c, t.rule), name), ', ')
+              FROM outbox.published_columns(t) AS c))
+          FROM (VALUES (CASE operation WHEN 'DELETE' THEN old_row ELSE new_row END)) AS changed(source));
+
