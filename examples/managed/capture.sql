@@ -1,3 +1,5 @@
+-- This file is kept for its existing installations. For a new one, use the SQL edition: see docs/how-to/managed.md.
+--
 -- Captures row changes on a server that cannot load outbox_relay, such as RDS, Cloud SQL or Neon. It needs PostgreSQL 13.
 -- Run this file as the owner of the tables. It creates outbox_events and outbox_capture() in the current schema. Run it again
 -- to update an installation: the rows and triggers stay.

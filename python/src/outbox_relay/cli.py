@@ -6,6 +6,8 @@ import sys
 from collections.abc import Sequence
 from importlib.util import find_spec
 
+from outbox_relay import sql_edition
+
 CONSOLE_MODULES = ("flask", "flask_wtf", "psycopg", "waitress")
 
 
@@ -26,11 +28,12 @@ def make_parser() -> argparse.ArgumentParser:
     console.add_argument("--allow-host", action="append", default=[], metavar="NAME",
                          help="a host name that browsers may use, besides localhost and IP addresses; can be repeated")
     console.add_argument("--https", action="store_true", help="a proxy in front provides HTTPS, so restrict the cookie to it")
+    summary = "print the script that installs outbox.track() and outbox.emit() on a server without the extension"
+    commands.add_parser("sql-edition", help=summary, description=f"{summary.capitalize()}. Run it as the database's owner.")
     return parser
 
 
-def main(arguments: Sequence[str] | None = None) -> int:
-    options = make_parser().parse_args(arguments)
+def run_console(options: argparse.Namespace) -> int:
     if missing := [name for name in CONSOLE_MODULES if find_spec(name) is None]:
         print(f"outbox-relay: the console needs the modules {', '.join(missing)}.\n"
               "Install this package again with its extra. In a checkout: pip install './python[console]'", file=sys.stderr)
@@ -44,6 +47,14 @@ def main(arguments: Sequence[str] | None = None) -> int:
     except (OSError, ValueError) as error:
         print(f"outbox-relay: cannot start the console: {error}", file=sys.stderr)
         return 1
+    return 0
+
+
+def main(arguments: Sequence[str] | None = None) -> int:
+    options = make_parser().parse_args(arguments)
+    if options.command == "console":
+        return run_console(options)
+    sys.stdout.write(sql_edition.script())
     return 0
 
 

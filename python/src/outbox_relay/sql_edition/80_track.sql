@@ -1,0 +1,220 @@
+-- outbox.track(), alter_rule(), untrack() and the view outbox.rules. The functions are for the installer and its members.
+
+CREATE OR REPLACE FUNCTION outbox.installer() RETURNS regrole LANGUAGE sql STABLE
+RETURN (SELECT nspowner::regrole FROM pg_namespace WHERE nspname = 'outbox');
+
+-- Default privileges, such as Supabase's, open a new object to other roles, which could then read or forge events.
+CREATE OR REPLACE FUNCTION outbox.revoke_defaults(object text, acl aclitem[]) RETURNS void LANGUAGE plpgsql AS $$
+BEGIN
+    EXECUTE format('REVOKE ALL ON %s FROM PUBLIC%s', object,
+                   (SELECT string_agg(DISTINCT ', ' || grantee::regrole::text, '')
+                      FROM aclexplode(acl) WHERE grantee NOT IN (0, outbox.installer()::oid)));
+END $$;
+
+CREATE OR REPLACE FUNCTION outbox.check_target(target regclass) RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+    class CONSTANT pg_class := (SELECT c FROM pg_class AS c WHERE oid = target);
+BEGIN
+    IF class.oid IS NULL THEN
+        RAISE undefined_table USING MESSAGE = format('there is no table with OID %s', target::oid),
+            HINT = 'Give the table''s name.';
+    ELSIF class.relkind NOT IN ('r', 'p') OR class.relpersistence = 't'
+          OR class.relnamespace IN ('outbox'::regnamespace, 'pg_catalog'::regnamespace) THEN
+        RAISE wrong_object_type USING MESSAGE = format('changes of relation %s cannot be captured', target),
+            HINT = 'Track an ordinary or partitioned table of the application, which is not temporary.';
+    ELSIF EXISTS (SELECT FROM pg_partition_ancestors(target) WHERE relid <> target AND outbox.function_of(relid) IS NOT NULL) THEN
+        RAISE wrong_object_type USING MESSAGE = format('table %s is tracked through its partitioned table', target),
+            HINT = 'Call the function for the partitioned table that is tracked.';
+    ELSIF NOT has_schema_privilege(outbox.installer()::oid, class.relnamespace, 'USAGE') THEN
+        RAISE insufficient_privilege USING
+            MESSAGE = format('role %s cannot see the columns of table %s', outbox.installer(), target),
+            HINT = 'The trigger runs as that role. Grant it USAGE on the table''s schema.';
+    END IF;
+END $$;
+
+-- A partition's own rule, a renamed trigger, or one of examples/managed/capture.sql would make each event twice.
+CREATE OR REPLACE FUNCTION outbox.refuse_other_triggers(target regclass) RETURNS void LANGUAGE plpgsql AS $$
+BEGIN
+    PERFORM outbox.fail('duplicate_object',
+                        format('table %s has a trigger "%s" that conflicts with capture', tgrelid::regclass, tgname),
+                        'Untrack that table or drop the trigger, in the same transaction as this call.')
+       FROM pg_trigger JOIN pg_proc AS p ON p.oid = tgfoid,
+            LATERAL (VALUES (pronamespace = 'outbox'::regnamespace, tgname IN ('!outbox_capture', '!outbox_capture_truncate')))
+                AS t(has_our_function, has_our_name)
+      WHERE tgrelid = ANY (ARRAY(SELECT relid::oid FROM pg_partition_tree(target)) || target::oid) AND tgparentid = 0
+        AND (proname = 'outbox_capture' OR has_our_function <> has_our_name OR has_our_function AND tgrelid <> target);
+END $$;
+
+CREATE OR REPLACE FUNCTION outbox.advise(target regclass, t outbox.tracking, old_rule jsonb) RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+    secret_name CONSTANT text := '(password|passwd|passwordhash|passworddigest|secret|token|apikey|secretkey|privatekey)$';
+    exposed text;
+BEGIN
+    SELECT string_agg(quote_ident(name), ', ') INTO exposed FROM outbox.published_columns(t)
+     WHERE NOT outbox.is_published(old_rule, name) OR t.rule -> 'columns' = 'null' AND replace(name, '_', '') ~* secret_name;
+    IF exposed IS NOT NULL AND NOT outbox.captures_nothing(t.rule) THEN
+        RAISE WARNING 'rule of table % publishes columns that were hidden or look secret: %', target, exposed USING
+            HINT = 'If that is not intended, hide them with "exclude" or "columns".';
+    END IF;
+    IF EXISTS (SELECT FROM pg_inherits JOIN pg_class ON oid = inhrelid
+                WHERE inhparent = target AND NOT relispartition AND outbox.function_of(inhrelid) IS NULL) THEN
+        RAISE WARNING 'inheritance children of table % make no events', target USING HINT = 'Track each child.';
+    END IF;
+END $$;
+
+-- DROP TABLE leaves the table's function behind. The locks of a transaction are limited, so one call drops only some.
+CREATE OR REPLACE FUNCTION outbox.drop_unused_functions() RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+    unused regprocedure;
+BEGIN
+    FOR unused IN
+        SELECT oid FROM pg_proc AS p WHERE pronamespace = 'outbox'::regnamespace AND proname ~ '^capture_[0-9a-f]{12}$'
+           AND NOT EXISTS (SELECT FROM pg_depend WHERE refclassid = 'pg_proc'::regclass AND refobjid = p.oid) LIMIT 20
+    LOOP
+        IF pg_try_advisory_xact_lock(outbox.lock_key(unused)) AND pg_get_function_result(unused) IS NOT NULL THEN
+            EXECUTE format('DROP FUNCTION IF EXISTS %s', unused);
+        END IF;
+    END LOOP;
+END $$;
+
+-- The same migrations give the same name in every database. It is taken if a renamed table still has it.
+CREATE OR REPLACE FUNCTION outbox.new_function_name(target regclass) RETURNS text LANGUAGE plpgsql AS $$
+DECLARE
+    name text := target::text;
+BEGIN
+    LOOP
+        name := 'capture_' || left(outbox.digest(name), 12);
+        EXIT WHEN to_regproc('outbox.' || name) IS NULL;
+    END LOOP;
+    RETURN name;
+END $$;
+
+CREATE OR REPLACE FUNCTION outbox.restrict_function(target regclass, function regprocedure) RETURNS void LANGUAGE plpgsql AS $$
+BEGIN
+    EXECUTE format('ALTER FUNCTION %s OWNER TO %s', function, outbox.installer());
+    PERFORM outbox.revoke_defaults(format('FUNCTION %s', function), proacl) FROM pg_proc WHERE oid = function;
+    -- A new partition gets its copy of the trigger only if its creator may execute the function.
+    IF (SELECT relkind = 'p' FROM pg_class WHERE oid = target) THEN
+        EXECUTE format('GRANT EXECUTE ON FUNCTION %s TO %s', function, (SELECT relowner::regrole FROM pg_class WHERE oid = target));
+    END IF;
+END $$;
+
+-- The commands for the triggers that the table lacks. Replacing an intact one would reset ENABLE ALWAYS.
+-- Triggers fire in the order of their names, so the "!" puts an event before those that other triggers cause.
+CREATE OR REPLACE FUNCTION outbox.missing_triggers(target regclass, function_name text, enables boolean) RETURNS text[] LANGUAGE sql
+RETURN ARRAY(
+    SELECT format('CREATE OR REPLACE TRIGGER %I AFTER %s ON %s FOR EACH %s EXECUTE FUNCTION outbox.%I()',
+                  name, events, target, level, function_name)
+      FROM (VALUES ('!outbox_capture', 'INSERT OR UPDATE OR DELETE', 'ROW'),
+                   ('!outbox_capture_truncate', 'TRUNCATE', 'STATEMENT')) AS wanted(name, events, level)
+     WHERE NOT EXISTS (SELECT FROM pg_trigger WHERE tgrelid = target AND tgname = name AND (tgenabled <> 'D' OR NOT enables)
+                                                AND tgfoid = to_regproc('outbox.' || function_name)));
+
+CREATE OR REPLACE FUNCTION outbox.refuse_untracked(target regclass) RETURNS text LANGUAGE sql
+RETURN outbox.fail('undefined_object', format('table %s is not tracked', target),
+                   'The view outbox.rules lists the tracked tables.');
+
+-- What the tracking would be with this rule, or with these changes to the current one.
+CREATE OR REPLACE FUNCTION outbox.new_tracking(target regclass, given jsonb, merges boolean) RETURNS outbox.tracking
+    LANGUAGE plpgsql AS $$
+DECLARE
+    was CONSTANT outbox.tracking := outbox.tracking_of(target);
+    t outbox.tracking;
+BEGIN
+    IF merges AND was IS NULL THEN
+        PERFORM outbox.refuse_untracked(target);
+    END IF;
+    t.function_name := CASE WHEN outbox.has_own_function(target) THEN was.function_name ELSE outbox.new_function_name(target) END;
+    t.table_identity := outbox.identity_of(target);
+    t.columns := outbox.columns_of(target);
+    t.rule := outbox.parse_rule(target, CASE WHEN merges THEN outbox.merged_rule(was.rule, given) ELSE given END, t.columns);
+    t.vacated_names := coalesce(was.vacated_names, '{}');
+    t.warning := CASE WHEN merges AND given = '{}' THEN was.warning END;
+    RETURN t;
+END $$;
+
+CREATE OR REPLACE FUNCTION outbox.set_rule(target regclass, given jsonb, merges boolean) RETURNS jsonb
+    LANGUAGE plpgsql SET jit = off SET quote_all_identifiers = off AS $$
+DECLARE
+    t outbox.tracking;
+BEGIN
+    IF target IS NULL OR given IS NULL THEN
+        RAISE null_value_not_allowed USING MESSAGE = 'arguments must not be null', HINT = 'Pass a table and a JSON object.';
+    ELSIF jsonb_typeof(given) <> 'object' THEN
+        RAISE invalid_parameter_value USING MESSAGE = 'a rule must be a JSON object',
+            HINT = 'An example is {"exclude": ["secret"]}.';
+    END IF;
+    PERFORM outbox.check_target(target), outbox.refuse_other_triggers(target), outbox.drop_unused_functions();
+    t := outbox.new_tracking(target, given, merges);
+    PERFORM outbox.refuse_unsupported_keys(target, t.rule);
+    IF t = outbox.stored_tracking(outbox.function_of(target))
+       AND outbox.missing_triggers(target, t.function_name, NOT merges) = '{}' THEN
+        RETURN t.rule;
+    END IF;
+
+    -- The lock keeps out writers, which could store the old rule again. Until it is held, the table or its rule can change.
+    EXECUTE format('LOCK TABLE %s IN SHARE ROW EXCLUSIVE MODE', target);
+    t := outbox.new_tracking(target, given, merges);
+    PERFORM outbox.advise(target, t, (outbox.tracking_of(target)).rule);
+    PERFORM outbox.write_function(target, t);
+    PERFORM outbox.restrict_function(target, to_regprocedure(format('outbox.%I()', t.function_name)));
+    EXECUTE array_to_string(outbox.missing_triggers(target, t.function_name, NOT merges), ';');
+    RETURN t.rule;
+END $$;
+
+CREATE OR REPLACE FUNCTION outbox.track(target regclass, rule jsonb DEFAULT '{}') RETURNS jsonb
+    LANGUAGE sql SET search_path = pg_catalog, pg_temp
+RETURN outbox.set_rule(target, rule, merges => false);
+COMMENT ON FUNCTION outbox.track IS 'Starts capturing a table, or replaces its rule. Returns the rule with its defaults filled in.';
+
+CREATE OR REPLACE FUNCTION outbox.alter_rule(target regclass, changes jsonb) RETURNS jsonb
+    LANGUAGE sql SET search_path = pg_catalog, pg_temp
+RETURN outbox.set_rule(target, changes, merges => true);
+COMMENT ON FUNCTION outbox.alter_rule IS 'Changes the given keys of a table''s rule, keeps the others, and returns the new rule.';
+
+CREATE OR REPLACE FUNCTION outbox.untrack(target regclass, if_exists boolean DEFAULT false) RETURNS void
+    LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET client_min_messages = warning AS $$
+BEGIN
+    IF target IS NULL OR if_exists IS NULL THEN
+        RAISE null_value_not_allowed USING MESSAGE = 'arguments must not be null', HINT = 'Pass a table.';
+    END IF;
+    PERFORM outbox.check_target(target);
+    IF outbox.has_own_function(target) THEN
+        -- Unlike DROP TRIGGER, this also works on another role's table. Writers lock the table first, so this must too.
+        EXECUTE format('LOCK TABLE %s; DROP FUNCTION %s CASCADE', target, outbox.function_of(target));
+    ELSIF EXISTS (SELECT FROM pg_trigger JOIN pg_proc AS p ON p.oid = tgfoid
+                   WHERE tgrelid = target AND pronamespace = 'outbox'::regnamespace) THEN
+        EXECUTE format('DROP TRIGGER IF EXISTS "!outbox_capture" ON %1$s;
+                        DROP TRIGGER IF EXISTS "!outbox_capture_truncate" ON %1$s', target);
+    ELSIF NOT if_exists THEN
+        PERFORM outbox.refuse_untracked(target);
+    END IF;
+END $$;
+COMMENT ON FUNCTION outbox.untrack IS 'Stops capturing a table. Existing events are still pulled.';
+
+CREATE OR REPLACE FUNCTION outbox.rule_of(target regclass) RETURNS jsonb
+    LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off
+RETURN (outbox.tracking_of(target)).rule;
+
+-- It does not use row_triggers(), so that a reader needs the same grants as with the extension.
+CREATE OR REPLACE VIEW outbox.rules AS
+    SELECT tgrelid::regclass AS target, tgname AS trigger_name,
+           CASE tgenabled WHEN 'O' THEN 'origin' WHEN 'R' THEN 'replica' WHEN 'A' THEN 'always' ELSE 'disabled' END AS enabled,
+           outbox.rule_of(tgrelid) AS rule
+      FROM pg_trigger JOIN pg_proc AS p ON p.oid = tgfoid
+     WHERE pronamespace = 'outbox'::regnamespace AND (tgtype & 1) = 1 AND tgparentid = 0;
+COMMENT ON VIEW outbox.rules IS 'The tracked tables and their rules.';
+
+-- Writes every trigger function anew. The lock keeps out migrations and outbox.track(), but no writer.
+CREATE OR REPLACE FUNCTION outbox.rewrite_functions() RETURNS void
+    LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET jit = off SET quote_all_identifiers = off AS $$
+DECLARE
+    tracked regclass;
+BEGIN
+    FOR tracked IN SELECT target FROM outbox.row_triggers() ORDER BY target LOOP
+        CONTINUE WHEN NOT outbox.has_own_function(tracked);
+        EXECUTE format('LOCK TABLE ONLY %s IN ROW EXCLUSIVE MODE', tracked);
+        PERFORM outbox.write_function(tracked, outbox.tracking_of(tracked));
+    END LOOP;
+END $$;
+

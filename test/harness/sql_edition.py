@@ -1,0 +1,51 @@
+"""The SQL edition, installed by the ordinary role `ann`, and pulled as the manual says."""
+
+import json
+
+import psycopg.sql
+
+from harness import build, roles
+from harness.pages import blocks, section
+
+SCRIPT = "".join(part.read_text(encoding="utf-8")
+                 for part in sorted(build.SOURCE.glob("python/src/outbox_relay/sql_edition/*.sql")))
+
+
+def stock_server(make_server):
+    return make_server(shared_preload_libraries="").start()
+
+
+def install(pg):
+    """`ann` owns the database. `bob` has no privileges, except to create objects in the schema `public`."""
+    pg.execute("""CREATE ROLE ann LOGIN CREATEDB; CREATE ROLE bob LOGIN; ALTER DATABASE postgres OWNER TO ann;
+                  GRANT CREATE ON SCHEMA public TO bob""")
+    roles.run(pg, "ann", SCRIPT)
+    return pg
+
+
+def pull(second, source, dbname="postgres"):
+    source.execute("CREATE ROLE relay LOGIN")
+    for heading in "## Connect the second server", "## Pull the events":
+        for _, sql in blocks(section("how-to/managed.md", heading)):
+            sql = sql.replace("'db.example.com', sslmode 'verify-full'", f"'127.0.0.1', port '{source.port}', sslmode 'disable'")
+            if sql.startswith("-- At the source"):
+                source.execute(sql, dbname=dbname)
+            else:
+                second.execute(sql.replace("dbname 'app'", f"dbname '{dbname}'"))
+
+
+def call(function, table, rule):
+    return f"SELECT outbox.{function}({psycopg.sql.quote(table)}, {psycopg.sql.quote(json.dumps(rule))})"
+
+
+def take(session, field="payload -> 'data'"):
+    """Removes the pending events, and returns one field of each."""
+    rows = session.execute(f"WITH taken AS (DELETE FROM outbox.event RETURNING *) SELECT {field} FROM taken ORDER BY id")
+    return [value for value, in rows]
+
+
+def warnings_of(session):
+    """A list that receives the session's further warnings."""
+    found = []
+    session.add_notice_handler(lambda notice: notice.severity == "WARNING" and found.append(notice.message_primary))
+    return found
