@@ -6,6 +6,8 @@ import pytest
 from harness import build, roles
 from harness.postgres import Postgres
 
+pytestmark = pytest.mark.long   # the SQL edition has replaced the file, which no longer changes
+
 CAPTURE = (build.SOURCE / "examples/managed/capture.sql").read_text(encoding="utf-8")
 TRIGGER = "CREATE TRIGGER outbox AFTER INSERT OR UPDATE OR DELETE ON t FOR EACH ROW EXECUTE FUNCTION outbox_capture()"
 

@@ -10,6 +10,8 @@ from harness.pages import blocks, section
 from harness.pgbouncer import pgbouncer
 from harness.waiting import wait_until
 
+pytestmark = pytest.mark.long   # the SQL edition has replaced the file, which no longer changes
+
 CAPTURE = (build.SOURCE / "examples/managed/capture.sql").read_text(encoding="utf-8")
 TRIGGER = """CREATE TRIGGER "!outbox" AFTER INSERT OR UPDATE OR DELETE ON {} FOR EACH ROW EXECUTE FUNCTION outbox_capture('{}')"""
 NOTES = """
@@ -47,7 +49,6 @@ def test_the_roles_of_the_api_write_to_their_tables_and_cannot_touch_events(sour
     assert source.value("SELECT payload -> 'data' FROM outbox_events") == {"id": 1, "author": "anon"}
 
 
-@pytest.mark.extended
 def test_the_file_updates_an_installation_of_1_2(source):
     released = releases.file_of("1.2", "examples/managed/capture.sql") or pytest.skip("it needs the git history")
     run_as(source, "project", released + NOTES)
