@@ -1,0 +1,172 @@
+"""Without event triggers, a migration neither fails a write, nor stops capture, nor publishes a hidden column."""
+
+import threading
+
+import pytest
+
+from harness import sql_edition
+from harness.sql_edition import call, take, warnings_of
+from harness.waiting import wait_until
+
+TABLE = "CREATE TABLE {0} (gone int, id serial PRIMARY KEY, a text DEFAULT 'a', secret text DEFAULT 'SECRET', z text DEFAULT 'z')"
+# The steps, the columns that "exclude" publishes afterwards, and those in a copy that was dumped before any write.
+MIGRATIONS = [
+    (["ADD b int"], "id a z b", "id a z b"),
+    (["DROP a"], "id z", "id z"),
+    (["ALTER a TYPE varchar", "ALTER id TYPE bigint"], "id a z", "id a z"),
+    (["RENAME z TO y"], "id a y", "id a y"),
+    (["RENAME secret TO b"], "id a z", "id z"),
+    (["RENAME secret TO b", "ADD secret text DEFAULT 'SECRET'"], "id a z", "id a z"),
+    (["DROP secret", "ADD secret text DEFAULT 'SECRET'"], "id a z", "id a"),
+    (["RENAME secret TO b", "RENAME a TO secret", "RENAME b TO a"], "id z", "id z"),
+    (["DROP a", "RENAME secret TO a"], "id z", "id"),
+    (["DROP z", "RENAME secret TO z"], "id a", "id"),
+]
+RULES = [{"exclude": ["secret"]}, pytest.param({"columns": ["id", "a", "z"]}, marks=pytest.mark.long)]
+
+
+@pytest.fixture
+def pg(make_server):
+    return sql_edition.install(sql_edition.stock_server(make_server))
+
+
+@pytest.fixture
+def ann(pg):
+    with pg.connect(user="ann") as session:
+        yield session
+
+
+def create(session, table, rule=RULES[0], partitioned=False):
+    partition = f" PARTITION BY LIST (id); CREATE TABLE {table}_part PARTITION OF {table} DEFAULT" if partitioned else ""
+    session.execute(f"{TABLE.format(table)}{partition}; ALTER TABLE {table} DROP gone; {call('track', table, rule)}")
+
+
+def migrate(session, table, steps):
+    session.execute("".join(f"ALTER TABLE {table} {step};" for step in steps))
+
+
+def published(session, table):
+    """The columns in the events of two new rows. After a migration, the first one has the function rewritten."""
+    session.execute(f"INSERT INTO {table} (id) VALUES (DEFAULT), (DEFAULT)")
+    first, second = take(session)
+    assert list(first) == list(second) and "SECRET" not in str([first, second])
+    return " ".join(first)
+
+
+def restore(pg):
+    dump = pg.directory / "dump.sql"
+    pg.run_client("pg_dump", "--schema-only", "--no-comments", "-f", dump, user="ann")
+    pg.psql("-c", "CREATE DATABASE restored", user="ann")
+    pg.psql("-f", dump, dbname="restored", user="ann")
+    return pg.connect("restored", "ann")
+
+
+@pytest.mark.parametrize("rule", RULES)
+def test_a_hidden_column_stays_hidden_from_an_old_snapshot_and_in_a_restored_copy(pg, ann, rule):
+    tables = {f"t{number}" + "_part" * (number % 2): migration for number, migration in enumerate(MIGRATIONS)}
+    with pg.connect(user="ann") as old:
+        for table in tables:
+            create(ann, table.removesuffix("_part"), rule, partitioned=table.endswith("_part"))
+            assert published(old, table) == "id a z"
+        old.execute("BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1")
+        for table, (steps, _, _) in tables.items():
+            migrate(ann, table.removesuffix("_part"), steps)
+        with restore(pg) as copy:
+            warnings = warnings_of(copy)
+            for table, (steps, in_original, in_copy) in tables.items():
+                warnings.clear()
+                found = published(old, table), published(copy, table)
+                assert "columns" in rule or found == (in_original, in_copy), steps
+                assert found[0] == found[1] or len(warnings) == 2, steps
+        old.execute("COMMIT")
+        assert [published(old, table) for table in tables] == [published(ann, table) for table in tables]
+    assert "could not update" not in pg.log_text()
+
+
+@pytest.mark.extended
+def test_a_copy_is_exact_if_the_script_ran_after_the_migration_and_follows_later_ones(pg, ann):
+    create(ann, "t")
+    migrate(ann, "t", ["DROP a", "RENAME secret TO a", "RENAME TO u"])
+    ann.execute(sql_edition.SCRIPT)
+    with restore(pg) as copy:
+        assert published(copy, "u") == "id z"
+        migrate(copy, "u", ["RENAME a TO b", "ADD secret text DEFAULT 'SECRET'"])
+        assert published(copy, "u") == "id z"
+    assert "WARNING" not in pg.log_text()
+
+
+def test_an_old_snapshot_can_write_after_a_type_was_replaced_and_the_table_was_tracked(pg, ann):
+    ann.execute("CREATE TYPE mood AS ENUM ('low'); CREATE TABLE t (id serial PRIMARY KEY, mood mood DEFAULT 'low', secret text)")
+    with pg.connect(user="ann") as old:
+        old.execute("BEGIN ISOLATION LEVEL SERIALIZABLE; SELECT 1")
+        ann.execute(f"""{call('track', 't', RULES[0])}; CREATE TYPE newer AS ENUM ('low'); ALTER TABLE t RENAME secret TO b;
+                        ALTER TABLE t ALTER mood DROP DEFAULT, ALTER mood TYPE newer USING NULL; DROP TYPE mood""")
+        old.execute("INSERT INTO t VALUES (1, 'low'); COMMIT; INSERT INTO t VALUES (2, 'low'), (3, 'low')")
+    assert take(ann) == [{"id": number, "mood": "low"} for number in (1, 2, 3)]
+
+
+def catalog_scans(session, table):
+    """Those that 100 more rows cost, once the session has settled on its plans."""
+    totals = []
+    with session.transaction():
+        for rows in 100, 50, 25, 125:
+            session.execute(f"INSERT INTO {table} SELECT FROM generate_series(1, {rows})")
+            totals += session.execute("SELECT sum(seq_scan + idx_scan) FROM pg_stat_xact_sys_tables", prepare=True).fetchone()
+    return (totals[3] - totals[2]) - (totals[2] - totals[1])
+
+
+def test_a_row_reads_no_catalog_and_no_writer_waits_for_the_rewrite(pg, ann):
+    create(ann, "t")
+    assert catalog_scans(ann, "t") == 0
+    ann.execute("CREATE TYPE mood AS ENUM (); ALTER TABLE t ADD mood mood; ALTER TABLE t RENAME secret TO b")
+    with pg.connect(user="ann") as rewriter:
+        rewriter.execute("BEGIN; INSERT INTO t DEFAULT VALUES")
+        ann.execute("SET statement_timeout = '20s'")
+        assert catalog_scans(ann, "t") <= 100     # planning a row's INSERT looks up the sequence
+        rewriter.execute("ROLLBACK")
+    assert catalog_scans(ann, "t") == 0
+    events = take(ann)
+    assert len(events) == 900 and "SECRET" not in str(events) and "WARNING" not in pg.log_text()
+
+
+@pytest.mark.extended
+def test_a_lost_key_warns_and_a_cloned_or_dropped_table_harms_no_other(ann):
+    warnings = warnings_of(ann)
+    create(ann, "t")
+    ann.execute("ALTER TABLE t DROP id, ADD PRIMARY KEY (a); INSERT INTO t DEFAULT VALUES")
+    ann.execute("ALTER TABLE t DROP a, ADD PRIMARY KEY (secret); DELETE FROM t")
+    ann.execute(f"ALTER TABLE t ADD id int; {call('alter_rule', 't', {'entity_id': 'id'})}; INSERT INTO t (id) VALUES (5)")
+    assert take(ann, "entity_id") == ["a", None, "5"]
+    assert warnings == 2 * ["rule of table public.t could not follow a migration"]
+
+    ann.execute("DROP TABLE t")
+    create(ann, "u")
+    ((trigger,),) = ann.execute("SELECT pg_get_triggerdef(oid) FROM pg_trigger WHERE tgname = '!outbox_capture'")
+    ann.execute(f"CREATE TABLE clone (LIKE u INCLUDING ALL); {trigger.replace('public.u', 'clone')}")
+    assert published(ann, "clone") == "id a z" and "another table uses it too" in warnings[-1]
+    ann.execute(call("track", "clone", {"columns": ["id"]}))
+    assert (published(ann, "clone"), published(ann, "u")) == ("id", "id a z")
+    assert ann.execute("SELECT count(*) FROM pg_proc WHERE proname ~ '^capture_[0-9a-f]{12}$'").fetchone() == (2,)
+
+
+@pytest.mark.long
+def test_busy_writers_lose_no_event_to_migrations_rules_and_updates(pg, ann):
+    def write(isolation):
+        with pg.connect(user="ann") as session:
+            while not done.is_set():
+                session.execute(f"BEGIN ISOLATION LEVEL {isolation}; SELECT pg_sleep(0.002); INSERT INTO t DEFAULT VALUES; COMMIT")
+        finished.append(isolation)
+
+    create(ann, "t")
+    done, finished, name = threading.Event(), [], "secret"
+    for isolation in 2 * ["READ COMMITTED", "REPEATABLE READ"]:
+        threading.Thread(target=write, args=(isolation,), daemon=True).start()
+    for number in range(60):
+        migrate(ann, "t", [f"RENAME {name} TO s{number}", "DROP a", f"ADD a {['int', 'text'][number % 2]}"])
+        name = f"s{number}"
+        ann.execute([sql_edition.SCRIPT, call("alter_rule", "t", {"prefix": name}), "SELECT pg_sleep(0.2)"][number % 3])
+    done.set()
+    wait_until(lambda: len(finished) == 4, 10)
+    events = take(ann)
+    assert len(events) == pg.value("SELECT count(*) FROM t") and "SECRET" not in str(events)
+    assert "WARNING" not in pg.log_text()
