@@ -36,6 +36,13 @@ const char *remote_column(Oid table, const char *column)
     return option_or(GetForeignColumnOptions(table, get_attnum(table, column)), "column_name", column);
 }
 
+// Server regime.
+bool is_sql_edition(Oid table)
+{
+    List *options = GetForeignTable(table)->options;
+    return strcmp(option_or(options, "table_name", get_rel_name(table)), "sql_edition_event") == 0;
+}
+
 std::string quoted_remote_column(Oid table, const char *column)
 {
     return pg::utf8(pg::call([&] { return quote_identifier(remote_column(table, column)); }));
@@ -98,6 +105,11 @@ capture::Adoption examine_foreign_table(Oid table, const std::string &options)
             .empty())
         throw pg::Error("only a foreign table of postgres_fdw can be adopted", ERRCODE_WRONG_OBJECT_TYPE,
                         "Create the server with FOREIGN DATA WRAPPER postgres_fdw.");
+    // The SQL edition's table is made to be emptied, and its headers were checked at the source.
+    if (pg::call([&] { return is_sql_edition(table); })) {
+        adoption.map.keep_rows = false;
+        adoption.map.columns[ColumnMap::headers] = "headers";
+    }
     capture::configure_adoption(adoption, options);
     if (!adoption.map.has_marker() && adoption.map.keep_rows)
         throw relay::OptionError(
@@ -127,6 +139,7 @@ Plan make_plan(const capture::Adoption &adoption)
             plan.columns[field] = quoted_remote_column(table, column);
         }
     plan.payload_is_json = pg::call([&] { return adoption.map.payload_is_json(adoption.columns); });
+    plan.is_sql_edition = pg::call([&] { return is_sql_edition(table); });
     plan.is_pending = pg::utf8(pg::call([&] { return capture::is_pending(remote); }));
     if (adoption.map.columns[ColumnMap::status] != nullptr)
         plan.has_other_status = pg::utf8(pg::call([&] { return capture::has_other_status(remote); }));
