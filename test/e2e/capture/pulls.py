@@ -2,11 +2,12 @@
 
 import json
 import re
+import subprocess
 
 import psycopg
 import pytest
 
-from harness import build, handlers, sources
+from harness import build, handlers, sources, sql_edition
 from harness.pages import blocks, section
 from harness.sources import (PASSWORD, PLANE, adopt, as_owner, import_tables, insert, payloads, prepare, problems, wait_drained,
                              wait_pull)
@@ -73,19 +74,16 @@ def test_the_suggested_index_serves_where_a_pollers_index_does_not(pg, source):
 
 
 def test_the_guide_runs(pg, source):
-    as_owner(source, "CREATE TABLE issues (id int PRIMARY KEY, name text, secret text)")
-    as_owner(source, (build.SOURCE / "examples/managed/capture.sql").read_text(encoding="utf-8"))
-    as_owner(source, PLANE)
-    for heading in "## Connect the second server", "## Pull an outbox table", "## Capture changes at the source":
-        for _, sql in blocks(section("how-to/managed.md", heading)):
-            sql = sql.replace("'db.example.com', sslmode 'verify-full'", f"'127.0.0.1', port '{source.port}', sslmode 'disable'")
-            sql = sql.replace("dbname 'app'", "dbname 'postgres'").replace("TO relay", "TO plane")
-            sql = sql.replace("'relay', password '…'", f"'plane', password '{PASSWORD}'")
-            (source if "TRIGGER" in sql else pg).psql("-c", sql)
+    source.execute("ALTER DATABASE postgres OWNER TO plane")
+    (_, commands), (_, example), (_, shown) = blocks(section("how-to/managed.md", "## Capture changes at the source"))
+    as_owner(source, subprocess.check_output(commands.partition(" > ")[0], shell=True, cwd=build.SOURCE, text=True))
+    assert shown.strip() in source.psql("-AtF", " | ", "-c", f"SET ROLE plane; {example}")
+    sql_edition.pull(pg, source)
+    as_owner(source, PLANE + "; GRANT SELECT, UPDATE (processed_at) ON outbox TO relay")
+    pg.psql("-c", blocks(section("how-to/managed.md", "## Pull an outbox table"))[0][1])
     insert(source, 1)
-    source.execute("INSERT INTO issues VALUES (1, 'n', 's')")
     wait_until(lambda: sorted(row[0] for row in pg.execute("SELECT event_type FROM outbox.event")) == ["issues.created", "t"])
-    wait_until(lambda: source.value("SELECT count(*) FROM outbox_events") == 0)
+    wait_until(lambda: source.value("SELECT count(*) FROM outbox.event") == 0)
     pg.psql("-c", blocks(section("how-to/managed.md", "## Let the source sleep"))[0][1])
 
 
