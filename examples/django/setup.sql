@@ -1,4 +1,4 @@
--- Run once with psql, as a superuser.
+-- For a server with the extension. Run once with psql, as a superuser.
 CREATE ROLE tracker LOGIN CREATEDB;
 CREATE DATABASE tracker_template OWNER tracker;
 

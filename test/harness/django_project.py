@@ -16,13 +16,14 @@ def pip(python, *arguments):
 
 
 class DjangoProject:
-    """Creates the role and the databases of examples/django/setup.sql. `packages` is the directory that has outbox_relay."""
+    """`packages` is the directory that has outbox_relay. With the extension, it runs examples/django/setup.sql."""
 
-    def __init__(self, source, pg, python, packages, **variables):
+    def __init__(self, source, pg, python, packages, with_extension=True, **variables):
         self.directory = shutil.copytree(source, pg.directory / "project")
         self.python = str(python)
         self.variables = {**pg.client_variables(), "PYTHONPATH": str(packages), **variables}
-        pg.psql("-f", shutil.copy(build.SOURCE / "examples/django/setup.sql", pg.directory))
+        if with_extension:
+            pg.psql("-f", shutil.copy(build.SOURCE / "examples/django/setup.sql", pg.directory))
 
     def manage(self, *arguments):
         return processes.run([self.python, "manage.py", *arguments], timeout=180, cwd=self.directory,

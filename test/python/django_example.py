@@ -4,10 +4,11 @@ import re
 import shutil
 import subprocess
 import zipfile
+from itertools import islice
 
 import pytest
 
-from harness import build
+from harness import build, sql_edition
 from harness.django_project import DjangoProject
 from harness.pages import blocks, section
 from harness.waiting import wait_until
@@ -46,7 +47,8 @@ def test_the_wheel_has_the_extensions_version_the_licence_and_every_file(wheel):
 @pytest.mark.parametrize(("origin", "driver"), [("wheel", "psycopg3"), ("git_url", "psycopg2")])
 def test_the_example_delivers_an_event_with_its_user(request, make_server, broker, python, install, origin, note):
     pg = make_server(outbox_relay__amqp_url=broker.url()).start()
-    project = DjangoProject(EXAMPLE, pg, python, install(request.getfixturevalue(origin)), CELERY_BROKER_URL=broker.url())
+    project = DjangoProject(EXAMPLE, pg, python, install(request.getfixturevalue(origin)), CELERY_BROKER_URL=broker.url(),
+                            TEST_TEMPLATE="tracker_template")
     try:
         with project.celery_worker("tracker.tasks") as output:
             project.manage("migrate")
@@ -81,16 +83,37 @@ class Migration(migrations.Migration):
                                             ("issue.created", None, "USER", {"id": 2, "title": "Login fails"})]
 
 
-def test_the_middleware_names_the_user_in_a_database_without_the_extension(make_server, python, install, wheel):
-    pg = make_server(outbox_relay__databases="none").start()
-    project = DjangoProject(EXAMPLE, pg, python, install(wheel))
-    project.manage("migrate")
-    pg.execute("DROP EXTENSION outbox_relay CASCADE", dbname="tracker")
-    (settings,) = re.findall(r'`("initiator_id_setting": .*)`', section("how-to/managed.md", "## Capture changes at the source"))
-    with pg.connect("tracker", "tracker") as session:
-        session.execute((build.SOURCE / "examples/managed/capture.sql").read_text(encoding="utf-8"))
-        session.execute(f"""CREATE TRIGGER "!outbox" AFTER INSERT OR UPDATE ON tracker_issue
-                                FOR EACH ROW EXECUTE FUNCTION outbox_capture('{{"ignore": ["updated_at"], {settings}}}')""")
-    project.manage("shell", "-c", POST_AS_USER_42 + "from tracker.models import Issue; Issue.objects.get().save()")
-    assert pg.execute("SELECT event_type, initiator_id, initiator_type FROM outbox_events", dbname="tracker") == [
-        ("tracker_issue.created", "42", "USER")]
+UNTRACK = """
+from django.db import migrations
+from outbox_relay.django.operations import Untrack
+class Migration(migrations.Migration):
+    dependencies = [("tracker", "0002_rename_and_drop")]
+    operations = [Untrack("Issue")]
+"""
+EMIT_AS_USER_7 = """
+from outbox_relay.django import emit, initiator
+with initiator(7, "SYSTEM.IMPORT"):
+    emit("import.finished", {}, headers={"tenant": "blue"})
+"""
+
+
+@pytest.mark.parametrize("driver", ["psycopg3", pytest.param("psycopg2", marks=pytest.mark.long)])
+def test_the_example_runs_on_a_stock_server_and_a_second_one_delivers(make_server, stage, python, install, wheel, note):
+    stock = sql_edition.stock_server(make_server)
+    stock.execute("CREATE ROLE tracker LOGIN CREATEDB")
+    stock.psql("-c", "CREATE DATABASE tracker", user="tracker")
+    project = DjangoProject(EXAMPLE, stock, python, install(wheel), with_extension=False)
+    assert "Ran 2 tests" in project.manage("test")
+    (project.directory / "tracker/migrations/0003_untrack.py").write_text(UNTRACK, encoding="utf-8")
+    assert "installed the SQL edition" in project.manage("migrate")
+    assert stock.execute("SELECT * FROM outbox.rules", dbname="tracker") == []
+    project.manage("migrate", "tracker", "0002")
+    project.manage("shell", "-c", POST_AS_USER_42 + EMIT_AS_USER_7)
+
+    sql_edition.pull(stage.pg, stock, "tracker")
+    with stage.broker.connect() as connection:
+        deliveries = connection.channel().consume(stage.queue, auto_ack=True, inactivity_timeout=60)
+        received = {method.routing_key: (properties.headers["initiator-id"], properties.headers.get("tenant"))
+                    for method, properties, _ in islice(deliveries, 2)}
+    note(f"RabbitMQ delivered {received}")
+    assert received == {"issue.created": ("42", None), "import.finished": ("7", "blue")}

@@ -1,3 +1,5 @@
+import os
+
 SECRET_KEY = "only for this example"
 ALLOWED_HOSTS = ["localhost"]
 USE_TZ = True
@@ -15,6 +17,7 @@ DATABASES = {
         "ENGINE": "django.db.backends.postgresql",
         "NAME": "tracker",
         "USER": "tracker",
-        "TEST": {"TEMPLATE": "tracker_template"},   # only a superuser could create the extension
+        # Tests use the SQL edition. To test with the extension, set TEST_TEMPLATE=tracker_template.
+        "TEST": {"TEMPLATE": os.environ.get("TEST_TEMPLATE")},
     },
 }

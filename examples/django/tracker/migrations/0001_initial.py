@@ -1,11 +1,12 @@
 from django.db import migrations, models
 
-from outbox_relay.django.operations import Track
+from outbox_relay.django.operations import InstallSqlEdition, Track
 
 
 class Migration(migrations.Migration):
     initial = True
     operations = [
+        InstallSqlEdition(),    # does nothing in a database that has the extension
         migrations.CreateModel("Issue", [
             ("id", models.BigAutoField(auto_created=True, primary_key=True, serialize=False, verbose_name="ID")),
             ("name", models.TextField()),

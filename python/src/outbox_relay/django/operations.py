@@ -1,4 +1,4 @@
-"""Migration operations that set or remove the rule of a model's table.
+"""Migration operations that install the SQL edition, and that set or remove the rule of a model's table.
 
 The rule to restore on reversal cannot be taken from earlier migrations: it has followed renamed and dropped columns
 since, and may have been set with SQL. Each operation therefore saves the rule that it replaces in the table
@@ -8,14 +8,16 @@ django_rule_history, which is created on first use, like django_migrations.
 import json
 from collections.abc import Mapping
 
+from django.db import ProgrammingError, router
 from django.db.backends.base.schema import BaseDatabaseSchemaEditor
 from django.db.migrations.exceptions import IrreversibleError
 from django.db.migrations.operations.base import Operation
 from django.db.migrations.state import ProjectState
 
+from outbox_relay import sql_edition
 from outbox_relay.django.context import ID_SETTING, TYPE_SETTING
 
-__all__ = ["Track", "Untrack"]
+__all__ = ["InstallSqlEdition", "Track", "Untrack"]
 
 _HISTORY = "django_rule_history"
 
@@ -34,6 +36,29 @@ _RESTORE = f"""\
 WITH saved AS (DELETE FROM {_HISTORY} WHERE id = ({_LATEST}) RETURNING table_name::regclass AS target, old_rule)
 SELECT CASE old_rule WHEN 'null' THEN outbox.untrack(target, if_exists => true)::text ELSE outbox.track(target, old_rule)::text END
 FROM saved"""
+_IS_ADOPTED = "SELECT 1 FROM pg_trigger WHERE tgrelid = %s::regclass AND tgfoid = to_regproc('outbox.adopted_row')"
+
+
+class InstallSqlEdition(Operation):
+    """Installs or updates the SQL edition, unless the database has the extension. Put it before the first Track."""
+
+    def state_forwards(self, app_label: str, state: ProjectState) -> None:
+        """It is not part of the model state."""
+
+    def database_forwards(self, app_label: str, schema_editor: BaseDatabaseSchemaEditor, from_state: ProjectState,
+                          to_state: ProjectState) -> None:
+        connection = schema_editor.connection
+        if connection.vendor != "postgresql" or not router.allow_migrate(connection.alias, app_label):
+            return
+        if not _finds_row(schema_editor, "SELECT 1 FROM pg_extension WHERE extname = %s", "outbox_relay"):
+            schema_editor.execute(sql_edition.script().rstrip(), None)
+
+    def database_backwards(self, app_label: str, schema_editor: BaseDatabaseSchemaEditor, from_state: ProjectState,
+                           to_state: ProjectState) -> None:
+        """It stays, because other apps may use it, and its events may not have been pulled yet."""
+
+    def describe(self) -> str:
+        return "Install the SQL edition of outbox_relay, unless the extension is installed"
 
 
 class _RuleOperation(Operation):
@@ -53,8 +78,8 @@ class _RuleOperation(Operation):
         table = self._table(app_label, schema_editor, to_state)
         if table is None:
             return
-        if not schema_editor.collect_sql and _is_adopted(schema_editor, table):
-            raise ValueError(f"{table} is an adopted outbox table, which a reversal could not restore. Use RunSQL for it.")
+        if not schema_editor.collect_sql:
+            _check_database(schema_editor, table)
         if schema_editor.collect_sql or not _has_history(schema_editor):     # IF NOT EXISTS alone would print a notice
             schema_editor.execute(_CREATE_HISTORY)
         # A rule may need the unique keys and indexes that Django would create only at the end of this migration.
@@ -117,10 +142,18 @@ class Untrack(_RuleOperation):
         return f"Untrack {self.model_name}"
 
 
-def _is_adopted(schema_editor: BaseDatabaseSchemaEditor, table: str) -> bool:
+def _finds_row(schema_editor: BaseDatabaseSchemaEditor, query: str, parameter: str) -> bool:
     with schema_editor.connection.cursor() as cursor:
-        cursor.execute("SELECT 1 FROM pg_trigger WHERE tgrelid = %s::regclass AND tgfoid = 'outbox.adopted_row'::regproc", [table])
+        cursor.execute(query, [parameter])
         return cursor.fetchone() is not None
+
+
+def _check_database(schema_editor: BaseDatabaseSchemaEditor, table: str) -> None:
+    if not _finds_row(schema_editor, "SELECT 1 FROM pg_namespace WHERE nspname = %s", "outbox"):
+        raise ProgrammingError("outbox_relay is not installed in this database. Put InstallSqlEdition() before this operation, "
+                               "or let a superuser run CREATE EXTENSION outbox_relay.")
+    if _finds_row(schema_editor, _IS_ADOPTED, table):
+        raise ValueError(f"{table} is an adopted outbox table, which a reversal could not restore. Use RunSQL for it.")
 
 
 def _has_history(schema_editor: BaseDatabaseSchemaEditor) -> bool:
