@@ -77,7 +77,7 @@ def test_a_hidden_column_stays_hidden_from_an_old_snapshot_and_in_a_restored_cop
                 warnings.clear()
                 found = published(old, table), published(copy, table)
                 assert "columns" in rule or found == (in_original, in_copy), steps
-                assert found[0] == found[1] or len(warnings) == 2, steps
+                assert found[0] == found[1] or warnings, steps
         old.execute("COMMIT")
         assert [published(old, table) for table in tables] == [published(ann, table) for table in tables]
     assert "could not update" not in pg.log_text()
@@ -103,6 +103,46 @@ def test_an_old_snapshot_can_write_after_a_type_was_replaced_and_the_table_was_t
                         ALTER TABLE t ALTER mood DROP DEFAULT, ALTER mood TYPE newer USING NULL; DROP TYPE mood""")
         old.execute("INSERT INTO t VALUES (1, 'low'); COMMIT; INSERT INTO t VALUES (2, 'low'), (3, 'low')")
     assert take(ann) == [{"id": number, "mood": "low"} for number in (1, 2, 3)]
+
+
+def test_a_replaced_column_and_a_copy_of_a_hidden_one_get_one_warning_per_transaction(ann):
+    details = []
+    ann.add_notice_handler(lambda notice: details.append(notice.message_detail))
+    create(ann, "listed", {"columns": ["id", "a"], "workspace_id": "z"})
+    migrate(ann, "listed", ["DROP a"])
+    assert (published(ann, "listed"), details) == ("id", [])
+    migrate(ann, "listed", ["ADD a text", "DROP z, ADD z text"])
+    assert published(ann, "listed") == "id"
+    create(ann, "t")
+    migrate(ann, "t", ["ADD secret_new text", "ADD password text", "ADD words text GENERATED ALWAYS AS (secret) STORED",
+                       "ADD secretary text GENERATED ALWAYS AS (a) STORED"])
+    assert published(ann, "t") == "id a z secretary"
+    assert [detail.split(": ")[1] for detail in details] == ["z, a.", "secret_new, password, words."]
+    ann.execute(call("alter_rule", "listed", {"columns": ["id", "a"]}))
+    details.clear()
+    assert (published(ann, "listed"), details) == ("id a", [])
+
+
+@pytest.mark.extended
+def test_a_restore_that_reorders_inherited_columns_keeps_them_apart(pg, ann):
+    ann.execute("CREATE TABLE parent (id serial)")
+    for table in "same", "renamed":
+        ann.execute(f"CREATE TABLE {table} (a text, secret text DEFAULT 'SECRET', PRIMARY KEY (id)) INHERITS (parent)")
+    ann.execute(f"ALTER TABLE parent ADD b text; {call('track', 'same', RULES[0])}; {call('track', 'renamed', RULES[0])}")
+    with restore(pg) as copy:
+        migrate(copy, "renamed", ["RENAME secret TO c"])
+        assert (published(copy, "same"), published(copy, "renamed")) == ("id b a", "id")
+
+
+@pytest.mark.extended
+def test_an_old_snapshot_does_not_decide_on_a_new_key(pg, ann):
+    create(ann, "t")
+    with pg.connect(user="ann") as old:
+        old.execute("BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1")
+        migrate(ann, "t", ["DROP id, ADD PRIMARY KEY (a)"])
+        old.execute("INSERT INTO t VALUES ('first'); COMMIT")
+    ann.execute("INSERT INTO t VALUES ('second')")
+    assert take(ann, "entity_id")[1] == "second"
 
 
 def catalog_scans(session, table):

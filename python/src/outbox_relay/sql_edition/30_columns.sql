@@ -105,6 +105,20 @@ END $$;
 CREATE OR REPLACE FUNCTION outbox.column_names(columns outbox.table_column[]) RETURNS text[] LANGUAGE sql IMMUTABLE
 RETURN ARRAY(SELECT name FROM unnest(columns));
 
+CREATE OR REPLACE FUNCTION outbox.looks_secret(name text) RETURNS boolean LANGUAGE sql IMMUTABLE
+RETURN replace(name, '_', '') ~* '(password|passwd|passwordhash|passworddigest|secret|token|apikey|secretkey|privatekey)$';
+
+-- The columns in the expression of a generated one.
+CREATE OR REPLACE FUNCTION outbox.inputs_of(target regclass, generated int, columns outbox.table_column[]) RETURNS text[]
+    LANGUAGE sql STABLE
+RETURN ARRAY(SELECT name FROM pg_attrdef AS d JOIN pg_depend ON classid = 'pg_attrdef'::regclass AND objid = d.oid
+               JOIN unnest(columns) ON refobjid = target AND refobjsubid = number
+              WHERE adrelid = target AND adnum = generated AND number <> generated);
+
+CREATE OR REPLACE FUNCTION outbox.was_altered_since_snapshot(target regclass) RETURNS boolean LANGUAGE sql
+RETURN EXISTS (SELECT FROM pg_class WHERE oid = target AND outbox.is_outdated('pg_class', xmax, ctid))
+    OR EXISTS (SELECT FROM pg_attribute WHERE attrelid = target AND outbox.is_outdated('pg_attribute', xmax, ctid));
+
 -- The columns of the primary key, else of the replica identity, else of the oldest unique index on NOT NULL columns.
 CREATE OR REPLACE FUNCTION outbox.key_of(target regclass, columns outbox.table_column[]) RETURNS text[] LANGUAGE sql STABLE
 RETURN (SELECT array_agg(c.name ORDER BY place)

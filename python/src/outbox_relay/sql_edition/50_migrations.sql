@@ -1,7 +1,7 @@
 -- Migrations: carries a rule from the columns that it was written for to those that the table has now.
 --
 -- Nothing here can refuse a migration, or see its single steps. Whatever it did, writes must go on, and a hidden column must
--- stay hidden. Where that takes a guess, the tracking gets a warning, which every write raises until the rule is set again.
+-- stay hidden. Where that takes a guess, the tracking gets a warning, which writers get until the rule is set again.
 
 IF NOT is_update THEN
     -- All that is known about a tracked table.
@@ -11,6 +11,7 @@ IF NOT is_update THEN
         table_identity text,
         columns        outbox.table_column[],
         vacated_names  text[],      -- former names of excluded columns: the next column of such a name is excluded too
+        former_names   text[],      -- of the other columns that the rule has named: the next such column gets a warning
         warning        text
     );
 END IF;
@@ -45,6 +46,15 @@ RETURN ARRAY(
                    OR names[:c.place - 1] && recorded[was_at + 1:] OR names[c.place + 1:] && recorded[:was_at - 1]
                    OR NOT array_remove(recorded[least(was_at, hidden.place):greatest(was_at, hidden.place)], c.name) && names)));
 
+-- A restore puts inherited columns first, so in a child's copy the order proves nothing.
+CREATE OR REPLACE FUNCTION outbox.suspect_columns_of_child(rule jsonb, recorded text[], names text[]) RETURNS text[]
+    LANGUAGE sql STABLE
+RETURN ARRAY(
+    SELECT name FROM unnest(names) AS name
+     WHERE outbox.is_published(rule, name) AND NOT rule -> 'entity_id' ? name AND EXISTS (
+           SELECT FROM unnest(recorded) AS hidden
+            WHERE NOT outbox.is_published(rule, hidden) AND (name <> ALL (recorded) OR hidden <> ALL (names))));
+
 -- A list of columns stays a list, even an empty one, because null would mean all columns.
 CREATE OR REPLACE FUNCTION outbox.hiding(rule jsonb, names text[]) RETURNS jsonb LANGUAGE sql STABLE
 RETURN CASE WHEN rule -> 'columns' <> 'null' THEN jsonb_set(rule, '{columns}', (rule -> 'columns') - names)
@@ -55,6 +65,42 @@ RETURN CASE WHEN rule -> 'columns' <> 'null' THEN jsonb_set(rule, '{columns}', (
 CREATE OR REPLACE FUNCTION outbox.refilled_rule(rule jsonb, old_rule jsonb) RETURNS jsonb LANGUAGE sql STABLE
 RETURN (SELECT rule || coalesce(jsonb_object_agg(key, outbox.names_in(rule -> 'entity_id')), '{}')
           FROM unnest('{columns, watch}'::text[]) AS key WHERE rule -> key = 'null' AND old_rule -> key <> 'null');
+
+-- Adds a sentence that ends with these columns, if there are any.
+CREATE OR REPLACE FUNCTION outbox.warning_of(tracking outbox.tracking, sentence text, names text[]) RETURNS text LANGUAGE sql STABLE
+RETURN nullif(concat_ws(' ', tracking.warning, sentence || ': ' || nullif(array_to_string(names, ', '), '') || '.'), '');
+
+CREATE OR REPLACE FUNCTION outbox.used_names(rule jsonb) RETURNS text[] LANGUAGE sql STABLE
+RETURN ARRAY(SELECT DISTINCT unnest(outbox.names_in(rule -> key)) FROM outbox.rule_keys()
+              WHERE kind IN ('column', 'columns', 'column list') AND key NOT IN ('exclude', 'ignore') ORDER BY 1);
+
+-- As in the extension, a new column does not take the place of a former one of its name, because it may mean something else.
+CREATE OR REPLACE FUNCTION outbox.with_former_names(tracking outbox.tracking, was outbox.tracking) RETURNS outbox.tracking
+    LANGUAGE plpgsql AS $$
+DECLARE
+    unused CONSTANT text[] := outbox.without(outbox.used_names(was.rule) || was.former_names, outbox.used_names(tracking.rule));
+BEGIN
+    tracking.former_names := outbox.without(unused, outbox.column_names(tracking.columns));
+    tracking.warning := outbox.warning_of(tracking, 'The rule does not use these columns, though it used earlier ones of their names',
+                                          outbox.without(unused, tracking.former_names));
+    RETURN tracking;
+END $$;
+
+-- The extension warns of such a column at the ALTER TABLE. Here the warning would come with the write that publishes it.
+CREATE OR REPLACE FUNCTION outbox.without_new_secrets(tracking outbox.tracking, target regclass, added text[])
+    RETURNS outbox.tracking LANGUAGE plpgsql AS $$
+DECLARE
+    hidden CONSTANT text[] := outbox.names_in(tracking.rule -> 'exclude') || tracking.vacated_names;
+    secrets CONSTANT text[] := ARRAY(
+        SELECT name FROM unnest(tracking.columns)
+         WHERE name = ANY (added) AND outbox.is_published(tracking.rule, name)
+           AND (outbox.looks_secret(name) OR outbox.inputs_of(target, number, tracking.columns) && hidden
+                OR EXISTS (SELECT FROM unnest(hidden) AS word WHERE strpos('_' || name || '_', '_' || word || '_') > 0)));
+BEGIN
+    tracking.rule := outbox.hiding(tracking.rule, secrets);
+    tracking.warning := outbox.warning_of(tracking, 'These new columns may hold secret or excluded values, and are excluded', secrets);
+    RETURN tracking;
+END $$;
 
 -- A part of a key would give different rows one ID. So the table's key replaces it, unless that is hidden.
 CREATE OR REPLACE FUNCTION outbox.with_new_key(tracking outbox.tracking, target regclass) RETURNS outbox.tracking
@@ -72,15 +118,20 @@ BEGIN
 END $$;
 
 -- In a copy, a missing name may have been dropped or renamed.
-CREATE OR REPLACE FUNCTION outbox.without_suspects(tracking outbox.tracking, was outbox.tracking) RETURNS outbox.tracking
-    LANGUAGE plpgsql AS $$
+CREATE OR REPLACE FUNCTION outbox.without_suspects(tracking outbox.tracking, was outbox.tracking, target regclass)
+    RETURNS outbox.tracking LANGUAGE plpgsql AS $$
 DECLARE
     recorded CONSTANT text[] := outbox.column_names(was.columns);
-    suspects CONSTANT text[] := outbox.suspect_columns(was.rule, recorded, outbox.column_names(tracking.columns));
+    names CONSTANT text[] := outbox.column_names(tracking.columns);
+    suspects CONSTANT text[] := CASE
+        WHEN EXISTS (SELECT FROM pg_inherits JOIN pg_class ON oid = inhrelid WHERE inhrelid = target AND NOT relispartition)
+        THEN outbox.suspect_columns_of_child(was.rule, recorded, names) ELSE outbox.suspect_columns(was.rule, recorded, names) END;
 BEGIN
     tracking.rule := outbox.hiding(tracking.rule, suspects);
     IF tracking.rule <> was.rule THEN
-        tracking.warning := 'The table was restored with other columns than its rule knew, so its events may lack some.';
+        tracking.warning := concat_ws(' ', tracking.warning, 'The table was restored with other columns than its rule knew.');
+        tracking.warning := outbox.warning_of(tracking, 'These could be hidden ones, so their values and changes are left out',
+                                              suspects);
     END IF;
     RETURN tracking;
 END $$;
@@ -100,12 +151,14 @@ BEGIN
     tracking.columns := columns;
     tracking.vacated_names := outbox.without(hidden_names, names);
     tracking.rule := outbox.refilled_rule(outbox.renamed_rule(was.rule, current_names, added), was.rule);
+    tracking := outbox.with_former_names(tracking, was);
     IF tracking.rule -> 'columns' = 'null' THEN
         tracking.rule := outbox.hiding(tracking.rule, ARRAY(
             SELECT name FROM unnest(names) AS name WHERE name = ANY (hidden_names) AND outbox.is_published(tracking.rule, name)));
+        tracking := outbox.without_new_secrets(tracking, target, added);
     END IF;
     IF is_copy THEN
-        tracking := outbox.without_suspects(tracking, was);
+        tracking := outbox.without_suspects(tracking, was, target);
     END IF;
     IF cardinality(outbox.names_in(tracking.rule -> 'entity_id')) < cardinality(outbox.names_in(was.rule -> 'entity_id')) THEN
         tracking := outbox.with_new_key(tracking, target);

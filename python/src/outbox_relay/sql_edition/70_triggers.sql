@@ -32,8 +32,15 @@ END $$;
 CREATE OR REPLACE FUNCTION outbox.tracking_of(target regclass) RETURNS outbox.tracking LANGUAGE sql
 RETURN outbox.follow_migrations(outbox.stored_tracking(outbox.function_of(target)), target);
 
+-- Once per transaction and table, or a bulk write would flood the log.
 CREATE OR REPLACE FUNCTION outbox.warn_of_guess(target regclass, warning text) RETURNS void LANGUAGE plpgsql STRICT AS $$
+DECLARE
+    flag CONSTANT text := 'outbox.warned_of_' || target::oid;
 BEGIN
+    IF current_setting(flag, true) = warning THEN
+        RETURN;
+    END IF;
+    PERFORM set_config(flag, warning, true);
     RAISE WARNING 'rule of table % could not follow a migration', target USING DETAIL = warning,
         HINT = 'Check it in outbox.rules, and set it again with outbox.track().';
 END $$;
@@ -117,8 +124,8 @@ CREATE OR REPLACE FUNCTION outbox.try_to_rewrite(changed regclass, function regp
 DECLARE
     target CONSTANT regclass := outbox.tracked_ancestor(changed, outbox.stored_tracking(function));
 BEGIN
-    IF outbox.function_of(target) IS DISTINCT FROM function THEN
-        RETURN;     -- the snapshot is older than the trigger
+    IF outbox.function_of(target) IS DISTINCT FROM function OR outbox.was_altered_since_snapshot(target) THEN
+        RETURN;     -- the snapshot lacks the trigger, or shows outdated keys and defaults
     ELSIF NOT outbox.has_own_function(target) THEN
         RAISE 'another table uses it too';
     END IF;

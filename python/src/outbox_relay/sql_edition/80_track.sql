@@ -47,11 +47,10 @@ END $$;
 
 CREATE OR REPLACE FUNCTION outbox.advise(target regclass, t outbox.tracking, old_rule jsonb) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
-    secret_name CONSTANT text := '(password|passwd|passwordhash|passworddigest|secret|token|apikey|secretkey|privatekey)$';
     exposed text;
 BEGIN
     SELECT string_agg(quote_ident(name), ', ') INTO exposed FROM outbox.published_columns(t)
-     WHERE NOT outbox.is_published(old_rule, name) OR t.rule -> 'columns' = 'null' AND replace(name, '_', '') ~* secret_name;
+     WHERE NOT outbox.is_published(old_rule, name) OR t.rule -> 'columns' = 'null' AND outbox.looks_secret(name);
     IF exposed IS NOT NULL AND NOT outbox.captures_nothing(t.rule) THEN
         RAISE WARNING 'rule of table % publishes columns that were hidden or look secret: %', target, exposed USING
             HINT = 'If that is not intended, hide them with "exclude" or "columns".';
@@ -129,6 +128,7 @@ BEGIN
     t.columns := outbox.columns_of(target);
     t.rule := outbox.parse_rule(target, CASE WHEN merges THEN outbox.merged_rule(was.rule, given) ELSE given END, t.columns);
     t.vacated_names := coalesce(was.vacated_names, '{}');
+    t.former_names := coalesce(was.former_names, '{}');
     t.warning := CASE WHEN merges AND given = '{}' THEN was.warning END;
     RETURN t;
 END $$;
