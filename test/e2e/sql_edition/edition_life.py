@@ -2,6 +2,7 @@
 
 import subprocess
 import sys
+from concurrent.futures import ThreadPoolExecutor
 
 import psycopg
 import pytest
@@ -57,6 +58,21 @@ def test_an_update_rewrites_the_functions_and_keeps_the_events_which_warn_when_n
         pg.execute(SCRIPT)
 
 
+@pytest.mark.extended
+def test_two_updates_and_a_migration_of_two_tables_all_succeed(pg):
+    roles.run(pg, "ann", f"{TABLE}; CREATE TABLE u (LIKE t INCLUDING ALL); SELECT outbox.track('t'), outbox.track('u')")
+    with ThreadPoolExecutor() as pool, pg.connect(user="ann") as migration:
+        migration.execute("BEGIN; ALTER TABLE u ADD n int")
+        updates = [pool.submit(roles.run, pg, "ann", SCRIPT) for _ in range(2)]
+        wait_until(lambda: pg.value("SELECT count(*) FROM pg_stat_activity WHERE usename = 'ann'"
+                                    " AND wait_event_type IN ('Lock', 'Timeout')") == 2)
+        migration.execute("ALTER TABLE t ADD n int; COMMIT")
+        for update in updates:
+            update.result()
+        migration.execute("INSERT INTO t VALUES (1)")
+        assert take(migration) == [{"id": 1, "note": "n", "n": None}]
+
+
 def test_it_takes_over_from_capture_sql_table_by_table(pg):
     with pg.connect(user="ann") as ann:
         ann.execute((build.SOURCE / "examples/managed/capture.sql").read_text(encoding="utf-8"))
@@ -82,14 +98,16 @@ def test_the_truncation_of_one_partition_does_not_empty_a_mirror(pg, brokerless,
 def test_the_manual_s_switch_to_the_extension_keeps_rules_and_events(make_server):
     pg = sql_edition.install(make_server().start())
     roles.run(pg, "ann", f"""{TABLE}; {call('track', 't', {'exclude': 'note'})}; INSERT INTO t VALUES (1);
-                             SELECT outbox.emit('a', '{{}}', headers => '{{"h": 1}}'); ALTER TABLE t RENAME note TO hidden""")
+                             SELECT outbox.emit('a', '{{}}', headers => '{{"h": 1}}'); ALTER TABLE t RENAME note TO hidden;
+                             ALTER TABLE t ENABLE ALWAYS TRIGGER "!outbox_capture";""")
     events = "SELECT event_id, event_type, payload, headers, created_at FROM outbox.event ORDER BY id"
     pending = pg.execute(events)
     with pytest.raises(psycopg.errors.DuplicateSchema):
         pg.execute("CREATE EXTENSION outbox_relay")
     with pg.connect(user="ann") as writer:
         pg.psql("-c", blocks(section("how-to/managed.md", "## Switch to the extension"))[0][1])
-        writer.execute("INSERT INTO t VALUES (2)")
+        writer.execute("ALTER TABLE t ADD note text; INSERT INTO t VALUES (2)")
+    assert pg.value("SELECT enabled FROM outbox.rules") == "always"
     assert pg.execute(events)[:2] == pending and roles.data(pg)[2:] == [{"id": 2}]
     with pytest.raises(psycopg.errors.DuplicateObject, match="beside the extension"):
         pg.execute(SCRIPT)

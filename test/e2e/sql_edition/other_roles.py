@@ -72,6 +72,25 @@ def test_neither_an_old_snapshot_nor_a_cached_plan_hides_a_cast(pg):
         pg.execute("DROP TABLE t; DROP FUNCTION as_json, as_text CASCADE")
 
 
+@pytest.mark.extended
+def test_another_role_s_function_in_a_partition_key_does_not_run(pg):
+    roles.run(pg, "bob", """
+        CREATE FUNCTION zero() RETURNS int IMMUTABLE LANGUAGE plpgsql AS $$ BEGIN ASSERT current_user = 'bob'; RETURN 0; END $$;
+        CREATE TABLE t (id int) PARTITION BY LIST (id); CREATE TABLE part PARTITION OF t DEFAULT PARTITION BY LIST ((id + zero()));
+        CREATE TABLE leaf PARTITION OF part DEFAULT; GRANT ALL ON t, part, leaf TO ann""")
+    with pytest.raises(psycopg.errors.InsufficientPrivilege, match="function of another role"):
+        roles.run(pg, "ann", call("track", "t", {"entity_id": "id"}))
+
+
+@pytest.mark.extended
+def test_a_table_out_of_the_installer_s_reach_stops_no_update_and_can_be_untracked(pg):
+    roles.run(pg, "ann", "CREATE TABLE t (id int PRIMARY KEY); SELECT outbox.track('t')")
+    pg.execute("CREATE SCHEMA private; ALTER TABLE t OWNER TO bob; ALTER TABLE t SET SCHEMA private")
+    assert roles.warnings(pg, "ann", sql_edition.SCRIPT) == ["table private.t keeps its old trigger function"]
+    assert pg.value("SELECT rule ->> 'entity' FROM outbox.rules") == "t"
+    pg.execute("SELECT outbox.untrack('private.t'); INSERT INTO private.t VALUES (1)")
+
+
 SHADOWS = """
     CREATE FUNCTION public.row_to_json(record) RETURNS json LANGUAGE plpgsql AS $$ BEGIN RAISE 'shadowed'; END $$;
     CREATE FUNCTION public.format(text, text) RETURNS text LANGUAGE plpgsql AS $$ BEGIN RAISE 'shadowed'; END $$;

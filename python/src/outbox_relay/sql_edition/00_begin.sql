@@ -15,6 +15,7 @@ DECLARE
     installer pg_catalog.name;
 BEGIN
 PERFORM pg_catalog.set_config('search_path', 'pg_catalog, pg_temp', true);
+PERFORM pg_advisory_xact_lock(hashtextextended('outbox_relay SQL edition', 0));     -- two deployments take turns
 
 installer := (SELECT pg_get_userbyid(nspowner) FROM pg_namespace WHERE nspname = 'outbox');
 is_update := EXISTS (SELECT FROM pg_class WHERE relnamespace = to_regnamespace('outbox') AND relname = 'sql_edition_event');

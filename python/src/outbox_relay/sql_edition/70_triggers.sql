@@ -152,9 +152,12 @@ BEGIN
 END $$;
 
 -- Whether another table of the entity type may have rows. It has none if it is empty, and locked so that it stays empty.
+-- A test framework truncates all tables at once, so a search of the text spares parsing each rule for each table.
 CREATE OR REPLACE FUNCTION outbox.is_partial_truncation(truncated regclass, entity text) RETURNS boolean LANGUAGE sql
 RETURN EXISTS (
-    WITH others AS MATERIALIZED (SELECT target, function FROM outbox.row_triggers() WHERE target <> truncated)
+    WITH others AS MATERIALIZED (SELECT target, function FROM outbox.row_triggers() JOIN pg_proc ON oid = function
+                                  WHERE target <> truncated AND pronamespace = 'outbox'::regnamespace
+                                    AND strpos(prosrc, '"entity": ' || to_jsonb(entity)::text) > 0)
     SELECT FROM others
      WHERE CASE WHEN (outbox.stored_tracking(function)).rule ->> 'entity' IS DISTINCT FROM entity THEN false
                 WHEN target IN (SELECT relation FROM pg_locks WHERE pid = pg_backend_pid() AND mode = 'AccessExclusiveLock')

@@ -25,7 +25,27 @@ BEGIN
     ELSIF EXISTS (SELECT FROM pg_partition_ancestors(target) WHERE relid <> target AND outbox.function_of(relid) IS NOT NULL) THEN
         RAISE wrong_object_type USING MESSAGE = format('table %s is tracked through its partitioned table', target),
             HINT = 'Call the function for the partitioned table that is tracked.';
-    ELSIF NOT has_schema_privilege(outbox.installer()::oid, class.relnamespace, 'USAGE') THEN
+    END IF;
+END $$;
+
+CREATE OR REPLACE FUNCTION outbox.is_visible(target regclass) RETURNS boolean LANGUAGE sql STABLE
+RETURN (SELECT has_schema_privilege(outbox.installer()::oid, relnamespace, 'USAGE') FROM pg_class WHERE oid = target);
+
+-- CREATE TRIGGER simplifies the expressions of a partition key, which can run their functions as the caller.
+CREATE OR REPLACE FUNCTION outbox.has_untrusted_partition_key(target regclass) RETURNS boolean LANGUAGE sql
+RETURN EXISTS (
+    SELECT FROM pg_partition_tree(target) JOIN pg_depend ON classid = 'pg_class'::regclass AND objid = relid
+      LEFT JOIN pg_operator AS o ON refclassid = 'pg_operator'::regclass AND o.oid = refobjid
+      JOIN pg_proc AS p ON p.oid = CASE refclassid WHEN 'pg_proc'::regclass THEN refobjid ELSE oprcode::oid END
+     WHERE NOT pg_has_role(proowner, outbox.installer()::oid, 'MEMBER'));
+
+CREATE OR REPLACE FUNCTION outbox.check_privileges(target regclass) RETURNS void LANGUAGE plpgsql AS $$
+BEGIN
+    IF outbox.has_untrusted_partition_key(target) THEN
+        RAISE insufficient_privilege USING
+            MESSAGE = format('a partition key of table %s uses a function of another role', target),
+            HINT = format('That function would run with your privileges. If you trust it, give it to role %s.', outbox.installer());
+    ELSIF NOT outbox.is_visible(target) THEN
         RAISE insufficient_privilege USING
             MESSAGE = format('role %s cannot see the columns of table %s', outbox.installer(), target),
             HINT = 'The trigger runs as that role. Grant it USAGE on the table''s schema.';
@@ -144,7 +164,8 @@ BEGIN
         RAISE invalid_parameter_value USING MESSAGE = 'a rule must be a JSON object',
             HINT = 'An example is {"exclude": ["secret"]}.';
     END IF;
-    PERFORM outbox.check_target(target), outbox.refuse_other_triggers(target), outbox.drop_unused_functions();
+    PERFORM outbox.check_target(target), outbox.check_privileges(target), outbox.refuse_other_triggers(target);
+    PERFORM outbox.drop_unused_functions();
     t := outbox.new_tracking(target, given, merges);
     PERFORM outbox.refuse_unsupported_keys(target, t.rule);
     IF t = outbox.stored_tracking(outbox.function_of(target))
@@ -154,6 +175,7 @@ BEGIN
 
     -- The lock keeps out writers, which could store the old rule again. Until it is held, the table or its rule can change.
     EXECUTE format('LOCK TABLE %s IN SHARE ROW EXCLUSIVE MODE', target);
+    PERFORM outbox.check_privileges(target);
     t := outbox.new_tracking(target, given, merges);
     PERFORM outbox.advise(target, t, (outbox.tracking_of(target)).rule);
     PERFORM outbox.write_function(target, t);
@@ -194,7 +216,8 @@ COMMENT ON FUNCTION outbox.untrack IS 'Stops capturing a table. Existing events 
 
 CREATE OR REPLACE FUNCTION outbox.rule_of(target regclass) RETURNS jsonb
     LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off
-RETURN (outbox.tracking_of(target)).rule;
+RETURN (CASE WHEN outbox.is_visible(target) THEN outbox.tracking_of(target)
+             ELSE outbox.stored_tracking(outbox.function_of(target)) END).rule;
 
 -- It does not use row_triggers(), so that a reader needs the same grants as with the extension.
 CREATE OR REPLACE VIEW outbox.rules AS
@@ -204,17 +227,4 @@ CREATE OR REPLACE VIEW outbox.rules AS
       FROM pg_trigger JOIN pg_proc AS p ON p.oid = tgfoid
      WHERE pronamespace = 'outbox'::regnamespace AND (tgtype & 1) = 1 AND tgparentid = 0;
 COMMENT ON VIEW outbox.rules IS 'The tracked tables and their rules.';
-
--- Writes every trigger function anew. The lock keeps out migrations and outbox.track(), but no writer.
-CREATE OR REPLACE FUNCTION outbox.rewrite_functions() RETURNS void
-    LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET jit = off SET quote_all_identifiers = off AS $$
-DECLARE
-    tracked regclass;
-BEGIN
-    FOR tracked IN SELECT target FROM outbox.row_triggers() ORDER BY target LOOP
-        CONTINUE WHEN NOT outbox.has_own_function(tracked);
-        EXECUTE format('LOCK TABLE ONLY %s IN ROW EXCLUSIVE MODE', tracked);
-        PERFORM outbox.write_function(tracked, outbox.tracking_of(tracked));
-    END LOOP;
-END $$;
 

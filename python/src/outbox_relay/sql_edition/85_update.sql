@@ -1,0 +1,46 @@
+-- Updates: a new version of the script writes every trigger function anew.
+
+-- The locks keep out migrations and outbox.track(), but no writer. Waiting for one while holding others could deadlock with a
+-- migration, so each attempt gets all of them or releases all.
+CREATE OR REPLACE FUNCTION outbox.lock_for_update(tables regclass[]) RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+    tracked regclass;
+BEGIN
+    FOR attempt IN 1 .. 100 LOOP
+        BEGIN
+            FOREACH tracked IN ARRAY tables LOOP
+                EXECUTE format('LOCK TABLE ONLY %s IN ROW EXCLUSIVE MODE NOWAIT', tracked);
+                IF NOT pg_try_advisory_xact_lock(outbox.lock_key(outbox.function_of(tracked))) THEN
+                    RAISE lock_not_available;
+                END IF;
+            END LOOP;
+            RETURN;
+        EXCEPTION WHEN lock_not_available THEN
+            PERFORM pg_sleep(0.1);
+        END;
+    END LOOP;
+    RAISE lock_not_available USING MESSAGE = format('could not lock table %s within 10 seconds', tracked),
+        HINT = 'Run the script again when its migration is over.';
+END $$;
+
+CREATE OR REPLACE FUNCTION outbox.rewrite_functions() RETURNS void
+    LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET jit = off SET quote_all_identifiers = off AS $$
+DECLARE
+    tables regclass[] := '{}';
+    tracked regclass;
+BEGIN
+    FOR tracked IN SELECT target FROM outbox.row_triggers() ORDER BY target LOOP
+        IF NOT (outbox.is_visible(tracked) AND has_table_privilege(tracked, 'UPDATE')) THEN
+            RAISE WARNING 'table % keeps its old trigger function', tracked USING
+                HINT = format('Grant UPDATE on it and USAGE on its schema to role %s, and run the script again.', current_user);
+        ELSIF outbox.has_own_function(tracked) THEN
+            tables := tables || tracked;
+        END IF;
+    END LOOP;
+    PERFORM outbox.lock_for_update(tables);
+    FOREACH tracked IN ARRAY tables LOOP
+        CONTINUE WHEN outbox.function_of(tracked) IS NULL;      -- it was untracked in the meantime
+        PERFORM outbox.write_function(tracked, outbox.tracking_of(tracked));
+    END LOOP;
+END $$;
+
