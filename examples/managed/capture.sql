@@ -247,13 +247,14 @@ BEGIN
             END IF;
         END IF;
 
-        -- Different values can have the same JSON: SQL NULL and JSON null, or arrays with different bounds. Only such types
-        -- are compared in their stored form, because this query is planned for every row.
+        -- Different values can have the same JSON: SQL NULL and JSON null, arrays with different bounds, or overloaded
+        -- names. Only such types are compared in their stored form, because this query is planned for every row.
         IF TG_OP = 'UPDATE' THEN
             SELECT string_agg(format('CASE WHEN record_image_ne(ROW((o).%1$I), ROW((n).%1$I)) THEN %1$L END', attname), ',')
               INTO comparisons FROM pg_attribute
              WHERE attrelid = TG_RELID AND attnum > 0 AND atttypid NOT IN ('uuid'::regtype, 'bytea'::regtype)
-               AND (SELECT typcategory IN ('A', 'C', 'U') FROM pg_type WHERE oid = atttypid)
+               AND (SELECT typcategory IN ('A', 'C', 'U') OR typoutput IN ('regoperout'::regproc, 'regprocout'::regproc)
+                      FROM pg_type WHERE oid = atttypid)
                AND row_values[array_position(names, attname::text)] = old_values[array_position(names, attname::text)];
             IF comparisons IS NOT NULL THEN
                 EXECUTE format('SELECT ARRAY[%s] FROM (SELECT $1, $2 OFFSET 0) AS r(o, n)', comparisons)
