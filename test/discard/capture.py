@@ -4,6 +4,8 @@ import json
 
 import pytest
 
+from harness import sql_edition
+
 SCHEMA = """
     CREATE TYPE mood AS ENUM ('fine');
     CREATE FUNCTION positive(n int) RETURNS bool IMMUTABLE LANGUAGE plpgsql AS 'BEGIN RETURN n > 0; END';
@@ -110,3 +112,12 @@ def test_a_rebuilt_table_gets_its_rule_back(discarding, brokerless):
     session.execute("DROP TABLE t; ALTER TABLE copy RENAME TO t")
     assert 'the new table "t" is not tracked' in brokerless.log_text()
     assert brokerless.value("SELECT outbox.alter_rule('t', '{}') ->> 'entity'") == "thing"
+
+
+@pytest.mark.long
+def test_the_sql_edition_writes_its_event(make_server):
+    pg = sql_edition.install(sql_edition.stock_server(make_server))
+    with pg.connect(user="ann") as owner:
+        owner.execute("""CREATE TABLE t (id int PRIMARY KEY, secret text); SELECT outbox.track('t', '{"exclude": "secret"}')""")
+        pg.execute("SET LOCAL debug_discard_caches = 1; INSERT INTO t VALUES (1, 's')")
+        assert sql_edition.take(owner) == [{"id": 1}]

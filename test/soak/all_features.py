@@ -108,9 +108,10 @@ class Soak:
                                           receivers.failing_webhook, self.findings)
         roles.run(pg, tracker.OWNER, tracked_tables.PLANE_CONSTANTS)
 
-        self._pulled = tracked_tables.create_with_outbox(source, "invoice")
+        self._pulled = tracked_tables.create_with_sql_edition(source, "invoice")
         sources.import_tables(pg, source.port)
-        sources.adopt(pg, "remote.outbox_events", keep_rows=False)
+        roles.run(pg, "puller", "IMPORT FOREIGN SCHEMA outbox LIMIT TO (sql_edition_event) FROM SERVER source INTO remote")
+        sources.adopt(pg, operators.PULL)
         self.levels = {name: Levels(name, self._connect("levels", server=server))
                        for name, server in (("the server", pg), ("the replica", subscriber))}
 

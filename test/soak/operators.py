@@ -13,6 +13,7 @@ from harness.waiting import wait_until
 from tracked_tables import Table
 
 TIMEOUT = 60
+PULL = "remote.sql_edition_event"
 
 TICKET = Table("ticket", "ticket", {}, owner="shop")
 TABLES = """
@@ -46,7 +47,7 @@ def drain(session, kind, name):
 class Pauses:
     """Pauses one destination of each kind at a time, in turn. Their copies show whether that loses or reorders anything."""
 
-    NAMES = {"relay": (streams.RELAY, "default", "handler", "consumer"), "inbox": ("inbox",), "pull": ("remote.outbox_events",)}
+    NAMES = {"relay": (streams.RELAY, "default", "handler", "consumer"), "inbox": ("inbox",), "pull": (PULL,)}
     # A webhook's deferred events are dropped if its pause outlasts the log's retention, so nothing else happens during that pause.
     WEBHOOK_SECONDS = 2
 

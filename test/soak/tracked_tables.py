@@ -7,7 +7,7 @@ a child row within its parent, and %(v)s a random number.
 import json
 from dataclasses import dataclass
 
-from harness import roles, sources, tracker
+from harness import roles, sources, sql_edition, tracker
 
 ROWS = 60
 WRITERS = ("shop", "ann", "bob")
@@ -189,6 +189,14 @@ def create_with_outbox(server, name):
     sources.as_owner(server, f"""
         CREATE TABLE {name} (id uuid PRIMARY KEY, name text, updated_at timestamptz, deleted_at timestamptz);
         CREATE TRIGGER "!outbox" AFTER INSERT OR UPDATE OR DELETE ON {name} FOR EACH ROW EXECUTE FUNCTION outbox_capture('{{}}')""")
+    return Table(name, name, {"name": "'new'"})
+
+
+def create_with_sql_edition(server, name):
+    server.execute("GRANT CREATE ON DATABASE postgres TO plane")
+    sources.as_owner(server, f"""{sql_edition.SCRIPT}
+        CREATE TABLE {name} (id uuid PRIMARY KEY, name text, updated_at timestamptz, deleted_at timestamptz);
+        SELECT outbox.track('{name}')""")
     return Table(name, name, {"name": "'new'"})
 
 

@@ -101,7 +101,8 @@ def test_supabase_s_roles_write_their_tables_and_cannot_touch_events(make_server
     def run_as(role, sql):
         with pg.connect() as session:
             session.execute(f"SET SESSION AUTHORIZATION {role}; SET search_path = public, pg_catalog; CREATE TEMP TABLE pg_type ()")
-            session.execute("SET standard_conforming_strings = off")
+            if session.info.server_version < 190000:
+                session.execute("SET standard_conforming_strings = off")
             session.execute(sql)
 
     pg = supabase.install(sql_edition.stock_server(make_server))

@@ -1,7 +1,8 @@
 -- The commands that give the extension what the SQL edition knows of a table (docs/how-to/managed.md).
 --
 -- The extension learns the former name of an excluded column as it does in a migration, by seeing such a column dropped.
-CREATE OR REPLACE FUNCTION outbox.switch_sql(target regclass) RETURNS text LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+CREATE OR REPLACE FUNCTION outbox.switch_sql(target regclass) RETURNS text
+    LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     t CONSTANT outbox.tracking := outbox.tracking_of(target);
     vacated CONSTANT text[] := CASE WHEN t.rule -> 'columns' = 'null' THEN t.vacated_names ELSE '{}' END;
