@@ -25,9 +25,15 @@ def one(pg):
         yield connected
 
 
+def frozen_keeper(pg):
+    """The keeper holds a lane while it looks at it. If a test's lock blocked it then, the client would never get the lane."""
+    (keeper,) = wait_until(lambda: pg.pids("outbox_relay keeper"))
+    return pg.frozen(keeper)
+
+
 def receive_slowly(pg, one, lock, then=lambda operator: None):
     """A call without a wait, which the statement `lock` blocks for longer than its patience."""
-    with ThreadPoolExecutor(1) as pool, closing(pg.connect()) as operator:
+    with frozen_keeper(pg), ThreadPoolExecutor(1) as pool, closing(pg.connect()) as operator:
         operator.execute(f"BEGIN; {lock}")
         batch = pool.submit(one.receive, wait="0")
         wait_blocked(pg, one.pid)
@@ -57,8 +63,7 @@ def test_an_empty_lane_that_commits_keep_waking_does_not_starve_the_other_lanes(
     handlers.emit(pg, 1)
     one.take(1)     # so the next turn is that of the other lane
     handlers.emit(pg, 1, first=2)
-    (keeper,) = pg.pids("outbox_relay keeper")      # a lane misses its turn while the keeper looks at it
-    with pg.frozen(keeper), ThreadPoolExecutor(2) as pool, closing(pg.connect()) as holder, closing(pg.connect()) as waiter:
+    with frozen_keeper(pg), ThreadPoolExecutor(2) as pool, closing(pg.connect()) as holder, closing(pg.connect()) as waiter:
         holder.execute("BEGIN; LOCK outbox.progress")
         batch = pool.submit(one.receive, max_events=1)
         for n in (3, 4):    # the lock lets one read pass in each round, and a commit wakes both lanes during that read
