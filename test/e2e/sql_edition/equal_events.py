@@ -204,6 +204,16 @@ def test_initiators_and_soft_deletes_are_equal(both):
     assert both.compared > 500
 
 
+def test_events_leave_lastval_alone(both):
+    """Doctrine and PDO take it for the ID of the new row."""
+    both.run("CREATE TABLE t (id bigint GENERATED ALWAYS AS IDENTITY PRIMARY KEY, n int); SELECT outbox.track('t')")
+    for last in 50, 2 ** 63 - 1:
+        for sql in (f"ALTER TABLE t ALTER id RESTART {last - 1}, ADD n{last} int; INSERT INTO t (n) VALUES (1), (1)",
+                    "UPDATE t SET n = 2", "SELECT outbox.emit('a', '1')", "DELETE FROM t", "TRUNCATE t"):
+            both.run(sql)
+            assert both.attempt("SELECT lastval()") == [(last,)]
+
+
 BAD_RULES = [
     [], {"exlude": []}, {"entity": None}, {"entity": ""}, {"entity": "x" * 250}, {"entity_id": []}, {"columns": []},
     {"exclude": {"a": 1}}, {"exclude": [["a"]]}, {"exclude": [None]}, {"exclude": ["a", "A"]}, {"exclude": "gone"},

@@ -154,9 +154,9 @@ RETURN CASE
 CREATE OR REPLACE FUNCTION outbox.insert_sql(operation text, old_row text, new_row text, event_type text, t outbox.tracking)
     RETURNS text LANGUAGE sql STABLE
 RETURN (SELECT format($$
-            INSERT INTO outbox.sql_edition_event (event_type, entity_type, schema_version, entity_id, ordering_key, workspace_id,
-                                                  project_id, initiator_id, initiator_type, payload)
-            SELECT %s
+            INSERT INTO outbox.sql_edition_event (id, event_type, entity_type, schema_version, entity_id, ordering_key,
+                                                  workspace_id, project_id, initiator_id, initiator_type, payload)
+            SELECT outbox.next_id(), %s
               FROM (SELECT %s) AS data$$,
            concat_ws(E',\n                ', event_type,
                      quote_literal(t.rule ->> 'entity'), quote_nullable(t.rule ->> 'schema_version'),

@@ -1,7 +1,7 @@
 -- Trigger functions: each tracked table has its own, with its statements written out, so that a row reads no catalog.
 --
 -- The function first checks that the table still has the columns that it was written for. If not, it hands the row to
--- capture_dynamically(), which also writes the function anew.
+-- capture_dynamically(), which also regenerates the function.
 --
 -- The function's source is the only place that stores the tracking. A row of a table would be missing from a dump of the
 -- schema, and could be outdated in a writer's snapshot. pg_get_functiondef() ignores snapshots.
@@ -74,8 +74,6 @@ BEGIN
     IF statements IS NOT NULL THEN
         PERFORM outbox.capture_dynamically(TG_RELID, %2$L, statements -> TG_OP, OLD, NEW);
         RETURN NULL;
-    ELSIF FOUND AND outbox.is_backlog_check_due() THEN
-        PERFORM outbox.warn_of_backlog();
     END IF;%6$s
     RETURN NULL;
 END$$, target::oid, format('outbox.%I()', t.function_name), to_jsonb(t), outbox.fingerprint(target, t.columns),
@@ -173,9 +171,9 @@ DECLARE
 BEGIN
     IF rule #> '{verbs,truncate}' <> 'null' AND NOT outbox.captures_nothing(rule) THEN
         EXECUTE format($insert$
-            INSERT INTO outbox.sql_edition_event (event_type, initiator_id, initiator_type, entity_type,
+            INSERT INTO outbox.sql_edition_event (id, event_type, initiator_id, initiator_type, entity_type,
                                                   schema_version, headers, payload)
-            VALUES (%s, %s, %s, $1, $2, $3, '{"data":{},"previous_attributes":{}}')$insert$,
+            VALUES (outbox.next_id(), %s, %s, %s, $1, $2, $3, '{"data":{},"previous_attributes":{}}')$insert$,
             outbox.type_sql(rule, 'TRUNCATE'), outbox.setting_sql(rule -> 'initiator_id_setting', 'NULL'),
             outbox.initiator_type_sql(rule))
         USING rule ->> 'entity', rule ->> 'schema_version',

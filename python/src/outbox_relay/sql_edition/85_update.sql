@@ -1,4 +1,4 @@
--- Updates: a new version of the script writes every trigger function anew.
+-- Updates: a new version of the script regenerates every trigger function.
 
 -- The locks keep out migrations and outbox.track(), but no writer. Waiting for one while holding others could deadlock with a
 -- migration, so each attempt gets all of them or releases all.
