@@ -9,18 +9,19 @@ from harness.sql_edition import call, take, warnings_of
 from harness.waiting import wait_until
 
 TABLE = "CREATE TABLE {0} (gone int, id serial PRIMARY KEY, a text DEFAULT 'a', secret text DEFAULT 'SECRET', z text DEFAULT 'z')"
-# The steps, the columns that "exclude" publishes afterwards, and those in a copy that was dumped before any write.
+# The steps, and the columns that "exclude" publishes afterwards.
 MIGRATIONS = [
-    (["ADD b int"], "id a z b", "id a z b"),
-    (["DROP a"], "id z", "id z"),
-    (["ALTER a TYPE varchar", "ALTER id TYPE bigint"], "id a z", "id a z"),
-    (["RENAME z TO y"], "id a y", "id a y"),
-    (["RENAME secret TO b"], "id a z", "id z"),
-    (["RENAME secret TO b", "ADD secret text DEFAULT 'SECRET'"], "id a z", "id a z"),
-    (["DROP secret", "ADD secret text DEFAULT 'SECRET'"], "id a z", "id a"),
-    (["RENAME secret TO b", "RENAME a TO secret", "RENAME b TO a"], "id z", "id z"),
-    (["DROP a", "RENAME secret TO a"], "id z", "id"),
-    (["DROP z", "RENAME secret TO z"], "id a", "id"),
+    (["ADD b int"], "id a z b"),
+    (["DROP a"], "id z"),
+    (["ALTER a TYPE varchar", "ALTER id TYPE bigint"], "id a z"),
+    (["RENAME z TO y"], "id a y"),
+    (["RENAME secret TO b", "ALTER b TYPE varchar(9)"], "id a z"),
+    (["RENAME secret TO b", "ADD secret text DEFAULT 'SECRET'"], "id a z"),
+    (["DROP secret", "ADD secret text DEFAULT 'SECRET'"], "id a z"),
+    (["RENAME secret TO b", "RENAME a TO secret", "RENAME b TO a"], "id z"),
+    (["DROP a", "RENAME secret TO a"], "id z"),
+    (["DROP z", "RENAME secret TO z"], "id a"),
+    (["DROP a", "RENAME secret TO a", "RENAME z TO secret", "ADD z text"], "id z"),     # the original names, in their order
 ]
 RULES = [{"exclude": ["secret"]}, pytest.param({"columns": ["id", "a", "z"]}, marks=pytest.mark.long)]
 
@@ -55,7 +56,7 @@ def published(session, table):
 
 def restore(pg):
     dump = pg.directory / "dump.sql"
-    pg.run_client("pg_dump", "--schema-only", "--no-comments", "-f", dump, user="ann")
+    pg.run_client("pg_dump", "--schema-only", "--no-comments", "--no-acl", "-f", dump, user="ann")
     pg.psql("-c", "CREATE DATABASE restored", user="ann")
     pg.psql("-f", dump, dbname="restored", user="ann")
     return pg.connect("restored", "ann")
@@ -69,15 +70,12 @@ def test_a_hidden_column_stays_hidden_from_an_old_snapshot_and_in_a_restored_cop
             create(ann, table.removesuffix("_part"), rule, partitioned=table.endswith("_part"))
             assert published(old, table) == "id a z"
         old.execute("BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1")
-        for table, (steps, _, _) in tables.items():
+        for table, (steps, _) in tables.items():
             migrate(ann, table.removesuffix("_part"), steps)
         with restore(pg) as copy:
-            warnings = warnings_of(copy)
-            for table, (steps, in_original, in_copy) in tables.items():
-                warnings.clear()
-                found = published(old, table), published(copy, table)
-                assert "columns" in rule or found == (in_original, in_copy), steps
-                assert found[0] == found[1] or warnings, steps
+            for table, (steps, expected) in tables.items():
+                found = published(old, table)
+                assert found == published(copy, table) and ("columns" in rule or found == expected), steps
         old.execute("COMMIT")
         assert [published(old, table) for table in tables] == [published(ann, table) for table in tables]
     assert "could not update" not in pg.log_text()
@@ -93,6 +91,31 @@ def test_a_copy_is_exact_if_the_script_ran_after_the_migration_and_follows_later
         migrate(copy, "u", ["RENAME a TO b", "ADD secret text DEFAULT 'SECRET'"])
         assert published(copy, "u") == "id z"
     assert "WARNING" not in pg.log_text()
+
+
+@pytest.mark.extended
+def test_a_copy_without_marks_publishes_only_the_key_if_a_hidden_column_may_have_moved(pg, ann):
+    for table in "same", "moved":
+        ann.execute(f"{TABLE.format(table)}; ALTER TABLE {table} DROP gone, ALTER secret SET (n_distinct_inherited = 5)")
+        ann.execute(call("track", table, RULES[0]))
+    migrate(ann, "same", ["RENAME z TO y"])
+    migrate(ann, "moved", ["DROP a", "RENAME secret TO a"])
+    with restore(pg) as copy:
+        warnings = warnings_of(copy)
+        assert (published(copy, "same"), published(copy, "moved")) == ("id a y", "id")
+        assert warnings == ["rule of table public.moved could not follow a migration"]
+    ann.execute("SELECT outbox.untrack(target) FROM outbox.rules")
+    assert pg.execute("SELECT unnest(attoptions) FROM pg_attribute") == 2 * [("n_distinct_inherited=5",)]
+
+
+@pytest.mark.extended
+def test_pending_trigger_events_only_postpone_the_marks(pg, ann):
+    ann.execute(f"""{TABLE.format('t')}; ALTER TABLE t ADD FOREIGN KEY (gone) REFERENCES t INITIALLY DEFERRED;
+                    INSERT INTO t VALUES (1); {call('track', 't', RULES[0])}""")
+    ann.execute(call("alter_rule", "t", {}))
+    migrate(ann, "t", ["RENAME secret TO b"])
+    with restore(pg) as copy:
+        assert published(copy, "t") == "gone id a z"
 
 
 def test_an_old_snapshot_can_write_after_a_type_was_replaced_and_the_table_was_tracked(pg, ann):
@@ -131,7 +154,7 @@ def test_a_restore_that_reorders_inherited_columns_keeps_them_apart(pg, ann):
     ann.execute(f"ALTER TABLE parent ADD b text; {call('track', 'same', RULES[0])}; {call('track', 'renamed', RULES[0])}")
     with restore(pg) as copy:
         migrate(copy, "renamed", ["RENAME secret TO c"])
-        assert (published(copy, "same"), published(copy, "renamed")) == ("id b a", "id")
+        assert (published(copy, "same"), published(copy, "renamed")) == ("id b a", "id b a")
 
 
 @pytest.mark.extended
@@ -162,7 +185,7 @@ def test_a_row_reads_no_catalog_and_no_writer_waits_for_the_rewrite(pg, ann):
     with pg.connect(user="ann") as rewriter:
         rewriter.execute("BEGIN; INSERT INTO t DEFAULT VALUES")
         ann.execute("SET statement_timeout = '20s'")
-        assert catalog_scans(ann, "t") <= 100     # planning a row's INSERT looks up the sequence
+        assert catalog_scans(ann, "t") == 0
         rewriter.execute("ROLLBACK")
     assert catalog_scans(ann, "t") == 0
     events = take(ann)

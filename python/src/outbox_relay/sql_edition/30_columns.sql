@@ -7,7 +7,8 @@ IF NOT is_update THEN
         type        oid,
         base_type   oid,        -- without domains
         conversion  text,       -- see conversion_of()
-        starts_live boolean     -- see starts_live()
+        starts_live boolean,    -- see starts_live()
+        mark        int         -- see 45_marks.sql
     );
 END IF;
 
@@ -97,6 +98,8 @@ BEGIN
            INTO c.type, c.base_type;
         c.conversion := outbox.conversion_of(c.base_type);
         c.starts_live := outbox.starts_live(target, c);
+        c.mark := (SELECT substring(attoptions::text FROM '=0e([0-9]{1,9})') FROM pg_attribute
+                    WHERE attrelid = target AND attnum = number);
         columns := columns || c;
     END LOOP;
     RETURN columns;

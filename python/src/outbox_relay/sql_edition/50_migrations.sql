@@ -16,12 +16,14 @@ IF NOT is_update THEN
     );
 END IF;
 
--- Maps each recorded name to the column's current one. A restore renumbers the columns, so in a copy only names are left.
+-- Maps each recorded name to the column's current one. A restore renumbers the columns, so a copy has only marks and names.
 CREATE OR REPLACE FUNCTION outbox.current_names(recorded outbox.table_column[], columns outbox.table_column[], is_copy boolean)
     RETURNS jsonb LANGUAGE sql STABLE
 RETURN (SELECT coalesce(jsonb_object_agg(was.name, c.name), '{}')
           FROM unnest(recorded) AS was
-          JOIN unnest(columns) AS c ON CASE WHEN is_copy THEN c.name = was.name ELSE c.number = was.number END);
+          JOIN unnest(columns) AS c ON CASE WHEN NOT is_copy THEN c.number = was.number
+                                            WHEN outbox.is_traceable(was, columns) THEN c.mark = was.mark
+                                            ELSE c.name = was.name AND c.mark IS NULL END);
 
 -- Renames the columns of a rule, and removes the dropped ones. A key keeps a name that a new column has taken over.
 CREATE OR REPLACE FUNCTION outbox.renamed_rule(rule jsonb, current_names jsonb, added text[]) RETURNS jsonb LANGUAGE sql STABLE
@@ -32,28 +34,6 @@ RETURN (SELECT rule || jsonb_object_agg(key, outbox.value_of(ARRAY(
 
 CREATE OR REPLACE FUNCTION outbox.without(names text[], removed text[]) RETURNS text[] LANGUAGE sql IMMUTABLE
 RETURN ARRAY(SELECT name FROM unnest(names) AS name WHERE name <> ALL (removed));
-
--- The columns of a copy that could be a hidden one under another name. A dump can be made after a migration and before the
--- write that would have recorded it. Columns keep their order, so a hidden one is at its recorded place or an earlier one.
--- A column there is suspect if its name is new or out of order, or if it borders on the gap that a hidden name has left.
-CREATE OR REPLACE FUNCTION outbox.suspect_columns(rule jsonb, recorded text[], names text[]) RETURNS text[] LANGUAGE sql STABLE
-RETURN ARRAY(
-    SELECT c.name FROM unnest(names) WITH ORDINALITY AS c(name, place), array_position(recorded, c.name) AS was_at
-     WHERE outbox.is_published(rule, c.name) AND NOT rule -> 'entity_id' ? c.name AND EXISTS (
-           SELECT FROM unnest(recorded) WITH ORDINALITY AS hidden(name, place)
-            WHERE NOT outbox.is_published(rule, hidden.name) AND c.place <= hidden.place
-              AND (was_at IS NULL
-                   OR names[:c.place - 1] && recorded[was_at + 1:] OR names[c.place + 1:] && recorded[:was_at - 1]
-                   OR NOT array_remove(recorded[least(was_at, hidden.place):greatest(was_at, hidden.place)], c.name) && names)));
-
--- A restore puts inherited columns first, so in a child's copy the order proves nothing.
-CREATE OR REPLACE FUNCTION outbox.suspect_columns_of_child(rule jsonb, recorded text[], names text[]) RETURNS text[]
-    LANGUAGE sql STABLE
-RETURN ARRAY(
-    SELECT name FROM unnest(names) AS name
-     WHERE outbox.is_published(rule, name) AND NOT rule -> 'entity_id' ? name AND EXISTS (
-           SELECT FROM unnest(recorded) AS hidden
-            WHERE NOT outbox.is_published(rule, hidden) AND (name <> ALL (recorded) OR hidden <> ALL (names))));
 
 -- A list of columns stays a list, even an empty one, because null would mean all columns.
 CREATE OR REPLACE FUNCTION outbox.hiding(rule jsonb, names text[]) RETURNS jsonb LANGUAGE sql STABLE
@@ -71,8 +51,7 @@ CREATE OR REPLACE FUNCTION outbox.warning_of(tracking outbox.tracking, sentence 
 RETURN nullif(concat_ws(' ', tracking.warning, sentence || ': ' || nullif(array_to_string(names, ', '), '') || '.'), '');
 
 CREATE OR REPLACE FUNCTION outbox.used_names(rule jsonb) RETURNS text[] LANGUAGE sql STABLE
-RETURN ARRAY(SELECT DISTINCT unnest(outbox.names_in(rule -> key)) FROM outbox.rule_keys()
-              WHERE kind IN ('column', 'columns', 'column list') AND key NOT IN ('exclude', 'ignore') ORDER BY 1);
+RETURN ARRAY(SELECT DISTINCT unnest(outbox.named_columns(rule - 'exclude' - 'ignore')) ORDER BY 1);
 
 -- As in the extension, a new column does not take the place of a former one of its name, because it may mean something else.
 CREATE OR REPLACE FUNCTION outbox.with_former_names(tracking outbox.tracking, was outbox.tracking) RETURNS outbox.tracking
@@ -117,22 +96,27 @@ BEGIN
     RETURN tracking;
 END $$;
 
--- In a copy, a missing name may have been dropped or renamed.
-CREATE OR REPLACE FUNCTION outbox.without_suspects(tracking outbox.tracking, was outbox.tracking, target regclass)
-    RETURNS outbox.tracking LANGUAGE plpgsql AS $$
+-- In a copy, a column without a mark is taken to be the same if it and all columns before it have kept their names. If that
+-- fails for a column of "columns" or "exclude", any column could be a hidden one.
+CREATE OR REPLACE FUNCTION outbox.without_suspects(tracking outbox.tracking, was outbox.tracking) RETURNS outbox.tracking
+    LANGUAGE plpgsql AS $$
 DECLARE
     recorded CONSTANT text[] := outbox.column_names(was.columns);
     names CONSTANT text[] := outbox.column_names(tracking.columns);
-    suspects CONSTANT text[] := CASE
-        WHEN EXISTS (SELECT FROM pg_inherits JOIN pg_class ON oid = inhrelid WHERE inhrelid = target AND NOT relispartition)
-        THEN outbox.suspect_columns_of_child(was.rule, recorded, names) ELSE outbox.suspect_columns(was.rule, recorded, names) END;
+    uncertain CONSTANT text[] := ARRAY(
+        SELECT name FROM unnest(was.columns) AS c, array_position(recorded, name) AS place
+         WHERE name = ANY (outbox.named_columns(was.rule)) AND NOT outbox.is_traceable(c, tracking.columns)
+           AND names[:place] <> recorded[:place]);
+    suspects CONSTANT text[] := ARRAY(
+        SELECT name FROM unnest(names) AS name
+         WHERE (was.rule -> 'columns' ?| uncertain OR was.rule -> 'exclude' ?| uncertain)
+           AND outbox.is_published(tracking.rule, name) AND NOT tracking.rule -> 'entity_id' ? name);
 BEGIN
     tracking.rule := outbox.hiding(tracking.rule, suspects);
-    IF tracking.rule <> was.rule THEN
-        tracking.warning := concat_ws(' ', tracking.warning, 'The table was restored with other columns than its rule knew.');
-        tracking.warning := outbox.warning_of(tracking, 'These could be hidden ones, so their values and changes are left out',
-                                              suspects);
-    END IF;
+    tracking.warning := outbox.warning_of(tracking, 'The restored table lacks these columns of its rule',
+                                          outbox.without(uncertain, names));
+    tracking.warning := outbox.warning_of(tracking, 'These columns of the restored table could be hidden ones, and are left out',
+                                          suspects);
     RETURN tracking;
 END $$;
 
@@ -158,7 +142,7 @@ BEGIN
         tracking := outbox.without_new_secrets(tracking, target, added);
     END IF;
     IF is_copy THEN
-        tracking := outbox.without_suspects(tracking, was, target);
+        tracking := outbox.without_suspects(tracking, was);
     END IF;
     IF cardinality(outbox.names_in(tracking.rule -> 'entity_id')) < cardinality(outbox.names_in(was.rule -> 'entity_id')) THEN
         tracking := outbox.with_new_key(tracking, target);

@@ -168,7 +168,7 @@ BEGIN
     PERFORM outbox.drop_unused_functions();
     t := outbox.new_tracking(target, given, merges);
     PERFORM outbox.refuse_unsupported_keys(target, t.rule);
-    IF t = outbox.stored_tracking(outbox.function_of(target))
+    IF t = outbox.stored_tracking(outbox.function_of(target)) AND outbox.missing_marks(target, t.rule, t.columns) = '{}'
        AND outbox.missing_triggers(target, t.function_name, NOT merges) = '{}' THEN
         RETURN t.rule;
     END IF;
@@ -178,6 +178,8 @@ BEGIN
     PERFORM outbox.check_privileges(target);
     t := outbox.new_tracking(target, given, merges);
     PERFORM outbox.advise(target, t, (outbox.tracking_of(target)).rule);
+    PERFORM outbox.try_to_alter(target, outbox.missing_marks(target, t.rule, t.columns));
+    t.columns := outbox.columns_of(target);
     PERFORM outbox.write_function(target, t);
     PERFORM outbox.restrict_function(target, to_regprocedure(format('outbox.%I()', t.function_name)));
     EXECUTE array_to_string(outbox.missing_triggers(target, t.function_name, NOT merges), ';');
@@ -211,6 +213,7 @@ BEGIN
     ELSIF NOT if_exists THEN
         PERFORM outbox.refuse_untracked(target);
     END IF;
+    PERFORM outbox.remove_marks(target);
 END $$;
 COMMENT ON FUNCTION outbox.untrack IS 'Stops capturing a table. Existing events are still pulled.';
 
