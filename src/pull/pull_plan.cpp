@@ -139,7 +139,6 @@ Plan make_plan(const capture::Adoption &adoption)
             plan.columns[field] = quoted_remote_column(table, column);
         }
     plan.payload_is_json = pg::call([&] { return adoption.map.payload_is_json(adoption.columns); });
-    plan.is_sql_edition = pg::call([&] { return is_sql_edition(table); });
     plan.is_pending = pg::utf8(pg::call([&] { return capture::is_pending(remote); }));
     if (adoption.map.columns[ColumnMap::status] != nullptr)
         plan.has_other_status = pg::utf8(pg::call([&] { return capture::has_other_status(remote); }));

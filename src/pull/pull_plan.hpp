@@ -17,7 +17,6 @@ struct Plan {
     std::string owner;                                       // of the foreign table, in the database's encoding
     std::array<std::string, ColumnMap::field_count> columns; // "": the table has none
     bool payload_is_json = false;
-    bool is_sql_edition = false;
     std::string is_pending;
     std::string has_other_status;   // "": there is no status
     std::string marker_assignments; // "": rows are deleted

@@ -4,7 +4,6 @@
 #include "capture/write/emit.hpp"
 #include "capture/write/schedule.hpp"
 #include "log/derived_uuid.hpp"
-#include "log/header_names.hpp"
 #include "pg/attempt.hpp"
 #include "pg/nested_settings.hpp"
 #include "pg/typed_query.hpp"
@@ -15,7 +14,6 @@
 extern "C" {
 #include "mb/pg_wchar.h"
 #include "utils/builtins.h"
-#include "utils/jsonb.h"
 #include "utils/memutils.h"
 #include "utils/snapmgr.h"
 #include "utils/timestamp.h"
@@ -58,15 +56,6 @@ TimestampTz time_in(const SourceRow &row, ColumnMap::Field field, TimestampTz if
                 : if_null;
 }
 
-// A row cannot set the extension's own headers, except for this one: only the source knows that a TRUNCATE has left
-// other tables of its entity type alone. Server regime.
-void keep_partial_mark(const SourceRow &row, log::NewEvent *event)
-{
-    const char *mark = psprintf("{\"%s\": true}", log::partial_header);
-    if (row.fields[ColumnMap::headers] == mark)
-        event->headers = DatumGetJsonbP(DirectFunctionCall1(jsonb_in, CStringGetDatum(mark)));
-}
-
 // Raises an error for every fault of the row, so that writing its event cannot fail for one. The types of a foreign
 // table are only a claim about the source. Server regime.
 log::NewEvent checked_event(const Plan &plan, const SourceRow &row)
@@ -82,8 +71,6 @@ log::NewEvent checked_event(const Plan &plan, const SourceRow &row)
         (void)DirectFunctionCall1(json_in, CStringGetDatum(text_to_cstring(payload)));
     log::NewEvent event = ColumnMap::event_of(texts, plan.payload_is_json);
     capture::check_event_type(event.event_type);
-    if (plan.is_sql_edition && event.headers != nullptr)
-        keep_partial_mark(row, &event);
     const TimestampTz time = time_in(row, ColumnMap::created_at, 0);
     event.created_at = TIMESTAMP_NOT_FINITE(time) ? 0 : time;
     return event;

@@ -2,6 +2,8 @@
 
 #include "capture/rule/column_names.hpp"
 #include "capture/write/emit.hpp"
+#include "capture/event/own_header.hpp"
+#include "log/header_names.hpp"
 #include "pg/attempt.hpp"
 #include "pg/text_view.hpp"
 
@@ -84,6 +86,15 @@ text *as_json(text *payload)
     StringInfo json = makeStringInfo();
     escape_json(json, string);
     return cstring_to_text_with_len(json->data, json->len);
+}
+
+// A row cannot set the extension's own headers, except for this one: only the SQL edition knows that its TRUNCATE has
+// left other tables of the entity type alone.
+Jsonb *headers_in(const char *json)
+{
+    if (strcmp(json, psprintf("{\"%s\": true}", log::partial_header)) == 0)
+        return with_own_header(nullptr, log::partial_header, "true");
+    return take_headers(DatumGetJsonbP(DirectFunctionCall1(jsonb_in, CStringGetDatum(json))));
 }
 
 bool is_generated(TupleDesc table, const char *name)
@@ -218,8 +229,7 @@ log::NewEvent ColumnMap::event_of(const Texts &texts, bool payload_is_json)
     if (const text *id = texts[event_id])
         event.event_id = DatumGetUUIDP(DirectFunctionCall1(uuid_in, CStringGetDatum(text_to_cstring(id))));
     if (const text *json = texts[headers]; json != nullptr && pg::view_of(json) != "null")
-        event.headers =
-            take_headers(DatumGetJsonbP(DirectFunctionCall1(jsonb_in, CStringGetDatum(text_to_cstring(json)))));
+        event.headers = headers_in(text_to_cstring(json));
     return event;
 }
 

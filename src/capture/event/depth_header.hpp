@@ -2,12 +2,7 @@
 #pragma once
 
 #include "log/causation.hpp"
-#include "pg/postgres.hpp"
-
-extern "C" {
-#include "utils/fmgrprotos.h"
-#include "utils/jsonb.h"
-}
+#include "capture/event/own_header.hpp"
 
 namespace outbox::capture {
 
@@ -20,10 +15,7 @@ inline Jsonb *with_depth_header(Jsonb *headers)
         ereport(ERROR, errcode(ERRCODE_STATEMENT_TOO_COMPLEX),
                 errmsg("events caused by handlers are nested more than %d levels deep", log::max_depth),
                 errhint("Exclude the handler's own events with \"event_types\" or \"initiator_types\"."));
-    const Datum depth =
-        DirectFunctionCall1(jsonb_in, CStringGetDatum(psprintf("{\"%s\": %d}", log::depth_header, log::current_depth)));
-    return DatumGetJsonbP(headers == nullptr ? depth
-                                             : DirectFunctionCall2(jsonb_concat, JsonbPGetDatum(headers), depth));
+    return with_own_header(headers, log::depth_header, psprintf("%d", log::current_depth));
 }
 
 } // namespace outbox::capture

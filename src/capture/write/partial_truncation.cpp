@@ -6,11 +6,7 @@
 #include "pg/catalog_version.hpp"
 #include "pg/text_view.hpp"
 #include "pg/typed_query.hpp"
-
-extern "C" {
-#include "utils/fmgrprotos.h"
-#include "utils/jsonb.h"
-}
+#include "capture/event/own_header.hpp"
 
 namespace outbox::capture {
 
@@ -35,11 +31,8 @@ bool is_partial_for_a_mirror(Oid table, const log::NewEvent &event)
 
 void mark_if_partial(Oid truncated_table, log::NewEvent *event)
 {
-    if (!pg::entry([&] { return is_partial_for_a_mirror(truncated_table, *event); }))
-        return;
-    const Datum mark = DirectFunctionCall1(jsonb_in, CStringGetDatum(psprintf("{\"%s\": true}", log::partial_header)));
-    event->headers = DatumGetJsonbP(
-        event->headers == nullptr ? mark : DirectFunctionCall2(jsonb_concat, JsonbPGetDatum(event->headers), mark));
+    if (pg::entry([&] { return is_partial_for_a_mirror(truncated_table, *event); }))
+        event->headers = with_own_header(event->headers, log::partial_header, "true");
 }
 
 } // namespace outbox::capture

@@ -99,15 +99,17 @@ def test_the_manual_s_switch_to_the_extension_keeps_rules_and_events(make_server
     pg = sql_edition.install(make_server().start())
     roles.run(pg, "ann", f"""{TABLE}; {call('track', 't', {'exclude': 'note'})}; INSERT INTO t VALUES (1);
                              SELECT outbox.emit('a', '{{}}', headers => '{{"h": 1}}'); ALTER TABLE t RENAME note TO hidden;
-                             ALTER TABLE t ENABLE ALWAYS TRIGGER "!outbox_capture";""")
+                             ALTER TABLE t ENABLE ALWAYS TRIGGER "!outbox_capture";
+                             CREATE TABLE u (id int PRIMARY KEY); {call('track', 'u', {'entity': 't'})}; TRUNCATE u""")
     events = "SELECT event_id, event_type, payload, headers, created_at FROM outbox.event ORDER BY id"
     pending = pg.execute(events)
+    assert pending[2][3] == {"outbox-partial": True}
     with pytest.raises(psycopg.errors.DuplicateSchema):
         pg.execute("CREATE EXTENSION outbox_relay")
     with pg.connect(user="ann") as writer:
         pg.psql("-c", blocks(section("how-to/managed.md", "## Switch to the extension"))[0][1])
         writer.execute("ALTER TABLE t ADD note text; INSERT INTO t VALUES (2)")
-    assert pg.value("SELECT enabled FROM outbox.rules") == "always"
-    assert pg.execute(events)[:2] == pending and roles.data(pg)[2:] == [{"id": 2}]
+    assert pg.value("SELECT enabled FROM outbox.rules WHERE target = 't'::regclass") == "always"
+    assert pg.execute(events)[:3] == pending and roles.data(pg)[3:] == [{"id": 2}]
     with pytest.raises(psycopg.errors.DuplicateObject, match="beside the extension"):
         pg.execute(SCRIPT)

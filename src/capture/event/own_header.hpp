@@ -1,0 +1,21 @@
+// Adds a header that only the extension sets (log/header_names.hpp). Server regime.
+#pragma once
+
+#include "pg/postgres.hpp"
+
+extern "C" {
+#include "utils/fmgrprotos.h"
+#include "utils/jsonb.h"
+}
+
+namespace outbox::capture {
+
+// `headers` may be null.
+inline Jsonb *with_own_header(Jsonb *headers, const char *name, const char *json_value)
+{
+    const Datum added = DirectFunctionCall1(jsonb_in, CStringGetDatum(psprintf("{\"%s\": %s}", name, json_value)));
+    return DatumGetJsonbP(headers == nullptr ? added
+                                             : DirectFunctionCall2(jsonb_concat, JsonbPGetDatum(headers), added));
+}
+
+} // namespace outbox::capture
