@@ -9,6 +9,7 @@
 #include "capture/utility/entity_locks.hpp"
 #include "capture/utility/mirror_advice.hpp"
 #include "pg/before_commit.hpp"
+#include "pg/tables/lookup.hpp"
 
 extern "C" {
 #include "catalog/namespace.h"
@@ -27,9 +28,7 @@ bool any_permanent(List *relations)
 {
     ListCell *cell = nullptr;
     foreach (cell, relations) {
-        const RangeVar *name = IsA(lfirst(cell), RangeVar) ? lfirst_node(RangeVar, cell)
-                                                           : makeRangeVarFromNameList(lfirst_node(List, cell));
-        const Oid relation = RangeVarGetRelid(name, NoLock, true);
+        const Oid relation = pg::named_relation(lfirst(cell));
         if (OidIsValid(relation) && !isTempNamespace(get_rel_namespace(relation)))
             return true;
     }

@@ -2,6 +2,7 @@
 
 #include "pg/compat.hpp"
 #include "pg/tables/definitions.hpp"
+#include "pg/tables/lookup.hpp"
 
 extern "C" {
 #include "catalog/index.h"
@@ -116,7 +117,7 @@ Oid owned_table(const RangeVar *name)
 // InvalidOid: the table is no partition.
 Oid parent_of(Oid table)
 {
-    const List *ancestors = get_rel_relispartition(table) ? get_partition_ancestors(table) : NIL;
+    const List *ancestors = pg::partition_ancestors(table);
     return ancestors != NIL ? linitial_oid(ancestors) : InvalidOid;
 }
 

@@ -5,11 +5,10 @@
 #include "log/write/append.hpp"
 #include "pg/catalog_version.hpp"
 #include "pg/extension.hpp"
+#include "pg/tables/lookup.hpp"
 #include "pg/typed_query.hpp"
 
 extern "C" {
-#include "catalog/namespace.h"
-#include "catalog/partition.h"
 #include "storage/lmgr.h"
 #include "utils/lsyscache.h"
 }
@@ -64,26 +63,15 @@ void warn_if_mirrored(List *tracked, Oid changed, const char *column, const char
     }
 }
 
-Oid named_table(void *node)
-{
-    return RangeVarGetRelid(
-        IsA(node, RangeVar) ? castNode(RangeVar, node) : makeRangeVarFromNameList(castNode(List, node)), NoLock, true);
-}
-
-List *partition_ancestors(Oid table)
-{
-    return get_rel_relispartition(table) ? get_partition_ancestors(table) : NIL;
-}
-
 void advise_on_removed_tables(List *names)
 {
     List *tables = NIL;
     ListCell *cell = nullptr;
     foreach (cell, names)
-        tables = lappend_oid(tables, named_table(lfirst(cell)));
+        tables = lappend_oid(tables, pg::named_relation(lfirst(cell)));
     foreach (cell, tables)
-        warn_if_mirrored(list_difference_oid(partition_ancestors(lfirst_oid(cell)), tables), lfirst_oid(cell), nullptr,
-                         remove_rows_hint);
+        warn_if_mirrored(list_difference_oid(pg::partition_ancestors(lfirst_oid(cell)), tables), lfirst_oid(cell),
+                         nullptr, remove_rows_hint);
 }
 
 bool fills_existing_rows(const ColumnDef &column)
@@ -101,8 +89,8 @@ void advise_on_subcommand(Oid table, const AlterTableCmd &command)
     if (command.subtype == AT_AddColumn && fills_existing_rows(*castNode(ColumnDef, command.def)))
         warn_if_mirrored(list_make1_oid(table), table, castNode(ColumnDef, command.def)->colname, send_rows_hint);
     else if (command.subtype == AT_AttachPartition || command.subtype == AT_DetachPartition)
-        warn_if_mirrored(lappend_oid(partition_ancestors(table), table),
-                         named_table(castNode(PartitionCmd, command.def)->name), nullptr,
+        warn_if_mirrored(lappend_oid(pg::partition_ancestors(table), table),
+                         pg::named_relation(castNode(PartitionCmd, command.def)->name), nullptr,
                          command.subtype == AT_AttachPartition ? send_rows_hint : remove_rows_hint);
 }
 
@@ -115,8 +103,9 @@ void warn_of_stale_mirrors(Node *command)
         advise_on_removed_tables(castNode(TruncateStmt, command)->relations);
     else if (IsA(command, DropStmt) && castNode(DropStmt, command)->removeType == OBJECT_TABLE)
         advise_on_removed_tables(castNode(DropStmt, command)->objects);
-    else if (const Oid table =
-                 IsA(command, AlterTableStmt) ? named_table(castNode(AlterTableStmt, command)->relation) : InvalidOid)
+    else if (const Oid table = IsA(command, AlterTableStmt)
+                                   ? pg::named_relation(castNode(AlterTableStmt, command)->relation)
+                                   : InvalidOid)
         foreach (cell, castNode(AlterTableStmt, command)->cmds)
             advise_on_subcommand(table, *lfirst_node(AlterTableCmd, cell));
 }
