@@ -105,7 +105,8 @@ def test_a_copy_without_marks_publishes_only_the_key_if_a_hidden_column_may_have
         assert (published(copy, "same"), published(copy, "moved")) == ("id a y", "id")
         assert warnings == ["rule of table public.moved could not follow a migration"]
     ann.execute("SELECT outbox.untrack(target) FROM outbox.rules")
-    assert pg.execute("SELECT unnest(attoptions) FROM pg_attribute") == 2 * [("n_distinct_inherited=5",)]
+    options = pg.execute("SELECT option FROM pg_attribute, unnest(attoptions) AS option WHERE option ^@ 'n_distinct'")
+    assert options == 2 * [("n_distinct_inherited=5",)]
 
 
 @pytest.mark.extended

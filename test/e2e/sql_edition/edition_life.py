@@ -45,7 +45,7 @@ def test_what_it_lacks_is_an_error_or_on_request_a_warning(pg):
 def test_an_update_rewrites_the_functions_and_keeps_the_events_which_warn_when_nobody_pulls(pg):
     with pg.connect(user="ann") as ann:
         warnings = warnings_of(ann)
-        ann.execute(SCRIPT.replace('{"data":', '{"older":'))
+        ann.execute(SCRIPT.replace("record AS data", "record AS older"))
         ann.execute(f"{TABLE}; SELECT outbox.track('t'); INSERT INTO t VALUES (1)")
         ann.execute(SCRIPT, prepare=True)
         ann.execute("""UPDATE outbox.event SET created_at = now() - interval '2 days';

@@ -27,7 +27,7 @@ VALUES = {
 }
 # Those that the generated code or the defaults of a rule could confuse.
 NAMES = ["deleted_at", "workspace_id", "project_id", "initiator_id", "data", "event_type", "new", "loop", "found", "Mixed Case",
-         "a'b\"c\\", "$$ %s $1", "x\n-- Tracking: y"]
+         "payload", "event_id", "a'b\"c\\", "$$ %s $1", "x\n-- Tracking: y"]
 
 
 class Editions:

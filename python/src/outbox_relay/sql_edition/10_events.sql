@@ -2,12 +2,10 @@
 
 -- A UUID of version 7: 48 bits of milliseconds, the version, and random bits. The puller keeps an index of event IDs, in
 -- which each wholly random one would dirty another page.
-CREATE OR REPLACE FUNCTION outbox.new_event_id() RETURNS uuid LANGUAGE plpgsql AS $$
-BEGIN
-    RETURN encode(overlay(uuid_send(gen_random_uuid())
-                          PLACING int8send(((date_part('epoch', clock_timestamp()) * 1000)::bigint << 16) | x'7000'::bigint)
-                          FROM 1), 'hex')::uuid;
-END $$;
+CREATE OR REPLACE FUNCTION outbox.new_event_id() RETURNS uuid LANGUAGE sql
+RETURN encode(overlay(uuid_send(gen_random_uuid())
+                      PLACING int8send(((date_part('epoch', clock_timestamp()) * 1000)::bigint << 16) | x'7000'::bigint)
+                      FROM 1), 'hex')::uuid;
 
 IF NOT is_update THEN
     -- An AFTER trigger takes its id while the transaction holds the row's lock, so the ids of one row ascend in commit order.

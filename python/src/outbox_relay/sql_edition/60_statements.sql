@@ -107,14 +107,14 @@ RETURN outbox.members_sql(ARRAY(
     SELECT format('CASE WHEN %s THEN %L END', outbox.changed_sql(old_row, new_row, c), to_json(name))
       FROM outbox.columns_in(t, 'watch') AS c WHERE NOT outbox.is_published(t.rule, name)));
 
--- It reads the subquery "data" of insert_sql().
-CREATE OR REPLACE FUNCTION outbox.payload_sql(operation text, old_row text, new_row text, t outbox.tracking) RETURNS text
+-- A query whose row is the payload. Joining texts instead would mean parsing the whole row again.
+CREATE OR REPLACE FUNCTION outbox.payload_sql(operation text, source text, old_row text, t outbox.tracking) RETURNS text
     LANGUAGE sql STABLE
-RETURN format($$concat('{"data":', row_to_json(data.*), ',"previous_attributes":{', %s)::json$$, CASE
-    WHEN operation <> 'UPDATE' THEN $$'}}'$$
-    WHEN NOT t.rule ? 'excluded_changes' THEN format($$%s, '}}'$$, outbox.previous_sql(old_row, new_row, t))
-    ELSE format($$%s, '},"excluded_changes":[', %s, ']}'$$, outbox.previous_sql(old_row, new_row, t),
-                outbox.excluded_changes_sql(old_row, new_row, t)) END);
+RETURN format('SELECT data.*::record AS data, (%s)::json AS previous_attributes%s FROM (SELECT %s) AS data',
+    CASE operation WHEN 'UPDATE' THEN format($$'{' || %s || '}'$$, outbox.previous_sql(old_row, source, t)) ELSE $$'{}'$$ END,
+    CASE WHEN operation = 'UPDATE' AND t.rule ? 'excluded_changes'
+         THEN format($$, ('[' || %s || ']')::json AS excluded_changes$$, outbox.excluded_changes_sql(old_row, source, t)) END,
+    (SELECT string_agg(format('%s AS %I', outbox.value_sql(source, c, t.rule), name), ', ') FROM outbox.published_columns(t) AS c));
 
 -- The first of the settings that is not empty.
 CREATE OR REPLACE FUNCTION outbox.setting_sql(settings jsonb, otherwise text) RETURNS text LANGUAGE sql STABLE
@@ -150,21 +150,19 @@ RETURN CASE
     THEN format('CASE WHEN %s < 2 THEN %s END', outbox.state_sql(old_row, t), outbox.type_sql(t.rule, 'DELETE'))
     ELSE outbox.type_sql(t.rule, operation) END;
 
--- "event_type" is the SQL for the value that event_type_sql() has given.
-CREATE OR REPLACE FUNCTION outbox.insert_sql(operation text, old_row text, new_row text, event_type text, t outbox.tracking)
+-- "first_values" is the SQL for id, event_id and event_type.
+CREATE OR REPLACE FUNCTION outbox.insert_sql(operation text, old_row text, new_row text, first_values text, t outbox.tracking)
     RETURNS text LANGUAGE sql STABLE
 RETURN (SELECT format($$
-            INSERT INTO outbox.sql_edition_event (id, event_type, entity_type, schema_version, entity_id, ordering_key,
+            INSERT INTO outbox.sql_edition_event (id, event_id, event_type, entity_type, schema_version, entity_id, ordering_key,
                                                   workspace_id, project_id, initiator_id, initiator_type, payload)
-            SELECT outbox.next_id(), %s
-              FROM (SELECT %s) AS data$$,
-           concat_ws(E',\n                ', event_type,
+            SELECT %s, row_to_json(payload.*)
+              FROM (%s) AS payload$$,
+           concat_ws(E',\n                ', first_values,
                      quote_literal(t.rule ->> 'entity'), quote_nullable(t.rule ->> 'schema_version'),
                      coalesce(outbox.entity_id_sql(source, t), 'NULL'), outbox.key_sql(source, t, 'ordering_key'),
                      outbox.key_sql(source, t, 'workspace_id'), outbox.key_sql(source, t, 'project_id'),
-                     outbox.initiator_id_sql(source, t), outbox.initiator_type_sql(t.rule),
-                     outbox.payload_sql(operation, old_row, new_row, t)),
-           (SELECT string_agg(format('%s AS %I', outbox.value_sql(source, c, t.rule), name), ', ')
-              FROM outbox.published_columns(t) AS c))
+                     outbox.initiator_id_sql(source, t), outbox.initiator_type_sql(t.rule)),
+           outbox.payload_sql(operation, source, old_row, t))
           FROM (VALUES (CASE operation WHEN 'DELETE' THEN old_row ELSE new_row END)) AS changed(source));
 

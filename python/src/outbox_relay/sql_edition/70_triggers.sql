@@ -45,13 +45,17 @@ BEGIN
         HINT = 'Check it in outbox.rules, and set it again with outbox.track().';
 END $$;
 
+-- PL/pgSQL initializes the expression of an assignment once per transaction, and those of an INSERT for each row.
 CREATE OR REPLACE FUNCTION outbox.branch_sql(operation text, t outbox.tracking) RETURNS text LANGUAGE sql STABLE
 RETURN format($$
     ELSIF TG_OP = %L THEN
         event_type := %s;
-        IF event_type IS NOT NULL THEN%s;
+        IF event_type IS NOT NULL THEN
+            id := outbox.next_id();
+            event_id := outbox.new_event_id();%s;
         END IF;$$,
-    operation, outbox.event_type_sql(operation, 'OLD', 'NEW', t), outbox.insert_sql(operation, 'OLD', 'NEW', 'event_type', t));
+    operation, outbox.event_type_sql(operation, 'OLD', 'NEW', t),
+    outbox.insert_sql(operation, 'OLD', 'NEW', 'id, event_id, event_type', t));
 
 -- PL/pgSQL resolves NEW.column only when it reaches the statement, so the branches may name columns that are gone.
 CREATE OR REPLACE FUNCTION outbox.body_sql(target regclass, t outbox.tracking) RETURNS text LANGUAGE sql
@@ -60,6 +64,8 @@ RETURN format($$
 -- Tracking: %3$s
 #variable_conflict use_variable
 DECLARE
+    id bigint;
+    event_id uuid;
     event_type text;
     statements jsonb;
 BEGIN
@@ -112,7 +118,7 @@ DECLARE
 BEGIN
     RETURN (SELECT jsonb_object_agg(operation, jsonb_build_object(
                        'event_type', 'SELECT ' || outbox.event_type_sql(operation, '($1)', '($2)', t),
-                       'insert', outbox.insert_sql(operation, '($1)', '($2)', '$3', t), 'warning', t.warning))
+                       'insert', outbox.insert_sql(operation, '($1)', '($2)', '$3, $4, $5', t), 'warning', t.warning))
               FROM unnest(operations) AS operation);
 END $$;
 
@@ -141,7 +147,7 @@ DECLARE
 BEGIN
     EXECUTE statements ->> 'event_type' INTO event_type USING old_row, new_row;
     IF event_type IS NOT NULL THEN
-        EXECUTE statements ->> 'insert' USING old_row, new_row, event_type;
+        EXECUTE statements ->> 'insert' USING old_row, new_row, outbox.next_id(), outbox.new_event_id(), event_type;
     END IF;
     PERFORM outbox.warn_of_guess(changed, statements ->> 'warning');
     IF pg_try_advisory_xact_lock(outbox.lock_key(function)) THEN
