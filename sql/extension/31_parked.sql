@@ -53,3 +53,25 @@ COMMENT ON FUNCTION outbox.skip IS
     'Older form of outbox.skip_event(). Marks a pending or parked event as dead, and releases its key. A message that is '
     'already in flight may still arrive. Errors: undefined_object, null_value_not_allowed, object_not_in_prerequisite_state if '
     'the event is already delivered or dead.';
+
+-- A new argument of outbox.drop_relay() would make grants by its name ambiguous.
+CREATE OR REPLACE FUNCTION outbox.force_drop_relay(name text) RETURNS bigint
+    LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    deleted bigint;
+BEGIN
+    IF name IS NULL THEN
+        RAISE null_value_not_allowed USING MESSAGE = 'name must not be null', HINT = 'outbox.destinations lists the relays.';
+    END IF;
+    -- This call is made for its locks: until the commit, no lane can park another event.
+    PERFORM outbox.retry(name);
+    DELETE FROM outbox.parked AS p USING outbox.relay AS r WHERE p.relay_id = r.relay_id AND r.name = $1;
+    GET DIAGNOSTICS deleted = ROW_COUNT;
+    PERFORM outbox.drop_relay(name);
+    RAISE LOG 'outbox_relay: relay "%" was dropped with % parked or dead events by %', name, deleted, session_user;
+    RETURN deleted;
+END
+$$;
+COMMENT ON FUNCTION outbox.force_drop_relay IS
+    'Removes a relay, and deletes its parked and dead events. Logs the caller, and returns their number. Errors: '
+    'undefined_object, null_value_not_allowed.';

@@ -1,5 +1,6 @@
 // The C part of the inbox functions. The rest is in SQL: see sql/extension/45_inboxes.sql.
 #include "pg/catalog_version.hpp"
+#include "relay/api/duplicate_name.hpp"
 #include "relay/broker/foreign_server.hpp"
 #include "relay/handler/lookup.hpp"
 #include "inbox/inbox_options.hpp"
@@ -66,8 +67,7 @@ std::string create_inbox(const std::string &name, const std::string &given)
         if (pg::change("INSERT INTO outbox.inbox (name, options, log_id) VALUES ($1, $2::jsonb, $3::uuid) ON CONFLICT "
                        "(name) DO NOTHING",
                        {name, options, relay::own_the_log()}) == 0)
-            throw pg::Error("inbox \"" + name + "\" already exists", ERRCODE_DUPLICATE_OBJECT,
-                            "Use outbox.alter_inbox() to change its options.");
+            relay::refuse_duplicate("inbox", name);
     });
     relay::announce_relay_change_at_commit();
     relay::warn_if_slots_are_short();

@@ -17,7 +17,7 @@ SELECT functions_are('outbox', ARRAY[
     'commit_time', 'create_relay',
     'declare_queue', 'delay_stats', 'discard', 'drain', 'drop_relay',
     'emit', 'events',
-    'find_relay', 'flush', 'free_disk_space',
+    'find_relay', 'flush', 'force_drop_relay', 'free_disk_space',
     'guard_rules',
     'health',
     'kept_by',

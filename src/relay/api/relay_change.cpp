@@ -9,6 +9,7 @@
 #include "pg/transaction_lock.hpp"
 #include "pg/typed_query.hpp"
 #include "pg/verbs.hpp"
+#include "relay/api/duplicate_name.hpp"
 #include "relay/api/option_advice.hpp"
 #include "worker/commit_actions.hpp"
 #include "relay/broker/foreign_server.hpp"
@@ -136,12 +137,21 @@ std::string stored_form(const std::string &json, const RelayOptions &options)
     return options.kind == RelayKind::handler ? register_handler(plain, options.handler) : plain;
 }
 
+std::string hint_for_undelivered()
+{
+    const std::string deliver = "Deliver the parked events with " + pg::function_for(pg::Verb::retry);
+    if (pg::has_catalog(pg::Catalog::v1_5))
+        return deliver + ", and the dead ones with " + pg::function_for(pg::Verb::resend) +
+               ". To delete them with the relay, use outbox.force_drop_relay().";
+    return deliver + ", or make them dead with " + pg::function_for(pg::Verb::skip) + ". " +
+           pg::hint_for_dead_letters();
+}
+
 void require_new_name(const std::string &name)
 {
     require_valid_name("relay", name);
     if (!pg::query("SELECT 1 FROM outbox.relay WHERE name = $1", {name}).empty())
-        throw pg::Error("relay \"" + name + "\" already exists", ERRCODE_DUPLICATE_OBJECT,
-                        "Use outbox.alter_relay() to change its options.");
+        refuse_duplicate("relay", name);
 }
 
 } // namespace
@@ -279,10 +289,7 @@ void drop_relay(const std::string &name)
                   {std::to_string(relay_id)});
     if (parked.front().front() != "0")
         throw pg::Error("relay \"" + name + "\" has " + *parked.front().front() + " events that are parked or dead",
-                        ERRCODE_OBJECT_IN_USE,
-                        "Deliver the parked events with " + pg::function_for(pg::Verb::retry) +
-                            ", or make them dead with " + pg::function_for(pg::Verb::skip) + ". " +
-                            pg::hint_for_dead_letters());
+                        ERRCODE_OBJECT_IN_USE, hint_for_undelivered());
     pg::query("DELETE FROM outbox.parked WHERE relay_id = $1::int", {std::to_string(relay_id)});
     pg::query("DELETE FROM outbox.progress WHERE relay_id = $1::int", {std::to_string(relay_id)});
     skip_restored_ids();

@@ -8,6 +8,7 @@
 #include "pg/modules.hpp"
 #include "pg/settings.hpp"
 #include "pg/typed_query.hpp"
+#include "relay/api/duplicate_name.hpp"
 #include "relay/api/option_advice.hpp"
 #include "relay/api/pasted_values.hpp"
 #include "relay/api/relay_change.hpp"
@@ -55,8 +56,7 @@ std::int64_t insert_webhook(const std::string &name, const std::string &url, con
             INSERT INTO outbox.webhook (webhook_id, name, url, options, log_id)
             SELECT $1, $2, $3, jsonb_strip_nulls($4::jsonb), log_id FROM outbox.installation ON CONFLICT DO NOTHING)sql",
                    {id, name, url, options}) == 0)
-        throw pg::Error("webhook \"" + name + "\" already exists", ERRCODE_DUPLICATE_OBJECT,
-                        "Use outbox.alter_webhook() to change it.");
+        refuse_duplicate("webhook", name);
     pg::change("INSERT INTO outbox.webhook_change VALUES ($1, false)", {id});
     return id;
 }

@@ -1,0 +1,41 @@
+"""When creating or dropping a destination is refused, the hint names one call that does it."""
+
+import json
+
+import pytest
+from psycopg import errors
+
+from harness import handlers
+from harness.waiting import wait_until
+
+
+def test_a_script_that_runs_again_is_pointed_to_apply_config(start_installed, receiver):
+    pg = start_installed(outbox_relay__databases="none", outbox_relay__webhook_allowed_networks="127.0.0.1")
+    pg.execute(handlers.SCHEMA)
+    inbox = handlers.HANDLER | {"queue": "q"}
+    for call in ("create_relay('a')", f"create_webhook('a', '{receiver.url}')", f"create_inbox('a', '{json.dumps(inbox)}')"):
+        pg.execute(f"SELECT outbox.{call}")
+        with pytest.raises(errors.DuplicateObject, match=r"HINT: .*outbox\.apply_config\(\)"):
+            pg.execute(f"SELECT outbox.{call}")
+    config = {"relays": {"a": {}}, "webhooks": {"a": {"url": receiver.url}}, "inboxes": {"a": inbox}}
+    assert pg.execute("SELECT outbox.apply_config(%s)", (json.dumps(config),)) == []
+
+
+def test_one_call_drops_a_running_relay_with_its_parked_and_dead_events(brokerless):
+    pg = brokerless
+    pg.execute(handlers.SCHEMA)
+    handlers.trap(pg, 1)
+    options = json.dumps(handlers.HANDLER | {"max_attempts": 100})
+    pg.execute("SELECT outbox.create_relay(name, %s) FROM unnest('{gone, kept}'::text[]) AS name", (options,))
+    handlers.emit(pg, 1, 3)
+    wait_until(lambda: pg.value("SELECT count(*) FROM outbox.parked") == 6)
+    assert pg.value("SELECT outbox.skip_event('relay', 'gone', min(event_id::text)) FROM outbox.event")
+    with pytest.raises(errors.ObjectInUse, match=r"HINT: .*outbox\.force_drop_relay\(\)"):
+        pg.execute("SELECT outbox.drop_relay('gone')")
+
+    assert pg.value("SELECT outbox.force_drop_relay('gone')") == 3
+    assert pg.execute("SELECT name FROM outbox.parked FULL JOIN outbox.relay USING (relay_id)") == [("kept",)] * 3
+    assert 'relay "gone" was dropped with 3 parked or dead events by postgres' in pg.log_text()
+    for name, error in (("gone", errors.UndefinedObject), (None, errors.NullValueNotAllowed)):
+        with pytest.raises(error):
+            pg.execute("SELECT outbox.force_drop_relay(%s)", (name,))
