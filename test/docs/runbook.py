@@ -395,7 +395,7 @@ CASES = {
     "pull failures": (pull_with("INSERT INTO outbox DEFAULT VALUES"), {}),
     "pull paused": (pull_restored, {}),
     "webhook failures": (webhook_gone, LOOPBACK),
-    "webhook behind": (webhook_paused, LOOPBACK),
+    "webhook behind": (webhook_gone, LOOPBACK),
     "webhook backlog high": (webhook_paused, LOOPBACK),
     "scheduled events late": (restored_schedule, {}),
     "certificate expires": (certificate_expires, LOOPBACK),
@@ -424,6 +424,20 @@ def test_what_the_runbook_says_of_a_problem_ends_it(stage, receiver, make_server
     for _, sql in blocks(problem_sections()[problem]):
         run_sql(stage.pg, sql)
     wait_until(lambda: problem not in problems(stage), 60, f"health does not say {problem} any more")
+
+
+def test_no_repair_resumes_a_webhook_that_was_paused_on_purpose(brokerless, receiver):
+    pg = brokerless
+    create_webhook(pg, receiver, "unpaid")
+    pg.execute("SELECT outbox.pause_destination('webhook', 'unpaid', 'on purpose')")
+    handlers.emit(pg, 1)
+    wait_webhook(pg, "unpaid", "backlog = 1")
+    repairs = [sql for problem, text in problem_sections().items() if "webhook" in problem for _, sql in blocks(text)]
+    _, (_, print_resumes), _ = blocks(section("how-to/operations.md", "### Move to a new cluster"))
+    assert len(repairs) > 5
+    for sql in (*repairs, run_sql(pg, print_resumes, "-At")):
+        run_sql(pg, sql)
+        assert pg.execute("SELECT state, pause_reason FROM outbox.webhooks") == [("paused", "on purpose")], sql
 
 
 def test_every_problem_has_a_section():
