@@ -101,7 +101,7 @@ SELECT is((SELECT count(*)::int FROM outbox.event WHERE entity_type = 'outbox_te
 GRANT USAGE ON SCHEMA outbox TO outbox_test_application;
 GRANT EXECUTE ON FUNCTION outbox.emit TO outbox_test_application;
 SET ROLE outbox_test_application;
-SELECT lives_ok($$SELECT outbox.emit('order.paid', '{"amount": 1}')$$, 'the two GRANT lines of the docs let an application emit');
+SELECT lives_ok($$SELECT outbox.emit('order.paid', '{"amount": 1}')$$, 'two grants let an application emit');
 RESET ROLE;
 
 SELECT * FROM finish();

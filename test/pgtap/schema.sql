@@ -18,7 +18,7 @@ SELECT functions_are('outbox', ARRAY[
     'declare_queue', 'delay_stats', 'discard', 'drain', 'drop_relay',
     'emit', 'events',
     'find_relay', 'flush', 'force_drop_relay', 'free_disk_space',
-    'guard_rules',
+    'grant_access', 'guard_rules',
     'health',
     'kept_by',
     'lane_of', 'lane_of_key', 'log_size',
