@@ -12,8 +12,7 @@ from story import PLACE, TODO
 
 SETUP = """
     CREATE ROLE notifier LOGIN;
-    GRANT USAGE ON SCHEMA outbox TO notifier;
-    GRANT EXECUTE ON FUNCTION outbox.schedule, outbox.unschedule TO notifier;
+    SELECT outbox.grant_access('notifier', 'application');
     SELECT outbox.create_relay('reminders', '{"consumer": "notifier", "initiator_types": "USER",
                                               "event_types": ["workitem.*", "epic.*", "reminder.due"]}');
     SELECT outbox.schedule('review', now() + interval '1 week', 'reminder.due', '"Review the sprint"')"""

@@ -6,10 +6,8 @@ CREATE DATABASE tracker_template OWNER tracker;
 CREATE EXTENSION outbox_relay;
 -- Without a relay, no copy of this database can publish.
 SELECT outbox.drop_relay('default');
-GRANT USAGE ON SCHEMA outbox TO tracker;
-GRANT EXECUTE ON FUNCTION outbox.track, outbox.track_schema, outbox.adopt, outbox.alter_rule, outbox.untrack,
-    outbox.emit, outbox.schedule, outbox.unschedule, outbox.flush, outbox.rule_of TO tracker;
-GRANT SELECT ON outbox.event, outbox.rules, outbox.scheduled TO tracker;
+-- Leave out 'testing' in production: it lets the role read all events.
+SELECT outbox.grant_access('tracker', 'application', 'migration', 'testing');
 
 CREATE DATABASE tracker OWNER tracker TEMPLATE tracker_template;
 \connect tracker

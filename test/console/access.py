@@ -125,7 +125,7 @@ def test_waiting_for_a_drain_ends_even_behind_a_lock(pg, receiver, password, mon
 
 def test_a_payload_that_is_not_utf8_does_not_fail_the_list(pg, password):
     pg.execute("CREATE DATABASE bytes TEMPLATE template0 ENCODING 'SQL_ASCII' LOCALE 'C'")
-    pg.execute("""CREATE EXTENSION outbox_relay; GRANT SELECT ON outbox.event TO oncall;
+    pg.execute("""CREATE EXTENSION outbox_relay; SELECT outbox.grant_access('oncall', 'operator');
                   CREATE TABLE t (id int PRIMARY KEY, name text); INSERT INTO t VALUES (1, 'old'); SELECT outbox.track('t');
                   UPDATE t SET name = 'caf' || chr(233)""", dbname="bytes")
     assert "caf\ufffd" in logged_in(pg, password, "bytes").get("/events?tenant=&type=t.*").text
@@ -133,7 +133,7 @@ def test_a_payload_that_is_not_utf8_does_not_fail_the_list(pg, password):
 
 def test_the_pages_also_serve_version_1_2(pg, receiver, password):
     pg.execute("DROP EXTENSION outbox_relay CASCADE; CREATE EXTENSION outbox_relay VERSION '1.2';"
-               " GRANT SELECT ON outbox.event TO oncall")
+               " GRANT pg_monitor TO oncall; GRANT SELECT ON outbox.event TO oncall")
     create_webhook(pg, receiver, "a")
     client = logged_in(pg, password)
     assert {client.get(path).status_code for path in ("/", "/destination?kind=webhook&name=a", "/events", "/tables")} == {200}
@@ -228,7 +228,7 @@ def test_bad_addresses_and_an_older_extension_get_a_clear_page(pg, start_console
             "/webhook/edit?name=gone": (404, "no such webhook"), "/plot?kind=relay&name=gone": (404, "does not exist"),
             "/event?id=ffffffff-ffff-4fff-8fff-ffffffffffff": (200, "not found in the log")}.items():
         assert client.open(path) == status and text in client.text, path
-    pg.execute("DROP EXTENSION outbox_relay CASCADE; CREATE EXTENSION outbox_relay VERSION '1.1'")
+    pg.execute("DROP EXTENSION outbox_relay CASCADE; CREATE EXTENSION outbox_relay VERSION '1.1'; GRANT pg_monitor TO oncall")
     assert client.open("/") == 503 and "ALTER EXTENSION outbox_relay UPDATE" in client.text
 
 

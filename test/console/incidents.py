@@ -8,7 +8,7 @@ import pytest
 
 from harness import clients, handlers, sources
 from harness.browser import MARKUP
-from harness.console import A_DAY, allow_changes
+from harness.console import A_DAY
 from harness.receiver import Receiver, create_webhook, verified, wait_webhook
 from harness.waiting import wait_until
 
@@ -17,7 +17,6 @@ EMIT = "SELECT count(outbox.emit('t', to_jsonb(i), 'thing', i::text, workspace_i
 
 @pytest.fixture
 def oncall(pg, visitor, password):
-    allow_changes(pg)
     visitor.log_in("oncall", password)
     return visitor
 

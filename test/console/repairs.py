@@ -6,7 +6,7 @@ from selenium.webdriver import ActionChains, Keys
 
 from harness import handlers
 from harness.browser import MARKUP
-from harness.console import A_DAY, allow_changes
+from harness.console import A_DAY
 from harness.receiver import create_webhook, wait_webhook
 from harness.waiting import wait_until
 
@@ -93,6 +93,7 @@ def test_lost_events_come_first_and_are_never_green(pg, receiver, visitor, passw
         wait_webhook(pg, "lossy", "dead = 1 AND backlog = 0")
     wait_webhook(pg, "lossy", "dropped = 1")
     pg.execute("SELECT outbox.discard_dead('webhook', 'lossy', older_than => '0')")
+    wait_webhook(pg, "lossy", "dead = 0")       # the worker updates that count
     assert pg.execute("SELECT severity, problem FROM outbox.problems()") == [("failing", "webhook overflow")]
     visitor.log_in("oncall", password, "/destinations")
     assert visitor.words("tbody tr:first-child").startswith("webhook lossy")
@@ -161,7 +162,7 @@ def test_a_refresh_keeps_the_focus_and_typed_text_and_says_when_it_fails(pg, rec
     visitor.log_in("oncall", password, "/destinations")
     assert press(Keys.TAB).text == "Skip to the content"
     press(Keys.ENTER, Keys.TAB, Keys.TAB, "typed")
-    assert press(Keys.TAB, Keys.TAB, Keys.TAB).text == "first"
+    assert press(Keys.TAB, Keys.TAB, Keys.TAB, Keys.TAB).text == "first"
     create_webhook(pg, receiver, "another")
     visitor.wait_for("another")
     assert visitor.driver.switch_to.active_element.text == "first"
@@ -187,7 +188,6 @@ def test_every_page_fits_a_phone_and_follows_the_dark_mode(pg, receiver, visitor
              f"dead-letter?{webhook}&event_id={updated}", "trace?entity=issues&key=1", f"skip?{webhook}&event_id={created}",
              "consumers", "scheduled", "scheduled/event?key=reminder/1", "webhook/new", f"webhook/edit?name={name}",
              f"webhook/rotate?name={name}", f"replay?{webhook}", f"backfill?{webhook}"]
-    allow_changes(pg)
     pg.execute("""SELECT outbox.schedule('reminder/1', now() + '3 hours', 'reminder.due', '{}', 'issues', '1'),
                          outbox.create_relay('mailer', '{"consumer": "guest"}')""")
     pg.execute(A_DAY, (name,))

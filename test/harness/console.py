@@ -21,15 +21,9 @@ A_DAY = """
 
 def create_operator(pg, password):
     """The role `oncall`, with the grants of the manual. It needs the password from the next reload on."""
-    for page, heading in (("dead-letters", "An operator role"), ("console", "Roles")):
-        pg.execute(blocks(section(f"how-to/{page}.md", f"## {heading}"))[0][1])
+    pg.execute(blocks(section("how-to/dead-letters.md", "## An operator role"))[0][1])
     pg.execute(f"ALTER ROLE oncall PASSWORD $${password}$$")
     pg.require_password("oncall")
-
-
-def allow_changes(pg):
-    """The manual's further grants for `oncall`."""
-    pg.execute(blocks(section("how-to/console.md", "## Roles"))[1][1])
 
 
 @contextmanager

@@ -4,7 +4,6 @@ import json
 from collections import namedtuple
 
 from harness import jobs
-from harness.pages import blocks, section
 
 Notice = namedtuple("Notice", "severity message hint")
 
@@ -30,8 +29,13 @@ def install(pg):
 
 
 def with_operator(pg):
-    """Creates the role `oncall` as the manual does."""
-    pg.execute(blocks(section("how-to/dead-letters.md", "## An operator role"))[0][1])
+    """Creates the role `oncall` with single grants, which let it repair delivery but not read the log."""
+    pg.execute("""
+        CREATE ROLE oncall LOGIN IN ROLE pg_monitor;
+        GRANT SELECT ON outbox.dead_letters, outbox.retries TO oncall;
+        GRANT EXECUTE ON FUNCTION outbox.resend, outbox.discard_dead, outbox.trace_event, outbox.trace_entity, outbox.trace_row,
+            outbox.pause_destination, outbox.resume_destination, outbox.retry_now, outbox.skip_event, outbox.ping_webhook
+            TO oncall""")
     return pg
 
 
