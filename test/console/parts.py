@@ -7,7 +7,8 @@ import pytest
 
 from harness.pages import problem_sections
 from outbox_relay import cli
-from outbox_relay.console import advice, formats, plot, sessions, throttle
+from outbox_relay.admin import advice
+from outbox_relay.console import formats, plot, sessions, throttle
 from outbox_relay.console.changes import Change, changes_in
 from outbox_relay.console.database import Credentials
 

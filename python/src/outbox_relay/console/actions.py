@@ -7,7 +7,9 @@ from flask import Blueprint, flash, g, redirect, render_template, request, url_f
 from flask.typing import ResponseReturnValue
 from psycopg.errors import ObjectNotInPrerequisiteState
 
-from outbox_relay.console.database import PREPARE_TRANSACTION, Connection
+from outbox_relay.admin.calls import PAUSE, RESEND, RESUME
+from outbox_relay.admin.session import Connection
+from outbox_relay.console.database import PREPARE_TRANSACTION
 from outbox_relay.console.formats import as_uuid, counted
 from outbox_relay.console.queries import OF_DESTINATION, may_use, query
 
@@ -50,14 +52,14 @@ def confirm_pause() -> str:
 
 @blueprint.post("/pause")
 def pause() -> ResponseReturnValue:
-    _, notices = call("pause_destination(%(kind)s, %(name)s, %(reason)s)")
+    _, notices = call(PAUSE)
     report("Paused. Its events wait until you resume it.", notices)
     return redirect_to("pages.destination")
 
 
 @blueprint.post("/resume")
 def resume() -> ResponseReturnValue:
-    _, notices = call("resume_destination(%(kind)s, %(name)s)")
+    _, notices = call(RESUME)
     report("Resumed.", notices)
     return redirect_to("pages.destination")
 
@@ -138,7 +140,7 @@ def skip() -> ResponseReturnValue:
 @blueprint.post("/resend")
 def resend() -> ResponseReturnValue:
     event_id = selected_event()
-    count, notices = call("resend(%(kind)s, %(name)s, %(event_id)s)", event_id=event_id)
+    count, notices = call(RESEND, event_id=event_id)
     report(f"Resent {counted(count, 'dead letter')}.", notices, count > 0)
     if event := as_uuid(event_id or ""):
         return redirect(url_for("events.event", id=event), 303)

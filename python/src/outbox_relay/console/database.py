@@ -2,24 +2,17 @@
 
 import logging
 from dataclasses import dataclass, field
-from typing import Any
 
 import psycopg
-from psycopg.abc import Buffer
-from psycopg.adapt import Loader
 from psycopg.conninfo import conninfo_to_dict, make_conninfo
 from psycopg.rows import dict_row
 
+from outbox_relay.admin.session import FIXED_SETTINGS, Connection, accept_any_bytes
+
 log = logging.getLogger(__name__)
 
-Row = dict[str, Any]
-Connection = psycopg.Connection[Row]
-
 STATEMENT_TIMEOUT = "10s"
-# Local to the transaction, so that a connection pooler passes nothing on. Compiling would take longer than these queries do.
-PREPARE_TRANSACTION = f"""
-    SET LOCAL statement_timeout = '{STATEMENT_TIMEOUT}'; SET LOCAL search_path = pg_catalog, pg_temp; SET LOCAL jit = off;
-    SET LOCAL timezone = 'UTC'; SET LOCAL datestyle = 'ISO'; SET LOCAL intervalstyle = 'postgres'"""
+PREPARE_TRANSACTION = f"SET LOCAL statement_timeout = '{STATEMENT_TIMEOUT}'; {FIXED_SETTINGS}"
 
 
 class Refused(Exception):
@@ -36,22 +29,9 @@ class Credentials:
     password: str = field(repr=False)
 
 
-class LenientText(Loader):
-    def load(self, data: Buffer) -> str:
-        return bytes(data).decode(errors="replace")
-
-
-def accept_any_bytes(connection: Connection) -> None:
-    """Such a database can hold text that is not UTF-8, and one such value would fail a whole page."""
-    connection.execute("SET LOCAL client_encoding = 'SQL_ASCII'")
-    for text_type in ("text", "name"):
-        connection.adapters.register_loader(text_type, LenientText)
-
-
 def prepare_transaction(connection: Connection) -> None:
     connection.execute(PREPARE_TRANSACTION)
-    if connection.info.parameter_status("server_encoding") == "SQL_ASCII":
-        accept_any_bytes(connection)
+    accept_any_bytes(connection)
 
 
 class Database:

@@ -1,13 +1,13 @@
 """The pages on events: the latest ones, one event with its state at each destination, and the events of a row."""
 
-import re
 from datetime import datetime, timedelta, timezone
 from uuid import UUID
 
 from flask import Blueprint, abort, render_template, request
 
+from outbox_relay.admin.calls import EVENT_COLUMNS, SMALL_PAYLOAD, TRACE_ENTITY, TRACE_EVENT, TRACE_ROW, TRACED_EVENTS, like_pattern
+from outbox_relay.admin.session import Row
 from outbox_relay.console.changes import changes_in
-from outbox_relay.console.database import Row
 from outbox_relay.console.formats import as_uuid
 from outbox_relay.console.queries import MAX_PAYLOAD, PAGE_SIZE, arguments, latest_requests, link_with, may_use, paged, query
 
@@ -18,10 +18,8 @@ SEARCHED_EVENTS = 100_000
 MAX_ID = 2 ** 63 - 1
 MAX_LISTED_PAYLOAD = 20_000         # characters, above which the list shows no changes
 MAX_COMPARED_PAYLOAD = 2_000_000    # and above which the event's own page shows none
-TRACED_EVENTS = 10
 PERIODS = {"hour": timedelta(hours=1), "day": timedelta(days=1), "week": timedelta(days=7)}
 
-COLUMNS = "id, event_id, event_type, entity_type, entity_id, workspace_id, project_id, initiator_id, initiator_type, created_at"
 MATCHES = """
     (%(type)s = '' OR event_type LIKE %(pattern)s) AND (%(entity)s = '' OR entity_type = %(entity)s)
     AND (%(key)s = '' OR entity_id = %(key)s) AND (%(tenant)s = '' OR %(tenant)s IN (workspace_id, project_id))"""
@@ -42,11 +40,6 @@ def id_at(name: str, default: int) -> int:
     return max(round(time.replace(tzinfo=time.tzinfo or timezone.utc).timestamp() * 1_000_000), 0)
 
 
-def like_pattern(pattern: str) -> str:
-    """As in the filter of a relay, a star matches any text."""
-    return re.sub(r"[%_\\]", r"\\\g<0>", pattern).replace("*", "%")
-
-
 def end_of_search(before: int) -> Row | None:
     """The oldest event that one page searches. None: it searches all the rest."""
     found = query("SELECT id, to_timestamp(id / 1e6) AS at FROM outbox.event WHERE id < %(before)s ORDER BY id DESC"
@@ -61,10 +54,8 @@ def events() -> str:
     before = min(id_argument("before", MAX_ID), latest)
     end = end_of_search(before) if any(given.values()) else None
     end = end if end and end["id"] > first else None
-    # The first condition on the size spares fetching a large payload.
     rows = query(f"""
-        SELECT {COLUMNS}, CASE WHEN pg_column_size(payload) <= %(size)s AND length(payload::text) <= %(size)s
-                               THEN payload::text END AS payload
+        SELECT {EVENT_COLUMNS}, {SMALL_PAYLOAD} AS payload
           FROM (SELECT * FROM outbox.event WHERE id < %(before)s AND id >= %(oldest)s AND {MATCHES}
                  ORDER BY id DESC LIMIT {PAGE_SIZE + 1}) AS e ORDER BY id DESC""",
                  before=before, oldest=end["id"] if end else first, pattern=like_pattern(given["type"]), size=MAX_LISTED_PAYLOAD,
@@ -84,7 +75,7 @@ def encoded_id(event_id: UUID) -> int:
 def find_event(event_id: UUID) -> Row | None:
     """An event_id that the application has supplied says nothing about the id, so only a recent one is found without it."""
     def find(first: int, last: int) -> list[Row]:
-        return query(f"SELECT {COLUMNS}, headers::text, coalesce(headers ->> 'outbox-original-id', id::text) AS original_id,"
+        return query(f"SELECT {EVENT_COLUMNS}, headers::text, coalesce(headers ->> 'outbox-original-id', id::text) AS original_id,"
                      f" left(payload::text, {MAX_COMPARED_PAYLOAD}) AS payload FROM outbox.event"
                      " WHERE id BETWEEN %(first)s AND %(last)s AND event_id = %(event_id)s LIMIT 1",
                      first=first, last=last, event_id=event_id)
@@ -100,7 +91,7 @@ def event() -> str:
     logged = find_event(event_id) if may_use("event") else None
     # A role that may see neither part gets the page that explains the grants.
     traces = may_use("trace_event") or not may_use("event")
-    states = paged("SELECT * FROM outbox.trace_event(%(id)s)", id=event_id) if traces else None
+    states = paged(TRACE_EVENT, id=event_id) if traces else None
     return render_template("event.html", event_id=event_id, event=logged, changes=changes_in(logged["payload"]) if logged else [],
                            max_payload=MAX_PAYLOAD, searched=SEARCHED_EVENTS, page=states,
                            requests=latest_requests("message_id = %(id)s", id=event_id))
@@ -116,7 +107,6 @@ def trace() -> str:
     if given["key"]:
         if not given["entity"] and given["table"] not in tables:
             abort(404, "That table is not tracked. Search by entity type instead.")
-        call = "trace_entity(%(entity)s" if given["entity"] else "trace_row(%(oid)s::oid"
-        page = paged(f"SELECT * FROM outbox.{call}, %(key)s, now() - %(age)s::interval, {TRACED_EVENTS})",
+        page = paged(TRACE_ENTITY if given["entity"] else TRACE_ROW,
                      oid=tables.get(given["table"]), age=PERIODS.get(given["period"]), **given)
     return render_template("trace.html", tables=tables, periods=PERIODS, page=page, limit=TRACED_EVENTS)

@@ -5,9 +5,10 @@ import re
 from flask import Blueprint, abort, render_template, request
 from flask.typing import ResponseReturnValue
 
-from outbox_relay.console import advice, plot as charts
-from outbox_relay.console.destinations import (DESTINATIONS, OWN_TABLES, PROBLEMS, WEBHOOK_RELAY, WORST_FIRST, with_details,
-                                               with_status)
+from outbox_relay.admin import advice
+from outbox_relay.admin.destinations import DESTINATIONS, PROBLEMS, WORST_FIRST
+from outbox_relay.console import plot as charts
+from outbox_relay.console.destinations import OWN_TABLES, WEBHOOK_RELAY, with_details, with_status
 from outbox_relay.console.queries import MAX_PAYLOAD, OF_DESTINATION, PAGE_SIZE, arguments, latest_requests, may_use, paged, query
 
 blueprint = Blueprint("pages", __name__)

@@ -4,7 +4,7 @@ import math
 from dataclasses import dataclass
 from datetime import datetime, timedelta
 
-from outbox_relay.console.database import Row
+from outbox_relay.admin.session import Row
 
 INTERVAL = 10       # seconds between reloads
 PERIODS = {"hour": (timedelta(minutes=1), 60), "day": (timedelta(minutes=15), 96)}      # the length and number of steps

@@ -5,7 +5,7 @@ from urllib.parse import urlencode
 
 from flask import g, request
 
-from outbox_relay.console.database import Connection, Row
+from outbox_relay.admin.session import PRIVILEGES, Connection, Row
 
 PAGE_SIZE = 50
 MAX_PAGE = 1_000_000
@@ -13,14 +13,6 @@ MAX_PAYLOAD = 100_000       # characters that a page shows
 
 # An empty kind or name matches all. Each statement is planned with its values, so the planner drops those conditions.
 OF_DESTINATION = "(%(kind)s = '' OR kind = %(kind)s) AND (%(name)s = '' OR name = %(name)s)"
-
-# It reads the catalogs, because looking up a name would fail without USAGE on the schema, or in an older version.
-PRIVILEGES = """
-    SELECT proname AS name FROM pg_proc
-     WHERE pronamespace = to_regnamespace('outbox') AND has_function_privilege(oid, 'EXECUTE')
-    UNION ALL
-    SELECT relname FROM pg_class
-     WHERE relnamespace = to_regnamespace('outbox') AND relkind IN ('p', 'v') AND has_table_privilege(oid, 'SELECT')"""
 
 
 @dataclass(frozen=True)

@@ -1,6 +1,6 @@
 """What to do about each problem of outbox.problems(). docs/how-to/troubleshooting.md has the long form."""
 
-from outbox_relay.console.database import Row
+from outbox_relay.admin.session import Row
 
 # By what the problem concerns: a kind of destination, another page, or neither.
 ADVICE: dict[str | None, dict[str, str]] = {

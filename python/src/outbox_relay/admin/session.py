@@ -1,0 +1,37 @@
+"""The settings and privileges of a database session."""
+
+from typing import Any
+
+import psycopg
+from psycopg.abc import Buffer
+from psycopg.adapt import Loader
+
+Row = dict[str, Any]
+Connection = psycopg.Connection[Row]
+
+# Local to the transaction, so that a connection pooler passes nothing on. Compiling would take longer than these queries do.
+FIXED_SETTINGS = """
+    SET LOCAL search_path = pg_catalog, pg_temp; SET LOCAL jit = off;
+    SET LOCAL timezone = 'UTC'; SET LOCAL datestyle = 'ISO'; SET LOCAL intervalstyle = 'postgres'"""
+
+# It reads the catalogs, because looking up a name would fail without USAGE on the schema, or in an older version.
+PRIVILEGES = """
+    SELECT proname AS name FROM pg_proc
+     WHERE pronamespace = to_regnamespace('outbox') AND has_function_privilege(oid, 'EXECUTE')
+    UNION ALL
+    SELECT relname FROM pg_class
+     WHERE relnamespace = to_regnamespace('outbox') AND relkind IN ('p', 'v') AND has_table_privilege(oid, 'SELECT')"""
+
+
+class LenientText(Loader):
+    def load(self, data: Buffer) -> str:
+        return bytes(data).decode(errors="replace")
+
+
+def accept_any_bytes(connection: Connection) -> None:
+    """A SQL_ASCII database can hold text that is not UTF-8, and one such value would fail a whole query."""
+    if connection.info.parameter_status("server_encoding") != "SQL_ASCII":
+        return
+    connection.execute("SET LOCAL client_encoding = 'SQL_ASCII'")
+    for text_type in ("text", "name"):
+        connection.adapters.register_loader(text_type, LenientText)
