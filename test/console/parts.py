@@ -108,10 +108,27 @@ def test_indenting_a_payload_changes_only_its_white_space():
 
 @pytest.mark.parametrize("conninfo, advice", [("host=localhost", "name the database"), ("password=hunter2 x", "invalid connection"),
                                               ("postgresql://ann:hunter2@localhost/app", "remove the user and password")])
-def test_an_unsuitable_connection_string_is_refused(capsys, conninfo, advice):
+def test_an_unsuitable_connection_string_is_refused(capsys, monkeypatch, conninfo, advice):
+    for variable in ("PGDATABASE", "PGSERVICE"):
+        monkeypatch.delenv(variable, raising=False)
     assert cli.main(["console", conninfo]) == 1
     message = capsys.readouterr().err
     assert advice in message and "hunter2" not in message
+
+
+@pytest.mark.parametrize("arguments, variables, name", [([], {}, "app"), (["other"], {}, "other"),
+                                                        ([], {"PGSERVICE": "shop"}, "shop")])
+def test_the_console_follows_the_variables_of_libpq_and_warns_of_an_unreachable_server(
+        monkeypatch, caplog, tmp_path, arguments, variables, name):
+    (tmp_path / "services").write_text("[shop]\ndbname=shop\n")
+    for variable in ("PGHOSTADDR", "PGSERVICE"):
+        monkeypatch.delenv(variable, raising=False)
+    for variable, value in dict(PGHOST=tmp_path, PGDATABASE="app", PGSERVICEFILE=tmp_path / "services", **variables).items():
+        monkeypatch.setenv(variable, str(value))
+    served = []
+    monkeypatch.setattr("waitress.serve", lambda app, **_: served.append(app.jinja_env.globals["database_name"]))
+    assert cli.main(["console", *arguments]) == 0
+    assert served == [name] and "does not accept connections" in caplog.text
 
 
 def test_a_missing_extra_is_named(capsys, monkeypatch):

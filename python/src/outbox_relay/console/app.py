@@ -112,6 +112,10 @@ def create_app(settings: Settings) -> Flask:
 
 def serve(settings: Settings) -> None:
     app = create_app(settings)
+    # This is no error, because the console may be started before its server.
+    if not Database(settings.database).is_reachable():
+        log.warning("The database server does not accept connections, so nobody can log in yet."
+                    " Check the connection string, PGHOST and PGPORT.")
     if settings.host not in ("localhost", "127.0.0.1", "::1") and not settings.https:
         log.warning("Passwords reach %s unencrypted. Outside a private network, use an HTTPS proxy and --https.", settings.host)
     waitress.serve(app, host=settings.host, port=settings.port, threads=8, ident="outbox-relay",

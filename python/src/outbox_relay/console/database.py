@@ -1,12 +1,13 @@
-"""Connections to the one database that the command line names."""
+"""Connections to the one database that the command line or the environment names."""
 
 import logging
 from dataclasses import dataclass, field
 
 import psycopg
-from psycopg.conninfo import conninfo_to_dict, make_conninfo
+from psycopg.conninfo import make_conninfo
 from psycopg.rows import dict_row
 
+from outbox_relay.admin import conninfo
 from outbox_relay.admin.session import FIXED_SETTINGS, Connection, accept_any_bytes
 
 log = logging.getLogger(__name__)
@@ -35,20 +36,20 @@ def prepare_transaction(connection: Connection) -> None:
 
 
 class Database:
-    def __init__(self, conninfo: str) -> None:
-        try:
-            given = conninfo_to_dict(conninfo)
-        except psycopg.ProgrammingError:
-            # libpq's message can quote a password.
-            raise ValueError("invalid connection string; use one such as 'host=localhost dbname=app'") from None
+    def __init__(self, target: str) -> None:
+        given, inherited = conninfo.parse(target), conninfo.defaults()
         if given.keys() & {"user", "password"}:
             raise ValueError("remove the user and password from the connection string; each user logs in with a role")
+        # A service in the string would take precedence over PGDATABASE.
+        self.name = given.get("dbname", "" if "service" in given else inherited.get("dbname", ""))
         # libpq would default to the name of the role, and so let the login form choose the database.
-        if not given.get("dbname"):
-            raise ValueError("name the database in the connection string, as in 'host=localhost dbname=app'")
-        self.name = str(given["dbname"])
-        defaults = {"connect_timeout": "5", "application_name": "outbox-relay console"}
-        self._conninfo = make_conninfo(**{**defaults, **given, "client_encoding": "UTF8"})
+        if not self.name:
+            raise ValueError("name the database in PGDATABASE, or in the connection string, as in 'host=localhost dbname=app'")
+        defaults = {"connect_timeout": inherited.get("connect_timeout", "5"), "fallback_application_name": "outbox-relay console"}
+        self._conninfo = make_conninfo(**{**defaults, **given, "dbname": self.name, "client_encoding": "UTF8"})
+
+    def is_reachable(self) -> bool:
+        return psycopg.pq.PGconn.ping(self._conninfo.encode()) == psycopg.pq.Ping.OK
 
     def connect(self, credentials: Credentials, *, read_only: bool) -> Connection:
         """Returns a connection in a transaction. Raises Refused or Unreachable."""
@@ -61,7 +62,7 @@ class Database:
         except psycopg.OperationalError as error:
             log.warning("Could not connect: %r", str(error))
             is_full = any(text in str(error) for text in ("too many", "connection slots"))     # libpq gives no SQLSTATE
-            if is_full or psycopg.pq.PGconn.ping(self._conninfo.encode()) != psycopg.pq.Ping.OK:
+            if is_full or not self.is_reachable():
                 raise Unreachable("The database server does not accept connections. The console's log says why.") from None
             raise Refused("PostgreSQL refused the login. Check the role and password; the console's log has the reason.") from None
         try:
