@@ -1,17 +1,23 @@
 """The tests here run Django in other processes, in virtual environments that have python/ installed from its wheel."""
 
+import os
 import shutil
+import sys
 import tempfile
 from pathlib import Path
 
 import pytest
 
 from harness import build, virtualenvs
+from harness.command import Command
+from harness.console import PACKAGE
 from harness.django_project import DjangoProject, pip
+
+sys.path.insert(0, str(PACKAGE))
 
 collect_ignore = ["project", "tracker"]     # applications. Django's test runner runs the tests of the first: see django_suite.py
 
-TOOLS = ["celery==5.7.0", "gunicorn==27.0.1", "hatchling==1.33.0", "uvicorn==0.58.0"]
+TOOLS = ["celery==5.7.0", "gunicorn==27.0.1", "hatchling==1.33.0", "pyyaml==6.0.3", "uvicorn==0.58.0"]
 DRIVERS = {"psycopg2": "psycopg2-binary==2.9.13", "psycopg3": "psycopg[binary,pool]==3.3.11"}
 # The oldest supported release and the current one. Django 6 needs a newer Python than Debian 12 has.
 RELEASES = {"4.2": (None, ["django==4.2.30", "djangorestframework==3.17.2"]),
@@ -57,6 +63,24 @@ def install(workdir, python):
         return target
 
     return install_into_new_directory
+
+
+@pytest.fixture
+def command(monkeypatch, capsys, tmp_path):
+    """The command line in this process. It reaches no server until command.use(pg)."""
+    for variable in [name for name in os.environ if name.startswith("PG")]:
+        monkeypatch.delenv(variable)
+    monkeypatch.setenv("PGHOST", str(tmp_path))
+    monkeypatch.setenv("PGPORT", "1")
+    return Command(monkeypatch, capsys)
+
+
+@pytest.fixture
+def resting(start_installed, command):
+    """The server of `command`. It runs no workers, so only the test changes its state."""
+    pg = start_installed(outbox_relay__databases="none", outbox_relay__webhook_allowed_networks="127.0.0.1", autovacuum="off")
+    pg.execute("SELECT outbox.drop_relay('default')")
+    return command.use(pg)
 
 
 @pytest.fixture
