@@ -1,0 +1,50 @@
+"""`outbox-relay config export`, `plan` and `apply`. The server checks and compares the entries."""
+
+import json
+from argparse import Namespace
+
+from outbox_relay.cli.config import files, yaml_format
+from outbox_relay.cli.config.document import Document, Mistake, escape_variables
+from outbox_relay.cli.database import Server, query, transaction
+from outbox_relay.cli.exits import Exit, Failure
+from outbox_relay.cli.json_text import Verbatim, to_json
+from outbox_relay.cli.output import print_json, print_rows, warn
+
+# The server would log the document as a parameter, and parts of it in an error. Only a superuser may prevent that.
+KEEP_OUT_OF_LOG = """
+    SELECT set_config('log_min_messages', 'log', true), set_config('log_parameter_max_length', '0', true),
+           set_config('log_parameter_max_length_on_error', '0', true) WHERE current_setting('is_superuser')::boolean"""
+APPLY = "SELECT * FROM outbox.apply_config(%(config)s::jsonb, %(dry_run)s, %(prune)s)"
+
+
+def export(options: Namespace) -> Exit:
+    with Server(options).connect() as connection, transaction(connection):
+        (row,) = query(connection, "SELECT outbox.export_config(%(secrets)s)::text AS config", secrets=options.secrets)
+    config = escape_variables(json.loads(row["config"], parse_int=Verbatim, parse_float=Verbatim))
+    if options.json:
+        print_json(config)
+    else:
+        print(yaml_format.dump(config), end="")
+    return Exit.OK
+
+
+def apply(options: Namespace, dry_run: bool) -> Exit:
+    try:
+        document = Document(files.load(options.file))
+    except Mistake as mistake:
+        message, *hints = mistake.args
+        raise Failure(f"{'standard input' if options.file == '-' else options.file}: {message}", *hints) from None
+    with Server(options).connect(redact=document.redact) as connection, transaction(connection):
+        if not query(connection, KEEP_OUT_OF_LOG):
+            raise Failure("only a superuser can plan or apply a configuration", "Choose another role with -U or PGUSER.")
+        changes = query(connection, APPLY, config=to_json(document.content), dry_run=dry_run, prune=options.prune)
+    print_rows(changes, options.json)
+    if not changes:
+        warn("no changes: the database matches the file")
+    elif dry_run:
+        warn("this is a plan, so nothing was changed")
+    return Exit.DIFFERENT if changes and dry_run and options.exit_code else Exit.OK
+
+
+def run(options: Namespace) -> Exit:
+    return export(options) if options.step == "export" else apply(options, dry_run=options.step == "plan")

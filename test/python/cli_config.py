@@ -1,0 +1,60 @@
+"""`outbox-relay config` with a server."""
+
+import json
+
+import pytest
+
+from harness import handlers
+from harness.command import CONTROLS
+
+
+@pytest.fixture
+def file(tmp_path):
+    return tmp_path / "outbox.yaml"
+
+
+def test_the_plan_of_an_export_is_empty(command, resting, file):
+    resting.execute(handlers.SCHEMA)
+    handlers.create_relay(resting, lanes=2)
+    handlers.create_inbox(resting, "work")
+    resting.execute("""
+        SELECT outbox.create_webhook('no', 'http://127.0.0.1:1/hunter2', '{"workspace_id": "1e3", "max_rate": 0.001}'),
+               outbox.rotate_webhook_secret('no'), outbox.archive_to('{"command": "cat > ${HOME}/hunter2"}'),
+               outbox.register_schema('1.0', '{"enum": [0.10000000000000000001, 1e40, null, "${A}", "on"]}'),
+               outbox.pause('audit', %s)""", (CONTROLS,))
+    for options in ([], ["--json"], ["--secrets"], ["--secrets", "--json"]):
+        file.write_text(command("config", "export", *options))
+        assert ("hunter2" in file.read_text()) == ("--secrets" in options)
+        assert command.json("config", "plan", file, "--prune", "--exit-code") == []
+
+
+@pytest.mark.parametrize("encoding", ["LATIN1", "SQL_ASCII"])
+def test_a_plan_is_what_apply_does_and_a_variable_is_only_text(command, resting, file, monkeypatch, encoding):
+    resting.execute(f"CREATE DATABASE other ENCODING '{encoding}' LOCALE 'C' TEMPLATE template0")
+    resting.execute("CREATE EXTENSION outbox_relay", dbname="other")
+    monkeypatch.setenv("PGDATABASE", "other")
+    monkeypatch.setenv("SECRET", secret := 'a", "b": #\\1')
+    file.write_text("webhooks:\n  é:\n    url: http://127.0.0.1:1\n    secret: ${SECRET}\n", encoding="utf-8")
+    planned = command.json("config", "plan", file, "--exit-code", code=6)
+    assert command.json("config", "apply", file) == planned
+    assert command.json("config", "export", "--secrets")["webhooks"]["é"]["secret"] == secret
+    assert command.json("pause", "é")[0]["name"] == "é"
+    file.write_text("webhooks: {}")
+    assert command.json("config", "apply", file) == []
+    assert "dropped" in command("config", "apply", file, "--prune")
+
+
+def test_a_refused_entry_is_named_changes_nothing_and_shows_no_secret(command, resting, file, monkeypatch):
+    monkeypatch.setenv("PGOPTIONS", "-c log_statement=all -c log_parameter_max_length_on_error=-1")
+    good = {"url": "http://127.0.0.1:1/hunter2"}
+    for secret in ("hunter2", "hunter2-" * 100, 'hunter2"\\\nhunter2', "x.Hunter2", "Hunter2" * 20):
+        monkeypatch.setenv("S", secret)
+        for wrong in ({"url": "${S}"}, {"timeout": "${S}"}, {"body": "a${S}"}, {"transform": "${S}"}, {"headers": secret},
+                      {"auth": {"key": secret}}, {"secrte": secret}, {"retry_schedule": ["${S}"]}, {CONTROLS: 1},
+                      {"secret": "s", "old_secret": "s", "old_secret_until": "${S}"}):
+            file.write_text(json.dumps({"webhooks": {"a": good, "b": good | wrong}}))
+            assert 'webhooks."b"' in command.error("config", "apply", file) and "unter2" not in command.errors
+    assert resting.execute("TABLE outbox.webhooks") == [] and "unter2" not in resting.log_text()
+    resting.execute("CREATE ROLE guest LOGIN")
+    monkeypatch.delenv("PGOPTIONS")
+    assert "only a superuser" in command.error("config", "plan", file, "-U", "guest")
