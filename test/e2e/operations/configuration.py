@@ -2,12 +2,15 @@
 
 import json
 import re
+import shutil
+import sys
 import textwrap
 
 import psycopg
 import pytest
 
 from harness import handlers, processes
+from harness.console import PACKAGE
 from harness.consumer import read_queue
 from harness.pages import section
 from harness.receiver import create_webhook, verified
@@ -32,6 +35,9 @@ def shell_steps(heading):
 
 
 def run(pg, step, **variables):
+    # The server's user may be unable to read the checkout.
+    shutil.copytree(PACKAGE, pg.directory / "packages", dirs_exist_ok=True)
+    step = f'outbox-relay() {{ PYTHONPATH=packages {sys.executable} -m outbox_relay.cli "$@"; }}\n{step}'
     environment = processes.environment(PATH=f"{pg.bin}:/usr/bin:/bin", **variables)
     return processes.run(["bash", "-eo", "pipefail", "-c", step], env=environment, cwd=pg.directory).stdout
 
@@ -156,14 +162,14 @@ def test_an_edited_file_is_applied_as_meant_and_a_broken_one_stays_out_of_the_se
     pg.execute("CREATE DATABASE latin ENCODING 'LATIN1' LOCALE 'C' TEMPLATE template0")
     pg.execute("CREATE EXTENSION outbox_relay", dbname="latin")
     (step,) = shell_steps("## Repeat a setup on each shard")
-    loop, file = re.sub(r".*> outbox.json\n", "", step), pg.directory / "outbox.json"
+    loop, file = re.sub(r".*> outbox.yaml\n", "", step), pg.directory / "outbox.yaml"
     shard = f"postgresql://postgres@127.0.0.1:{pg.port}/latin"
     file.write_bytes('{\r\n"schemas": {"t": {"const": "\u00fc"}}\r\n}\r\n'.encode("utf-8-sig"))
     run(pg, loop, SHARDS=shard)
     assert pg.value("SELECT outbox.export_config() #>> '{schemas,t,const}'", dbname="latin") == "\u00fc"
 
-    file.write_text('{"webhooks": {"a": {"secret": s3cret}}}')
-    assert "invalid input syntax for type json" in run(pg, f"({loop}) 2>&1 || true", SHARDS=shard)
+    file.write_text('{"webhooks": {"a": {"secret": "s3cret}}}')
+    assert "outbox.yaml: line 1" in run(pg, f"({loop}) 2>&1 || true", SHARDS=shard)
     assert "s3cret" not in pg.log_text()
 
 
