@@ -33,6 +33,7 @@ file(GLOB_RECURSE PLAIN_SOURCES CONFIGURE_DEPENDS
     src/base/*.cpp src/sender/*.cpp src/transport/*.cpp src/relay/flow/*.cpp src/relay/message/*.cpp)
 list(FILTER PLAIN_SOURCES EXCLUDE REGEX "_(module|main)\\.cpp$")
 list(APPEND PLAIN_SOURCES
+    src/capture/event/sql_comments.cpp
     src/capture/event/trace_context.cpp
     src/inbox/inbox_options.cpp
     src/jobs/job_options.cpp

@@ -1,5 +1,6 @@
-// libFuzzer: the parsers of option values, broker URLs and credentials. Each accepts its input or throws the error that
-// carries a hint. The first byte chooses the parser.
+// libFuzzer: the parsers of option values, broker URLs, credentials and SQL comments. Each accepts its input or throws
+// the error that carries a hint. The first byte chooses the parser.
+#include "capture/event/sql_comments.hpp"
 #include "inbox/inbox_options.hpp"
 #include "jobs/job_options.hpp"
 #include "relay/broker/queue_options.hpp"
@@ -32,7 +33,7 @@ std::vector<relay::Option> options_of(const std::string &text)
     return options;
 }
 
-const std::array<std::function<void(const std::string &)>, 13> parsers{
+const std::array<std::function<void(const std::string &)>, 15> parsers{
     [](const std::string &text) { relay::parse_options(options_of(text)); },
     [](const std::string &text) { inbox::parse_inbox_options(options_of(text)); },
     [](const std::string &text) { relay::parse_server_options(options_of(text), {}); },
@@ -51,6 +52,14 @@ const std::array<std::function<void(const std::string &)>, 13> parsers{
     },
     [](const std::string &text) { transport::parse_amqp_url(text); },
     [](const std::string &text) { relay::credentials_of_lines(text); },
+    [](const std::string &text) {
+        for (const auto backslash : {capture::Backslash::literal, capture::Backslash::escape})
+            capture::find_comment_tag(text, "u", backslash);
+    },
+    [](const std::string &text) {
+        std::array<char, 16> buffer{};
+        capture::decode_tag_value(text, buffer);
+    },
 };
 
 } // namespace
