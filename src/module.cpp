@@ -3,6 +3,7 @@
 #include "capture/utility/before_ddl.hpp"
 #include "capture/utility/write_hooks.hpp"
 #include "capture/utility/object_hook.hpp"
+#include "capture/event/statement_tags.hpp"
 #include "capture/event/trace_context.hpp"
 #include "consumer/shared_lane.hpp"
 #include "consumer/statement.hpp"
@@ -119,6 +120,7 @@ void _PG_init()
         return;
 
     outbox::pg::mark_preloaded();
+    outbox::capture::install_statement_tags();
     outbox::pg::settings::define(
         find_url_problem, [](const char *text) { return outbox::capture::is_traceparent(text); },
         [](const char *text) { return outbox::capture::is_tracestate(text); },

@@ -1,5 +1,6 @@
 #include "capture/adopt/adopted_row.hpp"
 
+#include "capture/event/statement_tags.hpp"
 #include "capture/write/emit.hpp"
 #include "capture/write/restored_rows.hpp"
 #include "capture/write/schedule.hpp"
@@ -45,7 +46,8 @@ HeapTuple on_insert(const TriggerData &call, FmgrInfo *function)
         return reader.marked(call.tg_trigtuple, columns,
                              reader.has(ColumnMap::status) ? ColumnMap::of_trigger(*call.tg_trigger).processed_status
                                                            : nullptr);
-    emit_row(reader, complete_row(reader, call, function), columns, RelationGetRelid(call.tg_relation));
+    emit_row(reader, complete_row(reader, call, function), columns, RelationGetRelid(call.tg_relation),
+             RowOrigin::statement);
     // Skipping the insert instead would break RETURNING and row counts, on which ORMs rely.
     if (!reader.keeps_rows()) {
         CommandCounterIncrement();
@@ -57,9 +59,11 @@ HeapTuple on_insert(const TriggerData &call, FmgrInfo *function)
 
 } // namespace
 
-void emit_row(const RowReader &reader, HeapTuple row, TupleDesc columns, Oid table)
+void emit_row(const RowReader &reader, HeapTuple row, TupleDesc columns, Oid table, RowOrigin origin)
 {
-    const log::NewEvent event = reader.event_of(row, columns);
+    log::NewEvent event = reader.event_of(row, columns);
+    if (origin == RowOrigin::statement)
+        add_tagged_initiator(&event);
     const std::optional<TimestampTz> deliver_at = reader.time_of(ColumnMap::deliver_at, row, columns);
     if (deliver_at && *deliver_at > GetCurrentTimestamp()) {
         const log::CallerIdentity caller = log::become_log_owner();

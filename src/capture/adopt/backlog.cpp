@@ -123,7 +123,7 @@ std::int64_t send_pending(const Backlog &backlog)
     for (; SPI_cursor_fetch(rows, true, 1), SPI_processed > 0; count++) {
         SPITupleTable *fetched = SPI_tuptable;
         MemoryContext caller = MemoryContextSwitchTo(per_row);
-        emit_row(reader, fetched->vals[0], fetched->tupdesc, backlog.table);
+        emit_row(reader, fetched->vals[0], fetched->tupdesc, backlog.table, RowOrigin::backlog);
         MemoryContextSwitchTo(caller);
         MemoryContextReset(per_row);
         SPI_freetuptable(fetched);

@@ -1,5 +1,6 @@
 #include "capture/event/new_event.hpp"
 
+#include "capture/event/statement_tags.hpp"
 #include "capture/plan/payload.hpp"
 #include "capture/plan/payload_limit.hpp"
 #include "capture/plan/queries.hpp"
@@ -44,13 +45,13 @@ void set_initiator(const Initiator &initiator, log::NewEvent *event)
     event->initiator_type = initiator.type;
 }
 
-void set_context(const CapturePlan &plan, const Change &change, Relation table, log::NewEvent *event)
+void set_context(const CapturePlan &plan, const Change &change, Relation table, Purpose purpose, log::NewEvent *event)
 {
     event->entity_id = entity_id_of(plan, change.row, table);
     event->ordering_key = key_text(plan.ordering_key, change.row);
     event->workspace_id = first_text(plan.workspace_id, change.row);
     event->project_id = first_text(plan.project_id, change.row);
-    set_initiator(initiator_of(plan, plan.initiator_id, change.latest), event);
+    set_initiator(initiator_of(plan, plan.initiator_id, change.latest, purpose), event);
 }
 
 bool ask_queries(const CapturePlan &plan, const Change &change, QueryBatch *batch, log::NewEvent *event,
@@ -112,11 +113,15 @@ KeyHash key_to_lock(const CapturePlan &plan, const Row &row, const log::NewEvent
     return plan.coalesces ? entity_key_of(plan, row) : key_of(event);
 }
 
-Initiator initiator_of(const CapturePlan &plan, const ColumnList &columns, const Row &row)
+Initiator initiator_of(const CapturePlan &plan, const ColumnList &columns, const Row &row, Purpose purpose)
 {
     Initiator initiator{.id = value_of_settings(plan.initiator_id_settings),
                         .type = value_of_settings(plan.initiator_type_settings)};
-    if (initiator.id == nullptr && !is_anonymous(initiator.type))
+    if (initiator.id != nullptr || is_anonymous(initiator.type))
+        return initiator;
+    if (reads_tags() && purpose != Purpose::reconcile)
+        initiator.id = tagged_initiator();
+    if (initiator.id == nullptr)
         initiator.id = first_text(columns, row);
     return initiator;
 }
@@ -153,8 +158,8 @@ bool make_event(CapturePlan *plan, const Change &change, Relation table, Purpose
     if (unlikely(plan->breach != nullptr))
         check_breach(*plan, change);
     const ValueContext values(*plan);
-    set_context(*plan, change, table, event);
-    if (plan->serialize && purpose == Purpose::log)
+    set_context(*plan, change, table, purpose, event);
+    if (plan->serialize && (purpose == Purpose::log || purpose == Purpose::reconcile))
         lock_key(key_to_lock(*plan, change.row, *event));
     bool found = true;
     if (plan->queries == nullptr && !plan->has_lists) {

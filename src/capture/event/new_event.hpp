@@ -11,6 +11,7 @@ class QueryBatch;
 enum class Purpose {
     log,          // takes the event's id, and before that, if the rule has queries, the lock of its ordering key
     log_unlocked, // the same without the lock
+    reconcile,    // like log, but for an earlier change, which the user in the statement's tag did not make
     commit,       // leaves the queries, the lists and then the payload to complete_event()
     preview,      // only to be looked at
 };
@@ -30,8 +31,9 @@ struct Initiator {
     text *type;
 };
 
-// From the rule's settings, or else from these columns of the row. Needs the plan's ValueContext.
-Initiator initiator_of(const CapturePlan &plan, const ColumnList &columns, const Row &row);
+// From the rule's settings, the statement's tag, or else these columns of the row. Needs the plan's ValueContext.
+Initiator initiator_of(const CapturePlan &plan, const ColumnList &columns, const Row &row,
+                       Purpose purpose = Purpose::log);
 
 // Reads the lists of a rule that has some. Needs the plan's ValueContext.
 const ListMembers *lists_of(const CapturePlan &plan, const Change &change, Purpose purpose);

@@ -1,6 +1,7 @@
 #include "capture/event/trace_headers.hpp"
 
 #include "capture/json/jsonb_build.hpp"
+#include "capture/event/statement_tags.hpp"
 #include "capture/event/trace_context.hpp"
 #include "pg/compat.hpp"
 #include "pg/settings.hpp"
@@ -16,7 +17,7 @@ namespace settings = pg::settings;
 
 namespace {
 
-// What the settings said when the headers were last made. Most transactions write several events.
+// What the settings or tags said when the headers were last made. Most transactions write several events.
 struct Made {
     char *traceparent;
     char *tracestate;
@@ -49,23 +50,29 @@ void forget_made()
 }
 
 // The texts last: with them it is up to date.
-void make()
+void make(const char *traceparent, const char *tracestate)
 {
     forget_made();
-    if (is_traceparent(settings::traceparent)) {
-        Jsonb *headers = build(settings::traceparent, settings::tracestate);
+    if (is_traceparent(traceparent)) {
+        Jsonb *headers = build(traceparent, tracestate);
         made.headers = static_cast<Jsonb *>(MemoryContextAlloc(TopMemoryContext, VARSIZE(headers)));
         std::memcpy(made.headers, headers, VARSIZE(headers));
     }
-    made.traceparent = MemoryContextStrdup(TopMemoryContext, settings::traceparent);
-    made.tracestate = MemoryContextStrdup(TopMemoryContext, settings::tracestate);
+    made.traceparent = MemoryContextStrdup(TopMemoryContext, traceparent);
+    made.tracestate = MemoryContextStrdup(TopMemoryContext, tracestate);
 }
 
-bool is_up_to_date()
+bool is_up_to_date(const char *traceparent, const char *tracestate)
 {
     return made.traceparent != nullptr && made.tracestate != nullptr &&
-           std::strcmp(made.traceparent, settings::traceparent) == 0 &&
-           std::strcmp(made.tracestate, settings::tracestate) == 0;
+           std::strcmp(made.traceparent, traceparent) == 0 && std::strcmp(made.tracestate, tracestate) == 0;
+}
+
+Jsonb *headers_of_trace(const char *traceparent, const char *tracestate)
+{
+    if (!is_up_to_date(traceparent, tracestate))
+        make(traceparent, tracestate);
+    return made.headers;
 }
 
 bool names_trace(Jsonb *headers)
@@ -79,11 +86,12 @@ bool names_trace(Jsonb *headers)
 
 Jsonb *trace_headers()
 {
-    if (likely(settings::traceparent[0] == '\0'))
+    if (unlikely(settings::traceparent[0] != '\0'))
+        return headers_of_trace(settings::traceparent, settings::tracestate);
+    if (!reads_tags())
         return nullptr;
-    if (!is_up_to_date())
-        make();
-    return made.headers;
+    const TaggedTrace &trace = tagged_trace();
+    return headers_of_trace(trace.parent.data(), trace.state.data());
 }
 
 Jsonb *with_trace_headers(Jsonb *given)

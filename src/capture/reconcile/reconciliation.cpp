@@ -27,7 +27,7 @@ Change change_of_gone(const CapturePlan &plan, TupleTableSlot *row)
 
 bool make(const Reconciliation &run, const Change &change, Emitted *emitted)
 {
-    return make_event(run.plan, change, run.table, Purpose::log, &emitted->event);
+    return make_event(run.plan, change, run.table, Purpose::reconcile, &emitted->event);
 }
 
 void append(const Reconciliation &run, Emitted *emitted)

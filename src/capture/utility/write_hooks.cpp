@@ -1,5 +1,6 @@
 #include "capture/utility/write_hooks.hpp"
 
+#include "capture/event/statement_tags.hpp"
 #include "capture/queue/commit_queue.hpp"
 #include "capture/queue/open_writes.hpp"
 #include "capture/watch/with_value.hpp"
@@ -29,6 +30,8 @@ void end_write()
 {
     if (open_writes.any())
         return;
+    if (reads_tags())
+        note_tags_of_write();
     open_writes.cascaded_tables = 0;
     open_writes.has_overtaking_change = false;
     release_held_events();

@@ -12,6 +12,7 @@
 #include "capture/queue/commit_queue.hpp"
 #include "capture/event/emitted_ids.hpp"
 #include "capture/event/depth_header.hpp"
+#include "capture/event/statement_tags.hpp"
 #include "capture/event/trace_headers.hpp"
 #include "log/write/append.hpp"
 #include "log/header_names.hpp"
@@ -152,6 +153,7 @@ log::NewEvent event_of_arguments(FunctionCallInfo fcinfo, int first)
     event.initiator_id = text_argument(initiator_id);
     event.initiator_type = text_argument(initiator_type);
     event.schema_version = text_argument(schema_version);
+    add_tagged_initiator(&event);
 
     check_payload(event.payload);
     check_entity(event);
