@@ -44,6 +44,14 @@ def test_a_write_makes_its_event(discarding, brokerless, rule):
     assert events(brokerless) == [("t.created", "a", tags)]
 
 
+def test_an_event_that_waits_for_the_commit_keeps_the_tag_of_its_statement(discarding, brokerless):
+    session = discarding(PLAIN + track(coalesce=True))
+    session.execute("SET outbox_relay.initiator_tag = user_id")
+    with session.transaction():
+        session.execute("INSERT INTO t VALUES (1, 'a') /*user_id='zo%C3%AB'*/")
+    assert brokerless.execute("SELECT initiator_id FROM outbox.event") == [("zoë",)]
+
+
 def test_a_statement_that_changes_a_row_twice_keeps_their_order(discarding, brokerless):
     session = discarding(PLAIN + track(**ENRICH) + """
         CREATE FUNCTION rename(int) RETURNS void LANGUAGE sql AS $$ UPDATE t SET name = 'b' WHERE id = $1 $$""")

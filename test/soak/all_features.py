@@ -52,6 +52,7 @@ SETTINGS = AUTOVACUUM | {
     "max_worker_processes": WORKER_SLOTS or "8",        # PostgreSQL's default
     "max_wal_size": "256MB",
     "timezone": "UTC",      # to_jsonb() then prints times as events do
+    "outbox_relay__initiator_tag": "user_id",
     "outbox_relay__retention": "12s",       # even the short form goes around the ring of slices
     "outbox_relay__webhook_allowed_networks": "127.0.0.1/32",
 }
@@ -60,7 +61,7 @@ REQUIRED = ("commits", "rollbacks", "truncations", "rows changed again after a C
             "rows changed again by a trigger", "disturbances", "backfills", "stored bodies", "deferred webhook events",
             "transactions with runs on Redis", "pauses", "drains", "repairs", "equal events on the replica", "killed senders",
             "tokens", "batches of webhook events", "batches acknowledged", "batches rolled back", "scheduled events", "outages",
-            "partial acknowledgements")
+            "partial acknowledgements", "tagged events")
 
 
 class Receivers(NamedTuple):

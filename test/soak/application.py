@@ -12,6 +12,7 @@ HOT_ROWS = 3        # half of all visits go to these, so that writers meet
 CHILD_ROWS = 2      # per writer, parent and child table
 BULK_ROWS = 30
 BURST = 8           # updates of one row, enough for a run on Redis
+TAGGED_USER = "user-of-"
 
 
 def insertion(table, keys):
@@ -30,12 +31,14 @@ class Writer:
         # Issues have the most child tables.
         self._weights = [1 + len(table.children) for table in tables]
         self._uncommitted = []      # what to count if the transaction commits
+        self._comment = ""
 
     def transaction(self, chance):
         execute = self._session.execute
         self._uncommitted.clear()
         try:
             execute("BEGIN")
+            self._comment = self._tags() if chance.random() < 0.5 else ""
             self._write(chance)
             self._end(chance)
         except Exception:
@@ -45,6 +48,11 @@ class Writer:
 
     def look(self):
         """Called between the statements of a transaction."""
+
+    def _tags(self):
+        """The user is named after the transaction, so that a consumer can tell if the tag reaches another one's event."""
+        xid = int(self._session.execute("SELECT pg_current_xact_id()").fetchone()[0])
+        return f" /*traceparent='00-{xid:032x}-{xid:016x}-01',user_id='{TAGGED_USER}{xid}'*/"
 
     def _write(self, chance):
         if chance.random() < 0.01:
@@ -119,7 +127,7 @@ class Writer:
                    "delete": f"DELETE FROM {table.name} WHERE id = {key}"}[kind], row, chance)
 
     def _run(self, sql, row, chance):
-        return self._session.execute(sql, row | {"v": chance.randrange(10**9)}).rowcount
+        return self._session.execute(sql + self._comment, row | {"v": chance.randrange(10**9)}).rowcount
 
 
 class RestrictedWriter(Writer):

@@ -3,6 +3,7 @@
 import json
 
 import client
+from application import TAGGED_USER
 from copies import Copy, MirrorCopy
 from harness import roles, schedules
 from harness.receiver import create_webhook
@@ -98,6 +99,7 @@ class Deliveries:
     def collect(self, _=None):
         for message in self._consumer.messages():
             self.copies["queue"].apply(message.envelope)
+            self._check_tag(message.envelope)
             if message.key[0] == STORED_ENTITY and not message.event_type.endswith(".snapshot"):
                 self._stored_due.add(message.event_id)
         for event in self._stream.take():
@@ -113,6 +115,11 @@ class Deliveries:
             self._take_request(self._receiver.requests.pop(0))
         self._count_deferred()
         self._findings.counts["scheduled events"] = len(self.copies["handler"].reminders)
+
+    def _check_tag(self, event):
+        if (user := event["initiator_id"] or "").startswith(TAGGED_USER):
+            self._findings.expect("an event has the wrong tag", user, TAGGED_USER + event["transaction_id"], event["event_id"])
+            self._findings.count("tagged events")
 
     def _count_deferred(self):
         """Misses the events that come and go between two calls."""
