@@ -23,6 +23,7 @@ PLPGSQL_SIDES = ("", "SELECT outbox.track('item')",
                  "CREATE TRIGGER outbox AFTER INSERT OR UPDATE OR DELETE ON item FOR EACH ROW EXECUTE FUNCTION outbox_capture()")
 MORE_TYPES = """ALTER TABLE item ADD doc jsonb DEFAULT '{"a": [1, 2]}', ADD tags int[] DEFAULT '{1, 2}',
                                  ADD mood mood DEFAULT 'ok'"""
+TAGS = " /*action='create',controller='items',traceparent='00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01',user_id='7'*/"
 WAL_ROWS = 5000
 WAL_BY_RECORD = """
     SELECT "resource_manager/record_type", combined_size::float8 / %s FROM pg_get_wal_stats(%s, pg_current_wal_flush_lsn(), true)"""
@@ -84,6 +85,19 @@ def print_sql_edition(pg: Postgres) -> None:
             print(f"| {operation}, {case} | {added:,.0f} | {before:,.0f} | {added / before:.2f} |", flush=True)
 
 
+def print_tags(pg: Postgres) -> None:
+    pg.execute("CREATE EXTENSION outbox_relay")
+    print("\n| Insert | Instructions that tags add to a row |\n|---|---:|")
+    for size, transactions, rows in (("In bulk", 1, BULK), ("Single row", SINGLE, 1)):
+        totals = []
+        for tag in "", "user_id":
+            pg.execute(f"ALTER DATABASE postgres SET outbox_relay.initiator_tag = '{tag}'")
+            create_item(pg, RULES["default"])
+            count(pg, STATEMENTS["Insert"], -1, 1, 1)   # the first session after DDL has extra work
+            totals.append(per_row(pg, STATEMENTS["Insert"] + TAGS, transactions, rows))
+        print(f"| {size} | {totals[1] - totals[0]:,.0f} |", flush=True)
+
+
 def wal_by_record(pg: Postgres, rule: str | None) -> dict[str, float]:
     """Bytes per single-row insert."""
     create_item(pg, rule)
@@ -117,6 +131,9 @@ def run(model: Postgres) -> None:
     print(f"| Statement | Rule | Added instructions per row | Ratio to {release} |\n|---|---|---:|---:|")
     for name, figure in current.items():
         print(f"| {name} | {figure:,.0f} | {figure / released[name]:.2f} |", flush=True)
+    with counted_server(model.directory.parent / "capture-instructions-tags", model.bin,
+                        model.settings | {"outbox_relay.databases": "none"}) as pg:
+        print_tags(pg)
     print_wal(model)
     with counted_server(model.directory.parent / "capture-instructions-sql", model.bin,
                         {"shared_preload_libraries": "", "autovacuum": "off"}) as pg:
