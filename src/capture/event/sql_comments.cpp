@@ -39,7 +39,11 @@ std::string_view take_bytes(std::string_view &text, std::size_t count)
 
 bool take_prefix(std::string_view &text, std::string_view prefix)
 {
-    return text.starts_with(prefix) && !take_bytes(text, prefix.size()).empty();
+    // Most calls fail at the first byte, which saves a call of memcmp().
+    if (!text.starts_with(prefix.front()) || !text.starts_with(prefix))
+        return false;
+    text.remove_prefix(prefix.size());
+    return true;
 }
 
 template <typename F>
@@ -108,10 +112,11 @@ std::string_view take_comment(std::string_view &sql)
 {
     const std::string_view start = sql;
     for (std::size_t depth = 1; !sql.empty();) {
+        take_while(sql, [](char c) { return c != '/' && c != '*'; });
         if (take_prefix(sql, "/*"))
             ++depth;
         else if (!take_prefix(sql, "*/"))
-            sql.remove_prefix(1);
+            take_bytes(sql, 1);
         else if (--depth == 0)
             return start.substr(0, start.size() - sql.size() - 2);
     }
