@@ -224,6 +224,7 @@ BAD_RULES = [
 BAD_CALLS = [
     "track(NULL)", "track('t', NULL)", "track('v')", "track('keyless')", "track('part')", "track('temporary')", "track(1)",
     "track('outbox.event')", "untrack('keyless')", "untrack('part')", "alter_rule('keyless', '{}')", "alter_rule('parent', '1')",
+    "grant_access(NULL, 'backup')", "grant_access('ann', 'backup', NULL)", "grant_access('ann', 'all')",
     "emit(NULL, '1')", "emit('a', NULL)", "emit('', '1')", "emit('a', '1', entity_id => '1')",
     *(f"emit('a', '1', headers => '{headers}')" for headers in (
         "[]", '{"": 1}', '{"a": null}', '{"a": 0.12345678901234567890}', '{"a": 1e999}', json.dumps({"a": "x" * 4090}))),
@@ -232,8 +233,8 @@ BAD_CALLS = [
 
 def test_calls_have_equal_signatures_results_and_errors(both):
     assert len(both.attempt("""SELECT proname, pg_get_function_arguments(oid), pg_get_function_result(oid) FROM pg_proc
-                                WHERE proname IN ('track', 'untrack', 'alter_rule', 'emit', 'flush', 'schedule')
-                                ORDER BY 1""")) == 6
+                                WHERE proname IN ('track', 'untrack', 'alter_rule', 'emit', 'flush', 'schedule', 'grant_access')
+                                ORDER BY 1""")) == 7
     both.run("""CREATE TABLE t (id int NOT NULL UNIQUE, a text UNIQUE, "Bb" int, "bB" int); CREATE VIEW v AS TABLE t;
                 CREATE TABLE keyless (id int UNIQUE); CREATE TEMP TABLE temporary (id int PRIMARY KEY);
                 CREATE TABLE parent (id int PRIMARY KEY) PARTITION BY LIST (id); CREATE TABLE part PARTITION OF parent DEFAULT;

@@ -91,6 +91,22 @@ def test_a_table_out_of_the_installer_s_reach_stops_no_update_and_can_be_untrack
     pg.execute("SELECT outbox.untrack('private.t'); INSERT INTO private.t VALUES (1)")
 
 
+@pytest.mark.extended
+def test_each_purpose_allows_its_job(pg):
+    roles.run(pg, "ann", """CREATE TABLE t (id serial PRIMARY KEY); SELECT outbox.track('t'); GRANT ALL ON t, t_id_seq TO bob;
+                            SELECT outbox.grant_access('ann', 'migration')""")
+    for purpose, job in (("application", "INSERT INTO t DEFAULT VALUES; SELECT outbox.emit('a', to_jsonb(lastval()))"),
+                         ("testing", "SELECT outbox.flush(); TABLE outbox.event"), ("backup", "TABLE outbox.sql_edition_event")):
+        with pytest.raises(psycopg.errors.InsufficientPrivilege):
+            roles.run(pg, "bob", job)
+        roles.run(pg, "ann", f"SELECT outbox.grant_access('bob', '{purpose}')")
+        roles.run(pg, "bob", job)
+    pg.run_client("pg_dump", "-f", pg.directory / "dump.sql", user="bob")
+    for purpose in "migration", "operator":
+        with pytest.raises(psycopg.errors.FeatureNotSupported, match=purpose):
+            roles.run(pg, "ann", f"SELECT outbox.grant_access('bob', '{purpose}')")
+
+
 SHADOWS = """
     CREATE FUNCTION public.row_to_json(record) RETURNS json LANGUAGE plpgsql AS $$ BEGIN RAISE 'shadowed'; END $$;
     CREATE FUNCTION public.format(text, text) RETURNS text LANGUAGE plpgsql AS $$ BEGIN RAISE 'shadowed'; END $$;
