@@ -120,10 +120,21 @@ Tags &message_tags()
     return *of_message.tags;
 }
 
-// A commit runs deferred triggers outside any portal.
+// The portal in which the client's statement is running, if any. The loops and cursors of a function have their own.
+const PortalData *client_portal()
+{
+    if (ActivePortal == nullptr || debug_query_string == nullptr)
+        return nullptr;
+    if (const PortalData *unnamed = GetPortalByName(""); unnamed != nullptr && unnamed->status == PORTAL_ACTIVE)
+        return unnamed;
+    return strcmp(ActivePortal->sourceText, debug_query_string) == 0 ? ActivePortal : nullptr;
+}
+
+// Deferred triggers run at SET CONSTRAINTS, or at a commit, which follows the end of the client's portal.
 bool is_in_statement()
 {
-    return ActivePortal != nullptr && debug_query_string != nullptr;
+    const PortalData *portal = client_portal();
+    return portal != nullptr && portal->commandTag != CMDTAG_SET_CONSTRAINTS;
 }
 
 Tags &current_tags()

@@ -117,6 +117,12 @@ def test_a_deferred_trigger_gets_the_user_that_the_transaction_agrees_on(client)
     for second, commit, expected in (ANN, "", "ann"), (ANN, ANN, "ann"), (ANN, BOB, None), (BOB, BOB, None), ("", "", None):
         assert client.run("BEGIN", insert + ANN, insert + second, "SELECT 1", f"COMMIT {commit}") == [expected] * 2
     assert client.run("BEGIN", insert + TRACED, "COMMIT", show="headers") == [{"traceparent": PARENT}]
+    for comment, expected in ("", "ann"), (BOB, None):
+        assert client.run("BEGIN", insert + ANN, f"SET CONSTRAINTS ALL IMMEDIATE {comment}", "COMMIT") == [expected]
+    loop = f"DECLARE n int; BEGIN FOR n IN {INSERT} RETURNING id LOOP END LOOP;"      # runs in a portal of its own
+    client.run(f"CREATE OR REPLACE FUNCTION write() RETURNS trigger LANGUAGE plpgsql AS $$ {loop} RETURN NULL; END $$")
+    assert client.run("BEGIN", insert + ANN, insert + ANN, "COMMIT") == ["ann", "ann"]
+    assert client.run("BEGIN", INSERT + ANN, f"DO $$ {loop} END $$ {BOB}", "COMMIT") == ["ann", "bob"]
 
 
 def test_whoever_publishes_older_changes_is_not_their_initiator(client):
