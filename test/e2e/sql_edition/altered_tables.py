@@ -94,19 +94,23 @@ def test_a_copy_is_exact_if_the_script_ran_after_the_migration_and_follows_later
 
 
 @pytest.mark.extended
-def test_a_copy_without_marks_publishes_only_the_key_if_a_hidden_column_may_have_moved(pg, ann):
-    for table in "same", "moved":
-        ann.execute(f"{TABLE.format(table)}; ALTER TABLE {table} DROP gone, ALTER secret SET (n_distinct_inherited = 5)")
-        ann.execute(call("track", table, RULES[0]))
-    migrate(ann, "same", ["RENAME z TO y"])
-    migrate(ann, "moved", ["DROP a", "RENAME secret TO a"])
+def test_a_copy_without_marks_omits_what_could_be_a_hidden_column(pg, ann):
+    for table, rule in ("same", RULES[0]), ("moved", RULES[0]), ("listed", {"columns": ["id", "a"]}):
+        ann.execute(TABLE.format(table))
+        migrate(ann, table, ["DROP gone", *(f"ALTER {name} SET (n_distinct_inherited = 5)" for name in ("a", "secret"))])
+        ann.execute(call("track", table, rule))
+        migrate(ann, table, ["DROP a", "RENAME z TO y" if table == "same" else "RENAME secret TO a"])
+    create(ann, "cleared")
+    migrate(ann, "cleared", ["ALTER secret RESET (n_distinct_inherited)", "RENAME secret TO b"])
     with restore(pg) as copy:
         warnings = warnings_of(copy)
-        assert (published(copy, "same"), published(copy, "moved")) == ("id a y", "id")
-        assert warnings == ["rule of table public.moved could not follow a migration"]
+        assert (published(copy, "same"), warnings) == ("id y", [])
+        assert [published(copy, table) for table in ("moved", "listed", "cleared")] == ["id", "id", "id a z"]
+        assert len(warnings) == 3
     ann.execute("SELECT outbox.untrack(target) FROM outbox.rules")
-    options = pg.execute("SELECT option FROM pg_attribute, unnest(attoptions) AS option WHERE option ^@ 'n_distinct'")
-    assert options == 2 * [("n_distinct_inherited=5",)]
+    options = pg.execute("SELECT option FROM pg_attribute, unnest(attoptions) AS option"
+                         " WHERE option ^@ 'n_distinct' AND NOT attisdropped")
+    assert options == 3 * [("n_distinct_inherited=5",)]
 
 
 @pytest.mark.extended

@@ -102,6 +102,8 @@ def test_each_purpose_allows_its_job(pg):
         roles.run(pg, "ann", f"SELECT outbox.grant_access('bob', '{purpose}')")
         roles.run(pg, "bob", job)
     pg.run_client("pg_dump", "-f", pg.directory / "dump.sql", user="bob")
+    roles.run(pg, "bob", "CREATE TABLE u (id serial PRIMARY KEY); GRANT ALL ON u TO ann")
+    assert roles.warnings(pg, "ann", call("track", "u", {})) == ["lastval() will not return the ID of a new row of table public.u"]
     for purpose in "migration", "operator":
         with pytest.raises(psycopg.errors.FeatureNotSupported, match=purpose):
             roles.run(pg, "ann", f"SELECT outbox.grant_access('bob', '{purpose}')")

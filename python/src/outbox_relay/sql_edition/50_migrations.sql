@@ -96,25 +96,44 @@ BEGIN
     RETURN tracking;
 END $$;
 
--- In a copy, a column without a mark is taken to be the same if it and all columns before it have kept their names. If that
--- fails for a column of "columns" or "exclude", any column could be a hidden one.
-CREATE OR REPLACE FUNCTION outbox.without_suspects(tracking outbox.tracking, was outbox.tracking) RETURNS outbox.tracking
+-- Whether a column of this name is still there, behind the same columns except for dropped ones.
+CREATE OR REPLACE FUNCTION outbox.is_in_place(name text, recorded text[], names text[]) RETURNS boolean LANGUAGE sql IMMUTABLE
+RETURN (names[:array_position(names, name)]
+        = outbox.without(recorded[:array_position(recorded, name)], outbox.without(recorded, names))) IS TRUE;
+
+-- The columns of a copy that could be a hidden one under another name.
+CREATE OR REPLACE FUNCTION outbox.suspect_columns(was outbox.tracking, columns outbox.table_column[]) RETURNS text[]
     LANGUAGE plpgsql AS $$
 DECLARE
     recorded CONSTANT text[] := outbox.column_names(was.columns);
-    names CONSTANT text[] := outbox.column_names(tracking.columns);
-    uncertain CONSTANT text[] := ARRAY(
-        SELECT name FROM unnest(was.columns) AS c, array_position(recorded, name) AS place
+    names CONSTANT text[] := outbox.column_names(columns);
+    unmarked CONSTANT text[] := ARRAY(SELECT name FROM unnest(was.columns) AS c WHERE NOT outbox.is_traceable(c, columns));
+BEGIN
+    -- Without marks, a hidden column that has left its place could be any column.
+    IF (was.rule -> 'columns' ?| unmarked OR was.rule -> 'exclude' ?| unmarked) AND EXISTS (
+        SELECT FROM unnest(unmarked) AS name
+         WHERE NOT outbox.is_published(was.rule, name) AND NOT outbox.is_in_place(name, recorded, names)) THEN
+        RETURN names;
+    END IF;
+    -- A mark is gone with its column, or because a user has reset the option. Columns never move to a later place.
+    RETURN outbox.without(names[:(SELECT max(array_position(recorded, name)) FROM unnest(was.columns)
+                                   WHERE was.rule -> 'exclude' ? name
+                                     AND mark NOT IN (SELECT mark FROM unnest(columns) WHERE mark IS NOT NULL))], recorded);
+END $$;
+
+CREATE OR REPLACE FUNCTION outbox.without_suspects(tracking outbox.tracking, was outbox.tracking) RETURNS outbox.tracking
+    LANGUAGE plpgsql AS $$
+DECLARE
+    lost CONSTANT text[] := ARRAY(
+        SELECT name FROM unnest(was.columns) AS c
          WHERE name = ANY (outbox.named_columns(was.rule)) AND NOT outbox.is_traceable(c, tracking.columns)
-           AND names[:place] <> recorded[:place]);
+           AND name <> ALL (outbox.column_names(tracking.columns)));
     suspects CONSTANT text[] := ARRAY(
-        SELECT name FROM unnest(names) AS name
-         WHERE (was.rule -> 'columns' ?| uncertain OR was.rule -> 'exclude' ?| uncertain)
-           AND outbox.is_published(tracking.rule, name) AND NOT tracking.rule -> 'entity_id' ? name);
+        SELECT name FROM unnest(outbox.suspect_columns(was, tracking.columns)) AS name
+         WHERE outbox.is_published(tracking.rule, name) AND NOT tracking.rule -> 'entity_id' ? name);
 BEGIN
     tracking.rule := outbox.hiding(tracking.rule, suspects);
-    tracking.warning := outbox.warning_of(tracking, 'The restored table lacks these columns of its rule',
-                                          outbox.without(uncertain, names));
+    tracking.warning := outbox.warning_of(tracking, 'The restored table lacks these columns of its rule', lost);
     tracking.warning := outbox.warning_of(tracking, 'These columns of the restored table could be hidden ones, and are left out',
                                           suspects);
     RETURN tracking;

@@ -79,6 +79,11 @@ BEGIN
                 WHERE inhparent = target AND NOT relispartition AND outbox.function_of(inhrelid) IS NULL) THEN
         RAISE WARNING 'inheritance children of table % make no events', target USING HINT = 'Track each child.';
     END IF;
+    IF EXISTS (SELECT FROM unnest(t.columns) WHERE NOT has_sequence_privilege(
+                   outbox.installer()::oid, pg_get_serial_sequence(target::text, name), 'SELECT, USAGE')) THEN
+        RAISE WARNING 'lastval() will not return the ID of a new row of table %', target USING
+            HINT = format('Grant SELECT on the table''s sequence to role %s.', outbox.installer());
+    END IF;
 END $$;
 
 -- DROP TABLE leaves the table's function behind. The locks of a transaction are limited, so one call drops only some.
