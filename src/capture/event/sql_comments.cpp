@@ -149,6 +149,23 @@ CommentTag with_occurrence(const CommentTag &tag, std::string_view value)
     return differs ? CommentTag{ambiguous, {}} : CommentTag{found, value};
 }
 
+std::optional<std::string_view> take_quoted_value(std::string_view &comment, std::string_view end)
+{
+    const std::string_view value = take_until_quote(comment, Backslash::escape);
+    return take_prefix(comment, end) ? std::optional(value) : std::nullopt;
+}
+
+// The Python libraries of sqlcommenter and OpenTelemetry quote only strings, and write other values as repr() does.
+std::optional<std::string_view> take_tag_value(std::string_view &comment)
+{
+    if (take_prefix(comment, "'"))
+        return take_quoted_value(comment, "'");
+    if (take_prefix(comment, "UUID('"))
+        return take_quoted_value(comment, "')");
+    const std::string_view word = take_while(comment, is_in_tag_name);
+    return word == "None" ? "" : word;
+}
+
 // Nothing, unless the whole comment is a list of name='value'. Prose may quote a tag. So may a value in Rails' legacy
 // format, name:value, which escapes nothing.
 std::optional<CommentTag> with_comment(CommentTag tag, std::string_view comment, std::string_view name)
@@ -156,13 +173,13 @@ std::optional<CommentTag> with_comment(CommentTag tag, std::string_view comment,
     do {
         take_while(comment, is_sql_space);
         const std::string_view key = take_while(comment, is_in_tag_name);
-        if (key.empty() || !take_prefix(comment, "='"))
+        if (key.empty() || !take_prefix(comment, "="))
             return std::nullopt;
-        const std::string_view value = take_until_quote(comment, Backslash::escape);
-        if (!take_prefix(comment, "'"))
+        const std::optional<std::string_view> value = take_tag_value(comment);
+        if (!value)
             return std::nullopt;
         if (key == name)
-            tag = with_occurrence(tag, value);
+            tag = with_occurrence(tag, *value);
         take_while(comment, is_sql_space);
     } while (take_prefix(comment, ","));
     return comment.empty() ? std::optional(tag) : std::nullopt;
@@ -205,7 +222,8 @@ std::optional<std::string_view> decode_tag_value(std::string_view value, std::sp
     std::size_t size = 0;
     while (!value.empty()) {
         unsigned char byte = 0;
-        if (take_prefix(value, "%")) {
+        // The Python libraries double the sign for psycopg, which leaves it so in a statement without parameters.
+        if (take_prefix(value, "%%") || take_prefix(value, "%")) {
             const std::string_view digits = take_bytes(value, 2);
             if (std::from_chars(digits.data(), digits.data() + digits.size(), byte, 16).ptr - digits.data() != 2)
                 return std::nullopt;

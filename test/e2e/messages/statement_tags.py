@@ -146,11 +146,12 @@ def test_a_tag_is_decoded_or_else_ignored_with_one_warning(client):
     insert = "INSERT INTO t (name) VALUES ('a'), ('b')"
     for comment, expected in {" a='1', user_id='zo%C3%ab%20%2A%2F' ": "zoë */", r"user_id='o\'ë+1'": "o'ë+1",
                               f"user_id='{'%41' * 255}'": "A" * 255, "other_user_id='7'": None, "user_id=''": None,
-                              r"path='\',user_id=\'7'": None, "by user_id": None}.items():
+                              r"path='\',user_id=\'7'": None, "by user_id": None, "dbapi_threadsafety=2,user_id=42": "42",
+                              "user_id=UUID('0-f')": "0-f", "user_id=None": None, "user_id='a%%40b'": "a@b"}.items():
         assert (client.run(f"{insert} /*{comment}*/"), client.warnings) == ([expected] * 2, []), comment
     values = "a%00b", "%0A", "%FF", "%C3", "%ED%A0%80", "%", "%4", "%-1", "%zz", "a" * 256, "a" * 10**6
     for cause, comments in {"URL-encoded": [f"/*user_id='{value}'*/" for value in values],
-                            "format": ["/*path:/a,user_id:7*/", "/*a:b,user_id='7'*/", "/*user_id=7*/", f"/* {ANN} */"],
+                            "format": ["/*path:/a,user_id:7*/", "/*a:b,user_id='7'*/", "/*user_id=a b*/", f"/* {ANN} */"],
                             "several": [ANN + BOB + ANN, f"{ANN}; SELECT {BOB}", "/*user_id='7',user_id=''*/"]}.items():
         for comment in comments:
             assert client.run(insert + comment) == [None, None], comment
