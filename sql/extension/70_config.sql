@@ -78,6 +78,10 @@ BEGIN
         IF undelivered > 0 THEN
             RAISE WARNING 'dropping %."%" discards % of its events', section, name, undelivered;
         END IF;
+        IF section = 'webhooks' AND (SELECT paused FROM outbox.relay AS r WHERE r.name = 'outbox.webhooks') THEN
+            RAISE WARNING 'dropping webhooks."%" discards its share of the % events in the paused relay "outbox.webhooks"',
+                          name, (SELECT sum(backlog) FROM outbox.stats() WHERE relay = 'outbox.webhooks');
+        END IF;
     END IF;
     CASE section
     WHEN 'schemas' THEN

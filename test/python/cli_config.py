@@ -45,8 +45,11 @@ def test_a_plan_is_what_apply_does_and_a_variable_is_only_text(command, resting,
 
 
 def test_a_refused_entry_is_named_changes_nothing_and_shows_no_secret(command, resting, file, monkeypatch):
-    monkeypatch.setenv("PGOPTIONS", "-c log_statement=all -c log_parameter_max_length_on_error=-1")
+    monkeypatch.setenv("PGOPTIONS", "-c log_statement=all -c log_parameter_max_length_on_error=-1 -c auto_explain.log_verbose=on"
+                                    " -c session_preload_libraries=auto_explain -c auto_explain.log_min_duration=0")
     good = {"url": "http://127.0.0.1:1/hunter2"}
+    file.write_text(json.dumps({"webhooks": {"a": good}}))
+    command("config", "plan", file)
     for secret in ("hunter2", "hunter2-" * 100, 'hunter2"\\\nhunter2', "x.Hunter2", "Hunter2" * 20):
         monkeypatch.setenv("S", secret)
         for wrong in ({"url": "${S}"}, {"timeout": "${S}"}, {"body": "a${S}"}, {"transform": "${S}"}, {"headers": secret},
@@ -58,3 +61,25 @@ def test_a_refused_entry_is_named_changes_nothing_and_shows_no_secret(command, r
     resting.execute("CREATE ROLE guest LOGIN")
     monkeypatch.delenv("PGOPTIONS")
     assert "only a superuser" in command.error("config", "plan", file, "-U", "guest")
+
+
+def test_what_stays_different_from_the_file_is_named(command, resting, file, monkeypatch):
+    def apply(options, code=0):
+        file.write_text(f"webhooks: {{a: {{url: 'http://127.0.0.1:1', {options}}}}}")
+        return command.error("config", "apply", file, code=code)
+
+    assert "keeps" not in apply("headers: {A: b}")
+    assert 'keeps its stored "headers"' in apply("paused: true") and '"paused" has no effect' in command.errors
+    assert "keeps" not in apply("headers: null") + apply("")
+    monkeypatch.setenv("P", "False")
+    assert "reason of a pause" in apply("paused: '${P}'", code=1)
+    assert "--secrets" in command.error("config", "export", code=0)
+
+
+def test_a_plan_warns_of_events_that_have_not_reached_a_pruned_webhook(command, resting, file):
+    resting.execute("SELECT outbox.create_webhook('a', 'http://127.0.0.1:1')")
+    assert "outbox.webhooks" not in command("pause", "*")
+    command("pause", "outbox.webhooks")
+    resting.execute("SELECT outbox.emit('a.b', '{}')")
+    file.write_text("webhooks: {}")
+    assert "discards its share of the 1 events" in command.error("config", "plan", file, "--prune", code=0)

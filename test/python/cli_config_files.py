@@ -42,6 +42,10 @@ MISTAKES = {
     "begins with &": "a: &hunter2",
     "no earlier value": "a: &a [*a]",
     "space after the colon": "a: {secret:hunter2}",
+    "line 2, column 2: this key has no value": "a:\n event_types:\n b: 1",
+    "secret: this looks like a variable": "webhooks: {a: {secret: $HUNTER}}",
+    "headers.A: this looks like a variable": "webhooks: {a: {headers: {A: Bearer $(HUNTER)}}}",
+    "a key cannot contain a variable": "webhooks:\n ${NAME}: {}",
     "a key must be text": "a: {{ hunter2 }}",
     "<< needs a mapping": "<<: hunter2",
     "second document": "a: b\n---\nc: d",
@@ -78,5 +82,5 @@ def test_a_mistake_is_named_without_its_value_before_connecting(command, tmp_pat
 
 def test_any_text_is_read_as_it_was_written():
     pieces = ["", "nO", "tRue", "~", "1", "1.0", "e3", "<<", "$", "${A}", " ", "\n", "\r", "\t", ": ", "#", "*", "\x85", "“", "---"]
-    texts = {first + second: first + second for first in pieces for second in pieces}
+    texts = {"schemas": {first + second: first + second for first in pieces for second in pieces}}
     assert Document(yaml_format.load(yaml_format.dump(escape_variables(texts)))).content == texts

@@ -38,7 +38,7 @@ def select(connection: Connection, options: Namespace) -> list[Row]:
 
 def needs_call(row: Row, options: Namespace) -> bool:
     if options.command == "pause":
-        return bool(row["state"] != "paused")
+        return bool(row["state"] != "paused" and row["name"] != "outbox.webhooks")      # that relay feeds every webhook
     if options.command == "resume":
         return row["state"] in ("paused", "disabled", "failing")
     return row["kind"] != "pull" and bool(row["dead"])

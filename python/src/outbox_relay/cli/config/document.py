@@ -13,6 +13,8 @@ TOO_LARGE = f"the configuration has more than {MAX_MEGABYTES} MB or {MAX_VALUES:
 TOO_DEEP = f"the configuration is nested more than {MAX_DEPTH} levels deep"
 
 VARIABLE = re.compile(r"\$\$\{|\$\{(?:([A-Za-z_][A-Za-z0-9_]*)\})?")
+# As a shell or Kubernetes would write it. Taken literally, it would become a secret that anyone can guess.
+OTHER_VARIABLE = re.compile(r"(\w+ )?\$\(?[A-Z_][A-Z0-9_]*\)?")
 NOT_TEXT = re.compile(r"[\x00\ud800-\udfff]")
 SECRET_KEYS = {"url", "secret", "old_secret", "headers", "auth", "command"}
 QUOTED = re.compile(r'(?<!\w)".*?(?:"(?=[\s:,.;]|$)|$)', re.DOTALL)
@@ -59,19 +61,31 @@ class Document:
         match value:
             case dict():
                 self._names.update(WORD.findall(" ".join(value)))
+                if place[:1] != ("schemas",) and any("${" in key for key in value):
+                    raise mistake_at(place, "a key cannot contain a variable")
                 return {self._count(key, place): self._expand(member, (*place, key)) for key, member in value.items()}
             case list():
                 return [self._expand(item, (*place, str(index))) for index, item in enumerate(value)]
             case str():
-                text = VARIABLE.sub(lambda found: self._variable(found, place), self._count(value, place))
-                if text != value or text and place[0] != "schemas" and not SECRET_KEYS.isdisjoint(place):
-                    self._secrets.add(text)
-                return text
+                return self._expand_text(value, place)
             case Repeated():
                 raise mistake_at(place, "duplicate key")
             case float():
                 raise mistake_at(place, "JSON has no NaN or Infinity")
         return value
+
+    def _expand_text(self, given: str, place: Place) -> str:
+        options = () if place[0] == "schemas" else place[1:] if place[0] == "archive" else place[2:]
+        is_secret = not SECRET_KEYS.isdisjoint(options)
+        if is_secret and place[0] == "webhooks" and OTHER_VARIABLE.fullmatch(given):
+            raise mistake_at(place, "this looks like a variable without its braces",
+                             "Write ${NAME}. To use this very text, pass it in a variable.")
+        text = VARIABLE.sub(lambda found: self._variable(found, place), self._count(given, place))
+        if text != given and options == ("paused",) and text != "false" and text.lower() in ("false", "no", "off", "0"):
+            raise mistake_at(place, "this text would be the reason of a pause", "Set the variable to false, in lower case.")
+        if text != given or text and is_secret:
+            self._secrets.add(text)
+        return text
 
     def _variable(self, found: re.Match[str], place: Place) -> str:
         if found[0] == "$${":

@@ -70,7 +70,7 @@ class Builder:
             raise mistake_at(event.start_mark, "tags are not supported", "Quote text that begins with !.")
         value: object
         if isinstance(event, yaml.MappingStartEvent):
-            value = self._mapping(depth + 1, event.flow_style)
+            value = self._mapping(depth + 1)
         elif isinstance(event, yaml.SequenceStartEvent):
             value = self._sequence(depth + 1)
         else:
@@ -87,7 +87,7 @@ class Builder:
             items.append(self._value(event, depth))
         return items
 
-    def _mapping(self, depth: int, has_braces: bool) -> dict[str, object]:
+    def _mapping(self, depth: int) -> dict[str, object]:
         members: dict[str, object] = {}
         inherited: dict[str, object] = {}
         lines: dict[str, int] = {}
@@ -95,10 +95,11 @@ class Builder:
             if not isinstance(key, yaml.ScalarEvent):
                 raise mistake_at(key.start_mark, "a key must be text", "Quote text that begins with {, [ or *.")
             event = next(self._events)
-            # In {secret:abc}, the secret is part of a key, which later errors would name.
-            if has_braces and event.start_mark.index == event.end_mark.index and isinstance(event, yaml.ScalarEvent):
+            # As null, a forgotten value would remove a filter. In {secret:abc}, later errors would name the secret as a key.
+            if event.start_mark.index == event.end_mark.index and isinstance(event, yaml.ScalarEvent):
                 raise mistake_at(key.start_mark, "this key has no value",
-                                 "Put a space after the colon. Quote text that has a comma, or begins with {.")
+                                 "Put a space after the colon. Quote text that has a comma, or begins with { or #.",
+                                 "If it is to be empty, write null or {}.")
             if key.value in lines:
                 raise mistake_at(key.start_mark, f'duplicate key "{key.value[:100]}", first used in line {lines[key.value]}')
             lines[key.value] = key.start_mark.line + 1
