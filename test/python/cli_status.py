@@ -10,7 +10,7 @@ from harness.command import CONTROLS
 
 @pytest.mark.parametrize("arguments", [["-d", "password=hunter2 x"], ["-d", "postgresql://ann:x@hunter2@/app"],
                                        ["-d", "postgresql://:hunter2/x@/app"], ["postgresql://ann:hunter2@/app"],
-                                       ["password=hunter2"], [CONTROLS]])
+                                       ["password=hunter2"], ["-d", "postgres:/ann:hunter2@/app"], [CONTROLS]])
 def test_wrong_arguments_are_refused_without_their_password(command, arguments):
     assert "hunter2" not in command.error("status", *arguments, code=2)
 
@@ -36,6 +36,7 @@ def test_it_connects_as_psql_does(command, resting, monkeypatch):
     monkeypatch.setattr(sys.stdin, "isatty", lambda: True)
     monkeypatch.setattr("outbox_relay.cli.database.getpass", lambda: "p@ss")
     assert command.json(*flags) == []
+    assert "password" in command.error(*flags, "-w", code=3)
 
 
 def test_the_status_agrees_with_health_and_escapes_users_text(command, resting):
@@ -60,3 +61,6 @@ def test_an_event_is_traced_by_its_id_its_row_or_its_entity(command, resting):
     assert "no destination knows" in command.error("trace", UUID(int=1))
     assert command.json("trace", "--table", "t", 8, code=1) == []
     assert "--table" in command.error("trace", 7, code=2)
+    resting.execute("""CREATE SCHEMA "App"; ALTER TABLE t SET SCHEMA "App"; CREATE ROLE oncall LOGIN;
+                       SELECT outbox.grant_access('oncall', 'operator')""")
+    assert [found["event_id"] for found in command.json("trace", "--table", '"App".t', 7, "-U", "oncall")] == [row["event_id"]]

@@ -71,7 +71,7 @@ def test_large_payloads_are_whole_and_are_not_held_together(resting, reader):
 def test_a_stalled_reader_lets_the_log_rotate_and_reports_the_gap(brokerless, capsys, monkeypatch):
     monkeypatch.setattr(log_reader, "STALL_MICROSECONDS", 0)
     with brokerless.connect(row_factory=dict_row) as connection:
-        reader = log_reader.LogReader(connection, [])
+        reader, from_empty_log = (log_reader.LogReader(connection, []) for _ in range(2))
         emit(brokerless, "old", log_reader.PAGE_EVENTS + 7)
         window = reader.new_events()
         next(window)
@@ -79,6 +79,7 @@ def test_a_stalled_reader_lets_the_log_rotate_and_reports_the_gap(brokerless, ca
         wait_until(lambda: brokerless.value("SELECT count(*) FROM outbox.event") == 0, 120)
         list(window)
         assert "removed 7 events" in capsys.readouterr().err
+        assert types(from_empty_log.new_events()) == [] and "may be missing" in capsys.readouterr().err
         with brokerless.connect() as holder, holder.transaction():
             holder.execute("LOCK outbox.event IN ACCESS SHARE MODE")        # keeps the next event in the log
             emit(brokerless, "new")

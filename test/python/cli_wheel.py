@@ -29,14 +29,15 @@ def test_a_webhook_is_configured_watched_and_repaired(brokerless, receiver, inst
         event_id = str(pg.value("SELECT outbox.emit('issues.created', '{}')"))
         assert event_id in tail.stdout.readline()
     wait_webhook(pg, "acme", "state = 'disabled'")
-    assert "webhook acme: webhook failures" in run("status", codes=(4, 5))
+    status = run("status", codes=(4, 5))
+    assert "webhook acme: webhook failures" in status and "outbox-relay resume" in status
     assert "acme" in run("trace", event_id)
 
+    assert "retry_schedule" in run("config", "apply", "-", input=example + "    retry_schedule: [1]\n")
     receiver.answer = lambda request: 200
     assert "resumed" in run("resume", "--state", "disabled")
     wait_webhook(pg, "acme", "delivered = 1 AND state = 'active'")
 
-    assert "retry_schedule" in run("config", "apply", "-", input=example + "    retry_schedule: [1]\n")
     receiver.answer = lambda request: 400
     pg.execute("SELECT outbox.emit('issues.updated', '{}')")
     wait_webhook(pg, "acme", "dead = 1")

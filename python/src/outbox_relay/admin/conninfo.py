@@ -6,7 +6,7 @@ from psycopg.conninfo import conninfo_to_dict
 
 def parse(text: str) -> dict[str, str]:
     """Takes a name, a connection string or a URL. Raises ValueError, because libpq's own messages can quote a password."""
-    if "=" not in text and "://" not in text:
+    if "=" not in text and "://" not in text and not text.startswith(("postgres:", "postgresql:")):
         return {"dbname": text} if text else {}
     try:
         given = {key: str(value) for key, value in conninfo_to_dict(text).items()}

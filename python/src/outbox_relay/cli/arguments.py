@@ -53,6 +53,7 @@ def add_client(commands: Any, name: str, summary: str, module: str | None = None
     group.add_argument("-h", "--host", help="the server's host or socket directory")
     group.add_argument("-p", "--port", help="the server's port")
     group.add_argument("-U", "--username", help="the role")
+    group.add_argument("-w", "--no-password", action="store_true", help="never prompt for a password")
     return parser
 
 
@@ -68,7 +69,8 @@ def add_reading(commands: Any) -> None:
 
 
 def add_config(commands: Any) -> None:
-    steps = add_command(commands, "config", "export, plan or apply the configuration").add_subparsers(dest="step", required=True)
+    config = add_command(commands, "config", "export, plan or apply the destinations and schemas, as a superuser")
+    steps = config.add_subparsers(dest="step", required=True)
     export = add_client(steps, "export", "print the configuration as YAML", "config")
     export.add_argument("--secrets", action="store_true", help="include URLs, headers and secrets")
     plan = add_client(steps, "plan", "show what a file would change", "config")
@@ -80,7 +82,7 @@ def add_config(commands: Any) -> None:
 
 def add_repairs(commands: Any) -> None:
     pause = add_client(commands, "pause", "pause destinations", "repair")
-    resume = add_client(commands, "resume", "resume destinations", "repair")
+    resume = add_client(commands, "resume", "resume destinations, and make failing webhooks retry now", "repair")
     resend = add_client(commands, "resend", "resend the dead letters of destinations", "repair")
     for parser in (pause, resume, resend):
         parser.add_argument("patterns", nargs="*", metavar="NAME", help="a destination's name, in which * matches any text")

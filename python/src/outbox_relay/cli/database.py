@@ -25,6 +25,7 @@ NOT_INSTALLED = "This database lacks the extension. Choose another with -d or PG
 class Server:
     def __init__(self, options: Namespace) -> None:
         flags = {"host": options.host, "port": options.port, "user": options.username}
+        self._may_prompt = not options.no_password and sys.stdin and sys.stdin.isatty()
         try:
             self._parameters = {key: value for key, value in flags.items() if value} | conninfo.parse(options.dbname)
         except ValueError as error:
@@ -36,7 +37,7 @@ class Server:
                                    fallback_application_name="outbox-relay", row_factory=dict_row, prepare_threshold=None)
         except (psycopg.Error, UnicodeError) as error:
             attempt = getattr(error, "pgconn", None)
-            if attempt and attempt.needs_password and "password" not in self._parameters and sys.stdin and sys.stdin.isatty():
+            if attempt and attempt.needs_password and "password" not in self._parameters and self._may_prompt:
                 with suppress(EOFError):
                     self._parameters["password"] = getpass()
                     return self._open(dbname)
@@ -65,7 +66,8 @@ def lines_of(report: errors.Diagnostic) -> list[str]:
 def explain(connection: Connection, error: psycopg.Error) -> list[str]:
     lines = lines_of(error.diag) or [line.strip() for line in str(error).splitlines()]
     if isinstance(error, errors.InsufficientPrivilege) and not error.diag.message_hint:
-        return [*lines, "Choose another role with -U or PGUSER. The manual's page on the command line lists the privileges."]
+        return [*lines, "Choose another role with -U or PGUSER. config and upgrade need a superuser.",
+                "For the other commands, a superuser can call outbox.grant_access(role, 'operator')."]
     if isinstance(error, (errors.InvalidSchemaName, errors.UndefinedTable, errors.UndefinedFunction, errors.UndefinedColumn)):
         with suppress(psycopg.Error):
             found = query(connection, VERSIONS)

@@ -19,7 +19,9 @@ STALL_MICROSECONDS = 2_000_000
 
 POSITION = """
     SELECT snapshot::text, pg_snapshot_xmax(snapshot)::text AS xmax, ARRAY(SELECT pg_snapshot_xip(snapshot))::text AS running,
-           (SELECT min(id) FROM outbox.event) AS oldest, (extract(epoch FROM now()) * 1e6)::bigint AS clock
+           (SELECT min(id) FROM outbox.event) AS oldest, (extract(epoch FROM now()) * 1e6)::bigint AS clock,
+           ARRAY(SELECT pg_relation_filenode(inhrelid) FROM pg_inherits
+                  WHERE inhparent = 'outbox.event'::regclass ORDER BY 1) AS files
       FROM pg_current_snapshot() AS snapshot"""
 # The upper bound on xid changes no result. It tells the planner that the range is narrow, also in a slice without statistics.
 IN_WINDOW = """
@@ -75,6 +77,6 @@ class LogReader:
 
 
 def may_be_overtaken(done: Row, now: Row) -> bool:
-    """Whether all that the log had at the last position is gone. Without a stall, that is only the end of a quiet period."""
-    is_gone = done["oldest"] is not None and (now["oldest"] is None or now["oldest"] > done["clock"])
+    """Whether a truncation has left nothing from before the last position. Without a stall, it only ended a quiet period."""
+    is_gone = done["files"] != now["files"] and (now["oldest"] is None or now["oldest"] > done["clock"])
     return bool(is_gone and now["clock"] - done["clock"] > STALL_MICROSECONDS)

@@ -45,4 +45,6 @@ def run(options: Namespace) -> Exit:
         for problem in problems:
             print_problem(problem)
         print_table(destinations)
+        if any(row["kind"] == "webhook" and row["state"] in ("failing", "disabled") for row in destinations):
+            print("\nOnce a receiver is fixed, outbox-relay resume NAME retries its webhook immediately.")
     return CODES[status]

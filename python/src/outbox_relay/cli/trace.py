@@ -8,6 +8,12 @@ from outbox_relay.cli.database import Server, query, transaction
 from outbox_relay.cli.exits import Exit, Failure
 from outbox_relay.cli.output import print_rows
 
+# The cast needs USAGE on the table's schema, which an operator may lack.
+TABLE = """
+    SELECT coalesce((SELECT c.oid FROM pg_catalog.pg_class AS c JOIN pg_catalog.pg_namespace AS n ON n.oid = relnamespace
+                      WHERE ARRAY[nspname, relname] = pg_catalog.parse_ident(%(table)s::text)::name[]),
+                    %(table)s::text::pg_catalog.regclass::pg_catalog.oid) AS oid"""
+
 
 def event_id(text: str) -> UUID:
     try:
@@ -21,7 +27,7 @@ def run(options: Namespace) -> Exit:
     event = event_id(options.key) if sql == TRACE_EVENT else None
     with Server(options).connect() as connection:
         # Outside the transaction, the user's search_path applies to the name.
-        (table,) = query(connection, "SELECT %(table)s::pg_catalog.regclass::pg_catalog.oid AS oid", table=options.table)
+        (table,) = query(connection, TABLE, table=options.table)
         with transaction(connection):
             rows = query(connection, sql, id=event, oid=table["oid"], entity=options.entity, key=options.key, age=None)
     print_rows(rows, options.json)
