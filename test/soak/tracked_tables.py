@@ -183,21 +183,23 @@ def create(pg, mixes):
     return plane_tables() + mixed, reloaded
 
 
+def _create_source_table(server, name, capture):
+    sources.as_owner(server, f"""
+        CREATE TABLE {name} (id uuid PRIMARY KEY, name text, updated_at timestamptz, deleted_at timestamptz); {capture}""")
+    return Table(name, name, {"name": "'new'"})
+
+
 def create_with_outbox(server, name):
     """A table whose own trigger writes its events to outbox_events."""
     sources.as_owner(server, (tracker.DEMO.parent / "examples/managed/capture.sql").read_text(encoding="utf-8"))
-    sources.as_owner(server, f"""
-        CREATE TABLE {name} (id uuid PRIMARY KEY, name text, updated_at timestamptz, deleted_at timestamptz);
+    return _create_source_table(server, name, f"""
         CREATE TRIGGER "!outbox" AFTER INSERT OR UPDATE OR DELETE ON {name} FOR EACH ROW EXECUTE FUNCTION outbox_capture('{{}}')""")
-    return Table(name, name, {"name": "'new'"})
 
 
 def create_with_sql_edition(server, name):
     server.execute("GRANT CREATE ON DATABASE postgres TO plane")
-    sources.as_owner(server, f"""{sql_edition.SCRIPT}
-        CREATE TABLE {name} (id uuid PRIMARY KEY, name text, updated_at timestamptz, deleted_at timestamptz);
-        SELECT outbox.track('{name}')""")
-    return Table(name, name, {"name": "'new'"})
+    sources.as_owner(server, sql_edition.SCRIPT)
+    return _create_source_table(server, name, f"SELECT outbox.track('{name}')")
 
 
 def with_entities(tables):

@@ -40,10 +40,10 @@ char *text_of_virtual(Relation table, Oid written_for, TupleTableSlot *slot, int
     return text;
 }
 
-bool is_in_image(Jsonb *image, const char *column)
+// Null: the image lacks the column.
+const JsonbValue *image_member(Jsonb *image, const char *column)
 {
-    JsonbValue found;
-    return getKeyJsonValueFromContainer(&image->root, column, static_cast<int>(strlen(column)), &found) != nullptr;
+    return getKeyJsonValueFromContainer(&image->root, column, static_cast<int>(strlen(column)), nullptr);
 }
 
 void push_member(pg::compat::JsonbState *state, const char *name, const char *text)
@@ -90,7 +90,7 @@ TupleTableSlot *row_of_image(Relation table, Jsonb *image)
     const int nest_level = enter_rule_settings(image_search_path);
     for (int i = 0; i < columns->natts; i++) {
         Form_pg_attribute column = TupleDescAttr(columns, i);
-        if (pg::is_virtual(column) && is_in_image(image, NameStr(column->attname)))
+        if (pg::is_virtual(column) && image_member(image, NameStr(column->attname)) != nullptr)
             column->attgenerated = ATTRIBUTE_GENERATED_STORED; // in this slot, so that it is not computed again
         const char *text = is_stored(column) ? image_text(image, NameStr(column->attname)) : nullptr;
         row->tts_isnull[i] = text == nullptr;
@@ -110,11 +110,10 @@ Datum value_of_text(Form_pg_attribute column, const char *text)
 
 const char *image_text(Jsonb *image, const char *column)
 {
-    JsonbValue found;
-    if (getKeyJsonValueFromContainer(&image->root, column, static_cast<int>(strlen(column)), &found) == nullptr ||
-        found.type != jbvString)
+    const JsonbValue *found = image_member(image, column);
+    if (found == nullptr || found->type != jbvString)
         return nullptr;
-    return pnstrdup(found.val.string.val, found.val.string.len);
+    return pnstrdup(found->val.string.val, found->val.string.len);
 }
 
 } // namespace outbox::capture

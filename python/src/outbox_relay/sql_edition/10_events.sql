@@ -32,7 +32,7 @@ IF NOT is_update THEN
     ) WITH (autovacuum_vacuum_scale_factor = 0, autovacuum_vacuum_threshold = 5000, autovacuum_vacuum_cost_delay = 0,
             vacuum_index_cleanup = on, vacuum_truncate = off, toast.vacuum_truncate = off);
     CREATE UNIQUE INDEX ON outbox.sql_edition_event (event_id) WHERE has_given_id;
-    CREATE UNLOGGED SEQUENCE outbox.lastval MINVALUE -9223372036854775808 CYCLE;
+    CREATE UNLOGGED SEQUENCE outbox.lastval MINVALUE -9223372036854775808 CYCLE;     -- see next_id()
 
     CREATE VIEW outbox.event AS SELECT * FROM outbox.sql_edition_event;
     COMMENT ON VIEW outbox.event IS 'The events that have not been pulled yet, under the name that tests use with the extension.';
