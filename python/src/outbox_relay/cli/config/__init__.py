@@ -30,12 +30,13 @@ KEPT = """
 def export(options: Namespace) -> Exit:
     with Server(options).connect() as connection, transaction(connection):
         (row,) = query(connection, "SELECT outbox.export_config(%(secrets)s)::text AS config", secrets=options.secrets)
-    config = escape_variables(json.loads(row["config"], parse_int=Verbatim, parse_float=Verbatim))
+    stored = json.loads(row["config"], parse_int=Verbatim, parse_float=Verbatim)
+    config = escape_variables(stored)
     if options.json:
         print_json(config)
     else:
         print(yaml_format.dump(config), end="")
-    if config.get("webhooks") and not options.secrets:
+    if stored["webhooks"] and not options.secrets:
         warn("the webhooks' URLs and secrets are left out", "To apply the file to another database, add them, or use --secrets.")
     return Exit.OK
 
