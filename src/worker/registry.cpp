@@ -17,6 +17,7 @@ constexpr std::chrono::seconds startup_limit{10}; // by then a worker is up, or 
 
 struct Registry {
     int launcher = -1;
+    std::atomic<bool> launcher_woken;
     std::atomic<bool> launcher_counts_crash;
     std::atomic<bool> database_scan_requested;
     std::atomic<std::uint32_t> relay_changes;
@@ -29,6 +30,7 @@ std::span<WorkerSlot> slots;
 std::span<Oid> databases; // of the slots
 LWLock *lock;
 WorkerSlot *attached;
+std::atomic<bool> *own_woken; // null in a backend
 
 Size slot_count()
 {
@@ -62,8 +64,9 @@ Clock::time_point next_start(int failures)
     return Clock::now() + std::chrono::seconds(failures >= 6 ? 60 : 1 << std::max(failures - 1, 0));
 }
 
-void wake_process(int proc_number)
+void wake_process(int proc_number, std::atomic<bool> &woken)
 {
+    woken = true;
     if (proc_number >= 0)
         ProcSendSignal(proc_number);
 }
@@ -213,6 +216,7 @@ void release_held_database(Oid database)
 void set_launcher(int proc_number)
 {
     registry->launcher = proc_number;
+    own_woken = &registry->launcher_woken;
 }
 
 std::atomic<bool> &launcher_counts_crash()
@@ -222,18 +226,18 @@ std::atomic<bool> &launcher_counts_crash()
 
 void wake_launcher()
 {
-    wake_process(registry->launcher);
+    wake_process(registry->launcher, registry->launcher_woken);
 }
 
 // A worker that is just exiting wakes the launcher itself.
-void wake_worker(const WorkerSlot &entry)
+void wake_worker(WorkerSlot &entry)
 {
     ConditionVariable *clients = entry.clients;
     if (clients != nullptr)
         ConditionVariableSignal(clients);
     const int proc_number = entry.proc_number;
     if (clients == nullptr || entry.enabled) // the relay may have changed its kind
-        wake_process(proc_number >= 0 ? proc_number : registry->launcher);
+        proc_number >= 0 ? wake_process(proc_number, entry.woken) : wake_launcher();
 }
 
 void request_worker(WorkerSlot &entry)
@@ -246,6 +250,11 @@ void wake_keeper(Oid database)
 {
     if (WorkerSlot *keeper = keeper_of(database))
         request_worker(*keeper);
+}
+
+bool take_wakeup()
+{
+    return own_woken != nullptr && own_woken->exchange(false);
 }
 
 void request_database_scan()
@@ -311,6 +320,7 @@ std::optional<WorkerKey> attach_worker(WorkerKind kind, int slot)
         return std::nullopt;
     worker::notes::take_over(entry);
     attached = &entry;
+    own_woken = &entry.woken;
     entry.pid = MyProcPid;
     entry.proc_number = pg::compat::my_proc_number();
     entry.attached_at = Clock::now();

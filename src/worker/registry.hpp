@@ -78,6 +78,7 @@ struct WorkerSlot {
     WorkerKey key;
     pid_t pid = 0; // 0: not running
     int proc_number = -1;
+    std::atomic<bool> woken;                     // see take_wakeup()
     std::atomic<bool> sleeping;                  // wants to be woken by a commit that wrote events
     std::atomic<bool> has_events;                // such a commit has come since it last read the log
     std::atomic<bool> missed_events;             // a commit has written events since then without waking it
@@ -184,10 +185,12 @@ void set_launcher(int proc_number); // -1: none
 std::atomic<bool> &launcher_counts_crash();
 void wake_launcher();
 // Wakes the worker's process, or else the launcher. For a lane with a consumer, it wakes one client.
-void wake_worker(const WorkerSlot &entry);
+void wake_worker(WorkerSlot &entry);
 // The same, and a worker that has yielded is started again.
 void request_worker(WorkerSlot &entry);
 void wake_keeper(Oid database);
+// Whether one of these functions has woken this process since the last call.
+bool take_wakeup();
 
 // The launcher must look at the list of databases again.
 void request_database_scan();

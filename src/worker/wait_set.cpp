@@ -2,6 +2,7 @@
 
 #include "pg/compat.hpp"
 #include "pg/guard.hpp"
+#include "worker/latch.hpp"
 
 #include <algorithm>
 
@@ -29,11 +30,12 @@ bool WaitSet::wait(bool for_writing, long milliseconds, Wait wait)
     return pg::call([&] {
         const std::uint32_t events = WL_SOCKET_READABLE | (for_writing ? WL_SOCKET_WRITEABLE : 0);
         ModifyWaitEvent(set_, socket_event_, events, nullptr);
+        worker::restore_latch();
         WaitEvent happened[3];
         const int count = WaitEventSetWait(set_, milliseconds, happened, lengthof(happened), event);
         if (std::any_of(happened, happened + count,
                         [](const WaitEvent &one) { return (one.events & WL_LATCH_SET) != 0; }))
-            ResetLatch(MyLatch);
+            worker::reset_latch();
         return count == 1 && happened[0].events == WL_LATCH_SET;
     });
 }

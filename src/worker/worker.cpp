@@ -2,6 +2,7 @@
 
 #include "pg/advisory_lock.hpp"
 #include "pg/compat.hpp"
+#include "worker/latch.hpp"
 #include "worker/notes.hpp"
 #include "worker/server_log.hpp"
 
@@ -60,7 +61,14 @@ void on_stop(auto... signal)
 {
     if (stop_ends_statements != 0)
         end_statement();
+    worker::note_signal();
     SignalHandlerForShutdownRequest(signal...);
+}
+
+void on_reload(auto... signal)
+{
+    worker::note_signal();
+    SignalHandlerForConfigReload(signal...);
 }
 
 std::string resting_activity;
@@ -125,7 +133,7 @@ void begin_worker()
 {
     begin_server_log();
     pqsignal(SIGTERM, on_stop);
-    pqsignal(SIGHUP, SignalHandlerForConfigReload);
+    pqsignal(SIGHUP, on_reload);
     pqsignal(SIGINT, on_cancel);
     BackgroundWorkerUnblockSignals();
     // Until here the server has SIGHUP ignored: a reload since the fork, which gave this process its settings, was
@@ -201,8 +209,9 @@ void wait_for_latch(long milliseconds, Wait wait)
 {
     const std::uint32_t event = wait_event(wait);
     pg::call([&] {
+        worker::restore_latch();
         (void)WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, milliseconds, event);
-        ResetLatch(MyLatch);
+        worker::reset_latch();
     });
 }
 
