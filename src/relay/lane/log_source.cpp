@@ -35,7 +35,7 @@ LogSource::Time LogSource::next_deadline() const
     if (!may_read())
         return Time::max();
     if (has_unread())
-        return read_at_;
+        return caught_up_ ? pace_.next() : read_at_;
     return read_at_ + poll_.current(std::chrono::milliseconds(settings::poll_interval_min),
                                     std::chrono::milliseconds(settings::poll_interval_max));
 }
@@ -108,6 +108,7 @@ bool LogSource::read(std::size_t room)
     ledger_.add_filtered(filtered);
     caught_up_ = end == log::WindowReader::Chunk::all_read;
     read_at_ = now.steady;
+    pace_.count_read(now.steady);
     // Without a record, the events passed over would count as backlog.
     if (filtered.total() > 0 || other_lanes || reader_.at_limit() || reader_.position().open)
         lane_.place.progress_recorded = false;

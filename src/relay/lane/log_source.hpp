@@ -6,6 +6,7 @@
 #include "relay/flow/intake.hpp"
 #include "relay/flow/ledger.hpp"
 #include "relay/flow/poll_interval.hpp"
+#include "relay/flow/read_pace.hpp"
 #include "relay/lane/lane_context.hpp"
 
 namespace outbox::relay {
@@ -39,6 +40,7 @@ class LogSource {
     log::WindowReader reader_;
     std::optional<log::Lookahead> lookahead_;
     PollInterval poll_;
+    ReadPace pace_;
     std::vector<Claim> chunk_;
     std::string checked_version_; // of the relay's row
     bool caught_up_ = false;

@@ -1,0 +1,43 @@
+#include "relay/flow/read_pace.hpp"
+
+#include <gtest/gtest.h>
+
+namespace outbox::relay {
+namespace {
+
+using namespace std::chrono_literals;
+
+constexpr ReadPace::Time start{1h};
+
+TEST(ReadPace, AllowsABurstAndThenOneReadPerInterval)
+{
+    ReadPace pace;
+    int reads = 0;
+    for (; pace.next() <= start; ++reads)
+        pace.count_read(start);
+    EXPECT_EQ(reads, 4);
+    for (auto now = start + 2ms; now < start + 1s; now += 2ms) {
+        ASSERT_EQ(pace.next(), now);
+        pace.count_read(now);
+    }
+}
+
+TEST(ReadPace, DelaysNothingAt500ReadsASecond)
+{
+    ReadPace pace;
+    for (auto now = start; now < start + 1s; now += 2ms) {
+        ASSERT_LE(pace.next(), now);
+        pace.count_read(now);
+    }
+}
+
+TEST(ReadPace, TheReadsOfABacklogLeaveNoDebt)
+{
+    ReadPace pace;
+    for (int read = 0; read < 1000; ++read)
+        pace.count_read(start);
+    EXPECT_EQ(pace.next(), start + 2ms);
+}
+
+} // namespace
+} // namespace outbox::relay
