@@ -1,7 +1,6 @@
 #include "consumer/batch.hpp"
 
 #include "consumer/parked_queries.hpp"
-#include "log/event_kind.hpp"
 #include "log/read/window.hpp"
 #include "pg/settings.hpp"
 #include "relay/lane/lane_config.hpp"
@@ -59,6 +58,8 @@ class BatchReader {
     void add_parked(std::span<const relay::ParkedRow> rows);
     void keep_newest_key(std::size_t among);
     void read_log();
+    bool is_wanted(const log::EventView &head);
+    void filter_out(const log::EventView &head);
     void take(const log::EventView &event);
     bool add(const log::EventView &event, relay::ParkedRow row, bool is_retry);
     void set_aside_held_events(std::size_t first);
@@ -208,7 +209,9 @@ void BatchReader::read_log()
     auto end = log::WindowReader::Chunk::more;
     for (check_room(); !is_full_ && end == log::WindowReader::Chunk::more; check_room()) {
         const std::size_t first = batch_.deliveries.size();
-        end = reader.read({rows_per_query, max_bytes_, &is_full_}, [this](const auto &event) { take(event); });
+        end = reader.read(
+            {rows_per_query, max_bytes_, &is_full_}, [this](const auto &event) { take(event); },
+            [this](const auto &head) { return is_wanted(head); });
         batch_.has_searched |= reader.position().open != position.open;
         const bool was_full = is_full_;
         if (state_.has_parked_rows)
@@ -221,24 +224,34 @@ void BatchReader::read_log()
         position.outstanding.insert(*left_over_);
 }
 
+bool BatchReader::is_wanted(const log::EventView &head)
+{
+    const bool passes = relay_.options->filter.passes(head);
+    if (!passes)
+        worker::ignore_kind(slot_, head);
+    if (relay::lane_of(relay::ordering_key_of(head), head.id, relay_.lanes) != batch_.lane) {
+        ++batch_.passed;
+        return false;
+    }
+    batch_.progress.highest = std::max(batch_.progress.highest, head.id);
+    if (!passes)
+        filter_out(head);
+    return passes;
+}
+
+void BatchReader::filter_out(const log::EventView &head)
+{
+    ++batch_.passed;
+    batch_.filtered.add(head.id, head.event_type);
+    check_room();
+}
+
 void BatchReader::take(const log::EventView &event)
 {
-    const relay::OrderingKey key = relay::ordering_key_of(event);
-    const bool passes = relay_.options->filter.passes(event);
-    if (!passes)
-        worker::ignore_kind(slot_,
-                            log::kind_of(event.event_type, event.entity_type.value_or(""), event.initiator_type));
-    if (relay::lane_of(key, event.id, relay_.lanes) != batch_.lane) {
-        ++batch_.passed;
-        return;
-    }
-    batch_.progress.highest = std::max(batch_.progress.highest, event.id);
-    if (!passes || !relay::is_for_relay(event, relay_.relay_id)) {
-        ++batch_.passed;
-        batch_.filtered.add(event.id, event.event_type);
-    } else if (!add(event, {.id = event.id}, false)) {
+    if (!relay::is_for_relay(event, relay_.relay_id))
+        return filter_out(event);
+    if (!add(event, {.id = event.id}, false))
         left_over_ = event.id;
-    }
     check_room();
 }
 

@@ -1,5 +1,6 @@
 #include "worker/commit_wakeup.hpp"
 
+#include "log/event_kind.hpp"
 #include "worker/registry.hpp"
 
 namespace outbox::worker {
@@ -88,9 +89,9 @@ void use_filter(int slot, std::size_t filter_hash)
     ignored[slot].use_filter(filter_hash);
 }
 
-void ignore_kind(int slot, std::uint32_t kind)
+void ignore_kind(int slot, const log::EventView &event)
 {
-    ignored[slot].add(kind);
+    ignored[slot].add(log::kind_of(event.event_type, event.entity_type.value_or(""), event.initiator_type));
 }
 
 } // namespace outbox::worker

@@ -5,6 +5,7 @@
 // poll, so a wrong entry costs only latency.
 #pragma once
 
+#include "log/event.hpp"
 #include "pg/shared_area.hpp"
 
 #include <span>
@@ -23,6 +24,6 @@ void ignore_commits();
 
 // In the lane. Its list starts empty whenever the hash of the filter changes.
 void use_filter(int slot, std::size_t filter_hash);
-void ignore_kind(int slot, std::uint32_t kind);
+void ignore_kind(int slot, const log::EventView &event);
 
 } // namespace outbox::worker

@@ -36,25 +36,29 @@ std::size_t EventRow::payload_size() const
     return toast_raw_datum_size(value(Column::payload)) - VARHDRSZ;
 }
 
-EventView EventRow::view() const
+EventView EventRow::head() const
 {
     EventView event;
     event.id = id();
-    event.xid = U64FromFullTransactionId(xid());
-    event.event_id = event_id();
     event.event_type = text_of(Column::event_type);
     event.entity_type = optional_text_of(Column::entity_type);
     event.entity_id = optional_text_of(Column::entity_id);
     event.ordering_key = optional_text_of(Column::ordering_key);
+    event.initiator_type = text_of(Column::initiator_type);
+    return event;
+}
+
+void EventRow::complete(EventView &event) const
+{
+    event.xid = U64FromFullTransactionId(xid());
+    event.event_id = event_id();
     event.payload = text_of(Column::payload);
     event.workspace_id = optional_text_of(Column::workspace_id);
     event.project_id = optional_text_of(Column::project_id);
     event.initiator_id = optional_text_of(Column::initiator_id);
-    event.initiator_type = text_of(Column::initiator_type);
     event.schema_version = optional_text_of(Column::schema_version);
     event.headers = headers();
     event.created_at = to_unix_microseconds(DatumGetTimestampTz(value(Column::created_at)));
-    return event;
 }
 
 bool EventRow::is_null(Column column) const

@@ -22,8 +22,10 @@ class EventRow {
     // Bytes of payload, known before it is fetched.
     std::size_t payload_size() const;
 
-    // Fetches and converts the row. What the view points to lies in the slot or in CurrentMemoryContext.
-    EventView view() const;
+    // Fetch and convert the row. What the view points to lies in the slot or in CurrentMemoryContext.
+    // The head has the fields that decide who gets the event: id, the three types, entity_id and ordering_key.
+    EventView head() const;
+    void complete(EventView &event) const;
 
   private:
     Datum value(Column column) const;

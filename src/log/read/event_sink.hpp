@@ -12,12 +12,27 @@ template <typename Event>
 class Sink {
   public:
     using Function = std::function<void(const Event &)>;
-    explicit Sink(const Function &function) : function_(function) {}
+    using Screen = std::function<bool(const Event &)>;
+    explicit Sink(const Function &function, const Screen *screen = nullptr) : function_(function), screen_(screen) {}
+
+    // For StreamLimits::screen. After an exception, it leaves it to show() to end the stream.
+    static bool screen(void *context, const Event &head) noexcept
+    {
+        auto *sink = static_cast<Sink *>(context);
+        try {
+            return (*sink->screen_)(head);
+        } catch (...) {
+            sink->exception_ = std::current_exception();
+            return true;
+        }
+    }
 
     // A Show (event_stream.hpp), with the sink as its context.
     static bool show(void *context, const Event &event) noexcept
     {
         auto *sink = static_cast<Sink *>(context);
+        if (sink->exception_)
+            return false;
         try {
             sink->function_(event);
             return true;
@@ -36,6 +51,7 @@ class Sink {
 
   private:
     const Function &function_;
+    const Screen *screen_;
     std::exception_ptr exception_;
 };
 

@@ -46,7 +46,7 @@ bool receive(TupleTableSlot *slot, DestReceiver *self)
     const EventRow row(receiver->columns, slot);
 
     const std::size_t size = row.payload_size();
-    if (result->shown > 0 && receiver->bytes + size > receiver->limits.bytes) {
+    if (receiver->bytes > 0 && receiver->bytes + size > receiver->limits.bytes) {
         result->limited = true;
         return false;
     }
@@ -57,14 +57,19 @@ bool receive(TupleTableSlot *slot, DestReceiver *self)
 
     MemoryContextReset(receiver->row_memory);
     MemoryContext caller = MemoryContextSwitchTo(receiver->row_memory);
-    note_transaction(receiver, row.xid());
-    EventView event = row.view();
-    event.committed_at = receiver->committed_at == 0 ? event.created_at : to_unix_microseconds(receiver->committed_at);
+    EventView event = row.head();
+    const bool is_wanted = receiver->limits.screen == nullptr || receiver->limits.screen(receiver->context, event);
+    if (is_wanted) {
+        note_transaction(receiver, row.xid());
+        row.complete(event);
+        event.committed_at =
+            receiver->committed_at == 0 ? event.created_at : to_unix_microseconds(receiver->committed_at);
+        receiver->bytes += size;
+    }
     MemoryContextSwitchTo(caller);
-    if (!receiver->show(receiver->context, event))
+    if (is_wanted && !receiver->show(receiver->context, event))
         return false;
 
-    receiver->bytes += size;
     result->last = id;
     result->limited = ++result->shown >= receiver->limits.rows ||
                       (receiver->limits.is_enough != nullptr && *receiver->limits.is_enough);

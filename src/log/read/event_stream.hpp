@@ -20,11 +20,14 @@ struct StreamLimits {
     std::int64_t rows;
     std::size_t bytes;               // of payload; one event always fits
     const bool *is_enough = nullptr; // once Show has made it true, its event is the last
+    // Gets the head of each event (event_row.hpp) first, with the same context. If it returns false, the event is not
+    // fetched or shown, and counts only as a row.
+    Show screen = nullptr;
 };
 
 struct StreamResult {
     bool limited;        // a limit ended it: there may be more
-    std::int64_t shown;  // events
+    std::int64_t shown;  // events, including those that were screened out
     EventId last;        // the last one shown, if any was
     XLogRecPtr flush_to; // the commits of all shown lie before it
 };

@@ -7,7 +7,6 @@
 // looks at ids.
 #include "log/read/window.hpp"
 
-#include "log/read/event_sink.hpp"
 #include "log/read/window_query.hpp"
 #include "pg/guard.hpp"
 
@@ -68,7 +67,8 @@ WindowReader::WindowReader(Position position, std::optional<Snapshot> limit)
 {
 }
 
-WindowReader::Chunk WindowReader::read(const Limits &limits, const std::function<void(const EventView &)> &sink)
+WindowReader::Chunk WindowReader::read(const Limits &limits, const EventSink::Function &sink,
+                                       const EventSink::Screen &screen)
 {
     if (at_limit())
         return Chunk::all_read;
@@ -90,9 +90,10 @@ WindowReader::Chunk WindowReader::read(const Limits &limits, const std::function
         .rows = limits.rows,
         .bytes = limits.bytes,
         .is_enough = limits.is_enough,
+        .screen = screen ? EventSink::screen : nullptr,
     };
 
-    EventSink events(sink);
+    EventSink events(sink, &screen);
     const ChunkResult chunk = pg::call([&] { return read_chunk(query, EventSink::show, &events); });
     events.rethrow();
 
@@ -101,11 +102,11 @@ WindowReader::Chunk WindowReader::read(const Limits &limits, const std::function
     return step == Step::fresh && !chunk.limited ? Chunk::all_read : Chunk::more;
 }
 
-void WindowReader::read_ahead(Position ahead, const std::function<void(const EventView &)> &sink)
+void WindowReader::read_ahead(Position ahead, const EventSink::Function &sink, const EventSink::Screen &screen)
 {
     WindowReader between({.done = position_.newest()}, ahead.newest());
     between.read({.rows = std::numeric_limits<std::int64_t>::max(), .bytes = std::numeric_limits<std::size_t>::max()},
-                 sink);
+                 sink, screen);
     position_ = std::move(ahead);
 }
 

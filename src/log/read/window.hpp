@@ -3,7 +3,7 @@
 // Must be called inside a transaction with no snapshot pushed; it takes its own and leaves none behind.
 #pragma once
 
-#include "log/event.hpp"
+#include "log/read/event_sink.hpp"
 #include "log/read/position.hpp"
 
 #include <cstddef>
@@ -29,10 +29,12 @@ class WindowReader {
     // Calls sink once per event of the next chunk, in reading order. Before it returns, every transaction
     // whose events it showed is flushed to disk on this server (G3). If sink throws or the server raises,
     // the reader's position is as before the call; pg::Error for the latter.
-    Chunk read(const Limits &limits, const std::function<void(const EventView &)> &sink);
+    // The screen gets the head of each event first (event_row.hpp). If it returns false, the payload is not fetched,
+    // and the sink is not called.
+    Chunk read(const Limits &limits, const EventSink::Function &sink, const EventSink::Screen &screen = {});
 
     // Like read(), but for all transactions that `ahead` sees beyond the open window (overtaking.hpp).
-    void read_ahead(Position ahead, const std::function<void(const EventView &)> &sink);
+    void read_ahead(Position ahead, const EventSink::Function &sink, const EventSink::Screen &screen);
 
     // True while the events read are those that were outstanding at the start.
     bool rereading() const;

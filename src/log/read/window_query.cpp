@@ -205,8 +205,8 @@ ChunkResult read_chunk(const ChunkQuery &query, Show show, void *context)
     const Datum current = end_of_window(query);
     char *snapshot = MemoryContextStrdup(caller, DatumGetCString(DirectFunctionCall1(pg_snapshot_out, current)));
 
-    StreamResult result =
-        stream_events(plan, parameters_of(query, current), {query.rows, query.bytes, query.is_enough}, show, context);
+    StreamResult result = stream_events(plan, parameters_of(query, current),
+                                        {query.rows, query.bytes, query.is_enough, query.screen}, show, context);
     if (query.step == Step::resume && !result.limited)
         if (const auto last = end_of_walk(query.last)) {
             result.limited = true;

@@ -29,6 +29,7 @@ struct ChunkQuery {
     std::int64_t rows;
     std::size_t bytes;
     const bool *is_enough;
+    Show screen;
 };
 
 struct ChunkResult {

@@ -1,6 +1,5 @@
 #include "relay/lane/log_source.hpp"
 
-#include "log/event_kind.hpp"
 #include "pg/settings.hpp"
 #include "relay/message/audience.hpp"
 #include "relay/store/claim_board.hpp"
@@ -57,6 +56,19 @@ std::optional<log::Position> LogSource::position_ahead()
     return lookahead_->look(reader_.position(), settings::max_claims, settings::kilobytes(settings::max_claims_size));
 }
 
+bool LogSource::is_wanted(const log::EventView &head, Passed &passed) const
+{
+    if (lane_.config.lanes > 1 && lane_of(ordering_key_of(head), head.id, lane_.config.lanes) != lane_.identity.lane) {
+        passed.other_lanes = true;
+        return false;
+    }
+    if (lane_.config.options.filter.passes(head))
+        return true;
+    passed.filtered.add(head.id, head.event_type);
+    worker::ignore_kind(lane_.slot, head);
+    return false;
+}
+
 bool LogSource::read(std::size_t room)
 {
     worker::await_commits();
@@ -65,35 +77,26 @@ bool LogSource::read(std::size_t room)
     // The reader advances only after its claims are added: an error in between would skip a chunk.
     log::WindowReader reader = reader_;
     auto end = log::WindowReader::Chunk::more;
-    Tally filtered;
-    bool other_lanes = false;
+    Passed passed;
     bool has_overtaken = false;
     chunk_.clear();
     caught_up_ = false;
     in_transaction("reading the log", [&] {
         require_extension(lane_.identity);
         const auto take = [&](const log::EventView &event) {
-            if (lane_.config.lanes > 1 &&
-                lane_of(ordering_key_of(event), event.id, lane_.config.lanes) != lane_.identity.lane) {
-                other_lanes = true;
-                return;
-            }
-            const bool passes = lane_.config.options.filter.passes(event);
-            if (passes && is_for_relay(event, lane_.identity.relay_id))
+            if (is_for_relay(event, lane_.identity.relay_id))
                 chunk_.push_back(intake_.make_claim(event, now.steady));
             else
-                filtered.add(event.id, event.event_type);
-            if (!passes)
-                worker::ignore_kind(
-                    lane_.slot, log::kind_of(event.event_type, event.entity_type.value_or(""), event.initiator_type));
+                passed.filtered.add(event.id, event.event_type);
         };
+        const auto screen = [&](const log::EventView &head) { return is_wanted(head, passed); };
         std::optional<log::Position> ahead = position_ahead();
         has_overtaken = ahead.has_value();
         if (ahead)
-            reader.read_ahead(std::move(*ahead), take);
+            reader.read_ahead(std::move(*ahead), take, screen);
         else
-            end = reader.read(limits, take);
-        if (filtered.total() > 0 && !filter_is_current())
+            end = reader.read(limits, take, screen);
+        if (passed.filtered.total() > 0 && !filter_is_current())
             lane_.changes_seen = config_changes() - 1; // a direct UPDATE announces nothing
     });
     if (config_changes() != lane_.changes_seen)
@@ -105,12 +108,12 @@ bool LogSource::read(std::size_t room)
     for (Claim &claim : chunk_)
         intake_.add(std::move(claim), now.wall);
     reader_ = std::move(reader);
-    ledger_.add_filtered(filtered);
+    ledger_.add_filtered(passed.filtered);
     caught_up_ = end == log::WindowReader::Chunk::all_read;
     read_at_ = now.steady;
     pace_.count_read(now.steady);
     // Without a record, the events passed over would count as backlog.
-    if (filtered.total() > 0 || other_lanes || reader_.at_limit() || reader_.position().open)
+    if (passed.filtered.total() > 0 || passed.other_lanes || reader_.at_limit() || reader_.position().open)
         lane_.place.progress_recorded = false;
     chunk_.empty() ? poll_.found_nothing() : poll_.found();
     return !chunk_.empty();

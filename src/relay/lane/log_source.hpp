@@ -30,7 +30,14 @@ class LogSource {
     const log::WindowReader &reader() const { return reader_; }
 
   private:
+    // What a read has passed over.
+    struct Passed {
+        Tally filtered;
+        bool other_lanes = false;
+    };
+
     bool may_read() const;
+    bool is_wanted(const log::EventView &head, Passed &passed) const;
     bool filter_is_current();
     std::optional<log::Position> position_ahead();
 
