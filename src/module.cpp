@@ -8,7 +8,7 @@
 #include "consumer/shared_lane.hpp"
 #include "consumer/statement.hpp"
 #include "capture/write/schedule.hpp"
-#include "log/write/append.hpp"
+#include "log/write/written_events.hpp"
 #include "log/write/clock.hpp"
 #include "log/commit_time.hpp"
 #include "log/slice_writers.hpp"
@@ -57,7 +57,7 @@ auto shared_areas()
                       outbox::relay::claim_board_area(),
                       outbox::stats::lane_stats_area(),
                       outbox::stats::capture_stats_area(),
-                      outbox::worker::ignored_kinds_area(),
+                      outbox::worker::lane_interests_area(),
                       outbox::worker::notes::shared_area(),
                       outbox::replica::apply_status_area(),
                       outbox::consumer::shared_lanes_area()};

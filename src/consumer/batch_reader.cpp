@@ -205,7 +205,7 @@ void BatchReader::read_log()
 {
     log::Position &position = batch_.progress.position;
     log::WindowReader reader(position, relay_.lanes_change.value_or(state_.snapshot));
-    worker::use_filter(slot_, relay_.options->filter.hash());
+    worker::declare_interest(slot_, relay_.options->filter.hash(), relay_.lanes);
     auto end = log::WindowReader::Chunk::more;
     for (check_room(); !is_full_ && end == log::WindowReader::Chunk::more; check_room()) {
         const std::size_t first = batch_.deliveries.size();

@@ -5,6 +5,7 @@
 #include "jobs/job.hpp"
 #include "jobs/job_status.hpp"
 #include "jobs/send_window.hpp"
+#include "log/write/written_events.hpp"
 #include "pg/catalog_version.hpp"
 #include "worker/notes.hpp"
 #include "worker/turns.hpp"
@@ -112,6 +113,7 @@ class JobRunner {
                 return;
             const Progress progress = OidIsValid(job.table) ? backfill_chunk(job, size) : replay_chunk(job, size);
             save_progress(job, progress);
+            log::wake_lanes_of_all_keys(); // Receiver::has_settled() asks every lane
             chunk.last = progress.last_event;
             chunk.xid = U64FromFullTransactionId(GetTopFullTransactionIdIfAny());
             chunk.events = progress.emitted;

@@ -1,6 +1,7 @@
 #include "worker/commit_wakeup.hpp"
 
 #include "log/event_kind.hpp"
+#include "log/key_hash.hpp"
 #include "worker/registry.hpp"
 
 namespace outbox::worker {
@@ -18,10 +19,9 @@ class IgnoredKinds {
             kinds_[free] = kind;
     }
 
-    void use_filter(std::size_t hash)
+    void clear()
     {
-        if (std::exchange(filter_hash_, hash) != hash)
-            std::ranges::for_each(kinds_, [](std::atomic<std::uint32_t> &kind) { kind = 0; });
+        std::ranges::for_each(kinds_, [](std::atomic<std::uint32_t> &kind) { kind = 0; });
     }
 
   private:
@@ -35,11 +35,29 @@ class IgnoredKinds {
         return kinds_.size();
     }
 
-    std::size_t filter_hash_;
     std::array<std::atomic<std::uint32_t>, 256> kinds_;
 };
 
-IgnoredKinds *ignored; // by lane slot
+struct LaneInterest {
+    std::size_t filter_hash;
+    std::atomic<int> lanes; // of its relay; 0: not known yet
+    IgnoredKinds ignored;
+
+    bool has_any_key(std::span<const std::uint64_t> keys, int lane) const
+    {
+        const int count = lanes;
+        return count <= 1 || keys.empty() ||
+               std::ranges::any_of(keys, [&](std::uint64_t key) { return log::lane_of_key(key, count) == lane; });
+    }
+
+    bool wants_any_kind(std::span<const std::uint32_t> kinds) const
+    {
+        return kinds.empty() ||
+               !std::ranges::all_of(kinds, [this](std::uint32_t kind) { return ignored.contains(kind); });
+    }
+};
+
+LaneInterest *interests; // by lane slot
 
 void notify(relay::WorkerSlot &entry, bool is_wanted)
 {
@@ -53,20 +71,20 @@ void notify(relay::WorkerSlot &entry, bool is_wanted)
 
 } // namespace
 
-pg::SharedArea ignored_kinds_area()
+pg::SharedArea lane_interests_area()
 {
-    const auto attach = [](void *memory, bool, LWLockPadded *) { ignored = static_cast<IgnoredKinds *>(memory); };
-    return {"outbox_relay ignored kinds", mul_size(sizeof(IgnoredKinds), static_cast<Size>(relay::registry_capacity())),
-            attach, 0};
+    const auto attach = [](void *memory, bool, LWLockPadded *) { interests = static_cast<LaneInterest *>(memory); };
+    return {"outbox_relay lane interests",
+            mul_size(sizeof(LaneInterest), static_cast<Size>(relay::registry_capacity())), attach, 0};
 }
 
-void wake_lanes(std::span<const std::uint32_t> kinds)
+void wake_lanes(const log::WrittenEvents &written)
 {
     relay::for_each_slot(relay::WorkerKind::keeper, MyDatabaseId,
                          [](relay::WorkerSlot &entry, int) { notify(entry, true); });
     relay::for_each_slot(relay::WorkerKind::lane, MyDatabaseId, [&](relay::WorkerSlot &entry, int slot) {
-        const auto is_ignored = [&](std::uint32_t kind) { return ignored[slot].contains(kind); };
-        notify(entry, kinds.empty() || !std::ranges::all_of(kinds, is_ignored));
+        const LaneInterest &interest = interests[slot];
+        notify(entry, interest.has_any_key(written.keys, entry.key.shard) && interest.wants_any_kind(written.kinds));
     });
 }
 
@@ -84,14 +102,22 @@ void ignore_commits()
     own.has_events = own.missed_events = false;
 }
 
-void use_filter(int slot, std::size_t filter_hash)
+// A consumer has already taken its snapshot. Commits since then were judged by the former interest, which may be that
+// of another relay, so the lane has to read once more.
+void declare_interest(int slot, std::size_t filter_hash, int lanes)
 {
-    ignored[slot].use_filter(filter_hash);
+    LaneInterest &interest = interests[slot];
+    if (interest.filter_hash == filter_hash && interest.lanes == lanes)
+        return;
+    interest.filter_hash = filter_hash;
+    interest.lanes = lanes;
+    interest.ignored.clear();
+    notify(relay::lane_entry(slot), true);
 }
 
 void ignore_kind(int slot, const log::EventView &event)
 {
-    ignored[slot].add(log::kind_of(event.event_type, event.entity_type.value_or(""), event.initiator_type));
+    interests[slot].ignored.add(log::kind_of(event.event_type, event.entity_type.value_or(""), event.initiator_type));
 }
 
 } // namespace outbox::worker

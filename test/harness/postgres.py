@@ -33,6 +33,8 @@ DEFAULTS = {
     "outbox_relay.crash_limit": "0",     # tests kill lanes as often as they like
 }
 ENVIRONMENT = {"LD_BIND_NOW": "1"}      # the postmaster resolves the libraries' symbols once, for all backends
+# With these settings, no poll makes up for a lost wake-up.
+LONGEST_POLL = {"outbox_relay__poll_interval_min": "1min", "outbox_relay__poll_interval_max": "10min"}
 
 
 class Postgres:

@@ -4,13 +4,11 @@
 #include "log/write/append.hpp"
 
 #include "log/write/clock.hpp"
-#include "log/commit_time.hpp"
 #include "log/event_id.hpp"
-#include "log/event_kind.hpp"
 #include "log/write/insert.hpp"
 #include "log/write/write_target.hpp"
+#include "log/write/written_events.hpp"
 #include "pg/extension.hpp"
-#include "pg/text_view.hpp"
 
 extern "C" {
 #include "access/genam.h"
@@ -27,47 +25,7 @@ extern "C" {
 
 namespace outbox::log {
 
-void (*on_events_committed)(std::span<const std::uint32_t>);
-
 namespace {
-
-KindSet written; // in the current transaction
-
-// An error after the commit would come too late.
-void on_transaction_end(XactEvent event, void *)
-{
-    switch (event) {
-    case XACT_EVENT_PRE_COMMIT:
-        if (!written.empty())
-            note_commit(GetTopFullTransactionId());
-        break;
-    case XACT_EVENT_COMMIT:
-        if (!written.empty() && on_events_committed != nullptr)
-            on_events_committed(written.kinds());
-        written = {};
-        break;
-    case XACT_EVENT_ABORT:
-    case XACT_EVENT_PREPARE:
-        written = {};
-        break;
-    default:
-        break;
-    }
-}
-
-// The header of a value that is stored out of line gives a kind that no lane ignores.
-void note_event_written(const NewEvent &event)
-{
-    static bool registered = false;
-    if (!registered) {
-        RegisterXactCallback(on_transaction_end, nullptr);
-        registered = true;
-    }
-    if (written.is_full())
-        return;
-    written.add(kind_of(pg::view_of(event.event_type), pg::view_of(event.entity_type),
-                        event.initiator_type != nullptr ? pg::view_of(event.initiator_type) : default_initiator_type));
-}
 
 void require_writable()
 {
@@ -211,7 +169,7 @@ EventId append(const NewEvent &event, pg_uuid_t *event_id_out)
     if (unlikely(!had_snapshot))
         PopActiveSnapshot();
 
-    note_event_written(event);
+    note_event_written(event, id);
     if (event_id_out != nullptr)
         *event_id_out = event_id;
     return id;

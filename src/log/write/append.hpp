@@ -4,8 +4,6 @@
 #include "log/event.hpp"
 #include "pg/postgres.hpp"
 
-#include <span>
-
 extern "C" {
 #include "utils/jsonb.h"
 #include "utils/uuid.h"
@@ -33,10 +31,6 @@ struct NewEvent {
     Jsonb *headers;
     std::int64_t created_at; // a TimestampTz; 0: now
 };
-
-// Called once after the commit of a transaction that wrote events: they are visible then. Must not raise an
-// error. Null: nothing is called. It gets the kinds of the events (event_kind.hpp), or none if there are too many.
-extern void (*on_events_committed)(std::span<const std::uint32_t> kinds);
 
 // The next id of the server's clock. Gives the transaction its xid first: for one row, id order is commit order.
 EventId take_id();

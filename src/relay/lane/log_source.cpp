@@ -15,7 +15,7 @@ namespace settings = pg::settings;
 LogSource::LogSource(LaneContext &lane, Ledger &ledger, Intake &intake)
     : lane_(lane), ledger_(ledger), intake_(intake), reader_(lane.place.progress.position, lane.config.limit)
 {
-    worker::use_filter(lane.slot, lane.config.options.filter.hash());
+    worker::declare_interest(lane.slot, lane.config.options.filter.hash(), lane.config.lanes);
 }
 
 // Outstanding events are reread in any case, because no parked event is retried before them.

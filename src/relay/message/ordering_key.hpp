@@ -26,8 +26,6 @@ inline std::string key_hash_text(std::uint64_t key)
 // Most lanes a relay can have.
 constexpr int max_lanes = 32;
 
-// The lane of a key (its hash), of 0 .. lanes - 1.
-int lane_of_key(std::uint64_t key, int lanes);
 // The lane of an event: of its key, or of its id if it is unordered.
 int lane_of(const OrderingKey &key, log::EventId id, int lanes);
 
