@@ -26,10 +26,13 @@ from disturbances import AUTOVACUUM, Backfills, Disturbances
 from harness import replicas, roles, schedules, seeds, senders, sources, tracker
 from harness.consumer import Consumer
 from harness.destinations import Redis
+from harness.postgres import LONGEST_POLL
 from harness.receiver import Receiver
 from harness.waiting import wait_until
 from levels import Levels
+from probes import Probes
 
+SECONDS = {"short": 60, "long": 1800, "longest_poll": 180}      # by the form of the test
 # Seconds between the steps of a thread. Together they keep about one core busy.
 WRITE_INTERVAL = 0.08
 SOURCE_INTERVAL = 0.2
@@ -44,6 +47,7 @@ CLIENT_INTERVAL = 0.1
 SCHEDULE_INTERVAL = 0.3
 COLLECT_INTERVAL = 0.25
 SAMPLE_INTERVAL = 1
+PROBE_INTERVAL = 0.05
 OVERTIME = 60       # for what chance or a slow machine has left out
 DRAIN_TIMEOUT = 60
 
@@ -121,7 +125,7 @@ class Soak:
         session = (server or self._pg).connect(user=user, application_name=f"soak {name}", prepare_threshold=None)
         return self._sessions.enter_context(session)
 
-    def load(self, seconds):
+    def load(self, seconds, probes):
         """Returns whether the server stayed up."""
         # The operator's last step may wait for a consumer to drain or to recover, so the clients stop after it.
         with Activities(self._seed, self.findings) as lasting, Activities(self._seed, self.findings) as activities:
@@ -129,6 +133,9 @@ class Soak:
                            CLIENT_INTERVAL)
             for each in self._clients:
                 lasting.repeat("a client", each.transaction, CLIENT_INTERVAL)
+            if probes:
+                lasting.repeat("the client of the probes", probes.receive, 0)
+                activities.repeat("probes", probes.send, PROBE_INTERVAL)
             self._start_application(activities)
             self._start_administration(activities)
             activities.repeat("the consumers", self._deliveries.collect, COLLECT_INTERVAL)
@@ -228,23 +235,24 @@ def receivers(broker, receiver, workdir):
     broker.delete(queues=queues, exchanges=[deliveries.EXCHANGE])
 
 
-@pytest.mark.parametrize("seconds, must_level_off", [pytest.param(60, False, id="short"),
-                                                     pytest.param(1800, True, id="long", marks=pytest.mark.long)])
-def test_all_features_work_together_beside_maintenance(broker, receivers, make_server, note, seconds, must_level_off):
-    seconds = float(os.environ.get("SOAK_SECONDS") or seconds)
-    pg = make_server(outbox_relay__amqp_url=broker.url(), **SETTINGS, **replicas.SOURCE).start()
-    subscriber = make_server(**SETTINGS).start()
+@pytest.mark.parametrize("form", ["short", *(pytest.param(form, marks=pytest.mark.long) for form in ("long", "longest_poll"))])
+def test_all_features_work_together_beside_maintenance(broker, receivers, make_server, note, form):
+    seconds = float(os.environ.get("SOAK_SECONDS") or SECONDS[form])
+    # A worker that takes turns reads the log at each start, which would hide a lost wake-up.
+    settings = SETTINGS | LONGEST_POLL | {"max_worker_processes": 40} if form == "longest_poll" else SETTINGS
+    pg = make_server(outbox_relay__amqp_url=broker.url(), **settings, **replicas.SOURCE).start()
+    subscriber = make_server(**settings).start()
     source = sources.open_source(make_server(shared_preload_libraries="", timezone="UTC"))
     with ExitStack() as sessions:
         soak = Soak(pg, source, subscriber, receivers, sessions)
         findings = soak.findings
-        if soak.load(seconds):
+        if soak.load(seconds, Probes(pg, sessions, findings) if form == "longest_poll" else None):
             soak.drain()
         else:
             findings.fault("the server restarted", "all sessions ended")
             pg.wait_accepting()
         soak.check_failures()
-    for levels in soak.levels.values() if must_level_off else ():
+    for levels in soak.levels.values() if form == "long" else ():
         levels.check(seconds, findings)
     # Leaks are also reported when a process exits. The replica stops first, or it would log the loss of its source as an error.
     for name, server in ("replica", subscriber), ("server", pg):
