@@ -19,6 +19,7 @@ import destinations
 import drain
 import hot_key
 import instructions
+import lanes
 import latency
 import live
 import neighbours
@@ -51,7 +52,7 @@ def run_capture(pg, rounds):
 
 
 DELIVERY = {"drain": drain, "hot_key": hot_key, "latency": latency, "scale": scale, "consumers": consumers,
-            "destinations": destinations, "slots": slots, "remote": remote, "instructions": instructions}
+            "destinations": destinations, "slots": slots, "remote": remote, "instructions": instructions, "lanes": lanes}
 WITHOUT_BROKER = {
     "receiving": receiving.run, "scheduling": scheduling.run, "citus": sharding.run, "debezium": debezium.run,
     "console": console.run, "webhooks": lambda pg, rounds: webhooks.run(pg, build_programs(), rounds),

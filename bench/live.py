@@ -21,6 +21,8 @@ from latency import consuming
 from methods import METHODS, WITHOUT_MESSAGES, Rig
 
 ROWS, CLIENTS = 1000, 4
+CREATE_TABLE = f"""CREATE TABLE live (id int PRIMARY KEY, version int, name text, body text) WITH (fillfactor = 70);
+                   INSERT INTO live SELECT i, 0, 'bench', repeat('x', 400) FROM generate_series(0, {ROWS - 1}) AS i"""
 UPDATE = "UPDATE live SET version = version + 1 WHERE id = {}"
 FLAT_OUT = 0
 TRANSACTIONS = {50: 200, 500: 1000, 2000: 3000, FLAT_OUT: 6000}      # by rate
@@ -80,8 +82,7 @@ def latency(rig: Rig, method: str, arrived: dict[str, int]) -> float:
 
 
 def measure(rig: Rig, method: str, rates: list[int]) -> dict[int, list[float]]:
-    rig.pg.execute(f"""CREATE TABLE live (id int PRIMARY KEY, version int, name text, body text) WITH (fillfactor = 70);
-                       INSERT INTO live SELECT i, 0, 'bench', repeat('x', 400) FROM generate_series(0, {ROWS - 1}) AS i""")
+    rig.pg.execute(CREATE_TABLE)
     fresh_queues(rig.broker, ["default"])
     figures = {}
     with METHODS[method](rig) as daemons, ExitStack() as stack:
