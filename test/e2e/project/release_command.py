@@ -11,13 +11,14 @@ from harness.waiting import wait_until
 
 pytestmark = pytest.mark.extended       # that part installs git
 
-# Records its call. The file NAME.fail makes it fail, and NAME.hang makes it wait.
+# Records its call. The file NAME.fail makes it fail, NAME.skip makes it skip, and NAME.hang makes it wait.
 STUB = """#!/bin/bash
 [[ $1 != --list ]] || { printf '%s\\n' unit patroni regress pgtap; exit; }
 name=${1:-$(basename "$(dirname "$0")")}
 echo "$name" >> calls
 [[ -z $ROOTS || -e $name.fail ]] || { mkdir -p "$ROOTS/$name"; touch "$ROOTS/$name/package.deb"; }
 [[ ! -e $name.hang ]] || { echo $$ > pid.new; mv pid.new pid; exec sleep 60; }
+[[ ! -e $name.skip ]] || echo "== $name: not run in 0 s =="
 [[ ! -e $name.fail ]]
 """
 PARTS = ["unit", "regress", "pgtap", "faults", "monitor", "fuzz", "image", "git", "readme", "bookworm", "trixie", "forky",
@@ -110,5 +111,7 @@ def test_an_interruption_stops_the_running_part_and_the_next_call_starts_with_it
 
 def test_a_part_that_cannot_run_here_is_named_and_does_not_count_as_passed(checkout):
     checkout.write("bin/id", "#!/bin/sh\necho 1000\n")
+    checkout.write("unit.skip", "")
     assert checkout.run() == (1, PARTS[:6])
     assert "| image | not run: needs root |" in checkout.output
+    assert "| unit | not run: all tests were skipped |" in checkout.output
