@@ -34,6 +34,15 @@ def pull(second, source, dbname="postgres"):
                 second.execute(sql.replace("dbname 'app'", f"dbname '{dbname}'"))
 
 
+def restore(pg, user="ann"):
+    """A session in a copy of the database's schema."""
+    dump = pg.directory / "dump.sql"
+    pg.run_client("pg_dump", "--schema-only", "--no-comments", "--no-acl", "-f", dump, user=user)
+    pg.psql("-c", "CREATE DATABASE restored", user="ann")
+    pg.psql("-f", dump, dbname="restored", user=user)
+    return pg.connect("restored", user)
+
+
 def call(function, table, rule):
     return f"SELECT outbox.{function}({psycopg.sql.quote(table)}, {psycopg.sql.quote(json.dumps(rule))})"
 

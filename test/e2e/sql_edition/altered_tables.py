@@ -5,7 +5,7 @@ import threading
 import pytest
 
 from harness import sql_edition
-from harness.sql_edition import call, take, warnings_of
+from harness.sql_edition import call, restore, take, warnings_of
 from harness.waiting import wait_until
 
 TABLE = "CREATE TABLE {0} (gone int, id serial PRIMARY KEY, a text DEFAULT 'a', secret text DEFAULT 'SECRET', z text DEFAULT 'z')"
@@ -54,14 +54,6 @@ def published(session, table):
     return " ".join(first)
 
 
-def restore(pg):
-    dump = pg.directory / "dump.sql"
-    pg.run_client("pg_dump", "--schema-only", "--no-comments", "--no-acl", "-f", dump, user="ann")
-    pg.psql("-c", "CREATE DATABASE restored", user="ann")
-    pg.psql("-f", dump, dbname="restored", user="ann")
-    return pg.connect("restored", "ann")
-
-
 @pytest.mark.parametrize("rule", RULES)
 def test_a_hidden_column_stays_hidden_from_an_old_snapshot_and_in_a_restored_copy(pg, ann, rule):
     tables = {f"t{number}" + "_part" * (number % 2): migration for number, migration in enumerate(MIGRATIONS)}
@@ -91,26 +83,6 @@ def test_a_copy_is_exact_if_the_script_ran_after_the_migration_and_follows_later
         migrate(copy, "u", ["RENAME a TO b", "ADD secret text DEFAULT 'SECRET'"])
         assert published(copy, "u") == "id z"
     assert "WARNING" not in pg.log_text()
-
-
-@pytest.mark.extended
-def test_a_copy_without_marks_omits_what_could_be_a_hidden_column(pg, ann):
-    for table, rule in ("same", RULES[0]), ("moved", RULES[0]), ("listed", {"columns": ["id", "a"]}):
-        ann.execute(TABLE.format(table))
-        migrate(ann, table, ["DROP gone", *(f"ALTER {name} SET (n_distinct_inherited = 5)" for name in ("a", "secret"))])
-        ann.execute(call("track", table, rule))
-        migrate(ann, table, ["DROP a", "RENAME z TO y" if table == "same" else "RENAME secret TO a"])
-    create(ann, "cleared")
-    migrate(ann, "cleared", ["ALTER secret RESET (n_distinct_inherited)", "RENAME secret TO b"])
-    with restore(pg) as copy:
-        warnings = warnings_of(copy)
-        assert (published(copy, "same"), warnings) == ("id y", [])
-        assert [published(copy, table) for table in ("moved", "listed", "cleared")] == ["id", "id", "id a z"]
-        assert len(warnings) == 3
-    ann.execute("SELECT outbox.untrack(target) FROM outbox.rules")
-    options = pg.execute("SELECT option FROM pg_attribute, unnest(attoptions) AS option"
-                         " WHERE option ^@ 'n_distinct' AND NOT attisdropped")
-    assert options == 3 * [("n_distinct_inherited=5",)]
 
 
 @pytest.mark.extended

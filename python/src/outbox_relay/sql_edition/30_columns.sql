@@ -87,19 +87,20 @@ CREATE OR REPLACE FUNCTION outbox.columns_of(target regclass) RETURNS outbox.tab
 DECLARE
     columns outbox.table_column[] := '{}';
     c outbox.table_column;
+    is_virtual boolean;
 BEGIN
     FOR number IN 1 .. 1600 LOOP
         c.number := number;
         c.name := (pg_identify_object_as_address('pg_class'::regclass, target, number)).object_names[3];
         EXIT WHEN c.name IS NULL;
         CONTINUE WHEN has_column_privilege(target, number::smallint, 'SELECT') IS NULL;     -- dropped
-        CONTINUE WHEN EXISTS (SELECT FROM pg_attribute WHERE attrelid = target AND attnum = number AND attgenerated = 'v');
+        SELECT attgenerated = 'v', substring(attoptions::text FROM '=0e([0-9]{1,9})') INTO is_virtual, c.mark
+          FROM pg_attribute WHERE attrelid = target AND attnum = number;
+        CONTINUE WHEN is_virtual;
         EXECUTE format('SELECT pg_typeof(%1$s), pg_typeof(coalesce(%1$s, NULL))', format('(NULL::%s).%I', target, c.name))
            INTO c.type, c.base_type;
         c.conversion := outbox.conversion_of(c.base_type);
         c.starts_live := outbox.starts_live(target, c);
-        c.mark := (SELECT substring(attoptions::text FROM '=0e([0-9]{1,9})') FROM pg_attribute
-                    WHERE attrelid = target AND attnum = number);
         columns := columns || c;
     END LOOP;
     RETURN columns;

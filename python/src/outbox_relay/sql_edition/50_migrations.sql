@@ -10,6 +10,7 @@ IF NOT is_update THEN
         rule           jsonb,
         table_identity text,
         columns        outbox.table_column[],
+        layout         text,        -- see layout_of()
         vacated_names  text[],      -- former names of excluded columns: the next column of such a name is excluded too
         former_names   text[],      -- of the other columns that the rule has named: the next such column gets a warning
         warning        text
@@ -51,13 +52,16 @@ CREATE OR REPLACE FUNCTION outbox.warning_of(tracking outbox.tracking, sentence 
 RETURN nullif(concat_ws(' ', tracking.warning, sentence || ': ' || nullif(array_to_string(names, ', '), '') || '.'), '');
 
 CREATE OR REPLACE FUNCTION outbox.used_names(rule jsonb) RETURNS text[] LANGUAGE sql STABLE
-RETURN ARRAY(SELECT DISTINCT unnest(outbox.named_columns(rule - 'exclude' - 'ignore')) ORDER BY 1);
+RETURN ARRAY(SELECT DISTINCT unnest(outbox.names_in(rule -> key)) FROM outbox.rule_keys()
+              WHERE kind IN ('column', 'columns', 'column list') AND key NOT IN ('exclude', 'ignore') ORDER BY 1);
 
 -- As in the extension, a new column does not take the place of a former one of its name, because it may mean something else.
 CREATE OR REPLACE FUNCTION outbox.with_former_names(tracking outbox.tracking, was outbox.tracking) RETURNS outbox.tracking
     LANGUAGE plpgsql AS $$
 DECLARE
-    unused CONSTANT text[] := outbox.without(outbox.used_names(was.rule) || was.former_names, outbox.used_names(tracking.rule));
+    unlisted CONSTANT text[] := outbox.without(outbox.names_in(was.rule -> 'columns'), outbox.names_in(tracking.rule -> 'columns'));
+    unused CONSTANT text[] := outbox.without(outbox.used_names(was.rule) || was.former_names,
+                                             outbox.without(outbox.used_names(tracking.rule), unlisted));
 BEGIN
     tracking.former_names := outbox.without(unused, outbox.column_names(tracking.columns));
     tracking.warning := outbox.warning_of(tracking, 'The rule does not use these columns, though it used earlier ones of their names',
@@ -96,46 +100,35 @@ BEGIN
     RETURN tracking;
 END $$;
 
--- Whether a column of this name is still there, behind the same columns except for dropped ones.
-CREATE OR REPLACE FUNCTION outbox.is_in_place(name text, recorded text[], names text[]) RETURNS boolean LANGUAGE sql IMMUTABLE
-RETURN (names[:array_position(names, name)]
-        = outbox.without(recorded[:array_position(recorded, name)], outbox.without(recorded, names))) IS TRUE;
+-- The columns of a copy that could be hidden ones. In a copy that differs from the recorded table, only marks are proof: a
+-- column is cleared by its own mark, or because all hidden columns have theirs. A missing mark may have been reset.
+--
+-- Names are trusted in a copy that does not differ, or no table without marks would survive a restore. The constraint of a key
+-- stands in for a mark that it never had.
+CREATE OR REPLACE FUNCTION outbox.suspect_columns(was outbox.tracking, target regclass, columns outbox.table_column[])
+    RETURNS text[] LANGUAGE sql STABLE
+RETURN ARRAY(
+    WITH recorded AS (SELECT old.name, c.name AS proven_name, outbox.is_traceable(old, columns)
+                        FROM unnest(was.columns) AS old LEFT JOIN unnest(columns) AS c USING (mark))
+    SELECT name FROM unnest(columns)
+     WHERE (was.layout IS DISTINCT FROM outbox.layout_of(target, columns)
+            OR EXISTS (SELECT FROM recorded WHERE is_traceable AND proven_name IS DISTINCT FROM name))
+       AND name NOT IN (SELECT proven_name FROM recorded WHERE proven_name IS NOT NULL)
+       AND EXISTS (SELECT FROM recorded WHERE proven_name IS NULL AND NOT outbox.is_published(was.rule, name)
+                                           OR NOT is_traceable AND was.rule -> 'columns' ? name)    -- a list hides new columns too
+       AND name NOT IN (SELECT name FROM recorded WHERE NOT is_traceable AND was.rule -> 'entity_id' ? name
+                                                    AND name = ANY (outbox.key_of(target, columns))));
 
--- The columns of a copy that could be a hidden one under another name.
-CREATE OR REPLACE FUNCTION outbox.suspect_columns(was outbox.tracking, columns outbox.table_column[]) RETURNS text[]
-    LANGUAGE plpgsql AS $$
-DECLARE
-    recorded CONSTANT text[] := outbox.column_names(was.columns);
-    names CONSTANT text[] := outbox.column_names(columns);
-    unmarked CONSTANT text[] := ARRAY(SELECT name FROM unnest(was.columns) AS c WHERE NOT outbox.is_traceable(c, columns));
-BEGIN
-    -- Without marks, a hidden column that has left its place could be any column.
-    IF (was.rule -> 'columns' ?| unmarked OR was.rule -> 'exclude' ?| unmarked) AND EXISTS (
-        SELECT FROM unnest(unmarked) AS name
-         WHERE NOT outbox.is_published(was.rule, name) AND NOT outbox.is_in_place(name, recorded, names)) THEN
-        RETURN names;
-    END IF;
-    -- A mark is gone with its column, or because a user has reset the option. Columns never move to a later place.
-    RETURN outbox.without(names[:(SELECT max(array_position(recorded, name)) FROM unnest(was.columns)
-                                   WHERE was.rule -> 'exclude' ? name
-                                     AND mark NOT IN (SELECT mark FROM unnest(columns) WHERE mark IS NOT NULL))], recorded);
-END $$;
-
-CREATE OR REPLACE FUNCTION outbox.without_suspects(tracking outbox.tracking, was outbox.tracking) RETURNS outbox.tracking
-    LANGUAGE plpgsql AS $$
-DECLARE
-    lost CONSTANT text[] := ARRAY(
-        SELECT name FROM unnest(was.columns) AS c
-         WHERE name = ANY (outbox.named_columns(was.rule)) AND NOT outbox.is_traceable(c, tracking.columns)
-           AND name <> ALL (outbox.column_names(tracking.columns)));
-    suspects CONSTANT text[] := ARRAY(
-        SELECT name FROM unnest(outbox.suspect_columns(was, tracking.columns)) AS name
-         WHERE outbox.is_published(tracking.rule, name) AND NOT tracking.rule -> 'entity_id' ? name);
+CREATE OR REPLACE FUNCTION outbox.without_suspects(tracking outbox.tracking, was outbox.tracking, suspects text[])
+    RETURNS outbox.tracking LANGUAGE plpgsql AS $$
 BEGIN
     tracking.rule := outbox.hiding(tracking.rule, suspects);
-    tracking.warning := outbox.warning_of(tracking, 'The restored table lacks these columns of its rule', lost);
+    tracking.warning := outbox.warning_of(tracking, 'The restored table lacks these columns of its rule', ARRAY(
+        SELECT name FROM unnest(was.columns) AS c
+         WHERE name = ANY (tracking.former_names) AND NOT outbox.is_traceable(c, tracking.columns)));
     tracking.warning := outbox.warning_of(tracking, 'These columns of the restored table could be hidden ones, and are left out',
-                                          suspects);
+                                          ARRAY(SELECT name FROM unnest(suspects) AS name
+                                                 WHERE outbox.is_published(was.rule, name)));
     RETURN tracking;
 END $$;
 
@@ -146,12 +139,16 @@ DECLARE
     columns CONSTANT outbox.table_column[] := outbox.columns_of(target);
     names CONSTANT text[] := outbox.column_names(columns);
     is_copy CONSTANT boolean := was.table_identity <> outbox.identity_of(target);
-    current_names CONSTANT jsonb := outbox.current_names(was.columns, columns, is_copy);
-    added CONSTANT text[] := outbox.without(names, ARRAY(SELECT value FROM jsonb_each_text(current_names)));
+    -- A suspect is neither a known nor a new column, so that no key of the rule, such as "workspace_id", can publish it.
+    suspects CONSTANT text[] := CASE WHEN is_copy THEN outbox.suspect_columns(was, target, columns) ELSE '{}' END;
+    cleared CONSTANT outbox.table_column[] := ARRAY(SELECT c FROM unnest(columns) AS c WHERE name <> ALL (suspects));
+    current_names CONSTANT jsonb := outbox.current_names(was.columns, cleared, is_copy);
+    added CONSTANT text[] := outbox.without(names, suspects || ARRAY(SELECT value FROM jsonb_each_text(current_names)));
     hidden_names CONSTANT text[] := outbox.names_in(was.rule -> 'exclude') || was.vacated_names;
 BEGIN
     tracking.table_identity := outbox.identity_of(target);
     tracking.columns := columns;
+    tracking.layout := outbox.layout_of(target, columns);
     tracking.vacated_names := outbox.without(hidden_names, names);
     tracking.rule := outbox.refilled_rule(outbox.renamed_rule(was.rule, current_names, added), was.rule);
     tracking := outbox.with_former_names(tracking, was);
@@ -161,7 +158,7 @@ BEGIN
         tracking := outbox.without_new_secrets(tracking, target, added);
     END IF;
     IF is_copy THEN
-        tracking := outbox.without_suspects(tracking, was);
+        tracking := outbox.without_suspects(tracking, was, suspects);
     END IF;
     IF cardinality(outbox.names_in(tracking.rule -> 'entity_id')) < cardinality(outbox.names_in(was.rule -> 'entity_id')) THEN
         tracking := outbox.with_new_key(tracking, target);

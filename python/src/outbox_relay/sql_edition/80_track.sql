@@ -151,6 +151,7 @@ BEGIN
     t.function_name := CASE WHEN outbox.has_own_function(target) THEN was.function_name ELSE outbox.new_function_name(target) END;
     t.table_identity := outbox.identity_of(target);
     t.columns := outbox.columns_of(target);
+    t.layout := outbox.layout_of(target, t.columns);
     t.rule := outbox.parse_rule(target, CASE WHEN merges THEN outbox.merged_rule(was.rule, given) ELSE given END, t.columns);
     t.vacated_names := coalesce(was.vacated_names, '{}');
     t.former_names := coalesce(was.former_names, '{}');
@@ -173,7 +174,7 @@ BEGIN
     PERFORM outbox.drop_unused_functions();
     t := outbox.new_tracking(target, given, merges);
     PERFORM outbox.refuse_unsupported_keys(target, t.rule);
-    IF t = outbox.stored_tracking(outbox.function_of(target)) AND outbox.missing_marks(target, t.rule, t.columns) = '{}'
+    IF t = outbox.stored_tracking(outbox.function_of(target)) AND outbox.missing_marks(target, t.columns) = '{}'
        AND outbox.missing_triggers(target, t.function_name, NOT merges) = '{}' THEN
         RETURN t.rule;
     END IF;
@@ -183,7 +184,7 @@ BEGIN
     PERFORM outbox.check_privileges(target);
     t := outbox.new_tracking(target, given, merges);
     PERFORM outbox.advise(target, t, (outbox.tracking_of(target)).rule);
-    PERFORM outbox.try_to_alter(target, outbox.missing_marks(target, t.rule, t.columns));
+    PERFORM outbox.try_to_alter(target, outbox.missing_marks(target, t.columns));
     t.columns := outbox.columns_of(target);
     PERFORM outbox.write_function(target, t);
     PERFORM outbox.restrict_function(target, to_regprocedure(format('outbox.%I()', t.function_name)));
