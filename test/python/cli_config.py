@@ -1,6 +1,7 @@
 """`outbox-relay config` with a server."""
 
 import json
+import sys
 
 import pytest
 
@@ -83,3 +84,18 @@ def test_a_plan_warns_of_events_that_have_not_reached_a_pruned_webhook(command, 
     resting.execute("SELECT outbox.emit('a.b', '{}')")
     file.write_text("webhooks: {}")
     assert "discards its share of the 1 events" in command.error("config", "plan", file, "--prune", code=0)
+
+
+def test_apply_gives_up_behind_an_open_transaction(command, resting, file):
+    resting.execute("SELECT outbox.create_webhook('a', 'http://127.0.0.1:1')")
+    file.write_text("webhooks: {a: {url: 'http://127.0.0.1:2'}}")
+    with resting.connect() as other, other.transaction():
+        other.execute("SELECT outbox.pause_destination('webhook', 'a')")
+        assert "held a lock for 0.1 s" in command.error("config", "apply", file, "--lock-timeout=0.1")
+    assert len(command.json("config", "apply", file)) == 1
+
+
+def test_only_config_needs_pyyaml(command, resting, monkeypatch):
+    monkeypatch.setitem(sys.modules, "yaml", None)
+    assert "up to date" in command("upgrade")
+    assert "needs the modules yaml" in command.error("config", "export")

@@ -17,7 +17,8 @@ __all__ = ["main", "make_parser"]
 
 
 def check_installed(command: str) -> None:
-    extra, modules = ("console", ["flask", "flask_wtf", "waitress"]) if command == "console" else ("cli", ["yaml"])
+    extra = "console" if command == "console" else "cli"
+    modules = {"console": ["flask", "flask_wtf", "waitress"], "config": ["yaml"]}.get(command, [])
     if missing := [name for name in ("psycopg", *modules) if find_spec(name) is None]:
         raise Failure(f"this command needs the modules {', '.join(missing)}",
                       f"Install this package again with its extra. In a checkout: pip install './python[{extra}]'")

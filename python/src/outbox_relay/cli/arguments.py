@@ -57,6 +57,11 @@ def add_client(commands: Any, name: str, summary: str, module: str | None = None
     return parser
 
 
+def add_lock_timeout(parser: ArgumentParser) -> None:
+    parser.add_argument("--lock-timeout", type=seconds, default=5, metavar="SECONDS",
+                        help="how long to wait for each lock (default: %(default)s)")
+
+
 def add_reading(commands: Any) -> None:
     add_client(commands, "status", "show the problems and the destinations; exit with 4 if degraded, and 5 if failing")
     tail = add_client(commands, "tail", "print events as they commit, without consuming them")
@@ -78,6 +83,7 @@ def add_config(commands: Any) -> None:
     for step in (plan, add_client(steps, "apply", "make the database match a file", "config")):
         step.add_argument("file", help="YAML or JSON, with ${NAME} for an environment variable; - is the standard input")
         step.add_argument("--prune", action="store_true", help="drop what the file's sections lack, with its undelivered events")
+        add_lock_timeout(step)
 
 
 def add_repairs(commands: Any) -> None:
@@ -97,8 +103,7 @@ def add_repairs(commands: Any) -> None:
 def add_upgrade(commands: Any) -> None:
     upgrade = add_client(commands, "upgrade", "update the extension to the version that the server has installed")
     upgrade.add_argument("--all", action="store_true", help="in every database that has it")
-    upgrade.add_argument("--lock-timeout", type=seconds, default=5, metavar="SECONDS",
-                         help="how long to wait for each lock (default: %(default)s)")
+    add_lock_timeout(upgrade)
 
 
 def add_console(commands: Any) -> None:

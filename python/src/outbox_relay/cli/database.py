@@ -87,6 +87,17 @@ def transaction(connection: Connection) -> Iterator[None]:
         yield
 
 
+@contextmanager
+def limited_lock_waits(connection: Connection, seconds: float) -> Iterator[None]:
+    """Use it inside a transaction. While that waits for a lock, other sessions queue behind it."""
+    connection.execute(f"SET LOCAL lock_timeout = {round(seconds * 1000)}")
+    try:
+        yield
+    except errors.LockNotAvailable:
+        raise Failure(f"another session has held a lock for {seconds:g} s",
+                      "Try again when its transaction has ended, or raise --lock-timeout.") from None
+
+
 def query(connection: Connection, sql: str, /, **values: object) -> list[Row]:
     return connection.execute(sql, values).fetchall()
 

@@ -5,7 +5,7 @@ from argparse import Namespace
 from psycopg import errors
 
 from outbox_relay.admin.session import Connection, Row
-from outbox_relay.cli.database import NOT_INSTALLED, VERSIONS, Server, query, transaction
+from outbox_relay.cli.database import NOT_INSTALLED, VERSIONS, Server, limited_lock_waits, query, transaction
 from outbox_relay.cli.exits import Exit, Failure
 from outbox_relay.cli.output import print_rows, warn
 
@@ -18,13 +18,9 @@ DATABASES = """
 def update(connection: Connection, target: str, lock_timeout: float) -> str:
     """Returns the new version."""
     try:
-        with transaction(connection):
-            connection.execute(f"SET LOCAL lock_timeout = {round(lock_timeout * 1000)}")
+        with transaction(connection), limited_lock_waits(connection, lock_timeout):
             connection.execute(f"ALTER EXTENSION outbox_relay UPDATE {target}")
             return str(query(connection, VERSIONS)[0]["installed_version"])
-    except errors.LockNotAvailable:
-        raise Failure(f"another session has held a lock for {lock_timeout:g} s",
-                      "Try again when its transaction has ended, or raise --lock-timeout.") from None
     except errors.UndefinedFunction as error:
         raise Failure(str(error.diag.message_primary), "Restart PostgreSQL, so that it loads the new library.") from None
 

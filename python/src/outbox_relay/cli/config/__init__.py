@@ -6,7 +6,7 @@ from argparse import Namespace
 from outbox_relay.admin.session import Row
 from outbox_relay.cli.config import files, yaml_format
 from outbox_relay.cli.config.document import Document, Mistake, escape_variables
-from outbox_relay.cli.database import Server, query, transaction
+from outbox_relay.cli.database import Server, limited_lock_waits, query, transaction
 from outbox_relay.cli.exits import Exit, Failure
 from outbox_relay.cli.json_text import Verbatim, to_json
 from outbox_relay.cli.output import print_json, print_rows, warn
@@ -60,7 +60,8 @@ def apply(options: Namespace, dry_run: bool) -> Exit:
         if not query(connection, KEEP_OUT_OF_LOG):
             raise Failure("only a superuser can plan or apply a configuration", "Choose another role with -U or PGUSER.")
         config = to_json(document.content)
-        changes = query(connection, APPLY, config=config, dry_run=dry_run, prune=options.prune)
+        with limited_lock_waits(connection, options.lock_timeout):
+            changes = query(connection, APPLY, config=config, dry_run=dry_run, prune=options.prune)
         kept = query(connection, KEPT, config=config)
     print_rows(changes, options.json)
     warn_of_kept(kept, changes)
