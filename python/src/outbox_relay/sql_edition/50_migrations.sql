@@ -103,8 +103,7 @@ END $$;
 -- The columns of a copy that could be hidden ones. In a copy that differs from the recorded table, only marks are proof: a
 -- column is cleared by its own mark, or because all hidden columns have theirs. A missing mark may have been reset.
 --
--- Names are trusted in a copy that does not differ, or no table without marks would survive a restore. The constraint of a key
--- stands in for a mark that it never had.
+-- Names are trusted in a copy that does not differ, or no table without marks would survive a restore.
 CREATE OR REPLACE FUNCTION outbox.suspect_columns(was outbox.tracking, target regclass, columns outbox.table_column[])
     RETURNS text[] LANGUAGE sql STABLE
 RETURN ARRAY(
@@ -115,9 +114,7 @@ RETURN ARRAY(
             OR EXISTS (SELECT FROM recorded WHERE is_traceable AND proven_name IS DISTINCT FROM name))
        AND name NOT IN (SELECT proven_name FROM recorded WHERE proven_name IS NOT NULL)
        AND EXISTS (SELECT FROM recorded WHERE proven_name IS NULL AND NOT outbox.is_published(was.rule, name)
-                                           OR NOT is_traceable AND was.rule -> 'columns' ? name)    -- a list hides new columns too
-       AND name NOT IN (SELECT name FROM recorded WHERE NOT is_traceable AND was.rule -> 'entity_id' ? name
-                                                    AND name = ANY (outbox.key_of(target, columns))));
+                                           OR NOT is_traceable AND was.rule -> 'columns' ? name));  -- a list hides new columns too
 
 CREATE OR REPLACE FUNCTION outbox.without_suspects(tracking outbox.tracking, was outbox.tracking, suspects text[])
     RETURNS outbox.tracking LANGUAGE plpgsql AS $$
