@@ -18,7 +18,7 @@ from latency import consuming
 from methods import Rig
 
 SETTINGS = {"max_worker_processes": "48", "fsync": "on", "synchronous_commit": "on", "track_commit_timestamp": "on"}
-LARGE_EVENTS = 3000
+LARGE_EVENTS = 10_000
 # Each word comes twice, so the server compresses the payload and still stores it out of line.
 EMIT_LARGE = """SELECT count(outbox.emit(%s, payload, 'thing', key::text))
                   FROM (SELECT jsonb_agg(repeat(md5(i::text), 2)) FROM generate_series(1, 150) AS i) AS large (payload),

@@ -37,6 +37,8 @@ TEST(ReadPace, TheReadsOfABacklogLeaveNoDebt)
     for (int read = 0; read < 1000; ++read)
         pace.count_read(start);
     EXPECT_EQ(pace.next(), start + 2ms);
+    pace.count_read(start, true);
+    EXPECT_EQ(pace.next(), start + 4ms);
 }
 
 } // namespace

@@ -111,7 +111,7 @@ bool LogSource::read(std::size_t room)
     ledger_.add_filtered(passed.filtered);
     caught_up_ = end == log::WindowReader::Chunk::all_read;
     read_at_ = now.steady;
-    pace_.count_read(now.steady);
+    pace_.count_read(now.steady, passed.other_lanes);
     // Without a record, the events passed over would count as backlog.
     if (passed.filtered.total() > 0 || passed.other_lanes || reader_.at_limit() || reader_.position().open)
         lane_.place.progress_recorded = false;
