@@ -1,6 +1,7 @@
 #include "consumer/batch.hpp"
 
 #include "consumer/parked_queries.hpp"
+#include "log/event_kind.hpp"
 #include "log/read/window.hpp"
 #include "pg/settings.hpp"
 #include "relay/lane/lane_config.hpp"
@@ -228,7 +229,7 @@ bool BatchReader::is_wanted(const log::EventView &head)
 {
     const bool passes = relay_.options->filter.passes(head);
     if (!passes)
-        worker::ignore_kind(slot_, head);
+        worker::ignore_kind(slot_, log::kind_of(head));
     if (relay::lane_of(relay::ordering_key_of(head), head.id, relay_.lanes) != batch_.lane) {
         ++batch_.passed;
         return false;

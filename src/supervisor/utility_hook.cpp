@@ -211,7 +211,7 @@ void on_utility(PlannedStmt *planned, const char *text, bool read_only_tree, Pro
         announce_relay_change();
     }
     if (wakes_lanes) {
-        worker::wake_lanes({});
+        worker::wake_lanes({}, {});
         worker::set_alarm_after_commit_prepared();
     }
     if (restores)

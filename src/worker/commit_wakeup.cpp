@@ -1,7 +1,6 @@
 #include "worker/commit_wakeup.hpp"
 
-#include "log/event_kind.hpp"
-#include "log/key_hash.hpp"
+#include "base/key_hash.hpp"
 #include "worker/registry.hpp"
 
 namespace outbox::worker {
@@ -47,7 +46,7 @@ struct LaneInterest {
     {
         const int count = lanes;
         return count <= 1 || keys.empty() ||
-               std::ranges::any_of(keys, [&](std::uint64_t key) { return log::lane_of_key(key, count) == lane; });
+               std::ranges::any_of(keys, [&](std::uint64_t key) { return lane_of_key(key, count) == lane; });
     }
 
     bool wants_any_kind(std::span<const std::uint32_t> kinds) const
@@ -78,13 +77,13 @@ pg::SharedArea lane_interests_area()
             mul_size(sizeof(LaneInterest), static_cast<Size>(relay::registry_capacity())), attach, 0};
 }
 
-void wake_lanes(const log::WrittenEvents &written)
+void wake_lanes(std::span<const std::uint32_t> kinds, std::span<const std::uint64_t> keys)
 {
     relay::for_each_slot(relay::WorkerKind::keeper, MyDatabaseId,
                          [](relay::WorkerSlot &entry, int) { notify(entry, true); });
     relay::for_each_slot(relay::WorkerKind::lane, MyDatabaseId, [&](relay::WorkerSlot &entry, int slot) {
         const LaneInterest &interest = interests[slot];
-        notify(entry, interest.has_any_key(written.keys, entry.key.shard) && interest.wants_any_kind(written.kinds));
+        notify(entry, interest.has_any_key(keys, entry.key.shard) && interest.wants_any_kind(kinds));
     });
 }
 
@@ -115,9 +114,9 @@ void declare_interest(int slot, std::size_t filter_hash, int lanes)
     notify(relay::lane_entry(slot), true);
 }
 
-void ignore_kind(int slot, const log::EventView &event)
+void ignore_kind(int slot, std::uint32_t kind)
 {
-    interests[slot].ignored.add(log::kind_of(event.event_type, event.entity_type.value_or(""), event.initiator_type));
+    interests[slot].ignored.add(kind);
 }
 
 } // namespace outbox::worker

@@ -6,15 +6,17 @@
 // costs only latency.
 #pragma once
 
-#include "log/write/written_events.hpp"
 #include "pg/shared_area.hpp"
+
+#include <span>
 
 namespace outbox::worker {
 
 pg::SharedArea lane_interests_area();
 
-// After a commit that wrote events. Also wakes a keeper that awaits the first event.
-void wake_lanes(const log::WrittenEvents &written);
+// After a commit that wrote events of these kinds and keys; empty: of any. Also wakes a keeper that awaits the first
+// event.
+void wake_lanes(std::span<const std::uint32_t> kinds, std::span<const std::uint64_t> keys);
 
 // In a worker, before it takes the snapshot for reading the log, so that any later commit wakes it.
 void await_commits();
@@ -23,6 +25,6 @@ void ignore_commits();
 
 // In the lane. Its list starts empty whenever the hash of the filter or the number of lanes changes.
 void declare_interest(int slot, std::size_t filter_hash, int lanes);
-void ignore_kind(int slot, const log::EventView &event);
+void ignore_kind(int slot, std::uint32_t kind);
 
 } // namespace outbox::worker

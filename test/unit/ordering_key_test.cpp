@@ -1,6 +1,6 @@
 #include "relay/message/ordering_key.hpp"
 
-#include "log/key_hash.hpp"
+#include "base/key_hash.hpp"
 #include "sample_event.hpp"
 
 #include <gtest/gtest.h>
@@ -12,8 +12,6 @@
 
 namespace outbox::relay {
 namespace {
-
-using log::lane_of_key;
 
 log::EventView event_of(const char *entity_type, const char *entity_id)
 {

@@ -1,8 +1,8 @@
 #include "log/write/written_events.hpp"
 
+#include "base/key_hash.hpp"
 #include "log/commit_time.hpp"
 #include "log/event_kind.hpp"
-#include "log/key_hash.hpp"
 #include "pg/text_view.hpp"
 
 extern "C" {
@@ -12,7 +12,7 @@ extern "C" {
 
 namespace outbox::log {
 
-void (*on_events_committed)(const WrittenEvents &);
+void (*on_events_committed)(std::span<const std::uint32_t>, std::span<const std::uint64_t>);
 
 namespace {
 
@@ -50,7 +50,7 @@ void on_transaction_end(XactEvent event, void *)
     if (event == XACT_EVENT_PRE_COMMIT)
         note_commit(GetTopFullTransactionId());
     if (event == XACT_EVENT_COMMIT && on_events_committed != nullptr)
-        on_events_committed({written_kinds.values(), written_keys.values()});
+        on_events_committed(written_kinds.values(), written_keys.values());
     if (event == XACT_EVENT_COMMIT || event == XACT_EVENT_ABORT || event == XACT_EVENT_PREPARE) {
         written_kinds.clear();
         written_keys.clear();

@@ -8,15 +8,10 @@
 
 namespace outbox::log {
 
-// An empty list stands for any value.
-struct WrittenEvents {
-    std::span<const std::uint32_t> kinds; // event_kind.hpp
-    std::span<const std::uint64_t> keys;  // key_hash.hpp; the ID of an event without a key
-};
-
 // Called once after the commit of a transaction that wrote events: they are visible then. Must not raise an
-// error. Null: nothing is called.
-extern void (*on_events_committed)(const WrittenEvents &written);
+// error. Null: nothing is called. It gets their kinds (event_kind.hpp), and the hashes of their keys, or the ID of an
+// event without one. An empty list stands for any value.
+extern void (*on_events_committed)(std::span<const std::uint32_t> kinds, std::span<const std::uint64_t> keys);
 
 void note_event_written(const NewEvent &event, EventId id);
 

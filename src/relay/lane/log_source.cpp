@@ -1,5 +1,6 @@
 #include "relay/lane/log_source.hpp"
 
+#include "log/event_kind.hpp"
 #include "pg/settings.hpp"
 #include "relay/message/audience.hpp"
 #include "relay/store/claim_board.hpp"
@@ -65,7 +66,7 @@ bool LogSource::is_wanted(const log::EventView &head, Passed &passed) const
     if (lane_.config.options.filter.passes(head))
         return true;
     passed.filtered.add(head.id, head.event_type);
-    worker::ignore_kind(lane_.slot, head);
+    worker::ignore_kind(lane_.slot, log::kind_of(head));
     return false;
 }
 

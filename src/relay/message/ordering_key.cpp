@@ -1,6 +1,6 @@
 #include "relay/message/ordering_key.hpp"
 
-#include "log/key_hash.hpp"
+#include "base/key_hash.hpp"
 
 namespace outbox::relay {
 
@@ -9,12 +9,12 @@ OrderingKey ordering_key_of(const log::EventView &event)
     const auto &key = event.ordering_key ? event.ordering_key : event.entity_id;
     if (!key)
         return std::nullopt;
-    return log::key_hash(event.entity_type.value_or(""), *key);
+    return key_hash(event.entity_type.value_or(""), *key);
 }
 
 int lane_of(const OrderingKey &key, log::EventId id, int lanes)
 {
-    return log::lane_of_key(key.value_or(static_cast<std::uint64_t>(id.value)), lanes);
+    return lane_of_key(key.value_or(static_cast<std::uint64_t>(id.value)), lanes);
 }
 
 } // namespace outbox::relay

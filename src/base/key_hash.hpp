@@ -4,7 +4,7 @@
 
 #include "base/fnv1a.hpp"
 
-namespace outbox::log {
+namespace outbox {
 
 // Of UTF-8 text, which never contains the byte that ends each part.
 constexpr std::uint64_t key_hash(std::string_view entity_type, std::string_view key)
@@ -21,4 +21,4 @@ constexpr int lane_of_key(std::uint64_t key, int lanes)
     return static_cast<int>((key ^ (key >> 31)) % static_cast<std::uint64_t>(lanes));
 }
 
-} // namespace outbox::log
+} // namespace outbox
