@@ -153,6 +153,16 @@ def test_the_examples_of_a_guide_run(pg, page, receiver):
     run_page(pg, page, receiver=receiver)
 
 
+def test_the_checklist_ends_healthy_and_its_roles_can_do_their_work(brokerless):
+    pg = brokerless
+    work = {"app": "SELECT outbox.emit('order.paid', '{}')", "oncall": "SELECT count(*) FROM outbox.dead_letters",
+            "backup": "SELECT count(*) FROM outbox.webhook", "prometheus": "SELECT outbox.metrics()"}
+    pg.execute("".join(f"CREATE ROLE {role};" for role in work))
+    assert run_page(pg, "how-to/going-live.md", "-qAt").endswith("ok|{}\n")
+    for role, statement in work.items():
+        run_sql(pg, f"SET ROLE {role}; {statement}")
+
+
 def test_the_examples_on_dead_letters_deliver_one(pg, receiver):
     pg.execute("CREATE EXTENSION outbox_relay; CREATE TABLE issues (id int PRIMARY KEY); SELECT outbox.track('issues')")
     receiver.answer = lambda request: 400
