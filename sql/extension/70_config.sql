@@ -78,9 +78,9 @@ BEGIN
         IF undelivered > 0 THEN
             RAISE WARNING 'dropping %."%" discards % of its events', section, name, undelivered;
         END IF;
-        IF section = 'webhooks' AND (SELECT paused FROM outbox.relay AS r WHERE r.name = 'outbox.webhooks') THEN
-            RAISE WARNING 'dropping webhooks."%" discards its share of the % events in the paused relay "outbox.webhooks"',
-                          name, (SELECT sum(backlog) FROM outbox.stats() WHERE relay = 'outbox.webhooks');
+        undelivered := (SELECT sum(backlog) FROM outbox.stats() WHERE section = 'webhooks' AND relay = 'outbox.webhooks');
+        IF undelivered > 0 THEN
+            RAISE WARNING 'dropping webhooks."%" discards its share of the % events in the relay "outbox.webhooks"', name, undelivered;
         END IF;
     END IF;
     CASE section

@@ -80,7 +80,6 @@ def test_what_stays_different_from_the_file_is_named(command, resting, file, mon
 def test_a_plan_warns_of_events_that_have_not_reached_a_pruned_webhook(command, resting, file):
     resting.execute("SELECT outbox.create_webhook('a', 'http://127.0.0.1:1')")
     assert "outbox.webhooks" not in command("pause", "*")
-    command("pause", "outbox.webhooks")
     resting.execute("SELECT outbox.emit('a.b', '{}')")
     file.write_text("webhooks: {}")
     assert "discards its share of the 1 events" in command.error("config", "plan", file, "--prune", code=0)
