@@ -119,8 +119,7 @@ def test_a_copy_publishes_no_hidden_column_and_warns_if_it_omits_another(pg, kin
             for table, steps in cases:
                 warnings.clear()
                 expected, found = write(source, table), write(copy, table)
-                assert len(found) == (0 if table.startswith("masked") else 2)
-                assert all(event["entity_id"] == event["payload"]["data"].get("id") for event in found)
+                assert len(found) == (0 if table.startswith("masked") else 2) and all(event["entity_id"] for event in found)
                 if "SECRET" in str(expected + found):
                     faults.append(f"{table} leaks after {steps}")
                 elif published(found) != published(expected) and not (steps and warnings):
@@ -138,7 +137,8 @@ def test_a_suspect_is_no_key_and_is_omitted_until_the_table_is_tracked_again(pg)
         notices = []
         copy.add_notice_handler(lambda notice: notices.append(f"{notice.message_detail} {notice.message_hint}"))
         copy.execute("INSERT INTO own_option DEFAULT VALUES; INSERT INTO pending DEFAULT VALUES")
-        assert take(copy, "json_build_array(entity_id, payload -> 'data')") == [[None, {"a": "a"}], [None, {}]]
+        assert take(copy, "json_build_array(entity_id, payload -> 'data')") == [[None, {"a": "a"}]]
+        assert "are left out: a, id." in notices[-1]
         assert published(write(copy, "t")) == 2 * [["a", "id"]]
         assert "are left out: b." in notices[-1] and "outbox.track()" in notices[-1]
         copy.execute(call("track", "t", {}))

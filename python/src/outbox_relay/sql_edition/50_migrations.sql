@@ -100,6 +100,16 @@ BEGIN
     RETURN tracking;
 END $$;
 
+-- The columns of a key that never had marks, if they still have their names, built-in types and constraint, and no later place.
+-- Without them, any new column would leave the copy of such a table without events.
+CREATE OR REPLACE FUNCTION outbox.unchanged_key(was outbox.tracking, target regclass, columns outbox.table_column[])
+    RETURNS text[] LANGUAGE sql STABLE
+RETURN ARRAY(
+    SELECT name FROM unnest(was.columns) AS old JOIN unnest(columns) AS c USING (name)
+     WHERE NOT outbox.is_traceable(old, columns) AND was.rule -> 'entity_id' ? name AND name = ANY (outbox.key_of(target, columns))
+       AND (old.base_type = c.base_type OR NOT (outbox.is_built_in(old.base_type) OR outbox.is_built_in(c.base_type)))
+       AND array_position(outbox.column_names(columns), name) <= array_position(outbox.column_names(was.columns), name));
+
 -- The columns of a copy that could be hidden ones. In a copy that differs from the recorded table, only marks are proof: a
 -- column is cleared by its own mark, or because all hidden columns have theirs. A missing mark may have been reset.
 --
@@ -114,7 +124,8 @@ RETURN ARRAY(
             OR EXISTS (SELECT FROM recorded WHERE is_traceable AND proven_name IS DISTINCT FROM name))
        AND name NOT IN (SELECT proven_name FROM recorded WHERE proven_name IS NOT NULL)
        AND EXISTS (SELECT FROM recorded WHERE proven_name IS NULL AND NOT outbox.is_published(was.rule, name)
-                                           OR NOT is_traceable AND was.rule -> 'columns' ? name));  -- a list hides new columns too
+                                           OR NOT is_traceable AND was.rule -> 'columns' ? name)    -- a list hides new columns too
+       AND name <> ALL (outbox.unchanged_key(was, target, columns)));
 
 CREATE OR REPLACE FUNCTION outbox.without_suspects(tracking outbox.tracking, was outbox.tracking, suspects text[])
     RETURNS outbox.tracking LANGUAGE plpgsql AS $$
