@@ -92,7 +92,9 @@ text *as_json(text *payload)
 // left other tables of the entity type alone.
 Jsonb *headers_in(const char *json)
 {
-    if (strcmp(json, psprintf("{\"%s\": true}", log::partial_header)) == 0)
+    constexpr std::string_view only_partial = R"({"outbox-partial": true})";
+    static_assert(only_partial.substr(2).starts_with(log::partial_header));
+    if (json == only_partial)
         return with_own_header(nullptr, log::partial_header, "true");
     return take_headers(DatumGetJsonbP(DirectFunctionCall1(jsonb_in, CStringGetDatum(json))));
 }

@@ -125,6 +125,8 @@ const PortalData *client_portal()
 {
     if (ActivePortal == nullptr || debug_query_string == nullptr)
         return nullptr;
+    if (likely(ActivePortal->name[0] == '\0' && ActivePortal->status == PORTAL_ACTIVE))
+        return ActivePortal; // this runs for every row, so the usual case needs no lookup
     if (const PortalData *unnamed = GetPortalByName(""); unnamed != nullptr && unnamed->status == PORTAL_ACTIVE)
         return unnamed;
     return strcmp(ActivePortal->sourceText, debug_query_string) == 0 ? ActivePortal : nullptr;
