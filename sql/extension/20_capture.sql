@@ -126,3 +126,12 @@ COMMENT ON FUNCTION outbox.adopt IS
 CREATE OR REPLACE FUNCTION outbox.adopted_row() RETURNS trigger
     LANGUAGE c AS 'MODULE_PATHNAME', 'outbox_adopted_row';
 COMMENT ON FUNCTION outbox.adopted_row IS 'Internal. Trigger function of adopted tables.';
+
+CREATE OR REPLACE FUNCTION outbox.table_without_ids() RETURNS regclass
+    LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+    SELECT min(tgrelid)::regclass FROM pg_trigger, decode('00', 'hex') AS separator
+     WHERE tgfoid = 'outbox.adopted_row'::regproc AND tgparentid = 0
+       AND position(separator || 'no_deduplication' || separator IN separator || tgargs) > 0
+$$;
+COMMENT ON FUNCTION outbox.table_without_ids IS
+    'Internal. Returns an adopted table whose event IDs are not recorded in outbox.emitted, or null if there is none.';

@@ -36,9 +36,10 @@ CREATE OR REPLACE FUNCTION outbox.trace_webhooks(event_id uuid, id bigint, queui
         -- A deferred event that has left the log is lost, even if the worker has not counted it yet.
         SELECT DISTINCT ON (webhook_id) *
           FROM (SELECT webhook_id, CASE WHEN $2 IS NULL THEN 'dropped' ELSE 'parked' END, queued_at
-                  FROM outbox.webhook_deferred, outbox.event_number($1) AS number WHERE lowest_id <= number AND number = ANY (ids)
+                  FROM outbox.webhook_deferred, coalesce($2, outbox.event_number($1)) AS number WHERE lowest_id <= number AND number = ANY (ids)
                 UNION ALL
-                SELECT * FROM outbox.undelivered_at(outbox.event_number($1))) AS found (webhook_id, state, since)
+                SELECT u.* FROM (SELECT $2 UNION SELECT outbox.event_number($1)) AS n (number), outbox.undelivered_at(number) AS u
+               ) AS found (webhook_id, state, since)
          WHERE webhook_id NOT IN (SELECT webhook_id FROM unfinished)
     )
     SELECT w.name, u.state, u.since, CASE WHEN u.state = 'parked' THEN concat('room in the backlog', ' of the webhook, which is ' || nullif(w.state, 'active')) END,
@@ -77,13 +78,19 @@ CREATE OR REPLACE FUNCTION outbox.trace_webhooks(event_id uuid, id bigint, queui
 $$;
 COMMENT ON FUNCTION outbox.trace_webhooks IS 'Internal. The part of outbox.trace_event() that concerns webhooks.';
 
-CREATE OR REPLACE FUNCTION outbox.trace_event(event_id uuid)
+CREATE OR REPLACE FUNCTION outbox.trace_relays(event_id uuid, event_number bigint)
+    RETURNS TABLE (relay text, lane smallint, state text, since timestamptz, detail text, attempts integer, next_attempt_at timestamptz,
+                   last_error text, claimed_at timestamptz, processed_at timestamptz)
+    LANGUAGE c STRICT SET search_path = pg_catalog, pg_temp SET datestyle = 'ISO'
+    AS 'MODULE_PATHNAME', 'outbox_trace_relays';
+COMMENT ON FUNCTION outbox.trace_relays IS 'Internal. Returns outbox.trace() for an event whose id is known.';
+
+CREATE OR REPLACE FUNCTION outbox.trace_destinations(event_id uuid, event_number bigint)
     RETURNS TABLE (kind text, name text, state text, since timestamptz, detail text, attempts integer, next_attempt_at timestamptz, last_error text)
-    LANGUAGE plpgsql STRICT SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off AS $$
+    LANGUAGE plpgsql STRICT SET search_path = pg_catalog, pg_temp AS $$
 #variable_conflict use_column
 DECLARE
     undecided CONSTANT text := 'a call of outbox.resend() or outbox.discard_dead()';
-    event_number CONSTANT bigint := outbox.event_number(event_id);
     in_log boolean;
     only_relay text;
     step record;
@@ -93,7 +100,7 @@ BEGIN
     -- A ping or the event of a backfill is addressed to one relay, and the others pass over it.
     SELECT true, headers ->> 'outbox-to-relay' INTO in_log, only_relay FROM outbox.event AS e WHERE e.id = event_number AND e.event_id = $1;
     FOR step IN SELECT t.*, r.relay_id, r.options, r.filter_changed_at, u.since AS discarded_at
-                  FROM outbox.trace($1) WITH ORDINALITY AS t LEFT JOIN outbox.relay AS r ON r.name = t.relay
+                  FROM outbox.trace_relays($1, $2) WITH ORDINALITY AS t LEFT JOIN outbox.relay AS r ON r.name = t.relay
                   LEFT JOIN outbox.undelivered_at(event_number) AS u ON u.destination_id = r.relay_id AND t.state = 'processed'
                  WHERE coalesce(only_relay = r.relay_id::text, true) ORDER BY t.ordinality
     LOOP
@@ -132,6 +139,15 @@ BEGIN
      ORDER BY kind DESC, name;
 END
 $$;
+COMMENT ON FUNCTION outbox.trace_destinations IS 'Internal. Returns outbox.trace_event() for an event whose id is known.';
+
+-- A parked event is found even if its UUID was not recorded.
+CREATE OR REPLACE FUNCTION outbox.trace_event(event_id uuid)
+    RETURNS TABLE (kind text, name text, state text, since timestamptz, detail text, attempts integer, next_attempt_at timestamptz, last_error text)
+    LANGUAGE sql STRICT SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off AS $$
+    SELECT * FROM outbox.trace_destinations($1, coalesce(
+        (SELECT min(id) FROM outbox.parked AS p WHERE p.event_id = $1 AND headers ? 'outbox-replay' IS NOT TRUE), outbox.event_number($1)))
+$$;
 COMMENT ON FUNCTION outbox.trace_event IS
     'Returns the state of an event at each relay, at each webhook of its tenant, and at each inbox that has received it. kind '
     'is null if no relay knows the event.';
@@ -164,7 +180,7 @@ BEGIN
     )
     SELECT e.event_id, e.event_type, e.created_at, t.kind, t.name, coalesce(t.state, 'left out'),
            CASE WHEN t.state IS NULL THEN 'no destination takes it' ELSE t.detail END, t.attempts, t.last_error
-      FROM latest AS e LEFT JOIN LATERAL outbox.trace_event(e.event_id) WITH ORDINALITY AS t ON true
+      FROM latest AS e LEFT JOIN LATERAL outbox.trace_destinations(e.event_id, e.id) WITH ORDINALITY AS t ON true
      ORDER BY e.id, t.ordinality;
     RETURN QUERY
     SELECT s.event_id, s.event_type, s.first_scheduled_at, NULL, NULL, 'scheduled', format('its time, %s', s.deliver_at), NULL::integer, NULL

@@ -85,13 +85,21 @@ COMMENT ON FUNCTION outbox.retry_now IS
     'Makes the events of a relay, webhook or inbox that wait for a retry due now, and returns their number, without those that '
     'wait behind another. A pull reads its source now, and returns null. Errors: undefined_object, invalid_parameter_value.';
 
+-- An event that stops a lane must be skippable even if its UUID was not recorded, which is worth a scan of the log.
+CREATE OR REPLACE FUNCTION outbox.numbers_in_log(event_id uuid) RETURNS bigint[]
+    LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+    SELECT coalesce((SELECT array_agg(id) FROM outbox.event AS e WHERE id = (SELECT outbox.event_number($1)) AND e.event_id = $1),
+                    ARRAY(SELECT id FROM outbox.event AS e WHERE e.event_id = $1 AND outbox.table_without_ids() IS NOT NULL ORDER BY id))
+$$;
+COMMENT ON FUNCTION outbox.numbers_in_log IS 'Internal. Returns the ids of the events with this UUID, in ascending order.';
+
 CREATE OR REPLACE FUNCTION outbox.skip_event(kind text, name text, event_id text, reason text DEFAULT NULL) RETURNS boolean
     LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off AS $$
 DECLARE
     destination CONSTANT bigint := outbox.lock_destination(kind, name);
     event CONSTANT uuid := CASE WHEN kind IN ('relay', 'webhook') THEN outbox.event_uuid(event_id) END;
     error CONSTANT text := concat_ws(': ', 'skipped by ' || session_user, reason);
-    number bigint := outbox.event_number(event);
+    number bigint;
     is_skipped boolean := false;
 BEGIN
     IF event_id IS NULL THEN
@@ -99,22 +107,25 @@ BEGIN
     END IF;
     CASE kind
         WHEN 'relay' THEN
-            number := coalesce((SELECT min(id) FROM outbox.parked AS p
-                                 WHERE relay_id = destination AND p.event_id = event AND (state = 'parked' OR blocking)),
-                               (SELECT id FROM outbox.event AS e WHERE id = number AND e.event_id = event));
-            BEGIN
-                PERFORM outbox.skip(name, number, coalesce(reason, 'no reason was given')) WHERE number IS NOT NULL AND NOT outbox.is_dormant(destination::integer);
-                is_skipped := FOUND;
-            EXCEPTION WHEN object_not_in_prerequisite_state THEN
-                NULL;   -- it is delivered or dead
-            END;
+            FOREACH number IN ARRAY coalesce((SELECT array_agg(id ORDER BY id) FROM outbox.parked AS p
+                                               WHERE relay_id = destination AND p.event_id = event AND (state = 'parked' OR blocking)),
+                                             outbox.numbers_in_log(event)) LOOP
+                BEGIN
+                    PERFORM outbox.skip(name, number, coalesce(reason, 'no reason was given')) WHERE NOT outbox.is_dormant(destination::integer);
+                    is_skipped := FOUND;
+                    EXIT;
+                EXCEPTION WHEN object_not_in_prerequisite_state THEN
+                    NULL;   -- it is delivered or dead
+                END;
+            END LOOP;
         WHEN 'webhook' THEN
             -- Only the worker changes a pending delivery, so that no open transaction can stall it.
             INSERT INTO outbox.webhook_change (webhook_id, retry, skip, reason)
             SELECT destination, false, event, error FROM outbox.webhook_delivery AS d
              WHERE webhook_id = destination AND NOT dead AND event IN (message_id, d.event_id) LIMIT 1;
             is_skipped := FOUND;
-            IF NOT is_skipped AND EXISTS (SELECT FROM outbox.webhook_deferred WHERE webhook_id = destination AND number = ANY (ids)) THEN
+            IF NOT is_skipped AND EXISTS (SELECT FROM outbox.webhook_deferred
+                                           WHERE webhook_id = destination AND ids && (SELECT outbox.numbers_in_log(event))) THEN
                 RAISE object_not_in_prerequisite_state USING MESSAGE = format('event %s still waits for room in the backlog of webhook "%s"', event, name),
                       HINT = 'Skip the event that blocks the backlog, or raise max_backlog first.';
             END IF;

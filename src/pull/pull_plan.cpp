@@ -115,6 +115,9 @@ capture::Adoption examine_foreign_table(Oid table, const std::string &options)
         throw relay::OptionError(
             "no column marks rows as processed, so they would have to be deleted at the source",
             R"(Allow that with "keep_rows": false, or map "processed_at", "processed" or "status" in "columns".)");
+    if (!adoption.map.deduplicate)
+        throw relay::OptionError("option \"deduplicate\" cannot be false for a foreign table",
+                                 "Omit it: after a crash, a pull reads rows again and skips them by their IDs.");
     if (!adoption.carry_over.value_or(true))
         throw relay::OptionError("a pull cannot tell existing rows from new ones",
                                  "Mark or delete them at the source first, and omit \"carry_over\".");

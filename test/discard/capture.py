@@ -95,6 +95,13 @@ def test_an_adopted_row_makes_one_event(discarding, brokerless):
     assert events(brokerless) == [("a.b", "a", None)]
 
 
+def test_an_adopted_row_without_deduplication_records_no_id(discarding, brokerless):
+    session = discarding("""CREATE TABLE t (id uuid, type text, payload json);
+                            SELECT outbox.adopt('t', '{"deduplicate": false, "keep_rows": false}')""")
+    session.execute("""INSERT INTO t SELECT md5('')::uuid, 'a.b', '{"data": {"name": "a"}}' FROM generate_series(1, 2)""")
+    assert (events(brokerless), brokerless.execute("TABLE outbox.emitted")) == ([("a.b", "a", None)] * 2, [])
+
+
 def test_a_rule_is_altered_and_its_list_is_written_without_capture(discarding, brokerless):
     session = discarding(PLAIN + track(entity="thing", **LISTS))
     session.execute("""SELECT outbox.alter_rule('t', '{"watch": ["name"]}')""")

@@ -41,6 +41,7 @@ SELECT functions_are('outbox', ARRAY[
     'apply_config', 'apply_config_entry', 'apply_config_to_default', 'apply_webhook_secrets', 'config_differences', 'config_entries', 'export_config',
     'discard_dead', 'event_uuid', 'lock_destination', 'resend', 'warn_of_no_dead_letter',
     'is_partial_truncation', 'passes_webhook_filter', 'trace_entity', 'trace_event', 'trace_row', 'trace_webhooks',
+    'numbers_in_log', 'table_without_ids', 'trace_destinations', 'trace_relays',
     'half_max_backlog', 'routing_key_of', 'lanes_without_transform', 'schema_breaks',
     'capture_replicated', 'subscription_findings', 'subscription_problems',
     'skips_failed_commits', 'compare_with_source', 'capturing_tables', 'captured_subscriptions', 'stall_of', 'apply_problems',

@@ -45,6 +45,7 @@ SENDER_KILL_INTERVAL = 5
 BACKFILL_INTERVAL = 1
 CLIENT_INTERVAL = 0.1
 SCHEDULE_INTERVAL = 0.3
+ADOPT_INTERVAL = 5
 COLLECT_INTERVAL = 0.25
 SAMPLE_INTERVAL = 1
 PROBE_INTERVAL = 0.05
@@ -101,7 +102,8 @@ class Soak:
         for server in subscriber, pg:
             server.execute("GRANT CREATE ON SCHEMA public TO plane")
             self._adopted = tracked_tables.create_with_outbox(server, "receipt")
-        pg.execute("""SELECT outbox.adopt('outbox_events', '{"keep_rows": false}')""")
+        self._deduplicates = True
+        self._switch_deduplication(pg)
         replica.subscribe(pg, subscriber)
 
         deliveries.create(pg, receivers.webhooks)
@@ -167,6 +169,8 @@ class Soak:
         activities.repeat("the application at the source", writer.transaction, SOURCE_INTERVAL)
         writer = Writer(self._connect("adopted"), 0, [self._adopted], self.findings)
         activities.repeat("the application with an adopted table", writer.transaction, SOURCE_INTERVAL)
+        adopter = self._connect("adopter")
+        activities.repeat("adopting again", lambda _: self._switch_deduplication(adopter), ADOPT_INTERVAL)
         for name in "reminders", "more reminders":
             activities.repeat(name, partial(schedules.transaction, self._connect(name)), SCHEDULE_INTERVAL)
 
@@ -181,6 +185,11 @@ class Soak:
         activities.repeat("pauses", pauses.pause_next, PAUSE_INTERVAL)
         activities.repeat("killing senders", self._kill_a_sender, SENDER_KILL_INTERVAL)
         activities.repeat("repairs", self._repairs.fail_next, REPAIR_INTERVAL)
+
+    def _switch_deduplication(self, session):
+        self._deduplicates = not self._deduplicates
+        session.execute("SELECT outbox.adopt('outbox_events', jsonb_build_object('keep_rows', false, 'deduplicate', %s))",
+                        (self._deduplicates,))
 
     def _kill_a_sender(self, chance):
         if running := senders.of(self._pg):

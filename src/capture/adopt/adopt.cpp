@@ -10,6 +10,7 @@
 #include "log/log_owner.hpp"
 #include "pg/attempt.hpp"
 #include "pg/compat.hpp"
+#include "pg/extension.hpp"
 #include "pg/option_sql.hpp"
 #include "pg/query.hpp"
 
@@ -26,6 +27,14 @@ namespace outbox::capture {
 
 namespace {
 
+// A tool may have replaced the trigger by one with other arguments.
+bool is_deduplicated(Relation table)
+{
+    const Oid function = pg::function_oid("adopted_row");
+    const Trigger *trigger = find_trigger(table, adopt_trigger_name);
+    return trigger != nullptr && trigger->tgfoid == function && ColumnMap::of_trigger(*trigger).deduplicate;
+}
+
 // The lock also keeps out a poller's SELECT FOR UPDATE.
 Adoption lock_and_examine(Oid oid)
 {
@@ -38,7 +47,8 @@ Adoption lock_and_examine(Oid oid)
                 errhint("Call outbox.untrack() first."));
     const Adoption adoption{{oid, qualified_name(table), CreateTupleDescCopyConstr(RelationGetDescr(table)),
                              ColumnMap::guess(RelationGetDescr(table))},
-                            find_trigger(table, adopt_trigger_name) != nullptr};
+                            find_trigger(table, adopt_trigger_name) != nullptr,
+                            is_deduplicated(table)};
     relation_close(table, NoLock);
     return adoption;
 }
@@ -79,8 +89,14 @@ std::int64_t settle_backlog(Adoption adoption)
 {
     if (adoption.order == NIL)
         adoption.order = insertion_order(adoption.table, adoption.map);
-    if (adoption.carry_over.value_or(adoption.map.has_marker() && !adoption.is_repeated))
-        return carry_over(adoption);
+    if (adoption.carry_over.value_or(adoption.map.has_marker() && !adoption.is_repeated)) {
+        const std::int64_t sent = carry_over(adoption);
+        if (sent > 0 && adoption.is_repeated && !(adoption.was_deduplicated && adoption.map.deduplicate))
+            ereport(WARNING, errmsg("rows of table \"%s\" may be sent a second time", get_rel_name(adoption.table)),
+                    errdetail("Without deduplication, rows that were sent earlier are not recognized."),
+                    errhint("To avoid that, roll back and omit \"carry_over\"."));
+        return sent;
+    }
     if (const std::int64_t pending = adoption.map.has_marker() && !adoption.carry_over ? count_pending(adoption) : 0)
         ereport(WARNING,
                 errmsg_plural(INT64_FORMAT " pending row of table \"%s\" is not sent",

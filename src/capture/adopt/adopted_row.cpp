@@ -70,7 +70,7 @@ void emit_row(const RowReader &reader, HeapTuple row, TupleDesc columns, Oid tab
         (void)emit_or_schedule(event, *deliver_at, GetUserNameFromId(caller.user, false));
         log::become_caller(caller);
     } else {
-        (void)emit_event(event);
+        (void)emit_event(event, reader.deduplicates() ? GivenId::record : GivenId::trust);
     }
     stats::count_capture(table, stats::CaptureCount::events);
 }

@@ -65,6 +65,7 @@ void set_max_poll_delay(Adoption &adoption, const Option &option)
 constexpr relay::KnownOption<Adoption> known_options[] = {
     {"carry_over", "boolean", [](Adoption &to, const Option &from) { to.carry_over = relay::truth(from); }},
     {"columns", "object", set_columns},
+    {"deduplicate", "boolean", [](Adoption &to, const Option &from) { to.map.deduplicate = relay::truth(from); }},
     {"keep_rows", "boolean", [](Adoption &to, const Option &from) { to.map.keep_rows = relay::truth(from); }},
     {"max_poll_delay", "number", set_max_poll_delay},
     {"order_by", relay::text_or_list, set_order},
@@ -85,6 +86,8 @@ void configure_adoption(Adoption &adoption, const std::string &options)
             R"(If the column has another name, add "columns": {"status": "..."}.)");
     if (map.columns[ColumnMap::deliver_at] != nullptr)
         pg::require_catalog(pg::Catalog::v1_4, "the field \"deliver_at\" needs");
+    if (!map.deduplicate)
+        pg::require_catalog(pg::Catalog::v1_5, "the option \"deduplicate\" needs");
     pg::call([&] { map.check(adoption.columns); });
 }
 

@@ -6,7 +6,8 @@
 namespace outbox::capture {
 
 struct Adoption : Backlog {
-    bool is_repeated; // the table was adopted before
+    bool is_repeated;      // the table was adopted before
+    bool was_deduplicated; // by that adoption
     bool has_pending_status;
     bool names_deliver_at; // also as null
     std::optional<bool> carry_over;

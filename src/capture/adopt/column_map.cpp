@@ -19,6 +19,7 @@ namespace outbox::capture {
 namespace {
 
 constexpr const char *delete_argument = "delete";
+constexpr const char *no_deduplication_argument = "no_deduplication"; // also in outbox.table_without_ids()
 constexpr const char *status_argument = "processed_status";
 
 struct FieldDefinition {
@@ -147,6 +148,8 @@ ColumnMap ColumnMap::of_trigger(const Trigger &trigger)
         char *column = pstrdup(trigger.tgargs[i]);
         if (const char *field = strsep(&column, "="); strcmp(field, delete_argument) == 0)
             map.keep_rows = false;
+        else if (strcmp(field, no_deduplication_argument) == 0)
+            map.deduplicate = false;
         else if (strcmp(field, status_argument) == 0)
             map.processed_status = column;
         else
@@ -162,6 +165,8 @@ const char *ColumnMap::trigger_arguments() const
         if (columns[field] != nullptr)
             list = psprintf("%s%s%s", list, *list != '\0' ? ", " : "",
                             quote_literal_cstr(psprintf("%s=%s", name_of(field), columns[field])));
+    if (!deduplicate)
+        list = psprintf("%s, %s", list, quote_literal_cstr(no_deduplication_argument));
     return columns[status] != nullptr
                ? psprintf("%s, %s", list, quote_literal_cstr(psprintf("%s=%s", status_argument, processed_status)))
                : list;
@@ -209,6 +214,11 @@ void ColumnMap::check(TupleDesc table) const
             ERROR, errcode(ERRCODE_INVALID_PARAMETER_VALUE),
             errmsg("the values of column \"%s\" are unknown", columns[status]),
             errhint(R"(Add "pending_status" and "processed_status", or ignore it with "columns": {"status": null}.)"));
+    if (columns[deliver_at] != nullptr && !deduplicate)
+        ereport(ERROR, errcode(ERRCODE_INVALID_PARAMETER_VALUE),
+                errmsg("option \"deduplicate\" cannot be false with the field \"deliver_at\""),
+                errdetail("A scheduled row is stored and cancelled by its ID, which must be unique."),
+                errhint("Omit \"deduplicate\", or unmap \"deliver_at\" in \"columns\"."));
 }
 
 bool ColumnMap::is_read_as_text(int field)

@@ -38,6 +38,7 @@ struct ColumnMap {
     };
     std::array<const char *, field_count> columns{}; // null: the table has none
     bool keep_rows = true;
+    bool deduplicate = true;
     const char *processed_status = nullptr;
 
     // These say whether a row has been sent.
@@ -54,7 +55,7 @@ struct ColumnMap {
 
     // Raises invalid_parameter_value for an unknown field.
     void set(const char *field, const char *column);
-    // Raises an error for a missing column or an unsuitable type.
+    // Raises an error for a missing column, an unsuitable type, or a field that the options rule out.
     void check(TupleDesc table) const;
     const char *trigger_arguments() const;
 

@@ -44,7 +44,8 @@ Datum parse_value(Form_pg_attribute column, const char *text)
 
 } // namespace
 
-RowReader::RowReader(const ColumnMap &map, TupleDesc columns) : keeps_rows_(map.keep_rows)
+RowReader::RowReader(const ColumnMap &map, TupleDesc columns)
+    : keeps_rows_(map.keep_rows), deduplicates_(map.deduplicate)
 {
     for (int field = 0; field < ColumnMap::field_count; field++)
         if (map.columns[field] != nullptr) {

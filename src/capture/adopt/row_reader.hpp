@@ -16,6 +16,7 @@ class RowReader {
     static RowReader of_trigger(const Trigger &trigger, Relation table);
 
     bool keeps_rows() const { return keeps_rows_; }
+    bool deduplicates() const { return deduplicates_; }
     bool has(ColumnMap::Field field) const { return numbers_[field] != InvalidAttrNumber; }
 
     // A trigger's row lacks these. They are compiled in the current memory context.
@@ -36,6 +37,7 @@ class RowReader {
     std::array<AttrNumber, ColumnMap::field_count> numbers_{};
     std::array<Oid, ColumnMap::field_count> types_{}; // of a domain, its base type
     bool keeps_rows_ = true;
+    bool deduplicates_ = true;
     bool has_virtual_columns_ = false;
 };
 

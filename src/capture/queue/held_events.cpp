@@ -38,7 +38,7 @@ bool append(PendingEvent pending)
     const log::EventId id = log::append(pending.event);
     if (pending.plan != nullptr)
         stats::count_capture(pending.table, stats::CaptureCount::events);
-    else
+    else if (!pending.has_trusted_id)
         move_event_id(pending.event.event_id, id);
     return true;
 }

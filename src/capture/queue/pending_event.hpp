@@ -14,6 +14,7 @@ struct PendingEvent {
     Oid trigger;
     std::int64_t position; // among the events and changes of the transaction
     bool is_failure;       // it only holds the place of the recorded failure whose id is event.id
+    bool has_trusted_id;   // its event_id stays out of outbox.emitted
     RowOrder order;
 
     // Only for an event without a payload. TOAST pointers stay valid: DDL flushes the pending events first.

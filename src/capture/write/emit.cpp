@@ -201,11 +201,12 @@ Jsonb *take_headers(Jsonb *given)
     return headers;
 }
 
-const pg_uuid_t *emit_event(log::NewEvent event)
+const pg_uuid_t *emit_event(log::NewEvent event, GivenId given_id)
 {
     check_event_type(event.event_type);
     event.headers = with_depth_header(with_trace_headers(event.headers));
-    if (event.event_id != nullptr) {
+    const bool has_trusted_id = event.event_id != nullptr && given_id == GivenId::trust;
+    if (event.event_id != nullptr && !has_trusted_id) {
         event.id = log::take_id();
         if (!claim_event_id(event.event_id, event.id))
             return event.event_id;
@@ -214,7 +215,7 @@ const pg_uuid_t *emit_event(log::NewEvent event)
     if (has_pending_events()) {
         *written = log::event_id_of(event, log::take_id());
         event.event_id = written;
-        queue_event({.event = event});
+        queue_event({.event = event, .has_trusted_id = has_trusted_id});
     } else {
         log::append(event, written);
     }

@@ -14,7 +14,12 @@ log::NewEvent event_of_arguments(FunctionCallInfo fcinfo, int first);
 
 void check_event_type(const text *type);
 
+// Whether a given event_id goes into outbox.emitted. Random IDs spread over that table's whole index, so after a
+// checkpoint nearly each one writes a full page to the WAL. An ID that is trusted to be new is neither looked up nor
+// recorded.
+enum class GivenId : std::uint8_t { record, trust };
+
 // Returns the event_id. If that was given and is already known, it does nothing, and returns the given pointer itself.
-const pg_uuid_t *emit_event(log::NewEvent event);
+const pg_uuid_t *emit_event(log::NewEvent event, GivenId given_id = GivenId::record);
 
 } // namespace outbox::capture

@@ -20,6 +20,7 @@ extern "C" {
 }
 
 OUTBOX_SQL_FUNCTION(outbox_trace)
+OUTBOX_SQL_FUNCTION(outbox_trace_relays)
 
 namespace outbox::relay {
 
@@ -36,13 +37,15 @@ void put(FunctionCallInfo fcinfo, const Trace &trace)
                            trace.next_attempt_at, trace.last_error, trace.claimed_at, trace.processed_at});
 }
 
-std::optional<std::string> id_of(const pg_uuid_t &event_id, const std::string &text)
+std::optional<std::string> id_of(const pg_uuid_t &event_id, const std::string &text, log::EventId known)
 {
     const auto emitted = pg::query("SELECT id FROM outbox.emitted WHERE event_id = $1::uuid"
                                    " UNION ALL SELECT id FROM outbox.parked WHERE event_id = $1::uuid LIMIT 1",
                                    {text});
     if (!emitted.empty())
         return emitted.front().front();
+    if (known.value > 0)
+        return std::to_string(known.value);
     log::Uuid uuid;
     std::copy(std::begin(event_id.data), std::end(event_id.data), uuid.begin());
     return uuid[6] >> 4 == 7 ? std::optional(std::to_string(log::id_of(uuid).value)) : std::nullopt;
@@ -207,6 +210,18 @@ std::optional<Trace> trace_open(const std::string &id)
     return trace;
 }
 
+// Empty unless the log may have events that their UUIDs do not lead to.
+std::string unrecorded_id_caveat()
+{
+    if (!pg::has_catalog(pg::Catalog::v1_5))
+        return {};
+    const pg::Value table = pg::query("SELECT outbox.table_without_ids()").front().front();
+    if (!table)
+        return {};
+    return "; or it comes from a table with \"deduplicate\": false, such as " + *table +
+           ", whose events only outbox.trace_entity() finds";
+}
+
 // Neither in the log nor parked.
 Trace trace_absent(const std::optional<std::string> &id, const std::string &event_id)
 {
@@ -215,21 +230,23 @@ Trace trace_absent(const std::optional<std::string> &id, const std::string &even
                                             "WHERE event_id = $1::uuid LIMIT 1",
                                             {event_id}))
             return {.state = "scheduled", .detail = row.front()};
+    const std::string caveat = unrecorded_id_caveat();
     // What follows goes by the time in the ID, which says nothing about the event of another node.
     if (log::is_in_citus_cluster())
-        return {.state = "unknown", .detail = "this Citus node does not have it, but another may"};
+        return {.state = "unknown", .detail = "this Citus node does not have it, but another may" + caveat};
     if (id) {
         if (const auto open = trace_open(*id))
             return *open;
         if (!pg::query("SELECT FROM outbox.slice WHERE highest_id >= $1::bigint LIMIT 1", {id}).empty())
-            return {.state = "gone", .detail = "the log does not go back that far, and no relay has it parked"};
+            return {.state = "gone",
+                    .detail = "the log does not go back that far, and no relay has it parked" + caveat};
     }
-    return {.state = "unknown", .detail = "no transaction that has emitted it has committed"};
+    return {.state = "unknown", .detail = "no transaction that has emitted it has committed" + caveat};
 }
 
-void trace(FunctionCallInfo fcinfo, const pg_uuid_t &event_id, const std::string &text)
+void trace(FunctionCallInfo fcinfo, const pg_uuid_t &event_id, const std::string &text, log::EventId known)
 {
-    const auto id = id_of(event_id, text);
+    const auto id = id_of(event_id, text, known);
     const auto found =
         !id ? std::vector<pg::Row>{}
             : pg::query("SELECT xid = pg_current_xact_id_if_assigned() FROM " EVENT " WHERE event_id = $2::uuid",
@@ -246,17 +263,27 @@ void trace(FunctionCallInfo fcinfo, const pg_uuid_t &event_id, const std::string
         put(fcinfo, pending && pending->relay == relay.name ? trace_of(*pending) : trace_for(relay, *id));
 }
 
+// Server regime. `known` counts only if it is positive.
+Datum trace_first_argument(FunctionCallInfo fcinfo, log::EventId known)
+{
+    pg::require_preload();
+    pg::compat::init_materialized_srf(fcinfo);
+    const pg_uuid_t *event_id = PG_GETARG_UUID_P(0);
+    const char *text = DatumGetCString(DirectFunctionCall1(uuid_out, UUIDPGetDatum(event_id)));
+    pg::entry([&] { trace(fcinfo, *event_id, text, known); });
+    return Datum{0};
+}
+
 } // namespace
 
 } // namespace outbox::relay
 
 Datum outbox_trace(PG_FUNCTION_ARGS)
 {
-    using namespace outbox;
-    pg::require_preload();
-    pg::compat::init_materialized_srf(fcinfo);
-    const pg_uuid_t *event_id = PG_GETARG_UUID_P(0);
-    const char *text = DatumGetCString(DirectFunctionCall1(uuid_out, UUIDPGetDatum(event_id)));
-    pg::entry([&] { relay::trace(fcinfo, *event_id, text); });
-    return Datum{0};
+    return outbox::relay::trace_first_argument(fcinfo, {});
+}
+
+Datum outbox_trace_relays(PG_FUNCTION_ARGS)
+{
+    return outbox::relay::trace_first_argument(fcinfo, {PG_GETARG_INT64(1)});
 }
