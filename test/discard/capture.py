@@ -102,6 +102,15 @@ def test_an_adopted_row_without_deduplication_records_no_id(discarding, brokerle
     assert (events(brokerless), brokerless.execute("TABLE outbox.emitted")) == ([("a.b", "a", None)] * 2, [])
 
 
+@pytest.mark.long
+def test_track_finds_a_large_column(discarding):
+    session = discarding("CREATE TABLE t (id int PRIMARY KEY, body text); INSERT INTO t VALUES (1, repeat('x', 40 * 1024))")
+    notices = []
+    session.add_notice_handler(lambda notice: notices.append(notice.message_primary))
+    session.execute("SELECT outbox.track('t')")
+    assert notices == ['column "body" of table "t" holds about 40 kB per row']
+
+
 def test_a_rule_is_altered_and_its_list_is_written_without_capture(discarding, brokerless):
     session = discarding(PLAIN + track(entity="thing", **LISTS))
     session.execute("""SELECT outbox.alter_rule('t', '{"watch": ["name"]}')""")

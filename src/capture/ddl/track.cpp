@@ -15,6 +15,7 @@
 #include "capture/ddl/list_triggers.hpp"
 #include "capture/ddl/rule_advice.hpp"
 #include "capture/ddl/rule_change.hpp"
+#include "capture/ddl/size_advice.hpp"
 #include "capture/lists/list_table.hpp"
 #include "capture/plan/capture_triggers.hpp"
 #include "capture/rule/column_names.hpp"
@@ -240,6 +241,7 @@ Jsonb *track(Oid table_oid, F &&rule_for, Disabled disabled = Disabled::enable)
     warn_of_silent_children(table_oid);
     warn_of_lost_protection(table, tracking.parsed);
     advise_on_rule(table, tracking.given, tracking.parsed);
+    advise_on_large_columns(tracking.parsed);
     advise_on_lists(tracking.parsed, *tracking.plan);
     recommend_commit(table, tracking.parsed, *tracking.plan);
     relation_close(table, AccessShareLock);
