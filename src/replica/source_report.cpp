@@ -58,10 +58,11 @@ constexpr const char *select_unpublished_table = R"sql(
      WHERE srsubid = $2 AND srrelid NOT IN (SELECT seqrelid FROM pg_sequence)
        AND NOT EXISTS (SELECT FROM published WHERE target = srrelid) ORDER BY 1 LIMIT 1)sql";
 
+// A json column stores the text of a jsonb value as it arrives.
 constexpr const char *select_other_type = R"sql(
     SELECT format('column %I of table %s has the type %s at the source, but %s here', name, target, type, here)
       FROM published JOIN pg_attribute ON attrelid = target AND attname = name, format_type(atttypid, atttypmod) AS here
-     WHERE here <> type ORDER BY 1 LIMIT 1)sql";
+     WHERE here <> type AND (type, here) <> ('jsonb', 'json') ORDER BY 1 LIMIT 1)sql";
 
 struct SourceState {
     bool has_slot = true;

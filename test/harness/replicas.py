@@ -1,12 +1,26 @@
 """A source that publishes its tables, and a logical replica that captures their changes."""
 
+import re
+import textwrap
+
 import psycopg
 
+from harness.pages import run_sql, section
 from harness.waiting import wait_until
 
 SOURCE = {"wal_level": "logical", "logical_decoding_work_mem": "64kB"}      # streams even a small transaction
 REPLICA = {"wal_retrieve_retry_interval": "100ms"}
 FIELDS = "event_type, entity_id, payload::text, workspace_id, project_id, initiator_id, schema_version"
+
+
+def steps(heading):
+    """The code blocks in a section of the guide."""
+    found = re.findall(r"^( *)```(?:sql|sh)\n(.*?)^\1```$", section("how-to/logical-replica.md", heading), re.MULTILINE | re.DOTALL)
+    return [textwrap.dedent(code) for _, code in found]
+
+
+def run_step(source, replica, sql):
+    run_sql(replica, sql.replace("db.example.com sslmode=require dbname=app", f"127.0.0.1 port={source.port} dbname=postgres"))
 
 
 def subscribe(source, replica, options="streaming = on", via_root=True):

@@ -1,6 +1,7 @@
 #include "capture/adopt/adopted_row.hpp"
 
 #include "capture/event/statement_tags.hpp"
+#include "capture/queue/open_writes.hpp"
 #include "capture/write/emit.hpp"
 #include "capture/write/restored_rows.hpp"
 #include "capture/write/schedule.hpp"
@@ -11,6 +12,7 @@
 extern "C" {
 #include "access/tableam.h"
 #include "commands/trigger.h"
+#include "replication/logicalworker.h"
 #include "utils/snapmgr.h"
 #include "utils/timestamp.h"
 }
@@ -36,20 +38,36 @@ HeapTuple complete_row(const RowReader &reader, const TriggerData &call, FmgrInf
     return static_cast<VirtualColumns *>(function->fn_extra)->tuple_of(call.tg_trigslot);
 }
 
+// Whether nothing would notice a row between its insert and its delete. A subscription has no RETURNING, and an
+// unlogged table is in no publication. No constraint or other trigger may reject or change the row, and our second
+// trigger must be due.
+bool is_unobserved(const TriggerData &call)
+{
+    Relation table = call.tg_relation;
+    const bool is_replicated = IsLogicalWorker() && open_writes.innermost == nullptr; // not by a trigger's INSERT
+    if (!is_replicated || RelationIsPermanent(table) || table->rd_rel->relispartition || table->rd_rel->relhasindex ||
+        RelationGetDescr(table)->constr != nullptr || table->trigdesc->numtriggers != 2)
+        return false;
+    const Trigger &after = table->trigdesc->triggers[0]; // they are sorted by name
+    return strcmp(after.tgname, adopt_trigger_name) == 0 && after.tgfoid == call.tg_trigger->tgfoid &&
+           after.tgenabled == call.tg_trigger->tgenabled;
+}
+
 HeapTuple on_insert(const TriggerData &call, FmgrInfo *function)
 {
     if (is_restored_row(call))
         return call.tg_trigtuple;
     TupleDesc columns = RelationGetDescr(call.tg_relation);
     const RowReader reader = RowReader::of_trigger(*call.tg_trigger, call.tg_relation);
-    if (TRIGGER_FIRED_BEFORE(call.tg_event))
+    const bool is_stored = TRIGGER_FIRED_AFTER(call.tg_event);
+    if (!is_stored && (reader.keeps_rows() || !is_unobserved(call)))
         return reader.marked(call.tg_trigtuple, columns,
                              reader.has(ColumnMap::status) ? ColumnMap::of_trigger(*call.tg_trigger).processed_status
                                                            : nullptr);
     emit_row(reader, complete_row(reader, call, function), columns, RelationGetRelid(call.tg_relation),
              RowOrigin::statement);
-    // Skipping the insert instead would break RETURNING and row counts, on which ORMs rely.
-    if (!reader.keeps_rows()) {
+    // Skipping a client's insert instead would break RETURNING and row counts, on which ORMs rely.
+    if (is_stored && !reader.keeps_rows()) {
         CommandCounterIncrement();
         // It fails if another trigger has changed the row.
         (void)pg::compat::delete_row(call.tg_relation, &call.tg_trigtuple->t_self, SnapshotSelf, true);

@@ -1,24 +1,15 @@
 """The steps of docs/how-to/logical-replica.md, and what health() says when a subscription fails."""
 
-import re
-import textwrap
-
 import psycopg
 import pytest
 
 from harness import processes, replicas, sources
-from harness.pages import run_sql, section
-from harness.replicas import catch_up, wait_healthy, wait_problem
+from harness.replicas import catch_up, steps, wait_healthy, wait_problem
 from harness.waiting import wait_until
 
 TABLES = """CREATE TABLE issues (id int PRIMARY KEY, name text, updated_at timestamptz DEFAULT now());
             CREATE TABLE issue_labels (issue_id int REFERENCES issues, label_id int, PRIMARY KEY (issue_id, label_id));
             INSERT INTO issues VALUES (1, 'old', '2020-01-01'), (2, 'old', '2020-01-01'); INSERT INTO issue_labels VALUES (1, 7)"""
-
-
-def steps(heading):
-    found = re.findall(r"^( *)```(?:sql|sh)\n(.*?)^\1```$", section("how-to/logical-replica.md", heading), re.MULTILINE | re.DOTALL)
-    return [textwrap.dedent(code) for _, code in found]
 
 
 class Pair:
@@ -39,8 +30,7 @@ class Pair:
         processes.run(["bash", "-eo", "pipefail", "-c", copy], env=environment, cwd=source.directory)
 
     def on_replica(self, sql):
-        address = f"127.0.0.1 port={self.source.port} dbname=postgres"
-        run_sql(self.replica, sql.replace("db.example.com sslmode=require dbname=app", address))
+        replicas.run_step(self.source, self.replica, sql)
 
     def start(self):
         self.on_replica(self.subscribe)
@@ -212,3 +202,54 @@ def test_the_publication_is_also_checked_at_a_source_that_asks_for_no_password(m
     pair.start().source.execute("ALTER PUBLICATION outbox SET (publish = 'insert, update, truncate')")
     pair.replica.execute("SELECT outbox.capture_replicated()")
     wait_problem(pair.replica, "subscription mismatch", "not published: delete")
+
+
+def test_an_outbox_table_is_replicated_by_its_inserts_alone(servers):
+    pair = Pair(*servers)
+    source, replica = servers
+    insert = """INSERT INTO outboxevent VALUES (gen_random_uuid(), 'order', '1', 'placed', '{"zz":1.50,  "a":["\\u00e9\\n"]}')
+                RETURNING id, payload::text"""
+
+    def wait_events(count):
+        wait_until(lambda: replica.value("SELECT count(*) FROM outbox.event") >= count, 60)
+        return replica.execute("SELECT event_id, payload::text FROM outbox.event ORDER BY id")
+
+    sources.as_owner(source, f"""CREATE TABLE outboxevent (id uuid PRIMARY KEY, aggregatetype varchar(255),
+                                     aggregateid varchar(255), type varchar(255), payload jsonb); {insert}""")
+    publish, adopt, subscribe = steps("## Replicate an outbox table")
+    sources.as_owner(source, publish)
+    pair.on_replica(adopt + subscribe)
+    with source.connect(autocommit=False) as session:
+        rows = session.execute(insert).fetchall()
+        session.execute("UPDATE outboxevent SET type = 'sent'; DELETE FROM outboxevent; TRUNCATE outboxevent")
+    assert wait_events(1) == rows
+
+    replica.stop("immediate")
+    rows += source.execute(insert)
+    replica.start()
+    assert wait_events(2) == rows
+    wait_until(lambda: replica.value("SELECT outbox.compare_with_source(oid) FROM pg_subscription"), 60)
+    assert replica.execute("SELECT detail FROM outbox.mismatch_problems()") == []
+    wait_healthy(replica)
+
+    replica.execute("DROP SUBSCRIPTION app_outbox")
+    missed = source.execute(insert)
+    pair.on_replica(subscribe.replace("copy_data = false", "copy_data = true"))
+    assert sorted(wait_events(4)) == sorted(rows + rows[1:] + missed)
+    assert replica.execute("SELECT id FROM outboxevent UNION ALL SELECT event_id FROM outbox.emitted") == []
+    assert replica.value("SELECT pg_relation_size('outboxevent')") == 0
+
+    # A row is stored, and then deleted, as soon as something can notice it.
+    for count, (change, undo) in enumerate([
+            ("CREATE UNIQUE INDEX i ON outboxevent (id)", "DROP INDEX i"),
+            ("ALTER TABLE outboxevent ADD CONSTRAINT c CHECK (type <> '')", "ALTER TABLE outboxevent DROP CONSTRAINT c"),
+            ("CREATE TRIGGER t BEFORE UPDATE ON outboxevent EXECUTE FUNCTION suppress_redundant_updates_trigger()",
+             "DROP TRIGGER t ON outboxevent"),
+            ("ALTER TABLE outboxevent SET LOGGED", "ALTER TABLE outboxevent SET UNLOGGED")], 5):
+        replica.execute("ALTER TABLE outboxevent SET (autovacuum_enabled = off); TRUNCATE outboxevent")
+        replica.execute("VACUUM outboxevent")       # clears relhasindex
+        replica.execute(change)
+        source.execute(insert)
+        assert len(wait_events(count)) == count
+        assert replica.execute("SELECT count(*), pg_relation_size('outboxevent') > 0 FROM outboxevent") == [(0, True)]
+        replica.execute(undo)
