@@ -155,16 +155,24 @@ def install_relay(pg: Postgres, cluster: KafkaCluster, workload: Workload) -> No
     pg.execute(f"""CREATE EXTENSION outbox_relay; SELECT outbox.drop_relay('default');
         CREATE SERVER kafka FOREIGN DATA WRAPPER outbox_relay OPTIONS (protocol 'kafka', host '{cluster.address()}')""")
     pg.execute("SELECT outbox.create_relay('r', %s)", (json.dumps({"server": "kafka"} | workload.relay),))
-    pg.execute(workload.capture)
 
 
 @contextmanager
 def outbox_relay(model: Postgres, cluster: KafkaCluster, workload: Workload) -> Iterator[Side]:
     with server(model, "outbox_relay", workload, {"wal_level": "replica"}) as pg:
         install_relay(pg, cluster, workload)
+        pg.execute(workload.capture)
         pg.execute(workload.insert(rows=1))     # a lane starts with its first event
         wait_relay(pg, "confirmed = 1")
         yield RelaySide(pg)
+
+
+def replicate_outbox_table(source: Postgres, replica: Postgres) -> None:
+    """Runs the guide's own statements."""
+    publish, adopt, subscribe = replicas.steps("## Replicate an outbox table")
+    source.execute("CREATE ROLE relay LOGIN REPLICATION;" + publish)
+    replica.execute("DROP TABLE outboxevent")
+    replicas.run_step(source, replica, adopt + subscribe)
 
 
 @contextmanager
@@ -172,7 +180,11 @@ def logical_replica(model: Postgres, cluster: KafkaCluster, workload: Workload) 
     with (server(model, "source", workload, LOGICAL_SOURCE) as pg,
           server(model, "replica", workload, {"wal_level": "replica"}) as replica):
         install_relay(replica, cluster, workload)
-        replicas.subscribe(pg, replica)
+        if workload is WORKLOADS["outbox"]:
+            replicate_outbox_table(pg, replica)
+        else:
+            replica.execute(workload.capture)
+            replicas.subscribe(pg, replica)
         pg.execute(workload.insert(rows=1))
         wait_relay(replica, "confirmed = 1")
         yield ReplicaSide(pg, replica)
