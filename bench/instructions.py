@@ -1,4 +1,4 @@
-"""A lane's instructions per event in this build and two releases. They vary less than CPU time does.
+"""A lane's instructions per event in this build and in the last release. They vary less than CPU time does.
 
 Cachegrind counts a whole process. So each figure is the difference between two lanes, of which one gets twice the events.
 Webhooks are left out: their lane stores deliveries that take long, which under Cachegrind is all of them.
@@ -43,7 +43,8 @@ def measure(pg: Postgres, amqp: Amqp) -> list[float]:
 
 
 def run(model: Postgres, broker: Broker, _programs: dict[str, Path], _rounds: int) -> None:
-    builds = {version: releases.programs(version) for version in ("1.1", "1.2")} | {releases.CURRENT: model.bin}
+    release = list(releases.RELEASES)[-1]
+    builds = {release: releases.programs(release), releases.CURRENT: model.bin}
     print("| Version | Backlog | Live |\n|---|---:|---:|")
     with closing(Amqp(broker)) as amqp:
         for version, programs in builds.items():

@@ -1,14 +1,16 @@
-"""What sending from a separate process costs: each destination beside release 1.3, which sent from the lane."""
+"""Each destination that has a sender, beside the last release: CPU time, rate, memory and latency."""
 
 import json
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import ExitStack, closing
+from functools import partial
 from pathlib import Path
 from statistics import median
 from typing import NamedTuple
 
-from harness import releases
+from cost import time_on_cpu
+from harness import processes, releases
 from harness.destinations import RealKafka, Redis
 from harness.kafka_cluster import KafkaCluster
 from harness.memory import PeakMemory
@@ -16,11 +18,9 @@ from harness.postgres import Postgres
 from harness.receiver import Receiver, Request
 from harness.sqs import Moto, Sqs
 from harness.waiting import wait_until
-from slots import sleep_until
 from webhooks import nginx, take
 
 SINGLE_EVENTS, PAUSE = 300, 0.02
-DATABASES, SECONDS = 50, 15
 EMIT = "SELECT count(outbox.emit('t', to_jsonb(repeat('x', 450)), 'thing', mod(i, %s)::text)) FROM generate_series(1, %s) AS i"
 INSTALL = "DROP EXTENSION IF EXISTS outbox_relay CASCADE; CREATE EXTENSION outbox_relay; SELECT outbox.drop_relay('default')"
 CREATE_WEBHOOK = "SELECT outbox.create_webhook('a', %s)"
@@ -49,19 +49,25 @@ def confirm_delay(pg: Postgres) -> float:
     return float(wait_until(lambda: total() - before))
 
 
-def drain(pg: Postgres, target: Target) -> tuple[float, float]:
-    """Events per second, and the peak memory of the lane and its senders in MB."""
+def cpu_with_senders(lane: int) -> float:
+    """Seconds, including the threads of the client library."""
+    threads = [int(thread.name) for pid in (lane, *processes.senders(lane)) for thread in Path(f"/proc/{pid}/task").iterdir()]
+    return float(sum(map(time_on_cpu, threads)))
+
+
+def drain(pg: Postgres, target: Target) -> tuple[float, float, float]:
+    """For the lane and its senders: microseconds of CPU per event, events per second, and peak memory in MB."""
     (lane, confirmed), = pg.execute("SELECT pid, confirmed FROM outbox.stats()")
     with pg.connect(autocommit=False) as session:
         session.execute(EMIT, (target.keys, target.events))
         session.execute("CHECKPOINT")
-        started = time.time()
+        cpu_before, started = cpu_with_senders(lane), time.time()
     memory = PeakMemory(lane)
     while not has_confirmed(pg, confirmed + target.events):
         time.sleep(0.2)
     peak = memory.finish() / 2 ** 20
     ended = float(take(target.access_log)[-1][0]) if target.access_log else pg.value("SELECT since FROM outbox.stats()").timestamp()
-    return target.events / (ended - started), peak
+    return 1e6 * (cpu_with_senders(lane) - cpu_before) / target.events, target.events / (ended - started), peak
 
 
 def webhook_latencies(servers: list[Postgres]) -> list[float]:
@@ -85,47 +91,26 @@ def delay_of(request: Request) -> float:
     return float(request.at - int(request.json["id"]) / 1e6)
 
 
+def with_ratio(released: Sequence[float], current: Sequence[float], digits: int) -> str:
+    """The ratio is taken within each round, because the machine's speed drifts."""
+    return f"{median(current):,.{digits}f} ({median(new / old for old, new in zip(released, current)):.2f})"
+
+
 def compare(servers: list[Postgres], target: Target, rounds: int) -> None:
     """Both servers stay up, so that the two sides of a round are close in time."""
     for pg in servers:
         pg.start().execute(INSTALL)
         target.attach(pg)
+        pg.execute(EMIT, (1, 1))        # a lane starts with its first event
+        wait_until(partial(has_confirmed, pg, 1))
         drain(pg, target)       # the first one warms up
     results = [[figure for pg in servers for figure in drain(pg, target)] for _ in range(2 * rounds)]
-    old_rate, old_memory, rate, memory = map(median, zip(*results))
-    ratios = sorted(new / old for old, _, new, _ in results)
+    old_cpu, old_rate, old_memory, cpu, rate, memory = zip(*results)
     old_latency, latency = webhook_latencies(servers) if target.access_log else broker_latencies(servers)
-    print(f"| {target.name} | {old_rate:,.0f} | {rate:,.0f} | {median(ratios):.2f} ({ratios[0]:.2f} to {ratios[-1]:.2f}) |"
-          f" {1000 * old_latency:.2f} | {1000 * latency:.2f} | {old_memory:.0f} | {memory:.0f} |", flush=True)
+    print(f"| {target.name} | {with_ratio(old_cpu, cpu, 1)} | {with_ratio(old_rate, rate, 0)} |"
+          f" {with_ratio(old_memory, memory, 0)} | {1000 * latency:.2f} ({latency / old_latency:.2f}) |", flush=True)
     for pg in servers:
         pg.stop()
-
-
-def create_tenants(pg: Postgres, url: str) -> list[str]:
-    pg.set(max_worker_processes=8)
-    pg.start().execute("DROP EXTENSION IF EXISTS outbox_relay CASCADE")
-    names = [f"tenant_{number}" for number in range(DATABASES)]
-    for name in names:
-        pg.execute(f"CREATE DATABASE {name}")
-        pg.execute(INSTALL, dbname=name)
-        pg.execute(CREATE_WEBHOOK, (url,), dbname=name)
-    pg.stop()
-    return names
-
-
-def delay_with_turns(pg: Postgres, names: list[str], receiver: Receiver) -> float:
-    """Median seconds from the capture to the receiver, with one event per second in each database."""
-    pg.start()
-    receiver.requests.clear()
-    with ExitStack() as stack:
-        sessions = [stack.enter_context(pg.connect(name)) for name in names]
-        start = time.monotonic()
-        for number in range(DATABASES * SECONDS):
-            sleep_until(start + number / DATABASES)
-            sessions[number % DATABASES].execute("SELECT outbox.emit('t', '{}')")
-        delay = median(map(delay_of, receiver.wait(DATABASES * SECONDS)))
-    pg.stop()
-    return delay
 
 
 def accept_batch(request: Request) -> tuple[int, dict[str, str], bytes] | None:
@@ -159,20 +144,15 @@ def open_targets(stack: ExitStack, directory: Path) -> list[Target]:
 
 
 def run(current: Postgres, rounds: int) -> None:
+    release = list(releases.RELEASES)[-1]
     settings = current.settings | {"outbox_relay.webhook_allowed_networks": "127.0.0.1/32"}
     with ExitStack() as stack:
         servers = [Postgres(current.directory / name, programs / "pg_config", settings).create()
-                   for name, programs in (("released", releases.programs("1.3")), ("current", current.bin))]
+                   for name, programs in (("released", releases.programs(release)), ("current", current.bin))]
         for server in servers:
             stack.callback(server.remove)
-        print(f"Release 1.3 and this build, medians of {2 * rounds} alternating rounds\n")
-        print("| Destination | Events/s in 1.3 | Now | Ratio | Latency in 1.3, ms | Now | Memory in 1.3, MB | Now |")
-        print("|---|" + "---:|" * 7)
-        with ExitStack() as destinations:
-            for target in open_targets(destinations, current.directory):
-                compare(servers, target, rounds)
-        receiver = stack.enter_context(closing(Receiver()))
-        tenants = [create_tenants(server, receiver.url) for server in servers]
-        delays = [[delay_with_turns(server, names, receiver) for server, names in zip(servers, tenants)] for _ in range(rounds)]
-        old, new = map(median, zip(*delays))
-        print(f"\n{DATABASES} databases with a webhook each take turns: median delay {old:.2f} s in 1.3, and {new:.2f} s now\n")
+        print(f"Medians of {2 * rounds} alternating rounds, with the ratio to release {release}\n")
+        print("| Destination | CPU of lane and sender per event, µs | Events/s | Memory, MB | Latency, ms |")
+        print("|---|---:|---:|---:|---:|")
+        for target in open_targets(stack, current.directory):
+            compare(servers, target, rounds)
