@@ -42,13 +42,25 @@ try {
     throw transport::remote::SenderError(missing.what(), missing.hint());
 }
 
+// librdkafka allocates a small block for each header, and frees thousands at once with a batch. glibc's per-thread
+// cache holds only seven of each size, and the others take its slow path. Only the environment can enlarge that cache.
+//
+// The cache also fills with blocks that one thread allocates and another frees, so tcache_max keeps librdkafka's larger
+// ones out. With all sizes full, it would hold 34 MB. musl ignores the variable, and an administrator's own value wins.
+std::vector<std::string> environment_for(const std::string &module)
+{
+    if (module != "kafka" || std::getenv("GLIBC_TUNABLES") != nullptr)
+        return {};
+    return {"GLIBC_TUNABLES=glibc.malloc.tcache_count=16384:glibc.malloc.tcache_max=248"};
+}
+
 } // namespace
 
 transport::remote::SenderConfig sender_config(const std::string &module)
 {
     end_senders_at_exit();
     return {.start = std::bind_front(transport::remote::spawn_sender, pg::installed_file("outbox_relay_sender"),
-                                     path_of_module(module)),
+                                     path_of_module(module), environment_for(module)),
             .memory_limit = sender_memory_limit()};
 }
 

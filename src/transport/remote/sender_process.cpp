@@ -35,15 +35,15 @@ int kill_and_reap(pid_t pid) noexcept
 
 class SpawnedSender final : public SenderProcess {
   public:
-    SpawnedSender(const std::string &program, const std::string &module)
+    SpawnedSender(const std::string &program, const std::string &module, const std::vector<std::string> &environment)
     {
         std::array<int, 2> ends{-1, -1};
         int error = ::socketpair(AF_UNIX, SOCK_STREAM | SOCK_CLOEXEC, 0, ends.data()) == 0 ? 0 : errno;
         socket_ = Descriptor(ends[0]);
         const Descriptor other_end(ends[1]);
         if (error == 0)
-            error =
-                spawn(&pid_, program.c_str(), {program.c_str(), module.c_str()}, {{other_end.fd(), lane_descriptor}});
+            error = spawn(&pid_, program.c_str(), {program.c_str(), module.c_str()},
+                          {{other_end.fd(), lane_descriptor}}, environment);
         if (error != 0)
             throw SenderError("could not start \"" + program + "\": " + std::generic_category().message(error),
                               error == ENOENT || error == EACCES
@@ -79,9 +79,10 @@ class SpawnedSender final : public SenderProcess {
 
 } // namespace
 
-std::unique_ptr<SenderProcess> spawn_sender(const std::string &program, const std::string &module)
+std::unique_ptr<SenderProcess> spawn_sender(const std::string &program, const std::string &module,
+                                            const std::vector<std::string> &environment)
 {
-    return std::make_unique<SpawnedSender>(program, module);
+    return std::make_unique<SpawnedSender>(program, module, environment);
 }
 
 std::int64_t memory_of_senders()

@@ -4,6 +4,7 @@
 #include <cstdint>
 #include <memory>
 #include <string>
+#include <vector>
 
 namespace outbox::transport::remote {
 
@@ -23,8 +24,9 @@ class SenderProcess {
     virtual End end() = 0;
 };
 
-// Both are paths. Throws SenderError.
-std::unique_ptr<SenderProcess> spawn_sender(const std::string &program, const std::string &module);
+// The first two are paths. environment: further variables, "NAME=value". Throws SenderError.
+std::unique_ptr<SenderProcess> spawn_sender(const std::string &program, const std::string &module,
+                                            const std::vector<std::string> &environment);
 
 // The sum of the last readings of all senders that this process has spawned. Each has passed its sender's own limit, so
 // the lane's clean restart never hides a sender that has grown too large.

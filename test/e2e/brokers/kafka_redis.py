@@ -47,6 +47,8 @@ def test_headers_become_text_and_only_the_sender_loads_the_library(pg, protocol)
         maps = [processes.run(["cat", f"/proc/{pid}/maps"]).stdout for pid in (pg.process.pid, *lanes, *processes.senders(*lanes))]
         assert [("librdkafka" in text, "libhiredis" in text) for text in maps] == [
             (False, False), (False, False), (protocol == "kafka", protocol == "redis")]
+        sender, = processes.senders(*lanes)
+        assert ("glibc.malloc.tcache_count" in processes.run(["cat", f"/proc/{sender}/environ"]).stdout) == (protocol == "kafka")
 
 
 @BOTH
