@@ -9,6 +9,7 @@ import sys
 import tempfile
 from pathlib import Path
 
+import adopted_wal
 import backfill
 import capture
 import capture_instructions
@@ -34,6 +35,7 @@ import search_index
 import sender_cost
 import sharding
 import slots
+import slow_receiver
 import unchanged
 import webhooks
 from harness import build, processes, releases
@@ -58,6 +60,7 @@ WITHOUT_BROKER = {
     "console": console.run, "webhooks": lambda pg, rounds: webhooks.run(pg, build_programs(), rounds),
     "neighbours": lambda pg, _: neighbours.run(pg), "sender_cost": sender_cost.run, "backfill": backfill.run,
     "schemas": schemas.run, "capture_instructions": lambda pg, _: capture_instructions.run(pg),
+    "adopted_wal": adopted_wal.run, "slow_receiver": slow_receiver.run,
     "search_index": search_index.run, "capture": run_capture, "plane": plane.run, "pgbench": pgbench.run}
 PARTS = [*DELIVERY, *live.PARTS, *WITHOUT_BROKER]
 ROUNDS = {"debezium": 3, "search_index": 3}
