@@ -121,6 +121,8 @@ def make_server(request, workdir, pg_config, template):
     # Read the logs first: a subscriber can log an internal error when its publisher is removed.
     faults = [fault for server in made for fault in server.faults()]
     for server in made:
+        if getattr(request.node, "failed", False) and server.log.exists():
+            print(f"--- the end of the log of {server.directory.name}\n{server.log_text()[-5000:]}")
         server.remove()
     assert faults == []
 
@@ -149,7 +151,6 @@ def stage(request, broker, make_server):
         yield opened.open(bind=bound)
     finally:
         if getattr(request.node, "failed", False):
-            print(f"--- the end of the server's log\n{opened.pg.log_text()[-5000:]}")
             print(f"--- the end of the broker's log\n{broker.log_text()[-5000:]}")
         opened.close()
 
