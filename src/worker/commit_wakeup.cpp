@@ -39,8 +39,21 @@ class IgnoredKinds {
 
 struct LaneInterest {
     std::size_t filter_hash;
-    std::atomic<int> lanes; // of its relay; 0: not known yet
+    std::atomic<int> lanes;                // of its relay; 0: not known yet
+    std::atomic<std::size_t> other_events; // of other lanes, since a commit last woke it
     IgnoredKinds ignored;
+
+    // A lane must not rest far behind the others. outbox.stats() counts only a share of the unread events, and would
+    // take the rest for a backlog (stats/backlog.cpp). With the default max_lanes, no share is below this limit.
+    bool must_read(std::span<const std::uint64_t> keys, int lane)
+    {
+        constexpr std::size_t limit = 200;
+        if (!has_any_key(keys, lane) && (other_events += keys.size()) < limit)
+            return false;
+        if (other_events != 0)
+            other_events = 0;
+        return true;
+    }
 
     bool has_any_key(std::span<const std::uint64_t> keys, int lane) const
     {
@@ -82,8 +95,8 @@ void wake_lanes(std::span<const std::uint32_t> kinds, std::span<const std::uint6
     relay::for_each_slot(relay::WorkerKind::keeper, MyDatabaseId,
                          [](relay::WorkerSlot &entry, int) { notify(entry, true); });
     relay::for_each_slot(relay::WorkerKind::lane, MyDatabaseId, [&](relay::WorkerSlot &entry, int slot) {
-        const LaneInterest &interest = interests[slot];
-        notify(entry, interest.has_any_key(keys, entry.key.shard) && interest.wants_any_kind(kinds));
+        LaneInterest &interest = interests[slot];
+        notify(entry, interest.wants_any_kind(kinds) && interest.must_read(keys, entry.key.shard));
     });
 }
 

@@ -2,8 +2,8 @@
 //
 // A committing backend does not evaluate filters. Instead, each lane lists the kinds of events (log/event_kind.hpp)
 // that its filter has rejected, and sleeps through commits that wrote only those. It also sleeps through commits whose
-// keys all belong to other lanes of its relay. It passes over such events with its next read or poll, so a wrong entry
-// costs only latency.
+// keys all belong to other lanes of its relay, up to a limit. It passes over such events with its next read or poll, so
+// a wrong entry costs only latency.
 #pragma once
 
 #include "pg/shared_area.hpp"

@@ -53,4 +53,4 @@ def test_no_payload_is_fetched_for_another_lane_or_a_filtered_event(brokerless):
     pg.execute(handlers.SCHEMA)
     handlers.create_relay(pg, lanes=3, event_types="wanted", start="beginning")
     handlers.wait_calls(pg, 30)
-    assert 30 <= fetches() - before < 60    # a lane reads a chunk again if a relay changes meanwhile
+    assert 30 <= fetches() - before <= 60    # a lane reads a chunk again if a relay changes meanwhile

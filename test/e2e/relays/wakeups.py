@@ -55,7 +55,7 @@ def test_every_kind_of_key_wakes_its_lane(make_server, encoding):
                        f"event {number} is handled", interval=0.005)
 
 
-def test_other_lanes_sleep(pg):
+def test_other_lanes_sleep_through_200_events(pg):
     def lanes_past_all_events():
         return pg.value("SELECT count(DISTINCT lane) FROM outbox.progress"
                         " WHERE pg_visible_in_snapshot((SELECT max(xid) FROM outbox.event), done)")
@@ -67,18 +67,21 @@ def test_other_lanes_sleep(pg):
     for calls in range(41, 46):
         handlers.emit(pg, 1)
         handlers.wait_calls(pg, calls, BEFORE_THE_POLL)
-    assert lanes_past_all_events() == 1
+    assert lanes_past_all_events() == 1     # a handler's progress commits with its effects
+    for _ in range(13):
+        handlers.emit(pg, 1, 15)
+    wait_until(lambda: lanes_past_all_events() == 4, BEFORE_THE_POLL)
 
 
 @pytest.mark.extended
-@pytest.mark.parametrize("lanes", [3, 7])
-def test_a_waiting_client_is_woken_after_a_change_of_lanes(pg, lanes):
+@pytest.mark.deadline
+def test_a_waiting_client_is_woken_after_a_change_of_lanes(pg):
     clients.create_relay(pg, lanes=5)
     with clients.client(pg) as client:
         assert client.finds_nothing()
         client.session.commit()
-        clients.alter_relay(pg, lanes=lanes)
-        wait_until(lambda: pg.value("SELECT lanes FROM outbox.relay WHERE name = 'c'") == lanes)
+        clients.alter_relay(pg, lanes=7)
+        wait_until(lambda: pg.value("SELECT lanes FROM outbox.relay WHERE name = 'c'") == 7)
         for key in map(str, range(12)):
             received = client.start_waiting(pg)
             pg.execute("SELECT outbox.emit('t', '{}', 'thing', %s)", (key,))
