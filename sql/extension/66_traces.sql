@@ -168,15 +168,18 @@ BEGIN
     END IF;
     PERFORM outbox.warn_of_other_nodes();
     RETURN QUERY
-    WITH latest AS MATERIALIZED (
-        -- A replayed copy has the event_id of its original. Parked events outlive the log.
-        SELECT event_id, min(id) AS id, min(event_type) AS event_type, min(created_at) AS created_at
-          FROM ((SELECT id, event_id, event_type, created_at FROM outbox.event
-                  WHERE entity_type = $1 AND entity_id = $2 AND id >= first_id AND headers ? 'outbox-replay' IS NOT TRUE
-                  ORDER BY id DESC LIMIT max_events)
-                UNION ALL
-                SELECT id, event_id, event_type, created_at FROM outbox.parked WHERE entity_type = $1 AND entity_id = $2 AND id >= first_id) AS found
-         GROUP BY event_id ORDER BY 2 DESC LIMIT max_events
+    WITH found AS (
+        -- Parked events outlive the log.
+        (SELECT id, event_id, event_type, created_at, false AS is_copy FROM outbox.event
+          WHERE entity_type = $1 AND entity_id = $2 AND id >= first_id AND headers ? 'outbox-replay' IS NOT TRUE
+          ORDER BY id DESC LIMIT max_events)
+        UNION
+        SELECT id, event_id, event_type, created_at, headers ? 'outbox-replay' IS TRUE FROM outbox.parked
+         WHERE entity_type = $1 AND entity_id = $2 AND id >= first_id
+    ), latest AS MATERIALIZED (
+        -- A replayed copy has the event_id of its original, and appears only in its place.
+        SELECT * FROM (SELECT *, min(id) OVER (PARTITION BY event_id) AS lowest_id FROM found) AS numbered
+         WHERE NOT is_copy OR id = lowest_id ORDER BY id DESC LIMIT max_events
     )
     SELECT e.event_id, e.event_type, e.created_at, t.kind, t.name, coalesce(t.state, 'left out'),
            CASE WHEN t.state IS NULL THEN 'no destination takes it' ELSE t.detail END, t.attempts, t.last_error

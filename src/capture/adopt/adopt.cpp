@@ -11,6 +11,7 @@
 #include "pg/attempt.hpp"
 #include "pg/compat.hpp"
 #include "pg/extension.hpp"
+#include "pg/json_options.hpp"
 #include "pg/option_sql.hpp"
 #include "pg/query.hpp"
 
@@ -27,12 +28,12 @@ namespace outbox::capture {
 
 namespace {
 
-// A tool may have replaced the trigger by one with other arguments.
-bool is_deduplicated(Relation table)
+// Only its flags outlive the open table. A tool may have replaced the trigger by one with other arguments.
+ColumnMap earlier_map(Relation table)
 {
     const Oid function = pg::function_oid("adopted_row");
     const Trigger *trigger = find_trigger(table, adopt_trigger_name);
-    return trigger != nullptr && trigger->tgfoid == function && ColumnMap::of_trigger(*trigger).deduplicate;
+    return trigger != nullptr && trigger->tgfoid == function ? ColumnMap::of_trigger(*trigger) : ColumnMap{};
 }
 
 // The lock also keeps out a poller's SELECT FOR UPDATE.
@@ -45,10 +46,12 @@ Adoption lock_and_examine(Oid oid)
     if (find_trigger(table, row_trigger_name) != nullptr)
         ereport(ERROR, errcode(ERRCODE_DUPLICATE_OBJECT), errmsg("table \"%s\" is already tracked", get_rel_name(oid)),
                 errhint("Call outbox.untrack() first."));
+    const ColumnMap earlier = earlier_map(table);
     const Adoption adoption{{oid, qualified_name(table), CreateTupleDescCopyConstr(RelationGetDescr(table)),
                              ColumnMap::guess(RelationGetDescr(table))},
                             find_trigger(table, adopt_trigger_name) != nullptr,
-                            is_deduplicated(table)};
+                            earlier.deduplicate,
+                            earlier.keep_rows};
     relation_close(table, NoLock);
     return adoption;
 }
@@ -107,6 +110,20 @@ std::int64_t settle_backlog(Adoption adoption)
     return 0;
 }
 
+// C++ regime. A call replaces all options, and its result does not show these two.
+void warn_of_reset_options(const Adoption &adoption, const std::string &options)
+{
+    const auto given = pg::options_of_json(options);
+    const auto check = [&](const std::string &name, bool was_true) {
+        if (!was_true && std::ranges::count(given, name, &relay::Option::key) == 0)
+            pg::warn(
+                "option \"" + name + "\" was false, and is now true",
+                "Each call of outbox.adopt() replaces all options. To keep this one, call it again with the option.");
+    };
+    check("deduplicate", adoption.was_deduplicated);
+    check("keep_rows", adoption.has_kept_rows);
+}
+
 // C++ regime. Returns the result as JSON.
 std::string adopt(Adoption adoption, const std::string &options)
 {
@@ -115,6 +132,7 @@ std::string adopt(Adoption adoption, const std::string &options)
         throw relay::OptionError("option \"max_poll_delay\" applies only to a foreign table",
                                  "Omit it: a local table is not polled.");
     warn_of_unmapped_schedule(adoption);
+    warn_of_reset_options(adoption, options);
     const std::int64_t rows = pg::call([&] {
         check_markers(adoption.table, adoption.map, true);
         advise(adoption);

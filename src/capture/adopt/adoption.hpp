@@ -7,7 +7,8 @@ namespace outbox::capture {
 
 struct Adoption : Backlog {
     bool is_repeated;      // the table was adopted before
-    bool was_deduplicated; // by that adoption
+    bool was_deduplicated; // by that adoption; true if there was none
+    bool has_kept_rows;    // likewise
     bool has_pending_status;
     bool names_deliver_at; // also as null
     std::optional<bool> carry_over;

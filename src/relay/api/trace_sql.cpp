@@ -37,11 +37,16 @@ void put(FunctionCallInfo fcinfo, const Trace &trace)
                            trace.next_attempt_at, trace.last_error, trace.claimed_at, trace.processed_at});
 }
 
+// Without deduplication, several events can have the UUID, and `known` says which one is meant.
 std::optional<std::string> id_of(const pg_uuid_t &event_id, const std::string &text, log::EventId known)
 {
-    const auto emitted = pg::query("SELECT id FROM outbox.emitted WHERE event_id = $1::uuid"
-                                   " UNION ALL SELECT id FROM outbox.parked WHERE event_id = $1::uuid LIMIT 1",
-                                   {text});
+    const auto emitted = pg::query(R"sql(
+        SELECT id FROM outbox.emitted WHERE event_id = $1::uuid AND ($2::bigint <= 0 OR id = $2::bigint)
+         UNION ALL
+        SELECT id FROM outbox.parked
+         WHERE event_id = $1::uuid AND ($2::bigint <= 0 OR id = $2::bigint OR headers ? 'outbox-replay')
+         LIMIT 1)sql",
+                                   {text, std::to_string(known.value)});
     if (!emitted.empty())
         return emitted.front().front();
     if (known.value > 0)

@@ -48,6 +48,26 @@ def test_no_id_is_recorded_for_an_old_row_a_new_one_or_one_that_waits_for_the_co
     assert (adopt(pg, carry_over=True), pg.execute(COUNTS)) == (twice, [(7, 1)])
 
 
+def test_a_call_that_omits_an_earlier_option_warns(pg):
+    adopt(pg, keep_rows=False)
+    assert roles.warnings(pg, "postgres", "SELECT outbox.adopt('t')") == [
+        f'option "{name}" was false, and is now true' for name in ("deduplicate", "keep_rows")]
+
+
+def test_a_trace_tells_the_events_with_one_id_apart(pg):
+    def traced():
+        return [state for state, in ask(pg, "SELECT state FROM outbox.trace_entity('order', '1')")]
+
+    adopt(pg)
+    pg.execute(INSERT)
+    wait_until(lambda: traced() == ["processed"])
+    pg.execute("SELECT outbox.pause_destination('relay', 'sink')")
+    wait_until(lambda: not pg.pids("outbox_relay lane"))
+    pg.execute(INSERT * 2)
+    ask(pg, "SELECT outbox.skip_event('relay', 'sink', %s)", RANDOM_ID)
+    assert traced() == ["processed", "dead", "unclaimed"]
+
+
 def test_a_dump_keeps_the_option(pg):
     adopt(pg)
     dump = pg.run_client("pg_dump", "--table=t")
