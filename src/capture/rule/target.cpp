@@ -209,7 +209,7 @@ void warn_of_earlier_triggers(Relation table)
             ereport(WARNING,
                     errmsg("trigger \"%s\" of table \"%s\" fires before the capture", trigger.tgname,
                            RelationGetRelationName(table)),
-                    errdetail("The trigger's changes are captured before the change that fired it."),
+                    errdetail("The trigger's changes to other rows are captured before the change that fired it."),
                     errhint("Give it a name that sorts after \"%s\".", row_trigger_name));
     }
 }
