@@ -17,10 +17,13 @@ class TextWriter {
 
     [[gnu::always_inline]] void put(std::string_view piece)
     {
-        if (piece.size() <= buffer_.size() - used_)
-            used_ += piece.copy(buffer_.data() + used_, piece.size());
-        else
+        if (piece.size() > buffer_.size() - used_) {
             flush().append(piece);
+            return;
+        }
+        // GCC does not always inline std::string_view::copy(), and then calls memcpy() even for a short literal.
+        std::char_traits<char>::copy(buffer_.data() + used_, piece.data(), piece.size());
+        used_ += piece.size();
     }
 
     void put_number(std::integral auto number)
