@@ -19,7 +19,7 @@ KEYS = """
 
 @pytest.fixture
 def pg(start_installed):
-    server = start_installed(max_worker_processes=16, **LONGEST_POLL)
+    server = start_installed(**LONGEST_POLL)
     server.execute("SELECT outbox.drop_relay('default');" + handlers.SCHEMA)
     return server
 
@@ -44,7 +44,7 @@ def test_a_keeper_misses_no_new_relay_during_a_query(pg):
 
 @pytest.mark.parametrize("encoding", ["UTF8", pytest.param("LATIN1", marks=pytest.mark.extended)])
 def test_every_kind_of_key_wakes_its_lane(make_server, encoding):
-    pg = make_server(max_worker_processes=16, **LONGEST_POLL).start()
+    pg = make_server(**LONGEST_POLL).start()
     pg.execute(f"CREATE DATABASE other ENCODING '{encoding}' LOCALE 'C' TEMPLATE template0")
     with pg.connect("other") as session:
         session.execute("CREATE EXTENSION outbox_relay; SELECT outbox.drop_relay('default');" + handlers.SCHEMA + KEYS)
