@@ -84,7 +84,7 @@ def run(pg: Postgres, broker: Broker, programs: dict[str, Path], rounds: int) ->
             sides = [(rig, start(rig, lanes, stack)) for rig in rigs]
             for name, load in loads_for(lanes).items():
                 results = [[figure for side in sides for figure in measure(*side, load)] for _ in range(rounds)]
-                old_cpu, old_latency, cpu, latency = map(median, zip(*results))
+                old_cpu, old_latency, cpu, latency = (float(median(figures)) for figures in zip(*results))
                 latencies = "|" if load is large_backlog else f"{old_latency:.2f} | {latency:.2f}"
                 print(f"| {lanes} | {name} | {old_cpu:,.0f} | {cpu:,.0f} | {cpu / old_cpu:.2f} | {latencies} |", flush=True)
     print()

@@ -35,4 +35,5 @@ def test_a_part_whose_tests_all_skip_has_not_run(tmp_path):
         path.chmod(0o755)
     output = output_of(shutil.copy(RUN, tmp_path / "test"), "console", "soak",
                        env={"PATH": os.defpath, "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"})
-    assert re.findall(r"^== (.+) in \d+ s ==", output, re.M) == ["console: passed", "soak: not run", "1 passed, 0 failed, 1 not run"]
+    results = re.findall(r"^== (.+) in \d+ s ==", output, re.M)
+    assert results == ["console: passed", "soak: not run", "1 passed, 0 failed, 1 not run"]

@@ -14,7 +14,8 @@ KEYS = """
       FROM generate_series(1, 4) AS i,
            LATERAL (VALUES (NULL, NULL, NULL), ('thing', NULL, NULL), ('thing', i::text, NULL),
                            ('thing', '1', 'key' || i), ('thing', 'größe' || i, NULL), ('größe', i::text, NULL),
-                           ('thing', '1', repeat('x', 3000) || i), (repeat('x', 3000), i::text, NULL)) AS key (type, id, ordering)"""
+                           ('thing', '1', repeat('x', 3000) || i), (repeat('x', 3000), i::text, NULL))
+           AS key (type, id, ordering)"""
 
 
 @pytest.fixture
