@@ -49,7 +49,7 @@ def run(model: Postgres, rounds: int) -> None:
     def measure(pg: Postgres, adopt: str) -> float:
         return median(between_checkpoints(pg, adopt) for _ in range(rounds))
 
-    release = list(releases.RELEASES)[-1]
+    release = releases.LATEST
     with aged_server(model, releases.programs(release)) as pg:
         released = measure(pg, ADOPT)
     print(f"| Outbox table | WAL per row, bytes | Ratio to {release} |\n|---|---:|---:|")

@@ -139,7 +139,7 @@ def main():
 
     signal.signal(signal.SIGTERM, interrupt)
     if options.beside_release:
-        release = list(releases.RELEASES)[-1]
+        release = releases.LATEST
         print(f"# Release {release}\n", flush=True)
         run_on(releases.programs(release) / "pg_config", parts, options.rounds, None)
         print(f"\n# Version {releases.CURRENT}\n", flush=True)

@@ -121,7 +121,7 @@ def print_wal(pg: Postgres) -> None:
 
 
 def run(model: Postgres) -> None:
-    release = list(releases.RELEASES)[-1]
+    release = releases.LATEST
     results = []
     for version, programs in ((release, releases.programs(release)), (releases.CURRENT, model.bin)):
         with counted_server(model.directory.parent / f"capture-instructions-{version}", programs,

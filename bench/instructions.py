@@ -43,7 +43,7 @@ def measure(pg: Postgres, amqp: Amqp) -> list[float]:
 
 
 def run(model: Postgres, broker: Broker, _programs: dict[str, Path], _rounds: int) -> None:
-    release = list(releases.RELEASES)[-1]
+    release = releases.LATEST
     builds = {release: releases.programs(release), releases.CURRENT: model.bin}
     print("| Version | Backlog | Live |\n|---|---:|---:|")
     with closing(Amqp(broker)) as amqp:

@@ -71,7 +71,7 @@ def start(rig: Rig, lanes: int, stack: ExitStack) -> live.Sessions:
 
 
 def run(pg: Postgres, broker: Broker, programs: dict[str, Path], rounds: int) -> None:
-    release = list(releases.RELEASES)[-1]
+    release = releases.LATEST
     builds = {release: releases.programs(release), releases.CURRENT: pg.bin}
     settings = pg.settings | SETTINGS | {"outbox_relay.amqp_url": broker.url()}
     fresh_queues(broker, ["default"])

@@ -144,7 +144,7 @@ def open_targets(stack: ExitStack, directory: Path) -> list[Target]:
 
 
 def run(current: Postgres, rounds: int) -> None:
-    release = list(releases.RELEASES)[-1]
+    release = releases.LATEST
     settings = current.settings | {"outbox_relay.webhook_allowed_networks": "127.0.0.1/32"}
     with ExitStack() as stack:
         servers = [Postgres(current.directory / name, programs / "pg_config", settings).create()

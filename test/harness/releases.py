@@ -22,6 +22,7 @@ RELEASES = {
     "1.3": Release("3c25d48", "sql/updates/1.3/*.sql", "55e96677ff8e70321031e38d3a028d3439afa22c7fe832ebf7b3691c3482cc12"),
     "1.4": Release("7bddcb2a", "sql/updates/1.4/*.sql", "9828c56e7d56f62ecc62c7d107232d4543dd98c6083e7f801d96286027130240"),
 }
+LATEST = list(RELEASES)[-1]
 
 
 def installed(pg):

@@ -14,11 +14,11 @@ TEST(ReadPace, AllowsABurstAndThenOneReadPerInterval)
     ReadPace pace;
     int reads = 0;
     for (; pace.next() <= start; ++reads)
-        pace.count_read(start);
+        pace.count_read(start, false);
     EXPECT_EQ(reads, 4);
     for (auto now = start + 2ms; now < start + 1s; now += 2ms) {
         ASSERT_EQ(pace.next(), now);
-        pace.count_read(now);
+        pace.count_read(now, false);
     }
 }
 
@@ -27,7 +27,7 @@ TEST(ReadPace, DelaysNothingAt500ReadsASecond)
     ReadPace pace;
     for (auto now = start; now < start + 1s; now += 2ms) {
         ASSERT_LE(pace.next(), now);
-        pace.count_read(now);
+        pace.count_read(now, false);
     }
 }
 
@@ -35,7 +35,7 @@ TEST(ReadPace, TheReadsOfABacklogLeaveNoDebt)
 {
     ReadPace pace;
     for (int read = 0; read < 1000; ++read)
-        pace.count_read(start);
+        pace.count_read(start, false);
     EXPECT_EQ(pace.next(), start + 2ms);
     pace.count_read(start, true);
     EXPECT_EQ(pace.next(), start + 4ms);

@@ -16,7 +16,7 @@ class ReadPace {
 
     // At most two intervals after the last read.
     Time next() const { return next_; }
-    void count_read(Time now, bool found_other_lanes = false)
+    void count_read(Time now, bool found_other_lanes)
     {
         next_ = std::clamp<Time>(next_, now - (burst - 1) * interval, now) + (found_other_lanes ? 2 : 1) * interval;
     }
