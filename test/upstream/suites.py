@@ -1,4 +1,14 @@
-"""PostgreSQL's own regression and isolation suites with every table tracked: `bash test/run upstream`."""
+"""PostgreSQL's own regression and isolation suites with every table tracked: `bash test/run upstream`.
+
+The check has these limits:
+- Most tables of the suites have no primary key. Their rule takes one column as the entity_id, and omits the rows where it is
+  null. It cannot coalesce, so it uses "serialize": "commit" instead.
+- A table is untracked for a command that attaches it as a partition, or drops a column of its entity_id. Temporary tables and
+  tables without columns cannot be tracked.
+- A comparison is lost if its transaction rolls back. A table is not compared while its trigger is disabled or it has a foreign
+  partition, nor after a step of an isolation test has changed its columns or partitions.
+- The events are read from the log, and not delivered.
+"""
 
 import csv
 import re
