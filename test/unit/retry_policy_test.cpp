@@ -135,6 +135,36 @@ TEST(RetryPolicy, AShortOutageAfterOneEventHasFailedForLongDisablesNothing)
     EXPECT_EQ(simulation.pending.size(), 3U);
 }
 
+TEST(RetryPolicy, ALoneEventProbesAnUnavailableReceiverForTheSumOfItsSchedule)
+{
+    for (const int status : {0, 502, 503, 504}) {
+        Simulation simulation({5, 300, 1800});
+        simulation.add();
+        const auto fail = [&] {
+            const WallTime due = simulation.answer(simulation.next(), {.status = status}).delivery.next_attempt;
+            return due - simulation.now;
+        };
+        const WallTime began = simulation.now;
+        while (simulation.now - began < 2000s)
+            ASSERT_LE(fail(), 33s) << status;
+        simulation.now = began + 2200s;
+        EXPECT_GE(fail(), 300s);
+        EXPECT_GE(fail(), 1800s);
+        EXPECT_TRUE(simulation.endpoint.active());
+    }
+}
+
+TEST(RetryPolicy, ALoneEventThatMayBeAtFaultKeepsItsSchedule)
+{
+    for (const HttpResponse &response : {HttpResponse{.status = 500}, {.duration = 15s}, {.ends_sender = true}}) {
+        Simulation simulation({5, 300, 1800});
+        simulation.add();
+        simulation.answer(simulation.next(), response);
+        const WallTime due = simulation.answer(simulation.next(), response).delivery.next_attempt;
+        EXPECT_GE(due - simulation.now, 300s);
+    }
+}
+
 TEST(RetryPolicy, AnEndpointThatCallsEveryEventInvalidIsDisabledWithItsBacklog)
 {
     Simulation simulation({100, 100});

@@ -179,6 +179,19 @@ bool is_extra_retry(const Endpoint &endpoint, const HttpResponse &response)
     return response.status == too_many_requests || (is_unavailable(endpoint, response) && response.retry_after > 0s);
 }
 
+// An outage takes several keys, which a quiet endpoint may never have. So an event that alone finds its receiver
+// unavailable probes it too. Otherwise a short restart of the receiver would cost it a long delay of the schedule. That
+// ends when an outage would have disabled the endpoint. Returns nothing if the schedule applies.
+std::optional<seconds> lone_probe_delay(const Endpoint &endpoint, const Delivery &delivery,
+                                        const HttpResponse &response, WallTime now)
+{
+    if (!is_unavailable(endpoint, response) || is_permanent(response) || !endpoint.config.stores_first_failures ||
+        has_outlasted_schedule(endpoint, delivery.first_failed_at, now))
+        return std::nullopt;
+    const seconds delay = std::max(next_delay(endpoint, 0), FailurePolicy::longest_probe_wait);
+    return delay < next_delay(endpoint, delivery.attempts) ? std::optional(delay) : std::nullopt;
+}
+
 bool is_dead(const Endpoint &endpoint, const Delivery &delivery, const HttpResponse &response, Fault fault,
              WallTime now)
 {
@@ -296,8 +309,10 @@ bool apply_failure(Endpoint &endpoint, Delivery &delivery, const HttpResponse &r
 
     if (!is_extra_retry(endpoint, response)) {
         const int step = fault == Fault::destination ? 0 : delivery.attempts;
-        delivery.next_attempt = now + with_jitter(next_delay(endpoint, step), now);
-        delivery.attempts = std::max(delivery.attempts, step + 1);
+        const auto probe = fault == Fault::unknown ? lone_probe_delay(endpoint, delivery, response, now) : std::nullopt;
+        delivery.next_attempt = now + with_jitter(probe.value_or(next_delay(endpoint, step)), now);
+        if (!probe)
+            delivery.attempts = std::max(delivery.attempts, step + 1);
     }
     delivery.dead = is_dead(endpoint, delivery, response, fault, now);
     if (delivery.dead && (fault != Fault::destination || !endpoint.policy.has_new_failure() || state.backlog == 1))
