@@ -110,7 +110,11 @@ class _RuleOperation(Operation):
 
     def _table(self, app_label: str, schema_editor: BaseDatabaseSchemaEditor, state: ProjectState) -> str | None:
         """The quoted name of the model's table, or None if the operation does not apply to this database."""
-        model = state.apps.get_model(self.label(app_label))
+        try:
+            model = state.apps.get_model(self.label(app_label))
+        except LookupError as error:
+            raise LookupError(f"{self.model_name} does not exist at this point of the migrations. Check its name, and add the "
+                              "migration that creates it to this one's dependencies.") from error
         connection = schema_editor.connection
         if model._meta.proxy or not model._meta.managed:    # Django would skip it, and nobody would notice the missing events
             raise ValueError(f"{self.model_name} is a proxy or unmanaged model. Name the concrete model, or use RunSQL.")

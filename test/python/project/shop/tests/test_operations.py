@@ -126,6 +126,11 @@ class OperationTests(CommittingTestCase):
         with self.assertRaisesMessage(ValueError, "proxy or unmanaged"):
             self.command("migrate")
 
+    def test_a_model_that_the_migration_does_not_know_gets_a_hint(self):
+        self.write_migrations([ACCOUNT, Track("billing.Invoice")])
+        with self.assertRaisesMessage(LookupError, "dependencies"):
+            self.command("migrate")
+
     def test_an_adopted_table_is_refused(self):
         fields = [("id", models.AutoField(primary_key=True)), ("event_type", models.TextField()), ("payload", models.JSONField())]
         self.write_migrations([migrations.CreateModel("Entry", fields), migrations.RunSQL("SELECT outbox.adopt('ledger_entry')")],
