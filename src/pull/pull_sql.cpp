@@ -80,6 +80,9 @@ std::string start_pull(Oid table, const std::string &options)
     const std::string stored = with_all_columns(options, adoption.map);
     relay::skip_restored_ids();
     log::as_owner([&] {
+        for (const auto &[earlier] :
+             pg::select<std::string>("SELECT options FROM outbox.pull WHERE target = $1::regclass", {table}))
+            capture::warn_of_reset_options(adoption, options, earlier);
         const int id = pg::select_value<int>(R"sql(
             INSERT INTO outbox.pull (target, options, log_id) VALUES ($1::regclass, $2::jsonb, $3::uuid)
                 ON CONFLICT (target) DO UPDATE SET options = excluded.options, log_id = excluded.log_id RETURNING pull_id)sql",

@@ -11,7 +11,6 @@
 #include "pg/attempt.hpp"
 #include "pg/compat.hpp"
 #include "pg/extension.hpp"
-#include "pg/json_options.hpp"
 #include "pg/option_sql.hpp"
 #include "pg/query.hpp"
 
@@ -28,7 +27,7 @@ namespace outbox::capture {
 
 namespace {
 
-// Only its flags outlive the open table. A tool may have replaced the trigger by one with other arguments.
+// A tool may have replaced the trigger by one with other arguments.
 ColumnMap earlier_map(Relation table)
 {
     const Oid function = pg::function_oid("adopted_row");
@@ -46,12 +45,10 @@ Adoption lock_and_examine(Oid oid)
     if (find_trigger(table, row_trigger_name) != nullptr)
         ereport(ERROR, errcode(ERRCODE_DUPLICATE_OBJECT), errmsg("table \"%s\" is already tracked", get_rel_name(oid)),
                 errhint("Call outbox.untrack() first."));
-    const ColumnMap earlier = earlier_map(table);
     const Adoption adoption{{oid, qualified_name(table), CreateTupleDescCopyConstr(RelationGetDescr(table)),
                              ColumnMap::guess(RelationGetDescr(table))},
                             find_trigger(table, adopt_trigger_name) != nullptr,
-                            earlier.deduplicate,
-                            earlier.keep_rows};
+                            earlier_map(table)};
     relation_close(table, NoLock);
     return adoption;
 }
@@ -94,7 +91,7 @@ std::int64_t settle_backlog(Adoption adoption)
         adoption.order = insertion_order(adoption.table, adoption.map);
     if (adoption.carry_over.value_or(adoption.map.has_marker() && !adoption.is_repeated)) {
         const std::int64_t sent = carry_over(adoption);
-        if (sent > 0 && adoption.is_repeated && !(adoption.was_deduplicated && adoption.map.deduplicate))
+        if (sent > 0 && adoption.is_repeated && !(adoption.earlier.deduplicate && adoption.map.deduplicate))
             ereport(WARNING, errmsg("rows of table \"%s\" may be sent a second time", get_rel_name(adoption.table)),
                     errdetail("Without deduplication, rows that were sent earlier are not recognized."),
                     errhint("To avoid that, roll back and omit \"carry_over\"."));
@@ -110,18 +107,11 @@ std::int64_t settle_backlog(Adoption adoption)
     return 0;
 }
 
-// C++ regime. A call replaces all options, and its result does not show these two.
-void warn_of_reset_options(const Adoption &adoption, const std::string &options)
+// C++ regime. The options that a call could reset without an error, as JSON.
+std::string options_of(const ColumnMap &map)
 {
-    const auto given = pg::options_of_json(options);
-    const auto check = [&](const std::string &name, bool was_true) {
-        if (!was_true && std::ranges::count(given, name, &relay::Option::key) == 0)
-            pg::warn(
-                "option \"" + name + "\" was false, and is now true",
-                "Each call of outbox.adopt() replaces all options. To keep this one, call it again with the option.");
-    };
-    check("deduplicate", adoption.was_deduplicated);
-    check("keep_rows", adoption.has_kept_rows);
+    return "{\"columns\":" + describe_columns(map, Unmapped::null) + (map.deduplicate ? "" : ",\"deduplicate\":false") +
+           (map.keep_rows ? "" : ",\"keep_rows\":false") + "}";
 }
 
 // C++ regime. Returns the result as JSON.
@@ -132,7 +122,7 @@ std::string adopt(Adoption adoption, const std::string &options)
         throw relay::OptionError("option \"max_poll_delay\" applies only to a foreign table",
                                  "Omit it: a local table is not polled.");
     warn_of_unmapped_schedule(adoption);
-    warn_of_reset_options(adoption, options);
+    warn_of_reset_options(adoption, options, options_of(adoption.earlier));
     const std::int64_t rows = pg::call([&] {
         check_markers(adoption.table, adoption.map, true);
         advise(adoption);

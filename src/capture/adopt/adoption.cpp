@@ -6,6 +6,7 @@
 #include "pg/catalog_version.hpp"
 #include "pg/guard.hpp"
 #include "pg/json_options.hpp"
+#include "pg/option_sql.hpp"
 
 namespace outbox::capture {
 
@@ -73,6 +74,30 @@ constexpr relay::KnownOption<Adoption> known_options[] = {
     {"processed_status", "string or number", set_processed},
 };
 
+const Option *member(const std::vector<Option> &object, const std::string &key)
+{
+    const auto found = std::ranges::find(object, key, &Option::key);
+    return found != object.end() ? &*found : nullptr;
+}
+
+void warn_of_reset(const std::string &message)
+{
+    pg::warn(message,
+             "Each call of outbox.adopt() replaces all options. To keep this one, call it again with the option.");
+}
+
+void warn_of_reset_columns(const ColumnMap &map, const Option *given, const Option &earlier)
+{
+    for (int field = 0; field < ColumnMap::field_count; field++) {
+        const Option *old = member(earlier.items, ColumnMap::name_of(field));
+        if (old == nullptr || old->text.empty() || (given != nullptr && member(given->items, old->key) != nullptr))
+            continue;
+        const std::string column = pg::call([&] { return in_server_encoding(old->text); });
+        if (map.columns[field] == nullptr || map.columns[field] != column)
+            warn_of_reset("field \"" + old->key + "\" no longer uses column \"" + column + "\"");
+    }
+}
+
 } // namespace
 
 void configure_adoption(Adoption &adoption, const std::string &options)
@@ -95,6 +120,16 @@ void warn_of_unmapped_schedule(const Adoption &adoption)
 {
     if (!adoption.names_deliver_at)
         pg::call([&] { adoption.map.warn_of_unmapped_schedule(adoption.columns); });
+}
+
+void warn_of_reset_options(const Adoption &adoption, const std::string &options, const std::string &earlier)
+{
+    const std::vector<Option> given = pg::options_of_json(options);
+    for (const Option &old : pg::options_of_json(earlier))
+        if (old.key == "columns")
+            warn_of_reset_columns(adoption.map, member(given, old.key), old);
+        else if (member(given, old.key) == nullptr)
+            warn_of_reset("option \"" + old.key + "\" is reset to its default");
 }
 
 std::string describe_columns(const ColumnMap &map, Unmapped unmapped)

@@ -6,9 +6,8 @@
 namespace outbox::capture {
 
 struct Adoption : Backlog {
-    bool is_repeated;      // the table was adopted before
-    bool was_deduplicated; // by that adoption; true if there was none
-    bool has_kept_rows;    // likewise
+    bool is_repeated;  // the table was adopted before
+    ColumnMap earlier; // of that adoption, for a local table
     bool has_pending_status;
     bool names_deliver_at; // also as null
     std::optional<bool> carry_over;
@@ -19,6 +18,8 @@ struct Adoption : Backlog {
 void configure_adoption(Adoption &adoption, const std::string &options);
 
 void warn_of_unmapped_schedule(const Adoption &adoption);
+// A call replaces all options, so this names what it has dropped by omission. Both strings are options as JSON.
+void warn_of_reset_options(const Adoption &adoption, const std::string &options, const std::string &earlier);
 
 // The column of each field, as a JSON object.
 enum class Unmapped : std::uint8_t { omit, null };

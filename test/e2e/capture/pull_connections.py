@@ -7,7 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 import psycopg
 import pytest
 
-from harness import handlers, processes, sources
+from harness import handlers, processes, roles, sources
 from harness.pgbouncer import pgbouncer
 from harness.sources import PASSWORD, PLANE, adopt, as_owner, import_tables, insert, prepare, problems, wait_drained, wait_pull
 from harness.waiting import wait_until
@@ -116,6 +116,15 @@ def test_an_idle_pull_lets_its_source_sleep(pg, source):
     wait_drained(source, 10)
     insert(source, 1, first=2)
     wait_pull(pg, "(pulled, errors) = (2, 0)", 3)
+
+
+def test_a_call_that_omits_earlier_options_warns(pg, source):
+    prepare(pg, source)
+    adopt(pg, keep_rows=False, columns={"ordering_key": "project_id"})
+    sleep = """SELECT outbox.adopt('remote.outbox', '{"max_poll_delay": "30 min"}')"""
+    assert roles.warnings(pg, "puller", sleep) == [
+        'field "ordering_key" no longer uses column "project_id"', 'option "keep_rows" is reset to its default']
+    assert roles.warnings(pg, "puller", sleep) == []
 
 
 def test_the_poll_delay_is_checked(pg, source):

@@ -49,9 +49,11 @@ def test_no_id_is_recorded_for_an_old_row_a_new_one_or_one_that_waits_for_the_co
 
 
 def test_a_call_that_omits_an_earlier_option_warns(pg):
-    adopt(pg, keep_rows=False)
+    adopt(pg, keep_rows=False, columns={"ordering_key": "n", "project_id": "n"})
+    assert adopt(pg, keep_rows=False, columns={"ordering_key": "n", "project_id": None}) == []
     assert roles.warnings(pg, "postgres", "SELECT outbox.adopt('t')") == [
-        f'option "{name}" was false, and is now true' for name in ("deduplicate", "keep_rows")]
+        'field "ordering_key" no longer uses column "n"',
+        'option "deduplicate" is reset to its default', 'option "keep_rows" is reset to its default']
 
 
 def test_a_trace_tells_the_events_with_one_id_apart(pg):
