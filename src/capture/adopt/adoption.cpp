@@ -6,7 +6,6 @@
 #include "pg/catalog_version.hpp"
 #include "pg/guard.hpp"
 #include "pg/json_options.hpp"
-#include "pg/option_sql.hpp"
 
 namespace outbox::capture {
 
