@@ -21,8 +21,8 @@ echo "$name" >> calls
 [[ ! -e $name.skip ]] || echo "== $name: not run in 0 s =="
 [[ ! -e $name.fail ]]
 """
-PARTS = ["unit", "regress", "pgtap", "faults", "monitor", "fuzz", "image", "git", "readme", "bookworm", "trixie", "forky",
-         "experimental"]
+PARTS = ["unit", "regress", "pgtap", "faults", "citus", "monitor", "fuzz", "image", "git", "readme", "bookworm", "trixie",
+         "forky", "experimental"]
 
 
 class Checkout:
@@ -34,8 +34,11 @@ class Checkout:
         self.write("src/lane.cpp", "")
         self.write("docs/page.md", "")
         shutil.copy(build.SOURCE / "test/release", top / "test")
+        self.commit()
+
+    def commit(self):
         for command in "init -q", "add src docs test", "-c user.name=test -c user.email=test@localhost commit -qm test":
-            subprocess.run(["git", *command.split()], cwd=top, check=True)
+            subprocess.run(["git", *command.split()], cwd=self.top, check=True)
 
     def write(self, name, text):
         (self.top / name).parent.mkdir(parents=True, exist_ok=True)
@@ -63,7 +66,7 @@ def checkout(tmp_path):
 def test_only_the_failed_part_is_repeated(checkout):
     checkout.write("regress.fail", "")
     assert checkout.run() == (1, PARTS)
-    assert "| regress | FAILED |" in checkout.output and "12 of 13 parts have passed" in checkout.output
+    assert "| regress | FAILED |" in checkout.output and "13 of 14 parts have passed" in checkout.output
     (checkout.top / "regress.fail").unlink()
     assert checkout.run("--status") == (1, [])
     assert checkout.run() == (0, ["regress"])
@@ -79,7 +82,10 @@ def test_a_change_of_the_product_outdates_the_results_and_a_change_of_the_manual
     checkout.write("src/lane.cpp", "changed")
     assert checkout.run("--status") == (1, [])
     assert "| unit | passed (outdated) |" in checkout.output
-    assert checkout.run() == (0, PARTS)
+    assert checkout.run() == (1, [part for part in PARTS if part not in ("git", "readme")])
+    assert "| git | not run: needs a commit of your changes |" in checkout.output
+    checkout.commit()
+    assert checkout.run() == (0, ["git", "readme"])
 
 
 def test_a_part_that_may_have_left_out_tests_does_not_count_as_passed(checkout):
@@ -112,6 +118,6 @@ def test_an_interruption_stops_the_running_part_and_the_next_call_starts_with_it
 def test_a_part_that_cannot_run_here_is_named_and_does_not_count_as_passed(checkout):
     checkout.write("bin/id", "#!/bin/sh\necho 1000\n")
     checkout.write("unit.skip", "")
-    assert checkout.run() == (1, PARTS[:6])
+    assert checkout.run() == (1, PARTS[:7])
     assert "| image | not run: needs root |" in checkout.output
     assert "| unit | not run: all tests were skipped |" in checkout.output
