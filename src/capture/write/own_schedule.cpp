@@ -4,6 +4,8 @@
 #include "pg/compat.hpp"
 #include "pg/extension.hpp"
 
+#include <span>
+
 extern "C" {
 #include "access/genam.h"
 #include "access/heapam.h"
