@@ -6,6 +6,7 @@
 
 extern "C" {
 #include "access/transam.h"
+#include "catalog/pg_class.h"
 #include "executor/executor.h"
 #include "utils/snapmgr.h"
 }

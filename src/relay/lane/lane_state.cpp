@@ -16,8 +16,7 @@ std::string describe_unroutable(const std::vector<std::string> &routes)
     std::string names;
     for (const std::string &name : routes)
         if (names.empty() || names.size() + name.size() < room)
-            names.append(names.empty() ? "" : "\", \"")
-                .append(name.size() > room ? name.substr(0, room) + "..." : name);
+            names.append(names.empty() ? "" : "\", \"").append(name, 0, room).append(name.size() > room ? "..." : "");
     return "no queue takes routing key \"" + names +
            "\": bind a queue, or discard these events with the option event_types or on_unroutable. If the write was "
            "denied, grant it instead";
