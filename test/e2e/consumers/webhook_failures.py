@@ -26,6 +26,16 @@ def test_retry_after_does_not_use_up_the_schedule(pg, receiver):
     wait_webhook(pg, "a", "(delivered, failed, dead) = (3, 4, 0)")
 
 
+@pytest.mark.long
+@pytest.mark.parametrize("answer", [reset, 502], ids=["reset", "502"])
+def test_the_events_of_one_key_arrive_soon_after_the_receiver_has_restarted(pg, receiver, answer):
+    receiver.answer = lambda request: answer if len(receiver.requests) <= 2 else 200
+    create_webhook(pg, receiver, "a")
+    emit(pg, 1, 3)
+    assert first_arrivals(receiver.wait(3, timeout=120)) == in_order(1, 3)      # the schedule's second delay is 300 s
+    wait_webhook(pg, "a", "(delivered, failed, dead) = (3, 2, 0)")
+
+
 @pytest.mark.parametrize("status", [500, 503])
 @pytest.mark.extended
 def test_retry_after_does_not_keep_a_rejected_event_alive(pg, receiver, status):
