@@ -181,15 +181,31 @@ bool is_extra_retry(const Endpoint &endpoint, const HttpResponse &response)
 
 // An outage takes several keys, which a quiet endpoint may never have. So an event that alone finds its receiver
 // unavailable probes it too. Otherwise a short restart of the receiver would cost it a long delay of the schedule. That
-// ends when an outage would have disabled the endpoint. Returns nothing if the schedule applies.
-std::optional<seconds> lone_probe_delay(const Endpoint &endpoint, const Delivery &delivery,
-                                        const HttpResponse &response, WallTime now)
+// ends when an outage would have disabled the endpoint.
+bool probes_alone(const Endpoint &endpoint, const Delivery &delivery, const HttpResponse &response, WallTime now)
 {
-    if (!is_unavailable(endpoint, response) || is_permanent(response) || !endpoint.config.stores_first_failures ||
-        has_outlasted_schedule(endpoint, delivery.first_failed_at, now))
-        return std::nullopt;
-    const seconds delay = std::max(next_delay(endpoint, 0), FailurePolicy::longest_probe_wait);
-    return delay < next_delay(endpoint, delivery.attempts) ? std::optional(delay) : std::nullopt;
+    return is_unavailable(endpoint, response) && !is_permanent(response) && endpoint.config.stores_first_failures &&
+           !has_outlasted_schedule(endpoint, delivery.first_failed_at, now);
+}
+
+struct Retry {
+    std::chrono::milliseconds delay;
+    bool advances_schedule;
+};
+
+Retry next_retry(const Endpoint &endpoint, const Delivery &delivery, const HttpResponse &response, Fault fault,
+                 WallTime now)
+{
+    if (is_extra_retry(endpoint, response))
+        return {backoff(endpoint, response, now), false};
+    const seconds first = next_delay(endpoint, 0);
+    if (fault == Fault::destination)
+        return {with_jitter(first, now), delivery.attempts == 0};
+    const seconds scheduled = next_delay(endpoint, delivery.attempts);
+    const seconds probe = std::max(first, FailurePolicy::longest_probe_wait);
+    if (fault == Fault::unknown && probe < scheduled && probes_alone(endpoint, delivery, response, now))
+        return {with_jitter(probe, now), false};
+    return {with_jitter(scheduled, now), true};
 }
 
 bool is_dead(const Endpoint &endpoint, const Delivery &delivery, const HttpResponse &response, Fault fault,
@@ -307,13 +323,10 @@ bool apply_failure(Endpoint &endpoint, Delivery &delivery, const HttpResponse &r
         return false;
     }
 
-    if (!is_extra_retry(endpoint, response)) {
-        const int step = fault == Fault::destination ? 0 : delivery.attempts;
-        const auto probe = fault == Fault::unknown ? lone_probe_delay(endpoint, delivery, response, now) : std::nullopt;
-        delivery.next_attempt = now + with_jitter(probe.value_or(next_delay(endpoint, step)), now);
-        if (!probe)
-            delivery.attempts = std::max(delivery.attempts, step + 1);
-    }
+    const Retry retry = next_retry(endpoint, delivery, response, fault, now);
+    delivery.next_attempt = now + retry.delay;
+    if (retry.advances_schedule)
+        ++delivery.attempts;
     delivery.dead = is_dead(endpoint, delivery, response, fault, now);
     if (delivery.dead && (fault != Fault::destination || !endpoint.policy.has_new_failure() || state.backlog == 1))
         forget_failures(endpoint); // no event that may be a good one has a part in them
