@@ -21,8 +21,8 @@ def anchors(page):
 
 
 def test_every_link_leads_somewhere():
-    pages = (*TESTS.parent.glob("*.md"), *TESTS.parent.glob("*/README.md"), *TESTS.parent.glob("examples/*/*.md"),
-             *DOCS.rglob("*.md"))
+    pages = {*TESTS.parent.glob("*.md"), *TESTS.parent.glob("*/README.md"), *TESTS.parent.glob("examples/*/*.md"),
+             *DOCS.rglob("*.md")}
     links = [(page, file, anchor) for page in pages for file, anchor in LINK.findall(page.read_text(encoding="utf-8"))]
     broken = []
     for page, file, anchor in links:

@@ -34,10 +34,11 @@ class Checkout:
         self.write("src/lane.cpp", "")
         self.write("docs/page.md", "")
         shutil.copy(build.SOURCE / "test/release", top / "test")
+        subprocess.run(["git", "init", "-q"], cwd=top, check=True)
         self.commit()
 
     def commit(self):
-        for command in "init -q", "add src docs test", "-c user.name=test -c user.email=test@localhost commit -qm test":
+        for command in "add src docs test", "-c user.name=test -c user.email=test@localhost commit -qm test":
             subprocess.run(["git", *command.split()], cwd=self.top, check=True)
 
     def write(self, name, text):
