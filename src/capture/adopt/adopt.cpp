@@ -28,11 +28,13 @@ namespace outbox::capture {
 namespace {
 
 // A tool may have replaced the trigger by one with other arguments.
-ColumnMap earlier_map(Relation table)
+std::optional<ColumnMap> earlier_map(Relation table)
 {
-    const Oid function = pg::function_oid("adopted_row");
+    const Oid function = pg::function_oid("adopted_row"); // first, because a lookup can rebuild the table's triggers
     const Trigger *trigger = find_trigger(table, adopt_trigger_name);
-    return trigger != nullptr && trigger->tgfoid == function ? ColumnMap::of_trigger(*trigger) : ColumnMap{};
+    if (trigger == nullptr || trigger->tgfoid != function)
+        return std::nullopt;
+    return ColumnMap::of_trigger(*trigger);
 }
 
 // The lock also keeps out a poller's SELECT FOR UPDATE.
@@ -91,7 +93,8 @@ std::int64_t settle_backlog(Adoption adoption)
         adoption.order = insertion_order(adoption.table, adoption.map);
     if (adoption.carry_over.value_or(adoption.map.has_marker() && !adoption.is_repeated)) {
         const std::int64_t sent = carry_over(adoption);
-        if (sent > 0 && adoption.is_repeated && !(adoption.earlier.deduplicate && adoption.map.deduplicate))
+        const bool deduplicates = adoption.map.deduplicate && (!adoption.earlier || adoption.earlier->deduplicate);
+        if (sent > 0 && adoption.is_repeated && !deduplicates)
             ereport(WARNING, errmsg("rows of table \"%s\" may be sent a second time", get_rel_name(adoption.table)),
                     errdetail("Without deduplication, rows that were sent earlier are not recognized."),
                     errhint("To avoid that, roll back and omit \"carry_over\"."));
@@ -107,7 +110,7 @@ std::int64_t settle_backlog(Adoption adoption)
     return 0;
 }
 
-// C++ regime. The options that a call could reset without an error, as JSON.
+// C++ regime. The options that a call could reset without an error, as the JSON that a foreign table stores.
 std::string options_of(const ColumnMap &map)
 {
     return "{\"columns\":" + describe_columns(map, Unmapped::null) + (map.deduplicate ? "" : ",\"deduplicate\":false") +
@@ -122,7 +125,8 @@ std::string adopt(Adoption adoption, const std::string &options)
         throw relay::OptionError("option \"max_poll_delay\" applies only to a foreign table",
                                  "Omit it: a local table is not polled.");
     warn_of_unmapped_schedule(adoption);
-    warn_of_reset_options(adoption, options, options_of(adoption.earlier));
+    if (adoption.earlier)
+        warn_of_reset_options(adoption, options, options_of(*adoption.earlier));
     const std::int64_t rows = pg::call([&] {
         check_markers(adoption.table, adoption.map, true);
         advise(adoption);

@@ -13,9 +13,15 @@ namespace {
 
 using relay::Option;
 
+const Option *member(const std::vector<Option> &object, const std::string &key)
+{
+    const auto found = std::ranges::find(object, key, &Option::key);
+    return found != object.end() ? &*found : nullptr;
+}
+
 void set_columns(Adoption &adoption, const Option &option)
 {
-    adoption.names_deliver_at = std::ranges::count(option.items, "deliver_at", &Option::key) > 0;
+    adoption.names_deliver_at = member(option.items, "deliver_at") != nullptr;
     for (const Option &item : option.items)
         pg::call([&] {
             const std::string_view name = log::from_utf8(item.text);
@@ -73,12 +79,6 @@ constexpr relay::KnownOption<Adoption> known_options[] = {
     {"processed_status", "string or number", set_processed},
 };
 
-const Option *member(const std::vector<Option> &object, const std::string &key)
-{
-    const auto found = std::ranges::find(object, key, &Option::key);
-    return found != object.end() ? &*found : nullptr;
-}
-
 void warn_of_reset(const std::string &message)
 {
     pg::warn(message,
@@ -89,11 +89,14 @@ void warn_of_reset_columns(const ColumnMap &map, const Option *given, const Opti
 {
     for (int field = 0; field < ColumnMap::field_count; field++) {
         const Option *old = member(earlier.items, ColumnMap::name_of(field));
-        if (old == nullptr || old->text.empty() || (given != nullptr && member(given->items, old->key) != nullptr))
+        if (old == nullptr || (given != nullptr && member(given->items, old->key) != nullptr))
             continue;
         const std::string column = pg::call([&] { return in_server_encoding(old->text); });
-        if (map.columns[field] == nullptr || map.columns[field] != column)
-            warn_of_reset("field \"" + old->key + "\" no longer uses column \"" + column + "\"");
+        const std::string current = map.columns[field] != nullptr ? map.columns[field] : "";
+        if (current != column)
+            warn_of_reset(
+                "field \"" + old->key +
+                (column.empty() ? "\" now uses column \"" + current : "\" no longer uses column \"" + column) + "\"");
     }
 }
 

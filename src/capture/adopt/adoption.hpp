@@ -6,8 +6,8 @@
 namespace outbox::capture {
 
 struct Adoption : Backlog {
-    bool is_repeated;  // the table was adopted before
-    ColumnMap earlier; // of that adoption, for a local table
+    bool is_repeated;                 // the table was adopted before
+    std::optional<ColumnMap> earlier; // of that adoption, for a local table
     bool has_pending_status;
     bool names_deliver_at; // also as null
     std::optional<bool> carry_over;

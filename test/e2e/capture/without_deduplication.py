@@ -56,6 +56,13 @@ def test_a_call_that_omits_an_earlier_option_warns(pg):
         'option "deduplicate" is reset to its default', 'option "keep_rows" is reset to its default']
 
 
+def test_a_call_that_detects_an_unmapped_column_again_warns(pg):
+    pg.execute("ALTER TABLE t ADD ordering_key text")
+    adopt(pg, columns={"ordering_key": None})
+    assert adopt(pg) == ['field "ordering_key" now uses column "ordering_key"']
+    assert adopt(pg) == []
+
+
 def test_a_trace_tells_the_events_with_one_id_apart(pg):
     def traced():
         return [state for state, in ask(pg, "SELECT state FROM outbox.trace_entity('order', '1')")]
