@@ -194,10 +194,10 @@ struct Retry {
 };
 
 Retry next_retry(const Endpoint &endpoint, const Delivery &delivery, const HttpResponse &response, Fault fault,
-                 WallTime now)
+                 seconds pause, WallTime now)
 {
     if (is_extra_retry(endpoint, response))
-        return {backoff(endpoint, response, now), false};
+        return {pause, false};
     const seconds first = next_delay(endpoint, 0);
     if (fault == Fault::destination)
         return {with_jitter(first, now), delivery.attempts == 0};
@@ -309,10 +309,10 @@ bool apply_failure(Endpoint &endpoint, Delivery &delivery, const HttpResponse &r
     // Catalogs before 1.2 store only the attempts, which have taken at least this long.
     if (delivery.first_failed_at == WallTime{})
         delivery.first_failed_at = now - scheduled_time(endpoint, delivery.attempts);
-    const WallTime resume_at = now + backoff(endpoint, response, now);
-    if (resume_at > now)
-        state.not_before = std::max(state.not_before, resume_at);
-    delivery.next_attempt = resume_at;
+    const seconds pause = backoff(endpoint, response, now);
+    if (pause > 0s)
+        state.not_before = std::max(state.not_before, now + pause);
+    delivery.next_attempt = now + pause;
     // Two refused rows of a quiet table look like an outage, and a disabled mirror would not send their corrections.
     if (says_endpoint_is_gone(delivery, response) ||
         (!endpoint.config.options.mirror && has_outlasted_schedule(endpoint, state.outage_since, now)))
@@ -323,7 +323,7 @@ bool apply_failure(Endpoint &endpoint, Delivery &delivery, const HttpResponse &r
         return false;
     }
 
-    const Retry retry = next_retry(endpoint, delivery, response, fault, now);
+    const Retry retry = next_retry(endpoint, delivery, response, fault, pause, now);
     delivery.next_attempt = now + retry.delay;
     if (retry.advances_schedule)
         ++delivery.attempts;
