@@ -93,10 +93,13 @@ void warn_of_reset_columns(const ColumnMap &map, const Option *given, const Opti
             continue;
         const std::string column = pg::call([&] { return in_server_encoding(old->text); });
         const std::string current = map.columns[field] != nullptr ? map.columns[field] : "";
-        if (current != column)
-            warn_of_reset(
-                "field \"" + old->key +
-                (column.empty() ? "\" now uses column \"" + current : "\" no longer uses column \"" + column) + "\"");
+        if (current == column)
+            continue;
+        if (column.empty()) // the earlier call set the field to null, or the column is new
+            pg::warn("field \"" + old->key + "\" now uses column \"" + current + "\"",
+                     "To ignore the column, set the field to null in the option \"columns\" of outbox.adopt().");
+        else
+            warn_of_reset("field \"" + old->key + "\" no longer uses column \"" + column + "\"");
     }
 }
 

@@ -56,10 +56,13 @@ def test_a_call_that_omits_an_earlier_option_warns(pg):
         'option "deduplicate" is reset to its default', 'option "keep_rows" is reset to its default']
 
 
-def test_a_call_that_detects_an_unmapped_column_again_warns(pg):
+def test_a_call_that_detects_a_new_or_ignored_column_warns(pg):
+    detected = ['field "ordering_key" now uses column "ordering_key"']
+    adopt(pg)
     pg.execute("ALTER TABLE t ADD ordering_key text")
-    adopt(pg, columns={"ordering_key": None})
-    assert adopt(pg) == ['field "ordering_key" now uses column "ordering_key"']
+    assert adopt(pg) == detected
+    assert adopt(pg, columns={"ordering_key": None}) == []
+    assert adopt(pg) == detected
     assert adopt(pg) == []
 
 
