@@ -166,18 +166,6 @@ std::vector<Row> detail::run_typed(const char *statement, SPIPlanPtr *plan, cons
     return in_temporary_memory([&] { return rows_of(run(statement, plan, arguments, columns)); });
 }
 
-void Argument::append(const Argument &element)
-{
-    text->pop_back();
-    text->append(text->size() > 1 ? "," : "").append(element.text ? "\"" : "NULL");
-    for (const char c : element.text ? std::string_view(*element.text) : "") {
-        if (c == '"' || c == '\\')
-            *text += '\\';
-        *text += c;
-    }
-    text->append(element.text ? "\"}" : "}");
-}
-
 std::int64_t change(const std::string &statement, const Arguments &arguments)
 {
     return static_cast<std::int64_t>(run(statement.c_str(), nullptr, arguments).changed);

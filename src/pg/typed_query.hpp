@@ -11,6 +11,7 @@
 #include "pg/query.hpp"
 
 #include <chrono>
+#include <concepts>
 #include <span>
 #include <tuple>
 
@@ -54,17 +55,19 @@ struct Argument {
     void append(const Argument &element);
 
   private:
-    template <typename T>
-    void assign(const T &value)
+    void assign(std::string_view value);
+    void assign(Time value);
+    void assign_integer(std::int64_t value);
+    void assign(std::integral auto value)
     {
-        if constexpr (requires { value.has_value(); })
-            value ? assign(*value) : void();
-        else if constexpr (sql_type<T> == TEXTOID)
-            text.emplace(std::string_view(value));
-        else if constexpr (sql_type<T> != TIMESTAMPTZOID)
-            text = std::to_string(value);
-        else if (value != Time{})
-            text = relay::timestamp_text(value.time_since_epoch().count());
+        static_assert(sql_type<decltype(value)> != TEXTOID, "this integer type has no SQL type");
+        assign_integer(value);
+    }
+    template <typename T>
+    void assign(const std::optional<T> &value)
+    {
+        if (value)
+            assign(*value);
     }
 };
 using Arguments = std::vector<Argument>;
@@ -75,19 +78,29 @@ namespace detail {
 std::vector<Row> run_typed(const char *statement, _SPI_plan **plan, const Arguments &arguments,
                            std::span<const Oid> columns);
 
-template <typename T>
-T parse(Value &text)
+// These throw if the value is null.
+std::int64_t parse_integer(const Value &text);
+void parse(Value &text, bool &value);
+void parse(Value &text, std::string &value);
+template <std::integral T>
+void parse(Value &text, T &value)
 {
-    if constexpr (requires(T value) { value.has_value(); })
-        return text ? T(parse<typename T::value_type>(text)) : std::nullopt;
-    else if constexpr (sql_type<T> == TIMESTAMPTZOID)
-        return Time(Time::duration(std::stoll(text.value_or("0"))));
-    else if constexpr (sql_type<T> == TEXTOID)
-        return std::move(text).value();
-    else if constexpr (sql_type<T> == BOOLOID)
-        return text.value() == "t";
-    else
-        return static_cast<T>(std::stoll(text.value()));
+    value = static_cast<T>(parse_integer(text));
+}
+
+void parse(Value &text, Time &value);
+void parse(Value &text, Value &value);
+template <typename T>
+void parse(Value &text, std::optional<T> &value)
+{
+    if (text)
+        parse(text, value.emplace());
+}
+
+template <typename Tuple, std::size_t... Index>
+void parse_row(Row &row, Tuple &values, std::index_sequence<Index...> /*columns*/)
+{
+    (parse(row[Index], std::get<Index>(values)), ...);
 }
 
 } // namespace detail
@@ -98,11 +111,11 @@ std::vector<std::tuple<Columns...>> select(const std::string &statement, const A
                                            _SPI_plan **plan = nullptr)
 {
     const std::array<Oid, sizeof...(Columns)> types{sql_type<Columns>...};
-    std::vector<std::tuple<Columns...>> rows;
-    for (Row &row : detail::run_typed(statement.c_str(), plan, arguments, types)) {
-        [[maybe_unused]] auto column = row.begin();
-        rows.push_back({detail::parse<Columns>(*column++)...}); // NOLINT(modernize-use-emplace): braces fix the order
-    }
+    std::vector<Row> texts = detail::run_typed(statement.c_str(), plan, arguments, types);
+    // Filled in place, because the code to construct and move each kind of tuple takes long to compile.
+    std::vector<std::tuple<Columns...>> rows(texts.size());
+    for (std::size_t row = 0; row < texts.size(); row++)
+        detail::parse_row(texts[row], rows[row], std::index_sequence_for<Columns...>{});
     return rows;
 }
 
