@@ -70,13 +70,14 @@ class Demo:
     def prepare(self):
         began = time.monotonic()
         print(f"{BOLD}outbox_relay{PLAIN}: committed changes, on a RabbitMQ exchange, milliseconds later\n")
+        self.broker = Broker(self.directory / "broker").create()
+        self.broker.launch()        # it boots during the build
         print("  building the extension ...", end="", flush=True)
         pg_config = build.build("WITH=http", progress=show_progress)
         print(f" {time.monotonic() - began:.0f} s")
         print("  starting RabbitMQ, PostgreSQL and Celery ...", end="", flush=True)
         began = time.monotonic()
-        self.broker = Broker(self.directory / "broker").create()
-        self.broker.start()
+        self.broker.wait_ready()
         self.celery = automations.start_worker(self.directory, self.broker)
         self.pg = Postgres(self.directory / "pg", pg_config, {"outbox_relay.amqp_url": self.broker.url(),
                                                               "outbox_relay.webhook_allowed_networks": "127.0.0.1/32"})

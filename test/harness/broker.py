@@ -89,6 +89,10 @@ class Broker:
         return self
 
     def start(self, timeout=300):
+        self.launch()
+        return self.wait_ready(timeout)
+
+    def launch(self):
         self._alarm = False     # an alarm does not outlive the process
         if self.epmd is None or self.epmd.poll() is not None:
             command = ["epmd", "-port", str(self.epmd_port), "-address", "127.0.0.1"]
@@ -99,6 +103,8 @@ class Broker:
         else:
             self.process = processes.start([str(PROGRAMS / "rabbitmq-server")], self.log, self._environment())
         self._stopped = False
+
+    def wait_ready(self, timeout=300):
         wait_until(self.accepts, timeout, f"broker accepts connections (see {self.directory})", interval=0.1)
         return self
 
