@@ -1,4 +1,5 @@
 // What the probe drives, in one piece: apart these files take five times as long to compile.
+#include "base/json_text.cpp"
 #include "log/read/commit_lsn.cpp"
 #include "log/commit_time.cpp"
 #include "log/event_columns.cpp"
