@@ -37,3 +37,4 @@ def test_a_part_whose_tests_all_skip_has_not_run(tmp_path):
                        env={"PATH": os.defpath, "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"})
     results = re.findall(r"^== (.+) in \d+ s ==", output, re.M)
     assert results == ["console: passed", "soak: not run", "1 passed, 0 failed, 1 not run"]
+    assert (tmp_path / "python-cache").is_dir(), "it has used the real build directory, and reinstalled the files of running tests"
