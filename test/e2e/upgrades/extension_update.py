@@ -41,17 +41,19 @@ def update(stage, version):
 def test_an_update_beside_writers_and_the_relay_loses_and_repeats_nothing_and_old_sessions_go_on(stage, next_version):
     with stage.pg.connect() as old_session:
         workload.prepare(old_session)
+        # The writers deadlock on their rows, so this session has its own.
+        old_session.execute("INSERT INTO document (id, title) VALUES (0, 'of the old session')")
         writers = Writers(stage.pg, count=8, duration=60)
         stage.wait_confirmed(workload.ROWS + 500)
         lane = stage.lane_pid()
         update(stage, next_version)
         confirmed = stage.stats()["confirmed"]
-        old_session.execute("UPDATE document SET version = version + 1 WHERE id = 1")
+        old_session.execute("UPDATE document SET version = version + 1 WHERE id = 0")
         stage.wait_confirmed(confirmed + 500)
         written = writers.stop()
     report = stage.report()
     assert report.exact(), report
-    assert report.committed == workload.ROWS + written.events + 1
+    assert report.committed == workload.ROWS + written.events + 2
     assert written.unknown == 0 and stage.lane_pid() == lane
 
 
