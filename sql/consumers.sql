@@ -84,6 +84,8 @@ SELECT count(*) FROM pg_locks JOIN pg_class AS c ON c.oid = relation
 
 -- nack acknowledges b2, and parks a3. b4 comes again, and a5 waits for a3.
 SELECT pg_temp.nack(3);
+-- The retry would be due in a second, which a slow server takes to reach the next statement.
+UPDATE outbox.parked SET next_attempt_at = next_attempt_at + interval '1 hour';
 SELECT pg_temp.next();
 SELECT outbox.ack('c');
 SELECT entity_id, payload, state, reason, attempts, last_error FROM outbox.parked ORDER BY id;
