@@ -3,9 +3,8 @@
 # For development, UNITY=no compiles each file separately, and DEBUG_INFO=-g gives the debugger variables and types.
 EXTENSION = outbox_relay
 MODULE_big = outbox_relay
-DATA = outbox_relay--1.0.sql
-DATA_built = outbox_relay--1.0--1.1.sql outbox_relay--1.1--1.2.sql outbox_relay--1.2--1.3.sql \
-	outbox_relay--1.3--1.4.sql outbox_relay--1.4--1.5.sql outbox_relay--1.5.sql
+DATA = $(wildcard sql/released/*.sql)
+DATA_built = outbox_relay--1.4--1.5.sql outbox_relay--1.5.sql
 SOURCES = $(sort $(wildcard src/*.cpp src/*/*.cpp src/*/*/*.cpp))
 REGRESS = $(patsubst sql/%.sql,%,$(sort $(wildcard sql/*.sql)))
 REGRESS_OPTS = --inputdir=.
@@ -57,10 +56,6 @@ include $(PGXS)
 # A script is the concatenation of the files of some folders, each in name order (CONTRIBUTING.md). It also depends on the
 # folders themselves, so that removing a file builds it again.
 files_of = $(foreach folder,$(wildcard $1),$(folder) $(sort $(wildcard $(folder)/*.sql)))
-outbox_relay--1.0--1.1.sql: $(call files_of,sql/updates/1.1)
-outbox_relay--1.1--1.2.sql: $(call files_of,sql/updates/1.2)
-outbox_relay--1.2--1.3.sql: $(call files_of,sql/updates/1.3)
-outbox_relay--1.3--1.4.sql: $(call files_of,sql/updates/1.4)
 outbox_relay--1.4--1.5.sql: $(call files_of,sql/updates/1.5/before sql/extension sql/updates/1.5/after)
 outbox_relay--1.5.sql: $(call files_of,sql/extension/tables sql/extension sql/extension/install)
 $(DATA_built):

@@ -24,9 +24,15 @@ from contextlib import contextmanager
 from pathlib import Path
 
 SOURCE = Path(__file__).resolve().parents[2]
-NOT_SOURCE = shutil.ignore_patterns(".git", "*.o", "*.d", "*.gch", "*.so", "*.bc", "build", "build-*", "results",
-                                    "outbox_relay--*--*.sql", "outbox_relay--?.[1-9]*.sql", "outbox_relay_sender", "__pycache__",
-                                    ".*_cache")
+
+
+def not_source(folder, names):
+    """For shutil.copytree(): the names that a build or a test has made."""
+    patterns = [".git", "*.o", "*.d", "*.gch", "*.so", "*.bc", "build", "build-*", "results", "outbox_relay_sender",
+                "__pycache__", ".*_cache"]
+    if Path(folder).name != "released":     # releases up to 1.5 keep the script of 1.0 in their top folder
+        patterns += ["outbox_relay--*--*.sql", "outbox_relay--?.[1-9]*.sql"]
+    return shutil.ignore_patterns(*patterns)(folder, names)
 
 
 def system_pg_config():
@@ -76,7 +82,7 @@ def mirror(source, target, ignore, copy):
 def copy_source(source=SOURCE):
     """Updates the copy of the checkout in the build directory and returns its path."""
     target = directory(source) / "src"
-    mirror(source, target, NOT_SOURCE, shutil.copy)
+    mirror(source, target, not_source, shutil.copy)
     return target
 
 

@@ -11,16 +11,15 @@ CURRENT = re.search(r"default_version = '(.+)'", (build.SOURCE / "outbox_relay.c
 
 class Release(NamedTuple):
     commit: str
-    script: str     # a pattern for its files
-    sha256: str     # of their concatenation
+    sha256: str     # of the script that installs it, or updates to it
 
 
 RELEASES = {
-    "1.0": Release("ad197a5", "outbox_relay--1.0.sql", "3cc30133cdb5a7249b229767a16d7e48939acb508acf8045b702f3291268715d"),
-    "1.1": Release("1470dd7", "sql/updates/1.1/*.sql", "42dca413a1a49bb5d33fa3d4b4cd2a31a9561bb38ee025c6e8786535739fe35a"),
-    "1.2": Release("0e0fee0", "sql/updates/1.2/*.sql", "c8fb8c82da735ca95d4644fcda4a8fb1cb70450788b3e6bd6425ede045eb425a"),
-    "1.3": Release("3c25d48", "sql/updates/1.3/*.sql", "55e96677ff8e70321031e38d3a028d3439afa22c7fe832ebf7b3691c3482cc12"),
-    "1.4": Release("7bddcb2a", "sql/updates/1.4/*.sql", "9828c56e7d56f62ecc62c7d107232d4543dd98c6083e7f801d96286027130240"),
+    "1.0": Release("ad197a5", "3cc30133cdb5a7249b229767a16d7e48939acb508acf8045b702f3291268715d"),
+    "1.1": Release("1470dd7", "42dca413a1a49bb5d33fa3d4b4cd2a31a9561bb38ee025c6e8786535739fe35a"),
+    "1.2": Release("0e0fee0", "c8fb8c82da735ca95d4644fcda4a8fb1cb70450788b3e6bd6425ede045eb425a"),
+    "1.3": Release("3c25d48", "55e96677ff8e70321031e38d3a028d3439afa22c7fe832ebf7b3691c3482cc12"),
+    "1.4": Release("7bddcb2a", "9828c56e7d56f62ecc62c7d107232d4543dd98c6083e7f801d96286027130240"),
 }
 LATEST = list(RELEASES)[-1]
 

@@ -22,7 +22,7 @@ COMMANDS = {
 @pytest.mark.parametrize("method", COMMANDS)
 def test_an_installation_delivers_to_a_queue_and_a_webhook(workdir, broker, receiver, method):
     top = workdir / method
-    clone = shutil.copytree(build.SOURCE, top / "clone", ignore=build.NOT_SOURCE)
+    clone = shutil.copytree(build.SOURCE, top / "clone", ignore=build.not_source)
     pg_config = build.copy_server(top / "root", build.system_pg_config())
     subprocess.run(COMMANDS[method], shell=True, check=True, cwd=clone, env={**os.environ, "ROOT": str(top / "root")})
     shutil.rmtree(clone)

@@ -1,6 +1,7 @@
 """Programs and data of each release keep working: before ALTER EXTENSION UPDATE, during it and after it."""
 
 import hashlib
+from itertools import pairwise
 from pathlib import Path
 
 import pytest
@@ -136,9 +137,10 @@ def test_every_function_column_grant_and_setting_of_a_release_still_exists(make_
     assert pg.execute("SELECT name FROM unnest(%s::text[]) AS name WHERE current_setting(name, true) IS NULL", (settings,)) == []
 
 
-def test_the_released_script_is_unchanged(release):
-    files = sorted(build.SOURCE.glob(RELEASES[release].script))
-    assert hashlib.sha256(b"".join(path.read_bytes() for path in files)).hexdigest() == RELEASES[release].sha256
+def test_the_released_script_is_installed_unchanged(pg_config, release):
+    before = [f"--{version}" for version, following in pairwise(RELEASES) if following == release]
+    script = Path(build.ask(pg_config, "sharedir"), "extension", f"outbox_relay{''.join(before)}--{release}.sql")
+    assert hashlib.sha256(script.read_bytes()).hexdigest() == RELEASES[release].sha256
 
 
 @pytest.mark.long
