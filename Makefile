@@ -4,7 +4,9 @@
 EXTENSION = outbox_relay
 MODULE_big = outbox_relay
 DATA = $(wildcard sql/released/*.sql)
-DATA_built = outbox_relay--1.4--1.5.sql outbox_relay--1.5.sql
+UPDATE_SQL = outbox_relay--1.5--1.6.sql
+CREATE_SQL = outbox_relay--1.6.sql
+DATA_built = $(UPDATE_SQL) $(CREATE_SQL)
 SOURCES = $(sort $(wildcard src/*.cpp src/*/*.cpp src/*/*/*.cpp))
 REGRESS = $(patsubst sql/%.sql,%,$(sort $(wildcard sql/*.sql)))
 REGRESS_OPTS = --inputdir=.
@@ -56,8 +58,8 @@ include $(PGXS)
 # A script is the concatenation of the files of some folders, each in name order (CONTRIBUTING.md). It also depends on the
 # folders themselves, so that removing a file builds it again.
 files_of = $(foreach folder,$(wildcard $1),$(folder) $(sort $(wildcard $(folder)/*.sql)))
-outbox_relay--1.4--1.5.sql: $(call files_of,sql/updates/1.5/before sql/extension sql/updates/1.5/after)
-outbox_relay--1.5.sql: $(call files_of,sql/extension/tables sql/extension sql/extension/install)
+$(UPDATE_SQL): $(call files_of,sql/updates/next/before sql/extension sql/updates/next/after)
+$(CREATE_SQL): $(call files_of,sql/extension/tables sql/extension sql/extension/install)
 $(DATA_built):
 	cat $(filter %.sql,$^) > $@
 

@@ -20,6 +20,7 @@ RELEASES = {
     "1.2": Release("0e0fee0", "c8fb8c82da735ca95d4644fcda4a8fb1cb70450788b3e6bd6425ede045eb425a"),
     "1.3": Release("3c25d48", "55e96677ff8e70321031e38d3a028d3439afa22c7fe832ebf7b3691c3482cc12"),
     "1.4": Release("7bddcb2a", "9828c56e7d56f62ecc62c7d107232d4543dd98c6083e7f801d96286027130240"),
+    "1.5": Release("d6b5f0b3", "e78bd5d70ad81346af04897fe2f13e61cca52df101355fbf61a41d0801623586"),
 }
 LATEST = list(RELEASES)[-1]
 

@@ -11,7 +11,8 @@ SELECT tables_are('outbox', ARRAY['event', 'slice', 'capture_failure', 'emitted'
                             || ARRAY(SELECT t || '_' || i FROM unnest(ARRAY['event', 'progress', 'tally']) AS t, generate_series(0, 7) AS i));
 SELECT views_are('outbox', ARRAY['rules', 'stat_relay', 'blocked_keys', 'slices', 'stat_archive', 'outbox', 'webhooks', 'webhook_attempts', 'jobs',
                                  'destinations', 'destination_counters', 'destination_state', 'dead_letters', 'retries', 'scheduled']);
-SELECT functions_are('outbox', ARRAY[
+-- An internal function need not be listed. The tests of updates keep those that are released.
+SELECT functions_are('outbox', ARRAY(SELECT proname FROM pg_proc WHERE obj_description(oid, 'pg_proc') LIKE 'Internal.%') || ARRAY[
     'adopt', 'adopted_row', 'alter_relay', 'alter_rule', 'archive_to',
     'capture', 'capture_list', 'capture_off', 'capture_stats', 'check_preload', 'check_server_options', 'claimed_at', 'claim_count',
     'commit_time', 'create_relay',
@@ -57,7 +58,7 @@ SELECT functions_are('outbox', ARRAY[
     'inheritance_problems', 'is_hypertable', 'dead_letter_depth', 'queue_problems', 'certificate_problems', 'imminent_expiry',
     'destination_status', 'inbox_status', 'is_stalled', 'lane_outcomes', 'lane_status', 'only_deaths', 'pull_status', 'relay_status', 'unroutable_since', 'webhook_status',
     'is_dormant', 'lost_trigger_problems', 'trigger_problems', 'wake_workers', 'worker_problems', 'workers',
-    'database_problems', 'inflate', 'inbox_problems', 'job_problems', 'message_text', 'pull_problems', 'pull_stats', 'pull_worker_stats', 'relay_kind', 'relay_problems', 'webhook_problems']);
+    'database_problems', 'inflate', 'inbox_problems', 'job_problems', 'message_text', 'pull_problems', 'pull_stats', 'pull_worker_stats', 'relay_kind', 'relay_problems', 'webhook_problems']::name[]);
 
 SELECT columns_are('outbox', 'event', ARRAY['id', 'xid', 'slice', 'event_id', 'event_type', 'entity_type', 'entity_id',
     'ordering_key', 'payload', 'workspace_id', 'project_id', 'initiator_id', 'initiator_type', 'schema_version',

@@ -1,10 +1,12 @@
 """A fresh installation and an update from each release are made by different scripts, and must give the same catalog."""
 
 import re
+from pathlib import Path
 
 import pytest
 
-from harness.releases import RELEASES, update
+from harness import build
+from harness.releases import CURRENT, LATEST, RELEASES, update
 
 # What differs between any two databases: OIDs, transaction IDs, the sequence's value, the key of psql's restricted mode,
 # and a column's default for the rows that are older than the column.
@@ -70,6 +72,27 @@ def test_every_grant_is_still_dumped_after_an_update(install, release):
     assert len(before) > 50 and grants() == before
 
 
+def test_an_update_revokes_its_new_objects_from_public_and_no_others(make_server, pg_config):
+    scripts = Path(build.ask(pg_config, "sharedir"), "extension")
+    revocation = (build.SOURCE / "sql/updates/next/after/10_privileges.sql").read_text(encoding="utf-8")
+    helpers = """CREATE FUNCTION outbox.helper(int) RETURNS int RETURN 1; CREATE PROCEDURE outbox.helper() BEGIN ATOMIC END;
+                 CREATE TABLE outbox.helpers (id serial); CREATE VIEW outbox.helper_view AS SELECT;"""
+    text = (scripts / f"outbox_relay--{LATEST}--{CURRENT}.sql").read_text(encoding="utf-8")
+    script = scripts / f"outbox_relay--{LATEST}--helpers.sql"
+    script.write_text(text.replace(revocation, helpers + revocation), encoding="utf-8")
+    pg = make_server(outbox_relay__databases="none").start()
+    try:        # with the scripts of all releases in the same transaction
+        pg.execute("ALTER DEFAULT PRIVILEGES GRANT SELECT ON TABLES TO PUBLIC; CREATE EXTENSION outbox_relay VERSION 'helpers'")
+    finally:
+        script.unlink()
+    assert pg.execute("""SELECT has_function_privilege('public', 'outbox.helper(int)', 'EXECUTE'),
+                                has_function_privilege('public', 'outbox.helper()', 'EXECUTE'),
+                                has_table_privilege('public', 'outbox.helpers', 'SELECT'),
+                                has_table_privilege('public', 'outbox.helper_view', 'SELECT'),
+                                has_function_privilege('public', 'outbox.ack_events(text, uuid[], uuid, text)', 'EXECUTE')
+                      """) == [(False, False, False, False, True)]
+
+
 def test_the_objects_of_an_update_also_serve_an_installer_that_is_no_longer_a_superuser(make_server):
     pg = make_server(outbox_relay__databases="none").start()
     pg.execute("CREATE ROLE installer SUPERUSER; SET ROLE installer; CREATE EXTENSION outbox_relay VERSION '1.3'; RESET ROLE;"
@@ -113,6 +136,7 @@ CONFIGURATION = {
               SELECT 'due', '2100-01-01', 1, now(), 'app', log_id, gen_random_uuid(), 'a.b', '{}', 'USER' FROM outbox.installation;
               CREATE TABLE lost (id int PRIMARY KEY);
               INSERT INTO outbox.lost_trigger (target, trigger_name, rule) VALUES ('lost', 'outbox_capture', '{}');""",
+    "1.5": "CREATE TABLE dropped (id int PRIMARY KEY); SELECT outbox.track('dropped'); DROP TABLE dropped;",
 }
 
 

@@ -1,0 +1,16 @@
+
+-- PUBLIC has no privilege on a new object, unless a GRANT follows below. The privileges on older objects belong to the
+-- administrator.
+DO $$
+DECLARE
+    object text;
+BEGIN
+    FOR object IN SELECT CASE classid WHEN 'pg_catalog.pg_proc'::regclass THEN 'ROUTINE ' ELSE 'TABLE ' END || identity
+                    FROM pg_catalog.pg_depend, pg_catalog.pg_identify_object(classid, objid, 0)
+                   WHERE deptype = 'e' AND refobjid = (SELECT oid FROM pg_catalog.pg_extension WHERE extname = 'outbox_relay')
+                     AND classid IN ('pg_catalog.pg_proc'::regclass, 'pg_catalog.pg_class'::regclass)
+                     AND identity <> ALL (pg_catalog.current_setting('outbox_relay_update.old_objects')::text[]) LOOP
+        EXECUTE pg_catalog.format('REVOKE ALL ON %s FROM PUBLIC', object);
+    END LOOP;
+END
+$$;
