@@ -63,8 +63,20 @@ list(APPEND PLAIN_SOURCES
     src/relay/webhook/signature.cpp
     src/relay/webhook/url.cpp
     src/relay/webhook/webhook_options.cpp)
+# As in the Makefile, the files of a folder are compiled as one translation unit.
+file(STRINGS src/standalone.txt STANDALONE REGEX "^src/")
+foreach(source IN LISTS PLAIN_SOURCES)
+    string(REPLACE "${PROJECT_SOURCE_DIR}/" "" source ${source})
+    if(NOT source IN_LIST STANDALONE)
+        get_filename_component(folder ${source} DIRECTORY)
+        string(MAKE_C_IDENTIFIER ${folder} group)
+        set_source_files_properties(${source} PROPERTIES UNITY_GROUP ${group})
+    endif()
+endforeach()
 add_library(plain STATIC ${PLAIN_SOURCES})
+set_target_properties(plain PROPERTIES UNITY_BUILD ON UNITY_BUILD_MODE GROUP)
 target_include_directories(plain PUBLIC src)
+target_compile_options(plain PRIVATE $<$<CXX_COMPILER_ID:GNU>:-Wno-subobject-linkage>)
 target_precompile_headers(plain PRIVATE src/base/precompiled.hpp)
 target_link_libraries(plain PUBLIC PkgConfig::RABBITMQ OpenSSL::SSL resolv PRIVATE warnings)
 if(SANITIZE)
