@@ -1,11 +1,13 @@
 """Fixtures of e2e and faults. Run through test/run, or by pytest itself: then the extension is built first."""
 
+import gc
 import json
 import os
 import shutil
 import signal
 import tempfile
 import threading
+import warnings
 from collections import Counter
 from contextlib import closing
 from pathlib import Path
@@ -23,10 +25,19 @@ from harness.stage import Stage
 
 collect_ignore_glob = ["*/conftest.py"]     # python_files would take them for tests, and their names collide
 
-SLOW_FILES = {"archive", "credentials", "delivery", "failover", "lane_trouble", "parking", "retention", "tls"}
+SLOW_FILES = {"archive", "consumer_loop", "credentials", "delivery", "django_suite", "failover", "lane_trouble", "parking",
+              "real_broker", "retention", "tls"}
+
+
+def pytest_addoption(parser):
+    parser.addoption("--depth", default="core,extended,long", metavar="LIST", help="run the tests of these depths")
+    parser.addoption("--sample", type=int, default=1, metavar="N", help="run every Nth test; SEED chooses the first")
 
 
 def pytest_configure():
+    # Debian's six warns at each import that fails. The filters of pytest.ini do not apply yet when pytest-xdist tries one.
+    warnings.filterwarnings("ignore", "_SixMetaPathImporter", ImportWarning)
+
     # A terminated run ends what it started, as an interrupted one does.
     def interrupt(*_):
         raise KeyboardInterrupt
@@ -36,7 +47,32 @@ def pytest_configure():
         signal.signal(signal.SIGTERM, interrupt)
 
 
-def pytest_collection_modifyitems(items):
+def depth_of(item):
+    """A test is extended unless it has one of the other two markers. The marker core may name some of its variants."""
+    if item.get_closest_marker("long"):
+        return "long"
+    core = item.get_closest_marker("core")
+    return "core" if core and (not core.args or item.callspec.id in core.args) else "extended"
+
+
+def check_core_variants(items):
+    """After a change of its parameters, a test would otherwise leave the default run unnoticed."""
+    names = {item.nodeid for item in items}
+    for item in items:
+        for variant in getattr(item.get_closest_marker("core"), "args", ()):
+            if (name := f"{item.nodeid.partition('[')[0]}[{variant}]") not in names:
+                raise pytest.UsageError(f"the marker core names a variant that does not exist: {name}")
+
+
+@pytest.hookimpl(hookwrapper=True)
+def pytest_collection_modifyitems(config, items):
+    if config.getoption("depth") == "core":
+        check_core_variants(items)
+    yield       # -m and -k select first
+    items[:] = [item for item in items if depth_of(item) in config.getoption("depth").split(",")]
+    # Unlike a random choice, this spreads evenly over the files, and N consecutive seeds run every test.
+    step = max(1, min(config.getoption("sample"), len(items)))
+    items[:] = items[int(os.environ.get("SEED") or 0) % step::step]
     for item in items:
         # A test that hangs fails, with its name and its stack.
         if not item.get_closest_marker("long") and not item.get_closest_marker("timeout"):
@@ -44,6 +80,10 @@ def pytest_collection_modifyitems(items):
     # The slow files start first, so that the workers finish together: the known ones, then those with the most tests.
     tests_in = Counter(item.path for item in items)
     items.sort(key=lambda item: (item.path.parent.name != "faults" and item.path.stem not in SLOW_FILES, -tests_in[item.path], item.path))
+
+
+def pytest_collection_finish():
+    gc.freeze()     # otherwise each full collection of garbage would scan all modules and tests
 
 
 def pytest_runtest_setup(item):
@@ -213,13 +253,13 @@ def note(request):
     return lambda text: request.node.user_properties.append(("note", str(text)))
 
 
-def pytest_terminal_summary(terminalreporter):
+def pytest_terminal_summary(terminalreporter, config):
     # From the reports, which also come from the processes of a run in parallel.
     reports = [report for listed in terminalreporter.stats.values() for report in listed
                if getattr(report, "when", None) == "call"]
     notes = [(report.nodeid.rpartition("::")[2], text) for report in reports
              for kind, text in report.user_properties if kind == "note"]
-    if notes:
+    if notes and config.getoption("depth") != "core":
         terminalreporter.section("figures")
         for name, text in notes:
             terminalreporter.line(f"{name.removeprefix('test_').replace('_', ' ')}\n    {text}")

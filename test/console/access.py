@@ -56,6 +56,7 @@ def logged_in(pg, password, dbname="postgres"):
     return client
 
 
+@pytest.mark.core
 def test_only_the_right_password_gets_in_whatever_the_process_knows(pg, start_console, password, tmp_path):
     passfile = tmp_path / "pgpass"
     passfile.write_text("*:*:*:*:" + password.replace("\\", "\\\\"), encoding="utf-8")
@@ -160,6 +161,7 @@ def test_a_session_ends_with_a_logout_or_a_new_password_but_survives_an_outage(p
     assert client.open("/plot") == 403 and "session has ended" in client.text
 
 
+@pytest.mark.core
 def test_an_action_needs_a_post_with_its_token_a_selection_and_the_privilege(pg, receiver, start_console, password):
     receiver.answer = lambda request: 400
     create_webhook(pg, receiver, "a", retry_schedule=[1])

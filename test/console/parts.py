@@ -65,6 +65,7 @@ def test_failed_logins_are_limited_per_role_and_per_client_for_a_minute():
     limit.begin("a" * 63, "guesser")
 
 
+@pytest.mark.core
 def test_every_problem_of_the_manual_has_advice():
     assert sorted(problem for texts in advice.ADVICE.values() for problem in texts) == sorted(problem_sections())
 

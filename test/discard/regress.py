@@ -1,4 +1,4 @@
-"""Each script of pg_regress with discarded caches: `bash test/run slow_discard`.
+"""Each script of pg_regress with discarded caches: `bash test/run discard --depth=long`.
 
 pg_regress runs its scripts one after the other, and here each takes minutes. As separate tests, they use all cores.
 """

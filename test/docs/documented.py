@@ -20,6 +20,7 @@ def run(pg, dbname, sql):
     return [row[0] for row in events], rows
 
 
+@pytest.mark.core
 def test_every_example_of_capture_makes_what_is_shown_below_it(make_server, note):
     pg = make_server(outbox_relay__mask_salt="pepper", outbox_relay__databases="none").start()
     pg.execute("CREATE DATABASE model")

@@ -3,8 +3,6 @@
 import subprocess
 from contextlib import contextmanager
 
-import pytest
-
 from harness import processes
 from harness.pages import examples
 from harness.receiver import create_webhook
@@ -54,7 +52,6 @@ def dead_letters(pg, count, event_types="%"):
     return events
 
 
-@pytest.mark.extended
 def test_no_copy_of_the_person_remains_and_those_of_others_do(start_installed, receiver):
     pg = start_installed(outbox_relay__webhook_allowed_networks="127.0.0.1")
     select, find, delete, deliver, discard = examples("how-to/erasure.md")

@@ -24,7 +24,6 @@ def test_a_consumer_reads_a_declared_queue(stage, script):
 
 
 @pytest.mark.filterwarnings("ignore")
-@pytest.mark.extended
 def test_the_alembic_filter_keeps_autogenerate_from_dropping_our_tables(brokerless):
     from alembic.autogenerate import compare_metadata
     from alembic.migration import MigrationContext

@@ -3,6 +3,10 @@
 import re
 from pathlib import Path
 
+import pytest
+
+pytestmark = pytest.mark.core
+
 TOP = Path(__file__).parents[2]
 PAGE = (TOP / "docs" / "how-to/troubleshooting.md").read_text(encoding="utf-8")
 STRING = re.compile(r'"((?:[^"\\\n]|\\.)*)"')

@@ -6,6 +6,8 @@ import pytest
 
 from harness.pages import DOCS, blocks, run_page, section
 
+pytestmark = pytest.mark.core
+
 PAGE = "reference/functions.md"
 
 # One row per routine and view: name, signature, result columns, and whether pg_monitor has access.

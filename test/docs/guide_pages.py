@@ -45,6 +45,7 @@ def parked_once_at_rest(pg):
                                          " AND (state = 'paused' OR state = 'idle' AND backlog = 0)"))[0][0]
 
 
+@pytest.mark.core
 def test_the_readme_example_needs_no_broker_and_its_events_are_delivered_later(fresh, broker, receiver):
     pg = fresh
     first, to_rabbitmq, to_webhook = examples("../README.md")

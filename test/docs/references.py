@@ -3,7 +3,11 @@
 import re
 from pathlib import Path
 
+import pytest
+
 from harness import fault_table
+
+pytestmark = pytest.mark.core
 
 TESTS = Path(__file__).parents[1]
 DOCS = TESTS.parent / "docs"
@@ -12,6 +16,14 @@ LINK = re.compile(r"\]\((?!\w+:)([^)#]*)#?([^)]*)\)")
 
 def test_the_sums_of_the_fault_table_are_those_of_its_results():
     assert fault_table.summary(TESTS / "faults/results.csv") in (DOCS / "internals/testing.md").read_text(encoding="utf-8")
+
+
+def test_every_guarantee_names_a_test_of_the_default_run():
+    page = DOCS / "reference/guarantees.md"
+    tests = dict(re.findall(r"^## (G\d+) .*?^Tests: (.*?)$", page.read_text(encoding="utf-8"), re.MULTILINE | re.DOTALL))
+    assert len(tests) >= 8
+    for guarantee, links in tests.items():
+        assert any("mark.core" in (page.parent / file).read_text(encoding="utf-8") for file, _ in LINK.findall(links)), guarantee
 
 
 def anchors(page):

@@ -13,8 +13,6 @@ from harness.pages import blocks, problem_sections, run_sql, section
 from harness.receiver import alter_webhook, create_webhook, wait_webhook
 from harness.waiting import wait_until
 
-pytestmark = pytest.mark.extended
-
 
 def problems(stage):
     return {row[0] for row in stage.pg.execute("SELECT problem FROM outbox.problems('1 second')")}

@@ -12,8 +12,6 @@ from harness.postgres import Postgres
 from harness.receiver import Receiver, create_webhook, wait_webhook
 from harness.waiting import wait_until
 
-pytestmark = pytest.mark.extended
-
 OLDER_NAMES = section("reference/functions.md", "## Older names")
 # From each older name to the current one.
 REPLACEMENTS = {older: current.strip(" `")

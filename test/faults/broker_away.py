@@ -21,6 +21,7 @@ def commit_latency(stage, duration):
 
 
 @pytest.mark.parametrize("away", [5, pytest.param(60, marks=pytest.mark.long)])
+@pytest.mark.core
 def test_while_the_broker_is_away_transactions_commit_as_fast_as_before_and_then_everything_drains(stage, note, away):
     with stage.pg.connect() as session:
         workload.prepare(session)
@@ -38,7 +39,6 @@ def test_while_the_broker_is_away_transactions_commit_as_fast_as_before_and_then
 
 
 @pytest.mark.server(bound=False)
-@pytest.mark.extended
 def test_with_no_queue_bound_everything_is_parked_and_once_one_is_bound_everything_arrives_in_order(stage, note):
     began = time.monotonic()
     stage.write(4 * MAX_IN_FLIGHT, keys=MAX_IN_FLIGHT)
@@ -55,6 +55,7 @@ def test_with_no_queue_bound_everything_is_parked_and_once_one_is_bound_everythi
     wait_until(lambda: stage.stats()["parked"] == 0, 10, "nothing is parked any more")
 
 
+@pytest.mark.core
 def test_a_full_queue_that_refuses_holds_the_lane_and_keeps_the_order(stage, note):
     stage.broker.delete(queues=[stage.queue])
     stage.broker.declare(stage.queue, **{"x-max-length": 500, "x-overflow": "reject-publish"})

@@ -132,6 +132,5 @@ BROKER = {
 
 
 @pytest.mark.parametrize("name, fault", cases(BROKER, short=("exchange deleted",)))
-@pytest.mark.extended
 def test_trouble_at_the_broker_in_the_middle_of_load(load, name, fault):
     load.through("broker", name, fault)

@@ -90,6 +90,7 @@ def test_a_backlog_on_few_keys_arrives_once_and_in_order(pg, destination, note):
 
 
 @on(ON_REDIS)
+@pytest.mark.core
 def test_redis_gets_a_transaction_per_run(pg, destination):
     destination.attach(pg)
     handlers.emit(pg, 1, 5000)
@@ -109,7 +110,6 @@ def test_a_redis_user_without_transactions_sends_single_events_and_is_told_why(p
 
 
 @on(ON_REDIS)
-@pytest.mark.extended
 def test_a_later_grant_of_transactions_needs_no_reconnect(pg, destination):
     destination.client.execute_command("ACL SETUSER", USER, "-multi")
     destination.attach(pg)
@@ -141,7 +141,6 @@ def test_a_permission_that_is_revoked_and_restored_keeps_the_order(pg, destinati
 @on(ON_REDIS)
 @pytest.mark.parametrize("fault, repair", [("CONFIG SET maxmemory 1", "CONFIG SET maxmemory 0"),
                                            (f"ACL SETUSER {USER} -@all", f"ACL SETUSER {USER} +@all")], ids=["full", "denied"])
-@pytest.mark.extended
 def test_a_fault_of_redis_that_passes_within_a_run_keeps_the_order(pg, destination, fault, repair, note):
     def flickers_within_a_run():
         before = transactions(destination)
@@ -192,7 +191,6 @@ def slow_kafka(pg):
         pg.stop()
 
 
-@pytest.mark.extended
 def test_a_run_may_outlast_confirm_timeout_while_kafka_confirms_it(pg, slow_kafka):
     assert compare_with_log(pg, slow_kafka).duplicates == 0
     assert pg.value("SELECT reconnects FROM outbox.stats()") == 0

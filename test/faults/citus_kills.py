@@ -13,7 +13,7 @@ from harness import citus, seeds
 from harness.destinations import RealKafka
 from harness.waiting import wait_until
 
-pytestmark = [citus.needed, pytest.mark.long, pytest.mark.kafka]
+pytestmark = [citus.needed, pytest.mark.citus, pytest.mark.long]
 
 KEYS, KILLS, WRITERS = 200, 10, 3
 

@@ -25,9 +25,7 @@ DESTINATIONS = {
     "sqs": lambda fixture: Sqs(fixture("moto"), fifo=False),
     "sqs fifo": lambda fixture: Sqs(fixture("moto")),
 }
-MARKS = {"amqp": pytest.mark.extended,      # the other files of this folder test RabbitMQ more thoroughly
-         "real kafka": pytest.mark.kafka, "current librdkafka": [pytest.mark.kafka, pytest.mark.long],
-         "sqs": pytest.mark.extended, "sqs fifo": pytest.mark.extended}
+MARKS = {"real kafka": pytest.mark.kafka, "current librdkafka": [pytest.mark.kafka, pytest.mark.long]}
 RECORDED = "SELECT id FROM outbox.events('r') WHERE processed_at IS NOT NULL"
 MAX_IN_FLIGHT = 60      # G6: a lost connection duplicates at most these. It is fewer than the keys of a backlog.
 
@@ -63,6 +61,7 @@ def start_draining(pg, destination, **options):
 
 
 @pytest.mark.parametrize("options", [{"lanes": 2}, {"ordering": "pipelined"}], ids=["lanes", "pipelined"])
+@pytest.mark.core("kafka-lanes", "redis-lanes", "sqs fifo-lanes")
 def test_committed_events_arrive_once_and_in_order(pg, destination, judge, options):
     destination.attach(pg, **options)
     pg.execute("BEGIN; SELECT outbox.emit('t', '{}'); ROLLBACK")
@@ -73,6 +72,7 @@ def test_committed_events_arrive_once_and_in_order(pg, destination, judge, optio
     assert judge() == 0
 
 
+@pytest.mark.core("redis")
 def test_an_outage_loses_nothing_and_uses_no_attempts(pg, destination, judge):
     start_draining(pg, destination, max_attempts=1)
     with destination.down():
@@ -81,7 +81,6 @@ def test_an_outage_loses_nothing_and_uses_no_attempts(pg, destination, judge):
     assert judge() <= MAX_IN_FLIGHT
 
 
-@pytest.mark.extended
 def test_a_silent_broker_confirms_nothing(pg, destination, judge):
     """A broker that is still working through the abandoned requests can miss the short timeout again. But a lane may
     give up a connection only after it has waited for the whole timeout, so the clock limits how often that happens."""
@@ -117,7 +116,6 @@ def test_an_oversized_message_is_dead_until_the_limit_is_raised(pg, destination,
     assert judge() == 0
 
 
-@pytest.mark.extended
 def test_a_wrong_password_is_reported_but_not_shown(pg, destination, judge):
     destination.attach(pg, password="hunter2")
     handlers.emit(pg, 10, 10)
@@ -129,7 +127,6 @@ def test_a_wrong_password_is_reported_but_not_shown(pg, destination, judge):
     assert judge() == 0
 
 
-@pytest.mark.extended
 def test_a_database_crash_loses_nothing_and_repeats_nothing_that_was_recorded(pg, destination, note):
     start_draining(pg, destination)
     recorded = wait_until(lambda: {number for number, in pg.execute(RECORDED)}, 30, "progress is recorded")

@@ -50,6 +50,8 @@ def recorded(terminalreporter, wanted):
 
 
 def pytest_terminal_summary(terminalreporter, config):
+    if config.getoption("depth") == "core":      # the default run ends with a short summary
+        return
     if cells := recorded(terminalreporter, "cell"):
         terminalreporter.section("failure matrix")
         terminalreporter.line(matrix.with_remarks(cells))

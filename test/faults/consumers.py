@@ -45,7 +45,7 @@ class Clients:
             process.wait()
 
 
-@pytest.mark.parametrize("rounds", [pytest.param(24, marks=pytest.mark.extended), pytest.param(240, marks=pytest.mark.long)])
+@pytest.mark.parametrize("rounds", [24, pytest.param(240, marks=pytest.mark.long)])
 def test_every_effect_happens_once_and_in_order(brokerless, note, rounds):
     pg, chance, done = brokerless, random.Random(seeds.chosen()), Counter()
     create_relay(pg, lanes=4, max_attempts=1000)

@@ -11,8 +11,6 @@ from harness.load import CUT, Fault, cases
 from harness.proxy import FROM_BROKER, TO_BROKER, Cut
 from harness.waiting import wait_until
 
-pytestmark = pytest.mark.extended
-
 MESSAGES = 3        # after the handshake; a session that follows a cut begins with one in flight, then two, then four
 
 

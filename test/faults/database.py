@@ -152,6 +152,5 @@ DATABASE = {
 
 
 @pytest.mark.parametrize("name, fault", cases(DATABASE, short=("out of worker slots", "template copy")))
-@pytest.mark.extended
 def test_trouble_in_the_database_in_the_middle_of_load(load, name, fault):
     load.through("database", name, fault)

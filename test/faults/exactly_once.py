@@ -70,6 +70,7 @@ def prepare(pg, events):
 
 
 @pytest.mark.parametrize("events", [10_000, FULL])
+@pytest.mark.core
 def test_a_handler_relay_takes_effect_exactly_once(start_installed, note, events):
     pg = start_installed(wal_writer_delay="10ms")
     pg.execute("SELECT outbox.drop_relay('default')")

@@ -236,7 +236,7 @@ def assert_no_faults(destinations):
 
 
 @pytest.mark.parametrize("situation, disturbance", [
-    pytest.param(situation, disturbance, marks=pytest.mark.extended if (situation, disturbance) in CORE else pytest.mark.long)
+    pytest.param(situation, disturbance, marks=() if (situation, disturbance) in CORE else pytest.mark.long)
     for disturbance in DISTURBANCES for situation in SITUATIONS])
 def test_every_kind_follows_the_failure_policy(run, broker, record_property, situation, disturbance):
     excused = NOT_APPLICABLE.get(situation, {})
@@ -269,7 +269,7 @@ def test_an_outage_neither_floods_a_batch_webhook_nor_breaks_up_its_batches(run,
 
 @pytest.mark.long
 @pytest.mark.skipif("OUTBOX_RABBITMQ_BIN" not in os.environ,
-                    reason="Debian's RabbitMQ 3.10 returns these events as unroutable; the part rabbitmq4 runs this")
+                    reason="Debian's RabbitMQ 3.10 returns these events as unroutable; `test/run rabbitmq4` runs this")
 def test_a_classic_queue_on_a_stopped_node_uses_no_attempts(run, cluster):
     home, *_, away = cluster.nodes
 

@@ -39,6 +39,7 @@ def repeats_allowed(victim, rate):
 
 @pytest.mark.server(connected=False)
 @pytest.mark.parametrize("victim, kill", cases(KILLS, short=("lane",)))
+@pytest.mark.core
 def test_a_kill_in_the_middle_of_draining_a_backlog_loses_nothing_and_keeps_the_order(stage, note, victim, kill):
     stage.write(EVENTS)
     stage.connect_broker()

@@ -14,7 +14,6 @@ from harness.receiver import create_webhook
 from harness.waiting import wait_until
 
 NAMESPACE = ["unshare", "--pid", "--mount-proc", "--fork", "--kill-child"]
-pytestmark = pytest.mark.extended
 
 
 @pytest.fixture

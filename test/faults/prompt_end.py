@@ -71,7 +71,7 @@ def drop_extension(stage):
     stage.pg.execute("DROP EXTENSION outbox_relay CASCADE", dbname="app")
 
 
-# The default run has each state and each act once.
+# Without the long tests, each state and each act runs once.
 SHORT = {(stopped_while_it_sends, terminate), (stopped_while_it_sends, drop_extension), (stopped_while_it_connects, drop_database),
          (blocking, stop_fast)}
 
@@ -80,6 +80,7 @@ SHORT = {(stopped_while_it_sends, terminate), (stopped_while_it_sends, drop_exte
 @pytest.mark.parametrize("state, act", [pytest.param(state, act, marks=() if (state, act) in SHORT else pytest.mark.long)
                                         for state in (stopped_while_it_sends, stopped_while_it_connects, blocking)
                                         for act in (terminate, stop_fast, drop_database, drop_extension)])
+@pytest.mark.core("blocking-stop_fast")
 def test_the_end_comes_within_5_seconds_while_the_broker_is(stage, note, state, act):
     stage.pg.execute("CREATE DATABASE app")
     stage.pg.execute("CREATE EXTENSION outbox_relay", dbname="app")

@@ -12,8 +12,6 @@ from harness import handlers, sources
 from harness.sources import PLANE, Wire, adopt, as_owner, import_tables, insert, wait_drained, wait_pull
 from harness.waiting import wait_until
 
-pytestmark = pytest.mark.extended
-
 KEYS = 20
 # As in an application, the lock on the entity's row orders its events. The pause makes a lower id commit later.
 CHANGE = """

@@ -45,7 +45,6 @@ class Sentinel(Destination):
         processes.end(self.process)
 
 
-@pytest.mark.extended
 def test_a_failover_by_sentinel_loses_at_most_a_second_with_the_manuals_settings(pg, note):
     settings = re.findall(r"`(min-replicas-[\w-]+) (\d+)`", section("how-to/kafka-redis.md", "## Redis Streams"))
     with ExitStack() as stack:
@@ -161,7 +160,6 @@ def emit_to_two_streams(pg, keys, per_key):
                "  FROM generate_series(1, %s) AS key, generate_series(1, %s)", (keys, per_key))
 
 
-@pytest.mark.extended
 def test_two_streams_do_not_take_a_transaction_for_each_run(pg):
     with closing(Redis(pg.directory)) as server:
         emit_to_two_streams(pg, 200, 40)
@@ -170,7 +168,6 @@ def test_two_streams_do_not_take_a_transaction_for_each_run(pg):
         assert 0 < server.client.info("commandstats")["cmdstat_multi"]["calls"] < 100
 
 
-@pytest.mark.extended
 def test_a_stopping_lane_does_not_wait_for_the_runs_that_its_sender_has_not_begun(pg):
     transactions, may_answer = [], threading.Event()
 

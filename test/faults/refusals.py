@@ -148,6 +148,5 @@ REFUSALS = {
 
 @pytest.mark.parametrize("name, fault", cases(REFUSALS, short=(
     "full queue that is drained intermittently, strict", "body, headers and routing key too large")))
-@pytest.mark.extended
 def test_a_refusal_in_the_middle_of_load(load, name, fault):
     load.through("refusals", name, fault)

@@ -12,8 +12,6 @@ from harness import plane_workload, replicas, seeds, tracker
 from harness.consumer import read_queue
 from harness.waiting import wait_until
 
-pytestmark = pytest.mark.extended
-
 
 def keep_writing(source, workload, done):
     while not done.wait(0.05):

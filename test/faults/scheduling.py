@@ -27,7 +27,7 @@ def act(servers, chance, stop):
                 schedules.transaction(session, chance)
 
 
-@pytest.mark.parametrize("crashes", [pytest.param(2, marks=pytest.mark.extended), pytest.param(30, marks=pytest.mark.long)])
+@pytest.mark.parametrize("crashes", [2, pytest.param(30, marks=pytest.mark.long)])
 def test_each_surviving_event_is_released_once_and_none_early(brokerless, make_server, note, crashes):
     servers, stop, standby = [brokerless], threading.Event(), make_server()
     brokerless.execute(schedules.SCHEMA)
@@ -64,7 +64,6 @@ def set_clock(brokerless):
     return clock.set
 
 
-@pytest.mark.extended
 def test_a_clock_that_jumps_loses_no_event(brokerless, set_clock):
     def schedule(key, delay):
         brokerless.execute("SELECT outbox.schedule(%s, due, %s, to_jsonb(due)) FROM (SELECT now() + %s::interval) AS d (due)",

@@ -104,7 +104,7 @@ class Trial:
 
 
 @pytest.mark.timeout(1800)
-@pytest.mark.parametrize("rounds", [pytest.param(1, marks=pytest.mark.extended), pytest.param(10, marks=pytest.mark.long)])
+@pytest.mark.parametrize("rounds", [1, pytest.param(10, marks=pytest.mark.long)])
 def test_a_stand_in_ends_equal_to_the_table(brokerless, receiver, note, rounds):
     index = BulkIndex()
     trial = Trial(brokerless, receiver, index, index.answer, rows=200)

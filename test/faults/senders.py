@@ -73,7 +73,7 @@ def pg(brokerless):
     print(brokerless.log_text()[-4000:])
 
 
-@pytest.fixture(params=["webhook", "redis", *(pytest.param(name, marks=pytest.mark.extended) for name in ("kafka", "sqs"))])
+@pytest.fixture(params=["webhook", "redis", "kafka", "sqs"])
 def target(request, pg):
     open_destination = DESTINATIONS.get(request.param)
     with closing(Broker(pg, open_destination(pg, request.getfixturevalue)) if open_destination else Webhook(pg)) as opened:
@@ -110,6 +110,7 @@ def fail_under_load(pg, faults, per_round):
     return len(faults) * per_round
 
 
+@pytest.mark.core("webhook")
 def test_a_failed_sender_is_replaced_and_reported(pg, target):
     faults = [signal.SIGSEGV, signal.SIGKILL, senders.BABBLE]
     with no_session_ends(pg):
@@ -121,7 +122,6 @@ def test_a_failed_sender_is_replaced_and_reported(pg, target):
     assert pg.execute(FAILURE) == []
 
 
-@pytest.mark.extended
 def test_a_sender_that_hangs_or_grows_is_replaced(pg, target):
     with no_session_ends(pg):
         assert target.duplicates(fail_under_load(pg, [signal.SIGSTOP, senders.GROW], target.per_round)) <= MAX_IN_FLIGHT * 2
@@ -156,7 +156,6 @@ def test_a_sender_shares_nothing_with_the_server_and_counts_in_its_memory(pg, ta
     wait_until(lambda: pg.value("SELECT sum(memory) FROM outbox.stats()") > 200 << 20)
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize("name", DESTINATIONS)
 def test_a_message_that_crashes_every_sender_is_a_dead_letter(request, pg, name):
     handlers.emit(pg, KEYS)
@@ -182,8 +181,7 @@ def test_a_request_that_crashes_every_sender_fails_alone(pg, receiver):
 
 
 @pytest.mark.parametrize("is_stopped", [False, True], ids=["running", "stopped"])
-@pytest.mark.parametrize("end", ["fast", *(pytest.param(end, marks=pytest.mark.extended)
-                                           for end in ("smart", "immediate", "kill the postmaster", "kill the lane"))])
+@pytest.mark.parametrize("end", ["fast", "smart", "immediate", "kill the postmaster", "kill the lane"])
 def test_no_sender_survives_its_lane(pg, receiver, end, is_stopped):
     create_webhook(pg, receiver, "a")
     handlers.emit(pg, 1)
@@ -219,7 +217,6 @@ def test_a_request_to_stop_that_reaches_every_process_causes_no_duplicate(pg, re
     assert (len(receiver.requests), senders.failures(pg)) == (1, 0)
 
 
-@pytest.mark.extended
 def test_a_lane_that_restarts_for_its_memory_first_finishes_its_requests(pg, receiver):
     may_answer = threading.Event()
     receiver.answer = lambda request: may_answer.wait(60) and 200
@@ -244,7 +241,6 @@ def test_an_odd_status_fails_only_its_own_request(pg, receiver):
     assert senders.failures(pg) == 0
 
 
-@pytest.mark.extended
 def test_kills_from_outside_do_not_blame_an_event_that_is_alone_in_flight(pg):
     with closing(Redis(pg.directory)) as redis:
         redis.attach(pg)
@@ -259,7 +255,6 @@ def test_kills_from_outside_do_not_blame_an_event_that_is_alone_in_flight(pg):
         wait_relay(pg, "(confirmed, refused, dead) = (1, 0, 0)")
 
 
-@pytest.mark.extended
 def test_the_count_of_failures_survives_a_restart(pg):
     with closing(Webhook(pg)):
         fail_under_load(pg, [signal.SIGKILL], 1)
@@ -267,7 +262,6 @@ def test_the_count_of_failures_survives_a_restart(pg):
         assert senders.failures(pg) == 1
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize("release", [release for release in releases.RELEASES if release != "1.0"])     # it has only RabbitMQ
 def test_senders_serve_a_released_catalog(pg, receiver, release):
     pg.execute(f"DROP EXTENSION outbox_relay; CREATE EXTENSION outbox_relay VERSION '{release}'")
@@ -285,7 +279,6 @@ def test_senders_serve_a_released_catalog(pg, receiver, release):
         assert compare_with_log(pg, redis).duplicates == 0 and len(receiver.wait(2)) == 2
 
 
-@pytest.mark.extended
 def test_a_library_outside_libdir_uses_the_program_beside_it_and_reports_its_absence(pg, pg_config, target):
     libdir, elsewhere = Path(build.ask(pg_config, "pkglibdir")), pg.directory / "elsewhere"
     pg.stop()

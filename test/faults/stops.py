@@ -14,6 +14,7 @@ WAYS = {"restart fast": acts.restart_server, "restart smart": lambda stage: acts
 
 @pytest.mark.server(connected=False)
 @pytest.mark.parametrize("name, end", cases(WAYS, short=("restart fast", "reload")))
+@pytest.mark.core("restart fast")
 def test_an_orderly_end_in_the_middle_of_draining_a_backlog_repeats_nothing(stage, note, name, end):
     stage.write(EVENTS)
     stage.connect_broker()

@@ -65,7 +65,6 @@ def test_a_backlog_of_very_many_events_is_delivered_in_flat_memory(stage, note, 
 
 @pytest.mark.server(connected=False)
 @pytest.mark.parametrize("events", [20_000, MILLION])
-@pytest.mark.extended
 def test_an_open_transaction_beside_it_changes_nothing(stage, note, events):
     with stage.pg.connect(autocommit=False) as session:
         session.execute("CREATE TABLE unrelated (id int)")

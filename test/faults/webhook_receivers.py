@@ -22,7 +22,6 @@ FAULTS = {"hang": hang, "reset": reset, "drip": drip, "500": 500, "429": (429, {
 KEYS, PER_STEP = 20, 8
 
 
-@pytest.mark.extended
 def test_nothing_is_lost_or_reordered(brokerless, receiver, note):
     pg, chance = brokerless, random.Random(1)
     receiver.answer = lambda request: FAULTS[request.path[1:]] if chance.random() < 0.01 else 200
@@ -71,6 +70,7 @@ def test_the_results_of_a_transform_keep_their_ids_and_bodies_through_kills(brok
 
 
 @pytest.mark.deadline
+@pytest.mark.core
 def test_the_server_stops_within_5_seconds_while_requests_hang(brokerless, receiver, note):
     receiver.answer = lambda request: FAULTS[request.path[1:]]
     for name in "hang", "drip":

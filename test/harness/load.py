@@ -46,7 +46,7 @@ class Fault:
 
 
 def cases(faults, short):
-    """Parameters of a test: (name, fault). Those in `short` are run by test/run, all of them by test/faults/all."""
+    """Parameters of a test: (name, fault). Those that are not in `short` are long tests."""
     return [pytest.param(name, fault, id=name, marks=() if name in short else pytest.mark.long)
             for name, fault in faults.items()]
 

@@ -22,6 +22,7 @@ def test_ids_are_unique_and_rise_in_every_session(log):
                      " AS back FROM outbox.event) AS steps WHERE back") == 0
 
 
+@pytest.mark.core
 def test_an_event_id_gives_its_id(log):
     log.execute(EMIT, (100,))
     for id, event_id in log.execute("SELECT id, event_id FROM outbox.event"):

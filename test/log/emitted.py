@@ -19,6 +19,7 @@ def pg(log, request):
 
 
 @pytest.mark.parametrize("end, winner", [("COMMIT", 1), ("ROLLBACK", 2)])
+@pytest.mark.core("plain-COMMIT-1")
 def test_the_second_caller_waits_for_the_first(pg, end, winner):
     event_id = uuid.uuid4()
     with pg.connect(autocommit=False) as first, pg.connect() as second, ThreadPoolExecutor() as pool:

@@ -19,6 +19,7 @@ SKIPPED = {
 
 
 @pytest.mark.parametrize("table", ["outbox.event", "outbox.event_0", "outbox.event_3"])
+@pytest.mark.core("outbox.event")
 def test_a_write_by_hand_is_refused(log, table):
     log.execute("SELECT outbox.emit('t', '{}')")
     row = ROW.replace("3, gen", "0, gen") if table == "outbox.event_0" else ROW

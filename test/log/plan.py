@@ -45,6 +45,7 @@ def filled(request, log):
     return log
 
 
+@pytest.mark.core("1 slices without statistics")
 def test_reading_touches_little_more_than_what_it_shows(filled):
     with filled.connect() as session, filled.connect(autocommit=False) as bystander:
         position, events = read_all(session, rows=5000)

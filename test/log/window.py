@@ -61,6 +61,7 @@ def test_every_committed_event_is_read_once_in_order_per_key_and_a_cursor_on_the
     assert lost > 0, "the writers do not show the fault that the window algorithm is there for"
 
 
+@pytest.mark.core
 def test_a_transaction_that_commits_late_is_read_though_its_ids_are_lower(log):
     with log.connect(autocommit=False) as late, log.connect() as session:
         late.execute(EMIT, (1, 1))
@@ -161,6 +162,7 @@ def test_a_sink_that_throws_leaves_the_position_and_the_transaction_whole(log):
         assert numbers(events) == list(range(1, 21))
 
 
+@pytest.mark.core
 def test_commits_are_on_disk_before_their_events_are_shown(log):
     """G3, without the help of the WAL writer: what was read survives a crash."""
     (walwriter,) = log.pids("walwriter")

@@ -14,6 +14,7 @@ def file(tmp_path):
     return tmp_path / "outbox.yaml"
 
 
+@pytest.mark.core
 def test_the_plan_of_an_export_is_empty(command, resting, file):
     resting.execute(handlers.SCHEMA)
     handlers.create_relay(resting, lanes=2)
@@ -30,6 +31,7 @@ def test_the_plan_of_an_export_is_empty(command, resting, file):
 
 
 @pytest.mark.parametrize("encoding", ["LATIN1", "SQL_ASCII"])
+@pytest.mark.core("LATIN1")
 def test_a_plan_is_what_apply_does_and_a_variable_is_only_text(command, resting, file, monkeypatch, encoding):
     resting.execute(f"CREATE DATABASE other ENCODING '{encoding}' LOCALE 'C' TEMPLATE template0")
     resting.execute("CREATE EXTENSION outbox_relay", dbname="other")

@@ -22,6 +22,7 @@ def actions(command, *arguments, code=0):
     return {row["name"]: row["action"] for row in command.json(*arguments, "-U", "oncall", code=code)}
 
 
+@pytest.mark.core
 def test_a_pattern_changes_no_earlier_pause_unless_it_is_asked_to(command, pg):
     assert actions(command, "pause", "a_*", "--reason", "deploy") == {"a_1": "paused"}
     assert pg.execute("SELECT pause_reason FROM outbox.webhooks ORDER BY name") == [("deploy",), ("unpaid",), (None,)]

@@ -39,6 +39,7 @@ def test_it_connects_as_psql_does(command, resting, monkeypatch):
     assert "password" in command.error(*flags, "-w", code=3)
 
 
+@pytest.mark.core
 def test_the_status_agrees_with_health_and_escapes_users_text(command, resting):
     resting.execute("CREATE ROLE viewer LOGIN IN ROLE pg_monitor; SELECT outbox.create_relay('r', '{}')")
     resting.execute("SELECT outbox.pause_destination('relay', 'r', %s)", (CONTROLS,))
@@ -52,6 +53,7 @@ def test_the_status_agrees_with_health_and_escapes_users_text(command, resting):
     assert command.json("status", code=5)["destinations"][0]["lost"] == 3
 
 
+@pytest.mark.core
 def test_an_event_is_traced_by_its_id_its_row_or_its_entity(command, resting):
     resting.execute("CREATE TABLE t (id int PRIMARY KEY); SELECT outbox.track('t'), outbox.create_relay('r', '{}')")
     resting.execute("INSERT INTO t VALUES (7)")

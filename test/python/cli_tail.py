@@ -37,6 +37,7 @@ def tail(pg, *arguments):
                      env=processes.environment(PYTHONPATH=str(PACKAGE), **pg.client_variables(user="postgres")))
 
 
+@pytest.mark.core
 def test_late_commits_savepoints_and_prepared_transactions_are_shown_once(resting, reader):
     with resting.connect(autocommit=False) as late:
         for _ in range(70):     # more than a snapshot lists

@@ -1,8 +1,11 @@
 """`outbox-relay upgrade`, and the other commands before it."""
 
+import pytest
+
 from harness.releases import CURRENT
 
 
+@pytest.mark.core
 def test_every_database_is_upgraded_although_one_is_locked(command, resting):
     for name, version in (("locked", "1.4"), ("old", "1.0")):
         resting.execute(f"CREATE DATABASE {name}")

@@ -3,6 +3,8 @@
 import json
 import subprocess
 
+import pytest
+
 from harness.command import following
 from harness.pages import blocks, section
 from harness.receiver import wait_webhook
@@ -10,6 +12,7 @@ from harness.releases import CURRENT
 from harness.waiting import wait_until
 
 
+@pytest.mark.core
 def test_a_webhook_is_configured_watched_and_repaired(brokerless, receiver, install, wheel, tmp_path):
     pg, packages = brokerless, install(wheel)
     program = packages / "bin/outbox-relay"

@@ -132,6 +132,7 @@ def test_the_loop_raises_an_error_that_reconnecting_cannot_cure(pg, script, code
     assert pg.execute("SELECT backlog, dead FROM outbox.stats()") == [(1, 0)]
 
 
+@pytest.mark.core
 def test_only_a_handler_that_returns_acknowledges_its_event(pg, script):
     types = ["rollback", "good", "rollback", "exit", "good", "falsy", "swallowed", "good"]
     pg.execute("INSERT INTO known SELECT unnest(%s::text[]) ON CONFLICT DO NOTHING", (types,))

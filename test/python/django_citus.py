@@ -6,7 +6,7 @@ import pytest
 
 from harness import citus, processes
 
-pytestmark = [citus.needed, pytest.mark.long]
+pytestmark = [citus.needed, pytest.mark.citus, pytest.mark.long]
 
 PROGRAM = """
 import django

@@ -35,6 +35,7 @@ def git_url(tmp_path):
     return requirement.replace("REPOSITORY_URL", tmp_path.as_uri())
 
 
+@pytest.mark.core
 def test_the_wheel_has_the_extensions_version_the_licence_and_every_file(wheel):
     (version,) = re.findall(r"default_version = '(.+)'", (build.SOURCE / "outbox_relay.control").read_text(encoding="utf-8"))
     source = build.SOURCE / "python" / "src"

@@ -9,6 +9,7 @@ import pytest
 @pytest.mark.parametrize(("driver", "options"), [
     ("psycopg2", {}), ("psycopg3", {}), ("psycopg3", {"server_side_binding": True, "prepare_threshold": 1}),
 ], ids=["psycopg2", "psycopg3", "server_side_binding"])
+@pytest.mark.core("4.2-psycopg3")
 def test_the_django_tests_pass(make_server, make_project, release, options, note):
     if options and release != "4.2":
         options = {**options, "pool": {"min_size": 1, "max_size": 4}}      # new in Django 5.1

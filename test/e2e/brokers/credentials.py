@@ -53,7 +53,6 @@ def as_json(password):
 
 @pytest.mark.server(connected=False, log_min_messages="debug1")
 @pytest.mark.parametrize("form", [plain, as_json])
-@pytest.mark.extended
 def test_a_password_that_was_rotated_heals_by_itself(stage, user, secret_file, form):
     write(secret_file, form(OLD))
     stage.pg.set(outbox_relay__credentials_file=secret_file,
@@ -74,6 +73,7 @@ def test_a_password_that_was_rotated_heals_by_itself(stage, user, secret_file, f
 
 
 @pytest.mark.server(connected=False, log_min_messages="debug1")
+@pytest.mark.core
 def test_a_command_prints_them_anew_for_each_connection(stage, user, secret_file):
     write(secret_file, as_json(OLD))
     stage.pg.set(outbox_relay__credentials_command=f"cat {secret_file}",

@@ -28,6 +28,7 @@ def declare(stage, queue="search", options="{}", relay="default"):
 
 
 @pytest.mark.server(bound=False)
+@pytest.mark.core
 def test_events_arrive_in_a_declared_queue_and_what_a_consumer_rejects_goes_to_the_other(stage, queues):
     declared = declare(stage)
     assert declare(stage) == declared
@@ -50,7 +51,6 @@ def test_events_arrive_in_a_declared_queue_and_what_a_consumer_rejects_goes_to_t
 
 
 @pytest.mark.server(bound=False)
-@pytest.mark.extended
 def test_what_the_broker_refuses_is_an_error_that_says_what_to_do(stage, queues):
     declare(stage, "audit", '{"dead_letters": false, "binding_keys": "item.*"}')
     assert list(queues()) == ["audit"]

@@ -51,6 +51,7 @@ def test_the_relay_goes_on_with_the_next_host_when_one_fails(stage, second_broke
 
 
 @pytest.mark.server(connected=False, outbox_relay__connect_timeout="1s")
+@pytest.mark.core
 def test_all_hosts_are_tried_before_the_relay_backs_off(stage):
     ports = [processes.free_port() for _ in range(3)]
     stage.pg.set(outbox_relay__amqp_url="amqp://" + ",".join(f"127.0.0.1:{port}" for port in ports))

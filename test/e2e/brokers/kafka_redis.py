@@ -31,6 +31,7 @@ def start(pg, protocol, *tls):
 
 
 @BOTH
+@pytest.mark.core
 def test_headers_become_text_and_only_the_sender_loads_the_library(pg, protocol):
     with start(pg, protocol) as destination:
         destination.attach(pg, body="cloudevents-binary", header_templates={"__TypeId__": "{entity_type}"})
@@ -52,7 +53,6 @@ def test_headers_become_text_and_only_the_sender_loads_the_library(pg, protocol)
 
 
 @BOTH
-@pytest.mark.extended
 def test_tls_checks_the_authority_and_the_name(pg, protocol):
     authority = Authority(pg.directory / "ca")
     client = authority.issue("client", "DNS:client")
@@ -123,7 +123,6 @@ def test_kafka_gets_no_second_request_before_the_first_is_answered(pg):
         assert [record.key for record in destination.read("events")] == ["1", "2"]
 
 
-@pytest.mark.extended
 def test_a_slow_kafka_is_reached_within_connect_timeout(pg):
     pg.set(outbox_relay__connect_timeout="30s")
     with start(pg, "kafka") as destination:
@@ -165,7 +164,6 @@ def test_kafka_logs_in_and_partitions_like_java_with_an_idempotent_producer(pg, 
         assert b"\xff\xff" in requests[0][:4] and requests[0][2] == 0xFF and b"\xff" * 14 not in requests[0]
 
 
-@pytest.mark.extended
 def test_a_denied_topic_parks_events_and_a_leaderless_one_is_reported(pg):
     with start(pg, "kafka") as destination:
         destination.mock.call("topic_create", "events", 0, 1)   # a broker lists no partitions of a denied topic
@@ -190,6 +188,7 @@ def test_a_missing_topic_parks_events_and_an_invalid_name_is_dead(pg):
         assert [record.key for record in destination.read("events")] == [None]
 
 
+@pytest.mark.core
 def test_the_recipe_reproduces_debeziums_topic_key_and_id(pg):
     with start(pg, "kafka") as destination:
         pg.execute(blocks(section(PAGE, "## Kafka"))[0][1].replace("kafka1,kafka2", f"127.0.0.1:{destination.mock.port}"))

@@ -26,6 +26,7 @@ def copy(stage, make_server):
     return make
 
 
+@pytest.mark.core
 def test_a_copy_publishes_nothing_until_the_original_is_gone(stage, copy):
     stage.write(50)
     other = copy()
@@ -68,7 +69,6 @@ def test_a_lane_waits_until_the_broker_has_given_up_its_own_last_connection(stag
         proxy.close()
 
 
-@pytest.mark.extended
 def test_whoever_holds_the_lease_under_another_name_keeps_the_lane_out(stage):
     """As a copy does that went on when a node of a cluster died."""
     stage.write(20)
@@ -87,7 +87,6 @@ def test_whoever_holds_the_lease_under_another_name_keeps_the_lane_out(stage):
     assert stage.report().exact()
 
 
-@pytest.mark.extended
 def test_two_databases_on_one_vhost_do_not_disturb_each_other(stage):
     stage.pg.execute("CREATE DATABASE second")
     stage.pg.execute("CREATE EXTENSION outbox_relay", dbname="second")

@@ -45,6 +45,7 @@ def secret_user(broker):
 
 # The server itself logs the text of a statement that failed, and ALTER SYSTEM has the URL in its text.
 @pytest.mark.server(log_min_messages="debug1", log_min_error_statement="panic", connected=False)
+@pytest.mark.core
 def test_the_password_never_shows_in_sql_in_the_log_or_in_errors(stage, secret_user):
     def look_everywhere():
         with stage.pg.connect() as session:

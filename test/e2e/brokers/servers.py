@@ -59,7 +59,6 @@ def says(stage, text):
     wait_until(lambda: text in (stage.stats("search")["detail"] or ""), 20, f"the relay says: {text}")
 
 
-@pytest.mark.extended
 def test_a_relay_publishes_to_its_own_server_and_follows_every_change_of_it(stage, other):
     create_server(stage, "searcher", OLD)
     create_relay(stage)
@@ -97,6 +96,7 @@ def test_a_relay_publishes_to_its_own_server_and_follows_every_change_of_it(stag
     assert "S3cret" not in shown
 
 
+@pytest.mark.core
 def test_who_gives_a_relay_its_server_must_be_allowed_to_use_it(stage):
     stage.pg.execute("CREATE ROLE deployer LOGIN; GRANT ALL ON SCHEMA outbox TO deployer;"
                      "GRANT ALL ON ALL TABLES IN SCHEMA outbox TO deployer; GRANT ALL ON ALL SEQUENCES IN SCHEMA outbox TO deployer;"

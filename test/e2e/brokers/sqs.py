@@ -16,8 +16,6 @@ from harness.pages import blocks, section
 from harness.sqs import ACCOUNT, MAX_SIZE, Sqs, error
 from harness.waiting import wait_until
 
-pytestmark = pytest.mark.extended
-
 
 @pytest.fixture
 def pg(brokerless):

@@ -11,8 +11,6 @@ from harness.destinations import compare_with_log, wait_relay
 from harness.sqs import error
 from harness.waiting import wait_until
 
-pytestmark = pytest.mark.extended
-
 
 @pytest.fixture
 def pg(brokerless):

@@ -110,6 +110,7 @@ def test_events_go_over_tls_large_ones_and_through_a_restart_of_the_broker(stage
 
 
 @pytest.mark.server(connected=False)
+@pytest.mark.core
 def test_the_broker_must_come_from_the_authority_and_carry_the_name_of_the_host(stage, authority, client, workdir):
     stage.write(1)
     use(stage, "localhost", stage.broker.tls_port, Authority(workdir / "stranger"), client)
@@ -156,7 +157,6 @@ def test_a_missing_client_certificate_is_named_even_if_no_alert_arrives(stage, a
 
 
 @pytest.mark.server(connected=False)
-@pytest.mark.extended
 def test_a_certificate_that_has_expired_or_is_another_hosts_is_refused(stage, authority, tls_server):
     stage.write(1)
     expired = tls_server(authority.issue("expired", "DNS:localhost", expired=True))

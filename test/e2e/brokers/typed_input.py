@@ -17,6 +17,7 @@ def refusal(pg, sql, parameters=None):
     return f"{raised.value.diag.message_primary} {raised.value.diag.message_hint}"
 
 
+@pytest.mark.core
 def test_a_pasted_url_is_refused_with_its_cause(brokerless):
     pg = brokerless
     for form, cause in {"\ufeff{}": "invisible", "\u00a0{}": "invisible", '"{}"': "Remove the quotes", "<{}>": "brackets",
@@ -71,7 +72,6 @@ def test_a_slip_in_a_brokers_login_or_path_is_named_at_the_call(brokerless):
         assert_one_warning(pg, cause, f"ALTER SERVER s OPTIONS (SET tls_ca_file '{text}')")
 
 
-@pytest.mark.extended
 def test_a_tls_file_that_cannot_be_loaded_is_reported_with_its_slip(brokerless, receiver):
     pg = brokerless
     text = Authority(pg.directory / "authority").ca_file.read_text()
@@ -130,7 +130,6 @@ def login(stage):
     assert "s3cret" not in stage.pg.log_text()
 
 
-@pytest.mark.extended
 def test_credentials_are_read_as_meant_or_refused_with_the_cause(login):
     document = '{"user": "typed", "password": "s3cret "}'
     causes = {

@@ -120,6 +120,7 @@ def test_a_second_call_keeps_trigger_modes(pg, call):
     ("seq bigserial", {}, True), ('"Position" int GENERATED ALWAYS AS IDENTITY', {}, True),
     ('"insertedAt" timestamp DEFAULT clock_timestamp()', {}, True),
     ("due timestamp DEFAULT clock_timestamp()", {"order_by": ["type", "due"]}, True), ("due timestamp", {}, False)])
+@pytest.mark.core("seq bigserial-options0-True")
 def test_a_backlog_with_uuid_keys_keeps_its_order(pg, column, options, ordered):
     roles.run(pg, "bob", f"""
         CREATE TABLE t (id uuid PRIMARY KEY DEFAULT gen_random_uuid(), type text

@@ -9,7 +9,7 @@ from harness import citus, roles
 from harness.receiver import create_webhook, verified
 from harness.waiting import wait_until
 
-pytestmark = [citus.needed, pytest.mark.long]
+pytestmark = [citus.needed, pytest.mark.citus, pytest.mark.long]
 
 ISSUES = "CREATE TABLE issues (workspace_id int, id int, name text, PRIMARY KEY (workspace_id, id))"
 DISTRIBUTE = "SELECT create_distributed_table('issues', 'workspace_id')"

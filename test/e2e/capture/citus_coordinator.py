@@ -7,7 +7,7 @@ from harness import citus, roles
 from harness.receiver import create_webhook
 from harness.waiting import wait_until
 
-pytestmark = [citus.needed, pytest.mark.long]
+pytestmark = [citus.needed, pytest.mark.citus, pytest.mark.long]
 
 REPLAY = """SELECT outbox.replay('outbox.webhooks', '{"from": "beginning", "webhook": "w"}')"""
 

@@ -45,6 +45,7 @@ def test_a_coalescing_rule_works_under_the_trigger_name_of_a_shard(brokerless):
     assert pg.execute("SELECT event_type, payload -> 'data' FROM outbox.event") == [("t.created", {"id": 1, "n": 2})]
 
 
+@pytest.mark.core
 def test_a_table_in_the_catalog_of_citus_gets_only_the_rules_that_work_on_shards(brokerless):
     pg = brokerless
     with pg.connect() as session:

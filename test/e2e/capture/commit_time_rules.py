@@ -70,7 +70,6 @@ def deadlocks_in(pg, workload, connections, transactions):
 @both_ways
 @pytest.mark.parametrize("workload, connections, transactions", [
     (assign_then_rename, 8, 400), (assign_to_three, 8, 400), (load_new_issues, 2, 10), (mixed, 8, 40)])
-@pytest.mark.extended
 def test_ordinary_transactions_do_not_deadlock(pg, note, workload, connections, transactions):
     deadlocks = deadlocks_in(pg, workload, connections, transactions)
     stale = pg.value(STALE_ISSUES)
@@ -88,6 +87,7 @@ def test_the_workload_deadlocks_with_immediate_locks(pg):
 
 @both_ways
 @pytest.mark.parametrize("end, lists", [("COMMIT", [0, 1, 2]), ("ROLLBACK", [0, 1])])
+@pytest.mark.core("COMMIT-lists0-lists")
 def test_a_prepared_transaction_keeps_its_events_and_keys_over_a_restart(pg, end, lists):
     (issue,) = pg.execute(LOAD, (1,))
     with pg.connect() as session:
@@ -134,6 +134,7 @@ def test_a_rule_reads_a_foreign_table_at_commit(pg):
     assert pg.value("SELECT string_agg(payload #>> '{data,n}', '' ORDER BY id) FROM outbox.event") == "01000"
 
 
+@pytest.mark.core
 def test_queued_events_are_delivered_in_order_and_can_be_traced(stage):
     stage.pg.execute("""CREATE TABLE t (id int PRIMARY KEY); SELECT outbox.track('t', '{"serialize": "commit"}')""")
     with stage.pg.connect(autocommit=False) as session:
@@ -149,7 +150,6 @@ def test_queued_events_are_delivered_in_order_and_can_be_traced(stage):
 
 @both_ways
 @pytest.mark.parametrize("rows", [30_000, pytest.param(1_000_000, marks=pytest.mark.long)])
-@pytest.mark.extended
 def test_a_large_transaction_commits_in_order_and_in_bounded_memory(pg, note, queries, rows):
     with pg.connect() as session:
         session.execute(LOAD, (10,))

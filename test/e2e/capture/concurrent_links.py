@@ -50,6 +50,7 @@ def label(session):
 
 
 @pytest.mark.parametrize("isolation", [psycopg.IsolationLevel.READ_COMMITTED, psycopg.IsolationLevel.REPEATABLE_READ])
+@pytest.mark.core("2")
 def test_a_writer_of_another_link_of_the_issue_waits_and_then_tells_of_both(pg, isolation):
     with pg.connect(autocommit=False) as first, pg.connect(autocommit=False) as second:
         second.isolation_level = isolation
@@ -168,7 +169,6 @@ class Rounds:
             session.execute(f"INSERT INTO {table} (issue_id, {column}) VALUES (%s, %s) ON CONFLICT DO NOTHING", link)
 
 
-@pytest.mark.extended
 def test_many_writers_at_random_leave_the_truth_in_the_last_event_of_each_issue(pg, note):
     rounds = Rounds(pg, count=6, commits=600, seed=1)
     events = pg.value("SELECT count(*) FROM outbox.event WHERE entity_type = 'workitem'")

@@ -57,6 +57,7 @@ def test_a_column_can_be_hidden_or_dropped_in_the_transaction_that_adds_it(pg):
         pg.execute("ALTER TABLE t DROP kept")
 
 
+@pytest.mark.core
 def test_a_breaking_change_and_the_events_that_show_it_are_refused(pg):
     for migration in [
         LOOSEN,

@@ -95,7 +95,6 @@ def replay(events):
 @pytest.mark.parametrize("transactions", [100, pytest.param(3000, marks=pytest.mark.long)])
 @pytest.mark.parametrize("isolation", [IsolationLevel.READ_COMMITTED, IsolationLevel.REPEATABLE_READ,
                                        IsolationLevel.SERIALIZABLE], ids=lambda level: level.name)
-@pytest.mark.extended
 def test_concurrent_random_transactions_make_a_chain_of_true_states(pg, note, isolation, transactions):
     seed = seeds.chosen()
     with ThreadPoolExecutor(6) as pool:
@@ -142,6 +141,7 @@ def test_ddl_waits_for_a_writer_of_the_parent_instead_of_deadlocking_with_its_co
     assert [row[2] for row in pg.execute(EVENTS)] == ["orders.created"] * 3 + ["orders.truncated"]
 
 
+@pytest.mark.core
 def test_a_writer_of_a_list_outlasts_a_change_of_the_rule_but_not_the_loss_of_the_list(pg):
     with pg.connect(autocommit=False) as writer:
         writer.execute("INSERT INTO orders VALUES (1)")
@@ -186,7 +186,6 @@ def test_lists_survive_a_dump_and_restore(pg, jobs):
 
 
 @pytest.mark.parametrize("version", ["1.0", "1.1"])
-@pytest.mark.extended
 def test_an_older_catalog_coalesces_and_gets_lists_with_its_update(make_server, version):
     pg = make_server(outbox_relay__databases="none").start()
     tables, lists = f"CREATE EXTENSION outbox_relay VERSION '{version}'; {SCHEMA}".split("SELECT outbox.track")

@@ -34,7 +34,6 @@ def accepts(session, payload):
     return True
 
 
-@pytest.mark.extended
 def test_a_wrong_type_or_a_missing_column_does_not_validate(make_server, note):
     pg = tracker.install(make_server(installed=True).start())
     pg.execute("INSERT INTO issues (name) VALUES ('a');"
@@ -52,6 +51,7 @@ def test_a_wrong_type_or_a_missing_column_does_not_validate(make_server, note):
     assert node.call(CHECK, [pg.value("SELECT outbox.asyncapi()"), "epic.created", [{}]]) == [[], [False]]
 
 
+@pytest.mark.core
 def test_masked_oversized_and_truncate_events_validate(brokerless):
     brokerless.set(outbox_relay__mask_salt="salt")
     brokerless.execute("""
@@ -67,7 +67,6 @@ def test_masked_oversized_and_truncate_events_validate(brokerless):
 
 @pytest.mark.parametrize("options", [{"routing_key": "{entity_type}.all"}, {"body": "batch"}, {"body": "cloudevents"},
                                      {"body": " Celery", "task": "a"}], ids=str)
-@pytest.mark.extended
 def test_the_asyncapi_document_describes_what_the_queue_receives(stage, options):
     pg = stage.pg
     register(pg, ORDER | {"discriminator": {"propertyName": "kind"}}, "order/paid é")
@@ -84,7 +83,6 @@ def test_the_asyncapi_document_describes_what_the_queue_receives(stage, options)
     assert node.call(CHECK, [document, "t.created", bodies]) == [[], [True, False]]
 
 
-@pytest.mark.extended
 def test_the_asyncapi_document_describes_handlers_and_webhooks(brokerless, receiver):
     pg = brokerless
     pg.execute(handlers.SCHEMA + "CREATE TABLE t (id int PRIMARY KEY); SELECT outbox.track('t')")
@@ -111,6 +109,7 @@ def test_a_broken_rule_leaves_the_rest_of_the_asyncapi_document(with_roles):
     assert "id" in found["t.created"]["properties"]["data"]["properties"] and "properties" not in found["broken.created"]
 
 
+@pytest.mark.core
 def test_emit_agrees_with_an_independent_validator(brokerless):
     values = [None, True, 0, 1, 1.0, 2.5, 10, "", "5", "ab", "éé", "true", [], [1], [1, 1], [1, "a"], [1, "1"], {},
               {"a": 1}, {"a": "x", "b": None}, {"pattern": 1}, {"items": [{"sku": "a"}]}, {"items": [{}]}]
@@ -177,7 +176,6 @@ def test_a_schema_that_an_earlier_version_accepted_still_loads(brokerless):
         assert [accepts(session, value) for value in ("a", 1)] == [True, False]
 
 
-@pytest.mark.extended
 def test_work_is_bounded(brokerless):
     with brokerless.connect() as session:
         register(brokerless, {"uniqueItems": True})

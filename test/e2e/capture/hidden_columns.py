@@ -49,6 +49,7 @@ def next_data(pg: Postgres, dbname: str = "postgres") -> dict[str, object]:
 
 
 @pytest.mark.parametrize("tracked", ["table", "partitioned table", "partition"])
+@pytest.mark.core("table")
 def test_a_replaced_column_stays_hidden(pg: Postgres, tracked: str) -> None:
     partitions = " PARTITION BY LIST (id); CREATE TABLE rest PARTITION OF people DEFAULT"
     migrate(pg, f"CREATE TABLE people ({COLUMNS})" + ("" if tracked == "table" else partitions))
@@ -62,6 +63,7 @@ def test_a_replaced_column_stays_hidden(pg: Postgres, tracked: str) -> None:
     assert pg.value("SELECT count(*) FROM outbox.event WHERE payload::text ~ 'secret'") == 0
 
 
+@pytest.mark.core
 def test_a_name_stays_hidden_across_a_change_of_the_rule_and_a_dump(pg: Postgres) -> None:
     migrate(pg, f"CREATE TABLE people ({COLUMNS})")
     track(pg, HIDING)

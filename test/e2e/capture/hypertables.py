@@ -65,6 +65,7 @@ def chunk(pg: Postgres) -> str:
     return pg.value("SELECT min(inhrelid)::regclass::text FROM pg_inherits WHERE inhparent = 'ann.readings'::regclass")
 
 
+@pytest.mark.core
 def test_a_hypertable_is_one_tracked_table(pg):
     assert ann(pg, CONVERT.format("readings"), ROWS, track()) == []
     assert ann(pg, "INSERT INTO readings VALUES (4, 4, 40)", "UPDATE readings SET value = 11 WHERE id = 1",

@@ -14,7 +14,6 @@ def next_id(stage):
 
 
 @pytest.mark.parametrize("way", ["fast", "immediate", "crash", "backend"])
-@pytest.mark.extended
 def test_ids_go_on_upwards_after_a_restart_with_the_clock_set_back_and_a_transaction_prepared(stage, way):
     stage.write(100)
     before = highest_id(stage.pg)
@@ -48,6 +47,7 @@ def test_an_id_is_a_time_in_microseconds_that_javascript_reads_exactly(stage):
     assert id < 2**53
 
 
+@pytest.mark.core
 def test_an_event_id_gives_the_time_and_the_time_gives_the_event_id(stage):
     stage.write(1000)
     for id, event_id in stage.pg.execute("SELECT id, event_id FROM outbox.event"):

@@ -1,5 +1,7 @@
 """The rows of an ordinary inheritance child are no part of its parent's events, and whatever reads the parent says so."""
 
+import pytest
+
 from harness import roles
 from harness.postgres import Postgres
 
@@ -14,6 +16,7 @@ def problems(pg: Postgres) -> list[tuple[str, str]]:
     return pg.execute("SELECT problem, detail FROM outbox.problems() WHERE relay IS NULL")
 
 
+@pytest.mark.core
 def test_the_children_of_a_tracked_table_are_reported(with_roles):
     pg = with_roles
     roles.run(pg, "ann", f"{TABLES}; CREATE TABLE old_issues (PRIMARY KEY (id)) INHERITS (issues)")

@@ -24,6 +24,7 @@ def pg(brokerless):
 
 
 @pytest.mark.parametrize("rule", RULES)
+@pytest.mark.core("enrich")
 def test_a_commit_survives_what_other_sessions_do_to_the_catalog(pg, rule):
     pg.execute("SELECT outbox.track('t', %s)", (json.dumps(RULES[rule]),))
     endings = [["COMMIT"], ["PREPARE TRANSACTION 'p'", "COMMIT PREPARED 'p'"]]

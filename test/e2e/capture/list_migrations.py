@@ -12,8 +12,6 @@ import pytest
 from harness import seeds
 from harness.waiting import wait_blocked
 
-pytestmark = pytest.mark.extended
-
 SCHEMA = """
     CREATE TABLE parent (id int PRIMARY KEY, name text, rank int);
     CREATE TABLE tags (parent_id int, tag text, gone bool);

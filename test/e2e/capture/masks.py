@@ -22,6 +22,7 @@ def payloads(pg):
     return [payload for payload, in pg.execute("SELECT payload FROM outbox.event ORDER BY id")]
 
 
+@pytest.mark.core
 def test_a_value_is_hashed_with_the_salt_whatever_the_session_has_set(make_server):
     pg = make_server(outbox_relay__mask_salt="pepper").start()
     pg.execute(TRACKED)
@@ -71,6 +72,7 @@ def test_a_reload_changes_the_salt_and_without_one_nothing_is_hashed(make_server
     assert "outbox_relay.mask_salt" in refused.value.diag.message_hint
 
 
+@pytest.mark.core
 def test_the_salt_is_never_shown(make_server):
     pg = make_server(outbox_relay__mask_salt="pepper", log_min_messages="debug1").start()
     assert pg.value("SHOW outbox_relay.mask_salt") == "(hidden)"

@@ -9,8 +9,6 @@ import pytest
 from harness.postgres import Postgres
 from harness.waiting import wait_blocked
 
-pytestmark = pytest.mark.extended
-
 SCHEMA = """
     CREATE TABLE orders (id int PRIMARY KEY, status text);
     CREATE TABLE status (label text);

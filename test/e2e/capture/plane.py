@@ -125,6 +125,7 @@ def shown(plane, issue, assignees=(), labels=()):
     return {**columns, "assignee_ids": sorted(assignees), "label_ids": sorted(labels)}
 
 
+@pytest.mark.core
 def test_the_demos_story_makes_the_events_that_it_says_and_no_others(plane):
     with plane.pg.connect(autocommit=False) as session:
         for _, sql, _ in story.STEPS:

@@ -12,8 +12,6 @@ import pytest
 from harness.postgres import Postgres
 from harness.waiting import is_blocked, wait_until
 
-pytestmark = pytest.mark.extended
-
 Start = Callable[..., "Future[Any]"]
 
 RULE = {"lists": {"tags": {"table": "tags", "key": "order_id", "value": "tag"}}}

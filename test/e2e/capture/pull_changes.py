@@ -10,8 +10,6 @@ from harness.pages import blocks, section
 from harness.sources import PLANE, adopt, as_owner, insert, payloads, pending, prepare, problems, wait_drained, wait_pull
 from harness.waiting import wait_until
 
-pytestmark = pytest.mark.extended
-
 
 @pytest.fixture
 def source(make_server):

@@ -12,8 +12,6 @@ from harness.pgbouncer import pgbouncer
 from harness.sources import PASSWORD, PLANE, adopt, as_owner, import_tables, insert, prepare, problems, wait_drained, wait_pull
 from harness.waiting import wait_until
 
-pytestmark = pytest.mark.extended
-
 PULLER_SESSIONS = "FROM pg_stat_activity WHERE usename = 'plane'"
 
 

@@ -8,8 +8,6 @@ from harness import sources
 from harness.sources import adopt, payloads, prepare, wait_pull
 from harness.waiting import wait_until
 
-pytestmark = pytest.mark.extended
-
 DEAD_ROWS = 300_000
 INSERT = "INSERT INTO outbox (payload) VALUES (%s)"
 

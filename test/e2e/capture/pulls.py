@@ -27,6 +27,7 @@ def pg(brokerless):
     return brokerless
 
 
+@pytest.mark.core
 def test_pending_rows_become_the_same_events_and_are_marked(pg, source):
     prepare(pg, source)
     insert(source, 10, 250)
@@ -87,7 +88,6 @@ def test_the_guide_runs(pg, source):
     pg.psql("-c", blocks(section("how-to/managed.md", "## Let the source sleep"))[0][1])
 
 
-@pytest.mark.extended
 def test_a_pull_takes_turns_with_a_handler_in_one_worker_slot(make_server, source):
     pg = make_server(max_worker_processes=4).start()
     pg.execute("CREATE EXTENSION outbox_relay; SELECT outbox.drop_relay('default');" + handlers.SCHEMA)
@@ -100,6 +100,7 @@ def test_a_pull_takes_turns_with_a_handler_in_one_worker_slot(make_server, sourc
     wait_pull(pg, "(pulled, errors) = (100, 0)")
 
 
+@pytest.mark.core
 def test_rows_without_an_id_are_deleted_and_a_reused_key_is_a_new_event(pg, source):
     prepare(pg, source, "CREATE TABLE outbox (id serial PRIMARY KEY, type text DEFAULT 't', payload json DEFAULT '1')")
     with pytest.raises(psycopg.errors.InvalidParameterValue, match="would have to be deleted"):
@@ -128,7 +129,6 @@ def test_invalid_rows_are_set_aside_and_reported(pg, source):
     assert problems(pg) == {}
 
 
-@pytest.mark.extended
 def test_large_rows_are_pulled_in_small_batches(pg, source):
     prepare(pg, source)
     source.execute("INSERT INTO outbox (event_type, payload)"
@@ -142,7 +142,6 @@ def test_large_rows_are_pulled_in_small_batches(pg, source):
 @pytest.mark.parametrize("trigger, detail", [
     ("RETURN NULL", "rows stay pending"), ("new.processed_at := NULL; RETURN new", "rows stay pending"),
     ("RAISE 'private'", "SQLSTATE P0001$")], ids=["skips", "undoes", "raises"])
-@pytest.mark.extended
 def test_a_source_that_does_not_keep_its_marks_is_reported_and_makes_no_second_event(pg, source, trigger, detail):
     prepare(pg, source)
     as_owner(source, f"CREATE FUNCTION spoil() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN {trigger}; END $$;"
@@ -180,6 +179,7 @@ def test_a_bad_time_or_byte_makes_only_its_row_invalid(pg, source):
     assert payloads(pg) == ['"é"']
 
 
+@pytest.mark.core
 def test_no_function_of_another_role_runs_at_the_source(pg, source):
     source.execute("CREATE FUNCTION public.quote_ident(name) RETURNS text LANGUAGE plpgsql AS $$ BEGIN RAISE 'called'; END $$")
     as_owner(source, PLANE)
@@ -238,7 +238,6 @@ def test_the_worker_follows_its_user_mapping_and_ends_with_the_foreign_table(pg,
 
 
 @pytest.mark.parametrize("copy", ["dump", "template"])
-@pytest.mark.extended
 def test_a_copy_takes_no_rows_until_it_is_adopted_again(pg, source, copy):
     prepare(pg, source)
     adopt(pg)

@@ -55,6 +55,7 @@ def test_a_rebuilt_table_is_reported_until_its_rule_is_restored(pg: Postgres) ->
 
 
 @pytest.mark.parametrize("last_step", ["SELECT", "DROP TABLE old"])
+@pytest.mark.core("SELECT")
 def test_the_repair_hides_all_that_the_old_table_hid_in_the_end(pg: Postgres, last_step: str) -> None:
     migrate(pg, "ALTER TABLE orders RENAME TO old; ALTER TABLE old ADD iban text, ADD phone text",
             """SELECT outbox.alter_rule('old', '{"exclude": ["card", "iban"], "mask": {"phone": "null"}}')""",

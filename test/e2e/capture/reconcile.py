@@ -58,6 +58,7 @@ def test_the_event_of_a_failure_waits_for_the_row_and_tells_what_it_is_then(pg):
     assert pg.execute(EVENTS) == [("t.updated", "second", False), ("t.created", "second", True)]
 
 
+@pytest.mark.core
 def test_two_calls_at_once_emit_each_event_once(pg):
     with pg.connect(autocommit=False) as first:
         assert len(first.execute("SELECT * FROM outbox.reconcile('t')").fetchall()) == 1
@@ -109,7 +110,6 @@ def test_a_prepared_transaction_keeps_its_failures_until_it_commits(pg):
     assert pg.value("SELECT count(*) FROM outbox.capture_failure") == 2
 
 
-@pytest.mark.extended
 def test_tables_beyond_the_counted_ones_share_a_row(pg):
     pg.execute("""
         DO $$BEGIN

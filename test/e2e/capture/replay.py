@@ -4,6 +4,7 @@ with savepoints, against a consumer that believes what it is told."""
 import random
 
 import psycopg
+import pytest
 
 from harness import seeds
 
@@ -85,6 +86,7 @@ def sort(rows):
     return sorted(rows, key=lambda row: str(sorted(row.items())))
 
 
+@pytest.mark.core
 def test_events_applied_one_after_the_other_give_the_table(make_server, note):
     seed = seeds.chosen()
     chance = random.Random(seed)

@@ -29,8 +29,7 @@ def assert_same_events(servers):
     return sum(map(len, expected.values()))
 
 
-@pytest.mark.parametrize("options", ["streaming = off", pytest.param("streaming = on, binary = true", marks=pytest.mark.extended)])
-@pytest.mark.extended
+@pytest.mark.parametrize("options", ["streaming = off", "streaming = on, binary = true"])
 def test_a_random_workload_on_plane_gives_the_same_events(servers, note, options):
     source, replica = map(tracker.install, servers)
     seed = seeds.chosen()
@@ -55,6 +54,7 @@ ISSUES = """
                                     "enrich": {"run_by": "SELECT current_user::text"}}')"""
 
 
+@pytest.mark.core
 def test_streamed_and_prepared_transactions_make_events_only_if_they_commit(servers):
     source, replica = servers
     on_both(servers, ISSUES)

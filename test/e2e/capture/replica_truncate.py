@@ -9,8 +9,6 @@ from harness.postgres import Postgres
 from harness.replicas import catch_up
 from harness.waiting import wait_until
 
-pytestmark = pytest.mark.extended
-
 TABLES = """CREATE TABLE issues (id int PRIMARY KEY, body text);
             CREATE TABLE tags (issue_id int, tag text, PRIMARY KEY (issue_id, tag));
             CREATE TABLE other (id int PRIMARY KEY)"""

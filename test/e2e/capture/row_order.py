@@ -68,6 +68,7 @@ def replay(events):
 
 
 @pytest.mark.parametrize("rule", [{}, {"serialize": "commit"}], ids=["immediately", "at commit"])
+@pytest.mark.core("immediately")
 def test_each_event_continues_from_the_previous_one_of_its_row(brokerless, rule):
     pg = brokerless
     pg.execute(MEDDLING)

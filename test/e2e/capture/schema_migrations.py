@@ -52,6 +52,7 @@ def test_a_rule_follows_django_migrations(pg):
 
 
 @pytest.mark.parametrize("queries", [False, True], ids=["lists", "queries"])
+@pytest.mark.core("lists")
 def test_planes_rules_follow_renames_in_an_open_session(make_server, queries):
     pg = tracker.install(make_server(installed=True, outbox_relay__databases="none").start(), queries)
     with pg.connect() as app:

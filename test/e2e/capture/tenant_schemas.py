@@ -53,6 +53,7 @@ def assert_own_data(pg):
 
 @pytest.mark.parametrize("renamed", [" template.", " ON template."], ids=["all tables", "only the trigger's table"])
 @pytest.mark.parametrize("repair", ["recipe", "hint"])
+@pytest.mark.core("recipe-all tables")
 def test_copied_triggers_get_a_warning_and_can_be_repaired(pg, renamed, repair):
     triggers = pg.value("SELECT string_agg(pg_get_triggerdef(oid), ';' ORDER BY oid) FROM pg_trigger"
                         " WHERE tgrelid::regclass::text LIKE 'template.%'")

@@ -63,6 +63,7 @@ def captures_by_its_rule(pg: Postgres, dbname: str = "postgres") -> bool:
     return newest == [("order.created", {"id": key, "name": "a"})]
 
 
+@pytest.mark.core
 def test_a_dropped_trigger_is_reported_until_the_rule_is_restored(pg: Postgres) -> None:
     for drop, triggers in ((DROP_ROW, [ROW]), (DROP_TRUNCATE, [TRUNCATE]), (DROP_BOTH, [ROW, TRUNCATE])):
         assert warnings_of(pg, drop) == [warning(trigger) for trigger in triggers]
@@ -229,7 +230,6 @@ def test_no_problem_remains_of_a_recreated_trigger_a_rollback_or_a_dropped_table
     assert problems(pg) == [] and pg.execute("TABLE outbox.lost_trigger") == []
 
 
-@pytest.mark.extended
 def test_a_clean_restore_leaves_no_problem_and_a_dump_keeps_one(pg: Postgres) -> None:
     dump = pg.directory / "dump"
     for selection in (["--table", "orders"], []):
@@ -248,7 +248,6 @@ def test_a_clean_restore_leaves_no_problem_and_a_dump_keeps_one(pg: Postgres) ->
 
 
 @pytest.mark.parametrize("release", ["1.0", "1.3"])
-@pytest.mark.extended
 def test_an_older_catalog_warns_and_its_update_finds_the_loss(make_server: MakeServer, release: str) -> None:
     pg = make_server(outbox_relay__databases="none").start()
     pg.execute(f"CREATE EXTENSION outbox_relay VERSION '{release}'; {SCHEMA}")

@@ -35,6 +35,7 @@ def during(pg, first, second):
         assert finish(waiter) == ""
 
 
+@pytest.mark.core
 def test_an_update_that_waited_reports_what_it_changed_in_the_row_that_the_other_left(pg):
     during(pg, "UPDATE t SET n = n + 1", "UPDATE t SET n = n + 1, a = 'y'")
     assert pg.execute(EVENTS)[1:] == [("updated", {"id": 1, "a": "x", "n": 1}, {"n": 0}),

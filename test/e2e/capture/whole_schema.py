@@ -17,6 +17,7 @@ TABLES = """
 """
 
 
+@pytest.mark.core
 def test_tables_are_skipped_mapped_or_warned_about(with_roles):
     pg, found = with_roles, []
     with pg.connect(user="bob") as session:

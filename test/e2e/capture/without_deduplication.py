@@ -36,6 +36,7 @@ def states(pg, entity_id="1"):
     return dict(ask(pg, "SELECT name, state FROM outbox.trace_entity('order', %s)", entity_id))
 
 
+@pytest.mark.core
 def test_no_id_is_recorded_for_an_old_row_a_new_one_or_one_that_waits_for_the_commit(pg):
     pg.execute(INSERT + """CREATE TABLE merged (id int PRIMARY KEY); SELECT outbox.track('merged', '{"coalesce": true}')""")
     assert adopt(pg, carry_over=True) == []

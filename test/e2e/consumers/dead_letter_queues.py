@@ -42,6 +42,7 @@ def health(pg):
     return pg.execute("SELECT * FROM outbox.health()")[0]
 
 
+@pytest.mark.core
 def test_health_names_the_queue_and_counts_its_messages(stage, pg):
     watch_and_consume(stage)
     detail = f'dead letters in broker: 1 in queue "{DLQ}"'

@@ -79,6 +79,7 @@ class Failing:
 
 @pytest.mark.server(outbox_relay__webhook_allowed_networks="127.0.0.1")
 @pytest.mark.parametrize("kind", ["relay", "webhook", "inbox"])
+@pytest.mark.core
 def test_every_kind_is_listed_resent_and_discarded_in_the_same_way(stage, receiver, kind):
     failing = Failing(kind, stage, receiver)
     pg, (first, second, third) = failing.pg, failing.dead

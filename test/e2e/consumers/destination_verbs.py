@@ -22,6 +22,7 @@ def messages(pg, sql, role="oncall"):
 
 @pytest.mark.server(outbox_relay__webhook_allowed_networks="127.0.0.1")
 @pytest.mark.parametrize("name", WITH_CONSUMER)
+@pytest.mark.core
 def test_every_kind_is_paused_retried_and_skipped_in_the_same_way(stage, receiver, name):
     subject = WITH_CONSUMER[name](stage, receiver)
     pg, kind = subject.pg, subject.kind

@@ -24,6 +24,7 @@ def errors(pg):
     return dict(pg.execute("SELECT entity_id, last_error FROM outbox.parked WHERE last_error IS NOT NULL"))
 
 
+@pytest.mark.core
 def test_filters_lanes_pause_drain_verify_and_stats_work(pg):
     create_relay(pg, lanes=2, event_types="t")
     emit(pg, 50, 40)
@@ -41,6 +42,7 @@ def test_filters_lanes_pause_drain_verify_and_stats_work(pg):
     assert pg.execute("SELECT settled, problem FROM outbox.verify('audit') WHERE event_type = 't'") == [(3050, None)]
 
 
+@pytest.mark.core
 def test_a_poison_event_delays_only_its_key_and_can_be_redriven(pg, note):
     trap(pg, 7, "SELECT 1 / (($1 #> '{payload,n}')::int - 50)")
     create_relay(pg, max_attempts=2, on_dead="block")
@@ -64,6 +66,7 @@ def test_many_failing_keys_and_a_timeout_do_not_hold_back_the_others(pg):
     assert_exact(pg, 10)
 
 
+@pytest.mark.core
 def test_the_handler_has_the_rights_and_settings_of_its_role_and_no_more(pg):
     pg.execute("""
         ALTER ROLE app SET work_mem = '5MB';
@@ -116,6 +119,7 @@ def test_a_loop_of_events_is_cut_and_a_failing_rule_is_charged_to_its_event(pg):
     assert dict(pg.execute("TABLE app.counter")) == {"1": 10, "2": 1, "4": 1, "5": 1}
 
 
+@pytest.mark.core
 def test_a_failed_checkpoint_neither_loses_nor_repeats_effects(pg):
     create_relay(pg)
     emit(pg, 10)
@@ -148,7 +152,6 @@ def test_a_deadlock_uses_no_attempt_unless_it_always_occurs(pg):
     assert_exact(pg, 1)
 
 
-@pytest.mark.extended
 def test_a_handler_recovers_from_a_changed_column_type(pg):
     pg.execute("""SET ROLE app; CREATE TABLE item AS SELECT 1 AS id; CREATE FUNCTION next_id() RETURNS bigint LANGUAGE plpgsql
                   AS 'DECLARE r record; BEGIN SELECT * INTO r FROM item; RETURN r.id + 1; END'""")

@@ -38,6 +38,7 @@ def test_every_body_gives_the_same_envelope_and_keeps_a_custom_ordering_key(stag
                     (["id", "xid", "slice", "ordering_key", "headers", "created_at"],)) == 10
 
 
+@pytest.mark.core
 def test_other_producers_json_is_wrapped_and_deduplicated(stage, pg, publish):
     cloud_event = {"specversion": "1.0", "id": "1", "type": "ce", "data": 5}
     for _ in range(2):
@@ -55,6 +56,7 @@ def test_other_producers_json_is_wrapped_and_deduplicated(stage, pg, publish):
 
 
 @pytest.mark.server(outbox_relay__max_message_size="1MB")
+@pytest.mark.core
 def test_bad_messages_become_dead_letters_and_nothing_is_lost(stage, pg, publish):
     pg.execute("SELECT outbox.declare_queue('default', 'in')")
     create_inbox(pg, "in")
@@ -141,6 +143,7 @@ def test_a_restored_inbox_is_paused_and_remembers_its_ids(stage, pg, publish):
     assert_exact(pg, 2)
 
 
+@pytest.mark.core
 def test_nothing_is_acknowledged_before_the_synchronous_standby_has_it(stage, pg, publish):
     create_inbox(pg, stage.queue)
     pg.set(synchronous_standby_names="*")

@@ -26,6 +26,7 @@ def dead(pg):
     return [error for error, in pg.execute("SELECT last_error FROM outbox.inbox_parked ORDER BY id")]
 
 
+@pytest.mark.core
 def test_an_explicit_id_beats_the_one_of_a_detected_format(stage, pg, publish):
     envelope, cloud_event = {"event_id": 18, "event_type": "t", "payload": {}}, {"specversion": "1.0", "id": "18", "type": "t"}
     for _ in range(2):
@@ -68,7 +69,6 @@ def test_compressed_and_differently_encoded_json_is_read(stage, pg, publish):
 
 
 @pytest.mark.server(outbox_relay__max_message_size="1MB")
-@pytest.mark.extended
 def test_a_message_that_would_expand_too_far_is_dead_in_little_memory(stage, pg, publish):
     create_inbox(pg, stage.queue, include_headers=True)
     wait_inbox(pg, "state = 'idle'")

@@ -10,8 +10,6 @@ from harness.handlers import assert_exact, create_inbox, emit, trap, wait_inbox
 from harness.proxy import Proxy
 from harness.waiting import wait_until
 
-pytestmark = pytest.mark.extended
-
 QUEUE = "limited"
 CONSUMER_TIMEOUT = 1     # seconds
 

@@ -32,7 +32,6 @@ def test_the_superuser_plane_installs_it_and_nothing_piles_up(pg, receiver):
         wait_until(lambda: " ok " in plane_guide.follow(pg, "Check it"))
 
 
-@pytest.mark.extended
 def test_a_data_migration_names_no_user(pg):
     assert len(plane_guide.follow(pg, "2. Install").splitlines()) == 1
     pg.execute(f"INSERT INTO issues (workspace_id, name, updated_by_id) VALUES ('{WORKSPACE}', 'n', gen_random_uuid())")
@@ -42,7 +41,6 @@ def test_a_data_migration_names_no_user(pg):
     assert events == [(False, "USER"), (True, "SYSTEM.MIGRATION")]
 
 
-@pytest.mark.extended
 def test_a_second_installation_keeps_a_consumers_queue_and_setting(pg, broker):
     for title in "2. Install", "Read the events", "2. Install":
         plane_guide.follow(pg, title)
@@ -54,7 +52,6 @@ def test_a_second_installation_keeps_a_consumers_queue_and_setting(pg, broker):
     assert pg.value("SELECT count(*) FROM outbox.relay WHERE name = 'default'") == 0
 
 
-@pytest.mark.extended
 def test_an_ordinary_owner_gets_its_functions_and_going_back_leaves_nothing(pg, receiver):
     leftovers = "SELECT proname FROM pg_proc WHERE pronamespace = 'public'::regnamespace UNION SELECT tgname FROM pg_trigger"
     before = sorted(pg.execute(leftovers))
@@ -67,7 +64,6 @@ def test_an_ordinary_owner_gets_its_functions_and_going_back_leaves_nothing(pg, 
     assert sorted(pg.execute(leftovers)) == before
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize("change, message", [
     ("RENAME description_json TO description", "(?s)version of Plane is too old.*Upgrade to Plane 1.2.2"),
     ("RENAME TO other", "does not have Plane's tables")], ids=["before migration 0117", "another database"])

@@ -48,6 +48,7 @@ def settled(pg, receiver):
     return requests
 
 
+@pytest.mark.core
 def test_an_existing_receiver_gets_planes_requests(pg, plane, receiver, note):
     webhook, secret = plane("INSERT INTO webhooks (workspace_id, url, project, issue, module, cycle, issue_comment)"
                             " VALUES (%s, %s, true, true, true, true, true) RETURNING id::text, secret_key",
@@ -221,7 +222,6 @@ def test_the_mirror_follows_planes_table(pg, plane, receiver):
     assert pg.execute("SELECT name FROM outbox.webhooks") == [("another",)]
 
 
-@pytest.mark.extended
 def test_a_logical_replica_mirrors_and_sends_the_webhooks_of_its_source(pg, make_server, receiver):
     source = make_server(shared_preload_libraries="", **replicas.SOURCE).start()
     source.execute((tracker.DEMO / "tables.sql").read_text(encoding="utf-8"))

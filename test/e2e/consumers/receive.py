@@ -52,6 +52,7 @@ def test_lanes_take_turns(pg, connect):
     assert pg.execute("SELECT confirmed > 0 FROM outbox.stats()") == [(True,)] * 4
 
 
+@pytest.mark.core
 def test_a_waiting_client_holds_nothing_and_wakes_at_a_commit(pg, connect):
     create_relay(pg, lanes=4)
     one = connect()
@@ -62,6 +63,7 @@ def test_a_waiting_client_holds_nothing_and_wakes_at_a_commit(pg, connect):
 
 
 @pytest.mark.parametrize("end", ["rollback", "commit", "close"])
+@pytest.mark.core("rollback")
 def test_a_batch_without_an_ack_goes_to_a_waiting_client(pg, connect, end):
     create_relay(pg)
     handlers.emit(pg, 1)
@@ -73,6 +75,7 @@ def test_a_batch_without_an_ack_goes_to_a_waiting_client(pg, connect, end):
     assert pg.value("SELECT count(*) FROM outbox.parked") == 0
 
 
+@pytest.mark.core
 def test_a_due_retry_ends_a_wait_and_other_keys_go_on(pg, connect):
     create_relay(pg)
     handlers.emit(pg, 2, 2)
@@ -131,6 +134,7 @@ def test_probes_park_at_most_half_of_max_parked_and_keep_each_key_in_order(pg, c
     assert_counted_once(pg)
 
 
+@pytest.mark.core
 def test_an_event_that_commits_late_is_not_passed(pg, connect):
     create_relay(pg)
     one = connect()
@@ -290,7 +294,6 @@ def test_a_transaction_keeps_only_the_payloads_of_its_last_batches(pg, connect):
     assert processes.anonymous_memory(one.pid) < 20 << 20
 
 
-@pytest.mark.extended
 def test_lanes_beyond_max_lanes_fail_the_client_but_not_the_keeper(pg, connect):
     pg.set(outbox_relay__max_lanes=4, max_worker_processes=4)
     pg.restart()
@@ -308,7 +311,6 @@ def test_dropping_a_relay_ends_the_wait_of_all_its_clients(pg, connect):
     assert all(isinstance(result.exception(30), psycopg.errors.UndefinedObject) for result in results)
 
 
-@pytest.mark.extended
 def test_a_client_that_waits_while_the_extension_is_dropped_keeps_no_lane_in_use(pg, connect):
     pg.set(outbox_relay__max_lanes=4, max_worker_processes=4)
     pg.restart()
@@ -434,7 +436,7 @@ def test_a_client_that_names_nothing_has_an_outage(pg, connect):
     assert len(last) == 1 and pg.value("SELECT max(attempts) FROM outbox.parked") == 1
 
 
-@pytest.mark.parametrize("how", ["outbox.reclaim()", pytest.param("claim_timeout", marks=pytest.mark.extended)])
+@pytest.mark.parametrize("how", ["outbox.reclaim()", "claim_timeout"])
 def test_a_stuck_client_loses_its_session(pg, connect, how):
     create_relay(pg)
     handlers.emit(pg, 1)
@@ -475,7 +477,6 @@ def test_a_change_of_lanes_keeps_each_key_in_order(pg, connect):
     assert_counted_once(pg)
 
 
-@pytest.mark.extended
 def test_a_relay_can_change_between_a_handler_and_a_consumer(pg, connect):
     create_relay(pg)
     one = connect()
@@ -489,7 +490,6 @@ def test_a_relay_can_change_between_a_handler_and_a_consumer(pg, connect):
     assert one.take(1) == [("1", 3)] and handlers.calls(pg) == 1
 
 
-@pytest.mark.extended
 def test_start_backfill_and_replay_work_as_for_a_handler(pg, connect):
     pg.execute("CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (7); SELECT outbox.track('t')")
     handlers.emit(pg, 1)
@@ -505,7 +505,6 @@ def test_start_backfill_and_replay_work_as_for_a_handler(pg, connect):
     jobs.wait(pg, job)
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize("event_types", ["t", "nothing"])
 def test_slices_are_truncated_while_some_client_always_has_a_batch_or_waits(pg, connect, event_types):
     pg.set(outbox_relay__retention="1s")
@@ -525,7 +524,6 @@ def test_slices_are_truncated_while_some_client_always_has_a_batch_or_waits(pg, 
     wait_until(step, 60, "four slices are truncated")
 
 
-@pytest.mark.extended
 def test_an_older_catalog_refuses_the_option(pg):
     pg.execute("DROP EXTENSION outbox_relay; CREATE EXTENSION outbox_relay VERSION '1.3'")
     with pytest.raises(psycopg.errors.ObjectNotInPrerequisiteState, match="consumer"):
@@ -534,7 +532,6 @@ def test_an_older_catalog_refuses_the_option(pg):
     create_relay(pg)
 
 
-@pytest.mark.extended
 def test_a_restored_relay_is_paused_and_keeps_its_parked_events(pg, connect):
     create_relay(pg)
     handlers.emit(pg, 1)
@@ -551,7 +548,6 @@ def test_a_restored_relay_is_paused_and_keeps_its_parked_events(pg, connect):
     assert pg.value("SELECT outbox.export_config() #>> '{relays, c, consumer}'", dbname="copy") == "app"
 
 
-@pytest.mark.extended
 def test_events_wait_for_the_synchronous_standby_which_then_continues_at_the_last_ack(pg, make_server):
     create_relay(pg)
     standby = make_server(wal_receiver_status_interval="1s")
@@ -576,7 +572,6 @@ def test_events_wait_for_the_synchronous_standby_which_then_continues_at_the_las
         assert one.take(2) == [("1", 2), ("1", 3)]
 
 
-@pytest.mark.extended
 def test_a_keeper_that_takes_turns_passes_filtered_events_and_ends_a_stuck_client(pg):
     pg.set(max_worker_processes=4, outbox_relay__claim_timeout="1s")
     pg.restart()

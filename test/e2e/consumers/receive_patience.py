@@ -77,7 +77,6 @@ def test_an_empty_lane_that_commits_keep_waking_does_not_starve_the_other_lanes(
         assert batch.result(10) == [("1", 2)]
 
 
-@pytest.mark.extended
 def test_a_slow_call_still_waits_for_the_standby(pg, one, make_server):
     create_relay(pg)
     standby = make_server()
@@ -96,7 +95,6 @@ def test_a_slow_call_still_waits_for_the_standby(pg, one, make_server):
         assert receive_slowly(pg, one, "LOCK outbox.progress", let_the_standby_go_on_late) == [("1", 1)]
 
 
-@pytest.mark.extended
 def test_a_missing_standby_is_named_until_the_setting_is_cleared(pg, one):
     def shown():
         return pg.execute("SELECT state, detail FROM outbox.stats()")
@@ -118,7 +116,6 @@ def test_a_missing_standby_is_named_until_the_setting_is_cleared(pg, one):
     assert shown() == [("relaying", f"the client in process {one.pid} has a batch")]
 
 
-@pytest.mark.extended
 def test_a_lane_that_an_operator_keeps_locked_says_so(pg, one):
     create_relay(pg)
     handlers.emit(pg, 1)

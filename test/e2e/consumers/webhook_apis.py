@@ -35,6 +35,7 @@ def numbers_by_key(requests):
     return numbers
 
 
+@pytest.mark.core
 def test_the_most_specific_pattern_gives_the_method_and_a_path_below_the_url(pg, receiver):
     requests = {"*": "PATCH /any", "a.*": "PUT /a/{entity_id}/?by={headers.by}", "a.gone": "DELETE /a/{entity_id}",
                 "a.g*": "GET /é"}
@@ -126,6 +127,7 @@ def test_invalid_options_are_refused(pg):
             pg.execute("SELECT outbox.create_webhook('w', 'https://example.com', %s)", (json.dumps(options),))
 
 
+@pytest.mark.core
 def test_batches_keep_their_limits_and_the_order_of_each_key(pg, receiver):
     secret = create_webhook(pg, receiver, "count", body="batch", batch_events=40)
     create_webhook(pg, receiver, "bytes", body="batch", batch_body_size="2kB")
@@ -159,7 +161,6 @@ def test_linger_collects_the_events_of_several_commits(pg, receiver):
     assert [numbers_by_key([request]) for request in receiver.wait(2, timeout=30)] == [in_order(1, 3)] * 2
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize("refusal", [(429, {"Retry-After": "1"}, b""), 503, (403, {"Retry-After": "1"}, b"")],
                          ids=["429", "503", "403"])
 def test_a_receiver_that_limits_its_rate_keeps_getting_large_batches(pg, receiver, refusal):
@@ -171,7 +172,7 @@ def test_a_receiver_that_limits_its_rate_keeps_getting_large_batches(pg, receive
     assert len(receiver.accepted()) <= 16 and len(receiver.requests) <= 40
 
 
-@pytest.mark.parametrize("status", [400, pytest.param(502, marks=pytest.mark.extended)])
+@pytest.mark.parametrize("status", [400, 502])
 def test_one_bad_event_among_ten_thousand_is_the_only_dead_letter(pg, receiver, note, status):
     def is_bad(event):
         return (event["entity_id"], event["payload"]["n"]) == ("777", 5)
@@ -191,7 +192,6 @@ def test_one_bad_event_among_ten_thousand_is_the_only_dead_letter(pg, receiver, 
     note(f"{len(receiver.accepted())} batches accepted, {len(receiver.requests) - len(receiver.accepted())} refused, 1 dead letter")
 
 
-@pytest.mark.extended
 def test_an_event_can_be_skipped_while_its_batch_is_in_flight(pg, receiver):
     receiver.answer = lambda request: wait_until(lambda: pg.value("SELECT dead = 1 FROM outbox.webhooks")) and 200
     create_webhook(pg, receiver, "w", body="batch", timeout="1 min")
@@ -219,7 +219,6 @@ def test_the_trace_context_is_sent_unchanged_and_to_a_tenant_only_on_request(pg,
     assert not any({"traceparent", "injected"} & request.headers.keys() for request in receiver.wait(8)[5:])
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize("burst", ["burst=20 nodelay", ""], ids=["burst", "evenly"])
 def test_events_that_a_rate_limiter_refuses_with_503_do_not_wait_for_their_schedule(pg, receiver, note, burst):
     with Nginx(pg.directory / "nginx", f"location / {{ limit_req zone=all {burst}; proxy_pass {receiver.url}; }}",
@@ -240,7 +239,6 @@ def test_an_event_that_alone_gets_503_follows_its_schedule_and_dies(pg, receiver
     assert 2 <= len(times) <= 3 and all(later - earlier >= delay for earlier, later, delay in zip(times, times[1:], (1, 2)))
 
 
-@pytest.mark.extended
 def test_max_rate_may_be_below_one_request_a_second(pg, receiver):
     create_webhook(pg, receiver, "w", max_rate=0.4)
     emit(pg, 1)
@@ -250,7 +248,6 @@ def test_max_rate_may_be_below_one_request_a_second(pg, receiver):
     assert receiver.wait(3)[-1].at - began >= 4.9
 
 
-@pytest.mark.extended
 def test_a_long_wait_for_max_rate_survives_a_restart_and_ends_with_a_new_rate(pg, receiver):
     create_webhook(pg, receiver, "slow", max_rate=0.001)
     emit(pg, 2)

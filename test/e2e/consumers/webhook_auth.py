@@ -69,6 +69,7 @@ def assert_hidden(pg, *secrets):
     assert [secret for secret in secrets if secret in shown] == []
 
 
+@pytest.mark.core
 def test_one_token_serves_concurrent_requests_until_it_is_refused(pg, receiver, tokens):
     receiver.answer = lambda request: 401 if token_of(request) == "token-no-1" and len(receiver.requests) > 100 else 200
     create_webhook(pg, receiver, "w", auth=tokens.auth | {"scope": "a b", "audience": "https://api"}, log_requests=True)
@@ -187,7 +188,6 @@ def test_a_secret_with_a_line_end_is_tried_as_given_and_named_after_a_refusal(pg
     assert tokens.requests[1].body.endswith(b"=s3cret%0A")
 
 
-@pytest.mark.extended
 def test_pasted_pem_is_read_as_it_was_meant(pg, authority):
     own = authority.issue("pasted", "IP:127.0.0.1")
     ca, other = authority.ca_file.read_text(), authority.issue("unrelated").cert_file.read_text()
@@ -206,7 +206,6 @@ def test_pasted_pem_is_read_as_it_was_meant(pg, authority):
         assert len(receiver.wait(len(forms) + 1, timeout=20)) == len(forms) + 1
 
 
-@pytest.mark.extended
 def test_health_warns_before_the_client_certificate_of_any_destination_expires(with_roles, receiver, authority):
     def warning():
         (reasons,), = roles.run(pg, "monitor", "SELECT reasons FROM outbox.health()")
@@ -253,7 +252,6 @@ def test_a_ping_that_a_transform_would_skip_is_sent_or_says_why_not(pg, receiver
         assert [notice.partition(",")[0] for notice in notices[1:]] == ["the ping waits for the webhook's backoff"]
 
 
-@pytest.mark.extended
 def test_a_ping_keeps_a_valid_token_while_the_token_server_is_down(pg, receiver, tokens):
     create_webhook(pg, receiver, "w", auth=tokens.auth)
     emit(pg, 1)
@@ -263,7 +261,6 @@ def test_a_ping_keeps_a_valid_token_while_the_token_server_is_down(pg, receiver,
     assert (token_of(receiver.wait(2)[1]), len(tokens.requests)) == ("token-no-1", 2)
 
 
-@pytest.mark.extended
 def test_only_a_lasting_outage_of_the_token_server_disables_a_webhook(pg, receiver, tokens):
     issue = tokens.answer
     failures = {"/short": iter([500]), "/lasting": itertools.repeat(500)}
@@ -325,7 +322,6 @@ def test_invalid_credentials_are_refused_at_the_call_without_quoting_them(pg, au
         pg.execute("SELECT outbox.create_webhook('w', 'http://example.com', %s)", (json.dumps({"auth": good}),))
 
 
-@pytest.mark.extended
 def test_auth_needs_the_current_catalog(make_server, tokens):
     pg = make_server().start()
     pg.execute("CREATE EXTENSION outbox_relay VERSION '1.3'")
@@ -336,7 +332,6 @@ def test_auth_needs_the_current_catalog(make_server, tokens):
     assert alter_webhook(pg, "w", auth=tokens.auth) == {"body": "batch"}
 
 
-@pytest.mark.extended
 def test_nginx_sees_each_webhooks_own_certificate_and_a_ca_is_trusted_by_no_other(pg, receiver, authority):
     own, stranger = authority.issue("nginx", "IP:127.0.0.1"), Authority(pg.directory / "stranger")
     ca = authority.ca_file.read_text()
@@ -370,7 +365,6 @@ def test_nginx_sees_each_webhooks_own_certificate_and_a_ca_is_trusted_by_no_othe
         assert first_arrivals(receiver.wait(100, "/anonymous")) == in_order(20, 5)
 
 
-@pytest.mark.extended
 def test_expiry_revocation_and_an_outage_of_a_real_token_server_lose_nothing(pg, receiver, note):
     def answer(request):
         try:
@@ -410,7 +404,6 @@ def test_expiry_revocation_and_an_outage_of_a_real_token_server_lose_nothing(pg,
          f" {len(receiver.requests) - len(receiver.accepted())} times 401")
 
 
-@pytest.mark.extended
 def test_token_servers_that_hang_delay_none_of_a_thousand_other_webhooks(pg, receiver, note):
     """The hanging requests outlast the test, so the others can only arrive beside them."""
     clients = {str(number): f"secret {number}" for number in range(1000)}

@@ -53,6 +53,7 @@ def test_pulled_rows_are_not_dropped(pg, receiver, make_server):
     assert set(map(tuple, first_arrivals(receiver.wait(1000)).values())) == {tuple(range(1, 11))}
 
 
+@pytest.mark.core
 def test_deferred_events_survive_a_crash_and_a_changed_filter(pg, receiver):
     create_webhook(pg, receiver, "a", max_backlog=10)
     pg.execute("SELECT outbox.pause_destination('webhook', 'a')")
@@ -120,7 +121,6 @@ def test_near_max_retained_health_warns_and_a_pull_waits(pg, receiver, make_serv
 
 
 @pytest.mark.parametrize("version", ["1.1", "1.2"])
-@pytest.mark.extended
 def test_deliveries_of_an_older_catalog_arrive_before_and_after_the_update(make_server, receiver, version):
     pg = make_server(outbox_relay__webhook_allowed_networks="127.0.0.1").start()
     pg.execute(f"CREATE EXTENSION outbox_relay VERSION '{version}'")
@@ -144,7 +144,6 @@ def test_deliveries_of_an_older_catalog_arrive_before_and_after_the_update(make_
 
 
 @pytest.mark.parametrize("version", ["1.1", "1.2"])
-@pytest.mark.extended
 def test_an_older_catalog_still_drops_and_traces_say_so_after_the_update(make_server, receiver, version):
     pg = make_server(outbox_relay__webhook_allowed_networks="127.0.0.1").start()
     pg.execute(f"CREATE EXTENSION outbox_relay VERSION '{version}'")

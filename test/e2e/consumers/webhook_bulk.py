@@ -10,6 +10,7 @@ from harness.receiver import create_webhook, wait_webhook
 from harness.waiting import wait_until
 
 
+@pytest.mark.core
 def test_the_results_of_an_event_are_lines_that_stay_in_one_request(brokerless, receiver):
     pg = brokerless
     pg.execute(r"""CREATE FUNCTION lines(event jsonb, destination text) RETURNS SETOF text LANGUAGE sql
@@ -44,6 +45,7 @@ def test_a_response_succeeds_only_if_its_error_member_is_readable_and_empty(brok
         create_webhook(pg, receiver, "path", error_member="$.errors")
 
 
+@pytest.mark.core
 def test_a_batch_with_a_refused_item_is_split(brokerless, receiver):
     def answer(request):
         return 200, {}, json.dumps({"errors": b'"entity_id":"7"' in request.body}).encode()

@@ -37,7 +37,6 @@ def test_the_events_of_one_key_arrive_soon_after_the_receiver_has_restarted(pg, 
 
 
 @pytest.mark.parametrize("status", [500, 503])
-@pytest.mark.extended
 def test_retry_after_does_not_keep_a_rejected_event_alive(pg, receiver, status):
     receiver.answer = lambda request: (status, {"retry-after": 1}, b"") if request.json["entity_id"] == "1" else 200
     create_webhook(pg, receiver, "a", retry_schedule=[2])
@@ -49,7 +48,6 @@ def test_retry_after_does_not_keep_a_rejected_event_alive(pg, receiver, status):
 
 @pytest.mark.parametrize("change", ["resume_webhook('a')", """alter_webhook('a', '{"retry_schedule": [3600]}')"""],
                          ids=["resume", "longer schedule"])
-@pytest.mark.extended
 def test_a_change_during_an_outage_kills_no_event(pg, receiver, change):
     def fail(request):
         if len(receiver.requests) == 3:
@@ -83,6 +81,7 @@ def test_one_failing_event_neither_disables_the_endpoint_nor_dies_until_another_
     wait_webhook(pg, "a", "(state, delivered, dead) = ('active', 1, 1)", 20)
 
 
+@pytest.mark.core
 def test_an_outage_is_remembered_through_a_restart_until_its_events_are_skipped(pg, receiver):
     receiver.answer = lambda request: 500
     create_webhook(pg, receiver, "a", retry_schedule=[1] * 100)
@@ -95,7 +94,6 @@ def test_an_outage_is_remembered_through_a_restart_until_its_events_are_skipped(
     wait_webhook(pg, "a", "(state, backlog) = ('active', 0)", 10)
 
 
-@pytest.mark.extended
 def test_a_webhook_that_is_replaced_in_one_transaction_gets_nothing_more(pg, receiver):
     """The commit wakes the old worker a moment before it announces that the worker's relay is gone."""
     create_webhook(pg, receiver, "0")
@@ -148,6 +146,7 @@ def ok_then(rest):
     return answer
 
 
+@pytest.mark.core
 def test_only_the_status_line_can_report_a_success(pg, receiver):
     lines = {"lower": b"http/1.1 503 Busy", "bare": b"HTTP/2 503", "long": b"HTTP/1.1 2000", "none": b"http/1.1 Busy",
              "header": b"HTTP/1.1 503 Busy\r\nHttp/Upstream: 200", "ok": b"http/1.1 200 OK\r\nHttp/Upstream: 503"}
@@ -288,7 +287,6 @@ def test_the_log_of_many_failing_endpoints_is_bounded(pg, receiver):
 
 
 @pytest.mark.parametrize("version", ["1.1", releases.CURRENT])
-@pytest.mark.extended
 def test_cancel_job_removes_its_dead_deliveries(make_server, receiver, version):
     pg = make_server(outbox_relay__webhook_allowed_networks="127.0.0.1").start()
     pg.execute(f"""CREATE EXTENSION outbox_relay VERSION '{version}';

@@ -45,6 +45,7 @@ RESEND = "SELECT outbox.resend('webhook', 'w', event_id) FROM outbox.dead_letter
 
 
 @pytest.mark.parametrize("is_dead", [False, True])
+@pytest.mark.core("False")
 def test_a_correction_and_a_delete_replace_refused_events_of_their_own_rows(pg, receiver, is_dead):
     write(pg, "INSERT INTO t VALUES (1, 'bad'), (2, 'error'), (3, 'bad')", "failed = 3")
     if is_dead:
@@ -57,7 +58,6 @@ def test_a_correction_and_a_delete_replace_refused_events_of_their_own_rows(pg, 
         "replaced", "replaced", "dead" if is_dead else "parked"]
 
 
-@pytest.mark.extended
 def test_nothing_is_replaced_by_a_skipped_replayed_or_emitted_event(pg, receiver):
     write(pg, "INSERT INTO t VALUES (1, 'old'); UPDATE t SET name = 'bad+part'", "(delivered, failed) = (1, 1)")
     write(pg, "UPDATE t SET name = 'skip'", "(filtered, backlog, failed) = (1, 2, 2)")
@@ -69,14 +69,12 @@ def test_nothing_is_replaced_by_a_skipped_replayed_or_emitted_event(pg, receiver
     assert accepted(receiver)[3:] == ["a", "b"]
 
 
-@pytest.mark.extended
 def test_refused_rows_do_not_disable_a_mirror(pg, receiver):
     alter_webhook(pg, "w", retry_schedule=[1])
     write(pg, "INSERT INTO t VALUES (1, 'bad'), (2, 'bad')", "failed >= 4")
     write(pg, "UPDATE t SET name = 'good'", "(delivered, state) = (2, 'active')")
 
 
-@pytest.mark.extended
 def test_an_open_resend_holds_only_its_row_and_brings_back_no_older_state(pg, receiver):
     write(pg, "INSERT INTO t VALUES (1, 'bad')", "failed = 1")
     give_up(pg, 1)
@@ -105,7 +103,6 @@ def test_a_truncate_waits_for_earlier_requests_and_holds_later_rows_of_its_type(
     assert accepted(receiver)[2:] == ["slow", "other", "other", "t.emptied", "new", "new", "new"]
 
 
-@pytest.mark.extended
 def test_a_truncate_replaces_a_failed_one_and_the_reloads_between_them(pg, receiver):
     receiver.answer = lambda request: 400
     write(pg, "TRUNCATE t; INSERT INTO t VALUES (1, 'old')", "failed = 1")
@@ -114,7 +111,6 @@ def test_a_truncate_replaces_a_failed_one_and_the_reloads_between_them(pg, recei
     assert accepted(receiver) == ["t.emptied", "new"]
 
 
-@pytest.mark.extended
 def test_a_resent_or_replayed_truncate_does_not_remove_later_rows(pg, receiver):
     receiver.answer = lambda request: 500 if request.body == b"t.emptied" else 200
     write(pg, "TRUNCATE t; INSERT INTO t VALUES (1, 'new')", "failed = 1")
@@ -127,7 +123,6 @@ def test_a_resent_or_replayed_truncate_does_not_remove_later_rows(pg, receiver):
     assert accepted(receiver) == ["new"]
 
 
-@pytest.mark.extended
 def test_only_a_truncate_of_all_tables_of_a_type_is_sent(pg, receiver):
     pg.execute("""SELECT outbox.track('other', '{"entity": "t", "verbs": {"truncate": "emptied"}}')""")
     write(pg, "INSERT INTO t VALUES (1, 'a')", "delivered = 1")

@@ -8,8 +8,6 @@ from harness import seeds
 from harness.receiver import create_webhook, first_arrivals
 from harness.waiting import wait_until
 
-pytestmark = pytest.mark.extended
-
 # No webhook wants the filler, which keeps the lane busy. The last event of the bulk write has the key "shared".
 BULK = """SELECT count(outbox.emit('filler', '{}', 'thing', i::text)) FROM generate_series(1, 60000) AS i;
           SELECT outbox.emit('t', '{"n": 1}', 'thing', 'shared'), outbox.emit('filler', '{}', '', 'untyped')"""

@@ -71,6 +71,7 @@ def test_a_secret_is_rotated_to_an_imported_one_and_back(pg, receiver):
     assert verified(secrets[4], requests) == [False, False, False, False, True, True]
 
 
+@pytest.mark.core
 def test_templates_keep_event_text_inside_its_header_also_after_a_restart(pg, receiver):
     receiver.answer = lambda request: 500
     create_webhook(pg, receiver, "a", headers={"Literal": "{event_type}"}, header_templates={

@@ -26,6 +26,7 @@ def bodies(requests):
 
 
 @pytest.mark.parametrize("paused", [False, True], ids=["from memory", "from the table"])
+@pytest.mark.core("from memory")
 def test_a_set_makes_one_request_per_row_in_order(pg, receiver, paused):
     secret = create_webhook(pg, receiver, "a", header_templates={"Delivery": "{delivery_id}"}, **PARTS)
     if paused:
@@ -131,6 +132,7 @@ def test_neither_a_caught_cancellation_nor_exit_on_error_escapes_the_accounting(
     assert "lane FATAL" not in pg.log_text()
 
 
+@pytest.mark.core
 def test_the_role_is_the_callers_also_inside_a_security_definer_function(pg, receiver):
     pg.execute("""CREATE ROLE other; GRANT USAGE ON SCHEMA outbox, app TO other; GRANT pg_write_all_data, pg_read_all_data TO other;
         GRANT EXECUTE ON FUNCTION outbox.create_webhook, outbox.alter_webhook TO app, other;

@@ -19,6 +19,7 @@ def pg(brokerless):
     return brokerless
 
 
+@pytest.mark.core
 def test_every_request_verifies_also_during_rotation(pg, receiver, note):
     def send(count):
         pg.execute("""SELECT outbox.emit('t', '{"text": "é😀\\n"}')""")
@@ -39,6 +40,7 @@ def test_every_request_verifies_also_during_rotation(pg, receiver, note):
     note(f"before, during and after the overlap, by secret: {results}")
 
 
+@pytest.mark.core
 def test_an_endpoint_gets_only_its_tenants_events_and_its_own_pings(pg, receiver):
     pg.execute(handlers.SCHEMA)
     handlers.create_relay(pg)
@@ -78,6 +80,7 @@ def test_redirects_fail_and_retry_after_and_the_rate_limit_are_honored(pg, recei
 
 
 @pytest.mark.parametrize("status", [410, 500])
+@pytest.mark.core("410")
 def test_gone_or_lasting_failure_disables_the_endpoint_and_loses_nothing(pg, receiver, status):
     receiver.answer = lambda request: status if request.path == "/a" else 200
     create_webhook(pg, receiver, "a", retry_schedule=[1 if status == 500 else 600])
@@ -90,6 +93,7 @@ def test_gone_or_lasting_failure_disables_the_endpoint_and_loses_nothing(pg, rec
     assert first_arrivals(receiver.wait(15, "/a")) == in_order(3, 5)
 
 
+@pytest.mark.core
 def test_a_rejected_event_delays_only_its_key_and_can_be_redriven(pg, receiver):
     receiver.answer = lambda request: 400 if (request.json["entity_id"], request.json["payload"]) == ("1", {"n": 1}) else 200
     create_webhook(pg, receiver, "a", retry_schedule=[3])
@@ -121,6 +125,7 @@ def test_a_hanging_endpoint_holds_back_neither_others_nor_the_log_and_its_backlo
     wait_until(lambda: pg.value("SELECT count(*) FROM outbox.webhook_delivery") == 0)
 
 
+@pytest.mark.core
 def test_a_private_address_is_refused_when_connecting(pg, receiver):
     pg.set(outbox_relay__webhook_allowed_networks=None)
     pg.restart()
@@ -164,6 +169,7 @@ def test_tls_is_verified_and_a_proxy_is_used(pg, receiver):
     assert "hunter2" not in pg.value("SHOW outbox_relay.webhook_proxy") + pg.log_text()
 
 
+@pytest.mark.core
 def test_bad_input_is_refused_and_secrets_stay_hidden(pg, receiver):
     url = receiver.url.replace("//", "//user:hunter2@") + "/hunter2"
     for bad_url, options in [("file:///hunter2", {}), (url + "\r\nX: y", {}), ("http:///hunter2", {}), (url, []),

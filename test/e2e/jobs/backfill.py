@@ -97,6 +97,7 @@ def test_a_copy_ends_equal_to_the_table_despite_writes_and_a_crash(stage, note, 
     assert pg.value("SELECT count(*) - count(DISTINCT entity_id) FROM outbox.event WHERE event_type = 'things.snapshot'") == 0
 
 
+@pytest.mark.core
 def test_the_rule_and_the_filter_apply_and_no_other_receiver_gets_the_rows(pg, receiver):
     create_webhook(pg, receiver, "other")
     job = pg.psql("-At", "-c", """
@@ -117,6 +118,7 @@ def test_the_rule_and_the_filter_apply_and_no_other_receiver_gets_the_rows(pg, r
     wait_webhook(pg, "other", "(delivered, backlog) = (1, 0)")
 
 
+@pytest.mark.core
 def test_a_job_waits_for_a_locked_row_without_holding_others(pg):
     fill(pg, 100)
     with pg.connect(autocommit=False) as application:

@@ -13,6 +13,7 @@ from harness.waiting import wait_until
 NOW = "SELECT clock_timestamp()::text"
 
 
+@pytest.mark.core
 def test_a_range_is_resent_unchanged_and_verify_adds_up(stage):
     pg = stage.pg
     handlers.emit(pg, 2)
@@ -60,7 +61,6 @@ def test_a_webhook_gets_only_its_tenants_events_again(brokerless, receiver):
     assert all(request.headers["webhook-id"] != request.json["event_id"] for request in requests)
 
 
-@pytest.mark.extended
 def test_a_replay_keeps_its_range_in_the_log_and_a_truncated_range_is_an_error(brokerless):
     pg = brokerless
     pg.execute(handlers.SCHEMA)

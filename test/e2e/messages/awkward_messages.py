@@ -37,7 +37,6 @@ def test_headers_that_the_broker_interprets_cause_no_duplicates(stage, channel):
 
 @pytest.mark.server(connected=False)
 @pytest.mark.parametrize("body", ["envelope", "batch"])
-@pytest.mark.extended
 def test_a_message_that_keeps_killing_the_connection_is_dead_lettered(stage, body):
     proxy = Proxy(stage.broker.port)
     proxy.poison = b"poison"

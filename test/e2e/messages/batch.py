@@ -39,6 +39,7 @@ def read_batches(stage, timeout=60):
     return committed, messages
 
 
+@pytest.mark.core
 def test_each_event_comes_once_in_order_of_its_key_and_most_messages_are_full(stage):
     stage.pg.set(outbox_relay__amqp_url="")
     batching(stage, batch_events=20)
@@ -187,7 +188,6 @@ def test_what_no_queue_takes_is_parked_and_follows_in_order_once_one_is_bound(st
 
 
 @pytest.mark.parametrize("how", ["stop", "kill"])
-@pytest.mark.extended
 def test_nothing_is_lost_or_out_of_order_when_the_server_ends_in_the_middle(stage, how):
     stage.pg.set(outbox_relay__amqp_url="")
     batching(stage, batch_events=10)

@@ -25,6 +25,7 @@ CELERY_HEADERS = {"task": "app.other", "id": "", "eta": "soon", "expires": 1, "t
 
 
 @pytest.mark.server(bound=False)
+@pytest.mark.core
 def test_a_worker_runs_the_named_task_whatever_the_headers_say(stage):
     alter(stage, json.dumps(OPTIONS))
     paid = stage.pg.value("""SELECT outbox.emit('paid', '{"to": "Zoë"}', headers => %s)::text""", (json.dumps(CELERY_HEADERS),))

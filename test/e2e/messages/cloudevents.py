@@ -63,6 +63,7 @@ def relayed(stage, **options):
 
 
 @pytest.mark.parametrize("body", ["cloudevents", "cloudevents-binary"])
+@pytest.mark.core("cloudevents")
 def test_every_event_is_a_valid_cloudevent_with_the_same_attributes_in_both_modes(stage, body):
     events = relayed(stage, body=body)
     assert set(events) == {"customer.created", "customer.updated", "ping", "list", "number", "odd"}

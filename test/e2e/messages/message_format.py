@@ -5,6 +5,8 @@ import json
 import time
 import uuid
 
+import pytest
+
 from harness.consumer import read_queue
 
 TRACKED = """
@@ -23,6 +25,7 @@ def make_customer(stage):
     return message
 
 
+@pytest.mark.core
 def test_properties_say_what_the_event_is(stage):
     message = make_customer(stage)
     event_id = str(stage.pg.value("SELECT event_id FROM outbox.event"))
@@ -66,6 +69,7 @@ def test_a_promotion_begins_another_epoch_of_the_same_log(stage):
     assert message.headers["outbox-epoch"] == f"{log_id}/{int(timeline) + 1}"
 
 
+@pytest.mark.core
 def test_the_envelope_holds_all_of_the_event(stage):
     message = make_customer(stage)
     id, event_id, xid, created_at = stage.pg.execute(
@@ -92,6 +96,7 @@ def test_the_envelope_holds_all_of_the_event(stage):
     }
 
 
+@pytest.mark.core
 def test_update_soft_delete_and_delete_send_what_changed(stage):
     make_customer(stage)
     stage.pg.execute("SET app.initiator = 'SYSTEM.IMPORT'; UPDATE customer SET name = 'new'")
@@ -150,6 +155,7 @@ def test_priority_expiration_and_correlation_id_are_sent_on_request_and_only_if_
     assert stage.stats()["last_error"] is None, "no channel was closed over them"
 
 
+@pytest.mark.core
 def test_the_trace_of_a_transaction_arrives_as_headers(stage):
     make_customer(stage)
     trace = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"

@@ -30,6 +30,7 @@ def parked(pg):
 
 
 @pytest.mark.parametrize("options", [{}, {"ordering": "pipelined"}, {"body": "batch", "batch_events": 7}], ids=json.dumps)
+@pytest.mark.core("{}")
 def test_results_are_sent_in_order_and_null_counts_as_filtered(stage, pg, options):
     alter(stage, json.dumps(SHAPE | options))
     emit(pg, 3, 400)

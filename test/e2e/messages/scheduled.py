@@ -32,6 +32,7 @@ def wait_released(pg, keys, timeout=8):
     assert released(pg) == keys
 
 
+@pytest.mark.core
 def test_an_event_keeps_the_fields_and_the_trace_of_its_call_and_is_not_early(pg):
     trace = f"00-{'1' * 32}-{'2' * 16}-01"
     with pg.connect() as session:
@@ -45,6 +46,7 @@ def test_an_event_keeps_the_fields_and_the_trace_of_its_call_and_is_not_early(pg
     assert pg.execute("TABLE outbox.scheduled") == []
 
 
+@pytest.mark.core
 def test_an_earlier_event_wakes_the_scheduler_and_so_does_a_late_commit(pg):
     schedule(pg, "later", "1 hour")
     with pg.connect(autocommit=False) as slow:
@@ -146,7 +148,7 @@ def test_a_locked_key_delays_no_other_and_is_released_after_the_rollback(pg, end
         wait_released(pg, ["free", "locked"])
 
 
-@pytest.mark.parametrize("restarts", [False, pytest.param(True, marks=pytest.mark.extended)])
+@pytest.mark.parametrize("restarts", [False, True])
 def test_commit_prepared_wakes_the_scheduler(pg, restarts):
     schedule(pg, "first")
     wait_released(pg, ["first"])
@@ -178,7 +180,6 @@ def test_a_cancel_that_races_with_the_release_has_one_winner(pg):
     assert sorted(released(pg)[1:]) == sorted(key for key, result in in_time.items() if not result)
 
 
-@pytest.mark.extended
 def test_waiting_events_are_not_polled(pg):
     schedule(pg, "later", "1 hour")
     time.sleep(12)      # until the statistics have the first scans
@@ -187,7 +188,6 @@ def test_waiting_events_are_not_polled(pg):
     assert pg.value(SCANS) == before
 
 
-@pytest.mark.extended
 def test_a_handler_may_schedule_its_next_call_beyond_the_limit_on_depth(pg):
     pg.execute(handlers.SCHEMA + "GRANT EXECUTE ON FUNCTION outbox.schedule TO app")
     handlers.trap(pg, 1, "SELECT outbox.schedule('tick', clock_timestamp() + '100 ms', 't', '{}', 'thing', '1')")
@@ -196,7 +196,6 @@ def test_a_handler_may_schedule_its_next_call_beyond_the_limit_on_depth(pg):
     handlers.wait_calls(pg, 15)
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize("when", ["now()", "now() + '1 hour', max_wait => '0'"])
 def test_a_handler_that_schedules_without_a_delay_meets_the_limit_on_depth(pg, when):
     pg.execute(handlers.SCHEMA + "GRANT EXECUTE ON FUNCTION outbox.schedule TO app")
@@ -207,7 +206,6 @@ def test_a_handler_that_schedules_without_a_delay_meets_the_limit_on_depth(pg, w
     assert "levels deep" in wait_until(lambda: pg.execute("SELECT error FROM outbox.dead_letters"))[0][0]
 
 
-@pytest.mark.extended
 def test_a_scheduler_that_takes_turns_returns_for_an_earlier_event(pg):
     pg.set(max_worker_processes=3)
     pg.restart()
@@ -221,7 +219,6 @@ def test_a_scheduler_that_takes_turns_returns_for_an_earlier_event(pg):
     wait_until(lambda: "sooner" in released(pg), 15)
 
 
-@pytest.mark.extended
 def test_restored_events_wait_until_a_relay_is_resumed(pg):
     pg.execute(handlers.SCHEMA)
     handlers.create_relay(pg)
@@ -249,7 +246,6 @@ def test_a_setting_holds_all_events(pg):
     wait_released(pg, ["held"])
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize("end", ["a higher limit", "a loss"])
 def test_a_relay_near_its_max_retained_holds_only_its_own_events_and_their_keys(pg, end):
     fill = "SELECT count(outbox.emit('t', to_jsonb(repeat('x', 500)))) FROM generate_series(1, %s)"
@@ -273,7 +269,6 @@ def test_a_relay_near_its_max_retained_holds_only_its_own_events_and_their_keys(
     assert pg.value(numbers)[-2:] == [1, 2]
 
 
-@pytest.mark.extended
 def test_a_pulled_row_waits_for_its_time_and_keeps_its_event_id(pg, make_server):
     source = sources.open_source(make_server())
     sources.as_owner(source, sources.PLANE + "; ALTER TABLE outbox ADD scheduled_at timestamptz")

@@ -59,6 +59,7 @@ def test_comments_are_ignored_until_a_superuser_names_the_tag(brokerless):
             session.execute("SET ROLE pg_monitor; SET outbox_relay.initiator_tag = user_id")
 
 
+@pytest.mark.core
 def test_a_tag_covers_all_that_its_query_string_causes_and_nothing_else(client):
     assert client.run("BEGIN", INSERT + ANN, INSERT + BOB, INSERT, "COMMIT", ANN + INSERT) == ["ann", "bob", None, "ann"]
     assert client.run(f"{INSERT}; {INSERT}; {ANN}", f"{INSERT} {BOB}; {INSERT} {BOB}") == ["ann", "ann", "bob", "bob"]

@@ -10,6 +10,7 @@ from harness.parked import alter, wait_parked
 from harness.receiver import create_webhook
 
 
+@pytest.mark.core
 def test_the_ordering_key_field_has_a_short_value_for_every_event(stage, receiver):
     stage.pg.set(outbox_relay__webhook_allowed_networks="127.0.0.1")
     alter(stage, '{"routing_key": "{ordering_key}"}')

@@ -7,8 +7,6 @@ import pytest
 from harness.consumer import read_queue
 from harness.waiting import wait_until
 
-pytestmark = pytest.mark.extended
-
 TRACKED = """
     CREATE EXTENSION outbox_relay;
     CREATE TYPE "größe" AS ENUM ('überall');

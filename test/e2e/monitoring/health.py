@@ -23,6 +23,7 @@ def wait_for(pg, status, *words, max_delay="1 hour", timeout=30):
     wait_until(is_said, timeout, f"health is {status} because of {words}")
 
 
+@pytest.mark.core
 def test_a_broker_away_is_degraded_failing_once_an_event_is_late_and_ok_again_when_it_is_back(stage):
     stage.write(10)
     stage.wait_settled()
@@ -47,7 +48,6 @@ def test_a_paused_relay_is_degraded_however_late_its_events_are(stage):
 
 
 @pytest.mark.server(connected=False)
-@pytest.mark.extended
 def test_an_event_is_late_from_its_commit_and_from_the_end_of_a_pause(stage):
     with stage.pg.connect(autocommit=False) as session:
         session.execute("SELECT outbox.emit('t', '1'), pg_sleep(5)")
@@ -74,6 +74,7 @@ def test_parked_events_are_degraded_once_they_wait_too_long_and_so_are_dead_ones
     wait_for(stage.pg, "ok")
 
 
+@pytest.mark.core
 def test_changes_without_their_events_are_degraded_until_they_are_reconciled(stage):
     stage.pg.execute("CREATE TABLE divisor AS SELECT 0 AS n; CREATE TABLE t (id int PRIMARY KEY)")
     stage.pg.execute("""SELECT outbox.track('t', '{"on_failure": "record", "enrich": {"q": "SELECT 1 / n FROM divisor"}}')""")
@@ -110,6 +111,7 @@ def test_a_standby_is_not_blamed_for_relaying_nothing(stage, make_server):
     assert health(standby, "0") == ("ok", [])
 
 
+@pytest.mark.core
 def test_every_problem_is_in_the_runbook():
     script = "".join(path.read_text(encoding="utf-8") for path in TOP.glob("sql/extension/*.sql"))
     body = "".join(re.findall(r"RETURNS SETOF outbox\.(?:problem|status)\n.*?^\$\$;", script, re.DOTALL | re.MULTILINE))

@@ -21,6 +21,7 @@ def history(pg, *destination):
     return roles.run(pg, "monitor", f"SELECT delivered, failed, backlog FROM {call}")
 
 
+@pytest.mark.core
 def test_samples_count_each_event_once_and_the_last_row_is_current(pg, receiver):
     pg.execute(handlers.SCHEMA)
     handlers.create_relay(pg)
@@ -116,7 +117,6 @@ def test_many_webhooks_share_a_limited_number_of_samples_and_neither_group_starv
                       " JOIN outbox.webhook ON (kind, id) = ('webhook', webhook_id)") == [(101, 1)]
 
 
-@pytest.mark.extended
 def test_the_keeper_takes_the_samples(pg, receiver):
     create_webhook(pg, receiver, "a")
     handlers.emit(pg, 1)

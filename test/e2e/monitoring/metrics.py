@@ -2,6 +2,7 @@
 
 from pathlib import Path
 
+import pytest
 import yaml
 from prometheus_client.openmetrics.parser import text_string_to_metric_families
 
@@ -16,6 +17,7 @@ def samples(pg):
             for family in text_string_to_metric_families(text) for sample in family.samples}
 
 
+@pytest.mark.core
 def test_metrics_say_what_stats_say(stage):
     stage.write(500)
     stage.wait_settled()

@@ -12,7 +12,7 @@ from harness.waiting import wait_until
 
 GRACE = 2.1     # failures that last for fewer seconds are no problem
 EMIT = "SELECT outbox.emit(%s, '{}', 'thing', %s)"
-several_keys_or_a_busy_one = pytest.mark.parametrize("keys", [100, pytest.param(1, marks=pytest.mark.extended)])
+several_keys_or_a_busy_one = pytest.mark.parametrize("keys", [100, 1])
 
 
 def reason_to_page(pg, problem):
@@ -29,6 +29,7 @@ def assert_no_page(pg):
 
 @several_keys_or_a_busy_one
 @pytest.mark.server(bound=False)
+@pytest.mark.core("100")
 def test_a_relay_without_a_queue_pages(stage, keys):
     handlers.emit(stage.pg, keys, 2)
     assert 'no queue takes routing key "t"' in reason_to_page(stage.pg, "parked events")
@@ -50,7 +51,6 @@ def test_a_handler_whose_table_was_renamed_pages(brokerless, keys):
     wait_until(lambda: problems(pg, "0") == {})
 
 
-@pytest.mark.extended
 @several_keys_or_a_busy_one
 def test_a_consumer_that_rejects_everything_pages(brokerless, keys):
     clients.create_relay(brokerless)
@@ -61,7 +61,6 @@ def test_a_consumer_that_rejects_everything_pages(brokerless, keys):
         assert "it broke" in reason_to_page(brokerless, "held")
 
 
-@pytest.mark.extended
 @several_keys_or_a_busy_one
 def test_an_inbox_whose_table_was_renamed_pages(stage, keys):
     stage.pg.execute(handlers.SCHEMA + "ALTER TABLE app.handled RENAME TO gone")
@@ -84,7 +83,6 @@ def test_the_worst_failing_webhook_is_named_and_pages_if_it_is_critical(brokerle
     wait_until(lambda: pg.execute("SELECT 1 FROM outbox.health('1 s') WHERE status = 'failing' AND reasons[1] ~ '\"a\": HTTP'"), 15)
 
 
-@pytest.mark.extended
 def test_an_unreachable_receiver_pages_even_with_one_event(brokerless):
     with closing(Receiver()) as gone:
         create_webhook(brokerless, gone, "a")
@@ -112,7 +110,6 @@ def test_a_bad_event_pages_nobody_as_the_last_one_or_with_its_key_behind_it(stag
         assert all("by zero" in reason or "status 500" in reason for reason in pg.value("SELECT reasons FROM outbox.health('0')"))
 
 
-@pytest.mark.extended
 @pytest.mark.server(bound=False)
 def test_one_unroutable_key_pages_nobody_while_others_flow(stage):
     stage.pg.execute("SELECT outbox.declare_queue('default', %s, '{\"binding_keys\": [\"good\"]}')", (stage.queue,))

@@ -83,6 +83,7 @@ def test_with_log_format_json_each_line_of_a_worker_is_an_object_with_its_relay_
 
 
 @pytest.mark.server(bound=False, outbox_relay__log_format="json", logging_collector="on", log_destination="stderr,jsonlog")
+@pytest.mark.core
 def test_the_jsonlog_of_the_server_has_the_same_objects_among_its_own(stage):
     trouble = run_into_trouble(stage)
     stage.pg.stop()

@@ -22,6 +22,7 @@ def relay_some(stage, events=100):
     stage.wait_settled()
 
 
+@pytest.mark.core
 def test_counts_go_on_after_a_restart_in_order_also_with_another_number_of_workers(stage):
     relay_some(stage)
     before = counts(stage)

@@ -20,6 +20,7 @@ def ask(pg, sql, *parameters):
 
 
 @pytest.mark.server(outbox_relay__webhook_allowed_networks="127.0.0.1")
+@pytest.mark.core
 def test_one_call_shows_the_events_of_a_row_at_every_destination(stage, receiver):
     pg = roles.with_operator(stage.pg)
     pg.execute(handlers.SCHEMA + "CREATE TABLE issues (id int PRIMARY KEY, workspace_id text); SELECT outbox.track('issues')")

@@ -56,6 +56,7 @@ def store(stage, make_server):
     return server
 
 
+@pytest.mark.core
 def test_events_are_in_a_table_before_they_are_truncated(stage):
     stage.pg.execute("CREATE SCHEMA archive; CREATE TABLE archive.event (LIKE outbox.event, added int DEFAULT 7)")
     archive_to(stage, table="archive.event")
@@ -94,7 +95,6 @@ def test_a_partitioned_table_takes_each_event_where_it_belongs(stage):
     assert [event_id for (event_id,) in stage.pg.execute("SELECT event_id::text FROM kept_t ORDER BY id")] == written
 
 
-@pytest.mark.extended
 def test_a_full_disk_costs_nothing_and_the_archive_goes_on_when_there_is_room(stage):
     directory = stage.pg.directory / "archive"
     directory.mkdir()
@@ -110,7 +110,6 @@ def test_a_full_disk_costs_nothing_and_the_archive_goes_on_when_there_is_room(st
 
 
 @pytest.mark.server(outbox_relay__archive_timeout="1s")
-@pytest.mark.extended
 def test_an_archive_that_hangs_fails_gives_way_to_another_and_does_not_hold_the_server_up(stage, store):
     archive_to(stage, table="public.store_event")
     with store.connect(autocommit=False) as reader:
@@ -147,7 +146,6 @@ def test_a_command_that_cannot_be_killed_keeps_no_server_from_stopping(stage):
     assert time.monotonic() - began < 10
 
 
-@pytest.mark.extended
 def test_a_command_gets_events_page_by_page_however_small_they_are(stage):
     go_on = stage.pg.directory / "go_on"
     archive_to(stage, command=f"head -c 1200000 > /dev/null; until test -e {go_on}; do sleep 0.1; done; cat > /dev/null")
@@ -157,7 +155,6 @@ def test_a_command_gets_events_page_by_page_however_small_they_are(stage):
     wait_truncated(stage)
 
 
-@pytest.mark.extended
 def test_what_the_archive_leaves_out_is_a_failure_and_what_it_has_already_is_none(stage):
     stage.pg.execute("CREATE TABLE kept (LIKE outbox.event, UNIQUE (event_id), CONSTRAINT single UNIQUE (entity_type))")
     archive_to(stage, table="public.kept")
@@ -168,7 +165,6 @@ def test_what_the_archive_leaves_out_is_a_failure_and_what_it_has_already_is_non
     assert [event_id for (event_id,) in stage.pg.execute("SELECT event_id::text FROM kept ORDER BY id")] == written
 
 
-@pytest.mark.extended
 def test_an_archive_gets_all_that_is_there_when_it_is_being_set(stage):
     stage.pg.execute("CREATE TABLE kept (LIKE outbox.event)")
     with stage.pg.connect(autocommit=False) as session:
@@ -208,7 +204,6 @@ def test_a_crash_between_archive_and_truncation_costs_nothing(stage):
     assert [event_id for (event_id,) in stage.pg.execute("SELECT event_id::text FROM kept ORDER BY id")] == written
 
 
-@pytest.mark.extended
 def test_a_slice_that_an_open_transaction_writes_to_holds_up_no_other(stage):
     stage.pg.execute("CREATE TABLE kept (LIKE outbox.event)")
     archive_to(stage, table="public.kept")
@@ -227,7 +222,6 @@ def test_a_slice_that_an_open_transaction_writes_to_holds_up_no_other(stage):
 
 
 @pytest.mark.server(outbox_relay__archive_timeout="3s")
-@pytest.mark.extended
 def test_a_slow_archive_that_goes_on_taking_events_is_none_that_hangs(stage):
     slowly = "import sys, time; [time.sleep(n % 1000 == 0 and 0.4) for n, _ in enumerate(sys.stdin)]"
     archive_to(stage, command=f"/usr/bin/python3 -c '{slowly}'")
@@ -239,7 +233,6 @@ def test_a_slow_archive_that_goes_on_taking_events_is_none_that_hangs(stage):
 
 
 @pytest.mark.server(max_worker_processes="4")
-@pytest.mark.extended
 def test_the_archiver_takes_turns_with_the_keeper_and_the_lane(stage):
     archive_to(stage, command="sleep 1; cat > /dev/null")
     write(stage, 10)
@@ -255,7 +248,6 @@ def test_events_are_archived_as_the_owner_of_the_log(stage):
     assert stage.pg.execute("SELECT DISTINCT written_by FROM archive.event") == [("curator",)]
 
 
-@pytest.mark.extended
 def test_another_server_that_is_away_keeps_everything_until_it_is_back(stage, store):
     archive_to(stage, table="public.store_event")
     store.execute("ALTER TABLE event RENAME TO mislaid")
@@ -272,7 +264,6 @@ def test_another_server_that_is_away_keeps_everything_until_it_is_back(stage, st
     assert {row[0] for row in store.execute("SELECT event_id::text FROM event")} == set(written)
 
 
-@pytest.mark.extended
 def test_another_archive_set_in_the_middle_of_a_slice_gets_all_of_it(stage):
     stage.pg.execute("CREATE TABLE first (LIKE outbox.event, CHECK (payload ->> 'n' <> '2500')); CREATE TABLE second (LIKE outbox.event)")
     stage.pg.execute("CREATE PUBLICATION everything FOR ALL TABLES")

@@ -58,6 +58,7 @@ def pg(start_installed):
     return pg
 
 
+@pytest.mark.core
 def test_a_copy_equals_the_original_and_a_dry_run_and_a_second_call_change_nothing(pg):
     config, before = export(pg), export(pg, dbname="empty")
     planned = apply(pg, config, "empty", dry_run=True)
@@ -71,6 +72,7 @@ def test_a_copy_equals_the_original_and_a_dry_run_and_a_second_call_change_nothi
     assert apply(pg, config, "empty", prune=True) == []
 
 
+@pytest.mark.core
 def test_secrets_are_exported_only_on_request_and_survive_a_document_without_them(pg):
     config, public = export(pg), export(pg, secrets=False)
     assert [secret in json.dumps(document) for document in (config, public) for secret in SECRETS] == [True] * 4 + [False] * 4
@@ -174,7 +176,6 @@ def test_an_edited_file_is_applied_as_meant_and_a_broken_one_stays_out_of_the_se
 
 
 @pytest.mark.server(wal_level="logical", **LOOPBACK)
-@pytest.mark.extended
 def test_a_migration_by_logical_replication_keeps_every_destination(stage, make_server, receiver, publish):
     def work(pg, number):
         pg.execute("INSERT INTO t VALUES (%s)", (number,))
@@ -216,7 +217,6 @@ def test_a_migration_by_logical_replication_keeps_every_destination(stage, make_
 
 
 @pytest.mark.parametrize("restored, subscribed", [(True, False), (False, True), (True, True)])
-@pytest.mark.extended
 def test_only_a_restored_database_with_a_subscription_waits(stage, restored, subscribed):
     pg = stage.pg
     pg.execute("CREATE DATABASE copy")
@@ -234,7 +234,6 @@ def test_only_a_restored_database_with_a_subscription_waits(stage, restored, sub
 
 
 @pytest.mark.parametrize("version, then", [("1.2", "update"), ("1.2", "restore"), (CURRENT, "restore"), (CURRENT, "pause")])
-@pytest.mark.extended
 def test_a_configuration_ends_the_pause_of_the_guard_but_not_that_of_a_user(make_server, version, then):
     pg = make_server(outbox_relay__amqp_url="amqp://127.0.0.1:1").start()
     pg.execute(f"CREATE EXTENSION outbox_relay VERSION '{version}'; UPDATE outbox.installation SET restored = true")

@@ -94,6 +94,7 @@ def databases(make_server):
 
 
 @pytest.mark.parametrize("form", ["custom", "directory, two jobs", "plain"])
+@pytest.mark.core("custom")
 def test_a_restored_database_has_the_same_rules_no_events_and_captures_the_next_change(databases, form):
     databases.create("copy")
     if form == "plain":
@@ -107,7 +108,6 @@ def test_a_restored_database_has_the_same_rules_no_events_and_captures_the_next_
     assert databases.change("copy", 2) == CAPTURED
 
 
-@pytest.mark.extended
 def test_who_dumps_can_read_the_schema_or_leaves_it_out(databases):
     for what in "USAGE ON SCHEMA app", "SELECT ON ALL TABLES IN SCHEMA app", "SELECT ON ALL SEQUENCES IN SCHEMA app":
         databases.pg.execute(f"GRANT {what} TO other", dbname="source")

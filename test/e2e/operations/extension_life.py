@@ -25,6 +25,7 @@ def write_in(pg, dbname):
                " INSERT INTO thing SELECT generate_series(1, 100)", dbname=dbname)
 
 
+@pytest.mark.core
 def test_create_extension_refuses_a_server_that_has_not_preloaded_the_library_and_says_what_to_do(make_server):
     pg = make_server(shared_preload_libraries="").start()
     with pytest.raises(psycopg.errors.ObjectNotInPrerequisiteState) as refused:
@@ -44,7 +45,6 @@ def test_capture_refuses_to_lose_an_event_when_the_library_is_no_longer_preloade
             stage.pg.execute(statement)
 
 
-@pytest.mark.extended
 def test_no_function_or_view_takes_down_a_server_that_has_not_preloaded_the_library(stage):
     stage.write(1)
     calls = [call for (call,) in stage.pg.execute("""
@@ -174,7 +174,6 @@ def test_the_databases_setting_narrows_what_is_relayed_and_a_reload_widens_it(st
 
 @pytest.mark.parametrize("command", ["ALTER DATABASE app RENAME TO renamed", "ALTER DATABASE app SET TABLESPACE other",
                                      "CREATE DATABASE copy TEMPLATE app", "DROP DATABASE app"])
-@pytest.mark.extended
 def test_commands_that_need_a_database_for_themselves_find_its_workers_gone(stage, command):
     stage.pg.psql("-c", "SET allow_in_place_tablespaces = on", "-c", "CREATE TABLESPACE other LOCATION ''",
                   "-c", "CREATE DATABASE app")
@@ -202,7 +201,6 @@ def test_who_may_not_copy_a_database_does_not_stop_its_relay_by_trying(stage):
     assert stage.lane_pid() == pid
 
 
-@pytest.mark.extended
 def test_a_failed_drop_database_gives_the_workers_back(stage):
     stage.pg.execute("CREATE DATABASE app")
     stage.pg.execute("CREATE EXTENSION outbox_relay", dbname="app")
@@ -224,6 +222,7 @@ def wait_for_restart(pg, condition, timeout, what):
     wait_until(wake_and_check, timeout, what, interval=0.1)
 
 
+@pytest.mark.core
 def test_a_terminated_worker_of_each_kind_is_replaced(stage):
     stage.write(10)
     stage.wait_settled()

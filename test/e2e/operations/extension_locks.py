@@ -9,8 +9,6 @@ import pytest
 from harness.releases import CURRENT
 from harness.waiting import wait_blocked
 
-pytestmark = pytest.mark.extended
-
 UPDATE = "ALTER EXTENSION outbox_relay UPDATE"
 DROP = "DROP EXTENSION outbox_relay CASCADE"
 VERSION = "SELECT max(extversion) FROM pg_extension WHERE extname = 'outbox_relay'"

@@ -17,7 +17,7 @@ from harness.waiting import wait_until
 EMIT = """SELECT outbox.emit('t', to_jsonb(repeat(md5(random()::text), 30)), 'thing', mod(i, 100)::text)
             FROM generate_series(1, %s) AS i"""
 
-pytestmark = [pytest.mark.extended, pytest.mark.server(connected=False, autovacuum="off")]
+pytestmark = pytest.mark.server(connected=False, autovacuum="off")
 
 
 @pytest.fixture

@@ -40,7 +40,6 @@ def reindex_concurrently(pg):
 
 @pytest.mark.parametrize("relay", ["running", pytest.param("paused", marks=pytest.mark.long)])
 @pytest.mark.parametrize("maintain", [pg_repack, repack_concurrently, vacuum_full, cluster, reindex_concurrently])
-@pytest.mark.extended
 def test_maintenance_of_the_whole_database_under_load_loses_no_event(stage, note, maintain, relay):
     pg = stage.pg
     files = "SELECT pg_relation_filenode(i) FROM unnest('{steady_pkey, outbox.event_0_id}'::regclass[]) AS i"
@@ -100,6 +99,7 @@ def all_tables(pg):
 
 
 @pytest.mark.parametrize("triggers_off", ["SET session_replication_role = replica", "ALTER TABLE {} DISABLE TRIGGER ALL"])
+@pytest.mark.core("SET session_replication_role = replica")
 def test_truncating_every_table_is_refused_with_triggers_off(stage, triggers_off):
     stage.write(10)
     stage.wait_settled()
@@ -179,7 +179,6 @@ def test_the_owner_dumps_the_schema(pg):
 
 
 @pytest.mark.parametrize("first", ["SELECT", "SELECT outbox.drop_relay('b')"])
-@pytest.mark.extended
 def test_a_new_relay_never_gets_the_id_of_a_restored_one(pg, first):
     pg.execute("SELECT outbox.create_relay('a'), outbox.create_relay('b')")
     pg.execute("CREATE DATABASE copy")

@@ -10,8 +10,6 @@ import pytest
 from harness import replicas
 from harness.postgres import Postgres
 
-pytestmark = pytest.mark.extended
-
 TABLES = """
     CREATE TABLE orders (id int PRIMARY KEY, name text, state text, price int, total int GENERATED ALWAYS AS (price * 2) STORED);
     CREATE TABLE tags (order_id int, tag text, hidden bool, note text, PRIMARY KEY (order_id, tag));

@@ -61,6 +61,7 @@ def pair(prepared):
     return prepared.start()
 
 
+@pytest.mark.core
 def test_the_copy_makes_no_events_but_a_backfill_does(pair):
     pair.source.execute("INSERT INTO issue_labels VALUES (1, 8)")
     assert pair.events() == [("issues.updated", "1", {"label_ids": [7]})]
@@ -127,7 +128,6 @@ def test_health_names_the_statement_for_a_new_column(pair):
     wait_healthy(pair.replica)
 
 
-@pytest.mark.extended
 def test_health_reports_what_stalls_nothing(pair):
     source, replica = pair.source, pair.replica
     source.execute("ALTER TABLE issues ALTER updated_at TYPE date; ALTER PUBLICATION outbox DROP TABLE issue_labels")
@@ -171,7 +171,7 @@ def test_health_names_an_unreachable_source_a_lock_and_a_disabled_subscription(p
     wait_healthy(replica)
 
 
-@pytest.mark.parametrize("loss", ["dropped", pytest.param("invalidated", marks=pytest.mark.extended)])
+@pytest.mark.parametrize("loss", ["dropped", "invalidated"])
 def test_a_lost_slot_is_reported_and_the_guide_recovers_from_it(pair, loss):
     source, replica = pair.source, pair.replica
     replica.stop()

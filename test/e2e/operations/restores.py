@@ -17,6 +17,7 @@ def dump(pg):
     return str(path)
 
 
+@pytest.mark.core
 def test_a_dump_restored_on_another_server_publishes_nothing_until_it_is_resumed(stage, make_server):
     stage.write(20)
     stage.wait_settled()
@@ -48,7 +49,6 @@ def test_a_relay_that_was_dropped_does_not_come_back_with_a_dump(stage, make_ser
     assert copy.execute("SELECT name FROM outbox.relay") == copy.execute("SELECT relay FROM outbox.stats()") == []
 
 
-@pytest.mark.extended
 def test_a_dump_restored_over_its_own_database_publishes_nothing_until_it_is_resumed(stage):
     stage.write(20)
     stage.wait_settled()

@@ -61,7 +61,6 @@ def wait_kept(stage, reason, timeout=30):
 
 
 @pytest.mark.server(outbox_relay__clock_offset="-86400000")
-@pytest.mark.extended
 def test_a_log_that_hardly_grows_fills_no_disk(stage):
     stage.pg.execute("SELECT outbox.emit('t', '1')")
     assert stage.pg.value("SELECT disk_full_at > now() + interval '99 years' FROM outbox.slices WHERE disk_full_at IS NOT NULL")
@@ -103,7 +102,6 @@ def test_events_that_a_relay_has_yet_to_settle_are_kept(stage, ledger):
 
 
 @pytest.mark.server(connected=False)
-@pytest.mark.extended
 def test_the_log_is_full_when_no_slice_is_free_and_the_present_one_has_had_its_share(stage, ledger):
     full = "SELECT EXISTS (SELECT FROM outbox.problems() WHERE problem = 'log full')"
     wait_until(lambda: ledger.write(1) or stage.pg.value(full), 30, "the log is full", interval=0.1)
@@ -112,6 +110,7 @@ def test_the_log_is_full_when_no_slice_is_free_and_the_present_one_has_had_its_s
     assert stage.pg.value("SELECT count(*) FROM outbox.slices WHERE state = 'free'") == 0
 
 
+@pytest.mark.core
 def test_a_paused_relay_holds_events_back_and_a_dropped_one_does_not(stage, ledger):
     stage.pg.execute("SELECT outbox.create_relay('second'); SELECT outbox.pause('second')")
     ledger.write(100)
@@ -122,7 +121,6 @@ def test_a_paused_relay_holds_events_back_and_a_dropped_one_does_not(stage, ledg
     wait_truncated(stage)
 
 
-@pytest.mark.extended
 def test_a_slice_that_an_open_transaction_writes_to_is_kept_and_truncated_afterwards(stage, ledger):
     with stage.pg.connect(autocommit=False) as session:
         ledger.write(10, session, entity="open")
@@ -135,7 +133,6 @@ def test_a_slice_that_an_open_transaction_writes_to_is_kept_and_truncated_afterw
     wait_truncated(stage)
 
 
-@pytest.mark.extended
 def test_who_changes_a_relay_and_does_not_end_is_named(stage, ledger):
     ledger.write(1)
     stage.wait_confirmed(1)     # The relay's row exists now. An uncommitted pause would create it, and no lane could start.
@@ -147,7 +144,6 @@ def test_who_changes_a_relay_and_does_not_end_is_named(stage, ledger):
     wait_truncated(stage)
 
 
-@pytest.mark.extended
 def test_a_relay_made_in_an_open_transaction_gets_what_is_committed_meanwhile(stage, ledger):
     ledger.write(1)
     stage.wait_settled()
@@ -194,7 +190,6 @@ def test_dead_events_have_a_retention_of_their_own(stage):
     assert stage.stats()["discarded"] == 1
 
 
-@pytest.mark.extended
 def test_dead_events_and_slices_go_beside_an_open_batch_and_other_locks(brokerless):
     pg = brokerless
     emit = "SELECT outbox.emit('t', jsonb_build_object('n', %s::int), 'thing', %s)"
@@ -225,7 +220,6 @@ def write_half_a_megabyte(stage):
 
 @pytest.mark.parametrize("limit", [pytest.param(setting, marks=pytest.mark.server(**{"outbox_relay__retention": "1min", setting: "4MB"}))
                                    for setting in ("outbox_relay__retention_size", "outbox_relay__max_retained")])
-@pytest.mark.extended
 def test_settled_events_go_earlier_when_the_log_is_large_and_none_is_lost(stage, limit):
     for _ in range(30):
         write_half_a_megabyte(stage)
@@ -237,7 +231,6 @@ def test_settled_events_go_earlier_when_the_log_is_large_and_none_is_lost(stage,
 
 
 @pytest.mark.server(outbox_relay__retention="1s", outbox_relay__retention_size="1MB", outbox_relay__max_retained="16MB", connected=False)
-@pytest.mark.extended
 def test_above_max_retained_a_relay_loses_little_at_a_time(stage, note):
     wait_until(lambda: write_half_a_megabyte(stage) or stage.pg.execute("SELECT 1 FROM outbox.relay WHERE discarded > 0"), 60, "the oldest are lost",
                interval=0.1)
@@ -265,6 +258,7 @@ def test_a_parked_event_is_delivered_though_its_slice_is_gone(stage, ledger):
 
 
 @pytest.mark.server(outbox_relay__retention="1s", outbox_relay__retention_size="1MB", connected=False)
+@pytest.mark.core
 def test_above_max_retained_a_relay_loses_the_oldest_events_and_says_how_many(stage, ledger):
     stage.pg.execute("SELECT outbox.create_relay('patient')")
     stage.pg.execute("SELECT outbox.create_relay('impatient', '{\"max_retained\": 4, \"event_types\": \"t\"}')")

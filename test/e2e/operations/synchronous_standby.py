@@ -1,8 +1,11 @@
 """With synchronous replication, nothing is published before the standby has it."""
 
+import pytest
+
 from harness.waiting import wait_until
 
 
+@pytest.mark.core
 def test_a_commit_that_a_restart_made_visible_waits_for_the_standby(stage, make_server):
     pg = stage.pg
     stage.write(1)

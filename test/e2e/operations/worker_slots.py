@@ -50,7 +50,7 @@ def recall_workers(pg):
 
 
 @DEFAULT
-@pytest.mark.parametrize("version", [CURRENT, pytest.param("1.1", marks=pytest.mark.extended)])
+@pytest.mark.parametrize("version", [CURRENT, "1.1"])
 def test_more_databases_than_slots_all_deliver_once_and_are_healthy(stage, version):
     names = create_databases(stage.pg, 8, version)
     sent = []
@@ -68,7 +68,6 @@ def test_more_databases_than_slots_all_deliver_once_and_are_healthy(stage, versi
 
 
 @DEFAULT
-@pytest.mark.extended
 def test_twenty_handlers_a_webhook_an_inbox_and_a_backfill_all_progress_without_duplicates(stage, receiver, note):
     pg, keys, per_key, rows = stage.pg, 50, 60, 3000
     pg.execute("SELECT outbox.alter_relay('default', '{\"event_types\": \"t\"}')")
@@ -109,7 +108,6 @@ def test_twenty_handlers_a_webhook_an_inbox_and_a_backfill_all_progress_without_
 
 
 @ONE_SLOT
-@pytest.mark.extended
 def test_a_hand_over_waits_for_a_slow_request_and_a_slow_handler(stage, receiver):
     pg = stage.pg
     pg.execute("SELECT outbox.drop_relay('default');" + handlers.SCHEMA)
@@ -126,7 +124,6 @@ def test_a_hand_over_waits_for_a_slow_request_and_a_slow_handler(stage, receiver
 
 
 @ONE_SLOT
-@pytest.mark.extended
 def test_a_lane_without_a_process_returns_for_a_retry_and_for_a_change(stage, receiver):
     pg = stage.pg
     pg.execute("SELECT outbox.drop_relay('default');" + handlers.SCHEMA)
@@ -147,7 +144,6 @@ def test_a_lane_without_a_process_returns_for_a_retry_and_for_a_change(stage, re
 
 
 @ONE_SLOT
-@pytest.mark.extended
 def test_a_lane_without_a_broker_keeps_its_problem_and_lets_the_others_run(stage):
     stage.pg.set(outbox_relay__amqp_url=f"amqp://guest:wrong@127.0.0.1:{stage.broker.port}/%2f")
     create_sinks(stage.pg, 1)
@@ -160,7 +156,6 @@ def test_a_lane_without_a_broker_keeps_its_problem_and_lets_the_others_run(stage
 
 
 @ONE_SLOT
-@pytest.mark.extended
 def test_a_backfill_that_takes_turns_with_its_receiver_finishes_and_adds_nothing_while_that_is_paused(stage):
     pg = stage.pg
     pg.execute(OLD_ROWS.format(1000))
@@ -180,7 +175,6 @@ def test_a_backfill_that_takes_turns_with_its_receiver_finishes_and_adds_nothing
 
 
 @ONE_SLOT
-@pytest.mark.extended
 def test_max_rate_holds_across_turns(stage, receiver):
     pg = stage.pg
     create_sinks(pg, 1)
@@ -192,7 +186,6 @@ def test_max_rate_holds_across_turns(stage, receiver):
 
 
 @pytest.mark.server(max_worker_processes=4, outbox_relay__retention="1s")
-@pytest.mark.extended
 def test_a_keeper_that_yields_goes_on_forgetting_event_ids(stage):
     pg = stage.pg
     # A page of 10,000 IDs then takes longer than the keeper spends on them in one go.
@@ -221,6 +214,7 @@ def test_a_keeper_without_a_process_removes_the_progress_of_a_dropped_relay(stag
 
 
 @ONE_SLOT
+@pytest.mark.core
 def test_turns_neither_repeat_nor_omit_lines_of_the_server_log(stage):
     pg = stage.pg
     pg.set(outbox_relay__amqp_url="amqp://guest:guest@127.0.0.1:1/%2f")
@@ -237,7 +231,6 @@ def test_turns_neither_repeat_nor_omit_lines_of_the_server_log(stage):
 
 
 @pytest.mark.server(max_worker_processes=4, connected=False)
-@pytest.mark.extended
 def test_a_message_that_kills_the_connection_is_found_across_turns_and_only_one_is_dead_lettered(stage):
     pg, proxy = stage.pg, Proxy(stage.broker.port)
     proxy.poison = b"poison"
@@ -252,7 +245,6 @@ def test_a_message_that_kills_the_connection_is_found_across_turns_and_only_one_
 
 
 @ONE_SLOT
-@pytest.mark.extended
 def test_max_rate_of_a_job_holds_across_turns(stage):
     pg = stage.pg
     pg.execute("SELECT outbox.drop_relay('default');" + OLD_ROWS.format(100))
@@ -265,7 +257,6 @@ def test_max_rate_of_a_job_holds_across_turns(stage):
 
 
 @ONE_SLOT
-@pytest.mark.extended
 def test_lanes_of_a_recreated_extension_inherit_nothing(stage):
     pg = stage.pg
     create_sinks(pg, 2)
@@ -279,7 +270,6 @@ def test_lanes_of_a_recreated_extension_inherit_nothing(stage):
 
 
 @ONE_SLOT
-@pytest.mark.extended
 def test_a_keeper_gets_the_spare_slot_if_no_lane_yields(stage):
     pg = stage.pg
     pg.set(outbox_relay__claim_timeout="2s")
@@ -314,7 +304,6 @@ def test_the_statement_that_adds_a_worker_names_the_setting_that_avoids_waiting(
 
 
 @DEFAULT
-@pytest.mark.extended
 def test_a_subscription_gets_a_slot_while_workers_take_turns(stage, make_server):
     create_sinks(stage.pg, 10)
     stage.write(1)
@@ -327,7 +316,6 @@ def test_a_subscription_gets_a_slot_while_workers_take_turns(stage, make_server)
 
 
 @pytest.mark.server(max_worker_processes=4, outbox_relay__max_lanes=4)
-@pytest.mark.extended
 def test_lanes_beyond_max_lanes_are_reported(stage):
     assert "max_lanes to at least 5" in stage.pg.psql("-c", "SELECT outbox.alter_relay('default', '{\"lanes\": 5}')")
     stage.write(1)
@@ -337,7 +325,7 @@ def test_lanes_beyond_max_lanes_are_reported(stage):
 
 
 @pytest.mark.deadline
-@pytest.mark.parametrize("count", [pytest.param(12, marks=pytest.mark.extended), pytest.param(50, marks=pytest.mark.long)])
+@pytest.mark.parametrize("count", [12, pytest.param(50, marks=pytest.mark.long)])
 @pytest.mark.server(max_worker_processes=110)
 def test_after_a_restart_all_databases_start_within_5_seconds(stage, note, count):
     for name in create_databases(stage.pg, count):
@@ -349,6 +337,7 @@ def test_after_a_restart_all_databases_start_within_5_seconds(stage, note, count
     note(f"{count} lanes ran {time.monotonic() - began:.1f} s after the server's start")
 
 
+@pytest.mark.core
 def test_a_commit_wakes_only_the_lanes_that_can_want_its_events(make_server):
     def filtered():
         return pg.value("SELECT filtered FROM outbox.stats() WHERE relay = 'r1'")
@@ -372,7 +361,6 @@ def test_a_commit_wakes_only_the_lanes_that_can_want_its_events(make_server):
     emit("e0", 11)
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize("version", ["1.1", CURRENT])
 def test_a_backfill_continues_when_its_webhook_is_resumed(make_server, receiver, version):
     pg = make_server(outbox_relay__webhook_allowed_networks="127.0.0.1").start()
@@ -385,7 +373,6 @@ def test_a_backfill_continues_when_its_webhook_is_resumed(make_server, receiver,
     jobs.wait(pg, job, timeout=30)
 
 
-@pytest.mark.extended
 def test_a_backfill_that_waits_for_a_paused_relay_sleeps(stage):
     pg = stage.pg
     pg.execute(OLD_ROWS.format(1000))

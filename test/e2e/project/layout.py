@@ -4,7 +4,11 @@ import re
 from collections import Counter
 from pathlib import Path
 
+import pytest
+
 from harness.cpp_files import direct_includes, translation_unit, with_headers
+
+pytestmark = pytest.mark.core
 
 SRC = Path(__file__).resolve().parents[3] / "src"
 

@@ -4,6 +4,10 @@ import json
 import re
 from pathlib import Path
 
+import pytest
+
+pytestmark = pytest.mark.core
+
 TOP = Path(__file__).resolve().parents[3]
 
 

@@ -5,11 +5,7 @@ import re
 import shutil
 import subprocess
 
-import pytest
-
 from harness import build
-
-pytestmark = pytest.mark.extended
 
 
 def add(tree, name):

@@ -17,8 +17,6 @@ from harness.certificates import Authority
 from harness.releases import CURRENT
 from harness.waiting import wait_until
 
-pytestmark = pytest.mark.extended
-
 SOURCES = ("outbox_relay.control", "META.json", "CHANGELOG.md", "python/pyproject.toml", "debian/changelog", "debian/control.in")
 TAG = f"v{CURRENT}"
 ARCHITECTURES = ["amd64", "arm64"]

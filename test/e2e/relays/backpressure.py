@@ -15,6 +15,7 @@ def alter(stage, options):
 
 
 @pytest.mark.parametrize("body", ["envelope", "batch"])
+@pytest.mark.core("envelope")
 def test_all_lanes_together_publish_no_more_events_a_second_than_max_rate(stage, body):
     stage.write(1)
     alter(stage, f'{{"max_rate": 100, "lanes": 2, "body": "{body}", "batch_events": 5}}')
@@ -30,7 +31,6 @@ def test_all_lanes_together_publish_no_more_events_a_second_than_max_rate(stage,
 
 
 @pytest.mark.server(outbox_relay__claim_timeout="2s")
-@pytest.mark.extended
 def test_a_lane_pauses_while_a_watched_queue_holds_too_much_and_goes_on_below_the_lower_limit(stage):
     alter(stage, f'{{"watch_queues": ["missing", "{stage.queue}"], "max_depth": 50, "resume_depth": 20, "max_rate": 100}}')
     stage.write(300)

@@ -21,6 +21,7 @@ def test_a_script_that_runs_again_is_pointed_to_apply_config(start_installed, re
     assert pg.execute("SELECT outbox.apply_config(%s)", (json.dumps(config),)) == []
 
 
+@pytest.mark.core
 def test_one_call_drops_a_running_relay_with_its_parked_and_dead_events(brokerless):
     pg = brokerless
     pg.execute(handlers.SCHEMA)

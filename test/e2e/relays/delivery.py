@@ -15,6 +15,7 @@ def version(message):
     return None if message.event_type.endswith(".deleted") else message.envelope["payload"]["data"]["version"]
 
 
+@pytest.mark.core
 def test_the_queue_holds_exactly_the_committed_events_each_once_and_in_order_and_an_id_cursor_does_not(stage, note):
     with stage.pg.connect() as session:
         workload.prepare(session)
@@ -35,6 +36,7 @@ def test_the_queue_holds_exactly_the_committed_events_each_once_and_in_order_and
 
 
 @pytest.mark.server(outbox_relay__poll_interval_min="5s", outbox_relay__poll_interval_max="5s")
+@pytest.mark.core
 def test_a_commit_wakes_the_lane_and_its_event_waits_for_no_poll(stage, note):
     stage.write(1)
     delays = []
@@ -51,6 +53,7 @@ def test_a_commit_wakes_the_lane_and_its_event_waits_for_no_poll(stage, note):
     assert delays[25] < 1
 
 
+@pytest.mark.core
 def test_a_rolled_back_transaction_and_a_rolled_back_savepoint_send_nothing(stage):
     stage.write(1)
     with stage.pg.connect(autocommit=False) as session:
@@ -65,6 +68,7 @@ def test_a_rolled_back_transaction_and_a_rolled_back_savepoint_send_nothing(stag
     assert [message.envelope["payload"]["data"]["body"] for message in messages] == ["b" * 300, "kept"]
 
 
+@pytest.mark.core
 def test_a_prepared_transaction_is_relayed_once_it_is_committed(stage):
     stage.write(1)
     with stage.pg.connect(autocommit=False) as session:
@@ -89,7 +93,6 @@ def test_events_of_an_open_transaction_come_when_it_commits_and_others_do_not_wa
 
 
 @pytest.mark.server(outbox_relay__batch_size=1)
-@pytest.mark.extended
 def test_with_batches_of_one_event_nothing_is_lost_or_out_of_order(stage):
     with stage.pg.connect() as session:
         workload.prepare(session)

@@ -17,6 +17,7 @@ def the_events(broker):
     broker.delete(queues=["the_events"])
 
 
+@pytest.mark.core
 def test_it_returns_once_every_event_is_settled_though_others_keep_coming(stage, the_events):
     stop = threading.Event()
 

@@ -22,6 +22,7 @@ def of(stage, event_type):
         return session.execute("SELECT * FROM outbox.outbox WHERE event_type = %s", (event_type,)).fetchone()
 
 
+@pytest.mark.core
 def test_an_event_is_unclaimed_then_claimed_then_processed_and_says_since_when(stage):
     stage.pause()
     emit(stage, "thing.made")

@@ -18,6 +18,7 @@ def marks(stage):
     return list((stage.pg.data / "pg_stat").glob("outbox_relay.[0-9]*"))
 
 
+@pytest.mark.core
 def test_a_lane_that_crashed_three_times_in_a_row_is_failing_until_it_is_paused_and_resumed(stage):
     stage.pg.set(outbox_relay__crash_limit=3)
     stage.write(1)
@@ -113,7 +114,6 @@ def test_a_lane_that_gets_nothing_done_while_the_broker_answers_is_replaced(stag
 
 
 @pytest.mark.server(outbox_relay__claim_timeout="2s")
-@pytest.mark.extended
 def test_a_lane_that_has_nothing_to_do_or_has_to_wait_is_not_taken_for_one_that_stands_still(stage):
     stage.write(1)
     stage.wait_settled()
@@ -130,7 +130,6 @@ def test_a_lane_that_has_nothing_to_do_or_has_to_wait_is_not_taken_for_one_that_
 
 
 @pytest.mark.server(outbox_relay__worker_memory_limit="500")     # meant as MB; no lane is as small as 500 kB
-@pytest.mark.extended
 def test_a_lane_over_its_memory_limit_relays_for_some_seconds_ends_in_order_and_is_replaced_without_a_repeat(stage):
     told = "more than outbox_relay.worker_memory_limit"
     began = time.monotonic()

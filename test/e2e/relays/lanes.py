@@ -40,6 +40,7 @@ def check(stage, note=None):
 
 
 @pytest.mark.parametrize("count", [pytest.param(1, marks=pytest.mark.long), 8])
+@pytest.mark.core
 def test_order_per_key_holds_and_each_lane_has_its_share(stage, count, note):
     set_lanes(stage, count)
     with stage.pg.connect() as session:
@@ -53,7 +54,6 @@ def test_order_per_key_holds_and_each_lane_has_its_share(stage, count, note):
 
 
 @pytest.mark.server(max_worker_processes="8")
-@pytest.mark.extended
 def test_more_lanes_than_the_server_has_workers_for_can_be_taken_back(stage):
     stage.write(500)
     set_lanes(stage, 16)
@@ -97,6 +97,7 @@ def test_a_change_waits_for_a_broker_says_so_and_goes_on_after_a_restart(stage):
 
 
 @pytest.mark.server(connected=False)
+@pytest.mark.core
 def test_a_change_is_undone_by_asking_for_the_old_number(stage):
     stage.write(100)
     set_lanes(stage, 3)

@@ -39,7 +39,6 @@ def test_a_late_commit_to_an_earlier_slice_is_found(stage, restart):
     assert stage.report(30).exact()
 
 
-@pytest.mark.extended
 def test_no_payload_is_fetched_for_another_lane_or_a_filtered_event(brokerless):
     def fetches():
         pg.restart()        # a process reports its statistics at the latest when it exits

@@ -23,6 +23,7 @@ def only(stage):
     return bind
 
 
+@pytest.mark.core
 def test_an_unroutable_event_is_parked_while_all_others_flow_and_follows_in_order_once_a_queue_is_bound(stage, only):
     only("good.#")
     emit(stage, "good.first", "1")
@@ -53,7 +54,6 @@ def test_an_unroutable_event_is_parked_while_all_others_flow_and_follows_in_orde
     assert stage.stats()["order_breaks"] == 0
 
 
-@pytest.mark.extended
 def test_unroutable_events_are_tried_once_and_then_at_a_limited_rate_and_one_warning_is_logged(stage, only):
     only("good.#")
     began = time.monotonic()
@@ -114,6 +114,7 @@ def test_above_max_parked_the_lane_reads_no_more_names_the_routing_keys_and_goes
     wait_parked(stage, 0)
 
 
+@pytest.mark.core
 def test_a_message_that_fits_no_broker_is_dead_and_redriven_when_it_fits(stage):
     stage.pg.set(outbox_relay__max_message_size="64kB")
     stage.pg.execute("SELECT outbox.emit('large', to_jsonb(repeat('x', 65500)))")      # too large only with its envelope
@@ -164,7 +165,6 @@ def test_words_of_the_broker_that_it_cut_within_a_character_are_kept_as_text(sta
     wait_parked(stage, 0)
 
 
-@pytest.mark.extended
 def test_events_of_a_topic_that_is_forbidden_for_a_while_wait_for_it_in_order(stage):
     stage.broker.change_user("set_topic_permissions", "guest", "/", "outbox", "^good", ".*")
     try:
@@ -218,7 +218,6 @@ def test_a_skipped_event_of_the_log_is_never_sent_and_its_key_goes_on(stage):
     wait_until(lambda: stage.pg.value("SELECT outbox.discard('default')") == 1, 10, "the lane has passed it")
 
 
-@pytest.mark.extended
 def test_a_transaction_that_decides_about_parked_events_and_stays_open_stops_nobody(stage, only):
     only("good.#")
     emit(stage, "bad.type", "1")
@@ -285,7 +284,6 @@ def test_a_transaction_that_alters_the_relay_and_stays_open_holds_up_no_parked_e
         session.commit()
 
 
-@pytest.mark.extended
 def test_a_dump_carries_parked_events_and_the_restored_relay_sends_them_once_it_is_adopted(stage, only):
     only("good.#")
     stage.pg.set(outbox_relay__clock_offset="-600")
@@ -347,7 +345,6 @@ def test_a_relay_begins_with_more_to_change_in_the_table_than_it_reads_at_a_time
 # Crashes and speed
 
 @pytest.mark.parametrize("ordering", ["strict", pytest.param("pipelined", marks=pytest.mark.long)])
-@pytest.mark.extended
 def test_kills_of_the_lane_while_routing_keys_come_and_go_lose_nothing_and_strict_keeps_the_order(stage, only, note, ordering):
     alter(stage, f'{{"ordering": "{ordering}"}}')
     with stage.pg.connect() as session:

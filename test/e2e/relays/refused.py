@@ -30,6 +30,7 @@ def other(stage, broker):
     broker.delete(queues=["other"])
 
 
+@pytest.mark.core
 def test_a_refused_event_is_parked_with_its_key_tried_again_and_delivered_in_order_when_there_is_room(stage, broker, other):
     fill(stage, "full.#")
     emit(stage, "full.first", "1")
@@ -46,6 +47,7 @@ def test_a_refused_event_is_parked_with_its_key_tried_again_and_delivered_in_ord
     assert stage.stats()["refused"] >= 2
 
 
+@pytest.mark.core
 def test_an_event_is_dead_after_max_attempts_its_key_goes_on_and_a_redriven_one_says_that_it_is_late(stage, broker, other):
     alter(stage, '{"max_attempts": 2}')
     fill(stage, "full.#")
@@ -92,7 +94,6 @@ def test_with_on_dead_block_the_key_waits_until_someone_decides(stage, broker, o
 
 
 @pytest.mark.parametrize("body", ["envelope", "batch"])
-@pytest.mark.extended
 def test_a_lane_that_holds_and_has_nothing_to_try_rests(stage, body):
     alter(stage, json.dumps({"body": body}))
     fill(stage)
@@ -134,7 +135,6 @@ def test_a_lane_that_holds_finds_what_other_queues_take_behind_many_refusals(sta
 
 
 @pytest.mark.parametrize("body", ["envelope", "batch"])
-@pytest.mark.extended
 def test_a_lane_that_holds_for_what_fits_no_queue_goes_on_with_what_does(stage, body):
     """A queue with a limit in bytes, and a consumer that keeps it empty, refuses the large ones for ever."""
     alter(stage, json.dumps({"body": body, "max_in_flight": 30}))

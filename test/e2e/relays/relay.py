@@ -20,7 +20,6 @@ def second_queue(broker):
     broker.delete(queues=["second"], exchanges=["other"])
 
 
-@pytest.mark.extended
 def test_alter_relay_moves_a_running_relay_to_another_exchange_without_loss_repeat_or_disorder(stage, second_queue):
     with stage.pg.connect() as session:
         workload.prepare(session)
@@ -38,7 +37,6 @@ def test_alter_relay_moves_a_running_relay_to_another_exchange_without_loss_repe
 
 
 @pytest.mark.server(outbox_relay__stop_timeout="3s")
-@pytest.mark.extended
 def test_however_slow_the_broker_is_a_changed_option_costs_no_repeat(stage):
     proxy = Proxy(stage.broker.port)
     try:
@@ -92,6 +90,7 @@ def test_a_rolled_back_alter_relay_changes_nothing(stage):
     assert stage.report().exact()
 
 
+@pytest.mark.core
 def test_body_and_routing_key_are_options(stage):
     stage.pg.execute("""SELECT outbox.alter_relay('default', '{"body": "payload",
                                                   "routing_key": "{entity_type}.{entity_id}"}')""")
@@ -101,6 +100,7 @@ def test_body_and_routing_key_are_options(stage):
     assert message.envelope == {"data": {"id": 1, "version": 1, "body": "b" * 300}, "previous_attributes": {}}
 
 
+@pytest.mark.core
 def test_stats_tell_what_the_relay_did(stage):
     stage.write(2000)
     stage.wait_settled()
@@ -173,7 +173,6 @@ def test_stats_say_why_a_broker_cannot_be_reached_and_a_reload_mends_it(stage):
     assert stage.report().exact()
 
 
-@pytest.mark.extended
 def test_settings_changed_by_a_reload_hold_from_then_on_without_repeats(stage):
     with stage.pg.connect() as session:
         workload.prepare(session)
@@ -189,7 +188,6 @@ def test_settings_changed_by_a_reload_hold_from_then_on_without_repeats(stage):
     assert report.exact(), report
 
 
-@pytest.mark.extended
 def test_reclaim_takes_claimed_events_up_again_and_loses_none(stage, note):
     with stage.broker.blocking():
         stage.write(3000)
@@ -206,7 +204,6 @@ def test_reclaim_takes_claimed_events_up_again_and_loses_none(stage, note):
         stage.pg.execute("SELECT outbox.reclaim('0 seconds', 'nobody')")
 
 
-@pytest.mark.extended
 def test_a_reload_to_another_user_of_the_broker_keeps_order_and_loses_nothing(stage):
     stage.broker.add_user("second_user", "secret")
     with stage.pg.connect() as session:

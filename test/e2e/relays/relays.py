@@ -78,7 +78,6 @@ def bodies(messages):
     return [message.envelope["payload"]["data"]["body"] for message in messages]
 
 
-@pytest.mark.extended
 def test_two_relays_each_deliver_every_event_once_and_in_order_while_writers_write(stage, make_relay):
     second = make_relay("second").create()
     with stage.pg.connect() as session:
@@ -91,6 +90,7 @@ def test_two_relays_each_deliver_every_event_once_and_in_order_while_writers_wri
     assert {row[0] for row in stage.pg.execute("SELECT relay FROM outbox.stats()")} == {"default", "second"}
 
 
+@pytest.mark.core
 def test_a_new_relay_begins_now_unless_it_is_told_otherwise(stage, make_relay):
     stage.write(10)
     stage.wait_settled()
@@ -119,7 +119,6 @@ def test_what_was_open_when_it_began_is_delivered_and_so_is_what_its_own_transac
     assert sorted(bodies(late.read())) == ["open", "own after", "own before"]
 
 
-@pytest.mark.extended
 def test_a_relay_from_the_beginning_delivers_the_whole_log_in_order(stage, make_relay):
     stage.write(3000)
     stage.pg.execute("UPDATE item SET version = version + 1")
@@ -151,6 +150,7 @@ def test_a_start_that_cannot_be_is_refused_and_nothing_is_made(stage, start):
     assert stage.pg.value("SELECT count(*) FROM outbox.relay WHERE name = 'late'") == 0
 
 
+@pytest.mark.core
 def test_a_filter_chooses_by_event_type_entity_and_initiator_and_what_it_leaves_out_is_no_backlog(stage, make_relay):
     chosen = make_relay("chosen").create(event_types=["order.*", "!*.dra?t"], entities="ord*", initiator_types=["!SYSTEM"])
     for event_type, entity, initiator in (("order.paid", "order", "USER"), ("order.draft", "order", "USER"),

@@ -47,7 +47,6 @@ USES = {
 
 
 @pytest.mark.parametrize("use", USES)
-@pytest.mark.extended
 def test_one_that_was_ever_meant_to_be_used_keeps_its_events(stage, receiver, use):
     USES[use](stage.pg)
     create_webhook(stage.pg, receiver, "a")
@@ -56,6 +55,7 @@ def test_one_that_was_ever_meant_to_be_used_keeps_its_events(stage, receiver, us
     wait_until(lambda: stage.pg.execute("SELECT 1 FROM outbox.slices WHERE kept_by = ARRAY['relay \"default\"']"))
 
 
+@pytest.mark.core
 def test_a_job_must_choose_among_several_destinations_and_the_relay_can_still_be_dropped(stage, receiver):
     pg = stage.pg
     pg.execute(handlers.SCHEMA + "CREATE TABLE t (id int PRIMARY KEY); SELECT outbox.track('t')")

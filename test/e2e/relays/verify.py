@@ -68,6 +68,7 @@ def test_what_was_captured_is_settled_pending_parked_or_dead_by_type(stage):
     assert verify(stage) == {"good.one": (35, 35, 0, 0, 0), "bad.one": (7, 7, 0, 0, 0), "bad.two": (2, 2, 0, 0, 0)}
 
 
+@pytest.mark.core
 def test_it_finds_a_settled_event_that_was_taken_out_of_the_log_and_a_count_that_was_changed(stage):
     emit(stage, "a.b", 100)
     emit(stage, "c.d", 100)
@@ -109,7 +110,6 @@ def test_it_agrees_at_any_moment_while_writers_write_lanes_and_filters_change_an
         wait_until(lambda: all(row[2:] == (0, 0, 0) for row in verify(stage, relay).values()), 60, "nothing waits")
 
 
-@pytest.mark.extended
 def test_it_agrees_after_a_crash(stage):
     for _ in range(3):
         emit(stage, "a.b", 3000)

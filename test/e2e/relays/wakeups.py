@@ -25,7 +25,6 @@ def pg(start_installed):
     return server
 
 
-@pytest.mark.extended
 @pytest.mark.deadline
 def test_a_keeper_misses_no_new_relay_during_a_query(pg):
     # A new keeper deletes old progress after it has read the relays. pg_sleep() resets the latch, as a wait for a page does.
@@ -43,7 +42,8 @@ def test_a_keeper_misses_no_new_relay_during_a_query(pg):
     handlers.wait_calls(pg, 1, timeout=7)       # its next regular look comes after 10 s
 
 
-@pytest.mark.parametrize("encoding", ["UTF8", pytest.param("LATIN1", marks=pytest.mark.extended)])
+@pytest.mark.parametrize("encoding", ["UTF8", "LATIN1"])
+@pytest.mark.core("UTF8")
 def test_every_kind_of_key_wakes_its_lane(make_server, encoding):
     pg = make_server(**LONGEST_POLL).start()
     pg.execute(f"CREATE DATABASE other ENCODING '{encoding}' LOCALE 'C' TEMPLATE template0")
@@ -74,7 +74,6 @@ def test_other_lanes_sleep_through_200_events(pg):
     wait_until(lambda: lanes_past_all_events() == 4, BEFORE_THE_POLL)
 
 
-@pytest.mark.extended
 @pytest.mark.deadline
 def test_a_waiting_client_is_woken_after_a_change_of_lanes(pg):
     clients.create_relay(pg, lanes=5)
@@ -90,7 +89,6 @@ def test_a_waiting_client_is_woken_after_a_change_of_lanes(pg):
             client.ack()
 
 
-@pytest.mark.extended
 def test_a_replay_of_one_key_waits_for_no_other_lane(pg):
     handlers.create_relay(pg, lanes=4)
     handlers.emit(pg, 1, 100)

@@ -22,6 +22,7 @@ def pg(with_roles):
     return with_roles
 
 
+@pytest.mark.core
 def test_a_partition_of_another_owner_has_the_role_and_path_of_live_capture(pg):
     roles.run(pg, "bob", """CREATE TABLE parted (id int PRIMARY KEY, gone int, updated_at timestamptz) PARTITION BY RANGE (id);
                             ALTER TABLE parted DROP gone;
@@ -75,6 +76,7 @@ def test_a_handler_has_the_settings_of_a_login_but_no_other_identity(pg):
     assert pg.execute("SELECT key FROM app.counter WHERE calls = 0") == [("app app special",)]
 
 
+@pytest.mark.core
 def test_only_a_member_of_the_handlers_role_changes_an_inbox_or_relay(pg):
     roles.run(pg, "ann", """SELECT outbox.create_inbox('in', '{"queue": "q", "handler": "public.ignore"}')""")
     pg.execute("""SELECT outbox.create_relay('hers', '{"handler": "public.ignore", "role": "ann"}');

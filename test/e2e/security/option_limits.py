@@ -17,7 +17,6 @@ VALUES = ["(SELECT jsonb_agg(1) FROM generate_series(1, 300000))", "to_jsonb(rep
           "(SELECT jsonb_agg(1e131000) FROM generate_series(1, 1000))"]
 
 
-@pytest.mark.extended
 def test_oversized_options_are_refused(with_roles):
     with_roles.execute("""CREATE TABLE t (id int PRIMARY KEY); CREATE TABLE old (type text, payload json);
                           SELECT outbox.track('t'), outbox.create_webhook('hook', 'http://127.0.0.1:1')""")

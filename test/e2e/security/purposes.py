@@ -63,6 +63,7 @@ def call(pg, role, *calls):
         return [session.execute(f"SELECT * FROM outbox.{text}").fetchall() for text in calls]
 
 
+@pytest.mark.core
 def test_every_public_function_and_view_has_a_purpose_or_a_reason_to_have_none(pg):
     public = {name for name, in pg.execute(f"SELECT name FROM {OBJECTS} WHERE is_public IS NOT FALSE")}
     granted = {name for role in (*PURPOSES, "-") for name, _ in privileges(pg, role)}
@@ -107,6 +108,7 @@ def test_an_application_manages_a_webhook_and_an_operator_repairs_it(pg, receive
     assert run(pg, "webhooks", "TABLE outbox.webhooks") == []
 
 
+@pytest.mark.core
 def test_secrets_payloads_and_other_jobs_are_refused(pg, receiver):
     create_webhook(pg, receiver, "acme", headers={"X-Key": "a-secret"})
     pg.execute("""SELECT outbox.create_relay('default'), outbox.pause_destination('webhook', 'acme')""")

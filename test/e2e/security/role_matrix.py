@@ -14,8 +14,6 @@ import pytest
 from harness import jobs, matrix, roles
 from harness.waiting import wait_until
 
-pytestmark = pytest.mark.extended
-
 # ann has the documented grants, and every privilege on bob's tables. `member` is a member of bob.
 ACTORS = ["bob", "member", "ann", "postgres", "monitor"]
 

@@ -38,6 +38,7 @@ def pg(with_roles):
 
 
 @pytest.mark.parametrize("serialize", [True, "commit"])
+@pytest.mark.core("True")
 def test_a_rule_sees_the_hidden_rows_of_its_owner_only(pg, serialize):
     roles.track(pg, "bob", "item", enrich=COUNTS, serialize=serialize)
     pg.execute("INSERT INTO bob.item SELECT generate_series(1, 5)")

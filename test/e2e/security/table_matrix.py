@@ -6,11 +6,8 @@ Each function is called twice, by an ordinary owner. A new function or shape joi
 import json
 
 import psycopg
-import pytest
 
 from harness import jobs, matrix, roles, schemas
-
-pytestmark = pytest.mark.extended
 
 COLUMNS = "n int NOT NULL, type text DEFAULT 't', payload jsonb, sent boolean, updated_at timestamptz DEFAULT '2100-01-01'"
 SERIAL = f"id serial PRIMARY KEY, {COLUMNS}"

@@ -73,7 +73,6 @@ def test_a_hidden_column_stays_hidden_from_an_old_snapshot_and_in_a_restored_cop
     assert "could not update" not in pg.log_text()
 
 
-@pytest.mark.extended
 def test_a_copy_is_exact_if_the_script_ran_after_the_migration_and_follows_later_ones(pg, ann):
     create(ann, "t")
     migrate(ann, "t", ["DROP a", "RENAME secret TO a", "RENAME TO u"])
@@ -85,7 +84,6 @@ def test_a_copy_is_exact_if_the_script_ran_after_the_migration_and_follows_later
     assert "WARNING" not in pg.log_text()
 
 
-@pytest.mark.extended
 def test_pending_trigger_events_only_postpone_the_marks(pg, ann):
     ann.execute(f"""{TABLE.format('t')}; ALTER TABLE t ADD FOREIGN KEY (gone) REFERENCES t INITIALLY DEFERRED;
                     INSERT INTO t VALUES (1); {call('track', 't', RULES[0])}""")
@@ -105,6 +103,7 @@ def test_an_old_snapshot_can_write_after_a_type_was_replaced_and_the_table_was_t
     assert take(ann) == [{"id": number, "mood": "low"} for number in (1, 2, 3)]
 
 
+@pytest.mark.core
 def test_a_replaced_column_and_a_copy_of_a_hidden_one_get_one_warning_per_transaction(ann):
     details = []
     ann.add_notice_handler(lambda notice: details.append(notice.message_detail))
@@ -123,7 +122,6 @@ def test_a_replaced_column_and_a_copy_of_a_hidden_one_get_one_warning_per_transa
     assert (published(ann, "listed"), details) == ("id a", [])
 
 
-@pytest.mark.extended
 def test_a_restore_that_reorders_inherited_columns_keeps_them_apart(pg, ann):
     ann.execute("CREATE TABLE parent (id serial)")
     for table in "same", "renamed":
@@ -134,7 +132,6 @@ def test_a_restore_that_reorders_inherited_columns_keeps_them_apart(pg, ann):
         assert (published(copy, "same"), published(copy, "renamed")) == ("id b a", "id b a")
 
 
-@pytest.mark.extended
 def test_an_old_snapshot_does_not_decide_on_a_new_key(pg, ann):
     create(ann, "t")
     with pg.connect(user="ann") as old:
@@ -169,7 +166,6 @@ def test_a_row_reads_no_catalog_and_no_writer_waits_for_the_rewrite(pg, ann):
     assert len(events) == 900 and "SECRET" not in str(events) and "WARNING" not in pg.log_text()
 
 
-@pytest.mark.extended
 def test_a_lost_key_warns_and_a_cloned_or_dropped_table_harms_no_other(ann):
     warnings = warnings_of(ann)
     create(ann, "t")

@@ -21,6 +21,7 @@ def pg(make_server):
     return sql_edition.install(sql_edition.stock_server(make_server))
 
 
+@pytest.mark.core
 def test_the_command_prints_the_script():
     command = [sys.executable, "-m", "outbox_relay.cli", "sql-edition"]
     assert subprocess.check_output(command, cwd=build.SOURCE / "python/src", text=True) == SCRIPT
@@ -58,7 +59,6 @@ def test_an_update_rewrites_the_functions_and_keeps_the_events_which_warn_when_n
         pg.execute(SCRIPT)
 
 
-@pytest.mark.extended
 def test_two_updates_and_a_migration_of_two_tables_all_succeed(pg):
     roles.run(pg, "ann", f"{TABLE}; CREATE TABLE u (LIKE t INCLUDING ALL); SELECT outbox.track('t'), outbox.track('u')")
     with ThreadPoolExecutor() as pool, pg.connect(user="ann") as migration:
@@ -95,6 +95,7 @@ def test_the_truncation_of_one_partition_does_not_empty_a_mirror(pg, brokerless,
     assert b"t.truncated" in wait_until(receiver.accepted)[0].body
 
 
+@pytest.mark.core
 def test_the_manual_s_switch_to_the_extension_keeps_rules_and_events(make_server):
     pg = sql_edition.install(make_server().start())
     roles.run(pg, "ann", f"""{TABLE}; {call('track', 't', {'exclude': 'note'})}; INSERT INTO t VALUES (1);

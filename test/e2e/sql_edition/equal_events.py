@@ -172,6 +172,7 @@ class RandomTable:
 
 
 @pytest.mark.parametrize("tables", [3, pytest.param(100, marks=pytest.mark.long)])
+@pytest.mark.core
 def test_random_rules_writes_and_migrations_give_equal_events(both, tables, note):
     seed = seeds.chosen()
     rng, counts = random.Random(seed), Counter()
@@ -189,7 +190,6 @@ def test_random_rules_writes_and_migrations_give_equal_events(both, tables, note
     note(f"{both.compared} equal events after {dict(counts)}, SEED={seed}")
 
 
-@pytest.mark.extended
 def test_initiators_and_soft_deletes_are_equal(both):
     for number, rule in enumerate(RULES):
         both.run(f"CREATE TABLE issues_{number} {ISSUES}; {call('track', f'issues_{number}', rule)}")

@@ -22,6 +22,7 @@ def pg(make_server):
     return server
 
 
+@pytest.mark.core
 def test_only_the_casts_of_the_installer_and_of_superusers_run(pg):
     pg.execute("CREATE EXTENSION hstore")
     roles.run(pg, "bob", f"""{cast('level')} CREATE DOMAIN amount AS int; CREATE TYPE theirs AS (n int);
@@ -72,7 +73,6 @@ def test_neither_an_old_snapshot_nor_a_cached_plan_hides_a_cast(pg):
         pg.execute("DROP TABLE t; DROP FUNCTION as_json, as_text CASCADE")
 
 
-@pytest.mark.extended
 def test_another_role_s_function_in_a_partition_key_does_not_run(pg):
     roles.run(pg, "bob", """
         CREATE FUNCTION zero() RETURNS int IMMUTABLE LANGUAGE plpgsql AS $$ BEGIN ASSERT current_user = 'bob'; RETURN 0; END $$;
@@ -82,7 +82,6 @@ def test_another_role_s_function_in_a_partition_key_does_not_run(pg):
         roles.run(pg, "ann", call("track", "t", {"entity_id": "id"}))
 
 
-@pytest.mark.extended
 def test_a_table_out_of_the_installer_s_reach_stops_no_update_and_can_be_untracked(pg):
     roles.run(pg, "ann", "CREATE TABLE t (id int PRIMARY KEY); SELECT outbox.track('t')")
     pg.execute("CREATE SCHEMA private; ALTER TABLE t OWNER TO bob; ALTER TABLE t SET SCHEMA private")
@@ -91,7 +90,6 @@ def test_a_table_out_of_the_installer_s_reach_stops_no_update_and_can_be_untrack
     pg.execute("SELECT outbox.untrack('private.t'); INSERT INTO private.t VALUES (1)")
 
 
-@pytest.mark.extended
 def test_each_purpose_allows_its_job(pg):
     roles.run(pg, "ann", """CREATE TABLE t (id serial PRIMARY KEY); SELECT outbox.track('t'); GRANT ALL ON t, t_id_seq TO bob;
                             SELECT outbox.grant_access('ann', 'migration')""")

@@ -102,7 +102,7 @@ def published(events):
 
 
 @pytest.mark.parametrize("kinds, seeds", [
-    pytest.param(["excluded", "listed", "automatic", "bobs_child"], 0, marks=pytest.mark.extended, id="known"),
+    pytest.param(["excluded", "listed", "automatic", "bobs_child"], 0, id="known"),
     pytest.param(KINDS, 50, marks=pytest.mark.long, id="seeded")])
 def test_a_copy_publishes_no_hidden_column_and_warns_if_it_omits_another(pg, kinds, seeds):
     cases, faults = [], []

@@ -8,7 +8,7 @@ import pytest
 
 from harness import build, workload
 from harness.parked import emit, wait_parked
-from harness.releases import RELEASES, installed, programs, update
+from harness.releases import LATEST, RELEASES, installed, programs, update
 from harness.stage import Stage
 
 # One line for each thing that a program can depend on.
@@ -89,6 +89,7 @@ def finish_work(stage):
     assert report.exact() and report.committed == 504, report
 
 
+@pytest.mark.core(LATEST)
 def test_the_library_serves_a_released_catalog(stage, release):
     leave_work(stage, release)
     finish_work(stage)
@@ -100,6 +101,7 @@ def test_the_library_serves_a_released_catalog(stage, release):
     assert installed(stage.pg) == release
 
 
+@pytest.mark.core("1.0")
 def test_the_update_keeps_backlog_parked_events_rules_grants_and_views(stage, release):
     leave_work(stage, release)
     before = stored(stage.pg)
@@ -109,7 +111,6 @@ def test_the_update_keeps_backlog_parked_events_rules_grants_and_views(stage, re
 
 
 @pytest.mark.filterwarnings("error::pytest.PytestUnhandledThreadExceptionWarning")
-@pytest.mark.extended
 def test_the_update_under_load_loses_and_duplicates_nothing(stage, release):
     stage.broker.declare(stage.queue)
     stage.pg.start().execute(f"CREATE EXTENSION outbox_relay VERSION '{release}'; {APPLICATION}")
@@ -124,6 +125,7 @@ def test_the_update_under_load_loses_and_duplicates_nothing(stage, release):
     assert report.exact() and report.committed == workload.ROWS + written.events, report
 
 
+@pytest.mark.core(LATEST)
 def test_every_function_column_grant_and_setting_of_a_release_still_exists(make_server, release):
     pg = make_server().start()
     pg.execute(f"CREATE EXTENSION outbox_relay VERSION '{release}'")
@@ -137,6 +139,7 @@ def test_every_function_column_grant_and_setting_of_a_release_still_exists(make_
     assert pg.execute("SELECT name FROM unnest(%s::text[]) AS name WHERE current_setting(name, true) IS NULL", (settings,)) == []
 
 
+@pytest.mark.core
 def test_the_released_script_is_installed_unchanged(pg_config, release):
     before = [f"--{version}" for version, following in pairwise(RELEASES) if following == release]
     script = Path(build.ask(pg_config, "sharedir"), "extension", f"outbox_relay{''.join(before)}--{release}.sql")

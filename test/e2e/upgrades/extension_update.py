@@ -11,8 +11,6 @@ from harness.receiver import create_webhook
 from harness.waiting import wait_until
 from harness.workload import Writers
 
-pytestmark = pytest.mark.extended
-
 # What update scripts do: columns for the log and what is copied from it, a column for a relay, a function replaced.
 SCRIPT = r"""
 \echo Use "ALTER EXTENSION outbox_relay UPDATE" to load this file. \quit

@@ -11,8 +11,6 @@ from harness import handlers, jobs, releases
 from harness.receiver import create_webhook, first_arrivals, in_order, verified, wait_webhook
 from harness.waiting import wait_until
 
-pytestmark = pytest.mark.extended
-
 ROWS = 500
 
 TABLES = f"""

@@ -47,6 +47,7 @@ def install(make_server):
 
 
 @pytest.mark.parametrize("release", RELEASES)
+@pytest.mark.core(LATEST)
 def test_an_update_equals_a_fresh_installation_with_the_same_grants_revocations_and_views(install, release):
     fresh, updated = install(), install(release)
     for pg in (fresh, updated):
@@ -58,7 +59,6 @@ def test_an_update_equals_a_fresh_installation_with_the_same_grants_revocations_
 
 
 @pytest.mark.parametrize("release", RELEASES)
-@pytest.mark.extended
 def test_every_grant_is_still_dumped_after_an_update(install, release):
     def grants():
         return {line for line in pg.run_client("pg_dump", "--schema-only").splitlines() if line.endswith(" TO app;")}
@@ -72,6 +72,7 @@ def test_every_grant_is_still_dumped_after_an_update(install, release):
     assert len(before) > 50 and grants() == before
 
 
+@pytest.mark.core
 def test_an_update_revokes_its_new_objects_from_public_and_no_others(make_server, pg_config):
     scripts = Path(build.ask(pg_config, "sharedir"), "extension")
     revocation = (build.SOURCE / "sql/updates/next/after/10_privileges.sql").read_text(encoding="utf-8")
@@ -141,7 +142,6 @@ CONFIGURATION = {
 
 
 @pytest.mark.parametrize("release", RELEASES)
-@pytest.mark.extended
 def test_a_dump_of_a_release_restores_into_a_fresh_installation(install, make_server, release):
     old = install(release)
     old.execute(ADMINISTRATION + "".join(sql for version, sql in CONFIGURATION.items() if version <= release))

@@ -14,8 +14,6 @@ from harness.postgres import Postgres
 from harness.stage import Stage
 from harness.waiting import wait_until
 
-pytestmark = pytest.mark.extended
-
 TABLES = ("SELECT target::text, trigger_name::text, enabled, rule::text FROM outbox.rules",
           "SELECT relay.*::text FROM outbox.relay ORDER BY relay_id",
           "SELECT parked.*::text FROM outbox.parked ORDER BY relay_id, id",

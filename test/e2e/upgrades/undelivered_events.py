@@ -53,7 +53,7 @@ def leave_events(subject):
 @pytest.mark.server(outbox_relay__webhook_allowed_networks="127.0.0.1/32")
 @pytest.mark.parametrize("updated", [False, True])
 @pytest.mark.parametrize("kind", SUBJECTS)
-@pytest.mark.parametrize("writer", [pytest.param("this build", marks=pytest.mark.extended),
+@pytest.mark.parametrize("writer", ["this build",
                                     pytest.param("the released build", marks=pytest.mark.long)])
 def test_deferred_parked_skipped_and_dead_events_of_1_3_arrive(stage, receiver, writer, kind, updated):
     pg, current = stage.pg, stage.pg.bin
