@@ -24,7 +24,7 @@ jobs:
       options: --init --shm-size=1g     # the tests wait for killed processes to be reaped, and run several servers
     steps:
       - uses: actions/checkout@v4
-      - run: bash test/run assertions discard soak
+      - run: bash test/run sql discard --server=assertions && bash test/run soak
   test:
     runs-on: ubuntu-24.04
     timeout-minutes: 60
@@ -42,4 +42,4 @@ jobs:
           sudo apt-get update
           sudo apt-get install -y postgresql-common
           sudo /usr/share/postgresql-common/pgdg/apt.postgresql.org.sh -y -c ${{ matrix.postgresql }}
-      - run: bash test/run regress pgtap servers deadlines extended
+      - run: bash test/run unit sql integration

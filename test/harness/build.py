@@ -7,6 +7,7 @@ The build directory is kept, so the next build compiles only what has changed. T
 of a plain `make`, so a later `make install` in the checkout finds its objects in ccache.
 
     python3 -m harness.build                    builds and prints the path of the pg_config to use
+    python3 -m harness.build --copy-source      only updates the copy of the sources in the build directory
     python3 -m harness.build --directory        prints the build directory
     python3 -m harness.build --major-version    prints that of the server
 """
@@ -151,5 +152,11 @@ def build(*variables, source=SOURCE, progress=None):
     return pg_config
 
 
+def show_progress(done, total):
+    if done == 1 or done % 10 == 0:
+        print(f"Compiling the extension: {done} of {total}", file=sys.stderr)
+
+
 if __name__ == "__main__":
-    print({"": build, "--directory": directory, "--major-version": major_version}["".join(sys.argv[1:])]())
+    print({"": lambda: build(progress=show_progress), "--copy-source": copy_source, "--directory": directory,
+           "--major-version": major_version}["".join(sys.argv[1:])]())
