@@ -9,28 +9,30 @@ import pytest
 from harness import build, processes
 from harness.waiting import wait_until
 
-pytestmark = pytest.mark.extended       # that part installs git
-
-# Records its call. The file NAME.fail makes it fail, NAME.skip makes it skip, and NAME.hang makes it wait.
+# Records the part that calls it, which is the name of its log.
+# The file NAME.fail makes it fail, NAME.skip makes it skip, and NAME.hang makes it wait.
 STUB = """#!/bin/bash
-[[ $1 != --list ]] || { printf '%s\\n' unit patroni regress pgtap; exit; }
-name=${1:-$(basename "$(dirname "$0")")}
+name=$(basename "$(readlink /proc/$$/fd/1)" .log)
 echo "$name" >> calls
-[[ -z $ROOTS || -e $name.fail ]] || { mkdir -p "$ROOTS/$name"; touch "$ROOTS/$name/package.deb"; }
+echo "$name $SEED" >> seeds
+[[ $0 != test/run ]] || echo "$*" >> arguments
 [[ ! -e $name.hang ]] || { echo $$ > pid.new; mv pid.new pid; exec sleep 60; }
-[[ ! -e $name.skip ]] || echo "== $name: not run in 0 s =="
+[[ ! -e $name.skip ]] || echo "== 0 passed, 0 failed, 1 not run in 0 s =="
 [[ ! -e $name.fail ]]
 """
-PARTS = ["unit", "regress", "pgtap", "faults", "citus", "monitor", "fuzz", "image", "git", "readme", "bookworm", "trixie",
-         "forky", "experimental"]
+PARTS = ["tests", "checks", "valgrind", "long", "faults", "updates", "kafka", "patroni", "citus", "monitor", "soak", "assertions",
+         "discard", "assertions18", "versions", "musl", "rabbitmq4", "fuzz", "image", "git", "readme", "bookworm", "experimental"]
 
 
 class Checkout:
     def __init__(self, top):
         self.top = top
-        for name in ("run", "faults/all", "fuzz/run", "new-user", "platforms"):
+        for name in ("run", "fuzz/run", "new-user", "platforms"):
             self.write(f"test/{name}", STUB)
         self.write("bin/id", "#!/bin/sh\necho 0\n")
+        self.write("bin/micromamba", "")
+        for version in "1.0", "1.0--1.1":
+            self.write(f"sql/released/outbox_relay--{version}.sql", "")
         self.write("src/lane.cpp", "")
         self.write("docs/page.md", "")
         shutil.copy(build.SOURCE / "test/release", top / "test")
@@ -56,7 +58,7 @@ class Checkout:
         """The exit status, and the parts that ran."""
         process = self.start(*arguments, **variables)
         self.output = process.communicate(timeout=60)[0]
-        return process.returncode, (self.top / "calls").read_text(encoding="utf-8").split()
+        return process.returncode, [*dict.fromkeys((self.top / "calls").read_text(encoding="utf-8").split())]
 
 
 @pytest.fixture
@@ -65,15 +67,15 @@ def checkout(tmp_path):
 
 
 def test_only_the_failed_part_is_repeated(checkout):
-    checkout.write("regress.fail", "")
+    checkout.write("faults.fail", "")
     assert checkout.run() == (1, PARTS)
-    assert "| regress | FAILED |" in checkout.output and "13 of 14 parts have passed" in checkout.output
-    (checkout.top / "regress.fail").unlink()
+    assert "| faults | FAILED |" in checkout.output and "22 of 23 parts have passed" in checkout.output
+    (checkout.top / "faults.fail").unlink()
     assert checkout.run("--status") == (1, [])
-    assert checkout.run() == (0, ["regress"])
-    assert checkout.run("unit", "image") == (0, ["unit", "image"])
+    assert checkout.run() == (0, ["faults"])
+    assert checkout.run("checks", "image") == (0, ["checks", "image"])
     assert checkout.run("--restart") == (0, PARTS)
-    assert checkout.run("unit", "misspelled") == (2, [])
+    assert checkout.run("checks", "misspelled") == (2, [])
 
 
 def test_a_change_of_the_product_outdates_the_results_and_a_change_of_the_manual_does_not(checkout):
@@ -82,7 +84,7 @@ def test_a_change_of_the_product_outdates_the_results_and_a_change_of_the_manual
     assert checkout.run() == (0, [])
     checkout.write("src/lane.cpp", "changed")
     assert checkout.run("--status") == (1, [])
-    assert "| unit | passed (outdated) |" in checkout.output
+    assert "| checks | passed (outdated) |" in checkout.output
     assert checkout.run() == (1, [part for part in PARTS if part not in ("git", "readme")])
     assert "| git | not run: needs a commit of your changes |" in checkout.output
     checkout.commit()
@@ -96,29 +98,40 @@ def test_a_part_that_may_have_left_out_tests_does_not_count_as_passed(checkout):
     assert checkout.run() == (0, ["fuzz"])
 
 
-def test_a_platform_waits_for_the_package_that_it_upgrades_from(checkout):
-    checkout.write("bookworm.fail", "")
-    assert checkout.run() == (1, PARTS[:-3])
-    assert "| trixie | not run: needs the package of bookworm |" in checkout.output
-    (checkout.top / "bookworm.fail").unlink()
-    assert checkout.run() == (0, PARTS[-4:])
+def test_a_failed_part_gets_the_same_sample_again_until_a_restart(checkout):
+    def seeds():
+        return [line for line in (checkout.top / "seeds").read_text(encoding="ascii").splitlines() if line.startswith("faults ")]
+
+    checkout.write("faults.fail", "")
+    checkout.run(SEED="7")
+    checkout.run(SEED="8")
+    checkout.run("--restart", SEED="9")
+    assert seeds() == ["faults 7", "faults 7", "faults 9"] and "with SEED=9." in checkout.output
+
+
+def test_test_run_accepts_the_arguments_of_every_part(checkout):
+    assert checkout.run() == (0, PARTS)
+    calls = (checkout.top / "arguments").read_text(encoding="ascii").splitlines()
+    assert len(calls) > 15
+    for arguments in calls:
+        subprocess.run(["bash", build.SOURCE / "test/run", "--list", *arguments.split()], check=True)
 
 
 def test_an_interruption_stops_the_running_part_and_the_next_call_starts_with_it(checkout):
-    checkout.write("pgtap.hang", "")
+    checkout.write("valgrind.hang", "")
     process = checkout.start()
     wait_until((checkout.top / "pid").exists)
     process.terminate()
     process.communicate(timeout=30)
     assert process.returncode == 130
     wait_until(lambda: not processes.alive(int((checkout.top / "pid").read_text(encoding="ascii"))))
-    (checkout.top / "pgtap.hang").unlink()
+    (checkout.top / "valgrind.hang").unlink()
     assert checkout.run() == (0, PARTS[2:])
 
 
 def test_a_part_that_cannot_run_here_is_named_and_does_not_count_as_passed(checkout):
     checkout.write("bin/id", "#!/bin/sh\necho 1000\n")
-    checkout.write("unit.skip", "")
-    assert checkout.run() == (1, PARTS[:7])
+    checkout.write("checks.skip", "")
+    assert checkout.run() == (1, PARTS[:-5])
     assert "| image | not run: needs root |" in checkout.output
-    assert "| unit | not run: all tests were skipped |" in checkout.output
+    assert "| checks | not run: all tests were skipped |" in checkout.output
