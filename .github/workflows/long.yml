@@ -25,7 +25,8 @@ jobs:
           - test/run soak --depth=long
           - test/run integration --server=assertions
           - test/run discard --depth=long
-          - test/run upstream assertions18
+          - test/run upstream
+          - test/run upstream assertions18 --server=assertions18
           - test/run pg16 oldest musl
     steps:
       - run: apt-get update && apt-get install -y --no-install-recommends bzip2 ca-certificates curl git

@@ -1,8 +1,10 @@
 """The released versions, and the one in development."""
 
+import os
 import re
 import subprocess
 from typing import NamedTuple
+from unittest import SkipTest
 
 from harness import build
 
@@ -42,7 +44,12 @@ def file_of(version, path):
 
 
 def programs(version):
-    """Builds a release from the git history, and returns the directory of a server that has it."""
+    """Builds a release from the git history, and returns the directory of a server that has it.
+
+    OUTBOX_RELEASES may list the releases to build. A test that needs another one is then skipped.
+    """
+    if version not in os.environ.get("OUTBOX_RELEASES", version).split():
+        raise SkipTest(f"OUTBOX_RELEASES does not list {version}")
     commit = RELEASES[version].commit
     with build.locked(build.directory()) as directory:
         source = directory / commit

@@ -17,7 +17,7 @@ echo "$name" >> calls
 echo "$name $SEED" >> seeds
 [[ $0 != test/run ]] || echo "$*" >> arguments
 [[ ! -e $name.hang ]] || { echo $$ > pid.new; mv pid.new pid; exec sleep 60; }
-[[ ! -e $name.skip ]] || echo "== 0 passed, 0 failed, 1 not run in 0 s =="
+[[ ! -e $name.skip ]] || echo "== 3 passed, 0 failed, 1 not run in 0 s =="
 [[ ! -e $name.fail ]]
 """
 PARTS = ["tests", "checks", "valgrind", "long", "faults", "updates", "kafka", "patroni", "citus", "monitor", "soak", "assertions",
@@ -104,7 +104,8 @@ def test_a_failed_part_gets_the_same_sample_again_until_a_restart(checkout):
 
     checkout.write("faults.fail", "")
     checkout.run(SEED="7")
-    checkout.run(SEED="8")
+    assert checkout.run(SEED="8") == (2, []) and "--restart" in checkout.output
+    checkout.run()
     checkout.run("--restart", SEED="9")
     assert seeds() == ["faults 7", "faults 7", "faults 9"] and "with SEED=9." in checkout.output
 
@@ -134,4 +135,4 @@ def test_a_part_that_cannot_run_here_is_named_and_does_not_count_as_passed(check
     checkout.write("checks.skip", "")
     assert checkout.run() == (1, PARTS[:-5])
     assert "| image | not run: needs root |" in checkout.output
-    assert "| checks | not run: all tests were skipped |" in checkout.output
+    assert "| checks | not run: all tests of a suite were skipped |" in checkout.output
