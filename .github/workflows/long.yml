@@ -21,6 +21,7 @@ jobs:
           - test/faults/all
           - test/fuzz/run
           - test/run valgrind rabbitmq4
+          - test/run lint --depth=long
           - test/run e2e docs log python kafka --depth=long
           - test/run soak --depth=long
           - test/run integration --server=assertions

@@ -17,6 +17,10 @@ from harness.cpp_files import translation_unit, with_headers
 
 FOLDERS = (".ci", "bench", "container", "debian", "demo", "docs", "examples", "monitoring", "python", "src", "test")
 
+# The static analyzer follows the paths of a function until it has this many states. With its default of 225,000, it takes
+# as long as all other checks together. `bash test/run lint --depth=long` keeps the default.
+ANALYZER_LIMIT = [] if "long" in sys.argv[-1].split(",") else ["-Xclang", "-analyzer-config", "-Xclang", "max-nodes=40000"]
+
 
 def new_files() -> list[str]:
     exempt = set(Path(__file__).with_name("exempt.txt").read_text(encoding="utf-8").splitlines()[1:])
@@ -34,7 +38,7 @@ def check(command: list[str], files: list[str]) -> bool:
 def compiler_flags() -> list[str]:
     return ["-xc++", "-std=c++20", "-w", "-Wno-register", "-D_GNU_SOURCE", "-Isrc", "-Itest/unit",
             "-isystem", build.ask(build.system_pg_config(), "includedir-server"),
-            "-isystem", build.ask(build.system_pg_config(), "includedir")]
+            "-isystem", build.ask(build.system_pg_config(), "includedir"), *ANALYZER_LIMIT]
 
 
 def write_unit(directory: str, files: list[str]) -> str:
