@@ -81,6 +81,7 @@ def test_a_webhook_catches_up_with_its_deferred_events(brokerless, receiver):
     assert first_arrivals(receiver.wait(4, timeout=300)) == in_order(2, 2)
 
 
+@pytest.mark.long
 def test_an_event_overtakes_a_bulk_write(brokerless, receiver):
     create_webhook(brokerless, receiver, "w", event_types="later")
     brokerless.set(outbox_relay__batch_size=1)
@@ -93,6 +94,7 @@ def test_an_event_overtakes_a_bulk_write(brokerless, receiver):
         assert session.execute("SELECT max(settled) < 50000 FROM outbox.progress").fetchone() == (True,)
 
 
+@pytest.mark.long
 def test_a_webhook_with_a_token_sends_a_batch_to_a_path(brokerless, receiver):
     receiver.answer = lambda request: (200, {}, b'{"access_token": "t"}')
     # The lane starts first. After a minute, the keeper records the history, and then starts no worker for minutes.

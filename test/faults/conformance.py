@@ -25,7 +25,7 @@ DESTINATIONS = {
     "sqs": lambda fixture: Sqs(fixture("moto"), fifo=False),
     "sqs fifo": lambda fixture: Sqs(fixture("moto")),
 }
-MARKS = {"real kafka": pytest.mark.kafka, "current librdkafka": [pytest.mark.kafka, pytest.mark.long]}
+MARKS = {"real kafka": pytest.mark.kafka, "current librdkafka": [pytest.mark.kafka, pytest.mark.long], "sqs": pytest.mark.long}
 RECORDED = "SELECT id FROM outbox.events('r') WHERE processed_at IS NOT NULL"
 MAX_IN_FLIGHT = 60      # G6: a lost connection duplicates at most these. It is fewer than the keys of a backlog.
 

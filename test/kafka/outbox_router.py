@@ -116,6 +116,7 @@ def test_after_the_switch_the_same_rows_make_the_same_records(pg, real_kafka, no
     note(f"{len(ROWS)} records on each side, in {len(theirs)} partitions")
 
 
+@pytest.mark.long
 def test_with_the_json_converter_debezium_quotes_keys_and_values_so_partitions_differ(pg, real_kafka):
     kafka = RealKafka(real_kafka)
     settings = OUTBOX_ROUTER | {"transforms.outbox.route.topic.replacement": kafka.route}

@@ -75,7 +75,7 @@ create.delay("anonymous")
 """
 
 
-@pytest.mark.parametrize("protocol", [1, 2])
+@pytest.mark.parametrize("protocol", [pytest.param(1, marks=pytest.mark.long), 2])
 def test_the_initiator_reaches_every_task_that_follows_and_no_other(make_server, broker, make_project, protocol):
     pg = make_server(outbox_relay__databases="none").start()
     project = make_project(pg, CELERY_BROKER_URL=broker.url(), TASK_PROTOCOL=str(protocol))

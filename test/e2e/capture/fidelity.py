@@ -117,7 +117,7 @@ def compare(session, table, start):
     return session.execute(COMPARE.format(table=table, start=start, previous=previous)).fetchone()
 
 
-@pytest.mark.parametrize("rows_of_a_type", [40, pytest.param(1200, marks=pytest.mark.long)])
+@pytest.mark.parametrize("rows_of_a_type", [15, pytest.param(1200, marks=pytest.mark.long)])
 def test_events_of_every_type_equal_to_json_of_the_row_whatever_the_session_has_set(server, foreign_locale, note, rows_of_a_type):
     seed = seeds.chosen()
     rng = random.Random(seed)

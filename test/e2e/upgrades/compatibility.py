@@ -111,6 +111,8 @@ def test_the_update_keeps_backlog_parked_events_rules_grants_and_views(stage, re
 
 
 @pytest.mark.filterwarnings("error::pytest.PytestUnhandledThreadExceptionWarning")
+@pytest.mark.parametrize("release", [pytest.param(version, marks=() if version in ("1.0", LATEST) else pytest.mark.long)
+                                     for version in RELEASES])      # the update from 1.0 runs every script
 def test_the_update_under_load_loses_and_duplicates_nothing(stage, release):
     stage.broker.declare(stage.queue)
     stage.pg.start().execute(f"CREATE EXTENSION outbox_relay VERSION '{release}'; {APPLICATION}")
