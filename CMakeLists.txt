@@ -95,7 +95,7 @@ if(GTest_FOUND)
     add_executable(unit_tests ${UNIT_TESTS})
     target_include_directories(unit_tests PRIVATE test/unit)
     # Compiling the tests takes longer than running them.
-    target_precompile_headers(unit_tests PRIVATE <gtest/gtest.h> src/base/precompiled.hpp)
+    target_precompile_headers(unit_tests PRIVATE <gtest/gtest.h> <base/precompiled.hpp>)
     target_compile_options(unit_tests PRIVATE -O0 -g1)
     target_link_libraries(unit_tests PRIVATE plain warnings GTest::gtest_main Threads::Threads)
     gtest_discover_tests(unit_tests DISCOVERY_TIMEOUT 60 PROPERTIES TIMEOUT 600)
