@@ -1,5 +1,6 @@
 """Processes: who they run as, where they listen, what they use, how they end."""
 
+import atexit
 import os
 import pwd
 import random
@@ -54,8 +55,10 @@ def run(command, timeout=60, check=True, **options):
 def start(command, log, env):
     """Starts a server as its user in a session of its own (Ctrl-C at the terminal is ours to handle)."""
     with open(log, "ab") as out:
-        return subprocess.Popen(as_server_user(command), stdin=subprocess.DEVNULL, stdout=out, stderr=subprocess.STDOUT,
-                                env=env, cwd="/", start_new_session=True)
+        process = subprocess.Popen(as_server_user(command), stdin=subprocess.DEVNULL, stdout=out, stderr=subprocess.STDOUT,
+                                   env=env, cwd="/", start_new_session=True)
+    atexit.register(end, process)       # Ctrl-C can come before the caller has arranged to stop it
+    return process
 
 
 _reservations = []

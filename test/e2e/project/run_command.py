@@ -4,10 +4,11 @@ import os
 import re
 import shutil
 import subprocess
+import sys
 
 import pytest
 
-from harness import build
+from harness import build, processes
 
 RUN = build.SOURCE / "test/run"
 NAMES_OF_1_5 = """default checks long regress pgtap servers deadlines format lint sanitize assertions discard soak extended python
@@ -47,7 +48,8 @@ def test_the_help_of_the_benchmarks_installs_nothing(tmp_path):
 def summary(tmp_path):
     """summary(*arguments, **variables): the exit status and the results of a run in a checkout with four tiny tests."""
     header = "import pytest\n"
-    files = {"install-packages": "#!/bin/sh", "harness/build.py": f"print('{tmp_path}/builds')", "groups.txt": "",
+    files = {"install-packages": "#!/bin/sh", "harness/build.py": f"print('{tmp_path}/builds')", "groups.txt": "both build log",
+             "harness/empty_runs.py": (build.SOURCE / "test/harness/empty_runs.py").read_text(encoding="utf-8"),
              "conftest.py": "def pytest_addoption(parser):\n    parser.addoption('--depth'); parser.addoption('--sample')",
              "soak/test_none.py": header + "def test_skips(): pytest.skip()",
              "log/test_some.py": header + "def test_passes(): pass\ndef test_fails(): assert 0\n"
@@ -73,3 +75,10 @@ def test_a_selection_by_name_passes_although_it_leaves_no_test_with_a_deadline(s
 def test_a_run_fails_if_a_test_fails_or_none_has_run(summary):
     assert summary("log") == (1, [("FAILED", "log")])
     assert summary("soak", PYTEST_ADDOPTS="-k misspelled") == (1, [("not run", "soak")])
+    assert summary("both", PYTEST_ADDOPTS="-k misspelled") == (1, [("not run", "build")])
+
+
+def test_a_server_ends_with_a_run_that_is_interrupted_while_it_starts():
+    program = "from harness.processes import start; print(start(['sleep', '60'], '/dev/null', None).pid); raise KeyboardInterrupt"
+    interrupted = subprocess.run([sys.executable, "-c", program], cwd=build.SOURCE / "test", capture_output=True, check=False)
+    assert not processes.alive(int(interrupted.stdout))
