@@ -1,14 +1,22 @@
 """The SQL edition, installed by the ordinary role `ann`, and pulled as the manual says."""
 
 import json
+from unittest import SkipTest
 
 import psycopg.sql
 
-from harness import build, roles
+from harness import build, releases, roles
 from harness.pages import blocks, section
 
-SCRIPT = "".join(part.read_text(encoding="utf-8")
-                 for part in sorted(build.SOURCE.glob("python/src/outbox_relay/sql_edition/*.sql")))
+FOLDER = "python/src/outbox_relay/sql_edition"
+SCRIPT = "".join(part.read_text(encoding="utf-8") for part in sorted(build.SOURCE.glob(f"{FOLDER}/*.sql")))
+
+
+def released_script(version):
+    names = [name for name in releases.file_of(version, FOLDER).split() if name.endswith(".sql")]
+    if not names:
+        raise SkipTest("it needs the git history")
+    return "".join(releases.file_of(version, f"{FOLDER}/{name}") for name in names)
 
 
 def stock_server(make_server):

@@ -145,10 +145,14 @@ DECLARE
     was CONSTANT outbox.tracking := outbox.tracking_of(target);
     t outbox.tracking;
 BEGIN
-    IF merges AND was IS NULL THEN
+    IF merges AND outbox.function_of(target) IS NULL THEN
         PERFORM outbox.refuse_untracked(target);
+    ELSIF merges AND was IS NULL THEN
+        PERFORM outbox.report_lost_rule(target);
     END IF;
-    t.function_name := CASE WHEN outbox.has_own_function(target) THEN was.function_name ELSE outbox.new_function_name(target) END;
+    t.function_name := CASE WHEN outbox.has_own_function(target)
+                            THEN (pg_identify_object_as_address('pg_proc'::regclass, outbox.function_of(target), 0)).object_names[2]
+                            ELSE outbox.new_function_name(target) END;
     t.table_identity := outbox.identity_of(target);
     t.columns := outbox.columns_of(target);
     t.layout := outbox.layout_of(target, t.columns);

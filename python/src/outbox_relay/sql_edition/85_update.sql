@@ -30,7 +30,9 @@ DECLARE
     tracked regclass;
 BEGIN
     FOR tracked IN SELECT target FROM outbox.row_triggers() ORDER BY target LOOP
-        IF NOT (outbox.is_visible(tracked) AND has_table_privilege(tracked, 'UPDATE')) THEN
+        IF outbox.stored_tracking(outbox.function_of(tracked)) IS NULL THEN
+            PERFORM outbox.report_lost_rule(tracked, is_error => false);
+        ELSIF NOT (outbox.is_visible(tracked) AND has_table_privilege(tracked, 'UPDATE')) THEN
             RAISE WARNING 'table % keeps its old trigger function', tracked USING
                 HINT = format('Grant UPDATE on it and USAGE on its schema to role %s, and run the script again.', current_user);
         ELSIF outbox.has_own_function(tracked) THEN

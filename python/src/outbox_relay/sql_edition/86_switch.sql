@@ -8,6 +8,9 @@ DECLARE
     vacated CONSTANT text[] := CASE WHEN t.rule -> 'columns' = 'null' THEN t.vacated_names ELSE '{}' END;
     alter_table CONSTANT text := format('ALTER TABLE %s', target);
 BEGIN
+    IF t IS NULL THEN
+        PERFORM outbox.report_lost_rule(target);
+    END IF;
     RETURN concat(
         (SELECT string_agg(format('%s ADD COLUMN %I boolean;', alter_table, name), '') FROM unnest(vacated) AS name),
         format('SELECT outbox.track(%L, %L);', target, outbox.hiding(t.rule, vacated)),
