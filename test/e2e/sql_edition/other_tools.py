@@ -98,3 +98,17 @@ def test_a_rule_that_1_5_has_lost_names_track_which_repairs_it(ann):
     assert take(ann) == [{"id": 2, "note": "n", "n": None}, {"id": 1, "note": "n"}]
     ann.execute("TRUNCATE t; SELECT outbox.untrack('unaltered')")
     assert take(ann, "headers") == [{"outbox-partial": True}]
+
+
+@pytest.mark.parametrize("ending", ["", "RAISE 'no DDL today';"], ids=["accepted", "refused"])
+def test_an_event_trigger_that_uses_a_sequence_does_not_change_lastval(pg, ann, ending):
+    ann.execute(SCRIPT)
+    track_tables(ann, "t")
+    ann.execute("INSERT INTO t DEFAULT VALUES; ALTER TABLE t ADD n int")
+    pg.execute(f"""CREATE SEQUENCE schema_version START 5310; GRANT ALL ON schema_version TO PUBLIC;
+                   CREATE FUNCTION count_ddl() RETURNS event_trigger LANGUAGE plpgsql AS
+                       $$ BEGIN PERFORM nextval('public.schema_version'); {ending} END $$;
+                   CREATE EVENT TRIGGER count_ddl ON ddl_command_end EXECUTE FUNCTION count_ddl()""")
+    ann.execute("INSERT INTO t DEFAULT VALUES")
+    assert ann.execute("SELECT lastval()").fetchone() == (2,)
+    assert pg.value("SELECT is_called FROM schema_version")

@@ -170,6 +170,21 @@ EXCEPTION WHEN OTHERS THEN
         HINT = format('Its writes are slow until you call outbox.alter_rule(%L, ''{}'').', target);
 END $$;
 
+-- The rewrite fires event triggers, which may advance a sequence, as pg_graphql's does. The writer's lastval() is put back
+-- as in next_id(), which has the same steps inline because a call would cost every row.
+CREATE OR REPLACE FUNCTION outbox.rewrite_for_writer(changed regclass, function regprocedure) RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+    callers_value bigint;
+BEGIN
+    BEGIN
+        callers_value := lastval();
+    EXCEPTION WHEN object_not_in_prerequisite_state OR insufficient_privilege THEN
+        NULL;
+    END;
+    PERFORM outbox.try_to_rewrite(changed, function);
+    PERFORM nextval('outbox.lastval'), setval('outbox.lastval', callers_value) WHERE callers_value IS NOT NULL;
+END $$;
+
 -- The writer's lock on the table keeps its columns and its rule as they are.
 CREATE OR REPLACE FUNCTION outbox.capture_dynamically(changed regclass, function regprocedure, statements jsonb,
                                                       old_row anyelement, new_row anyelement) RETURNS void LANGUAGE plpgsql AS $$
@@ -182,7 +197,7 @@ BEGIN
     END IF;
     PERFORM outbox.warn_of_guess(changed, statements ->> 'warning');
     IF pg_try_advisory_xact_lock(outbox.lock_key(function)) THEN
-        PERFORM outbox.try_to_rewrite(changed, function);
+        PERFORM outbox.rewrite_for_writer(changed, function);
     END IF;
 END $$;
 
