@@ -18,6 +18,7 @@ import consumers
 import debezium
 import destinations
 import drain
+import edition
 import hot_key
 import instructions
 import lanes
@@ -60,7 +61,7 @@ WITHOUT_BROKER = {
     "console": console.run, "webhooks": lambda pg, rounds: webhooks.run(pg, build_programs(), rounds),
     "neighbours": lambda pg, _: neighbours.run(pg), "sender_cost": sender_cost.run, "backfill": backfill.run,
     "schemas": schemas.run, "capture_instructions": lambda pg, _: capture_instructions.run(pg),
-    "adopted_wal": adopted_wal.run, "slow_receiver": slow_receiver.run,
+    "adopted_wal": adopted_wal.run, "slow_receiver": slow_receiver.run, "sql_edition": lambda pg, _: edition.run(pg),
     "search_index": search_index.run, "capture": run_capture, "plane": plane.run, "pgbench": pgbench.run}
 PARTS = [*DELIVERY, *live.PARTS, *WITHOUT_BROKER]
 ROUNDS = {"debezium": 3, "search_index": 3}

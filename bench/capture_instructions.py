@@ -3,10 +3,8 @@
 Cachegrind counts a whole process. So each figure is the difference between two sessions, of which one changes twice the rows.
 """
 
-import subprocess
-
 from cachegrind import counted_server, instructions_of
-from harness import build, releases, sql_edition
+from harness import releases
 from harness.postgres import Postgres
 
 BULK, SINGLE = 5000, 300
@@ -17,12 +15,6 @@ RULES = {"untracked": None, "default": "{}", "coalesce": '{"coalesce": true}'}
 OUTBOX_TABLE = "CREATE TABLE item (id uuid PRIMARY KEY, aggregatetype text, aggregateid text, type text, payload jsonb)"
 OUTBOX_ROW = """INSERT INTO item SELECT gen_random_uuid(), 'order', n, 'OrderCreated',
                        jsonb_build_object('id', n, 'note', repeat('x', 400)) FROM generate_series(%s::int, %s::int) AS n"""
-PLPGSQL_BULK, PLPGSQL_SINGLE = 500, 200
-EXAMPLE_REVISION = "7bddcb2a:examples/managed/capture.sql"
-PLPGSQL_SIDES = ("", "SELECT outbox.track('item')",
-                 "CREATE TRIGGER outbox AFTER INSERT OR UPDATE OR DELETE ON item FOR EACH ROW EXECUTE FUNCTION outbox_capture()")
-MORE_TYPES = """ALTER TABLE item ADD doc jsonb DEFAULT '{"a": [1, 2]}', ADD tags int[] DEFAULT '{1, 2}',
-                                 ADD mood mood DEFAULT 'ok'"""
 TAGS = " /*action='create',controller='items',traceparent='00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01',user_id='7'*/"
 WAL_ROWS = 5000
 WAL_BY_RECORD = """
@@ -62,27 +54,6 @@ def measure(pg: Postgres) -> dict[str, float]:
             pg.execute(f"DROP TABLE item; {OUTBOX_TABLE}; {capture}")
             totals[f"Outbox table, {size}", name] = per_row(pg, OUTBOX_ROW, transactions, rows)
     return {f"{case} | {name}": total - totals[case, "untracked"] for (case, name), total in totals.items() if name != "untracked"}
-
-
-def measure_trigger(pg: Postgres, setup: str, transactions: int, rows: int) -> list[float]:
-    create_item(pg, None)
-    pg.execute(setup)
-    for statement in STATEMENTS.values():   # the first session after DDL has extra work
-        count(pg, statement, 0, 1, 1)
-    return [per_row(pg, statement, transactions, rows) for statement in STATEMENTS.values()]
-
-
-def print_sql_edition(pg: Postgres) -> None:
-    """Against the trigger that it replaces, which reads the catalog for every row."""
-    pg.execute(sql_edition.SCRIPT + "CREATE TYPE mood AS ENUM ('ok')")
-    pg.execute(subprocess.check_output(["git", "show", EXAMPLE_REVISION], cwd=build.SOURCE, text=True))
-    print("\n| Statement | SQL edition | capture.sql | Ratio |\n|---|---:|---:|---:|")
-    for case, columns, transactions, rows in (("in bulk", "", 1, PLPGSQL_BULK), ("single row", "", PLPGSQL_SINGLE, 1),
-                                              ("single row with jsonb, an array and an enum", MORE_TYPES, PLPGSQL_SINGLE, 1)):
-        totals = [measure_trigger(pg, f"{columns}; {side}", transactions, rows) for side in PLPGSQL_SIDES]
-        for operation, untracked, edition, example in zip(STATEMENTS, *totals):
-            added, before = edition - untracked, example - untracked
-            print(f"| {operation}, {case} | {added:,.0f} | {before:,.0f} | {added / before:.2f} |", flush=True)
 
 
 def print_tags(pg: Postgres) -> None:
@@ -135,6 +106,3 @@ def run(model: Postgres) -> None:
                         model.settings | {"outbox_relay.databases": "none"}) as pg:
         print_tags(pg)
     print_wal(model)
-    with counted_server(model.directory.parent / "capture-instructions-sql", model.bin,
-                        {"shared_preload_libraries": "", "autovacuum": "off"}) as pg:
-        print_sql_edition(pg)

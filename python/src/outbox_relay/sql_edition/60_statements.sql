@@ -1,6 +1,6 @@
 -- Statements: turns a rule into one INSERT for each operation. Every function named *_sql returns SQL text.
 --
--- "source", "old_row" and "new_row" are the SQL for a row: OLD or NEW in a trigger function, or a parameter of EXECUTE.
+-- "source", "old_row" and "new_row" are the SQL for a row: OLD or NEW in a trigger function, or an item of rows_sql().
 -- A value of a user-defined type is only passed to functions that take any type, so that no cast of it can run.
 
 -- Always quoted, because PL/pgSQL reserves words that quote_ident() does not know.
@@ -150,6 +150,12 @@ RETURN CASE
     THEN format('CASE WHEN %s < 2 THEN %s END', outbox.state_sql(old_row, t), outbox.type_sql(t.rule, 'DELETE'))
     ELSE outbox.type_sql(t.rule, operation) END;
 
+-- The FROM items for the rows that EXECUTE gets as parameters. With ($1).column instead, the planner would copy the whole row
+-- for each column.
+CREATE OR REPLACE FUNCTION outbox.rows_sql(operation text) RETURNS text LANGUAGE sql STABLE
+RETURN concat_ws(', ', CASE WHEN operation <> 'INSERT' THEN 'coalesce($1) AS old_row' END,
+                       CASE WHEN operation <> 'DELETE' THEN 'coalesce($2) AS new_row' END);
+
 -- "first_values" is the SQL for id, event_id and event_type.
 CREATE OR REPLACE FUNCTION outbox.insert_sql(operation text, old_row text, new_row text, first_values text, t outbox.tracking)
     RETURNS text LANGUAGE sql STABLE
@@ -157,12 +163,13 @@ RETURN (SELECT format($$
             INSERT INTO outbox.sql_edition_event (id, event_id, event_type, entity_type, schema_version, entity_id, ordering_key,
                                                   workspace_id, project_id, initiator_id, initiator_type, payload)
             SELECT %s, row_to_json(payload.*)
-              FROM (%s) AS payload$$,
+              FROM %s(%s) AS payload$$,
            concat_ws(E',\n                ', first_values,
                      quote_literal(t.rule ->> 'entity'), quote_nullable(t.rule ->> 'schema_version'),
                      coalesce(outbox.entity_id_sql(source, t), 'NULL'), outbox.key_sql(source, t, 'ordering_key'),
                      outbox.key_sql(source, t, 'workspace_id'), outbox.key_sql(source, t, 'project_id'),
                      outbox.initiator_id_sql(source, t), outbox.initiator_type_sql(t.rule)),
+           CASE WHEN old_row <> 'OLD' THEN outbox.rows_sql(operation) || ', LATERAL ' END,
            outbox.payload_sql(operation, source, old_row, t))
           FROM (VALUES (CASE operation WHEN 'DELETE' THEN old_row ELSE new_row END)) AS changed(source));
 

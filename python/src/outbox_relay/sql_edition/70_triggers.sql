@@ -148,8 +148,9 @@ BEGIN
         PERFORM outbox.report_lost_rule(outbox.tracked_ancestor(changed, was));
     END IF;
     RETURN (SELECT jsonb_object_agg(operation, jsonb_build_object(
-                       'event_type', 'SELECT ' || outbox.event_type_sql(operation, '($1)', '($2)', t),
-                       'insert', outbox.insert_sql(operation, '($1)', '($2)', '$3, $4, $5', t), 'warning', t.warning))
+                       'event_type', format('SELECT %s FROM %s', outbox.event_type_sql(operation, 'old_row', 'new_row', t),
+                                            outbox.rows_sql(operation)),
+                       'insert', outbox.insert_sql(operation, 'old_row', 'new_row', '$3, $4, $5', t), 'warning', t.warning))
               FROM unnest(operations) AS operation);
 END $$;
 

@@ -1,0 +1,92 @@
+"""What the SQL edition adds to a row: the instructions of an ordinary one, and the time of one after an ALTER TABLE."""
+
+import statistics
+import time
+
+from cachegrind import counted_server
+from capture_instructions import STATEMENTS, count, create_item, per_row
+from harness import releases, sql_edition
+from harness.postgres import Postgres
+
+BULK, SINGLE = 500, 200
+TRACK = "SELECT outbox.track('item')"
+EXAMPLE_TRIGGER = "CREATE TRIGGER outbox AFTER INSERT OR UPDATE OR DELETE ON item FOR EACH ROW EXECUTE FUNCTION outbox_capture()"
+MORE_TYPES = """ALTER TABLE item ADD doc jsonb DEFAULT '{"a": [1, 2]}', ADD tags int[] DEFAULT '{1, 2}',
+                                 ADD mood mood DEFAULT 'ok'"""
+CASES = {"in bulk": ("", 1, BULK), "single row": ("", SINGLE, 1),
+         "single row with jsonb, an array and an enum": (MORE_TYPES, SINGLE, 1)}
+
+WIDTHS = (30, 300)
+ROWS, ROUNDS = 40, 5
+WIDE_STATEMENTS = {"Insert": "INSERT INTO wide (id) SELECT generate_series(1, %s::int)",
+                   "Update": "UPDATE wide SET c1 = 'new' WHERE id <= %s"}
+
+
+def instructions(pg: Postgres, trigger: str) -> dict[str, float]:
+    totals = {}
+    for case, (columns, transactions, rows) in CASES.items():
+        create_item(pg, None)
+        pg.execute(f"{columns}; {trigger}")
+        for statement in STATEMENTS.values():   # the first session after DDL has extra work
+            count(pg, statement, 0, 1, 1)
+        totals |= {f"{name}, {case}": per_row(pg, statement, transactions, rows) for name, statement in STATEMENTS.items()}
+    return totals
+
+
+def print_instructions(pg: Postgres) -> None:
+    """Against the last release, and the trigger that the SQL edition replaces, which reads the catalog for every row."""
+    pg.execute("CREATE TYPE mood AS ENUM ('ok');" + releases.file_of("1.4", "examples/managed/capture.sql"))
+    untracked, example = instructions(pg, ""), instructions(pg, EXAMPLE_TRIGGER)
+    editions = []
+    for script in sql_edition.released_script(releases.LATEST), sql_edition.SCRIPT:
+        pg.execute(f"DROP SCHEMA IF EXISTS outbox CASCADE; {script}")
+        editions.append(instructions(pg, TRACK))
+    released, current = editions
+    print(f"\n| Statement | Added instructions | Ratio to {releases.LATEST} | Ratio to capture.sql |\n|---|---:|---:|---:|")
+    for name, base in untracked.items():
+        added = current[name] - base
+        print(f"| {name} | {added:,.0f} | {added / (released[name] - base):.3f} | {added / (example[name] - base):.2f} |")
+
+
+def milliseconds_per_row(pg: Postgres, dbname: str) -> list[float]:
+    """The median for each statement. The first round, in which the session compiles the function, does not count."""
+    times: dict[str, list[float]] = {name: [] for name in WIDE_STATEMENTS}
+    with pg.connect(dbname) as writer:
+        for _ in range(ROUNDS + 1):
+            with writer.transaction(force_rollback=True):
+                for name, statement in WIDE_STATEMENTS.items():
+                    began = time.perf_counter()
+                    writer.execute(statement, (ROWS,))
+                    times[name].append((time.perf_counter() - began) * 1000 / ROWS)
+    return [statistics.median(values[1:]) for values in times.values()]
+
+
+def measure_wide(pg: Postgres, dbname: str, width: int) -> tuple[list[float], list[float]]:
+    """While another session's rewrite of the trigger function is not committed, and afterwards."""
+    columns = ", ".join(f"c{number} text DEFAULT 'some text'" for number in range(1, width - 1))
+    pg.execute(f"""DROP TABLE IF EXISTS wide; CREATE TABLE wide (id int PRIMARY KEY, {columns}); INSERT INTO wide VALUES (1000);
+                   SELECT outbox.track('wide'); ALTER TABLE wide ADD added int""", dbname=dbname)
+    with pg.connect(dbname) as rewriter, rewriter.transaction():
+        rewriter.execute("UPDATE wide SET added = 1")
+        meanwhile = milliseconds_per_row(pg, dbname)
+    return meanwhile, milliseconds_per_row(pg, dbname)
+
+
+def print_times(pg: Postgres) -> None:
+    for dbname, script in ("released", sql_edition.released_script(releases.LATEST)), ("current", sql_edition.SCRIPT):
+        pg.execute(f"CREATE DATABASE {dbname}")
+        pg.execute(script, dbname=dbname)
+    print(f"| Columns | Statement | Ordinary row, ms | During the rewrite, ms | The same in {releases.LATEST}, ms |")
+    print("|---:|---|---:|---:|---:|")
+    for width in WIDTHS:
+        released, _ = measure_wide(pg, "released", width)
+        meanwhile, ordinary = measure_wide(pg, "current", width)
+        for name, *figures in zip(WIDE_STATEMENTS, ordinary, meanwhile, released):
+            print(f"| {width} | {name} |", *(f"{figure:.2f} |" for figure in figures), flush=True)
+
+
+def run(model: Postgres) -> None:
+    print_times(model)
+    with counted_server(model.directory.parent / "edition-instructions", model.bin,
+                        {"shared_preload_libraries": "", "autovacuum": "off"}) as pg:
+        print_instructions(pg)
