@@ -206,3 +206,10 @@ def test_busy_writers_lose_no_event_to_migrations_rules_and_updates(pg, ann):
     events = take(ann)
     assert len(events) == pg.value("SELECT count(*) FROM t") and "SECRET" not in str(events)
     assert "WARNING" not in pg.log_text()
+
+
+def test_a_flag_or_a_time_is_no_secret(ann):
+    warnings = warnings_of(ann)
+    ann.execute("CREATE DOMAIN flag AS boolean; CREATE TABLE t (id serial PRIMARY KEY, is_secret flag); SELECT outbox.track('t')")
+    migrate(ann, "t", ["ADD has_password boolean", "ADD last_token timestamptz[]"])
+    assert (published(ann, "t"), warnings) == ("id is_secret has_password last_token", [])

@@ -112,6 +112,11 @@ RETURN ARRAY(SELECT name FROM unnest(columns));
 CREATE OR REPLACE FUNCTION outbox.looks_secret(name text) RETURNS boolean LANGUAGE sql IMMUTABLE
 RETURN replace(name, '_', '') ~* '(password|passwd|passwordhash|passworddigest|secret|token|apikey|secretkey|privatekey)$';
 
+-- As in the extension, a boolean or a time is no secret, whatever its name.
+CREATE OR REPLACE FUNCTION outbox.is_secret(c outbox.table_column) RETURNS boolean LANGUAGE sql STABLE
+RETURN outbox.looks_secret(c.name)
+   AND NOT EXISTS (SELECT FROM pg_type WHERE c.base_type IN (oid, typarray) AND typcategory IN ('B', 'D'));
+
 -- The columns in the expression of a generated one.
 CREATE OR REPLACE FUNCTION outbox.inputs_of(target regclass, generated int, columns outbox.table_column[]) RETURNS text[]
     LANGUAGE sql STABLE

@@ -75,9 +75,9 @@ CREATE OR REPLACE FUNCTION outbox.without_new_secrets(tracking outbox.tracking, 
 DECLARE
     hidden CONSTANT text[] := outbox.names_in(tracking.rule -> 'exclude') || tracking.vacated_names;
     secrets CONSTANT text[] := ARRAY(
-        SELECT name FROM unnest(tracking.columns)
+        SELECT name FROM unnest(tracking.columns) AS c
          WHERE name = ANY (added) AND outbox.is_published(tracking.rule, name)
-           AND (outbox.looks_secret(name) OR outbox.inputs_of(target, number, tracking.columns) && hidden
+           AND (outbox.is_secret(c) OR outbox.inputs_of(target, number, tracking.columns) && hidden
                 OR EXISTS (SELECT FROM unnest(hidden) AS word WHERE strpos('_' || name || '_', '_' || word || '_') > 0)));
 BEGIN
     tracking.rule := outbox.hiding(tracking.rule, secrets);

@@ -69,8 +69,8 @@ CREATE OR REPLACE FUNCTION outbox.advise(target regclass, t outbox.tracking, old
 DECLARE
     exposed text;
 BEGIN
-    SELECT string_agg(quote_ident(name), ', ') INTO exposed FROM outbox.published_columns(t)
-     WHERE NOT outbox.is_published(old_rule, name) OR t.rule -> 'columns' = 'null' AND outbox.looks_secret(name);
+    SELECT string_agg(quote_ident(name), ', ') INTO exposed FROM outbox.published_columns(t) AS c
+     WHERE NOT outbox.is_published(old_rule, name) OR t.rule -> 'columns' = 'null' AND outbox.is_secret(c);
     IF exposed IS NOT NULL AND NOT outbox.captures_nothing(t.rule) THEN
         RAISE WARNING 'rule of table % publishes columns that were hidden or look secret: %', target, exposed USING
             HINT = 'If that is not intended, hide them with "exclude" or "columns".';
