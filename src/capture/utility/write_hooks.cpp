@@ -8,6 +8,8 @@
 extern "C" {
 #include "executor/executor.h"
 #include "tcop/utility.h"
+#include "utils/guc.h"
+#include "utils/lsyscache.h"
 }
 
 namespace outbox::capture {
@@ -42,14 +44,48 @@ bool changes_rows(const QueryDesc &execution)
     return execution.operation != CMD_SELECT || execution.plannedstmt->hasModifyingCTE;
 }
 
+// A dump turns this setting off for its session.
+bool is_loading_dump()
+{
+    return !check_function_bodies;
+}
+
+void add_dump_hint(void * /*argument*/)
+{
+    if (geterrcode() == ERRCODE_UNIQUE_VIOLATION)
+        errhint("This database has its own relays and webhooks. Leave them out of the dump with pg_dump -N outbox.");
+}
+
+// A dump of only the data includes the extension's configuration, which collides with that of the target database.
+template <typename F>
+void load_rows(const QueryDesc *execution, const char *schema, F &&statement)
+{
+    if (schema == nullptr || strcmp(schema, "outbox") != 0)
+        return run_as_open_write(execution, statement);
+    ErrorContextCallback advice{.previous = error_context_stack, .callback = add_dump_hint, .arg = nullptr};
+    with_value(&error_context_stack, &advice, [&] { run_as_open_write(execution, statement); });
+}
+
+// Null if the plan has no local target, as with a distributed table of Citus.
+const char *target_schema(const EState &state)
+{
+    if (state.es_opened_result_relations == NIL)
+        return nullptr;
+    return get_namespace_name(
+        RelationGetNamespace(linitial_node(ResultRelInfo, state.es_opened_result_relations)->ri_RelationDesc));
+}
+
 // The further parameters depend on the server's version.
 template <typename... Parameters>
 void on_run(QueryDesc *execution, Parameters... parameters)
 {
-    if (changes_rows(*execution))
-        run_as_open_write(execution, [&] { previous_run(execution, parameters...); });
+    const auto run = [&] { previous_run(execution, parameters...); };
+    if (!changes_rows(*execution))
+        run();
+    else if (is_loading_dump() && execution->operation == CMD_INSERT)
+        load_rows(execution, target_schema(*execution->estate), run);
     else
-        previous_run(execution, parameters...);
+        run_as_open_write(execution, run);
 }
 
 void note_cascade(const EState &state)
@@ -77,7 +113,8 @@ void on_copy(PlannedStmt *planned, Parameters... parameters)
 {
     if (!IsA(planned->utilityStmt, CopyStmt) || !castNode(CopyStmt, planned->utilityStmt)->is_from)
         return previous_utility(planned, parameters...);
-    run_as_open_write(nullptr, [&] { previous_utility(planned, parameters...); });
+    const RangeVar *table = castNode(CopyStmt, planned->utilityStmt)->relation;
+    load_rows(nullptr, table->schemaname, [&] { previous_utility(planned, parameters...); });
     end_write();
 }
 

@@ -80,6 +80,40 @@ void check_payload(const text *json)
                 errhint("%s", large_payload_hint));
 }
 
+// Only the two ends are examined. Parsing the text could exceed the stack depth, and fail a call that is valid.
+bool looks_like_json_object(std::string_view text)
+{
+    constexpr std::string_view spaces = " \t\r\n";
+    const auto take = [&](char expected) {
+        text.remove_prefix(std::min(text.find_first_not_of(spaces), text.size()));
+        const bool is_next = text.starts_with(expected);
+        text.remove_prefix(is_next ? 1 : 0);
+        return is_next;
+    };
+    text = text.substr(0, text.find_last_not_of(spaces) + 1);
+    if (!text.ends_with('}') && !text.ends_with(']'))
+        return false;
+    take('[');
+    return take('{') && (take('"') || take('}'));
+}
+
+// A driver such as postgres.js encodes a jsonb parameter itself, also one that is JSON already. A transaction gets one
+// warning, or a bulk of events would flood the log.
+void warn_of_encoded_payload(const text *type, Jsonb *json)
+{
+    static LocalTransactionId warned_in = InvalidLocalTransactionId;
+    JsonbValue value;
+    if (!JsonbExtractScalar(&json->root, &value) || value.type != jbvString ||
+        !looks_like_json_object({value.val.string.val, static_cast<std::size_t>(value.val.string.len)}) ||
+        warned_in == pg::compat::my_local_transaction_id())
+        return;
+    warned_in = pg::compat::my_local_transaction_id();
+    ereport(WARNING, errmsg("payload of event \"%s\" is a string that contains JSON", text_to_cstring(type)),
+            errdetail("Consumers will get a string, not an object."),
+            errhint("The driver may have encoded it again. Pass the object itself, or cast the parameter with "
+                    "::text::jsonb."));
+}
+
 // A number travels as a 64-bit integer or as a double.
 bool arrives_unchanged(Numeric number)
 {
@@ -147,7 +181,8 @@ log::NewEvent event_of_arguments(FunctionCallInfo fcinfo, int first)
     event.entity_type = text_argument(entity_type);
     event.entity_id = text_argument(entity_id);
     event.ordering_key = text_argument(ordering_key);
-    event.payload = json_text(PG_GETARG_JSONB_P(first + payload));
+    Jsonb *json = PG_GETARG_JSONB_P(first + payload);
+    event.payload = json_text(json);
     event.workspace_id = text_argument(workspace_id);
     event.project_id = text_argument(project_id);
     event.initiator_id = text_argument(initiator_id);
@@ -157,6 +192,7 @@ log::NewEvent event_of_arguments(FunctionCallInfo fcinfo, int first)
 
     check_payload(event.payload);
     check_entity(event);
+    warn_of_encoded_payload(event.event_type, json);
     apply_registered_schema(&event);
     event.headers = PG_ARGISNULL(first + headers) ? nullptr : take_headers(PG_GETARG_JSONB_P(first + headers));
     return event;

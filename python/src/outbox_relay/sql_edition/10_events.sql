@@ -38,6 +38,12 @@ IF NOT is_update THEN
     COMMENT ON VIEW outbox.event IS 'The events that have not been pulled yet, under the name that tests use with the extension.';
 END IF;
 
+-- A dump of only the data has the waiting events and the sequence, which collide with those of the database that loads it.
+-- A trigger that explains this would cost every event, so the name of the key says it.
+IF to_regclass('outbox.sql_edition_event_pkey') IS NOT NULL THEN
+    ALTER INDEX outbox.sql_edition_event_pkey RENAME TO "sql_edition_event_pkey (to copy data, use pg_dump -N outbox)";
+END IF;
+
 -- Only the user knows whether a puller is down or was never wanted, so nothing here deletes an event.
 CREATE OR REPLACE FUNCTION outbox.warn_of_backlog() RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
@@ -125,6 +131,19 @@ BEGIN
     RETURN headers;
 END $$;
 
+-- A driver such as postgres.js encodes a jsonb parameter itself, also one that is JSON already. As in the extension, only the
+-- two ends of the string are examined, and a transaction gets one warning.
+CREATE OR REPLACE FUNCTION outbox.warn_of_encoded_payload(event_type text, string text) RETURNS void LANGUAGE plpgsql AS $$
+BEGIN
+    IF string ~ '^\s*(\[\s*)?[{]\s*["}]' AND string ~ '[]}]\s*$'
+       AND current_setting('outbox.warned_of_payload', true) IS DISTINCT FROM 'on' THEN
+        PERFORM set_config('outbox.warned_of_payload', 'on', true);
+        RAISE WARNING 'payload of event "%" is a string that contains JSON', event_type USING
+            DETAIL = 'Consumers will get a string, not an object.',
+            HINT = 'The driver may have encoded it again. Pass the object itself, or cast the parameter with ::text::jsonb.';
+    END IF;
+END $$;
+
 -- A repeated event_id is skipped here while its event waits, and by the second server afterwards.
 CREATE OR REPLACE FUNCTION outbox.emit(
     event_type     text,
@@ -149,6 +168,8 @@ BEGIN
     ELSIF entity_type IS NULL AND coalesce(entity_id, ordering_key) IS NOT NULL THEN
         RAISE invalid_parameter_value USING MESSAGE = 'entity_id and ordering_key need an entity_type',
             HINT = 'Give entity_type too.';
+    ELSIF jsonb_typeof(payload) = 'string' THEN
+        PERFORM outbox.warn_of_encoded_payload(event_type, payload #>> '{}');
     END IF;
     PERFORM outbox.check_event_type(event_type);
     event_id := coalesce(event_id, outbox.new_event_id());
