@@ -53,6 +53,7 @@ def test_the_script_and_a_dump_need_neither_comments_nor_their_whitespace(pg, an
     assert take(ann) == [{"id": 1, "note": "n", "n": None}]
 
     dump = re.sub(r"^\\.*", "", pg.run_client("pg_dump", "--schema-only", user="ann"), flags=re.MULTILINE)
+    assert "?" not in re.sub(r"(?s)(\$\w*\$).*?\1|'[^']*'", "", dump), "Liquibase would take it for a parameter"
     ann.execute("CREATE DATABASE copy")
     with pg.connect("copy", "ann") as copy:
         copy.execute(f"{tool(dump)}; RESET ALL")

@@ -7,8 +7,13 @@
 -- is atomic with any client, also with one that continues after an error.
 --
 -- The public functions and the trigger functions set a safe search_path. All others inherit it, and are granted to nobody.
+--
+-- A dump shows the body after RETURN without quotes, and Liquibase takes a question mark there for a parameter. So such
+-- bodies call jsonb_exists() instead of its operator.
 DO $install$
 DECLARE
+    -- By default, Liquibase cuts the script at its first semicolon. The error quotes that piece, and so shows this advice.
+    advice CONSTANT pg_catalog.text := 'This script is one statement. With Liquibase, set splitStatements:false.';
     callers_path CONSTANT pg_catalog.text := pg_catalog.current_setting('search_path');
     older_functions pg_catalog.oid[];
     is_update boolean;

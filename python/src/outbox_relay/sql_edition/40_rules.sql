@@ -36,7 +36,7 @@ RETURN CASE WHEN coalesce(cardinality(names), 0) = 0 THEN 'null'
             WHEN cardinality(names) = 1 AND kind <> 'column list' THEN to_jsonb(names[1]) ELSE to_jsonb(names) END;
 
 CREATE OR REPLACE FUNCTION outbox.is_published(rule jsonb, name text) RETURNS boolean LANGUAGE sql IMMUTABLE
-RETURN (rule -> 'columns' = 'null' OR rule -> 'columns' ? name) AND NOT rule -> 'exclude' ? name;
+RETURN (rule -> 'columns' = 'null' OR jsonb_exists(rule -> 'columns', name)) AND NOT jsonb_exists(rule -> 'exclude', name);
 
 CREATE OR REPLACE FUNCTION outbox.is_name(value jsonb) RETURNS boolean LANGUAGE sql IMMUTABLE
 RETURN jsonb_typeof(value) = 'string' AND value <> '""';

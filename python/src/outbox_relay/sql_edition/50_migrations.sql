@@ -30,7 +30,8 @@ RETURN (SELECT coalesce(jsonb_object_agg(was.name, c.name), '{}')
 CREATE OR REPLACE FUNCTION outbox.renamed_rule(rule jsonb, current_names jsonb, added text[]) RETURNS jsonb LANGUAGE sql STABLE
 RETURN (SELECT rule || jsonb_object_agg(key, outbox.value_of(ARRAY(
                    SELECT coalesce(current_names ->> name, name) FROM unnest(outbox.names_in(rule -> key)) AS name
-                    WHERE current_names ? name OR key IN ('entity_id', 'ordering_key') AND name = ANY (added)), kind))
+                    WHERE jsonb_exists(current_names, name)
+                       OR key IN ('entity_id', 'ordering_key') AND name = ANY (added)), kind))
           FROM outbox.rule_keys() WHERE kind IN ('column', 'columns', 'column list'));
 
 CREATE OR REPLACE FUNCTION outbox.without(names text[], removed text[]) RETURNS text[] LANGUAGE sql IMMUTABLE
@@ -106,7 +107,8 @@ CREATE OR REPLACE FUNCTION outbox.unchanged_key(was outbox.tracking, target regc
     RETURNS text[] LANGUAGE sql STABLE
 RETURN ARRAY(
     SELECT name FROM unnest(was.columns) AS old JOIN unnest(columns) AS c USING (name)
-     WHERE NOT outbox.is_traceable(old, columns) AND was.rule -> 'entity_id' ? name AND name = ANY (outbox.key_of(target, columns))
+     WHERE NOT outbox.is_traceable(old, columns) AND jsonb_exists(was.rule -> 'entity_id', name)
+       AND name = ANY (outbox.key_of(target, columns))
        AND (old.base_type = c.base_type OR NOT (outbox.is_built_in(old.base_type) OR outbox.is_built_in(c.base_type)))
        AND array_position(outbox.column_names(columns), name) <= array_position(outbox.column_names(was.columns), name));
 
@@ -124,7 +126,8 @@ RETURN ARRAY(
             OR EXISTS (SELECT FROM recorded WHERE is_traceable AND proven_name IS DISTINCT FROM name))
        AND name NOT IN (SELECT proven_name FROM recorded WHERE proven_name IS NOT NULL)
        AND EXISTS (SELECT FROM recorded WHERE proven_name IS NULL AND NOT outbox.is_published(was.rule, name)
-                                           OR NOT is_traceable AND was.rule -> 'columns' ? name)    -- a list hides new columns too
+                                           -- A list hides new columns too.
+                                           OR NOT is_traceable AND jsonb_exists(was.rule -> 'columns', name))
        AND name <> ALL (outbox.unchanged_key(was, target, columns)));
 
 CREATE OR REPLACE FUNCTION outbox.without_suspects(tracking outbox.tracking, was outbox.tracking, suspects text[])

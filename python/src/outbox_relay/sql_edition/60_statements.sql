@@ -88,8 +88,8 @@ RETURN coalesce((
 CREATE OR REPLACE FUNCTION outbox.is_news_sql(old_row text, new_row text, t outbox.tracking) RETURNS text LANGUAGE sql STABLE
 RETURN (SELECT coalesce(string_agg(outbox.changed_sql(old_row, new_row, c), ' OR '), 'false') FROM unnest(t.columns) AS c
          WHERE CASE WHEN t.rule -> 'watch' IN ('null', '[]')
-                    THEN outbox.is_published(t.rule, name) AND NOT t.rule -> 'ignore' ? name
-                    ELSE t.rule -> 'watch' ? name END);
+                    THEN outbox.is_published(t.rule, name) AND NOT jsonb_exists(t.rule -> 'ignore', name)
+                    ELSE jsonb_exists(t.rule -> 'watch', name) END);
 
 -- The members of a JSON object or array, of which the null ones are left out. concat_ws() would take only 100.
 CREATE OR REPLACE FUNCTION outbox.members_sql(members text[]) RETURNS text LANGUAGE sql STABLE
@@ -112,7 +112,7 @@ CREATE OR REPLACE FUNCTION outbox.payload_sql(operation text, source text, old_r
     LANGUAGE sql STABLE
 RETURN format('SELECT data.*::record AS data, (%s)::json AS previous_attributes%s FROM (SELECT %s) AS data',
     CASE operation WHEN 'UPDATE' THEN format($$'{' || %s || '}'$$, outbox.previous_sql(old_row, source, t)) ELSE $$'{}'$$ END,
-    CASE WHEN operation = 'UPDATE' AND t.rule ? 'excluded_changes'
+    CASE WHEN operation = 'UPDATE' AND jsonb_exists(t.rule, 'excluded_changes')
          THEN format($$, ('[' || %s || ']')::json AS excluded_changes$$, outbox.excluded_changes_sql(old_row, source, t)) END,
     (SELECT string_agg(format('%s AS %I', outbox.value_sql(source, c, t.rule), name), ', ') FROM outbox.published_columns(t) AS c));
 
