@@ -15,6 +15,7 @@ from harness import build, virtualenvs
 from harness.kafka_cluster import QUICK_START, maven_libraries
 from harness.pages import blocks, run_sql, section
 from harness.pgbouncer import pgbouncer
+from harness.rails import ruby_with_rails
 from harness.waiting import wait_until
 
 PAGE = "how-to/frameworks.md"
@@ -30,17 +31,10 @@ def recipe(heading: str) -> list[str]:
     return [code for _, code in blocks(section(PAGE, f"### {heading}"))]
 
 
-def trixie_source(package: str) -> Path:
-    return build.installed_once(f"{package}-trixie", lambda path: subprocess.run(
-        [build.SOURCE / "test/fetch-source", package, path, "trixie"], check=True))
-
-
 def rails(directory: Path, port: int) -> list:
-    """Debian 12 has Rails 6.1, which lacks query log tags. Its packages only bring the gems that Rails 7.2 needs."""
-    libraries = [*trixie_source("rails").glob("*/lib"), trixie_source("ruby-rails-html-sanitizer") / "lib"]
     (directory / "recipe.rb").write_text(*recipe("With Rails"), encoding="utf-8")
     return ["env", "RAILS_ENV=production", f"DATABASE_URL=postgresql://app@127.0.0.1:{port}/postgres?pool={len(USERS) + 1}",
-            "ruby", *(f"-I{library}" for library in libraries), PROGRAMS / "shop.rb"]
+            *ruby_with_rails(), PROGRAMS / "shop.rb"]
 
 
 def spring(directory: Path, port: int) -> list:
