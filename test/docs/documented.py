@@ -68,10 +68,10 @@ def test_an_application_that_writes_debeziums_outbox_goes_on_as_it_is(pg):
 
 def test_the_migration_of_rails_tracks_a_table_and_takes_it_back(pg):
     ((_, rails),) = blocks(section("how-to/frameworks.md", "## Rails"))
-    up, down = (first or second for first, second in re.findall(r'execute\((?:%q\((.*)\)|"(.*)")\)', rails))
-    pg.execute("CREATE TABLE issues (id int PRIMARY KEY)")
+    up, down = (first or second for first, second in re.findall(r'execute(?: %q\((.*)\)|\("(.*)"\))', rails))
+    pg.execute("CREATE TABLE issues (id int PRIMARY KEY, secret text)")
     pg.execute(up)
-    assert pg.execute("SELECT rule->>'entity' FROM outbox.rules") == [("issue",)]
+    assert pg.execute("SELECT rule -> 'exclude' FROM outbox.rules") == [(["secret"],)]
     pg.execute(down)
     assert pg.execute("SELECT * FROM outbox.rules") == []
 

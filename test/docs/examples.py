@@ -30,7 +30,7 @@ def test_the_alembic_filter_keeps_autogenerate_from_dropping_our_tables(brokerle
     from sqlalchemy import MetaData, create_engine
 
     hook = {}
-    exec(blocks(section("how-to/frameworks.md", "## Alembic"))[0][1], {}, hook)
+    exec(blocks(section("how-to/frameworks.md", "## Alembic"))[-1][1], {}, hook)
     with create_engine(f"postgresql://postgres@127.0.0.1:{brokerless.port}/postgres").connect() as connection:
         proposals = [compare_metadata(MigrationContext.configure(connection, opts={"include_schemas": True, **more}), MetaData())
                      for more in ({}, hook)]
