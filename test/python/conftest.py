@@ -15,7 +15,7 @@ from harness.django_project import DjangoProject, pip
 
 sys.path.insert(0, str(PACKAGE))
 
-collect_ignore = ["project", "tracker"]     # applications. Django's test runner runs the tests of the first: see django_suite.py
+collect_ignore = ["project", "tracker", "two_apps"]     # applications. django_suite.py runs the tests of the first
 
 TOOLS = ["celery==5.7.0", "gunicorn==27.0.1", "hatchling==1.33.0", "pyyaml==6.0.3", "uvicorn==0.58.0"]
 DRIVERS = {"psycopg2": "psycopg2-binary==2.9.13", "psycopg3": "psycopg[binary,pool]==3.3.11"}

@@ -6,8 +6,8 @@ from django.db import connections
 from django.db.backends.signals import connection_created
 from django.db.models.signals import post_migrate, pre_migrate
 
-from outbox_relay.django import notices, writes
-from outbox_relay.django.checks import check_inheritance
+from outbox_relay.django import history, notices, recording, unmigrated, writes
+from outbox_relay.django.checks import check_rules
 
 
 class OutboxRelayConfig(AppConfig):
@@ -18,9 +18,12 @@ class OutboxRelayConfig(AppConfig):
         connection_created.connect(writes.install)
         for connection in connections.all(initialized_only=True):   # another app may have connected already
             writes.install(connection)
-        pre_migrate.connect(notices.start_printing)
-        post_migrate.connect(notices.stop_printing)
-        checks.register(check_inheritance, checks.Tags.models)
+        history.remember_modules()
+        for receiver in notices.start_printing, recording.add_to_plan, unmigrated.note_tables:
+            pre_migrate.connect(receiver)
+        post_migrate.connect(notices.finish_printing)
+        post_migrate.connect(unmigrated.set_rules)
+        checks.register(check_rules, checks.Tags.models)
         with suppress(ImportError):     # Celery is optional
             from outbox_relay.django import tasks
             tasks.connect()

@@ -1,25 +1,33 @@
-"""A system check for multi-table inheritance, where one object is stored in several tables and a rule sees only one."""
+"""System checks of the rules in the migrations. They work without a database."""
 
-from collections.abc import Iterable, Iterator, Sequence
-from typing import Any
+from collections.abc import Iterator, Sequence
 
 from django.apps import AppConfig, apps
 from django.core import checks
 from django.db import migrations
-from django.db.migrations.loader import MigrationLoader
-from django.db.migrations.operations.base import Operation
 from django.db.models import Model
 
+from outbox_relay.django.history import History, sets_rule
 from outbox_relay.django.operations import Track, Untrack
 
 
-def check_inheritance(app_configs: Sequence[AppConfig] | None = None, **_: object) -> list[checks.CheckMessage]:
+def check_rules(app_configs: Sequence[AppConfig] | None = None, **_: object) -> list[checks.CheckMessage]:
+    try:
+        history = History()
+    except Exception:   # `migrate` reports a broken migration, which must not break every other command
+        return []
+    labels = {app.label for app in app_configs or apps.get_app_configs()}
+    return [*_check_inheritance(history, labels), *_check_order(history, labels)]
+
+
+def _check_inheritance(history: History, labels: set[str]) -> list[checks.CheckMessage]:
+    """With multi-table inheritance, one object is stored in several tables, and a rule sees only one."""
     pairs = [(model, parent) for model in apps.get_models() if not model._meta.proxy
              for parent in model._meta.get_parent_list() if not parent._meta.proxy]
-    tracked = _tracked_models() if pairs else set()     # loading the migrations takes time
-    return [_warning(model, other) for pair in pairs for model, other in (pair, pair[::-1])
+    tracked = _tracked_models(history)
+    return [_inheritance_warning(model, other) for pair in pairs for model, other in (pair, pair[::-1])
             if model._meta.label_lower in tracked and other._meta.label_lower not in tracked
-            and other._meta.managed and _own_fields(other) and (app_configs is None or model._meta.app_config in app_configs)]
+            and other._meta.managed and _own_fields(other) and model._meta.app_label in labels]
 
 
 def _own_fields(model: type[Model]) -> list[str]:
@@ -27,17 +35,18 @@ def _own_fields(model: type[Model]) -> list[str]:
             if not field.primary_key and field not in model._meta.parents.values()]
 
 
-def _warning(model: type[Model], other: type[Model]) -> checks.CheckMessage:
+def _inheritance_warning(model: type[Model], other: type[Model]) -> checks.CheckMessage:
     return checks.Warning(
         f"This model is tracked, but changing a field of {other._meta.label} ({', '.join(_own_fields(other))}) makes no event.",
         hint=f'With multi-table inheritance, each model has its own table. Add Track("{other._meta.label}") to a migration.',
         obj=model, id="outbox_relay.W001")
 
 
-def _tracked_models() -> set[str]:
-    """The labels of the models that are tracked after the last migration. A check must work without a database."""
+def _tracked_models(history: History) -> set[str]:
+    """The labels of the models that are tracked after the last migration."""
     tracked: set[str] = set()
-    for app_label, operation in _all_operations():
+    for migration, operation in history.operations():
+        app_label = migration.app_label
         if isinstance(operation, Track):
             tracked.add(operation.label(app_label))
         elif isinstance(operation, Untrack):
@@ -50,16 +59,34 @@ def _tracked_models() -> set[str]:
     return tracked
 
 
-def _all_operations() -> Iterator[tuple[str, Operation]]:
-    try:
-        graph = MigrationLoader(None, ignore_no_migrations=True).graph
-    except Exception:   # `migrate` reports a broken migration, which must not break every other command
-        return
-    for key in dict.fromkeys(key for leaf in graph.leaf_nodes() for key in graph.forwards_plan(leaf)):
-        yield from ((key[0], operation) for operation in _flattened(graph.nodes[key].operations))
+def _check_order(history: History, labels: set[str]) -> Iterator[checks.CheckMessage]:
+    """A rule names columns, so its meaning depends on which changes of its tables come before it.
+
+    Production has run the migrations in the order in which they were written. A new database follows only their dependencies.
+    """
+    changes = [(migration, sets_rule(operation), history.changed_by(migration.app_label, operation), operation)
+               for migration, operation in history.operations()]
+    graph = history.loader.graph
+    for migration in history.migrations:
+        rules = [(tables, operation) for own, is_rule, tables, operation in changes if own is migration and is_rule]
+        if not rules:
+            continue
+        tracked = {name for tables, _ in rules for name in tables}
+        used = tracked.union(*(history.named_by(operation) for _, operation in rules))
+        key = (migration.app_label, migration.name)
+        ordered = {*graph.forwards_plan(key), *graph.backwards_plan(key)}
+        unordered: dict[str, list[str]] = {}
+        for other, is_rule, tables, _ in changes:
+            if tables & (tracked if is_rule else used) and (other.app_label, other.name) not in ordered:
+                unordered.setdefault(other.app_label, []).append(other.name)
+        yield from (_order_warning(migration, app_label, names) for app_label, names in unordered.items()
+                    if labels & {app_label, migration.app_label})
 
 
-def _flattened(operations: Iterable[Any]) -> Iterator[Operation]:
-    for operation in operations:
-        yield operation
-        yield from _flattened(getattr(operation, "database_operations", ()))    # of SeparateDatabaseAndState
+def _order_warning(migration: migrations.Migration, app_label: str, names: list[str]) -> checks.CheckMessage:
+    return checks.Warning(
+        f"This migration sets a rule, and {app_label}.{names[0]} changes a table of that rule. They can run in either order, "
+        "so a new database may fail to migrate, or publish a column that the rule hides.",
+        hint=f'If the rule is older, add run_before = [("{app_label}", "{names[0]}")] to {migration}. Otherwise add the last '
+             f'migration that preceded the rule to its dependencies, such as ("{app_label}", "{names[-1]}").',
+        obj=str(migration), id="outbox_relay.W002")

@@ -10,7 +10,7 @@ from typing import TextIO
 
 from django.db import connections
 
-from outbox_relay.django import driver
+from outbox_relay.django import driver, recording
 
 _printing: dict[str, ExitStack] = {}     # by database alias
 
@@ -20,7 +20,7 @@ def start_printing(using: str, verbosity: int, stdout: TextIO | None = None, **_
         # The cursor stands after "Applying ...".
         (stdout or sys.stdout).write("\n" + textwrap.indent(notice, "    "))
 
-    stop_printing(using)    # the signal comes once per app, and a failed run sends no post_migrate
+    _stop_printing(using)   # the signal comes once per app, and a failed run sends no post_migrate
     connection = connections[using]
     if connection.vendor == "postgresql" and verbosity > 0:
         connection.ensure_connection()
@@ -28,6 +28,13 @@ def start_printing(using: str, verbosity: int, stdout: TextIO | None = None, **_
         _printing[using].enter_context(driver.forwarding_notices(connection, show))
 
 
-def stop_printing(using: str, **_: object) -> None:
+def finish_printing(using: str, **_: object) -> None:
+    """The SQL edition warns only writers of a column that it leaves out, and Django would discard those warnings."""
+    if using in _printing:
+        recording.call_sql_edition(connections[using], "warn_of_rules")
+    _stop_printing(using)
+
+
+def _stop_printing(using: str) -> None:
     if using in _printing:
         _printing.pop(using).close()

@@ -68,7 +68,7 @@ BEGIN
     END IF;
     PERFORM set_config(flag, warning, true);
     RAISE WARNING 'rule of table % could not follow a migration', target USING DETAIL = warning,
-        HINT = 'Check it in outbox.rules, and set it again with outbox.track().';
+        HINT = 'Check it in outbox.rules, and set it again with outbox.track(), or with Track in a new Django migration.';
 END $$;
 
 -- PL/pgSQL initializes the expression of an assignment once per transaction, and those of an INSERT for each row.

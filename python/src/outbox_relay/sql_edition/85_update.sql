@@ -46,3 +46,44 @@ BEGIN
     END LOOP;
 END $$;
 
+-- Whether a column was added, dropped, renamed or retyped. This costs a fraction of columns_of().
+CREATE OR REPLACE FUNCTION outbox.has_other_columns(target regclass, t outbox.tracking) RETURNS boolean LANGUAGE sql STABLE
+RETURN ARRAY(SELECT (number, name, type)::text FROM unnest(t.columns))
+    <> ARRAY(SELECT (attnum, attname, atttypid)::text FROM pg_attribute
+              WHERE attrelid = target AND attnum > 0 AND NOT attisdropped AND attgenerated <> 'v' ORDER BY attnum);
+
+-- The Django package calls this at the end of each migration. It does what the next write would do, so that a rule does not
+-- depend on whether a row was written between two migrations. A table that has no key is left for a later migration to repair.
+CREATE OR REPLACE FUNCTION outbox.record_migration() RETURNS void
+    LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET jit = off SET quote_all_identifiers = off AS $$
+DECLARE
+    tracked record;
+BEGIN
+    FOR tracked IN SELECT * FROM outbox.row_triggers() WHERE outbox.has_other_columns(target, outbox.stored_tracking(function)) LOOP
+        BEGIN
+            EXECUTE format('LOCK TABLE ONLY %s IN ROW EXCLUSIVE MODE NOWAIT', tracked.target);
+            IF (outbox.tracking_of(tracked.target)).rule -> 'entity_id' <> 'null'
+               AND pg_try_advisory_xact_lock(outbox.lock_key(tracked.function)) THEN
+                PERFORM outbox.try_to_rewrite(tracked.target, tracked.function);
+            END IF;
+        EXCEPTION WHEN lock_not_available OR insufficient_privilege OR undefined_table THEN
+            NULL;       -- another session is migrating the table, or the installer has no rights on it
+        END;
+    END LOOP;
+END $$;
+
+-- Gives the warnings that writers would get. The Django package calls this after the last migration.
+CREATE OR REPLACE FUNCTION outbox.warn_of_rules() RETURNS void
+    LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET jit = off SET quote_all_identifiers = off AS $$
+DECLARE
+    tracked record;
+BEGIN
+    FOR tracked IN SELECT target, outbox.tracking_of(target) AS t FROM outbox.row_triggers()
+                    WHERE outbox.is_visible(target) ORDER BY target LOOP
+        IF tracked.t IS NULL THEN
+            PERFORM outbox.report_lost_rule(tracked.target, is_error => false);
+        END IF;
+        PERFORM outbox.warn_of_guess(tracked.target, (tracked.t).warning);
+    END LOOP;
+END $$;
+

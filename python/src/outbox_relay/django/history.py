@@ -1,0 +1,126 @@
+"""Reads the project's migrations, without a database and without building their models, which would take long."""
+
+import json
+import re
+from collections.abc import Iterable, Iterator
+from typing import Any
+
+from django.apps import apps
+from django.conf import settings
+from django.db import migrations
+from django.db.migrations.loader import MigrationLoader
+from django.db.migrations.operations.base import Operation
+
+from outbox_relay.django.operations import Track, Untrack
+
+RULE_CALL = re.compile(r"\boutbox\.(track|alter_rule|untrack)\s*\(", re.IGNORECASE)
+
+_FIELD_CHANGES = (migrations.AddField, migrations.AlterField, migrations.RemoveField, migrations.RenameField)
+_MODEL_CHANGES = (migrations.CreateModel, migrations.DeleteModel, migrations.RenameModel, migrations.AlterModelTable,
+                  migrations.AlterOrderWithRespectTo)
+_KEYS_WITH_TABLES = ("lists", "condition", "enrich", "data_query", "previous_query")
+
+# The values of MIGRATION_MODULES at the start. A test runner replaces that setting to turn the migrations off.
+_modules: dict[str, str] = {}
+
+
+def remember_modules() -> None:
+    _modules.update({app.label: settings.MIGRATION_MODULES[app.label] for app in apps.get_app_configs()
+                     if app.label in settings.MIGRATION_MODULES})
+
+
+def is_turned_off(app_label: str) -> bool:
+    return MigrationLoader.migrations_module(app_label)[0] is None
+
+
+class _LoaderOfAll(MigrationLoader):
+    @classmethod
+    def migrations_module(cls, app_label: str) -> Any:
+        if not is_turned_off(app_label):
+            return super().migrations_module(app_label)
+        return _modules.get(app_label) or f"{apps.get_app_config(app_label).name}.migrations", False
+
+
+def flattened(operations: Iterable[Any], inner: Iterable[str] = ("database_operations",)) -> Iterator[Operation]:
+    """The operations, and those inside them, as in SeparateDatabaseAndState."""
+    for operation in operations:
+        yield operation
+        for attribute in inner:
+            yield from flattened(getattr(operation, attribute, ()), inner)
+
+
+def sql_of(operation: Operation) -> str:
+    if not isinstance(operation, migrations.RunSQL):
+        return ""
+    items = operation.sql if isinstance(operation.sql, (list, tuple)) else [operation.sql]
+    return "\n".join(map(str, items))
+
+
+def sets_rule(operation: Operation) -> bool:
+    return isinstance(operation, (Track, Untrack)) or bool(RULE_CALL.search(sql_of(operation)))
+
+
+def mentions(text: str, table: str) -> bool:
+    return table.lower() in text.lower() and bool(re.search(rf"(?<!\w){re.escape(table)}(?!\w)", text, re.IGNORECASE))
+
+
+def text_with_tables(operation: Operation) -> str:
+    """The part of an operation that can name tables: its SQL, or the lists and the SQL of its rule."""
+    if isinstance(operation, Track) and operation.rule:
+        return json.dumps([operation.rule.get(key) for key in _KEYS_WITH_TABLES], ensure_ascii=False).replace("\\n", " ")
+    return sql_of(operation)
+
+
+def _names_of(app_label: str, operation: Any) -> set[str]:
+    """The default table name of each model that an operation changes, and its db_table."""
+    if isinstance(operation, _FIELD_CHANGES):
+        return {f"{app_label}_{operation.model_name_lower}"}
+    if isinstance(operation, migrations.RenameModel):
+        return {f"{app_label}_{operation.old_name_lower}", f"{app_label}_{operation.new_name_lower}"}
+    if isinstance(operation, _MODEL_CHANGES):
+        table = getattr(operation, "table", None) or getattr(operation, "options", {}).get("db_table")
+        return {f"{app_label}_{operation.name_lower}"} | ({table} if table else set())
+    return set()
+
+
+class History:
+    """All migrations in one valid order.
+
+    A table is identified by the set of all names that it ever has, because another order can put a rename on either side of a
+    rule. Two tables that have one name at different times thus count as one.
+    """
+
+    def __init__(self, includes_turned_off: bool = False) -> None:
+        self.loader = (_LoaderOfAll if includes_turned_off else MigrationLoader)(None, ignore_no_migrations=True)
+        graph = self.loader.graph
+        keys = dict.fromkeys(key for leaf in graph.leaf_nodes() for key in graph.forwards_plan(leaf))
+        self.migrations: list[migrations.Migration] = [graph.nodes[key] for key in keys]
+        self._tables: dict[str, frozenset[str]] = {}
+        for migration in self.migrations:
+            for operation in flattened(migration.operations, ("database_operations", "state_operations")):
+                names = frozenset(self._aliases(_names_of(migration.app_label, operation)))
+                self._tables.update(dict.fromkeys(names, names))
+
+    def operations(self) -> Iterator[tuple[migrations.Migration, Operation]]:
+        return ((migration, operation) for migration in self.migrations for operation in flattened(migration.operations))
+
+    def changed_by(self, app_label: str, operation: Operation) -> set[str]:
+        """The names of the tables whose name, columns or rule the operation may change."""
+        if isinstance(operation, (Track, Untrack)):
+            return self.names_of_model(operation.label(app_label))
+        if sets_rule(operation) or re.search(r"\b(ALTER|DROP)\s+TABLE\b", sql_of(operation), re.IGNORECASE):
+            return self.named_by(operation)
+        return self._aliases(_names_of(app_label, operation))
+
+    def names_of_model(self, label: str) -> set[str]:
+        """A many-to-many table, such as Issue_tags, changes with the model that has its field, and so gets its names too."""
+        name = label.replace(".", "_")
+        owners = [] if name in self._tables else [owner for owner in self._tables if name.startswith(f"{owner}_")]
+        return self._aliases([name, *owners])
+
+    def named_by(self, operation: Operation) -> set[str]:
+        text = text_with_tables(operation)
+        return self._aliases(name for name in self._tables if mentions(text, name))
+
+    def _aliases(self, names: Iterable[str]) -> set[str]:
+        return {alias for name in names for alias in self._tables.get(name, [name])}
