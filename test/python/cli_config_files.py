@@ -16,10 +16,13 @@ webhooks:   # comment
     workspace_id: 007
     ca: |
       é😀
+      ```
+      // a:\xa0b
   1.0: {<<: *shared, workspace_id: 2027-01-01}
   1.10: {mirror: True, max_rate: 0.5}
 """
-MEANT = {"webhooks": {"no": {"workspace_id": "007", "ca": "é😀\n"}, "1.0": {"workspace_id": "2027-01-01", "ca": "é😀\n"},
+CA = "é😀\n```\n// a:\xa0b\n"
+MEANT = {"webhooks": {"no": {"workspace_id": "007", "ca": CA}, "1.0": {"workspace_id": "2027-01-01", "ca": CA},
                       "1.10": {"mirror": True, "max_rate": 0.5}}}
 MISTAKES = {
     "line 2, column 1: YAML allows no tab": "a:\n\tsecret: hunter2",
@@ -33,6 +36,16 @@ MISTAKES = {
     "UTF-16 without": "a: b".encode("utf-16-le"),
     "line 2: invisible character U+00A0": "a:\n\xa0\xa0b: c",
     "line 2: invisible character U+FEFF": "a: b\n\ufeffc: d",
+    "line 1: neither JSON nor YAML has such comments": '// hunter2\n{"a": 1}',
+    "line 2: neither JSON nor YAML has such comments": '\n/* hunter2\n */{"a":1}',
+    "line 3: neither JSON nor YAML has such comments": "a:\n b: https://hunter2\n // c\n d: 1",
+    "line 1: this is a Markdown code fence": '```json\n{"a": "hunter2"}\n```\n',
+    "line 2: this is a Markdown code fence": "Save this:\n```yaml\na: hunter2\n```\nThat is all.",
+    "line 2: invisible character U+202F": "a:\n b:\u202fhunter2\n c: 1",
+    "line 3: invisible character U+00A0": "a:\n b:\n  url:\xa0hunter2",
+    "line 1: invisible character U+00A0": '{"a":\xa0"hunter2"}',
+    "line 1: invisible character U+200B": "a: hunter2\u200b",
+    "line 1: invisible character U+3000": "a\u3000: hunter2",
     "typographic quotes": "a: “hunter2”",
     "line 1, column 9: this value has different meanings": "paused: no",
     "quoted scalar from line 1": 'a: "hunter2\nb: c',
@@ -81,6 +94,7 @@ def test_a_mistake_is_named_without_its_value_before_connecting(command, tmp_pat
 
 
 def test_any_text_is_read_as_it_was_written():
-    pieces = ["", "nO", "tRue", "~", "1", "1.0", "e3", "<<", "$", "${A}", " ", "\n", "\r", "\t", ": ", "#", "*", "\x85", "“", "---"]
+    pieces = ["", "nO", "tRue", "~", "1", "1.0", "e3", "<<", "$", "${A}", " ", "\n", "\r", "\t", ": ", "#", "*", "\x85", "“", "---",
+              "\xa0", "```", "//"]
     texts = {"schemas": {first + second: first + second for first in pieces for second in pieces}}
     assert Document(yaml_format.load(yaml_format.dump(escape_variables(texts)))).content == texts

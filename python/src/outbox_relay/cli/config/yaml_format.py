@@ -17,6 +17,10 @@ CONSTANTS = {"": None, "~": None, "null": None, "true": True, "false": False}
 NUMBER = re.compile(r"-?(0|[1-9][0-9]*)(\.[0-9]+([eE][-+]?[0-9]+)?)?")
 # YAML 1.1 and 1.2 disagree on these. As text, `paused: no` would pause a destination, with the reason "no".
 AMBIGUOUS = re.compile(r"yes|no|on|off|-?[0-9]+e[-+]?[0-9]+", re.IGNORECASE)
+# Spaces that come along with text from the web or a word processor. To YAML they are letters.
+OTHER_SPACE = r"[\xa0\u2000-\u200b\u202f\u2060\u3000]"
+# In text without quotes, such a space was meant as a separator if it stands at either end, or after a colon or a dash.
+MISPLACED_SPACE = re.compile(rf"(?:^-?|:){OTHER_SPACE}|{OTHER_SPACE}$")
 # Controls, the further line breaks of YAML 1.1, a byte order mark from joined files, and indentation that was copied from the web.
 STRAY = re.compile(r"[\x00-\x08\x0b-\x1f\x7f-\x9f\u2028\u2029\ufeff\ufffe\uffff]|^ *[\xa0\u200b\u3000]", re.MULTILINE)
 
@@ -25,7 +29,17 @@ def mistake_at(mark: Any, message: str, *hints: str) -> Mistake:
     return Mistake(f"line {mark.line + 1}, column {mark.column + 1}: {message}", *hints)
 
 
+def invisible_character(line: int, character: str) -> Mistake:
+    return Mistake(f"line {line}: invisible character U+{ord(character):04X}", "Remove it, or replace it with a space.")
+
+
+def check_spaces(event: Any) -> None:
+    if not event.style and (found := MISPLACED_SPACE.search(event.value)):
+        raise invisible_character(event.start_mark.line + 1, found[0][-1])
+
+
 def scalar(event: Any) -> object:
+    check_spaces(event)
     if event.style or event.tag:
         return event.value
     if AMBIGUOUS.fullmatch(event.value):
@@ -94,6 +108,7 @@ class Builder:
         while not isinstance(key := next(self._events), yaml.MappingEndEvent):
             if not isinstance(key, yaml.ScalarEvent):
                 raise mistake_at(key.start_mark, "a key must be text", "Quote text that begins with {, [ or *.")
+            check_spaces(key)
             event = next(self._events)
             # As null, a forgotten value would remove a filter. In {secret:abc}, later errors would name the secret as a key.
             if event.start_mark.index == event.end_mark.index and isinstance(event, yaml.ScalarEvent):
@@ -132,8 +147,7 @@ def syntax_mistake(error: Any, text: str) -> Mistake:
 
 def load(text: str) -> object:
     if stray := STRAY.search(text):
-        line = text.count("\n", 0, stray.start()) + 1
-        raise Mistake(f"line {line}: invisible character U+{ord(stray[0][-1]):04X}", "Remove it, or replace it with a space.")
+        raise invisible_character(text.count("\n", 0, stray.start()) + 1, stray[0][-1])
     try:
         return Builder(text).document()
     except yaml.MarkedYAMLError as error:
