@@ -13,8 +13,8 @@ PAGE = Path(__file__).resolve().parents[2] / "docs" / "reference/platforms.md"
 
 # The closing line of test/run counts its parts, so it also covers a part that did not compile. An interrupted run has none.
 ALL_PARTS_PASSED = re.compile(r"^== \d+ passed, 0 failed in \d+ s ==$", re.MULTILINE)
-# The closing lines of pytest, GoogleTest, pg_regress and pg_prove.
-TESTS_RAN = re.compile(r"\d passed\b.* in [\d.]+s|\[  PASSED  \] [1-9]|All \d+ tests passed|Files=\d+, Tests=[1-9]")
+# The closing lines of pytest, the unit tests, pg_regress and pg_prove.
+TESTS_RAN = re.compile(r"\d passed\b.* in [\d.]+s|[1-9]\d* tests passed|Files=\d+, Tests=[1-9]")
 
 
 def write_row(page, release, cells):

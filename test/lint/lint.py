@@ -9,7 +9,6 @@ import sys
 import tempfile
 from collections import defaultdict
 from concurrent.futures import ThreadPoolExecutor
-from functools import cache
 from pathlib import Path
 
 from harness import build, node
@@ -19,7 +18,7 @@ FOLDERS = (".ci", "bench", "container", "debian", "demo", "docs", "examples", "m
 
 # The static analyzer follows the paths of a function until it has this many states. With its default of 225,000, it takes
 # as long as all other checks together. `bash test/run lint --depth=long` keeps the default.
-ANALYZER_LIMIT = [] if "long" in sys.argv[-1].split(",") else ["-Xclang", "-analyzer-config", "-Xclang", "max-nodes=40000"]
+ANALYZER_LIMIT = ["-Xclang", "-analyzer-config", "-Xclang", "max-nodes=40000"]
 
 
 def new_files() -> list[str]:
@@ -34,11 +33,10 @@ def check(command: list[str], files: list[str]) -> bool:
     return not files or subprocess.run([*command, *files], check=False).returncode == 0
 
 
-@cache
 def compiler_flags() -> list[str]:
     return ["-xc++", "-std=c++20", "-w", "-Wno-register", "-D_GNU_SOURCE", "-Isrc", "-Itest/unit",
             "-isystem", build.ask(build.system_pg_config(), "includedir-server"),
-            "-isystem", build.ask(build.system_pg_config(), "includedir"), *ANALYZER_LIMIT]
+            "-isystem", build.ask(build.system_pg_config(), "includedir")]
 
 
 def write_unit(directory: str, files: list[str]) -> str:
@@ -56,15 +54,15 @@ def units_of(sources: list[str]) -> list[list[str]]:
     return sorted(units.values(), key=len, reverse=True)
 
 
-def tidy(files: list[str], header_filter: str) -> bool:
+def tidy(files: list[str], header_filter: str, flags: list[str]) -> bool:
     """A pass is remembered until the files, their headers or the checks change."""
     paths = [".clang-tidy", *with_headers(files)]
-    inputs = b"".join(Path(path).read_bytes() for path in paths) + " ".join(compiler_flags()).encode()
+    inputs = b"".join(Path(path).read_bytes() for path in paths) + " ".join(flags).encode()
     stamp = build.directory().parent / "tidy" / hashlib.sha256(inputs).hexdigest()
     with tempfile.TemporaryDirectory() as directory:
         unit = write_unit(directory, files) if len(files) > 1 else files[0]
         command = ["clang-tidy", "--quiet", "--config-file=.clang-tidy", f"--header-filter={header_filter}", unit, "--"]
-        if not stamp.exists() and check(command, compiler_flags()):
+        if not stamp.exists() and check(command, flags):
             stamp.parent.mkdir(exist_ok=True)
             stamp.touch()
     return stamp.exists()
@@ -90,7 +88,7 @@ def check_workflows() -> bool:
     return not program or check([program], [str(path) for path in Path(".github/workflows").iterdir()])
 
 
-def main() -> int:
+def main(depths: str = "") -> int:
     os.chdir(build.SOURCE)
     files = new_files()
     python = [file for file in files if file.endswith(".py")]
@@ -107,11 +105,13 @@ def main() -> int:
                          [file for file in python if not file.startswith("test/") and not file.endswith("/tests.py")]))
     results.append(check_javascript([file for file in files if file.endswith(".js")]))
     results.append(check_workflows())
+    flags = compiler_flags() + ([] if "long" in depths.split(",") else ANALYZER_LIMIT)
+    units = units_of(sources) + [[header] for header in lone_headers]
     with ThreadPoolExecutor(os.cpu_count()) as pool:
-        results += pool.map(lambda unit: tidy(unit, "|".join(headers + unit)), units_of(sources) + [[h] for h in lone_headers])
+        results += pool.map(lambda unit: tidy(unit, "|".join(headers + unit), flags), units)
     print(f"Linted {len(sources) + len(headers)} C++, {len(python)} Python and {len(shell)} shell files")
     return 0 if all(results) else 1
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    sys.exit(main(*sys.argv[1:]))
