@@ -23,7 +23,7 @@ WIDE_STATEMENTS = {"Insert": "INSERT INTO wide (id) SELECT generate_series(1, %s
 
 
 def instructions(pg: Postgres, trigger: str) -> dict[str, float]:
-    totals = {}
+    totals: dict[str, float] = {}
     for case, (columns, transactions, rows) in CASES.items():
         create_item(pg, None)
         pg.execute(f"{columns}; {trigger}")

@@ -1,6 +1,8 @@
 """Custom events."""
 
 import json
+import logging
+import re
 from collections.abc import Iterable, Mapping
 from datetime import datetime, timedelta
 from uuid import UUID
@@ -18,6 +20,9 @@ _EVENT = f"""
     initiator_type => nullif(current_setting('{TYPE_SETTING}', true), '')"""
 _EMIT = f"SELECT outbox.emit({_EVENT}, event_id => %s::uuid)::text"
 _SCHEDULE = f"SELECT outbox.schedule(%s, %s::timestamptz, {_EVENT}, max_wait => %s::interval)"
+_ENCODED = re.compile(r'\s*(\[\s*)?\{\s*["}]')
+
+logger = logging.getLogger(__name__)
 
 
 def emit(event_type: str, payload: object, *, entity_type: str | None = None, entity_id: Identifier | None = None,
@@ -29,8 +34,8 @@ def emit(event_type: str, payload: object, *, entity_type: str | None = None, en
     The event commits or rolls back with the current transaction of the database `using`. The payload may contain
     whatever DjangoJSONEncoder accepts, such as dates, decimals and UUIDs.
     """
-    arguments = [event_type, _json(payload), entity_type, entity_id, ordering_key, workspace_id, project_id, schema_version,
-                 None if headers is None else _json(dict(headers)), event_id]
+    arguments = [event_type, _payload(event_type, payload), entity_type, entity_id, ordering_key, workspace_id, project_id,
+                 schema_version, None if headers is None else _json(dict(headers)), event_id]
     with connections[using].cursor() as cursor:
         cursor.execute(_EMIT, _texts(arguments))
         return UUID(cursor.fetchone()[0])
@@ -48,8 +53,8 @@ def schedule(key: Identifier, deliver_at: datetime, event_type: str, payload: ob
         raise TypeError(f"deliver_at must be a datetime, not {type(deliver_at).__name__}.")
     if settings.USE_TZ and timezone.is_naive(deliver_at):
         raise ValueError("deliver_at has no time zone. Use django.utils.timezone.now() or make_aware().")
-    arguments = [event_type, _json(payload), entity_type, entity_id, ordering_key, workspace_id, project_id, schema_version,
-                 None if headers is None else _json(dict(headers))]
+    arguments = [event_type, _payload(event_type, payload), entity_type, entity_id, ordering_key, workspace_id, project_id,
+                 schema_version, None if headers is None else _json(dict(headers))]
     with connections[using].cursor() as cursor:
         cursor.execute(_SCHEDULE, [*_texts([key]), deliver_at, *_texts(arguments), max_wait])
         due: datetime = cursor.fetchone()[0]
@@ -65,6 +70,13 @@ def unschedule(key: Identifier, *, using: str = DEFAULT_DB_ALIAS) -> bool:
 
 def _texts(arguments: Iterable[object]) -> list[str | None]:
     return [None if argument is None else str(argument) for argument in arguments]
+
+
+def _payload(event_type: str, payload: object) -> str:
+    # The database warns of this too, but Django discards its warnings.
+    if isinstance(payload, str) and _ENCODED.match(payload) and payload.rstrip().endswith(("}", "]")):
+        logger.warning("The payload of event %r is a string that contains JSON. Pass the object, without json.dumps().", event_type)
+    return _json(payload)
 
 
 def _json(value: object) -> str:

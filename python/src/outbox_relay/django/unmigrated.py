@@ -95,7 +95,7 @@ def _set_up(connection: BaseDatabaseWrapper, app_label: str, operation: Any) -> 
                 driver.run(connection, statement)
 
 
-def _statements(connection: BaseDatabaseWrapper, change: Callable[[Any], None]) -> Iterator[str]:
+def _statements(connection: BaseDatabaseWrapper, change: Callable[[Any], object]) -> Iterator[str]:
     """The SQL of a change, without running it. Foreign keys get statements of their own."""
     with connection.schema_editor(collect_sql=True, atomic=False) as editor:
         editor.sql_create_column_inline_fk = None

@@ -34,6 +34,13 @@ class ScheduleTests(TestCase):
 class EmitTests(TestCase):
     databases = {"default", "other"}
 
+    def test_a_payload_that_is_encoded_already_gets_a_warning(self):
+        with captured_events() as events, self.assertLogs("outbox_relay", "WARNING") as logs:
+            emit("encoded", '{"a": 1}')
+            emit("plain", "{name}")
+        self.assertEqual([event.payload for event in events], ['{"a": 1}', "{name}"])
+        self.assertEqual([record.args for record in logs.records], [("encoded",)])
+
     def test_every_argument_reaches_the_event(self):
         with captured_events() as events, initiator(7, "SYSTEM.BILLING"):
             event_id = emit("invoice.sent", {"due": date(2025, 1, 15), "total": Decimal("1.50"), "note": "100% 'paid'"},
