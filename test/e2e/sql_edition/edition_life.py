@@ -1,5 +1,6 @@
 """Installing and updating the SQL edition, what it refuses, pulling it, and the switch to the extension."""
 
+import re
 import subprocess
 import sys
 from concurrent.futures import ThreadPoolExecutor
@@ -22,7 +23,9 @@ def pg(make_server):
 
 
 @pytest.mark.core
-def test_the_command_prints_the_script():
+def test_both_commands_of_the_manual_print_the_script():
+    (cat,) = re.findall(r"^(cat .*) > outbox.sql$", section("how-to/managed.md", "## Capture changes at the source"), re.MULTILINE)
+    assert subprocess.check_output(cat, shell=True, cwd=build.SOURCE, text=True) == SCRIPT
     command = [sys.executable, "-m", "outbox_relay.cli", "sql-edition"]
     assert subprocess.check_output(command, cwd=build.SOURCE / "python/src", text=True) == SCRIPT
 

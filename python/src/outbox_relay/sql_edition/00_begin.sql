@@ -3,7 +3,7 @@
 --
 -- Run this script as the owner of the database. Run it again to update; rules, events and grants stay.
 --
--- The script is the files of python/src/outbox_relay/sql_edition, joined in name order. They form one statement, so that it
+-- The script is the files of sql/edition, joined in name order. They form one statement, so that it
 -- is atomic with any client, also with one that continues after an error.
 --
 -- The public functions and the trigger functions set a safe search_path. All others inherit it, and are granted to nobody.
