@@ -135,7 +135,7 @@ END $$;
 -- two ends of the string are examined, and a transaction gets one warning.
 CREATE OR REPLACE FUNCTION outbox.warn_of_encoded_payload(event_type text, string text) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
-    IF string ~ '^\s*(\[\s*)?[{]\s*["}]' AND string ~ '[]}]\s*$'
+    IF string ~ '^[[:space:]]*([[][[:space:]]*)?[{][[:space:]]*["}]' AND string ~ '[]}][[:space:]]*$'
        AND current_setting('outbox.warned_of_payload', true) IS DISTINCT FROM 'on' THEN
         PERFORM set_config('outbox.warned_of_payload', 'on', true);
         RAISE WARNING 'payload of event "%" is a string that contains JSON', event_type USING

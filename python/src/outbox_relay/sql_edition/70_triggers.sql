@@ -96,7 +96,7 @@ DECLARE
     statements jsonb;
 BEGIN
     IF TG_OP = 'TRUNCATE' THEN
-        PERFORM 'Tracking:%3$s';
+        PERFORM E'Tracking:%3$s';
         PERFORM outbox.capture_truncate(TG_RELID, %2$L);
         RETURN NULL;
     ELSIF TG_RELID <> %1$L AND (pg_partition_root(TG_RELID) = pg_partition_root(%1$L)) IS NOT TRUE THEN     -- restored
