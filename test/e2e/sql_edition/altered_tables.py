@@ -213,3 +213,43 @@ def test_a_flag_or_a_time_is_no_secret(ann):
     ann.execute("CREATE DOMAIN flag AS boolean; CREATE TABLE t (id serial PRIMARY KEY, is_secret flag); SELECT outbox.track('t')")
     migrate(ann, "t", ["ADD has_password boolean", "ADD last_token timestamptz[]"])
     assert (published(ann, "t"), warnings) == ("id is_secret has_password last_token", [])
+
+
+@pytest.mark.parametrize("write, events", [
+    ("UPDATE t SET n = NULL", [{"data": {"id": 1, "n": None}, "previous_attributes": {"n": "default"}}]),
+    ("UPDATE t SET id = id", []),
+    ("DELETE FROM t", [{"data": {"id": 1, "n": "default"}, "previous_attributes": {}}])], ids=["update", "no change", "delete"])
+def test_the_first_write_sees_the_default_of_a_column_that_the_stored_row_lacks(ann, write, events):
+    ann.execute("CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (1); SELECT outbox.track('t')")
+    ann.execute(f"ALTER TABLE t ADD n text DEFAULT 'default'; {write}")
+    assert take(ann, "payload") == events
+
+
+def test_an_excluded_key_gets_a_warning_unless_the_rule_names_it(ann):
+    warnings = warnings_of(ann)
+    ann.execute(f"CREATE TABLE t (key text PRIMARY KEY, n int); {call('track', 't', {'exclude': 'key', 'entity_id': 'key'})}")
+    assert warnings == []
+    ann.execute(call("track", "t", {"exclude": "key"}))
+    assert warnings == ['events of table public.t have the excluded column "key" as their entity_id']
+
+
+def test_recording_each_migration_hides_a_renamed_copy_and_waits_for_a_replaced_key(ann):
+    create(ann, "t", {"exclude": ["secret"], "entity_id": "a", "ordering_key": "z"})
+    for steps in (["ADD tmp text DEFAULT 'SECRET'"], ["DROP secret", "RENAME tmp TO secret_text"], ["DROP a, DROP z"],
+                  ["ADD a text DEFAULT 'a2', ADD z text DEFAULT 'z2'"]):
+        migrate(ann, "t", steps)
+        ann.execute("SELECT outbox.record_migration()")
+    ann.execute("INSERT INTO t DEFAULT VALUES")
+    (event,) = take(ann, "json_build_array(entity_id, ordering_key, payload -> 'data')")
+    assert event == ["a2", "z2", {"id": 1, "a": "a2", "z": "z2"}]
+
+
+def test_the_warnings_after_a_migration_wait_for_no_table(pg, ann):
+    warnings = warnings_of(ann)
+    for table in "locked", "t":
+        create(ann, table)
+        migrate(ann, table, ["ADD password text"])
+    with pg.connect(user="ann", autocommit=False) as other:
+        other.execute("LOCK locked")
+        ann.execute("SELECT outbox.record_migration(), outbox.warn_of_rules()")
+    assert warnings == ["rule of table public.t could not follow a migration"]

@@ -155,6 +155,10 @@ DECLARE
     cleared CONSTANT outbox.table_column[] := ARRAY(SELECT c FROM unnest(columns) AS c WHERE name <> ALL (suspects));
     current_names CONSTANT jsonb := outbox.current_names(was.columns, cleared, is_copy);
     added CONSTANT text[] := outbox.without(names, suspects || ARRAY(SELECT value FROM jsonb_each_text(current_names)));
+    -- A column that is newer than the rule may have been added under a temporary name.
+    renamed_new CONSTANT text[] := ARRAY(SELECT name FROM unnest(columns) JOIN jsonb_each_text(current_names) ON value = name
+                                          WHERE key <> name AND mark IS NULL
+                                            AND EXISTS (SELECT FROM unnest(columns) WHERE mark IS NOT NULL));
     hidden_names CONSTANT text[] := outbox.names_in(was.rule -> 'exclude') || was.vacated_names;
 BEGIN
     tracking.table_identity := outbox.identity_of(target);
@@ -166,7 +170,7 @@ BEGIN
     IF tracking.rule -> 'columns' = 'null' THEN
         tracking.rule := outbox.hiding(tracking.rule, ARRAY(
             SELECT name FROM unnest(names) AS name WHERE name = ANY (hidden_names) AND outbox.is_published(tracking.rule, name)));
-        tracking := outbox.without_new_secrets(tracking, target, added);
+        tracking := outbox.without_new_secrets(tracking, target, added || renamed_new);
     END IF;
     IF is_copy THEN
         tracking := outbox.without_suspects(tracking, was, suspects);

@@ -151,10 +151,12 @@ RETURN CASE
     ELSE outbox.type_sql(t.rule, operation) END;
 
 -- The FROM items for the rows that EXECUTE gets as parameters. With ($1).column instead, the planner would copy the whole row
--- for each column.
+-- for each column. A function in FROM, such as unnest(), would return null for a default that is newer than the stored row.
 CREATE OR REPLACE FUNCTION outbox.rows_sql(operation text) RETURNS text LANGUAGE sql STABLE
-RETURN concat_ws(', ', CASE WHEN operation <> 'INSERT' THEN 'coalesce($1) AS old_row' END,
-                       CASE WHEN operation <> 'DELETE' THEN 'coalesce($2) AS new_row' END);
+RETURN (SELECT string_agg(format('(SELECT (whole).* FROM (SELECT %s AS whole OFFSET 0) AS given OFFSET 0) AS %s',
+                                 parameter, name), ', ')
+          FROM (VALUES ('$1', 'old_row', 'INSERT'), ('$2', 'new_row', 'DELETE')) AS r (parameter, name, absent_in)
+         WHERE operation <> absent_in);
 
 -- "first_values" is the SQL for id, event_id and event_type.
 CREATE OR REPLACE FUNCTION outbox.insert_sql(operation text, old_row text, new_row text, first_values text, t outbox.tracking)

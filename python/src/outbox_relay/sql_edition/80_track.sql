@@ -86,6 +86,17 @@ BEGIN
     END IF;
 END $$;
 
+-- The key of a table of sessions, for one, is a secret. A caller who names it in "entity_id" knows that events carry it.
+CREATE OR REPLACE FUNCTION outbox.warn_of_hidden_key(target regclass, rule jsonb, given jsonb) RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+    hidden CONSTANT text := (SELECT min(name) FROM unnest(outbox.names_in(rule -> 'entity_id')) AS name WHERE rule -> 'exclude' ? name);
+BEGIN
+    IF hidden IS NOT NULL AND given ? 'exclude' AND NOT given ? 'entity_id' THEN
+        RAISE WARNING 'events of table % have the excluded column "%" as their entity_id', target, hidden USING
+            HINT = 'Name the column that identifies a row in "entity_id".';
+    END IF;
+END $$;
+
 -- DROP TABLE leaves the table's function behind. The locks of a transaction are limited, so one call drops only some.
 CREATE OR REPLACE FUNCTION outbox.drop_unused_functions() RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
@@ -177,7 +188,7 @@ BEGIN
     PERFORM outbox.check_target(target), outbox.check_privileges(target), outbox.refuse_other_triggers(target);
     PERFORM outbox.drop_unused_functions();
     t := outbox.new_tracking(target, given, merges);
-    PERFORM outbox.refuse_unsupported_keys(target, t.rule);
+    PERFORM outbox.refuse_unsupported_keys(target, t.rule), outbox.warn_of_hidden_key(target, t.rule, given);
     IF t = outbox.stored_tracking(outbox.function_of(target)) AND outbox.missing_marks(target, t.columns) = '{}'
        AND outbox.missing_triggers(target, t.function_name, NOT merges) = '{}' THEN
         RETURN t.rule;

@@ -52,8 +52,14 @@ RETURN ARRAY(SELECT (number, name, type)::text FROM unnest(t.columns))
     <> ARRAY(SELECT (attnum, attname, atttypid)::text FROM pg_attribute
               WHERE attrelid = target AND attnum > 0 AND NOT attisdropped AND attgenerated <> 'v' ORDER BY attnum);
 
+-- Whether a column of "entity_id" or "ordering_key" was dropped, and no other has its name yet.
+CREATE OR REPLACE FUNCTION outbox.lacks_key_column(target regclass, t outbox.tracking) RETURNS boolean LANGUAGE sql STABLE
+RETURN EXISTS (SELECT FROM unnest('{entity_id, ordering_key}'::text[]) AS key, outbox.columns_in(t, key)
+                WHERE NOT EXISTS (SELECT FROM pg_attribute
+                                   WHERE attrelid = target AND NOT attisdropped AND (attnum = number OR attname = name::name)));
+
 -- The Django package calls this at the end of each migration. It does what the next write would do, so that a rule does not
--- depend on whether a row was written between two migrations. A table that has no key is left for a later migration to repair.
+-- depend on whether a row was written between two migrations. A dropped key column is left for a later migration to replace.
 CREATE OR REPLACE FUNCTION outbox.record_migration() RETURNS void
     LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET jit = off SET quote_all_identifiers = off AS $$
 DECLARE
@@ -62,7 +68,7 @@ BEGIN
     FOR tracked IN SELECT * FROM outbox.row_triggers() WHERE outbox.has_other_columns(target, outbox.stored_tracking(function)) LOOP
         BEGIN
             EXECUTE format('LOCK TABLE ONLY %s IN ROW EXCLUSIVE MODE NOWAIT', tracked.target);
-            IF (outbox.tracking_of(tracked.target)).rule -> 'entity_id' <> 'null'
+            IF NOT outbox.lacks_key_column(tracked.target, outbox.stored_tracking(tracked.function))
                AND pg_try_advisory_xact_lock(outbox.lock_key(tracked.function)) THEN
                 PERFORM outbox.try_to_rewrite(tracked.target, tracked.function);
             END IF;
@@ -73,17 +79,24 @@ BEGIN
 END $$;
 
 -- Gives the warnings that writers would get. The Django package calls this after the last migration.
-CREATE OR REPLACE FUNCTION outbox.warn_of_rules() RETURNS void
-    LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET jit = off SET quote_all_identifiers = off AS $$
+CREATE OR REPLACE FUNCTION outbox.warn_of_rules() RETURNS void LANGUAGE plpgsql
+    SET search_path = pg_catalog, pg_temp SET jit = off SET quote_all_identifiers = off SET lock_timeout = '100ms' AS $$
 DECLARE
-    tracked record;
+    tracked regclass;
+    t outbox.tracking;
 BEGIN
-    FOR tracked IN SELECT target, outbox.tracking_of(target) AS t FROM outbox.row_triggers()
-                    WHERE outbox.is_visible(target) ORDER BY target LOOP
-        IF tracked.t IS NULL THEN
-            PERFORM outbox.report_lost_rule(tracked.target, is_error => false);
-        END IF;
-        PERFORM outbox.warn_of_guess(tracked.target, (tracked.t).warning);
+    FOR tracked IN SELECT target FROM outbox.row_triggers() ORDER BY target LOOP
+        BEGIN
+            t := outbox.stored_tracking(outbox.function_of(tracked));
+            IF t IS NULL THEN
+                PERFORM outbox.report_lost_rule(tracked, is_error => false);
+            ELSIF outbox.has_other_columns(tracked, t) THEN
+                t := outbox.follow_migrations(t, tracked);
+            END IF;
+            PERFORM outbox.warn_of_guess(tracked, t.warning);
+        EXCEPTION WHEN lock_not_available OR insufficient_privilege OR undefined_table THEN
+            NULL;       -- as above
+        END;
     END LOOP;
 END $$;
 
