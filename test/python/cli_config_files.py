@@ -19,11 +19,11 @@ webhooks:   # comment
       ```
       // a:\xa0b
   1.0: {<<: *shared, workspace_id: 2027-01-01}
-  1.10: {mirror: True, max_rate: 0.5}
+  1.10: {mirror: True, max_rate: 0.5, paused: Motif\xa0:\xa0travaux}
 """
 CA = "é😀\n```\n// a:\xa0b\n"
 MEANT = {"webhooks": {"no": {"workspace_id": "007", "ca": CA}, "1.0": {"workspace_id": "2027-01-01", "ca": CA},
-                      "1.10": {"mirror": True, "max_rate": 0.5}}}
+                      "1.10": {"mirror": True, "max_rate": 0.5, "paused": "Motif\xa0:\xa0travaux"}}}
 MISTAKES = {
     "line 2, column 1: YAML allows no tab": "a:\n\tsecret: hunter2",
     'line 3, column 1: duplicate key "no", first used in line 1': "no: hunter2\nb: 1\n'no': hunter2",
@@ -44,8 +44,7 @@ MISTAKES = {
     "line 2: invisible character U+202F": "a:\n b:\u202fhunter2\n c: 1",
     "line 3: invisible character U+00A0": "a:\n b:\n  url:\xa0hunter2",
     "line 1: invisible character U+00A0": '{"a":\xa0"hunter2"}',
-    "line 1: invisible character U+200B": "a: hunter2\u200b",
-    "line 1: invisible character U+3000": "a\u3000: hunter2",
+    "line 1: invisible character U+200B": "a: \u200bhunter2",
     "typographic quotes": "a: “hunter2”",
     "line 1, column 9: this value has different meanings": "paused: no",
     "quoted scalar from line 1": 'a: "hunter2\nb: c',

@@ -19,8 +19,8 @@ NUMBER = re.compile(r"-?(0|[1-9][0-9]*)(\.[0-9]+([eE][-+]?[0-9]+)?)?")
 AMBIGUOUS = re.compile(r"yes|no|on|off|-?[0-9]+e[-+]?[0-9]+", re.IGNORECASE)
 # Spaces that come along with text from the web or a word processor. To YAML they are letters.
 OTHER_SPACE = r"[\xa0\u2000-\u200b\u202f\u2060\u3000]"
-# In text without quotes, such a space was meant as a separator if it stands at either end, or after a colon or a dash.
-MISPLACED_SPACE = re.compile(rf"(?:^-?|:){OTHER_SPACE}|{OTHER_SPACE}$")
+# In text without quotes, such a space was meant as a separator if it comes first, or after a dash or a key's colon.
+MISPLACED_SPACE = re.compile(rf"^(?:-|[\w-]+:)?{OTHER_SPACE}")
 # Controls, the further line breaks of YAML 1.1, a byte order mark from joined files, and indentation that was copied from the web.
 STRAY = re.compile(r"[\x00-\x08\x0b-\x1f\x7f-\x9f\u2028\u2029\ufeff\ufffe\uffff]|^ *[\xa0\u200b\u3000]", re.MULTILINE)
 
