@@ -200,8 +200,39 @@ def test_pytest_without_migrations_sees_the_events(project, release):
     (project.directory / "test_bills.py").write_text(TESTS, encoding="utf-8")
     for _ in range(2):
         assert "3 passed in" in pytest_says("--reuse-db")
+    project.add("billing", 'Untrack("Bill")')
+    assert "3 failed in" in pytest_says("--reuse-db")
     project.add("billing", 'Track("Bill", {"exclude": ["missing"]})')
-    assert re.search(r'(?s)RuntimeError: .* without migrations.*"missing".*RuntimeWarning.*3 failed', pytest_says("--create-db"))
+    for _ in range(2):
+        assert re.search(r'(?s)RuntimeWarning: .* has no migrations.*"missing"', pytest_says("--reuse-db"))
+
+
+def test_check_sees_the_target_of_a_many_to_many_table_and_a_squashed_change(project):
+    project.add("billing", create("Label"), create("Invoice", "iban"),
+                'AddField("Invoice", "labels", models.ManyToManyField("billing.Label"))')
+    project.add("events", 'Track("billing.Invoice_labels", {"exclude": ["label_id"]})', after=["billing"])
+    project.add("billing", f'AddField("Label", "note", {field("note")})')
+    project.add("billing", 'RenameModel("Label", "Tag")')
+    assert 'run_before = [("billing", "m04")]' in project.manage("check")
+    first, replaced = project.path("billing", "m01").read_text(encoding="utf-8"), [project.order[n] for n in (0, 2, 3)]
+    project.path("billing", "squashed").write_text(f"{first}    replaces = {replaced}\n", encoding="utf-8")
+    assert "Squash only up to m01" in project.manage("check")
+
+
+@pytest.mark.parametrize("edition", ["extension"])
+def test_handwritten_sql_needs_no_migrations(project):
+    def sql(text, more=""):
+        return f"RunSQL({text!r}, {more})"
+
+    project.add("billing", create("Invoice", "iban"), create("Payer", "note"), create("Memo", "note"),
+                sql("SELECT outbox.track_schema('public')"), 'Untrack("Memo")',
+                sql("""SELECT outbox.alter_rule('public.billing_invoice', '{"exclude": "iban"}')"""))
+    project.add("billing", 'RenameModel("Payer", "Client")', sql("CREATE UNIQUE INDEX IF NOT EXISTS u ON billing_invoice (iban)"),
+                sql("ALTER TABLE billing_invoice ADD CONSTRAINT u UNIQUE USING INDEX u"),
+                sql("ALTER TABLE public.billing_invoice RENAME iban TO note", 'None, [RenameField("Invoice", "iban", "note")]'))
+    project.write_models("billing", "".join(model_source(model, ["note"]) for model in ("Invoice", "Client", "Memo")))
+    assert {event["event_type"]: event["payload"]["data"] for event in project.events() if "created" in event["event_type"]} == {
+        "billing_invoice.created": {"id": 1000}, "billing_payer.created": {"id": 1000, "note": "note"}}
 
 
 MODELS = """

@@ -19,7 +19,7 @@ class OutboxRelayConfig(AppConfig):
         for connection in connections.all(initialized_only=True):   # another app may have connected already
             writes.install(connection)
         history.remember_modules()
-        for receiver in notices.start_printing, recording.add_to_plan, unmigrated.note_tables:
+        for receiver in notices.start_printing, recording.add_to_plan, unmigrated.note_start:
             pre_migrate.connect(receiver)
         post_migrate.connect(notices.finish_printing)
         post_migrate.connect(unmigrated.set_rules)

@@ -7,7 +7,7 @@ from django.core import checks
 from django.db import migrations
 from django.db.models import Model
 
-from outbox_relay.django.history import History, sets_rule
+from outbox_relay.django.history import History, flattened, sets_rule
 from outbox_relay.django.operations import Track, Untrack
 
 
@@ -79,14 +79,32 @@ def _check_order(history: History, labels: set[str]) -> Iterator[checks.CheckMes
         for other, is_rule, tables, _ in changes:
             if tables & (tracked if is_rule else used) and (other.app_label, other.name) not in ordered:
                 unordered.setdefault(other.app_label, []).append(other.name)
+        if migration.app_label in labels:
+            yield from _check_squashing(history, migration, used)
         yield from (_order_warning(migration, app_label, names) for app_label, names in unordered.items()
                     if labels & {app_label, migration.app_label})
+
+
+def _check_squashing(history: History, migration: migrations.Migration, used: set[str]) -> Iterator[checks.CheckMessage]:
+    """A new database runs all of a squashed migration first, also the parts that production ran after the rule."""
+    for squashed in history.loader.replacements.values():
+        replaced = list(map(tuple, squashed.replaces))
+        needed = [replaced.index(tuple(key)) for key in migration.dependencies if tuple(key) in replaced]
+        later = [history.loader.disk_migrations.get(key) for key in replaced[max(needed, default=len(replaced)) + 1:]]
+        if any(used & history.changed_by(other.app_label, operation)
+               for other in filter(None, later) for operation in flattened(other.operations)):
+            yield checks.Warning(
+                f"This migration sets a rule, and {squashed} includes later changes of its tables. A new database runs those "
+                "first, and may publish a column that the rule hides.",
+                hint=f"Squash only up to {replaced[max(needed)][1]}. "
+                     f"Or depend on {squashed}, and name the columns as they are then.",
+                obj=str(migration), id="outbox_relay.W002")
 
 
 def _order_warning(migration: migrations.Migration, app_label: str, names: list[str]) -> checks.CheckMessage:
     return checks.Warning(
         f"This migration sets a rule, and {app_label}.{names[0]} changes a table of that rule. They can run in either order, "
         "so a new database may fail to migrate, or publish a column that the rule hides.",
-        hint=f'If the rule is older, add run_before = [("{app_label}", "{names[0]}")] to {migration}. Otherwise add the last '
-             f'migration that preceded the rule to its dependencies, such as ("{app_label}", "{names[-1]}").',
+        hint=f'If production ran the rule first, add run_before = [("{app_label}", "{names[0]}")] to {migration}. '
+             f'Otherwise add the last migration that ran before it to its dependencies, such as ("{app_label}", "{names[-1]}").',
         obj=str(migration), id="outbox_relay.W002")

@@ -10,15 +10,18 @@ from django.conf import settings
 from django.db import migrations
 from django.db.migrations.loader import MigrationLoader
 from django.db.migrations.operations.base import Operation
+from django.db.migrations.utils import resolve_relation
 
 from outbox_relay.django.operations import Track, Untrack
 
-RULE_CALL = re.compile(r"\boutbox\.(track|alter_rule|untrack)\s*\(", re.IGNORECASE)
+RULE_CALL = re.compile(r"\boutbox\.(track|track_schema|alter_rule|untrack)\s*\(", re.IGNORECASE)
 
 _FIELD_CHANGES = (migrations.AddField, migrations.AlterField, migrations.RemoveField, migrations.RenameField)
 _MODEL_CHANGES = (migrations.CreateModel, migrations.DeleteModel, migrations.RenameModel, migrations.AlterModelTable,
                   migrations.AlterOrderWithRespectTo)
 _KEYS_WITH_TABLES = ("lists", "condition", "enrich", "data_query", "previous_query")
+# With a model's name, it stands for the column that many-to-many tables name after that model.
+_COLUMN_FOR = "column for "
 
 # The values of MIGRATION_MODULES at the start. A test runner replaces that setting to turn the migrations off.
 _modules: dict[str, str] = {}
@@ -83,6 +86,14 @@ def _names_of(app_label: str, operation: Any) -> set[str]:
     return set()
 
 
+def _many_to_many_targets(app_label: str, operation: Any) -> Iterator[str]:
+    """The default table names of the models that the operation's many-to-many fields refer to."""
+    fields = [operation.field] if hasattr(operation, "field") else [field for _, field in getattr(operation, "fields", ())]
+    for field in fields:
+        if getattr(field, "many_to_many", False):
+            yield "_".join(resolve_relation(field.remote_field.model, app_label, ""))
+
+
 class History:
     """All migrations in one valid order.
 
@@ -96,10 +107,13 @@ class History:
         keys = dict.fromkeys(key for leaf in graph.leaf_nodes() for key in graph.forwards_plan(leaf))
         self.migrations: list[migrations.Migration] = [graph.nodes[key] for key in keys]
         self._tables: dict[str, frozenset[str]] = {}
+        self._targets: dict[str, set[str]] = {}     # of the many-to-many fields, by the names of their model
         for migration in self.migrations:
             for operation in flattened(migration.operations, ("database_operations", "state_operations")):
                 names = frozenset(self._aliases(_names_of(migration.app_label, operation)))
                 self._tables.update(dict.fromkeys(names, names))
+                for name in names:
+                    self._targets.setdefault(name, set()).update(_many_to_many_targets(migration.app_label, operation))
 
     def operations(self) -> Iterator[tuple[migrations.Migration, Operation]]:
         return ((migration, operation) for migration in self.migrations for operation in flattened(migration.operations))
@@ -110,13 +124,15 @@ class History:
             return self.names_of_model(operation.label(app_label))
         if sets_rule(operation) or re.search(r"\b(ALTER|DROP)\s+TABLE\b", sql_of(operation), re.IGNORECASE):
             return self.named_by(operation)
-        return self._aliases(_names_of(app_label, operation))
+        names = self._aliases(_names_of(app_label, operation))
+        return names | {_COLUMN_FOR + name for name in names if isinstance(operation, migrations.RenameModel)}
 
     def names_of_model(self, label: str) -> set[str]:
         """A many-to-many table, such as Issue_tags, changes with the model that has its field, and so gets its names too."""
         name = label.replace(".", "_")
         owners = [] if name in self._tables else [owner for owner in self._tables if name.startswith(f"{owner}_")]
-        return self._aliases([name, *owners])
+        targets = self._aliases(target for owner in self._aliases(owners) for target in self._targets[owner])
+        return self._aliases([name, *owners]) | {_COLUMN_FOR + target for target in targets}
 
     def named_by(self, operation: Operation) -> set[str]:
         text = text_with_tables(operation)

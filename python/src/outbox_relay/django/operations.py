@@ -6,8 +6,10 @@ django_rule_history, which is created on first use, like django_migrations.
 """
 
 import json
+import warnings
 from collections.abc import Mapping
 
+from django.apps import apps
 from django.db import ProgrammingError, router
 from django.db.backends.base.schema import BaseDatabaseSchemaEditor
 from django.db.migrations.exceptions import IrreversibleError
@@ -78,6 +80,9 @@ class _RuleOperation(Operation):
         table = self._table(app_label, schema_editor, to_state)
         if table is None:
             return
+        if not apps.is_installed("outbox_relay.django"):
+            warnings.warn('Add "outbox_relay.django" to INSTALLED_APPS. Without it, migrate shows no warning of a published '
+                          "secret, and nothing checks the order of the rules.", RuntimeWarning, stacklevel=1)
         if not schema_editor.collect_sql:
             _check_database(schema_editor, table)
         if schema_editor.collect_sql or not _has_history(schema_editor):     # IF NOT EXISTS alone would print a notice
@@ -118,6 +123,9 @@ class _RuleOperation(Operation):
         connection = schema_editor.connection
         if model._meta.proxy or not model._meta.managed:    # Django would skip it, and nobody would notice the missing events
             raise ValueError(f"{self.model_name} is a proxy or unmanaged model. Name the concrete model, or use RunSQL.")
+        if model._meta.swapped:
+            warnings.warn(f"{self.model_name} has no table, so its rule is skipped. Name {model._meta.swapped}, which replaces it.",
+                          RuntimeWarning, stacklevel=1)
         if connection.vendor != "postgresql" or not self.allow_migrate_model(connection.alias, model):
             return None
         return str(schema_editor.quote_name(model._meta.db_table))

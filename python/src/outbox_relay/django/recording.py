@@ -15,15 +15,18 @@ from django.db.migrations.state import ProjectState
 
 from outbox_relay.django import driver
 
+# Any role that may create a schema can give it this name. A superuser counts as a member of that role, and must not run its code.
 _MAY_CALL = """\
-SELECT 1 FROM pg_proc AS p JOIN pg_namespace AS n ON n.oid = pronamespace
- WHERE nspname = 'outbox' AND proname = %s AND has_schema_privilege(n.oid, 'USAGE') AND has_function_privilege(p.oid, 'EXECUTE')"""
+SELECT 1 FROM pg_namespace
+ WHERE CASE WHEN nspname <> 'outbox' OR NOT pg_has_role(nspowner, 'USAGE') THEN false
+            WHEN current_setting('is_superuser')::boolean AND pg_get_userbyid(nspowner) <> current_user THEN false
+            ELSE to_regprocedure(%s) IS NOT NULL END"""
 
 
 def call_sql_edition(connection: BaseDatabaseWrapper, function: str) -> None:
-    """Does nothing with the extension, with version 1.5 of the SQL edition, or for a role that cannot set rules."""
+    """Does nothing with the extension, with version 1.5 of the SQL edition, or for another role than its installer."""
     connection.ensure_connection()
-    if driver.run(connection, _MAY_CALL, [function]):
+    if driver.run(connection, _MAY_CALL, [f"outbox.{function}()"]):
         driver.run(connection, f"SELECT outbox.{function}()")
 
 

@@ -10,7 +10,7 @@ from uuid import UUID
 from django.db import DEFAULT_DB_ALIAS, connections
 from django.db.backends.base.base import BaseDatabaseWrapper
 
-from outbox_relay.django import driver, unmigrated
+from outbox_relay.django import driver
 
 
 @dataclass(frozen=True)
@@ -38,7 +38,6 @@ def captured_events(using: str = DEFAULT_DB_ALIAS) -> Iterator[list[Event]]:
     A TestCase never commits, so the events that wait for the commit are flushed at both ends of the block. A coalescing
     rule therefore treats the block as one transaction. Needs SELECT on outbox.event and EXECUTE on outbox.flush.
     """
-    unmigrated.require_rules(using)
     connection = connections[using]
     events: list[Event] = []
     _flush(connection)

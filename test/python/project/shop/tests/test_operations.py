@@ -5,7 +5,9 @@ import io
 import sys
 import tempfile
 from pathlib import Path
+from unittest import mock
 
+from django.apps import apps
 from django.core.management import call_command
 from django.db import ProgrammingError, migrations, models
 from django.db.migrations.exceptions import IrreversibleError
@@ -120,6 +122,13 @@ class OperationTests(CommittingTestCase):
             {"unique_together": {("a", "b")}}), Track("Entry", {"entity_id": ["a", "b"], "coalesce": True})])
         self.command("migrate")
         self.assertEqual(list(rules()), ["ledger_entry"])
+
+    def test_a_missing_app_and_a_replaced_model_get_a_warning(self):
+        self.write_migrations([ACCOUNT, Track("Account")], [Track("auth.User")])
+        with mock.patch.object(apps, "is_installed", return_value=False), self.assertWarnsRegex(RuntimeWarning, "INSTALLED_APPS"):
+            self.command("migrate", 1)
+        with self.settings(AUTH_USER_MODEL="shop.Item"), self.assertWarnsRegex(RuntimeWarning, "Name shop.Item"):
+            self.command("sqlmigrate", 2)
 
     def test_a_proxy_model_is_refused(self):
         self.write_migrations([ACCOUNT, migrations.CreateModel("Vip", [], {"proxy": True}, ("ledger.account",)), Track("Vip")])
