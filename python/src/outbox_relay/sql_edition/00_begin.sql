@@ -16,6 +16,7 @@ DECLARE
     advice CONSTANT pg_catalog.text := 'This script is one statement. With Liquibase, set splitStatements:false.';
     callers_path CONSTANT pg_catalog.text := pg_catalog.current_setting('search_path');
     older_functions pg_catalog.oid[];
+    older_relations pg_catalog.oid[];
     is_update boolean;
     installer pg_catalog.name;
 BEGIN
@@ -25,6 +26,7 @@ PERFORM pg_advisory_xact_lock(hashtextextended('outbox_relay SQL edition', 0)); 
 installer := (SELECT pg_get_userbyid(nspowner) FROM pg_namespace WHERE nspname = 'outbox');
 is_update := EXISTS (SELECT FROM pg_class WHERE relnamespace = to_regnamespace('outbox') AND relname = 'sql_edition_event');
 older_functions := ARRAY(SELECT oid FROM pg_proc WHERE pronamespace = to_regnamespace('outbox'));
+older_relations := ARRAY(SELECT oid FROM pg_class WHERE relnamespace = to_regnamespace('outbox'));
 
 IF current_setting('server_version_num')::int < 150000 THEN
     RAISE feature_not_supported USING MESSAGE = 'the SQL edition needs PostgreSQL 15 or later';

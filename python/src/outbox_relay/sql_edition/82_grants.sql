@@ -5,7 +5,9 @@ DECLARE
     needs CONSTANT jsonb := '{
         "application": ["EXECUTE ON FUNCTION outbox.emit, outbox.schedule, outbox.unschedule", "SELECT ON outbox.lastval"],
         "testing": ["EXECUTE ON FUNCTION outbox.flush", "SELECT ON outbox.event"],
-        "backup": ["SELECT ON outbox.sql_edition_event, outbox.sql_edition_event_id_seq, outbox.lastval"],
+        "backup": ["SELECT ON outbox.sql_edition_event, outbox.sql_edition_kept, outbox.sql_edition_event_id_seq, outbox.lastval"],
+        "pull": ["SELECT, DELETE ON outbox.sql_edition_event, outbox.sql_edition_kept", "SELECT ON outbox.sql_edition_event_id_seq",
+                 "EXECUTE ON FUNCTION outbox.keep_events"],
         "migration": [], "operator": [], "webhooks": []}';
     privilege text;
 BEGIN
@@ -26,5 +28,5 @@ BEGIN
         EXECUTE format('GRANT %s TO %s', privilege, role);
     END LOOP;
 END $$;
-COMMENT ON FUNCTION outbox.grant_access IS 'Grants a role what it needs for each purpose: application, testing or backup.';
+COMMENT ON FUNCTION outbox.grant_access IS 'Grants a role what it needs for each purpose: application, testing, pull or backup.';
 

@@ -100,3 +100,21 @@ BEGIN
     END LOOP;
 END $$;
 
+-- Version 1.5 lacked this column. Writers queue behind an ALTER TABLE that waits, so each attempt waits only briefly.
+CREATE OR REPLACE FUNCTION outbox.add_transaction_id() RETURNS void LANGUAGE plpgsql SET lock_timeout = '200ms' AS $$
+BEGIN
+    IF EXISTS (SELECT FROM pg_attribute WHERE attrelid = 'outbox.sql_edition_event'::regclass AND attname = 'transaction_id') THEN
+        RETURN;
+    END IF;
+    FOR attempt IN 1 .. 25 LOOP
+        BEGIN
+            ALTER TABLE outbox.sql_edition_event ADD transaction_id xid8, ALTER transaction_id SET DEFAULT pg_current_xact_id();
+            RETURN;
+        EXCEPTION WHEN lock_not_available THEN
+            PERFORM pg_sleep(0.2);
+        END;
+    END LOOP;
+    RAISE lock_not_available USING MESSAGE = 'could not lock table outbox.sql_edition_event within 10 seconds',
+        HINT = 'Run the script again when no long transaction writes events, and no dump is running.';
+END $$;
+

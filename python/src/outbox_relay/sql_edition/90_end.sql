@@ -1,14 +1,24 @@
 -- Only new objects lose their privileges, so an update keeps what administrators have granted.
 PERFORM outbox.revoke_defaults(format('FUNCTION %s', oid::regprocedure), proacl)
    FROM pg_proc WHERE pronamespace = to_regnamespace('outbox') AND oid <> ALL (older_functions);
-IF NOT is_update THEN
+PERFORM outbox.revoke_defaults(oid::regclass::text, relacl)
+   FROM pg_class WHERE relnamespace = to_regnamespace('outbox') AND relkind IN ('r', 'v', 'S') AND oid <> ALL (older_relations);
+IF is_update AND 'outbox.sql_edition_kept'::regclass <> ALL (older_relations) THEN
+    -- Otherwise the next dump of a role for backups would fail.
+    EXECUTE (SELECT coalesce(string_agg(format('GRANT SELECT ON outbox.sql_edition_kept TO %s', grantee::regrole), ';'), '')
+               FROM pg_class, aclexplode(relacl)
+              WHERE oid = 'outbox.sql_edition_event'::regclass AND privilege_type = 'SELECT' AND grantee <> 0);
+    RAISE NOTICE 'this database can now keep events until they are delivered' USING
+        DETAIL = 'Without that, they are lost if the second server is lost.',
+        HINT = 'Call outbox.grant_access(''ROLE'', ''pull'') for the puller''s role. Then update the second server, '
+               || 'and repeat your call of outbox.adopt() there.';
+ELSIF NOT is_update THEN
     PERFORM outbox.revoke_defaults('SCHEMA outbox', nspacl) FROM pg_namespace WHERE nspname = 'outbox';
-    PERFORM outbox.revoke_defaults(oid::regclass::text, relacl)
-       FROM pg_class WHERE relnamespace = to_regnamespace('outbox') AND relkind IN ('r', 'v', 'S');
     RAISE NOTICE 'installed the SQL edition of outbox_relay' USING
         DETAIL = 'Events stay in outbox.sql_edition_event until a server with the extension pulls them.';
 END IF;
 
 PERFORM outbox.drop_unused_functions(), outbox.rewrite_functions();
+PERFORM outbox.add_transaction_id();     -- last, because writers wait from here until the commit
 PERFORM set_config('search_path', callers_path, true);
 END $install$;
