@@ -96,6 +96,10 @@ SourceRow SourceTable::row_of(SourceSession::Row values) const
 }
 
 // Completes a statement on `source` with a join to the rows whose arrays_of() are its arguments.
+//
+// If ANALYZE has seen the table empty, reading all of its index looks cheapest, and the join then compares every pair
+// of rows. The planner considers that only for a plain "=", which a merge join could use. With ANY, it must look up
+// each key.
 std::string SourceTable::with_given_rows(const std::string &start) const
 {
     std::vector<std::string> arrays{"$1::xid[]"};
@@ -105,7 +109,9 @@ std::string SourceTable::with_given_rows(const std::string &start) const
         const std::string number = std::to_string(i + 2);
         arrays.push_back("$" + number + "::text[]");
         names.push_back("pulled_" + number);
-        condition += " AND source." + shape_.key[i] + " = " + names.back() + "::" + shape_.key_types[i];
+        const std::string value = names.back() + "::" + shape_.key_types[i];
+        condition +=
+            " AND source." + shape_.key[i] + " = " + (value.ends_with("[]") ? value : "ANY (ARRAY[" + value + "])");
     }
     return start + " unnest(" + sql_list(arrays) + ") AS pulled (" + sql_list(names) + ") WHERE " + condition;
 }

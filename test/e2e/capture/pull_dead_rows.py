@@ -89,3 +89,21 @@ def test_a_row_before_the_start_is_found_by_a_full_search(pg, source):
     wait_start(source, DEAD_ROWS + 1)
     source.execute("INSERT INTO outbox (id, payload) VALUES (7, '1')")
     wait_pull(pg, "(pulled, errors) = (1, 0)", 120)
+
+
+@pytest.mark.parametrize("table, options", [
+    ("(id bigserial PRIMARY KEY, type text, payload json)", {"keep_rows": False}),
+    ("(tenant int DEFAULT 1, id bigserial, type text, payload json, sent_at timestamptz, PRIMARY KEY (tenant, id))", {})],
+    ids=["deleted", "marked"])
+def test_settling_looks_up_each_row_although_the_statistics_show_an_empty_table(pg, make_server, table, options):
+    source = sources.open_source(make_server(shared_preload_libraries="", autovacuum="off"))
+    prepare(pg, source, f"""CREATE TABLE outbox {table} WITH (vacuum_truncate = off);
+                            INSERT INTO outbox (type) SELECT 't' FROM generate_series(1, 3000); DELETE FROM outbox""")
+    source.execute("VACUUM ANALYZE outbox")
+    source.execute("""ALTER ROLE plane SET session_preload_libraries = auto_explain;
+                      ALTER ROLE plane SET auto_explain.log_min_duration = 0;
+                      INSERT INTO outbox (type) SELECT 't' FROM generate_series(1, 1000)""")
+    adopt(pg, **options)
+    wait_pull(pg, "pulled = 1000 AND state = 'idle'")
+    plans = re.findall(r"(?:Delete|Update) on outbox source.*\n((?:\t.*\n)+)", source.log_text())
+    assert plans and all("Index Cond" in plan and "Join Filter" not in plan for plan in plans), plans[-1]
