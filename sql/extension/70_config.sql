@@ -28,6 +28,8 @@ CREATE OR REPLACE FUNCTION outbox.config_entries() RETURNS TABLE (section text, 
      WHERE schema IS NOT NULL
     UNION ALL
     SELECT 'archive', '', options - 'command', options - 'table' FROM outbox.archive
+    UNION ALL
+    SELECT 'pulls', * FROM outbox.pull_entries()
 $$;
 COMMENT ON FUNCTION outbox.config_entries IS 'Internal. Lists the entries of the configuration, each with its secrets apart.';
 
@@ -39,7 +41,8 @@ CREATE OR REPLACE FUNCTION outbox.export_config(secrets boolean DEFAULT false) R
               FROM outbox.config_entries() AS e GROUP BY section) AS sections
 $$;
 COMMENT ON FUNCTION outbox.export_config IS
-    'Returns the relays, webhooks, inboxes, registered schemas and archive setting as one document for outbox.apply_config().';
+    'Returns the relays, webhooks, inboxes, registered schemas, archive setting and the pulls that keep rows, as one document for '
+    'outbox.apply_config().';
 
 CREATE OR REPLACE FUNCTION outbox.apply_webhook_secrets(name text, entry jsonb) RETURNS void
     LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
@@ -109,6 +112,8 @@ BEGIN
         PERFORM outbox.create_inbox(name, options) WHERE old IS NULL;
         PERFORM outbox.alter_inbox(name, changes) WHERE options <> old - no_options;
         PERFORM outbox.pause_inbox(name, pause_reason) WHERE starts_paused;
+    WHEN 'pulls' THEN
+        PERFORM outbox.apply_pull_entry(name, new, starts_paused, pause_reason);
     WHEN 'webhooks' THEN
         IF new IS NOT NULL AND new ->> 'url' IS NULL THEN
             RAISE invalid_parameter_value USING MESSAGE = 'the webhook has no "url"', HINT = 'outbox.export_config(secrets => true) includes it.';
@@ -125,7 +130,8 @@ END
 $$;
 COMMENT ON FUNCTION outbox.apply_config_entry IS 'Internal. Creates, alters or drops one entry for outbox.apply_config().';
 
--- What the document asks for, beside what exists, in the order in which to apply it.
+-- What the document asks for, beside what exists, in the order in which to apply it. Pulls start last, so that no
+-- destination misses an event.
 CREATE OR REPLACE FUNCTION outbox.config_differences(config jsonb, prune boolean) RETURNS TABLE (section text, name text, old jsonb, new jsonb)
     LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
     WITH given AS (
@@ -139,6 +145,8 @@ CREATE OR REPLACE FUNCTION outbox.config_differences(config jsonb, prune boolean
            LATERAL (SELECT CASE WHEN section <> 'schemas' AND present.entry ? 'role' AND coalesce(given.entry ->> 'role', '') = ''
                                      AND coalesce(given.entry ->> 'handler', given.entry ->> 'transform') IS NOT NULL
                                 THEN given.entry || jsonb_build_object('role', present.entry -> 'role')
+                                -- A pull of the document never deletes rows silently for lack of a grant.
+                                WHEN section = 'pulls' THEN '{"keep_for": 172800}' || given.entry
                                 ELSE given.entry END) AS r (wanted),
            -- Secrets that the entry lacks are kept. An old secret belongs to its successor.
            LATERAL (SELECT present.entry || present.secrets,
@@ -150,7 +158,7 @@ CREATE OR REPLACE FUNCTION outbox.config_differences(config jsonb, prune boolean
                                 ELSE present.secrets || wanted END) AS e (old, new)
      WHERE (given.entry IS NOT NULL OR prune AND config ? section)
        AND CASE section WHEN 'schemas' THEN old IS DISTINCT FROM new ELSE old - 'paused' IS DISTINCT FROM new - 'paused' END
-     ORDER BY new IS NULL, array_position('{schemas, relays, webhooks, inboxes, archive}', section), name
+     ORDER BY new IS NULL, array_position('{schemas, relays, webhooks, inboxes, archive, pulls}', section), name
 $$;
 COMMENT ON FUNCTION outbox.config_differences IS 'Internal. Lists the entries that outbox.apply_config() has to look at.';
 
@@ -199,19 +207,19 @@ BEGIN
               HINT = 'outbox.export_config() shows the format.';
     END IF;
     wrong := (SELECT min(key) FROM jsonb_each(config)
-               WHERE key <> ALL ('{relays, webhooks, inboxes, schemas, archive}')
+               WHERE key <> ALL ('{relays, webhooks, inboxes, pulls, schemas, archive}')
                   OR jsonb_typeof(value) <> 'object' AND (key, value) <> ('archive', 'null'));
     wrong := coalesce(wrong, (SELECT min(s.key || '"."' || e.key) FROM jsonb_each(config - 'archive') AS s, jsonb_each(s.value) AS e
                                WHERE wrong IS NULL AND jsonb_typeof(e.value) <> 'object'));
     IF wrong IS NOT NULL THEN
         RAISE invalid_parameter_value USING MESSAGE = format('"%s" is invalid in the configuration', left(wrong, 200)),
-              HINT = '"relays", "webhooks", "inboxes" and "schemas" map names to objects. "archive" is an object or null.';
+              HINT = '"relays", "webhooks", "inboxes", "pulls" and "schemas" map names to objects. "archive" is an object or null.';
     END IF;
     IF (SELECT count(*) FROM jsonb_each(config - 'archive'), jsonb_object_keys(value)) > max_entries THEN
         RAISE program_limit_exceeded USING MESSAGE = format('the configuration has more than %s entries', max_entries), HINT = 'Apply it in parts.';
     END IF;
     LOCK outbox.installation IN SHARE UPDATE EXCLUSIVE MODE; -- one call at a time
-    before := outbox.export_config(true);
+    before := '{"pulls": {}}' || outbox.export_config(true);
 
     -- A dry run makes the same changes, and rolls them back.
     BEGIN

@@ -49,10 +49,10 @@ $$;
 COMMENT ON FUNCTION outbox.shared_objects IS
     'Internal. Lists the servers, user mappings and privileges that all nodes of a Citus cluster must have, in the order of their creation.';
 
--- Inboxes stay on one node, because each node would only recognize its own duplicates.
+-- Inboxes and pulls stay on one node, because each node would only recognize its own duplicates.
 CREATE OR REPLACE FUNCTION outbox.shared_config() RETURNS jsonb
     LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
-    SELECT jsonb_build_object('config', outbox.export_config(true) - '{inboxes, archive}'::text[],
+    SELECT jsonb_build_object('config', outbox.export_config(true) - '{inboxes, pulls, archive}'::text[],
                               'objects', (SELECT jsonb_agg(o ORDER BY step) FROM outbox.shared_objects() AS o))
 $$;
 COMMENT ON FUNCTION outbox.shared_config IS 'Internal. Returns what outbox.distribute_config() copies, with its secrets.';
@@ -62,7 +62,7 @@ CREATE OR REPLACE FUNCTION outbox.shared_config_hash() RETURNS text
     LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
     SELECT encode(sha256(convert_to(string_agg(line, E'\n' ORDER BY line COLLATE "C"), 'UTF8')), 'hex')
       FROM (SELECT jsonb_build_array(section, name, jsonb_strip_nulls(entry || secrets) - '{paused, old_secret, old_secret_until}'::text[])::text
-              FROM outbox.config_entries() WHERE section NOT IN ('inboxes', 'archive')
+              FROM outbox.config_entries() WHERE section NOT IN ('inboxes', 'pulls', 'archive')
             UNION ALL
             SELECT create_command FROM outbox.shared_objects()) AS lines (line)
 $$;

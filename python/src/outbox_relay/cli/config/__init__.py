@@ -38,6 +38,10 @@ def export(options: Namespace) -> Exit:
         print(yaml_format.dump(config), end="")
     if stored["webhooks"] and not options.secrets:
         warn("the webhooks' URLs and secrets are left out", "To apply the file to another database, add them, or use --secrets.")
+    if "pulls" in stored:
+        warn("the file has pulls, so every server that gets it will pull their sources",
+             'For a shard or a copy, remove the section "pulls".',
+             *([] if options.secrets else ["To replace this server, add their passwords, or use --secrets."]))
     return Exit.OK
 
 

@@ -1,0 +1,83 @@
+
+-- The section "pulls" of the configuration. It has the pulls whose source keeps their rows, so that one document sets up a
+-- replacement for a lost server. An entry stands for a foreign server, its owner's user mapping, and a foreign table.
+
+CREATE OR REPLACE FUNCTION outbox.pull_entries() RETURNS TABLE (name text, entry jsonb, secrets jsonb)
+    LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+    SELECT name, jsonb_strip_nulls(jsonb_build_object('connection', login - secret_keys, 'server', nullif(srvname::text, name),
+                                                      'paused', CASE WHEN paused_at IS NOT NULL THEN coalesce(pause_reason, '') END))
+                 || options - 'columns' || CASE WHEN columns IS NULL THEN '{}' ELSE jsonb_build_object('columns', columns) END,
+           (SELECT coalesce(jsonb_object_agg(key, value), '{}') FROM jsonb_each(login) WHERE key = ANY (secret_keys))
+      FROM outbox.pull JOIN pg_class AS c ON c.oid = target JOIN pg_namespace AS n ON n.oid = relnamespace
+      JOIN pg_foreign_table ON ftrelid = target JOIN pg_foreign_server AS s ON s.oid = ftserver,
+           LATERAL (VALUES (concat(CASE WHEN nspname <> 'public' OR relname ~ '[.]' THEN nspname || '.' END, relname),
+                            '{password, sslpassword}'::text[])) AS v (name, secret_keys),
+           LATERAL (SELECT coalesce(jsonb_object_agg(option_name, option_value), '{}')
+                      FROM pg_options_to_table(srvoptions || (SELECT umoptions FROM pg_user_mappings
+                                                               WHERE srvid = s.oid AND umuser IN (relowner, 0)
+                                                               ORDER BY umuser DESC LIMIT 1))) AS l (login),
+           -- Only the fields that do not simply use the column of their name.
+           LATERAL (SELECT jsonb_object_agg(key, value) FROM jsonb_each_text(options -> 'columns')
+                     WHERE value IS DISTINCT FROM (SELECT key FROM pg_attribute WHERE attrelid = target AND attname = key::name)) AS m (columns)
+     WHERE options ? 'keep_for'
+$$;
+COMMENT ON FUNCTION outbox.pull_entries IS 'Internal. The part of outbox.config_entries() that concerns pulls.';
+
+CREATE OR REPLACE FUNCTION outbox.replace_foreign_options(object text, present text[], wanted jsonb) RETURNS void
+    LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    EXECUTE coalesce((
+        SELECT format('ALTER %s OPTIONS (%s)', object, string_agg(
+                   CASE WHEN value IS NULL THEN format('DROP %I', option_name)
+                        ELSE format('%s %I %L', CASE WHEN option_name IS NULL THEN 'ADD' ELSE 'SET' END, key, value) END, ', '))
+          FROM pg_options_to_table(present) FULL JOIN jsonb_each_text(wanted) ON key = option_name
+         WHERE value IS DISTINCT FROM option_value HAVING count(*) > 0), '');
+END
+$$;
+COMMENT ON FUNCTION outbox.replace_foreign_options IS 'Internal. Gives a foreign server or a user mapping exactly these options.';
+
+-- The columns are written out, because IMPORT FOREIGN SCHEMA would change the settings of a pooler's session.
+CREATE OR REPLACE FUNCTION outbox.apply_pull_entry(name text, entry jsonb, starts_paused boolean, pause_reason text) RETURNS void
+    LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET client_min_messages = warning AS $$
+DECLARE
+    parts CONSTANT text[] := regexp_match(name, '^(?:([^.]+)[.])?(.+)$');
+    schema_name CONSTANT text := coalesce(parts[1], 'public');
+    target CONSTANT text := format('%I.%I', schema_name, parts[2]);
+    server CONSTANT text := coalesce(entry ->> 'server', name);
+    of_user CONSTANT text[] := '{user, password, password_required, sslcert, sslkey, sslpassword}';
+    login jsonb;
+    mapping text;
+BEGIN
+    IF entry IS NULL THEN
+        PERFORM outbox.untrack(target::regclass);
+        RETURN;
+    ELSIF jsonb_typeof(entry -> 'connection') IS DISTINCT FROM 'object' THEN
+        RAISE invalid_parameter_value USING MESSAGE = 'the pull has no "connection"',
+              HINT = 'An example is {"connection": {"host": "db.example.com", "dbname": "app", "user": "relay"}, "password": "..."}.';
+    END IF;
+    login := entry -> 'connection' || jsonb_strip_nulls(jsonb_build_object('password', entry -> 'password', 'sslpassword', entry -> 'sslpassword'));
+    CREATE EXTENSION IF NOT EXISTS postgres_fdw SCHEMA public;
+    EXECUTE format($create$
+        CREATE SERVER IF NOT EXISTS %1$I FOREIGN DATA WRAPPER postgres_fdw;
+        CREATE SCHEMA IF NOT EXISTS %2$I;
+        CREATE FOREIGN TABLE IF NOT EXISTS %3$s (
+            id bigint, event_id uuid, event_type text, entity_type text, entity_id text, ordering_key text, payload json,
+            workspace_id text, project_id text, initiator_id text, initiator_type text, schema_version text, headers jsonb,
+            created_at timestamptz, transaction_id xid8
+        ) SERVER %1$I OPTIONS (schema_name 'outbox', table_name 'sql_edition_event')$create$, server, schema_name, target);
+    IF NOT EXISTS (SELECT FROM pg_foreign_table JOIN pg_foreign_server AS s ON s.oid = ftserver
+                    WHERE ftrelid = target::regclass AND srvname = server) THEN
+        RAISE duplicate_table USING MESSAGE = format('%s exists, and is no foreign table of the server "%s"', target, server),
+              HINT = 'Give the pull another name, or name the table''s "server".';
+    END IF;
+    mapping := (SELECT format('FOR %s SERVER %I', relowner::regrole, server) FROM pg_class WHERE oid = target::regclass);
+    EXECUTE 'CREATE USER MAPPING IF NOT EXISTS ' || mapping;
+    PERFORM outbox.replace_foreign_options(format('SERVER %I', server), srvoptions, login - of_user),
+            outbox.replace_foreign_options('USER MAPPING ' || mapping, umoptions, login - ARRAY(SELECT jsonb_object_keys(login - of_user)))
+       FROM pg_foreign_server AS s JOIN pg_user_mappings ON srvid = s.oid JOIN pg_class AS c ON relowner = umuser
+      WHERE s.srvname = server AND c.oid = target::regclass;
+    PERFORM outbox.adopt(target::regclass, entry - '{connection, server, password, sslpassword, paused}'::text[]);
+    PERFORM outbox.pause_destination('pull', target, pause_reason) WHERE starts_paused;
+END
+$$;
+COMMENT ON FUNCTION outbox.apply_pull_entry IS 'Internal. Creates, alters or ends one pull for outbox.apply_config().';
