@@ -24,7 +24,8 @@ constexpr const char *copies_query = R"sql(
 SELECT event_id, event_type, entity_type, entity_id, ordering_key, payload, workspace_id, project_id, initiator_id, initiator_type,
        schema_version,
        coalesce(headers, '{}') || $2::jsonb || jsonb_strip_nulls(jsonb_build_object(
-           'outbox-original-id', id, 'outbox-original-xid', xid::text::int8, 'outbox-message-id', CASE WHEN $3 THEN gen_random_uuid() END)),
+           'outbox-original-id', id, 'outbox-original-xid', coalesce(headers -> 'outbox-original-xid', xid::text::jsonb),
+           'outbox-message-id', CASE WHEN $3 THEN gen_random_uuid() END)),
        created_at
   FROM outbox.event WHERE id = ANY ($1::int8[]) ORDER BY id)sql";
 

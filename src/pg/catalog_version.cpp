@@ -18,7 +18,8 @@ constexpr std::array versions{Version{"1.0", "capture"},
                               Version{"1.2", "database_problems"},
                               Version{"1.3", "lanes_without_transform"},
                               Version{"1.4", "lost_trigger_problems"},
-                              Version{"1.5", "queue_problems"}};
+                              Version{"1.5", "queue_problems"},
+                              Version{"1.6", "pull_entries"}};
 
 const Version &describe(Catalog version)
 {

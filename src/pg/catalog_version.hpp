@@ -7,7 +7,7 @@
 
 namespace outbox::pg {
 
-enum class Catalog : std::uint8_t { v1_0, v1_1, v1_2, v1_3, v1_4, v1_5 };
+enum class Catalog : std::uint8_t { v1_0, v1_1, v1_2, v1_3, v1_4, v1_5, v1_6 };
 
 // Whether the catalog has this version or a later one. The caller must know that the extension is installed.
 bool has_catalog(Catalog version);

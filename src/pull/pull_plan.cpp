@@ -110,7 +110,13 @@ capture::Adoption examine_foreign_table(Oid table, const std::string &options)
         adoption.map.keep_rows = false;
         adoption.map.columns[ColumnMap::headers] = "headers";
     }
+    // A bigint of that name may as well identify a payment.
+    if (pg::call([&] { return get_atttype(table, get_attnum(table, "transaction_id")); }) == XID8OID)
+        adoption.map.columns[ColumnMap::transaction_id] = "transaction_id";
     capture::configure_adoption(adoption, options);
+    if (adoption.keep_for && (adoption.map.keep_rows || !pg::call([&] { return is_sql_edition(table); })))
+        throw relay::OptionError("option \"keep_for\" applies only to the SQL edition's table",
+                                 "Omit it. A table with a marker keeps its rows until you delete them.");
     if (!adoption.map.has_marker() && adoption.map.keep_rows)
         throw relay::OptionError(
             "no column marks rows as processed, so they would have to be deleted at the source",
@@ -151,6 +157,8 @@ Plan make_plan(const capture::Adoption &adoption)
     if (List *column = pg::call([&] { return capture::insertion_order(table, adoption.map); }))
         plan.time_of_insert = quoted_remote_columns(table, column).front();
     plan.max_poll_delay = adoption.max_poll_delay.value_or(PollSchedule::default_longest_pause);
+    plan.is_sql_edition = pg::call([&] { return is_sql_edition(table); });
+    plan.keep_for = adoption.keep_for.value_or(std::chrono::seconds{});
     return plan;
 }
 

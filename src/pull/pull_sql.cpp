@@ -1,6 +1,7 @@
 // outbox.adopt() and outbox.untrack() for a foreign table, and the statistics of pulls.
 #include "capture/rule/own_ddl.hpp"
 #include "log/as_owner.hpp"
+#include "pg/catalog_version.hpp"
 #include "pg/compat.hpp"
 #include "pg/modules.hpp"
 #include "pg/nested_settings.hpp"
@@ -43,18 +44,38 @@ bool is_own_foreign_table(FunctionCallInfo fcinfo)
     return true;
 }
 
+constexpr std::chrono::seconds default_keep_for = std::chrono::days(2);
+
+// The default applies only where the source allows it, so that the steps of earlier releases still work. The result is
+// stored, and a pull that later loses the grant stalls instead of deleting silently.
+std::chrono::seconds choose_keep_for(SourceTable &source, const Plan &plan, std::optional<std::chrono::seconds> asked)
+{
+    constexpr const char *hint = "At the source, run the SQL edition's current script, and call "
+                                 "outbox.grant_access('ROLE', 'pull') for the puller's role. Then repeat this call.";
+    if (!plan.is_sql_edition || !pg::has_catalog(pg::Catalog::v1_6) || (asked && !plan.keeps_rows()))
+        return {};
+    if (may_keep_rows(source.session(), plan))
+        return asked.value_or(default_keep_for);
+    if (asked)
+        throw SourceError("the source cannot keep pulled rows", hint);
+    pg::warn("the source will not keep pulled rows, so undelivered events will exist only on this server", hint);
+    return {};
+}
+
 // Runs the worker's statements on no rows, which checks the columns and privileges. Returns members of a JSON object.
-std::string try_source(const Plan &plan)
+std::string try_source(Plan &plan, std::optional<std::chrono::seconds> keep_for)
 {
     std::optional<SourceError> failure;
     try {
         SourceTable source(plan, [] { pg::call([] { CHECK_FOR_INTERRUPTS(); }); });
         source.read(0);
         source.settle({});
+        plan.keep_for = choose_keep_for(source, plan, keep_for);
         for (const Advice &advice : source.advise())
             pg::warn(relay::in_database(advice.message), relay::in_database(advice.hint));
         return relay::in_database("\"key\":" + json_array(source.shape().key) +
-                                  ",\"order_by\":" + json_array(source.shape().order));
+                                  ",\"order_by\":" + json_array(source.shape().order)) +
+               (plan.keeps_rows() ? ",\"keep_for\":" + std::to_string(plan.keep_for.count()) : "");
     } catch (const SourceError &error) {
         failure = error; // the server must not be called inside a catch block
     }
@@ -64,11 +85,12 @@ std::string try_source(const Plan &plan)
                                             : relay::in_database(failure->hint()));
 }
 
-// The detected columns are stored, so that a column that is added later changes nothing.
-std::string with_all_columns(const std::string &options, const ColumnMap &map)
+// The detected columns are stored, so that a column that is added later changes nothing. keep_for is stored in seconds.
+std::string options_to_store(const std::string &options, const ColumnMap &map, const Plan &plan)
 {
-    return pg::select_value("SELECT $1::jsonb || jsonb_build_object('columns', $2::jsonb)",
-                            {options, capture::describe_columns(map, capture::Unmapped::null)});
+    return pg::select_value("SELECT $1::jsonb - 'keep_for' || jsonb_build_object('columns', $2::jsonb)"
+                            " || jsonb_strip_nulls(jsonb_build_object('keep_for', nullif($3, 0)))",
+                            {options, capture::describe_columns(map, capture::Unmapped::null), plan.keep_for.count()});
 }
 
 std::string start_pull(Oid table, const std::string &options)
@@ -76,12 +98,15 @@ std::string start_pull(Oid table, const std::string &options)
     pg::require_module("libpq");
     const capture::Adoption adoption = examine_foreign_table(table, options);
     capture::warn_of_unmapped_schedule(adoption);
-    const std::string found = try_source(make_plan(adoption));
-    const std::string stored = with_all_columns(options, adoption.map);
+    Plan plan = make_plan(adoption);
+    const std::string found = try_source(plan, adoption.keep_for);
+    const std::string stored = options_to_store(options, adoption.map, plan);
     relay::skip_restored_ids();
     log::as_owner([&] {
-        for (const auto &[earlier] :
-             pg::select<std::string>("SELECT options FROM outbox.pull WHERE target = $1::regclass", {table}))
+        for (const auto &[earlier] : pg::select<std::string>(
+                 "SELECT options - CASE WHEN options -> 'keep_for' = to_jsonb($2) THEN 'keep_for' ELSE '' END"
+                 "  FROM outbox.pull WHERE target = $1::regclass",
+                 {table, default_keep_for.count()}))
             capture::warn_of_reset_options(adoption, options, earlier);
         const int id = pg::select_value<int>(R"sql(
             INSERT INTO outbox.pull (target, options, log_id) VALUES ($1::regclass, $2::jsonb, $3::uuid)

@@ -2,10 +2,12 @@
 // so the keeper supervises it like a lane. It talks to the source through libpq, and holds no transaction meanwhile.
 //
 // A row is marked at the source only after its event is durable here. If that mark is lost, the row is read again, and
-// its event_id makes it a duplicate.
+// its event_id makes it a duplicate. The SQL edition also keeps a marked row until it is delivered (kept_rows.hpp).
 #include "base/backoff.hpp"
 #include "log/read/standby_gate.hpp"
+#include "pg/catalog_version.hpp"
 #include "pg/typed_query.hpp"
+#include "pull/kept_rows.hpp"
 #include "pull/poll_schedule.hpp"
 #include "pull/pulled_rows.hpp"
 #include "pull/source_lease.hpp"
@@ -40,6 +42,7 @@ constexpr milliseconds room_interval = 200ms; // between two checks of the log's
 // The table is checked again after this time, or after ten pauses if those are long, because a check costs a few reads.
 constexpr milliseconds check_interval = 5s;
 constexpr int pauses_per_check = 10;
+constexpr milliseconds capture_check_interval = 1min; // it reads every rule of the source
 // An idle pull disconnects for a pause of this length, because an open connection can keep the source from sleeping.
 constexpr milliseconds shortest_sleep = 5s;
 // No commit announces a row, so a pull that has yielded returns to look at its source.
@@ -60,6 +63,7 @@ struct Stopping {};
 
 // The topic of a note, so that the pauses keep growing while workers take turns.
 constexpr const char *last_row_note = "last pulled row";
+constexpr const char *capture_check_note = "last check of capture";
 
 class PullWorker {
   public:
@@ -75,9 +79,13 @@ class PullWorker {
     void connect();
     void disconnect();
     void check_table();
+    void check_capture();
+    void with_pull(const char *activity, const std::function<void()> &body);
     bool log_has_room();
     milliseconds watch_other_puller();
     milliseconds wait_for_room();
+    milliseconds store_unseen_rows(const std::vector<SourceRow> &rows);
+    milliseconds move_pending_rows();
     milliseconds rest();
     milliseconds rest_between_turns(milliseconds pause);
     void move(const std::vector<SourceRow> &rows);
@@ -99,7 +107,9 @@ class PullWorker {
     Clock::time_point plan_loaded_at_{};
     std::optional<SourceTable> source_;
     std::optional<SourceLease> lease_;
+    KeptRows kept_{identity_.relay_id, plan_, [this] { attend(); }, std::bind_front(&PullWorker::with_pull, this)};
     Clock::time_point checked_at_{};
+    Clock::time_point capture_checked_at_ = worker::notes::find_time(capture_check_note).value_or(Clock::time_point{});
     Advice hidden_rows_; // from the last check
     Clock::time_point has_room_until_{};
     std::string log_limit_; // that the pull waits at
@@ -123,6 +133,8 @@ try {
             attend();
             if (worker::yield_requested()) {
                 worker::notes::add_time(last_row_note, last_row_at_);
+                worker::notes::add_time(capture_check_note, capture_checked_at_);
+                kept_.record();
                 return End::yielded;
             }
             if (const auto left = std::chrono::ceil<milliseconds>(until - Clock::now()); left > 0ms)
@@ -192,8 +204,32 @@ milliseconds PullWorker::work()
 
     if (display_.counts().state == LaneState::connecting)
         display_.enter(LaneState::relaying);
+    check_capture();
+    const bool has_more_to_release = plan_.keeps_rows() && kept_.release(*source_);
     if (!log_limit_.empty() && !log_has_room())
         return wait_for_room();
+    if (const std::vector<SourceRow> rows = plan_.keeps_rows() ? kept_.read_unseen(*source_) : std::vector<SourceRow>();
+        !rows.empty())
+        return store_unseen_rows(rows);
+    const milliseconds pause = move_pending_rows();
+    return has_more_to_release ? 0ms : pause;
+}
+
+milliseconds PullWorker::store_unseen_rows(const std::vector<SourceRow> &rows)
+{
+    has_room_until_ = {};
+    if (!log_has_room())
+        return wait_for_room();
+    store(rows);
+    await_standby();
+    kept_.note_stored(rows);
+    backoff_.reset();
+    display_.enter(LaneState::relaying);
+    return 0ms;
+}
+
+milliseconds PullWorker::move_pending_rows()
+{
     const SourceTable::Batch batch = source_->read(SourceTable::max_rows);
     schedule_.note_search(batch.search_time);
     if (batch.rows.empty())
@@ -231,6 +267,7 @@ void PullWorker::disconnect()
 {
     source_.reset();
     lease_.reset();
+    kept_.forget_source();
 }
 
 void PullWorker::check_table()
@@ -239,6 +276,40 @@ void PullWorker::check_table()
     if (std::exchange(hidden_rows_, found) != found && !found.message.empty())
         display_.error(found.message, found.hint);
     checked_at_ = Clock::now();
+}
+
+// The time is noted first, so that a check that fails cannot keep the pull from working.
+void PullWorker::check_capture()
+{
+    if (!plan_.is_sql_edition || Clock::now() - capture_checked_at_ < capture_check_interval)
+        return;
+    capture_checked_at_ = Clock::now();
+    const std::vector<SourceSession::Row> problems = find_capture_problems(source_->session());
+    with_pull("recording the source's problems", [&] {
+        if (!pg::has_catalog(pg::Catalog::v1_6))
+            return;
+        pg::change("DELETE FROM outbox.pull_problem WHERE pull_id = $1", {identity_.relay_id});
+        for (const SourceSession::Row &row : problems)
+            pg::change("INSERT INTO outbox.pull_problem VALUES ($1, $2, $3) ON CONFLICT DO NOTHING",
+                       {identity_.relay_id, in_database(row.at(1).value_or("") + ": " + row.at(2).value_or("")),
+                        row.at(0) == "failing"});
+    });
+}
+
+// With this lock, nothing is stored after outbox.untrack() has returned.
+void PullWorker::with_pull(const char *activity, const std::function<void()> &body)
+{
+    static pg::Query<> lock_pull("SELECT FROM outbox.pull WHERE pull_id = $1 FOR KEY SHARE");
+    in_transaction(activity, [&] {
+        require_extension(identity_);
+        if (lock_pull({identity_.relay_id}).empty())
+            throw Gone("the pull has ended");
+        pg::call([] {
+            set_config_option("synchronous_commit", "local", PGC_USERSET, PGC_S_SESSION, GUC_ACTION_LOCAL, true, 0,
+                              false);
+        });
+        body();
+    });
 }
 
 bool PullWorker::log_has_room()
@@ -270,8 +341,10 @@ milliseconds PullWorker::rest()
         std::max({idle_pause, std::min<milliseconds>(schedule_.pause_for_cost(), SourceLease::longest_gap),
                   std::min(saved_pause(), PollSchedule::default_longest_pause)});
     const bool sleeps = idle_pause >= shortest_sleep;
-    if (sleeps)
+    if (sleeps) {
+        kept_.record();
         disconnect();
+    }
     caught_up(sleeps ? pause : 0ms);
     return pause;
 }
@@ -287,7 +360,10 @@ void PullWorker::move(const std::vector<SourceRow> &rows)
         throw_still_pending();
     store(rows);
     await_standby();
-    marked_by_ = source_->settle(rows);
+    if (plan_.keeps_rows())
+        kept_.keep(*source_, rows);
+    else
+        marked_by_ = source_->settle(rows);
     marked_keys_.clear();
     for (const SourceRow &row : rows)
         marked_keys_.insert(row.key);
@@ -323,6 +399,7 @@ void PullWorker::load_plan()
 // The lag grows only if that puller makes no progress.
 milliseconds PullWorker::watch_other_puller()
 {
+    kept_.forget_source();
     const SourceTable::Batch batch = source_->read(1);
     schedule_.note_search(batch.search_time);
     if (batch.rows.empty() || std::exchange(first_key_, batch.rows.front().key) != batch.rows.front().key)
@@ -335,19 +412,9 @@ milliseconds PullWorker::watch_other_puller()
 // The commit is flushed before it is visible, so a duplicate is durable too.
 void PullWorker::store(const std::vector<SourceRow> &rows)
 {
-    // With this lock, no event is stored after outbox.untrack() has returned.
-    static pg::Query<> lock_pull("SELECT FROM outbox.pull WHERE pull_id = $1 FOR KEY SHARE");
     Appended appended;
-    in_transaction("appending pulled rows", [&] {
-        require_extension(identity_);
-        if (lock_pull({identity_.relay_id}).empty())
-            throw Gone("the pull has ended");
-        pg::call([] {
-            set_config_option("synchronous_commit", "local", PGC_USERSET, PGC_S_SESSION, GUC_ACTION_LOCAL, true, 0,
-                              false);
-        });
-        appended = append_rows(identity_.relay_id, identity_.relay_name, plan_, rows);
-    });
+    with_pull("appending pulled rows",
+              [&] { appended = append_rows(identity_.relay_id, identity_.relay_name, plan_, rows); });
     display_.counts().published += appended.events;
     display_.counts().republished += appended.duplicates;
     if (!appended.errors.empty()) // the message can quote the row, so it stays out of the statistics

@@ -1,6 +1,7 @@
 #include "pull/pulled_rows.hpp"
 
 #include "base/json_text.hpp"
+#include "capture/event/own_header.hpp"
 #include "capture/write/emit.hpp"
 #include "capture/write/schedule.hpp"
 #include "log/derived_uuid.hpp"
@@ -73,6 +74,11 @@ log::NewEvent checked_event(const Plan &plan, const SourceRow &row)
     capture::check_event_type(event.event_type);
     const TimestampTz time = time_in(row, ColumnMap::created_at, 0);
     event.created_at = TIMESTAMP_NOT_FINITE(time) ? 0 : time;
+    // outbox.event.xid must stay that of this server, so messages take the source's from the header, as for a replay.
+    if (const std::optional<std::string> &xid = row.fields[ColumnMap::transaction_id])
+        event.headers = capture::with_own_header(
+            event.headers, "outbox-original-xid",
+            psprintf(INT64_FORMAT, DatumGetInt64(DirectFunctionCall1(int8in, CStringGetDatum(xid->c_str())))));
     return event;
 }
 

@@ -63,6 +63,20 @@ constexpr const char *find_visible_rows = R"sql(
      WHERE polrelid = $1::regclass AND polcmd IN ('r', '*') AND polqual IS NOT NULL
        AND EXISTS (SELECT FROM unnest(polroles) AS role WHERE CASE role WHEN 0 THEN true ELSE pg_has_role(role, 'USAGE') END))sql";
 
+// The catalogs are read directly, because a name in a schema without USAGE is an error.
+constexpr const char *find_callable = R"sql(
+    SELECT FROM pg_proc AS p JOIN pg_namespace AS n ON n.oid = pronamespace
+     WHERE nspname = 'outbox' AND proname = $1
+       AND has_schema_privilege(n.oid, 'USAGE') AND has_function_privilege(p.oid, 'EXECUTE'))sql";
+
+constexpr const char *find_kept_table = R"sql(
+    SELECT WHERE $1::regclass = 'outbox.sql_edition_event'::regclass
+       AND has_table_privilege('outbox.sql_edition_kept', 'SELECT') AND has_table_privilege('outbox.sql_edition_kept', 'DELETE'))sql";
+
+constexpr const char *select_capture_problems = R"sql(
+    SELECT severity, left(problem, 100), left(detail, 500) FROM outbox.capture_problems()
+     ORDER BY severity <> 'failing', 2, 3 LIMIT 20)sql";
+
 constexpr const char *policy_hint = "Give the puller's user a policy with USING (true) at the source.";
 constexpr const char *status_hint = "To send such rows, add their status to \"pending_status\".";
 
@@ -190,6 +204,19 @@ std::vector<Advice> advise(SourceSession &session, const Plan &plan, const Table
                  plan.table + " (" + sql_list(shape.order.empty() ? shape.key : shape.order) + ") WHERE " +
                  plan.is_pending});
     return advice;
+}
+
+bool may_keep_rows(SourceSession &session, const Plan &plan)
+{
+    return !session.select(find_callable, {"keep_events"}).empty() &&
+           !session.select(find_kept_table, {plan.table}).empty();
+}
+
+std::vector<SourceSession::Row> find_capture_problems(SourceSession &session)
+{
+    if (session.select(find_callable, {"capture_problems"}).empty())
+        return {};
+    return session.select(select_capture_problems);
 }
 
 // Only the status of the newest row counts, because many tables keep old rows with a status such as "failed".

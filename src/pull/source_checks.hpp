@@ -31,6 +31,12 @@ std::vector<Advice> advise(SourceSession &session, const Plan &plan, const Table
 // Why a running pull may not see new rows. Throws SourceError if it can see none.
 std::optional<Advice> find_hidden_rows(SourceSession &session, const Plan &plan, const TableShape &shape);
 
+// Whether the source has the SQL edition of 1.6 or later, and the puller has the purpose "pull" there.
+bool may_keep_rows(SourceSession &session, const Plan &plan);
+
+// The severity, name and detail of each problem of the SQL edition's triggers and rules, if the puller may see them.
+std::vector<SourceSession::Row> find_capture_problems(SourceSession &session);
+
 // The items, each after the prefix, with commas between them.
 std::string sql_list(const std::vector<std::string> &items, const std::string &prefix = {});
 

@@ -265,4 +265,11 @@ std::string SourceTable::settle(std::span<const SourceRow> rows)
     return marked.empty() || plan_.marker_assignments.empty() ? "" : marked.front().front().value_or("");
 }
 
+std::optional<std::int64_t> SourceTable::keep(std::span<const SourceRow> rows, std::int64_t seen)
+{
+    std::vector<std::string> arguments = arrays_of(rows);
+    arguments.push_back(std::to_string(seen));
+    return number_in(session_.select("SELECT outbox.keep_events($1, $2, $3)", arguments).at(0).front());
+}
+
 } // namespace outbox::pull

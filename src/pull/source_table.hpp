@@ -28,6 +28,7 @@ class SourceTable {
     // Connects, and finds the table's shape.
     SourceTable(const Plan &plan, SourceSession::Attend attend);
 
+    SourceSession &session() { return session_; }
     const TableShape &shape() const { return shape_; }
     // Finds it again, in case the table has changed.
     void refresh_shape();
@@ -45,6 +46,8 @@ class SourceTable {
     PollSchedule::Milliseconds saved_pause() const { return search_start_.saved_pause(); }
     // Marks or deletes those that have not changed since they were read. Returns the xmin of the marked rows, or "".
     std::string settle(std::span<const SourceRow> rows);
+    // Instead, for the SQL edition: see outbox.keep_events() there.
+    std::optional<std::int64_t> keep(std::span<const SourceRow> rows, std::int64_t seen);
 
   private:
     bool is_read(int field) const;

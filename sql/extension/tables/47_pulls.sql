@@ -26,3 +26,23 @@ CREATE TABLE outbox.pull_dead (
 COMMENT ON TABLE outbox.pull_dead IS
     'Pulled rows that make no valid event. Insert a corrected row at the source, and delete this one.';
 COMMENT ON COLUMN outbox.pull_dead.fields IS 'The key of the row, and the values of its mapped columns as text.';
+
+CREATE TABLE outbox.pull_mark (
+    pull_id    integer     REFERENCES outbox.pull ON DELETE CASCADE,
+    pull_order bigint,
+    last_id    bigint      NOT NULL,
+    next_xid   xid8        NOT NULL,
+    stored_at  timestamptz NOT NULL DEFAULT now(),
+    PRIMARY KEY (pull_id, pull_order)
+);
+COMMENT ON TABLE outbox.pull_mark IS
+    'Internal. The log has an event for each row that the source keeps up to pull_order, with an id below last_id and an xid '
+    'below next_xid. A dump omits this table with the log, so a restored pull reads all kept rows again.';
+
+CREATE TABLE outbox.pull_problem (
+    pull_id    integer REFERENCES outbox.pull ON DELETE CASCADE,
+    detail     text,
+    is_failing boolean NOT NULL,
+    PRIMARY KEY (pull_id, detail)
+);
+COMMENT ON TABLE outbox.pull_problem IS 'Internal. What the SQL edition at the source has last reported of its triggers and rules.';

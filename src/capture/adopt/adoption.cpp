@@ -68,10 +68,17 @@ void set_max_poll_delay(Adoption &adoption, const Option &option)
     adoption.max_poll_delay.emplace(relay::whole_number(option, "milliseconds", 10, one_day));
 }
 
+void set_keep_for(Adoption &adoption, const Option &option)
+{
+    constexpr int thirty_days = 30 * 86'400;
+    adoption.keep_for.emplace(relay::whole_number(option, "seconds", 0, thirty_days));
+}
+
 constexpr relay::KnownOption<Adoption> known_options[] = {
     {"carry_over", "boolean", [](Adoption &to, const Option &from) { to.carry_over = relay::truth(from); }},
     {"columns", "object", set_columns},
     {"deduplicate", "boolean", [](Adoption &to, const Option &from) { to.map.deduplicate = relay::truth(from); }},
+    {"keep_for", "number", set_keep_for},
     {"keep_rows", "boolean", [](Adoption &to, const Option &from) { to.map.keep_rows = relay::truth(from); }},
     {"max_poll_delay", "number", set_max_poll_delay},
     {"order_by", relay::text_or_list, set_order},
@@ -118,6 +125,8 @@ void configure_adoption(Adoption &adoption, const std::string &options)
         pg::require_catalog(pg::Catalog::v1_4, "the field \"deliver_at\" needs");
     if (!map.deduplicate)
         pg::require_catalog(pg::Catalog::v1_5, "the option \"deduplicate\" needs");
+    if (adoption.keep_for)
+        pg::require_catalog(pg::Catalog::v1_6, "the option \"keep_for\" needs");
     pg::call([&] { map.check(adoption.columns); });
 }
 

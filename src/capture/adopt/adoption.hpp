@@ -12,6 +12,7 @@ struct Adoption : Backlog {
     bool names_deliver_at; // also as null
     std::optional<bool> carry_over;
     std::optional<std::chrono::milliseconds> max_poll_delay; // of a foreign table
+    std::optional<std::chrono::seconds> keep_for;            // of the SQL edition's
 };
 
 // Applies the options (JSON) to the detected columns, and checks the result. Throws OptionError, pg::Error.

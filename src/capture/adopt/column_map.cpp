@@ -47,6 +47,7 @@ constexpr FieldDefinition fields[ColumnMap::field_count] = {
     {{"initiator_type"}, {}, &log::NewEvent::initiator_type},
     {{"schema_version"}, {}, &log::NewEvent::schema_version},
     {{"deliver_at", "scheduled_at", "available_at", "run_at", "send_at", "not_before"}, {TIMESTAMPTZOID, TIMESTAMPOID}},
+    {{"transaction_id"}, {XID8OID, INT8OID}},
 };
 
 // InvalidOid: there is no such column.
@@ -118,15 +119,16 @@ Oid ColumnMap::type_of(Field field, TupleDesc table) const
 }
 
 // Headers, and IDs in a text column, are not guessed: values that are invalid for us would make inserts fail. Nor is
-// deliver_at: such a column may belong to the retries of a poller. A virtual column is guessed only for a required
-// field.
+// deliver_at: such a column may belong to the retries of a poller. Only a pull has a transaction_id. A virtual column
+// is guessed only for a required field.
 ColumnMap ColumnMap::guess(TupleDesc table)
 {
     ColumnMap map;
     for (int field = 0; field < field_count; field++)
         for (const char *name : fields[field].names) {
-            const char *column =
-                name != nullptr && field != headers && field != deliver_at ? similar_column(table, name) : nullptr;
+            const bool is_guessed =
+                name != nullptr && field != headers && field != deliver_at && field != transaction_id;
+            const char *column = is_guessed ? similar_column(table, name) : nullptr;
             const Oid type = column_type(table, column);
             if (OidIsValid(type) && std::ranges::count(markers, field) > 0 && is_generated(table, column))
                 continue;

@@ -34,6 +34,7 @@ struct ColumnMap {
         initiator_type,
         schema_version,
         deliver_at,
+        transaction_id,
         field_count
     };
     std::array<const char *, field_count> columns{}; // null: the table has none

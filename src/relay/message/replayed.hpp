@@ -13,10 +13,10 @@ inline std::optional<std::int64_t> replay_of(const log::EventView &event)
 
 inline log::EventView as_original(log::EventView event)
 {
-    if (const auto id = integer_header(event, "outbox-original-id")) {
+    if (const auto id = integer_header(event, "outbox-original-id"))
         event.id = {*id};
-        event.xid = static_cast<std::uint64_t>(integer_header(event, "outbox-original-xid").value_or(0));
-    }
+    if (const auto xid = integer_header(event, "outbox-original-xid")) // also of a pulled event
+        event.xid = static_cast<std::uint64_t>(*xid);
     return event;
 }
 

@@ -1,0 +1,68 @@
+// The rows that the SQL edition keeps at the source until they are delivered (sql_edition/15_kept.sql). C++ regime,
+// outside a transaction; throws what a SourceSession and in_transaction() throw.
+//
+// The source numbers its kept rows in the order of pulling. This server has stored every kept row up to `seen`, and
+// reads the later ones before any pending row. That one rule covers a new server, one that was restored from a backup,
+// and a standby puller: each has a lower number. The number is recorded after the events, so a crash only makes it too
+// low.
+//
+// About once a second, a *mark* in outbox.pull_mark ties that number to a place in the log. The rows up to a mark are
+// deleted when every destination has passed that place, or when the mark is older than keep_for. So the limit counts
+// from the time at which this server has stored a row, and never reaches one that it has yet to read.
+#pragma once
+
+#include "pull/source_table.hpp"
+
+namespace outbox::pull {
+
+class KeptRows {
+  public:
+    // Runs a function in a local transaction, in which the pull still exists. That writes a row lock.
+    using Transact = std::function<void(const char *activity, const std::function<void()> &)>;
+
+    KeptRows(int pull_id, const Plan &plan, SourceSession::Attend attend, Transact transact)
+        : pull_id_(pull_id), plan_(plan), attend_(std::move(attend)), transact_(std::move(transact))
+    {
+    }
+
+    // After losing the connection or the lease. Another puller may then keep rows, and a crash may bring some back.
+    void forget_source();
+
+    // The next of the rows that another puller has kept. Store them and call note_stored(), until there are none.
+    std::vector<SourceRow> read_unseen(SourceTable &source);
+    void note_stored(const std::vector<SourceRow> &unseen);
+
+    // For pending rows that are stored here. They stay pending if there are unseen rows.
+    void keep(SourceTable &source, std::span<const SourceRow> rows);
+
+    // Deletes some of the rows that are no longer needed. Returns whether there are more.
+    bool release(SourceTable &source);
+    // Records a mark, if there are new rows.
+    void record();
+
+  private:
+    using Clock = std::chrono::steady_clock;
+
+    void find_releasable();
+    std::vector<std::string> dead_among(const std::vector<std::string> &event_ids);
+
+    int pull_id_;
+    const Plan &plan_;
+    SourceSession::Attend attend_;
+    Transact transact_;
+
+    // All these are values of pull_order.
+    std::optional<std::int64_t> seen_;
+    std::int64_t recorded_ = 0;
+    std::int64_t delivered_ = 0;
+    std::int64_t expired_ = 0;
+    std::int64_t released_ = 0; // up to here, only the rows of dead letters are left
+
+    bool may_have_unseen_ = true;
+    Plan unseen_plan_;
+    std::optional<SourceTable> unseen_;
+    Clock::time_point next_mark_at_{};
+    std::optional<Clock::time_point> next_sweep_at_; // of the rows of dead letters
+};
+
+} // namespace outbox::pull
