@@ -102,7 +102,7 @@ def test_each_purpose_allows_its_job(pg):
     pg.run_client("pg_dump", "-f", pg.directory / "dump.sql", user="bob")
     roles.run(pg, "bob", "CREATE TABLE u (id serial PRIMARY KEY); GRANT ALL ON u TO ann")
     assert roles.warnings(pg, "ann", call("track", "u", {})) == ["lastval() will not return the ID of a new row of table public.u"]
-    for purpose in "migration", "operator":
+    for purpose in "migration", "webhooks":
         with pytest.raises(psycopg.errors.FeatureNotSupported, match=purpose):
             roles.run(pg, "ann", f"SELECT outbox.grant_access('bob', '{purpose}')")
 
@@ -133,7 +133,7 @@ def test_supabase_s_roles_write_their_tables_and_cannot_touch_events(make_server
         SELECT DISTINCT (aclexplode(acl)).grantee::regrole::text FROM (
             SELECT coalesce(proacl, acldefault('f', proowner)), pronamespace FROM pg_proc UNION ALL
             SELECT relacl, relnamespace FROM pg_class UNION ALL SELECT nspacl, oid FROM pg_namespace) AS objects(acl, schema)
-         WHERE schema = 'outbox'::regnamespace""") == [("project",)]
+         WHERE schema = 'outbox'::regnamespace ORDER BY 1""") == [("pg_monitor",), ("project",)]
 
     run_as("project", f"""SELECT outbox.untrack('auth.users'); GRANT USAGE ON SCHEMA outbox TO anon;
         GRANT EXECUTE ON FUNCTION outbox.emit, outbox.rule_of TO anon; GRANT SELECT ON outbox.rules, outbox.event TO anon;

@@ -56,11 +56,15 @@ ADVICE: dict[str | None, dict[str, str]] = {
     "tables": {
         "capture failures": "Fix the rule or the data, and call outbox.reconcile() for the table.",
         "capture disabled": "Enable or restore the triggers, and call outbox.reconcile() for the changes that were missed.",
+        "rule needs review": "Check the rule in outbox.rules at the source, and set it again with outbox.track().",
+        "rule lost": "Pass the table's whole rule to outbox.track() at the source again, before the table is altered.",
         "subscription not captured": "Call outbox.capture_replicated(), unless a migration is under way.",
         "table not replicated": "Add the table to the publication, and refresh the subscription.",
     },
     None: {
         "no keeper": "Read the server log, and check outbox_relay.databases and outbox_relay.max_lanes.",
+        "no puller": "Start the second server, or resume its pull. If it is lost, a new one will deliver the kept events.",
+        "old kept events": "On the second server, check the pull's keep_for, the paused destinations and the dead letters.",
         "no worker slot": "Raise max_worker_processes, and restart the server.",
         "certificate expires": "Have a new client certificate issued. Give it to the webhook, or replace the broker's files.",
         "disk full": "Add disk space, or restore delivery and shorten outbox_relay.retention.",
@@ -70,6 +74,11 @@ ADVICE: dict[str | None, dict[str, str]] = {
         "subscription mismatch": "Make the publication, the tables and the subscription's options agree.",
         "subscription disabled": "Fix its error, if it has one, and enable the subscription.",
     },
+}
+# The SQL edition shares these names with the extension, but needs other steps.
+AT_SOURCE = {
+    "pull stalled": "Start the second server, or run outbox-relay status there. The events wait here until it pulls them.",
+    "capture disabled": "Enable the triggers, or pass the whole rule to outbox.track() again. Then backfill the table.",
 }
 DESTINATION_KINDS = ("relay", "inbox", "pull", "webhook")
 FOR_WEBHOOK_STATE = {

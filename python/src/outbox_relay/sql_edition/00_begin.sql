@@ -17,6 +17,7 @@ DECLARE
     callers_path CONSTANT pg_catalog.text := pg_catalog.current_setting('search_path');
     older_functions pg_catalog.oid[];
     older_relations pg_catalog.oid[];
+    health_grants pg_catalog.aclitem[];
     is_update boolean;
     installer pg_catalog.name;
 BEGIN

@@ -30,7 +30,6 @@ BEGIN
         ('create_inbox', 'name text, options jsonb', 'jsonb', on_second_server),
         ('create_relay', $$name text, options jsonb DEFAULT '{}'$$, 'jsonb', on_second_server),
         ('create_webhook', $$name text, url text, options jsonb DEFAULT '{}'$$, 'jsonb', on_second_server),
-        ('health', 'max_delay interval DEFAULT NULL', 'text', on_second_server),
         ('reconcile', 'target regclass, since timestamptz DEFAULT NULL, updated_at text DEFAULT NULL, created_at text DEFAULT NULL',
          'text', by_emit),
         ('register_schema', 'event_type text, schema jsonb', 'integer', 'Validate the payload in the application.'),

@@ -97,15 +97,36 @@ BEGIN
     END IF;
 END $$;
 
--- DROP TABLE leaves the table's function behind. The locks of a transaction are limited, so one call drops only some.
-CREATE OR REPLACE FUNCTION outbox.drop_unused_functions() RETURNS void LANGUAGE plpgsql AS $$
+-- The trigger functions that no trigger calls. DROP TABLE leaves one behind, and then "target" is null. Otherwise "target" is a
+-- table that has lost both triggers, or has replaced the tracked one: the function's name is a digest of that table's name.
+CREATE OR REPLACE FUNCTION outbox.unused_functions() RETURNS TABLE (function regprocedure, target regclass)
+    LANGUAGE sql SET jit = off SET quote_all_identifiers = off AS $$
+    WITH unused AS MATERIALIZED (
+        SELECT oid, proname, (outbox.stored_tracking(oid)).table_identity
+          FROM pg_proc AS p WHERE pronamespace = 'outbox'::regnamespace AND proname ~ '^capture_[0-9a-f]{12}$'
+           AND NOT EXISTS (SELECT FROM pg_depend WHERE refclassid = 'pg_proc'::regclass AND refobjid = p.oid)
+    ), untracked AS MATERIALIZED (
+        SELECT oid, 'capture_' || left(outbox.digest(oid::regclass::text), 12) AS function_name FROM pg_class
+         WHERE EXISTS (TABLE unused) AND relkind IN ('r', 'p')
+           AND oid NOT IN (SELECT tgrelid FROM pg_trigger JOIN pg_proc AS p ON p.oid = tgfoid
+                            WHERE pronamespace = 'outbox'::regnamespace)
+    )
+    SELECT unused.oid, coalesce(same.oid, namesake.oid) FROM unused
+      LEFT JOIN untracked AS same ON same.oid::text = split_part(table_identity, '/', 2)
+                                 AND table_identity = outbox.identity_of(same.oid)
+      LEFT JOIN untracked AS namesake ON namesake.function_name = proname
+$$;
+
+-- A function whose table has lost its triggers is the only sign of that, so it stays until the table is "settled": tracked or
+-- untracked again. The locks of a transaction are limited, so one call drops only some. Version 1.5 had no argument.
+IF to_regprocedure('outbox.drop_unused_functions()') IS NOT NULL THEN
+    DROP FUNCTION outbox.drop_unused_functions();
+END IF;
+CREATE OR REPLACE FUNCTION outbox.drop_unused_functions(settled regclass DEFAULT NULL) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
     unused regprocedure;
 BEGIN
-    FOR unused IN
-        SELECT oid FROM pg_proc AS p WHERE pronamespace = 'outbox'::regnamespace AND proname ~ '^capture_[0-9a-f]{12}$'
-           AND NOT EXISTS (SELECT FROM pg_depend WHERE refclassid = 'pg_proc'::regclass AND refobjid = p.oid) LIMIT 20
-    LOOP
+    FOR unused IN SELECT function FROM outbox.unused_functions() WHERE target IS NULL OR target = settled ORDER BY target LIMIT 20 LOOP
         IF pg_try_advisory_xact_lock(outbox.lock_key(unused)) AND pg_get_function_result(unused) IS NOT NULL THEN
             EXECUTE format('DROP FUNCTION IF EXISTS %s', unused);
         END IF;
@@ -186,7 +207,7 @@ BEGIN
             HINT = 'An example is {"exclude": ["secret"]}.';
     END IF;
     PERFORM outbox.check_target(target), outbox.check_privileges(target), outbox.refuse_other_triggers(target);
-    PERFORM outbox.drop_unused_functions();
+    PERFORM outbox.drop_unused_functions(target);
     t := outbox.new_tracking(target, given, merges);
     PERFORM outbox.refuse_unsupported_keys(target, t.rule), outbox.warn_of_hidden_key(target, t.rule, given);
     IF t = outbox.stored_tracking(outbox.function_of(target)) AND outbox.missing_marks(target, t.columns) = '{}'
@@ -231,10 +252,10 @@ BEGIN
                    WHERE tgrelid = target AND pronamespace = 'outbox'::regnamespace) THEN
         EXECUTE format('DROP TRIGGER IF EXISTS "!outbox_capture" ON %1$s;
                         DROP TRIGGER IF EXISTS "!outbox_capture_truncate" ON %1$s', target);
-    ELSIF NOT if_exists THEN
+    ELSIF NOT if_exists AND NOT EXISTS (SELECT FROM outbox.unused_functions() AS u WHERE u.target = untrack.target) THEN
         PERFORM outbox.refuse_untracked(target);
     END IF;
-    PERFORM outbox.remove_marks(target);
+    PERFORM outbox.drop_unused_functions(target), outbox.remove_marks(target);
 END $$;
 COMMENT ON FUNCTION outbox.untrack IS 'Stops capturing a table. Existing events are still pulled.';
 

@@ -7,8 +7,10 @@ DECLARE
         "testing": ["EXECUTE ON FUNCTION outbox.flush", "SELECT ON outbox.event"],
         "backup": ["SELECT ON outbox.sql_edition_event, outbox.sql_edition_kept, outbox.sql_edition_event_id_seq, outbox.lastval"],
         "pull": ["SELECT, DELETE ON outbox.sql_edition_event, outbox.sql_edition_kept", "SELECT ON outbox.sql_edition_event_id_seq",
-                 "EXECUTE ON FUNCTION outbox.keep_events"],
-        "migration": [], "operator": [], "webhooks": []}';
+                 "EXECUTE ON FUNCTION outbox.keep_events, outbox.capture_problems"],
+        "operator": ["EXECUTE ON FUNCTION outbox.health, outbox.problems, outbox.metrics, outbox.rule_of",
+                     "SELECT ON outbox.rules, outbox.event, outbox.sql_edition_kept, outbox.sql_edition_event_id_seq"],
+        "migration": [], "webhooks": []}';
     privilege text;
 BEGIN
     IF NOT EXISTS (SELECT FROM pg_roles WHERE oid = role)
@@ -21,12 +23,13 @@ BEGIN
     ELSIF 'migration' = ANY (purposes) AND NOT pg_has_role(role, outbox.installer(), 'USAGE') THEN
         PERFORM outbox.refuse('the purpose "migration"', format('Run migrations as a member of role %s.', outbox.installer()));
     END IF;
-    PERFORM outbox.refuse(format('the purpose "%s"', purpose), 'Grant it on the second server, which delivers the events.')
-       FROM unnest(purposes) AS purpose WHERE purpose IN ('operator', 'webhooks');
+    PERFORM outbox.refuse('the purpose "webhooks"', 'Grant it on the second server, which delivers the events.')
+      WHERE 'webhooks' = ANY (purposes);
     PERFORM pg_advisory_xact_lock(hashtextextended('outbox_relay SQL edition', 0));     -- concurrent grants would fail
     FOR privilege IN SELECT 'USAGE ON SCHEMA outbox' UNION SELECT jsonb_array_elements_text(needs -> unnest(purposes)) LOOP
         EXECUTE format('GRANT %s TO %s', privilege, role);
     END LOOP;
 END $$;
-COMMENT ON FUNCTION outbox.grant_access IS 'Grants a role what it needs for each purpose: application, testing, pull or backup.';
+COMMENT ON FUNCTION outbox.grant_access IS
+    'Grants a role what it needs for each purpose: application, testing, operator, pull or backup.';
 

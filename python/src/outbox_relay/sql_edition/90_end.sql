@@ -17,6 +17,14 @@ ELSIF NOT is_update THEN
     RAISE NOTICE 'installed the SQL edition of outbox_relay' USING
         DETAIL = 'Events stay in outbox.sql_edition_event until a server with the extension pulls them.';
 END IF;
+IF 'outbox.problems'::regproc <> ALL (older_functions) THEN
+    GRANT USAGE ON SCHEMA outbox TO pg_monitor;
+    GRANT EXECUTE ON FUNCTION outbox.health, outbox.problems, outbox.metrics TO pg_monitor;
+    EXECUTE (SELECT coalesce(string_agg(format('GRANT EXECUTE ON FUNCTION outbox.health TO %s %s',
+                                               CASE grantee WHEN 0 THEN 'PUBLIC' ELSE grantee::regrole::text END,
+                                               CASE WHEN is_grantable THEN 'WITH GRANT OPTION' END), ';'), '')
+               FROM aclexplode(health_grants));
+END IF;
 
 PERFORM outbox.drop_unused_functions(), outbox.rewrite_functions();
 PERFORM outbox.add_transaction_id();     -- last, because writers wait from here until the commit
