@@ -11,6 +11,7 @@ import pytest
 from flask.sessions import session_json_serializer
 from itsdangerous import URLSafeTimedSerializer
 
+from harness import sql_edition
 from harness.handlers import emit
 from harness.receiver import create_webhook, wait_webhook
 from harness.waiting import wait_until
@@ -232,6 +233,8 @@ def test_bad_addresses_and_an_older_extension_get_a_clear_page(pg, start_console
         assert client.open(path) == status and text in client.text, path
     pg.execute("DROP EXTENSION outbox_relay CASCADE; CREATE EXTENSION outbox_relay VERSION '1.1'; GRANT pg_monitor TO oncall")
     assert client.open("/") == 503 and "ALTER EXTENSION outbox_relay UPDATE" in client.text
+    pg.execute(f"DROP EXTENSION outbox_relay CASCADE; DROP SCHEMA IF EXISTS outbox CASCADE; {sql_edition.SCRIPT}")
+    assert client.open("/") == 503 and "second server" in client.text and "EXTENSION" not in client.text
 
 
 def test_a_statement_that_waits_too_long_is_cancelled(pg, password, monkeypatch):

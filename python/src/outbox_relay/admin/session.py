@@ -21,6 +21,12 @@ PRIVILEGES = """
     UNION ALL
     SELECT relname FROM pg_class
      WHERE relnamespace = to_regnamespace('outbox') AND relkind IN ('p', 'v') AND has_table_privilege(oid, 'SELECT')"""
+SQL_EDITION = """
+    SELECT FROM pg_catalog.pg_class WHERE relnamespace = pg_catalog.to_regnamespace('outbox') AND relname = 'sql_edition_event'"""
+
+
+def has_sql_edition(connection: Connection) -> bool:
+    return connection.execute(SQL_EDITION).rowcount > 0
 
 
 class LenientText(Loader):

@@ -12,7 +12,7 @@ from psycopg.conninfo import make_conninfo
 from psycopg.rows import dict_row
 
 from outbox_relay.admin import conninfo
-from outbox_relay.admin.session import FIXED_SETTINGS, PRIVILEGES, Connection, Row, accept_any_bytes
+from outbox_relay.admin.session import FIXED_SETTINGS, PRIVILEGES, Connection, Row, accept_any_bytes, has_sql_edition
 from outbox_relay.cli.exits import Exit, Failure
 from outbox_relay.cli.output import warn
 
@@ -20,6 +20,7 @@ VERSIONS = """
     SELECT installed_version, default_version FROM pg_catalog.pg_available_extensions
      WHERE name = 'outbox_relay' AND installed_version IS NOT NULL"""
 NOT_INSTALLED = "This database lacks the extension. Choose another with -d or PGDATABASE, or run CREATE EXTENSION outbox_relay."
+UPDATE_SQL_EDITION = "To update the SQL edition, run the output of outbox-relay sql-edition as the role that installed it."
 
 
 class Server:
@@ -44,12 +45,16 @@ class Server:
             raise Failure(*map(str.strip, str(error).splitlines()), code=Exit.NO_CONNECTION) from None
 
     @contextmanager
-    def connect(self, dbname: str | None = None, redact: Callable[[str], str] = str) -> Iterator[Connection]:
+    def connect(self, dbname: str | None = None, redact: Callable[[str], str] = str, *,
+                accepts_sql_edition: bool = False) -> Iterator[Connection]:
         with closing(self._open(dbname)) as connection:
             # Whatever the role's default is, a statement must see what has committed while it waited for a lock.
             connection.isolation_level = psycopg.IsolationLevel.READ_COMMITTED
             connection.add_notice_handler(lambda notice: warn(*map(redact, lines_of(notice))))
             try:
+                if not accepts_sql_edition and has_sql_edition(connection):
+                    raise Failure("this database has the SQL edition, which only captures events",
+                                  "Run this command on the second server, which delivers them. Here, status and tail work.")
                 yield connection
             except psycopg.Error as error:
                 raise Failure(*map(redact, explain(connection, error)),
@@ -66,10 +71,16 @@ def lines_of(report: errors.Diagnostic) -> list[str]:
 def explain(connection: Connection, error: psycopg.Error) -> list[str]:
     lines = lines_of(error.diag) or [line.strip() for line in str(error).splitlines()]
     if isinstance(error, errors.InsufficientPrivilege) and not error.diag.message_hint:
+        with suppress(psycopg.Error):
+            if has_sql_edition(connection):
+                return [*lines, "Choose another role with -U or PGUSER.",
+                        "The role that installed the SQL edition can call outbox.grant_access(role, 'operator')."]
         return [*lines, "Choose another role with -U or PGUSER. config and upgrade need a superuser.",
                 "For the other commands, a superuser can call outbox.grant_access(role, 'operator')."]
     if isinstance(error, (errors.InvalidSchemaName, errors.UndefinedTable, errors.UndefinedFunction, errors.UndefinedColumn)):
         with suppress(psycopg.Error):
+            if has_sql_edition(connection):
+                return [lines[0], UPDATE_SQL_EDITION]
             found = query(connection, VERSIONS)
             if not found:
                 return [lines[0], NOT_INSTALLED]

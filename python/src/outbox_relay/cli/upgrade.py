@@ -4,8 +4,8 @@ from argparse import Namespace
 
 from psycopg import errors
 
-from outbox_relay.admin.session import Connection, Row
-from outbox_relay.cli.database import NOT_INSTALLED, VERSIONS, Server, limited_lock_waits, query, transaction
+from outbox_relay.admin.session import Connection, Row, has_sql_edition
+from outbox_relay.cli.database import NOT_INSTALLED, UPDATE_SQL_EDITION, VERSIONS, Server, limited_lock_waits, query, transaction
 from outbox_relay.cli.exits import Exit, Failure
 from outbox_relay.cli.output import print_rows, warn
 
@@ -29,11 +29,11 @@ def upgrade(server: Server, name: str, options: Namespace) -> Row:
     result: Row = {"database": name, "result": "not installed", "from": None, "to": None}
     try:
         # A pooler may know the given database under another name than the server does.
-        with server.connect(name if options.all else None) as connection:
+        with server.connect(name if options.all else None, accepts_sql_edition=True) as connection:
             with transaction(connection):
                 found = query(connection, VERSIONS)
             if not found:
-                return result
+                return result | {"result": "SQL edition"} if has_sql_edition(connection) else result
             result["from"] = result["to"] = found[0]["installed_version"]
             # In a single update, writers would be blocked while the step to 1.3 waits for a VACUUM.
             if result["from"] in ("1.0", "1.1"):
@@ -48,7 +48,7 @@ def upgrade(server: Server, name: str, options: Namespace) -> Row:
 
 def run(options: Namespace) -> Exit:
     server = Server(options)
-    with server.connect() as connection, transaction(connection):
+    with server.connect(accepts_sql_edition=True) as connection, transaction(connection):
         databases = query(connection, DATABASES, all=options.all)
     results = []
     for database in databases:
@@ -60,4 +60,6 @@ def run(options: Namespace) -> Exit:
     outcomes = {result["result"] for result in results}
     if outcomes == {"not installed"}:
         raise Failure("there is nothing to upgrade", "No database has the extension." if options.all else NOT_INSTALLED)
-    return Exit.ERROR if "failed" in outcomes else Exit.OK
+    if "SQL edition" in outcomes:
+        warn("this command updates only the extension", UPDATE_SQL_EDITION)
+    return Exit.ERROR if "failed" in outcomes or outcomes <= {"SQL edition", "not installed"} else Exit.OK

@@ -3,15 +3,17 @@
 import ipaddress
 import logging
 import secrets
+from contextlib import suppress
 from dataclasses import dataclass
 from urllib.parse import urlsplit
 
 import psycopg
 import waitress  # type: ignore[import]
-from flask import Flask, Response, abort, render_template, request
+from flask import Flask, Response, abort, g, render_template, request
 from flask_wtf.csrf import CSRFError, CSRFProtect
 from werkzeug.exceptions import HTTPException
 
+from outbox_relay.admin.session import has_sql_edition
 from outbox_relay.console import actions, events, formats, jobs, login, pages, scheduled, webhooks
 from outbox_relay.console.database import STATEMENT_TIMEOUT, Database, Unreachable
 from outbox_relay.console.queries import may_use
@@ -59,9 +61,21 @@ def error_page(status: int, title: str, message: str | None, hint: str | None = 
     return render_template("error.html", title=title, message=message, hint=hint), status
 
 
+def is_source() -> bool:
+    """Ends the request's transaction, which has failed."""
+    with suppress(psycopg.Error):
+        if "connection" in g:
+            g.connection.rollback()
+            return has_sql_edition(g.connection)
+    return False
+
+
 def explain_database_error(error: psycopg.Error) -> tuple[str, int]:
     errors = psycopg.errors
     message = error.diag.message_primary or str(error)
+    if isinstance(error, psycopg.ProgrammingError) and is_source():
+        return error_page(503, "This database has the SQL edition", "It only captures events, and has no destinations to show.",
+                          "Start the console for the second server, which delivers them. Here, outbox-relay status works.")
     if isinstance(error, errors.InsufficientPrivilege):
         return render_template("forbidden.html", title="Your role lacks a privilege", message=message), 403
     if isinstance(error, (errors.InvalidSchemaName, errors.UndefinedTable, errors.UndefinedFunction)):
