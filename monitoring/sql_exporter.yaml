@@ -3,7 +3,7 @@
 jobs:
   - name: outbox_relay
     interval: 15s
-    connections: ['postgres://prometheus@localhost/app?sslmode=disable']    # one per database
+    connections: ['postgres://prometheus@localhost/app?sslmode=disable']    # one per database, also with the SQL edition
     queries:
       - name: outbox
         help: A sample of outbox.metrics(), named in the label metric.

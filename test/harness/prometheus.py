@@ -29,6 +29,8 @@ def hurry(text):
 
 
 class Prometheus:
+    QUERIES = "postgres_exporter.yaml"
+
     def __init__(self, directory, dsn):
         """dsn: of a role that has pg_monitor."""
         self.directory = Path(directory)
@@ -41,7 +43,7 @@ class Prometheus:
         self.directory.mkdir()
         processes.own(self.directory)
         # An event is late after 5 minutes.
-        queries = (FILES / "postgres_exporter.yaml").read_text(encoding="utf-8")
+        queries = (FILES / self.QUERIES).read_text(encoding="utf-8")
         queries = re.sub(r"outbox\.(problems|health)\(\)", r"outbox.\1('5 seconds')", queries)
         (self.directory / "queries.yaml").write_text(queries, encoding="utf-8")
         (self.directory / "alerts.yaml").write_text(hurry((FILES / "alerts.yaml").read_text(encoding="utf-8")), encoding="utf-8")
@@ -99,6 +101,10 @@ class Prometheus:
         """{(alert, the kind of problem or None)}."""
         alerts = self._ask("alerts")["alerts"]
         return {(alert["labels"]["alertname"], alert["labels"].get("kind")) for alert in alerts if alert["state"] == "firing"}
+
+
+class PrometheusAtSource(Prometheus):
+    QUERIES = "postgres_exporter_source.yaml"
 
 
 class PrometheusWithSqlExporter(Prometheus):

@@ -2,12 +2,13 @@
 
 import time
 
+import pytest
 from prometheus_client.openmetrics.parser import text_string_to_metric_families as openmetrics
 from prometheus_client.parser import text_string_to_metric_families as classic
 
-from harness import handlers, processes
+from harness import handlers, processes, roles, sql_edition
 from harness.dashboard import panels
-from harness.prometheus import FILES, PrometheusWithSqlExporter
+from harness.prometheus import FILES, PrometheusAtSource, PrometheusWithSqlExporter
 from harness.receiver import create_webhook
 from harness.waiting import wait_until
 
@@ -116,3 +117,20 @@ def test_alerts_fire_and_clear_again(stage, prometheus, receiver, note):
 
 def test_rules_pass_their_own_tests():
     processes.run(["promtool", "test", "rules", str(FILES / "alerts_test.yaml")])
+
+
+@pytest.mark.parametrize("watcher", [PrometheusAtSource, PrometheusWithSqlExporter])
+def test_both_exporters_report_the_health_of_the_sql_edition(make_server, watcher):
+    pg = sql_edition.install(sql_edition.stock_server(make_server))
+    roles.run(pg, "ann", """CREATE TABLE t (id int PRIMARY KEY); SELECT outbox.track('t'); INSERT INTO t VALUES (1);
+                            UPDATE outbox.event SET created_at = now() - interval '1 hour'; ALTER TABLE t DISABLE TRIGGER USER""")
+    pg.execute("CREATE ROLE watcher LOGIN IN ROLE pg_monitor")
+    prometheus = watcher(pg.directory / "prometheus", f"postgres://watcher@127.0.0.1:{pg.port}/postgres?sslmode=disable")
+    try:
+        series = prometheus.start().query('{__name__=~"outbox_health.*", database="postgres"}')
+    finally:
+        prometheus.stop()
+    assert {(labels.get("severity"), labels.get("kind")): value for labels, value in series} == {
+        (None, None): 2, ("failing", "pull stalled"): 1, ("degraded", "capture disabled"): 1}
+    assert len(values(openmetrics(pg.value("SELECT outbox.metrics()")))) == 3
+    assert "ERROR" not in pg.log_text()
