@@ -158,20 +158,26 @@ RETURN (SELECT string_agg(format('(SELECT (whole).* FROM (SELECT %s AS whole OFF
           FROM (VALUES ('$1', 'old_row', 'INSERT'), ('$2', 'new_row', 'DELETE')) AS r (parameter, name, absent_in)
          WHERE operation <> absent_in);
 
--- "first_values" is the SQL for id, event_id and event_type.
-CREATE OR REPLACE FUNCTION outbox.insert_sql(operation text, old_row text, new_row text, first_values text, t outbox.tracking)
-    RETURNS text LANGUAGE sql STABLE
+-- "rows" is the FROM items that provide the rows, if any. The rule fills all columns but the first ones.
+CREATE OR REPLACE FUNCTION outbox.insert_from_sql(operation text, old_row text, new_row text, rows text, first_columns text,
+                                                  first_values text, t outbox.tracking) RETURNS text LANGUAGE sql STABLE
 RETURN (SELECT format($$
-            INSERT INTO outbox.sql_edition_event (id, event_id, event_type, entity_type, schema_version, entity_id, ordering_key,
+            INSERT INTO outbox.sql_edition_event (%s, entity_type, schema_version, entity_id, ordering_key,
                                                   workspace_id, project_id, initiator_id, initiator_type, payload)
             SELECT %s, row_to_json(payload.*)
               FROM %s(%s) AS payload$$,
+           first_columns,
            concat_ws(E',\n                ', first_values,
                      quote_literal(t.rule ->> 'entity'), quote_nullable(t.rule ->> 'schema_version'),
                      coalesce(outbox.entity_id_sql(source, t), 'NULL'), outbox.key_sql(source, t, 'ordering_key'),
                      outbox.key_sql(source, t, 'workspace_id'), outbox.key_sql(source, t, 'project_id'),
                      outbox.initiator_id_sql(source, t), outbox.initiator_type_sql(t.rule)),
-           CASE WHEN old_row <> 'OLD' THEN outbox.rows_sql(operation) || ', LATERAL ' END,
-           outbox.payload_sql(operation, source, old_row, t))
+           rows || ', LATERAL ', outbox.payload_sql(operation, source, old_row, t))
           FROM (VALUES (CASE operation WHEN 'DELETE' THEN old_row ELSE new_row END)) AS changed(source));
+
+-- "first_values" is the SQL for id, event_id and event_type.
+CREATE OR REPLACE FUNCTION outbox.insert_sql(operation text, old_row text, new_row text, first_values text, t outbox.tracking)
+    RETURNS text LANGUAGE sql STABLE
+RETURN outbox.insert_from_sql(operation, old_row, new_row, CASE WHEN old_row <> 'OLD' THEN outbox.rows_sql(operation) END,
+                              'id, event_id, event_type', first_values, t);
 
