@@ -90,14 +90,17 @@ text *as_json(text *payload)
     return cstring_to_text_with_len(json->data, json->len);
 }
 
-// A row cannot set the extension's own headers, except for this one: only the SQL edition knows that its TRUNCATE has
-// left other tables of the entity type alone.
+// A row cannot set the extension's own headers, except for these two: only the SQL edition knows that its TRUNCATE has
+// left other tables of the entity type alone, or that a backfill wrote the event. No job here has the ID 0, so
+// cancel_job() never discards such an event.
 Jsonb *headers_in(const char *json)
 {
     constexpr std::string_view only_partial = R"({"outbox-partial": true})";
     static_assert(only_partial.substr(2).starts_with(log::partial_header));
     if (json == only_partial)
         return with_own_header(nullptr, log::partial_header, "true");
+    if (json == std::string_view(R"({"outbox-backfill": 0})"))
+        return with_own_header(nullptr, "outbox-backfill", "0");
     return take_headers(DatumGetJsonbP(DirectFunctionCall1(jsonb_in, CStringGetDatum(json))));
 }
 
