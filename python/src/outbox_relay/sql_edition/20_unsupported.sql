@@ -18,20 +18,19 @@ END $$;
 
 DECLARE
     on_second_server CONSTANT text := 'Call it on the second server, which pulls the events.';
-    by_emit CONSTANT text := 'Send the rows with outbox.emit(), or use the extension on a logical replica.';
+    by_backfill CONSTANT text := 'Send the rows with outbox.backfill(), or use the extension on a logical replica.';
     by_handler CONSTANT text := 'Emit an event, and let a handler on the second server make this call.';
     missing record;
 BEGIN
     FOR missing IN SELECT * FROM (VALUES
         ('adopt', $$target regclass, options jsonb DEFAULT '{}'$$, 'jsonb', 'Let the second server pull that table.'),
         ('apply_config', 'config jsonb, dry_run boolean DEFAULT false, prune boolean DEFAULT false', 'text', on_second_server),
-        ('backfill', $$target regclass, options jsonb DEFAULT '{}'$$, 'bigint', by_emit),
         ('capture_off', 'reason text DEFAULT NULL', 'text', 'Disable the trigger "!outbox_capture" within the transaction.'),
         ('create_inbox', 'name text, options jsonb', 'jsonb', on_second_server),
         ('create_relay', $$name text, options jsonb DEFAULT '{}'$$, 'jsonb', on_second_server),
         ('create_webhook', $$name text, url text, options jsonb DEFAULT '{}'$$, 'jsonb', on_second_server),
         ('reconcile', 'target regclass, since timestamptz DEFAULT NULL, updated_at text DEFAULT NULL, created_at text DEFAULT NULL',
-         'text', by_emit),
+         'text', by_backfill),
         ('register_schema', 'event_type text, schema jsonb', 'integer', 'Validate the payload in the application.'),
         ('schedule', 'key text, deliver_at timestamptz, event_type text, payload jsonb, entity_type text DEFAULT NULL,
                       entity_id text DEFAULT NULL, ordering_key text DEFAULT NULL, workspace_id text DEFAULT NULL,

@@ -5,7 +5,8 @@ PERFORM outbox.revoke_defaults(oid::regclass::text, relacl)
    FROM pg_class WHERE relnamespace = to_regnamespace('outbox') AND relkind IN ('r', 'v', 'S') AND oid <> ALL (older_relations);
 IF is_update AND 'outbox.sql_edition_kept'::regclass <> ALL (older_relations) THEN
     -- Otherwise the next dump of a role for backups would fail.
-    EXECUTE (SELECT coalesce(string_agg(format('GRANT SELECT ON outbox.sql_edition_kept TO %s', grantee::regrole), ';'), '')
+    EXECUTE (SELECT coalesce(string_agg(format('GRANT SELECT ON outbox.sql_edition_kept, outbox.sql_edition_backfill TO %s',
+                                               grantee::regrole), ';'), '')
                FROM pg_class, aclexplode(relacl)
               WHERE oid = 'outbox.sql_edition_event'::regclass AND privilege_type = 'SELECT' AND grantee <> 0);
     RAISE NOTICE 'this database can now keep events until they are delivered' USING
