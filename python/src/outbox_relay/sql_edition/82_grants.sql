@@ -5,7 +5,8 @@ DECLARE
     needs CONSTANT jsonb := '{
         "application": ["EXECUTE ON FUNCTION outbox.emit, outbox.schedule, outbox.unschedule", "SELECT ON outbox.lastval"],
         "testing": ["EXECUTE ON FUNCTION outbox.flush", "SELECT ON outbox.event"],
-        "backup": ["SELECT ON outbox.sql_edition_event, outbox.sql_edition_kept, outbox.sql_edition_event_id_seq, outbox.lastval"],
+        "backup": ["SELECT ON outbox.sql_edition_event, outbox.sql_edition_kept, outbox.sql_edition_backfill",
+                   "SELECT ON outbox.sql_edition_event_id_seq, outbox.lastval"],
         "pull": ["SELECT, DELETE ON outbox.sql_edition_event, outbox.sql_edition_kept", "SELECT ON outbox.sql_edition_event_id_seq",
                  "EXECUTE ON FUNCTION outbox.keep_events, outbox.capture_problems"],
         "operator": ["EXECUTE ON FUNCTION outbox.health, outbox.problems, outbox.metrics, outbox.rule_of",
