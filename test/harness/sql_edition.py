@@ -36,15 +36,26 @@ def install(pg):
     return pg
 
 
+def add_puller(source, dbname="postgres"):
+    source.execute(blocks(section("how-to/managed.md", "## Start the second server"))[0][1].replace("…", "hunter2"), dbname=dbname)
+
+
 def pull(second, source, dbname="postgres"):
-    source.execute("CREATE ROLE relay LOGIN")
+    add_puller(source, dbname)
     for heading in "## Connect the second server", "## Pull the events":
         for _, sql in blocks(section("how-to/managed.md", heading)):
             sql = sql.replace("'db.example.com', sslmode 'verify-full'", f"'127.0.0.1', port '{source.port}', sslmode 'disable'")
-            if sql.startswith("-- At the source"):
-                source.execute(sql, dbname=dbname)
-            else:
-                second.execute(sql.replace("dbname 'app'", f"dbname '{dbname}'"))
+            second.execute(sql.replace("dbname 'app'", f"dbname '{dbname}'"))
+
+
+def pull_entry(port, **options):
+    """For the section "pulls" of a configuration."""
+    return {"connection": {"host": "127.0.0.1", "port": str(port), "dbname": "postgres", "user": "relay"}, "password": "hunter2",
+            **options}
+
+
+def apply_config(pg, **sections):
+    return pg.execute("SELECT section, name, action FROM outbox.apply_config(%s)", (json.dumps(sections),))
 
 
 def restore(pg, user="ann"):

@@ -35,6 +35,8 @@ ADVICE: dict[str | None, dict[str, str]] = {
     "pull": {
         "pull stalled": "Check the source and its locks. The rows wait there, and the pull retries automatically.",
         "pull incomplete": "Give the pull's user a policy that shows all rows, or add the new status to pending_status.",
+        "source soon deletes": "Repair or resume the destination with the oldest pending event, or raise the pull's keep_for.",
+        "source capture": "Run outbox-relay status at the source, and repair its triggers or rules there.",
         "pull failures": "Insert corrected rows at the source, and discard the dead letters.",
         "pull paused": "Resume the pull, unless this database is a copy.",
     },
