@@ -7,6 +7,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from statistics import median, quantiles
 
+import kept
 from harness import sources
 from harness.broker import Broker
 from harness.memory import PeakMemory
@@ -131,3 +132,4 @@ def run(pg: Postgres, broker: Broker, programs: dict[str, Path], rounds: int) ->
     pg.set(fsync="off", outbox_relay__amqp_url="")
     broker.delete(queues=[QUEUE])
     print()
+    kept.run(pg, broker, programs, rounds)

@@ -85,6 +85,8 @@ def test_the_guide_runs(pg, source):
     insert(source, 1)
     wait_until(lambda: sorted(row[0] for row in pg.execute("SELECT event_type FROM outbox.event")) == ["issues.created", "t"])
     wait_until(lambda: source.value("SELECT count(*) FROM outbox.event") == 0)
+    source.execute(blocks(section("how-to/managed.md", "## Pull an outbox table"))[1][1])
+    wait_until(lambda: pg.value("SELECT sum(duplicates) FROM outbox.pull_stats()") == 1)
     pg.psql("-c", blocks(section("how-to/managed.md", "## Let the source sleep"))[0][1])
 
 

@@ -79,8 +79,11 @@ def test_an_empty_server_with_the_exported_file_delivers_what_the_lost_one_had_n
 
 def test_a_dead_letter_keeps_only_its_own_row(source, set_up, receiver):
     receiver.answer = lambda request: 400 if request.json["payload"]["n"] == 2 else 200
-    pg = set_up({"max_attempts": 1})
+    pg = set_up()
     emit(source, 1, 4)
+    failed = wait_until(lambda: [request for request in receiver.requests if request.status == 400])[0]
+    wait_kept(source, [1, 2, 3, 4])
+    pg.execute("SELECT outbox.skip_event('webhook', 'crm', %s)", (failed.json["event_id"],))
     wait_webhook(pg, "crm", "dead = 1 AND backlog = 0")
     wait_kept(source, [2])
     pg.execute("SELECT outbox.discard_dead('webhook', 'crm', older_than => '0')")
@@ -169,7 +172,7 @@ def test_messages_have_the_source_s_transaction_also_in_a_replay(source, set_up,
                     expected.append(session.execute("SELECT pg_current_xact_id()::text").fetchone()[0])
                 session.execute("SELECT")
     assert [request.json["transaction_id"] for request in receiver.wait(42)] == expected
-    pg.execute("""SELECT outbox.replay('{"webhook": "crm", "since": "2000-01-01"}')""")
+    pg.execute("""SELECT outbox.replay('outbox.webhooks', '{"webhook": "crm", "from": "2000-01-01"}')""")
     assert [request.json["transaction_id"] for request in receiver.wait(84)[42:]] == expected
 
 
