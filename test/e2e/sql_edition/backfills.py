@@ -109,9 +109,10 @@ def test_a_copy_from_the_pulled_events_equals_a_table_that_was_backfilled_beside
     wait_until(lambda: brokerless.value("SELECT count(*) FROM outbox.event WHERE event_type = 'end'"))
 
     copy, seen = {}, Counter()
-    for kind, payload, headers in brokerless.execute("""SELECT split_part(event_type, '.', 2), payload, headers FROM outbox.event
-                                                         WHERE event_type LIKE 'customers.%' ORDER BY id"""):
-        assert headers == ({"outbox-backfill": 0} if kind == "snapshot" else None)
+    for kind, payload, headers in brokerless.execute("""
+            SELECT split_part(event_type, '.', 2), payload, headers - 'outbox-original-xid' FROM outbox.event
+             WHERE event_type LIKE 'customers.%' ORDER BY id"""):
+        assert headers == ({"outbox-backfill": 0} if kind == "snapshot" else {})
         row, previous = payload["data"], payload["previous_attributes"]
         copy.pop(previous.get("id", row["id"]), None)
         if kind != "deleted":

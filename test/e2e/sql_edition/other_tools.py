@@ -53,7 +53,8 @@ def test_the_script_and_a_dump_need_neither_comments_nor_their_whitespace(pg, an
     assert take(ann) == [{"id": 1, "note": "n", "n": None}]
 
     dump = re.sub(r"^\\.*", "", pg.run_client("pg_dump", "--schema-only", user="ann"), flags=re.MULTILINE)
-    assert "?" not in re.sub(r"(?s)(\$\w*\$).*?\1|'[^']*'", "", dump), "Liquibase would take it for a parameter"
+    unquoted = re.sub(r"(?s)(\$\w*\$).*?\1|'[^']*'", "", dump)
+    assert re.findall(r".*\?.*", unquoted) == [], "Liquibase would take a question mark for a parameter"
     ann.execute("CREATE DATABASE copy")
     with pg.connect("copy", "ann") as copy:
         copy.execute(f"{tool(dump)}; RESET ALL")
@@ -89,8 +90,8 @@ def test_a_rule_that_1_5_has_lost_names_track_which_repairs_it(ann):
     track_tables(ann, "t", "unaltered")
     ann.execute("ALTER TABLE t ADD n int")
     warnings = warnings_of(ann)
-    ann.execute(SCRIPT)
-    assert warnings == [f"table public.{table} has lost its rule" for table in ("t", "unaltered")]
+    ann.execute(f"{SCRIPT} SELECT outbox.record_migration(), outbox.warn_of_rules()")
+    assert warnings == 2 * [f"table public.{table} has lost its rule" for table in ("t", "unaltered")]
     assert ann.execute("SELECT rule FROM outbox.rules").fetchall() == [(None,), (None,)]
     for statement in "INSERT INTO t DEFAULT VALUES", "TRUNCATE t", call("alter_rule", "t", {}):
         with pytest.raises(psycopg.errors.ObjectNotInPrerequisiteState, match=r"(?s)table public.t has lost.*HINT.*outbox.track\("):

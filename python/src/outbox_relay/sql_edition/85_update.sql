@@ -46,11 +46,27 @@ BEGIN
     END LOOP;
 END $$;
 
--- Whether a column was added, dropped, renamed or retyped. This costs a fraction of columns_of().
-CREATE OR REPLACE FUNCTION outbox.has_other_columns(target regclass, t outbox.tracking) RETURNS boolean LANGUAGE sql STABLE
-RETURN ARRAY(SELECT (number, name, type)::text FROM unnest(t.columns))
-    <> ARRAY(SELECT (attnum, attname, atttypid)::text FROM pg_attribute
-              WHERE attrelid = target AND attnum > 0 AND NOT attisdropped AND attgenerated <> 'v' ORDER BY attnum);
+-- Whether a column was added, dropped, renamed or retyped. This costs a fraction of columns_of(). A restore changes the
+-- columns' numbers and the OIDs of users' types, which do not count.
+CREATE OR REPLACE FUNCTION outbox.has_other_columns(target regclass, t outbox.tracking) RETURNS boolean LANGUAGE sql
+RETURN (SELECT ARRAY(SELECT (CASE WHEN is_original THEN number END, name, CASE WHEN outbox.is_built_in(type) THEN type END, mark)::text
+                       FROM unnest(t.columns))
+            <> ARRAY(SELECT (CASE WHEN is_original THEN attnum END, attname, CASE WHEN outbox.is_built_in(atttypid) THEN atttypid END,
+                             substring(attoptions::text FROM '=0e([0-9]{1,9})'))::text
+                       FROM pg_attribute WHERE attrelid = target AND attnum > 0 AND NOT attisdropped AND attgenerated <> 'v'
+                      ORDER BY attnum)
+          FROM (SELECT t.table_identity = outbox.identity_of(target) AS is_original OFFSET 0) AS tracked);
+
+-- The tracking that the next write would use. It is null if the table has lost its rule.
+CREATE OR REPLACE FUNCTION outbox.next_tracking(target regclass, function regprocedure) RETURNS outbox.tracking
+    LANGUAGE plpgsql SET lock_timeout = '10ms' AS $$
+DECLARE
+    t CONSTANT outbox.tracking := outbox.stored_tracking(function);
+BEGIN
+    RETURN CASE WHEN outbox.has_other_columns(target, t) THEN outbox.follow_migrations(t, target) ELSE t END;
+EXCEPTION WHEN OTHERS THEN
+    RETURN t;       -- a migration has locked or dropped the table, which must neither hold up nor fail the caller
+END $$;
 
 -- Whether a column of "entity_id" or "ordering_key" was dropped, and no other has its name yet.
 CREATE OR REPLACE FUNCTION outbox.lacks_key_column(target regclass, t outbox.tracking) RETURNS boolean LANGUAGE sql STABLE
@@ -65,7 +81,8 @@ CREATE OR REPLACE FUNCTION outbox.record_migration() RETURNS void
 DECLARE
     tracked record;
 BEGIN
-    FOR tracked IN SELECT * FROM outbox.row_triggers() WHERE outbox.has_other_columns(target, outbox.stored_tracking(function)) LOOP
+    FOR tracked IN SELECT target, function FROM outbox.row_triggers(), outbox.stored_tracking(function) AS t
+                    WHERE t.rule IS NOT NULL AND outbox.has_other_columns(target, t) LOOP
         BEGIN
             EXECUTE format('LOCK TABLE ONLY %s IN ROW EXCLUSIVE MODE NOWAIT', tracked.target);
             IF NOT outbox.lacks_key_column(tracked.target, outbox.stored_tracking(tracked.function))
@@ -79,26 +96,12 @@ BEGIN
 END $$;
 
 -- Gives the warnings that writers would get. The Django package calls this after the last migration.
-CREATE OR REPLACE FUNCTION outbox.warn_of_rules() RETURNS void LANGUAGE plpgsql
-    SET search_path = pg_catalog, pg_temp SET jit = off SET quote_all_identifiers = off SET lock_timeout = '100ms' AS $$
-DECLARE
-    tracked regclass;
-    t outbox.tracking;
-BEGIN
-    FOR tracked IN SELECT target FROM outbox.row_triggers() ORDER BY target LOOP
-        BEGIN
-            t := outbox.stored_tracking(outbox.function_of(tracked));
-            IF t IS NULL THEN
-                PERFORM outbox.report_lost_rule(tracked, is_error => false);
-            ELSIF outbox.has_other_columns(tracked, t) THEN
-                t := outbox.follow_migrations(t, tracked);
-            END IF;
-            PERFORM outbox.warn_of_guess(tracked, t.warning);
-        EXCEPTION WHEN lock_not_available OR insufficient_privilege OR undefined_table THEN
-            NULL;       -- as above
-        END;
-    END LOOP;
-END $$;
+CREATE OR REPLACE FUNCTION outbox.warn_of_rules() RETURNS void
+    LANGUAGE sql SET search_path = pg_catalog, pg_temp SET jit = off SET quote_all_identifiers = off AS $$
+    SELECT CASE WHEN t.rule IS NULL THEN outbox.report_lost_rule(target, is_error => false)
+                ELSE outbox.warn_of_guess(target, t.warning) END
+      FROM outbox.row_triggers(), outbox.next_tracking(target, function) AS t ORDER BY target
+$$;
 
 -- Version 1.5 lacked this column. Writers queue behind an ALTER TABLE that waits, so each attempt waits only briefly.
 CREATE OR REPLACE FUNCTION outbox.add_transaction_id() RETURNS void LANGUAGE plpgsql SET lock_timeout = '200ms' AS $$

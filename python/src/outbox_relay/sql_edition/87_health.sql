@@ -2,27 +2,6 @@
 --
 -- They write nothing, so they also run on a standby. Their results name tables and columns, but never a row's values.
 
--- The tracking that the next write would use. Following migrations costs far more than reading the stored one, so only a
--- table whose columns differ from the stored ones pays for it. A restore changes their numbers and the OIDs of users' types.
-CREATE OR REPLACE FUNCTION outbox.next_tracking(target regclass, function regprocedure) RETURNS outbox.tracking
-    LANGUAGE plpgsql SET lock_timeout = '10ms' AS $$
-DECLARE
-    t CONSTANT outbox.tracking := outbox.stored_tracking(function);
-    is_original CONSTANT boolean := t.table_identity = outbox.identity_of(target);
-BEGIN
-    IF ARRAY(SELECT (CASE WHEN is_original THEN number END, name, CASE WHEN outbox.is_built_in(type) THEN type END, mark)::text
-               FROM unnest(t.columns))
-       <> ARRAY(SELECT (CASE WHEN is_original THEN attnum END, attname, CASE WHEN outbox.is_built_in(atttypid) THEN atttypid END,
-                        substring(attoptions::text FROM '=0e([0-9]{1,9})'))::text
-                  FROM pg_attribute WHERE attrelid = target AND attnum > 0 AND NOT attisdropped AND attgenerated <> 'v' ORDER BY attnum)
-    THEN
-        RETURN outbox.follow_migrations(t, target);
-    END IF;
-    RETURN t;
-EXCEPTION WHEN OTHERS THEN
-    RETURN t;       -- a migration has locked or dropped the table, which must neither hold up nor fail a puller
-END $$;
-
 -- The problems of triggers and rules. The second server's puller calls this too. Tables with the same cause share a row.
 CREATE OR REPLACE FUNCTION outbox.capture_problems() RETURNS TABLE (severity text, problem text, detail text)
     LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off SET quote_all_identifiers = off AS $$
