@@ -8,9 +8,10 @@ import pytest
 from psycopg.rows import dict_row
 
 from harness import processes, roles, sql_edition
-from harness.command import following
+from harness.command import CONTROLS, following
 from harness.console import PACKAGE
-from harness.sql_edition import KEEP_EVENTS
+from harness.receiver import wait_webhook
+from harness.sql_edition import KEEP_EVENTS, apply_config, pull_entry
 
 
 @pytest.fixture
@@ -43,6 +44,34 @@ def test_status_judges_the_source_and_the_other_commands_point_to_the_second_ser
     source.execute(sql_edition.released_script("1.5"), dbname="old")
     for name in "status", "tail":
         assert "outbox-relay sql-edition" in command.error(name, "-d", "old", "-U", "postgres")
+
+
+def test_the_second_server_shows_the_source_and_a_receivers_response(command, source, start_installed, receiver, monkeypatch):
+    sql_edition.add_puller(source)
+    second = command.use(start_installed(outbox_relay__webhook_allowed_networks="127.0.0.1"))
+    second.execute("""SELECT outbox.drop_relay('default'); CREATE ROLE viewer LOGIN IN ROLE pg_monitor; CREATE TABLE untracked ();
+                      CREATE ROLE bob LOGIN; SELECT outbox.grant_access('bob', 'operator')""")
+    monkeypatch.setenv("PGUSER", "bob")
+    assert "source" not in command.error("trace", "--table", "t", 1)
+    receiver.answer = lambda request: (422, {}, f"no such customer {CONTROLS}{'x' * 5000}".encode())
+    apply_config(second, webhooks={"crm": {"url": receiver.url, "retry_schedule": [3600]}}, pulls={"app": pull_entry(source.port)})
+    source.execute("INSERT INTO t VALUES (1)")
+    wait_webhook(second, "crm", "failed > 0")
+    # A webhook's first failures do not count yet, so the pause makes the exit code independent of timing.
+    second.execute("SELECT outbox.pause_destination('pull', 'public.app')")
+
+    found = {row["kind"]: row for row in command.json("status", code=4)["destinations"]}
+    assert found["pull"]["source"] == {"server": "app", "host": "127.0.0.1", "port": str(source.port), "dbname": "postgres"}
+    assert found["pull"]["lag"] >= 0 and found["pull"]["backlog"] is None
+    printed = command("status", code=4)
+    assert "no such customer" in printed and "x" * 256 not in printed and "hunter2" not in printed
+    assert f"port {source.port}" in printed and "outbox-relay status" in printed
+    assert "outbox.webhook_attempts" in command("status", "-U", "viewer", code=4)
+
+    for table in "t", "app.t", "untracked":
+        assert "--entity" in command.error("trace", "--table", table, 1) and "at the source" in command.errors
+    (traced,) = [row for row in command.json("trace", "--entity", "t", 1) if row["kind"] == "webhook"]
+    assert traced["response"] == found["webhook"]["response"] and "no such customer" in command("trace", traced["event_id"])
 
 
 def test_tail_shows_each_waiting_or_kept_event_once_and_counts_the_others(source, capsys):
