@@ -254,3 +254,21 @@ def test_a_statement_that_waits_too_long_is_cancelled(pg, password, monkeypatch)
 def test_a_login_leads_only_to_a_page_of_the_console(target, expected):
     with create_app(Settings("dbname=unused")).test_request_context():
         assert login.local_target(target) == (expected or target)
+
+
+def test_the_second_server_says_what_is_at_the_source(pg, make_server, start_console, password):
+    source = sql_edition.install(sql_edition.stock_server(make_server))
+    sql_edition.add_puller(source)
+    client = Client(start_console())
+    client.log_in("oncall", password)
+    assert client.open("/tables") == 200 and "at the source" not in client.text
+    sql_edition.apply_config(pg, relays={"r": {}}, pulls={"app": sql_edition.pull_entry(source.port)})
+    pg.execute("ALTER SERVER app RENAME TO \"<i>\"; GRANT pg_monitor TO guest")
+    assert client.open("/destination?kind=relay&name=r") == 200 and "Backfill…" in client.text
+    for path in "/tables", "/trace", "/backfill?kind=relay&name=r":
+        assert client.open(path) == 200 and "at the source" in client.text and "server &lt;i&gt;" in client.text
+    client.post("/logout")
+    client.log_in("guest", password)
+    name = pg.value("SELECT source FROM outbox.pull_stats()")
+    assert client.open("/destination?" + urlencode({"kind": "pull", "name": name})) == 200
+    assert f"port {source.port}" in client.text and "outbox-relay status" in client.text and "hunter2" not in client.text

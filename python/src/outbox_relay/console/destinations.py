@@ -2,7 +2,7 @@
 
 from flask import g
 
-from outbox_relay.admin import destinations
+from outbox_relay.admin import destinations, pulls
 from outbox_relay.admin.session import Row
 from outbox_relay.console.queries import may_use
 
@@ -17,3 +17,12 @@ def with_status(sql: str) -> str:
 
 def with_details(rows: list[Row]) -> list[Row]:
     return destinations.with_details(g.connection, rows)
+
+
+def all_pulls() -> dict[str, Row]:
+    return pulls.read(g.connection) if may_use("pull_stats") else {}
+
+
+def tracking_pulls() -> list[Row]:
+    """The pulls whose sources track tables. The source of an adopted outbox table tracks none."""
+    return [pull for pull in all_pulls().values() if pull["is_sql_edition"]]

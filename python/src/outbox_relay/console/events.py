@@ -8,6 +8,7 @@ from flask import Blueprint, abort, render_template, request
 from outbox_relay.admin.calls import EVENT_COLUMNS, SMALL_PAYLOAD, TRACE_ENTITY, TRACE_EVENT, TRACE_ROW, TRACED_EVENTS, like_pattern
 from outbox_relay.admin.session import Row
 from outbox_relay.console.changes import changes_in
+from outbox_relay.console.destinations import tracking_pulls
 from outbox_relay.console.formats import as_uuid
 from outbox_relay.console.queries import MAX_PAYLOAD, PAGE_SIZE, arguments, latest_requests, link_with, may_use, paged, query
 
@@ -109,4 +110,4 @@ def trace() -> str:
             abort(404, "That table is not tracked. Search by entity type instead.")
         page = paged(TRACE_ENTITY if given["entity"] else TRACE_ROW,
                      oid=tables.get(given["table"]), age=PERIODS.get(given["period"]), **given)
-    return render_template("trace.html", tables=tables, periods=PERIODS, page=page, limit=TRACED_EVENTS)
+    return render_template("trace.html", tables=tables, periods=PERIODS, page=page, limit=TRACED_EVENTS, pulls=tracking_pulls())

@@ -7,7 +7,7 @@ from flask import Blueprint, redirect, render_template, request, url_for
 from flask.typing import ResponseReturnValue
 
 from outbox_relay.console.actions import call, report
-from outbox_relay.console.destinations import OWN_TABLES, WEBHOOK_RELAY
+from outbox_relay.console.destinations import OWN_TABLES, WEBHOOK_RELAY, tracking_pulls
 from outbox_relay.console.forms import Invalid, filled, handle_form, patterns
 from outbox_relay.console.queries import paged, query
 
@@ -67,7 +67,8 @@ def backfill() -> ResponseReturnValue:
                              options=json.dumps(options | receiver)))
 
     tables = query(f"SELECT DISTINCT target::text AS name, target::oid AS oid {OWN_TABLES} ORDER BY 1")
-    return handle_form("backfill.html", submit, kind=request.values["kind"], name=request.values["name"], tables=tables)
+    return handle_form("backfill.html", submit, kind=request.values["kind"], name=request.values["name"], tables=tables,
+                       pulls=tracking_pulls())
 
 
 @blueprint.route("/cancel-job", methods=["GET", "POST"])

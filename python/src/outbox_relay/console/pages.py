@@ -8,7 +8,7 @@ from flask.typing import ResponseReturnValue
 from outbox_relay.admin import advice
 from outbox_relay.admin.destinations import DESTINATIONS, PROBLEMS, WORST_FIRST
 from outbox_relay.console import plot as charts
-from outbox_relay.console.destinations import OWN_TABLES, WEBHOOK_RELAY, with_details, with_status
+from outbox_relay.console.destinations import OWN_TABLES, WEBHOOK_RELAY, all_pulls, tracking_pulls, with_details, with_status
 from outbox_relay.console.queries import MAX_PAYLOAD, OF_DESTINATION, PAGE_SIZE, arguments, latest_requests, may_use, paged, query
 
 blueprint = Blueprint("pages", __name__)
@@ -72,10 +72,13 @@ def destination() -> str:
                     RETRIES_PER_PAGE, **given) if may_use("retries") else None
     stalled_relay = query("SELECT 'relay' AS kind, relay AS name, state FROM outbox.stats() WHERE relay = %(relay)s"
                           " AND state NOT IN ('idle', 'relaying')", relay=WEBHOOK_RELAY) if is_webhook else []
-    owns_a_table = given["kind"] in ("relay", "webhook") and may_use("backfill") and query(f"SELECT 1 {OWN_TABLES} LIMIT 1")
+    # On a second server, the form says that a backfill starts at the source.
+    offers_backfill = (given["kind"] in ("relay", "webhook") and may_use("backfill")
+                       and (query(f"SELECT 1 {OWN_TABLES} LIMIT 1") or tracking_pulls()))
     return render_template("destination.html", destination=with_details(found)[0], problems=problems, page=retries,
                            requests=latest_requests("name = %(name)s", **given) if is_webhook else [],
-                           owns_a_table=owns_a_table, stalled_relay=stalled_relay,
+                           offers_backfill=offers_backfill, stalled_relay=stalled_relay,
+                           pull=all_pulls().get(given["name"]) if given["kind"] == "pull" else None,
                            webhook_advice=advice.for_webhook(found[0]) if is_webhook else None)
 
 
@@ -89,7 +92,7 @@ def consumers() -> str:
 
 @blueprint.get("/tables")
 def tables() -> str:
-    return render_template("tables.html", page=paged("""
+    return render_template("tables.html", pulls=tracking_pulls(), page=paged("""
         SELECT target::text, enabled, rule::text, coalesce(rule ->> 'entity', relname) AS entity
           FROM outbox.rules JOIN pg_class AS c ON c.oid = target
          WHERE strpos(lower(target::text), lower(%(search)s)) > 0 ORDER BY 1, trigger_name""", **arguments("search")))
