@@ -6,7 +6,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from statistics import median
 
-from harness import processes, releases, sources, sql_edition
+from harness import processes, releases, roles, sources, sql_edition
 from harness.broker import Broker
 from harness.postgres import Postgres
 from harness.waiting import wait_until
@@ -98,7 +98,8 @@ class Side:
 
 @contextmanager
 def side(model: Postgres, broker: Broker, name: str, programs: Path, script: str) -> Iterator[Side]:
-    settings = {"shared_preload_libraries": "", "fsync": "on", "shared_buffers": "256MB", "autovacuum": "off", "max_wal_size": "8GB"}
+    settings = {"shared_preload_libraries": "", "fsync": "on", "shared_buffers": "256MB", "autovacuum": "off",
+                "max_wal_size": "8GB"}
     source = Postgres(model.directory.parent / f"source-{name}", model.bin / "pg_config", settings).create()
     pg = Postgres(model.directory.parent / f"second-{name}", programs / "pg_config",
                   model.settings | {"fsync": "on", "outbox_relay.amqp_url": broker.url()}).create()
@@ -106,7 +107,7 @@ def side(model: Postgres, broker: Broker, name: str, programs: Path, script: str
         sources.open_source(source).execute("GRANT CREATE ON DATABASE postgres TO plane")
         sources.as_owner(source, script + TABLE)
         sources.import_tables(pg.start().install(), source.port)
-        pg.execute("SET LOCAL ROLE puller; IMPORT FOREIGN SCHEMA outbox LIMIT TO (sql_edition_event) FROM SERVER source INTO remote")
+        roles.run(pg, "puller", "IMPORT FOREIGN SCHEMA outbox LIMIT TO (sql_edition_event) FROM SERVER source INTO remote")
         yield Side(pg, source, broker)
     finally:
         pg.remove()
@@ -116,7 +117,8 @@ def side(model: Postgres, broker: Broker, name: str, programs: Path, script: str
 def print_cpu(released: Side, current: Side) -> None:
     print(f"\n| The source's statistics | Its CPU per event in {releases.LATEST}, µs | Now |\n|---|---:|---:|")
     for name, rows in ("Fresh", None), ("Of 10 rows", 10), ("Of an empty table", 0):
-        print(f"| {name} | {released.source_cpu(rows, 3000 if rows == 0 else BACKLOG):.0f} | {current.source_cpu(rows, BACKLOG):.0f} |")
+        before = released.source_cpu(rows, 3000 if rows == 0 else BACKLOG)     # its cost grows with the square
+        print(f"| {name} | {before:.0f} | {current.source_cpu(rows, BACKLOG):.0f} |")
     current.source.execute(FILL_KEPT)
     print(f"| Of an empty table, beside {KEPT:,} kept rows | | {current.source_cpu(0, BACKLOG):.0f} |", flush=True)
 
@@ -126,7 +128,8 @@ def run(pg: Postgres, broker: Broker, programs: dict[str, Path], rounds: int) ->
     with side(pg, broker, "released", releases.programs(release), sql_edition.released_script(release)) as released, \
          side(pg, broker, "current", pg.bin, sql_edition.SCRIPT) as current:
         results = [[each.backlog() + each.live(programs["bare_consumer"]) for each in (released, current)] for _ in range(rounds)]
-        print(f"Pulling the SQL edition; medians of {rounds} alternating rounds\n\n| | {release} | Now | Ratio |\n|---|---:|---:|---:|")
+        print(f"Pulling the SQL edition; medians of {rounds} alternating rounds\n")
+        print(f"| | {release} | Now | Ratio |\n|---|---:|---:|---:|")
         for number, name in enumerate(("Backlog, events/s", "Its WAL at the source, bytes per event",
                                        f"Median latency at {RATE} events/s, ms", "Its WAL at the source, bytes per event")):
             before, now = (median(pair[each][number] for pair in results) for each in (0, 1))

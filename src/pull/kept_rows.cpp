@@ -34,6 +34,17 @@ constexpr const char *select_dead = R"sql(
     UNION SELECT event_id::text FROM outbox.webhook_delivery WHERE dead AND event_id = ANY ($1::uuid[])
     UNION SELECT fields ->> 'event_id' FROM outbox.pull_dead WHERE fields ->> 'event_id' = ANY ($1))sql";
 
+std::vector<std::string> dead_among(const std::vector<std::string> &event_ids)
+{
+    std::vector<std::string> dead;
+    if (!event_ids.empty())
+        relay::in_transaction("finding dead letters", [&] {
+            for (auto &[event_id] : pg::select<std::string>(select_dead, {event_ids}))
+                dead.push_back(std::move(event_id));
+        });
+    return dead;
+}
+
 } // namespace
 
 void KeptRows::forget_source()
@@ -113,17 +124,6 @@ void KeptRows::find_releasable()
             pg::warn("outbox_relay: the source of a pull no longer keeps some events that are not delivered yet",
                      "They now exist only on this server. See outbox.destinations, or raise \"keep_for\".");
     });
-}
-
-std::vector<std::string> KeptRows::dead_among(const std::vector<std::string> &event_ids)
-{
-    std::vector<std::string> dead;
-    if (!event_ids.empty())
-        relay::in_transaction("finding dead letters", [&] {
-            for (auto &[event_id] : pg::select<std::string>(select_dead, {event_ids}))
-                dead.push_back(std::move(event_id));
-        });
-    return dead;
 }
 
 // Nothing announces that a dead letter is gone, so their rows are looked at again from time to time.

@@ -44,7 +44,6 @@ class KeptRows {
     using Clock = std::chrono::steady_clock;
 
     void find_releasable();
-    std::vector<std::string> dead_among(const std::vector<std::string> &event_ids);
 
     int pull_id_;
     const Plan &plan_;

@@ -108,5 +108,5 @@ def test_every_event_arrives_in_order_although_the_second_server_is_lost(make_se
     queue = [json.loads(message.body) for message in read_queue(broker, QUEUE, {event["event_id"] for event in webhook}, 60)]
     broker.delete(queues=[QUEUE], exchanges=["outbox"])
     assert first_arrivals(queue) == expected
-    note(f"{sum(map(len, expected.values()))} events in order after {losses} losses, a restore and a takeover, with {at_risk} kept; "
-         f"the webhook got {len(webhook)}, and RabbitMQ at least {len(queue)}; SEED={seed}")
+    note(f"{sum(map(len, expected.values()))} events in order after {losses} losses, a restore and a takeover, "
+         f"with {at_risk} kept; the webhook got {len(webhook)}, and RabbitMQ at least {len(queue)}; SEED={seed}")

@@ -35,7 +35,8 @@ def set_up(make_server, source, receiver):
     """set_up(webhook's options, **pull's options): a new second server."""
     def new_server(webhook=None, **options):
         pg = make_server(outbox_relay__webhook_allowed_networks="127.0.0.1").start().install()
-        apply_config(pg, webhooks={"crm": {"url": receiver.url, **(webhook or {})}}, pulls={"app": pull_entry(source.port, **options)})
+        webhooks = {"crm": {"url": receiver.url, **(webhook or {})}}
+        apply_config(pg, webhooks=webhooks, pulls={"app": pull_entry(source.port, **options)})
         return pg
     return new_server
 
@@ -48,8 +49,8 @@ def kept(source):
     return [n for n, in source.execute("SELECT (payload ->> 'n')::int FROM outbox.sql_edition_kept ORDER BY pull_order")]
 
 
-def wait_kept(source, expected, timeout=30):
-    wait_until(lambda: kept(source) == expected and not source.execute("TABLE outbox.event"), timeout, f"the source keeps {expected}")
+def wait_kept(source, expected):
+    wait_until(lambda: kept(source) == expected and not source.execute("TABLE outbox.event"), 30, f"the source keeps {expected}")
 
 
 @pytest.mark.core
@@ -177,7 +178,8 @@ def test_messages_have_the_source_s_transaction_also_in_a_replay(source, set_up,
 
 
 def test_the_second_server_repeats_the_source_s_capture_problems(source, set_up):
-    roles.run(source, "ann", """CREATE TABLE t (id int PRIMARY KEY); SELECT outbox.track('t'); DROP TRIGGER "!outbox_capture" ON t""")
+    roles.run(source, "ann", """CREATE TABLE t (id int PRIMARY KEY); SELECT outbox.track('t');
+                                DROP TRIGGER "!outbox_capture" ON t""")
     pg = set_up()
     wait_until(lambda: problems(pg) == {"source capture": "failing"})
     assert pg.value("SELECT detail FROM outbox.problems()") == "capture disabled: table public.t: a capture trigger is missing"
@@ -204,7 +206,7 @@ def test_the_configuration_alters_and_ends_a_pull_and_refuses_one_that_would_kee
 
 
 @pytest.mark.parametrize("old_source, old_second", [
-    (False, False), (True, False), pytest.param(False, True, marks=pytest.mark.long), pytest.param(True, True, marks=pytest.mark.long)])
+    (True, False), *(pytest.param(*pair, marks=pytest.mark.long) for pair in ((False, False), (False, True), (True, True)))])
 def test_the_steps_of_1_5_delete_each_row_until_the_pull_is_switched(make_server, receiver, old_source, old_second):
     def deliver(number):
         emit(source, number)

@@ -92,7 +92,7 @@ def _check_squashing(history: History, migration: migrations.Migration, used: se
         needed = [replaced.index(tuple(key)) for key in migration.dependencies if tuple(key) in replaced]
         later = [history.loader.disk_migrations.get(key) for key in replaced[max(needed, default=len(replaced)) + 1:]]
         if any(used & history.changed_by(other.app_label, operation)
-               for other in filter(None, later) for operation in flattened(other.operations)):
+               for other in later if other for operation in flattened(other.operations)):
             yield checks.Warning(
                 f"This migration sets a rule, and {squashed} includes later changes of its tables. A new database runs those "
                 "first, and may publish a column that the rule hides.",
