@@ -67,10 +67,9 @@ BEGIN
         NULL;
     END;
     id := nextval('outbox.sql_edition_event_id_seq');
-    IF callers_value IS NOT NULL THEN
-        ignored := nextval('outbox.lastval');
-        ignored := setval('outbox.lastval', callers_value);
-    END IF;
+    -- Each expression has a fixed cost, so this is one. CASE evaluates its condition first.
+    ignored := CASE WHEN callers_value IS NULL THEN NULL
+                    WHEN nextval('outbox.lastval') IS NOT NULL THEN setval('outbox.lastval', callers_value) END;
     IF id % 10000 = 0 THEN
         PERFORM outbox.warn_of_backlog();
     END IF;

@@ -103,12 +103,12 @@ BEGIN
         RETURN NULL;
     ELSIF TG_RELID <> %1$L AND (pg_partition_root(TG_RELID) = pg_partition_root(%1$L)) IS NOT TRUE THEN     -- restored
         statements := outbox.current_statements(TG_RELID, %2$L, ARRAY[TG_OP]);
-    ELSIF outbox.cached_fingerprint(%1$L) <> %4$L THEN     -- altered
-        statements := outbox.current_statements(%1$L, %2$L, '{INSERT, UPDATE, DELETE}');%5$s
-    END IF;
-    IF statements IS NOT NULL THEN
         PERFORM outbox.capture_dynamically(TG_RELID, %2$L, statements -> TG_OP, OLD, NEW);
         RETURN NULL;
+    ELSIF outbox.cached_fingerprint(%1$L) <> %4$L THEN     -- altered
+        statements := outbox.current_statements(%1$L, %2$L, '{INSERT, UPDATE, DELETE}');
+        PERFORM outbox.capture_dynamically(TG_RELID, %2$L, statements -> TG_OP, OLD, NEW);
+        RETURN NULL;%5$s
     END IF;%6$s
     RETURN NULL;
 END$$, target::oid, format('outbox.%I()', t.function_name), replace(to_jsonb(t)::text, chr(39), chr(92) || 'u0027'),
