@@ -2,6 +2,15 @@
 -- The section "pulls" of the configuration. It has the pulls whose source keeps their rows, so that one document sets up a
 -- replacement for a lost server. An entry stands for a foreign server, its owner's user mapping, and a foreign table.
 
+CREATE OR REPLACE FUNCTION outbox.foreign_login(server oid, role oid) RETURNS jsonb
+    LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+    SELECT coalesce(jsonb_object_agg(option_name, option_value), '{}')
+      FROM pg_options_to_table((SELECT srvoptions FROM pg_foreign_server WHERE oid = server)
+                               || (SELECT umoptions FROM pg_user_mappings WHERE srvid = server AND umuser IN (role, 0)
+                                    ORDER BY umuser DESC LIMIT 1))
+$$;
+COMMENT ON FUNCTION outbox.foreign_login IS 'Internal. The options of a foreign server, and those of the role''s user mapping.';
+
 CREATE OR REPLACE FUNCTION outbox.pull_entries() RETURNS TABLE (name text, entry jsonb, secrets jsonb)
     LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
     SELECT name, jsonb_strip_nulls(jsonb_build_object('connection', login - secret_keys, 'server', nullif(srvname::text, name),
@@ -12,10 +21,7 @@ CREATE OR REPLACE FUNCTION outbox.pull_entries() RETURNS TABLE (name text, entry
       JOIN pg_foreign_table ON ftrelid = target JOIN pg_foreign_server AS s ON s.oid = ftserver,
            LATERAL (VALUES (concat(CASE WHEN nspname <> 'public' OR relname ~ '[.]' THEN nspname || '.' END, relname),
                             '{password, sslpassword}'::text[])) AS v (name, secret_keys),
-           LATERAL (SELECT coalesce(jsonb_object_agg(option_name, option_value), '{}')
-                      FROM pg_options_to_table(srvoptions || (SELECT umoptions FROM pg_user_mappings
-                                                               WHERE srvid = s.oid AND umuser IN (relowner, 0)
-                                                               ORDER BY umuser DESC LIMIT 1))) AS l (login),
+           outbox.foreign_login(s.oid, relowner) AS login,
            -- Only the fields that do not simply use the column of their name.
            LATERAL (SELECT jsonb_object_agg(key, value) FROM jsonb_each_text(options -> 'columns')
                      WHERE value IS DISTINCT FROM (SELECT key FROM pg_attribute WHERE attrelid = target AND attname = key::name)) AS m (columns)
@@ -42,20 +48,37 @@ CREATE OR REPLACE FUNCTION outbox.apply_pull_entry(name text, entry jsonb, start
 DECLARE
     parts CONSTANT text[] := regexp_match(name, '^(?:([^.]+)[.])?(.+)$');
     schema_name CONSTANT text := coalesce(parts[1], 'public');
-    target CONSTANT text := format('%I.%I', schema_name, parts[2]);
+    table_name CONSTANT text := format('%I.%I', schema_name, parts[2]);
     server CONSTANT text := coalesce(entry ->> 'server', name);
     of_user CONSTANT text[] := '{user, password, password_required, sslcert, sslkey, sslpassword}';
     login jsonb;
     mapping text;
 BEGIN
     IF entry IS NULL THEN
-        PERFORM outbox.untrack(target::regclass);
+        PERFORM outbox.untrack(table_name::regclass);
         RETURN;
     ELSIF jsonb_typeof(entry -> 'connection') IS DISTINCT FROM 'object' THEN
-        RAISE invalid_parameter_value USING MESSAGE = 'the pull has no "connection"',
-              HINT = 'An example is {"connection": {"host": "db.example.com", "dbname": "app", "user": "relay"}, "password": "..."}.';
+        RAISE invalid_parameter_value USING MESSAGE = '"connection" must be an object of libpq''s parameters',
+              HINT = 'An example is {"host": "db.example.com", "dbname": "app", "user": "relay"}. Put "password" beside it.';
+    ELSIF octet_length(name) > 63 THEN
+        RAISE name_too_long USING MESSAGE = 'the name has more than 63 bytes', HINT = 'It becomes the name of a foreign table.';
+    -- A destination that is added later gets none of the pulled events, and the source would then delete them.
+    ELSIF NOT EXISTS (SELECT FROM outbox.pull AS p WHERE p.target = to_regclass(table_name))
+          AND NOT EXISTS (SELECT FROM outbox.config_entries() AS e
+                           WHERE e.section IN ('relays', 'webhooks')
+                             AND ((e.section, e.name) <> ('relays', 'default') OR e.entry - 'paused' <> '{}'
+                                  OR (SELECT source <> 'default' FROM pg_settings AS s WHERE s.name = 'outbox_relay.amqp_url'))) THEN
+        RAISE object_not_in_prerequisite_state USING MESSAGE = 'no relay or webhook would get the pulled events',
+              HINT = 'Add your destinations to the configuration. For RabbitMQ, set outbox_relay.amqp_url first.';
     END IF;
-    login := entry -> 'connection' || jsonb_strip_nulls(jsonb_build_object('password', entry -> 'password', 'sslpassword', entry -> 'sslpassword'));
+    SELECT jsonb_object_agg(key, value) INTO login
+      FROM jsonb_each_text(entry -> 'connection' || jsonb_strip_nulls(jsonb_build_object('password', entry -> 'password',
+                                                                                        'sslpassword', entry -> 'sslpassword')));
+    IF to_regclass(table_name) IS NULL
+       AND EXISTS (SELECT FROM pg_foreign_server WHERE srvname = server AND outbox.foreign_login(oid, to_regrole(quote_ident(current_user))) <> login) THEN
+        RAISE duplicate_object USING MESSAGE = format('the foreign server "%s" exists, with another connection', server),
+              HINT = 'Give the pull another name, or another "server".';
+    END IF;
     CREATE EXTENSION IF NOT EXISTS postgres_fdw SCHEMA public;
     EXECUTE format($create$
         CREATE SERVER IF NOT EXISTS %1$I FOREIGN DATA WRAPPER postgres_fdw;
@@ -64,20 +87,23 @@ BEGIN
             id bigint, event_id uuid, event_type text, entity_type text, entity_id text, ordering_key text, payload json,
             workspace_id text, project_id text, initiator_id text, initiator_type text, schema_version text, headers jsonb,
             created_at timestamptz, transaction_id xid8
-        ) SERVER %1$I OPTIONS (schema_name 'outbox', table_name 'sql_edition_event')$create$, server, schema_name, target);
+        ) SERVER %1$I OPTIONS (schema_name 'outbox', table_name 'sql_edition_event')$create$, server, schema_name, table_name);
     IF NOT EXISTS (SELECT FROM pg_foreign_table JOIN pg_foreign_server AS s ON s.oid = ftserver
-                    WHERE ftrelid = target::regclass AND srvname = server) THEN
-        RAISE duplicate_table USING MESSAGE = format('%s exists, and is no foreign table of the server "%s"', target, server),
+                    WHERE ftrelid = table_name::regclass AND srvname = server) THEN
+        RAISE duplicate_table USING MESSAGE = format('%s exists, and is no foreign table of the server "%s"', table_name, server),
               HINT = 'Give the pull another name, or name the table''s "server".';
     END IF;
-    mapping := (SELECT format('FOR %s SERVER %I', relowner::regrole, server) FROM pg_class WHERE oid = target::regclass);
+    mapping := (SELECT format('FOR %s SERVER %I', relowner::regrole, server) FROM pg_class WHERE oid = table_name::regclass);
     EXECUTE 'CREATE USER MAPPING IF NOT EXISTS ' || mapping;
     PERFORM outbox.replace_foreign_options(format('SERVER %I', server), srvoptions, login - of_user),
             outbox.replace_foreign_options('USER MAPPING ' || mapping, umoptions, login - ARRAY(SELECT jsonb_object_keys(login - of_user)))
        FROM pg_foreign_server AS s JOIN pg_user_mappings ON srvid = s.oid JOIN pg_class AS c ON relowner = umuser
-      WHERE s.srvname = server AND c.oid = target::regclass;
-    PERFORM outbox.adopt(target::regclass, entry - '{connection, server, password, sslpassword, paused}'::text[]);
-    PERFORM outbox.pause_destination('pull', target, pause_reason) WHERE starts_paused;
+      WHERE s.srvname = server AND c.oid = table_name::regclass;
+    IF NOT outbox.adopt(table_name::regclass, entry - '{connection, server, password, sslpassword, paused}'::text[]) ? 'keep_for' THEN
+        RAISE invalid_parameter_value USING MESSAGE = '"keep_for" must be positive',
+              HINT = 'The configuration has only pulls that keep their rows. For any other, call outbox.adopt().';
+    END IF;
+    PERFORM outbox.pause_destination('pull', table_name, pause_reason) WHERE starts_paused;
 END
 $$;
 COMMENT ON FUNCTION outbox.apply_pull_entry IS 'Internal. Creates, alters or ends one pull for outbox.apply_config().';

@@ -135,7 +135,8 @@ COMMENT ON FUNCTION outbox.apply_config_entry IS 'Internal. Creates, alters or d
 CREATE OR REPLACE FUNCTION outbox.config_differences(config jsonb, prune boolean) RETURNS TABLE (section text, name text, old jsonb, new jsonb)
     LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
     WITH given AS (
-        SELECT s.key AS section, e.key AS name, e.value AS entry
+        SELECT s.key AS section, e.value AS entry,
+               coalesce(CASE s.key WHEN 'pulls' THEN substring(e.key FROM '^public[.]([^.]+)$') END, e.key) AS name
           FROM jsonb_each(jsonb_strip_nulls(jsonb_build_object('archive', jsonb_build_object('', config -> 'archive'))) || config - 'archive') AS s,
                jsonb_each(s.value) AS e
     )
@@ -145,7 +146,7 @@ CREATE OR REPLACE FUNCTION outbox.config_differences(config jsonb, prune boolean
            LATERAL (SELECT CASE WHEN section <> 'schemas' AND present.entry ? 'role' AND coalesce(given.entry ->> 'role', '') = ''
                                      AND coalesce(given.entry ->> 'handler', given.entry ->> 'transform') IS NOT NULL
                                 THEN given.entry || jsonb_build_object('role', present.entry -> 'role')
-                                -- A pull of the document never deletes rows silently for lack of a grant.
+                                -- With adopt()'s default spelled out, a missing grant is an error instead of a warning.
                                 WHEN section = 'pulls' THEN '{"keep_for": 172800}' || given.entry
                                 ELSE given.entry END) AS r (wanted),
            -- Secrets that the entry lacks are kept. An old secret belongs to its successor.

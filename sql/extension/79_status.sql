@@ -295,12 +295,12 @@ COMMENT ON FUNCTION outbox.delivered_mark IS
 CREATE OR REPLACE FUNCTION outbox.source_status() RETURNS SETOF outbox.status
     LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
     SELECT 'pull', target::text, NULL::smallint, 'failing', 'losing', 'source soon deletes', since, NULL::timestamptz, NULL::bigint, true,
-           format('events have been pending for %s, and the source keeps them for %s: after that, only this server has them',
-                  date_trunc('second', clock_timestamp() - since), justify_hours(keep_for))
+           format('events have been pending for %s, and the source %s', date_trunc('second', clock_timestamp() - since),
+                  CASE WHEN is_expired THEN 'no longer keeps them' ELSE 'keeps them for ' || justify_hours(keep_for) END)
       FROM outbox.pull AS p, make_interval(secs => (options ->> 'keep_for')::integer) AS keep_for,
-           LATERAL (SELECT min(stored_at) FROM outbox.pull_mark
-                     WHERE pull_id = p.pull_id AND stored_at < clock_timestamp() - keep_for * 0.75
-                       AND pull_order > (SELECT outbox.delivered_mark(p.pull_id, only_critical => true))) AS oldest (since)
+           LATERAL (SELECT min(stored_at), bool_or(is_expired) FROM outbox.pull_mark
+                     WHERE pull_id = p.pull_id AND (is_expired OR stored_at < clock_timestamp() - keep_for * 0.75)
+                       AND pull_order > (SELECT outbox.delivered_mark(p.pull_id, only_critical => true))) AS oldest (since, is_expired)
      WHERE since IS NOT NULL
     UNION ALL
     SELECT 'pull', target::text, NULL, CASE WHEN bool_or(is_failing) THEN 'failing' ELSE 'degraded' END,

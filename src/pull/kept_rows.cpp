@@ -1,5 +1,6 @@
 #include "pull/kept_rows.hpp"
 
+#include "base/option_grammar.hpp"
 #include "log/write/append.hpp"
 #include "pg/typed_query.hpp"
 #include "worker/worker.hpp"
@@ -16,10 +17,11 @@ constexpr std::size_t rows_per_release = 5000;
 constexpr const char *thin_marks = R"sql(
     DELETE FROM outbox.pull_mark WHERE pull_id = $1 AND pull_order = ANY (ARRAY(
         SELECT pull_order
-          FROM (SELECT pull_order, stored_at, lead(stored_at) OVER (ORDER BY pull_order) AS next
+          FROM (SELECT *, lead(stored_at) OVER (ORDER BY pull_order) AS next
                   FROM outbox.pull_mark WHERE pull_id = $1) AS m, make_interval(secs => $2 / 1000.0) AS step
          WHERE next < now() - make_interval(secs => $2)
-            OR next < now() - step AND date_bin(step, next, 'epoch') = date_bin(step, stored_at, 'epoch'))))sql";
+            OR NOT is_expired AND next < now() - step
+               AND date_bin(step, next, 'epoch') = date_bin(step, stored_at, 'epoch'))))sql";
 
 // A server that has been down gets time to deliver, and to page, before its rows expire.
 constexpr const char *select_releasable = R"sql(
@@ -28,102 +30,132 @@ constexpr const char *select_releasable = R"sql(
      WHERE pull_id = $1 AND stored_at < now() - keep_for
        AND pg_postmaster_start_time() < now() - least(keep_for / 4, '1 hour'))sql";
 
-constexpr const char *select_dead = R"sql(
-    SELECT event_id::text FROM outbox.parked WHERE state = 'dead' AND event_id = ANY ($1::uuid[])
-    UNION SELECT message_id::text FROM outbox.webhook_delivery WHERE dead AND message_id = ANY ($1::uuid[])
-    UNION SELECT event_id::text FROM outbox.webhook_delivery WHERE dead AND event_id = ANY ($1::uuid[])
-    UNION SELECT fields ->> 'event_id' FROM outbox.pull_dead WHERE fields ->> 'event_id' = ANY ($1))sql";
+// A dead letter that is resent becomes pending, so both must be read in one snapshot.
+constexpr const char *select_delivered_and_dead = R"sql(
+    SELECT (SELECT outbox.delivered_mark($1, only_critical => false)), event_id
+      FROM (SELECT event_id::text FROM outbox.parked WHERE state = 'dead' AND event_id = ANY ($2::uuid[])
+            UNION SELECT message_id::text FROM outbox.webhook_delivery WHERE dead AND message_id = ANY ($2::uuid[])
+            UNION SELECT event_id::text FROM outbox.webhook_delivery WHERE dead AND event_id = ANY ($2::uuid[])
+            UNION SELECT fields ->> 'event_id' FROM outbox.pull_dead WHERE fields ->> 'event_id' = ANY ($2)
+            UNION SELECT NULL) AS dead)sql";
 
-std::vector<std::string> dead_among(const std::vector<std::string> &event_ids)
+// A copy of a database can have the same OIDs, and another database can take over an address. If the same source gets a
+// new identity, its kept rows are only read again.
+std::string identity_of(SourceTable &source, const Plan &plan)
 {
-    std::vector<std::string> dead;
-    if (!event_ids.empty())
-        relay::in_transaction("finding dead letters", [&] {
-            for (auto &[event_id] : pg::select<std::string>(select_dead, {event_ids}))
-                dead.push_back(std::move(event_id));
-        });
-    return dead;
+    std::string identity = source.session()
+                               .select("SELECT oid FROM pg_database WHERE datname = current_database()")
+                               .at(0)
+                               .front()
+                               .value_or("") +
+                           '/' + source.shape().oid;
+    for (const auto &[keyword, value] : plan.login.target.parameters)
+        if (relay::is_one_of(keyword, {"host", "hostaddr", "port", "service"}))
+            identity += ' ' + value;
+    return identity;
+}
+
+std::int64_t pull_order_in(const SourceSession::Row &row)
+{
+    return std::stoll(row.front().value_or("0"));
 }
 
 } // namespace
 
-void KeptRows::forget_source()
+// A crash of the source may have brought back rows that were deleted, so releasing starts again.
+void KeptRows::open(SourceTable &source)
 {
-    unseen_.reset();
-    may_have_unseen_ = true;
-    released_ = 0;
+    numbers_.released = 0;
+    const std::string identity = identity_of(source, plan_);
+    if (identity == source_)
+        return;
+    numbers_ = {};
+    transact_("reading the pull's marks", [&] {
+        pg::change("DELETE FROM outbox.pull_mark WHERE pull_id = $1 AND source <> $2", {pull_id_, identity});
+        numbers_.seen = numbers_.recorded = pg::select_value<std::int64_t>(
+            "SELECT coalesce(max(pull_order), 0) FROM outbox.pull_mark WHERE pull_id = $1", {pull_id_});
+    });
+    source_ = identity;
 }
 
-std::vector<SourceRow> KeptRows::read_unseen(SourceTable &source)
+// The look for unseen rows follows the read of the pending ones, so it finds every row that has left them before.
+SourceTable::Batch KeptRows::read(SourceTable &source)
 {
-    if (!seen_)
-        transact_("reading the pull's mark", [&] {
-            seen_ = recorded_ = pg::select_value<std::int64_t>(
-                "SELECT coalesce(max(pull_order), 0) FROM outbox.pull_mark WHERE pull_id = $1", {pull_id_});
-        });
-    const std::string is_unseen = "pull_order > " + std::to_string(seen_.value_or(0));
-    if (may_have_unseen_ && !unseen_) {
-        may_have_unseen_ =
-            !source.session().select("SELECT FROM outbox.sql_edition_kept WHERE " + is_unseen + " LIMIT 1").empty();
+    const std::string is_unseen = "pull_order > " + std::to_string(numbers_.seen);
+    if (!unseen_) {
+        bool has_unseen = false;
+        SourceTable::Batch pending =
+            source.read(SourceTable::max_rows, {{"SELECT FROM outbox.sql_edition_kept WHERE " + is_unseen + " LIMIT 1",
+                                                 {},
+                                                 [&](const SourceSession::Row &) { has_unseen = true; }}});
+        if (!has_unseen)
+            return pending;
         unseen_plan_ = plan_;
         unseen_plan_.table = "outbox.sql_edition_kept";
         unseen_plan_.order = {"pull_order"};
-        if (may_have_unseen_)
-            unseen_.emplace(unseen_plan_, attend_);
+        unseen_.emplace(unseen_plan_, attend_);
     }
     unseen_plan_.is_pending = is_unseen;
-    while (unseen_) {
-        SourceTable::Batch batch = unseen_->read(SourceTable::max_rows);
-        if (!batch.rows.empty())
-            return std::move(batch.rows);
-        if (batch.is_all) {
-            unseen_.reset();
-            may_have_unseen_ = false;
-        }
-    }
-    return {};
-}
-
-void KeptRows::note_stored(const std::vector<SourceRow> &unseen)
-{
-    seen_ = std::stoll(unseen.back().key.front());
+    SourceTable::Batch batch = unseen_->read(SourceTable::max_rows);
+    if (batch.rows.empty() && batch.is_all)
+        unseen_.reset();
+    batch.is_all = false;
+    return batch;
 }
 
 void KeptRows::keep(SourceTable &source, std::span<const SourceRow> rows)
 {
-    if (const std::optional<std::int64_t> highest = source.keep(rows, seen_.value_or(0)))
-        seen_ = highest;
-    else
-        may_have_unseen_ = true;
+    numbers_.seen =
+        unseen_ ? std::stoll(rows.back().key.front()) : source.keep(rows, numbers_.seen).value_or(numbers_.seen);
 }
 
 // The events are committed, so they all have lower IDs and transaction IDs than the mark.
 void KeptRows::record()
 {
     static pg::Query<> insert(R"sql(
-        INSERT INTO outbox.pull_mark (pull_id, pull_order, last_id, next_xid)
-        VALUES ($1, $2, $3, pg_snapshot_xmax(pg_current_snapshot())) ON CONFLICT DO NOTHING)sql");
+        INSERT INTO outbox.pull_mark (pull_id, pull_order, source, last_id, next_xid)
+        VALUES ($1, $2, $3, $4, pg_snapshot_xmax(pg_current_snapshot())) ON CONFLICT DO NOTHING)sql");
     static pg::Query<> thin(thin_marks);
-    const std::int64_t seen = seen_.value_or(0);
-    if (seen <= recorded_)
+    if (!plan_.keeps_rows() || numbers_.seen <= numbers_.recorded)
         return;
     transact_("recording the pull's mark", [&] {
-        insert({pull_id_, seen, pg::call([] { return log::take_id().value; })});
+        insert({pull_id_, numbers_.seen, source_, pg::call([] { return log::take_id().value; })});
         thin({pull_id_, plan_.keep_for.count()});
     });
-    recorded_ = seen;
+    numbers_.recorded = numbers_.seen;
 }
 
 void KeptRows::find_releasable()
 {
     static pg::Query<std::int64_t, std::int64_t> select(select_releasable);
     relay::in_transaction("finding the delivered rows", [&] {
-        const bool was_losing = expired_ > delivered_;
-        std::tie(delivered_, expired_) = select({pull_id_, plan_.keep_for.count()}).at(0);
-        if (expired_ > delivered_ && !was_losing)
+        const bool was_losing = numbers_.expired > numbers_.delivered;
+        std::tie(numbers_.delivered, numbers_.expired) = select({pull_id_, plan_.keep_for.count()}).at(0);
+        if (numbers_.expired <= numbers_.delivered)
+            return;
+        // Health must keep paging if keep_for is raised now, because that brings no row back.
+        pg::change(
+            "UPDATE outbox.pull_mark SET is_expired = true WHERE pull_id = $1 AND pull_order = $2 AND NOT is_expired",
+            {pull_id_, numbers_.expired});
+        if (!was_losing)
             pg::warn("outbox_relay: the source of a pull no longer keeps some events that are not delivered yet",
                      "They now exist only on this server. See outbox.destinations, or raise \"keep_for\".");
     });
+}
+
+// It also lowers `delivered`, if an event has become pending again.
+std::vector<std::string> KeptRows::find_dead(const std::vector<std::string> &event_ids)
+{
+    std::vector<std::string> dead;
+    relay::in_transaction("finding dead letters", [&] {
+        for (auto &[delivered, event_id] :
+             pg::select<std::int64_t, pg::Value>(select_delivered_and_dead, {pull_id_, event_ids})) {
+            numbers_.delivered = std::min(numbers_.delivered, delivered);
+            if (event_id)
+                dead.push_back(std::move(*event_id));
+        }
+    });
+    return dead;
 }
 
 // Nothing announces that a dead letter is gone, so their rows are looked at again from time to time.
@@ -135,30 +167,32 @@ bool KeptRows::release(SourceTable &source)
         record();
         next_mark_at_ = now + mark_interval;
     }
-    const std::int64_t end = std::max(delivered_, expired_);
-    if (released_ >= end && next_sweep_at_ && now >= *next_sweep_at_) {
-        released_ = 0;
+    const std::int64_t end = std::max(numbers_.delivered, numbers_.expired);
+    if (numbers_.released >= end && next_sweep_at_ && now >= *next_sweep_at_) {
+        numbers_.released = 0;
         next_sweep_at_.reset();
     }
-    if (released_ >= end)
+    if (numbers_.released >= end)
         return false;
 
-    const std::string after = std::to_string(released_);
+    const std::string after = std::to_string(numbers_.released);
     const std::vector<SourceSession::Row> rows = source.session().select(
         "SELECT pull_order, event_id FROM outbox.sql_edition_kept WHERE pull_order > $1 AND pull_order <= $2"
         " ORDER BY pull_order LIMIT $3",
         {after, std::to_string(end), std::to_string(rows_per_release)});
     std::vector<std::string> unexpired;
     for (const SourceSession::Row &row : rows)
-        if (std::stoll(row.front().value_or("0")) > expired_)
+        if (pull_order_in(row) > numbers_.expired)
             unexpired.push_back(row.back().value_or(""));
-    const std::vector<std::string> dead = dead_among(unexpired);
-    const std::int64_t last = rows.size() < rows_per_release ? end : std::stoll(rows.back().front().value_or("0"));
+    const std::vector<std::string> dead = find_dead(unexpired);
+    const std::int64_t last = rows.size() < rows_per_release ? end : pull_order_in(rows.back());
+    if (last > std::max(numbers_.delivered, numbers_.expired))
+        return true;
     if (rows.size() > dead.size())
         source.session().select("DELETE FROM outbox.sql_edition_kept"
                                 " WHERE pull_order > $1 AND pull_order <= $2 AND event_id <> ALL ($3::uuid[])",
                                 {after, std::to_string(last), pg::Argument(dead).text.value_or("")});
-    released_ = last;
+    numbers_.released = last;
     if (!dead.empty())
         next_sweep_at_ = next_sweep_at_.value_or(now + sweep_interval);
     return last < end;

@@ -2,9 +2,9 @@
 // outside a transaction; throws what a SourceSession and in_transaction() throw.
 //
 // The source numbers its kept rows in the order of pulling. This server has stored every kept row up to `seen`, and
-// reads the later ones before any pending row. That one rule covers a new server, one that was restored from a backup,
-// and a standby puller: each has a lower number. The number is recorded after the events, so a crash only makes it too
-// low.
+// reads the later ones before it stores any pending row. That one rule covers a new server, one that was restored from
+// a backup, and a standby puller: each has a lower number. The number is recorded after the events, so a crash only
+// makes it too low.
 //
 // About once a second, a *mark* in outbox.pull_mark ties that number to a place in the log. The rows up to a mark are
 // deleted when every destination has passed that place, or when the mark is older than keep_for. So the limit counts
@@ -25,18 +25,19 @@ class KeptRows {
     {
     }
 
-    // After losing the connection or the lease. Another puller may then keep rows, and a crash may bring some back.
-    void forget_source();
+    // After each new connection, and before the other functions.
+    void open(SourceTable &source);
+    void close() { unseen_.reset(); }
 
-    // The next of the rows that another puller has kept. Store them and call note_stored(), until there are none.
-    std::vector<SourceRow> read_unseen(SourceTable &source);
-    void note_stored(const std::vector<SourceRow> &unseen);
-
-    // For pending rows that are stored here. They stay pending if there are unseen rows.
+    // The next rows to store: those that another puller has kept, or else the pending ones.
+    SourceTable::Batch read(SourceTable &source);
+    // For those rows, once they are stored. Pending ones stay pending if another puller has kept rows meanwhile.
     void keep(SourceTable &source, std::span<const SourceRow> rows);
 
     // Deletes some of the rows that are no longer needed. Returns whether there are more.
     bool release(SourceTable &source);
+    // Whether the source may still have rows that this server has stored.
+    bool has_rows() const { return numbers_.released < numbers_.seen || next_sweep_at_; }
     // Records a mark, if there are new rows.
     void record();
 
@@ -44,22 +45,24 @@ class KeptRows {
     using Clock = std::chrono::steady_clock;
 
     void find_releasable();
+    std::vector<std::string> find_dead(const std::vector<std::string> &event_ids);
 
     int pull_id_;
     const Plan &plan_;
     SourceSession::Attend attend_;
     Transact transact_;
 
-    // All these are values of pull_order.
-    std::optional<std::int64_t> seen_;
-    std::int64_t recorded_ = 0;
-    std::int64_t delivered_ = 0;
-    std::int64_t expired_ = 0;
-    std::int64_t released_ = 0; // up to here, only the rows of dead letters are left
+    std::string source_; // identifies it. The numbers of one source say nothing about another.
+    struct {             // values of pull_order
+        std::int64_t seen = 0;
+        std::int64_t recorded = 0;
+        std::int64_t delivered = 0;
+        std::int64_t expired = 0;
+        std::int64_t released = 0; // up to here, only the rows of dead letters are left
+    } numbers_;
 
-    bool may_have_unseen_ = true;
     Plan unseen_plan_;
-    std::optional<SourceTable> unseen_;
+    std::optional<SourceTable> unseen_; // while there are kept rows after `seen`
     Clock::time_point next_mark_at_{};
     std::optional<Clock::time_point> next_sweep_at_; // of the rows of dead letters
 };

@@ -45,20 +45,27 @@ bool is_own_foreign_table(FunctionCallInfo fcinfo)
 }
 
 constexpr std::chrono::seconds default_keep_for = std::chrono::days(2);
+constexpr const char *keeping_hint =
+    "At the source, run the SQL edition's current script, and call "
+    "outbox.grant_access('ROLE', 'pull') for the puller's role. Then repeat this call.";
 
 // The default applies only where the source allows it, so that the steps of earlier releases still work. The result is
 // stored, and a pull that later loses the grant stalls instead of deleting silently.
 std::chrono::seconds choose_keep_for(SourceTable &source, const Plan &plan, std::optional<std::chrono::seconds> asked)
 {
-    constexpr const char *hint = "At the source, run the SQL edition's current script, and call "
-                                 "outbox.grant_access('ROLE', 'pull') for the puller's role. Then repeat this call.";
-    if (!plan.is_sql_edition || !pg::has_catalog(pg::Catalog::v1_6) || (asked && !plan.keeps_rows()))
+    if (!plan.is_sql_edition || !pg::has_catalog(pg::Catalog::v1_6))
         return {};
+    if (asked && !plan.keeps_rows()) {
+        pg::warn("this pull will neither keep rows at the source, nor delete those that are kept already",
+                 "Once they are delivered, run TRUNCATE outbox.sql_edition_kept there.");
+        return {};
+    }
     if (may_keep_rows(source.session(), plan))
         return asked.value_or(default_keep_for);
     if (asked)
-        throw SourceError("the source cannot keep pulled rows", hint);
-    pg::warn("the source will not keep pulled rows, so undelivered events will exist only on this server", hint);
+        throw SourceError("the source cannot keep pulled rows", keeping_hint);
+    pg::warn("the source will not keep pulled rows, so undelivered events will exist only on this server",
+             keeping_hint);
     return {};
 }
 
@@ -79,10 +86,15 @@ std::string try_source(Plan &plan, std::optional<std::chrono::seconds> keep_for)
     } catch (const SourceError &error) {
         failure = error; // the server must not be called inside a catch block
     }
-    throw pg::Error(relay::in_database(failure->what()), ERRCODE_FDW_ERROR,
-                    failure->hint().empty() ? "Check the foreign server, the table owner's user mapping, and that its "
-                                              "user may SELECT and UPDATE or DELETE at the source."
-                                            : relay::in_database(failure->hint()));
+    std::string hint = failure->hint();
+    if (plan.is_sql_edition && hint != keeping_hint)
+        hint += std::string(hint.empty() ? "" : ". ") +
+                "Check the host, dbname, user and password. That database needs the SQL edition, and a call of "
+                "outbox.grant_access('ROLE', 'pull') for that user.";
+    else if (hint.empty())
+        hint = "Check the foreign server, the table owner's user mapping, and that its user may SELECT and UPDATE or "
+               "DELETE at the source.";
+    throw pg::Error(relay::in_database(failure->what()), ERRCODE_FDW_ERROR, relay::in_database(hint));
 }
 
 // The detected columns are stored, so that a column that is added later changes nothing. keep_for is stored in seconds.

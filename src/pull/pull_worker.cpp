@@ -84,8 +84,7 @@ class PullWorker {
     bool log_has_room();
     milliseconds watch_other_puller();
     milliseconds wait_for_room();
-    milliseconds store_unseen_rows(const std::vector<SourceRow> &rows);
-    milliseconds move_pending_rows();
+    milliseconds read_and_move();
     milliseconds rest();
     milliseconds rest_between_turns(milliseconds pause);
     void move(const std::vector<SourceRow> &rows);
@@ -208,29 +207,13 @@ milliseconds PullWorker::work()
     const bool has_more_to_release = plan_.keeps_rows() && kept_.release(*source_);
     if (!log_limit_.empty() && !log_has_room())
         return wait_for_room();
-    if (const std::vector<SourceRow> rows = plan_.keeps_rows() ? kept_.read_unseen(*source_) : std::vector<SourceRow>();
-        !rows.empty())
-        return store_unseen_rows(rows);
-    const milliseconds pause = move_pending_rows();
+    const milliseconds pause = read_and_move();
     return has_more_to_release ? 0ms : pause;
 }
 
-milliseconds PullWorker::store_unseen_rows(const std::vector<SourceRow> &rows)
+milliseconds PullWorker::read_and_move()
 {
-    has_room_until_ = {};
-    if (!log_has_room())
-        return wait_for_room();
-    store(rows);
-    await_standby();
-    kept_.note_stored(rows);
-    backoff_.reset();
-    display_.enter(LaneState::relaying);
-    return 0ms;
-}
-
-milliseconds PullWorker::move_pending_rows()
-{
-    const SourceTable::Batch batch = source_->read(SourceTable::max_rows);
+    const SourceTable::Batch batch = plan_.keeps_rows() ? kept_.read(*source_) : source_->read(SourceTable::max_rows);
     schedule_.note_search(batch.search_time);
     if (batch.rows.empty())
         rereads_ = 0;
@@ -260,6 +243,8 @@ void PullWorker::connect()
         display_.enter(LaneState::connecting);
     source_.emplace(plan_, [this] { attend(); });
     check_table();
+    if (plan_.keeps_rows())
+        kept_.open(*source_);
     lease_.emplace(plan_.login, [this] { attend(); });
 }
 
@@ -267,7 +252,7 @@ void PullWorker::disconnect()
 {
     source_.reset();
     lease_.reset();
-    kept_.forget_source();
+    kept_.close();
 }
 
 void PullWorker::check_table()
@@ -335,16 +320,17 @@ milliseconds PullWorker::wait_for_room()
 // No row is pending. A sleep is what the user has asked for, so it does not count as lag.
 milliseconds PullWorker::rest()
 {
-    const milliseconds idle_pause = PollSchedule::pause_after(Clock::now() - last_row_at_, plan_.max_poll_delay);
+    // Without a puller's lock, the source would take its kept rows for those of a lost server.
+    const milliseconds longest_pause =
+        plan_.keeps_rows() && kept_.has_rows() ? std::min(plan_.max_poll_delay, lease_interval) : plan_.max_poll_delay;
+    const milliseconds idle_pause = PollSchedule::pause_after(Clock::now() - last_row_at_, longest_pause);
     // The full searches take half of what a slow source may spend on polls, so the others must be few.
     const milliseconds pause =
         std::max({idle_pause, std::min<milliseconds>(schedule_.pause_for_cost(), SourceLease::longest_gap),
                   std::min(saved_pause(), PollSchedule::default_longest_pause)});
     const bool sleeps = idle_pause >= shortest_sleep;
-    if (sleeps) {
-        kept_.record();
+    if (sleeps)
         disconnect();
-    }
     caught_up(sleeps ? pause : 0ms);
     return pause;
 }
@@ -375,9 +361,11 @@ void PullWorker::move(const std::vector<SourceRow> &rows)
 // Nothing announces a change of the foreign table, so the plan is compared regularly.
 void PullWorker::load_plan()
 {
-    // to_jsonb() reads the column of version 1.3 where it exists.
+    // to_jsonb() reads the column of version 1.3 where it exists. Options of 1.5 lack a field, which must not be
+    // guessed now.
     static pg::Query<Oid, std::string, std::optional<bool>, bool> select(R"sql(
-        SELECT target::oid, options, log_id = (SELECT log_id FROM outbox.installation), to_jsonb(p) ->> 'paused_at' IS NOT NULL
+        SELECT target::oid, jsonb_set(options, '{columns}', '{"transaction_id": null}' || coalesce(options -> 'columns', '{}')),
+               log_id = (SELECT log_id FROM outbox.installation), to_jsonb(p) ->> 'paused_at' IS NOT NULL
           FROM outbox.pull AS p WHERE pull_id = $1)sql");
     Plan plan;
     in_transaction("reading the pull's options", [&] {
@@ -399,7 +387,6 @@ void PullWorker::load_plan()
 // The lag grows only if that puller makes no progress.
 milliseconds PullWorker::watch_other_puller()
 {
-    kept_.forget_source();
     const SourceTable::Batch batch = source_->read(1);
     schedule_.note_search(batch.search_time);
     if (batch.rows.empty() || std::exchange(first_key_, batch.rows.front().key) != batch.rows.front().key)

@@ -175,16 +175,16 @@ bool SourceTable::confirm_start()
     return !late;
 }
 
-SourceTable::Batch SourceTable::read(std::size_t most)
+SourceTable::Batch SourceTable::read(std::size_t most, const std::vector<SourceSession::Statement> &further)
 {
     const auto now = std::chrono::steady_clock::now();
     if (search_start_.wants_sequence(now))
         search_start_.note_sequence(read_sequence(), now);
     std::optional<std::int64_t> start = search_start_.start(now);
-    Batch batch = read_from(start, most);
+    Batch batch = read_from(start, most, further);
     while (start && !confirm_start()) {
         start = search_start_.start(now);
-        batch = read_from(start, most);
+        batch = read_from(start, most, further);
     }
     // An empty batch that is not all says nothing about the first pending row.
     if (shape_.sequence.empty() || (batch.rows.empty() && !batch.is_all))
@@ -200,7 +200,8 @@ SourceTable::Batch SourceTable::read(std::size_t most)
 }
 
 // An unreadable row ends its batch. It is then the first row of the next read, which returns it alone.
-SourceTable::Batch SourceTable::read_from(std::optional<std::int64_t> start, std::size_t most)
+SourceTable::Batch SourceTable::read_from(std::optional<std::int64_t> start, std::size_t most,
+                                          const std::vector<SourceSession::Statement> &further)
 {
     const std::size_t limit = std::min(most, rows_that_fit_);
     Batch batch;
@@ -216,15 +217,19 @@ SourceTable::Batch SourceTable::read_from(std::optional<std::int64_t> start, std
         for (const auto &field : batch.rows.emplace_back(row_of(std::move(values))).fields)
             bytes += field ? field->size() : 0;
     };
+    std::vector<SourceSession::Statement> statements{{read_statement(true, start), {std::to_string(limit)}, take_row},
+                                                     {select_elapsed_microseconds, {}, take_time}};
+    statements.insert(statements.end(), further.begin(), further.end());
     bool is_complete = false;
     try {
-        session_.run({{read_statement(true, start), {std::to_string(limit)}, take_row},
-                      {select_elapsed_microseconds, {}, take_time}});
+        session_.run(std::move(statements));
         is_complete = true;
     } catch (const UnreadableValue &) { // the server must not be called inside a catch block
     }
     if (!is_complete && batch.rows.empty())
         batch.rows = salvage_first_row(start);
+    if (!is_complete && !further.empty())
+        session_.run(further);
     batch.is_all = is_complete && batch.rows.size() < limit && bytes < max_batch_bytes;
     rows_that_fit_ = next_batch_size(rows_that_fit_, batch.rows.size(), bytes);
     return batch;

@@ -41,8 +41,9 @@ class SourceTable {
         // How long the source took to find the first row, or that there is none. 0: the next search will skip that.
         std::chrono::microseconds search_time{};
     };
-    // Returns fewer than `most` rows if they are large, or if one is unreadable.
-    Batch read(std::size_t most);
+    // Returns fewer than `most` rows if they are large, or if one is unreadable. The further statements run
+    // after the read.
+    Batch read(std::size_t most, const std::vector<SourceSession::Statement> &further = {});
     PollSchedule::Milliseconds saved_pause() const { return search_start_.saved_pause(); }
     // Marks or deletes those that have not changed since they were read. Returns the xmin of the marked rows, or "".
     std::string settle(std::span<const SourceRow> rows);
@@ -55,7 +56,8 @@ class SourceTable {
     std::string read_statement(bool with_fields, std::optional<std::int64_t> start) const;
     SequenceState read_sequence();
     bool confirm_start();
-    Batch read_from(std::optional<std::int64_t> start, std::size_t most);
+    Batch read_from(std::optional<std::int64_t> start, std::size_t most,
+                    const std::vector<SourceSession::Statement> &further);
     std::string with_given_rows(const std::string &start) const;
     std::vector<std::string> arrays_of(std::span<const SourceRow> rows) const;
     SourceRow row_of(SourceSession::Row values) const;

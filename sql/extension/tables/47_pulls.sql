@@ -30,9 +30,11 @@ COMMENT ON COLUMN outbox.pull_dead.fields IS 'The key of the row, and the values
 CREATE TABLE outbox.pull_mark (
     pull_id    integer     REFERENCES outbox.pull ON DELETE CASCADE,
     pull_order bigint,
+    source     text        NOT NULL,
     last_id    bigint      NOT NULL,
     next_xid   xid8        NOT NULL,
     stored_at  timestamptz NOT NULL DEFAULT now(),
+    is_expired boolean     NOT NULL DEFAULT false,
     PRIMARY KEY (pull_id, pull_order)
 );
 COMMENT ON TABLE outbox.pull_mark IS

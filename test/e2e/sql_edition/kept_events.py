@@ -122,7 +122,9 @@ def test_health_pages_before_the_limit_which_spares_what_the_current_server_lack
     wait_until(lambda: problems(first).get("source soon deletes") == "failing", 20)
     assert kept(source) == [1, 2]
     wait_kept(source, [])
-    assert problems(first)["source soon deletes"] == "failing" and "no longer keeps" in first.log_text()
+    apply_config(first, pulls={"app": pull_entry(source.port)})
+    assert "no longer keeps" in first.log_text()
+    assert "no longer keeps" in first.value("SELECT detail FROM outbox.problems() WHERE severity = 'failing'")
     first.execute("SELECT outbox.resume_destination('webhook', 'crm')")
     wait_until(lambda: problems(first) == {})
 
@@ -150,16 +152,49 @@ def test_a_tenant_s_webhook_keeps_rows_until_the_limit_and_does_not_page(source,
 
 def test_a_puller_moves_nothing_past_rows_that_another_one_has_kept(source, set_up, receiver):
     pg = set_up()
-    pg.execute("SELECT outbox.pause_destination('webhook', 'crm')")
     emit(source, 1)
-    wait_kept(source, [1])
+    receiver.wait(1)
     with source.connect(autocommit=False) as other:
         other.execute(EMIT, (2, 2, 1))
-        other.execute("""SELECT outbox.keep_events(ARRAY[xmin], ARRAY[id], (SELECT max(pull_order) FROM outbox.sql_edition_kept))
-                           FROM outbox.sql_edition_event""")
-    emit(source, 3)
-    wait_pull(pg, "pulled = 3")
-    wait_kept(source, [1, 2, 3])
+        other.execute("""SELECT outbox.keep_events(ARRAY[xmin], ARRAY[id], (extract(epoch FROM clock_timestamp()) * 1e6)::bigint)
+                           FROM outbox.sql_edition_event WHERE payload ->> 'n' = '2'""")
+        other.execute(EMIT, (3, 3, 1))
+    assert first_arrivals(receiver.wait(3)) == in_order(1, 3)
+    wait_kept(source, [])
+    assert source.value("SELECT outbox.keep_events('{}', '{}', 0)") == 0
+    pg.execute("SELECT outbox.pause_destination('webhook', 'crm')")
+    emit(source, 4)
+    wait_kept(source, [4])
+    assert source.value("SELECT outbox.keep_events('{}', '{}', 0)") is None
+
+
+def test_a_pull_that_gets_another_source_reads_all_of_its_kept_rows(make_server, source, set_up, receiver):
+    emit(source, 1, 5)
+    source.execute("""SELECT outbox.keep_events(array_agg(xmin ORDER BY id), array_agg(id ORDER BY id), 0)
+                        FROM outbox.sql_edition_event""")
+    staging = sql_edition.install(sql_edition.stock_server(make_server))
+    sql_edition.add_puller(staging)
+    emit(staging, 100)
+    pg = set_up(connection=pull_entry(staging.port)["connection"])
+    receiver.wait(1)
+    wait_kept(staging, [])
+    apply_config(pg, pulls={"app": pull_entry(source.port)})
+    assert first_arrivals(receiver.wait(6)) == {"1": [100, 1, 2, 3, 4, 5]}
+
+
+@pytest.mark.long
+def test_a_dead_letter_that_is_resent_at_any_moment_keeps_its_row_and_the_pull_its_lock(source, set_up, receiver):
+    receiver.answer = lambda request: 503
+    pg = set_up(max_poll_delay="1 min")
+    emit(source, 1)
+    event_id = wait_until(lambda: receiver.requests)[0].json["event_id"]
+    for _ in range(25):     # for several sweeps, in each of which the row may look delivered
+        pg.execute("SELECT outbox.skip_event('webhook', 'crm', %s)", (event_id,))
+        wait_webhook(pg, "crm", "dead = 1")
+        time.sleep(1.3)
+        pg.execute("SELECT outbox.resend('webhook', 'crm', %s)", (event_id,))
+        wait_webhook(pg, "crm", "backlog = 1")
+        assert kept(source) == [1] and problems(source, "1 s") == {}
 
 
 def test_messages_have_the_source_s_transaction_also_in_a_replay(source, set_up, receiver):
@@ -196,13 +231,31 @@ def test_the_configuration_alters_and_ends_a_pull_and_refuses_one_that_would_kee
     assert pg.execute("SELECT action, changed FROM outbox.apply_config(%s)", (json.dumps({"pulls": {"app": entry}}),)) == [
         ("altered", ["connection", "keep_for", "max_poll_delay"])]
     assert pg.value("SELECT outbox.export_config(true) #>> '{pulls, app, password}'") == "hunter2"
+    qualified = json.dumps({"pulls": {"public.app": entry}})
+    assert pg.execute("SELECT * FROM outbox.apply_config(%s, prune => true)", (qualified,)) == []
+    with pytest.raises(psycopg.errors.InvalidParameterValue, match="must be positive"):
+        apply_config(pg, pulls={"app": entry | {"keep_for": 0}})
+    with pytest.raises(psycopg.errors.DuplicateObject, match="with another connection"):
+        apply_config(pg, pulls={"other": pull_entry(source.port, server="app")})
     assert pg.execute("""SELECT action FROM outbox.apply_config('{"pulls": {}}', prune => true)""") == [("dropped",)]
     assert "pulls" not in pg.value("SELECT outbox.export_config()")
     source.execute("REVOKE EXECUTE ON FUNCTION outbox.keep_events FROM relay")
     with pytest.raises(psycopg.errors.FdwError, match=r"(?s)cannot keep pulled rows.*grant_access\('ROLE', 'pull'\)"):
         apply_config(pg, pulls={"other": pull_entry(source.port)})
-    with pytest.raises(psycopg.errors.InvalidParameterValue, match='has no "connection"'):
-        apply_config(pg, pulls={"other": {"url": "postgres://db"}})
+    source.execute("REVOKE USAGE ON SCHEMA outbox FROM relay")
+    with pytest.raises(psycopg.errors.FdwError, match=r"(?s)permission denied.*grant_access\('ROLE', 'pull'\)"):
+        apply_config(pg, pulls={"other": pull_entry(source.port)})
+    with pytest.raises(psycopg.errors.InvalidParameterValue, match='"connection" must be an object'):
+        apply_config(pg, pulls={"other": {"connection": "postgres://db"}})
+
+
+def test_a_file_without_a_destination_starts_no_pull(make_server, source, broker):
+    pg = make_server().start().install()
+    with pytest.raises(psycopg.errors.ObjectNotInPrerequisiteState, match="no relay or webhook would get"):
+        apply_config(pg, pulls={"app": pull_entry(source.port)})
+    pg.set(outbox_relay__amqp_url=broker.url())
+    pg.restart()
+    assert apply_config(pg, pulls={"app": pull_entry(source.port)}) == [("pulls", "app", "created")]
 
 
 @pytest.mark.parametrize("old_source, old_second", [

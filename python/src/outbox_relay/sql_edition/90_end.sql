@@ -12,7 +12,7 @@ IF is_update AND 'outbox.sql_edition_kept'::regclass <> ALL (older_relations) TH
     RAISE NOTICE 'this database can now keep events until they are delivered' USING
         DETAIL = 'Without that, they are lost if the second server is lost.',
         HINT = 'Call outbox.grant_access(''ROLE'', ''pull'') for the puller''s role. Then update the second server, '
-               || 'and repeat your call of outbox.adopt() there.';
+               || 'which says how to switch.';
 ELSIF NOT is_update THEN
     PERFORM outbox.revoke_defaults('SCHEMA outbox', nspacl) FROM pg_namespace WHERE nspname = 'outbox';
     RAISE NOTICE 'installed the SQL edition of outbox_relay' USING

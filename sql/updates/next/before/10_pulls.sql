@@ -4,9 +4,11 @@
 CREATE TABLE outbox.pull_mark (
     pull_id    integer     REFERENCES outbox.pull ON DELETE CASCADE,
     pull_order bigint,
+    source     text        NOT NULL,
     last_id    bigint      NOT NULL,
     next_xid   xid8        NOT NULL,
     stored_at  timestamptz NOT NULL DEFAULT now(),
+    is_expired boolean     NOT NULL DEFAULT false,
     PRIMARY KEY (pull_id, pull_order)
 );
 COMMENT ON TABLE outbox.pull_mark IS
@@ -34,7 +36,8 @@ BEGIN
                 WHERE relname = 'sql_edition_event' OR 'table_name=sql_edition_event' = ANY (ftoptions)) THEN
         RAISE WARNING 'pulls of the SQL edition still delete each row before it is delivered' USING
             HINT = 'To let the source keep them, run the new script there, and call outbox.grant_access(''ROLE'', ''pull'') for '
-                   'the puller''s role. Then repeat your call of outbox.adopt() here.';
+                   'the puller''s role. Then add the column transaction_id xid8 to the foreign table, and repeat your call of '
+                   'outbox.adopt().';
     END IF;
 END
 $$;
