@@ -5,7 +5,7 @@ from contextlib import closing
 
 import pytest
 
-from harness import citus, clients, handlers
+from harness import citus, clients, handlers, sql_edition
 from harness.destinations import Redis
 from harness.receiver import create_webhook, first_arrivals, in_order, wait_webhook
 from harness.waiting import wait_until
@@ -162,3 +162,23 @@ def test_a_rule_is_checked_against_the_catalog_of_citus(brokerless):
     with brokerless.connect() as session:
         session.execute(f"{citus.IMITATION}; SET debug_discard_caches = 1")
         assert session.execute("SELECT outbox.track('t') #> '{verbs,truncate}'").fetchone() == (None,)
+
+
+@pytest.mark.long
+@pytest.mark.timeout(900)
+def test_a_pull_reads_keeps_and_releases_rows(brokerless, make_server):
+    def rows():
+        return source.value("SELECT (SELECT count(*) FROM outbox.event) + (SELECT count(*) FROM outbox.sql_edition_kept)")
+
+    source = sql_edition.install(sql_edition.stock_server(make_server))
+    source.execute("""SELECT outbox.emit('kept', '1');
+                      SELECT outbox.keep_events(ARRAY[xmin], ARRAY[id], 0) FROM outbox.sql_edition_event""")
+    source.execute("SELECT outbox.emit('pending', '2')")
+    with source.connect(autocommit=False) as other_puller:
+        other_puller.execute("SELECT pg_advisory_xact_lock(1868722040, 'outbox.sql_edition_event'::regclass::int)")
+        sql_edition.pull(brokerless, source)
+        wait_until(lambda: brokerless.value("SELECT state = 'waiting for lease' FROM outbox.pull_stats()"))
+        brokerless.set(debug_discard_caches=1, autovacuum="off")
+    wait_until(lambda: rows() == 0, 800, "the pull has released both rows")
+    with brokerless.connect(options="-c debug_discard_caches=0") as session:
+        assert session.execute("SELECT event_type FROM outbox.event ORDER BY id").fetchall() == [("kept",), ("pending",)]

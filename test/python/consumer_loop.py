@@ -246,6 +246,7 @@ def test_the_node_example(pg):
         check_batch(pg)
 
 
+@pytest.mark.long
 def test_the_go_example(pg, tmp_path):
     for file in EXAMPLES / "receive_with_pgx.go", *(build.SOURCE / "test/go").iterdir():
         shutil.copy(file, tmp_path)

@@ -7,9 +7,9 @@ import pytest
 
 
 @pytest.mark.parametrize(("driver", "options"), [
-    ("psycopg2", {}), ("psycopg3", {}),
+    ("psycopg3", {}), pytest.param("psycopg2", {}, marks=pytest.mark.long),     # django_example.py also uses psycopg2
     pytest.param("psycopg3", {"server_side_binding": True, "prepare_threshold": 1}, marks=pytest.mark.long),
-], ids=["psycopg2", "psycopg3", "server_side_binding"])
+], ids=["psycopg3", "psycopg2", "server_side_binding"])
 @pytest.mark.core("4.2-psycopg3")
 def test_the_django_tests_pass(make_server, make_project, release, options, note):
     if options and release != "4.2":
