@@ -24,7 +24,8 @@ CREATE OR REPLACE FUNCTION outbox.pull_entries() RETURNS TABLE (name text, entry
            outbox.foreign_login(s.oid, relowner) AS login,
            -- Only the fields that do not simply use the column of their name.
            LATERAL (SELECT jsonb_object_agg(key, value) FROM jsonb_each_text(options -> 'columns')
-                     WHERE value IS DISTINCT FROM (SELECT key FROM pg_attribute WHERE attrelid = target AND attname = key::name)) AS m (columns)
+                     WHERE value IS DISTINCT FROM (SELECT key FROM pg_attribute WHERE attrelid = target AND attname = key::name)
+                   ) AS m (columns)
      WHERE options ? 'keep_for'
 $$;
 COMMENT ON FUNCTION outbox.pull_entries IS 'Internal. The part of outbox.config_entries() that concerns pulls.';
@@ -41,6 +42,14 @@ BEGIN
 END
 $$;
 COMMENT ON FUNCTION outbox.replace_foreign_options IS 'Internal. Gives a foreign server or a user mapping exactly these options.';
+
+CREATE OR REPLACE FUNCTION outbox.has_destination() RETURNS boolean LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
+    SELECT EXISTS (SELECT FROM outbox.config_entries()
+                    WHERE section IN ('relays', 'webhooks')
+                      AND ((section, name) <> ('relays', 'default') OR entry - 'paused' <> '{}'
+                           OR (SELECT source <> 'default' FROM pg_settings AS s WHERE s.name = 'outbox_relay.amqp_url')))
+$$;
+COMMENT ON FUNCTION outbox.has_destination IS 'Internal. Whether there is a webhook, or a relay other than an unused "default".';
 
 -- The columns are written out, because IMPORT FOREIGN SCHEMA would change the settings of a pooler's session.
 CREATE OR REPLACE FUNCTION outbox.apply_pull_entry(name text, entry jsonb, starts_paused boolean, pause_reason text) RETURNS void
@@ -63,19 +72,16 @@ BEGIN
     ELSIF octet_length(name) > 63 THEN
         RAISE name_too_long USING MESSAGE = 'the name has more than 63 bytes', HINT = 'It becomes the name of a foreign table.';
     -- A destination that is added later gets none of the pulled events, and the source would then delete them.
-    ELSIF NOT EXISTS (SELECT FROM outbox.pull AS p WHERE p.target = to_regclass(table_name))
-          AND NOT EXISTS (SELECT FROM outbox.config_entries() AS e
-                           WHERE e.section IN ('relays', 'webhooks')
-                             AND ((e.section, e.name) <> ('relays', 'default') OR e.entry - 'paused' <> '{}'
-                                  OR (SELECT source <> 'default' FROM pg_settings AS s WHERE s.name = 'outbox_relay.amqp_url'))) THEN
+    ELSIF NOT EXISTS (SELECT FROM outbox.pull WHERE target = to_regclass(table_name)) AND NOT outbox.has_destination() THEN
         RAISE object_not_in_prerequisite_state USING MESSAGE = 'no relay or webhook would get the pulled events',
               HINT = 'Add your destinations to the configuration. For RabbitMQ, set outbox_relay.amqp_url first.';
     END IF;
     SELECT jsonb_object_agg(key, value) INTO login
       FROM jsonb_each_text(entry -> 'connection' || jsonb_strip_nulls(jsonb_build_object('password', entry -> 'password',
                                                                                         'sslpassword', entry -> 'sslpassword')));
-    IF to_regclass(table_name) IS NULL
-       AND EXISTS (SELECT FROM pg_foreign_server WHERE srvname = server AND outbox.foreign_login(oid, to_regrole(quote_ident(current_user))) <> login) THEN
+    IF EXISTS (SELECT FROM pg_foreign_server
+                WHERE srvname = server AND to_regclass(table_name) IS NULL
+                  AND outbox.foreign_login(oid, to_regrole(quote_ident(current_user))) <> login) THEN
         RAISE duplicate_object USING MESSAGE = format('the foreign server "%s" exists, with another connection', server),
               HINT = 'Give the pull another name, or another "server".';
     END IF;
@@ -96,7 +102,8 @@ BEGIN
     mapping := (SELECT format('FOR %s SERVER %I', relowner::regrole, server) FROM pg_class WHERE oid = table_name::regclass);
     EXECUTE 'CREATE USER MAPPING IF NOT EXISTS ' || mapping;
     PERFORM outbox.replace_foreign_options(format('SERVER %I', server), srvoptions, login - of_user),
-            outbox.replace_foreign_options('USER MAPPING ' || mapping, umoptions, login - ARRAY(SELECT jsonb_object_keys(login - of_user)))
+            outbox.replace_foreign_options('USER MAPPING ' || mapping, umoptions,
+                                           login - ARRAY(SELECT jsonb_object_keys(login - of_user)))
        FROM pg_foreign_server AS s JOIN pg_user_mappings ON srvid = s.oid JOIN pg_class AS c ON relowner = umuser
       WHERE s.srvname = server AND c.oid = table_name::regclass;
     IF NOT outbox.adopt(table_name::regclass, entry - '{connection, server, password, sslpassword, paused}'::text[]) ? 'keep_for' THEN
