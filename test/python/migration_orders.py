@@ -122,7 +122,7 @@ class RandomModel:
         return f"RenameModel({self.name[:-1]!r}, {self.name!r})"
 
 
-@pytest.mark.parametrize("edition", ["extension", "sql"])
+@pytest.mark.parametrize("edition", ["sql", pytest.param("extension", marks=pytest.mark.long)])
 @pytest.mark.parametrize("number", [0, *(pytest.param(number, marks=pytest.mark.long) for number in range(1, 6))])
 def test_random_migrations_give_the_same_events_once_check_is_satisfied(project, number, note):
     seed = seeds.chosen()
@@ -158,7 +158,6 @@ def add_invoices(project):
     project.write_models("billing", model_source("Bill", ["iban", "old_iban", "note"]) + model_source("Payer", ["note"]))
 
 
-@pytest.mark.core("4.2")
 def test_check_names_the_missing_order_and_migrate_the_omitted_column(project):
     add_invoices(project)
     project.add("billing", 'RenameField("Bill", "old_iban", "retired")',       # no row was written while it had that name

@@ -20,7 +20,8 @@ SERVERS = {
 }
 
 
-@pytest.mark.parametrize(("server", "driver"), [("gunicorn", "psycopg2"), ("uvicorn", "psycopg3")])
+@pytest.mark.parametrize(("server", "driver"), [("gunicorn", "psycopg2"),
+                                                pytest.param("uvicorn", "psycopg3", marks=pytest.mark.long)])
 def test_no_task_misses_its_row_and_no_request_inherits_a_user(make_server, broker, make_project, server, note):
     def post(number):
         """Takes turns with a session, a token of Django REST framework, and no user."""

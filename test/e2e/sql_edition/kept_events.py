@@ -138,6 +138,7 @@ def test_health_pages_before_the_limit_which_spares_what_the_current_server_lack
     assert kept(source) == [3]
 
 
+@pytest.mark.long
 def test_a_tenant_s_webhook_keeps_rows_until_the_limit_and_does_not_page(source, set_up, receiver):
     receiver.answer = lambda request: 503
     pg = set_up({"critical": False}, keep_for="5 s")

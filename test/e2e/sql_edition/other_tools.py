@@ -45,7 +45,7 @@ def track_tables(session, *tables):
 
 
 @pytest.mark.core("minified")
-@pytest.mark.parametrize("tool", [minified, with_windows_line_ends])
+@pytest.mark.parametrize("tool", [minified, pytest.param(with_windows_line_ends, marks=pytest.mark.long)])
 def test_the_script_and_a_dump_need_neither_comments_nor_their_whitespace(pg, ann, tool):
     ann.execute(tool(SCRIPT))
     track_tables(ann, "t", "u")

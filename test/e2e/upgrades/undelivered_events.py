@@ -51,7 +51,7 @@ def leave_events(subject):
 
 
 @pytest.mark.server(outbox_relay__webhook_allowed_networks="127.0.0.1/32")
-@pytest.mark.parametrize("updated", [False, True])
+@pytest.mark.parametrize("updated", [pytest.param(False, marks=pytest.mark.long), True])
 @pytest.mark.parametrize("kind", SUBJECTS)
 @pytest.mark.parametrize("writer", ["this build",
                                     pytest.param("the released build", marks=pytest.mark.long)])
