@@ -25,7 +25,8 @@ constexpr const char *thin_marks = R"sql(
 
 // A server that has been down gets time to deliver, and to page, before its rows expire.
 constexpr const char *select_releasable = R"sql(
-    SELECT outbox.delivered_mark($1, only_critical => false), coalesce(max(pull_order), 0)
+    SELECT CASE WHEN EXISTS (SELECT FROM outbox.pull_mark WHERE pull_id = $1)
+                THEN outbox.delivered_mark($1, only_critical => false) ELSE 0 END, coalesce(max(pull_order), 0)
       FROM outbox.pull_mark, make_interval(secs => $2) AS keep_for
      WHERE pull_id = $1 AND stored_at < now() - keep_for
        AND pg_postmaster_start_time() < now() - least(keep_for / 4, '1 hour'))sql";
