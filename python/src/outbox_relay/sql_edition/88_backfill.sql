@@ -119,7 +119,7 @@ BEGIN
     RETURN t;
 END $$;
 
--- Tells of the rows that this run will not send. "advanced_at" is null for the first chunk.
+-- Warns of the rows that this run will not send. "advanced_at" is null for the first chunk.
 CREATE OR REPLACE FUNCTION outbox.warn_of_omissions(target regclass, t outbox.tracking, advanced_at timestamptz) RETURNS void
     LANGUAGE plpgsql AS $$
 BEGIN
