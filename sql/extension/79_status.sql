@@ -2,7 +2,11 @@
 -- The status of destinations. Only this file judges them: outbox.problems(), the metrics and the console read the result.
 --
 -- A destination is stalled if it delivers nothing on some route. That is degraded within seconds, and failing once events are
--- late. A bad event among good ones is never failing, and neither are the events of its key that wait behind it.
+-- late. So is one that mostly fails: events of several keys fail, and more have begun to wait than were delivered meanwhile.
+-- base/failure_policy.hpp counts that for every kind. The other rules below see what no share can: a single blocked key, events
+-- that are unroutable or die before they are late, and an unavailable receiver with one event.
+--
+-- A bad event among good ones is never failing, and neither are the events of its key that wait behind it.
 
 CREATE OR REPLACE FUNCTION outbox.lane_outcomes(id integer, lane integer)
     RETURNS TABLE (failing_since timestamptz, outage_since timestamptz, succeeded_at timestamptz, delivered_at timestamptz)
@@ -10,7 +14,7 @@ CREATE OR REPLACE FUNCTION outbox.lane_outcomes(id integer, lane integer)
     AS 'MODULE_PATHNAME', 'outbox_lane_outcomes';
 COMMENT ON FUNCTION outbox.lane_outcomes IS
     'Internal. The times of the failure policy of a lane or inbox, and about when its worker last delivered on any route. '
-    'outage_since is null while only events fail that had failed before the last success.';
+    'outage_since is null while only events fail that had failed before the last success. A lane that mostly fails has an outage.';
 
 -- A few bad events in a row look like an outage until the next success.
 CREATE OR REPLACE FUNCTION outbox.is_stalled(failing_since timestamptz, outage_since timestamptz, blocks_events boolean) RETURNS boolean
@@ -91,10 +95,12 @@ COMMENT ON FUNCTION outbox.lane_status IS 'Internal. The part of outbox.relay_st
 CREATE OR REPLACE FUNCTION outbox.unroutable_since(relay_id integer, lanes integer) RETURNS timestamptz
     LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
     WITH keys AS (
-        SELECT count(*) AS events, min(parked_at) AS oldest, max(created_at) AS newest FROM outbox.parked
-         WHERE relay_id = $1 AND state = 'parked'
-         GROUP BY coalesce(key_hash, id)
-        HAVING bool_or(routing_key IN (SELECT routing_key FROM outbox.parked WHERE relay_id = $1 AND (state, reason) = ('parked', 'unroutable')))
+        SELECT count(*) AS events, min(parked_at) AS oldest, max(created_at) AS newest
+          -- A subquery for the unroutable routing keys would be run again for each row, once it no longer fits into work_mem.
+          FROM (SELECT coalesce(key_hash, id) AS key, parked_at, created_at,
+                       bool_or(reason = 'unroutable') OVER (PARTITION BY routing_key COLLATE "C") AS has_no_queue
+                  FROM outbox.parked WHERE relay_id = $1 AND state = 'parked') AS parked
+         GROUP BY key HAVING bool_or(has_no_queue)
          ORDER BY oldest LIMIT 2
     )
     SELECT CASE WHEN count(*) > 1 THEN max(oldest)
@@ -212,9 +218,11 @@ CREATE OR REPLACE FUNCTION outbox.webhook_status(max_delay interval) RETURNS SET
     ), webhooks AS MATERIALIZED (
         SELECT webhook_id, name, options, state, since, w.backlog, w.dead, w.deferred, w.dropped_at, d.lowest_id, deletes_nothing,
                outbox.is_critical(options) AS critical, least(k.oldest, d.queued_at) AS oldest,
-               least(k.oldest_untried, d.queued_at) AS oldest_untried, coalesce(s.failing_since, '-infinity') AS failing_since,
+               least(k.oldest_untried, d.queued_at) AS oldest_untried,
+               coalesce(least(s.failing_since, mostly_failing_since), '-infinity') AS failing_since,
+               w.backlog > 0 AND state <> 'paused' AND outbox.is_stalled(NULL, mostly_failing_since, false)
                -- One event is enough evidence if the receiver has asked for a pause, is unavailable, or does not answer.
-               state = 'disabled' OR state = 'failing' AND w.backlog > 0 AND outbox.is_stalled(
+               OR state = 'disabled' OR state = 'failing' AND w.backlog > 0 AND outbox.is_stalled(
                    s.failing_since, CASE WHEN has_new_failure THEN s.outage_since END,
                    blocks_events OR s.not_before > s.failing_since AND s.outage_since IS NULL
                    OR was_sent AND (SELECT coalesce(status, 0) IN (0, 502, 503, 504) FROM outbox.webhook_attempt
@@ -240,7 +248,7 @@ CREATE OR REPLACE FUNCTION outbox.webhook_status(max_delay interval) RETURNS SET
      -- VALUES would set up its subqueries again for each webhook, which takes most of the time.
      CROSS JOIN LATERAL (
            SELECT CASE WHEN stalled THEN 'stalled' WHEN state = 'failing' THEN 'retrying' ELSE 'working' END, 'webhook failures', since,
-                  state IN ('failing', 'disabled') OR dead > 0, false, NOT stalled AND dead = 0 AND since >= late_before
+                  state IN ('failing', 'disabled') OR stalled OR dead > 0, false, NOT stalled AND dead = 0 AND since >= late_before
            UNION ALL
            SELECT CASE WHEN state = 'paused' THEN 'paused' WHEN stalled THEN 'stalled' ELSE 'late' END, 'webhook behind', coalesce(since, oldest),
                   oldest < late_before AND NOT pg_is_in_recovery(),

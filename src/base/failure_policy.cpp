@@ -1,6 +1,7 @@
 #include "base/failure_policy.hpp"
 
 #include <algorithm>
+#include <tuple>
 
 namespace outbox {
 
@@ -9,6 +10,34 @@ namespace {
 constexpr std::chrono::seconds shortest_probe_wait{1};
 constexpr std::chrono::milliseconds time_before_backoff{500};
 constexpr std::chrono::seconds success_lifetime{45};
+// A night in which only a bad tenant writes must not excuse its events for all of the next day.
+constexpr std::int64_t most_arrears = 1000;
+// After so many failures of one key in a row, the others no longer count as failing.
+constexpr int repeats_of_a_lone_key = 8;
+// Even if nine in ten tries fail, so many retries in a row rarely do. This bounds the extra tries of bad events.
+constexpr int most_unlucky_retries = 50;
+constexpr std::chrono::minutes bad_luck_memory{10};
+
+std::int64_t to_number(FailurePolicy::Time time)
+{
+    return time.time_since_epoch().count();
+}
+
+std::int64_t to_number(std::integral auto value)
+{
+    return static_cast<std::int64_t>(value);
+}
+
+void assign(FailurePolicy::Time &time, std::int64_t number)
+{
+    time = FailurePolicy::Time(std::chrono::microseconds(number));
+}
+
+template <std::integral T>
+void assign(T &value, std::int64_t number)
+{
+    value = static_cast<T>(number);
+}
 
 } // namespace
 
@@ -21,20 +50,37 @@ std::chrono::seconds retry_delay(int failed_attempts)
 Fault FailurePolicy::failed(const Failure &failure, Time now)
 {
     for (Time *time : {&succeeded_at_, &failing_since_, &outage_since_, &unhindered_since_, &first_try_failed_at_,
-                       &retry_failed_at_})
+                       &retry_failed_at_, &arrears_since_, &retry_succeeded_at_})
         *time = std::min(*time, now); // the clock may have been set back
-    (failure.first_failed_at == Time{} ? first_try_failed_at_ : retry_failed_at_) = now;
+    const bool is_first_try = failure.first_failed_at == Time{};
+    (is_first_try ? first_try_failed_at_ : retry_failed_at_) = now;
+    if (is_first_try)
+        probes_oldest_ = is_backing_off_ && !probes_oldest_;
+    else if (failure.first_failed_at < now && failed_retries_ < most_unlucky_retries)
+        ++failed_retries_;
+    note_failing_key(failure.key);
     if (failure.is_own_fault)
         return Fault::event;
 
     // A key counts even if its event has been blamed: an outage often begins with some calls still succeeding.
-    if (keys_ == 0 || (keys_ == 1 && failure.key != last_key_))
+    const bool is_other_key = std::exchange(lacks_last_key_, false)
+                                  ? is_first_try || failure.first_failed_at > failing_since_
+                                  : failure.key != last_key_;
+    if (keys_ == 0 || (keys_ == 1 && is_other_key))
         ++keys_;
     last_key_ = failure.key;
-    has_new_failure_ |= failure.first_failed_at == Time{} || failure.first_failed_at >= succeeded_at_;
+    has_new_failure_ |= is_first_try || failure.first_failed_at >= succeeded_at_;
+    // A bad tenant keeps adding new failures between the others' successes. Those must not shield its old events, or
+    // they would never die.
+    if (has_new_failure_ && !is_first_try && succeeded_at_ - failure.first_failed_at > success_lifetime &&
+        now - succeeded_at_ < success_lifetime && !mostly_fails())
+        return Fault::event;
     // A success expires as evidence against several keys, or one lucky call would let them all die. That does not apply
     // to a full lane, in which nothing could succeed until these events are dead.
-    if (!has_new_failure_ && (keys_ == 1 || now - succeeded_at_ < success_lifetime || failure.is_lane_full)) {
+    const bool is_passed =
+        !has_new_failure_ && (keys_ == 1 || now - succeeded_at_ < success_lifetime || failure.is_lane_full);
+    // Excused events get extra tries. They count toward a backoff, or thousands of them would flood the destination.
+    if (is_passed && (keys_ == 1 || !is_excused(failure))) {
         if (is_outage())
             forget_failures();
         return Fault::event;
@@ -48,7 +94,48 @@ Fault FailurePolicy::failed(const Failure &failure, Time now)
     begin_outage(now);
     is_backing_off_ =
         is_backing_off_ || ++failures_ >= failures_before_backoff || now - unhindered_since_ >= time_before_backoff;
-    return Fault::destination;
+    return is_passed ? Fault::event : Fault::destination;
+}
+
+void FailurePolicy::note_failing_key(std::uint64_t key)
+{
+    key |= 1ULL << 63; // 0 is no key
+    if (failing_key_ != 0 && failing_key_ != key)
+        key_changes_ = repeats_of_a_lone_key;
+    else if (key_changes_ > 0)
+        --key_changes_;
+    failing_key_ = key;
+}
+
+// A full lane reads nothing until events die, so they must be able to.
+bool FailurePolicy::is_excused(const Failure &failure) const
+{
+    return mostly_fails() && !failure.is_lane_full && !failure.keeps_schedule;
+}
+
+bool FailurePolicy::grants_extra_try(const Failure &failure, Time now) const
+{
+    const bool may_be_unlucky = now - retry_succeeded_at_ < bad_luck_memory && failed_retries_ < most_unlucky_retries &&
+                                now - failure.first_failed_at < longest_bad_luck;
+    return (mostly_fails() || may_be_unlucky) && !failure.is_lane_full && !failure.keeps_schedule;
+}
+
+void FailurePolicy::count(std::int64_t waiting, std::int64_t delivered, Time now)
+{
+    const std::int64_t arrears = arrears_ + waiting - std::exchange(waiting_, waiting) - delivered;
+    arrears_ = static_cast<std::int16_t>(std::max<std::int64_t>(std::min({arrears, waiting, most_arrears}), 0));
+    if (arrears_ == 0) {
+        arrears_since_ = {};
+        failing_key_ = key_changes_ = 0;
+    } else if (arrears_since_ == Time{}) {
+        arrears_since_ = now;
+    }
+}
+
+bool FailurePolicy::retry_succeeded(Time now)
+{
+    failed_retries_ = 0;
+    return now - std::exchange(retry_succeeded_at_, now) >= bad_luck_memory;
 }
 
 void FailurePolicy::begin_outage(Time now)
@@ -77,7 +164,7 @@ void FailurePolicy::forget_failures()
 {
     failing_since_ = outage_since_ = {};
     keys_ = failures_ = 0;
-    is_backing_off_ = has_new_failure_ = false;
+    is_backing_off_ = has_new_failure_ = lacks_last_key_ = false;
 }
 
 void FailurePolicy::resume_calls(Time now)
@@ -94,9 +181,9 @@ FailurePolicy::Time FailurePolicy::next_try(Try kind, Time now, SearchPace pace)
     if (!is_backing_off_ || last > now)
         return now;
     const bool is_searching = last - outage_since_ < search_time;
-    const Time earliest = last + (is_searching ? pace.at_first : shortest_probe_wait);
+    const Time earliest = last + (is_searching ? pace : shortest_probe_wait);
     if (kind == Try::first)
-        return is_searching ? earliest : std::max(earliest, first_try_failed_at_ + pace.later);
+        return earliest;
     const Time retried_at = std::max(retry_failed_at_, unhindered_since_);
     const Time::duration wait = (retried_at - unhindered_since_) / 2;
     return std::max(earliest, retried_at + std::clamp<Time::duration>(wait, shortest_probe_wait, longest_probe_wait));
@@ -108,10 +195,51 @@ FailurePolicy::Time FailurePolicy::next_costly_try() const
     return last + std::min<Time::duration>(last - unhindered_since_ + shortest_probe_wait, longest_probe_wait);
 }
 
-AttemptLimit::Verdict AttemptLimit::after_failure(int attempts, Fault fault) const
+auto FailurePolicy::members(auto &policy)
+{
+    return std::tie(policy.succeeded_at_, policy.failing_since_, policy.outage_since_, policy.unhindered_since_,
+                    policy.first_try_failed_at_, policy.retry_failed_at_, policy.last_key_, policy.keys_,
+                    policy.failures_, policy.is_backing_off_, policy.has_new_failure_, policy.arrears_since_,
+                    policy.retry_succeeded_at_, policy.failing_key_, policy.waiting_, policy.arrears_,
+                    policy.key_changes_, policy.failed_retries_, policy.probes_oldest_, policy.lacks_last_key_);
+}
+
+std::vector<std::int64_t> FailurePolicy::save() const
+{
+    return std::apply([](auto... member) { return std::vector{to_number(member)...}; }, members(*this));
+}
+
+FailurePolicy FailurePolicy::load(std::span<const std::int64_t> numbers)
+{
+    FailurePolicy policy;
+    auto next = numbers.begin();
+    std::apply([&](auto &...member) { (assign(member, next == numbers.end() ? 0 : *next++), ...); }, members(policy));
+    return policy;
+}
+
+// A route that does not fail has had a success since each of its failures.
+FailurePolicy FailurePolicy::from_times(Time failing_since, Time outage_since, Time probed_at, Time now)
+{
+    FailurePolicy policy;
+    if (failing_since == Time{}) {
+        policy.succeeded_at_ = now;
+        return policy;
+    }
+    policy.failing_since_ = policy.first_try_failed_at_ = failing_since;
+    policy.outage_since_ = policy.unhindered_since_ = outage_since;
+    policy.retry_failed_at_ = probed_at;
+    policy.keys_ = outage_since == Time{} ? 1 : 2;
+    policy.has_new_failure_ = policy.lacks_last_key_ = true;
+    policy.is_backing_off_ = probed_at != Time{};
+    return policy;
+}
+
+AttemptLimit::Verdict AttemptLimit::after_failure(int attempts, Fault fault, bool has_extra_try) const
 {
     if (fault == Fault::destination && !is_strict)
         return {std::max(attempts, 1), false, retry_delay(1)};
+    if (has_extra_try && !is_strict && retry_delay(attempts + 1) > FailurePolicy::longest_probe_wait)
+        return {attempts, false, FailurePolicy::longest_probe_wait};
     return {attempts + 1, attempts + 1 >= max_attempts, retry_delay(attempts + 1)};
 }
 

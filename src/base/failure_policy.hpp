@@ -10,13 +10,20 @@
 //
 // When an outage persists, the route backs off: it is called with one probe at a time, until one succeeds. A run of bad
 // events looks the same, so events that were never tried are probed far more often than those that have failed.
-// A probe must be the oldest undelivered event of its key. Of the untried keys, it should take the newest, because that
-// is the likeliest to lie beyond the run.
+// A probe must be the oldest undelivered event of its key. Of the untried keys, it takes a promising one
+// (probe_hints.hpp), or else the newest and the oldest in turn, because those are the likeliest to lie outside the run.
+//
+// A single success proves little if most events fail, so the policy also counts. The route's arrears are the events
+// that have begun to wait, minus those that were delivered meanwhile. They never fall below zero, so earlier successes
+// cannot hide a new incident. While a route has arrears and several keys fail, it "mostly fails": no event dies, and
+// monitoring judges it like an outage.
 #pragma once
 
 #include <array>
 #include <chrono>
 #include <cstdint>
+#include <span>
+#include <vector>
 
 namespace outbox {
 
@@ -28,11 +35,9 @@ std::chrono::seconds retry_delay(int failed_attempts);
 
 enum class Fault : std::uint8_t { event, unknown, destination };
 
-// How often a route that backs off may be probed with untried events.
-struct SearchPace {
-    std::chrono::milliseconds at_first{10}; // between two probes, during FailurePolicy::search_time
-    std::chrono::milliseconds later{2'000};
-};
+// The time between two probes with untried events, during FailurePolicy::search_time. Later it is a second.
+using SearchPace = std::chrono::milliseconds;
+inline constexpr SearchPace default_pace{10};
 
 class FailurePolicy {
   public:
@@ -40,17 +45,28 @@ class FailurePolicy {
     enum class Try : std::uint8_t { first, retry };
 
     struct Failure {
-        std::uint64_t key;         // an event without an ordering key uses its ID
-        Time first_failed_at{};    // of this event; Time{} if this is its first failure
-        bool is_lane_full = false; // so it reads no new events
-        bool is_own_fault = false; // the caller knows that the event is at fault, so this only ends a turn
+        std::uint64_t key = 0;       // an event without an ordering key uses its ID
+        Time first_failed_at{};      // of this event; Time{} if this is its first failure
+        bool is_lane_full = false;   // so it reads no new events
+        bool is_own_fault = false;   // the caller knows that the event is at fault, so this only ends a turn
+        bool keeps_schedule = false; // the user has chosen the event's retries, so the arrears do not excuse it
     };
 
     static constexpr int failures_before_backoff = 20;
     static constexpr std::chrono::seconds search_time{45};
     static constexpr std::chrono::seconds longest_probe_wait{30}; // also the longest that a recovery goes unnoticed
+    static constexpr int fewest_arrears = 3;                      // of a route that mostly fails
+    static constexpr std::chrono::hours longest_bad_luck{1};      // of an event
 
     Fault failed(const Failure &failure, Time now);
+    // After failed(): whether the event gets another try within longest_probe_wait, which uses no attempt. It does if
+    // the route mostly fails, or if other events have lately succeeded on a retry, so that this one may be unlucky.
+    bool grants_extra_try(const Failure &failure, Time now) const;
+    // Reports how many events wait now, whether they were tried or not, and how many were delivered since the last
+    // call.
+    void count(std::int64_t waiting, std::int64_t delivered, Time now);
+    // An event that had failed is delivered. Returns whether that is the first sign of bad luck for some time.
+    bool retry_succeeded(Time now);
     // The caller knows that the destination is at fault. It still reports the failure itself.
     void begin_outage(Time now);
     // The same, and the route backs off immediately.
@@ -66,18 +82,35 @@ class FailurePolicy {
     bool has_new_failure() const { return has_new_failure_; }
     bool is_backing_off() const { return is_backing_off_; }
     // When the route may next be called with such an event. That is `now` or earlier unless it backs off.
-    Time next_try(Try kind, Time now, SearchPace pace = {}) const;
+    Time next_try(Try kind, Time now, SearchPace pace = default_pace) const;
     // The same where each failed try does harm, so that both kinds share one doubling wait. Requires a backoff.
     Time next_costly_try() const;
     // What goes first if both kinds are due. They take turns, so that slow failures of one cannot starve the other.
     Try turn() const { return retry_failed_at_ >= first_try_failed_at_ ? Try::first : Try::retry; }
+    // Whether the next probe among the untried keys takes the oldest.
+    bool probes_oldest() const { return is_backing_off_ && probes_oldest_; }
 
     // The first failure since the last success that was not its event's fault.
     Time failing_since() const { return failing_since_; }
     Time outage_since() const { return outage_since_; }
     Time succeeded_at() const { return succeeded_at_; }
 
+    bool mostly_fails() const { return arrears_ >= fewest_arrears && key_changes_ > 0; }
+    // Of a route on which an event has failed during them; 0 otherwise.
+    int arrears() const { return failing_key_ == 0 ? 0 : arrears_; }
+    Time arrears_since() const { return arrears_since_; }
+
+    // A storage format: new members go to the end. Those that `numbers` lacks stay zero.
+    std::vector<std::int64_t> save() const;
+    static FailurePolicy load(std::span<const std::int64_t> numbers);
+    // For a route of which only these times were stored. Time{}: it does not fail, has no outage, or does not back off.
+    static FailurePolicy from_times(Time failing_since, Time outage_since, Time probed_at, Time now);
+
   private:
+    static auto members(auto &policy);
+    void note_failing_key(std::uint64_t key);
+    bool is_excused(const Failure &failure) const;
+
     Time succeeded_at_{};
     Time failing_since_{};
     Time outage_since_{};
@@ -89,6 +122,16 @@ class FailurePolicy {
     std::uint8_t failures_ = 0; // that count toward failures_before_backoff
     bool is_backing_off_ = false;
     bool has_new_failure_ = false;
+    // New members go to the end, so that the statistics files of older releases can still be read.
+    Time arrears_since_{};
+    Time retry_succeeded_at_{};
+    std::uint64_t failing_key_ = 0; // the last one during these arrears
+    std::int64_t waiting_ = 0;
+    std::int16_t arrears_ = 0;
+    std::uint8_t key_changes_ = 0;    // counts down while the same key fails
+    std::uint8_t failed_retries_ = 0; // in a row, up to their limit
+    bool probes_oldest_ = false;
+    bool lacks_last_key_ = false; // see from_times()
 };
 
 // What a lane keeps of its policies from one connection, turn or restart to the next, with the longest outage first.
@@ -113,7 +156,7 @@ struct AttemptLimit {
         std::chrono::seconds delay; // until the event is due again
     };
     // A first failure always counts, which tells consumers and inboxes that the event has been tried.
-    Verdict after_failure(int attempts, Fault fault) const;
+    Verdict after_failure(int attempts, Fault fault, bool has_extra_try = false) const;
 };
 
 } // namespace outbox

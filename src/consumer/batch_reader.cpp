@@ -23,7 +23,7 @@ constexpr std::chrono::minutes recount_interval{1};
 // Each probe may park that many events to get past a run of bad ones, until half of max_parked is used.
 constexpr std::int64_t longest_leap = 1000;
 // A client may stop at its first empty batch, so untried events come without a pause at first.
-constexpr SearchPace client_pace{.at_first = std::chrono::milliseconds(0)};
+constexpr SearchPace client_pace{0};
 
 class BatchReader {
   public:
@@ -39,11 +39,13 @@ class BatchReader {
     {
         batch_.progress = log::load_progress(relay_.relay_id, batch_.lane).value_or(log::Progress{});
         update_summary();
+        batch_.parked = summary_.rows;
+        policy_.count(summary_.rows, 0, now_);
         batch_.is_held = summary_.rows >= max_parked_;
         if (limits_.has_retries && order_.takes_turns(policy_, now_)) {
             read_in_turns();
         } else {
-            if (limits_.has_retries && summary_.none_due_until <= Clock::now() && !read_due(std::nullopt))
+            if (limits_.has_retries && summary_.none_due_until <= Clock::now() && !read_due({.due = {.until = now_}}))
                 summary_.none_due_until = next_due(relay_, batch_.lane, now_);
             read_log();
         }
@@ -55,7 +57,8 @@ class BatchReader {
     void reconsider_failures();
     void read_in_turns();
     void read_turn(Try kind);
-    bool read_due(std::optional<Try> kind);
+    bool read_kind(Try kind);
+    std::optional<relay::WallTime> read_due(const TryOrder::Search &search);
     void add_parked(std::span<const relay::ParkedRow> rows);
     void keep_newest_key(std::size_t among);
     void read_log();
@@ -111,7 +114,7 @@ void BatchReader::reconsider_failures()
     order_ = {};
     if (policy_.failing_since() == relay::WallTime{})
         return;
-    if (has_requested_retry(relay_.relay_id))
+    if (relay::has_requested_retry(relay_.relay_id))
         policy_.resume_calls(now_);
     forget_settled_failures(relay_, batch_.lane, batch_.failures);
 }
@@ -121,51 +124,59 @@ void BatchReader::read_in_turns()
 {
     batch_.backs_off = policy_.is_backing_off() && !rules_.attempt_limit().is_strict;
     summary_.none_due_until = {};
-    auto next_probe = Clock::time_point::max();
-    for (const Try kind : TryOrder::turns(policy_)) {
-        if (const auto allowed_at = policy_.next_try(kind, now_, client_pace); batch_.backs_off && allowed_at > now_)
-            next_probe = std::min<Clock::time_point>(next_probe, Clock::now() + (allowed_at - now_));
-        else
+    const relay::WallTime next_probe =
+        TryOrder::take_turns(policy_, batch_.backs_off, client_pace, now_, [&](Try kind) {
             read_turn(kind);
-        if (!batch_.deliveries.empty())
-            return;
-    }
-    summary_.none_due_until = std::min(next_probe, next_due(relay_, batch_.lane, now_));
+            return !batch_.deliveries.empty();
+        });
+    if (!batch_.deliveries.empty())
+        return;
+    summary_.none_due_until = next_due(relay_, batch_.lane, now_);
+    if (next_probe != relay::WallTime::max())
+        summary_.none_due_until =
+            std::min<Clock::time_point>(summary_.none_due_until, Clock::now() + (next_probe - now_));
 }
 
 void BatchReader::read_turn(Try kind)
 {
     if (!policy_.is_backing_off()) {
-        if (read_due(kind) || kind == Try::first)
+        if (read_kind(kind) || kind == Try::first)
             read_log();
         return;
     }
-    if (kind == Try::first) {
-        const std::size_t leap = std::clamp<std::int64_t>(max_parked_ / 2 - summary_.rows, 1, longest_leap);
-        limits_.events = std::max(limits_.events, leap);
-        read_log();
-        if (!batch_.deliveries.empty())
-            return keep_newest_key(leap);
-    }
+    const std::size_t wanted = std::exchange(limits_.events, 1);
+    // The log has the newest keys, and all others are parked.
+    const bool starts_with_log = kind == Try::first && !order_.has_promising() && !policy_.probes_oldest();
+    if (!starts_with_log && (read_kind(kind) || kind == Try::retry))
+        return;
+    const std::size_t leap = std::clamp<std::int64_t>(max_parked_ / 2 - summary_.rows, 1, longest_leap);
+    limits_.events = std::max(wanted, leap);
+    read_log();
     limits_.events = 1;
-    read_due(kind);
+    if (!batch_.deliveries.empty())
+        keep_newest_key(leap);
+    else if (starts_with_log)
+        read_kind(kind);
 }
 
 // Returns whether any parked event is due.
-bool BatchReader::read_due(std::optional<Try> kind)
+bool BatchReader::read_kind(Try kind)
 {
-    const TryOrder::Range range = kind ? order_.range(*kind, now_) : TryOrder::Range{.until = now_};
-    const std::vector<relay::ParkedRow> due = load_due(relay_, batch_.lane, kind, range, limits_.events);
-    if (kind)
-        due.empty() ? order_.found_none(*kind, now_) : order_.found(*kind, due.front().next_attempt.value_or(now_));
+    return order_.find(kind, policy_, now_, [&](const TryOrder::Search &search) { return read_due(search); });
+}
+
+// Returns when the first of the events became due, if there is any.
+std::optional<relay::WallTime> BatchReader::read_due(const TryOrder::Search &search)
+{
+    const std::vector<relay::ParkedRow> due = load_due(relay_, batch_.lane, search, limits_.events);
     if (due.empty())
-        return false;
+        return std::nullopt;
     for (auto from = due.begin(); from != due.end() && !has_ended_;) {
         const auto to = std::ranges::is_sorted_until(from, due.end(), {}, &relay::ParkedRow::id);
         add_parked({from, to});
         from = to;
     }
-    return true;
+    return due.front().next_attempt.value_or(now_);
 }
 
 // The IDs must ascend.
@@ -192,6 +203,11 @@ void BatchReader::keep_newest_key(std::size_t among)
         if (relay::ParkedRow &row = read[place].row; !row.key || keys.insert(row.key).second) {
             row.next_attempt = now_ + std::chrono::microseconds(place);
             probe = place;
+            const log::EventView &event = *read[place].event;
+            if (batch_.failures.hints.is_promising(row.key.value_or(row.id.value),
+                                                   Origin::of(event.workspace_id.value_or(""), event.event_type),
+                                                   policy_))
+                order_.prefer({*row.next_attempt, *row.next_attempt});
         }
     for (const Delivery &passed : std::span(read).first(probe)) {
         batch_.waiting.push_back(passed.row);

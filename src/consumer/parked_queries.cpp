@@ -34,13 +34,16 @@ std::string due_rows_query(const std::string &condition, const std::string &dire
 
 } // namespace
 
-std::vector<relay::ParkedRow> load_due(const ConsumerRelay &relay, int lane, std::optional<Try> kind,
-                                       TryOrder::Range due, std::size_t most)
+std::vector<relay::ParkedRow> load_due(const ConsumerRelay &relay, int lane, const TryOrder::Search &search,
+                                       std::size_t most)
 {
+    const auto &[kind, due, is_newest_first] = search;
     using Query = pg::Query<std::int64_t, bool, std::int64_t, int, bool, pg::Time, std::optional<pg::Time>>;
     static Query any(due_rows_query("true", "ASC"));
     static Query retries(due_rows_query("attempts > 0", "ASC"));
-    static Query untried(due_rows_query("attempts = 0", "DESC"));
+    static Query oldest(due_rows_query("attempts = 0", "ASC"));
+    static Query newest(due_rows_query("attempts = 0", "DESC"));
+    Query &untried = is_newest_first ? newest : oldest;
     Query &of_kind = kind == Try::first ? untried : retries;
     Query &select = kind ? of_kind : any;
     std::vector<relay::ParkedRow> rows;
@@ -55,14 +58,6 @@ std::vector<relay::ParkedRow> load_due(const ConsumerRelay &relay, int lane, std
     if (!kind)
         std::ranges::sort(rows, {}, &relay::ParkedRow::id);
     return rows;
-}
-
-bool has_requested_retry(int relay_id)
-{
-    static pg::Query<> select(R"sql(
-        SELECT FROM outbox.parked
-         WHERE relay_id = $1 AND state = 'parked' AND attempts > 0 AND next_attempt_at = since LIMIT 1)sql");
-    return !select({relay_id}).empty();
 }
 
 void forget_settled_failures(const ConsumerRelay &relay, int lane, Failures &failures)

@@ -11,13 +11,10 @@
 
 namespace outbox::consumer {
 
-// Due heads, each followed by the rest of its key. Without a `kind`, all rows are in the order of their IDs instead.
+// Due heads, each followed by the rest of its key. Without a kind, all rows are in the order of their IDs instead.
 // The rows have no key.
-std::vector<relay::ParkedRow> load_due(const ConsumerRelay &relay, int lane, std::optional<Try> kind,
-                                       TryOrder::Range due, std::size_t most);
-
-// See relay::retry_parked().
-bool has_requested_retry(int relay_id);
+std::vector<relay::ParkedRow> load_due(const ConsumerRelay &relay, int lane, const TryOrder::Search &search,
+                                       std::size_t most);
 
 // If no event of the lane awaits a retry any more, nothing is left that could end its outage.
 void forget_settled_failures(const ConsumerRelay &relay, int lane, Failures &failures);

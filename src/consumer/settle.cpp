@@ -24,12 +24,14 @@ relay::ParkedRow after_failure(const Delivery &delivery, Fate fate, const Batch 
     const ConsumerRelay &relay = batch.relay;
     const relay::ParkingRules rules = relay::parking_rules(*relay.options);
     relay::ParkedRow row = to_be_parked(delivery.row, relay, now);
-    Fault fault =
-        policy.failed({row.key.value_or(row.id.value), delivery.row.since, batch.is_held, fate == Fate::hidden}, now);
-    if (fault == Fault::unknown &&
-        stats::other_lanes_fail(relay.relay_id, batch.lane, relay.lanes, policy.failing_since()))
+    const FailurePolicy::Failure failure{row.key.value_or(row.id.value), delivery.row.since, batch.is_held,
+                                         fate == Fate::hidden, rules.has_strict_limit};
+    Fault fault = policy.failed(failure, now);
+    if ((fault == Fault::unknown || (fault == Fault::event && !batch.is_held)) &&
+        stats::other_lanes_fail(relay.relay_id, batch.lane, relay.lanes, policy, fault))
         fault = Fault::destination;
-    const AttemptLimit::Verdict verdict = rules.attempt_limit().after_failure(row.attempts, fault);
+    const AttemptLimit::Verdict verdict =
+        rules.attempt_limit().after_failure(row.attempts, fault, policy.grants_extra_try(failure, now));
     row.reason = relay::Reason::refused;
     row.attempts = verdict.attempts;
     row.dead = verdict.is_dead;
@@ -74,6 +76,7 @@ std::vector<FailedDelivery> settle(const Batch &batch, const Outcome &outcome, F
     if (has_succeeded)
         failures.policy.succeeded(now);
     failures.omissions = outcome.omissions;
+    std::int64_t parked = batch.parked + std::ssize(batch.waiting);
     for (std::size_t place = 0; place < batch.deliveries.size(); ++place) {
         const Delivery &delivery = batch.deliveries[place];
         const Fate fate = outcome.fates[place];
@@ -82,7 +85,12 @@ std::vector<FailedDelivery> settle(const Batch &batch, const Outcome &outcome, F
                 progress.position.outstanding.insert(delivery.row.id);
             continue;
         }
+        parked -= delivery.is_retry ? 1 : 0;
         if (fate == Fate::acknowledged) {
+            if (delivery.row.key)
+                failures.hints.delivered(*delivery.row.key);
+            if (delivery.row.attempts > 0)
+                failures.policy.retry_succeeded(now);
             delivery.is_retry ? changes.remove(delivery.row.id)
                               : tally.add(delivery.row.id, delivery.event->event_type);
         } else {
@@ -90,12 +98,14 @@ std::vector<FailedDelivery> settle(const Batch &batch, const Outcome &outcome, F
             row.error = fate == Fate::failed ? outcome.error : omissions_error();
             failures.order.failed(batch.read_at, now);
             delivery.is_retry ? changes.change(row) : changes.add(row);
+            parked += !row.dead || row.blocking ? 1 : 0;
             failed.push_back({&delivery, std::move(row)});
         }
         progress.settled += delivery.is_retry ? 0 : 1;
     }
     for (const relay::ParkedRow &row : batch.waiting)
         changes.add(to_be_parked(row, batch.relay, now));
+    failures.policy.count(parked, static_cast<std::int64_t>(outcome.count(Fate::acknowledged)), now);
 
     ++progress.seq;
     log::record_progress(batch.relay.relay_id, batch.lane, progress);

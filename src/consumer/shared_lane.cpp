@@ -90,7 +90,7 @@ SharedLane shared_lane_at(int slot)
 
 Failures failures_of(const SharedLane &lane)
 {
-    Failures failures{.order = lane.state.order, .omissions = lane.state.omissions};
+    Failures failures{.order = lane.state.order, .hints = lane.state.hints, .omissions = lane.state.omissions};
     stats::change_entry(lane.slot, [&](const stats::LaneStats &shown) { failures.policy = shown.routes[0].policy; });
     return failures;
 }
@@ -98,6 +98,7 @@ Failures failures_of(const SharedLane &lane)
 void share_failures(const SharedLane &lane, const Failures &failures)
 {
     lane.state.order = failures.order;
+    lane.state.hints = failures.hints;
     lane.state.omissions = failures.omissions;
     stats::change_entry(lane.slot, [&](stats::LaneStats &shown) { shown.routes[0].policy = failures.policy; });
 }

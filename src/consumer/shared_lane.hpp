@@ -37,11 +37,13 @@ struct Omissions {
 struct Failures {
     FailurePolicy policy; // kept with the lane's statistics
     TryOrder order;
+    ProbeHints hints;
     Omissions omissions;
 };
 
 struct LaneState {
     TryOrder order;
+    ProbeHints hints;
     Omissions omissions;
     ParkedSummary parked;
     Suspects suspects;

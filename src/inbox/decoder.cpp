@@ -58,14 +58,16 @@ RawMessage raw_message(const transport::Incoming &message)
 std::vector<InboxItem> decode(RawMessage message, const InboxOptions &options)
 {
     using pg::Value;
-    static pg::Query<Value, Value, Value, Value, Value, Value, KeyHash, std::optional<int>, Value> select(R"sql(
-        SELECT message_id, event, event ->> 'event_type', event ->> 'entity_type', ordering_key, event ->> 'initiator_type', key_hash, depth, error
+    static pg::Query<Value, Value, Value, Value, Value, Value, KeyHash, std::optional<int>, Value, Value> select(R"sql(
+        SELECT message_id, event, event ->> 'event_type', event ->> 'entity_type', ordering_key, event ->> 'initiator_type', key_hash, depth, error,
+               event ->> 'workspace_id'
           FROM outbox.decode_message($1::bytea, $2::jsonb || jsonb_build_object('id_header', $5, 'include_headers', $6),
                                      string_to_array(nullif($3, ''), '.'), string_to_array(nullif($4, ''), '.')))sql");
     std::vector<InboxItem> items;
-    for (auto &[id, envelope, event_type, entity_type, ordering_key, initiator_type, key_hash, depth, error] : select(
-             {message.body, message.properties, relay::in_database(options.id_path),
-              relay::in_database(options.key_path), relay::in_database(options.id_header), options.include_headers})) {
+    for (auto &[id, envelope, event_type, entity_type, ordering_key, initiator_type, key_hash, depth, error, tenant] :
+         select({message.body, message.properties, relay::in_database(options.id_path),
+                 relay::in_database(options.key_path), relay::in_database(options.id_header),
+                 options.include_headers})) {
         if (const auto problem = in_utf8(error))
             return {{.kind = InboxItem::Kind::invalid,
                      .failure = relay::HandlerFailure{.error = std::string(*problem), .permanent = true},
@@ -81,7 +83,8 @@ std::vector<InboxItem> decode(RawMessage message, const InboxOptions &options)
                             : InboxItem{.id = std::move(id).value(),
                                         .key_hash = key_hash,
                                         .envelope = std::move(envelope).value(),
-                                        .depth = std::clamp(depth.value_or(0), 0, log::max_depth)});
+                                        .depth = std::clamp(depth.value_or(0), 0, log::max_depth),
+                                        .origin = Origin::of(tenant.value_or(""), event.event_type)});
     }
     return items;
 }

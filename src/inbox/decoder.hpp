@@ -2,6 +2,7 @@
 // regime, inside a transaction.
 #pragma once
 
+#include "base/probe_hints.hpp"
 #include "relay/handler/runner.hpp"
 #include "inbox/inbox_options.hpp"
 #include "pg/typed_query.hpp"
@@ -25,6 +26,7 @@ struct InboxItem {
     KeyHash key_hash;
     std::string envelope;
     int depth = 0;
+    Origin origin{};
     std::optional<relay::HandlerFailure> failure; // of the first attempt; or why it is invalid
     RawMessage raw;                               // if it is invalid
     std::optional<transport::Receipt> receipt;    // on the last item of a message

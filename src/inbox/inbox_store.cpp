@@ -1,6 +1,5 @@
 #include "inbox/inbox_store.hpp"
 
-#include "pg/catalog_version.hpp"
 #include "relay/store/parked_table.hpp"
 
 namespace outbox::inbox {
@@ -48,8 +47,9 @@ bool InboxStore::park(const InboxItem &item) const
     return false;
 }
 
-std::optional<InboxStore::Parked> InboxStore::next_due(std::optional<Try> kind, TryOrder::Range due) const
+std::optional<InboxStore::Parked> InboxStore::next_due(const TryOrder::Search &search) const
 {
+    const auto &[kind, due, is_newest_first] = search;
     using Query = pg::Query<std::int64_t, pg::Value, KeyHash, pg::Value, int, pg::Value, pg::Value, pg::Time, pg::Time>;
     static const std::string select = R"sql(
         SELECT id, message_id, key_hash, event, depth, body, properties, next_attempt_at,
@@ -57,7 +57,9 @@ std::optional<InboxStore::Parked> InboxStore::next_due(std::optional<Try> kind, 
           FROM outbox.inbox_parked WHERE inbox_id = $1 AND next_attempt_at BETWEEN $2 AND $3 )sql";
     static Query any(select + "ORDER BY next_attempt_at, id LIMIT 1");
     static Query retry(select + "AND attempts > 0 ORDER BY next_attempt_at, id LIMIT 1");
-    static Query untried(select + "AND attempts = 0 ORDER BY next_attempt_at DESC, id DESC LIMIT 1");
+    static Query oldest(select + "AND attempts = 0 ORDER BY next_attempt_at, id LIMIT 1");
+    static Query newest(select + "AND attempts = 0 ORDER BY next_attempt_at DESC, id DESC LIMIT 1");
+    Query &untried = is_newest_first ? newest : oldest;
     Query &of_kind = kind == Try::first ? untried : retry;
     const auto rows = (kind ? of_kind : any)({inbox_, due.from, due.until});
     if (rows.empty())
@@ -90,7 +92,7 @@ void InboxStore::remove(const Parked &parked) const
     schedule_head(parked.item.key_hash);
 }
 
-bool InboxStore::charge(std::int64_t row, KeyHash key_hash, const relay::HandlerFailure &failure, Fault fault) const
+bool InboxStore::charge(std::int64_t row, KeyHash key_hash, const relay::HandlerFailure &failure, Blame blame) const
 {
     static pg::Query<int> select(
         "SELECT attempts FROM outbox.inbox_parked WHERE inbox_id = $1 AND id = $2 AND state = 'parked'");
@@ -102,7 +104,7 @@ bool InboxStore::charge(std::int64_t row, KeyHash key_hash, const relay::Handler
     bool is_dead = true; // also if a user has just skipped or discarded it
     for (const auto &[attempts] : select({inbox_, row})) {
         const pg::Time now = relay::wall_now();
-        const AttemptLimit::Verdict verdict = limit_.after_failure(attempts, fault);
+        const AttemptLimit::Verdict verdict = limit_.after_failure(attempts, blame.fault, blame.has_extra_try);
         is_dead = failure.permanent || verdict.is_dead;
         update({inbox_, row, verdict.attempts, relay::in_database(failure.error), now,
                 is_dead ? pg::Time{} : now + verdict.delay});
@@ -154,13 +156,6 @@ bool InboxStore::awaits_retry() const
         SELECT FROM outbox.inbox_parked WHERE inbox_id = $1 AND next_attempt_at IS NOT NULL AND attempts > 0
          ORDER BY next_attempt_at DESC LIMIT 1)sql");
     return !select({inbox_}).empty();
-}
-
-bool InboxStore::has_requested_retry() const
-{
-    static pg::Query<> select(
-        "SELECT FROM outbox.inbox_parked WHERE inbox_id = $1 AND next_attempt_at = failed_at LIMIT 1");
-    return !pg::has_catalog(pg::Catalog::v1_5) || !select({inbox_}).empty();
 }
 
 bool InboxStore::expire_seen(int seconds) const

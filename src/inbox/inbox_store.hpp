@@ -9,6 +9,11 @@
 
 namespace outbox::inbox {
 
+struct Blame {
+    Fault fault = Fault::event;
+    bool has_extra_try = false;
+};
+
 class InboxStore {
   public:
     struct Known {
@@ -32,22 +37,18 @@ class InboxStore {
 
     // Stores the item behind the others of its key, and charges its failure if it has one. Returns whether it is dead.
     bool park(const InboxItem &item) const;
-    // The event that has been due the longest. For Try::first, it is the newest instead.
-    std::optional<Parked> next_due(std::optional<Try> kind, TryOrder::Range due) const;
+    std::optional<Parked> next_due(const TryOrder::Search &search) const;
     // nullopt: no later attempt is scheduled.
     std::optional<pg::Time> next_attempt_after(pg::Time now) const;
     void remove(const Parked &parked) const;
     // Schedules the next attempt, or dead-letters the event. Returns whether it is dead.
-    bool charge(std::int64_t row, KeyHash key_hash, const relay::HandlerFailure &failure,
-                Fault fault = Fault::event) const;
+    bool charge(std::int64_t row, KeyHash key_hash, const relay::HandlerFailure &failure, Blame blame = {}) const;
     // Restores the schedule after a user has redriven or discarded events.
     void reschedule() const;
     std::size_t count_parked() const;
     // Whether a scheduled event has not been attempted yet.
     bool awaits_first_attempt() const;
     bool awaits_retry() const;
-    // By outbox.retry_now(). Before catalog 1.5 that leaves no sign, so any change may be such a request.
-    bool has_requested_retry() const;
 
     // Deletes a page of expired IDs. True: there may be more.
     bool expire_seen(int seconds) const;

@@ -30,6 +30,11 @@ relay::HandlerCall call_of(const InboxItem &item)
     return {pg::call([&] { return log::to_utf8(item.envelope); }), item.depth};
 }
 
+std::uint64_t key_of(const InboxItem &item)
+{
+    return item.key_hash ? static_cast<std::uint64_t>(*item.key_hash) : fnv1a(item.id);
+}
+
 } // namespace
 
 // Keeps users from changing the inbox during the transaction. False: one has just done so.
@@ -47,10 +52,11 @@ void InboxProcessor::reload()
         store_.reschedule();
         parked_ = store_.count_parked();
         parked_changed(true);
-        if (policy_.is_backing_off() && store_.has_requested_retry())
+        if (policy_.is_backing_off() && relay::has_requested_retry(identity_.relay_id))
             policy_.resume_calls(relay::wall_now());
     });
     order_ = {};
+    count_arrears(0);
 }
 
 // Events were parked, or have left. Once none awaits a retry, nothing is left that could end an outage.
@@ -63,15 +69,20 @@ void InboxProcessor::parked_changed(bool has_death)
         policy_.forget_failures();
 }
 
-Fault InboxProcessor::classify_failure(const InboxItem &item, const relay::HandlerFailure &failure,
+Blame InboxProcessor::classify_failure(const InboxItem &item, const relay::HandlerFailure &failure,
                                        pg::Time first_failed_at, pg::Time began)
 {
     if (failure.permanent)
-        return Fault::event;
+        return {};
     const pg::Time now = relay::wall_now();
     order_.failed(began, now);
-    return policy_.failed(
-        {item.key_hash ? static_cast<std::uint64_t>(*item.key_hash) : fnv1a(item.id), first_failed_at, full()}, now);
+    const FailurePolicy::Failure reported{key_of(item), first_failed_at, full(), false, is_strict_};
+    return {policy_.failed(reported, now), policy_.grants_extra_try(reported, now)};
+}
+
+void InboxProcessor::count_arrears(std::int64_t handled)
+{
+    policy_.count(static_cast<std::int64_t>(parked_), handled, relay::wall_now());
 }
 
 void InboxProcessor::accept(std::vector<transport::Incoming> &messages)
@@ -120,10 +131,14 @@ void InboxProcessor::store(std::span<const InboxItem> items, std::span<const Act
     for (std::size_t i = 0; i < actions.size(); ++i) {
         if (items[i].kind == Kind::event && actions[i] != Action::duplicate)
             new_ids.emplace_back(items[i].id);
-        if (actions[i] == Action::park) {
-            parked_changed(store_.park(items[i]));
-            ++parked_;
-        }
+        if (actions[i] != Action::park)
+            continue;
+        const pg::Time began = relay::wall_now();
+        const bool is_dead = store_.park(items[i]);
+        parked_changed(is_dead);
+        parked_ += is_dead ? 0 : 1;
+        if (backs_off() && hints_.is_promising(key_of(items[i]), items[i].origin, policy_))
+            order_.prefer({began, relay::wall_now()});
     }
     store_.mark_seen(new_ids);
 }
@@ -150,8 +165,8 @@ std::vector<transport::Receipt> InboxProcessor::process(bool may_handle)
                 called.push_back(i);
                 calls.push_back(call_of(batch[i]));
             }
-        if (const std::size_t handled = may_handle ? runner_.run(calls) : 0; handled < calls.size())
-            actions.resize(called[handled]);
+        if (const std::size_t done = may_handle ? runner_.run(calls) : 0; done < calls.size())
+            actions.resize(called[done]);
         store(batch, actions);
         ForceSyncCommit(); // workers commit asynchronously, but an acknowledged message does not come back
         committed = std::move(actions);
@@ -160,8 +175,11 @@ std::vector<transport::Receipt> InboxProcessor::process(bool may_handle)
         classify_failure(batch[called.front()], *failure, {}, began); // a first failure counts, whoever is at fault
         batch[called.front()].failure = std::move(failure);           // the next batch parks it
     }
-    if (std::ranges::find(committed, Action::handle) != committed.end())
+    const std::int64_t handled = std::ranges::count(committed, Action::handle);
+    if (handled > 0)
         policy_.succeeded(relay::wall_now());
+    if (!committed.empty())
+        count_arrears(handled);
 
     std::vector<transport::Receipt> receipts;
     for (std::size_t i = 0; i < committed.size(); ++i) {
@@ -180,6 +198,8 @@ void InboxProcessor::count(Action action, const InboxItem &item)
     counts.confirmed += action == Action::handle ? 1 : 0;
     counts.republished += action == Action::duplicate ? 1 : 0;
     counts.filtered += action == Action::filter ? 1 : 0;
+    if (action == Action::handle && item.key_hash)
+        hints_.delivered(key_of(item));
     if (item.failure)
         report(item, *item.failure);
 }
@@ -198,20 +218,18 @@ std::optional<InboxStore::Parked> InboxProcessor::choose_parked()
 {
     const pg::Time now = relay::wall_now();
     pg::Time next = pg::Time::max();
-    if (order_.takes_turns(policy_, now)) {
-        for (const Try kind : TryOrder::turns(policy_)) {
-            if (const pg::Time allowed_at = policy_.next_try(kind, now); backs_off() && allowed_at > now) {
-                next = std::min(next, allowed_at);
-            } else if (auto due = store_.next_due(kind, order_.range(kind, now))) {
-                order_.found(kind, due->due_at);
-                return due;
-            } else {
-                order_.found_none(kind, now);
-            }
-        }
-    } else if (auto due = store_.next_due(std::nullopt, {.until = now})) {
+    std::optional<InboxStore::Parked> due;
+    const auto query = [&](const TryOrder::Search &search) {
+        due = store_.next_due(search);
+        return due ? std::optional(due->due_at) : std::nullopt;
+    };
+    if (order_.takes_turns(policy_, now))
+        next = TryOrder::take_turns(policy_, backs_off(), default_pace, now,
+                                    [&](Try kind) { return order_.find(kind, policy_, now, query); });
+    else
+        query({.due = {.until = now}});
+    if (due)
         return due;
-    }
     next = std::min(next, store_.next_attempt_after(now).value_or(next));
     retry_at_ = next == pg::Time::max() ? Time::max() : Clock::now() + (next - now);
     return std::nullopt;
@@ -243,17 +261,25 @@ void InboxProcessor::retry_next()
     if (handled) {
         count(Action::handle, due->item);
         policy_.succeeded(relay::wall_now());
+        if (due->first_failed_at != pg::Time{})
+            policy_.retry_succeeded(relay::wall_now());
+        parked_ -= std::min<std::size_t>(parked_, 1);
+        count_arrears(1);
         parked_changed();
     }
     if (!failure)
         return;
     report(due->item, *failure);
-    const Fault fault = classify_failure(due->item, *failure, due->first_failed_at, began);
+    const Blame blame = classify_failure(due->item, *failure, due->first_failed_at, began);
+    bool is_dead = false;
     in_transaction("recording a failure", [&] {
         (void)lock();
-        if (store_.charge(due->row, due->item.key_hash, *failure, fault))
+        is_dead = store_.charge(due->row, due->item.key_hash, *failure, blame);
+        if (is_dead)
             parked_changed(true);
     });
+    parked_ -= std::min<std::size_t>(parked_, is_dead ? 1 : 0);
+    count_arrears(0);
 }
 
 void InboxProcessor::maintain(bool has_messages)

@@ -51,8 +51,9 @@ class InboxProcessor {
     std::vector<Action> plan(std::span<const InboxItem> items, bool may_handle) const;
     void store(std::span<const InboxItem> items, std::span<const Action> actions);
     void count(Action action, const InboxItem &item);
-    Fault classify_failure(const InboxItem &item, const relay::HandlerFailure &failure, pg::Time first_failed_at,
+    Blame classify_failure(const InboxItem &item, const relay::HandlerFailure &failure, pg::Time first_failed_at,
                            pg::Time began);
+    void count_arrears(std::int64_t handled);
     void parked_changed(bool has_death = false);
     std::optional<InboxStore::Parked> choose_parked();
     void retry_next();
@@ -68,6 +69,7 @@ class InboxProcessor {
     relay::HandlerRunner runner_;
     FailurePolicy &policy_ = display_.counts().routes[0].policy;
     TryOrder order_;
+    ProbeHints hints_;
     std::vector<InboxItem> items_;
     std::size_t parked_ = 0;  // an upper bound, which is corrected when it reaches the limit
     bool is_counted_ = false; // parked_ is exact

@@ -33,6 +33,48 @@ void reset(LaneStats *counts, TimestampTz now)
     counts->counted_since = now;
 }
 
+using Time = FailurePolicy::Time;
+
+// A worker notes its deliveries up to a second late.
+Time last_delivery(const LaneStats &shown)
+{
+    return std::max(shown.routes[0].policy.succeeded_at(),
+                    server_epoch + std::chrono::microseconds(shown.delivered_at) - std::chrono::seconds(1));
+}
+
+const FailurePolicy &deepest_in_arrears(const LaneStats &shown)
+{
+    return std::ranges::max_element(shown.routes, {}, [](const RoutePolicy &each) { return each.policy.arrears(); })
+        ->policy;
+}
+
+// Whether this lane and others are in arrears, and outnumber the lanes that have delivered since. Keys are spread
+// evenly over the lanes, so that stands for the relay's share of failing events.
+bool most_lanes_fail(int relay_id, int lane, const FailurePolicy &own)
+{
+    if (own.arrears() == 0)
+        return false;
+    int failing = 1;
+    int arrears = own.arrears();
+    Time since = own.arrears_since();
+    std::vector<Time> deliveries;
+    for (int slot = 0; slot < lane_stats_capacity(); ++slot) {
+        if (entries[slot].database != MyDatabaseId || entries[slot].relay_id != relay_id || entries[slot].lane == lane)
+            continue;
+        LaneStats other;
+        read_entry(slot, &other);
+        if (const FailurePolicy &policy = deepest_in_arrears(other); policy.arrears() > 0) {
+            ++failing;
+            arrears += policy.arrears();
+            since = std::min(since, policy.arrears_since());
+        } else {
+            deliveries.push_back(last_delivery(other) + std::chrono::seconds(1));
+        }
+    }
+    const auto flowing = std::ranges::count_if(deliveries, [&](Time at) { return at >= since; });
+    return failing > std::max<long>(flowing, 1) && arrears - flowing >= FailurePolicy::fewest_arrears;
+}
+
 } // namespace
 
 const char *name_of(LaneState state)
@@ -107,6 +149,7 @@ void write_entry(int slot, LaneStats *own)
         reset(own, entries[slot].counted_since);
     if (own->confirmed > entries[slot].confirmed)
         own->delivered_at = GetCurrentTimestamp();
+    own->logged = entries[slot].logged;
     entries[slot] = *own;
     LWLockRelease(&locks[slot].lock);
 }
@@ -134,21 +177,53 @@ LaneStats shown_by(int relay_id, int lane)
     return shown;
 }
 
-bool other_lanes_fail(int relay_id, int lane, int lanes, FailurePolicy::Time failing_since)
+bool other_lanes_fail(int relay_id, int lane, int lanes, const FailurePolicy &own, Fault fault)
 {
-    using Time = FailurePolicy::Time;
+    if (lanes > 1 && !own.mostly_fails() && most_lanes_fail(relay_id, lane, own))
+        return true;
+    if (fault != Fault::unknown)
+        return false;
+    Time failing_since = own.failing_since();
     Time delivered_at{};
     bool is_shared = false;
     for (int other = 0; other < lanes; ++other) {
         const LaneStats shown = shown_by(relay_id, other);
         const FailurePolicy &policy = shown.routes[0].policy;
-        // A worker notes its deliveries up to a second late.
-        const Time noted_at = server_epoch + std::chrono::microseconds(shown.delivered_at) - std::chrono::seconds(1);
-        delivered_at = std::max({delivered_at, policy.succeeded_at(), noted_at});
+        delivered_at = std::max(delivered_at, last_delivery(shown));
         is_shared |= other != lane && policy.failing_since() != Time{};
         failing_since = std::max(failing_since, policy.failing_since());
     }
     return is_shared && delivered_at <= failing_since;
+}
+
+Time mostly_failing_since(const LaneStats &shown)
+{
+    Time since = Time::max();
+    for (const auto &[route, policy] : shown.routes)
+        if (policy.mostly_fails())
+            since = std::min(since, policy.arrears_since());
+    if (since != Time::max())
+        return since;
+    const FailurePolicy &deepest = deepest_in_arrears(shown);
+    return most_lanes_fail(shown.relay_id, shown.lane, deepest) ? deepest.arrears_since() : Time{};
+}
+
+bool admits_event_warning(int relay_id, int own_slot, std::size_t topic)
+{
+    const auto now = std::chrono::steady_clock::now();
+    const auto is_old = [&](const LoggedWarning &each) {
+        return each.topic == 0 || now - each.at >= std::chrono::minutes(1);
+    };
+    const auto is_repeated = [&](const LoggedWarning &each) { return each.topic == topic && !is_old(each); };
+    const int first_lane = find_entry(MyDatabaseId, relay_id, 0);
+    bool is_admitted = false;
+    change_entry(first_lane < 0 ? own_slot : first_lane, [&](LaneStats &entry) {
+        const auto place = std::ranges::find_if(entry.logged, is_old);
+        is_admitted = place != entry.logged.end() && std::ranges::none_of(entry.logged, is_repeated);
+        if (is_admitted)
+            *place = {topic, now};
+    });
+    return is_admitted;
 }
 
 // The slot may hold the entry of a lane that has not started since the server was: that one changes places.

@@ -50,6 +50,13 @@ struct SenderFailures {
     char last_cause[256];
 };
 
+// With their hints, they take at most eight lines a minute.
+struct LoggedWarning {
+    std::size_t topic;
+    std::chrono::steady_clock::time_point at;
+};
+using LoggedWarnings = std::array<LoggedWarning, 4>;
+
 struct LaneStats : LaneCounts {
     using Time = std::chrono::steady_clock::time_point;
     Oid database;
@@ -73,6 +80,7 @@ struct LaneStats : LaneCounts {
     DeadLetterQueues dead_letter_queues;
     RoutePolicies routes;
     std::int64_t delivered_at; // when its worker last showed a higher `confirmed`
+    LoggedWarnings logged;     // only admits_event_warning() changes it
 };
 static_assert(std::is_trivially_copyable_v<LaneStats>);
 
@@ -103,9 +111,15 @@ LaneStats shown_by(int relay_id, int lane);
 // A TimestampTz counts from here.
 inline constexpr FailurePolicy::Time server_epoch{std::chrono::sys_days(std::chrono::year(2000) / 1 / 1)};
 
-// Whether another lane of the relay is failing too, and none has delivered since the last began to. A key can be alone
-// in its lane, whose policy then cannot tell an outage.
-bool other_lanes_fail(int relay_id, int lane, int lanes, FailurePolicy::Time failing_since);
+// A key can be alone in its lane, whose policy `own` then cannot tell that the destination is at fault. This returns
+// whether the relay as a whole mostly fails. If the fault is unknown, it is also enough that another lane is failing
+// too, and none has delivered since the last began to.
+bool other_lanes_fail(int relay_id, int lane, int lanes, const FailurePolicy &own, Fault fault);
+// Since when a route of this lane mostly fails, by itself or together with the other lanes. Time{} if none does.
+FailurePolicy::Time mostly_failing_since(const LaneStats &shown);
+// Whether a warning about failed events may go to the server log now. All lanes of a relay share this limit, because a
+// partial failure hits each of them. `topic` is a hash of what the warning is about.
+bool admits_event_warning(int relay_id, int own_slot, std::size_t topic);
 // Makes the entry that of the lane: with the counts that it has had, if the server knows them from before a restart.
 void take_entry(int slot, Oid database, int relay_id, int lane);
 // Nobody will work here again: the entry is nobody's.

@@ -86,14 +86,19 @@ void store_row(ReturnSetInfo *result, const LaneReport &lane, const std::string 
     out.store(result);
 }
 
-void store_outcomes(ReturnSetInfo *result, const LaneStats &shown)
+// A lane that mostly fails has an outage for monitoring, and single successes do not end it.
+void store_outcomes(ReturnSetInfo *result, const LaneStats &shown, FailurePolicy::Time mostly_since)
 {
+    using Time = FailurePolicy::Time;
+    const auto or_earlier = [&](Time time) {
+        return time == Time{} || (mostly_since != Time{} && mostly_since < time) ? mostly_since : time;
+    };
     const FailurePolicy &policy = shown.routes[0].policy;
     RowBuilder out;
-    for (const FailurePolicy::Time time :
-         {policy.failing_since(), policy.has_new_failure() ? policy.outage_since() : FailurePolicy::Time{},
+    for (const Time time :
+         {or_earlier(policy.failing_since()), or_earlier(policy.has_new_failure() ? policy.outage_since() : Time{}),
           policy.succeeded_at()})
-        out.time(time == FailurePolicy::Time{} ? 0 : (time - server_epoch).count());
+        out.time(time == Time{} ? 0 : (time - server_epoch).count());
     out.time(shown.delivered_at);
     out.store(result);
 }
@@ -167,8 +172,9 @@ Datum outbox_lane_outcomes(PG_FUNCTION_ARGS)
     using namespace outbox;
     pg::require_preload();
     pg::compat::init_materialized_srf(fcinfo);
-    stats::store_outcomes(reinterpret_cast<ReturnSetInfo *>(fcinfo->resultinfo),
-                          stats::shown_by(PG_GETARG_INT32(0), PG_GETARG_INT32(1)));
+    const stats::LaneStats shown = stats::shown_by(PG_GETARG_INT32(0), PG_GETARG_INT32(1));
+    stats::store_outcomes(reinterpret_cast<ReturnSetInfo *>(fcinfo->resultinfo), shown,
+                          pg::entry([&] { return stats::mostly_failing_since(shown); }));
     return Datum{0};
 }
 

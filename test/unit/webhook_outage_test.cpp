@@ -4,6 +4,7 @@
 #include <gtest/gtest.h>
 
 #include <climits>
+#include <random>
 #include <sstream>
 
 namespace outbox::webhook {
@@ -51,8 +52,18 @@ class Table {
                     keys.push_back(next->second);
         };
         const auto later = due_.upper_bound({now, INT64_MAX});
-        if (wants_untried)
-            collect(std::reverse_iterator(later), due_.rend(), Search::depth);
+        if (wants_untried) {
+            std::vector<std::pair<int, std::int64_t>> order;
+            for (const std::int64_t key : endpoint.search.promising)
+                if (!rows_[key].empty())
+                    order.emplace(order.begin(), 0, key);
+            const auto promising = std::ssize(order);
+            for (auto next = std::reverse_iterator(later); next != due_.rend() && order.size() < Search::depth; ++next)
+                order.emplace_back(0, next->second);
+            if (endpoint.policy.probes_oldest())
+                std::reverse(order.begin() + promising, order.end());
+            collect(order.begin(), order.end(), SIZE_MAX);
+        }
         collect(due_.begin(), later, wants_untried ? Search::depth : SIZE_MAX);
         std::vector<Delivery> found;
         for (const std::int64_t key : keys) {
@@ -103,21 +114,26 @@ class WebhookOutage : public testing::TestWithParam<bool>, public transport::Htt
 
     const State &state() const { return scheduler_->endpoints().at(1).state; }
 
+    const FailurePolicy &policy() const { return scheduler_->endpoints().at(1).policy; }
+
+    // Catalogs before 1.6 do not store the policy.
     void restart()
     {
-        const State stored = scheduler_ ? state() : State{};
+        State stored = scheduler_ ? state() : State{};
+        stored.policy = stores_policy_ && scheduler_ ? policy().save() : Ids();
         responses_.clear();
         scheduler_ = std::make_unique<Scheduler>(*this, 512, counts_);
         scheduler_->configure(config_, stored, now_);
     }
 
-    void emit(int keys, int first_key = 0)
+    void emit(int keys, int first_key = 0, Origin origin = {})
     {
         for (int key = first_key; key < first_key + keys; ++key) {
             scheduler_->add({.webhook = 1,
                              .key = key,
                              .content = std::make_shared<Content>(Content{.body = std::to_string(keys_.size())}),
-                             .awaits_transform = config_.options.has_transform()},
+                             .awaits_transform = config_.options.has_transform(),
+                             .origin = origin},
                             now_);
             keys_.push_back(key);
         }
@@ -175,6 +191,8 @@ class WebhookOutage : public testing::TestWithParam<bool>, public transport::Htt
     WallTime now_{1000h};
     std::chrono::milliseconds time_of_success_{1};
     bool transform_fails_ = false;
+    bool stores_policy_ = false;
+    unsigned unlucky_percent_ = 0; // of all requests
     std::unique_ptr<Scheduler> scheduler_;
 
   private:
@@ -198,7 +216,8 @@ class WebhookOutage : public testing::TestWithParam<bool>, public transport::Htt
         for (std::int64_t event = 0; body >> event; body.ignore())
             events.push_back(event);
         HttpResponse response = failure_;
-        if (std::ranges::all_of(events, [&](std::int64_t event) { return keys_[event] >= bad_keys_; })) {
+        if (std::ranges::all_of(events, [&](std::int64_t event) { return keys_[event] >= bad_keys_; }) &&
+            random_() % 100 >= unlucky_percent_) {
             response = {.status = 200, .duration = time_of_success_};
             for (const std::int64_t event : events)
                 EXPECT_LE(std::exchange(last_of_key_[keys_[event]], event), event);
@@ -226,6 +245,7 @@ class WebhookOutage : public testing::TestWithParam<bool>, public transport::Htt
     std::int64_t bad_keys_ = 0;
     HttpResponse failure_;
     int tries_ = 0;
+    std::mt19937 random_{std::mt19937::default_seed + GetParam()};
 };
 
 constexpr std::int64_t all = INT64_MAX;
@@ -234,6 +254,7 @@ TEST_P(WebhookOutage, AnOutageKillsNothingCostsLittleAndEndsByItself)
 {
     for (const int status : {500, 400, 401, 404, 429, 503, 0}) {
         SCOPED_TRACE(status);
+        stores_policy_ = !stores_policy_;
         fail_keys_below(all, status);
         expect_harmless_outage(status == 500 ? 24h : 1h);
     }
@@ -292,6 +313,63 @@ TEST_P(WebhookOutage, TheSuccessOfAnEarlierRequestDoesNotEndIt)
     fail_keys_below(0);
     run(90s);
     EXPECT_EQ(state().backlog, 0);
+}
+
+TEST_P(WebhookOutage, IfMostEventsFailNoneDiesAndAllArriveAfterTheRepair)
+{
+    stores_policy_ = true;
+    fail_keys_below(9);
+    for (int hour = 1; hour <= 80; ++hour) {
+        emit(9);
+        emit(1, 9);
+        ASSERT_LE(run(1h), 400);
+        ASSERT_TRUE(policy().mostly_fails());
+        ASSERT_EQ(state().delivered, hour);
+        restart();
+    }
+    fail_keys_below(0);
+    run(90s);
+    EXPECT_EQ(state().delivered, 800);
+}
+
+TEST_P(WebhookOutage, BadLuckDelaysNoEventBeyondItsEnd)
+{
+    for (const int status : {500, 502})
+        for (const auto &[keys, steps] : {std::pair(10, 25), std::pair(10, 400), std::pair(3, 10), std::pair(1, 400)}) {
+            SCOPED_TRACE(testing::Message() << status << ", " << keys << " keys, " << steps << " steps");
+            fail_keys_below(0, status);
+            unlucky_percent_ = 50;
+            for (int step = 0; step < steps; ++step, run(1600ms))
+                emit(keys);
+            unlucky_percent_ = 0;
+            run(90s);
+            EXPECT_EQ(state().backlog, 0);
+            run(24h);
+        }
+}
+
+TEST_P(WebhookOutage, AnExplicitScheduleGetsNoExtraTries)
+{
+    config_.options.has_own_schedule = true;
+    config_.options.retry_schedule = {5, 300};
+    restart();
+    fail_keys_below(9);
+    emit(9);
+    run(10s);
+    for (int step = 0; step < 12; ++step, run(30s))
+        emit(1, 9);
+    EXPECT_EQ(state().dead, 9);
+}
+
+TEST_P(WebhookOutage, AProbeFindsAnotherTenantAmongBadKeys)
+{
+    fail_keys_below(100'000);
+    for (int key = 0; key < 2400; ++key, run(100ms)) {
+        emit(1, key, Origin::of("broken", "t"));
+        if (key == 1800)
+            emit(1, 100'000, Origin::of("acme", "t"));
+    }
+    EXPECT_EQ(state().delivered, 1);
 }
 
 TEST_P(WebhookOutage, RetryNowEndsTheWait)

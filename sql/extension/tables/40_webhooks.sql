@@ -56,7 +56,9 @@ CREATE TABLE outbox.webhook_state (
     filtered      bigint NOT NULL DEFAULT 0,
     deferred      bigint NOT NULL DEFAULT 0,
     replaced      bigint NOT NULL DEFAULT 0,
-    delete_routes jsonb
+    delete_routes jsonb,
+    mostly_failing_since timestamptz,
+    policy        bigint[]
 ) WITH (fillfactor = 45);
 COMMENT ON TABLE outbox.webhook_state IS 'The counters and health of each webhook. Only the worker writes them.';
 COMMENT ON COLUMN outbox.webhook_state.outage_since IS
@@ -64,6 +66,9 @@ COMMENT ON COLUMN outbox.webhook_state.outage_since IS
 COMMENT ON COLUMN outbox.webhook_state.deferred IS 'The number of IDs in outbox.webhook_deferred. They are not in backlog.';
 COMMENT ON COLUMN outbox.webhook_state.delete_routes IS
     'For each pattern of the option "requests", how many DELETEs have got status 404, or null once any has found its resource.';
+COMMENT ON COLUMN outbox.webhook_state.mostly_failing_since IS
+    'Since when more events have begun to wait than were delivered, while several keys fail. Successes do not reset it.';
+COMMENT ON COLUMN outbox.webhook_state.policy IS 'Internal. The failure policy, as the worker has saved it. Null without a backlog.';
 
 CREATE TABLE outbox.webhook_attempt (
     webhook_id      bigint,

@@ -22,7 +22,7 @@ std::vector<RoutePolicy> Circuits::policies() const
         policies.push_back({fnv1a(name), circuit.policy});
     std::ranges::sort(policies, {}, [](const RoutePolicy &route) {
         const WallTime since = route.policy.failing_since();
-        return std::tuple(!route.policy.is_outage(), since == WallTime{}, since);
+        return std::tuple(!route.policy.is_outage(), !route.policy.mostly_fails(), since == WallTime{}, since);
     });
     return policies;
 }
@@ -83,12 +83,13 @@ Fault Circuits::failed(std::string_view name, const Failure &failure, WallTime n
     const Fault fault = circuit.policy.failed(failure, now);
     const bool has_company =
         name != function && fault != Fault::event && failing_routes_ > (circuit.is_failing ? 1 : 0);
-    if (failure.is_full_again || has_company)
+    const bool is_full = failure.is_full_again || has_company;
+    if (is_full)
         circuit.policy.back_off(now);
     update(named);
     if (circuit.is_open)
         extra_probes_ = 0;
-    return circuit.policy.is_outage() ? Fault::destination : fault;
+    return is_full ? Fault::destination : fault;
 }
 
 void Circuits::succeeded(std::string_view name, EventId id, WallTime now)
@@ -99,10 +100,11 @@ void Circuits::succeeded(std::string_view name, EventId id, WallTime now)
     Circuit &circuit = named->second;
     const bool is_open_route = circuit.is_open && name != function;
     // Confirms wait for the disk and refusals do not, so only a probe shows that a full queue has room again.
-    if (is_open_route && !circuit.probes.contains(id))
-        return;
+    // Another confirm leaves the circuit open, but its outage cannot have begun any earlier.
     circuit.policy.succeeded(now);
-    if (!is_open_route) {
+    if (is_open_route && !circuit.probes.contains(id)) {
+        circuit.policy.back_off(now);
+    } else if (!is_open_route) {
         circuit.closed_by = id < circuit.closed_by ? EventId{} : circuit.closed_by;
     } else if (circuit.closed_by != EventId{} && circuit.probed_untried && !circuit.untried.empty() &&
                ++circuit.passed_newest < most_passed_newest) {
@@ -119,6 +121,18 @@ void Circuits::succeeded(std::string_view name, EventId id, WallTime now)
     update(named);
 }
 
+void Circuits::count(std::string_view name, std::size_t waiting, int delivered, WallTime now)
+{
+    if (const auto named = circuits_.find(name); named != circuits_.end())
+        named->second.policy.count(static_cast<std::int64_t>(waiting), delivered, now);
+}
+
+void Circuits::retry_succeeded(std::string_view name, WallTime now)
+{
+    if (const auto named = circuits_.find(name); named != circuits_.end())
+        named->second.policy.retry_succeeded(now);
+}
+
 void Circuits::forget(std::string_view route, EventId id)
 {
     for (const std::string_view name : {route, function})
@@ -133,6 +147,7 @@ void Circuits::remove(std::string_view name)
     if (named == circuits_.end())
         return;
     named->second.policy.forget_failures();
+    release(named->second, SIZE_MAX);
     update(named);
     circuits_.erase(named);
 }
@@ -141,7 +156,13 @@ void Circuits::enqueue(std::string_view route, const Head &head)
 {
     withdraw(route, head.id);
     const auto named = circuits_.find(gate_of(route));
-    (head.kind == Try::first ? named->second.untried : named->second.retries).emplace(head.id, head);
+    Circuit &circuit = named->second;
+    (head.kind == Try::first ? circuit.untried : circuit.retries).emplace(head.id, head);
+    if (head.kind == Try::first && hints_.is_promising(head.key, head.origin, circuit.policy)) {
+        if (circuit.promising.size() == ProbeHints::most_waiting)
+            circuit.promising.erase(circuit.promising.begin());
+        circuit.promising.push_back(head.id);
+    }
     update(named);
 }
 
@@ -155,9 +176,9 @@ void Circuits::let_pass(std::string_view route, EventId id)
 void Circuits::withdraw(std::string_view route, EventId id)
 {
     for (const std::string_view name : {route, function}) {
-        if (!is_open(name))
-            continue;
         const auto named = circuits_.find(name);
+        if (named == circuits_.end())
+            continue;
         Circuit &circuit = named->second;
         if (circuit.probes.erase(id) + circuit.untried.erase(id) + circuit.retries.erase(id) > 0)
             update(named);
@@ -172,7 +193,13 @@ WallTime Circuits::next_try(Named named, Try kind)
         return WallTime::max();
     if (circuit.is_asked)
         return {};
-    return name == function ? circuit.policy.next_try(kind, WallTime::max()) : circuit.policy.next_costly_try();
+    if (name == function)
+        return circuit.policy.next_try(kind, WallTime::max());
+    // At a broker, only an event that is promising, or has arrived during the outage, is worth a probe each second.
+    const bool has_arrival =
+        !circuit.promising.empty() || circuit.untried.upper_bound(circuit.backlog_end) != circuit.untried.end();
+    return has_arrival ? circuit.policy.next_try(kind, WallTime::max(), probe_spacing)
+                       : circuit.policy.next_costly_try();
 }
 
 // Derives the counts and the plan from the circuit. Every change of a circuit ends here.
@@ -184,11 +211,13 @@ void Circuits::update(Named named)
     count(failing_routes_, circuit.is_failing, name != function && circuit.policy.failing_since() != WallTime{});
     if (const auto planned = std::exchange(circuit.probe_at, std::nullopt))
         plan_.erase({*planned, name});
+    closed_.erase(name);
     if (!circuit.is_open) {
         circuit.probes.clear();
-        for (Queue *queue : {&circuit.untried, &circuit.retries})
-            for (const auto &[id, head] : std::exchange(*queue, {}))
-                released_.push_back(id);
+        circuit.backlog_end = {};
+        if (!circuit.untried.empty() || !circuit.retries.empty())
+            closed_.insert(name);
+        return;
     }
     const WallTime due = std::min(next_try(named, Try::first), next_try(named, Try::retry));
     if (circuit.probes.empty() && due != WallTime::max()) {
@@ -199,7 +228,7 @@ void Circuits::update(Named named)
 
 std::optional<WallTime> Circuits::next_due(WallTime now) const
 {
-    return released_.empty() ? next_probe(now) : now;
+    return released_.empty() && closed_.empty() ? next_probe(now) : now;
 }
 
 std::optional<WallTime> Circuits::next_probe(WallTime now) const
@@ -212,12 +241,18 @@ std::optional<WallTime> Circuits::next_probe(WallTime now) const
     return due > now + FailurePolicy::longest_probe_wait ? now : due; // the clock was set back
 }
 
-// Untried events go newest first, and retries in turn. At a broker, the smallest message replaces every other retry,
-// because a queue with a limit in bytes may never accept a large one.
+// Untried events go as the policy says, and retries in turn. At a broker, the smallest message replaces every other
+// retry, because a queue with a limit in bytes may never accept a large one.
 EventId Circuits::choose(Circuit &circuit, bool size_matters)
 {
-    if (circuit.probed_untried)
-        return circuit.untried.rbegin()->first;
+    if (circuit.probed_untried) {
+        std::erase_if(circuit.promising, [&](EventId id) { return !circuit.untried.contains(id); });
+        if (!circuit.promising.empty())
+            return circuit.promising.back();
+        const auto oldest = circuit.untried.upper_bound(circuit.backlog_end);
+        return circuit.policy.probes_oldest() && oldest != circuit.untried.end() ? oldest->first
+                                                                                 : circuit.untried.rbegin()->first;
+    }
     const Head *chosen =
         &std::ranges::min_element(circuit.retries, {}, [](const auto &each) { return each.second.due; })->second;
     if (std::exchange(circuit.probes_smallest, size_matters && !circuit.probes_smallest))
@@ -227,8 +262,22 @@ EventId Circuits::choose(Circuit &circuit, bool size_matters)
     return chosen->id;
 }
 
+// Untried heads go first. They leave from both ends, so that a night's bad events do not hold up those of the morning.
+void Circuits::release(Circuit &circuit, std::size_t most)
+{
+    for (Queue *queue : {&circuit.untried, &circuit.retries})
+        for (; most > 0 && !queue->empty(); --most) {
+            circuit.releases_newest = queue == &circuit.untried && !circuit.releases_newest;
+            released_.push_back(
+                queue->extract(circuit.releases_newest ? std::prev(queue->end()) : queue->begin()).key());
+        }
+}
+
 void Circuits::start_probe(Circuit &circuit, EventId id)
 {
+    if (circuit.backlog_end == EventId{})
+        circuit.backlog_end = circuit.untried.empty() ? id : circuit.untried.rbegin()->first;
+    std::erase(circuit.promising, id);
     circuit.untried.erase(id);
     circuit.retries.erase(id);
     circuit.probes.insert(id);
@@ -236,8 +285,13 @@ void Circuits::start_probe(Circuit &circuit, EventId id)
     released_.push_back(id);
 }
 
-std::vector<EventId> Circuits::take_due(WallTime now)
+std::vector<EventId> Circuits::take_due(std::size_t most, WallTime now)
 {
+    while (!closed_.empty() && released_.size() < most) {
+        const auto named = circuits_.find(*closed_.begin());
+        release(named->second, most - released_.size());
+        update(named);
+    }
     while (next_probe(now).value_or(WallTime::max()) <= now) {
         const auto named = circuits_.find(plan_.begin()->second);
         auto &[name, circuit] = *named;

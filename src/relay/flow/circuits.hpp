@@ -2,13 +2,15 @@
 //
 // Each routing key that the broker refuses has a circuit, and so has the lane's handler or transform if it fails. A
 // circuit exists while one of its failed events is pending. It is open while its policy backs off: the oldest events of
-// its keys (parking.hpp calls them heads) then wait here, and only probes pass.
+// its keys (parking.hpp calls them heads) then wait here, and only probes pass. Once it has closed, they leave a few at
+// a time. In a partial failure it opens again after each success, and moving all of them would take the lane's whole
+// time.
 //
 // One full queue on a fanout exchange refuses every routing key, and each try leaves a duplicate in the healthy queues.
 // So the routing keys of a lane share their evidence, and one probe a second.
 #pragma once
 
-#include "base/failure_policy.hpp"
+#include "base/probe_hints.hpp"
 #include "relay/flow/parked_row.hpp"
 
 #include <set>
@@ -30,6 +32,8 @@ class Circuits {
         FailurePolicy::Try kind;
         std::size_t bytes;
         WallTime due; // of a retry. It is stored, so retries keep taking turns when workers do
+        std::uint64_t key = 0;
+        Origin origin{};
     };
 
     // See AttemptLimit::is_strict.
@@ -50,9 +54,13 @@ class Circuits {
     // The same, unless this event is a probe.
     bool bars(std::string_view route, log::EventId id) const;
     FailurePolicy policy(std::string_view name) const;
+    ProbeHints &hints() { return hints_; }
 
     Fault failed(std::string_view name, const Failure &failure, WallTime now);
     void succeeded(std::string_view name, log::EventId id, WallTime now);
+    // These two are those of FailurePolicy, and do nothing without such a circuit.
+    void count(std::string_view name, std::size_t waiting, int delivered, WallTime now);
+    void retry_succeeded(std::string_view name, WallTime now);
     // The event is no longer pending, or now fails in a way that says nothing about an outage.
     void forget(std::string_view route, log::EventId id);
     void remove(std::string_view name);
@@ -64,8 +72,8 @@ class Circuits {
     void withdraw(std::string_view route, log::EventId id);
 
     std::optional<WallTime> next_due(WallTime now) const;
-    // Returns the heads that wait no longer: the probes that are due, and those whose circuit has closed.
-    std::vector<log::EventId> take_due(WallTime now);
+    // Returns the heads that wait no longer: the probes that are due, and about `most` whose circuit has closed.
+    std::vector<log::EventId> take_due(std::size_t most, WallTime now);
 
   private:
     using Queue = std::map<log::EventId, Head>;
@@ -75,31 +83,37 @@ class Circuits {
         std::set<log::EventId> probes;
         Queue untried;
         Queue retries;
-        std::optional<WallTime> probe_at; // its entry in plan_
+        std::vector<log::EventId> promising; // they may have left `untried`
+        std::optional<WallTime> probe_at;    // its entry in plan_
         bool is_open = false;
         bool is_failing = false; // counted in failing_routes_
         bool is_asked = false;
         bool probed_untried = false;
         bool probed_arrival = false;
         bool probes_smallest = false;
+        bool releases_newest = false;
         log::EventId newest_probed;
-        log::EventId closed_by; // a probe, until an older event has succeeded too
-        int passed_newest = 0;  // in a row
+        log::EventId backlog_end; // the newest untried event at the first probe; later ones have arrived since
+        log::EventId closed_by;   // a probe, until an older event has succeeded too
+        int passed_newest = 0;    // in a row
     };
     using Named = std::map<std::string, Circuit, std::less<>>::iterator;
 
     std::string_view gate_of(std::string_view route) const { return is_open(route) ? route : function; }
     static WallTime next_try(Named named, FailurePolicy::Try kind);
     static log::EventId choose(Circuit &circuit, bool size_matters);
+    void release(Circuit &circuit, std::size_t most);
     void start_probe(Circuit &circuit, log::EventId id);
     std::optional<WallTime> next_probe(WallTime now) const;
     void update(Named named);
 
     bool function_backs_off_;
+    ProbeHints hints_;
     std::map<std::string, Circuit, std::less<>> circuits_;
     std::map<std::uint64_t, FailurePolicy> remembered_;
     std::optional<FailurePolicy> unlisted_; // for the routes that RoutePolicies had no room for
     std::set<std::pair<WallTime, std::string_view>> plan_;
+    std::set<std::string_view> closed_; // that still have heads
     std::vector<log::EventId> released_;
     int open_ = 0;
     int failing_routes_ = 0;

@@ -13,6 +13,7 @@
 // has.
 #pragma once
 
+#include "base/probe_hints.hpp"
 #include "log/event.hpp"
 #include "log/read/position.hpp"
 #include "relay/message/policies.hpp"
@@ -47,15 +48,16 @@ struct Claim {
     OrderingKey key;
     State state = State::waiting;
     Transform transform = Transform::done;
-    bool out_before = false;     // was published before: the next time is a repeat
-    bool alone = false;          // may be what no broker takes: nothing is in flight beside it
-    bool parked = false;         // read from outbox.parked
-    bool late = false;           // a later one of its key may be out: its message says so
-    Seq next_of_key = 0;         // 0: it is the last of its key
-    Seq previous_of_key = 0;     // while that is unsettled
-    bool expected = false;       // there is room for it in the message of a gathered one before it
-    std::uint32_t at_most = 0;   // its message may carry so many events; 0: any number
-    std::size_t bytes = 0;       // of the message
+    bool out_before = false;   // was published before: the next time is a repeat
+    bool alone = false;        // may be what no broker takes: nothing is in flight beside it
+    bool parked = false;       // read from outbox.parked
+    bool late = false;         // a later one of its key may be out: its message says so
+    Seq next_of_key = 0;       // 0: it is the last of its key
+    Seq previous_of_key = 0;   // while that is unsettled
+    bool expected = false;     // there is room for it in the message of a gathered one before it
+    std::uint32_t at_most = 0; // its message may carry so many events; 0: any number
+    std::size_t bytes = 0;     // of the message
+    Origin origin{};
     std::int64_t created_at = 0; // microseconds since 1970
     std::int64_t committed_at = 0;
     std::chrono::steady_clock::time_point claimed_at;

@@ -31,6 +31,7 @@ class Intake {
         return {.id = event.id,
                 .key = ordering_key_of(event),
                 .bytes = bytes,
+                .origin = Origin::of(event.workspace_id.value_or(""), event.event_type),
                 .created_at = event.created_at,
                 .committed_at = event.committed_at,
                 .claimed_at = now,

@@ -32,7 +32,7 @@ bool Ledger::add(Claim claim, WallTime now)
             claims_.add(std::move(claim));
             return true;
         }
-        parking_.put_behind({claim.id, claim.key, route, false, claim.bytes}, now);
+        parking_.put_behind({claim.id, claim.key, route, false, claim.bytes, claim.origin}, now);
     }
     count_settled(claim);
     claims_.add_settled(claim.id);
@@ -58,6 +58,7 @@ void Ledger::add_filtered(const Tally &filtered)
 
 void Ledger::reload(Parking parking, std::vector<log::EventId> skipped, bool probe_now, WallTime now)
 {
+    parking.circuits().hints() = parking_.circuits().hints();
     parking.begin(now, probe_now);
     parking_ = std::move(parking);
     skipped_ = std::move(skipped);
@@ -129,6 +130,8 @@ void Ledger::confirmed(Seq seq, WallTime now)
         if (config_.ordering == Ordering::pipelined)
             parking_.overtaken(claim.key, claim.id);
     }
+    if (claim.key)
+        parking_.circuits().hints().delivered(*claim.key);
     reopeners_.erase(claim.id);
     place_.warned_of.erase(claim.message->routing_key);
     count_settled(claim);
@@ -172,10 +175,10 @@ Fault Ledger::classify_failure(const Outcome &outcome, std::span<const Seq> mess
                                !parking_.circuits().is_open(route) && parking_.is_recovering(route, first.bytes) &&
                                reopeners_.insert(first.id).second;
     const Fault fault = parking_.judge(event_of(message.front()), refuser_of(outcome), is_full_again, now);
-    if (fault != Fault::unknown || !other_lanes_fail_)
+    if (fault == Fault::destination || (fault == Fault::event && parking_.full()) || !other_lanes_fail_)
         return fault;
     const auto circuit = outcome.kind == Outcome::Kind::refused ? std::string_view(route) : Circuits::function;
-    return other_lanes_fail_(parking_.circuits().policy(circuit).failing_since()) ? Fault::destination : fault;
+    return other_lanes_fail_(parking_.circuits().policy(circuit), fault) ? Fault::destination : fault;
 }
 
 void Ledger::refused(Seq seq, const Outcome &outcome, Fault fault, std::size_t events, WallTime now)
@@ -262,7 +265,8 @@ bool Ledger::given_up(const Claim &claim) const
 Parking::Event Ledger::event_of(Seq seq) const
 {
     const Claim &claim = claims_[seq];
-    return {claim.id, claim.key, claim.message->routing_key, claim.late || claims_.overtaken(seq), claim.bytes};
+    return {claim.id,    claim.key,   claim.message->routing_key, claim.late || claims_.overtaken(seq),
+            claim.bytes, claim.origin};
 }
 
 void Ledger::count_settled(const Claim &claim)

@@ -21,7 +21,7 @@ struct DeliveryProblem {
 class Ledger {
   public:
     using Report = std::function<void(const DeliveryProblem &)>;
-    using OtherLanesFail = std::function<bool(WallTime failing_since)>; // see stats::other_lanes_fail()
+    using OtherLanesFail = std::function<bool(const FailurePolicy &, Fault)>; // see stats::other_lanes_fail()
 
     Ledger(const FlowConfig &config, LanePlace &place, stats::LaneCounts &counts, Report report,
            OtherLanesFail other_lanes_fail = {});

@@ -40,6 +40,10 @@ struct ParkedRow {
     WallTime since;                       // it has had this reason, or has been dead
     std::string error;                    // empty: none, or the one it has
     bool late = false;                    // a later one of its key may be out
+    Origin origin{};                      // only of a row that was loaded
+
+    // outbox.retry_now() asks for a retry by setting next_attempt_at to `since`, which no schedule does.
+    bool has_requested_retry() const { return next_attempt == since; }
 };
 
 // At most one entry of an event in all of them.

@@ -53,13 +53,14 @@ void Parking::restore(const ParkedRow &row)
     entry.reason = row.reason;
     entry.dead = row.dead;
     entry.late = row.late;
+    entry.origin = row.origin;
     entry.attempts = row.attempts;
     entry.next = row.next_attempt.value_or(at_once);
     entry.since = row.since;
     entry.wait_counts = row.reason == Reason::waiting && row.next_attempt;
     if (row.dead || row.reason == Reason::waiting)
         return;
-    if (row.next_attempt == row.since) // see retry_parked()
+    if (row.has_requested_retry())
         entry.retry = Retry::released;
     if (row.reason != Reason::unroutable)
         return circuits_.restore(row.routing_key, row.id);
@@ -80,6 +81,7 @@ void Parking::restore(const ParkedRow &row)
 void Parking::begin(WallTime now, bool asked)
 {
     for (auto &[name, route] : routes_) { // no later than it could be by this clock, which may have been set back
+        count(name, 0, now);
         route.probe_at = std::min(route.probe_at, asked ? now : now + longest_probe_wait);
         if (asked && !is_barred(route))
             route.wait = first_wait; // any change of any relay asks, so that probe must be small
@@ -203,6 +205,7 @@ std::pair<Parking::Entry &, bool> Parking::admit(const Event &event)
         change_route(event.id, entry, event.routing_key);
     entry.late = entry.late || event.late;
     entry.bytes = event.bytes;
+    entry.origin = event.origin;
     entry.retry = Retry::none;
     if (entry.loaded)
         mark_unloaded(entry);
@@ -233,8 +236,17 @@ void Parking::count_wait_of_next(EventId id, const OrderingKey &key)
     }
 }
 
+// Tells the policies of the route and of the lane's function how many of their events are parked.
+void Parking::count(std::string_view routing_key, int delivered, WallTime now)
+{
+    const auto route = routes_.find(routing_key);
+    circuits_.count(routing_key, route == routes_.end() ? 0 : route->second.entries, delivered, now);
+    circuits_.count(Circuits::function, entries_.size(), delivered, now);
+}
+
 void Parking::keep(EventId id, Entry &entry, bool is_new, const std::string &error, WallTime now)
 {
+    count(*entry.route->name, 0, now);
     if (is_new)
         changes_->add(row_of(id, entry, error));
     else
@@ -289,8 +301,12 @@ void Parking::delivered(const Event &event, WallTime now)
             free(former, now);
         if (event.key)
             keys_.at(*event.key).flowing = true;
+        if (was_refused(event.id))
+            for (const std::string_view name : {event.routing_key, Circuits::function})
+                circuits_.retry_succeeded(name, now);
     }
     dropped(event.id, now);
+    count(event.routing_key, 1, now);
 }
 
 void Parking::skipped(const Event &event, WallTime now)
@@ -339,7 +355,9 @@ Parking::Fate Parking::returned(const Event &event, const std::string &error, Wa
 Fault Parking::judge(const Event &event, Refuser refuser, bool is_full_again, WallTime now)
 {
     Circuits::Failure failure{
-        {.key = event.key.value_or(event.id.value), .is_lane_full = full()}, event.id, is_full_again};
+        {.key = event.key.value_or(event.id.value), .is_lane_full = full(), .keeps_schedule = rules_.has_strict_limit},
+        event.id,
+        is_full_again};
     // A queue that fills up confirms earlier messages after it has refused later ones. At a broker, a success thus
     // speaks only against the next try of an event, and not against all of them.
     if (const auto found = entries_.find(event.id); found != entries_.end() && was_refused(event.id)) {
@@ -360,11 +378,12 @@ Parking::Fate Parking::refused(const Event &event, const std::string &error, Wal
     set_reason(entry, Reason::refused, now);
     if (event.key)
         keys_.at(*event.key).flowing = false;
-    AttemptLimit::Verdict verdict = rules_.attempt_limit().after_failure(entry.attempts, fault);
+    const FailurePolicy policy = circuits_.policy(refuser == Refuser::broker ? event.routing_key : Circuits::function);
+    AttemptLimit::Verdict verdict = rules_.attempt_limit().after_failure(
+        entry.attempts, fault, policy.grants_extra_try({.first_failed_at = entry.since, .is_lane_full = full()}, now));
     // A broker's outage uses no attempts at all (guarantee G5), so it returns those used before it was recognized.
     if (refuser == Refuser::broker && fault == Fault::destination)
-        verdict = {entry.since >= circuits_.policy(event.routing_key).failing_since() ? 0 : entry.attempts, false,
-                   retry_delay(1)};
+        verdict = {entry.since >= policy.failing_since() ? 0 : entry.attempts, false, retry_delay(1)};
     entry.attempts = verdict.attempts;
     if (verdict.is_dead)
         return give_up(event.id, entry, is_new, error, now);

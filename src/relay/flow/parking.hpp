@@ -44,6 +44,7 @@ class Parking {
         std::string_view routing_key;
         bool late = false;
         std::size_t bytes = 0;
+        Origin origin{};
     };
     enum class Fate : std::uint8_t { parked, dead };
     // Who has refused an event: the broker, or the lane's handler or transform.
@@ -150,6 +151,7 @@ class Parking {
         bool scheduled = false; // in due_, at `due`
         int attempts = 0;
         std::size_t bytes = 0; // 0: not known
+        Origin origin{};
         WallTime next{};
         WallTime since{};
         WallTime due{};
@@ -175,6 +177,7 @@ class Parking {
     void keep(log::EventId id, Entry &entry, bool is_new, const std::string &error, WallTime now);
     Fate give_up(log::EventId id, Entry &entry, bool is_new, const std::string &error, WallTime now);
     void erase(log::EventId id, WallTime now);
+    void count(std::string_view routing_key, int delivered, WallTime now);
     void count_wait_of_next(log::EventId id, const OrderingKey &key);
     static void set_reason(Entry &entry, Reason reason, WallTime now);
 

@@ -146,8 +146,8 @@ void Parking::schedule(EventId id, Entry &entry, WallTime now)
     }
     if (std::exchange(entry.wait_counts, false))
         changes_->change(row_of(id, entry, {}));
-    circuits_.enqueue(*route.name,
-                      {id, is_retry ? FailurePolicy::Try::retry : FailurePolicy::Try::first, entry.bytes, entry.next});
+    circuits_.enqueue(*route.name, {id, is_retry ? FailurePolicy::Try::retry : FailurePolicy::Try::first, entry.bytes,
+                                    entry.next, entry.key.value_or(id.value), entry.origin});
 }
 
 void Parking::schedule_at(EventId id, Entry &entry, WallTime due)
@@ -202,7 +202,7 @@ std::optional<WallTime> Parking::next_due(WallTime now) const
 
 std::vector<EventId> Parking::due(std::size_t most, WallTime now)
 {
-    for (const EventId id : circuits_.take_due(now))
+    for (const EventId id : circuits_.take_due(most, now))
         if (const auto found = entries_.find(id); found != entries_.end() && is_head(id, found->second))
             schedule(id, found->second, now);
     std::vector<EventId> ids;

@@ -30,9 +30,9 @@ Ledger make_ledger(LaneContext &lane)
                     {.relay = lane.identity.relay_name, .lane = lane.identity.lane, .event_id = problem.event_id});
                 lane.display.error(problem.message, problem.hint, problem.topic);
             },
-            [&lane](WallTime failing_since) {
-                return stats::other_lanes_fail(lane.identity.relay_id, lane.identity.lane, lane.config.lanes,
-                                               failing_since);
+            [&lane](const FailurePolicy &own, Fault fault) {
+                return stats::other_lanes_fail(lane.identity.relay_id, lane.identity.lane, lane.config.lanes, own,
+                                               fault);
             }};
 }
 

@@ -7,6 +7,7 @@
 #include "pg/encoding.hpp"
 #include "pg/query.hpp"
 #include "pg/transaction_lock.hpp"
+#include "pg/catalog_version.hpp"
 #include "pg/typed_query.hpp"
 #include "base/json_text.hpp"
 #include "relay/store/tally_table.hpp"
@@ -63,6 +64,7 @@ ParkedRow row_of(const pg::Row &row)
         parked.next_attempt = time_of(*row[6]);
     parked.since = time_of(*row[7]);
     parked.late = *row[8] == "t";
+    parked.origin = Origin::of(in_utf8(row[9].value_or("")), in_utf8(*row[10]));
     return parked;
 }
 
@@ -226,7 +228,7 @@ void load_parked(int relay_id, const std::function<void(const ParkedRow &)> &eac
         const auto rows =
             pg::query("SELECT id, key_hash, routing_key, state, reason, attempts,"
                       "       (extract(epoch FROM next_attempt_at) * 1000000)::bigint,"
-                      "       (extract(epoch FROM since) * 1000000)::bigint, late"
+                      "       (extract(epoch FROM since) * 1000000)::bigint, late, workspace_id, event_type"
                       "  FROM outbox.parked"
                       " WHERE relay_id = $1::integer AND id > $2::bigint AND (state = 'parked' OR blocking)"
                       " ORDER BY id LIMIT " +
@@ -259,6 +261,18 @@ std::int64_t retry_parked(int relay_id, bool only_unroutable)
         UPDATE outbox.parked SET next_attempt_at = since
          WHERE relay_id = $1 AND state = 'parked' AND reason <> 'waiting' AND (reason = 'unroutable' OR NOT $2))sql",
                       {relay_id, only_unroutable});
+}
+
+// Relays and inboxes share their IDs. Before catalog 1.5 an inbox's request leaves no sign, so any change may be one.
+bool has_requested_retry(int id)
+{
+    static pg::Query<> select(R"sql(
+        SELECT FROM (SELECT attempts, next_attempt_at, since FROM outbox.parked WHERE relay_id = $1 AND state = 'parked'
+                     UNION ALL
+                     SELECT attempts, next_attempt_at, coalesce(CASE WHEN $2 THEN failed_at END, next_attempt_at)
+                       FROM outbox.inbox_parked WHERE inbox_id = $1) AS parked
+         WHERE attempts > 0 AND next_attempt_at = since LIMIT 1)sql");
+    return !select({id, pg::has_catalog(pg::Catalog::v1_5)}).empty();
 }
 
 void release_dead(int relay_id)

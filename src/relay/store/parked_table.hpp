@@ -38,6 +38,9 @@ std::vector<log::EventId> load_skipped(int relay_id);
 // Makes the parked events due, or only the unroutable ones, and returns their number. Those that wait are left out.
 // It sets next_attempt_at to `since`, which tells the lane to try the event even if its route backs off.
 std::int64_t retry_parked(int relay_id, bool only_unroutable);
+// Whether that was done for a failed event of this relay, or outbox.retry_now() did the same for this inbox. It is
+// ParkedRow::has_requested_retry() for those that keep no rows in memory.
+bool has_requested_retry(int id);
 // Dead events block their keys no longer.
 void release_dead(int relay_id);
 

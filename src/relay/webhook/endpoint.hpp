@@ -1,7 +1,7 @@
 // A webhook and its deliveries, as the worker holds them in memory. Plain C++.
 #pragma once
 
-#include "base/failure_policy.hpp"
+#include "base/probe_hints.hpp"
 #include "relay/flow/intake.hpp"
 #include "relay/flow/rate_limit.hpp"
 #include "relay/message/transform.hpp"
@@ -57,7 +57,8 @@ struct Delivery {
     bool dead = false;
     bool stored = false; // it has a row in outbox.webhook_delivery
     bool in_flight = false;
-    // These four are not stored.
+    // These five are not stored.
+    Origin origin{};
     bool only_to_transform = false; // its results go back to the table, which decides what they replace
     bool was_unauthorized = false;
     std::uint16_t batch_limit = UINT16_MAX; // lower after it was in a batch that failed
@@ -94,10 +95,11 @@ struct State {
     WallTime failing_since{};
     WallTime disabled_at{};
     WallTime not_before{};
-    WallTime outage_since{};    // when a second key failed, without a success since the first
-    std::int64_t filtered = 0;  // skipped by the transform
-    std::int64_t deferred = 0;  // events that wait in the log for room in the backlog
-    std::int64_t next_page = 0; // of their IDs; not a column
+    WallTime outage_since{};            // when a second key failed, without a success since the first
+    std::int64_t filtered = 0;          // skipped by the transform
+    std::int64_t deferred = 0;          // events that wait in the log for room in the backlog
+    std::int64_t next_page = 0;         // of their IDs; not a column
+    std::vector<std::int64_t> policy{}; // as it was loaded; Endpoint::policy is the current one
 };
 
 // What the option log_requests keeps.
@@ -143,6 +145,7 @@ struct Search {
     WallTime rests_until{};         // after it has found nothing
     WallTime::duration time_lost{}; // to failures, since the untried keys last had their turn
     WallTime turn_until{};
+    std::vector<std::int64_t> promising{}; // keys, with the newest last. They may have been tried since
 };
 
 struct Endpoint {
@@ -156,6 +159,7 @@ struct Endpoint {
     int failures = 0;                           // in a row
     int probe_size = 1;                         // deliveries to load while it is failing
     FailurePolicy policy;
+    ProbeHints hints;
     Search search;
     transport::Token newest_failed_request = 0;
     bool has_failure_notice = false; // and none of a recovery since

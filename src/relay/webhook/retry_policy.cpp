@@ -24,7 +24,7 @@ constexpr int service_unavailable = 503;
 constexpr int gateway_timeout = 504;
 
 // A receiver of batches expects few requests.
-constexpr SearchPace pace_of_batches{.at_first = 150ms};
+constexpr SearchPace pace_of_batches = 150ms;
 constexpr int pauses_before_split = 2; // of a batch, in a row
 // The good events of a batch wait for each round of splitting, so slow failures get fewer rounds.
 constexpr auto slow_failure = 500ms;
@@ -83,19 +83,6 @@ void count_failure(Endpoint &endpoint)
     ++endpoint.failures;
 }
 
-// The stored state has neither the last success nor the key that fails alone, so the next failure fills them in. An
-// endpoint that is not failing has had a success since each failure. A delivery that was queued after the failures
-// began, and is the oldest of its key, has another key than the one that began them.
-void complete_policy(Endpoint &endpoint, const Delivery &delivery, WallTime now)
-{
-    FailurePolicy &policy = endpoint.policy;
-    const WallTime since = endpoint.state.failing_since;
-    if (since == WallTime{} && policy.succeeded_at() == WallTime{})
-        policy.succeeded(now);
-    if (since != WallTime{} && policy.failing_since() == WallTime{})
-        policy.failed({static_cast<std::uint64_t>(delivery.queued_at > since ? ~delivery.key : delivery.key)}, since);
-}
-
 // Only what the search has found is a first try to the policy, so that the two ends of the backlog take turns. A
 // failure that begins `now` is a retry which cannot be the event's fault.
 WallTime reported_first_failure(const Endpoint &endpoint, const Delivery &delivery, int status, WallTime now)
@@ -109,13 +96,27 @@ WallTime reported_first_failure(const Endpoint &endpoint, const Delivery &delive
     return delivery.attempts > 0 ? delivery.queued_at : now; // catalogs before 1.2 store only the attempts
 }
 
+// A full endpoint takes no new events until some die, so the policy must not spare them.
+bool keeps_schedule(const Endpoint &endpoint)
+{
+    return endpoint.config.options.has_own_schedule || !endpoint.config.stores_first_failures || endpoint.room() <= 0;
+}
+
+bool has_extra_try(const Endpoint &endpoint, const Delivery &delivery, WallTime now)
+{
+    return endpoint.policy.grants_extra_try(
+        {.first_failed_at = delivery.first_failed_at, .keeps_schedule = keeps_schedule(endpoint)}, now);
+}
+
 Fault report_failure(Endpoint &endpoint, const Delivery &delivery, int status, WallTime now)
 {
     State &state = endpoint.state;
     count_failure(endpoint);
-    complete_policy(endpoint, delivery, now);
-    const Fault fault = endpoint.policy.failed(
-        {static_cast<std::uint64_t>(delivery.key), reported_first_failure(endpoint, delivery, status, now)}, now);
+    const Fault fault =
+        endpoint.policy.failed({.key = static_cast<std::uint64_t>(delivery.key),
+                                .first_failed_at = reported_first_failure(endpoint, delivery, status, now),
+                                .keeps_schedule = keeps_schedule(endpoint)},
+                               now);
     state.failing_since = endpoint.policy.failing_since();
     state.outage_since = endpoint.policy.outage_since();
     if (endpoint.policy.is_backing_off())
@@ -205,6 +206,10 @@ Retry next_retry(const Endpoint &endpoint, const Delivery &delivery, const HttpR
     const seconds probe = std::max(first, FailurePolicy::longest_probe_wait);
     if (fault == Fault::unknown && probe < scheduled && probes_alone(endpoint, delivery, response, now))
         return {with_jitter(probe, now), false};
+    if (probe < scheduled && has_extra_try(endpoint, delivery, now)) {
+        const auto failing_for = std::chrono::ceil<seconds>(now - delivery.first_failed_at);
+        return {with_jitter(std::clamp(failing_for, first, probe), now), false};
+    }
     return {with_jitter(scheduled, now), true};
 }
 
@@ -212,6 +217,8 @@ bool is_dead(const Endpoint &endpoint, const Delivery &delivery, const HttpRespo
              WallTime now)
 {
     if (response.status == too_many_requests || !has_outlasted_schedule(endpoint, delivery.first_failed_at, now))
+        return false;
+    if (!is_permanent(response) && has_extra_try(endpoint, delivery, now))
         return false;
     const bool another_succeeded = endpoint.state.failing_since > delivery.first_failed_at;
     return fault == Fault::event || another_succeeded || (fault == Fault::unknown && is_permanent(response));
@@ -222,21 +229,6 @@ void forget_failures(Endpoint &endpoint)
     endpoint.state.failing_since = endpoint.state.outage_since = endpoint.tokens.failing_since = {};
     endpoint.policy.forget_failures();
     endpoint.failures = 0;
-}
-
-// A backoff has left not_before about a second after the last probe.
-void restore_outage(Endpoint &endpoint, WallTime now)
-{
-    const State &state = endpoint.state;
-    FailurePolicy &policy = endpoint.policy;
-    count_failure(endpoint);
-    policy.failed({}, state.failing_since);
-    policy.begin_outage(state.outage_since);
-    if (state.not_before <= state.outage_since)
-        return;
-    const WallTime probed_at = std::max(state.outage_since, std::min(state.not_before - shortest_backoff, now));
-    policy.back_off(probed_at);
-    policy.failed({.first_failed_at = probed_at}, probed_at);
 }
 
 } // namespace
@@ -264,7 +256,7 @@ void apply_success(Endpoint &endpoint, WallTime now)
 WallTime next_try(const Endpoint &endpoint, Try kind, WallTime now)
 {
     return endpoint.policy.next_try(kind, now,
-                                    endpoint.config.options.sends_batches() ? pace_of_batches : SearchPace{});
+                                    endpoint.config.options.sends_batches() ? pace_of_batches : default_pace);
 }
 
 bool apply_skip(Endpoint &endpoint)
@@ -288,11 +280,21 @@ void apply_state(Endpoint &endpoint, const State &state, WallTime now)
     endpoint.state = state;
     endpoint.has_failure_notice = state.failing_since != WallTime{};
     if (state.failing_since == WallTime{})
-        endpoint.policy.forget_failures(); // the key of a skipped event must not count toward an outage
-    else if (state.outage_since != WallTime{} && !endpoint.policy.is_outage())
-        restore_outage(endpoint, now);
+        endpoint.policy.forget_failures();   // the key of a skipped event must not count toward an outage
     else if (state.not_before == WallTime{}) // as outbox.retry_now() leaves it
         endpoint.policy.resume_calls(now);
+}
+
+// Without a stored policy, not_before stands for the last probe: a backoff has left it about a second later.
+void restore_policy(Endpoint &endpoint, const State &state, WallTime now)
+{
+    const bool backs_off = state.outage_since != WallTime{} && state.not_before > state.outage_since;
+    const WallTime probed_at = std::max(state.outage_since, std::min(state.not_before - shortest_backoff, now));
+    endpoint.policy = state.policy.empty() ? FailurePolicy::from_times(state.failing_since, state.outage_since,
+                                                                       backs_off ? probed_at : WallTime{}, now)
+                                           : FailurePolicy::load(state.policy);
+    if (state.outage_since != WallTime{})
+        count_failure(endpoint);
 }
 
 bool apply_failure(Endpoint &endpoint, Delivery &delivery, const HttpResponse &response, WallTime now)

@@ -4,6 +4,7 @@
 // Four rules hold whatever the receiver answers:
 //   - A delivery is retried for at least the sum of its schedule, unless it has no valid path.
 //   - It dies only if the failure is its own: its status is permanent, or the endpoint has accepted another request.
+//     With the default schedule, that is not enough while the endpoint mostly fails.
 //   - In an outage it does not move down its schedule.
 //   - Except by status 410, one failing delivery never disables the endpoint. That takes an outage: several keys
 //     fail, and none succeeds, for the sum of the schedule.
@@ -27,6 +28,8 @@ WallTime next_try(const Endpoint &endpoint, Try kind, WallTime now);
 // After a transform has skipped an event. Returns whether that has ended the failures, because nothing else is left.
 bool apply_skip(Endpoint &endpoint);
 
+// When the worker first loads the endpoint, before apply_state().
+void restore_policy(Endpoint &endpoint, const State &state, WallTime now);
 // Takes over the stored state, after a start of the worker or a user's change, and brings the policy in line with it.
 void apply_state(Endpoint &endpoint, const State &state, WallTime now);
 

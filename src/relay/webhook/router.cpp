@@ -31,7 +31,8 @@ Delivery delivery_of(const Config &config, const log::EventView &event, std::sha
             .context = context_of(config.options, event),
             .change = config.options.mirror ? std::make_shared<MirrorChange>(mirror_change_of(event)) : nullptr,
             .awaits_transform =
-                event.event_type == ping_type ? transforms_pings(config.options) : config.options.has_transform()};
+                event.event_type == ping_type ? transforms_pings(config.options) : config.options.has_transform(),
+            .origin = Origin::of(event.workspace_id.value_or(""), event.event_type)};
 }
 
 } // namespace

@@ -70,6 +70,22 @@ void put_newest_keys_first(std::vector<Delivery> &deliveries)
     std::ranges::sort(deliveries, {}, [&](const Delivery &each) { return std::pair(-heads.at(each.key), each.id); });
 }
 
+void count_arrears(Endpoint &endpoint, std::int64_t delivered, WallTime now)
+{
+    endpoint.policy.count(endpoint.state.backlog + endpoint.state.deferred, delivered, now);
+}
+
+void note_if_promising(Endpoint &endpoint, const Delivery &delivery)
+{
+    if (!endpoint.policy.is_backing_off() ||
+        !endpoint.hints.is_promising(static_cast<std::uint64_t>(delivery.key), delivery.origin, endpoint.policy))
+        return;
+    std::vector<std::int64_t> &keys = endpoint.search.promising;
+    if (keys.size() == ProbeHints::most_waiting)
+        keys.erase(keys.begin());
+    keys.push_back(delivery.key);
+}
+
 bool have_same_credentials(const Config &one, const Config &other)
 {
     return one.credentials && other.credentials && one.credentials->identity.pool == other.credentials->identity.pool;
@@ -85,7 +101,10 @@ std::size_t Scheduler::size_of(const Delivery &delivery)
 
 void Scheduler::configure(Config config, const State &state, WallTime now)
 {
-    Endpoint &endpoint = endpoints_[config.id];
+    const auto [place, is_new] = endpoints_.try_emplace(config.id);
+    Endpoint &endpoint = place->second;
+    if (is_new)
+        restore_policy(endpoint, state, now);
     const double old_rate = endpoint.config.options.max_rate;
     const bool has_new_rate = config.options.max_rate != old_rate;
     if (has_new_rate)
@@ -98,6 +117,7 @@ void Scheduler::configure(Config config, const State &state, WallTime now)
         endpoint.tokens.set_aside = std::exchange(endpoint.tokens.current, nullptr);
     endpoint.config = std::move(config);
     apply_state(endpoint, state, now);
+    count_arrears(endpoint, 0, now);
     if (has_new_rate && old_rate > 0 && state.failing_since == WallTime{})
         endpoint.state.not_before = {}; // it was a wait for the old rate
     endpoint.logged_successes = std::max(endpoint.logged_successes, state.delivered);
@@ -169,6 +189,7 @@ void Scheduler::add(Delivery delivery, WallTime now)
     delivery.next_attempt = now;
     if (delivery.queued_at == WallTime{})
         delivery.queued_at = now; // the results of a transform inherit it
+    note_if_promising(endpoint, delivery);
     if (may_keep_in_memory(endpoint, delivery, now)) {
         put(endpoint, endpoint.queue.end(), std::move(delivery));
     } else {
@@ -176,6 +197,7 @@ void Scheduler::add(Delivery delivery, WallTime now)
         endpoint.note_table_change();
     }
     ++state.backlog;
+    count_arrears(endpoint, 0, now);
     list(endpoint);
 }
 
@@ -275,13 +297,20 @@ void Scheduler::note_success(Endpoint &endpoint, WallTime now)
     apply_success(endpoint, now);
 }
 
-void Scheduler::succeed(Endpoint &endpoint, std::span<const Position> deliveries)
+// The first retry that succeeds shows that others may have been unlucky too, and have moved down their schedule for it.
+void Scheduler::succeed(Endpoint &endpoint, std::span<const Position> deliveries, WallTime now)
 {
-    for (const Position &position : deliveries)
+    for (const Position &position : deliveries) {
+        endpoint.hints.delivered(static_cast<std::uint64_t>(position->key));
+        if (position->first_failed_at != WallTime{} && endpoint.policy.retry_succeeded(now) &&
+            !endpoint.config.options.has_own_schedule)
+            changes_.recovered.emplace_back(endpoint.config.id, now - FailurePolicy::longest_bad_luck);
         write_behind(take(endpoint, position), false);
+    }
     counts_.confirmed += std::ssize(deliveries);
     endpoint.state.delivered += std::ssize(deliveries);
     endpoint.state.backlog -= std::ssize(deliveries);
+    count_arrears(endpoint, std::ssize(deliveries), now);
     endpoint.note_table_change();
 }
 
@@ -303,6 +332,7 @@ void Scheduler::fail(Endpoint &endpoint, Position position, Attempt attempt)
             now);
         --endpoint.state.backlog;
     }
+    count_arrears(endpoint, 0, now);
     // The later deliveries of its key must not overtake it. If the whole endpoint waits, the others free their memory
     // too. At the end of a turn, they make way.
     const bool keeps_others = !changes_turn(endpoint, now) && endpoint.is_sending(now);

@@ -155,7 +155,7 @@ class Scheduler {
     void serve(Endpoint &endpoint, const Now &now);
     void await_table(Endpoint &endpoint, WallTime now);
     void await_shared_request(Endpoint &endpoint);
-    void succeed(Endpoint &endpoint, std::span<const Position> deliveries);
+    void succeed(Endpoint &endpoint, std::span<const Position> deliveries, WallTime now);
     void note_success(Endpoint &endpoint, WallTime now);
     void fail(Endpoint &endpoint, Position position, Attempt attempt);
     // Calls `apply`, a function of retry_policy.hpp, and reports what that has changed about the endpoint.

@@ -271,7 +271,7 @@ void Scheduler::conclude(Endpoint &endpoint, Request request, transport::HttpRes
             DeleteCounts &counts = changes_.deletes[{endpoint.config.id, pattern}];
             ++(has_found_resource(attempt.response) ? counts.found : counts.missed);
         }
-        succeed(endpoint, deliveries);
+        succeed(endpoint, deliveries, now.wall);
         // When an outage begins, earlier requests may still succeed. That does not show that the receiver works.
         if (attempt.response.token > endpoint.newest_failed_request || endpoint.state.failing_since == WallTime{} ||
             endpoint.state.backlog == 0)

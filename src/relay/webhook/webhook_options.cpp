@@ -47,6 +47,7 @@ void set_retry_schedule(Options &options, const Option &option)
     if (option.items.empty() || option.items.size() > max_retries)
         throw OptionError("option \"retry_schedule\" must have 1 to " + std::to_string(max_retries) + " delays",
                           "For example: [5, 300, 3600].");
+    options.has_own_schedule = true;
     options.retry_schedule.clear();
     for (const Option &item : option.items)
         options.retry_schedule.push_back(

@@ -30,6 +30,7 @@ struct Options {
     int max_backlog = 100'000;
     int dead_retention = 0; // seconds; 0: dead deliveries are kept
     std::vector<int> retry_schedule{5, 300, 1800, 7200, 18'000, 36'000, 50'400, 72'000, 86'400}; // seconds
+    bool has_own_schedule = false; // the user has set it, so there are no extra tries
 
     bool has_transform() const { return !transform.function.empty(); }
     bool sends_batches() const { return body == relay::Body::batch; }

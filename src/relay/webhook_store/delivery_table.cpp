@@ -209,6 +209,7 @@ std::vector<Delivery> read_deliveries(const Config &config, DueQuery &select, co
 
 // $4 asks for untried keys. No index tells them from the others, so the search reads only the two ends of the due keys.
 // New events are at the recent end. A key that fails moves there too, which leaves an untried backlog at the other.
+// The promising keys in $6 go first. With $7, the search at the recent end takes its oldest keys.
 std::string due_deliveries(pg::Catalog catalog)
 {
     return std::string(R"sql(
@@ -217,7 +218,13 @@ std::string due_deliveries(pg::Catalog catalog)
         keys AS (SELECT DISTINCT key_hash FROM (
                      (SELECT key_hash FROM heads WHERE NOT $4 ORDER BY next_attempt_at LIMIT $3)
                      UNION ALL
-                     SELECT key_hash FROM (TABLE heads ORDER BY next_attempt_at DESC LIMIT $5) AS newest WHERE $4 AND attempts = 0
+                     (SELECT key_hash FROM unnest($6) WITH ORDINALITY AS promising (key, place),
+                             LATERAL (SELECT key_hash, attempts, next_attempt_at FROM outbox.webhook_delivery
+                                       WHERE webhook_id = $1 AND key_hash = key AND NOT dead ORDER BY id LIMIT 1) AS head
+                       WHERE $4 AND attempts = 0 AND next_attempt_at <= now() AND key_hash <> ALL ($2) ORDER BY place DESC)
+                     UNION ALL
+                     (SELECT key_hash FROM (TABLE heads ORDER BY next_attempt_at DESC LIMIT $5) AS newest WHERE $4 AND attempts = 0
+                       ORDER BY CASE WHEN $7 THEN next_attempt_at END, next_attempt_at DESC)
                      UNION ALL
                      SELECT key_hash FROM (TABLE heads ORDER BY next_attempt_at LIMIT $5) AS oldest WHERE $4 AND attempts = 0
                      LIMIT $3) AS found))sql")
@@ -293,8 +300,10 @@ void load_deliveries(Scheduler &scheduler)
     const std::vector in_memory(keys.begin(), keys.end());
     const bool wants_untried = endpoint.search.load == Try::first;
 
-    std::vector<Delivery> deliveries = read_deliveries(
-        endpoint.config, select, {id, in_memory, scheduler.load_size(endpoint), wants_untried, Search::depth});
+    std::vector<Delivery> deliveries =
+        read_deliveries(endpoint.config, select,
+                        {id, in_memory, scheduler.load_size(endpoint), wants_untried, Search::depth,
+                         endpoint.search.promising, endpoint.policy.probes_oldest()});
     if (endpoint.config.options.mirror && !deliveries.empty()) {
         screen_for_mirror(scheduler, endpoint, deliveries);
         if (deliveries.empty())

@@ -32,6 +32,16 @@ std::string printable(std::string bytes)
     return relay::in_database(std::move(bytes));
 }
 
+std::vector<std::int64_t> load_policy(WebhookId id)
+{
+    static pg::Query<std::int64_t> select("SELECT unnest(policy) FROM outbox.webhook_state WHERE webhook_id = $1");
+    std::vector<std::int64_t> numbers;
+    if (pg::has_catalog(pg::Catalog::v1_6))
+        for (const auto &[number] : select({id}))
+            numbers.push_back(number);
+    return numbers;
+}
+
 // to_jsonb() reads the columns of later versions where they exist.
 State load_state(WebhookId id)
 {
@@ -57,7 +67,8 @@ State load_state(WebhookId id)
                 outage_since,
                 filtered,
                 deferred,
-                deferred > 0 ? unused_page(id) : 0};
+                deferred > 0 ? unused_page(id) : 0,
+                backlog > 0 ? load_policy(id) : std::vector<Count>()};
     return {};
 }
 
@@ -140,9 +151,10 @@ std::string upsert_states(const std::string &new_columns, const std::string &new
         new_columns;
     return "INSERT INTO outbox.webhook_state AS s (dropped_at, " + columns +
            ") SELECT CASE WHEN dropped > 0 THEN now() END, " + columns + R"sql(
-          FROM unnest($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13)
+          FROM unnest($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15)
                AS c (webhook_id, last_id, backlog, dead, delivered, failed, dropped, failing_since, disabled_at, not_before,
-                     outage_since, filtered, deferred)
+                     outage_since, filtered, deferred, mostly_failing_since, policy_text),
+               LATERAL (SELECT policy_text::bigint[]) AS p (policy)
             ON CONFLICT (webhook_id) DO UPDATE
            SET last_id = excluded.last_id, backlog = excluded.backlog, dead = excluded.dead, delivered = excluded.delivered,
                failed = excluded.failed, dropped = excluded.dropped, failing_since = excluded.failing_since,
@@ -160,14 +172,21 @@ void write_states(const Changes &changes, const Scheduler::Endpoints &endpoints)
     static pg::Query<> upsert_1_3(upsert_states(
         ", outage_since, filtered, deferred",
         ", outage_since = excluded.outage_since, filtered = excluded.filtered, deferred = excluded.deferred"));
+    static pg::Query<> upsert_1_6(upsert_states(
+        ", outage_since, filtered, deferred, mostly_failing_since, policy",
+        ", outage_since = excluded.outage_since, filtered = excluded.filtered, deferred = excluded.deferred"
+        ", mostly_failing_since = excluded.mostly_failing_since, policy = excluded.policy"));
     pg::Batch rows;
     for (const WebhookId id : changes.touched) {
         const State &state = endpoints.at(id).state;
+        const FailurePolicy &policy = endpoints.at(id).policy;
         rows.add(id, state.last_id, state.backlog, state.dead, state.delivered, state.failed, state.dropped,
                  state.failing_since, state.disabled_at, state.not_before, state.outage_since, state.filtered,
-                 state.deferred);
+                 state.deferred, policy.mostly_fails() ? policy.arrears_since() : WallTime{},
+                 state.backlog > 0 ? pg::Argument(policy.save()).text : std::nullopt);
     }
-    rows.run(pg::has_catalog(pg::Catalog::v1_3)   ? upsert_1_3
+    rows.run(pg::has_catalog(pg::Catalog::v1_6)   ? upsert_1_6
+             : pg::has_catalog(pg::Catalog::v1_3) ? upsert_1_3
              : pg::has_catalog(pg::Catalog::v1_2) ? upsert_1_2
                                                   : upsert_1_1);
 }

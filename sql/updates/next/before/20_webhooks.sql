@@ -1,0 +1,7 @@
+
+-- The failure policy of each webhook.
+
+ALTER TABLE outbox.webhook_state ADD mostly_failing_since timestamptz, ADD policy bigint[];
+COMMENT ON COLUMN outbox.webhook_state.mostly_failing_since IS
+    'Since when more events have begun to wait than were delivered, while several keys fail. Successes do not reset it.';
+COMMENT ON COLUMN outbox.webhook_state.policy IS 'Internal. The failure policy, as the worker has saved it. Null without a backlog.';
