@@ -11,10 +11,11 @@ import os
 import re
 import time
 from contextlib import ExitStack, suppress
+from functools import partial
 
 import pytest
 
-from harness.breakable import KINDS, NAME, OTHER, BatchWebhook, Inbox, RabbitMQ
+from harness.breakable import KINDS, NAME, OTHER, BatchWebhook, Inbox, Kafka, RabbitMQ, Redis, Webhook
 from harness.clock import Clock
 from harness.lockstep import DISTURBANCES, Lockstep
 from harness.waiting import wait_until
@@ -171,6 +172,7 @@ def recover(world, it):
     """The first minute is skipped. The real seconds that remain are too few for these events at the pace of probes."""
     world.meet()
     it.set_outage(False)
+    it.repair()
     deadline = world.now() + RECOVERY
     advance(world, it, MINUTE, "key 0")
     require_arrival(it, it.good, "events of the outage", deadline - world.now())
@@ -195,6 +197,96 @@ def an_outage_beyond_ttl_and_retention(world, it):
     an_outage(world, it, key_count=200, at_last=outlast)
 
 
+# The partial failures
+
+def use_lanes(it, lanes):
+    if lanes > 1:
+        alter(it, lanes=lanes)
+        wait_until(lambda: it.value("SELECT count(*) = %s FROM outbox.stats() WHERE state = 'idle'", lanes), MINUTE, "it has its lanes")
+
+
+def advance_quietly(world, it, seconds, failing_key):
+    """Less than a real minute has passed since the last call. A hint may follow each message of the server log."""
+    lines = len(re.findall(rf" {it.database} (?:WARNING|LOG): +outbox_relay: (?:relay|inbox|webhook) .*(?:event|fail|recover)",
+                           it.pg.log_text()))
+    it.expect(2 * (lines - it.logged) <= 10, "it has logged over ten lines in a minute")
+    it.logged = lines
+    advance(world, it, seconds, failing_key)
+
+
+def nine_in_ten_fail(world, it, by, is_busy):
+    """For over an hour. A busy route has new keys, and a quiet one keeps writing the same nine."""
+    it.doomed_by = by
+    for step in range(24):
+        failures = it.failures()
+        it.emit(keys(f"doomed {step * is_busy}", 9 if step % 4 or not is_busy else 90))
+        good = it.emit(keys(f"good {step}", 1 if step % 4 or not is_busy else 10))
+        require_arrival(it, good, "good events")
+        within(0.5, lambda: it.failures() > failures)
+        if step in (2, 23):
+            expect_health(it, "once they are late" if step == 2 else "after an hour", ["failing"])
+        if step == 4:
+            world.disturb()
+        advance_quietly(world, it, LATE, "doomed 0 0")
+    if dead := it.dead():
+        raise AssertionError(f"{dead} events died")
+    time.sleep(2)       # a probe that the last jump has started must not fail after the next one
+    recover(world, it)
+
+
+def half_of_all_tries_fail(world, it, is_busy):
+    """For five minutes."""
+    for step in range(15):
+        for toss in range(5):
+            it.fail_at_random()
+            if is_busy or toss == 0:
+                it.emit(keys("key", 10) if is_busy else [f"key {step % 4}"])
+            time.sleep(0.2)
+        if step == 4:
+            world.disturb()
+        advance_quietly(world, it, 20, "key 0")
+    it.expect(it.failures(), "no try has failed")
+    recover(world, it)
+
+
+def one_tenant_fails(world, it, is_busy):
+    """For a day, and at night its keys arrive faster than probes. PartialFailureModelTest has all 86,400 of its events."""
+    def work(hours):
+        for hour in hours:
+            good = it.emit(key for n in range(10 if is_busy else 1) for key in [f"doomed {hour} {n}", *keys(f"good {hour} {n}", 8)])
+            require_arrival(it, [event for event in good if event[0].startswith("good")], "events of the others")
+            # Kafka and Redis can only deny a whole topic or stream. That pages, like all unroutable events of several keys.
+            if hour % 3 == 2 and not isinstance(it, (Kafka, Redis)):
+                expect_health(it, "while most events succeed", ["degraded"])
+            advance_quietly(world, it, HOUR, "doomed 0 0")
+
+    def write_at_night(key):
+        def has_arrived():
+            it.emit([f"doomed {time.time()}"])
+            return event in it.arrived()
+
+        event, *_ = it.emit([key, *keys(f"doomed after {key}", 3)])
+        it.expect(within(MINUTE, has_arrived, interval=0.25), f"at night, {key!r} has waited for over a minute")
+
+    it.doomed_by = "tenant"
+    work(range(12))
+    for hour in range(12, 18):
+        it.emit(keys(f"doomed {hour}", 3))
+        time.sleep(1)
+        advance_quietly(world, it, HOUR, "doomed 0 0")
+    world.disturb()
+    write_at_night("a new key")
+    world.meet()
+    require_arrival(it, it.emit(keys("good", 500)), "events of the morning")
+    work(range(18, 24))
+
+
+PACES = {"busy": True, "quiet": False}
+PARTIAL_FAILURES = {
+    **{f"nine in ten fail {how}, {pace}": partial(nine_in_ten_fail, by=by, is_busy=PACES[pace])
+       for how, by in [("by type", "type"), ("by tenant", "tenant"), ("at random", "nothing")] for pace in PACES},
+    **{f"half of all tries fail, {pace}": partial(half_of_all_tries_fail, is_busy=PACES[pace]) for pace in PACES},
+    **{f"one tenant fails, {pace}": partial(one_tenant_fails, is_busy=PACES[pace]) for pace in PACES}}
 SITUATIONS = [one_bad_event, a_run_of_bad_events, slow_failures, an_outage, an_outage_of_one_route,
               an_outage_beyond_ttl_and_retention]
 SETTINGS = {an_outage_beyond_ttl_and_retention: {"outbox_relay__retention": "1min"}}
@@ -217,6 +309,7 @@ def run(make_server):
 
         # Each jump of the clock would start autovacuum in every database.
         pg = make_server(installed=True, autovacuum="off", outbox_relay__webhook_allowed_networks="127.0.0.1/32",
+                         log_line_prefix="%m %e [%p] %b %d ",
                          **SETTINGS.get(situation, {}))
         clock = Clock(pg)
         pg.start().install().execute("SELECT outbox.drop_relay('default')")
@@ -235,17 +328,32 @@ def assert_no_faults(destinations):
         pytest.fail("\n".join(faults), pytrace=False)
 
 
-@pytest.mark.parametrize("situation, disturbance", [
-    pytest.param(situation, disturbance, marks=() if (situation, disturbance) in CORE else pytest.mark.long)
-    for disturbance in DISTURBANCES for situation in SITUATIONS])
-def test_every_kind_follows_the_failure_policy(run, broker, record_property, situation, disturbance):
-    excused = NOT_APPLICABLE.get(situation, {})
+def judge_row(run, broker, record_property, row, situation, disturbance, excused):
     destinations = run(situation, {label: kind for label, kind in KINDS.items() if label not in excused}, broker, disturbance)
-    row = f"{situation.__name__.replace('_', ' ')} ({disturbance})"
     for label in KINDS:
         remarks = [f"not applicable, because {excused[label]}"] if label in excused else destinations[label].faults
         record_property("cell", (row, label, "n/a" if label in excused else "FAILED" if remarks else "ok", remarks))
     assert_no_faults(destinations)
+
+
+@pytest.mark.parametrize("situation, disturbance", [
+    pytest.param(situation, disturbance, marks=() if (situation, disturbance) in CORE else pytest.mark.long)
+    for disturbance in DISTURBANCES for situation in SITUATIONS])
+def test_every_kind_follows_the_failure_policy(run, broker, record_property, situation, disturbance):
+    judge_row(run, broker, record_property, f"{situation.__name__.replace('_', ' ')} ({disturbance})", situation, disturbance,
+              NOT_APPLICABLE.get(situation, {}))
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("lanes", [1, 4])
+@pytest.mark.parametrize("name", PARTIAL_FAILURES)
+def test_every_kind_survives_a_partial_failure(run, broker, record_property, name, lanes):
+    def situation(world, it):
+        use_lanes(it, lanes)
+        PARTIAL_FAILURES[name](world, it)
+
+    excused = {label: "it has no lanes" for label, kind in KINDS.items() if lanes > 1 and issubclass(kind, (Inbox, Webhook))}
+    judge_row(run, broker, record_property, f"{name}, {lanes} lanes", situation, "restart" if lanes == 1 else "undisturbed", excused)
 
 
 @pytest.mark.long
@@ -304,8 +412,7 @@ def alter(it, **options):
 @pytest.mark.long
 def test_an_outage_kills_no_key_that_is_alone_in_its_lane(run, broker):
     def situation(world, it):
-        alter(it, lanes=8)
-        wait_until(lambda: it.value("SELECT count(*) = 8 FROM outbox.stats() WHERE state = 'idle'"), MINUTE, "it has 8 lanes")
+        use_lanes(it, 8)
         it.set_outage(True)
         for _ in range(25):
             it.emit(keys("k", 5))

@@ -2,10 +2,11 @@
 
 Each has a database of its own, so outbox.health() speaks of it alone. An event's key decides its fate: the first event of a key
 that starts with "bad" always fails, and that of a key that starts with "slow" fails after a second. The event's type is its
-route. During an outage, every event of the route MAIN fails.
+route. During an outage, every event of the route MAIN fails. The events of a key that starts with "doomed" fail until repair().
 """
 
 import json
+import random
 import threading
 import time
 import uuid
@@ -25,10 +26,11 @@ from harness.postgres import Postgres
 from harness.receiver import Receiver, Request
 
 MAIN, OTHER = "main", "other"
+DOOMED = "doomed"
 NAME = "patient"
 CAUSE = "out of ink"
 
-Payload = dict[str, Any]        # "key", its number "n" from 1, "route" and "fate"
+Payload = dict[str, Any]        # "key", its number "n" from 1, "route", "fate", "type" and "tenant"
 Event = tuple[str, int]         # key and number
 
 
@@ -40,6 +42,8 @@ class Breakable:
         self.database = f"{type(self).__name__.lower()}_{uuid.uuid4().hex[:6]}"
         self.good: list[Event] = []
         self.faults: list[str] = []
+        self.logged = 0                     # messages of the server log that a script has seen
+        self.doomed_by = "nothing"          # what sets doomed events apart: their "type" or their "tenant"
         self._numbers: Counter[str] = Counter()
         pg.execute(f"CREATE DATABASE {self.database}")
         self._session = resources.enter_context(closing(pg.connect(self.database)))
@@ -54,6 +58,14 @@ class Breakable:
     def set_outage(self, is_out: bool) -> None:
         raise NotImplementedError
 
+    def repair(self) -> None:
+        """Ends the failures of doomed events, and those of fail_at_random()."""
+        raise NotImplementedError
+
+    def fail_at_random(self) -> None:
+        """Makes half of all tries fail. A broker cannot toss a coin for each, so it needs a call for each toss."""
+        self.set_outage(random.random() < 0.5)
+
     def accepted(self) -> Iterable[Payload]:
         raise NotImplementedError
 
@@ -66,9 +78,11 @@ class Breakable:
         return self.failures()
 
     def send(self, payloads: list[Payload]) -> None:
-        self.execute("SELECT count(outbox.emit(p ->> 'route', p, 'thing', p ->> 'key', headers => jsonb_build_object("
-                     "    'good_route', CASE p ->> 'fate' WHEN 'good' THEN p ->> 'route' ELSE '' END)))"
-                     "  FROM jsonb_array_elements(%s) AS p", json.dumps(payloads))
+        self.execute("""
+            SELECT count(outbox.emit(p ->> 'type', p, 'thing', p ->> 'key', workspace_id => p ->> 'tenant', headers => jsonb_build_object(
+                       'good_route', CASE p ->> 'fate' WHEN 'good' THEN p ->> 'route' WHEN 'doomed' THEN 'doomed' ELSE '' END,
+                       'topic', CASE p ->> 'fate' WHEN 'doomed' THEN 'doomed' ELSE p ->> 'route' END)))
+              FROM jsonb_array_elements(%s) AS p""", json.dumps(payloads))
 
     # What they share
 
@@ -91,14 +105,17 @@ class Breakable:
         return "d"
 
     def emit(self, keys: Iterable[str], route: str = MAIN) -> list[Event]:
-        """Writes the next event of each key. Returns the good ones."""
+        """Writes the next event of each key. Returns those that arrive in the end."""
         payloads: list[Payload] = []
         for key in keys:
             self._numbers[key] += 1
             fate = next((fate for fate in ("bad", "slow") if key.startswith(fate) and self._numbers[key] == 1), "good")
-            payloads.append({"key": key, "n": self._numbers[key], "route": route, "fate": fate})
+            payload = {"key": key, "n": self._numbers[key], "route": route, "fate": fate, "type": route, "tenant": "acme"}
+            if key.startswith(DOOMED):
+                payload |= {"fate": DOOMED, self.doomed_by: f"{route}_{DOOMED}"}
+            payloads.append(payload)
         self.send(payloads)
-        good = [(each["key"], each["n"]) for each in payloads if each["fate"] == "good"]
+        good = [(each["key"], each["n"]) for each in payloads if each["fate"] in ("good", DOOMED)]
         self.good += good
         return good
 
@@ -127,13 +144,20 @@ class RabbitMQ(Breakable):
         self.channel.exchange_declare(self.exchange, "headers", durable=True)
         self.channel.queue_declare(self.queue, durable=True)
         self.channel.queue_declare(self.full, durable=True, arguments={"x-max-length": 0, "x-overflow": "reject-publish"})
-        for queue, route in (self.queue, MAIN), (self.queue, OTHER), (self.full, ""):
+        for queue, route in (self.queue, MAIN), (self.queue, OTHER), (self.full, ""), (self.full, DOOMED):
             self.channel.queue_bind(queue, self.exchange, "", {"good_route": route})
         self.create_relay(exchange=self.exchange, exchange_type="headers")
 
+    def _refuse(self, route: str, refuses: bool) -> None:
+        self.channel.queue_bind(self.full if refuses else self.queue, self.exchange, "", {"good_route": route})
+        self.channel.queue_unbind(self.queue if refuses else self.full, self.exchange, "", {"good_route": route})
+
     def set_outage(self, is_out: bool) -> None:
-        self.channel.queue_bind(self.full if is_out else self.queue, self.exchange, "", {"good_route": MAIN})
-        self.channel.queue_unbind(self.queue if is_out else self.full, self.exchange, "", {"good_route": MAIN})
+        self._refuse(MAIN, is_out)
+
+    def repair(self) -> None:
+        self._refuse(MAIN, False)
+        self._refuse(DOOMED, False)
 
     def accepted(self) -> Iterable[Payload]:
         while body := self.channel.basic_get(self.queue, auto_ack=True)[2]:
@@ -142,29 +166,33 @@ class RabbitMQ(Breakable):
 
 
 class Kafka(Breakable):
+    """Only a whole topic can be denied, so doomed events have their own."""
     outage_cause, event_cause = "authorization failed", "too large"
     MESSAGE_TOO_LARGE, TOPIC_AUTHORIZATION_FAILED = 10, 29
 
     def create(self) -> None:
         kafka = self.resources.enter_context(closing(destinations.MockKafka()))
-        self._is_out = False
+        self._denied = {DOOMED}
         self._taken: list[Payload] = []
         kafka.gateway.produce_error = self._error_for
         self._reader = self.resources.enter_context(closing(KafkaConsumer(
             bootstrap_servers=f"{kafka.host}:{kafka.mock.port}", api_version=(0, 11), fetch_max_wait_ms=10,
             auto_offset_reset="earliest")))
-        for topic in MAIN, OTHER:
+        for topic in MAIN, OTHER, DOOMED:
             kafka.mock.call("topic_create", topic, 1, 1)
-        self._reader.assign([TopicPartition(topic, 0) for topic in (MAIN, OTHER)])
-        self.create_relay(server=self.create_server(protocol="kafka", **kafka.server_options()))
+        self._reader.assign([TopicPartition(topic, 0) for topic in (MAIN, OTHER, DOOMED)])
+        self.create_relay(server=self.create_server(protocol="kafka", **kafka.server_options()), routing_key="{headers.topic}")
 
     def _error_for(self, request: bytes) -> int:
-        if self._is_out and MAIN.encode() in request:
+        if any(len(topic).to_bytes(2) + topic.encode() + bytes(3) in request for topic in self._denied):
             return self.TOPIC_AUTHORIZATION_FAILED
         return self.MESSAGE_TOO_LARGE if b'"bad"' in request else 0
 
     def set_outage(self, is_out: bool) -> None:
-        self._is_out = is_out
+        self._denied = self._denied | {MAIN} if is_out else self._denied - {MAIN}
+
+    def repair(self) -> None:
+        self._denied = set()
 
     def accepted(self) -> Iterable[Payload]:
         while batches := self._reader.poll(30):
@@ -173,7 +201,7 @@ class Kafka(Breakable):
 
 
 class Redis(Breakable):
-    """Redis refuses no entry for its content, so a bad event is one whose stream has no name."""
+    """Redis refuses no entry for its content, so a bad event is one whose stream has no name, and doomed ones have their own."""
     outage_cause, event_cause = "NOPERM", "empty"
 
     def create(self) -> None:
@@ -181,17 +209,25 @@ class Redis(Breakable):
         self._redis.client.config_set("appendonly", "no")
         server = self.create_server(protocol="redis", **self._redis.server_options())
         self.create_relay(server=server, routing_key="{headers.good_route}")
+        self.set_outage(False)
+
+    def _allow(self, *patterns: str) -> None:
+        self._redis.client.execute_command("ACL SETUSER", self._redis.user, "resetkeys", *[f"~{each}" for each in patterns])
 
     def set_outage(self, is_out: bool) -> None:
-        self._redis.client.execute_command("ACL SETUSER", self._redis.user, "resetkeys", f"~{OTHER}" if is_out else "~*")
+        self._allow(OTHER if is_out else "[^d]*")
+
+    def repair(self) -> None:
+        self._allow("*")
 
     def accepted(self) -> Iterable[Payload]:
-        return [json.loads(record.body)["payload"] for route in (MAIN, OTHER) for record in self._redis.read(route)]
+        return [json.loads(record.body)["payload"] for route in (MAIN, OTHER, DOOMED) for record in self._redis.read(route)]
 
 
 class OverHttp(Breakable):
     def listen(self) -> str:
-        self._is_out = False
+        self._is_out = self._is_flaky = False
+        self._passing = {"good"}
         self._failed_at: list[float] = []
         self.batches: list[list[Payload]] = []      # what it has accepted of each request
         receiver = self.resources.enter_context(closing(Receiver()))
@@ -202,7 +238,8 @@ class OverHttp(Breakable):
         raise NotImplementedError
 
     def refused_of(self, payloads: list[Payload]) -> list[Payload]:
-        refused = [each for each in payloads if each["fate"] != "good" or self._is_out and each["route"] == MAIN]
+        is_out = self._is_out or self._is_flaky and random.random() < 0.5
+        refused = [each for each in payloads if each["fate"] not in self._passing or is_out and each["route"] == MAIN]
         if refused:
             self._failed_at.append(time.monotonic())
             time.sleep(any(each["fate"] == "slow" for each in refused))
@@ -210,6 +247,13 @@ class OverHttp(Breakable):
 
     def set_outage(self, is_out: bool) -> None:
         self._is_out = is_out
+
+    def repair(self) -> None:
+        self._is_flaky = False
+        self._passing.add(DOOMED)
+
+    def fail_at_random(self) -> None:
+        self._is_flaky = True
 
     def accepted(self) -> Iterable[Payload]:
         return [each for batch in self.batches for each in batch]
@@ -250,7 +294,7 @@ class Webhook(OverHttp):
         self.outage_cause = self.event_cause = f"status {self.status}"
         url = self.listen()
         for name, route in (NAME, MAIN), ("neighbor", OTHER):
-            self.execute("SELECT outbox.create_webhook(%s, %s, %s)", name, url, json.dumps(self.options | {"event_types": route}))
+            self.execute("SELECT outbox.create_webhook(%s, %s, %s)", name, url, json.dumps(self.options | {"event_types": f"{route}*"}))
 
     def answer(self, request: Request) -> object:
         payloads = [each["payload"] for each in (request.json if isinstance(request.json, list) else [request.json])]
@@ -264,24 +308,37 @@ class BatchWebhook(Webhook):
     options: dict[str, object] = {"body": "batch"}
 
 
-class WithFunction(Breakable):
+class WithSwitch(Breakable):
+    """A function decides by the table `switch` which events fail."""
+    SWITCH = """
+        CREATE TABLE switch AS SELECT 0.0 AS failing_share, ARRAY['good'] AS passing;
+        CREATE FUNCTION fails(event jsonb) RETURNS boolean LANGUAGE sql
+            RETURN (SELECT event -> 'payload' ->> 'fate' <> ALL (passing) OR random() < failing_share FROM switch);"""
+
+    def set_outage(self, is_out: bool) -> None:
+        self.execute("UPDATE switch SET failing_share = %s", int(is_out))
+
+    def repair(self) -> None:
+        self.execute("UPDATE switch SET failing_share = 0, passing = %s", ["good", DOOMED])
+
+    def fail_at_random(self) -> None:
+        self.execute("UPDATE switch SET failing_share = 0.5 WHERE failing_share = 0")
+
+
+class WithFunction(WithSwitch):
     outage_cause = event_cause = "SQLSTATE P0001"       # monitoring hides the message, which could quote a row
     # A sequence counts the failures, because it is not rolled back.
-    SCHEMA = f"""
-        CREATE TABLE outage AS SELECT false AS is_out;
+    SCHEMA = WithSwitch.SWITCH + f"""
         CREATE TABLE handled (place bigserial, payload jsonb);
         CREATE SEQUENCE failures;
         CREATE FUNCTION handle(event jsonb) RETURNS void LANGUAGE plpgsql AS $$
         BEGIN
-            IF event -> 'payload' ->> 'fate' <> 'good' OR (TABLE outage) THEN
+            IF fails(event) THEN
                 PERFORM nextval('failures'), pg_sleep((event -> 'payload' ->> 'fate' = 'slow')::int);
                 RAISE '{CAUSE}';
             END IF;
             INSERT INTO handled (payload) VALUES (event -> 'payload');
         END $$"""
-
-    def set_outage(self, is_out: bool) -> None:
-        self.execute("UPDATE outage SET is_out = %s", is_out)
 
     def accepted(self) -> Iterable[Payload]:
         payloads = [payload for payload, in self.execute("SELECT payload FROM handled ORDER BY place")]
@@ -344,18 +401,17 @@ class Inbox(WithFunction):
     def send(self, payloads: list[Payload]) -> None:
         for each in payloads:
             self._channel.basic_publish("", self._queue, json.dumps(each), pika.BasicProperties(
-                message_id=str(uuid.uuid4()), expiration=self.expiration,
-                headers={"entity-type": "thing", "entity-id": each["key"]}))
+                message_id=str(uuid.uuid4()), expiration=self.expiration, type=each["type"],
+                headers={"entity-type": "thing", "entity-id": each["key"], "workspace-id": each["tenant"]}))
 
 
-class Transform(RabbitMQ):
+class Transform(WithSwitch, RabbitMQ):
     """The broker is healthy. A slow call ends at the default transform_timeout."""
     outage_cause, event_cause = "SQLSTATE P0001", "transform failed"
-    SCHEMA = f"""
-        CREATE TABLE outage AS SELECT false AS is_out;
+    SCHEMA = WithSwitch.SWITCH + f"""
         CREATE FUNCTION shape(event jsonb, destination text) RETURNS jsonb LANGUAGE plpgsql AS $$
         BEGIN
-            IF event -> 'payload' ->> 'fate' <> 'good' OR (TABLE outage) THEN
+            IF fails(event) THEN
                 RAISE LOG 'shape() refuses';
                 PERFORM pg_sleep((event -> 'payload' ->> 'fate' = 'slow')::int);
                 RAISE '{CAUSE}';
@@ -366,9 +422,7 @@ class Transform(RabbitMQ):
     def create_relay(self, **options: object) -> None:
         self.execute(self.SCHEMA)
         super().create_relay(transform="public.shape", **options)
-
-    def set_outage(self, is_out: bool) -> None:
-        self.execute("UPDATE outage SET is_out = %s", is_out)
+        RabbitMQ.repair(self)
 
     def failures(self) -> int:
         """A transform cannot write, not even to a sequence."""
