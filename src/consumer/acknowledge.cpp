@@ -2,6 +2,7 @@
 
 #include "consumer/receipts.hpp"
 #include "pg/before_commit.hpp"
+#include "stats/lane_stats.hpp"
 
 #include <set>
 
@@ -50,7 +51,7 @@ void warn_of_left_out(const Batch &batch, const Outcome &outcome)
         if ((outcome.fates[place] == Fate::left_out || outcome.fates[place] == Fate::hidden) &&
             batch.deliveries[place].row.attempts == 0)
             ++events;
-    if (events > 0)
+    if (events > 0 && stats::admits_event_warning(batch.relay.relay_id, batch.lane, "left out"))
         pg::call([&] {
             ereport(WARNING,
                     errmsg_plural("parking %d event of relay \"%s\" that the client keeps leaving out",

@@ -72,7 +72,7 @@ Settlement end_batch(const Batch &batch, const Outcome &outcome)
             const std::string problem = "event " + std::string(delivery->event->event_id) +
                                         (row.dead ? " is dead, as its attempts are used up: " : ": ") +
                                         relay::in_database(row.error);
-            if (row.dead)
+            if (row.dead && stats::admits_event_warning(batch.relay.relay_id, batch.lane, "dead"))
                 log_dead(batch, problem);
             settlement.problem = fit_to_last_error(problem);
         }

@@ -208,20 +208,24 @@ Time mostly_failing_since(const LaneStats &shown)
     return most_lanes_fail(shown.relay_id, shown.lane, deepest) ? deepest.arrears_since() : Time{};
 }
 
-bool admits_event_warning(int relay_id, int own_slot, std::size_t topic)
+bool admits_event_warning(int relay_id, int lane, std::string_view topic)
 {
+    const std::size_t hash = std::hash<std::string_view>()(topic);
     const auto now = std::chrono::steady_clock::now();
     const auto is_old = [&](const LoggedWarning &each) {
         return each.topic == 0 || now - each.at >= std::chrono::minutes(1);
     };
-    const auto is_repeated = [&](const LoggedWarning &each) { return each.topic == topic && !is_old(each); };
-    const int first_lane = find_entry(MyDatabaseId, relay_id, 0);
+    const auto is_repeated = [&](const LoggedWarning &each) { return each.topic == hash && !is_old(each); };
+    const int first = find_entry(MyDatabaseId, relay_id, 0);
+    const int slot = first >= 0 ? first : find_entry(MyDatabaseId, relay_id, lane);
+    if (slot < 0)
+        return true;
     bool is_admitted = false;
-    change_entry(first_lane < 0 ? own_slot : first_lane, [&](LaneStats &entry) {
+    change_entry(slot, [&](LaneStats &entry) {
         const auto place = std::ranges::find_if(entry.logged, is_old);
         is_admitted = place != entry.logged.end() && std::ranges::none_of(entry.logged, is_repeated);
         if (is_admitted)
-            *place = {topic, now};
+            *place = {hash, now};
     });
     return is_admitted;
 }

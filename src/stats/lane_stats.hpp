@@ -52,7 +52,7 @@ struct SenderFailures {
 
 // With their hints, they take at most eight lines a minute.
 struct LoggedWarning {
-    std::size_t topic;
+    std::size_t topic; // a hash
     std::chrono::steady_clock::time_point at;
 };
 using LoggedWarnings = std::array<LoggedWarning, 4>;
@@ -118,8 +118,8 @@ bool other_lanes_fail(int relay_id, int lane, int lanes, const FailurePolicy &ow
 // Since when a route of this lane mostly fails, by itself or together with the other lanes. Time{} if none does.
 FailurePolicy::Time mostly_failing_since(const LaneStats &shown);
 // Whether a warning about failed events may go to the server log now. All lanes of a relay share this limit, because a
-// partial failure hits each of them. `topic` is a hash of what the warning is about.
-bool admits_event_warning(int relay_id, int own_slot, std::size_t topic);
+// partial failure hits each of them. It admits each topic once a minute.
+bool admits_event_warning(int relay_id, int lane, std::string_view topic);
 // Makes the entry that of the lane: with the counts that it has had, if the server knows them from before a restart.
 void take_entry(int slot, Oid database, int relay_id, int lane);
 // Nobody will work here again: the entry is nobody's.

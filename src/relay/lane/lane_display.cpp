@@ -82,8 +82,8 @@ void LaneDisplay::error(const std::string &utf8_message, const std::string &hint
     const std::string message = for_display(utf8_message);
     copy_text(stats_.last_error, message);
     stats_.last_error_at = GetCurrentTimestamp();
-    if (!worker::notes::add("last logged error", repeat_error_after,
-                            std::hash<std::string>()(topic.empty() ? message : topic)))
+    if (topic.empty() ? !worker::notes::add("logged error: " + message, repeat_error_after)
+                      : !stats::admits_event_warning(stats_.relay_id, stats_.lane, topic))
         return;
     pg::call([&] {
         ereport(WARNING, errmsg("outbox_relay: %s: %s", name_.c_str(), message.c_str()),
