@@ -32,12 +32,16 @@ std::uintmax_t current_size()
 
 } // namespace
 
+bool has_disk_room()
+{
+    std::error_code failed;
+    return std::filesystem::space(reserve_path().parent_path(), failed).available >= 2 * reserve_size && !failed;
+}
+
 // Without a reserve, everything but the recovery from a full disk still works, so failures are ignored.
 void refill_disk_reserve()
 {
-    std::error_code failed;
-    if (current_size() >= reserve_size ||
-        std::filesystem::space(reserve_path().parent_path(), failed).available < 2 * reserve_size || failed)
+    if (current_size() >= reserve_size || !has_disk_room())
         return;
     const int file = open(reserve_path().c_str(), O_WRONLY | O_CREAT | O_CLOEXEC, S_IRUSR | S_IWUSR);
     if (file < 0)

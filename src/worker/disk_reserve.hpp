@@ -10,6 +10,7 @@ namespace outbox::worker {
 // Each use leaves enough of the reserve for the next ones.
 enum class DiskNeed { delivery, last_record, truncation };
 
+bool has_disk_room();
 // Restores the reserve if the disk has room.
 void refill_disk_reserve();
 // False: nothing is left for this use.

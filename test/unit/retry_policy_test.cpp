@@ -137,16 +137,17 @@ TEST(RetryPolicy, AShortOutageAfterOneEventHasFailedForLongDisablesNothing)
 
 TEST(RetryPolicy, ALoneEventProbesAnUnavailableReceiverForTheSumOfItsSchedule)
 {
-    for (const int status : {0, 502, 503, 504}) {
+    for (const HttpResponse &response :
+         {HttpResponse{}, {.duration = 15s, .sent_nothing = true}, {.status = 502}, {.status = 503}, {.status = 504}}) {
         Simulation simulation({5, 300, 1800});
         simulation.add();
         const auto fail = [&] {
-            const WallTime due = simulation.answer(simulation.next(), {.status = status}).delivery.next_attempt;
+            const WallTime due = simulation.answer(simulation.next(), response).delivery.next_attempt;
             return due - simulation.now;
         };
         const WallTime began = simulation.now;
         while (simulation.now - began < 2000s)
-            ASSERT_LE(fail(), 33s) << status;
+            ASSERT_LE(fail(), 33s) << response.status;
         simulation.now = began + 2200s;
         EXPECT_GE(fail(), 300s);
         EXPECT_GE(fail(), 1800s);

@@ -11,10 +11,12 @@ inline Jsonb *with_depth_header(Jsonb *headers)
 {
     if (likely(log::current_depth == 0))
         return headers;
-    if (log::current_depth > log::max_depth)
+    if (log::current_depth > log::max_depth) {
+        log::is_event_at_fault = true;
         ereport(ERROR, errcode(ERRCODE_STATEMENT_TOO_COMPLEX),
                 errmsg("events caused by handlers are nested more than %d levels deep", log::max_depth),
                 errhint("Exclude the handler's own events with \"event_types\" or \"initiator_types\"."));
+    }
     return with_own_header(headers, log::depth_header, psprintf("%d", log::current_depth));
 }
 

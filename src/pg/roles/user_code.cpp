@@ -17,10 +17,13 @@ namespace {
 
 constexpr int cancel_interval = 100; // milliseconds
 
+volatile sig_atomic_t has_timed_out = 0;
+
 // STATEMENT_TIMEOUT cannot repeat: rearming it clears the indicator that a worker's SIGINT handler checks.
 TimeoutId cancel_timer()
 {
     static const TimeoutId id = RegisterTimeout(USER_TIMEOUT, [] {
+        has_timed_out = 1;
         InterruptPending = 1;
         QueryCancelPending = 1;
     });
@@ -70,8 +73,14 @@ void leave_user_code(const Caller &caller)
 
 void cancel_user_code_after(int milliseconds)
 {
+    has_timed_out = 0;
     enable_timeout_every(cancel_timer(), TimestampTzPlusMilliseconds(GetCurrentTimestamp(), milliseconds),
                          cancel_interval);
+}
+
+bool has_user_code_timed_out()
+{
+    return has_timed_out != 0;
 }
 
 void end_user_code_timeout()

@@ -36,5 +36,7 @@ void leave_user_code(const Caller &caller);
 void cancel_user_code_after(int milliseconds);
 // Also withdraws a cancellation that is pending.
 void end_user_code_timeout();
+// Whether the last timeout has fired. An operator, a foreign server or the code itself can raise the same error.
+bool has_user_code_timed_out();
 
 } // namespace outbox::pg

@@ -4,6 +4,17 @@ namespace outbox::relay {
 
 using Transform = Claim::Transform;
 
+namespace {
+
+transport::Outcome outcome_of(Seq seq, const TransformFailure &failure)
+{
+    using Kind = transport::Outcome::Kind;
+    return {failure.kind == TransformFailure::Kind::unfit ? Kind::unfit : Kind::failed, seq, failure.error,
+            failure.hint.c_str()};
+}
+
+} // namespace
+
 std::vector<TransformCall> TransformStage::next_calls(bool ahead, WallTime now)
 {
     settle_decided(now);
@@ -80,9 +91,7 @@ void TransformStage::settle_decided(WallTime now)
         if (is_pending)
             ledger_.hold_back(seq, now);
         else if (const auto failure = failures_.extract(seq))
-            ledger_.apply(
-                {transport::Outcome::Kind::failed, seq, failure.mapped().error, failure.mapped().hint.c_str()},
-                {&seq, 1}, now);
+            ledger_.apply(outcome_of(seq, failure.mapped()), {&seq, 1}, now);
         else
             ledger_.filter_out(seq, now);
         next = ready.upper_bound(seq);

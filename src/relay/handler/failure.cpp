@@ -1,7 +1,9 @@
 #include "relay/handler/failure.hpp"
 
 #include "base/handler_error.hpp"
+#include "log/causation.hpp"
 #include "log/utf8.hpp"
+#include "pg/roles/user_code.hpp"
 #include "worker/worker.hpp"
 
 extern "C" {
@@ -14,11 +16,22 @@ namespace outbox::relay {
 HandlerFailure failure_of(const std::string &noun, const pg::Error &error)
 {
     constexpr std::size_t max_error_size = 2000;
-    const bool timeout = error.sqlstate() == ERRCODE_QUERY_CANCELED;
-    const std::string cause = timeout ? "canceled after " + noun + "_timeout" : error.what();
-    HandlerFailure failure{.hint = timeout ? "Make the function faster, or raise the option \"" + noun + "_timeout\"."
-                                           : error.hint(),
-                           .permanent = error.sqlstate() == ERRCODE_STATEMENT_TOO_COMPLEX};
+    // The category rules out a cancellation or lack of memory, and most errors that follow a caught one.
+    const int category = ERRCODE_TO_CATEGORY(error.sqlstate());
+    HandlerFailure failure{.hint = error.hint(),
+                           .permanent =
+                               std::exchange(log::is_event_at_fault, false) &&
+                               (category == ERRCODE_DATA_EXCEPTION || category == ERRCODE_PROGRAM_LIMIT_EXCEEDED),
+                           .timed_out = error.sqlstate() == ERRCODE_QUERY_CANCELED && pg::has_user_code_timed_out()};
+    std::string cause = error.what();
+    if (failure.timed_out) {
+        cause = "canceled after " + noun + "_timeout";
+        failure.hint = "Make the function faster, or raise the option \"" + noun + "_timeout\".";
+    } else if (failure.permanent && category == ERRCODE_DATA_EXCEPTION) {
+        cause = "the event cannot be converted to jsonb: " + cause;
+        failure.hint = "A json column can hold values that jsonb cannot, such as \\u0000. Correct the row, or make the "
+                       "column jsonb.";
+    }
     in_transaction("recording a failure", [&] {
         const std::string_view message = pg::call([&] { return log::to_utf8(cause); });
         failure.error = handler_error_text(noun, message.substr(0, max_error_size), unpack_sql_state(error.sqlstate()));

@@ -11,6 +11,7 @@ struct HandlerFailure {
     std::string error; // UTF-8
     std::string hint;
     bool permanent; // a retry cannot succeed
+    bool timed_out = false;
 };
 
 // `noun` is "handler" or "transform".

@@ -49,7 +49,8 @@ std::optional<HandlerFailure> HandlerRunner::transaction(const std::function<voi
         failed = error;
     }
     release_advisory_locks_after_error();
-    if (worker::is_disk_full(*failed)) // not the event's fault, so it must not use up its attempts
+    // Our full disk is not the event's fault, so it must not use up its attempts. A foreign server's is like any error.
+    if (worker::is_disk_full(*failed) && !worker::has_disk_room())
         throw pg::Error(*failed);
     limit_ = std::max<std::size_t>(*retry_with_, 1);
     if (*retry_with_ > 0 || stop_requested())

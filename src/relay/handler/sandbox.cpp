@@ -146,8 +146,11 @@ void leave_sandbox(const pg::Caller &worker)
 
 Datum jsonb_datum(std::string_view json)
 {
+    log::is_event_at_fault = true;
     const char *text = pg_any_to_server(pnstrdup(json.data(), json.size()), static_cast<int>(json.size()), PG_UTF8);
-    return parse_jsonb(text);
+    const Datum result = parse_jsonb(text);
+    log::is_event_at_fault = false;
+    return result;
 }
 
 void call_with_json(FmgrInfo *function, std::string_view json)

@@ -112,10 +112,9 @@ void Run::call_one_function()
     kind_of_error = TransformFailure::Kind::error;
     do {
         MemoryContextSwitchTo(per_call);
-        const auto deadline = Clock::now() + std::chrono::milliseconds(options.timeout);
         const std::span<std::string_view> views = pg::call([&] { return execute(plan, next()); });
         std::vector<std::string> bodies(views.begin(), views.end());
-        if (Clock::now() >= deadline) // the function has caught the cancellation
+        if (pg::has_user_code_timed_out()) // the function has caught the cancellation
             throw pg::Error("the call took too long", ERRCODE_QUERY_CANCELED);
         pg::call([&] {
             MemoryContextSwitchTo(per_call); // SPI has switched to its own
@@ -159,9 +158,9 @@ TransformResults run_transforms(std::span<const TransformCall> calls, TransformU
         return std::move(run.results);
     restart_if_plans_are_stale(*failed, std::chrono::minutes(10)); // a restart interrupts all webhooks
     HandlerFailure failure = failure_of("transform", *failed);
-    run.results.failure = {failed->sqlstate() == ERRCODE_QUERY_CANCELED ? TransformFailure::Kind::timeout
-                                                                        : *run.kind_of_error,
-                           std::move(failure.error), std::move(failure.hint)};
+    using Kind = TransformFailure::Kind;
+    const Kind kind = failure.timed_out ? Kind::timeout : failure.permanent ? Kind::unfit : *run.kind_of_error;
+    run.results.failure = {kind, std::move(failure.error), std::move(failure.hint)};
     return std::move(run.results);
 }
 

@@ -19,7 +19,8 @@ struct TransformCall {
 };
 
 struct TransformFailure {
-    enum class Kind { error, timeout, unusable }; // unusable: the function, its role or a privilege is missing
+    // unusable: the function, its role or a privilege is missing. unfit: no transform can take this event.
+    enum class Kind { error, timeout, unusable, unfit };
     Kind kind;
     std::string error; // UTF-8; base/handler_error.hpp
     std::string hint;

@@ -49,11 +49,17 @@ bool is_permanent(const HttpResponse &response)
            response.ends_sender;
 }
 
-// A timeout is an ordinary failure, because one event can cause it.
+bool cannot_be_its_fault(const HttpResponse &response)
+{
+    return response.status == too_many_requests || response.sent_nothing;
+}
+
+// The timeout of a request that was sent is an ordinary failure, because one event can cause it.
 bool is_unavailable(const Endpoint &endpoint, const HttpResponse &response)
 {
     if (response.status == no_response)
-        return response.duration < std::chrono::milliseconds(endpoint.config.options.timeout) * 9 / 10;
+        return response.sent_nothing ||
+               response.duration < std::chrono::milliseconds(endpoint.config.options.timeout) * 9 / 10;
     return response.status >= bad_gateway && response.status <= gateway_timeout;
 }
 
@@ -85,11 +91,12 @@ void count_failure(Endpoint &endpoint)
 
 // Only what the search has found is a first try to the policy, so that the two ends of the backlog take turns. A
 // failure that begins `now` is a retry which cannot be the event's fault.
-WallTime reported_first_failure(const Endpoint &endpoint, const Delivery &delivery, int status, WallTime now)
+WallTime reported_first_failure(const Endpoint &endpoint, const Delivery &delivery, const HttpResponse &response,
+                                WallTime now)
 {
     if (endpoint.search.load == Try::first && delivery.attempts == 0)
         return {};
-    if (status == too_many_requests)
+    if (cannot_be_its_fault(response))
         return now;
     if (delivery.first_failed_at != WallTime{})
         return delivery.first_failed_at;
@@ -108,13 +115,13 @@ bool has_extra_try(const Endpoint &endpoint, const Delivery &delivery, WallTime 
         {.first_failed_at = delivery.first_failed_at, .keeps_schedule = keeps_schedule(endpoint)}, now);
 }
 
-Fault report_failure(Endpoint &endpoint, const Delivery &delivery, int status, WallTime now)
+Fault report_failure(Endpoint &endpoint, const Delivery &delivery, const HttpResponse &response, WallTime now)
 {
     State &state = endpoint.state;
     count_failure(endpoint);
     const Fault fault =
         endpoint.policy.failed({.key = static_cast<std::uint64_t>(delivery.key),
-                                .first_failed_at = reported_first_failure(endpoint, delivery, status, now),
+                                .first_failed_at = reported_first_failure(endpoint, delivery, response, now),
                                 .keeps_schedule = keeps_schedule(endpoint)},
                                now);
     state.failing_since = endpoint.policy.failing_since();
@@ -216,7 +223,7 @@ Retry next_retry(const Endpoint &endpoint, const Delivery &delivery, const HttpR
 bool is_dead(const Endpoint &endpoint, const Delivery &delivery, const HttpResponse &response, Fault fault,
              WallTime now)
 {
-    if (response.status == too_many_requests || !has_outlasted_schedule(endpoint, delivery.first_failed_at, now))
+    if (cannot_be_its_fault(response) || !has_outlasted_schedule(endpoint, delivery.first_failed_at, now))
         return false;
     if (!is_permanent(response) && has_extra_try(endpoint, delivery, now))
         return false;
@@ -229,6 +236,15 @@ void forget_failures(Endpoint &endpoint)
     endpoint.state.failing_since = endpoint.state.outage_since = endpoint.tokens.failing_since = {};
     endpoint.policy.forget_failures();
     endpoint.failures = 0;
+}
+
+// The delivery can never be sent. The endpoint has no part in that, so this returns false: it is not disabled.
+bool give_up(Endpoint &endpoint, Delivery &delivery)
+{
+    delivery.dead = true;
+    if (endpoint.state.backlog == 1)
+        forget_failures(endpoint);
+    return false;
 }
 
 } // namespace
@@ -300,14 +316,10 @@ void restore_policy(Endpoint &endpoint, const State &state, WallTime now)
 bool apply_failure(Endpoint &endpoint, Delivery &delivery, const HttpResponse &response, WallTime now)
 {
     State &state = endpoint.state;
-    if (delivery.route && !delivery.route->problem.empty()) { // the endpoint has no part in this
-        delivery.dead = true;
-        if (state.backlog == 1)
-            forget_failures(endpoint);
-        return false;
-    }
+    if (delivery.route && !delivery.route->problem.empty())
+        return give_up(endpoint, delivery);
     const bool is_overloaded = note_overload(endpoint.overload, delivery, response, now);
-    const Fault fault = report_failure(endpoint, delivery, response.status, now);
+    const Fault fault = report_failure(endpoint, delivery, response, now);
     // Catalogs before 1.2 store only the attempts, which have taken at least this long.
     if (delivery.first_failed_at == WallTime{})
         delivery.first_failed_at = now - scheduled_time(endpoint, delivery.attempts);
@@ -351,7 +363,7 @@ void apply_batch_failure(Endpoint &endpoint, std::span<const Position> deliverie
     if (!stays_whole)
         for (const Position &delivery : deliveries)
             delivery->batch_limit = limit;
-    report_failure(endpoint, *deliveries.front(), response.status, now);
+    report_failure(endpoint, *deliveries.front(), response, now);
     endpoint.probe_size = limit; // the deliveries leave memory during a pause, and forget their limit
     const seconds pause = std::max(backoff(endpoint, response, now), stays_whole ? shortest_backoff : 0s);
     if (pause > 0s)
@@ -371,8 +383,11 @@ bool apply_token_failure(Endpoint &endpoint, const HttpResponse &response, WallT
     return has_outlasted_schedule(endpoint, endpoint.tokens.failing_since, now) && disable(endpoint, now);
 }
 
-bool apply_transform_failure(Endpoint &endpoint, Delivery &delivery, bool timed_out, WallTime now)
+bool apply_transform_failure(Endpoint &endpoint, Delivery &delivery, relay::TransformFailure::Kind kind, WallTime now)
 {
+    if (kind == relay::TransformFailure::Kind::unfit)
+        return give_up(endpoint, delivery);
+    const bool timed_out = kind == relay::TransformFailure::Kind::timeout;
     const bool only_transform_fails = endpoint.failures == 0 || endpoint.only_transform_fails;
     const bool disabled = apply_failure(endpoint, delivery, {.status = internal_server_error}, now);
     endpoint.only_transform_fails = only_transform_fails;

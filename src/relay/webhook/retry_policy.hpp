@@ -2,7 +2,8 @@
 // Plain C++.
 //
 // Four rules hold whatever the receiver answers:
-//   - A delivery is retried for at least the sum of its schedule, unless it has no valid path.
+//   - A delivery is retried for at least the sum of its schedule, unless it has no valid path or no transform can take
+//   it.
 //   - It dies only if the failure is its own: its status is permanent, or the endpoint has accepted another request.
 //     With the default schedule, that is not enough while the endpoint mostly fails.
 //   - In an outage it does not move down its schedule.
@@ -42,7 +43,7 @@ void apply_batch_failure(Endpoint &endpoint, std::span<const Position> deliverie
                          const transport::HttpResponse &response, WallTime now);
 
 // Like apply_failure(). A timeout also pauses the endpoint.
-bool apply_transform_failure(Endpoint &endpoint, Delivery &delivery, bool timed_out, WallTime now);
+bool apply_transform_failure(Endpoint &endpoint, Delivery &delivery, relay::TransformFailure::Kind kind, WallTime now);
 // A call has succeeded, so earlier failures of the transform are no longer in a row.
 void apply_transform_success(Endpoint &endpoint, WallTime now);
 

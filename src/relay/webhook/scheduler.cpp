@@ -321,7 +321,7 @@ void Scheduler::fail(Endpoint &endpoint, Position position, Attempt attempt)
     const WallTime now = attempt.at;
     note_failure(endpoint, attempt, [&] {
         if (const auto kind = attempt.transform_failure)
-            return apply_transform_failure(endpoint, delivery, kind == relay::TransformFailure::Kind::timeout, now);
+            return apply_transform_failure(endpoint, delivery, *kind, now);
         return apply_failure(endpoint, delivery, attempt.response, now);
     });
     attempt.message_id = delivery.content->message_id;

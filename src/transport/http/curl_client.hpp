@@ -250,6 +250,7 @@ inline void CurlClient::finish(CURL *easy, CURLcode result)
         response.retry_after = std::chrono::seconds(retry_after);
     } else {
         response.error = error_of(*transfer, result, config_);
+        response.sent_nothing = transfer->info(CURLINFO_REQUEST_SIZE) == 0;
         if (result == CURLE_SSL_CACERT_BADFILE)
             response.error += file_doubt(config_.ca_file);
     }

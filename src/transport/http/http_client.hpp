@@ -50,7 +50,8 @@ struct HttpResponse {
     std::string excerpt; // the start of the body, in any encoding
     std::chrono::seconds retry_after{0};
     std::chrono::microseconds duration{0};
-    bool ends_sender = false; // the request has no response because it makes the sender fail (remote/remote_http.hpp)
+    bool sent_nothing = false; // no connection was made, so the receiver has not seen the request
+    bool ends_sender = false;  // the request has no response because it makes the sender fail (remote/remote_http.hpp)
 
     bool succeeded() const { return status / 100 == 2; }
     // Empty if it has succeeded.

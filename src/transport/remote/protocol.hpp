@@ -13,7 +13,7 @@ namespace outbox::transport::remote {
 
 // A package upgrade replaces the program under a running server, so change this number with any frame or layout.
 // The frame header and `hello` must never change.
-inline constexpr std::uint32_t protocol_version = 2;
+inline constexpr std::uint32_t protocol_version = 3;
 
 inline constexpr int lane_descriptor = 3; // the socket, in the sender
 inline constexpr std::chrono::seconds heartbeat_interval{1};
@@ -162,8 +162,8 @@ template <>
 struct Layout<HttpResponse> {
     static auto of(auto &response)
     {
-        auto &[token, status, error, excerpt, retry_after, duration, ends_sender] = response;
-        return std::tie(token, status, error, excerpt, retry_after, duration);
+        auto &[token, status, error, excerpt, retry_after, duration, sent_nothing, ends_sender] = response;
+        return std::tie(token, status, error, excerpt, retry_after, duration, sent_nothing);
     }
 };
 
