@@ -76,14 +76,21 @@ std::string create_inbox(const std::string &name, const std::string &given)
 
 std::string alter_inbox(const std::string &name, const std::string &changes)
 {
-    std::string options;
+    int inbox_id = 0;
+    std::string old_options;
     log::as_owner([&] {
-        lock_inbox(name);
-        options = pg::select_value("SELECT options FROM outbox.inbox WHERE name = $1", {name});
+        inbox_id = lock_inbox(name);
+        old_options = pg::select_value("SELECT options FROM outbox.inbox WHERE name = $1", {name});
     });
-    relay::require_role_of(options);
-    options = checked_options(options, changes);
-    log::as_owner([&] { pg::query("UPDATE outbox.inbox SET options = $2::jsonb WHERE name = $1", {name, options}); });
+    relay::require_role_of(old_options);
+    std::string options = checked_options(old_options, changes);
+    log::as_owner([&] {
+        pg::query("UPDATE outbox.inbox SET options = $2::jsonb WHERE name = $1", {name, options});
+        if (relay::differ_as_json(old_options, options))
+            pg::change("UPDATE outbox.inbox_parked SET next_attempt_at = failed_at WHERE inbox_id = $1 AND "
+                       "next_attempt_at > failed_at",
+                       {inbox_id});
+    });
     return options;
 }
 

@@ -62,18 +62,20 @@ std::int64_t insert_webhook(const std::string &name, const std::string &url, con
 }
 
 // Passing the current secret again is no rotation, so a trigger can send all of its row on every update.
-void change_secret(std::int64_t id, const std::string &changes)
+// Returns whether the secret is new.
+bool change_secret(std::int64_t id, const std::string &changes)
 {
-    pg::change(R"sql(
+    const bool is_new = 0 < pg::change(R"sql(
         UPDATE outbox.webhook
            SET secret = outbox.webhook_key($2::jsonb -> 'secret'), secret_text = $2::jsonb ->> 'secret', old_secret = secret,
                old_secret_until = clock_timestamp() + '1 day'
          WHERE webhook_id = $1 AND $2::jsonb -> 'secret' <> to_jsonb(coalesce(secret_text, 'whsec_' || encode(secret, 'base64'))))sql",
-               {id, changes});
+                                       {id, changes});
     pg::change(R"sql(
         UPDATE outbox.webhook SET old_secret_until = clock_timestamp() + least(greatest(($2::jsonb ->> 'overlap')::interval, '0'), '1 year')
          WHERE webhook_id = $1 AND $2::jsonb ->> 'overlap' IS NOT NULL AND old_secret_until > clock_timestamp())sql",
                {id, changes});
+    return is_new;
 }
 
 // The transform may be what keeps data from the receiver.
@@ -119,7 +121,8 @@ void store_auth(std::int64_t id, const pg::Value &auth)
     pg::change("UPDATE outbox.webhook SET auth = $2::jsonb WHERE webhook_id = $1", {id, auth});
 }
 
-// Like a new URL, these may be the repair that a failing webhook waits for.
+// Like a new URL, these also resume the webhook. Any other change only retries, because it must not enable a webhook
+// that its receiver has disabled, or clear the report of a loss.
 bool changes_way_to_receiver(const std::string &old_options, const std::string &options)
 {
     return pg::select_value<bool>(R"sql(
@@ -226,11 +229,14 @@ std::string alter_webhook(const std::string &name, const std::string &changes)
                         "Create a new webhook. The backlog of this one belongs to its current tenant.");
     log::as_owner([&] {
         pg::change("UPDATE outbox.webhook SET url = $2, options = $3::jsonb WHERE webhook_id = $1", {id, url, options});
-        change_secret(id, changes);
+        const bool has_new_secret = change_secret(id, changes);
         if (auth != old_auth)
             store_auth(id, auth);
         if (auth != old_auth || changes_way_to_receiver(old_options, options))
             pg::query("SELECT outbox.lock_webhook($1, retry => true)", {name});
+        else if (pg::has_catalog(pg::Catalog::v1_3) && (has_new_secret || differ_as_json(old_options, options)))
+            pg::change("INSERT INTO outbox.webhook_change (webhook_id, retry, retry_now) VALUES ($1, false, true)",
+                       {id});
         if (pg::select_value<bool>("SELECT $1::jsonb ? 'transform' AND NOT $2::jsonb ? 'transform'",
                                    {old_options, options}))
             warn_of_untransformed_backlog(id);
