@@ -135,22 +135,25 @@ CREATE OR REPLACE FUNCTION outbox.relay_status(max_delay interval) RETURNS SETOF
                (SELECT '; last error: ' || last_error FROM lanes WHERE relay = r.name ORDER BY last_error_at DESC NULLS LAST LIMIT 1) AS error,
                CASE WHEN unroutable IS NOT NULL THEN outbox.unroutable_since(r.relay_id, r.lanes) END AS stalled_since
           FROM outbox.relay AS r LEFT JOIN lanes AS l ON (l.relay, l.lane) = (r.name, 0),
-               LATERAL (SELECT count(*), min(parked_at), min(routing_key) FILTER (WHERE reason = 'unroutable')
-                          FROM outbox.parked WHERE relay_id = r.relay_id AND state = 'parked') AS p (parked, parked_at, unroutable)
+               LATERAL (SELECT count(*), min(parked_at), min(routing_key) FILTER (WHERE reason = 'unroutable'),
+                               min(event_id::text) FILTER (WHERE r.options ? 'consumer' AND last_error LIKE '%(SQLSTATE 08006)')
+                          FROM outbox.parked WHERE relay_id = r.relay_id AND state = 'parked') AS p (parked, parked_at, unroutable, ends_client)
     )
     TABLE of_lanes
     UNION ALL
-    -- An unroutable event is reported immediately, because no retry helps until an operator acts.
+    -- An unroutable event is reported immediately, because no retry helps until an operator acts. So is one whose tries
+    -- end the consumer's client.
     SELECT 'relay', name, NULL,
            CASE WHEN may_page AND stalled_since IS NOT NULL AND greatest(stalled_since, resumed_at) < clock_timestamp() - max_delay THEN 'failing'
-                WHEN unroutable IS NOT NULL OR parked_at < clock_timestamp() - max_delay THEN 'degraded' ELSE 'ok' END,
+                WHEN coalesce(unroutable, ends_client) IS NOT NULL OR parked_at < clock_timestamp() - max_delay THEN 'degraded' ELSE 'ok' END,
            CASE WHEN may_page AND stalled_since IS NOT NULL THEN 'stalled' ELSE 'retrying' END, 'parked events', parked_at, oldest, events, true,
            concat(format('%s, the oldest since %s: see outbox.parked', parked, parked_at),
                   '; no queue takes routing key "' || unroutable
                   || '": bind a queue, or discard these events with the option event_types or on_unroutable. '
-                     'If the write was denied, grant it instead', error)
+                     'If the write was denied, grant it instead',
+                  '; event ' || ends_client || ' keeps ending its client: repair the client, or call outbox.skip_event()', error)
       FROM relays
-     WHERE parked > 0 AND (unroutable IS NOT NULL OR name NOT IN (SELECT name FROM of_lanes WHERE problem = 'held'))
+     WHERE parked > 0 AND (coalesce(unroutable, ends_client) IS NOT NULL OR name NOT IN (SELECT name FROM of_lanes WHERE problem = 'held'))
     UNION ALL
     SELECT 'relay', name, NULL, CASE WHEN stalled THEN 'failing' ELSE 'degraded' END, CASE WHEN stalled THEN 'stalled' ELSE 'working' END,
            'dead events', NULL, oldest, events, true,

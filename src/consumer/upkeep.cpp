@@ -22,10 +22,11 @@ namespace {
 // The keeper has other work. The events that it finds for clients become outstanding, and are read again by ID.
 constexpr BatchLimits limits_of_a_pass{.events = 100, .has_retries = false, .passed = 100'000};
 
+// outbox.relay_status() knows this failure by its SQLSTATE, connection_failure. A client's own errors have another.
 std::string disconnects_error()
 {
     return "its client disconnected " + std::to_string(Suspects::disconnects_to_fail) +
-           " times in a row while it had only this event";
+           " times in a row while it had only this event (SQLSTATE 08006)";
 }
 
 // Dead events stop blocking their keys when the option on_dead no longer says so.
