@@ -12,8 +12,7 @@ constexpr std::chrono::milliseconds time_before_backoff{500};
 constexpr std::chrono::seconds success_lifetime{45};
 // A night in which only a bad tenant writes must not excuse its events for all of the next day.
 constexpr std::int64_t most_arrears = 1000;
-// After so many failures of one key in a row, the others no longer count as failing.
-constexpr int repeats_of_a_lone_key = 8;
+constexpr int most_spread = 8;
 // Even if nine in ten tries fail, so many retries in a row rarely do. This bounds the extra tries of bad events.
 constexpr int most_unlucky_retries = 50;
 constexpr std::chrono::minutes bad_luck_memory{10};
@@ -50,15 +49,16 @@ std::chrono::seconds retry_delay(int failed_attempts)
 Fault FailurePolicy::failed(const Failure &failure, Time now)
 {
     for (Time *time : {&succeeded_at_, &failing_since_, &outage_since_, &unhindered_since_, &first_try_failed_at_,
-                       &retry_failed_at_, &arrears_since_, &retry_succeeded_at_})
+                       &retry_failed_at_, &retry_succeeded_at_})
         *time = std::min(*time, now); // the clock may have been set back
     const bool is_first_try = failure.first_failed_at == Time{};
     (is_first_try ? first_try_failed_at_ : retry_failed_at_) = now;
-    if (is_first_try)
+    if (is_first_try) {
         probes_oldest_ = is_backing_off_ && !probes_oldest_;
-    else if (failure.first_failed_at < now && failed_retries_ < most_unlucky_retries)
-        ++failed_retries_;
-    note_failing_key(failure.key);
+    } else if (failure.first_failed_at < now) {
+        failed_retries_ += failed_retries_ < most_unlucky_retries ? 1 : 0;
+        note_failing_key(failure.key);
+    }
     if (failure.is_own_fault)
         return Fault::event;
 
@@ -70,17 +70,19 @@ Fault FailurePolicy::failed(const Failure &failure, Time now)
         ++keys_;
     last_key_ = failure.key;
     has_new_failure_ |= is_first_try || failure.first_failed_at >= succeeded_at_;
-    // A bad tenant keeps adding new failures between the others' successes. Those must not shield its old events, or
-    // they would never die.
-    if (has_new_failure_ && !is_first_try && succeeded_at_ - failure.first_failed_at > success_lifetime &&
-        now - succeeded_at_ < success_lifetime && !mostly_fails())
-        return Fault::event;
     // A success expires as evidence against several keys, or one lucky call would let them all die. That does not apply
     // to a full lane, in which nothing could succeed until these events are dead.
+    const bool has_evidence = now - succeeded_at_ < success_lifetime || failure.is_lane_full;
+    const bool is_excused = mostly_fails() && !failure.is_lane_full && !failure.keeps_schedule;
+    // A bad tenant keeps adding new failures between the others' successes. Those must not shield its old events, or
+    // they would never die.
+    const bool is_known_bad = !is_first_try && succeeded_at_ - failure.first_failed_at > success_lifetime;
+    if (has_new_failure_ && is_known_bad && has_evidence && !is_excused && !is_backing_off_)
+        return Fault::event;
     const bool is_passed =
-        !has_new_failure_ && (keys_ == 1 || now - succeeded_at_ < success_lifetime || failure.is_lane_full);
+        (!has_new_failure_ && (keys_ == 1 || has_evidence)) || (is_known_bad && failure.is_lane_full);
     // Excused events get extra tries. They count toward a backoff, or thousands of them would flood the destination.
-    if (is_passed && (keys_ == 1 || !is_excused(failure))) {
+    if (is_passed && (keys_ == 1 || !is_excused)) {
         if (is_outage())
             forget_failures();
         return Fault::event;
@@ -97,44 +99,50 @@ Fault FailurePolicy::failed(const Failure &failure, Time now)
     return is_passed ? Fault::event : Fault::destination;
 }
 
+// One bad event on a busy key causes arrears too. The spread tells that from several keys that keep failing: it rises
+// when the retries of different keys fail in turn, and falls when one key's fail in a row, or when a retry succeeds.
 void FailurePolicy::note_failing_key(std::uint64_t key)
 {
     key |= 1ULL << 63; // 0 is no key
-    if (failing_key_ != 0 && failing_key_ != key)
-        key_changes_ = repeats_of_a_lone_key;
-    else if (key_changes_ > 0)
-        --key_changes_;
+    const int change = failing_key_ != 0 && failing_key_ != key ? 2 : -1;
+    spread_ = static_cast<std::uint8_t>(std::clamp(spread_ + change, 0, most_spread));
     failing_key_ = key;
 }
 
-// A full lane reads nothing until events die, so they must be able to.
-bool FailurePolicy::is_excused(const Failure &failure) const
+bool FailurePolicy::has_recovered_lately(Time now) const
 {
-    return mostly_fails() && !failure.is_lane_full && !failure.keeps_schedule;
+    return now - retry_succeeded_at_ < bad_luck_memory;
 }
 
 bool FailurePolicy::grants_extra_try(const Failure &failure, Time now) const
 {
-    const bool may_be_unlucky = now - retry_succeeded_at_ < bad_luck_memory && failed_retries_ < most_unlucky_retries &&
+    const bool may_be_unlucky = has_recovered_lately(now) && failed_retries_ < most_unlucky_retries &&
                                 now - failure.first_failed_at < longest_bad_luck;
     return (mostly_fails() || may_be_unlucky) && !failure.is_lane_full && !failure.keeps_schedule;
 }
 
+void Arrears::count(std::int64_t now_waiting, std::int64_t delivered, Time now)
+{
+    now_waiting = std::max<std::int64_t>(now_waiting, 0); // a caller that adds up changes may have missed some
+    if (!std::exchange(has_counted, true))
+        waiting = now_waiting - 1; // all but the event that has just failed
+    const std::int64_t sum = events + now_waiting - std::exchange(waiting, now_waiting) - delivered;
+    events = static_cast<std::int16_t>(std::clamp<std::int64_t>(sum, 0, std::min(waiting, most_arrears)));
+    if (events == 0 || since == Time{} || since > now)
+        since = events == 0 ? Time{} : now;
+}
+
 void FailurePolicy::count(std::int64_t waiting, std::int64_t delivered, Time now)
 {
-    const std::int64_t arrears = arrears_ + waiting - std::exchange(waiting_, waiting) - delivered;
-    arrears_ = static_cast<std::int16_t>(std::max<std::int64_t>(std::min({arrears, waiting, most_arrears}), 0));
-    if (arrears_ == 0) {
-        arrears_since_ = {};
-        failing_key_ = key_changes_ = 0;
-    } else if (arrears_since_ == Time{}) {
-        arrears_since_ = now;
-    }
+    arrears_.count(waiting, delivered, now);
+    if (arrears_.events == 0)
+        failing_key_ = spread_ = 0;
 }
 
 bool FailurePolicy::retry_succeeded(Time now)
 {
     failed_retries_ = 0;
+    spread_ = static_cast<std::uint8_t>(std::max(spread_ - most_spread / 2, 0));
     return now - std::exchange(retry_succeeded_at_, now) >= bad_luck_memory;
 }
 
@@ -199,9 +207,10 @@ auto FailurePolicy::members(auto &policy)
 {
     return std::tie(policy.succeeded_at_, policy.failing_since_, policy.outage_since_, policy.unhindered_since_,
                     policy.first_try_failed_at_, policy.retry_failed_at_, policy.last_key_, policy.keys_,
-                    policy.failures_, policy.is_backing_off_, policy.has_new_failure_, policy.arrears_since_,
-                    policy.retry_succeeded_at_, policy.failing_key_, policy.waiting_, policy.arrears_,
-                    policy.key_changes_, policy.failed_retries_, policy.probes_oldest_, policy.lacks_last_key_);
+                    policy.failures_, policy.is_backing_off_, policy.has_new_failure_, policy.arrears_.since,
+                    policy.retry_succeeded_at_, policy.failing_key_, policy.arrears_.waiting, policy.arrears_.events,
+                    policy.spread_, policy.failed_retries_, policy.probes_oldest_, policy.lacks_last_key_,
+                    policy.arrears_.has_counted);
 }
 
 std::vector<std::int64_t> FailurePolicy::save() const

@@ -21,8 +21,10 @@
 
 #include <array>
 #include <chrono>
+#include <concepts>
 #include <cstdint>
 #include <span>
+#include <utility>
 #include <vector>
 
 namespace outbox {
@@ -35,13 +37,35 @@ std::chrono::seconds retry_delay(int failed_attempts);
 
 enum class Fault : std::uint8_t { event, unknown, destination };
 
+// Spared events would fill a lane or backlog, which then holds up the healthy ones too. So they use attempts again
+// while there is room for those that arrive until they are dead.
+inline bool is_crowded(std::integral auto waiting, std::integral auto limit)
+{
+    return std::cmp_greater_equal(2 * waiting, limit);
+}
+
 // The time between two probes with untried events, during FailurePolicy::search_time. Later it is a second.
 using SearchPace = std::chrono::milliseconds;
 inline constexpr SearchPace default_pace{10};
 
+struct Arrears {
+    using Time = std::chrono::sys_time<std::chrono::microseconds>; // Time{} is "never"
+    static constexpr int fewest = 3;                               // of a route that mostly fails
+
+    Time since{};
+    std::int64_t waiting = 0;
+    std::int16_t events = 0;
+    bool has_counted = false;
+
+    // Takes how many events wait now, whether they were tried or not, and how many were delivered since the last call.
+    // A death counts as -1 of those, because it must not pay off arrears.
+    // Those that waited before the first call are no arrears, because their history is unknown.
+    void count(std::int64_t now_waiting, std::int64_t delivered, Time now);
+};
+
 class FailurePolicy {
   public:
-    using Time = std::chrono::sys_time<std::chrono::microseconds>; // Time{} is "never"
+    using Time = Arrears::Time;
     enum class Try : std::uint8_t { first, retry };
 
     struct Failure {
@@ -49,21 +73,19 @@ class FailurePolicy {
         Time first_failed_at{};      // of this event; Time{} if this is its first failure
         bool is_lane_full = false;   // so it reads no new events
         bool is_own_fault = false;   // the caller knows that the event is at fault, so this only ends a turn
-        bool keeps_schedule = false; // the user has chosen the event's retries, so the arrears do not excuse it
+        bool keeps_schedule = false; // it gets no extra tries: the user has chosen its retries, or see is_crowded()
     };
 
     static constexpr int failures_before_backoff = 20;
     static constexpr std::chrono::seconds search_time{45};
     static constexpr std::chrono::seconds longest_probe_wait{30}; // also the longest that a recovery goes unnoticed
-    static constexpr int fewest_arrears = 3;                      // of a route that mostly fails
     static constexpr std::chrono::hours longest_bad_luck{1};      // of an event
 
     Fault failed(const Failure &failure, Time now);
     // After failed(): whether the event gets another try within longest_probe_wait, which uses no attempt. It does if
     // the route mostly fails, or if other events have lately succeeded on a retry, so that this one may be unlucky.
     bool grants_extra_try(const Failure &failure, Time now) const;
-    // Reports how many events wait now, whether they were tried or not, and how many were delivered since the last
-    // call.
+    // See Arrears::count().
     void count(std::int64_t waiting, std::int64_t delivered, Time now);
     // An event that had failed is delivered. Returns whether that is the first sign of bad luck for some time.
     bool retry_succeeded(Time now);
@@ -94,11 +116,13 @@ class FailurePolicy {
     Time failing_since() const { return failing_since_; }
     Time outage_since() const { return outage_since_; }
     Time succeeded_at() const { return succeeded_at_; }
+    bool has_recovered_lately(Time now) const; // a retry has succeeded
 
-    bool mostly_fails() const { return arrears_ >= fewest_arrears && key_changes_ > 0; }
-    // Of a route on which an event has failed during them; 0 otherwise.
-    int arrears() const { return failing_key_ == 0 ? 0 : arrears_; }
-    Time arrears_since() const { return arrears_since_; }
+    bool mostly_fails() const { return arrears_.events >= Arrears::fewest && spread_ >= least_spread; }
+    // Of a route on which a retry has failed during them; 0 otherwise.
+    int arrears() const { return failing_key_ == 0 ? 0 : arrears_.events; }
+    std::int64_t waiting() const { return arrears_.waiting; }
+    Time arrears_since() const { return arrears_.since; }
 
     // A storage format: new members go to the end. Those that `numbers` lacks stay zero.
     std::vector<std::int64_t> save() const;
@@ -107,9 +131,10 @@ class FailurePolicy {
     static FailurePolicy from_times(Time failing_since, Time outage_since, Time probed_at, Time now);
 
   private:
+    static constexpr int least_spread = 3; // see note_failing_key()
+
     static auto members(auto &policy);
     void note_failing_key(std::uint64_t key);
-    bool is_excused(const Failure &failure) const;
 
     Time succeeded_at_{};
     Time failing_since_{};
@@ -123,12 +148,10 @@ class FailurePolicy {
     bool is_backing_off_ = false;
     bool has_new_failure_ = false;
     // New members go to the end, so that the statistics files of older releases can still be read.
-    Time arrears_since_{};
+    Arrears arrears_;
     Time retry_succeeded_at_{};
     std::uint64_t failing_key_ = 0; // the last one during these arrears
-    std::int64_t waiting_ = 0;
-    std::int16_t arrears_ = 0;
-    std::uint8_t key_changes_ = 0;    // counts down while the same key fails
+    std::uint8_t spread_ = 0;
     std::uint8_t failed_retries_ = 0; // in a row, up to their limit
     bool probes_oldest_ = false;
     bool lacks_last_key_ = false; // see from_times()

@@ -32,7 +32,7 @@ class ProbeHints {
 
     void delivered(std::uint64_t key) { delivered_[key % delivered_.size()] = key; }
 
-    // Call it when an untried event begins to wait for a route that backs off.
+    // Call it when an event begins to wait for a route that backs off.
     bool is_promising(std::uint64_t key, Origin origin, const FailurePolicy &policy)
     {
         if (policy.outage_since() > outage_since_) {

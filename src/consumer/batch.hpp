@@ -26,7 +26,7 @@ struct Batch {
     log::Progress progress; // the lane's last record, with the position behind all that was read
     Failures failures;      // before the batch
     relay::WallTime read_at;
-    std::int64_t parked = 0; // before the batch, as in ParkedSummary
+    std::int64_t parked = 0; // the lane's parked events before the batch
 
     // What was read, and needs no client.
     std::vector<relay::ParkedRow> waiting; // behind a parked event of their key, or passed over for a probe

@@ -39,8 +39,9 @@ class BatchReader {
     {
         batch_.progress = log::load_progress(relay_.relay_id, batch_.lane).value_or(log::Progress{});
         update_summary();
-        batch_.parked = summary_.rows;
-        policy_.count(summary_.rows, 0, now_);
+        // After a recount, the summary may include the events of other lanes, which are not this lane's arrears.
+        batch_.parked = relay_.lanes == 1 ? summary_.rows : std::min(summary_.rows, policy_.waiting());
+        policy_.count(batch_.parked, 0, now_);
         batch_.is_held = summary_.rows >= max_parked_;
         if (limits_.has_retries && order_.takes_turns(policy_, now_)) {
             read_in_turns();

@@ -60,6 +60,15 @@ std::vector<relay::ParkedRow> load_due(const ConsumerRelay &relay, int lane, con
     return rows;
 }
 
+bool retry_failed(int relay_id)
+{
+    return 0 < pg::change(R"sql(
+        UPDATE outbox.parked SET next_attempt_at = since
+         WHERE ctid = ANY (ARRAY(SELECT ctid FROM outbox.parked WHERE relay_id = $1 AND state = 'parked' AND reason = 'refused'
+                                    FOR UPDATE SKIP LOCKED)))sql",
+                          {relay_id});
+}
+
 void forget_settled_failures(const ConsumerRelay &relay, int lane, Failures &failures)
 {
     static pg::Query<> select(R"sql(

@@ -16,6 +16,10 @@ namespace outbox::consumer {
 std::vector<relay::ParkedRow> load_due(const ConsumerRelay &relay, int lane, const TryOrder::Search &search,
                                        std::size_t most);
 
+// Like relay::retry_parked(), but it does not wait for the rows that a client is changing. Returns whether there were
+// any.
+bool retry_failed(int relay_id);
+
 // If no event of the lane awaits a retry any more, nothing is left that could end its outage.
 void forget_settled_failures(const ConsumerRelay &relay, int lane, Failures &failures);
 

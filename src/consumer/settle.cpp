@@ -24,10 +24,11 @@ relay::ParkedRow after_failure(const Delivery &delivery, Fate fate, const Batch 
     const ConsumerRelay &relay = batch.relay;
     const relay::ParkingRules rules = relay::parking_rules(*relay.options);
     relay::ParkedRow row = to_be_parked(delivery.row, relay, now);
+    const bool keeps_schedule = rules.has_strict_limit || is_crowded(batch.parked, rules.max_parked);
     const FailurePolicy::Failure failure{row.key.value_or(row.id.value), delivery.row.since, batch.is_held,
-                                         fate == Fate::hidden, rules.has_strict_limit};
+                                         fate == Fate::hidden, keeps_schedule};
     Fault fault = policy.failed(failure, now);
-    if ((fault == Fault::unknown || (fault == Fault::event && !batch.is_held)) &&
+    if ((fault == Fault::unknown || (fault == Fault::event && !keeps_schedule)) &&
         stats::other_lanes_fail(relay.relay_id, batch.lane, relay.lanes, policy, fault))
         fault = Fault::destination;
     const AttemptLimit::Verdict verdict =
@@ -105,7 +106,9 @@ std::vector<FailedDelivery> settle(const Batch &batch, const Outcome &outcome, F
     }
     for (const relay::ParkedRow &row : batch.waiting)
         changes.add(to_be_parked(row, batch.relay, now));
-    failures.policy.count(parked, static_cast<std::int64_t>(outcome.count(Fate::acknowledged)), now);
+    const auto deaths =
+        std::ranges::count_if(failed, [](const auto &each) { return each.row.dead && !each.row.blocking; });
+    failures.policy.count(parked, static_cast<std::int64_t>(outcome.count(Fate::acknowledged)) - deaths, now);
 
     ++progress.seq;
     log::record_progress(batch.relay.relay_id, batch.lane, progress);

@@ -66,6 +66,21 @@ bool tend_parked(const ConsumerRelay &relay, std::uint32_t relay_changes)
     return is_locked;
 }
 
+// See relay::options_hash().
+void retry_if_options_are_new(const ConsumerRelay &relay, std::int64_t hash)
+{
+    const int slot = stats::find_entry(MyDatabaseId, relay.relay_id, 0);
+    const std::int64_t known = stats::shown_by(relay.relay_id, 0).options_hash;
+    if (slot < 0 || known == hash)
+        return;
+    if (known != 0)
+        relay::in_transaction("scheduling parked events", [&] {
+            if (retry_failed(relay.relay_id))
+                relay::announce_relay_change_at_commit();
+        });
+    stats::change_entry(slot, [&](stats::LaneStats &shown) { shown.options_hash = hash; });
+}
+
 class LanePass {
   public:
     LanePass(const ConsumerRelay &relay, int lane) : relay_(relay), lane_(lane) {}
@@ -207,13 +222,18 @@ bool tend_relay(const relay::Relay &relay)
 {
     const std::uint32_t relay_changes = relay::relay_changes();
     std::optional<RelayState> state;
-    relay::in_transaction("reading the relay's options", [&] { state = load_state(relay.name); });
+    std::int64_t options_hash = 0;
+    relay::in_transaction("reading the relay's options", [&] {
+        state = load_state(relay.name);
+        options_hash = relay::options_hash(relay.relay_id);
+    });
     if (!state)
         return true;
     if (!take_slots(state->relay)) {
         relay::warn_of_max_lanes("a lane");
         return true;
     }
+    retry_if_options_are_new(state->relay, options_hash);
     bool has_work = state->has_parked_rows && !tend_parked(state->relay, relay_changes);
     for (int lane = 0; !state->relay.awaits_keeper() && lane < state->relay.lanes; ++lane)
         has_work |= LanePass(state->relay, lane).run();

@@ -86,7 +86,9 @@ std::string alter_inbox(const std::string &name, const std::string &changes)
     std::string options = checked_options(old_options, changes);
     log::as_owner([&] {
         pg::query("UPDATE outbox.inbox SET options = $2::jsonb WHERE name = $1", {name, options});
-        if (relay::differ_as_json(old_options, options))
+        // Any option can be the cure that failed events wait for. This asks for their retry, as outbox.retry_now()
+        // does.
+        if (pg::select_value<bool>("SELECT $1::jsonb <> $2::jsonb", {old_options, options}))
             pg::change("UPDATE outbox.inbox_parked SET next_attempt_at = failed_at WHERE inbox_id = $1 AND "
                        "next_attempt_at > failed_at",
                        {inbox_id});

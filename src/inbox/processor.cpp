@@ -76,7 +76,8 @@ Blame InboxProcessor::classify_failure(const InboxItem &item, const relay::Handl
         return {};
     const pg::Time now = relay::wall_now();
     order_.failed(began, now);
-    const FailurePolicy::Failure reported{key_of(item), first_failed_at, full(), false, is_strict_};
+    const FailurePolicy::Failure reported{key_of(item), first_failed_at, full(), false,
+                                          is_strict_ || is_crowded(parked_, max_parked_)};
     return {policy_.failed(reported, now), policy_.grants_extra_try(reported, now)};
 }
 
@@ -279,7 +280,7 @@ void InboxProcessor::retry_next()
             parked_changed(true);
     });
     parked_ -= std::min<std::size_t>(parked_, is_dead ? 1 : 0);
-    count_arrears(0);
+    count_arrears(is_dead ? -1 : 0);
 }
 
 void InboxProcessor::maintain(bool has_messages)

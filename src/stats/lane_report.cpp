@@ -39,15 +39,18 @@ SELECT r.name, r.relay_id, l.lane, r.lanes, r.takes_all, r.resting, r.detail,
 
 // The backlog of a full route is in outbox.parked. It counts as pending, so that it raises the same alerts.
 // A key that already failed while others succeeded is left out, or it would make the shortest outage late.
+// One failure shows that, unless retries succeed too, as they do while a full queue drains.
 void add_held_events(const std::string &relay_id, const FailurePolicy &policy, Backlog &backlog)
 {
     const pg::Time worked_at = policy.succeeded_at() != pg::Time{} ? policy.succeeded_at() : policy.failing_since();
-    const std::int64_t oldest =
-        pg::time_of(pg::select_value<pg::Value>(R"sql(
+    const std::int64_t oldest = pg::time_of(
+        pg::select_value<pg::Value>(R"sql(
         SELECT (extract(epoch FROM min(parked_at) - '2000-01-01 00:00:00+00') * 1000000)::bigint
           FROM (SELECT min(parked_at) FROM outbox.parked WHERE relay_id = $1::int AND state = 'parked' AND reason <> 'unroutable'
-                 GROUP BY coalesce(key_hash, id) HAVING bool_or(attempts > 1 AND parked_at < $2) IS NOT TRUE) AS keys (parked_at))sql",
-                                                {relay_id, policy.is_backing_off() ? worked_at : pg::Time{}}));
+                 GROUP BY coalesce(key_hash, id) HAVING bool_or((attempts > 1 OR reason = 'refused' AND NOT $3) AND parked_at < $2) IS NOT TRUE) AS keys (parked_at))sql",
+                                    {relay_id, policy.is_backing_off() ? worked_at : pg::Time{},
+                                     policy.has_recovered_lately(std::chrono::floor<std::chrono::microseconds>(
+                                         std::chrono::system_clock::now()))}));
     if (oldest != 0 && (backlog.oldest == 0 || oldest < backlog.oldest))
         backlog.oldest = oldest;
 }

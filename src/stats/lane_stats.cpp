@@ -35,44 +35,47 @@ void reset(LaneStats *counts, TimestampTz now)
 
 using Time = FailurePolicy::Time;
 
-// A worker notes its deliveries up to a second late.
-Time last_delivery(const LaneStats &shown)
-{
-    return std::max(shown.routes[0].policy.succeeded_at(),
-                    server_epoch + std::chrono::microseconds(shown.delivered_at) - std::chrono::seconds(1));
-}
-
 const FailurePolicy &deepest_in_arrears(const LaneStats &shown)
 {
     return std::ranges::max_element(shown.routes, {}, [](const RoutePolicy &each) { return each.policy.arrears(); })
         ->policy;
 }
 
-// Whether this lane and others are in arrears, and outnumber the lanes that have delivered since. Keys are spread
-// evenly over the lanes, so that stands for the relay's share of failing events.
-bool most_lanes_fail(int relay_id, int lane, const FailurePolicy &own)
+// The entry that holds what the relay's lanes share. -1: it has none.
+int shared_entry(int relay_id, int lane)
 {
-    if (own.arrears() == 0)
-        return false;
-    int failing = 1;
-    int arrears = own.arrears();
-    Time since = own.arrears_since();
-    std::vector<Time> deliveries;
+    const int first = find_entry(MyDatabaseId, relay_id, 0);
+    return first >= 0 ? first : find_entry(MyDatabaseId, relay_id, lane);
+}
+
+// Updates the arrears of the whole relay from the sums of its lanes. Returns since when it has them, if the keys of
+// this lane and another keep failing, and otherwise Time{}.
+Time relay_fails_since(int relay_id, int lane, const FailurePolicy &own)
+{
+    int others_failing = 0;
+    std::int64_t waiting = own.waiting();
+    std::int64_t confirmed = 0;
     for (int slot = 0; slot < lane_stats_capacity(); ++slot) {
-        if (entries[slot].database != MyDatabaseId || entries[slot].relay_id != relay_id || entries[slot].lane == lane)
+        if (entries[slot].database != MyDatabaseId || entries[slot].relay_id != relay_id)
             continue;
-        LaneStats other;
-        read_entry(slot, &other);
-        if (const FailurePolicy &policy = deepest_in_arrears(other); policy.arrears() > 0) {
-            ++failing;
-            arrears += policy.arrears();
-            since = std::min(since, policy.arrears_since());
-        } else {
-            deliveries.push_back(last_delivery(other) + std::chrono::seconds(1));
+        LaneStats shown;
+        read_entry(slot, &shown);
+        confirmed += shown.confirmed;
+        if (const FailurePolicy &policy = deepest_in_arrears(shown); shown.lane != lane) {
+            others_failing += policy.arrears() > 0 ? 1 : 0;
+            waiting += policy.waiting();
         }
     }
-    const auto flowing = std::ranges::count_if(deliveries, [&](Time at) { return at >= since; });
-    return failing > std::max<long>(flowing, 1) && arrears - flowing >= FailurePolicy::fewest_arrears;
+    const Time now = server_epoch + std::chrono::microseconds(GetCurrentTimestamp());
+    Arrears arrears;
+    if (const int slot = shared_entry(relay_id, lane); slot >= 0)
+        change_entry(slot, [&](LaneStats &entry) {
+            SharedByLanes &shared = entry.shared;
+            shared.arrears.count(
+                waiting, std::max<std::int64_t>(confirmed - std::exchange(shared.confirmed, confirmed), 0), now);
+            arrears = shared.arrears;
+        });
+    return own.arrears() > 0 && others_failing > 0 && arrears.events >= Arrears::fewest ? arrears.since : Time{};
 }
 
 } // namespace
@@ -149,7 +152,7 @@ void write_entry(int slot, LaneStats *own)
         reset(own, entries[slot].counted_since);
     if (own->confirmed > entries[slot].confirmed)
         own->delivered_at = GetCurrentTimestamp();
-    own->logged = entries[slot].logged;
+    own->shared = entries[slot].shared;
     entries[slot] = *own;
     LWLockRelease(&locks[slot].lock);
 }
@@ -179,7 +182,7 @@ LaneStats shown_by(int relay_id, int lane)
 
 bool other_lanes_fail(int relay_id, int lane, int lanes, const FailurePolicy &own, Fault fault)
 {
-    if (lanes > 1 && !own.mostly_fails() && most_lanes_fail(relay_id, lane, own))
+    if (lanes > 1 && relay_fails_since(relay_id, lane, own) != Time{} && !own.mostly_fails())
         return true;
     if (fault != Fault::unknown)
         return false;
@@ -189,7 +192,9 @@ bool other_lanes_fail(int relay_id, int lane, int lanes, const FailurePolicy &ow
     for (int other = 0; other < lanes; ++other) {
         const LaneStats shown = shown_by(relay_id, other);
         const FailurePolicy &policy = shown.routes[0].policy;
-        delivered_at = std::max(delivered_at, last_delivery(shown));
+        // A worker notes its deliveries up to a second late.
+        const Time noted_at = server_epoch + std::chrono::microseconds(shown.delivered_at) - std::chrono::seconds(1);
+        delivered_at = std::max({delivered_at, policy.succeeded_at(), noted_at});
         is_shared |= other != lane && policy.failing_since() != Time{};
         failing_since = std::max(failing_since, policy.failing_since());
     }
@@ -205,7 +210,7 @@ Time mostly_failing_since(const LaneStats &shown)
     if (since != Time::max())
         return since;
     const FailurePolicy &deepest = deepest_in_arrears(shown);
-    return most_lanes_fail(shown.relay_id, shown.lane, deepest) ? deepest.arrears_since() : Time{};
+    return deepest.arrears() > 0 ? relay_fails_since(shown.relay_id, shown.lane, deepest) : Time{};
 }
 
 bool admits_event_warning(int relay_id, int lane, std::string_view topic)
@@ -216,14 +221,13 @@ bool admits_event_warning(int relay_id, int lane, std::string_view topic)
         return each.topic == 0 || now - each.at >= std::chrono::minutes(1);
     };
     const auto is_repeated = [&](const LoggedWarning &each) { return each.topic == hash && !is_old(each); };
-    const int first = find_entry(MyDatabaseId, relay_id, 0);
-    const int slot = first >= 0 ? first : find_entry(MyDatabaseId, relay_id, lane);
+    const int slot = shared_entry(relay_id, lane);
     if (slot < 0)
         return true;
     bool is_admitted = false;
     change_entry(slot, [&](LaneStats &entry) {
-        const auto place = std::ranges::find_if(entry.logged, is_old);
-        is_admitted = place != entry.logged.end() && std::ranges::none_of(entry.logged, is_repeated);
+        const auto place = std::ranges::find_if(entry.shared.logged, is_old);
+        is_admitted = place != entry.shared.logged.end() && std::ranges::none_of(entry.shared.logged, is_repeated);
         if (is_admitted)
             *place = {hash, now};
     });

@@ -50,12 +50,17 @@ struct SenderFailures {
     char last_cause[256];
 };
 
-// With their hints, they take at most eight lines a minute.
 struct LoggedWarning {
     std::size_t topic; // a hash
     std::chrono::steady_clock::time_point at;
 };
-using LoggedWarnings = std::array<LoggedWarning, 4>;
+
+// Only in the entry of a relay's first lane. Each lane changes it in place, and write_entry() leaves it as it is.
+struct SharedByLanes {
+    std::array<LoggedWarning, 4> logged; // with their hints, at most eight lines a minute
+    Arrears arrears;
+    std::int64_t confirmed; // when they were last counted
+};
 
 struct LaneStats : LaneCounts {
     using Time = std::chrono::steady_clock::time_point;
@@ -80,7 +85,8 @@ struct LaneStats : LaneCounts {
     DeadLetterQueues dead_letter_queues;
     RoutePolicies routes;
     std::int64_t delivered_at; // when its worker last showed a higher `confirmed`
-    LoggedWarnings logged;     // only admits_event_warning() changes it
+    std::int64_t options_hash; // with which its parked events were last scheduled; 0: not known
+    SharedByLanes shared;
 };
 static_assert(std::is_trivially_copyable_v<LaneStats>);
 

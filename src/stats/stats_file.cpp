@@ -29,8 +29,8 @@ struct Header {
     bool operator==(const Header &) const = default;
 };
 
-constexpr std::size_t size_before_routes =
-    sizeof(LaneStats) - sizeof(RoutePolicies) - sizeof(LaneStats::delivered_at) - sizeof(LoggedWarnings);
+constexpr std::size_t size_before_routes = sizeof(LaneStats) - sizeof(RoutePolicies) - sizeof(LaneStats::delivered_at) -
+                                           sizeof(LaneStats::options_hash) - sizeof(SharedByLanes);
 constexpr std::size_t route_size_of_1_5 = 72;
 constexpr Header header_of_1_5{.lane_size = size_before_routes + RoutePolicies().size() * route_size_of_1_5 +
                                             sizeof(LaneStats::delivered_at)};
@@ -77,6 +77,8 @@ void restore_lane(int slot, const LaneStats &lane)
     entry.lost_consumers.forget_time();
     entry.routes = lane.routes;
     entry.delivered_at = lane.delivered_at;
+    entry.options_hash = lane.options_hash;
+    entry.shared = {.arrears = lane.shared.arrears, .confirmed = lane.shared.confirmed};
     entry.database = lane.database;
     entry.relay_id = lane.relay_id;
     entry.lane = lane.lane;

@@ -59,18 +59,23 @@ TEST(FailurePolicyTest, ANewEventDoesNotWaitForTheNextRetry)
     EXPECT_EQ(policy.next_try(Try::retry, start), start) << "the clock was set back";
 }
 
-TEST(FailurePolicyTest, OneBlockedKeyIsNoShareAndAFullLaneGetsNoExtraTries)
+TEST(FailurePolicyTest, ItMostlyFailsOnlyWhileSeveralKeysKeepFailing)
 {
     FailurePolicy policy;
-    policy.failed({1}, start);
+    const auto retry = [&](std::initializer_list<std::uint64_t> keys) {
+        for (const std::uint64_t key : keys)
+            policy.failed({key, start}, start + 1s);
+        return policy.mostly_fails();
+    };
+    policy.count(100, 0, start);
+    EXPECT_FALSE(retry({1, 2, 1, 2})) << "events from before a crash are no arrears";
     policy.count(500, 0, start);
-    EXPECT_FALSE(policy.mostly_fails());
-    policy.failed({2}, start);
+    EXPECT_FALSE(retry({1, 1, 1, 1, 1, 1, 1, 1, 1, 2}));
+    policy.retry_succeeded(start);
+    EXPECT_FALSE(retry({1}));
+    EXPECT_TRUE(retry({2, 1}));
     EXPECT_TRUE(policy.grants_extra_try({2, start}, start + 24h));
     EXPECT_FALSE(policy.grants_extra_try({2, start, true}, start + 24h));
-    for (int retry = 0; retry < 10; ++retry)
-        policy.failed({1, start}, start + 1s);
-    EXPECT_FALSE(policy.mostly_fails());
 }
 
 TEST(FailurePolicyTest, ItsStoredFormDoesNotChange)
@@ -80,9 +85,10 @@ TEST(FailurePolicyTest, ItsStoredFormDoesNotChange)
     policy.succeeded(at(1));
     policy.retry_succeeded(at(2));
     policy.failed({7}, at(3));
+    policy.count(0, 0, at(3));
     policy.count(40, 10, at(4));
     policy.failed({8, at(3)}, at(5));
-    const std::vector<std::int64_t> stored{1, 3, 5, 5, 3, 5, 8, 2, 2, 0, 1, 4, 2, INT64_MIN + 8, 40, 30, 8, 1, 0, 0};
+    const std::vector<std::int64_t> stored{1, 3, 5, 5, 3, 5, 8, 2, 2, 0, 1, 4, 2, INT64_MIN + 8, 40, 30, 0, 1, 0, 0, 1};
     EXPECT_EQ(policy.save(), stored);
     EXPECT_EQ(FailurePolicy::load(stored).save(), stored);
 }
@@ -325,6 +331,25 @@ TEST_P(PartialFailureModelTest, IfMostEventsFailItPagesAndNoneDies)
                 ASSERT_EQ(dead_, 0);
                 expect_recovery();
             }
+}
+
+TEST_P(PartialFailureModelTest, SparedEventsDoNotFillTheLane)
+{
+    parking_ = Parking({.max_parked = 600}, table_);
+    for (std::uint64_t key = 1; key < 2000; ++key, run(20s)) {
+        emit(key, key % 3 != 0, key % 3 != 0 ? of_bad_tenant : healthy);
+        ASSERT_FALSE(parking_.full());
+    }
+    EXPECT_TRUE(pages());
+}
+
+TEST_P(PartialFailureModelTest, AFullLaneMakesRoomEvenIfANewFailureHasFilledIt)
+{
+    parking_ = Parking({.max_parked = 30}, table_);
+    for (std::uint64_t key = 1; !parking_.full(); ++key, run(20s))
+        emit(key, key % 3 != 0);
+    run(90min);
+    EXPECT_EQ(parking_.full(), refuser_ == Refuser::broker) << "at a broker, this may be a queue that drains slowly";
 }
 
 TEST_P(PartialFailureModelTest, IfMostEventsSucceedNobodyIsPagedAndTheBadOnesDie)

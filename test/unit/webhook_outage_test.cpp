@@ -348,6 +348,36 @@ TEST_P(WebhookOutage, BadLuckDelaysNoEventBeyondItsEnd)
         }
 }
 
+TEST_P(WebhookOutage, TheExtraTriesOfALargeBacklogNeitherFloodNorDelayTheRecovery)
+{
+    fail_keys_below(100'000);
+    int requests = 0;
+    for (int step = 0; step < 1200; ++step) {
+        emit(3, 3 * step);
+        emit(2, 100'000 + 2 * step);
+        requests = run(250ms) + (step > 1000 ? requests : 0);
+    }
+    EXPECT_LE(requests / 50, 100) << "a second, for 20 new events";
+    fail_keys_below(0);
+    run(90s);
+    EXPECT_EQ(state().backlog, 0);
+}
+
+TEST_P(WebhookOutage, RequestsThatHangForSomeEventsDoNotHoldUpTheOthers)
+{
+    if (GetParam())
+        GTEST_SKIP() << "a batch hangs with all of its events";
+    fail_keys_below(1000, 0, 15s);
+    emit(10, 1000);
+    run(1s);
+    for (int step = 1; step <= 200; ++step) {
+        emit(step % 4 == 0 ? 1 : 0, step);
+        emit(1, 2000 + step);
+        run(4s);
+        ASSERT_EQ(state().delivered, 10 + step);
+    }
+}
+
 TEST_P(WebhookOutage, AnExplicitScheduleGetsNoExtraTries)
 {
     config_.options.has_own_schedule = true;

@@ -93,19 +93,6 @@ void await_open_batches(int relay_id)
         });
 }
 
-// The lock would stop a handler or consumer until the commit, so it is not taken for a retry that is nearly due.
-void retry_refused(const std::string &name, int relay_id)
-{
-    if (pg::select<>(R"sql(
-            SELECT FROM outbox.parked WHERE relay_id = $1 AND state = 'parked' AND reason = 'refused'
-               AND next_attempt_at > clock_timestamp() + interval '2 seconds' LIMIT 1)sql",
-                     {relay_id})
-            .empty())
-        return;
-    lock_relay_and_parked(name);
-    retry_parked(relay_id, false);
-}
-
 void filter_parked(const std::string &name, int relay_id, const RelayOptions &options)
 {
     if (options.filter.empty() || options.filter == load_filter(relay_id))
@@ -266,11 +253,6 @@ std::string create_relay(const std::string &name, const std::string &options)
     return kept;
 }
 
-bool differ_as_json(const std::string &one, const std::string &other)
-{
-    return pg::select_value<bool>("SELECT $1::jsonb <> $2::jsonb", {one, other});
-}
-
 std::string alter_relay(const std::string &name, const std::string &changes)
 {
     require_object(changes);
@@ -287,11 +269,7 @@ std::string alter_relay(const std::string &name, const std::string &changes)
     options = stored_form(options, parsed);
     warn_of_likely_mistakes(changes);
     notice_unmatched_types(changes);
-    log::as_owner([&] {
-        filter_parked(name, std::stoi(relay_id), parsed);
-        if (differ_as_json(old_options, options))
-            retry_refused(name, std::stoi(relay_id));
-    });
+    log::as_owner([&] { filter_parked(name, std::stoi(relay_id), parsed); });
     pg::query("UPDATE outbox.relay SET options = $2::jsonb WHERE relay_id = $1::int", {relay_id, options});
     if (name == default_relay)
         mark_default_relay_used();

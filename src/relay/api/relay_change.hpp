@@ -10,9 +10,6 @@ namespace outbox::relay {
 
 // options are JSON texts; the options then set are returned, as JSON. Those of create_relay may say where to start.
 std::string create_relay(const std::string &name, const std::string &options);
-// Any option can be the cure that failed events wait for, so a real change retries them. Repeating the options does
-// not.
-bool differ_as_json(const std::string &one, const std::string &other);
 std::string alter_relay(const std::string &name, const std::string &changes);
 void drop_relay(const std::string &name);
 void pause_relay(const std::string &name, const pg::Value &reason);

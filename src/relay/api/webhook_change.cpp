@@ -130,6 +130,15 @@ bool changes_way_to_receiver(const std::string &old_options, const std::string &
                                   {old_options, options});
 }
 
+// A retry also ends the wait that a receiver has asked for, so options that cannot affect a request cause none.
+bool may_be_cure(const std::string &old_options, const std::string &options)
+{
+    return pg::select_value<bool>(R"sql(
+        SELECT $1::jsonb - others <> $2::jsonb - others
+          FROM (SELECT '{critical, dead_retention, entities, event_types, initiator_types, log_requests, max_backlog}'::text[]) AS o (others))sql",
+                                  {old_options, options});
+}
+
 } // namespace
 
 void check_webhook(const std::string &name, const std::string &url, const std::string &options, const pg::Value &auth)
@@ -234,7 +243,7 @@ std::string alter_webhook(const std::string &name, const std::string &changes)
             store_auth(id, auth);
         if (auth != old_auth || changes_way_to_receiver(old_options, options))
             pg::query("SELECT outbox.lock_webhook($1, retry => true)", {name});
-        else if (pg::has_catalog(pg::Catalog::v1_3) && (has_new_secret || differ_as_json(old_options, options)))
+        else if (pg::has_catalog(pg::Catalog::v1_3) && (has_new_secret || may_be_cure(old_options, options)))
             pg::change("INSERT INTO outbox.webhook_change (webhook_id, retry, retry_now) VALUES ($1, false, true)",
                        {id});
         if (pg::select_value<bool>("SELECT $1::jsonb ? 'transform' AND NOT $2::jsonb ? 'transform'",

@@ -80,7 +80,10 @@ Fault Circuits::failed(std::string_view name, const Failure &failure, WallTime n
     Circuit &circuit = named->second;
     circuit.failed.insert(failure.id);
     circuit.passed_newest = 0;
-    const Fault fault = circuit.policy.failed(failure, now);
+    // A queue that drains slowly can fill the lane too, and its events must not die to make room.
+    FailurePolicy::Failure judged = failure;
+    judged.is_lane_full &= name == function || !circuit.policy.has_new_failure();
+    const Fault fault = circuit.policy.failed(judged, now);
     const bool has_company =
         name != function && fault != Fault::event && failing_routes_ > (circuit.is_failing ? 1 : 0);
     const bool is_full = failure.is_full_again || has_company;
@@ -158,7 +161,8 @@ void Circuits::enqueue(std::string_view route, const Head &head)
     const auto named = circuits_.find(gate_of(route));
     Circuit &circuit = named->second;
     (head.kind == Try::first ? circuit.untried : circuit.retries).emplace(head.id, head);
-    if (head.kind == Try::first && hints_.is_promising(head.key, head.origin, circuit.policy)) {
+    // The hints also see the failed events, so that no other of their tenant and type looks promising.
+    if (hints_.is_promising(head.key, head.origin, circuit.policy) && head.kind == Try::first) {
         if (circuit.promising.size() == ProbeHints::most_waiting)
             circuit.promising.erase(circuit.promising.begin());
         circuit.promising.push_back(head.id);

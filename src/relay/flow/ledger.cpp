@@ -175,7 +175,7 @@ Fault Ledger::classify_failure(const Outcome &outcome, std::span<const Seq> mess
                                !parking_.circuits().is_open(route) && parking_.is_recovering(route, first.bytes) &&
                                reopeners_.insert(first.id).second;
     const Fault fault = parking_.judge(event_of(message.front()), refuser_of(outcome), is_full_again, now);
-    if (fault == Fault::destination || (fault == Fault::event && parking_.full()) || !other_lanes_fail_)
+    if (fault == Fault::destination || (fault == Fault::event && parking_.is_crowded()) || !other_lanes_fail_)
         return fault;
     const auto circuit = outcome.kind == Outcome::Kind::refused ? std::string_view(route) : Circuits::function;
     return other_lanes_fail_(parking_.circuits().policy(circuit), fault) ? Fault::destination : fault;

@@ -277,8 +277,10 @@ Parking::Fate Parking::give_up(EventId id, Entry &entry, bool is_new, const std:
         changes_->add(std::move(row));
     else
         changes_->change(std::move(row));
+    const std::string routing_key = *entry.route->name;
     if (!stays)
         erase(id, now);
+    count(routing_key, stays ? 0 : -1, now);
     return Fate::dead;
 }
 
@@ -354,10 +356,11 @@ Parking::Fate Parking::returned(const Event &event, const std::string &error, Wa
 
 Fault Parking::judge(const Event &event, Refuser refuser, bool is_full_again, WallTime now)
 {
-    Circuits::Failure failure{
-        {.key = event.key.value_or(event.id.value), .is_lane_full = full(), .keeps_schedule = rules_.has_strict_limit},
-        event.id,
-        is_full_again};
+    Circuits::Failure failure{{.key = event.key.value_or(event.id.value),
+                               .is_lane_full = full(),
+                               .keeps_schedule = rules_.has_strict_limit || is_crowded()},
+                              event.id,
+                              is_full_again};
     // A queue that fills up confirms earlier messages after it has refused later ones. At a broker, a success thus
     // speaks only against the next try of an event, and not against all of them.
     if (const auto found = entries_.find(event.id); found != entries_.end() && was_refused(event.id)) {
@@ -380,7 +383,8 @@ Parking::Fate Parking::refused(const Event &event, const std::string &error, Wal
         keys_.at(*event.key).flowing = false;
     const FailurePolicy policy = circuits_.policy(refuser == Refuser::broker ? event.routing_key : Circuits::function);
     AttemptLimit::Verdict verdict = rules_.attempt_limit().after_failure(
-        entry.attempts, fault, policy.grants_extra_try({.first_failed_at = entry.since, .is_lane_full = full()}, now));
+        entry.attempts, fault,
+        policy.grants_extra_try({.first_failed_at = entry.since, .keeps_schedule = is_crowded()}, now));
     // A broker's outage uses no attempts at all (guarantee G5), so it returns those used before it was recognized.
     if (refuser == Refuser::broker && fault == Fault::destination)
         verdict = {entry.since >= policy.failing_since() ? 0 : entry.attempts, false, retry_delay(1)};

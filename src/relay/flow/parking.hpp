@@ -73,6 +73,7 @@ class Parking {
     bool empty() const { return entries_.empty(); }
     std::size_t size() const { return entries_.size(); }
     bool full() const { return entries_.size() >= rules_.max_parked; }
+    bool is_crowded() const { return outbox::is_crowded(entries_.size(), rules_.max_parked); }
     bool contains(log::EventId id) const { return entries_.contains(id); }
     // A new event of the key must be put behind those that are parked.
     bool holds_key(const OrderingKey &key) const;

@@ -8,6 +8,7 @@
 #include "relay/broker/server_changes.hpp"
 #include "relay/store/installation.hpp"
 #include "worker/registry.hpp"
+#include "relay/store/parked_table.hpp"
 #include "relay/store/relay_table.hpp"
 #include "worker/worker.hpp"
 
@@ -65,6 +66,7 @@ LaneConfig load_config(const LaneIdentity &identity, Destination &destination)
         config.lanes = relay->lanes;
         config.limit = relay->lanes_change;
         config.options = parse_options(load_options(identity.relay_id));
+        config.options_hash = options_hash(identity.relay_id);
         config.log = load_log_identity();
         config.dead_hint = pg::hint_for_dead_letters();
         if (config.options.kind == RelayKind::broker)

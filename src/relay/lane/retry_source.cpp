@@ -24,18 +24,23 @@ void RetrySource::reload(bool probe_now)
         parking.circuits().remember(ledger_.parking().circuits().policies());
     else
         parking.circuits().remember(lane_.display.counts().routes);
+    std::int64_t &known_options = lane_.display.counts().options_hash;
+    const bool has_new_options = known_options != 0 && known_options != lane_.config.options_hash;
     std::vector<log::EventId> skipped;
     in_transaction("reading parked events", [&] {
         require_extension(lane_.identity);
         if (!lane_.config.parking.dead_blocks)
             release_dead(relay_id);
-        load_parked(relay_id, [&](const ParkedRow &row) {
+        load_parked(relay_id, [&](ParkedRow row) {
+            if (has_new_options && row.reason == Reason::refused && row.next_attempt > wall_now())
+                row.next_attempt = wall_now();
             if (lane_of(row.key, row.id, lane_.config.lanes) == lane_.identity.lane)
                 parking.restore(row);
         });
         skipped = load_skipped(relay_id);
     });
-    ledger_.reload(std::move(parking), std::move(skipped), probe_now, wall_now());
+    ledger_.reload(std::move(parking), std::move(skipped), probe_now || has_new_options, wall_now());
+    known_options = lane_.config.options_hash;
     read_after_ = {};
     locked_out_ = false;
     is_loaded_ = true;

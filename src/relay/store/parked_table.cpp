@@ -275,6 +275,13 @@ bool has_requested_retry(int id)
     return !select({id, pg::has_catalog(pg::Catalog::v1_5)}).empty();
 }
 
+std::int64_t options_hash(int relay_id)
+{
+    static pg::Query<std::int64_t> select(
+        "SELECT coalesce(max(hashtextextended(options::text, 0)), 0) FROM outbox.relay WHERE relay_id = $1");
+    return std::get<0>(select({relay_id}).at(0));
+}
+
 void release_dead(int relay_id)
 {
     pg::query("UPDATE outbox.parked SET blocking = false WHERE relay_id = $1::integer AND blocking",

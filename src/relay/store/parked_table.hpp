@@ -41,6 +41,9 @@ std::int64_t retry_parked(int relay_id, bool only_unroutable);
 // Whether that was done for a failed event of this relay, or outbox.retry_now() did the same for this inbox. It is
 // ParkedRow::has_requested_retry() for those that keep no rows in memory.
 bool has_requested_retry(int id);
+// Any option can be the cure that failed events wait for, so they are retried when this changes. The relay's workers do
+// that: outbox.alter_relay() would have to wait for their locks, and could deadlock a migration.
+std::int64_t options_hash(int relay_id);
 // Dead events block their keys no longer.
 void release_dead(int relay_id);
 

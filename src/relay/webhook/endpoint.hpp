@@ -171,6 +171,7 @@ struct Endpoint {
     std::int64_t logged_successes = 0;
     WallTime load_at{}; // when the table may have a due delivery
     WallTime wake_at{}; // its timer, if it has one
+    WallTime extra_tries_until{};
     WallTime transform_hung_at{};
     bool only_transform_fails = false; // none of the failures in a row is a request's
     bool transform_was_slow = false;   // in its last run

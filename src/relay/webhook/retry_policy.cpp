@@ -29,6 +29,8 @@ constexpr int pauses_before_split = 2; // of a batch, in a row
 // The good events of a batch wait for each round of splitting, so slow failures get fewer rounds.
 constexpr auto slow_failure = 500ms;
 constexpr std::size_t parts_of_slow_batch = 8;
+// Extra tries queue up at this pace, or a large backlog would flood the receiver. See apply_retry_success().
+constexpr auto extra_try_gap = 50ms;
 constexpr seconds shortest_backoff = 1s;
 constexpr seconds longest_retry_after = 24h;
 constexpr int max_jitter_permille = 100; // spreads the retries of deliveries that failed together
@@ -103,10 +105,10 @@ WallTime reported_first_failure(const Endpoint &endpoint, const Delivery &delive
     return delivery.attempts > 0 ? delivery.queued_at : now; // catalogs before 1.2 store only the attempts
 }
 
-// A full endpoint takes no new events until some die, so the policy must not spare them.
 bool keeps_schedule(const Endpoint &endpoint)
 {
-    return endpoint.config.options.has_own_schedule || !endpoint.config.stores_first_failures || endpoint.room() <= 0;
+    return endpoint.config.options.has_own_schedule || !endpoint.config.stores_first_failures ||
+           is_crowded(endpoint.state.backlog, endpoint.config.options.max_backlog);
 }
 
 bool has_extra_try(const Endpoint &endpoint, const Delivery &delivery, WallTime now)
@@ -201,8 +203,8 @@ struct Retry {
     bool advances_schedule;
 };
 
-Retry next_retry(const Endpoint &endpoint, const Delivery &delivery, const HttpResponse &response, Fault fault,
-                 seconds pause, WallTime now)
+Retry next_retry(Endpoint &endpoint, const Delivery &delivery, const HttpResponse &response, Fault fault, seconds pause,
+                 WallTime now)
 {
     if (is_extra_retry(endpoint, response))
         return {pause, false};
@@ -215,7 +217,9 @@ Retry next_retry(const Endpoint &endpoint, const Delivery &delivery, const HttpR
         return {with_jitter(probe, now), false};
     if (probe < scheduled && has_extra_try(endpoint, delivery, now)) {
         const auto failing_for = std::chrono::ceil<seconds>(now - delivery.first_failed_at);
-        return {with_jitter(std::clamp(failing_for, first, probe), now), false};
+        endpoint.extra_tries_until = std::max(endpoint.extra_tries_until, now) + extra_try_gap;
+        const auto queue = std::chrono::ceil<seconds>(endpoint.extra_tries_until - now);
+        return {with_jitter(std::max(std::clamp(failing_for, first, probe), queue), now), false};
     }
     return {with_jitter(scheduled, now), true};
 }
@@ -269,6 +273,19 @@ void apply_success(Endpoint &endpoint, WallTime now)
     endpoint.window = std::min(endpoint.window + 1, endpoint.config.options.max_in_flight);
 }
 
+// The first retry that succeeds shows that others may have been unlucky too, and have moved down their schedule for it.
+// It may also be the repair that a long queue of extra tries waits for.
+std::optional<WallTime> apply_retry_success(Endpoint &endpoint, WallTime now)
+{
+    const bool has_long_queue = endpoint.extra_tries_until - now > FailurePolicy::longest_probe_wait;
+    const bool is_first = endpoint.policy.retry_succeeded(now);
+    if (endpoint.config.options.has_own_schedule || !(is_first || has_long_queue))
+        return std::nullopt;
+    endpoint.extra_tries_until = {};
+    const WallTime since = now - FailurePolicy::longest_bad_luck;
+    return endpoint.policy.arrears() > 0 ? std::min(since, endpoint.policy.arrears_since()) : since;
+}
+
 WallTime next_try(const Endpoint &endpoint, Try kind, WallTime now)
 {
     return endpoint.policy.next_try(kind, now,
@@ -319,7 +336,12 @@ bool apply_failure(Endpoint &endpoint, Delivery &delivery, const HttpResponse &r
     if (delivery.route && !delivery.route->problem.empty())
         return give_up(endpoint, delivery);
     const bool is_overloaded = note_overload(endpoint.overload, delivery, response, now);
+    const int window = endpoint.window;
     const Fault fault = report_failure(endpoint, delivery, response, now);
+    // The receiver has answered others while this request hung. With only one at a time, they would wait for the next.
+    if (response.status == no_response && !is_unavailable(endpoint, response) &&
+        endpoint.policy.succeeded_at() > now - response.duration && !endpoint.policy.is_backing_off())
+        endpoint.window = window;
     // Catalogs before 1.2 store only the attempts, which have taken at least this long.
     if (delivery.first_failed_at == WallTime{})
         delivery.first_failed_at = now - scheduled_time(endpoint, delivery.attempts);
@@ -342,7 +364,7 @@ bool apply_failure(Endpoint &endpoint, Delivery &delivery, const HttpResponse &r
     if (retry.advances_schedule)
         ++delivery.attempts;
     delivery.dead = is_dead(endpoint, delivery, response, fault, now);
-    if (delivery.dead && (fault != Fault::destination || !endpoint.policy.has_new_failure() || state.backlog == 1))
+    if (delivery.dead && (fault == Fault::unknown || !endpoint.policy.has_new_failure() || state.backlog == 1))
         forget_failures(endpoint); // no event that may be a good one has a part in them
     return false;
 }

@@ -22,6 +22,8 @@ bool is_success(const Route &route, const transport::HttpResponse &response);
 // Of a DELETE that has succeeded. A wrong path looks like a resource that is already gone.
 bool has_found_resource(const transport::HttpResponse &response);
 void apply_success(Endpoint &endpoint, WallTime now);
+// For each delivery that had failed. Those that first failed since the returned time become due.
+std::optional<WallTime> apply_retry_success(Endpoint &endpoint, WallTime now);
 
 // When the policy allows such a request. The endpoint's not_before applies too.
 WallTime next_try(const Endpoint &endpoint, Try kind, WallTime now);

@@ -292,19 +292,18 @@ void Scheduler::note_success(Endpoint &endpoint, WallTime now)
         since -= FailurePolicy::search_time;
     if (endpoint.policy.is_outage() && now - since >= shortest_real_outage)
         changes_.recovered.emplace_back(endpoint.config.id, since);
-    if (std::exchange(endpoint.has_failure_notice, false))
+    if (!endpoint.policy.mostly_fails() && std::exchange(endpoint.has_failure_notice, false))
         notify({Notice::Kind::recovered, endpoint.config.id}, now);
     apply_success(endpoint, now);
 }
 
-// The first retry that succeeds shows that others may have been unlucky too, and have moved down their schedule for it.
 void Scheduler::succeed(Endpoint &endpoint, std::span<const Position> deliveries, WallTime now)
 {
     for (const Position &position : deliveries) {
         endpoint.hints.delivered(static_cast<std::uint64_t>(position->key));
-        if (position->first_failed_at != WallTime{} && endpoint.policy.retry_succeeded(now) &&
-            !endpoint.config.options.has_own_schedule)
-            changes_.recovered.emplace_back(endpoint.config.id, now - FailurePolicy::longest_bad_luck);
+        if (const auto since =
+                position->first_failed_at == WallTime{} ? std::nullopt : apply_retry_success(endpoint, now))
+            changes_.recovered.emplace_back(endpoint.config.id, *since);
         write_behind(take(endpoint, position), false);
     }
     counts_.confirmed += std::ssize(deliveries);
@@ -332,7 +331,7 @@ void Scheduler::fail(Endpoint &endpoint, Position position, Attempt attempt)
             now);
         --endpoint.state.backlog;
     }
-    count_arrears(endpoint, 0, now);
+    count_arrears(endpoint, delivery.dead ? -1 : 0, now);
     // The later deliveries of its key must not overtake it. If the whole endpoint waits, the others free their memory
     // too. At the end of a turn, they make way.
     const bool keeps_others = !changes_turn(endpoint, now) && endpoint.is_sending(now);

@@ -84,7 +84,7 @@ def test_a_webhook_retries_when_its_options_change(pg, receiver, change):
     create_webhook(pg, receiver, "a", retry_schedule=[600])
     handlers.emit(pg, 1)
     wait_webhook(pg, "a", "failed = 1")
-    alter_webhook(pg, "a", retry_schedule=[600])
+    alter_webhook(pg, "a", retry_schedule=[600], dead_retention=3600)
     time.sleep(0.3)
     assert len(receiver.requests) == 1
     alter_webhook(pg, "a", **change)
@@ -104,6 +104,36 @@ def test_a_handler_is_retried_when_its_role_is_corrected(stage, kind, table):
     pg.execute(f"UPDATE outbox.{table} SET next_attempt_at = now() + interval '4 minutes'")
     pg.execute(f"""SELECT outbox.alter_{kind}(%s, '{{"role": "postgres"}}'), outbox.resume_destination(%s, %s)""", (name, kind, name))
     handlers.wait_calls(pg, 1, 10)
+
+
+def test_new_options_end_a_consumers_backoff_and_wait_for_no_batch(pg):
+    clients.create_relay(pg)
+    handlers.emit(pg, 30)
+    with clients.client(pg) as client:
+        while client.receive(wait="0"):
+            client.nack()
+        pg.execute("UPDATE outbox.parked SET next_attempt_at = now() + interval '4 minutes'")
+        client.session.commit()
+        handlers.emit(pg, 31, first=2)
+        assert len(client.receive()) == 1
+        clients.alter_relay(pg, max_parked=5000)
+        client.session.rollback()
+        wait_until(lambda: len(client.receive(wait="0")) > 30 or client.session.rollback(), 5)
+
+
+def test_two_blocked_keys_in_their_own_lanes_page_only_if_they_are_most_of_the_events(pg):
+    def write(events):
+        pg.execute("SELECT outbox.emit('t', '{}', 'thing', key) FROM unnest(%s::text[]) AS key", (events,))
+        return problems(pg, "2 s")
+
+    *bad, good = pg.value("SELECT array_agg(key) FROM (SELECT DISTINCT ON (outbox.lane_of_key(4, 0, 'thing', i::text, NULL)) i::text"
+                          " FROM generate_series(1, 20) AS i LIMIT 3) AS keys (key)")
+    for key in bad:
+        handlers.trap(pg, key)
+    handlers.create_relay(pg, lanes=4)
+    wait_until(lambda: write(bad + [good] * 10) and pg.value("SELECT sum(refused) >= 6 FROM outbox.stats()"), interval=0.3)
+    assert write([good]) == {"parked events": "degraded"}
+    wait_until(lambda: write([*bad * 10, good]) == {"held": "failing"}, 15, interval=0.3)
 
 
 def test_an_event_that_ends_its_client_is_named(pg):
