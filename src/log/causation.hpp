@@ -9,9 +9,10 @@ inline constexpr int max_depth = 10;
 // The depth of the events that this process writes now; 0 outside a handler.
 inline int current_depth = 0;
 
-// Whether the error that is being raised is due to the handled event itself, so that no retry can help. No SQLSTATE can
+// Why the error that is being raised is due to the handled event itself, so that no retry can help. No SQLSTATE can
 // say so, because users' code and the server raise the same ones for faults of a deployment. Each call resets it.
-inline bool is_event_at_fault = false;
+enum class EventFault : unsigned char { none, conversion, loop };
+inline EventFault event_fault = EventFault::none;
 
 // Set by whatever has to end with the current handler call. Server regime.
 inline void (*at_end_of_call)() = nullptr;

@@ -12,7 +12,7 @@ inline Jsonb *with_depth_header(Jsonb *headers)
     if (likely(log::current_depth == 0))
         return headers;
     if (log::current_depth > log::max_depth) {
-        log::is_event_at_fault = true;
+        log::event_fault = log::EventFault::loop;
         ereport(ERROR, errcode(ERRCODE_STATEMENT_TOO_COMPLEX),
                 errmsg("events caused by handlers are nested more than %d levels deep", log::max_depth),
                 errhint("Exclude the handler's own events with \"event_types\" or \"initiator_types\"."));

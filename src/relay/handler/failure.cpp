@@ -16,21 +16,23 @@ namespace outbox::relay {
 HandlerFailure failure_of(const std::string &noun, const pg::Error &error)
 {
     constexpr std::size_t max_error_size = 2000;
-    // The category rules out a cancellation or lack of memory, and most errors that follow a caught one.
+    // The codes rule out a cancellation or lack of memory, and an error that follows a caught one.
+    const log::EventFault fault = std::exchange(log::event_fault, log::EventFault::none);
     const int category = ERRCODE_TO_CATEGORY(error.sqlstate());
-    HandlerFailure failure{.hint = error.hint(),
-                           .permanent =
-                               std::exchange(log::is_event_at_fault, false) &&
-                               (category == ERRCODE_DATA_EXCEPTION || category == ERRCODE_PROGRAM_LIMIT_EXCEEDED),
-                           .timed_out = error.sqlstate() == ERRCODE_QUERY_CANCELED && pg::has_user_code_timed_out()};
+    const bool is_unfit = fault == log::EventFault::conversion &&
+                          (category == ERRCODE_DATA_EXCEPTION || category == ERRCODE_PROGRAM_LIMIT_EXCEEDED);
+    HandlerFailure failure{
+        .hint = error.hint(),
+        .permanent = is_unfit || (fault == log::EventFault::loop && error.sqlstate() == ERRCODE_STATEMENT_TOO_COMPLEX),
+        .timed_out = error.sqlstate() == ERRCODE_QUERY_CANCELED && pg::has_user_code_timed_out()};
     std::string cause = error.what();
     if (failure.timed_out) {
         cause = "canceled after " + noun + "_timeout";
         failure.hint = "Make the function faster, or raise the option \"" + noun + "_timeout\".";
-    } else if (failure.permanent && category == ERRCODE_DATA_EXCEPTION) {
+    } else if (is_unfit) {
         cause = "the event cannot be converted to jsonb: " + cause;
-        failure.hint = "A json column can hold values that jsonb cannot, such as \\u0000. Correct the row, or make the "
-                       "column jsonb.";
+        failure.hint = "A json column can hold values that jsonb cannot, such as \\u0000. Correct the row, discard its "
+                       "dead letters, and send it again with outbox.backfill().";
     }
     in_transaction("recording a failure", [&] {
         const std::string_view message = pg::call([&] { return log::to_utf8(cause); });

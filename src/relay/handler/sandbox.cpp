@@ -146,10 +146,10 @@ void leave_sandbox(const pg::Caller &worker)
 
 Datum jsonb_datum(std::string_view json)
 {
-    log::is_event_at_fault = true;
+    log::event_fault = log::EventFault::conversion;
     const char *text = pg_any_to_server(pnstrdup(json.data(), json.size()), static_cast<int>(json.size()), PG_UTF8);
     const Datum result = parse_jsonb(text);
-    log::is_event_at_fault = false;
+    log::event_fault = log::EventFault::none;
     return result;
 }
 
