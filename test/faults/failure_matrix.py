@@ -255,6 +255,8 @@ def one_tenant_fails(world, it, is_busy):
         for hour in hours:
             good = it.emit(key for n in range(10 if is_busy else 1) for key in [f"doomed {hour} {n}", *keys(f"good {hour} {n}", 8)])
             require_arrival(it, [event for event in good if event[0].startswith("good")], "events of the others")
+            # A real hour leaves time to try each key. One that stayed untried for the jump would be late in its own right.
+            within(20, lambda: not it.execute("SELECT FROM outbox.parked GROUP BY key_hash HAVING bool_and(reason = 'waiting')"))
             # Kafka and Redis can only deny a whole topic or stream. That pages, like all unroutable events of several keys.
             if hour % 3 == 2 and not isinstance(it, (Kafka, Redis)):
                 expect_health(it, "while most events succeed", ["degraded"])
@@ -300,7 +302,7 @@ CORE = [(an_outage, "restart")]
 @pytest.fixture
 def run(make_server):
     """run(situation, {label: class}, broker): returns the destinations by label, with their faults."""
-    def run_situation(situation, kinds, broker, disturbance="undisturbed"):
+    def run_situation(situation, kinds, broker, disturbance="undisturbed", **settings):
         def script(world, it):
             require_arrival(it, it.emit(["first"]), "events before the failures", 30)
             world.meet()
@@ -310,7 +312,7 @@ def run(make_server):
         # Each jump of the clock would start autovacuum in every database.
         pg = make_server(installed=True, autovacuum="off", outbox_relay__webhook_allowed_networks="127.0.0.1/32",
                          log_line_prefix="%m %e [%p] %b %d ",
-                         **SETTINGS.get(situation, {}))
+                         **SETTINGS.get(situation, {}), **settings)
         clock = Clock(pg)
         pg.start().install().execute("SELECT outbox.drop_relay('default')")
         pg.set(outbox_relay__amqp_url=broker.url())
@@ -328,8 +330,9 @@ def assert_no_faults(destinations):
         pytest.fail("\n".join(faults), pytrace=False)
 
 
-def judge_row(run, broker, record_property, row, situation, disturbance, excused):
-    destinations = run(situation, {label: kind for label, kind in KINDS.items() if label not in excused}, broker, disturbance)
+def judge_row(run, broker, record_property, row, situation, disturbance, excused, **settings):
+    destinations = run(situation, {label: kind for label, kind in KINDS.items() if label not in excused}, broker, disturbance,
+                       **settings)
     for label in KINDS:
         remarks = [f"not applicable, because {excused[label]}"] if label in excused else destinations[label].faults
         record_property("cell", (row, label, "n/a" if label in excused else "FAILED" if remarks else "ok", remarks))
@@ -353,7 +356,9 @@ def test_every_kind_survives_a_partial_failure(run, broker, record_property, nam
         PARTIAL_FAILURES[name](world, it)
 
     excused = {label: "it has no lanes" for label, kind in KINDS.items() if lanes > 1 and issubclass(kind, (Inbox, Webhook))}
-    judge_row(run, broker, record_property, f"{name}, {lanes} lanes", situation, "restart" if lanes == 1 else "undisturbed", excused)
+    # A lane that has given up its process would not notice a jump of the clock.
+    judge_row(run, broker, record_property, f"{name}, {lanes} lanes", situation, "restart" if lanes == 1 else "undisturbed", excused,
+              max_worker_processes=64)
 
 
 @pytest.mark.long
