@@ -58,8 +58,8 @@ struct Arrears {
     bool has_counted = false;
 
     // Takes how many events wait now, whether they were tried or not, and how many were delivered since the last call.
-    // A death counts as -1 of those, because it must not pay off arrears.
-    // Those that waited before the first call are no arrears, because their history is unknown.
+    // A death counts as -1 delivery, because it must not pay off arrears. Events that waited before the first call are
+    // no arrears, because their history is unknown.
     void count(std::int64_t now_waiting, std::int64_t delivered, Time now);
 };
 
@@ -73,7 +73,7 @@ class FailurePolicy {
         Time first_failed_at{};      // of this event; Time{} if this is its first failure
         bool is_lane_full = false;   // so it reads no new events
         bool is_own_fault = false;   // the caller knows that the event is at fault, so this only ends a turn
-        bool keeps_schedule = false; // it gets no extra tries: the user has chosen its retries, or see is_crowded()
+        bool keeps_schedule = false; // no extra tries: the user has chosen the retries, or is_crowded() holds
     };
 
     static constexpr int failures_before_backoff = 20;

@@ -26,8 +26,8 @@ class LaneDisplay {
 
     // Includes show(); since when is of the state.
     void enter(stats::LaneState state, const std::string &detail = {});
-    // Keeps the error for outbox.stats(), and writes it to the log unless the one written last, a minute ago at most,
-    // was of the same topic. No topic: the message is its own.
+    // Keeps the error for outbox.stats(), and writes it to the log unless that was done in the last minute. A failed
+    // event has a topic, for which stats::admits_event_warning() decides instead.
     void error(const std::string &message, const std::string &hint = {}, const std::string &topic = {});
     void count_sender_failure(const std::string &cause);
     void broker(const std::string &redacted_url);
