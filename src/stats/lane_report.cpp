@@ -40,9 +40,11 @@ SELECT r.name, r.relay_id, l.lane, r.lanes, r.takes_all, r.resting, r.detail,
 // The backlog of a full route is in outbox.parked. It counts as pending, so that it raises the same alerts.
 // A key that already failed while others succeeded is left out, or it would make the shortest outage late.
 // One failure shows that, unless retries succeed too, as they do while a full queue drains.
-void add_held_events(const std::string &relay_id, const FailurePolicy &policy, Backlog &backlog)
+void add_held_events(const std::string &relay_id, const LaneStats &shown, Backlog &backlog)
 {
-    const pg::Time worked_at = policy.succeeded_at() != pg::Time{} ? policy.succeeded_at() : policy.failing_since();
+    const FailurePolicy &policy = shown.routes[0].policy;
+    const pg::Time succeeded_at = route_worked_at(shown);
+    const pg::Time worked_at = succeeded_at != pg::Time{} ? succeeded_at : policy.failing_since();
     const std::int64_t oldest = pg::time_of(
         pg::select_value<pg::Value>(R"sql(
         SELECT (extract(epoch FROM min(parked_at) - '2000-01-01 00:00:00+00') * 1000000)::bigint
@@ -112,7 +114,7 @@ LaneReport report_of(const pg::Row &row, const LanePosition &position, const Bac
     report.since = shown.since;
     report.detail = shown.detail;
     if (shown.state == LaneState::holding || shown.state == LaneState::probing)
-        add_held_events(position.relay_id, shown.routes[0].policy, report.backlog);
+        add_held_events(position.relay_id, shown, report.backlog);
     if (row[15] == "t") {
         describe_consumer_lane(report);
         return report;

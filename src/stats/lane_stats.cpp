@@ -41,6 +41,16 @@ const FailurePolicy &deepest_in_arrears(const LaneStats &shown)
         ->policy;
 }
 
+void for_each_lane(int relay_id, const auto &visit)
+{
+    for (int slot = 0; slot < lane_stats_capacity(); ++slot)
+        if (entries[slot].database == MyDatabaseId && entries[slot].relay_id == relay_id) {
+            LaneStats shown;
+            read_entry(slot, &shown);
+            visit(shown);
+        }
+}
+
 // The entry that holds what the relay's lanes share. -1: it has none.
 int shared_entry(int relay_id, int lane)
 {
@@ -55,17 +65,13 @@ Time relay_fails_since(int relay_id, int lane, const FailurePolicy &own)
     int others_failing = 0;
     std::int64_t waiting = own.waiting();
     std::int64_t confirmed = 0;
-    for (int slot = 0; slot < lane_stats_capacity(); ++slot) {
-        if (entries[slot].database != MyDatabaseId || entries[slot].relay_id != relay_id)
-            continue;
-        LaneStats shown;
-        read_entry(slot, &shown);
+    for_each_lane(relay_id, [&](const LaneStats &shown) {
         confirmed += shown.confirmed;
         if (const FailurePolicy &policy = deepest_in_arrears(shown); shown.lane != lane) {
             others_failing += policy.arrears() > 0 ? 1 : 0;
             waiting += policy.waiting();
         }
-    }
+    });
     const Time now = server_epoch + std::chrono::microseconds(GetCurrentTimestamp());
     Arrears arrears;
     if (const int slot = shared_entry(relay_id, lane); slot >= 0)
@@ -211,6 +217,19 @@ Time mostly_failing_since(const LaneStats &shown)
         return since;
     const FailurePolicy &deepest = deepest_in_arrears(shown);
     return deepest.arrears() > 0 ? relay_fails_since(shown.relay_id, shown.lane, deepest) : Time{};
+}
+
+Time route_worked_at(const LaneStats &shown)
+{
+    const RoutePolicy &own = shown.routes[0];
+    Time worked_at = own.policy.succeeded_at();
+    if (own.policy.is_outage() && !own.policy.mostly_fails())
+        for_each_lane(shown.relay_id, [&](const LaneStats &lane) {
+            for (const auto &[route, policy] : lane.routes)
+                if (route == own.route)
+                    worked_at = std::max(worked_at, policy.succeeded_at());
+        });
+    return worked_at;
 }
 
 bool admits_event_warning(int relay_id, int lane, std::string_view topic)

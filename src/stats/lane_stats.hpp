@@ -123,6 +123,9 @@ inline constexpr FailurePolicy::Time server_epoch{std::chrono::sys_days(std::chr
 bool other_lanes_fail(int relay_id, int lane, int lanes, const FailurePolicy &own, Fault fault);
 // Since when a route of this lane mostly fails, by itself or together with the other lanes. Time{} if none does.
 FailurePolicy::Time mostly_failing_since(const LaneStats &shown);
+// The last success of the lane's first route. A quiet lane may get only a few bad events for hours, so the same route's
+// successes in other lanes count too, unless this one mostly fails.
+FailurePolicy::Time route_worked_at(const LaneStats &shown);
 // Whether a warning about failed events may go to the server log now. All lanes of a relay share this limit, because a
 // partial failure hits each of them. It admits each topic once a minute.
 bool admits_event_warning(int relay_id, int lane, std::string_view topic);

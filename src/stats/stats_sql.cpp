@@ -87,7 +87,8 @@ void store_row(ReturnSetInfo *result, const LaneReport &lane, const std::string 
 }
 
 // A lane that mostly fails has an outage for monitoring, and single successes do not end it.
-void store_outcomes(ReturnSetInfo *result, const LaneStats &shown, FailurePolicy::Time mostly_since)
+void store_outcomes(ReturnSetInfo *result, const LaneStats &shown, FailurePolicy::Time mostly_since,
+                    FailurePolicy::Time worked_at)
 {
     using Time = FailurePolicy::Time;
     const auto or_earlier = [&](Time time) {
@@ -96,7 +97,8 @@ void store_outcomes(ReturnSetInfo *result, const LaneStats &shown, FailurePolicy
     const FailurePolicy &policy = shown.routes[0].policy;
     RowBuilder out;
     for (const Time time :
-         {or_earlier(policy.failing_since()), or_earlier(policy.has_new_failure() ? policy.outage_since() : Time{}),
+         {or_earlier(policy.failing_since()),
+          or_earlier(policy.has_new_failure() && worked_at <= policy.outage_since() ? policy.outage_since() : Time{}),
           policy.succeeded_at()})
         out.time(time == Time{} ? 0 : (time - server_epoch).count());
     out.time(shown.delivered_at);
@@ -174,7 +176,7 @@ Datum outbox_lane_outcomes(PG_FUNCTION_ARGS)
     pg::compat::init_materialized_srf(fcinfo);
     const stats::LaneStats shown = stats::shown_by(PG_GETARG_INT32(0), PG_GETARG_INT32(1));
     stats::store_outcomes(reinterpret_cast<ReturnSetInfo *>(fcinfo->resultinfo), shown,
-                          pg::entry([&] { return stats::mostly_failing_since(shown); }));
+                          pg::entry([&] { return stats::mostly_failing_since(shown); }), stats::route_worked_at(shown));
     return Datum{0};
 }
 
