@@ -51,17 +51,19 @@ void warn_of_left_out(const Batch &batch, const Outcome &outcome)
         if ((outcome.fates[place] == Fate::left_out || outcome.fates[place] == Fate::hidden) &&
             batch.deliveries[place].row.attempts == 0)
             ++events;
-    if (events > 0 && stats::admits_event_warning(batch.relay.relay_id, batch.lane, "left out"))
-        pg::call([&] {
-            ereport(WARNING,
-                    errmsg_plural("parking %d event of relay \"%s\" that the client keeps leaving out",
-                                  "parking %d events of relay \"%s\" that the client keeps leaving out", events, events,
-                                  batch.relay.name.c_str()),
-                    errdetail("A WHERE, or a join to a deleted row, hides an event every time. The later events of its "
-                              "key wait for it."),
-                    errhint("Also name the events that need no work. Filter with the relay's options, and read other "
-                            "tables in a second statement."));
-        });
+    if (events == 0)
+        return;
+    const bool is_logged = stats::admits_event_warning(batch.relay.relay_id, batch.lane, "left out");
+    pg::call([&] {
+        ereport(is_logged ? WARNING : WARNING_CLIENT_ONLY,
+                errmsg_plural("parking %d event of relay \"%s\" that the client keeps leaving out",
+                              "parking %d events of relay \"%s\" that the client keeps leaving out", events, events,
+                              batch.relay.name.c_str()),
+                errdetail("A WHERE, or a join to a deleted row, hides an event every time. The later events of its "
+                          "key wait for it."),
+                errhint("Also name the events that need no work. Filter with the relay's options, and read other "
+                        "tables in a second statement."));
+    });
 }
 
 // Such a client's loop runs without a pause, so one warning per session is enough.
