@@ -202,7 +202,7 @@ def an_outage_beyond_ttl_and_retention(world, it):
 def use_lanes(it, lanes):
     if lanes > 1:
         alter(it, lanes=lanes)
-        wait_until(lambda: it.value("SELECT count(*) = %s FROM outbox.stats() WHERE state = 'idle'", lanes), MINUTE, "it has its lanes")
+        wait_until(lambda: it.value("SELECT count(*) FROM outbox.stats() WHERE state = 'idle'") == lanes, MINUTE, "it has lanes")
 
 
 def advance_quietly(world, it, seconds, failing_key):
@@ -357,8 +357,8 @@ def test_every_kind_survives_a_partial_failure(run, broker, record_property, nam
 
     excused = {label: "it has no lanes" for label, kind in KINDS.items() if lanes > 1 and issubclass(kind, (Inbox, Webhook))}
     # A lane that has given up its process would not notice a jump of the clock.
-    judge_row(run, broker, record_property, f"{name}, {lanes} lanes", situation, "restart" if lanes == 1 else "undisturbed", excused,
-              max_worker_processes=64)
+    judge_row(run, broker, record_property, f"{name}, {lanes} lanes", situation, "restart" if lanes == 1 else "undisturbed",
+              excused, max_worker_processes=64)
 
 
 @pytest.mark.long

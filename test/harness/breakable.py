@@ -79,7 +79,8 @@ class Breakable:
 
     def send(self, payloads: list[Payload]) -> None:
         self.execute("""
-            SELECT count(outbox.emit(p ->> 'type', p, 'thing', p ->> 'key', workspace_id => p ->> 'tenant', headers => jsonb_build_object(
+            SELECT count(outbox.emit(p ->> 'type', p, 'thing', p ->> 'key', workspace_id => p ->> 'tenant',
+                   headers => jsonb_build_object(
                        'good_route', CASE p ->> 'fate' WHEN 'good' THEN p ->> 'route' WHEN 'doomed' THEN 'doomed' ELSE '' END,
                        'topic', CASE p ->> 'fate' WHEN 'doomed' THEN 'doomed' ELSE p ->> 'route' END)))
               FROM jsonb_array_elements(%s) AS p""", json.dumps(payloads))
@@ -294,7 +295,8 @@ class Webhook(OverHttp):
         self.outage_cause = self.event_cause = f"status {self.status}"
         url = self.listen()
         for name, route in (NAME, MAIN), ("neighbor", OTHER):
-            self.execute("SELECT outbox.create_webhook(%s, %s, %s)", name, url, json.dumps(self.options | {"event_types": f"{route}*"}))
+            self.execute("SELECT outbox.create_webhook(%s, %s, %s)", name, url,
+                         json.dumps(self.options | {"event_types": f"{route}*"}))
 
     def answer(self, request: Request) -> object:
         payloads = [each["payload"] for each in (request.json if isinstance(request.json, list) else [request.json])]

@@ -384,7 +384,7 @@ TEST_P(PartialFailureModelTest, ABadEventAmongUnluckyOnesStillDies)
 {
     unlucky_percent_ = 20;
     emit(0, true);
-    for (std::uint64_t key = 1; key < 2 * 3600; ++key, run(1s))
+    for (std::uint64_t key = 1; key < 7200; ++key, run(1s))
         emit(key);
     EXPECT_EQ(dead_, 1);
 }

@@ -81,7 +81,7 @@ Fault Circuits::failed(std::string_view name, const Failure &failure, WallTime n
     circuit.failed.insert(failure.id);
     circuit.passed_newest = 0;
     // A queue that drains slowly can fill the lane too, and its events must not die to make room.
-    FailurePolicy::Failure judged = failure;
+    Failure judged = failure;
     judged.is_lane_full &= name == function || !circuit.policy.has_new_failure();
     const Fault fault = circuit.policy.failed(judged, now);
     const bool has_company =

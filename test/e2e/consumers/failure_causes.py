@@ -60,7 +60,8 @@ def test_an_event_that_jsonb_cannot_hold_is_dead_immediately(stage, receiver):
     handlers.create_relay(pg)
     create_webhook(pg, receiver, "a", transform="public.same")
     pg.execute(r"""INSERT INTO notes VALUES (1, '"\u0000"'); UPDATE notes SET body = '1'; DELETE FROM notes""")
-    wait_until(lambda: pg.execute("SELECT DISTINCT backlog, dead FROM outbox.destinations WHERE name <> 'outbox.webhooks'") == [(0, 2)], 10)
+    counts = "SELECT DISTINCT backlog, dead FROM outbox.destinations WHERE name <> 'outbox.webhooks'"
+    wait_until(lambda: pg.execute(counts) == [(0, 2)], 10)
     for error, in pg.execute("SELECT error FROM outbox.dead_letters"):
         assert "cannot be converted to jsonb: unsupported Unicode escape sequence" in error
     assert handlers.calls(pg) == len(receiver.requests) == 1
@@ -69,7 +70,8 @@ def test_an_event_that_jsonb_cannot_hold_is_dead_immediately(stage, receiver):
 def test_a_request_that_found_no_connection_keeps_probing(pg):
     """A listener whose queue is full drops further connection requests, as a firewall would."""
     with socket.create_server(("127.0.0.1", 0), backlog=0) as listener, socket.create_connection(listener.getsockname()):
-        pg.execute("""SELECT outbox.create_webhook('a', %s, '{"timeout": 200}')""", (f"http://127.0.0.1:{listener.getsockname()[1]}",))
+        url = f"http://127.0.0.1:{listener.getsockname()[1]}"
+        pg.execute("""SELECT outbox.create_webhook('a', %s, '{"timeout": 200}')""", (url,))
         handlers.emit(pg, 1)
         for failures in range(1, 4):
             wait_webhook(pg, "a", f"failed = {failures}")
@@ -102,7 +104,8 @@ def test_a_handler_is_retried_when_its_role_is_corrected(stage, kind, table):
     pg.execute("SELECT outbox.pause_destination(%s, %s)", (kind, name))
     wait_until(lambda: pg.value("SELECT state = 'paused' FROM outbox.destinations WHERE name = %s", (name,)))
     pg.execute(f"UPDATE outbox.{table} SET next_attempt_at = now() + interval '4 minutes'")
-    pg.execute(f"""SELECT outbox.alter_{kind}(%s, '{{"role": "postgres"}}'), outbox.resume_destination(%s, %s)""", (name, kind, name))
+    pg.execute(f"""SELECT outbox.alter_{kind}(%s, '{{"role": "postgres"}}'), outbox.resume_destination(%s, %s)""",
+               (name, kind, name))
     handlers.wait_calls(pg, 1, 10)
 
 
@@ -126,8 +129,8 @@ def test_two_blocked_keys_in_their_own_lanes_page_only_if_they_are_most_of_the_e
         pg.execute("SELECT outbox.emit('t', '{}', 'thing', key) FROM unnest(%s::text[]) AS key", (events,))
         return problems(pg, "2 s")
 
-    *bad, good = pg.value("SELECT array_agg(key) FROM (SELECT DISTINCT ON (outbox.lane_of_key(4, 0, 'thing', i::text, NULL)) i::text"
-                          " FROM generate_series(1, 20) AS i LIMIT 3) AS keys (key)")
+    *bad, good = pg.value("SELECT array_agg(key) FROM (SELECT DISTINCT ON (outbox.lane_of_key(4, 0, 'thing', i::text, NULL))"
+                          " i::text FROM generate_series(1, 20) AS i LIMIT 3) AS keys (key)")
     for key in bad:
         handlers.trap(pg, key)
     handlers.create_relay(pg, lanes=4)
