@@ -59,6 +59,10 @@ TEST(ServerOptionsTest, AnSqsEndpointFollowsFromItsRegionOrUrl)
               "sqs.eu-west-1.amazonaws.com:443 https://sqs.eu-west-1.amazonaws.com ");
     EXPECT_EQ(located({{"region", "cn-north-1"}}),
               "sqs.cn-north-1.amazonaws.com.cn:443 https://sqs.cn-north-1.amazonaws.com.cn ");
+    EXPECT_EQ(located({{"region", "eusc-de-east-1"}}),
+              "sqs.eusc-de-east-1.amazonaws.eu:443 https://sqs.eusc-de-east-1.amazonaws.eu ");
+    EXPECT_EQ(located({{"region", "us-isob-east-1"}}),
+              "sqs.us-isob-east-1.sc2s.sgov.gov:443 https://sqs.us-isob-east-1.sc2s.sgov.gov ");
     EXPECT_EQ(located({{"region", "a"}, {"endpoint", "http://[::1]:9324/000000000001/"}}),
               "[::1]:9324 http://[::1]:9324 000000000001");
 }

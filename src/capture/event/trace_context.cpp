@@ -34,22 +34,13 @@ bool is_id(string_view text)
     return is_hexadecimal(text) && text.find_first_not_of('0') != string_view::npos;
 }
 
-bool is_key_part(string_view text, std::size_t longest, bool may_begin_with_digit)
-{
-    return !text.empty() && text.size() <= longest &&
-           (is_lower_case(text.front()) || (may_begin_with_digit && is_digit(text.front()))) &&
-           std::all_of(text.begin(), text.end(), [](char c) {
-               return is_lower_case(c) || is_digit(c) || c == '_' || c == '-' || c == '*' || c == '/';
-           });
-}
-
-// A name, or tenant@system.
+// The grammar of Trace Context Level 2, which includes every key of Level 1.
 bool is_key(string_view text)
 {
-    const auto at = text.find('@');
-    if (at == string_view::npos)
-        return is_key_part(text, 256, false);
-    return is_key_part(text.substr(0, at), 241, true) && is_key_part(text.substr(at + 1), 14, false);
+    return !text.empty() && text.size() <= 256 && (is_lower_case(text.front()) || is_digit(text.front())) &&
+           std::ranges::all_of(text, [](char c) {
+               return is_lower_case(c) || is_digit(c) || string_view("_-*/@").find(c) != string_view::npos;
+           });
 }
 
 bool is_value(string_view text)

@@ -23,7 +23,14 @@ bool has_only(std::string_view text, std::string_view characters)
 
 std::string default_endpoint(const std::string &region)
 {
-    return "https://sqs." + region + (region.starts_with("cn-") ? ".amazonaws.com.cn" : ".amazonaws.com");
+    // The partitions of AWS, by how the names of their regions begin.
+    constexpr std::pair<const char *, const char *> domains[] = {
+        {"cn-", "amazonaws.com.cn"}, {"eusc-", "amazonaws.eu"},     {"eu-isoe-", "cloud.adc-e.uk"},
+        {"us-iso-", "c2s.ic.gov"},   {"us-isob-", "sc2s.sgov.gov"}, {"us-isof-", "csp.hci.ic.gov"}};
+    for (const auto &[start, domain] : domains)
+        if (region.starts_with(start))
+            return "https://sqs." + region + "." + domain;
+    return "https://sqs." + region + ".amazonaws.com";
 }
 
 } // namespace
