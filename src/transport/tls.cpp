@@ -4,11 +4,13 @@
 #include "transport/error.hpp"
 #include "transport/file_doubt.hpp"
 
+#include <ratio>
 #include <system_error>
 
 #include <arpa/inet.h>
 #include <openssl/err.h>
 #include <openssl/ssl.h>
+#include <sys/stat.h>
 
 namespace outbox::transport {
 namespace {
@@ -70,6 +72,14 @@ void configure_tls(SSL_CTX *context, const Tls &tls, const std::string &host)
     SSL_CTX_set_options(context, SSL_OP_NO_RENEGOTIATION);
     set_identity(context, tls);
     set_verification(context, tls, host);
+}
+
+std::int64_t ca_file_stamp(const std::string &ca_file)
+{
+    // Unlike the time of modification, this one also changes if an older file is moved into place.
+    struct stat file {};
+    stat(ca_file.empty() ? X509_get_default_cert_file() : ca_file.c_str(), &file);
+    return file.st_ctim.tv_sec * std::nano::den + file.st_ctim.tv_nsec;
 }
 
 bool is_address(const std::string &host)

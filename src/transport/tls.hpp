@@ -25,6 +25,10 @@ struct Tls {
 // Throws Error::Kind::unreachable if a file cannot be loaded.
 void configure_tls(ssl_ctx_st *context, const Tls &tls, const std::string &host);
 
+// Changes when the CA file does, or the system's if the name is empty. libcurl and librdkafka keep what they have read,
+// and an open connection is not verified again, so a worker that finds another value after a reload connects anew.
+std::int64_t ca_file_stamp(const std::string &ca_file);
+
 bool is_address(const std::string &host);
 
 // What OpenSSL says of the last call that failed: "tlsv13 alert certificate required". Takes it off its queue.

@@ -10,6 +10,7 @@
 #include "worker/registry.hpp"
 #include "relay/store/parked_table.hpp"
 #include "relay/store/relay_table.hpp"
+#include "transport/tls.hpp"
 #include "worker/worker.hpp"
 
 namespace outbox::relay {
@@ -73,6 +74,8 @@ LaneConfig load_config(const LaneIdentity &identity, Destination &destination)
             config.destination =
                 destination.configure(config.options, {config.log.id, pg::utf8(identity.relay_name), identity.lane});
     });
+    if (config.options.kind == RelayKind::webhooks)
+        config.webhook_ca_stamp = transport::ca_file_stamp(settings::webhook_ca_file);
     const RelayOptions &options = config.options;
     config.batch = {.events = static_cast<std::size_t>(options.batch_events),
                     .bytes = static_cast<std::size_t>(options.batch_body_size),
