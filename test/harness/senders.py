@@ -42,10 +42,14 @@ def wait_failures(pg, count, timeout=60):
     wait_until(lambda: failures(pg) >= count, timeout, f"{count} senders have failed")
 
 
-def make_faulty(pg, compiler="cc"):
-    """Restarts the server with a library that adds the faults of sender_faults.c to its senders."""
-    library = pg.directory / "sender_faults.so"
-    subprocess.run([compiler, "-shared", "-fPIC", "-o", library, Path(__file__).with_name("sender_faults.c")], check=True)
+def preload(pg, name, compiler="cc"):
+    """Restarts the server with the library that this folder's C file of that name makes."""
+    library = pg.directory / f"{name}.so"
+    subprocess.run([compiler, "-shared", "-fPIC", "-o", library, Path(__file__).with_name(f"{name}.c")], check=True)
     pg.environment["LD_PRELOAD"] = str(library)
-    pg.provoked.append("the sender process")
     return pg.restart()
+
+
+def make_faulty(pg, compiler="cc"):
+    pg.provoked.append("the sender process")
+    return preload(pg, "sender_faults", compiler)

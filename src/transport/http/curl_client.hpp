@@ -6,6 +6,7 @@
 #include "transport/file_doubt.hpp"
 #include "transport/http/curl_transfer.hpp"
 
+#include <climits>
 #include <list>
 #include <map>
 #include <span>
@@ -28,6 +29,10 @@ struct Pool {
 
     bool is_idle() const { return idle.size() == transfers.size(); }
 };
+
+// Options of libcurl 8.20, by number, because the library may be newer than its headers. Older versions refuse them.
+constexpr int multi_resolve_threads_max = 20;
+constexpr int multi_quick_exit = 21;
 
 inline CURLSH *make_share()
 {
@@ -65,7 +70,8 @@ class CurlClient final : public HttpClient {
     static int watch(CURL *, curl_socket_t socket, int what, CurlClient *client, void *) noexcept;
     Transfer &take_transfer(const std::optional<HttpIdentity> &identity);
     void close_unused_pools();
-    void start(Transfer &transfer, Token token, bool ask_first);
+    void start(Transfer &transfer, Token token, bool is_repeated);
+    void close_finished_connections();
     void finish(CURL *easy, CURLcode result);
     void abandon_slow_bodies(Clock::time_point now);
 
@@ -84,6 +90,10 @@ inline CurlClient::CurlClient(Config config) : config_(std::move(config))
     curl_multi_setopt(multi_.get(), CURLMOPT_SOCKETFUNCTION, watch);
     curl_multi_setopt(multi_.get(), CURLMOPT_SOCKETDATA, this);
     curl_multi_setopt(multi_.get(), CURLMOPT_MAXCONNECTS, static_cast<long>(config_.max_connections));
+    // By default all lookups share 20 threads, and one that hangs keeps its thread after the request has timed out. A
+    // few such names would stop all other webhooks. Threads start on demand, as they do before 8.20.
+    curl_multi_setopt(multi_.get(), static_cast<CURLMoption>(multi_resolve_threads_max), long{INT_MAX});
+    curl_multi_setopt(multi_.get(), static_cast<CURLMoption>(multi_quick_exit), 1L);
 }
 
 // A socket that cannot be watched only times out.
@@ -99,13 +109,25 @@ inline int CurlClient::watch(CURL *, curl_socket_t socket, int what, CurlClient 
     return 0;
 }
 
+// Null if it can use the identity. With GnuTLS, libcurl accepts a certificate in memory, but does not send it.
+inline const char *lack_of_libcurl(const HttpIdentity &identity)
+{
+    const bool has_gnutls =
+        libcurl().ssl_version != nullptr && std::string_view(libcurl().ssl_version).starts_with("GnuTLS");
+    if (has_gnutls && !identity.certificate.empty())
+        return "a client certificate needs a libcurl with OpenSSL";
+    if (!identity.ca.empty() && (has_gnutls ? !libcurl_is_at_least(8, 18) : !CURL_AT_LEAST_VERSION(7, 77, 0)))
+        return "the option \"ca\" needs libcurl 7.77 or later, or 8.18 with GnuTLS";
+    return nullptr;
+}
+
 inline void CurlClient::post(HttpRequest request, Token token)
 {
     // A proxy resolves names itself, so only literal addresses can be checked.
     if (!config_.proxy.empty() && !permits(config_, request.url, {}))
         return finished_.push_back({.token = token, .error = not_allowed});
-    if (!CURL_AT_LEAST_VERSION(7, 77, 0) && request.identity && !request.identity->ca.empty())
-        return finished_.push_back({.token = token, .error = "the option \"ca\" needs libcurl 7.77 or later"});
+    if (const char *problem = request.identity ? lack_of_libcurl(*request.identity) : nullptr)
+        return finished_.push_back({.token = token, .error = problem, .sent_nothing = true});
     Transfer &transfer = take_transfer(request.identity);
     transfer.request = std::move(request);
     transfer.deadline = Clock::now() + transfer.request.timeout;
@@ -154,20 +176,21 @@ inline void CurlClient::close_unused_pools()
     }
 }
 
-inline void CurlClient::start(Transfer &transfer, Token token, bool ask_first)
+inline void CurlClient::start(Transfer &transfer, Token token, bool is_repeated)
 {
     const HttpRequest &request = transfer.request;
     transfer.response = {.token = token};
     transfer.response.excerpt.reserve(transfer.kept_bytes());
     transfer.received = 0;
     transfer.valid_200.reset();
-    transfer.refused = transfer.permitted = false;
-    transfer.asked_first = ask_first;
+    transfer.refused = transfer.permitted = transfer.was_connected = false;
+    transfer.is_repeated = is_repeated;
     transfer.headers.reset();
     if (request.signing)
         transfer.sign(*request.signing);
     else // libcurl 7.88 would sign this header, although it does not send an empty one
-        transfer.add_header(ask_first ? "Expect: 100-continue" : "Expect:");
+        transfer.add_header(is_repeated && std::ssize(*request.body) > buffer_size ? "Expect: 100-continue"
+                                                                                   : "Expect:");
     for (const std::string &header : request.headers)
         transfer.add_header(header.c_str());
     transfer.set(CURLOPT_URL, request.url.c_str());
@@ -185,19 +208,37 @@ inline std::vector<HttpResponse> CurlClient::advance()
     std::array<epoll_event, 256> events{};
     const int ready = std::max(epoll_wait(socket(), events.data(), events.size(), 0), 0);
     int count = 0;
+    // Only this call resets the descriptor by which 8.20 reports a finished lookup. It would stay readable.
+    if (ready > 0 && libcurl_is_at_least(8, 20) && !libcurl_is_at_least(8, 21))
+        curl_multi_poll(multi_.get(), nullptr, 0, 0, nullptr);
     // Always read before writing: a server that refuses a large body may have answered and reset the connection since.
     for (const epoll_event &event : std::span(events).first(ready))
         curl_multi_socket_action(multi_.get(), event.data.fd,
                                  CURL_CSELECT_IN | ((event.events & EPOLLOUT) ? CURL_CSELECT_OUT : 0), &count);
     curl_multi_socket_action(multi_.get(), CURL_SOCKET_TIMEOUT, 0, &count);
+    const auto now = Clock::now();
+    const bool checks = now - checked_at_ >= std::chrono::milliseconds(body_patience) / 4;
+    if (checks)
+        close_finished_connections();
     while (const CURLMsg *message = curl_multi_info_read(multi_.get(), &count))
         finish(message->easy_handle, message->data.result);
-    if (const auto now = Clock::now(); now - checked_at_ >= std::chrono::milliseconds(body_patience) / 4) {
+    if (checks) {
         checked_at_ = now;
         abandon_slow_bodies(now);
         close_unused_pools();
     }
     return std::exchange(finished_, {});
+}
+
+// From 8.20, libcurl sets no timer for a TLS connection that it is shutting down, and 8.21 does not watch its socket
+// either. Only this deprecated call looks at such connections, and without it each would keep its descriptor.
+inline void CurlClient::close_finished_connections()
+{
+#pragma GCC diagnostic push
+#pragma GCC diagnostic ignored "-Wdeprecated-declarations"
+    if (int running = 0; libcurl_is_at_least(8, 20))
+        curl_multi_socket_all(multi_.get(), &running);
+#pragma GCC diagnostic pop
 }
 
 inline void CurlClient::abandon_slow_bodies(Clock::time_point now)
@@ -219,7 +260,8 @@ inline std::string error_of(const Transfer &transfer, CURLcode result, const Htt
     if (transfer.valid_200 == false)
         return "the response has an invalid status line";
     if (result == CURLE_OK)
-        return "the response ended within its headers";
+        return transfer.answered_at ? "the receiver ended the connection before the whole request was sent"
+                                    : "the response ended within its headers";
     if (transfer.received > max_response)
         return transfer.request.needs_body ? "the response is too large" : "response headers are too large";
     // The details of a proxy error may quote its password.
@@ -229,33 +271,33 @@ inline std::string error_of(const Transfer &transfer, CURLcode result, const Htt
 inline void CurlClient::finish(CURL *easy, CURLcode result)
 {
     Transfer *transfer = nullptr;
-    curl_off_t retry_after = 0;
     curl_off_t duration = 0;
     curl_easy_getinfo(easy, CURLINFO_PRIVATE, &transfer);
     // A server that refuses a large body may answer and reset the connection between our read and write. libcurl then
-    // reports only the failed write. The request was incomplete, so repeating it creates no duplicate.
-    if (result == CURLE_SEND_ERROR && !transfer->answered_at && !transfer->asked_first &&
-        std::ssize(*transfer->request.body) > buffer_size) {
+    // reports only the failed write, so the request is repeated, and asks before it sends the body. That error also
+    // comes if an idle connection was just closed: libcurl then repeats a request itself, but before 8.17 only five
+    // times in the life of a handle.
+    if (result == CURLE_SEND_ERROR && !transfer->answered_at && !transfer->is_repeated) {
         curl_multi_remove_handle(multi_.get(), easy);
         return start(*transfer, transfer->response.token, true);
     }
-    curl_easy_getinfo(easy, CURLINFO_RETRY_AFTER, &retry_after);
     curl_easy_getinfo(easy, CURLINFO_TOTAL_TIME_T, &duration);
     HttpResponse &response = finished_.emplace_back(std::move(transfer->response));
     response.duration = std::chrono::microseconds(duration);
     const bool cut_off =
-        result != CURLE_OK && (transfer->request.needs_body || (transfer->may_be_reading() && !transfer->uploaded()));
-    if (std::exchange(transfer->answered_at, std::nullopt) && !cut_off) {
+        (result != CURLE_OK && transfer->request.needs_body) || (transfer->may_be_reading() && !transfer->uploaded());
+    if (transfer->answered_at && !cut_off) {
         response.status = static_cast<int>(transfer->info(CURLINFO_RESPONSE_CODE));
-        response.retry_after = std::chrono::seconds(retry_after);
     } else {
+        response.retry_after = {};
         response.error = error_of(*transfer, result, config_);
-        response.sent_nothing = transfer->info(CURLINFO_REQUEST_SIZE) == 0;
+        response.sent_nothing = transfer->sent_nothing();
         if (result == CURLE_SSL_CACERT_BADFILE)
             response.error += file_doubt(config_.ca_file);
     }
     curl_multi_remove_handle(multi_.get(), easy);
     transfer->request = {};
+    transfer->answered_at.reset();
     transfer->pool->idle.push_back(transfer);
 }
 

@@ -6,6 +6,7 @@
 
 #include <array>
 #include <charconv>
+#include <ctime>
 #include <stdexcept>
 
 #include <curl/curl.h>
@@ -16,6 +17,18 @@ namespace outbox::transport::http {
 constexpr long buffer_size = 16'384;
 constexpr const char *not_allowed = "address is not public, and not in outbox_relay.webhook_allowed_networks";
 
+// The library that is loaded, which may be newer than the headers.
+inline const curl_version_info_data &libcurl()
+{
+    static const curl_version_info_data *const library = curl_version_info(CURLVERSION_NOW);
+    return *library;
+}
+
+inline bool libcurl_is_at_least(unsigned major, unsigned minor)
+{
+    return libcurl().version_num >= CURL_VERSION_BITS(major, minor, 0U);
+}
+
 struct Pool;
 
 // An easy handle and its current request. Handles are reused.
@@ -25,7 +38,8 @@ struct Transfer {
     std::unique_ptr<curl_slist, Deleter<curl_slist_free_all>> headers;
     HttpRequest request{};
     Clock::time_point deadline;
-    bool asked_first = false; // with "Expect: 100-continue"
+    bool is_repeated = false;   // after a failed write
+    bool was_connected = false; // to the receiver itself, also through a proxy
     HttpResponse response;
     std::size_t received = 0;
     std::optional<bool> valid_200;                // once libcurl reports 200: whether the status line has it
@@ -61,6 +75,16 @@ struct Transfer {
 #else
         throw std::runtime_error("signing requests for AWS needs libcurl 7.86 or later");
 #endif
+    }
+
+    // Besides a CA file, libcurl trusts the directory that it was built with. A null path removes that, and lets
+    // libcurl cache the parsed file. In 8.21 and 8.22 it brings the directory back, and only another one can replace
+    // it.
+    void trust_no_directory() const
+    {
+        const bool ignores_null =
+            libcurl_is_at_least(8, 21) && !libcurl_is_at_least(8, 23) && libcurl().capath != nullptr;
+        set(CURLOPT_CAPATH, ignores_null ? "/dev/null" : nullptr);
     }
 
     // libcurl copies the values. The CA replaces those that the client otherwise trusts.
@@ -102,6 +126,12 @@ struct Transfer {
         return bytes >= std::ssize(*request.body);
     }
 
+    // The size of the request includes a proxy's CONNECT before 8.4, and is always 0 in 8.7.
+    bool sent_nothing() const
+    {
+        return CURL_AT_LEAST_VERSION(7, 80, 0) ? !was_connected : info(CURLINFO_REQUEST_SIZE) == 0;
+    }
+
     long info(CURLINFO what) const
     {
         long value = 0;
@@ -119,6 +149,21 @@ inline long status_in(std::string_view line)
     return status;
 }
 
+// The value is a number of seconds, or a date. From 8.12, libcurl's own reading is capped at six hours.
+inline std::chrono::seconds retry_after_in(std::string_view value)
+{
+    value.remove_prefix(std::min(value.find_first_not_of(" \t"), value.size()));
+    std::array<char, 64> date{};
+    value.copy(date.data(), date.size() - 1);
+    // A date can begin with a number too, and curl_getdate() would take a number of eight digits for a date.
+    if (const std::time_t at = value.find(':') == value.npos ? -1 : curl_getdate(date.data(), nullptr); at != -1)
+        return std::chrono::seconds(std::max<std::time_t>(at - std::time(nullptr), 0));
+    std::uint32_t seconds = 0;
+    if (std::from_chars(value.data(), value.data() + value.size(), seconds).ec == std::errc::result_out_of_range)
+        seconds = UINT32_MAX;
+    return std::chrono::seconds(seconds);
+}
+
 inline std::size_t on_header(char *data, std::size_t, std::size_t size, Transfer *transfer) noexcept
 {
     constexpr long first_final_status = 200;
@@ -132,9 +177,18 @@ inline std::size_t on_header(char *data, std::size_t, std::size_t size, Transfer
         transfer->answered_at.reset(); // libcurl repeats a request after a 417
         return 0;
     }
+    if (constexpr std::string_view name = "retry-after:";
+        status >= first_final_status && size > name.size() && curl_strnequal(data, name.data(), name.size()) != 0)
+        transfer->response.retry_after = retry_after_in(line.substr(name.size()));
     if ((line == "\r\n" || line == "\n") && status >= first_final_status)
         transfer->answered_at = transfer->answered_at.value_or(Clock::now());
     return (transfer->received += size) > max_response ? 0 : size;
+}
+
+inline int on_connected(Transfer *transfer, char *, char *, int, int) noexcept
+{
+    transfer->was_connected = true;
+    return 0;
 }
 
 inline std::size_t on_body(char *data, std::size_t, std::size_t size, Transfer *transfer) noexcept
@@ -182,13 +236,18 @@ inline void configure(Transfer &transfer, const HttpClient::Config &config)
 #else
     transfer.set(CURLOPT_PROTOCOLS, long{CURLPROTO_HTTP | CURLPROTO_HTTPS});
 #endif
+#if CURL_AT_LEAST_VERSION(7, 80, 0)
+    transfer.set(CURLOPT_PREREQFUNCTION, on_connected);
+    transfer.set(CURLOPT_PREREQDATA, &transfer);
+#endif
+    transfer.set(CURLOPT_DNS_CACHE_TIMEOUT, 4L); // from 8.16, a failed lookup is cached for half of this time
     transfer.set(CURLOPT_HTTP_VERSION,
                  long{CURL_HTTP_VERSION_1_1}); // endpoints on one host must not share a stalled stream
     transfer.set(CURLOPT_USERAGENT, "outbox_relay");
     transfer.set(CURLOPT_UPLOAD_BUFFERSIZE, buffer_size);
     transfer.set(CURLOPT_PROXY, config.proxy.c_str()); // these two also override the environment
     transfer.set(CURLOPT_NOPROXY, "");
-    transfer.set(CURLOPT_CAPATH, static_cast<char *>(nullptr)); // or each connection would parse the CA bundle again
+    transfer.trust_no_directory();
     if (!config.ca_file.empty())
         transfer.set(CURLOPT_CAINFO, config.ca_file.c_str());
     transfer.set(CURLOPT_SUPPRESS_CONNECT_HEADERS, 1L);
