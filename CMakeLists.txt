@@ -48,6 +48,7 @@ list(APPEND PLAIN_SOURCES
     src/log/read/settled_times.cpp
     src/stats/openmetrics.cpp
     src/relay/webhook/access_token.cpp
+    src/relay/webhook/bulk_response.cpp
     src/relay/webhook/credentials.cpp
     src/relay/webhook/event_context.cpp
     src/relay/webhook/header_options.cpp

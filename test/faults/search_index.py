@@ -104,9 +104,9 @@ class Trial:
 
 
 @pytest.mark.timeout(1800)
-@pytest.mark.parametrize("rounds", [1, pytest.param(10, marks=pytest.mark.long)])
-def test_a_stand_in_ends_equal_to_the_table(brokerless, receiver, note, rounds):
-    index = BulkIndex()
+@pytest.mark.parametrize("rounds, versions", [(1, False), *(pytest.param(10, each, marks=pytest.mark.long) for each in (False, True))])
+def test_a_stand_in_ends_equal_to_the_table(brokerless, receiver, note, rounds, versions):
+    index = BulkIndex(versions)
     trial = Trial(brokerless, receiver, index, index.answer, rows=200)
     trial.follow_guide(FOR_OPENSEARCH)
     for _ in range(rounds):
@@ -131,3 +131,71 @@ def test_a_real_index_ends_equal_to_the_table(brokerless, receiver, note, kind, 
         for _ in range(4):
             trial.round()
     note(trial.summary())
+
+
+class Recipe:
+    """The guide's statements for OpenSearch, with the default schedule."""
+
+    def __init__(self, pg, receiver, index, versions=True):
+        self.pg, self.receiver, self.index = pg, receiver, index
+        statements = FOR_OPENSEARCH.replace("http://localhost:9200", receiver.url)
+        pg.execute(TABLE.replace("name text", "name jsonb"))
+        pg.execute(statements if versions else statements.replace(', "version": %s, "version_type": "external_gte"', ""))
+
+    def step(self, statement, refused=0):
+        """Returns the requests and the seconds until only so many events are left, all of which have failed."""
+        before, began = len(self.receiver.requests), time.monotonic()
+        self.pg.execute(statement)
+        wait_until(lambda: self.pg.value("SELECT every(state = 'done') FROM outbox.jobs"), 120)
+        self.pg.execute("CALL outbox.drain_destination('relay', 'outbox.webhooks')")
+        wait_until(lambda: self.pg.value("SELECT backlog FROM outbox.webhooks") == refused and self.pg.value(
+            "SELECT count(*) FROM outbox.webhook_delivery WHERE first_failed_at IS NOT NULL") == refused, 120)
+        return len(self.receiver.requests) - before, time.monotonic() - began
+
+    def run_cases(self):
+        self.step(LOAD.format(id=1, rows=60))
+        refuse, change = f"UPDATE issues SET name = {REFUSED.format()}", "UPDATE issues SET name = to_jsonb(random()::text)"
+        costs = {"one refused document": self.step(f"{refuse} WHERE id = 61;" + f"{change} WHERE id < 61; COMMIT;" * 3, refused=1)}
+        self.step(f"{change} WHERE id = 61")
+        costs["a replay"] = self.step("""SELECT outbox.replay('outbox.webhooks', '{"webhook": "search", "from": "1 hour ago", "event_types": "issues.created"}')""")
+        self.step(f"{change} WHERE id <= 61")     # without versions, the replay has brought back the old rows
+        costs["1,000 refused documents"] = self.step(
+            f"INSERT INTO issues SELECT i, {REFUSED.format()} FROM generate_series(1001, 2000) AS i", refused=1000)
+        costs["their correction"] = self.step(f"{change} WHERE id > 1000")
+        self.assert_healthy_and_equal()
+        return costs
+
+    def assert_healthy_and_equal(self):
+        wait_until(lambda: self.pg.value("SELECT status FROM outbox.health()") == "ok", 10)
+        assert sorted(self.index.documents(), key=lambda each: each["id"]) == self.pg.value(
+            "SELECT jsonb_agg(jsonb_build_object('id', id, 'name', name) ORDER BY id) FROM issues")
+
+
+def test_only_the_failed_items_of_a_bulk_request_are_retried(brokerless, receiver):
+    index = BulkIndex()
+    receiver.answer = index.answer
+    recipe = Recipe(brokerless, receiver, index)
+    costs = recipe.run_cases()
+    assert max(costs[case][0] for case in ("one refused document", "a replay", "1,000 refused documents")) < 20, costs
+    busy = {"1", "2", "1001"}
+    index.is_busy = lambda key: key in busy and not busy.remove(key)
+    requests, _ = recipe.step("UPDATE issues SET name = '\"once\"'; COMMIT; UPDATE issues SET name = '\"twice\"'")
+    assert requests < 20 and not busy
+    recipe.assert_healthy_and_equal()
+
+
+@pytest.mark.long
+@pytest.mark.timeout(1800)
+def test_versions_cost_a_real_index_at_most_twice_the_requests(start_installed, receiver, workdir, note):
+    costs = {}
+    with OpenSearch(workdir / "index with versions") as index:
+        index.create()
+        receiver.answer = lambda request: forward(index, request)
+        for versions in False, True:
+            pg = start_installed(outbox_relay__webhook_allowed_networks="127.0.0.1/32")
+            costs[versions] = Recipe(pg, receiver, index, versions).run_cases()
+            pg.stop()
+            index.call("/issues/_delete_by_query?refresh=true", {"query": {"match_all": {}}})
+    for case, (requests, seconds) in costs[True].items():
+        note(f"{case}: {requests} requests in {seconds:.1f} s; without versions {costs[False][case][0]} in {costs[False][case][1]:.1f} s")
+        assert requests <= 2 * costs[False][case][0]

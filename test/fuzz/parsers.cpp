@@ -6,6 +6,7 @@
 #include "relay/broker/queue_options.hpp"
 #include "relay/broker/server_options.hpp"
 #include "relay/webhook/access_token.hpp"
+#include "relay/webhook/json_members.hpp"
 #include "relay/webhook/url.hpp"
 #include "transport/amqp/amqp_url.hpp"
 
@@ -42,6 +43,7 @@ const std::array<std::function<void(const std::string &)>, 15> parsers{
     [](const std::string &text) { webhook::parse_options(options_of(text)); },
     [](const std::string &text) { jobs::parse_replay_options(options_of(text)); },
     [](const std::string &text) { webhook::host_of_url(text); },
+    [](const std::string &text) { webhook::json_children(text); },
     [](const std::string &text) { webhook::with_target(webhook::encoded_url(text), text); },
     [](const std::string &text) {
         webhook::Routes({.items = {{"*", "string", "PUT /" + text}}}).find({.entity_id = text}, true);

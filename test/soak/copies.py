@@ -113,7 +113,7 @@ class MirrorCopy:
             if not refuses and event["id"] not in self._applied:
                 self._apply(event)
             (self._refused if refuses else self._applied).add(event["id"])
-        return 200, {}, json.dumps({"errors": refuses}).encode()
+        return 200, {}, json.dumps({"items": [{"status": 500 if refuses else 200}]}).encode()
 
     def _apply(self, event):
         key, verb, data = (event["entity_type"], event["entity_id"]), event["event_type"].split(".")[-1], event["payload"]["data"]

@@ -69,7 +69,7 @@ def create(pg, receiver):
     for role, options in zip(TRANSFORM_ROLES, ({}, as_an_api)):
         create_webhook(pg, receiver, role, transform="public.with_seen", role=role, **WEBHOOK, **options)
     create_webhook(pg, receiver, "stored", transform="public.stored_body", role="ann", entities=STORED_ENTITY, **WEBHOOK)
-    create_webhook(pg, receiver, MIRROR, mirror=True, entities=list(RELOADED), body="ndjson", batch_events=1, error_member="errors",
+    create_webhook(pg, receiver, MIRROR, mirror=True, entities=list(RELOADED), body="ndjson", batch_events=1, items_member="items",
                    retry_schedule=WEBHOOK["retry_schedule"])
 
 

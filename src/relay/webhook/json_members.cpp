@@ -3,6 +3,7 @@
 #include "relay/message/options.hpp"
 
 #include <charconv>
+#include <tuple>
 #include <utility>
 
 namespace outbox::webhook {
@@ -55,6 +56,30 @@ std::map<std::string, std::string> json_members(std::string_view json)
             members[name] += c;
     }
     return members;
+}
+
+std::vector<std::pair<std::string, std::string_view>> json_children(std::string_view json)
+{
+    std::vector<std::pair<std::string, std::string_view>> children;
+    std::string name;
+    std::string last_string;
+    const char *start = nullptr; // of the current value
+    for (int depth = 0; !json.empty();) {
+        const char *at = json.data();
+        json.remove_prefix(1);
+        if (*at == '"')
+            last_string = take_json_string(json);
+        if (depth == 1 && (*at == ',' || *at == '}' || *at == ']') && start != nullptr)
+            children.emplace_back(std::exchange(name, {}), std::string_view(std::exchange(start, nullptr), at));
+        else if (depth == 1 && *at == ':')
+            std::tie(name, start) = std::pair(last_string, nullptr);
+        else if (depth == 1 && start == nullptr && *at > ' ')
+            start = at;
+        depth += (*at == '{' || *at == '[') - (*at == '}' || *at == ']');
+        if (depth <= 0 && *at > ' ')
+            return children;
+    }
+    return {};
 }
 
 } // namespace outbox::webhook

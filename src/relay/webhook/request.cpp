@@ -87,7 +87,10 @@ transport::HttpRequest make_request(const Endpoint &endpoint, std::span<const Po
                                    .body = {kept, &content.body},
                                    .timeout = std::chrono::milliseconds(config.options.timeout),
                                    .method = route.method,
-                                   .needs_body = !config.options.error_member.empty()};
+                                   .needs_body = config.options.reads_responses()};
+    if (constexpr std::size_t room_per_item = 1024; !config.options.items_member.empty())
+        request.response_limit =
+            std::min(transport::max_response + room_per_item * deliveries.size(), transport::max_bulk_response);
     if (config.credentials)
         request.identity = config.credentials->identity;
     request.headers.reserve(request.headers.size() + config.options.headers.templates.size() + 9);

@@ -1,5 +1,7 @@
 #include "relay/webhook/retry_policy.hpp"
 
+#include "relay/webhook/http_status.hpp"
+
 #include <climits>
 #include <numeric>
 
@@ -10,18 +12,6 @@ namespace {
 using namespace std::chrono_literals;
 using std::chrono::seconds;
 using transport::HttpResponse;
-
-constexpr int no_response = 0;
-constexpr int bad_request = 400;
-constexpr int not_found = 404;
-constexpr int gone = 410;
-constexpr int content_too_large = 413;
-constexpr int unprocessable_content = 422;
-constexpr int too_many_requests = 429;
-constexpr int internal_server_error = 500;
-constexpr int bad_gateway = 502;
-constexpr int service_unavailable = 503;
-constexpr int gateway_timeout = 504;
 
 // A receiver of batches expects few requests.
 constexpr SearchPace pace_of_batches = 150ms;

@@ -2,8 +2,8 @@
 // Plain C++.
 //
 // Four rules hold whatever the receiver answers:
-//   - A delivery is retried for at least the sum of its schedule, unless it has no valid path or no transform can take
-//   it.
+//   - A delivery is retried for at least the sum of its schedule, unless it has no valid path or no transform can
+//     take it.
 //   - It dies only if the failure is its own: its status is permanent, or the endpoint has accepted another request.
 //     With the default schedule, that is not enough while the endpoint mostly fails.
 //   - In an outage it does not move down its schedule.

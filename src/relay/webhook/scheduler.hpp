@@ -175,6 +175,9 @@ class Scheduler {
     void take_token(Endpoint &endpoint, const Credentials &asked_with, const transport::HttpResponse &response,
                     const Now &now);
     void conclude(Endpoint &endpoint, Request request, transport::HttpResponse response, const Now &now);
+    void settle(Endpoint &endpoint, std::span<const Position> deliveries, Attempt attempt);
+    void settle_items(Endpoint &endpoint, std::span<const Position> deliveries,
+                      std::vector<transport::HttpResponse> items, const Attempt &whole);
 
     // scheduler_deferral.cpp
     void await_deferred(Endpoint &endpoint);

@@ -1,10 +1,11 @@
 // How the scheduler makes requests of an endpoint's deliveries, and what their responses mean for them.
 //
 // A request stands for one delivery, for a batch, or for the endpoint's access token. Only a delivery that was sent
-// alone can use up a retry. After a batch has failed, or a token was outdated, the deliveries stay in the queue, and
-// are sent again in smaller batches or with a new token.
+// alone, or that has its own status in the response, can use up a retry. After a batch has failed, or a token was
+// outdated, the deliveries stay in the queue, and are sent again in smaller batches or with a new token.
+#include "relay/webhook/bulk_response.hpp"
 #include "relay/webhook/event_context.hpp"
-#include "relay/webhook/json_members.hpp"
+#include "relay/webhook/http_status.hpp"
 #include "relay/webhook/request.hpp"
 #include "relay/webhook/retry_policy.hpp"
 #include "relay/webhook/scheduler.hpp"
@@ -13,8 +14,6 @@ namespace outbox::webhook {
 
 namespace {
 
-constexpr int unauthorized = 401;
-constexpr int forbidden = 403;
 // A receiver that refuses every token costs one new token in this time, rather than one for each request.
 constexpr std::chrono::minutes time_of_a_refused_token{1};
 
@@ -102,27 +101,56 @@ void forget_routes(std::span<const Position> deliveries)
         delivery->route.reset();
 }
 
-// Bulk APIs report a refused item under status 200. Requests that carry no items go to other parts of such an API,
-// whose responses need not have the member.
-std::string error_in_body(const std::string &member, const Delivery &first, std::string_view body)
-{
-    const auto members = json_members(body);
-    const auto found = members.find(member);
-    const bool carries_items = transport::has_body(first.route->method) && first.content->event_type != ping_type &&
-                               !first.has_effect(Effect::truncate);
-    if (found == members.end())
-        return carries_items ? "the response is not a JSON object with the member \"" + member + "\"" : "";
-    if (relay::is_one_of(found->second, {"false", "null", "0", "", "[]", "{}"}))
-        return "";
-    return "the response reports a failure in \"" + member + "\": see outbox.webhook_attempts.response";
-}
-
 // Servers such as nginx answer only with status 400.
 void name_expired_certificate(const Config &config, Attempt &attempt)
 {
     if (config.credentials &&
         std::chrono::floor<std::chrono::seconds>(attempt.at) > config.credentials->certificate_expires)
         attempt.response.error = attempt.response.problem() + "; the client certificate has expired";
+}
+
+// When an outage begins, earlier requests may still succeed. That does not show that the receiver works.
+bool shows_recovery(const Endpoint &endpoint, const transport::HttpResponse &success)
+{
+    return success.token > endpoint.newest_failed_request || endpoint.state.failing_since == WallTime{} ||
+           endpoint.state.backlog == 0;
+}
+
+// The deliveries of a batch that have the same result. Behind a failed one come the later ones of its key. They are
+// sent again even if the receiver has taken them, so that the last that it gets is the newest.
+struct BatchPart {
+    std::vector<Position> deliveries;
+    transport::HttpResponse response{};
+};
+
+struct BatchParts {
+    BatchPart done;
+    BatchPart limited; // by status 429
+    std::list<BatchPart> failed;
+};
+
+BatchParts divide(std::span<const Position> deliveries, std::vector<transport::HttpResponse> items)
+{
+    BatchParts parts;
+    std::unordered_map<std::int64_t, BatchPart *> of_key;
+    for (std::size_t number = 0; number < items.size(); ++number) {
+        transport::HttpResponse &item = items[number];
+        BatchPart *&part = of_key[deliveries[number]->key];
+        if (part == nullptr || part == &parts.done) {
+            part = item.succeeded()                   ? &parts.done
+                   : item.status == too_many_requests ? &parts.limited
+                                                      : &parts.failed.emplace_back();
+            part->response = std::move(item);
+        }
+        part->deliveries.push_back(deliveries[number]);
+    }
+    return parts;
+}
+
+void set_in_flight(std::span<const Position> deliveries, bool in_flight)
+{
+    for (const Position &delivery : deliveries)
+        delivery->in_flight = in_flight;
 }
 
 } // namespace
@@ -247,35 +275,68 @@ void Scheduler::conclude(Endpoint &endpoint, Request request, transport::HttpRes
         delivery->in_flight = false;
         endpoint.busy_keys.erase(delivery->key);
     }
-    if (const std::string &member = endpoint.config.options.error_member; !member.empty() && response.succeeded())
-        response.error = error_in_body(member, *deliveries.front(), response.excerpt);
+    const bool accepts_token = response.succeeded();
+    std::vector<transport::HttpResponse> items;
+    if (response.succeeded() && endpoint.config.options.reads_responses())
+        items = read_bulk_response(endpoint.config.options, deliveries, response);
     response.excerpt = response.excerpt.substr(0, transport::excerpt_size);
     if (request.token) {
         if (response.status == unauthorized && renews_token(endpoint, *request.token, deliveries, now))
             return forget_routes(deliveries);
-        if (response.succeeded() && request.token == endpoint.tokens.current)
+        if (accepts_token && request.token == endpoint.tokens.current)
             endpoint.tokens.follows_refusal = false;
         if (const auto &token = endpoint.tokens.current; response.status == forbidden && token == request.token)
             token->renew_at = std::min(token->renew_at, token->received_at + time_of_a_refused_token);
         redact_token(response.excerpt, *request.token);
+        for (transport::HttpResponse &item : items)
+            redact_token(item.excerpt, *request.token);
     }
-    const bool succeeded = is_success(*deliveries.front()->route, response);
-    Attempt attempt{.message_id = deliveries.front()->content->message_id,
-                    .event_type = shared_event_type(deliveries),
-                    .at = now.wall,
-                    .succeeded = succeeded,
-                    .response = std::move(response),
-                    .request = std::move(request.logged)};
+    Attempt attempt{.at = now.wall, .response = std::move(response), .request = std::move(request.logged)};
+    if (items.empty())
+        settle(endpoint, deliveries, std::move(attempt));
+    else
+        settle_items(endpoint, deliveries, std::move(items), attempt);
+}
+
+// Each part counts like a request of its own. A failure can evict all deliveries that are not in flight, so those of
+// the other parts stay in flight until their turn. If any item has succeeded, the failures are no outage.
+void Scheduler::settle_items(Endpoint &endpoint, std::span<const Position> deliveries,
+                             std::vector<transport::HttpResponse> items, const Attempt &whole)
+{
+    const auto settle_part = [&](const BatchPart &part, std::size_t count) {
+        set_in_flight(part.deliveries, false);
+        settle(endpoint, std::span(part.deliveries).first(count),
+               {.at = whole.at, .response = part.response, .request = whole.request});
+    };
+    set_in_flight(deliveries, true);
+    BatchParts parts = divide(deliveries, std::move(items));
+    const bool works = !parts.done.deliveries.empty() && shows_recovery(endpoint, whole.response);
+    parts.done.response = whole.response;
+    if (!parts.done.deliveries.empty())
+        settle_part(parts.done, parts.done.deliveries.size());
+    for (const BatchPart &part : parts.failed) {
+        settle_part(part, 1);
+        if (works)
+            note_success(endpoint, whole.at);
+    }
+    if (!parts.limited.deliveries.empty())
+        settle_part(parts.limited, parts.limited.deliveries.size());
+}
+
+void Scheduler::settle(Endpoint &endpoint, std::span<const Position> deliveries, Attempt attempt)
+{
+    const WallTime now = attempt.at;
+    attempt.message_id = deliveries.front()->content->message_id;
+    attempt.event_type = shared_event_type(deliveries);
+    attempt.succeeded = is_success(*deliveries.front()->route, attempt.response);
     if (attempt.succeeded) {
         if (const std::string &pattern = deliveries.front()->route->delete_pattern; !pattern.empty()) {
             DeleteCounts &counts = changes_.deletes[{endpoint.config.id, pattern}];
             ++(has_found_resource(attempt.response) ? counts.found : counts.missed);
         }
-        succeed(endpoint, deliveries, now.wall);
-        // When an outage begins, earlier requests may still succeed. That does not show that the receiver works.
-        if (attempt.response.token > endpoint.newest_failed_request || endpoint.state.failing_since == WallTime{} ||
-            endpoint.state.backlog == 0)
-            note_success(endpoint, now.wall);
+        succeed(endpoint, deliveries, now);
+        if (shows_recovery(endpoint, attempt.response))
+            note_success(endpoint, now);
         return log_attempt(endpoint, std::move(attempt));
     }
     endpoint.newest_failed_request = std::max(endpoint.newest_failed_request, attempt.response.token);
@@ -284,11 +345,11 @@ void Scheduler::conclude(Endpoint &endpoint, Request request, transport::HttpRes
         return fail(endpoint, deliveries.front(), std::move(attempt));
     forget_routes(deliveries);
     note_failure(endpoint, attempt, [&] {
-        apply_batch_failure(endpoint, deliveries, attempt.response, now.wall);
+        apply_batch_failure(endpoint, deliveries, attempt.response, now);
         return false;
     });
     log_attempt(endpoint, std::move(attempt));
-    if (!endpoint.is_sending(now.wall))
+    if (!endpoint.is_sending(now))
         evict(endpoint, std::nullopt);
 }
 

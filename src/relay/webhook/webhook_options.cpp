@@ -70,14 +70,15 @@ void set_body(Options &options, const Option &option)
     options.sends_lines = body_names.at(chosen) == "ndjson";
 }
 
-void set_error_member(Options &options, const Option &option)
+template <std::string Options::*Member>
+void set_member(Options &options, const Option &option)
 {
     const auto is_plain = [](char c) { return c > ' ' && c <= '~' && std::strchr(".[/\"'", c) == nullptr; };
     if (option.text.empty() || option.text.size() > max_member_name || !std::ranges::all_of(option.text, is_plain))
-        throw OptionError("invalid value for option \"error_member\"",
-                          "Name a top-level member of the response, such as \"errors\", in up to " +
+        throw OptionError("invalid value for option \"" + option.key + "\"",
+                          "Name a top-level member of the response, such as \"errors\" or \"items\", in up to " +
                               std::to_string(max_member_name) + " ASCII characters.");
-    options.error_member = option.text;
+    options.*Member = option.text;
 }
 
 void set_ca(Options &options, const Option &option)
@@ -111,11 +112,12 @@ constexpr relay::KnownOption<Options> known_options[] = {
     {"dead_retention", "number",
      [](Options &to, const Option &from) { to.dead_retention = whole_number(from, "seconds", 1, INT_MAX); }},
     {"entities", relay::text_or_list, relay::set_filter<&relay::Filter::entities>},
-    {"error_member", "string", set_error_member},
+    {"error_member", "string", set_member<&Options::error_member>},
     {"event_types", relay::text_or_list, relay::set_filter<&relay::Filter::event_types>},
     {"header_templates", "object", [](Options &to, const Option &from) { set_template_headers(to.headers, from); }},
     {"headers", "object", [](Options &to, const Option &from) { set_literal_headers(to.headers, from); }},
     {"initiator_types", relay::text_or_list, relay::set_filter<&relay::Filter::initiator_types>},
+    {"items_member", "string", set_member<&Options::items_member>},
     {"linger", "number", set_batch_limit<&Options::linger, &relay::RelayOptions::linger>},
     {"log_requests", "boolean", [](Options &to, const Option &from) { to.log_requests = relay::truth(from); }},
     {"max_backlog", "number",

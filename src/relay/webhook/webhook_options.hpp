@@ -16,6 +16,7 @@ struct Options {
     int batch_body_size = 1024 * 1024; // bytes
     int linger = 5;                    // milliseconds
     std::string error_member;
+    std::string items_member;
     Routes requests;
     HeaderOptions headers;
     std::optional<bool> trace_headers;
@@ -34,6 +35,7 @@ struct Options {
 
     bool has_transform() const { return !transform.function.empty(); }
     bool sends_batches() const { return body == relay::Body::batch; }
+    bool reads_responses() const { return !error_member.empty() || !items_member.empty(); }
     // How many deliveries the worker keeps in memory: enough to fill the concurrent requests. The limit bounds the
     // search for the next key without a request.
     int max_queue() const { return std::clamp(sends_batches() ? batch_events * max_in_flight : 0, 2000, 8000); }
@@ -48,7 +50,7 @@ struct Options {
         return !headers.templates.empty() || !headers.signature.name.empty() || log_requests || has_transform() ||
                dead_retention > 0 || !requests.empty();
     }
-    bool needs_catalog_1_5() const { return mirror || sends_lines || !error_member.empty(); }
+    bool needs_catalog_1_5() const { return mirror || sends_lines || reads_responses(); }
 
     bool matches(const log::EventView &event) const
     {

@@ -262,7 +262,7 @@ inline std::string error_of(const Transfer &transfer, CURLcode result, const Htt
     if (result == CURLE_OK)
         return transfer.answered_at ? "the receiver ended the connection before the whole request was sent"
                                     : "the response ended within its headers";
-    if (transfer.received > max_response)
+    if (transfer.received > transfer.request.response_limit)
         return transfer.request.needs_body ? "the response is too large" : "response headers are too large";
     // The details of a proxy error may quote its password.
     return transfer.error[0] != '\0' && config.proxy.empty() ? transfer.error.data() : curl_easy_strerror(result);

@@ -55,7 +55,7 @@ struct Transfer {
             throw std::runtime_error(std::string("could not configure libcurl: ") + curl_easy_strerror(code));
     }
 
-    std::size_t kept_bytes() const { return request.needs_body ? max_response : excerpt_size; }
+    std::size_t kept_bytes() const { return request.needs_body ? request.response_limit : excerpt_size; }
 
     void add_header(const char *line)
     {
@@ -182,7 +182,7 @@ inline std::size_t on_header(char *data, std::size_t, std::size_t size, Transfer
         transfer->response.retry_after = retry_after_in(line.substr(name.size()));
     if ((line == "\r\n" || line == "\n") && status >= first_final_status)
         transfer->answered_at = transfer->answered_at.value_or(Clock::now());
-    return (transfer->received += size) > max_response ? 0 : size;
+    return (transfer->received += size) > transfer->request.response_limit ? 0 : size;
 }
 
 inline int on_connected(Transfer *transfer, char *, char *, int, int) noexcept
@@ -195,7 +195,7 @@ inline std::size_t on_body(char *data, std::size_t, std::size_t size, Transfer *
 {
     std::string &excerpt = transfer->response.excerpt; // has its capacity already
     excerpt.append(data, std::min(size, transfer->kept_bytes() - excerpt.size()));
-    return (transfer->received += size) > max_response ? 0 : size;
+    return (transfer->received += size) > transfer->request.response_limit ? 0 : size;
 }
 
 // The host is the one that libcurl parses, whatever another parser would make of the URL.

@@ -29,7 +29,8 @@ inline bool has_body(std::string_view method)
     return method != "GET" && method != "DELETE";
 }
 
-inline constexpr std::size_t max_response = 65'536; // bytes of headers and body
+inline constexpr std::size_t max_response = 65'536;       // bytes of headers and body
+inline constexpr std::size_t max_bulk_response = 1 << 20; // the most that a request may allow instead
 inline constexpr std::size_t excerpt_size = 256;
 
 struct HttpRequest {
@@ -39,6 +40,7 @@ struct HttpRequest {
     std::chrono::milliseconds timeout;
     std::string method = "POST";
     bool needs_body = false; // the excerpt is the whole body, and a response without it has failed
+    std::size_t response_limit = max_response;
     std::optional<HttpIdentity> identity{};
     std::optional<AwsSigning> signing{};
 };

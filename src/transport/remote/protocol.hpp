@@ -13,13 +13,13 @@ namespace outbox::transport::remote {
 
 // A package upgrade replaces the program under a running server, so change this number with any frame or layout.
 // The frame header and `hello` must never change.
-inline constexpr std::uint32_t protocol_version = 3;
+inline constexpr std::uint32_t protocol_version = 4;
 
 inline constexpr int lane_descriptor = 3; // the socket, in the sender
 inline constexpr std::chrono::seconds heartbeat_interval{1};
 
 // Of a sender's frames. The sender cuts their texts to max_text_size, apart from a response body that is needed.
-inline constexpr std::size_t max_reply_size = 8192 + max_response;
+inline constexpr std::size_t max_reply_size = 8192 + max_bulk_response;
 inline constexpr std::size_t max_text_size = 2000;
 
 // Each comment lists the frame's values.
@@ -153,8 +153,8 @@ template <>
 struct Layout<HttpRequest> {
     static auto of(auto &request)
     {
-        auto &[url, headers, body, timeout, method, needs_body, identity, signing] = request;
-        return std::tie(url, headers, timeout, method, needs_body, identity);
+        auto &[url, headers, body, timeout, method, needs_body, response_limit, identity, signing] = request;
+        return std::tie(url, headers, timeout, method, needs_body, response_limit, identity);
     }
 };
 

@@ -54,3 +54,39 @@ def test_a_batch_with_a_refused_item_is_split(brokerless, receiver):
     create_webhook(brokerless, receiver, "w", body="ndjson", error_member="errors", retry_schedule=[3600])
     emit(brokerless, 20)
     wait_webhook(brokerless, "w", "(delivered, backlog) = (19, 1) AND last_error ~ 'reports a failure'")
+
+
+def test_an_item_succeeds_only_with_a_status_that_says_so(brokerless, receiver):
+    pg = brokerless
+    good = ['[{"status": 201}]', '[ {"index": {"error": {"reason": "}],\\"", "status": 400}, "status": 200} } ]', '[{"status": "200"}]',
+            '[{"index": {"status": 409}}]', '[{"delete": {"status": 404}}]', '[{"status": 200}, {"status": 409}]']
+    bad = ["[]", "[{}]", "[200]", "null", '[{"index": {"status": 404}}]', '[{"update": {"status": 409}}]', '[{"status": 410}]',
+           '[{"status": 200}, {"status": 500}]', '[{"status": 200}', '[{"a": {"b": {"status": 200}}}]', '{"a": {"status": 200}}']
+    receiver.answer = lambda request: (200, {}, b'{"errors": true, "items": %s}' % (good + bad)[int(request.path[2:])].encode())
+    for number in range(len(good + bad)):
+        create_webhook(pg, receiver, f"w{number:02}", items_member="items", error_member="errors", retry_schedule=[3600])
+    emit(pg, 1)
+    wait_until(lambda: pg.value("SELECT bool_and(delivered + failed > 0) FROM outbox.webhooks"))
+    assert pg.execute("SELECT delivered, state FROM outbox.webhooks ORDER BY name") == (
+        [(1, "active")] * len(good) + [(0, "failing")] * len(bad))
+
+
+@pytest.mark.core("1")
+@pytest.mark.parametrize("items_per_event", [1, 2])
+def test_the_events_behind_a_failed_item_are_sent_again_after_it(brokerless, receiver, items_per_event):
+    def answer(request):
+        events = [(event["entity_id"], event["payload"]["n"]) for event in request.json]
+        statuses = [500 if event == ("3", 2) and not is_repaired else 200 for event in events]
+        taken.extend(event for event, status in zip(events, statuses) if status == 200)
+        return 200, {}, json.dumps({"items": [{"status": each} for each in statuses for _ in range(items_per_event)]}).encode()
+
+    pg, taken, is_repaired, receiver.answer = brokerless, [], False, answer
+    create_webhook(pg, receiver, "w", body="batch", items_member="items", linger=300)
+    emit(pg, 5, 3)
+    wait_webhook(pg, "w", "(delivered, backlog) = (13, 2) AND last_error ~ 'item has status 500'")
+    assert items_per_event > 1 or len(receiver.requests) == 1
+    wait_until(lambda: pg.execute("TABLE outbox.retries"))
+    is_repaired = True
+    pg.execute("SELECT outbox.retry_now('webhook', 'w')")
+    wait_webhook(pg, "w", "(delivered, backlog) = (15, 0)")
+    assert taken[-2:] == [("3", 2), ("3", 3)]

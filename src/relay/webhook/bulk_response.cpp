@@ -1,0 +1,100 @@
+#include "relay/webhook/bulk_response.hpp"
+
+#include "relay/webhook/http_status.hpp"
+#include "relay/webhook/json_members.hpp"
+
+#include <charconv>
+
+namespace outbox::webhook {
+
+namespace {
+
+using transport::HttpResponse;
+
+constexpr int ok = 200;
+constexpr int highest_status = 599;
+
+std::string_view child_named(std::string_view json, const std::string &name)
+{
+    for (const auto &[its_name, value] : json_children(json))
+        if (its_name == name)
+            return value;
+    return {};
+}
+
+// An item is {"status": 201}, or has that inside the name of its action, as in {"index": {"status": 201}}.
+HttpResponse response_of(std::string_view item)
+{
+    const auto members = json_children(item);
+    const bool has_action = members.size() == 1 && members.front().second.starts_with('{');
+    const std::string action = has_action ? members.front().first : "";
+    std::string_view text = child_named(has_action ? members.front().second : item, "status");
+    text.remove_prefix(text.starts_with('"') ? 1 : 0);
+    int status = 0;
+    std::from_chars(text.data(), text.data() + text.size(), status);
+    // In a conflict, the receiver has this version or a newer one. Only an update has lost a race, and is not applied.
+    if (status / 100 == 2 || (status == conflict && action != "update") || (status == not_found && action == "delete"))
+        return {.status = ok};
+    const bool is_valid = status > ok && status <= highest_status;
+    return {.status = is_valid && status != gone ? status : bad_request, // 410 would disable the webhook
+            .error = (is_valid ? "an item has status " + std::to_string(status) : "an item has no \"status\"") +
+                     ": see outbox.webhook_attempts.response",
+            .excerpt = std::string(item.substr(0, transport::excerpt_size))};
+}
+
+std::vector<HttpResponse> read_items(const std::string &member, std::size_t events, HttpResponse &response)
+{
+    std::vector<HttpResponse> items;
+    const std::string_view array = child_named(response.excerpt, member);
+    for (const auto &[name, item] : json_children(array.starts_with('[') ? array : ""))
+        items.push_back(response_of(item));
+    if (items.size() < events) {
+        response.error = "the response has " + std::to_string(items.size()) + " items in \"" + member + "\" for " +
+                         std::to_string(events) + " events";
+        return {};
+    }
+    // A rate limit would excuse the other failures.
+    const auto worst = std::ranges::max_element(items, {}, [](const HttpResponse &item) {
+        return item.succeeded() ? 0 : item.status == too_many_requests ? 1 : 2;
+    });
+    if (worst->succeeded())
+        return {};
+    for (HttpResponse &item : items) {
+        item.token = response.token;
+        item.retry_after = response.retry_after;
+        item.duration = response.duration / events;
+    }
+    if (items.size() == events)
+        return items;
+    response = std::move(*worst);
+    return {};
+}
+
+std::string error_in(const std::string &member, bool must_have_it, std::string_view body)
+{
+    const auto members = json_members(body);
+    const auto found = members.find(member);
+    if (found == members.end())
+        return must_have_it ? "the response is not a JSON object with the member \"" + member + "\"" : "";
+    if (relay::is_one_of(found->second, {"false", "null", "0", "", "[]", "{}"}))
+        return "";
+    return "the response reports a failure in \"" + member + "\": see outbox.webhook_attempts.response";
+}
+
+} // namespace
+
+// Requests that carry no items go to other parts of such an API, whose responses need not have the members.
+std::vector<HttpResponse> read_bulk_response(const Options &options, std::span<const Position> deliveries,
+                                             HttpResponse &response)
+{
+    const Delivery &first = *deliveries.front();
+    const bool carries_items = transport::has_body(first.route->method) && first.content->event_type != ping_type &&
+                               !first.has_effect(Effect::truncate);
+    if (carries_items && !options.items_member.empty())
+        return read_items(options.items_member, deliveries.size(), response);
+    if (!options.error_member.empty())
+        response.error = error_in(options.error_member, carries_items, response.excerpt);
+    return {};
+}
+
+} // namespace outbox::webhook
