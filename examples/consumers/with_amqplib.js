@@ -1,6 +1,11 @@
 // Usage: node with_amqplib.js URL QUEUE
 const amqp = require("amqplib");
 
+/** @type {(event: {event_id: string, event_type: string}) => void} */
+const handle = (event) => {
+  console.log(event.event_id, event.event_type);
+};
+
 /** @type {(url: string, queue: string) => Promise<void>} */
 const consume = async (url, queue) => {
   const connection = await amqp.connect(url);
@@ -9,8 +14,13 @@ const consume = async (url, queue) => {
   await channel.prefetch(100);
   await channel.consume(queue, (message) => {
     if (message === null) throw new Error("the queue was deleted");
-    const event = JSON.parse(message.content.toString());
-    console.log(event.event_id, event.event_type);
+    try {
+      handle(JSON.parse(message.content.toString()));
+    } catch (error) {
+      // Only this event goes to the dead-letter queue. A crash would count against all that are prefetched.
+      console.error(error);
+      return channel.reject(message, false);
+    }
     channel.ack(message);
   });
 };
