@@ -103,6 +103,12 @@ CREATE OR REPLACE FUNCTION outbox.dead_letter_depth(id integer, queue text) RETU
 COMMENT ON FUNCTION outbox.dead_letter_depth IS
     'Internal. The messages that a relay or inbox has recently seen in this dead-letter queue, or 0.';
 
+CREATE OR REPLACE FUNCTION outbox.broker_risk(relay_id integer, lane integer) RETURNS text
+    LANGUAGE c STRICT SET search_path = pg_catalog, pg_temp
+    AS 'MODULE_PATHNAME', 'outbox_broker_risk';
+COMMENT ON FUNCTION outbox.broker_risk IS
+    'Internal. The settings that this lane has found, with which its broker can lose confirmed events. Empty if there are none.';
+
 CREATE OR REPLACE FUNCTION outbox.inbox_worker_stats(inbox_id integer) RETURNS TABLE (
     state text, since timestamptz, detail text, pid integer, broker text,
     received bigint, handled bigint, duplicates bigint, filtered bigint, failed bigint,

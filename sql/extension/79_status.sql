@@ -164,6 +164,10 @@ CREATE OR REPLACE FUNCTION outbox.relay_status(max_delay interval) RETURNS SETOF
            format('the log was above max_retained, last at %s: outbox.resume_destination() clears this report', date_trunc('second', lost_at))
       FROM relays WHERE lost_at IS NOT NULL
     UNION ALL
+    SELECT 'relay', name, NULL, 'degraded', 'working', 'broker may lose events', NULL, oldest, events, true, risk
+      FROM relays, LATERAL (SELECT max(outbox.broker_risk(relay_id, lane)) FROM generate_series(0, lanes - 1) AS lane) AS r (risk)
+     WHERE risk <> '' AND may_page
+    UNION ALL
     -- The lane has no detail until the broker has answered.
     SELECT 'relay', name, NULL, 'degraded', 'working', 'queue not watched', NULL, oldest, events, true, detail
       FROM relays

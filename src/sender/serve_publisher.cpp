@@ -80,9 +80,12 @@ class PublisherServer {
     void report_status()
     {
         const transport::Status &status = module_->status();
-        if (status.flow == reported_.flow && clipped(status.detail) == reported_.detail)
+        if (status.flow == reported_.flow && clipped(status.detail) == reported_.detail &&
+            clipped(status.risk) == reported_.risk)
             return;
-        reported_ = {status.flow, std::string(clipped(status.detail))};
+        reported_ = {.flow = status.flow,
+                     .detail = std::string(clipped(status.detail)),
+                     .risk = std::string(clipped(status.risk))};
         lane_.put(FrameType::status, reported_);
     }
 

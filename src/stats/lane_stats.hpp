@@ -86,6 +86,7 @@ struct LaneStats : LaneCounts {
     RoutePolicies routes;
     std::int64_t delivered_at; // when its worker last showed a higher `confirmed`
     std::int64_t options_hash; // with which its parked events were last scheduled; 0: not known
+    char broker_risk[256];     // transport::Status::risk
     SharedByLanes shared;
 };
 static_assert(std::is_trivially_copyable_v<LaneStats>);

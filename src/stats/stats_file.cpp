@@ -30,7 +30,8 @@ struct Header {
 };
 
 constexpr std::size_t size_before_routes = sizeof(LaneStats) - sizeof(RoutePolicies) - sizeof(LaneStats::delivered_at) -
-                                           sizeof(LaneStats::options_hash) - sizeof(SharedByLanes);
+                                           sizeof(LaneStats::options_hash) - sizeof(LaneStats::broker_risk) -
+                                           sizeof(SharedByLanes);
 constexpr std::size_t route_size_of_1_5 = 72;
 constexpr Header header_of_1_5{.lane_size = size_before_routes + RoutePolicies().size() * route_size_of_1_5 +
                                             sizeof(LaneStats::delivered_at)};

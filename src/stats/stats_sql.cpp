@@ -17,6 +17,7 @@ extern "C" {
 OUTBOX_SQL_FUNCTION(outbox_stats)
 OUTBOX_SQL_FUNCTION(outbox_queue_stats)
 OUTBOX_SQL_FUNCTION(outbox_dead_letter_depth)
+OUTBOX_SQL_FUNCTION(outbox_broker_risk)
 OUTBOX_SQL_FUNCTION(outbox_lane_outcomes)
 
 namespace outbox::stats {
@@ -159,6 +160,14 @@ Datum outbox_stats(PG_FUNCTION_ARGS)
         }
     });
     return Datum{0};
+}
+
+Datum outbox_broker_risk(PG_FUNCTION_ARGS)
+{
+    using namespace outbox;
+    pg::require_preload();
+    const stats::LaneStats shown = pg::entry([&] { return stats::shown_by(PG_GETARG_INT32(0), PG_GETARG_INT32(1)); });
+    PG_RETURN_TEXT_P(cstring_to_text(shown.broker_risk));
 }
 
 Datum outbox_dead_letter_depth(PG_FUNCTION_ARGS)

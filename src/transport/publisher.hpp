@@ -45,6 +45,7 @@ struct Status {
     std::string detail; // why the flow is stopped, or else a warning
     bool holds_lease = false;
     std::vector<QueueDepth> depths;
+    std::string risk{}; // the settings with which the broker can lose what it has confirmed
 };
 
 // Never blocks, except in close(), and to refresh credentials while no request is open. Each token gets one outcome, in

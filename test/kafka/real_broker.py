@@ -5,6 +5,7 @@ import time
 from contextlib import closing, contextmanager
 
 import pytest
+from kafka.admin import ConfigResource, ConfigResourceType
 from kafka.partitioner import murmur2
 
 from harness import handlers, kafka_cluster
@@ -141,6 +142,22 @@ def three_brokers(pg, workdir):
     with closing(KafkaCluster(workdir / f"kafka.{pg.port}", size=3)) as cluster:
         yield RealKafka(cluster.start())
         pg.stop()
+
+
+@pytest.mark.long
+def test_health_reports_a_topic_that_confirms_with_one_replica(pg, three_brokers):
+    def wait_problems(*details):
+        wait_until(lambda: pg.execute("SELECT detail FROM outbox.problems()") == [(detail,) for detail in details], 60)
+
+    topic = three_brokers.other_route
+    three_brokers.create_topic(topic, {"min.insync.replicas": "1"})
+    three_brokers.attach(pg)
+    handlers.emit(pg, 5)
+    pg.execute("""SELECT outbox.emit('t', '{}', headers => '{"suffix": ".other"}')""")
+    wait_problems(f'topic "{topic}" has min.insync.replicas 1 (needs 2)')
+    with three_brokers.cluster.admin() as admin:
+        admin.alter_configs([ConfigResource(ConfigResourceType.TOPIC, topic, {"min.insync.replicas": "2"})])
+    wait_problems()
 
 
 @pytest.mark.long

@@ -123,11 +123,13 @@ std::optional<std::chrono::nanoseconds> LaneDisplay::lease_age() const
     return std::chrono::steady_clock::now() - stats_.lease_seen_at;
 }
 
-void LaneDisplay::queues(const std::vector<transport::QueueDepth> &depths)
+void LaneDisplay::publisher(const transport::Status &status)
 {
+    if (status.risk != stats_.broker_risk)
+        copy_text(stats_.broker_risk, for_display(status.risk));
     static_assert(std::extent_v<decltype(stats::LaneStats::queues)> == max_watched_queues);
     std::size_t place = 0;
-    for (const transport::QueueDepth &depth : depths) {
+    for (const transport::QueueDepth &depth : status.depths) {
         stats::WatchedQueue &shown = stats_.queues[place++];
         copy_text(shown.name, for_display(depth.queue));
         shown.messages = depth.messages.value_or(0);

@@ -4,10 +4,9 @@
 #include "relay/lane/lane_config.hpp"
 #include "worker/waits.hpp"
 #include "stats/lane_stats.hpp"
-#include "transport/queue_depth.hpp"
+#include "transport/publisher.hpp"
 
 #include <string>
-#include <vector>
 
 namespace outbox::relay {
 
@@ -38,8 +37,8 @@ class LaneDisplay {
     void lease(bool held) { holds_lease_ = held; }
     // How long ago a connection of this lane was last seen to hold the lease; nullopt: never since the server started.
     std::optional<std::chrono::nanoseconds> lease_age() const;
-    // What is known of the queues that the relay watches.
-    void queues(const std::vector<transport::QueueDepth> &depths);
+    // What the connection knows of the broker's settings, and of the queues that the relay watches.
+    void publisher(const transport::Status &status);
     // The lane does not stand still: something moved, or it has to wait. To be said once a second.
     // `grace`: the next step may take this long.
     void moved(std::chrono::milliseconds grace = {});

@@ -184,7 +184,7 @@ void Session::show(const DeliveryState &delivery)
     stats::LaneStats &counts = lane_.display.counts();
     counts.claimed = static_cast<std::int64_t>(claims_.unsettled());
     counts.oldest_claim = claims_.oldest() == nullptr ? 0 : timestamp_of(claims_.oldest()->claimed_at);
-    lane_.display.queues(delivery.publisher.depths);
+    lane_.display.publisher(delivery.publisher);
     const auto [state, detail] =
         describe({delivery, lane_.config, ledger_, log_.caught_up(), is_lock_lasting(), checkpoint_.disk_full()});
     lane_.display.enter(state, detail);

@@ -2,6 +2,7 @@
 #include "base/descriptor.hpp"
 #include "base/module.hpp"
 #include "transport/kafka/kafka_runs.hpp"
+#include "transport/kafka/kafka_topic_check.hpp"
 #include "transport/login_doubt.hpp"
 
 #include <deque>
@@ -66,6 +67,7 @@ class KafkaPublisher final : public ModulePublisher {
 
     void publish(const Message &message, Token token) override
     {
+        note_topic(message);
         Sent &sent = *in_flight_.emplace(token, &message).first;
         if (const auto code = producer_.produce(message, &sent); code != RD_KAFKA_RESP_ERR_NO_ERROR) {
             finish(sent, code);
@@ -76,7 +78,11 @@ class KafkaPublisher final : public ModulePublisher {
     bool has_runs() const override { return true; }
     RunAnswer prepare_run(const Message &first) override { return runs_.prepare(first); }
     void withdraw_unsent() override { runs_.shorten(); }
-    void publish_run(Run run, Token token) override { runs_.publish(run, token); }
+    void publish_run(Run run, Token token) override
+    {
+        note_topic(*run.front());
+        runs_.publish(run, token);
+    }
 
     void advance(const Sink &sink) override
     {
@@ -91,6 +97,10 @@ class KafkaPublisher final : public ModulePublisher {
             producer_.fail(failure_);
         runs_.require_progress();
         update_status();
+        if (topic_check_) {
+            topic_check_->advance();
+            status_.risk = topic_check_->risk();
+        }
         if (in_flight_.empty() && (isolating_ = !suspects_.empty())) {
             publish(*suspects_.front().second, suspects_.front().first);
             suspects_.pop_front();
@@ -115,8 +125,11 @@ class KafkaPublisher final : public ModulePublisher {
             const rd_kafka_metadata_t *metadata = nullptr;
             const auto code = rd_kafka_metadata(producer_.handle(), 0, nullptr, &metadata,
                                                 static_cast<int>(std::clamp<long>(left.count(), 1, slice)));
-            if (code == RD_KAFKA_RESP_ERR_NO_ERROR)
+            if (code == RD_KAFKA_RESP_ERR_NO_ERROR) {
+                if (metadata->broker_cnt > 1) // a single broker cannot have more replicas
+                    topic_check_.emplace(producer_.handle());
                 return rd_kafka_metadata_destroy(metadata);
+            }
             if (code == RD_KAFKA_RESP_ERR__TIMED_OUT) // connected, but the reply takes longer
                 slice *= 2;
             read_events();
@@ -126,6 +139,12 @@ class KafkaPublisher final : public ModulePublisher {
             problem += login_doubt(target_.user, target_.password);
         throw Error(Error::Kind::unreachable,
                     "could not connect to Kafka: " + login_advice(target_, problem) + problem);
+    }
+
+    void note_topic(const Message &message)
+    {
+        if (topic_check_)
+            topic_check_->note(message.routing_key);
     }
 
     void read_events()
@@ -177,6 +196,7 @@ class KafkaPublisher final : public ModulePublisher {
     Descriptor wakeup_{eventfd(0, EFD_NONBLOCK | EFD_CLOEXEC)};
     KafkaProducer producer_{kafka_properties(target_), wakeup_.fd()};
     KafkaRuns runs_{target_, wakeup_.fd()};
+    std::optional<KafkaTopicCheck> topic_check_; // its queue must go before the producer
     std::pmr::unsynchronized_pool_resource memory_;
     std::pmr::unordered_map<Token, const Message *> in_flight_{&memory_};
     std::vector<Outcome> outcomes_;

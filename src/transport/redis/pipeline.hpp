@@ -23,6 +23,8 @@ inline std::string error_of(const redisReply &reply)
         {"XADD", "xadd", "MULTI", "multi", "EXEC", "exec", "SELECT", "select", "AUTH", "maxmemory"});
 }
 
+using Command = std::vector<std::string_view>;
+
 class Pipeline {
   public:
     using Reply = std::unique_ptr<redisReply, void (*)(void *)>;
@@ -47,7 +49,7 @@ class Pipeline {
         writer.flush();
     }
 
-    void add(std::initializer_list<std::string_view> arguments)
+    void add(const Command &arguments)
     {
         add(arguments.size(), [&](const auto &add_argument) { std::ranges::for_each(arguments, add_argument); });
     }
@@ -76,14 +78,14 @@ class Pipeline {
         }
     }
 
-    // Blocks until the reply, and returns its error.
-    std::string call(std::initializer_list<std::string_view> arguments, Clock::time_point deadline)
+    // Blocks until the reply.
+    Reply call(const Command &arguments, Clock::time_point deadline)
     {
         add(arguments);
         for (;; stream_->wait(unwritten() > 0, deadline)) {
             write();
-            if (const Reply reply = next_reply())
-                return error_of(*reply);
+            if (Reply reply = next_reply())
+                return reply;
         }
     }
 

@@ -8,6 +8,7 @@
 #include "transport/login_doubt.hpp"
 #include "transport/module_target.hpp"
 #include "transport/redis/pipeline.hpp"
+#include "transport/redis/settings.hpp"
 #include "transport/run_pause.hpp"
 
 #include <deque>
@@ -46,29 +47,44 @@ Outcome outcome_of(Token token, const redisReply &reply)
         return {Outcome::Kind::denied, token, problem,
                 "Allow the Redis user +xadd on this stream. Its events are parked until then."};
     if (error.starts_with("WRONGTYPE"))
-        return {Outcome::Kind::denied, token, problem, "Delete the key, or change the relay's routing_key."};
+        return {Outcome::Kind::denied, token, problem,
+                "The key holds other data. Rename it, or change the relay's routing_key."};
     if (error.starts_with("ERR Protocol error: invalid bulk length"))
         return {Outcome::Kind::unfit, token, problem, "Raise proto-max-bulk-len in Redis."};
     throw Error(Error::Kind::closed, problem + remark_on(error));
 }
 
+Pipeline log_in(const ModuleTarget &target, Clock::time_point deadline)
+{
+    Pipeline pipeline(target.open(target.endpoint, target.tls, deadline));
+    const auto call = [&](const Command &command) { return error_of(*pipeline.call(command, deadline)); };
+    std::string error = target.user.empty() ? "" : call({"AUTH", target.user, target.password});
+    if (!error.empty())
+        throw Error(Error::Kind::login,
+                    "Redis refused the login: " + error + login_doubt(target.user, target.password));
+    const std::string database = target.option("database");
+    const bool selects = !database.empty() && database != "0";
+    error = selects ? call({"SELECT", database}) : call({"PING"});
+    if (error.starts_with("NOAUTH"))
+        throw Error(Error::Kind::login, "Redis requires a login, but the foreign server has no user mapping");
+    if (!error.empty() && (selects || !error.starts_with("NOPERM")))
+        throw Error(Error::Kind::closed, "Redis refused the connection: " + error);
+    return pipeline;
+}
+
 class RedisPublisher final : public ModulePublisher {
   public:
     RedisPublisher(const ModuleTarget &target, Clock::time_point deadline)
-        : target_(target), max_length_(target_.options["max_length"]),
-          pipeline_(target.open(target.endpoint, target.tls, deadline))
+        : target_(target), max_length_(target_.options["max_length"]), pipeline_(log_in(target, deadline))
     {
-        std::string error = target.user.empty() ? "" : pipeline_.call({"AUTH", target.user, target.password}, deadline);
-        if (!error.empty())
-            throw Error(Error::Kind::login,
-                        "Redis refused the login: " + error + login_doubt(target.user, target.password));
-        const std::string &database = target_.options["database"];
-        const bool selects = !database.empty() && database != "0";
-        error = selects ? pipeline_.call({"SELECT", database}, deadline) : pipeline_.call({"PING"}, deadline);
-        if (error.starts_with("NOAUTH"))
-            throw Error(Error::Kind::login, "Redis requires a login, but the foreign server has no user mapping");
-        if (!error.empty() && (selects || !error.starts_with("NOPERM")))
-            throw Error(Error::Kind::closed, "Redis refused the connection: " + error);
+        try {
+            for (const Command &command : RedisSettings::commands())
+                if (settings_.take(*pipeline_.call(command, deadline)))
+                    allowed_checks_.push_back(command);
+        } catch (const Error &) { // a proxy may close the connection over a command that it does not know
+            pipeline_ = log_in(target, deadline);
+        }
+        status_.risk = settings_.risk();
     }
 
     bool ready() override { return transaction_ != Transaction::requested && pipeline_.unwritten() < burst_bytes; }
@@ -134,6 +150,13 @@ class RedisPublisher final : public ModulePublisher {
         }
         if (!awaited_.empty() && now - silent_since_ > target_.confirm_timeout)
             throw Error(Error::Kind::lost, "Redis did not reply within confirm_timeout");
+        if (transaction_ == Transaction::none && now - checked_at_ > check_interval) {
+            checked_at_ = now;
+            for (const Command &command : allowed_checks_) {
+                pipeline_.add(command);
+                await_reply({Awaited::Kind::settings});
+            }
+        }
         if (awaited_.empty() && transaction_ == Transaction::none && now - silent_since_ > target_.heartbeat) {
             pipeline_.add({"PING"});
             await_reply({Awaited::Kind::ping});
@@ -148,6 +171,7 @@ class RedisPublisher final : public ModulePublisher {
 
   private:
     static constexpr std::size_t burst_bytes = 65536;
+    static constexpr std::chrono::seconds check_interval{10};
     // A transaction with so many commands takes no further run, because EXEC blocks all other clients.
     static constexpr std::size_t full_transaction = 1000;
 
@@ -155,7 +179,7 @@ class RedisPublisher final : public ModulePublisher {
 
     // The command that a reply belongs to.
     struct Awaited {
-        enum class Kind : std::uint8_t { xadd, multi, queued, exec, ping };
+        enum class Kind : std::uint8_t { xadd, multi, queued, exec, settings, ping };
         Kind kind;
         Token token = 0; // of an xadd
     };
@@ -226,6 +250,10 @@ class RedisPublisher final : public ModulePublisher {
             return;
         case Awaited::Kind::exec:
             return take_results(reply, sink);
+        case Awaited::Kind::settings:
+            settings_.take(reply);
+            status_.risk = settings_.risk();
+            return;
         case Awaited::Kind::ping:
             return;
         }
@@ -277,6 +305,9 @@ class RedisPublisher final : public ModulePublisher {
     std::vector<std::pair<const Message *, Token>> deferred_; // until the open transaction ends
     RunPause pause_;
     Clock::time_point silent_since_ = Clock::now();
+    RedisSettings settings_;
+    std::vector<Command> allowed_checks_; // a refused one is not repeated, because Redis logs each refusal
+    Clock::time_point checked_at_ = Clock::now();
     Status status_;
 };
 

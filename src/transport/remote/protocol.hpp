@@ -125,8 +125,8 @@ template <>
 struct Layout<Status> {
     static auto of(auto &status)
     {
-        auto &[flow, detail, holds_lease, depths] = status;
-        return std::tie(flow, detail);
+        auto &[flow, detail, holds_lease, depths, risk] = status;
+        return std::tie(flow, detail, risk);
     }
 };
 
