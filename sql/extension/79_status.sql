@@ -123,6 +123,23 @@ $$;
 COMMENT ON FUNCTION outbox.only_deaths IS
     'Internal. Whether events of several keys have died at a relay or inbox for longer than max_delay, without a delivery since.';
 
+-- The lanes have the same advice, from the table in src/relay/broker/protocols.cpp.
+CREATE OR REPLACE FUNCTION outbox.unroutable_advice(relay_id integer, routing_key text) RETURNS text
+    LANGUAGE sql STABLE STRICT SET search_path = pg_catalog, pg_temp AS $$
+    SELECT format(CASE (SELECT lower(substring(option_value FROM '[[:alpha:]]+')) FROM pg_foreign_server, pg_options_to_table(srvoptions)
+                         WHERE srvname = r.options ->> 'server' AND option_name = 'protocol')
+                  WHEN 'kafka' THEN 'cannot write to topic "%s": create it or grant the permission'
+                  WHEN 'redis' THEN 'cannot write to stream "%s": allow XADD on it or rename a key of another type'
+                  WHEN 'sqs'   THEN 'cannot send to queue "%s": create it or grant the permission'
+                  ELSE 'no queue takes routing key "%s": bind a queue or grant a denied write' END, routing_key)
+           || ', or exclude these events with the option event_types'
+           || CASE WHEN name = 'default' AND EXISTS (SELECT FROM outbox.relay WHERE name <> 'default')
+                   THEN '. If you use only the other destinations, outbox.force_drop_relay(''default'') discards this one''s events'
+                   ELSE '' END
+      FROM outbox.relay AS r WHERE r.relay_id = $1
+$$;
+COMMENT ON FUNCTION outbox.unroutable_advice IS 'Internal. What to do about the unroutable events of a relay, in the terms of its broker.';
+
 CREATE OR REPLACE FUNCTION outbox.relay_status(max_delay interval) RETURNS SETOF outbox.status
     LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
     WITH lanes AS MATERIALIZED (
@@ -148,9 +165,7 @@ CREATE OR REPLACE FUNCTION outbox.relay_status(max_delay interval) RETURNS SETOF
                 WHEN coalesce(unroutable, ends_client) IS NOT NULL OR parked_at < clock_timestamp() - max_delay THEN 'degraded' ELSE 'ok' END,
            CASE WHEN may_page AND stalled_since IS NOT NULL THEN 'stalled' ELSE 'retrying' END, 'parked events', parked_at, oldest, events, true,
            concat(format('%s, the oldest since %s: see outbox.parked', parked, parked_at),
-                  '; no queue takes routing key "' || unroutable
-                  || '": bind a queue, or discard these events with the option event_types or on_unroutable. '
-                     'If the write was denied, grant it instead',
+                  '; ' || outbox.unroutable_advice(relay_id, unroutable),
                   '; event ' || ends_client || ' keeps ending its client: repair the client, or call outbox.skip_event()', error)
       FROM relays
      WHERE parked > 0 AND (coalesce(unroutable, ends_client) IS NOT NULL OR name NOT IN (SELECT name FROM of_lanes WHERE problem = 'held'))

@@ -49,6 +49,12 @@ CREATE OR REPLACE FUNCTION outbox.queue_problems() RETURNS SETOF outbox.problem
     WITH queues (problem, id, name, queue) AS (
         SELECT 'dead letters in broker', relay_id, name, watched #>> '{}'
           FROM outbox.relay, jsonb_path_query(options, 'lax $.watch_queues[*]') AS watched
+        UNION
+        -- An inbox reports its own queue.
+        SELECT 'dead letters in broker', relay_id, name, key
+          FROM outbox.relay AS r, jsonb_each_text(declared_queues)
+         WHERE NOT EXISTS (SELECT FROM outbox.inbox AS i
+                            WHERE i.options ->> 'queue' = key AND i.options -> 'server' IS NOT DISTINCT FROM r.options -> 'server')
         UNION ALL
         SELECT 'inbox dead letters in broker', inbox_id, name, options ->> 'queue' FROM outbox.inbox
     )

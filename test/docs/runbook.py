@@ -1,5 +1,6 @@
 """What docs/how-to/troubleshooting.md says to do about each problem makes it go away: its SQL is run as it stands there."""
 
+import json
 import signal
 from contextlib import contextmanager
 
@@ -237,6 +238,17 @@ def dead_letters_in_broker(stage):
 
 
 @contextmanager
+def queue_expires(stage):
+    def declare(**options):
+        stage.pg.execute("SELECT outbox.declare_queue('default', 'expiring', %s)", (json.dumps({"dead_letters": False} | options),))
+
+    declare()
+    yield
+    declare(message_ttl=3_600_000)
+    stage.broker.delete(queues=["expiring"])
+
+
+@contextmanager
 def webhook_gone(stage):
     stage.receiver.answer = lambda request: 410
     create_webhook(stage.pg, stage.receiver, "a", max_backlog=1, event_types="t")
@@ -382,6 +394,7 @@ CASES = {
     "parked events": (unroutable, {"bound": False}),
     "dead events": (unroutable, UNBOUND),
     "dead letters in broker": (dead_letters_in_broker, {}),
+    "broker may lose events": (queue_expires, {}),
     "handler unavailable": (handler_unavailable, {}),
     "inbox stalled": (inbox_with(), {"bound": False}),
     "inbox behind": (inbox_with("SELECT pg_sleep(0.3)"), {}),

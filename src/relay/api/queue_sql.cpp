@@ -1,4 +1,5 @@
 // outbox.declare_queue(): the session that calls it connects to the relay's broker itself, as the relay would.
+#include "pg/catalog_version.hpp"
 #include "pg/encoding.hpp"
 #include "pg/extension.hpp"
 #include "pg/query.hpp"
@@ -33,14 +34,15 @@ constexpr std::uint16_t precondition_failed = 406;
 constexpr const char *exchange_hint = "Check the relay option \"exchange_type\", and that its plugin is enabled on the "
                                       "broker. An existing dead-letter exchange must be a durable fanout exchange.";
 
-const char *precondition_hint(amqp_method_number_t request)
+std::string precondition_hint(amqp_method_number_t request)
 {
     if (request == AMQP_QUEUE_BIND_METHOD)
         return "Tell the relay the type of its exchange, such as \"exchange_type\": \"x-consistent-hash\".";
     if (request == AMQP_EXCHANGE_DECLARE_METHOD)
         return exchange_hint;
-    return "The queue or exchange exists with other arguments. Use the same arguments, or delete it first. If the "
-           "broker names a limit, raise that.";
+    return std::string("If the broker names a limit, raise that. Otherwise the queue exists with other arguments: use "
+                       "those, or only bind it with \"declare\": false. ") +
+           how_to_change_a_queue;
 }
 
 pg::Error refused(const transport::Refused &error)
@@ -51,7 +53,10 @@ pg::Error refused(const transport::Refused &error)
         return {words, ERRCODE_INSUFFICIENT_PRIVILEGE,
                 "Grant the broker user permissions to configure, write and read these queues and exchanges."};
     case not_found:
-        return {words, ERRCODE_UNDEFINED_OBJECT, "Declare the exchange, or enable the relay option \"declare\"."};
+        return {words, ERRCODE_UNDEFINED_OBJECT,
+                error.request() == AMQP_EXCHANGE_DECLARE_METHOD
+                    ? "Declare the exchange, or enable the relay option \"declare\"."
+                    : "Let the application declare the queue first, or start the node of the broker that has it."};
     case precondition_failed:
         return {words, ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE, precondition_hint(error.request())};
     case AMQP_COMMAND_INVALID: // how RabbitMQ 3 refuses an unknown type of exchange
@@ -67,14 +72,16 @@ void declare_at(const transport::Target &target, const transport::Endpoint &endp
     try {
         return transport::declare(target, endpoint, declarations);
     } catch (const transport::Error &error) {
-        if (std::strstr(error.what(), "'x-delivery-limit'") == nullptr || !remove_delivery_limit(declarations))
+        const std::string about_dead_letters =
+            "'x-delivery-limit' for queue '" + declarations.queues.front().name + "'";
+        if (std::strstr(error.what(), about_dead_letters.c_str()) == nullptr || !remove_delivery_limit(declarations))
             throw;
     }
     transport::declare(target, endpoint, declarations);
     pg::call([] {
         ereport(NOTICE, errmsg("the dead-letter queue exists without a delivery limit of its own"),
                 errdetail("RabbitMQ 4 deletes a message from it after 20 requeues."),
-                errhint("Set a high delivery-limit by policy, or delete the empty queue and declare it again."));
+                errhint("Set a high delivery-limit for the dead-letter queue with a policy."));
     });
 }
 
@@ -112,6 +119,20 @@ void retry_unroutable(const std::string &relay)
     pg::call([] { announce_relay_change_at_commit(); });
 }
 
+// The relay's row changes only if there is news, so that a repeated call waits for no lock.
+void remember_queue(const std::string &relay, const std::string &queue, std::optional<QueueWatching> watching)
+{
+    if (!watching || XactReadOnly || !pg::has_catalog(pg::Catalog::v1_6))
+        return;
+    const char *watched = watching->has_dead_letters ? "dead letters" : watching->expires_unseen ? "expiry" : "";
+    if (!pg::query("UPDATE outbox.relay SET declared_queues = jsonb_strip_nulls(declared_queues || "
+                   "jsonb_build_object($2::text, nullif($3, '')))"
+                   " WHERE name = $1 AND coalesce(declared_queues ->> $2::text, '') <> $3 RETURNING 1",
+                   {relay, queue, watched})
+             .empty())
+        pg::call([] { announce_relay_change_at_commit(); });
+}
+
 std::string declare_queue(const std::string &relay, const std::string &queue, const std::string &options)
 {
     require_object(options);
@@ -139,6 +160,7 @@ std::string declare_queue(const std::string &relay, const std::string &queue, co
                     errhint("%s", notice.hint.c_str()));
         });
     warn_of_split_keys(of_relay);
+    remember_queue(relay, queue, watching_of(given));
     retry_unroutable(relay);
     return json_of(declarations);
 }

@@ -36,6 +36,7 @@ class BrokerDestination final : public Destination {
     explicit BrokerDestination(DeadLetterQueues &dead_letters) : dead_letters_(dead_letters) {}
     std::optional<unsigned> configure(const RelayOptions &options, const Sender &sender) override;
     std::string peer() const override { return hosts_.endpoint().host + ":" + std::to_string(hosts_.endpoint().port); }
+    const Protocol &protocol() const override { return *hosts_.broker.protocol; }
     std::string prepare() override;
     std::unique_ptr<transport::Publisher> connect(const Warn &warn) override;
     void succeeded() override { hosts_.succeeded(); }
@@ -65,8 +66,11 @@ try {
     const std::string lane = std::to_string(sender.lane);
     broker->target.connection_name = "outbox_relay " + sender.relay + "/" + lane;
     broker->target.watched_queues = options.watch_queues;
-    static_assert(std::tuple_size_v<DeadLetterQueues> == max_watched_queues);
-    broker->target.dead_letters = sender.lane == 0 ? &dead_letters_ : nullptr;
+    if (sender.lane == 0) {
+        broker->target.dead_letters = &dead_letters_;
+        broker->target.declared_queues = sender.declared_queues;
+        broker->target.expiring_queues = sender.expiring_queues;
+    }
     if (options.lease)
         broker->target.lease = "outbox_relay.lease." + sender.log_id + "." + sender.relay + "." + lane;
     const int max_depth = options.max_depth.value_or(0);

@@ -2,7 +2,7 @@
 #pragma once
 
 #include "base/dead_letter_queues.hpp"
-#include "relay/message/options.hpp"
+#include "relay/broker/protocols.hpp"
 #include "transport/publisher.hpp"
 
 #include <exception>
@@ -30,6 +30,8 @@ class Destination {
         std::string log_id;
         std::string relay;
         int lane;
+        std::vector<std::string> declared_queues; // these two: as in transport::Target
+        std::vector<std::string> expiring_queues;
     };
     using Warn = std::function<void(const std::string &message, const std::string &hint)>;
     using LeaseAge = std::optional<transport::Clock::duration>; // since this lane last held the lease
@@ -39,6 +41,7 @@ class Destination {
     // Reads the connection parameters, inside a transaction. Returns a version that changes when they do; nullopt if
     // none are set. Throws OptionError, pg::Error.
     virtual std::optional<unsigned> configure(const RelayOptions &options, const Sender &sender) = 0;
+    virtual const Protocol &protocol() const = 0;
     // The host and port of the next connection.
     virtual std::string peer() const = 0;
     // Fetches credentials for the next connection, and returns its address without secrets. Throws OptionError.

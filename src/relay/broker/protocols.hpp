@@ -22,6 +22,9 @@ struct Protocol {
     std::uint16_t tls_port;
     bool uses_aws_keys = false; // its user mapping may have a session token, or name a file or command
     std::span<const ProtocolOption> server_options;
+    // For the advice on unroutable events, which outbox.unroutable_advice() also has.
+    const char *unroutable;
+    const char *cure;
     void (*check)(const RelayOptions &); // throws OptionError for what it cannot send; null: no limits
     // For a module: why a message with this routing key can never be sent; empty if it can.
     std::string (*route_problem)(std::string_view routing_key) = nullptr;

@@ -19,7 +19,7 @@ constexpr std::size_t longest_name = 255 - std::string_view(".dlx").size(); // b
 constexpr std::int64_t hour = 3'600'000;                                    // milliseconds
 constexpr std::int64_t day = 24 * hour;
 
-constexpr const char *delivery_limit = "x-delivery-limit";
+constexpr const char *delivery_limit_argument = "x-delivery-limit";
 
 constexpr std::array<std::string_view, 2> type_names{"quorum", "classic"};
 constexpr std::array<std::string_view, 2> overflow_names{"reject-publish", "drop-head"};
@@ -32,6 +32,8 @@ struct QueueOptions {
     int max_length = 0;
     std::string overflow = "reject-publish";
     bool dead_letters = true;
+    std::optional<int> delivery_limit; // 0: none. By default the broker's, because 1.5 has declared its queues so
+    bool declare = true;
 };
 
 std::int64_t milliseconds(const Option &option)
@@ -76,15 +78,32 @@ void set_dead_letters(QueueOptions &options, const Option &option)
     options.dead_letters = truth(option);
 }
 
+void set_delivery_limit(QueueOptions &options, const Option &option)
+{
+    options.delivery_limit = whole_number(option, "redeliveries", 0, INT_MAX);
+}
+
+void set_declare(QueueOptions &options, const Option &option)
+{
+    options.declare = truth(option);
+}
+
 constexpr KnownOption<QueueOptions> queue_options[] = {
     {"binding_keys", text_or_list, set_binding_keys},
     {"dead_letter_ttl", "number", set_dead_letter_ttl},
     {"dead_letters", "boolean", set_dead_letters},
+    {"declare", "boolean", set_declare},
+    {"delivery_limit", "number", set_delivery_limit},
     {"max_length", "number", set_max_length},
     {"message_ttl", "number", set_message_ttl},
     {"overflow", "string", set_overflow},
     {"type", "string", set_type},
 };
+
+bool sets_ttl(const std::vector<Option> &options)
+{
+    return std::ranges::count(options, "message_ttl", &Option::key) > 0;
+}
 
 // A consistent-hash exchange reads a binding key as the queue's share of the routing keys.
 std::vector<std::string> weight(const QueueOptions &options)
@@ -127,6 +146,26 @@ bool is_selective(const std::vector<std::string> &keys, const RelayOptions &rela
     return relay.exchange_type == "direct" || (relay.exchange_type == "topic" && !has("#"));
 }
 
+transport::QueueDeclaration only_bound(const std::string &queue, const RelayOptions &relay, const QueueOptions &parsed,
+                                       const std::vector<Option> &options)
+{
+    if (relay.exchange.empty())
+        throw OptionError("the default exchange needs no binding",
+                          "Omit this call. The relay's \"routing_key\" names the queue.");
+    for (const Option &option : options)
+        if (!is_one_of(option.key, {"binding_keys", "declare"}))
+            throw OptionError("option \"" + option.key + "\" cannot be used with \"declare\": false",
+                              "Omit the option. The program that declares the queue sets its arguments.");
+    return {
+        .name = queue, .exchange = relay.exchange, .binding_keys = binding_keys(parsed, relay), .is_only_bound = true};
+}
+
+// RabbitMQ 4 gives up on a message after 20 requeues by default. -1 turns that off there, but means 0 in RabbitMQ 3.
+void limit_deliveries(transport::QueueDeclaration &queue, int limit)
+{
+    queue.arguments.emplace_back(delivery_limit_argument, std::int64_t{limit > 0 ? limit : INT_MAX});
+}
+
 void append_json_value(std::string &json, const transport::HeaderValue &value)
 {
     std::visit(
@@ -149,6 +188,11 @@ transport::Declarations declare_options(const std::string &queue, const RelayOpt
                           "Use a name of 1 to " + std::to_string(longest_name) + " bytes.");
     QueueOptions parsed;
     set_options(queue_options, options, parsed);
+    if (!parsed.declare)
+        return {.exchanges = {}, .queues = {only_bound(queue, relay, parsed, options)}};
+    if (parsed.delivery_limit && parsed.type != "quorum")
+        throw OptionError("option \"delivery_limit\" needs a quorum queue",
+                          "Omit the option. A classic queue has no such limit.");
     transport::QueueDeclaration main{.name = queue,
                                      .arguments = {{"x-queue-type", parsed.type}, {"x-overflow", parsed.overflow}},
                                      .exchange = relay.exchange,
@@ -157,6 +201,8 @@ transport::Declarations declare_options(const std::string &queue, const RelayOpt
         main.arguments.emplace_back("x-message-ttl", parsed.message_ttl);
     if (parsed.max_length > 0)
         main.arguments.emplace_back("x-max-length", std::int64_t{parsed.max_length});
+    if (parsed.delivery_limit)
+        limit_deliveries(main, *parsed.delivery_limit);
     if (!parsed.dead_letters)
         return {.exchanges = {}, .queues = {std::move(main)}};
 
@@ -167,9 +213,8 @@ transport::Declarations declare_options(const std::string &queue, const RelayOpt
                                      .binding_keys = {""}};
     if (parsed.dead_letter_ttl > 0)
         dead.arguments.emplace_back("x-message-ttl", parsed.dead_letter_ttl);
-    // RabbitMQ 4 deletes a message after 20 requeues by default. -1 turns that off there, but means 0 in RabbitMQ 3.
     if (parsed.type == "quorum")
-        dead.arguments.emplace_back(delivery_limit, std::int64_t{INT_MAX});
+        limit_deliveries(dead, 0);
     main.arguments.emplace_back("x-dead-letter-exchange", exchange);
     // The broker keeps a dead letter until the other queue has confirmed it; it can do so only in this case.
     if (parsed.type == "quorum" && parsed.overflow == "reject-publish")
@@ -183,19 +228,24 @@ std::vector<QueueNotice> queue_notices(const std::string &queue, const RelayOpti
     QueueOptions parsed;
     set_options(queue_options, options, parsed);
     std::vector<QueueNotice> notices;
-    if (std::ranges::count(options, "message_ttl", &Option::key) == 0)
+    if (parsed.declare && !sets_ttl(options))
         notices.push_back(
             {"messages that wait in queue \"" + queue + "\" for an hour are " +
                  (parsed.dead_letters ? "moved to \"" + queue + ".dlq\"" : "deleted"),
              "That is the default of the option \"message_ttl\", and a queue's arguments cannot be changed.",
-             "To keep them, delete the empty queue, and declare it with \"message_ttl\": 0 and a \"max_length\". With "
-             "the relay option \"watch_queues\", outbox.health() reports dead letters."});
+             std::string("To keep them, the queue needs \"message_ttl\": 0 and a \"max_length\". ") +
+                 how_to_change_a_queue});
+    if (parsed.declare && parsed.type == "quorum" && !parsed.dead_letters && !parsed.delivery_limit)
+        notices.push_back({"RabbitMQ 4 deletes a message from queue \"" + queue + "\" after 20 redeliveries",
+                           "A consumer that crashes uses one for each message that it has prefetched.",
+                           std::string("To keep them, the queue needs dead letters or \"delivery_limit\": 0. ") +
+                               how_to_change_a_queue});
     if (on_unroutable == OnUnroutable::park && is_selective(binding_keys(parsed, relay), relay))
-        notices.push_back({"queue \"" + queue + "\" takes only some events",
-                           "An event that no queue takes holds back the later events of its row. The queue also keeps "
-                           "any earlier bindings.",
-                           "Bind a queue for the other events, or discard them with the relay option \"event_types\" "
-                           "or \"on_unroutable\": \"discard\"."});
+        notices.push_back(
+            {"queue \"" + queue + "\" takes only some events",
+             "An event that no queue takes holds back the later events of its row. The queue also keeps "
+             "any earlier bindings.",
+             "Bind a queue for the other events, or exclude them with the relay option \"event_types\"."});
     if (!relay.filter.empty())
         notices.push_back(
             {"queue \"" + queue + "\" gets only the events that pass the relay's filter",
@@ -204,13 +254,20 @@ std::vector<QueueNotice> queue_notices(const std::string &queue, const RelayOpti
     return notices;
 }
 
+std::optional<QueueWatching> watching_of(const std::vector<Option> &options)
+{
+    QueueOptions parsed;
+    set_options(queue_options, options, parsed);
+    if (!parsed.declare)
+        return std::nullopt;
+    return QueueWatching{.has_dead_letters = parsed.dead_letters,
+                         .expires_unseen = !parsed.dead_letters && !sets_ttl(options)};
+}
+
 bool remove_delivery_limit(transport::Declarations &declarations)
 {
-    std::size_t removed = 0;
-    for (transport::QueueDeclaration &queue : declarations.queues)
-        removed +=
-            std::erase_if(queue.arguments, [](const auto &argument) { return argument.first == delivery_limit; });
-    return removed > 0;
+    const auto is_limit = [](const auto &argument) { return argument.first == delivery_limit_argument; };
+    return declarations.queues.size() > 1 && std::erase_if(declarations.queues.front().arguments, is_limit) > 0;
 }
 
 std::string json_of(const transport::Declarations &declarations)

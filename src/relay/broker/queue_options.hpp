@@ -14,6 +14,11 @@
 
 namespace outbox::relay {
 
+// While a queue is missing, the broker confirms each message that another queue takes.
+inline constexpr const char *how_to_change_a_queue =
+    "Deleting a queue loses its messages, and those that are published until it exists again. To change its arguments "
+    "without a loss, pause each relay that publishes to it, let it empty, delete it, declare it, and resume.";
+
 // Throws OptionError.
 transport::Declarations declare_options(const std::string &queue, const RelayOptions &relay,
                                         const std::vector<Option> &options);
@@ -26,6 +31,14 @@ struct QueueNotice {
 // What the caller may not expect of such a queue. Requires options that declare_options() has accepted.
 std::vector<QueueNotice> queue_notices(const std::string &queue, const RelayOptions &relay,
                                        const std::vector<Option> &options, OnUnroutable on_unroutable);
+
+// What outbox.health() has to know of the queue.
+struct QueueWatching {
+    bool has_dead_letters;
+    bool expires_unseen; // the default TTL deletes its messages
+};
+// Same requirement. nullopt if the options only bind the queue.
+std::optional<QueueWatching> watching_of(const std::vector<Option> &options);
 
 // The queues as a JSON object, each under its name with its exchange, binding keys and arguments.
 std::string json_of(const transport::Declarations &declarations);

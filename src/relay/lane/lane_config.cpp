@@ -70,9 +70,13 @@ LaneConfig load_config(const LaneIdentity &identity, Destination &destination)
         config.options_hash = options_hash(identity.relay_id);
         config.log = load_log_identity();
         config.dead_hint = pg::hint_for_dead_letters();
-        if (config.options.kind == RelayKind::broker)
-            config.destination =
-                destination.configure(config.options, {config.log.id, pg::utf8(identity.relay_name), identity.lane});
+        if (config.options.kind != RelayKind::broker)
+            return;
+        config.destination =
+            destination.configure(config.options, {config.log.id, pg::utf8(identity.relay_name), identity.lane,
+                                                   load_declared_queues(identity.relay_id, "dead letters"),
+                                                   load_declared_queues(identity.relay_id, "expiry")});
+        config.protocol = &destination.protocol();
     });
     if (config.options.kind == RelayKind::webhooks)
         config.webhook_ca_stamp = transport::ca_file_stamp(settings::webhook_ca_file);

@@ -2,6 +2,7 @@
 
 #include "log/as_owner.hpp"
 #include "pg/catalog_version.hpp"
+#include "pg/encoding.hpp"
 #include "pg/settings.hpp"
 #include "pg/typed_query.hpp"
 #include "relay/store/installation.hpp"
@@ -177,6 +178,18 @@ std::vector<Option> options_of(const std::string &source, const std::string &arg
 std::vector<Option> load_options(int relay_id)
 {
     return options_of("SELECT options FROM outbox.relay WHERE relay_id = $1::int", std::to_string(relay_id));
+}
+
+std::vector<std::string> load_declared_queues(int relay_id, const std::string &watched)
+{
+    std::vector<std::string> queues;
+    if (pg::has_catalog(pg::Catalog::v1_6))
+        for (const auto &[name] :
+             pg::select<std::string>("SELECT key FROM outbox.relay, jsonb_each_text(declared_queues)"
+                                     " WHERE relay_id = $1::int AND value = $2 ORDER BY 1",
+                                     {std::to_string(relay_id), watched}))
+            queues.push_back(pg::utf8(name));
+    return queues;
 }
 
 std::string relay_version(int relay_id)

@@ -37,13 +37,20 @@ struct Returning {
 
 } // namespace
 
+static std::set<std::string> queues_with_dead_letters(const Target &target)
+{
+    std::set<std::string> queues(target.watched_queues.begin(), target.watched_queues.end());
+    queues.insert(target.declared_queues.begin(), target.declared_queues.end());
+    return queues;
+}
+
 struct AmqpPublisher::Impl {
     using Sink = std::function<void(const AmqpOutcome &)>;
 
     Impl(const Target &target, const Endpoint &endpoint)
         : max_message_size(target.max_message_size), session(open_session(target, endpoint)),
           sender(state(), target.url.tls, target.exchange), queues(target.watched_queues, session.lease_queue),
-          dead_letters(state(), target.watched_queues, target.dead_letters,
+          dead_letters(state(), queues_with_dead_letters(target), target.dead_letters,
                        std::bind_front(&MessageSender::send_method, &sender, DeadLetterWatch::channel))
     {
     }

@@ -6,7 +6,8 @@ namespace outbox::transport {
 
 namespace {
 
-constexpr std::chrono::seconds dead_letter_interval{5};
+constexpr std::chrono::milliseconds dead_letter_interval{5000};
+constexpr std::chrono::milliseconds time_per_queue{50}; // so many queues lengthen the interval
 constexpr std::chrono::minutes first_refusal_delay{1};
 constexpr std::uint32_t most_doublings = 6;
 constexpr std::chrono::hours channel_limit_delay{24};
@@ -14,21 +15,37 @@ constexpr std::size_t longest_queue_name = 255;
 
 } // namespace
 
-DeadLetterWatch::DeadLetterWatch(amqp_connection_state_t connection, const std::vector<std::string> &queues,
+DeadLetterWatch::DeadLetterWatch(amqp_connection_state_t connection, const std::set<std::string> &queues,
                                  DeadLetterQueues *known, Send send)
-    : send_(std::move(send))
+    : send_(std::move(send)), known_(known)
 {
     const int channel_max = amqp_get_channel_max(connection);
     if (known == nullptr || (channel_max != 0 && channel_max < channel))
         return;
-    for (std::size_t place = 0; place < known->size(); ++place) {
-        const std::string name = place < queues.size() ? queues[place] + ".dlq" : "";
-        DeadLetterQueue &queue = known->at(place);
-        if (const std::size_t key = DeadLetterQueue::key_of(name); queue.key != key)
-            queue = {.key = key};
-        if (!name.empty() && name.size() <= longest_queue_name)
-            watched_.push_back({name, &queue});
+    // A queue that has found no room is not asked before the others, whose delay may be that of a channel limit.
+    const Time earliest = std::ranges::min(*known, {}, &DeadLetterQueue::ask_at).ask_at;
+    for (const std::string &queue : queues) {
+        const std::string name = queue + ".dlq";
+        const std::size_t key = DeadLetterQueue::key_of(name);
+        const auto *found = std::ranges::find(*known, key, &DeadLetterQueue::key);
+        if (name.size() <= longest_queue_name)
+            watched_.push_back(
+                {name, found != known->end() ? *found : DeadLetterQueue{.key = key, .ask_at = earliest}});
     }
+    share_and_choose_next();
+}
+
+void DeadLetterWatch::share_and_choose_next()
+{
+    std::vector<DeadLetterQueue> states(watched_.size());
+    std::ranges::transform(watched_, states.begin(), &Watched::state);
+    current_ =
+        static_cast<std::size_t>(std::ranges::min_element(states, {}, &DeadLetterQueue::ask_at) - states.begin());
+    *known_ = {};
+    std::partial_sort_copy(states.begin(), states.end(), known_->begin(), known_->end(),
+                           [](const auto &a, const auto &b) {
+                               return std::tie(a.messages, a.refusals) > std::tie(b.messages, b.refusals);
+                           });
 }
 
 void DeadLetterWatch::ask(Time now)
@@ -42,18 +59,13 @@ void DeadLetterWatch::ask(Time now)
     if (step_ == Step::answered)
         advance(Step::closing, AMQP_CHANNEL_CLOSE_METHOD, amqp_channel_close_t{.reply_code = AMQP_REPLY_SUCCESS});
     if (step_ == Step::open) {
-        const auto &[name, known] = watched_[current_];
-        known->ask_at = now + dead_letter_interval;
+        auto &[name, state] = watched_[current_];
+        state.ask_at = now + std::max(dead_letter_interval, time_per_queue * std::ssize(watched_));
         advance(Step::asked, AMQP_QUEUE_DECLARE_METHOD, amqp_queue_declare_t{.queue = as_bytes(name), .passive = 1},
                 name.size());
     }
-    if (step_ != Step::closed)
-        return;
-    const auto next = std::ranges::min_element(watched_, {}, [](const Watched &queue) { return queue.known->ask_at; });
-    if (next == watched_.end() || now < next->known->ask_at)
-        return;
-    current_ = static_cast<std::size_t>(next - watched_.begin());
-    advance(Step::opening, AMQP_CHANNEL_OPEN_METHOD, amqp_channel_open_t{});
+    if (step_ == Step::closed && !watched_.empty() && now >= watched_[current_].state.ask_at)
+        advance(Step::opening, AMQP_CHANNEL_OPEN_METHOD, amqp_channel_open_t{});
 }
 
 bool DeadLetterWatch::take(const amqp_frame_t &frame)
@@ -68,15 +80,17 @@ bool DeadLetterWatch::take(const amqp_frame_t &frame)
     }
     // RabbitMQ refuses a channel beyond a limit by closing the whole connection. The next one must do without.
     if (step_ == Step::opening && method.id == AMQP_CONNECTION_CLOSE_METHOD &&
-        static_cast<const amqp_connection_close_t *>(method.decoded)->reply_code == AMQP_NOT_ALLOWED)
-        for (const Watched &queue : watched_)
-            queue.known->ask_at = now + channel_limit_delay;
+        static_cast<const amqp_connection_close_t *>(method.decoded)->reply_code == AMQP_NOT_ALLOWED) {
+        for (Watched &queue : watched_)
+            queue.state.ask_at = now + channel_limit_delay;
+        share_and_choose_next();
+    }
     return false;
 }
 
 void DeadLetterWatch::take_answer(const amqp_method_t &method, Time now)
 {
-    DeadLetterQueue &known = *watched_[current_].known;
+    DeadLetterQueue &known = watched_[current_].state;
     switch (method.id) {
     case AMQP_CHANNEL_OPEN_OK_METHOD:
         step_ = Step::open;
@@ -86,11 +100,13 @@ void DeadLetterWatch::take_answer(const amqp_method_t &method, Time now)
         known.seen_at = now;
         known.refusals = 0;
         step_ = Step::answered;
+        share_and_choose_next();
         break;
     case AMQP_CHANNEL_CLOSE_METHOD:
         known.messages = 0;
         known.ask_at = now + first_refusal_delay * (1U << std::min(known.refusals++, most_doublings));
         step_ = Step::refused;
+        share_and_choose_next();
         break;
     case AMQP_CHANNEL_CLOSE_OK_METHOD:
         step_ = Step::closed;

@@ -9,6 +9,7 @@
 #include "transport/amqp/rabbitmq_c.hpp"
 
 #include <functional>
+#include <set>
 #include <vector>
 
 namespace outbox::transport {
@@ -20,8 +21,8 @@ class DeadLetterWatch {
     using Send = std::function<bool(amqp_method_number_t id, void *fields, std::size_t text)>;
     static constexpr amqp_channel_t channel = 3;
 
-    // Without `known`, it does nothing.
-    DeadLetterWatch(amqp_connection_state_t connection, const std::vector<std::string> &queues, DeadLetterQueues *known,
+    // Without `known`, it does nothing. That has room for only a few queues, and gets those with messages first.
+    DeadLetterWatch(amqp_connection_state_t connection, const std::set<std::string> &queues, DeadLetterQueues *known,
                     Send send);
 
     // Sends what is due.
@@ -33,12 +34,14 @@ class DeadLetterWatch {
     enum class Step : std::uint8_t { closed, opening, open, asked, answered, refused, closing };
     struct Watched {
         std::string name;
-        DeadLetterQueue *known;
+        DeadLetterQueue state;
     };
 
     void take_answer(const amqp_method_t &method, Time now);
+    void share_and_choose_next();
 
     Send send_;
+    DeadLetterQueues *known_;
     std::vector<Watched> watched_;
     std::size_t current_ = 0;
     Step step_ = Step::closed;

@@ -21,16 +21,17 @@ struct QueueDeclaration {
     std::vector<std::pair<std::string, HeaderValue>> arguments; // in the broker's terms: x-message-ttl ...
     std::string exchange;
     std::vector<std::string> binding_keys; // to that exchange; none: it is not bound
+    bool is_only_bound = false;            // another program declares it
 };
 
 struct Declarations {
     std::vector<ExchangeDeclaration> exchanges;
-    std::vector<QueueDeclaration> queues;
+    std::vector<QueueDeclaration> queues; // the last is the one that the others serve
 };
 
-// Declares them in their order, all durable, and binds the queues, within the target's connect_timeout. What is there
-// already as it is described stays as it is. The target's own exchange is checked, or declared, first. Throws Error;
-// where the broker refuses, with its reply_code().
+// Declares them, all durable, and binds the queues, within the target's connect_timeout. What is there already as it is
+// described stays as it is. The target's own exchange is checked, or declared, first. Throws Error. If the broker
+// refuses a step, that is Refused, and what this call has created is deleted again, unless it may have got messages.
 void declare(const Target &target, const Endpoint &endpoint, const Declarations &declarations);
 
 } // namespace outbox::transport

@@ -22,9 +22,11 @@ struct Target {
     bool declare = true; // declare (durable) an exchange that the passive check did not find
     // Name of a queue that only one connection can hold: whoever publishes holds it. Empty: no lease.
     std::string lease;
-    std::set<std::string> lost_leases;       // of its queues (lease.hpp): those to pass over
-    std::vector<std::string> watched_queues; // whose depth is asked for
-    std::string connection_name;             // shown by the broker's management tools
+    std::set<std::string> lost_leases;        // of its queues (lease.hpp): those to pass over
+    std::vector<std::string> watched_queues;  // whose depth is asked for
+    std::vector<std::string> declared_queues; // for these too, the depth of the dead-letter queue is asked for
+    std::vector<std::string> expiring_queues; // their messages are deleted by a TTL that the user has not chosen
+    std::string connection_name;              // shown by the broker's management tools
     std::chrono::seconds heartbeat{10};
     std::chrono::milliseconds connect_timeout{3000};              // all of: resolve, connect, log in, declare
     std::size_t max_message_size = std::size_t{16} * 1024 * 1024; // body bytes

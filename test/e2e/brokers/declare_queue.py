@@ -1,9 +1,12 @@
 """outbox.declare_queue(): queues on a relay's broker, as an independent client finds them."""
 
+import json
 import threading
 import time
+from contextlib import suppress
 
 import pytest
+from pika.exceptions import ChannelClosedByBroker
 from psycopg import errors
 
 from harness.consumer import read_queue
@@ -56,11 +59,11 @@ def test_what_the_broker_refuses_is_an_error_that_says_what_to_do(stage, queues)
     assert list(queues()) == ["audit"]
     with pytest.raises(errors.ObjectNotInPrerequisiteState, match="inequivalent arg 'x-message-ttl' for queue 'audit'") as refused:
         declare(stage, "audit", '{"dead_letters": false, "message_ttl": 1000}')
-    assert refused.value.diag.message_hint.startswith("The queue or exchange exists with other arguments")
+    assert refused.value.diag.message_hint.startswith("If the broker names a limit, raise that. Otherwise the queue exists")
 
     stage.broker.change_user("set_permissions", "guest", "/", "outbox.*", ".*", ".*")
     try:
-        with pytest.raises(errors.InsufficientPrivilege, match="access to exchange 'search.dlx' in vhost '/' refused") as refused:
+        with pytest.raises(errors.InsufficientPrivilege, match="access to (exchange|queue) 'search.dl[xq]' in vhost '/' refused") as refused:
             declare(stage)
         assert "permissions to configure" in refused.value.diag.message_hint
     finally:
@@ -73,6 +76,81 @@ def test_what_the_broker_refuses_is_an_error_that_says_what_to_do(stage, queues)
             deployer.execute(call)
         stage.pg.execute("GRANT EXECUTE ON FUNCTION outbox.declare_queue TO deployer")
         deployer.execute(call)
+
+
+def objects(stage):
+    """The names of the queues and exchanges that concern the queue "search"."""
+    def exists(name):
+        with stage.broker.connect() as connection, suppress(ChannelClosedByBroker):
+            channel = connection.channel()
+            return (channel.exchange_declare if name.endswith(".dlx") else channel.queue_declare)(name, passive=True)
+
+    return [name for name in ("search", "search.dlq", "search.dlx") if exists(name)]
+
+
+@pytest.mark.server(bound=False)
+def test_a_queue_of_the_application_is_only_bound(stage, queues):
+    with pytest.raises(errors.UndefinedObject, match="no queue 'search'"):
+        declare(stage, options='{"declare": false}')
+    stage.broker.declare("search", exchange=None)
+    with pytest.raises(errors.ObjectNotInPrerequisiteState, match='"declare": false'):
+        declare(stage)
+    with pytest.raises(errors.InvalidParameterValue, match='"max_length" cannot be used'):
+        declare(stage, options='{"declare": false, "max_length": 5}')
+    declare(stage, options='{"declare": false, "binding_keys": "item.*"}')
+    stage.write(5)
+    stage.wait_settled()
+    assert (objects(stage), stage.broker.depth("search")) == (["search"], 5)
+
+
+@pytest.mark.server(connected=False, bound=False)
+def test_the_documented_permissions_suffice_and_a_refusal_leaves_nothing_behind(stage, queues):
+    own = r"search(\.dl[xq])?"
+    needed = [f"^(outbox|outbox_relay\\.lease\\..*|{own})$", f"^(outbox|{own})$", f"^(outbox|{own})$"]
+    stage.broker.add_user("declaring", "secret")
+    stage.pg.set(outbox_relay__amqp_url=stage.broker.url("declaring", "secret"))
+    try:
+        for place, lacking in (0, r"^(outbox.*|search\.dl.)$"), (1, r"^(outbox|search|search\.dlx)$"), (2, f"^{own}$"):
+            stage.broker.change_user("set_permissions", "declaring", "/", *needed[:place], lacking, *needed[place + 1:])
+            with pytest.raises(errors.InsufficientPrivilege):
+                declare(stage)
+            assert objects(stage) == [], lacking
+        stage.broker.change_user("set_permissions", "declaring", "/", *needed)
+        assert declare(stage) == declare(stage)
+        stage.broker.change_user("set_permissions", "declaring", "/", *needed[:2], f"^{own}$")
+        with pytest.raises(errors.InsufficientPrivilege):
+            declare(stage)
+        assert objects(stage) == ["search", "search.dlq", "search.dlx"]
+    finally:
+        stage.broker.change_user("delete_user", "declaring")
+
+
+@pytest.mark.server(bound=False)
+def test_a_message_that_keeps_returning_is_a_dead_letter_after_the_delivery_limit(stage, queues):
+    def is_dead():
+        with stage.broker.connect() as connection:
+            deliveries.append(connection.channel().basic_get("search")[0])
+        return stage.broker.depth("search.dlq") == 1
+
+    deliveries = []
+    declare(stage, options='{"delivery_limit": 2}')
+    with pytest.raises(errors.ObjectNotInPrerequisiteState, match="'x-delivery-limit' for queue 'search' "):
+        declare(stage, options='{"delivery_limit": 0}')
+    stage.write(1)
+    wait_until(is_dead, 20)
+    assert sum(delivery is not None for delivery in deliveries) == 3
+
+
+def test_health_finds_the_dead_letters_of_any_of_many_queues(stage, publish):
+    names = [f"many{number:02}" for number in range(12)]
+    try:
+        for name in names:
+            declare(stage, name, json.dumps({"type": "classic"}))
+        stage.write(1)
+        publish({}, "many11.dlq")
+        wait_until(lambda: stage.pg.execute("SELECT detail FROM outbox.problems()") == [('1 in queue "many11.dlq"',)], 20)
+    finally:
+        stage.broker.delete(queues=[*names, *(f"{name}.dlq" for name in names)], exchanges=[f"{name}.dlx" for name in names])
 
 
 @pytest.mark.server(outbox_relay__connect_timeout="30s")
