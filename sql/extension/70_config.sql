@@ -76,7 +76,9 @@ DECLARE
     undelivered bigint;
 BEGIN
     IF new IS NULL THEN
-        undelivered := CASE section WHEN 'relays' THEN (SELECT sum(backlog) FROM outbox.stats() WHERE relay = name)
+        undelivered := CASE section WHEN 'relays' THEN (SELECT coalesce(sum(backlog), 0) FROM outbox.stats() WHERE relay = name)
+                                                       + (SELECT count(*) FROM outbox.parked JOIN outbox.relay AS r USING (relay_id) WHERE r.name = $2)
+                                    WHEN 'inboxes' THEN (SELECT count(*) FROM outbox.inbox_parked JOIN outbox.inbox AS i USING (inbox_id) WHERE i.name = $2)
                                     WHEN 'webhooks' THEN (SELECT backlog + dead FROM outbox.webhooks AS w WHERE w.name = $2) END;
         IF undelivered > 0 THEN
             RAISE WARNING 'dropping %."%" discards % of its events', section, name, undelivered;
@@ -103,11 +105,12 @@ BEGIN
                 USING MESSAGE = format('the entry has no "%s", so the relay would publish to a broker instead', outbox.relay_kind(old)),
                       HINT = format('An entry lists all options. To remove the %s, use outbox.alter_relay().', outbox.relay_kind(old));
         END IF;
-        PERFORM outbox.drop_relay(name) WHERE new IS NULL;
+        PERFORM outbox.force_drop_relay(name) WHERE new IS NULL;
         PERFORM outbox.create_relay(name, options) WHERE old IS NULL;
         PERFORM outbox.alter_relay(name, changes) WHERE options <> old - no_options;
         PERFORM outbox.pause(name, pause_reason) WHERE starts_paused;
     WHEN 'inboxes' THEN
+        DELETE FROM outbox.inbox_parked AS p USING outbox.inbox AS i WHERE p.inbox_id = i.inbox_id AND i.name = $2 AND new IS NULL;
         PERFORM outbox.drop_inbox(name) WHERE new IS NULL;
         PERFORM outbox.create_inbox(name, options) WHERE old IS NULL;
         PERFORM outbox.alter_inbox(name, changes) WHERE options <> old - no_options;

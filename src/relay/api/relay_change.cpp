@@ -21,6 +21,7 @@
 #include "relay/store/relay_start.hpp"
 #include "relay/store/relay_table.hpp"
 #include "relay/store/worker_demand.hpp"
+#include "stats/lane_stats.hpp"
 
 namespace outbox::relay {
 
@@ -142,7 +143,8 @@ std::string hint_for_undelivered()
     const std::string deliver = "Deliver the parked events with " + pg::function_for(pg::Verb::retry);
     if (pg::has_catalog(pg::Catalog::v1_5))
         return deliver + ", and the dead ones with " + pg::function_for(pg::Verb::resend) +
-               ". To delete them with the relay, use outbox.force_drop_relay().";
+               ". To delete them with the relay, use outbox.force_drop_relay(). Either way, its pending events are "
+               "lost.";
     return deliver + ", or make them dead with " + pg::function_for(pg::Verb::skip) + ". " +
            pg::hint_for_dead_letters();
 }
@@ -184,17 +186,34 @@ void skip_restored_ids()
     });
 }
 
+// With a broker, `default` needs a queue. It has probably none if it has declared none, and has delivered nothing.
+static void warn_of_default_without_queue()
+{
+    if (!pg::has_catalog(pg::Catalog::v1_6) || stats::shown_by(default_relay_id, 0).confirmed > 0 ||
+        pg::query(
+            "SELECT FROM outbox.relay WHERE name = $1 AND options = '{}' AND declared_queues = '{}' AND NOT paused",
+            {default_relay})
+            .empty())
+        return;
+    pg::call([] {
+        ereport(NOTICE, errmsg("relay \"default\" also publishes every event, and parks those that no queue takes"),
+                errhint("If nothing is to read its exchange \"outbox\", discard its events and drop it with SELECT "
+                        "outbox.force_drop_relay('default')."));
+    });
+}
+
 void warn_of_unused_default()
 {
-    if (*pg::settings::amqp_url() != '\0' ||
-        pg::query("SELECT FROM outbox.relay WHERE name = $1 AND NOT options ? 'server' AND NOT " + dormant_condition() +
+    if (*pg::settings::amqp_url() != '\0')
+        return warn_of_default_without_queue();
+    if (pg::query("SELECT FROM outbox.relay WHERE name = $1 AND NOT options ? 'server' AND NOT " + dormant_condition() +
                       " AND " + is_kind(RelayKind::broker),
                   {default_relay})
             .empty())
         return;
     pg::call([] {
         ereport(NOTICE, errmsg("relay \"default\" has no broker, so it keeps every event in the log"),
-                errhint("If you need no broker, run SELECT outbox.drop_relay('default')."));
+                errhint("If you need no broker, discard its pending events with SELECT outbox.drop_relay('default')."));
     });
 }
 
@@ -247,7 +266,7 @@ std::string create_relay(const std::string &name, const std::string &options)
                                 {name, kept, std::to_string(lanes), own_the_log()});
     const int relay_id = std::stoi(*rows.front().front());
     record_start(relay_id, lanes, options);
-    if (parsed.kind != RelayKind::broker)
+    if (name != default_relay && (parsed.kind != RelayKind::broker || *pg::settings::amqp_url() != '\0'))
         warn_of_unused_default();
     announce_relay_change_at_commit();
     return kept;

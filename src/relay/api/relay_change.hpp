@@ -21,7 +21,7 @@ Datum change_options(FunctionCallInfo fcinfo, std::string (*change)(const std::s
 void require_valid_name(const std::string &noun, const std::string &name);
 // Advances outbox.relay_id past the relays, inboxes and pulls of a restored dump, which does not include the sequence.
 void skip_restored_ids();
-// Tells a user without a broker that the relay `default` would retain the log for ever.
+// Tells the user of another destination if the relay `default` would retain the log for ever, or park every event.
 void warn_of_unused_default();
 // Options are a JSON object, or invalid_parameter_value is raised.
 void require_object(const std::string &options);
