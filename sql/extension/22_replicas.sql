@@ -42,7 +42,8 @@ BEGIN
     IF enabled AND applies_early IS NOT NULL THEN
         RAISE object_not_in_prerequisite_state USING
               MESSAGE = format('subscription "%s" applies transactions before they have committed', applies_early),
-              HINT = 'Give it streaming = on instead of parallel, and create it without two_phase.';
+              HINT = 'Give it streaming = on instead of parallel, and turn two_phase off. Before PostgreSQL 18 that needs a new subscription, '
+                     'which misses what the old one has not applied, so stop the writes at the source meanwhile.';
     END IF;
     -- An initial copy would make an event for every row. Later copies are meant to, so that a new table loses no change.
     IF enabled AND NOT (SELECT captures_replicated FROM outbox.installation) THEN

@@ -54,8 +54,8 @@ CREATE OR REPLACE FUNCTION outbox.drop_relay(name text) RETURNS void
     LANGUAGE c SET search_path = pg_catalog, pg_temp
     AS 'MODULE_PATHNAME', 'outbox_drop_relay';
 COMMENT ON FUNCTION outbox.drop_relay IS
-    'Removes a relay and its position at commit. The events stay in the log. Errors: undefined_object, object_in_use if it has '
-    'parked or dead events.';
+    'Removes a relay at commit. It never delivers its pending events, but other relays still get them. Errors: undefined_object, '
+    'object_in_use if it has parked or dead events.';
 
 CREATE OR REPLACE FUNCTION outbox.pause(name text, reason text DEFAULT NULL) RETURNS void
     LANGUAGE c SET search_path = pg_catalog, pg_temp

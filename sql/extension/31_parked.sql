@@ -73,5 +73,5 @@ BEGIN
 END
 $$;
 COMMENT ON FUNCTION outbox.force_drop_relay IS
-    'Removes a relay, and deletes its parked and dead events. Logs the caller, and returns their number. Errors: '
+    'Removes a relay with its pending events, and deletes its parked and dead ones. Logs the caller, and returns their number. Errors: '
     'undefined_object, null_value_not_allowed.';

@@ -135,7 +135,7 @@ BEGIN
             is_skipped := FOUND;
         WHEN 'pull' THEN
             RAISE feature_not_supported USING MESSAGE = 'a pull has no pending events to skip', DETAIL = 'Its pending rows are at the source.',
-                  HINT = 'Mark or delete the row there.';
+                  HINT = 'If you mark or delete the row there, its event is never sent.';
     END CASE;
     IF NOT is_skipped THEN
         RAISE WARNING '% "%" has no pending event %', kind, name, left(event_id, 100) USING HINT = 'outbox.trace_event() shows where an event is.';

@@ -34,12 +34,10 @@ Datum outbox_refuse_foreign_row(PG_FUNCTION_ARGS)
 {
     const auto *data = reinterpret_cast<const TriggerData *>(fcinfo->context);
     if (CALLED_AS_TRIGGER(fcinfo) && TRIGGER_FIRED_BY_TRUNCATE(data->tg_event))
-        ereport(
-            ERROR, errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-            errmsg("table \"%s\" cannot be truncated", RelationGetRelationName(data->tg_relation)),
-            errdetail("It may hold events that no relay has sent yet."),
-            errhint(
-                "Exclude schema outbox from tools that empty every table. To discard the log, drop the extension."));
+        ereport(ERROR, errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+                errmsg("table \"%s\" cannot be truncated", RelationGetRelationName(data->tg_relation)),
+                errdetail("It may hold events that no relay has sent yet."),
+                errhint("Exclude schema outbox from tools that empty every table."));
     data = trigger_data(fcinfo, "refuse_foreign_row");
     ereport(ERROR, errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
             errmsg("table \"%s\" can only be changed by outbox_relay", RelationGetRelationName(data->tg_relation)),

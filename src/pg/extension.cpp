@@ -56,7 +56,8 @@ void require_preload()
             errdetail("The library keeps its clock in shared memory and runs background workers, so the server "
                       "must load it when it starts."),
             errhint("Add shared_preload_libraries = 'outbox_relay' to postgresql.conf, keeping any existing entries, "
-                    "and restart the server. To uninstall instead, run DROP EXTENSION outbox_relay CASCADE."));
+                    "and restart the server. To uninstall instead, which deletes all undelivered events and rules, run "
+                    "DROP EXTENSION outbox_relay CASCADE."));
 }
 
 void require_arguments(FunctionCallInfo fcinfo, std::initializer_list<const char *> names)

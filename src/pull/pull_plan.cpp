@@ -125,8 +125,9 @@ capture::Adoption examine_foreign_table(Oid table, const std::string &options)
         throw relay::OptionError("option \"deduplicate\" cannot be false for a foreign table",
                                  "Omit it: after a crash, a pull reads rows again and skips them by their IDs.");
     if (!adoption.carry_over.value_or(true))
-        throw relay::OptionError("a pull cannot tell existing rows from new ones",
-                                 "Mark or delete them at the source first, and omit \"carry_over\".");
+        throw relay::OptionError(
+            "a pull cannot tell existing rows from new ones",
+            "Omit \"carry_over\". Rows that you mark or delete at the source first are never sent.");
     return adoption;
 }
 

@@ -56,8 +56,10 @@ std::chrono::seconds choose_keep_for(SourceTable &source, const Plan &plan, std:
     if (!plan.is_sql_edition || !pg::has_catalog(pg::Catalog::v1_6))
         return {};
     if (asked && !plan.keeps_rows()) {
-        pg::warn("this pull will neither keep rows at the source, nor delete those that are kept already",
-                 "Once they are delivered, run TRUNCATE outbox.sql_edition_kept there.");
+        pg::warn(
+            "this pull will neither keep rows at the source, nor delete those that are kept already",
+            "This pull does not read them, and they may be the only copy of a lost server's events. To deliver them, "
+            "pull with the default \"keep_for\" first. TRUNCATE outbox.sql_edition_kept at the source deletes them.");
         return {};
     }
     if (may_keep_rows(source.session(), plan))

@@ -46,7 +46,7 @@ Adoption lock_and_examine(Oid oid)
     Relation table = relation_open(oid, ExclusiveLock);
     if (find_trigger(table, row_trigger_name) != nullptr)
         ereport(ERROR, errcode(ERRCODE_DUPLICATE_OBJECT), errmsg("table \"%s\" is already tracked", get_rel_name(oid)),
-                errhint("Call outbox.untrack() first."));
+                errhint("Call outbox.untrack() and repeat this call in one transaction, so that no change is missed."));
     const Adoption adoption{{oid, qualified_name(table), CreateTupleDescCopyConstr(RelationGetDescr(table)),
                              ColumnMap::guess(RelationGetDescr(table))},
                             find_trigger(table, adopt_trigger_name) != nullptr,
@@ -170,7 +170,8 @@ void guard_adoption(Oid relation)
         ereport(ERROR, errcode(ERRCODE_DEPENDENT_OBJECTS_STILL_EXIST),
                 errmsg("this change would break the adopted table \"%s\"", get_rel_name(relation)),
                 errdetail("Inserts would raise: %s.", error->message),
-                errhint("In one transaction, call outbox.untrack(), make the change, and call outbox.adopt() again."));
+                errhint("In one transaction, call outbox.untrack(), make the change, and call outbox.adopt() again "
+                        "with its options."));
     relation_close(table, AccessShareLock);
 }
 

@@ -43,9 +43,9 @@ void refuse_migration(const FormData_pg_trigger &copy, Oid hypertable)
                 errmsg("cannot move the rows of %s table \"%s\" into chunks", is_adopted ? "adopted" : "tracked",
                        RelationGetRelationName(table)),
                 errdetail("TimescaleDB inserts each row again, which would make an event as if the row were new."),
-                is_adopted
-                    ? errhint("In one transaction, call outbox.untrack(), create_hypertable() and outbox.adopt().")
-                    : errhint("In one transaction, call outbox.capture_off() and then create_hypertable()."));
+                is_adopted ? errhint("In one transaction, call outbox.untrack(), create_hypertable(), and "
+                                     "outbox.adopt() with its options.")
+                           : errhint("In one transaction, call outbox.capture_off() and then create_hypertable()."));
     table_close(table, NoLock);
 }
 

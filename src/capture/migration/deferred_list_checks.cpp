@@ -26,7 +26,8 @@ void check_key_types(const StoredRule &stored)
         ereport(ERROR, errcode(ERRCODE_DEPENDENT_OBJECTS_STILL_EXIST),
                 errmsg("this change would break the rule of table \"%s\"", get_rel_name(stored.rule.table)),
                 errdetail("Trigger \"%s\" would raise: %s.", stored.trigger.tgname, error->message),
-                errhint("Change the type in both tables in one transaction, or remove the list first."));
+                errhint("Change the type in both tables in one transaction. Removing the list instead loses its "
+                        "changes until you add it again."));
 }
 
 void check_replacement(const Rule &rule, const Check &check)

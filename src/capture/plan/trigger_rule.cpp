@@ -63,7 +63,9 @@ void require_tracking_trigger(const Trigger &trigger)
         trigger.tgnattr > 0)
         ereport(ERROR, errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
                 errmsg("a coalescing rule needs the triggers that outbox.track() creates"),
-                errhint("Drop trigger \"%s\", and pass its rule to outbox.track().", trigger.tgname));
+                errhint("Drop trigger \"%s\" and pass its rule to outbox.track() in one transaction, so that no change "
+                        "is missed.",
+                        trigger.tgname));
 }
 
 CapturePlan *compile_trigger_rule(Rule *rule, const Trigger &trigger, Relation table)

@@ -174,12 +174,15 @@ void refuse_other_capture_triggers(Relation table)
             strcmp(trigger.tgname, row_trigger_name) == 0 || strcmp(trigger.tgname, truncate_trigger_name) == 0;
         if (our_name == (trigger.tgfoid == capture))
             continue;
-        ereport(ERROR, errcode(ERRCODE_DUPLICATE_OBJECT),
-                errmsg("table \"%s\" has a trigger \"%s\" that conflicts with capture", RelationGetRelationName(table),
-                       trigger.tgname),
-                our_name ? errdetail("outbox.track() needs the name for its own trigger.")
-                         : errdetail("It runs outbox.capture() too: each change would be captured twice."),
-                our_name ? errhint("Rename that trigger first.") : errhint("Drop that trigger first."));
+        ereport(
+            ERROR, errcode(ERRCODE_DUPLICATE_OBJECT),
+            errmsg("table \"%s\" has a trigger \"%s\" that conflicts with capture", RelationGetRelationName(table),
+                   trigger.tgname),
+            our_name ? errdetail("outbox.track() needs the name for its own trigger.")
+                     : errdetail("It runs outbox.capture() too: each change would be captured twice."),
+            our_name
+                ? errhint("Rename that trigger first.")
+                : errhint("Drop that trigger and repeat this call in one transaction, so that no change is missed."));
     }
 }
 
@@ -189,11 +192,12 @@ void refuse_captured_partitions(Relation table)
     foreach (cell, find_partitions(table)) {
         Relation partition = relation_open(lfirst_oid(cell), NoLock);
         if (const char *trigger = find_own_capture(partition))
-            ereport(ERROR, errcode(ERRCODE_DUPLICATE_OBJECT),
-                    errmsg("partition \"%s\" of table \"%s\" has its own rule", RelationGetRelationName(partition),
-                           RelationGetRelationName(table)),
-                    errdetail("Its trigger \"%s\" would capture a change that the table's rule captures too.", trigger),
-                    errhint("Untrack the partition first."));
+            ereport(
+                ERROR, errcode(ERRCODE_DUPLICATE_OBJECT),
+                errmsg("partition \"%s\" of table \"%s\" has its own rule", RelationGetRelationName(partition),
+                       RelationGetRelationName(table)),
+                errdetail("Its trigger \"%s\" would capture a change that the table's rule captures too.", trigger),
+                errhint("Untrack the partition and repeat this call in one transaction, so that no change is missed."));
         relation_close(partition, NoLock);
     }
 }

@@ -186,7 +186,9 @@ const char *repair_hint(Origin origin, Oid source)
                         "outbox.reconcile(), or remove the list from that rule.",
                         table);
     case Origin::adopt:
-        return "Call outbox.adopt() again before the next insert, or end the adoption with outbox.untrack().";
+        return "Rows that are inserted meanwhile make no events, but may be marked as sent. Make those pending, and "
+               "call outbox.adopt() again with its options and \"carry_over\": true. Or end the adoption with "
+               "outbox.untrack().";
     case Origin::manual:
         break;
     }

@@ -41,7 +41,7 @@ void check_call(const TriggerData *call)
                    "TRUNCATE FOR EACH STATEMENT",
                    call->tg_trigger->tgname, RelationGetRelationName(call->tg_relation)),
             errdetail("It is the trigger of outbox.capture(), which needs the rows as they were stored."),
-            errhint("Let outbox.track() create the trigger, or create it again."));
+            errhint("Drop the trigger, and in the same transaction call outbox.track() or create it again."));
 }
 
 Operation fired_operation(const TriggerData *call)

@@ -85,7 +85,8 @@ Oid table_of_slice(std::int16_t slice)
         ereport(ERROR, errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
                 errmsg("table outbox.%s does not exist", name),
                 errdetail("outbox.slice says that events are written to slice %d.", slice),
-                errhint("Drop the extension and create it again."));
+                errhint("If the table was renamed or moved, undo that. Otherwise drop the extension, which deletes all "
+                        "undelivered events, rules and destinations, and create it again."));
     return table;
 }
 

@@ -113,7 +113,8 @@ void warn_of_events_before_mirror(const std::string &webhook)
     if (count > 0)
         pg::warn(std::to_string(count) +
                      " pending or dead events are older than the option \"mirror\", and nothing will replace them",
-                 "Skip and discard those that fail. Resending one can bring back an older state.");
+                 "Resending one can bring back an older state. Discarding those that fail loses their changes, so "
+                 "backfill their rows afterwards, and repeat their deletes.");
 }
 
 } // namespace

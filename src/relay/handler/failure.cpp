@@ -31,8 +31,9 @@ HandlerFailure failure_of(const std::string &noun, const pg::Error &error)
         failure.hint = "Make the function faster, or raise the option \"" + noun + "_timeout\".";
     } else if (is_unfit) {
         cause = "the event cannot be converted to jsonb: " + cause;
-        failure.hint = "A json column can hold values that jsonb cannot, such as \\u0000. Correct the row, discard its "
-                       "dead letters, and send it again with outbox.backfill().";
+        failure.hint =
+            "A json column can hold values that jsonb cannot, such as \\u0000. Correct the row, and send its state "
+            "with outbox.backfill(), or emit a corrected event. Discard the dead letter only after that has arrived.";
     }
     in_transaction("recording a failure", [&] {
         const std::string_view message = pg::call([&] { return log::to_utf8(cause); });

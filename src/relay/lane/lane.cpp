@@ -116,7 +116,7 @@ SessionEnd Lane::run_session()
     context_.display.enter(
         stats::LaneState::unconfigured,
         "no broker is set: outbox_relay.amqp_url is empty, or was refused (the server's log says why). "
-        "If you need no broker, release the log with outbox.drop_relay()");
+        "If you need no broker, outbox.drop_relay() discards the pending events");
     rest(longest_backoff, Clock::time_point::max());
     return SessionEnd::reconfigured;
 }

@@ -164,9 +164,9 @@ void add_event_headers(std::vector<std::string> &headers, const Options &options
 const Route &route_of(const Options &options, Delivery &delivery)
 {
     static const auto to_the_url = std::make_shared<const Route>();
-    static const auto of_partial_truncate = std::make_shared<const Route>(
-        Route{.problem =
-                  "this TRUNCATE could also remove rows that still exist; discard it, empty the copy and backfill it"});
+    static const auto of_partial_truncate =
+        std::make_shared<const Route>(Route{.problem = "this TRUNCATE could also remove rows that still exist; discard "
+                                                       "it, empty the copy and backfill all its tables"});
     if (delivery.has_effect(Effect::partial_truncate))
         delivery.route = of_partial_truncate;
     if (!delivery.route)

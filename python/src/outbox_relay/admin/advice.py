@@ -6,7 +6,7 @@ from outbox_relay.admin.session import Row
 ADVICE: dict[str | None, dict[str, str]] = {
     "relay": {
         "broker away": "Check the broker, its address and the login. The relay reconnects automatically.",
-        "no broker": "Set outbox_relay.amqp_url and reload the server, or drop the relay.",
+        "no broker": "Set outbox_relay.amqp_url and reload the server. Dropping the relay instead discards its events.",
         "broker blocks": "Clear the broker's memory or disk alarm, or check the topic's leaders. The relay then continues.",
         "consumers behind": "Fix the consumers of the watched queue, or raise max_depth.",
         "held": "Fix the error, make room in the full queue, or start the synchronous standby. The relay then continues.",
@@ -31,7 +31,7 @@ ADVICE: dict[str | None, dict[str, str]] = {
         "inbox stalled": "Fix the handler's error, or check the broker, and that the queue exists and has no other consumer.",
         "inbox behind": "Make the handler faster, or split the queue among several inboxes.",
         "inbox failures": "Fix the handler. Then retry the failing events, and resend the dead letters.",
-        "inbox dead letters in broker": "Move the messages back to the inbox's queue in RabbitMQ, or purge them.",
+        "inbox dead letters in broker": "Move the messages back to the inbox's queue in RabbitMQ. A purge loses them.",
         "inbox paused": "Resume the inbox, unless this database is a copy that must not consume.",
     },
     "pull": {
@@ -39,7 +39,7 @@ ADVICE: dict[str | None, dict[str, str]] = {
         "pull incomplete": "Give the pull's user a policy that shows all rows, or add the new status to pending_status.",
         "source soon deletes": "Repair or resume the destination with the oldest pending event, or raise the pull's keep_for.",
         "source capture": "Run outbox-relay status at the source, and repair its triggers or rules there.",
-        "pull failures": "Insert corrected rows at the source, and discard the dead letters.",
+        "pull failures": "Insert a corrected row at the source for each dead letter, and only then discard it.",
         "pull paused": "Resume the pull, unless this database is a copy.",
     },
     "webhook": {
@@ -53,9 +53,10 @@ ADVICE: dict[str | None, dict[str, str]] = {
     },
     "jobs": {
         "node unavailable": "Check that this Citus worker is running, and that the coordinator can connect to it.",
-        "node differs": "Call outbox.distribute_config() on the coordinator. If a shard is named, repair its rule instead.",
+        "node differs": "Drain any destination that only the workers have, or its events are lost. Then call "
+                        "outbox.distribute_config() on the coordinator. If a shard is named, repair its rule instead.",
         "scheduled events late": "End the transaction that has changed them, or resume the relays, as the detail says.",
-        "job failed": "Fix the cause and start the job again, or dismiss it with outbox.cancel_job().",
+        "job failed": "Fix the cause and start the job again. outbox.cancel_job() dismisses it, and discards its failed events.",
     },
     "tables": {
         "capture failures": "Fix the rule or the data, and call outbox.reconcile() for the table.",
@@ -71,7 +72,7 @@ ADVICE: dict[str | None, dict[str, str]] = {
         "old kept events": "On the second server, check the pull's keep_for, the paused destinations and the dead letters.",
         "no worker slot": "Raise max_worker_processes, and restart the server.",
         "certificate expires": "Have a new client certificate issued. Give it to the webhook, or replace the broker's files.",
-        "disk full": "Add disk space, or restore delivery and shorten outbox_relay.retention.",
+        "disk full": "Add disk space. A shorter outbox_relay.retention frees delivered events, but drops webhooks' deferred ones.",
         "log full": "Resolve the cause in the column kept_by of outbox.slices.",
         "archive fails": "Fix the error in outbox.stat_archive. The log grows until a retry succeeds.",
         "subscription stalled": "Fix the cause that the detail names. The source's WAL grows meanwhile.",
