@@ -10,6 +10,7 @@
 
 #include <bitset>
 #include <string_view>
+#include <vector>
 
 namespace outbox {
 
@@ -29,6 +30,14 @@ class ProbeHints {
   public:
     // Of the promising events that wait for a probe, only so many of the newest keep their precedence.
     static constexpr std::size_t most_waiting = 8;
+
+    template <typename T>
+    static void add_waiting(std::vector<T> &promising, T event)
+    {
+        if (promising.size() == most_waiting)
+            promising.erase(promising.begin());
+        promising.push_back(event);
+    }
 
     void delivered(std::uint64_t key) { delivered_[key % delivered_.size()] = key; }
 

@@ -26,8 +26,7 @@ CREATE TABLE outbox.relay (
     unused            boolean     NOT NULL DEFAULT false,
     guarded_at        timestamptz,
     filter_changed_at timestamptz,
-    lost_at           timestamptz,
-    declared_queues   jsonb       NOT NULL DEFAULT '{}'
+    lost_at           timestamptz
 );
 COMMENT ON TABLE outbox.relay IS 'Relays and their options: change them with outbox.alter_relay().';
 COMMENT ON COLUMN outbox.relay.lanes IS 'The current number of lanes. The option of the same name has the requested number.';
@@ -41,8 +40,6 @@ COMMENT ON COLUMN outbox.relay.start IS
     'first event.';
 COMMENT ON COLUMN outbox.relay.discarded IS 'The number of events that were discarded manually or because of max_retained.';
 COMMENT ON COLUMN outbox.relay.lost_at IS 'When it last lost events to max_retained. That is a problem until it is resumed.';
-COMMENT ON COLUMN outbox.relay.declared_queues IS
-    'Internal. What outbox.health() watches for each queue of outbox.declare_queue(): its "dead letters", or its "expiry".';
 COMMENT ON COLUMN outbox.relay.paused_at IS
     'The start of the last pause, which may have ended. paused_by and pause_reason describe the same pause.';
 COMMENT ON COLUMN outbox.relay.resumed_at IS 'When resumed_by ended the last pause. Null if it has not ended.';

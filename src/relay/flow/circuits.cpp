@@ -162,11 +162,8 @@ void Circuits::enqueue(std::string_view route, const Head &head)
     Circuit &circuit = named->second;
     (head.kind == Try::first ? circuit.untried : circuit.retries).emplace(head.id, head);
     // The hints also see the failed events, so that no other of their tenant and type looks promising.
-    if (hints_.is_promising(head.key, head.origin, circuit.policy) && head.kind == Try::first) {
-        if (circuit.promising.size() == ProbeHints::most_waiting)
-            circuit.promising.erase(circuit.promising.begin());
-        circuit.promising.push_back(head.id);
-    }
+    if (hints_.is_promising(head.key, head.origin, circuit.policy) && head.kind == Try::first)
+        ProbeHints::add_waiting(circuit.promising, head.id);
     update(named);
 }
 

@@ -77,13 +77,9 @@ void count_arrears(Endpoint &endpoint, std::int64_t delivered, WallTime now)
 
 void note_if_promising(Endpoint &endpoint, const Delivery &delivery)
 {
-    if (!endpoint.policy.is_backing_off() ||
-        !endpoint.hints.is_promising(static_cast<std::uint64_t>(delivery.key), delivery.origin, endpoint.policy))
-        return;
-    std::vector<std::int64_t> &keys = endpoint.search.promising;
-    if (keys.size() == ProbeHints::most_waiting)
-        keys.erase(keys.begin());
-    keys.push_back(delivery.key);
+    if (endpoint.policy.is_backing_off() &&
+        endpoint.hints.is_promising(static_cast<std::uint64_t>(delivery.key), delivery.origin, endpoint.policy))
+        ProbeHints::add_waiting(endpoint.search.promising, delivery.key);
 }
 
 bool have_same_credentials(const Config &one, const Config &other)
