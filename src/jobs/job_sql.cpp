@@ -105,7 +105,8 @@ std::int64_t start_replay(const std::string &relay, const GivenOptions &options)
     job.last = last;
     if (job.receiver.is_mirror())
         pg::warn("a replay can put older states of rows into the copy of a mirror",
-                 "outbox.backfill() sends their current state.");
+                 "outbox.backfill() sends their current state. If the replay has a TRUNCATE, or lacks the delete of a "
+                 "row, empty the copy before that backfill.");
     log::warn_of_other_nodes();
     return insert_job(job, options, count);
 }

@@ -157,8 +157,8 @@ class Recipe:
         refuse, change = f"UPDATE issues SET name = {REFUSED.format()}", "UPDATE issues SET name = to_jsonb(random()::text)"
         costs = {"one refused document": self.step(f"{refuse} WHERE id = 61;" + f"{change} WHERE id < 61; COMMIT;" * 3, refused=1)}
         self.step(f"{change} WHERE id = 61")
-        costs["a replay"] = self.step("""SELECT outbox.replay('outbox.webhooks', '{"webhook": "search", "from": "1 hour ago", "event_types": "issues.created"}')""")
-        self.step(f"{change} WHERE id <= 61")     # without versions, the replay has brought back the old rows
+        costs["a replay"] = self.step("""SELECT outbox.replay('outbox.webhooks', '{"webhook": "search", "from": "1 hour ago"}')""")
+        self.assert_healthy_and_equal()
         costs["1,000 refused documents"] = self.step(
             f"INSERT INTO issues SELECT i, {REFUSED.format()} FROM generate_series(1001, 2000) AS i", refused=1000)
         costs["their correction"] = self.step(f"{change} WHERE id > 1000")

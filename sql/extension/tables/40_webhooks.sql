@@ -146,7 +146,8 @@ COMMENT ON COLUMN outbox.webhook_delivery.part IS 'Its place among the results o
 COMMENT ON COLUMN outbox.webhook_delivery.has_next_part IS 'It was not the last result. Set with envelope.';
 COMMENT ON COLUMN outbox.webhook_delivery.skipped IS 'outbox.skip_event() has made it dead.';
 COMMENT ON COLUMN outbox.webhook_delivery.effect IS
-    'Set only for a webhook with the option "mirror", like entity_type and entity_id: none, row, truncate or partial truncate.';
+    'Set only for a webhook with the option "mirror", like entity_type and entity_id: none, row, replayed row, truncate or '
+    'partial truncate.';
 
 -- The last page of a webhook is updated in place, and the free space keeps the updates HOT.
 CREATE TABLE outbox.webhook_deferred (

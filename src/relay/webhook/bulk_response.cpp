@@ -88,7 +88,8 @@ std::vector<HttpResponse> read_bulk_response(const Options &options, std::span<c
                                              HttpResponse &response)
 {
     const Delivery &first = *deliveries.front();
-    const bool carries_items = transport::has_body(first.route->method) && first.content->event_type != ping_type &&
+    const bool carries_items = transport::has_body(first.route->method) &&
+                               (deliveries.size() > 1 || first.content->event_type != ping_type) &&
                                !first.has_effect(Effect::truncate);
     if (carries_items && !options.items_member.empty())
         return read_items(options.items_member, deliveries.size(), response);

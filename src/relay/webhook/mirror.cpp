@@ -32,7 +32,7 @@ MirrorChange mirror_change_of(const log::EventView &event)
         const bool is_partial = is_replayed || relay::find_header<bool>(event, log::partial_header).has_value();
         change.effect = is_partial ? Effect::partial_truncate : Effect::truncate;
     } else if (event.entity_id) {
-        change.effect = is_replayed || !has_state_of_row(event) ? Effect::none : Effect::row;
+        change.effect = !has_state_of_row(event) ? Effect::none : is_replayed ? Effect::replayed_row : Effect::row;
         change.entity_id = *event.entity_id;
     }
     return change;

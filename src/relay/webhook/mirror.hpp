@@ -10,13 +10,15 @@
 namespace outbox::webhook {
 
 enum class Effect : std::uint8_t {
-    none,             // it is replayed, or no rule has made it
+    none,             // no rule has made it
     row,              // it has the newest state of its row
     truncate,         // all earlier rows of its entity type are gone
     partial_truncate, // some rows of its type remain, or have been sent since; no request can say which
+    replayed_row,     // it is newer only than the earlier events of its replay
 };
 // As they are stored.
-inline constexpr std::array<std::string_view, 4> effect_names{"none", "row", "truncate", "partial truncate"};
+inline constexpr std::array<std::string_view, 5> effect_names{"none", "row", "truncate", "partial truncate",
+                                                              "replayed row"};
 
 struct MirrorChange {
     Effect effect = Effect::none;

@@ -16,7 +16,8 @@ constexpr std::size_t successor_bytes_per_load = 1 << 20;
 constexpr const char *successor_of_earlier = R"sql(
     (SELECT id, awaits_transform, queued_at FROM outbox.webhook_delivery
       WHERE webhook_id = earlier.webhook_id AND key_hash = earlier.key_hash AND NOT dead AND id + 0 > earlier.id
-        AND effect = 'row' AND (entity_type, entity_id) = (earlier.entity_type, earlier.entity_id)
+        AND (effect = 'row' OR effect = 'replayed row' AND (effect, job_id) = (earlier.effect, earlier.job_id))
+        AND (entity_type, entity_id) = (earlier.entity_type, earlier.entity_id)
         AND coalesce(event_id, message_id) <> coalesce(earlier.event_id, earlier.message_id)
         AND (NOT awaits_transform OR first_failed_at IS NULL OR next_attempt_at IS NOT NULL)
       ORDER BY id DESC LIMIT 1))sql";
@@ -29,6 +30,7 @@ constexpr const char *earlier_of_rows = R"sql(
                SELECT * FROM outbox.webhook_delivery WHERE webhook_id + 0 = $1 AND key_hash = s.key_hash AND dead AND entity_id IS NOT NULL
                OFFSET 0) AS d
      WHERE s.webhook_id = $1 AND s.id = ANY ($2) AND d.id < s.id AND (d.entity_type, d.entity_id) = (s.entity_type, s.entity_id)
+       AND (s.effect = 'row' OR (d.effect, d.job_id) = (s.effect, s.job_id))
        AND coalesce(d.event_id, d.message_id) <> coalesce(s.event_id, s.message_id))sql";
 constexpr const char *earlier_of_type = R"sql(
     SELECT d.id FROM outbox.webhook_delivery AS s JOIN outbox.webhook_delivery AS d USING (webhook_id, entity_type)

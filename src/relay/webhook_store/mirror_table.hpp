@@ -1,8 +1,9 @@
 // The rules of a webhook with the option "mirror". C++ regime, inside a transaction.
 //
-//   - A row's newest event, its successor, replaces all earlier ones if one of them has failed or is dead.
-//   - A truncation replaces the stored events of its entity type, and waits for those in memory. Later ones wait for
-//   it.
+//   - A row's newest event, its successor, replaces all earlier ones if one of them has failed or is dead. A replayed
+//     event may be older than the live ones, so it replaces only those of its own replay.
+//   - A truncation replaces the stored events of its entity type, and waits for those in memory. Later ones wait
+//     for it.
 //
 // Both are applied when deliveries are loaded, before the newer event is sent. So a dead letter is never older than
 // what the receiver has, and no row is removed whose delivery is in memory. The scheduler sends a mirror's new events

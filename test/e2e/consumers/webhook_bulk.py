@@ -90,3 +90,11 @@ def test_the_events_behind_a_failed_item_are_sent_again_after_it(brokerless, rec
     pg.execute("SELECT outbox.retry_now('webhook', 'w')")
     wait_webhook(pg, "w", "(delivered, backlog) = (15, 0)")
     assert taken[-2:] == [("3", 2), ("3", 3)]
+
+
+def test_a_ping_does_not_excuse_the_events_of_its_batch(brokerless, receiver):
+    receiver.answer = lambda request: (200, {}, json.dumps({"items": [
+        {"status": 500 if event["event_type"] == "t" else 200} for event in request.json]}).encode())
+    create_webhook(brokerless, receiver, "w", body="batch", items_member="items", linger=500)
+    brokerless.execute("SELECT outbox.ping_webhook('w'), outbox.emit('t', '{}')")
+    wait_webhook(brokerless, "w", "(delivered, failed, backlog) = (1, 1, 1)", 10)

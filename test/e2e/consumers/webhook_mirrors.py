@@ -146,3 +146,11 @@ def test_a_command_that_changes_mirrored_rows_without_events_gets_a_warning(pg):
     assert list(filter(warns, silent + harmless)) == silent
     alter_webhook(pg, "w", event_types="t.*")
     assert not any(map(warns, silent))
+
+
+def test_a_replay_passes_the_refused_events_that_it_corrects_itself(pg, receiver):
+    write(pg, "INSERT INTO t VALUES (1, 'bad'), (2, 'bad')", "failed = 2")
+    write(pg, "UPDATE t SET name = 'good' WHERE id = 1; DELETE FROM t WHERE id = 2", "(delivered, backlog) = (2, 0)")
+    write(pg, """SELECT outbox.replay('outbox.webhooks', '{"webhook": "w", "from": "beginning"}')""",
+          "(delivered, replaced, backlog) = (4, 4, 0)")
+    assert sorted(accepted(receiver)[2:]) == ["good", "t.deleted"]
