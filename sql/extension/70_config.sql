@@ -105,7 +105,10 @@ BEGIN
                 USING MESSAGE = format('the entry has no "%s", so the relay would publish to a broker instead', outbox.relay_kind(old)),
                       HINT = format('An entry lists all options. To remove the %s, use outbox.alter_relay().', outbox.relay_kind(old));
         END IF;
-        PERFORM outbox.force_drop_relay(name) WHERE new IS NULL;
+        -- As outbox.force_drop_relay() does, whose log line would also appear in a dry run.
+        PERFORM outbox.retry(name) WHERE new IS NULL;
+        DELETE FROM outbox.parked AS p USING outbox.relay AS r WHERE p.relay_id = r.relay_id AND r.name = $2 AND new IS NULL;
+        PERFORM outbox.drop_relay(name) WHERE new IS NULL;
         PERFORM outbox.create_relay(name, options) WHERE old IS NULL;
         PERFORM outbox.alter_relay(name, changes) WHERE options <> old - no_options;
         PERFORM outbox.pause(name, pause_reason) WHERE starts_paused;

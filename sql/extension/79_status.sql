@@ -123,22 +123,10 @@ $$;
 COMMENT ON FUNCTION outbox.only_deaths IS
     'Internal. Whether events of several keys have died at a relay or inbox for longer than max_delay, without a delivery since.';
 
--- The lanes have the same advice, from the table in src/relay/broker/protocols.cpp.
-CREATE OR REPLACE FUNCTION outbox.unroutable_advice(relay_id integer, routing_key text) RETURNS text
-    LANGUAGE sql STABLE STRICT SET search_path = pg_catalog, pg_temp AS $$
-    SELECT format(CASE (SELECT lower(substring(option_value FROM '[[:alpha:]]+')) FROM pg_foreign_server, pg_options_to_table(srvoptions)
-                         WHERE srvname = r.options ->> 'server' AND option_name = 'protocol')
-                  WHEN 'kafka' THEN 'cannot write to topic "%s": create it or grant the permission'
-                  WHEN 'redis' THEN 'cannot write to stream "%s": allow XADD on it or rename a key of another type'
-                  WHEN 'sqs'   THEN 'cannot send to queue "%s": create it or grant the permission'
-                  ELSE 'no queue takes routing key "%s": bind a queue or grant a denied write' END, routing_key)
-           || ', or exclude these events with the option event_types'
-           || CASE WHEN name = 'default' AND EXISTS (SELECT FROM outbox.relay WHERE name <> 'default')
-                   THEN '. If you use only the other destinations, outbox.force_drop_relay(''default'') discards this one''s events'
-                   ELSE '' END
-      FROM outbox.relay AS r WHERE r.relay_id = $1
-$$;
-COMMENT ON FUNCTION outbox.unroutable_advice IS 'Internal. What to do about the unroutable events of a relay, in the terms of its broker.';
+CREATE OR REPLACE FUNCTION outbox.unroutable_advice(protocol text, has_exchange boolean, routing_key text) RETURNS text
+    LANGUAGE c IMMUTABLE STRICT SET search_path = pg_catalog, pg_temp
+    AS 'MODULE_PATHNAME', 'outbox_unroutable_advice';
+COMMENT ON FUNCTION outbox.unroutable_advice IS 'Internal. What to do about unroutable events, in the terms of their broker.';
 
 CREATE OR REPLACE FUNCTION outbox.relay_status(max_delay interval) RETURNS SETOF outbox.status
     LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
@@ -147,7 +135,7 @@ CREATE OR REPLACE FUNCTION outbox.relay_status(max_delay interval) RETURNS SETOF
     ), of_lanes AS MATERIALIZED (
         SELECT * FROM outbox.lane_status(max_delay, ARRAY(SELECT stats FROM lanes))
     ), relays AS MATERIALIZED (
-        SELECT r.name, r.relay_id, r.lanes, r.lost_at, r.resumed_at, p.*, l.dead, l.detail, l.state, l.backlog + p.parked AS events,
+        SELECT r.name, r.relay_id, r.options, r.lanes, r.lost_at, r.resumed_at, p.*, l.dead, l.detail, l.state, l.backlog + p.parked AS events,
                least(l.oldest_pending, p.parked_at) AS oldest, NOT r.paused AND l.state <> 'paused' AS may_page,
                (SELECT '; last error: ' || last_error FROM lanes WHERE relay = r.name ORDER BY last_error_at DESC NULLS LAST LIMIT 1) AS error,
                CASE WHEN unroutable IS NOT NULL THEN outbox.unroutable_since(r.relay_id, r.lanes) END AS stalled_since
@@ -165,7 +153,13 @@ CREATE OR REPLACE FUNCTION outbox.relay_status(max_delay interval) RETURNS SETOF
                 WHEN coalesce(unroutable, ends_client) IS NOT NULL OR parked_at < clock_timestamp() - max_delay THEN 'degraded' ELSE 'ok' END,
            CASE WHEN may_page AND stalled_since IS NOT NULL THEN 'stalled' ELSE 'retrying' END, 'parked events', parked_at, oldest, events, true,
            concat(format('%s, the oldest since %s: see outbox.parked', parked, parked_at),
-                  '; ' || outbox.unroutable_advice(relay_id, unroutable),
+                  '; ' || outbox.unroutable_advice(
+                              coalesce((SELECT option_value FROM pg_foreign_server, pg_options_to_table(srvoptions)
+                                         WHERE srvname = options ->> 'server' AND option_name = 'protocol'), 'amqp'),
+                              coalesce(options ->> 'exchange' <> '', NOT options ? 'task'), unroutable)
+                  || CASE WHEN name = 'default' AND EXISTS (SELECT FROM outbox.relay WHERE name <> 'default')
+                          THEN '. If you use only the other destinations, outbox.force_drop_relay(''default'') discards this one''s events'
+                          ELSE '' END,
                   '; event ' || ends_client || ' keeps ending its client: repair the client, or call outbox.skip_event()', error)
       FROM relays
      WHERE parked > 0 AND (coalesce(unroutable, ends_client) IS NOT NULL OR name NOT IN (SELECT name FROM of_lanes WHERE problem = 'held'))
@@ -180,7 +174,11 @@ CREATE OR REPLACE FUNCTION outbox.relay_status(max_delay interval) RETURNS SETOF
       FROM relays WHERE lost_at IS NOT NULL
     UNION ALL
     SELECT 'relay', name, NULL, 'degraded', 'working', 'broker may lose events', NULL, oldest, events, true, risk
-      FROM relays, LATERAL (SELECT max(outbox.broker_risk(relay_id, lane)) FROM generate_series(0, lanes - 1) AS lane) AS r (risk)
+      FROM relays, LATERAL (SELECT outbox.broker_risk(relay_id, lane) FROM generate_series(0, lanes - 1) AS lane
+                            UNION ALL
+                            SELECT format('queue "%s" deletes messages after an hour: it has the default message_ttl, and no dead letters', queue)
+                              FROM outbox.declared_queues(relay_id, 'expiry') AS queue
+                            ORDER BY 1 DESC LIMIT 1) AS r (risk)
      WHERE risk <> '' AND may_page
     UNION ALL
     -- The lane has no detail until the broker has answered.

@@ -51,10 +51,10 @@ CREATE OR REPLACE FUNCTION outbox.queue_problems() RETURNS SETOF outbox.problem
           FROM outbox.relay, jsonb_path_query(options, 'lax $.watch_queues[*]') AS watched
         UNION
         -- An inbox reports its own queue.
-        SELECT 'dead letters in broker', relay_id, name, key
-          FROM outbox.relay AS r, jsonb_each_text(declared_queues)
+        SELECT 'dead letters in broker', relay_id, name, queue
+          FROM outbox.relay AS r, outbox.declared_queues(relay_id, 'dead letters') AS queue
          WHERE NOT EXISTS (SELECT FROM outbox.inbox AS i
-                            WHERE i.options ->> 'queue' = key AND i.options -> 'server' IS NOT DISTINCT FROM r.options -> 'server')
+                            WHERE i.options ->> 'queue' = queue AND i.options -> 'server' IS NOT DISTINCT FROM r.options -> 'server')
         UNION ALL
         SELECT 'inbox dead letters in broker', inbox_id, name, options ->> 'queue' FROM outbox.inbox
     )

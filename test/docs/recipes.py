@@ -63,7 +63,7 @@ def test_a_recipe_ends_healthy(request, start_installed, broker, receiver, name)
         queues = [broker.declare("celery", exchange=None)]      # as a Celery worker does
         session.add_notice_handler(lambda notice: hints.append(notice.message_hint or ""))
         session.execute(sql)
-        queues += [key for key, in pg.execute("SELECT jsonb_object_keys(declared_queues) FROM outbox.relay")]
+        queues += [key for key, in pg.execute("SELECT queue FROM outbox.declared_queue")]
         stack.callback(broker.delete, queues=[*queues, *(f"{queue}.dlq" for queue in queues)],
                        exchanges=["outbox", "search", "work", "shipping", "billing", "mail", *(f"{queue}.dlx" for queue in queues)])
         stack.callback(pg.stop)
@@ -93,3 +93,10 @@ def test_a_default_relay_that_only_parks_copies_can_be_removed(stage, remedy):
         assert notices == ['dropping relays."default" discards 3 of its events']
     stage.broker.delete(queues=["celery"])
     assert pg.execute("SELECT * FROM outbox.health()") == [("ok", [])]
+
+
+@pytest.mark.server(bound=False)
+def test_the_advice_for_a_celery_queue_is_to_start_the_worker(stage):
+    stage.pg.execute(RECIPES["consumers: Celery tasks"])
+    stage.write(1)
+    wait_until(lambda: "start the worker that declares it" in str(stage.pg.execute("SELECT detail FROM outbox.problems()")))

@@ -10,8 +10,6 @@
 namespace outbox::test {
 namespace {
 
-constexpr std::uint8_t durable_bit = 2;
-
 transport::Target target_of(const FakeBroker &broker)
 {
     transport::Target made;
@@ -34,47 +32,11 @@ void declare(const transport::Target &target)
     transport::declare(target, target.url.endpoints.front(), declarations());
 }
 
-TEST(DeclarationsTest, ExchangesComeFirstThenQueuesWithTheirArgumentsAndBindings)
-{
-    std::string exchange;
-    std::string queue;
-    std::vector<std::string> bindings;
-    FakeBroker broker([&](Peer &peer) {
-        peer.handshake();
-        exchange = peer.expect(method::exchange_declare);
-        peer.send_method(1, method::exchange_declare_ok);
-        queue = peer.expect(method::queue_declare);
-        peer.send_method(1, method::queue_declare_ok, Writer().short_string("search").u32(0).u32(0).bytes());
-        for (int i = 0; i < 2; ++i) {
-            bindings.push_back(peer.expect(method::queue_bind));
-            peer.send_method(1, method::queue_bind_ok);
-        }
-        peer.expect(method::connection_close);
-        peer.send_method(0, method::connection_close_ok);
-    });
-    declare(target_of(broker));
-    ASSERT_EQ(broker.finish(), "");
-    EXPECT_EQ(exchange,
-              Writer().u16(0).short_string("search.dlx").short_string("fanout").u8(durable_bit).u32(0).bytes());
-    const std::string arguments = Writer()
-                                      .short_string("x-queue-type")
-                                      .u8('S')
-                                      .long_string("quorum")
-                                      .short_string("x-max-length")
-                                      .u8('l')
-                                      .u64(7)
-                                      .bytes();
-    EXPECT_EQ(queue, Writer().u16(0).short_string("search").u8(durable_bit).long_string(arguments).bytes());
-    ASSERT_EQ(bindings.size(), 2U);
-    EXPECT_EQ(bindings[0],
-              Writer().u16(0).short_string("search").short_string("outbox").short_string("a.*").u8(0).u32(0).bytes());
-}
-
 TEST(DeclarationsTest, ARefusalCarriesTheBrokersWordsAndCode)
 {
     FakeBroker broker([](Peer &peer) {
         peer.handshake();
-        peer.expect(method::exchange_declare);
+        peer.expect(method::queue_declare);
         peer.close_channel(406, "PRECONDITION_FAILED - inequivalent arg 'type'");
         peer.wait_for_hangup();
     });
@@ -82,7 +44,7 @@ TEST(DeclarationsTest, ARefusalCarriesTheBrokersWordsAndCode)
         declare(target_of(broker));
         FAIL() << "declared";
     } catch (const transport::Error &error) {
-        EXPECT_STREQ(error.what(), "broker refused to declare exchange \"search.dlx\": 406 PRECONDITION_FAILED - "
+        EXPECT_STREQ(error.what(), "broker refused to declare queue \"search\": 406 PRECONDITION_FAILED - "
                                    "inequivalent arg 'type'");
         EXPECT_EQ(error.reply_code(), 406);
     }

@@ -89,7 +89,8 @@ TEST(QueueOptionsTest, WhatTheBrokerCannotTakeIsRefused)
     EXPECT_EQ(error_of({{"type", "string", "stream", {}}}).hint(), "Use quorum or classic.");
     EXPECT_EQ(error_of({{"overflow", "string", "reject", {}}}).hint(), "Use reject-publish or drop-head.");
     EXPECT_EQ(error_of({{"ttl", "number", "1", {}}}).hint(),
-              "Known options: binding_keys, dead_letter_ttl, dead_letters, max_length, message_ttl, overflow, type.");
+              "Known options: binding_keys, dead_letter_ttl, dead_letters, declare, delivery_limit, max_length, "
+              "message_ttl, overflow, type.");
     EXPECT_NO_THROW(declare_options(std::string(251, 'q'), {}, {}));
     for (const std::string &name : {std::string(), std::string(252, 'q')})
         EXPECT_EQ(error_of({}, {}, name).hint(), "Use a name of 1 to 251 bytes.");

@@ -54,6 +54,17 @@ CREATE TABLE outbox.dropped_default (
 COMMENT ON TABLE outbox.dropped_default IS
     'Has a row if the relay "default" was dropped. That relay is then not created again automatically.';
 
+CREATE TABLE outbox.declared_queue (
+    relay_id    integer,
+    queue       text,
+    declared_at timestamptz DEFAULT clock_timestamp(),
+    watched     text        NOT NULL CHECK (watched IN ('dead letters', 'expiry', 'nothing')),
+    PRIMARY KEY (relay_id, queue, declared_at)
+);
+COMMENT ON TABLE outbox.declared_queue IS
+    'What outbox.health() watches for each queue of outbox.declare_queue(). The newest row of a queue counts. Rows are only '
+    'added, so that calls in open transactions never wait for each other. Delete those of a queue that no longer exists.';
+
 -- These two tables have the same slices as the log, and each slice is truncated together with the events of its time.
 CREATE TABLE outbox.progress (
     slice       smallint       NOT NULL,

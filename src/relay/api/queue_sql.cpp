@@ -1,4 +1,5 @@
-// outbox.declare_queue(): the session that calls it connects to the relay's broker itself, as the relay would.
+// outbox.declare_queue(): the session that calls it connects to the relay's broker itself, as the relay would. Also the
+// advice for a relay that lacks a queue.
 #include "pg/catalog_version.hpp"
 #include "pg/encoding.hpp"
 #include "pg/extension.hpp"
@@ -22,6 +23,7 @@ extern "C" {
 }
 
 OUTBOX_SQL_FUNCTION(outbox_declare_queue)
+OUTBOX_SQL_FUNCTION(outbox_unroutable_advice)
 
 namespace outbox::relay {
 
@@ -72,9 +74,9 @@ void declare_at(const transport::Target &target, const transport::Endpoint &endp
     try {
         return transport::declare(target, endpoint, declarations);
     } catch (const transport::Error &error) {
-        const std::string about_dead_letters =
-            "'x-delivery-limit' for queue '" + declarations.queues.front().name + "'";
-        if (std::strstr(error.what(), about_dead_letters.c_str()) == nullptr || !remove_delivery_limit(declarations))
+        const std::string_view words = error.what();
+        if (words.find("queue \"" + declarations.queues.front().name + "\"") == words.npos ||
+            words.find("'x-delivery-limit'") == words.npos || !remove_delivery_limit(declarations))
             throw;
     }
     transport::declare(target, endpoint, declarations);
@@ -119,17 +121,20 @@ void retry_unroutable(const std::string &relay)
     pg::call([] { announce_relay_change_at_commit(); });
 }
 
-// The relay's row changes only if there is news, so that a repeated call waits for no lock.
-void remember_queue(const std::string &relay, const std::string &queue, std::optional<QueueWatching> watching)
+// A call that only binds a queue does not know its settings, and keeps what an earlier call has said.
+void remember_queue(const std::string &relay, const std::string &queue, const char *watched)
 {
-    if (!watching || XactReadOnly || !pg::has_catalog(pg::Catalog::v1_6))
+    if (XactReadOnly || !pg::has_catalog(pg::Catalog::v1_6))
         return;
-    const char *watched = watching->has_dead_letters ? "dead letters" : watching->expires_unseen ? "expiry" : "";
-    if (!pg::query("UPDATE outbox.relay SET declared_queues = jsonb_strip_nulls(declared_queues || "
-                   "jsonb_build_object($2::text, nullif($3, '')))"
-                   " WHERE name = $1 AND coalesce(declared_queues ->> $2::text, '') <> $3 RETURNING 1",
-                   {relay, queue, watched})
-             .empty())
+    const auto added =
+        pg::query(R"sql(
+        INSERT INTO outbox.declared_queue (relay_id, queue, watched)
+        SELECT $1::int, $2::text, coalesce($3::text, 'nothing')
+         WHERE (SELECT watched = coalesce($3, watched) FROM outbox.declared_queue WHERE relay_id = $1::int AND queue = $2
+                 ORDER BY declared_at DESC LIMIT 1) IS NOT TRUE
+        RETURNING 1)sql",
+                  {std::to_string(find_relay(relay)), queue, watched == nullptr ? pg::Value() : pg::Value(watched)});
+    if (!added.empty())
         pg::call([] { announce_relay_change_at_commit(); });
 }
 
@@ -160,7 +165,7 @@ std::string declare_queue(const std::string &relay, const std::string &queue, co
                     errhint("%s", notice.hint.c_str()));
         });
     warn_of_split_keys(of_relay);
-    remember_queue(relay, queue, watching_of(given));
+    remember_queue(relay, queue, what_to_watch(given));
     retry_unroutable(relay);
     return json_of(declarations);
 }
@@ -183,5 +188,15 @@ Datum outbox_declare_queue(PG_FUNCTION_ARGS)
             const char *text = pg_any_to_server(declared.c_str(), static_cast<int>(declared.size()), PG_UTF8);
             return DirectFunctionCall1(jsonb_in, CStringGetDatum(text));
         });
+    });
+}
+
+Datum outbox_unroutable_advice(PG_FUNCTION_ARGS)
+{
+    using namespace outbox;
+    return pg::entry([&] {
+        const std::string advice = relay::unroutable_advice(relay::protocol_named(pg::text_argument(fcinfo, 0)),
+                                                            PG_GETARG_BOOL(1), pg::text_argument(fcinfo, 2));
+        return pg::call([&] { return PointerGetDatum(cstring_to_text(advice.c_str())); });
     });
 }

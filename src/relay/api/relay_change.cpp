@@ -189,11 +189,16 @@ void skip_restored_ids()
 // With a broker, `default` needs a queue. It has probably none if it has declared none, and has delivered nothing.
 static void warn_of_default_without_queue()
 {
-    if (!pg::has_catalog(pg::Catalog::v1_6) || stats::shown_by(default_relay_id, 0).confirmed > 0 ||
-        pg::query(
-            "SELECT FROM outbox.relay WHERE name = $1 AND options = '{}' AND declared_queues = '{}' AND NOT paused",
-            {default_relay})
-            .empty())
+    bool lacks_queue = false;
+    if (pg::has_catalog(pg::Catalog::v1_6) && stats::shown_by(default_relay_id, 0).confirmed == 0)
+        log::as_owner([&] {
+            lacks_queue =
+                !pg::query("SELECT FROM outbox.relay WHERE relay_id = $1::int AND options = '{}' AND NOT paused"
+                           " AND relay_id NOT IN (SELECT relay_id FROM outbox.declared_queue)",
+                           {std::to_string(default_relay_id)})
+                     .empty();
+        });
+    if (!lacks_queue)
         return;
     pg::call([] {
         ereport(NOTICE, errmsg("relay \"default\" also publishes every event, and parks those that no queue takes"),
@@ -311,6 +316,10 @@ void drop_relay(const std::string &name)
                         ERRCODE_OBJECT_IN_USE, hint_for_undelivered());
     pg::query("DELETE FROM outbox.parked WHERE relay_id = $1::int", {std::to_string(relay_id)});
     pg::query("DELETE FROM outbox.progress WHERE relay_id = $1::int", {std::to_string(relay_id)});
+    if (pg::has_catalog(pg::Catalog::v1_6))
+        log::as_owner([&] {
+            pg::query("DELETE FROM outbox.declared_queue WHERE relay_id = $1::int", {std::to_string(relay_id)});
+        });
     skip_restored_ids();
     pg::query("DELETE FROM outbox.relay WHERE relay_id = $1::int", {std::to_string(relay_id)});
     if (name == default_relay)

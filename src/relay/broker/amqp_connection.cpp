@@ -40,9 +40,6 @@ AmqpConnection::AmqpConnection(const transport::Target &target, const transport:
     : client_(target, endpoint), exchange_(target.exchange), limits_(limits), suspects_(suspects)
 {
     status_.holds_lease = client_.lease() == transport::Lease::held;
-    if (!target.expiring_queues.empty())
-        status_.risk = "queue \"" + target.expiring_queues.front() +
-                       "\" deletes messages after an hour, because it has the default message_ttl and no dead letters";
     suspects_.blame.connected();
 }
 
@@ -106,8 +103,11 @@ Outcome AmqpConnection::interpret(const AmqpOutcome &answer)
     const std::string error = "no queue takes it: " + reply + ", exchange " + where;
     if (answer.reply_code != AMQP_ACCESS_REFUSED)
         return {Outcome::Kind::unroutable, answer.token, error,
-                "Bind a queue for these events, or exclude them with the relay option \"event_types\". "
-                "Until then, they and the later events of their keys are parked."};
+                exchange_.empty() ? "Start the worker that declares this queue, or declare it. Until then, these "
+                                    "events and the later ones of their keys are parked."
+                                  : "Bind a queue for these events, or exclude them with the relay option "
+                                    "\"event_types\". Until then, they and the later events of their keys are parked. "
+                                    "\"on_unroutable\" can discard every event without a queue."};
     suspects_.routes.insert(route);
     return {Outcome::Kind::denied, answer.token, error,
             "Grant the broker user write permission on this topic. Its events are parked until then."};

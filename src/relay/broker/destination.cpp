@@ -23,14 +23,6 @@ namespace {
 using namespace std::chrono_literals;
 using transport::Clock;
 
-// SQS has its own options for TLS.
-std::int64_t ca_stamp_of(RelayBroker broker)
-{
-    if (broker.protocol_options["endpoint"].starts_with("https:"))
-        return transport::ca_file_stamp(broker.protocol_options["tls_ca_file"]);
-    return broker.target.url.tls ? transport::ca_file_stamp(broker.target.tls.ca_file) : 0;
-}
-
 class BrokerDestination final : public Destination {
   public:
     explicit BrokerDestination(DeadLetterQueues &dead_letters) : dead_letters_(dead_letters) {}
@@ -49,7 +41,6 @@ class BrokerDestination final : public Destination {
     DeadLetterQueues &dead_letters_;
     BrokerHosts hosts_;
     AmqpConnection::Limits limits_;
-    std::int64_t ca_stamp_ = 0;
     unsigned version_ = 0;
     transport::Target prepared_; // with credentials
     LostLeases lost_leases_;
@@ -69,7 +60,6 @@ try {
     if (sender.lane == 0) {
         broker->target.dead_letters = &dead_letters_;
         broker->target.declared_queues = sender.declared_queues;
-        broker->target.expiring_queues = sender.expiring_queues;
     }
     if (options.lease)
         broker->target.lease = "outbox_relay.lease." + sender.log_id + "." + sender.relay + "." + lane;
@@ -78,10 +68,8 @@ try {
         .depths = {.max = static_cast<std::uint32_t>(max_depth),
                    .resume = static_cast<std::uint32_t>(options.resume_depth.value_or(max_depth / 2))},
         .confirm_timeout = std::chrono::milliseconds(options.confirm_timeout.value_or(pg::settings::confirm_timeout))};
-    const std::int64_t ca_stamp = ca_stamp_of(*broker);
-    if (*broker == hosts_.broker && limits == limits_ && ca_stamp == ca_stamp_)
+    if (*broker == hosts_.broker && limits == limits_)
         return version_;
-    ca_stamp_ = ca_stamp;
     hosts_.broker = std::move(*broker);
     limits_ = limits;
     return ++version_;

@@ -30,8 +30,7 @@ class Destination {
         std::string log_id;
         std::string relay;
         int lane;
-        std::vector<std::string> declared_queues; // these two: as in transport::Target
-        std::vector<std::string> expiring_queues;
+        std::vector<std::string> declared_queues; // those with dead letters
     };
     using Warn = std::function<void(const std::string &message, const std::string &hint)>;
     using LeaseAge = std::optional<transport::Clock::duration>; // since this lane last held the lease

@@ -138,6 +138,15 @@ constexpr Protocol protocols[] = {
 
 } // namespace
 
+std::string unroutable_advice(const Protocol &protocol, bool has_exchange, const std::string &routes)
+{
+    const bool needs_queue_of_that_name = protocol.is_amqp() && !has_exchange;
+    return protocol.unroutable + (" \"" + routes + "\": ") +
+           (needs_queue_of_that_name ? "start the worker that declares it, or declare it" : protocol.cure) +
+           ", or exclude these events with event_types" +
+           (protocol.is_amqp() ? ". on_unroutable can discard all without a queue" : "");
+}
+
 const Protocol &protocol_named(const std::string &name)
 {
     std::array<std::string_view, std::size(protocols)> names;

@@ -22,8 +22,7 @@ struct Protocol {
     std::uint16_t tls_port;
     bool uses_aws_keys = false; // its user mapping may have a session token, or name a file or command
     std::span<const ProtocolOption> server_options;
-    // For the advice on unroutable events, which outbox.unroutable_advice() also has.
-    const char *unroutable;
+    const char *unroutable; // these two: for unroutable_advice()
     const char *cure;
     void (*check)(const RelayOptions &); // throws OptionError for what it cannot send; null: no limits
     // For a module: why a message with this routing key can never be sent; empty if it can.
@@ -33,6 +32,9 @@ struct Protocol {
 
     bool is_amqp() const { return name == "amqp"; }
 };
+
+// For a lane's detail and for outbox.health(). `routes` is one routing key, or a short list.
+std::string unroutable_advice(const Protocol &protocol, bool has_exchange, const std::string &routes);
 
 // All throw OptionError.
 const Protocol &protocol_named(const std::string &name);

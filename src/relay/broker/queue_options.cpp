@@ -240,12 +240,23 @@ std::vector<QueueNotice> queue_notices(const std::string &queue, const RelayOpti
                            "A consumer that crashes uses one for each message that it has prefetched.",
                            std::string("To keep them, the queue needs dead letters or \"delivery_limit\": 0. ") +
                                how_to_change_a_queue});
-    if (on_unroutable == OnUnroutable::park && is_selective(binding_keys(parsed, relay), relay))
+    if (!parsed.declare)
         notices.push_back(
-            {"queue \"" + queue + "\" takes only some events",
-             "An event that no queue takes holds back the later events of its row. The queue also keeps "
-             "any earlier bindings.",
-             "Bind a queue for the other events, or exclude them with the relay option \"event_types\"."});
+            {"the settings of queue \"" + queue + "\" are not checked",
+             "If it is not durable, a restart of the broker deletes it with its messages and this binding. Its own TTL "
+             "or length limit can drop messages too, and outbox.health() sees none of that.",
+             "Declare it as durable, and repeat this call whenever it is created again."});
+    if (parsed.declare && relay.body == Body::celery)
+        notices.push_back(
+            {"a Celery worker with the default settings cannot use queue \"" + queue + "\"",
+             "It declares its queues itself, with other arguments, and exits when the broker refuses that.",
+             "Give the queue no_declare=True in Celery's task_queues."});
+    if (on_unroutable == OnUnroutable::park && is_selective(binding_keys(parsed, relay), relay))
+        notices.push_back({"queue \"" + queue + "\" takes only some events",
+                           "An event that no queue takes holds back the later events of its row. The queue also keeps "
+                           "any earlier bindings.",
+                           "Bind a queue for the other events, or exclude them with the relay option \"event_types\". "
+                           "\"on_unroutable\" can discard every event without a queue."});
     if (!relay.filter.empty())
         notices.push_back(
             {"queue \"" + queue + "\" gets only the events that pass the relay's filter",
@@ -254,14 +265,13 @@ std::vector<QueueNotice> queue_notices(const std::string &queue, const RelayOpti
     return notices;
 }
 
-std::optional<QueueWatching> watching_of(const std::vector<Option> &options)
+const char *what_to_watch(const std::vector<Option> &options)
 {
     QueueOptions parsed;
     set_options(queue_options, options, parsed);
     if (!parsed.declare)
-        return std::nullopt;
-    return QueueWatching{.has_dead_letters = parsed.dead_letters,
-                         .expires_unseen = !parsed.dead_letters && !sets_ttl(options)};
+        return nullptr;
+    return parsed.dead_letters ? "dead letters" : sets_ttl(options) ? "nothing" : "expiry";
 }
 
 bool remove_delivery_limit(transport::Declarations &declarations)

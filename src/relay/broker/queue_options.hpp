@@ -32,13 +32,8 @@ struct QueueNotice {
 std::vector<QueueNotice> queue_notices(const std::string &queue, const RelayOptions &relay,
                                        const std::vector<Option> &options, OnUnroutable on_unroutable);
 
-// What outbox.health() has to know of the queue.
-struct QueueWatching {
-    bool has_dead_letters;
-    bool expires_unseen; // the default TTL deletes its messages
-};
-// Same requirement. nullopt if the options only bind the queue.
-std::optional<QueueWatching> watching_of(const std::vector<Option> &options);
+// The value for outbox.declared_queue.watched, with the same requirement. Null if the options only bind the queue.
+const char *what_to_watch(const std::vector<Option> &options);
 
 // The queues as a JSON object, each under its name with its exchange, binding keys and arguments.
 std::string json_of(const transport::Declarations &declarations);

@@ -41,6 +41,10 @@ std::optional<RelayBroker> load_broker(const RelayOptions &options)
                           "Save the text in a file on the server, and give its path.");
     if (given.verify)
         target.tls.verify = *given.verify ? transport::Tls::Verify::full : transport::Tls::Verify::off;
+    if (target.url.tls)
+        broker.ca_stamp = transport::ca_file_stamp(target.tls.ca_file);
+    if (ProtocolOptions own = broker.protocol_options; own["endpoint"].starts_with("https:")) // of SQS
+        broker.ca_stamp = transport::ca_file_stamp(own["tls_ca_file"]);
     target.exchange = options.exchange;
     target.exchange_type = options.exchange_type;
     target.declare = options.declare;

@@ -14,6 +14,7 @@ struct RelayBroker {
     CredentialsSource credentials;
     const Protocol *protocol = &protocol_named("amqp");
     ProtocolOptions protocol_options;
+    std::int64_t ca_stamp = 0; // transport::ca_file_stamp()
     bool operator==(const RelayBroker &) const = default;
 };
 

@@ -74,8 +74,7 @@ LaneConfig load_config(const LaneIdentity &identity, Destination &destination)
             return;
         config.destination =
             destination.configure(config.options, {config.log.id, pg::utf8(identity.relay_name), identity.lane,
-                                                   load_declared_queues(identity.relay_id, "dead letters"),
-                                                   load_declared_queues(identity.relay_id, "expiry")});
+                                                   load_queues_with_dead_letters(identity.relay_id)});
         config.protocol = &destination.protocol();
     });
     if (config.options.kind == RelayKind::webhooks)

@@ -10,15 +10,14 @@ namespace {
 constexpr std::size_t max_routes_shown = 3;
 
 // The names are shortened, so that the cures fit into the 255 bytes of a lane's detail.
-std::string describe_unroutable(const Protocol &protocol, const std::vector<std::string> &routes)
+std::string describe_unroutable(const LaneConfig &config, const std::vector<std::string> &routes)
 {
     constexpr std::size_t room = 70;
     std::string names;
     for (const std::string &name : routes)
         if (names.empty() || names.size() + name.size() < room)
             names.append(names.empty() ? "" : "\", \"").append(name, 0, room).append(name.size() > room ? "..." : "");
-    return protocol.unroutable + (" \"" + names + "\": ") + protocol.cure +
-           ", or exclude these events with the option event_types";
+    return unroutable_advice(*config.protocol, !config.options.exchange.empty(), names);
 }
 
 std::string warnings(const LaneSituation &lane)
@@ -36,7 +35,7 @@ std::string warnings(const LaneSituation &lane)
     else if (lane.locked_out)
         add(parked_are_locked);
     if (const auto routes = parking.held_routes(max_routes_shown); !routes.empty())
-        add(describe_unroutable(*lane.config.protocol, routes));
+        add(describe_unroutable(lane.config, routes));
     if (!lane.publisher.detail.empty())
         add(lane.publisher.detail);
     return text;

@@ -180,14 +180,12 @@ std::vector<Option> load_options(int relay_id)
     return options_of("SELECT options FROM outbox.relay WHERE relay_id = $1::int", std::to_string(relay_id));
 }
 
-std::vector<std::string> load_declared_queues(int relay_id, const std::string &watched)
+std::vector<std::string> load_queues_with_dead_letters(int relay_id)
 {
     std::vector<std::string> queues;
     if (pg::has_catalog(pg::Catalog::v1_6))
         for (const auto &[name] :
-             pg::select<std::string>("SELECT key FROM outbox.relay, jsonb_each_text(declared_queues)"
-                                     " WHERE relay_id = $1::int AND value = $2 ORDER BY 1",
-                                     {std::to_string(relay_id), watched}))
+             pg::select<std::string>("SELECT outbox.declared_queues($1, 'dead letters')", {relay_id}))
             queues.push_back(pg::utf8(name));
     return queues;
 }

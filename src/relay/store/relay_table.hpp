@@ -65,8 +65,8 @@ std::vector<Relay> load_supervised();
 bool has_running_jobs();
 std::optional<Relay> load_relay(int relay_id);
 
-// The names in UTF-8 of the queues that outbox.declare_queue() has marked so in outbox.relay.declared_queues.
-std::vector<std::string> load_declared_queues(int relay_id, const std::string &watched);
+// Of those that outbox.declare_queue() has declared for the relay. The names are in UTF-8.
+std::vector<std::string> load_queues_with_dead_letters(int relay_id);
 
 // The options as they were given: pairs of key and JSON value.
 std::vector<Option> load_options(int relay_id);

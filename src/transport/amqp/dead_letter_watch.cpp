@@ -22,8 +22,10 @@ DeadLetterWatch::DeadLetterWatch(amqp_connection_state_t connection, const std::
     const int channel_max = amqp_get_channel_max(connection);
     if (known == nullptr || (channel_max != 0 && channel_max < channel))
         return;
-    // A queue that has found no room is not asked before the others, whose delay may be that of a channel limit.
-    const Time earliest = std::ranges::min(*known, {}, &DeadLetterQueue::ask_at).ask_at;
+    // Only the delay of a channel limit is this long. It also holds for the queues that have found no room.
+    Time earliest = std::ranges::min(*known, {}, &DeadLetterQueue::ask_at).ask_at;
+    if (earliest < std::chrono::steady_clock::now() + first_refusal_delay * (1U << most_doublings))
+        earliest = {};
     for (const std::string &queue : queues) {
         const std::string name = queue + ".dlq";
         const std::size_t key = DeadLetterQueue::key_of(name);

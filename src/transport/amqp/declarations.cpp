@@ -4,7 +4,7 @@
 #include "transport/amqp/amqp_session.hpp"
 #include "transport/waiting_socket.hpp"
 
-#include <algorithm>
+#include <functional>
 
 namespace outbox::transport {
 namespace {
@@ -18,40 +18,43 @@ class Declaring {
     {
     }
 
-    // The queues that exist come first. Other arguments are the most likely refusal, and nothing is created before it.
+    // The main queue can get messages as soon as it exists, so it can never be deleted again. It is therefore created
+    // last, when the arguments of the existing queues and the permissions to bind it have been checked.
     void declare(const Declarations &declarations)
     {
-        std::vector<const QueueDeclaration *> missing;
+        std::set<std::string> missing;
         for (const QueueDeclaration &queue : declarations.queues) {
             if (queue.is_only_bound)
                 continue;
-            if (exists(queue.name))
+            if (finds([&] { declare_queue(queue, true); }))
                 declare_queue(queue);
             else
-                missing.push_back(&queue);
+                missing.insert(queue.name);
         }
+        if (const QueueDeclaration &main = declarations.queues.back(); missing.contains(main.name))
+            for (const std::string &key : main.binding_keys)
+                finds([&] { bind(main, key); }); // RabbitMQ checks the permissions before it looks for the queue
         for (const ExchangeDeclaration &exchange : declarations.exchanges) {
             declare_exchange(exchange);
             exchanges_.push_back(exchange.name);
         }
-        for (const QueueDeclaration *queue : missing) {
-            declare_queue(*queue);
-            created_.push_back(queue->name);
-        }
-        for (const QueueDeclaration &queue : declarations.queues)
-            for (const std::string &key : queue.binding_keys) {
-                bind(queue, key);
-                is_in_use_ = &queue == &declarations.queues.back();
+        for (const QueueDeclaration &queue : declarations.queues) {
+            if (missing.contains(queue.name)) {
+                declare_queue(queue);
+                created_.push_back(queue.name);
             }
+            for (const std::string &key : queue.binding_keys)
+                bind(queue, key);
+        }
     }
 
-    // After a refusal. Nothing is deleted once the main queue has a binding, or if someone else has created it.
-    void undo(const std::string &main_queue)
+    // After a refusal. If the main queue exists, whoever has created it, the others serve it and stay.
+    void undo(const QueueDeclaration &main)
     try {
-        if (is_in_use_ || (created_.empty() && exchanges_.empty()))
+        if (exchanges_.empty())
             return;
         reopen_channel();
-        if (std::ranges::count(created_, main_queue) == 0 && exists(main_queue))
+        if (finds([&] { declare_queue(main, true); }))
             return;
         for (const std::string &queue : created_)
             call("", amqp_queue_delete, as_bytes(queue), 0, 0);
@@ -82,10 +85,10 @@ class Declaring {
         call("a channel", amqp_channel_open);
     }
 
-    bool exists(const std::string &queue)
+    // Whether the broker has found the queue that the request is about.
+    bool finds(const std::function<void()> &request)
     try {
-        call("to declare queue \"" + queue + "\"", amqp_queue_declare, as_bytes(queue), 1 /* passive */, 0, 0, 0,
-             amqp_empty_table);
+        request();
         return true;
     } catch (const Refused &refused) {
         if (refused.reply_code() != AMQP_NOT_FOUND)
@@ -100,12 +103,12 @@ class Declaring {
              as_bytes(exchange.type), 0, 1 /* durable */, 0, 0, amqp_empty_table);
     }
 
-    void declare_queue(const QueueDeclaration &queue)
+    void declare_queue(const QueueDeclaration &queue, bool is_passive = false)
     {
         std::vector<amqp_table_entry_t> entries;
         append_fields(queue.arguments, entries);
-        call("to declare queue \"" + queue.name + "\"", amqp_queue_declare, as_bytes(queue.name), 0, 1 /* durable */, 0,
-             0, amqp_table_t{static_cast<int>(entries.size()), entries.data()});
+        call("to declare queue \"" + queue.name + "\"", amqp_queue_declare, as_bytes(queue.name), is_passive ? 1 : 0,
+             1 /* durable */, 0, 0, amqp_table_t{static_cast<int>(entries.size()), entries.data()});
     }
 
     void bind(const QueueDeclaration &queue, const std::string &key)
@@ -118,7 +121,6 @@ class Declaring {
     Clock::time_point deadline_;
     std::vector<std::string> exchanges_; // declared, but maybe not created
     std::vector<std::string> created_;
-    bool is_in_use_ = false;
 };
 
 } // namespace
@@ -132,7 +134,7 @@ void declare(const Target &target, const Endpoint &endpoint, const Declarations 
     try {
         declaring.declare(declarations);
     } catch (const Refused &) {
-        declaring.undo(declarations.queues.back().name);
+        declaring.undo(declarations.queues.back());
         throw;
     }
     limit_rpc(session.connection.get(), deadline);

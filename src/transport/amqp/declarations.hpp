@@ -31,7 +31,7 @@ struct Declarations {
 
 // Declares them, all durable, and binds the queues, within the target's connect_timeout. What is there already as it is
 // described stays as it is. The target's own exchange is checked, or declared, first. Throws Error. If the broker
-// refuses a step, that is Refused, and what this call has created is deleted again, unless it may have got messages.
+// refuses a step, that is Refused, and what this call has created is deleted again, unless the last queue exists.
 void declare(const Target &target, const Endpoint &endpoint, const Declarations &declarations);
 
 } // namespace outbox::transport

@@ -25,7 +25,6 @@ struct Target {
     std::set<std::string> lost_leases;        // of its queues (lease.hpp): those to pass over
     std::vector<std::string> watched_queues;  // whose depth is asked for
     std::vector<std::string> declared_queues; // for these too, the depth of the dead-letter queue is asked for
-    std::vector<std::string> expiring_queues; // their messages are deleted by a TTL that the user has not chosen
     std::string connection_name;              // shown by the broker's management tools
     std::chrono::seconds heartbeat{10};
     std::chrono::milliseconds connect_timeout{3000};              // all of: resolve, connect, log in, declare

@@ -78,10 +78,11 @@ class RedisPublisher final : public ModulePublisher {
         : target_(target), max_length_(target_.options["max_length"]), pipeline_(log_in(target, deadline))
     {
         try {
+            const Clock::time_point halfway = deadline - (deadline - Clock::now()) / 2;
             for (const Command &command : RedisSettings::commands())
-                if (settings_.take(*pipeline_.call(command, deadline)))
+                if (settings_.take(*pipeline_.call(command, halfway)))
                     allowed_checks_.push_back(command);
-        } catch (const Error &) { // a proxy may close the connection over a command that it does not know
+        } catch (const Error &) { // a proxy may ignore a command that it does not know, or close the connection
             pipeline_ = log_in(target, deadline);
         }
         status_.risk = settings_.risk();

@@ -9,6 +9,7 @@ import pytest
 from pika.exceptions import ChannelClosedByBroker
 from psycopg import errors
 
+from harness import releases
 from harness.consumer import read_queue
 from harness.waiting import wait_until
 
@@ -141,16 +142,27 @@ def test_a_message_that_keeps_returning_is_a_dead_letter_after_the_delivery_limi
     assert sum(delivery is not None for delivery in deliveries) == 3
 
 
-def test_health_finds_the_dead_letters_of_any_of_many_queues(stage, publish):
+def test_health_finds_the_dead_letters_of_any_of_many_queues_beside_deleted_ones(stage, publish):
     names = [f"many{number:02}" for number in range(12)]
     try:
         for name in names:
             declare(stage, name, json.dumps({"type": "classic"}))
+        stage.broker.delete(queues=[f"{name}.dlq" for name in names[:9]])
         stage.write(1)
+        wait_until(lambda: stage.broker.log_text().count("no queue 'many08.dlq'") == 2)     # the call's, and the lane's
         publish({}, "many11.dlq")
+        stage.pg.execute("SELECT pg_terminate_backend(%s, 30000)", (stage.lane_pid(),))
         wait_until(lambda: stage.pg.execute("SELECT detail FROM outbox.problems()") == [('1 in queue "many11.dlq"',)], 20)
     finally:
         stage.broker.delete(queues=[*names, *(f"{name}.dlq" for name in names)], exchanges=[f"{name}.dlx" for name in names])
+
+
+def test_an_open_transaction_that_has_declared_a_queue_blocks_nothing(stage, queues):
+    stage.write(1)
+    stage.wait_settled()
+    with stage.pg.connect() as first, first.transaction():
+        first.execute("SELECT outbox.declare_queue('default', 'search')")
+        stage.pg.execute("SET lock_timeout = '2s'; SELECT outbox.declare_queue('default', 'search'), outbox.pause('default')")
 
 
 @pytest.mark.server(outbox_relay__connect_timeout="30s")
@@ -162,3 +174,10 @@ def test_a_session_that_waits_for_a_silent_broker_can_be_cancelled(stage):
             session.execute("SELECT outbox.declare_queue('default', 'search')")
         assert time.monotonic() - began < 10
         assert session.execute("SELECT 1").fetchone() == (1,)
+
+
+def test_a_role_for_backups_can_dump_the_declared_queues_after_the_update(make_server):
+    pg = make_server().start()
+    pg.execute("CREATE EXTENSION outbox_relay VERSION '1.5'; CREATE ROLE backup; SELECT outbox.grant_access('backup', 'backup')")
+    releases.update(pg)
+    assert pg.execute("SELECT bool_and(has_table_privilege('backup', t, 'SELECT')) FROM pg_extension, unnest(extconfig) AS t") == [(True,)]

@@ -14,3 +14,15 @@ BEGIN
     END LOOP;
 END
 $$;
+
+-- A role that could dump the extension's tables still can.
+DO $$
+DECLARE
+    reader regrole;
+BEGIN
+    FOR reader IN SELECT grantee FROM pg_catalog.pg_class, pg_catalog.aclexplode(relacl)
+                   WHERE oid = 'outbox.vacated_name'::regclass AND privilege_type = 'SELECT' AND grantee NOT IN (0, relowner) LOOP
+        EXECUTE pg_catalog.format('GRANT SELECT ON outbox.declared_queue TO %s', reader);
+    END LOOP;
+END
+$$;
