@@ -161,7 +161,7 @@ class Recipe:
         self.assert_healthy_and_equal()
         costs["1,000 refused documents"] = self.step(
             f"INSERT INTO issues SELECT i, {REFUSED.format()} FROM generate_series(1001, 2000) AS i", refused=1000)
-        costs["their correction"] = self.step(f"{change} WHERE id > 1000")
+        self.step(f"{change} WHERE id > 1000")
         self.assert_healthy_and_equal()
         return costs
 
@@ -176,7 +176,7 @@ def test_only_the_failed_items_of_a_bulk_request_are_retried(brokerless, receive
     receiver.answer = index.answer
     recipe = Recipe(brokerless, receiver, index)
     costs = recipe.run_cases()
-    assert max(costs[case][0] for case in ("one refused document", "a replay", "1,000 refused documents")) < 20, costs
+    assert max(requests for requests, _ in costs.values()) < 20, costs
     busy = {"1", "2", "1001"}
     index.is_busy = lambda key: key in busy and not busy.remove(key)
     requests, _ = recipe.step("UPDATE issues SET name = '\"once\"'; COMMIT; UPDATE issues SET name = '\"twice\"'")
