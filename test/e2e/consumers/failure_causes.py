@@ -139,6 +139,7 @@ def test_two_blocked_keys_in_their_own_lanes_page_only_if_they_are_most_of_the_e
     wait_until(lambda: write([*bad * 10, good]) == {"held": "failing"}, 15, interval=0.3)
 
 
+@pytest.mark.long
 def test_an_event_that_ends_its_client_is_named(pg):
     clients.create_relay(pg)
     handlers.emit(pg, 1)

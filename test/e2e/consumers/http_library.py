@@ -1,4 +1,7 @@
-"""What webhooks and SQS rely on in libcurl, and what differs between its versions. The group libcurl runs it on both ends."""
+"""What webhooks and SQS rely on in libcurl, and what differs between its versions.
+
+The long tests cannot fail with 7.88, or repeat a case. The group libcurl runs them too.
+"""
 
 import os
 import shutil
@@ -60,7 +63,7 @@ def test_a_private_ca_replaces_those_of_the_system(pg, private, certificate, mot
         wait_until(lambda: emit(pg, 1) or pg.value("SELECT bool_or(last_error ~ 'SQS: .*certificate') FROM outbox.stats()"), 10)
 
 
-@pytest.mark.parametrize("whose", ["own", "system"])
+@pytest.mark.parametrize("whose", ["own", pytest.param("system", marks=pytest.mark.long)])
 def test_a_changed_ca_file_applies_after_a_reload(pg, public, private, certificate, moto, whose):
     def trust(*authorities):
         file.write_text("".join(authority.ca_file.read_text() for authority in authorities))
@@ -91,6 +94,7 @@ def test_a_changed_ca_file_applies_after_a_reload(pg, public, private, certifica
         wait_until(lambda: are_refused(True), 20, interval=0.2)
 
 
+@pytest.mark.long
 def test_names_without_an_answer_delay_no_other_webhook(pg, receiver):
     for number in range(30):
         pg.execute("SELECT outbox.create_webhook(%s, %s)", (str(number), f"http://{number}.silent.test:{receiver.server_port}"))
@@ -134,6 +138,7 @@ class ClosingLate(Handler):
         time.sleep(0.5)
 
 
+@pytest.mark.long
 def test_closed_connections_keep_no_descriptors(pg, certificate):
     with closing(Receiver(certificate)) as receiver:
         receiver.RequestHandlerClass = ClosingLate
@@ -144,6 +149,7 @@ def test_closed_connections_keep_no_descriptors(pg, certificate):
         wait_until(lambda: emit(pg, 1) or len(os.listdir(f"/proc/{sender}/fd")) < 20, 10, interval=0.5)
 
 
+@pytest.mark.long
 def test_a_sender_sleeps_while_it_waits_for_a_response(pg, receiver):
     receiver.answer = lambda request: time.sleep(2) or 200
     pg.execute("SELECT outbox.create_webhook('w', %s)", (f"http://healthy.test:{receiver.server_port}",))

@@ -21,7 +21,8 @@ echo "$name $SEED" >> seeds
 [[ ! -e $name.fail ]]
 """
 PARTS = ["tests", "checks", "valgrind", "long", "faults", "updates", "kafka", "patroni", "citus", "monitor", "soak", "assertions",
-         "discard", "assertions18", "versions", "musl", "rabbitmq4", "fuzz", "image", "git", "readme", "bookworm", "experimental"]
+         "discard", "assertions18", "versions", "musl", "rabbitmq4", "libcurl", "fuzz", "image", "git", "readme", "bookworm",
+         "experimental"]
 
 
 class Checkout:
@@ -69,7 +70,7 @@ def checkout(tmp_path):
 def test_only_the_failed_part_is_repeated(checkout):
     checkout.write("faults.fail", "")
     assert checkout.run() == (1, PARTS)
-    assert "| faults | FAILED |" in checkout.output and "22 of 23 parts have passed" in checkout.output
+    assert "| faults | FAILED |" in checkout.output and "23 of 24 parts have passed" in checkout.output
     (checkout.top / "faults.fail").unlink()
     assert checkout.run("--status") == (1, [])
     assert checkout.run() == (0, ["faults"])
