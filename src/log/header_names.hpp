@@ -12,6 +12,10 @@ namespace outbox::log {
 // On the event of a TRUNCATE that has left other tables of its entity type alone.
 inline constexpr const char *partial_header = "outbox-partial";
 
+// On the event of a row whose tenant has changed: "workspace", "project" or "both". Its previous_attributes belong to
+// the former tenant.
+inline constexpr const char *moved_header = "outbox-moved";
+
 inline bool is_own_header(std::string_view name)
 {
     constexpr std::string_view names[] = {"created-at", "entity-type",  "entity-id",      "workspace-id",

@@ -2,8 +2,6 @@
 
 #include "capture/rule/column_names.hpp"
 #include "capture/write/emit.hpp"
-#include "capture/event/own_header.hpp"
-#include "log/header_names.hpp"
 #include "pg/attempt.hpp"
 #include "pg/text_view.hpp"
 
@@ -90,18 +88,16 @@ text *as_json(text *payload)
     return cstring_to_text_with_len(json->data, json->len);
 }
 
-// A row cannot set the extension's own headers, except for these two: only the SQL edition knows that its TRUNCATE has
-// left other tables of the entity type alone, or that a backfill wrote the event. No job here has the ID 0, so
-// cancel_job() never discards such an event.
+// A row cannot set the extension's own headers, except for these: only the SQL edition knows that its TRUNCATE has left
+// other tables of the entity type alone, that a row has changed its tenant, or that a backfill wrote the event. No job
+// here has the ID 0, so cancel_job() never discards such an event.
 Jsonb *headers_in(const char *json)
 {
-    constexpr std::string_view only_partial = R"({"outbox-partial": true})";
-    static_assert(only_partial.substr(2).starts_with(log::partial_header));
-    if (json == only_partial)
-        return with_own_header(nullptr, log::partial_header, "true");
-    if (json == std::string_view(R"({"outbox-backfill": 0})"))
-        return with_own_header(nullptr, "outbox-backfill", "0");
-    return take_headers(DatumGetJsonbP(DirectFunctionCall1(jsonb_in, CStringGetDatum(json))));
+    constexpr std::string_view of_sql_edition[] = {R"({"outbox-partial": true})", R"({"outbox-backfill": 0})",
+                                                   R"({"outbox-moved": "workspace"})", R"({"outbox-moved": "project"})",
+                                                   R"({"outbox-moved": "both"})"};
+    Jsonb *headers = DatumGetJsonbP(DirectFunctionCall1(jsonb_in, CStringGetDatum(json)));
+    return std::ranges::count(of_sql_edition, std::string_view(json)) > 0 ? headers : take_headers(headers);
 }
 
 bool is_generated(TupleDesc table, const char *name)

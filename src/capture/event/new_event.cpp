@@ -1,11 +1,14 @@
 #include "capture/event/new_event.hpp"
 
+#include "capture/event/own_header.hpp"
 #include "capture/event/statement_tags.hpp"
+#include "capture/plan/diff.hpp"
 #include "capture/plan/payload.hpp"
 #include "capture/plan/payload_limit.hpp"
 #include "capture/plan/queries.hpp"
 #include "capture/plan/value_context.hpp"
 #include "capture/schema/contract.hpp"
+#include "log/header_names.hpp"
 #include "pg/text_view.hpp"
 #include "stats/capture_counts.hpp"
 
@@ -45,12 +48,37 @@ void set_initiator(const Initiator &initiator, log::NewEvent *event)
     event->initiator_type = initiator.type;
 }
 
+// A row that was rebuilt from an earlier event has today's values in the columns that events do not show.
+bool may_have_changed(const CapturePlan &plan, const ColumnList &tenant, const Change &change)
+{
+    return std::any_of(tenant.columns, tenant.columns + tenant.count, [&](const Column &column) {
+        return value_changed(column, change.before, change.row) ||
+               (change.before_is_rebuilt &&
+                std::none_of(plan.columns, plan.columns + plan.column_count,
+                             [&](const Column &shown) { return shown.index == column.index; }));
+    });
+}
+
+void mark_if_moved(const CapturePlan &plan, const Change &change, log::NewEvent *event)
+{
+    if (change.old_row == nullptr || change.new_row == nullptr)
+        return;
+    const bool workspace = may_have_changed(plan, plan.workspace_id, change);
+    const bool project = may_have_changed(plan, plan.project_id, change);
+    if (unlikely(workspace || project))
+        event->headers = with_own_header(nullptr, log::moved_header,
+                                         !project     ? "\"workspace\""
+                                         : !workspace ? "\"project\""
+                                                      : "\"both\"");
+}
+
 void set_context(const CapturePlan &plan, const Change &change, Relation table, Purpose purpose, log::NewEvent *event)
 {
     event->entity_id = entity_id_of(plan, change.row, table);
     event->ordering_key = key_text(plan.ordering_key, change.row);
     event->workspace_id = first_text(plan.workspace_id, change.row);
     event->project_id = first_text(plan.project_id, change.row);
+    mark_if_moved(plan, change, event);
     set_initiator(initiator_of(plan, plan.initiator_id, change.latest, purpose), event);
 }
 

@@ -39,7 +39,8 @@ Initiator initiator_of(const CapturePlan &plan, const ColumnList &columns, const
 const ListMembers *lists_of(const CapturePlan &plan, const Change &change, Purpose purpose);
 
 // Returns false if there is no event to write: the operation is not captured, or data_query found no row. What the
-// event points to lies in CurrentMemoryContext. Raises what is wrong with the row or with the rule's SQL.
+// event points to lies in CurrentMemoryContext. The caller must keep its headers. Raises what is wrong with the row or
+// with the rule's SQL.
 bool make_event(CapturePlan *plan, const Change &change, Relation table, Purpose purpose, log::NewEvent *event);
 
 // The rest of make_event() after Purpose::commit. The caller holds the key's lock and has entered the rule's context

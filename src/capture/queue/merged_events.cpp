@@ -2,6 +2,7 @@
 
 #include "capture/event/failure.hpp"
 #include "capture/event/new_event.hpp"
+#include "capture/event/own_header.hpp"
 #include "capture/plan/capture_triggers.hpp"
 #include "capture/plan/queries.hpp"
 #include "capture/queue/net_change.hpp"
@@ -42,7 +43,8 @@ void set_context(const NetChange &net, Operation operation, log::NewEvent *event
     event->initiator_id = type_of_initiator(named) == type_of_initiator(last) ? text_of(named->initiator_id) : nullptr;
     event->initiator_type = text_of(last->initiator_type);
     if (!last->headers.empty())
-        event->headers = reinterpret_cast<Jsonb *>(const_cast<char *>(pg::copy_of(last->headers).data()));
+        event->headers = joined_headers(
+            event->headers, reinterpret_cast<Jsonb *>(const_cast<char *>(pg::copy_of(last->headers).data())));
 }
 
 [[noreturn]] void refuse_several_rows(Relation table)

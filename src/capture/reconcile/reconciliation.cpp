@@ -1,5 +1,6 @@
 #include "capture/reconcile/reconciliation.hpp"
 
+#include "capture/event/own_header.hpp"
 #include "capture/plan/value_context.hpp"
 #include "stats/capture_counts.hpp"
 
@@ -32,7 +33,7 @@ bool make(const Reconciliation &run, const Change &change, Emitted *emitted)
 
 void append(const Reconciliation &run, Emitted *emitted)
 {
-    emitted->event.headers = run.headers;
+    emitted->event.headers = joined_headers(emitted->event.headers, run.headers);
     log::append(emitted->event, &emitted->event_id);
     stats::count_capture(RelationGetRelid(run.table), stats::CaptureCount::events);
     emitted->done = true;

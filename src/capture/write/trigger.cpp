@@ -188,7 +188,7 @@ void capture_rows(FunctionCallInfo fcinfo, const TriggerData *call, CapturePlan 
     }
     if (!made)
         return;
-    pending.event.headers = with_depth_header(trace_headers());
+    pending.event.headers = joined_headers(pending.event.headers, with_depth_header(trace_headers()));
     if (unlikely(pending.operation == Operation::truncate))
         mark_if_partial(pending.table, &pending.event);
     if (plan->at_commit || has_pending_events() || may_overtake(*plan, *call)) {

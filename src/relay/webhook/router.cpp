@@ -1,8 +1,10 @@
 #include "relay/webhook/router.hpp"
 
+#include "log/header_names.hpp"
 #include "relay/message/audience.hpp"
 #include "relay/message/message.hpp"
 #include "relay/webhook/event_context.hpp"
+#include "relay/webhook/json_members.hpp"
 
 namespace outbox::webhook {
 
@@ -33,6 +35,23 @@ Delivery delivery_of(const Config &config, const log::EventView &event, std::sha
             .awaits_transform =
                 event.event_type == ping_type ? transforms_pings(config.options) : config.options.has_transform(),
             .origin = Origin::of(event.workspace_id.value_or(""), event.event_type)};
+}
+
+// Whether the row has just come to this webhook's tenant. One of a workspace still sees a move between its projects.
+bool has_gained_row(const Options &options, const log::EventView &event)
+{
+    const auto moved = relay::find_header<std::string>(event, log::moved_header);
+    return moved && ((*moved != "project" && !options.workspace_id.empty()) ||
+                     (*moved != "workspace" && !options.project_id.empty()));
+}
+
+std::string without_old_values(std::string_view payload)
+{
+    std::string text(payload);
+    for (const auto &[name, value] : json_children(payload))
+        if (name == "previous_attributes")
+            return text.replace(static_cast<std::size_t>(value.data() - payload.data()), value.size(), "{}");
+    return text;
 }
 
 } // namespace
@@ -82,9 +101,12 @@ std::vector<const Config *> Router::receivers(const log::EventView &event) const
     return found;
 }
 
-std::shared_ptr<const Content> Router::encode(const log::EventView &event, relay::Body body)
+std::shared_ptr<const Content> Router::encode(log::EventView event, const Options &options)
 {
-    format_.body = body;
+    std::string payload;
+    if (has_gained_row(options, event))
+        event.payload = payload = without_old_values(event.payload);
+    format_.body = options.body;
     const auto replay = relay::integer_header(event, "outbox-replay");
     const auto job = replay ? replay : relay::integer_header(event, "outbox-backfill");
     relay::remake_message(message_, event, format_, log_);
@@ -95,15 +117,16 @@ std::shared_ptr<const Content> Router::encode(const log::EventView &event, relay
 std::size_t Router::fan_out(const log::EventView &event, bool was_parked, WallTime now)
 {
     const std::vector<const Config *> configs = receivers(event);
-    std::array<std::shared_ptr<const Content>, relay::body_names.size()> contents;
+    std::array<std::array<std::shared_ptr<const Content>, 2>, relay::body_names.size()> contents;
     for (const Config *config : configs) {
         if (event.event_type == disabled_type && !scheduler_.endpoints().at(config->id).active())
             continue; // it would arrive when it is no longer true
         if (!was_parked && !scheduler_.admit(config->id, event, now))
             continue;
-        auto &content = contents[static_cast<std::size_t>(config->options.body)];
+        auto &content =
+            contents[static_cast<std::size_t>(config->options.body)][has_gained_row(config->options, event) ? 1 : 0];
         if (!content)
-            content = encode(event, config->options.body);
+            content = encode(event, config->options);
         scheduler_.add(delivery_of(*config, event, content), now);
     }
     return configs.size();
@@ -112,7 +135,7 @@ std::size_t Router::fan_out(const log::EventView &event, bool was_parked, WallTi
 void Router::catch_up(WebhookId id, const log::EventView &event, WallTime queued_at, WallTime now)
 {
     const Config &config = scheduler_.endpoints().at(id).config;
-    Delivery delivery = delivery_of(config, event, encode(event, config.options.body));
+    Delivery delivery = delivery_of(config, event, encode(event, config.options));
     delivery.queued_at = queued_at;
     scheduler_.add(std::move(delivery), now);
 }

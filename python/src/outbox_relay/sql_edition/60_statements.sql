@@ -175,9 +175,21 @@ RETURN (SELECT format($$
            rows || ', LATERAL ', outbox.payload_sql(operation, source, old_row, t))
           FROM (VALUES (CASE operation WHEN 'DELETE' THEN old_row ELSE new_row END)) AS changed(source));
 
+-- The headers of an UPDATE, which tell the second server that the old values belong to another tenant. Null without tenants.
+CREATE OR REPLACE FUNCTION outbox.moved_sql(old_row text, new_row text, t outbox.tracking) RETURNS text LANGUAGE sql STABLE
+RETURN (SELECT format($$CASE WHEN %1$s AND %2$s THEN '{"outbox-moved": "both"}'::jsonb WHEN %1$s THEN '{"outbox-moved": "workspace"}'
+                             WHEN %2$s THEN '{"outbox-moved": "project"}' END$$,
+                      coalesce(min(changed) FILTER (WHERE key = 'workspace_id'), 'false'),
+                      coalesce(min(changed) FILTER (WHERE key = 'project_id'), 'false'))
+          FROM unnest('{workspace_id, project_id}'::text[]) AS key, outbox.columns_in(t, key) AS c,
+               format('(%s)', outbox.changed_sql(old_row, new_row, c)) AS changed
+        HAVING count(*) > 0);
+
 -- "first_values" is the SQL for id, event_id and event_type.
 CREATE OR REPLACE FUNCTION outbox.insert_sql(operation text, old_row text, new_row text, first_values text, t outbox.tracking)
     RETURNS text LANGUAGE sql STABLE
-RETURN outbox.insert_from_sql(operation, old_row, new_row, CASE WHEN old_row <> 'OLD' THEN outbox.rows_sql(operation) END,
-                              'id, event_id, event_type', first_values, t);
+RETURN (SELECT outbox.insert_from_sql(operation, old_row, new_row, CASE WHEN old_row <> 'OLD' THEN outbox.rows_sql(operation) END,
+                                      'id, event_id, event_type' || CASE WHEN moved IS NULL THEN '' ELSE ', headers' END,
+                                      concat_ws(', ', first_values, moved), t)
+          FROM (SELECT CASE operation WHEN 'UPDATE' THEN outbox.moved_sql(old_row, new_row, t) END) AS m (moved));
 
