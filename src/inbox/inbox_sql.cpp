@@ -84,6 +84,7 @@ std::string alter_inbox(const std::string &name, const std::string &changes)
     });
     relay::require_role_of(old_options);
     std::string options = checked_options(old_options, changes);
+    relay::warn_of_new_function(old_options, options);
     log::as_owner([&] {
         pg::query("UPDATE outbox.inbox SET options = $2::jsonb WHERE name = $1", {name, options});
         // Any option can be the cure that failed events wait for. This asks for their retry, as outbox.retry_now()

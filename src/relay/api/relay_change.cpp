@@ -291,6 +291,7 @@ std::string alter_relay(const std::string &name, const std::string &changes)
     std::string options = merge_options(old_options, changes);
     const RelayOptions parsed = require_valid_options(options);
     options = stored_form(options, parsed);
+    warn_of_new_function(old_options, options);
     warn_of_likely_mistakes(changes);
     notice_unmatched_types(changes);
     log::as_owner([&] { filter_parked(name, std::stoi(relay_id), parsed); });

@@ -119,6 +119,23 @@ void warn_of_events_before_mirror(const std::string &webhook)
 
 } // namespace
 
+void warn_of_missing_tenant(const std::string &webhook, const std::string &options)
+{
+    if (pg::select_value<bool>("SELECT jsonb_strip_nulls($1::jsonb) ?| '{workspace_id, project_id, critical}'",
+                               {options}))
+        return;
+    log::as_owner([&] {
+        for (const auto &[table] : pg::select<std::string>(
+                 "SELECT target::text FROM outbox.rules WHERE rule ->> 'workspace_id' IS NOT NULL LIMIT 1"))
+            pg::warn(std::string("webhook \"")
+                         .append(webhook)
+                         .append("\" gets the events of all tenants, such as those in table ")
+                         .append(table),
+                     "If it belongs to a customer, drop it, and create it with a \"workspace_id\". If it is your own, "
+                     "say so with \"critical\": true.");
+    });
+}
+
 void warn_of_wrong_copy(const std::string &webhook, const std::string &old_options, const std::string &options)
 {
     if (pg::select_value<bool>(R"sql(

@@ -187,6 +187,7 @@ std::string create_webhook(const std::string &name, const std::string &url, cons
     warn_of_uppercase_uuid(kept);
     notice_unmatched_types(kept);
     kept = with_plain_retention(kept);
+    warn_of_missing_tenant(name, kept);
     warn_of_wrong_copy(name, "{}", kept);
     std::string result;
     log::as_owner([&] {
@@ -229,6 +230,7 @@ std::string alter_webhook(const std::string &name, const std::string &changes)
     warn_of_pasted_secrets(changes);
     notice_unmatched_types(changes);
     options = with_plain_retention(options);
+    warn_of_new_function(old_options, options);
     warn_of_wrong_copy(name, old_options, options);
     if (pg::select_value<bool>(R"sql(
             SELECT ($1::jsonb ->> 'workspace_id', $1::jsonb ->> 'project_id')

@@ -146,6 +146,18 @@ std::string register_transform(const std::string &json, const HandlerOptions &op
                              [&](const HandlerOptions &complete) { return find_transform(complete, use); });
 }
 
+void warn_of_new_function(const std::string &old_options, const std::string &options)
+{
+    const std::string noun = noun_of(options);
+    for (const auto &[function, role] : pg::select<std::string, std::string>(R"sql(
+            SELECT new ->> $3, new ->> 'role' FROM (SELECT $1::jsonb, $2::jsonb) AS o (old, new)
+             WHERE old -> 'role' = new -> 'role' AND old -> $3 <> new -> $3)sql",
+                                                                             {old_options, options, noun}))
+        warn_of_superuser(noun, find_function(noun == handler_signature.noun ? handler_signature : transform_signature,
+                                              {.function = pg::utf8(function), .role = pg::utf8(role)})
+                                    .handler);
+}
+
 void require_role_of(const std::string &options)
 {
     const std::string role = pg::select_value("SELECT coalesce($1::jsonb ->> 'role', '')", {options});

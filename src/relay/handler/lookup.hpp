@@ -30,6 +30,10 @@ Handler find_transform(const HandlerOptions &options, TransformUse use);
 std::string register_handler(const std::string &json, const HandlerOptions &options);
 std::string register_transform(const std::string &json, const HandlerOptions &options, TransformUse use);
 
+// A function that replaces another inherits its role, which nobody has chosen for it. So this gives the warning that a
+// new destination gets for a superuser's default role. Both arguments are in their stored form.
+void warn_of_new_function(const std::string &old_options, const std::string &options);
+
 // Before stored options (JSON) change: a role that changes them can take the events that wait for the handler, or
 // redirect what the transform has read. Throws pg::Error unless the current user can SET ROLE to their role, or that
 // role no longer exists.
