@@ -144,6 +144,14 @@ COMMENT ON VIEW outbox.slices IS
     'The slices of the log, with their size in bytes and their first and last events. kept_by says why a full slice is not '
     'truncated yet. disk_full_at extrapolates the growth of the latest two slices, assuming no truncation.';
 
+-- A template copy has the original's log_id until its keeper has started.
+CREATE OR REPLACE FUNCTION outbox.archive_is_paused() RETURNS boolean
+    LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+    SELECT EXISTS (SELECT FROM outbox.archive AS a, outbox.installation AS here, pg_database AS d
+                    WHERE datname = current_database() AND (a.log_id, d.oid) IS DISTINCT FROM (here.log_id, here.database_oid))
+$$;
+COMMENT ON FUNCTION outbox.archive_is_paused IS 'Internal. Whether the archive came with a dump or template, and was not resumed.';
+
 CREATE OR REPLACE FUNCTION outbox.archive_to(options jsonb) RETURNS void
     LANGUAGE c SET search_path = pg_catalog, pg_temp
     AS 'MODULE_PATHNAME', 'outbox_archive_to';

@@ -38,6 +38,11 @@ BEGIN
     IF outbox.resting_state(kind, name) IS NULL THEN
         RAISE NOTICE '% "%" was not paused', kind, name;
     END IF;
+    IF kind IN ('relay', 'webhook') AND EXISTS (SELECT FROM outbox.destination_state AS d WHERE (d.kind, d.name) = ($1, $2) AND restored) THEN
+        RAISE WARNING '% "%" came with a dump or a copied database', kind, name
+              USING DETAIL = 'A dump omits the log, so the events that were pending in the log of the original are not delivered here.',
+                    HINT = 'Unless it was drained before the dump, drain it in the original, or send the rows with outbox.backfill().';
+    END IF;
     CASE kind
         WHEN 'relay' THEN PERFORM outbox.resume(name);
         WHEN 'webhook' THEN PERFORM outbox.resume_webhook(name);
@@ -47,6 +52,7 @@ BEGIN
              WHERE target::text = name;
             PERFORM outbox.wake_workers();
     END CASE;
+    PERFORM outbox.resume_archive();
     PERFORM outbox.warn_if_resting(kind, name);     -- the relay that serves all webhooks may still be paused
 END
 $$;

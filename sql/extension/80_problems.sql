@@ -20,7 +20,14 @@ CREATE OR REPLACE FUNCTION outbox.database_problems() RETURNS SETOF outbox.probl
      WHERE failures > 0 AND done_at IS NULL AND outbox.kept_by(slice) @> '{archive}'
     HAVING count(*) > 0
     UNION ALL
-    SELECT 'degraded', 'log full', NULL, NULL, 'no slice is free, so the log grows where it is: outbox.slices says what keeps each'
+    SELECT 'degraded', 'archive fails', NULL, NULL,
+           'it came with a dump or a copied database, and is paused: outbox.archive_to() or a resume of any destination starts it'
+     WHERE outbox.archive_is_paused()
+    UNION ALL
+    SELECT CASE WHEN is_urgent THEN 'failing' ELSE 'degraded' END, 'log full', NULL, NULL,
+           concat('no slice is free, so the log grows where it is: outbox.slices says what keeps each',
+                  CASE WHEN is_urgent THEN '. The disk will be full within a day' END)
+      FROM (SELECT disk_full_at < clock_timestamp() + '1 day' FROM outbox.slices WHERE writing) AS s (is_urgent)
      WHERE outbox.turn_due() AND NOT EXISTS (SELECT FROM outbox.slice WHERE until IS NULL AND NOT writing)
     UNION ALL
     SELECT 'degraded', 'events soon lost', r.name, NULL::smallint,

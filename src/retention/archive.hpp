@@ -30,7 +30,7 @@ struct ArchiveTask {
 };
 
 // The oldest slice that nothing but the archive keeps, unless a failure is too fresh to try again. Passes over those in
-// `busy`.
+// `busy`. A restored or copied archive has none until it is resumed.
 std::optional<ArchiveTask> next_archive_task(const std::vector<int> &busy = {});
 
 // Another setting of outbox.archive_to() is another text; empty: none.

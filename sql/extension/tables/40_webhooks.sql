@@ -30,7 +30,8 @@ CREATE TABLE outbox.webhook_change (
     retry      boolean NOT NULL,
     retry_now  boolean,
     skip       uuid,
-    reason     text
+    reason     text,
+    keeps_loss boolean
 );
 -- Without a replica identity, a publication FOR ALL TABLES would make deletes fail.
 ALTER TABLE outbox.webhook_change REPLICA IDENTITY FULL;
@@ -38,6 +39,7 @@ COMMENT ON TABLE outbox.webhook_change IS
     'Webhooks that the worker has to reload. With retry, it also enables them and makes their deliveries due.';
 COMMENT ON COLUMN outbox.webhook_change.retry_now IS 'Makes its deliveries due, without fresh attempts.';
 COMMENT ON COLUMN outbox.webhook_change.skip IS 'An event whose pending deliveries become dead, with reason as their error.';
+COMMENT ON COLUMN outbox.webhook_change.keeps_loss IS 'The retry does not clear the report of lost events.';
 
 -- These two tables are updated in place, and the free space keeps the updates HOT.
 CREATE TABLE outbox.webhook_state (

@@ -5,12 +5,15 @@ CREATE TABLE outbox.archive (
     options jsonb NOT NULL
         -- The right to write to all tables does not include the right to run programs on the server.
         CONSTRAINT command_takes_pg_execute_server_program
-        CHECK (options ->> 'command' IS NULL OR pg_has_role('pg_execute_server_program', 'USAGE'))
+        CHECK (options ->> 'command' IS NULL OR pg_has_role('pg_execute_server_program', 'USAGE')),
+    log_id  uuid
 );
 CREATE UNIQUE INDEX archive_single ON outbox.archive ((true));
 -- Without a replica identity, a publication FOR ALL TABLES would make updates fail.
 ALTER TABLE outbox.archive REPLICA IDENTITY FULL;
 COMMENT ON TABLE outbox.archive IS 'The archive that outbox.archive_to() has set. Empty if there is none.';
+COMMENT ON COLUMN outbox.archive.log_id IS
+    'If it is null or differs from outbox.installation, the archive was restored or copied, and is paused.';
 
 CREATE TABLE outbox.archiving (
     slice      smallint    PRIMARY KEY,

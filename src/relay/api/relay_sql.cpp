@@ -1,4 +1,6 @@
 // SQL functions that change relays or ask something of their workers.
+#include "log/as_owner.hpp"
+#include "pg/catalog_version.hpp"
 #include "pg/extension.hpp"
 #include "worker/commit_actions.hpp"
 #include "worker/registry.hpp"
@@ -93,7 +95,11 @@ Datum outbox_resume(PG_FUNCTION_ARGS)
     using namespace outbox;
     pg::require_preload();
     pg::require_arguments(fcinfo, {"name"});
-    pg::entry([&] { relay::resume_relay(pg::text_argument(fcinfo, 0)); });
+    pg::entry([&] {
+        relay::resume_relay(pg::text_argument(fcinfo, 0));
+        if (pg::has_catalog(pg::Catalog::v1_6))
+            log::as_owner([] { pg::query("SELECT outbox.resume_archive()"); });
+    });
     PG_RETURN_VOID();
 }
 

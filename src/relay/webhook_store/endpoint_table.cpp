@@ -206,6 +206,7 @@ void write_delete_routes(const Changes &changes)
 // What the rows of outbox.webhook_change ask of one webhook, besides a reload.
 struct Request {
     bool resumes = false;
+    bool clears_loss = false;
     bool retries_now = false;
     std::vector<std::pair<std::string, std::string>> skips; // event IDs with their reasons
 };
@@ -213,13 +214,16 @@ struct Request {
 // to_jsonb() reads the columns of version 1.3 where they exist.
 std::map<WebhookId, Request> take_requests()
 {
-    static pg::Query<WebhookId, bool, std::optional<bool>, pg::Value, pg::Value> take(R"sql(
+    static pg::Query<WebhookId, bool, std::optional<bool>, pg::Value, pg::Value, bool> take(R"sql(
         WITH taken AS (DELETE FROM outbox.webhook_change AS c RETURNING webhook_id, retry, to_jsonb(c) AS change)
-        SELECT webhook_id, retry, (change ->> 'retry_now')::boolean, change ->> 'skip', change ->> 'reason' FROM taken)sql");
+        SELECT webhook_id, retry, (change ->> 'retry_now')::boolean, change ->> 'skip', change ->> 'reason',
+               (change ->> 'keeps_loss')::boolean IS TRUE
+          FROM taken)sql");
     std::map<WebhookId, Request> requests;
-    for (const auto &[id, retry, retry_now, skip, reason] : take()) {
+    for (const auto &[id, retry, retry_now, skip, reason, keeps_loss] : take()) {
         Request &request = requests[id];
         request.resumes |= retry;
+        request.clears_loss |= retry && !keeps_loss;
         request.retries_now |= retry_now.value_or(false);
         if (skip)
             request.skips.emplace_back(*skip, reason.value_or(""));
@@ -265,7 +269,8 @@ void load_changed_endpoints(Router &router)
                dead = (SELECT count(*) FROM outbox.webhook_delivery WHERE webhook_id = $1 AND dead)
          WHERE webhook_id = $1)sql");
     static pg::Query<> enable(R"sql(
-        UPDATE outbox.webhook_state SET failing_since = NULL, disabled_at = NULL, not_before = NULL, dropped_at = NULL
+        UPDATE outbox.webhook_state SET failing_since = NULL, disabled_at = NULL, not_before = NULL,
+               dropped_at = CASE WHEN NOT $2 THEN dropped_at END
          WHERE webhook_id = $1)sql");
     for (const auto &[id, request] : take_requests()) {
         for (const auto &[event_id, reason] : request.skips)
@@ -274,7 +279,7 @@ void load_changed_endpoints(Router &router)
         if (request.retries_now)
             make_deliveries_due(id);
         if (request.resumes) {
-            enable({id});
+            enable({id, request.clears_loss});
             retry_deliveries(id);
             if (pg::has_catalog(pg::Catalog::v1_5))
                 pg::change("UPDATE outbox.webhook_state SET delete_routes = NULL WHERE webhook_id = $1", {id});

@@ -1,10 +1,15 @@
 """What is restored or copied: a relay publishes another log's events to nobody until somebody says so, and goes on from its
 own record otherwise. The broker is the same for original and copy; a consumer counts."""
 
+import time
+
 import pytest
 
 from harness import processes
 from harness.consumer import read_queue
+from harness.handlers import emit
+from harness.receiver import create_webhook, wait_webhook
+from harness.sql_edition import warnings_of
 from harness.stage import Stage
 from harness.waiting import wait_until
 
@@ -77,6 +82,51 @@ def test_a_copied_database_publishes_nothing_until_it_is_resumed_and_then_what_i
     assert [(message.event_id,) for message in read_queue(stage.broker, stage.queue, {made[0][0]})] == made
     stage.write(20)
     assert stage.report().exact()
+
+
+@pytest.mark.parametrize("copy_by, end", [
+    ("dump", "resume_destination('relay', 'app')"), ("template", """archive_to((SELECT options FROM outbox.archive))"""),
+    pytest.param("dump", "resume('app')", marks=pytest.mark.long)])
+def test_a_copy_keeps_its_events_out_of_the_archive_until_it_is_told(start_installed, copy_by, end):
+    def run(sql):
+        return pg.execute(sql, dbname="copy")
+
+    pg = start_installed(outbox_relay__retention="1s")
+    file = pg.directory / "archived"
+    pg.execute(f"""SELECT outbox.drop_relay('default'), outbox.archive_to('{{"command": "cat >> {file}"}}'),
+                          outbox.create_relay('app', '{{"consumer": "postgres", "event_types": "none"}}')""")
+    pg.execute("CREATE DATABASE copy TEMPLATE " + ("postgres" if copy_by == "template" else "template0"), dbname="template1")
+    if copy_by == "dump":
+        pg.run_client("pg_restore", "--exit-on-error", "-d", "copy", dump(pg))
+    run("SELECT outbox.emit('scrubbed', '{}')")
+    wait_until(lambda: run("SELECT 1 FROM outbox.problems() WHERE problem = 'archive fails'"))
+    run("SELECT outbox.drop_relay('app')")
+    wait_until(lambda: run("SELECT 1 FROM outbox.slices WHERE kept_by = '{archive}'"))
+    time.sleep(1.5)
+    assert not file.exists()
+    run("""SELECT outbox.create_relay('app', '{"consumer": "postgres"}')""")
+    run(f"SELECT outbox.{end}")
+    wait_until(lambda: file.exists() and "scrubbed" in file.read_text())
+    assert run("SELECT 1 FROM outbox.problems() WHERE problem = 'archive fails'") == []
+
+
+def test_the_resume_after_a_dump_names_the_missing_log_and_keeps_the_report_of_a_loss(brokerless, make_server, receiver):
+    def health():
+        return copy.execute("SELECT problem FROM outbox.problems()")
+
+    create_webhook(brokerless, receiver, "w", max_backlog=5)
+    brokerless.execute("SELECT outbox.pause_destination('webhook', 'w')")
+    emit(brokerless, 20)
+    wait_webhook(brokerless, "w", "deferred = 15")
+    copy = make_server(outbox_relay__webhook_allowed_networks="127.0.0.1").start()
+    copy.run_client("pg_restore", "--exit-on-error", "-d", "postgres", dump(brokerless))
+    with copy.connect() as session:
+        warnings = warnings_of(session)
+        session.execute("SELECT outbox.resume_destination('webhook', 'w')")
+        wait_webhook(copy, "w", "(delivered, dropped) = (5, 15)")
+        assert (warnings, health()) == (['webhook "w" came with a dump or a copied database'], [("webhook overflow",)])
+    copy.execute("SELECT outbox.resume_destination('webhook', 'w')")
+    wait_until(lambda: health() == [])
 
 
 @pytest.fixture

@@ -9,3 +9,6 @@ COMMENT ON COLUMN outbox.webhook_state.policy IS 'Internal. The failure policy, 
 COMMENT ON COLUMN outbox.webhook_delivery.effect IS
     'Set only for a webhook with the option "mirror", like entity_type and entity_id: none, row, replayed row, truncate or '
     'partial truncate.';
+
+ALTER TABLE outbox.webhook_change ADD keeps_loss boolean;
+COMMENT ON COLUMN outbox.webhook_change.keeps_loss IS 'The retry does not clear the report of lost events.';
