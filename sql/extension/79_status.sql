@@ -181,6 +181,14 @@ CREATE OR REPLACE FUNCTION outbox.relay_status(max_delay interval) RETURNS SETOF
                             ORDER BY 1 DESC LIMIT 1) AS r (risk)
      WHERE risk <> '' AND may_page
     UNION ALL
+    -- Nobody has chosen this exchange, so its consumers probably expect the events of only one database.
+    SELECT 'relay', name, NULL, 'degraded', 'working', 'exchange shared', NULL, oldest, events, true,
+           format('database "%s" also publishes to the exchange "outbox", and consumers get the events of both', datname)
+      FROM relays JOIN pg_database AS d ON d.oid = outbox.database_sharing_with(relay_id)
+     WHERE name = 'default' AND NOT options ?| '{exchange, task}'
+       AND NOT EXISTS (SELECT FROM pg_foreign_server, pg_options_to_table(srvoptions)
+                        WHERE srvname = options ->> 'server' AND option_name = 'protocol' AND option_value !~* 'amqp')
+    UNION ALL
     -- The lane has no detail until the broker has answered.
     SELECT 'relay', name, NULL, 'degraded', 'working', 'queue not watched', NULL, oldest, events, true, detail
       FROM relays

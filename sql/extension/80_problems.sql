@@ -17,7 +17,7 @@ CREATE OR REPLACE FUNCTION outbox.database_problems() RETURNS SETOF outbox.probl
     SELECT 'degraded', 'archive fails', NULL, NULL,
            string_agg(format('slice %s, %s times in a row: %s', slice, failures, error), '; ' ORDER BY slice)
       FROM outbox.archiving
-     WHERE failures > 0 AND done_at IS NULL AND outbox.kept_by(slice) @> '{archive}'
+     WHERE failures > 0 AND done_at IS NULL AND outbox.kept_by(slice) @> '{archive}' AND NOT outbox.archive_is_paused()
     HAVING count(*) > 0
     UNION ALL
     SELECT 'degraded', 'archive fails', NULL, NULL,
@@ -27,7 +27,7 @@ CREATE OR REPLACE FUNCTION outbox.database_problems() RETURNS SETOF outbox.probl
     SELECT CASE WHEN is_urgent THEN 'failing' ELSE 'degraded' END, 'log full', NULL, NULL,
            concat('no slice is free, so the log grows where it is: outbox.slices says what keeps each',
                   CASE WHEN is_urgent THEN '. The disk will be full within a day' END)
-      FROM (SELECT disk_full_at < clock_timestamp() + '1 day' FROM outbox.slices WHERE writing) AS s (is_urgent)
+      FROM (SELECT disk_full_at < clock_timestamp() + '1 day' FROM outbox.slices WHERE state = 'writing') AS s (is_urgent)
      WHERE outbox.turn_due() AND NOT EXISTS (SELECT FROM outbox.slice WHERE until IS NULL AND NOT writing)
     UNION ALL
     SELECT 'degraded', 'events soon lost', r.name, NULL::smallint,

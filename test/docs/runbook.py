@@ -52,6 +52,14 @@ def consumers_behind(stage):
 
 
 @contextmanager
+def exchange_shared(stage):
+    stage.write(1)
+    stage.pg.execute("CREATE DATABASE test_app")
+    stage.pg.execute("CREATE EXTENSION outbox_relay; SELECT outbox.emit('t', '{}')", dbname="test_app")
+    yield
+
+
+@contextmanager
 def held(stage):
     stage.broker.declare("small", **{"x-max-length": 1, "x-overflow": "reject-publish"})
     stage.write(100)
@@ -374,6 +382,7 @@ CASES = {
     "no broker": (no_broker, {"connected": False}),
     "broker blocks": (broker_blocks, {}),
     "consumers behind": (consumers_behind, {}),
+    "exchange shared": (exchange_shared, {}),
     "held": (held, {}),
     "no lease": (no_lease, {"connected": False}),
     "lane fails": (lane_fails, {"outbox_relay__crash_limit": 1}),

@@ -108,6 +108,7 @@ SessionEnd Lane::run_session()
 {
     if (context_.config.destination)
         return connect_and_relay();
+    forget_target(context_);
     if (const RelayKind kind = context_.config.options.kind; kind != RelayKind::broker) {
         context_.display.broker({});
         const Judgement judgement(*this);

@@ -1,5 +1,6 @@
 #include "relay/lane/shared_target.hpp"
 
+#include "pg/extension.hpp"
 #include "worker/registry.hpp"
 #include "worker/worker.hpp"
 
@@ -8,7 +9,41 @@ extern "C" {
 #include "utils/lsyscache.h"
 }
 
+OUTBOX_SQL_FUNCTION(outbox_database_sharing_with)
+
 namespace outbox::relay {
+
+namespace {
+
+// Under the registry's lock. InvalidOid if there is none.
+Oid other_database_with(std::size_t target)
+{
+    Oid other = InvalidOid;
+    for_each_slot(WorkerKind::lane, InvalidOid, [&](const WorkerSlot &entry, int) {
+        if (entry.enabled && target != 0 && entry.target == target && entry.key.database != MyDatabaseId)
+            other = entry.key.database;
+    });
+    return other;
+}
+
+Oid database_sharing_with(int relay_id)
+{
+    const RegistryLock lock;
+    std::size_t target = 0;
+    for_each_slot(WorkerKind::lane, MyDatabaseId, [&](const WorkerSlot &entry, int) {
+        if (entry.enabled && entry.key.id == relay_id && entry.target != 0)
+            target = entry.target;
+    });
+    return other_database_with(target);
+}
+
+} // namespace
+
+void forget_target(const LaneContext &lane)
+{
+    const RegistryLock lock;
+    lane_entry(lane.slot).target = 0;
+}
 
 void warn_of_shared_target(const LaneContext &lane, const std::string &broker)
 {
@@ -22,10 +57,7 @@ void warn_of_shared_target(const LaneContext &lane, const std::string &broker)
         const RegistryLock lock;
         if (std::exchange(lane_entry(lane.slot).target, target) == target)
             return;
-        for_each_slot(WorkerKind::lane, InvalidOid, [&](const WorkerSlot &entry, int) {
-            if (entry.enabled && entry.target == target && entry.key.database != MyDatabaseId)
-                other = entry.key.database;
-        });
+        other = other_database_with(target);
     }
     if (OidIsValid(other))
         in_transaction("looking at the database", [&] {
@@ -42,3 +74,10 @@ void warn_of_shared_target(const LaneContext &lane, const std::string &broker)
 }
 
 } // namespace outbox::relay
+
+Datum outbox_database_sharing_with(PG_FUNCTION_ARGS)
+{
+    using namespace outbox;
+    pg::require_preload();
+    PG_RETURN_OID(pg::entry([&] { return relay::database_sharing_with(PG_GETARG_INT32(0)); }));
+}

@@ -7,5 +7,7 @@ namespace outbox::relay {
 
 // Warns once per lane and target. `broker` is its URL. Throws pg::Error.
 void warn_of_shared_target(const LaneContext &lane, const std::string &broker);
+// For a lane that has no broker any more.
+void forget_target(const LaneContext &lane);
 
 } // namespace outbox::relay

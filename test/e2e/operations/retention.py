@@ -277,3 +277,12 @@ def test_above_max_retained_a_relay_loses_the_oldest_events_and_says_how_many(st
     wait_until(lambda: stage.pg.execute(lost) == [("degraded", "impatient")])
     stage.pg.execute("SELECT outbox.resume_destination('relay', 'impatient'), outbox.pause_destination('relay', 'impatient')")
     assert stage.pg.execute(lost) == []
+
+
+@pytest.mark.server(connected=False)
+@pytest.mark.parametrize("free, severity", [(10 ** 15, "degraded"), (10 ** 7, "failing")])
+def test_a_full_log_pages_if_the_disk_will_be_full_within_a_day(stage, ledger, free, severity):
+    """The disk's size is the only thing that is replaced."""
+    shown = "SELECT severity FROM outbox.problems() WHERE problem = 'log full'"
+    stage.pg.execute(f"CREATE OR REPLACE FUNCTION outbox.free_disk_space(target regclass) RETURNS bigint RETURN {free}")
+    assert wait_until(lambda: ledger.write(1) or stage.pg.execute(shown), 30, "the log is full", interval=0.1) == [(severity,)]
