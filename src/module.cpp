@@ -22,6 +22,7 @@
 #include "replica/apply_status.hpp"
 #include "supervisor/utility_hook.hpp"
 #include "supervisor/launcher.hpp"
+#include "supervisor/restore_mark.hpp"
 #include "worker/commit_wakeup.hpp"
 #include "worker/crash_mark.hpp"
 #include "worker/notes.hpp"
@@ -87,6 +88,7 @@ void attach_shmem()
         area.attach(memory, !found, area.locks > 0 ? GetNamedLWLockTranche(area.name) : nullptr);
     }
     LWLockRelease(AddinShmemInitLock);
+    outbox::relay::find_restore_mark();
     outbox::stats::keep_stats();
     outbox::relay::count_crashes_at_exit();
 }

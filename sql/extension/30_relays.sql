@@ -71,13 +71,6 @@ COMMENT ON FUNCTION outbox.resume IS
     'Older form of outbox.resume_destination(). Resumes a relay that was paused manually or by a restore. outbox.relay records '
     'who resumed it and when. Errors: undefined_object.';
 
-CREATE OR REPLACE FUNCTION outbox.resume_archive() RETURNS void
-    LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
-    UPDATE outbox.archive AS a SET log_id = here.log_id FROM outbox.installation AS here WHERE a.log_id IS DISTINCT FROM here.log_id
-$$;
-COMMENT ON FUNCTION outbox.resume_archive IS
-    'Internal. Lets a restored or copied archive go on. Resuming a destination says that this database replaces the original.';
-
 CREATE OR REPLACE FUNCTION outbox.declare_queue(relay text, queue text, options jsonb DEFAULT '{}') RETURNS jsonb
     LANGUAGE c SECURITY DEFINER SET search_path = pg_catalog, pg_temp
     AS 'MODULE_PATHNAME', 'outbox_declare_queue';

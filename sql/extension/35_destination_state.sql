@@ -5,7 +5,8 @@
 -- is resumed. Each branch must stay a plain scan with exactly these types: only then does the planner drop the other kinds, and
 -- use an index for a join on id. The name of a pull has its schema only under the fixed search_path of our functions.
 CREATE OR REPLACE VIEW outbox.destination_state AS
-    SELECT kind, id, name, options, paused_at IS NOT NULL AS paused, paused_at, pause_reason, d.log_id <> here.log_id AS restored
+    SELECT kind, id, name, options, paused_at IS NOT NULL AS paused, paused_at, pause_reason,
+           d.log_id <> here.log_id OR id IN (SELECT id FROM outbox.paused_by_restore) AS restored
       FROM (SELECT 'relay'::text, relay_id::bigint, name, options,
                    CASE WHEN paused THEN paused_at END, CASE WHEN paused THEN pause_reason END, log_id
               FROM outbox.relay     -- it remembers a pause that has ended

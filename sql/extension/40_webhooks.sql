@@ -159,7 +159,7 @@ CREATE OR REPLACE FUNCTION outbox.resume_webhook(name text) RETURNS void
     LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     SELECT outbox.lock_webhook($1, retry => true), outbox.start_webhooks();
     UPDATE outbox.webhook SET paused_at = NULL, pause_reason = NULL, log_id = (SELECT log_id FROM outbox.installation) WHERE name = $1;
-    SELECT outbox.resume_archive();
+    SELECT outbox.end_restore_pause(webhook_id), outbox.resume_database() FROM outbox.webhook WHERE name = $1;
 $$;
 COMMENT ON FUNCTION outbox.resume_webhook IS
     'Older form of outbox.resume_destination(). Resumes a paused, restored or disabled webhook, and retries its backlog now.';

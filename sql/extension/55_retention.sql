@@ -100,7 +100,8 @@ CREATE OR REPLACE FUNCTION outbox.kept_by(slice smallint) RETURNS text[]
                   WHERE size <= coalesce(outbox.max_retained(r.options), size))
         || ARRAY(SELECT format('webhook "%s"', w.name)
                    FROM outbox.webhooks AS w
-                  WHERE w.deferred > 0 AND outbox.holds_log(w.options, w.state, w.since) AND size <= coalesce(outbox.max_retained('{}'), size)
+                  WHERE w.deferred > 0 AND (outbox.holds_log(w.options, w.state, w.since) OR w.webhook_id IN (SELECT id FROM outbox.paused_by_restore))
+                    AND size <= coalesce(outbox.max_retained('{}'), size)
                     AND EXISTS (SELECT FROM outbox.webhook_deferred AS d
                                  WHERE d.webhook_id = w.webhook_id AND lowest_id <= (SELECT max(id) FROM outbox.event AS e WHERE e.slice = $1))
                   ORDER BY 1 LIMIT 10)
@@ -149,8 +150,9 @@ CREATE OR REPLACE FUNCTION outbox.archive_is_paused() RETURNS boolean
     LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
     SELECT EXISTS (SELECT FROM outbox.archive AS a, outbox.installation AS here, pg_database AS d
                     WHERE datname = current_database() AND (a.log_id, d.oid) IS DISTINCT FROM (here.log_id, here.database_oid))
+        OR EXISTS (SELECT FROM outbox.archive, outbox.paused_by_restore WHERE id = -1)
 $$;
-COMMENT ON FUNCTION outbox.archive_is_paused IS 'Internal. Whether the archive came with a dump or template, and was not resumed.';
+COMMENT ON FUNCTION outbox.archive_is_paused IS 'Internal. Whether the archive was restored or copied, and was not resumed.';
 
 CREATE OR REPLACE FUNCTION outbox.archive_to(options jsonb) RETURNS void
     LANGUAGE c SET search_path = pg_catalog, pg_temp

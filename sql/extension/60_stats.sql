@@ -138,8 +138,8 @@ CREATE OR REPLACE FUNCTION outbox.inbox_stats() RETURNS TABLE (
       FROM outbox.inbox AS i
       JOIN outbox.destination_state AS d ON (d.kind, d.id) = ('inbox', i.inbox_id)
      CROSS JOIN outbox.inbox_worker_stats(i.inbox_id) AS w
-     CROSS JOIN LATERAL (SELECT CASE WHEN d.restored THEN 'restored or copied: call outbox.resume_destination()'
-                                     WHEN d.paused THEN concat_ws(': ', 'by ' || i.paused_by, i.pause_reason) END) AS pause (detail)
+     CROSS JOIN LATERAL (SELECT CASE WHEN d.paused THEN concat_ws(': ', 'by ' || i.paused_by, i.pause_reason)
+                                     WHEN d.restored THEN 'restored or copied: call outbox.resume_destination()' END) AS pause (detail)
      CROSS JOIN LATERAL (SELECT count(*) FILTER (WHERE state = 'parked'), count(*) FILTER (WHERE state = 'dead'),
                                 min(parked_at) FILTER (WHERE state = 'parked')
                            FROM outbox.inbox_parked WHERE inbox_id = i.inbox_id) AS p (parked, dead, oldest)

@@ -21,7 +21,7 @@ CREATE OR REPLACE FUNCTION outbox.database_problems() RETURNS SETOF outbox.probl
     HAVING count(*) > 0
     UNION ALL
     SELECT 'degraded', 'archive fails', NULL, NULL,
-           'it came with a dump or a copied database, and is paused: outbox.archive_to() or a resume of any destination starts it'
+           'it was restored or copied, and is paused: outbox.archive_to() or a resume of any destination starts it'
      WHERE outbox.archive_is_paused()
     UNION ALL
     SELECT CASE WHEN is_urgent THEN 'failing' ELSE 'degraded' END, 'log full', NULL, NULL,
@@ -43,6 +43,18 @@ CREATE OR REPLACE FUNCTION outbox.database_problems() RETURNS SETOF outbox.probl
      WHERE free < 4 * 1024 * 1024
 $$;
 COMMENT ON FUNCTION outbox.database_problems IS 'Internal. The part of outbox.problems() that concerns capture and retention.';
+
+-- Other pauses never page, because someone has chosen them. What waits for an inbox or pull is not known here.
+CREATE OR REPLACE FUNCTION outbox.restore_problems(max_delay interval) RETURNS SETOF outbox.problem
+    LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
+    SELECT CASE WHEN bool_or(p.paused_at < clock_timestamp() - max_delay AND (kind IN ('inbox', 'pull') OR d.backlog > 0))
+                THEN 'failing' ELSE 'degraded' END, 'restored from a backup', NULL, NULL::smallint,
+           format('%s of the destinations are paused, since %s', count(*), date_trunc('second', min(p.paused_at)))
+      FROM outbox.paused_by_restore AS p JOIN outbox.destination_state AS s USING (id) JOIN outbox.destinations AS d USING (kind, name)
+     WHERE EXISTS (TABLE outbox.paused_by_restore) AND NOT s.paused AND d.state = 'paused'
+    HAVING count(*) > 0
+$$;
+COMMENT ON FUNCTION outbox.restore_problems IS 'Internal. The part of outbox.problems() that concerns a restore from a physical backup.';
 
 CREATE OR REPLACE FUNCTION outbox.inbox_problems(max_delay interval) RETURNS SETOF outbox.problem
     LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$

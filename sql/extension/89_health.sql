@@ -13,6 +13,7 @@ CREATE OR REPLACE FUNCTION outbox.problems(
     AS $$
     SELECT * FROM outbox.relay_problems(max_delay)
     UNION ALL SELECT * FROM outbox.database_problems()
+    UNION ALL SELECT * FROM outbox.restore_problems(max_delay)
     UNION ALL SELECT * FROM outbox.inbox_problems(max_delay)
     UNION ALL SELECT * FROM outbox.queue_problems()
     UNION ALL SELECT * FROM outbox.pull_problems(max_delay)

@@ -7,6 +7,7 @@
 #include "pg/typed_query.hpp"
 #include "relay/store/parked_table.hpp"
 #include "relay/store/relay_table.hpp"
+#include "relay/store/restore_pause.hpp"
 
 extern "C" {
 #include "utils/acl.h"
@@ -81,7 +82,8 @@ std::optional<RelayState> load_state(const std::string &name)
     if (rows.empty())
         return std::nullopt;
     const auto &[relay_id, options, lanes, lanes_change, is_paused, snapshot, own_xid, has_parked_rows] = rows.front();
-    RelayState state{{relay_id, name, parsed_options(name, options), lanes, std::nullopt, is_paused},
+    RelayState state{{relay_id, name, parsed_options(name, options), lanes, std::nullopt,
+                      is_paused || relay::is_paused_by_restore(relay_id)},
                      log::Snapshot::parse(snapshot),
                      has_parked_rows};
     state.relay.extension = pg::call([] { return pg::extension_oid(); });

@@ -7,6 +7,7 @@
 #include "pg/extension.hpp"
 #include "pg/typed_query.hpp"
 #include "pg/option_sql.hpp"
+#include "relay/store/restore_pause.hpp"
 
 OUTBOX_SQL_FUNCTION(outbox_archive_to)
 
@@ -81,6 +82,7 @@ void set_archive(const std::string &options)
     pg::query("INSERT INTO outbox.archive (options) VALUES ($1::jsonb)", {options});
     if (pg::has_catalog(pg::Catalog::v1_6))
         log::as_owner([] { pg::query("UPDATE outbox.archive SET log_id = $1::uuid", {own_the_log()}); });
+    end_restore_pause(id_of_archive);
 }
 
 } // namespace

@@ -9,6 +9,7 @@
 #include "pg/nested_settings.hpp"
 #include "pg/settings.hpp"
 #include "pg/typed_query.hpp"
+#include "relay/store/restore_pause.hpp"
 
 extern "C" {
 #include "access/table.h"
@@ -194,6 +195,8 @@ std::optional<Scan> release(const Range &range, HeldEvents &held)
 {
     if (!OidIsValid(pg::call([] { return pg::table_oid("scheduled_event"); })))
         throw pg::Error("the extension was dropped", ERRCODE_UNDEFINED_TABLE);
+    if (relay::is_paused_by_restore(relay::id_of_schedule))
+        return std::nullopt;
     return pg::call([&] { return release_range(range, held); });
 }
 

@@ -25,6 +25,7 @@
 #include "relay/store/relay_table.hpp"
 #include "worker/server_log.hpp"
 #include "worker/worker.hpp"
+#include "relay/store/restore_pause.hpp"
 
 #include <algorithm>
 
@@ -150,6 +151,7 @@ void Keeper::learn()
         if (gone_)
             return;
         own_the_log();
+        store_restore_pause();
         if (pg::settings::amqp_url_was_given())
             mark_default_relay_used();
         log_is_used_ = log_is_used();

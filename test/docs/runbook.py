@@ -462,6 +462,7 @@ def test_no_repair_resumes_a_webhook_that_was_paused_on_purpose(brokerless, rece
 
 def test_every_problem_has_a_section():
     elsewhere = "disk full", "node differs", "node unavailable"      # in full_disk.py and citus.py of e2e
+    elsewhere += ("restored from a backup",)        # in e2e/operations/restored_backups.py
     elsewhere += "no puller", "old kept events", "rule needs review", "rule lost"       # in e2e/sql_edition/source_health.py
     elsewhere += "source soon deletes", "source capture"        # in e2e/sql_edition/kept_events.py
     assert set(problem_sections()) == {*CASES, *elsewhere, "inbox dead letters in broker"}      # shares its case

@@ -96,6 +96,13 @@ def test_six_failovers_lose_nothing_and_delivery_resumes_within_5_seconds(workdi
                 if fault is not switchover:
                     primary.start()
                 primary, standby = cluster.wait_healthy()
+            standby.request("/reinitialize", {"force": True})
+            wait_until(lambda: "bootstrapped from leader" in standby.pg.log_text().rpartition("reinitialize")[2], 120)
+            primary, standby = cluster.wait_healthy()
+            switchover(primary, standby)
+            delays.append(("switchover after a reinit", round(seconds_until_all_deliver(standby, receiver), 1)))
+            primary, standby = cluster.wait_healthy()
+            assert primary.pg.execute("SELECT (SELECT count(*) FROM outbox.paused_by_restore) FROM outbox.restore_protection") == [(0,)]
         elapsed, pg = time.monotonic() - began, primary.pg
 
         committed = checker.committed_events(pg)

@@ -89,6 +89,11 @@ class Postgres:
         processes.run([str(self.bin / "pg_basebackup"), "-D", str(self.data), "-d", primary.dsn(), "-X", "stream", "-R",
                        "--checkpoint=fast", "--no-sync"], timeout=120)
 
+    def resume_restored(self):
+        """The manual's step after a recovery from a physical backup."""
+        self.execute("SELECT outbox.resume_destination(kind, name) FROM outbox.destinations WHERE detail LIKE 'restored%'")
+        return self
+
     def upgrade(self, old):
         """Takes over the databases of a stopped server, of the same version or an older one, by pg_upgrade."""
         self._write_settings()

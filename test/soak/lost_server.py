@@ -89,7 +89,7 @@ def test_every_event_arrives_in_order_although_the_second_server_is_lost(make_se
             backup.base_backup(pg)
             (backup.data / "standby.signal").unlink()
             work_and_lose(pg)
-            pg = backup.start()
+            pg = backup.start().resume_restored()
 
             wait_pull(pg, "pulled > 0")
             standby = set_up()

@@ -7,7 +7,8 @@ CREATE TABLE outbox.installation (
     log_id              uuid    PRIMARY KEY DEFAULT gen_random_uuid(),
     database_oid        oid     NOT NULL,
     restored            boolean NOT NULL DEFAULT false,
-    captures_replicated boolean NOT NULL DEFAULT false
+    captures_replicated boolean NOT NULL DEFAULT false,
+    restore_mark        text    NOT NULL DEFAULT coalesce(current_setting('outbox_relay.restore_mark', true), '0')
 );
 CREATE UNIQUE INDEX installation_single ON outbox.installation ((true));
 INSERT INTO outbox.installation (database_oid) SELECT oid FROM pg_database WHERE datname = current_database();
@@ -21,3 +22,20 @@ COMMENT ON COLUMN outbox.installation.restored IS
     'The database was restored from a dump, and has had no subscription or configuration since.';
 COMMENT ON COLUMN outbox.installation.captures_replicated IS
     'Set by outbox.capture_replicated(). New capture triggers then also fire for replicated changes.';
+COMMENT ON COLUMN outbox.installation.restore_mark IS
+    'The last restore of the server that this database has dealt with. One from before its creation or update counts too.';
+
+CREATE TABLE outbox.restore_protection (
+    since timestamptz PRIMARY KEY DEFAULT clock_timestamp()
+);
+COMMENT ON TABLE outbox.restore_protection IS
+    'Has a row if this database is paused after a restore from a physical backup. The setting outbox_relay.pause_restored changes it.';
+
+CREATE TABLE outbox.restore_pause (
+    id        bigint      PRIMARY KEY,
+    paused_at timestamptz NOT NULL
+);
+COMMENT ON TABLE outbox.restore_pause IS 'Internal. The stored part of outbox.paused_by_restore.';
+
+-- The restore of a dump removes this row, and brings its own if it has one.
+INSERT INTO outbox.restore_protection DEFAULT VALUES;

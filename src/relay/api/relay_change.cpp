@@ -22,6 +22,7 @@
 #include "relay/store/relay_table.hpp"
 #include "relay/store/worker_demand.hpp"
 #include "stats/lane_stats.hpp"
+#include "relay/store/restore_pause.hpp"
 
 namespace outbox::relay {
 
@@ -347,6 +348,7 @@ void resume_relay(const std::string &name)
               {std::to_string(relay_id), own_the_log()});
     if (pg::has_catalog(pg::Catalog::v1_5))
         pg::query("UPDATE outbox.relay SET lost_at = NULL WHERE relay_id = $1::int", {std::to_string(relay_id)});
+    end_restore_pause(relay_id);
     if (const auto relay = load_relay(relay_id))
         forget_crashes_of(*relay); // the keeper may not have seen the pause
     warn_if_slots_are_short();

@@ -98,7 +98,7 @@ Datum outbox_resume(PG_FUNCTION_ARGS)
     pg::entry([&] {
         relay::resume_relay(pg::text_argument(fcinfo, 0));
         if (pg::has_catalog(pg::Catalog::v1_6))
-            log::as_owner([] { pg::query("SELECT outbox.resume_archive()"); });
+            log::as_owner([] { pg::query("SELECT outbox.resume_database()"); });
     });
     PG_RETURN_VOID();
 }

@@ -23,6 +23,7 @@
 #include "transport/http/address_policy.hpp"
 #include "transport/pem.hpp"
 #include "worker/registry.hpp"
+#include "relay/store/restore_pause.hpp"
 
 namespace outbox::relay {
 
@@ -161,7 +162,9 @@ void check_webhook(const std::string &name, const std::string &url, const std::s
 // The lock conflicts with the one under which outbox.drop_webhook() removes the relay.
 std::int64_t start_webhooks()
 {
-    const auto find = [] { return pg::query("SELECT log_id FROM outbox.relay WHERE " + is_kind(RelayKind::webhooks)); };
+    const auto find = [] {
+        return pg::query("SELECT log_id, relay_id FROM outbox.relay WHERE " + is_kind(RelayKind::webhooks));
+    };
     pg::query("LOCK outbox.webhook IN ROW EXCLUSIVE MODE");
     if (find().empty())
         pg::query("LOCK outbox.webhook IN SHARE UPDATE EXCLUSIVE MODE"); // against a concurrent first webhook
@@ -172,6 +175,8 @@ std::int64_t start_webhooks()
         warn_if_slots_are_short();
     } else if (found.front().front() != own_the_log()) {
         resume_relay(webhook_relay); // restored webhooks stay paused individually
+    } else {
+        end_restore_pause(std::stoi(found.front().back().value()));
     }
     return pg::call([] { return log::take_id().value; });
 }

@@ -45,6 +45,8 @@ void note_restore()
         return;
     log::as_owner([] {
         pg::query("UPDATE outbox.installation SET restored = true");
+        if (pg::has_catalog(pg::Catalog::v1_6)) // a dump of 1.5 counts as updated, and a later one has its own choice
+            pg::query("DELETE FROM outbox.restore_protection");
         if (!pg::select<>("SELECT FROM pg_subscription WHERE subdbid = $1", {MyDatabaseId}).empty())
             pause_fresh_default();
     });

@@ -6,6 +6,7 @@
 #include "pg/settings.hpp"
 #include "pg/typed_query.hpp"
 #include "relay/store/installation.hpp"
+#include "relay/store/restore_pause.hpp"
 
 namespace outbox::relay {
 
@@ -35,6 +36,17 @@ Relay relay_of(const pg::Row &row)
     return relay;
 }
 
+std::vector<Relay> with_restore_pauses(std::vector<Relay> relays)
+{
+    const std::set<int> paused = paused_by_restore();
+    for (Relay &relay : relays)
+        if (!relay.pause && paused.contains(relay.relay_id))
+            relay.pause = Pause{.by = "a restore from a physical backup",
+                                .since = "its first start",
+                                .reason = "resume it only if this server replaces the original"};
+    return relays;
+}
+
 std::vector<Relay> load_relays_where(const std::string &condition, const std::vector<pg::Value> &arguments)
 {
     std::vector<Relay> relays;
@@ -46,7 +58,7 @@ std::vector<Relay> load_relays_where(const std::string &condition, const std::ve
                  " ORDER BY relay_id",
              arguments))
         relays.push_back(relay_of(row));
-    return relays;
+    return with_restore_pauses(std::move(relays));
 }
 
 } // namespace
@@ -139,7 +151,7 @@ std::vector<Relay> load_inboxes()
          pg::query("SELECT inbox_id, name, log_id = (SELECT log_id FROM outbox.installation), 1, 1, NULL,"
                    "       paused_at, paused_by, pause_reason, resumed_by, NULL, NULL, false, false FROM outbox.inbox"))
         inboxes.emplace_back(relay_of(row)).kind = LaneKind::inbox;
-    return inboxes;
+    return with_restore_pauses(std::move(inboxes));
 }
 
 std::vector<Relay> load_supervised()
@@ -154,7 +166,7 @@ std::vector<Relay> load_supervised()
                    pull ->> 'paused_at', pull ->> 'paused_by', pull ->> 'pause_reason', NULL, NULL, NULL, false, false
               FROM outbox.pull AS p, to_jsonb(p) AS pull)sql"))
         relays.emplace_back(relay_of(row)).kind = LaneKind::pull;
-    return relays;
+    return with_restore_pauses(std::move(relays));
 }
 
 bool has_running_jobs()

@@ -9,6 +9,7 @@
 #include "relay/webhook_store/deferred_table.hpp"
 #include "relay/webhook_store/delivery_table.hpp"
 #include "relay/webhook/url.hpp"
+#include "relay/store/restore_pause.hpp"
 
 extern "C" {
 #include "utils/builtins.h"
@@ -103,8 +104,8 @@ void load_endpoint(Router &router, WebhookId id)
     const std::int64_t lost = state.deferred > 0 ? expire_deferred(id, state) : 0;
     auto credentials = make_credentials(id, auth_of(auth), options);
     router.configure({id, name, encoded_url(pg::utf8(url)), std::move(options), pg::utf8(secret), from_hex(key),
-                      from_hex(old_key), old_key_until, paused.value_or(false), std::move(credentials),
-                      pg::has_catalog(pg::Catalog::v1_2)},
+                      from_hex(old_key), old_key_until, paused.value_or(false) || relay::is_paused_by_restore(id),
+                      std::move(credentials), pg::has_catalog(pg::Catalog::v1_2)},
                      state, relay::wall_now());
     router.scheduler().note_lost(id, lost, relay::wall_now());
 }

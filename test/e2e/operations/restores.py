@@ -163,7 +163,7 @@ def test_a_server_restored_to_a_point_in_time_sends_again_what_was_not_on_record
     restored.pg.settings |= {"recovery_target_name": "sent, not recorded", "recovery_target_action": "promote"}
     restored.pg.start()
     wait_until(lambda: not restored.pg.value("SELECT pg_is_in_recovery()"), 30, "it is promoted")
-    restored.pg.execute("UPDATE item SET version = version + 1 WHERE id = 7")
+    restored.pg.resume_restored().execute("UPDATE item SET version = version + 1 WHERE id = 7")
     restored.wait_settled()
     again = read_queue(stage.broker, stage.queue, ())
     unrecorded = [message.event_id for message in sent[20:]]
@@ -187,7 +187,7 @@ def test_a_restored_base_backup_goes_on_from_its_record(stage, make_server):
     stage.read()
     stage.pg.stop()
 
-    restored.pg.start()
+    restored.pg.start().resume_restored()
     restored.write(20)
     restored.received = stage.received[:20]
     report = restored.report()

@@ -22,7 +22,7 @@ DECLARE
 BEGIN
     FOR reader IN SELECT grantee FROM pg_catalog.pg_class, pg_catalog.aclexplode(relacl)
                    WHERE oid = 'outbox.vacated_name'::regclass AND privilege_type = 'SELECT' AND grantee NOT IN (0, relowner) LOOP
-        EXECUTE pg_catalog.format('GRANT SELECT ON outbox.declared_queue TO %s', reader);
+        EXECUTE pg_catalog.format('GRANT SELECT ON outbox.restore_protection, outbox.declared_queue TO %s', reader);
     END LOOP;
 END
 $$;

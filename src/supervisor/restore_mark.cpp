@@ -1,0 +1,71 @@
+#include "supervisor/restore_mark.hpp"
+
+#include "pg/postgres.hpp"
+#include "pg/settings.hpp"
+
+#include <unistd.h>
+
+extern "C" {
+#include "access/xlog.h"
+#include "miscadmin.h"
+#include "storage/fd.h"
+}
+
+namespace outbox::relay {
+
+namespace {
+
+constexpr char mark_path[] = "base/pgsql_tmp_outbox_relay_restored";
+constexpr char new_mark_path[] = "base/pgsql_tmp_outbox_relay_restored.new";
+
+bool file_exists(const char *path)
+{
+    return access(path, F_OK) == 0;
+}
+
+// Each restore gets another number, so that a backup of a recovered server is paused again.
+int write_mark()
+{
+    int mark = 0;
+    if (!pg_strong_random(&mark, sizeof(mark)))
+        mark = static_cast<int>(time(nullptr));
+    mark = (mark & INT_MAX) | 1;
+    FILE *file = AllocateFile(new_mark_path, PG_BINARY_W);
+    const bool is_written = file != nullptr && fwrite(&mark, sizeof(mark), 1, file) == 1;
+    if (file == nullptr || FreeFile(file) != 0 || !is_written || durable_rename(new_mark_path, mark_path, LOG) != 0)
+        ereport(
+            WARNING, errcode_for_file_access(), errmsg("outbox_relay: could not write file \"%s\": %m", mark_path),
+            errdetail("If the server restarts before its databases are paused, it will deliver as the original does."));
+    return mark;
+}
+
+int read_mark()
+{
+    int mark = 0;
+    if (FILE *file = AllocateFile(mark_path, PG_BINARY_R)) {
+        if (fread(&mark, sizeof(mark), 1, file) != 1)
+            mark = 0;
+        FreeFile(file);
+    }
+    return mark;
+}
+
+} // namespace
+
+// Patroni and pg_rewind recover a former primary or standby in single-user mode, without standby.signal.
+void find_restore_mark()
+{
+    if (!IsPostmasterEnvironment || IsUnderPostmaster)
+        return;
+    if (file_exists(STANDBY_SIGNAL_FILE)) {
+        if (file_exists(mark_path))
+            durable_unlink(mark_path, FATAL);
+        pg::settings::restore_mark = 0;
+    } else if (file_exists(BACKUP_LABEL_FILE) || file_exists(RECOVERY_SIGNAL_FILE)) {
+        pg::settings::restore_mark = write_mark();
+    } else if (pg::settings::restore_mark == 0) {
+        pg::settings::restore_mark = read_mark();
+    }
+}
+
+} // namespace outbox::relay

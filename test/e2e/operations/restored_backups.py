@@ -1,0 +1,188 @@
+"""A server that is restored from a physical backup starts paused, and no other start does. patroni_failover.py has failovers."""
+
+import os
+import re
+import signal
+import socket
+import time
+from contextlib import closing, suppress
+
+import pytest
+
+from harness import handlers, processes, releases, sources
+from harness.pages import blocks, problem_sections, section
+from harness.receiver import create_webhook, first_arrivals, in_order
+from harness.waiting import wait_until
+
+LOOPBACK = {"outbox_relay__webhook_allowed_networks": "127.0.0.1"}
+(_, RESUME), _ = blocks(section("how-to/operations.md", "### Physical backups and point-in-time recovery"))
+
+
+@pytest.fixture
+def pg(brokerless, receiver):
+    create_webhook(brokerless, receiver, "w")
+    return brokerless
+
+
+def backup_of(pg, make_server, as_standby=False, **settings):
+    copy = make_server(**LOOPBACK, **settings)
+    copy.base_backup(pg)
+    if not as_standby:
+        (copy.data / "standby.signal").unlink()
+    return copy
+
+
+def delivers(pg, receiver, dbname="postgres"):
+    """Whether a new event reaches the webhook. Otherwise health must say why it does not."""
+    def outcome():
+        if any(event_id in request.headers["webhook-id"] for request in receiver.requests):
+            return "delivered"
+        return pg.execute("SELECT 1 FROM outbox.restore_pause", dbname=dbname) and time.monotonic() - began > 1 and "paused"
+
+    wait_until(lambda: not pg.value("SELECT pg_is_in_recovery()"))
+    (event_id,), = pg.execute("SELECT outbox.emit('t', '{}')::text", dbname=dbname)
+    began = time.monotonic()
+    if wait_until(outcome) == "delivered":
+        return True
+    assert pg.execute("SELECT 1 FROM outbox.problems() WHERE problem = 'restored from a backup'", dbname=dbname)
+    return False
+
+
+@pytest.mark.core
+def test_a_restored_server_connects_to_nothing_and_then_delivers_what_waited(start_installed, make_server, receiver):
+    """The broker and the source are a socket that accepts nothing, so any connection stays in its queue."""
+    def connections():
+        found = 0
+        with suppress(BlockingIOError):
+            while listener.accept()[0].close() is None:
+                found += 1
+        return found
+
+    with closing(socket.create_server(("127.0.0.1", 0), backlog=100)) as listener:
+        listener.setblocking(False)
+        port, settings = listener.getsockname()[1], {"outbox_relay__retention": "1s", "max_worker_processes": 16}
+        settings["outbox_relay__amqp_url"] = f"amqp://127.0.0.1:{port}"
+        original = start_installed(**LOOPBACK, outbox_relay__databases="none", max_worker_processes=16)
+        source = sources.open_source(make_server(shared_preload_libraries=""))
+        sources.prepare(original, source)
+        sources.adopt(original)
+        archive = original.directory / "archived"
+        original.execute(handlers.SCHEMA + f"""
+            DO $$ BEGIN EXECUTE format('ALTER SERVER %I OPTIONS (SET port ''{port}'')', (SELECT srvname FROM pg_foreign_server)); END $$;
+            SELECT outbox.create_relay('app', '{{"consumer": "postgres"}}'), outbox.archive_to('{{"command": "cat >> {archive}"}}'),
+                   outbox.schedule('k', now(), 'due', '{{}}')""")
+        handlers.create_inbox(original, "q")
+        handlers.emit(original, 1)
+        handlers.create_relay(original)
+        for name in "w", "unpaid":
+            create_webhook(original, receiver, name, event_types="t")
+        original.execute("SELECT outbox.pause_destination('webhook', 'unpaid', 'on purpose')")
+        handlers.emit(original, 3, 5)
+
+        copy = backup_of(original, make_server, **settings).start()
+        assert copy.execute("SELECT * FROM outbox.receive('app', wait => '0')") == []
+        wait_until(lambda: copy.execute("TABLE outbox.restore_pause"))
+        copy.restart("immediate")
+        time.sleep(2)
+        assert (connections(), receiver.requests, handlers.calls(copy)) == (0, [], 0)
+        assert copy.value("SELECT count(*) FROM outbox.scheduled") == 1 and copy.value("SELECT outbox.archive_is_paused()")
+        severity = "SELECT severity FROM outbox.problems(%s) WHERE problem = 'restored from a backup'"
+        assert [copy.value(severity, (delay,)) for delay in ("1 hour", "1 second")] == ["degraded", "failing"]
+
+        assert RESUME in problem_sections()["restored from a backup"]
+        copy.execute(RESUME)
+        assert first_arrivals(receiver.wait(15, "/w")) == in_order(3, 5)
+        wait_until(lambda: handlers.calls(copy) == 16 and not copy.execute("TABLE outbox.scheduled") and connections())
+        assert copy.execute("SELECT name FROM outbox.destinations WHERE state = 'paused'") == [("unpaid",)]
+        assert not copy.value("SELECT outbox.archive_is_paused()") and not copy.execute(severity, ("0",))
+
+
+def test_each_restore_pauses_once_and_a_standby_never(pg, make_server, receiver):
+    copy = backup_of(pg, make_server).start()
+    assert not delivers(copy, receiver)
+    copy.execute("CREATE DATABASE later")
+    copy.execute(f"CREATE EXTENSION outbox_relay; SELECT outbox.create_webhook('w', '{receiver.url}')", dbname="later")
+    assert delivers(copy, receiver, "later")
+    copy.execute(RESUME)
+    assert delivers(copy.restart("immediate"), receiver)
+    assert not delivers(backup_of(copy, make_server).start(), receiver)
+    standby = backup_of(copy, make_server, as_standby=True)
+    processes.run([str(standby.bin / "postgres"), "-D", str(standby.data), "-C", "port"], check=False)
+    standby.start_standby(copy).execute("SELECT pg_promote()")
+    assert delivers(standby, receiver) and delivers(standby.restart("immediate"), receiver)
+
+
+def test_a_crash_before_the_first_keeper_and_a_lack_of_worker_slots_change_nothing(pg, make_server, receiver):
+    names = [f"tenant{number}" for number in range(4)]
+    pg.set(outbox_relay__databases="none")
+    wait_until(lambda: not pg.pids("outbox_relay keeper"))
+    for name in names:
+        pg.execute(f"CREATE DATABASE {name}")
+        pg.execute(f"CREATE EXTENSION outbox_relay; SELECT outbox.create_webhook('w', '{receiver.url}'), outbox.emit('t', '{{}}')", dbname=name)
+    copy = backup_of(pg, make_server, outbox_relay__databases="none", max_worker_processes=8).start()
+    assert not (copy.data / "backup_label").exists()
+    family = [copy.process.pid, *processes.children(copy.process.pid)]
+    for pid in family:
+        os.kill(pid, signal.SIGKILL)
+    copy.process.wait()
+    processes.wait_ended(family)
+    copy.settings |= {"outbox_relay.databases": "", "max_worker_processes": 4}
+    copy.start()
+    wait_until(lambda: all(copy.execute("TABLE outbox.restore_pause", dbname=name) for name in names), 60)
+    assert receiver.requests == []
+
+
+def test_an_updated_database_is_paused_only_after_it_has_opted_in(make_server, receiver):
+    pg = make_server(**LOOPBACK).start()
+    pg.execute("CREATE EXTENSION outbox_relay VERSION '1.5'")
+    create_webhook(pg, receiver, "w")
+    releases.update(pg)
+    copy = backup_of(pg, make_server, outbox_relay__pause_restored="on").start()
+    assert delivers(copy, receiver) and delivers(copy.restart(), receiver)
+    assert not delivers(backup_of(copy, make_server).start(), receiver)
+    copy.set(outbox_relay__pause_restored="off")
+    wait_until(lambda: not copy.execute("TABLE outbox.restore_protection"))
+    assert delivers(backup_of(copy, make_server).start(), receiver)
+
+
+@pytest.mark.parametrize("version, is_protected", [("1.5", False), ("1.6", True)])
+def test_a_full_dump_keeps_the_choice(make_server, version, is_protected):
+    pg = make_server().start()
+    pg.execute(f"CREATE EXTENSION outbox_relay VERSION '{version}'")
+    pg.execute("CREATE DATABASE copy")
+    pg.run_client("pg_dump", "-Fc", "-f", pg.directory / "dump")
+    pg.run_client("pg_restore", "--exit-on-error", "-d", "copy", pg.directory / "dump")
+    assert len(pg.execute("TABLE outbox.restore_protection", dbname="copy")) == is_protected
+
+
+@pytest.mark.long
+def test_pg_upgrade_pauses_nothing_and_ends_no_pause(pg, make_server, receiver):
+    copy = backup_of(pg, make_server).start()
+    assert not delivers(copy, receiver)
+    for server, expected in (copy, False), (pg, True):
+        server.stop()
+        assert delivers(make_server(**LOOPBACK).upgrade(server).start(), receiver) == expected
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("kind, expected", [("default", False), ("immediate", False), ("standby", True)])
+def test_pgbackrest_restores_a_paused_primary_and_a_standby_that_can_take_over(pg, make_server, receiver, kind, expected):
+    def pgbackrest(server, *arguments):
+        processes.run(["pgbackrest", f"--config={file}", "--stanza=app", f"--pg1-path={server.data}", *arguments])
+
+    file = pg.directory / "pgbackrest.conf"
+    file.write_text(f"[global]\nrepo1-path={pg.directory}/repo\nlock-path={pg.directory}/lock\nlog-level-file=off\nstart-fast=y\n"
+                    f"compress-type=none\n[app]\npg1-path={pg.data}\npg1-port={pg.port}\npg1-socket-path={pg.directory}\n")
+    pg.set(archive_mode="on", archive_command=f"pgbackrest --config={file} --stanza=app archive-push %p")
+    pg.restart()
+    pgbackrest(pg, "stanza-create")
+    pgbackrest(pg, "backup")
+    copy = make_server(**LOOPBACK)
+    processes.run(["find", str(copy.data), "-mindepth", "1", "-delete"])
+    pgbackrest(copy, "restore", f"--type={kind}", "--archive-mode=off", *["--target-action=promote"] * (kind == "immediate"))
+    written = re.findall(r"^(restore_command|recovery_\w+) = '(.*)'$", (copy.data / "postgresql.auto.conf").read_text(), re.MULTILINE)
+    copy.settings |= dict(written)      # the harness writes that file anew
+    copy.start()
+    if kind == "standby":
+        copy.execute("SELECT pg_promote()")
+    assert delivers(copy, receiver) == expected
