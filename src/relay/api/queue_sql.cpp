@@ -195,8 +195,10 @@ Datum outbox_unroutable_advice(PG_FUNCTION_ARGS)
 {
     using namespace outbox;
     return pg::entry([&] {
-        const std::string advice = relay::unroutable_advice(relay::protocol_named(pg::text_argument(fcinfo, 0)),
-                                                            PG_GETARG_BOOL(1), pg::text_argument(fcinfo, 2));
+        const std::string advice = relay::with_sql_errors([&] {
+            return relay::unroutable_advice(relay::protocol_named(pg::text_argument(fcinfo, 0)), PG_GETARG_BOOL(1),
+                                            pg::text_argument(fcinfo, 2));
+        });
         return pg::call([&] { return PointerGetDatum(cstring_to_text(advice.c_str())); });
     });
 }
