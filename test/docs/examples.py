@@ -65,7 +65,8 @@ def test_the_steps_to_enlarge_a_full_queue_lose_nothing(stage, work, script):
     wait_until(lambda: sent.extend(emit(pg, 10, "order.paid")) or pg.value("SELECT refused > 0 FROM outbox.stats()"))
     with pytest.raises(psycopg.errors.ObjectNotInPrerequisiteState) as refused:
         pg.execute(resume)
-    assert refused.value.diag.message_hint.endswith("pause each relay that publishes to it, let it empty, delete it, declare it, and resume.")
+    assert refused.value.diag.message_hint.endswith(
+        "pause each relay that publishes to it, let it empty, delete it, declare it, and resume.")
     pg.execute(pause)
     stage.wait_state("paused")
     sent += emit(pg, 50, "order.paid")

@@ -31,7 +31,8 @@ def point_at_own_servers(sql, request, stack, pg, broker, receiver):
         return ", ".join(f"{name} '{value}'" for name, value in stack.enter_context(closing(destination)).server_options().items())
 
     def login(server, destination):
-        return f"CREATE USER MAPPING FOR PUBLIC SERVER {server} OPTIONS (user '{destination.user}', password '{destination.password}');"
+        return (f"CREATE USER MAPPING FOR PUBLIC SERVER {server}"
+                f" OPTIONS (user '{destination.user}', password '{destination.password}');")
 
     if "protocol 'kafka'" in sql:
         return sql.replace("host 'kafka1,kafka2');", f"{options(kafka := MockKafka())}); {login('kafka', kafka)}")
@@ -53,7 +54,8 @@ def test_a_recipe_ends_healthy(request, start_installed, broker, receiver, name)
     def is_delivered():
         if '"consumer"' in sql:
             pg.execute("SELECT outbox.ack_events('search', ARRAY(SELECT event_id FROM outbox.receive('search', wait => '0')))")
-        return pg.value("SELECT bool_and(coalesce(backlog, 0) = 0 AND state NOT IN ('starting', 'connecting')) FROM outbox.destinations")
+        return pg.value("SELECT bool_and(coalesce(backlog, 0) = 0 AND state NOT IN ('starting', 'connecting'))"
+                        " FROM outbox.destinations")
 
     pg = start_installed(outbox_relay__amqp_url=broker.url(), outbox_relay__webhook_allowed_networks="127.0.0.1")
     pg.execute("CREATE TABLE issues (id int PRIMARY KEY, name text); SELECT outbox.track('issues')")

@@ -104,7 +104,8 @@ class Trial:
 
 
 @pytest.mark.timeout(1800)
-@pytest.mark.parametrize("rounds, versions", [(1, False), *(pytest.param(10, each, marks=pytest.mark.long) for each in (False, True))])
+@pytest.mark.parametrize("rounds, versions",
+                         [(1, False), *(pytest.param(10, each, marks=pytest.mark.long) for each in (False, True))])
 def test_a_stand_in_ends_equal_to_the_table(brokerless, receiver, note, rounds, versions):
     index = BulkIndex(versions)
     trial = Trial(brokerless, receiver, index, index.answer, rows=200)
@@ -197,5 +198,6 @@ def test_versions_cost_a_real_index_at_most_twice_the_requests(start_installed, 
             pg.stop()
             index.call("/issues/_delete_by_query?refresh=true", {"query": {"match_all": {}}})
     for case, (requests, seconds) in costs[True].items():
-        note(f"{case}: {requests} requests in {seconds:.1f} s; without versions {costs[False][case][0]} in {costs[False][case][1]:.1f} s")
+        note(f"{case}: {requests} requests in {seconds:.1f} s;"
+             f" without versions {costs[False][case][0]} in {costs[False][case][1]:.1f} s")
         assert requests <= 2 * costs[False][case][0]

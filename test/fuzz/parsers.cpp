@@ -34,7 +34,7 @@ std::vector<relay::Option> options_of(const std::string &text)
     return options;
 }
 
-const std::array<std::function<void(const std::string &)>, 15> parsers{
+const std::array<std::function<void(const std::string &)>, 16> parsers{
     [](const std::string &text) { relay::parse_options(options_of(text)); },
     [](const std::string &text) { inbox::parse_inbox_options(options_of(text)); },
     [](const std::string &text) { relay::parse_server_options(options_of(text), {}); },

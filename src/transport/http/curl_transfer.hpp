@@ -156,7 +156,8 @@ inline std::chrono::seconds retry_after_in(std::string_view value)
     std::array<char, 64> date{};
     value.copy(date.data(), date.size() - 1);
     // A date can begin with a number too, and curl_getdate() would take a number of eight digits for a date.
-    if (const std::time_t at = value.find(':') == value.npos ? -1 : curl_getdate(date.data(), nullptr); at != -1)
+    if (const std::time_t at = value.find(':') == std::string_view::npos ? -1 : curl_getdate(date.data(), nullptr);
+        at != -1)
         return std::chrono::seconds(std::max<std::time_t>(at - std::time(nullptr), 0));
     std::uint32_t seconds = 0;
     if (std::from_chars(value.data(), value.data() + value.size(), seconds).ec == std::errc::result_out_of_range)

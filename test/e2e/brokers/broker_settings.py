@@ -22,7 +22,8 @@ def redis(pg):
 
 
 def wait_risks(pg, *expected):
-    wait_until(lambda: [row[0] for row in pg.execute("SELECT detail FROM outbox.problems() WHERE problem ~ 'may lose'")] == [*expected], 20)
+    wait_until(lambda: [row[0] for row in pg.execute("SELECT detail FROM outbox.problems() WHERE problem ~ 'may lose'")]
+               == [*expected], 20)
 
 
 @pytest.mark.parametrize("permissions, risks", [

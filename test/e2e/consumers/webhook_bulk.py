@@ -58,7 +58,8 @@ def test_a_batch_with_a_refused_item_is_split(brokerless, receiver):
 
 def test_an_item_succeeds_only_with_a_status_that_says_so(brokerless, receiver):
     pg = brokerless
-    good = ['[{"status": 201}]', '[ {"index": {"error": {"reason": "}],\\"", "status": 400}, "status": 200} } ]', '[{"status": "200"}]',
+    good = ['[{"status": 201}]', '[ {"index": {"error": {"reason": "}],\\"", "status": 400}, "status": 200} } ]',
+            '[{"status": "200"}]',
             '[{"index": {"status": 409}}]', '[{"delete": {"status": 404}}]', '[{"status": 200}, {"status": 409}]']
     bad = ["[]", "[{}]", "[200]", "null", '[{"index": {"status": 404}}]', '[{"update": {"status": 409}}]', '[{"status": 410}]',
            '[{"status": 200}, {"status": 500}]', '[{"status": 200}', '[{"a": {"b": {"status": 200}}}]', '{"a": {"status": 200}}']

@@ -68,7 +68,8 @@ def test_a_restored_server_connects_to_nothing_and_then_delivers_what_waited(sta
         sources.adopt(original)
         archive = original.directory / "archived"
         original.execute(handlers.SCHEMA + f"""
-            DO $$ BEGIN EXECUTE format('ALTER SERVER %I OPTIONS (SET port ''{port}'')', (SELECT srvname FROM pg_foreign_server)); END $$;
+            DO $$ BEGIN EXECUTE format('ALTER SERVER %I OPTIONS (SET port ''{port}'')',
+                                 (SELECT srvname FROM pg_foreign_server)); END $$;
             SELECT outbox.create_relay('app', '{{"consumer": "postgres"}}'), outbox.archive_to('{{"command": "cat >> {archive}"}}'),
                    outbox.schedule('k', now(), 'due', '{{}}')""")
         handlers.create_inbox(original, "q")
@@ -118,7 +119,8 @@ def test_a_crash_before_the_first_keeper_and_a_lack_of_worker_slots_change_nothi
     wait_until(lambda: not pg.pids("outbox_relay keeper"))
     for name in names:
         pg.execute(f"CREATE DATABASE {name}")
-        pg.execute(f"CREATE EXTENSION outbox_relay; SELECT outbox.create_webhook('w', '{receiver.url}'), outbox.emit('t', '{{}}')", dbname=name)
+        pg.execute(f"CREATE EXTENSION outbox_relay; SELECT outbox.create_webhook('w', '{receiver.url}'), outbox.emit('t', '{{}}')",
+                   dbname=name)
     copy = backup_of(pg, make_server, outbox_relay__databases="none", max_worker_processes=8).start()
     assert not (copy.data / "backup_label").exists()
     family = [copy.process.pid, *processes.children(copy.process.pid)]
@@ -180,7 +182,8 @@ def test_pgbackrest_restores_a_paused_primary_and_a_standby_that_can_take_over(p
     copy = make_server(**LOOPBACK)
     processes.run(["find", str(copy.data), "-mindepth", "1", "-delete"])
     pgbackrest(copy, "restore", f"--type={kind}", "--archive-mode=off", *["--target-action=promote"] * (kind == "immediate"))
-    written = re.findall(r"^(restore_command|recovery_\w+) = '(.*)'$", (copy.data / "postgresql.auto.conf").read_text(), re.MULTILINE)
+    written = re.findall(r"^(restore_command|recovery_\w+) = '(.*)'$", (copy.data / "postgresql.auto.conf").read_text(),
+                         re.MULTILINE)
     copy.settings |= dict(written)      # the harness writes that file anew
     copy.start()
     if kind == "standby":

@@ -28,7 +28,8 @@ def move_rows(source, chance, reinserts):
         source.execute(f"""
             DELETE FROM t WHERE id = {key} AND {reinserts and chance.random() < 0.3};
             INSERT INTO t VALUES ({key}, {workspace}, {project}, '{value}') ON CONFLICT (id) DO UPDATE
-               SET (tenant, project_id, note) = ({workspace}, {project}, '{value}'), deleted_at = {chance.choice(["now()", *["NULL"] * 5])};
+               SET (tenant, project_id, note) = ({workspace}, {project}, '{value}'),
+                   deleted_at = {chance.choice(["now()", *["NULL"] * 5])};
             DELETE FROM tags WHERE t_id = {key}; INSERT INTO tags VALUES ({key}, '{value}')""")
         for tenant in ("workspace_id", workspace), ("project_id", project):
             owned[tenant].add(value)

@@ -76,7 +76,8 @@ ADVICE: dict[str | None, dict[str, str]] = {
         "certificate expires": "Have a new client certificate issued. Give it to the webhook, or replace the broker's files.",
         "disk full": "Add disk space. A shorter outbox_relay.retention frees delivered events, but drops webhooks' deferred ones.",
         "log full": "Resolve the cause in the column kept_by of outbox.slices.",
-        "archive fails": "Fix the error in outbox.stat_archive, or start the archive of a restored database. The log grows meanwhile.",
+        "archive fails": "Fix the error in outbox.stat_archive, or start the archive of a restored database. "
+                         "The log grows meanwhile.",
         "subscription stalled": "Fix the cause that the detail names. The source's WAL grows meanwhile.",
         "subscription mismatch": "Make the publication, the tables and the subscription's options agree.",
         "subscription disabled": "Fix its error, if it has one, and enable the subscription.",
