@@ -26,6 +26,7 @@
 #include "worker/server_log.hpp"
 #include "worker/worker.hpp"
 #include "relay/store/restore_pause.hpp"
+#include "supervisor/stored_names.hpp"
 
 #include <algorithm>
 
@@ -117,6 +118,7 @@ class Keeper {
     bool log_is_used_ = false;
     bool anything_to_relay_ = false;
     bool has_jobs_ = false;
+    std::optional<std::uint32_t> roles_published_at_; // relay_changes() at that time
     Housekeeping housekeeping_;
 };
 
@@ -143,6 +145,7 @@ void Keeper::learn()
 {
     own_slot().requested = false;
     worker::ignore_commits();
+    const std::uint32_t changes = relay_changes();
     in_transaction("looking at the relays", [&] {
         const Oid extension = pg::call([] { return pg::extension_oid(); });
         const Oid known = std::exchange(own_slot().extension, extension);
@@ -163,6 +166,10 @@ void Keeper::learn()
                                                   .empty();
         has_jobs_ = has_running_jobs();
         relays_ = load_supervised();
+        if (roles_published_at_ != changes) {
+            supervisor::publish_stored_roles();
+            roles_published_at_ = changes;
+        }
         const int workers = workers_needed(relays_) + (keep_scheduler() ? 1 : 0);
         const bool is_old = !pg::has_catalog(pg::Catalog::v1_2);
         const RegistryLock lock;

@@ -4,7 +4,7 @@
 //
 // COMMIT PREPARED wakes the lanes and announces changed relays, as other commits do.
 //
-// A restore and a subscription are reported to relay/store/migration_guard.hpp.
+// A restore and a subscription are reported to relay/store/migration_guard.hpp, and a rename to stored_names.hpp.
 //
 // DROP EXTENSION needs no hold, as workers keep no lock between their transactions: they are only told at commit. A
 // drop or an update of the extension gives way in a deadlock (giving_way.hpp).
@@ -15,6 +15,7 @@
 #include "pg/guard.hpp"
 #include "relay/store/migration_guard.hpp"
 #include "supervisor/giving_way.hpp"
+#include "supervisor/stored_names.hpp"
 #include "worker/commit_actions.hpp"
 #include "worker/commit_wakeup.hpp"
 #include "worker/registry.hpp"
@@ -196,6 +197,8 @@ void on_utility(PlannedStmt *planned, const char *text, bool read_only_tree, Pro
     if (subscribes(statement))
         pg::entry(note_subscription);
     const bool restores = restores_extension(statement);
+    const bool takes_name = supervisor::may_take_name(statement);
+    const List *names = takes_name ? pg::entry([&] { return supervisor::names_at_risk(statement); }) : NIL;
 
     const auto run = [&](bool keeps_tree) {
         (previous_hook != nullptr ? previous_hook : standard_ProcessUtility)(
@@ -216,6 +219,8 @@ void on_utility(PlannedStmt *planned, const char *text, bool read_only_tree, Pro
     }
     if (restores)
         pg::entry(note_restore);
+    if (takes_name)
+        pg::entry([&] { supervisor::warn_of_lost_names(statement, names); });
 }
 
 } // namespace

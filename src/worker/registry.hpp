@@ -9,6 +9,7 @@
 
 #include "pg/shared_area.hpp"
 
+#include <bitset>
 #include <chrono>
 #include <optional>
 #include <span>
@@ -52,6 +53,9 @@ struct WorkerKey {
     int shard = 0;             // and its number
     bool operator==(const WorkerKey &) const = default;
 };
+
+// Hashes of role names, one bit each (supervisor/stored_names.hpp).
+using RoleSet = std::bitset<4096>;
 
 // What decides when a worker runs, if the server has too few worker processes for all.
 struct Turn {
@@ -97,6 +101,7 @@ struct WorkerSlot {
     Oid extension = InvalidOid;   // the one that its database's slots belong to
     int workers_needed = 0;       // by its database, including itself. 0: it has not found the extension
     bool prefers_to_stay = false; // catalogs before 1.2 report a keeper without a process as a problem
+    RoleSet stored_roles;         // that its database's destinations name
 
     // Of a lane.
     char name[NAMEDATALEN] = {}; // its relay's

@@ -14,6 +14,7 @@
 #include "relay/api/relay_change.hpp"
 #include "relay/api/webhook_advice.hpp"
 #include "relay/handler/lookup.hpp"
+#include "worker/commit_actions.hpp"
 #include "relay/store/installation.hpp"
 #include "relay/store/parked_table.hpp"
 #include "relay/store/relay_table.hpp"
@@ -46,7 +47,10 @@ std::string with_plain_retention(const std::string &json)
                                   ? json
                                   : pg::select_value("SELECT jsonb_set($1::jsonb, '{dead_retention}', to_jsonb($2))",
                                                      {json, options.dead_retention});
-    return options.has_transform() ? register_transform(plain, options.transform, TransformUse::requests) : plain;
+    if (!options.has_transform())
+        return plain;
+    pg::call([] { announce_relay_change_at_commit(); }); // the keeper keeps track of the roles
+    return register_transform(plain, options.transform, TransformUse::requests);
 }
 
 // Returns the webhook_id.
