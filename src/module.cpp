@@ -88,7 +88,7 @@ void attach_shmem()
         area.attach(memory, !found, area.locks > 0 ? GetNamedLWLockTranche(area.name) : nullptr);
     }
     LWLockRelease(AddinShmemInitLock);
-    outbox::relay::find_restore_mark();
+    outbox::supervisor::find_restore_mark();
     outbox::stats::keep_stats();
     outbox::relay::count_crashes_at_exit();
 }

@@ -3,7 +3,6 @@
 #include "pg/catalog_version.hpp"
 #include "pg/typed_query.hpp"
 #include "pg/verbs.hpp"
-#include "relay/store/restore_pause.hpp"
 
 namespace outbox::stats {
 
@@ -17,12 +16,12 @@ SELECT r.name, r.relay_id, l.lane, r.lanes, r.takes_all, r.resting, r.detail,
        aside.parked, aside.dead, CASE l.lane WHEN 0 THEN r.discarded ELSE 0 END, r.has_consumer
   FROM (SELECT relay_id, name, lanes, discarded, CASE WHEN paused THEN paused_at END AS paused_at,
                lanes = 1 AND NOT options ?| '{event_types, entities, initiator_types}' AS takes_all,
-               CASE WHEN paused OR relay.log_id <> here.log_id OR relay_id = ANY ($2::int[]) THEN 'paused'
+               CASE WHEN paused OR relay.log_id <> here.log_id OR relay_id = ANY ($2::int8[]) THEN 'paused'
                     WHEN lanes <> wanted THEN 'draining' END AS resting,
                CASE WHEN relay.log_id <> here.log_id
                     THEN 'came with a dump or a copied database: ' || $1::text || ' lets it relay'
                     WHEN paused THEN concat_ws(': ', 'by ' || paused_by, pause_reason)
-                    WHEN relay_id = ANY ($2::int[]) THEN 'restored from a physical backup: ' || $1::text || ' lets it relay'
+                    WHEN relay_id = ANY ($2::int8[]) THEN 'restored from a physical backup: ' || $1::text || ' lets it relay'
                     WHEN lanes <> wanted THEN format('changing from %s to %s lanes', lanes, wanted) END AS detail,
                options ? 'consumer' AS has_consumer
           FROM outbox.relay, coalesce((options ->> 'lanes')::int, 1) AS wanted, outbox.installation AS here
@@ -139,11 +138,10 @@ std::vector<LaneReport> report_lanes()
 {
     const bool default_is_dormant =
         pg::has_catalog(pg::Catalog::v1_2) && pg::select_value<bool>("SELECT outbox.is_dormant(1)");
-    std::string restored;
-    for (const int id : relay::paused_by_restore())
-        restored.append(restored.empty() ? "" : ",").append(std::to_string(id));
-    const std::vector<pg::Row> rows =
-        pg::query(lanes_query, {pg::function_for(pg::Verb::resume), "{" + restored + "}"});
+    const std::string restored = pg::has_catalog(pg::Catalog::v1_6)
+                                     ? pg::select_value("SELECT ARRAY(SELECT id FROM outbox.paused_by_restore)")
+                                     : "{}";
+    const std::vector<pg::Row> rows = pg::query(lanes_query, {pg::function_for(pg::Verb::resume), restored});
     std::vector<LanePosition> positions;
     positions.reserve(rows.size());
     for (const pg::Row &row : rows)

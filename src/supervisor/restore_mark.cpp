@@ -11,7 +11,7 @@ extern "C" {
 #include "storage/fd.h"
 }
 
-namespace outbox::relay {
+namespace outbox::supervisor {
 
 namespace {
 
@@ -68,4 +68,4 @@ void find_restore_mark()
     }
 }
 
-} // namespace outbox::relay
+} // namespace outbox::supervisor

@@ -7,10 +7,10 @@
 // removes it.
 #pragma once
 
-namespace outbox::relay {
+namespace outbox::supervisor {
 
 // Sets pg::settings::restore_mark. Call it when shared memory is created: _PG_init() is also reached by "postgres -C",
 // which tools run on a future standby.
 void find_restore_mark();
 
-} // namespace outbox::relay
+} // namespace outbox::supervisor

@@ -11,7 +11,8 @@ SELECT tables_are('outbox', ARRAY['event', 'slice', 'capture_failure', 'emitted'
                                   'lost_trigger', 'rule_index', 'vacated_name', 'sample', 'scheduled_event', 'undelivered', 'webhook_deferred']
                             || ARRAY(SELECT t || '_' || i FROM unnest(ARRAY['event', 'progress', 'tally']) AS t, generate_series(0, 7) AS i));
 SELECT views_are('outbox', ARRAY['rules', 'stat_relay', 'blocked_keys', 'slices', 'stat_archive', 'outbox', 'webhooks', 'webhook_attempts', 'jobs',
-                                 'destinations', 'destination_counters', 'destination_state', 'dead_letters', 'retries', 'scheduled']);
+                                 'destinations', 'destination_counters', 'destination_state', 'dead_letters', 'retries', 'scheduled',
+                                 'paused_by_restore']);
 -- An internal function need not be listed. The tests of updates keep those that are released.
 SELECT functions_are('outbox', ARRAY(SELECT proname FROM pg_proc WHERE obj_description(oid, 'pg_proc') LIKE 'Internal.%') || ARRAY[
     'adopt', 'adopted_row', 'alter_relay', 'alter_rule', 'archive_to',

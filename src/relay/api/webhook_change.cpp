@@ -14,7 +14,6 @@
 #include "relay/api/relay_change.hpp"
 #include "relay/api/webhook_advice.hpp"
 #include "relay/handler/lookup.hpp"
-#include "worker/commit_actions.hpp"
 #include "relay/store/installation.hpp"
 #include "relay/store/parked_table.hpp"
 #include "relay/store/relay_table.hpp"
@@ -23,6 +22,7 @@
 #include "relay/webhook/url.hpp"
 #include "transport/http/address_policy.hpp"
 #include "transport/pem.hpp"
+#include "worker/commit_actions.hpp"
 #include "worker/registry.hpp"
 #include "relay/store/restore_pause.hpp"
 

@@ -53,7 +53,7 @@ NAMED = """CREATE ROLE admin SUPERUSER; CREATE ROLE reader; CREATE SCHEMA code; 
     CREATE FUNCTION code."On"(jsonb) RETURNS void LANGUAGE sql AS '';
     CREATE FUNCTION code.body(jsonb, text) RETURNS jsonb RETURN $1;
     CREATE TABLE archive.event (LIKE outbox.event); CREATE TABLE unrelated ();
-    CREATE SERVER broker FOREIGN DATA WRAPPER outbox_relay OPTIONS (url 'amqp://127.0.0.1:1');
+    CREATE SERVER broker FOREIGN DATA WRAPPER outbox_relay OPTIONS (host '127.0.0.1', port '1');
     SELECT outbox.archive_to('{"table": "archive.event"}'), outbox.create_relay('c', '{"consumer": "reader"}'),
            outbox.create_relay('b', '{"server": "broker"}'),
            outbox.create_inbox('i', '{"queue": "q", "handler": "\\"On\\"", "role": "admin"}');
