@@ -12,9 +12,11 @@ namespace outbox::log {
 // On the event of a TRUNCATE that has left other tables of its entity type alone.
 inline constexpr const char *partial_header = "outbox-partial";
 
-// On the event of a row whose tenant has changed: "workspace", "project" or "both". Its previous_attributes belong to
-// the former tenant.
+// On the event of a row whose tenant has changed: "workspace", "project" or "both". Its previous_attributes and its
+// initiator may belong to the other tenant.
 inline constexpr const char *moved_header = "outbox-moved";
+// With the same values, if the rule's data_query has found the row in another tenant than the event's.
+inline constexpr const char *moved_on_header = "outbox-moved-on";
 
 inline bool is_own_header(std::string_view name)
 {

@@ -48,28 +48,60 @@ void set_initiator(const Initiator &initiator, log::NewEvent *event)
     event->initiator_type = initiator.type;
 }
 
-// A row that was rebuilt from an earlier event has today's values in the columns that events do not show.
-bool may_have_changed(const CapturePlan &plan, const ColumnList &tenant, const Change &change)
+// Sets the header to the kinds of tenant for which `differs` is true.
+template <typename F>
+void mark_tenants(const CapturePlan &plan, const char *header, log::NewEvent *event, F &&differs)
 {
-    return std::any_of(tenant.columns, tenant.columns + tenant.count, [&](const Column &column) {
-        return value_changed(column, change.before, change.row) ||
-               (change.before_is_rebuilt &&
-                std::none_of(plan.columns, plan.columns + plan.column_count,
-                             [&](const Column &shown) { return shown.index == column.index; }));
-    });
-}
-
-void mark_if_moved(const CapturePlan &plan, const Change &change, log::NewEvent *event)
-{
-    if (change.old_row == nullptr || change.new_row == nullptr)
-        return;
-    const bool workspace = may_have_changed(plan, plan.workspace_id, change);
-    const bool project = may_have_changed(plan, plan.project_id, change);
+    const bool workspace = plan.workspace_id.count > 0 && differs(plan.workspace_id, event->workspace_id);
+    const bool project = plan.project_id.count > 0 && differs(plan.project_id, event->project_id);
     if (unlikely(workspace || project))
-        event->headers = with_own_header(nullptr, log::moved_header,
+        event->headers = with_own_header(event->headers, header,
                                          !project     ? "\"workspace\""
                                          : !workspace ? "\"project\""
                                                       : "\"both\"");
+}
+
+// The old values come from the row before, and the initiator from the latest. A row that was rebuilt from an earlier
+// event has today's values in the columns that events do not show.
+void mark_if_moved(const CapturePlan &plan, const Change &change, log::NewEvent *event)
+{
+    if (change.before.values == change.latest.values)
+        return;
+    mark_tenants(plan, log::moved_header, event, [&](const ColumnList &tenant, const text *) {
+        return std::any_of(tenant.columns, tenant.columns + tenant.count, [&](const Column &column) {
+            return value_changed(column, change.before, change.latest) ||
+                   (change.before_is_rebuilt &&
+                    std::none_of(plan.columns, plan.columns + plan.column_count,
+                                 [&](const Column &shown) { return shown.index == column.index; }));
+        });
+    });
+}
+
+// A query may show a slug or a public ID under the name of the tenant's column. That has another form than the ID.
+bool is_another_id(std::string_view shown, std::string_view id)
+{
+    constexpr std::size_t uuid_size = 36;
+    const auto form = [](std::string_view text) {
+        return std::pair(text.find_first_not_of("-0123456789") == std::string_view::npos, text.size() == uuid_size);
+    };
+    return shown != id && form(shown) == form(id);
+}
+
+// data_query runs after the statement or at commit, when the row may have left the tenant that gets this event.
+void mark_if_data_has_moved(const CapturePlan &plan, const text *data, Relation table, log::NewEvent *event)
+{
+    mark_tenants(plan, log::moved_on_header, event, [&](const ColumnList &tenant, const text *of_event) {
+        for (int i = 0; i < tenant.count; i++) {
+            LOCAL_FCINFO(call, 2);
+            InitFunctionCallInfoData(*call, nullptr, 2, InvalidOid, nullptr, nullptr);
+            call->args[0] = {.value = PointerGetDatum(data)};
+            call->args[1] = {.value = CStringGetTextDatum(
+                                 NameStr(TupleDescAttr(RelationGetDescr(table), tenant.columns[i].index)->attname))};
+            if (const Datum shown = json_object_field_text(call); !call->isnull)
+                return is_another_id(pg::view_of(DatumGetTextPP(shown)), pg::view_of(of_event));
+        }
+        return false;
+    });
 }
 
 void set_context(const CapturePlan &plan, const Change &change, Relation table, Purpose purpose, log::NewEvent *event)
@@ -98,6 +130,8 @@ void set_payload(CapturePlan *plan, const Change &change, Answers *answers, Rela
 {
     if (plan->has_lists)
         answers->lists = lists_of(*plan, change, purpose);
+    if (answers != nullptr && answers->data != nullptr)
+        mark_if_data_has_moved(*plan, answers->data, table, event);
     const Payload payload = limited_payload(plan, change, answers, table);
     event->payload = payload.json;
     if (unlikely(payload.truncated) && purpose != Purpose::preview)

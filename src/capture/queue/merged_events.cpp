@@ -96,9 +96,12 @@ class Builder {
   private:
     RowVersions rows_of(const NetChange &net) const
     {
-        if (net.before.has_value() || net.after.has_value())
+        if (net.after.has_value())
             return {.before = net.before.has_value() ? store_content(net.before->content, rule_.before) : nullptr,
-                    .after = net.after.has_value() ? store_content(net.after->content, rule_.after) : nullptr};
+                    .after = store_content(net.after->content, rule_.after)};
+        if (net.before.has_value()) // the row may have changed its tenant before it was deleted
+            return {.before = store_content(net.before->content, rule_.before),
+                    .latest = store_content(net.last_of_row->content, rule_.after)};
         TupleTableSlot *unchanged = find_entity_row(*rule_.plan, net.key, rule_.after);
         return {.before = unchanged, .after = unchanged};
     }

@@ -37,21 +37,31 @@ Delivery delivery_of(const Config &config, const log::EventView &event, std::sha
             .origin = Origin::of(event.workspace_id.value_or(""), event.event_type)};
 }
 
-// Whether the row has just come to this webhook's tenant. One of a workspace still sees a move between its projects.
-bool has_gained_row(const Options &options, const log::EventView &event)
+// Whether the header says that the row has changed the tenant which this webhook has. One of a workspace still sees a
+// move between its projects.
+bool crosses_tenant(const Options &options, const log::EventView &event, const char *header)
 {
-    const auto moved = relay::find_header<std::string>(event, log::moved_header);
+    const auto moved = relay::find_header<std::string>(event, header);
     return moved && ((*moved != "project" && !options.workspace_id.empty()) ||
                      (*moved != "workspace" && !options.project_id.empty()));
 }
 
-std::string without_old_values(std::string_view payload)
+// The event without what may belong to another tenant; nullopt if the webhook may see all. It points into `payload`.
+std::optional<log::EventView> redacted(const Options &options, log::EventView event, std::string &payload)
 {
-    std::string text(payload);
-    for (const auto &[name, value] : json_children(payload))
-        if (name == "previous_attributes")
-            return text.replace(static_cast<std::size_t>(value.data() - payload.data()), value.size(), "{}");
-    return text;
+    const bool hides_data = crosses_tenant(options, event, log::moved_on_header);
+    if (!hides_data && !crosses_tenant(options, event, log::moved_header))
+        return std::nullopt;
+    std::size_t copied = 0;
+    for (const auto &[name, value] : json_children(event.payload))
+        if (name == "previous_attributes" || (hides_data && name == "data")) {
+            const auto at = static_cast<std::size_t>(value.data() - event.payload.data());
+            payload.append(event.payload.substr(copied, at - copied)).append("{}");
+            copied = at + value.size();
+        }
+    event.payload = payload.append(event.payload.substr(copied));
+    event.initiator_id.reset();
+    return event;
 }
 
 } // namespace
@@ -101,12 +111,9 @@ std::vector<const Config *> Router::receivers(const log::EventView &event) const
     return found;
 }
 
-std::shared_ptr<const Content> Router::encode(log::EventView event, const Options &options)
+std::shared_ptr<const Content> Router::encode(const log::EventView &event, relay::Body body)
 {
-    std::string payload;
-    if (has_gained_row(options, event))
-        event.payload = payload = without_old_values(event.payload);
-    format_.body = options.body;
+    format_.body = body;
     const auto replay = relay::integer_header(event, "outbox-replay");
     const auto job = replay ? replay : relay::integer_header(event, "outbox-backfill");
     relay::remake_message(message_, event, format_, log_);
@@ -117,16 +124,20 @@ std::shared_ptr<const Content> Router::encode(log::EventView event, const Option
 std::size_t Router::fan_out(const log::EventView &event, bool was_parked, WallTime now)
 {
     const std::vector<const Config *> configs = receivers(event);
-    std::array<std::array<std::shared_ptr<const Content>, 2>, relay::body_names.size()> contents;
+    std::array<std::shared_ptr<const Content>, relay::body_names.size()> contents;
     for (const Config *config : configs) {
         if (event.event_type == disabled_type && !scheduler_.endpoints().at(config->id).active())
             continue; // it would arrive when it is no longer true
         if (!was_parked && !scheduler_.admit(config->id, event, now))
             continue;
-        auto &content =
-            contents[static_cast<std::size_t>(config->options.body)][has_gained_row(config->options, event) ? 1 : 0];
+        std::string payload;
+        if (const auto own = redacted(config->options, event, payload)) {
+            scheduler_.add(delivery_of(*config, *own, encode(*own, config->options.body)), now);
+            continue;
+        }
+        auto &content = contents[static_cast<std::size_t>(config->options.body)];
         if (!content)
-            content = encode(event, config->options);
+            content = encode(event, config->options.body);
         scheduler_.add(delivery_of(*config, event, content), now);
     }
     return configs.size();
@@ -135,7 +146,9 @@ std::size_t Router::fan_out(const log::EventView &event, bool was_parked, WallTi
 void Router::catch_up(WebhookId id, const log::EventView &event, WallTime queued_at, WallTime now)
 {
     const Config &config = scheduler_.endpoints().at(id).config;
-    Delivery delivery = delivery_of(config, event, encode(event, config.options));
+    std::string payload;
+    const log::EventView shown = redacted(config.options, event, payload).value_or(event);
+    Delivery delivery = delivery_of(config, shown, encode(shown, config.options.body));
     delivery.queued_at = queued_at;
     scheduler_.add(std::move(delivery), now);
 }

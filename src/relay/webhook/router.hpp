@@ -24,7 +24,7 @@ class Router {
   private:
     void unlist(WebhookId id);
     std::vector<const Config *> receivers(const log::EventView &event) const;
-    std::shared_ptr<const Content> encode(log::EventView event, const Options &options);
+    std::shared_ptr<const Content> encode(const log::EventView &event, relay::Body body);
 
     Scheduler &scheduler_;
     const relay::LogIdentity &log_;

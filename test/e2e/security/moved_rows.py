@@ -13,9 +13,11 @@ from harness.waiting import wait_until
 
 TABLES = """CREATE TABLE t (id int PRIMARY KEY, tenant int, project_id int, note text, deleted_at timestamptz);
             CREATE TABLE tags (t_id int, tag text, PRIMARY KEY (t_id, tag))"""
+CONTEXT = {"workspace_id": "tenant", "initiator_id": "note"}
 RULES = {"plain": {}, "hidden tenant": {"exclude": ["tenant", "project_id"]}, "coalescing": {"coalesce": True},
          "lists": {"lists": {"tags": {"table": "tags", "key": "t_id", "value": "tag"}}},
-         "at commit": {"enrich": {"one": "SELECT 1"}}}
+         "at commit": {"enrich": {"one": "SELECT 1"}}, "condition": {"condition": "deleted_at IS NULL"},
+         "data_query": {"data_query": "SELECT * FROM t WHERE id = (coalesce($1, $2)).id", "serialize": "commit"}}
 TENANTS = [("workspace_id", 1), ("workspace_id", 2), ("project_id", 1), ("project_id", 2)]
 FORMS = {"envelope": {}, "batch": {"body": "batch"}, "transformed": {"transform": "whole"}, "deferred": {"max_backlog": 1}}
 
@@ -55,8 +57,8 @@ def test_no_webhook_gets_a_value_that_its_tenants_row_never_had(brokerless, make
         source = sql_edition.install(sql_edition.stock_server(make_server))
         sql_edition.pull(pg, source)
     source.execute(TABLES)
-    source.execute("SELECT outbox.track('t', %s)", (json.dumps({"workspace_id": "tenant"} | RULES.get(rule, {})),))
-    owned = move_rows(source, random.Random(seeds.chosen()), reinserts=rule in ("coalescing", "lists"))
+    source.execute("SELECT outbox.track('t', %s)", (json.dumps(CONTEXT | RULES.get(rule, {})),))
+    owned = move_rows(source, random.Random(seeds.chosen()), reinserts=rule in ("coalescing", "lists", "data_query"))
     wait_until(lambda: source is pg or not source.execute("TABLE outbox.event"))
     wait_delivered(pg)
     pg.execute("""SELECT outbox.replay('outbox.webhooks', '{"webhook": "workspace_id.1.envelope", "from": "beginning"}')""")
@@ -91,3 +93,16 @@ def test_a_reconciled_move_shows_no_old_value(brokerless, receiver, rule):
     pg.execute("SET session_replication_role = replica; UPDATE t SET tenant = 8, note = NULL, updated_at = now()")
     pg.execute("SELECT outbox.reconcile('t', since => now() - interval '1 hour')")
     assert b"secret" not in receiver.wait(1)[0].body
+
+
+def test_a_merged_event_has_no_initiator_of_another_tenant_and_a_slug_is_no_move(brokerless, receiver):
+    pg = brokerless
+    pg.execute(TABLES + "; INSERT INTO t VALUES (1, 7, 1, 'secret'), (2, 8, 1, NULL)")
+    pg.execute("CREATE TABLE u (id int PRIMARY KEY, tenant int)")
+    pg.execute("SELECT outbox.track('t', %s)", (json.dumps(CONTEXT | {"coalesce": True}),))
+    pg.execute("""SELECT outbox.track('u', '{"workspace_id": "tenant", "data_query": "SELECT ''acme'' AS tenant"}')""")
+    create_webhook(pg, receiver, "w", workspace_id=8)
+    pg.execute("""DELETE FROM t WHERE id = 1; INSERT INTO t VALUES (1, 8); INSERT INTO u VALUES (1, 8);
+                  UPDATE t SET tenant = 7, note = 'secret' WHERE id = 2; DELETE FROM t WHERE id = 2""")
+    bodies = b"".join(request.body for request in receiver.wait(3))
+    assert b"secret" not in bodies and b"acme" in bodies
