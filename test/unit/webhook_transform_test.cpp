@@ -1,4 +1,5 @@
 // How the webhook scheduler shares the lane between transforms and requests, with a fake clock.
+#include "relay/webhook/retry_policy.hpp"
 #include "relay/webhook/scheduler.hpp"
 
 #include <gtest/gtest.h>
@@ -91,6 +92,18 @@ TEST_F(WebhookTransforms, EndpointsThatHangAgainShareAFifthOfTheTime)
     for (WebhookId id = 1; id <= 100; id++)
         add(id, 1);
     EXPECT_NEAR(blocked_share(), 0.2, 0.03);
+}
+
+TEST_F(WebhookTransforms, AMissingFunctionIsProbedAndUsesNoRetries)
+{
+    create(1, "missing");
+    Endpoint endpoint{.config = scheduler_.endpoints().at(1).config};
+    Delivery delivery{.webhook = 1};
+    for (WallTime now = now_.wall; now < now_.wall + 1h; now = delivery.next_attempt) {
+        apply_transform_failure(endpoint, delivery, relay::TransformFailure::Kind::unusable, now);
+        ASSERT_LE(delivery.next_attempt - now, 33s);
+    }
+    EXPECT_EQ(delivery.attempts, 1);
 }
 
 TEST_F(WebhookTransforms, ASlowTransformLeavesHalfOfTheTimeToRequests)

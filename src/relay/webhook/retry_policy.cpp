@@ -401,7 +401,11 @@ bool apply_transform_failure(Endpoint &endpoint, Delivery &delivery, relay::Tran
         return give_up(endpoint, delivery);
     const bool timed_out = kind == relay::TransformFailure::Kind::timeout;
     const bool only_transform_fails = endpoint.failures == 0 || endpoint.only_transform_fails;
-    const bool disabled = apply_failure(endpoint, delivery, {.status = internal_server_error}, now);
+    // A function or role that is missing is no fault of the event, like a receiver that refuses the connection.
+    const HttpResponse response = kind == relay::TransformFailure::Kind::unusable
+                                      ? HttpResponse{.sent_nothing = true}
+                                      : HttpResponse{.status = internal_server_error};
+    const bool disabled = apply_failure(endpoint, delivery, response, now);
     endpoint.only_transform_fails = only_transform_fails;
     if (timed_out)
         endpoint.transform_hung_at = now;
