@@ -54,7 +54,7 @@ Options options_at_risk(Node *statement)
         return options_for(castNode(RenameStmt, statement)->renameType);
     if (IsA(statement, AlterObjectSchemaStmt))
         return options_for(castNode(AlterObjectSchemaStmt, statement)->objectType);
-    return options_for(OBJECT_ROLE);
+    return options_for(IsA(statement, DropStmt) ? castNode(DropStmt, statement)->removeType : OBJECT_ROLE);
 }
 
 // Destinations of one kind that have the same value in an option.
@@ -141,6 +141,10 @@ List *vanishing_roles(Node *statement)
 
 bool may_take_name(Node *statement)
 {
+    if (IsA(statement, DropStmt)) {
+        const ObjectType type = castNode(DropStmt, statement)->removeType;
+        return type == OBJECT_FUNCTION || type == OBJECT_ROUTINE;
+    }
     return IsA(statement, RenameStmt) || IsA(statement, AlterObjectSchemaStmt) || IsA(statement, DropRoleStmt);
 }
 

@@ -11,7 +11,7 @@ struct Node;
 
 namespace outbox::supervisor {
 
-// Whether the statement renames or moves an object, or drops a role. Any regime.
+// Whether the statement renames or moves an object, or drops a role or function. Any regime.
 bool may_take_name(Node *statement);
 // Before such a statement. The result is for warn_of_lost_names(), and palloc'd, because the statement may fail.
 const List *names_at_risk(Node *statement);

@@ -125,8 +125,9 @@ void warn_of_missing_tenant(const std::string &webhook, const std::string &optio
                                {options}))
         return;
     log::as_owner([&] {
-        for (const auto &[table] : pg::select<std::string>(
-                 "SELECT target::text FROM outbox.rules WHERE rule ->> 'workspace_id' IS NOT NULL LIMIT 1"))
+        for (const auto &[table] :
+             pg::select<std::string>("SELECT target::text FROM outbox.rules WHERE jsonb_strip_nulls(rule) ?| "
+                                     "'{workspace_id, project_id}' LIMIT 1"))
             pg::warn(std::string("webhook \"")
                          .append(webhook)
                          .append("\" gets the events of all tenants, such as those in table ")

@@ -63,6 +63,7 @@ TAKEN = {"ALTER ROLE admin RENAME TO boss": ['"role" of inbox "i" names "admin"'
                                              '"role" of webhook "w1" and 2 more names "admin"'],
          "DROP ROLE reader": ['"consumer" of relay "c" names "reader"'],
          'ALTER FUNCTION code."On" RENAME TO off': ['"handler" of inbox "i"'],
+         "DROP FUNCTION code.body": ['"transform" of webhook "w1"'],
          "ALTER ROUTINE code.body SET SCHEMA other": ['"transform" of webhook "w1"'],
          "ALTER SCHEMA code RENAME TO app": ['"handler" of inbox "i"', '"transform" of webhook "w1"'],
          "ALTER SERVER broker RENAME TO rabbit": ['"server" of relay "b" names "broker"'],
