@@ -156,3 +156,12 @@ def test_a_parked_event_keeps_what_a_newer_catalog_says_of_it(stage):
     stage.broker.declare(stage.queue)
     report = stage.report()
     assert report.exact(), report
+
+
+def test_a_role_with_all_functions_can_still_export_after_the_update(make_server):
+    pg = make_server().start()
+    pg.execute("""CREATE EXTENSION outbox_relay VERSION '1.5'; CREATE ROLE r LOGIN; GRANT USAGE ON SCHEMA outbox TO r;
+                  GRANT SELECT ON ALL TABLES IN SCHEMA outbox TO r; GRANT EXECUTE ON ALL FUNCTIONS IN SCHEMA outbox TO r""")
+    releases.update(pg)
+    with pg.connect(user="r") as session:
+        assert session.execute("SELECT outbox.export_config()").fetchall() == pg.execute("SELECT outbox.export_config()")

@@ -26,3 +26,16 @@ BEGIN
     END LOOP;
 END
 $$;
+
+-- A role that could export or apply the configuration still can. These functions run with the privileges of their caller.
+DO $$
+DECLARE
+    caller regrole;
+BEGIN
+    FOR caller IN SELECT grantee FROM pg_catalog.pg_proc, pg_catalog.aclexplode(proacl)
+                   WHERE oid = 'outbox.config_entries'::regproc AND grantee NOT IN (0, proowner) LOOP
+        EXECUTE pg_catalog.format('GRANT EXECUTE ON FUNCTION outbox.foreign_login, outbox.pull_entries, outbox.replace_foreign_options, '
+                                  'outbox.has_destination, outbox.apply_pull_entry TO %s', caller);
+    END LOOP;
+END
+$$;
