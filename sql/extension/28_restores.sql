@@ -5,16 +5,16 @@
 -- keeper has its turn. The pause is then stored for each, and a resume ends it for one. It is apart from a manual pause, and
 -- changes no log_id, so a resume keeps a relay's start, and the original's own pauses stay.
 
--- 1 is the relay "default", which may have no row yet.
+-- 1 is the relay "default", which may have no row yet. A template copy is newer than the mark, and has the pause of a dump.
 CREATE OR REPLACE VIEW outbox.paused_by_restore AS
-    SELECT id, paused_at FROM outbox.restore_pause
+    SELECT id, paused_at FROM outbox.restore_pause WHERE ended_at IS NULL
     UNION ALL
     SELECT id, pg_postmaster_start_time()
       FROM (SELECT relay_id::bigint FROM outbox.relay UNION SELECT webhook_id FROM outbox.webhook UNION SELECT inbox_id FROM outbox.inbox
             UNION SELECT pull_id FROM outbox.pull UNION VALUES (1), (0), (-1)) AS d (id)
      WHERE current_setting('outbox_relay.restore_mark', true) <> '0'
-       AND EXISTS (SELECT FROM outbox.installation, outbox.restore_protection
-                    WHERE restore_mark <> current_setting('outbox_relay.restore_mark', true));
+       AND EXISTS (SELECT FROM outbox.installation JOIN pg_catalog.pg_database AS d ON d.oid = database_oid, outbox.restore_protection
+                    WHERE datname = current_database() AND restore_mark <> current_setting('outbox_relay.restore_mark', true));
 COMMENT ON VIEW outbox.paused_by_restore IS
     'Internal. The relays, webhooks, inboxes and pulls that a restore has paused. 0 stands for the scheduled events, and -1 for '
     'the archive.';
@@ -25,24 +25,49 @@ CREATE OR REPLACE FUNCTION outbox.store_restore_pause() RETURNS void
     DELETE FROM outbox.restore_protection WHERE current_setting('outbox_relay.pause_restored') = 'off';
     WITH seen AS (UPDATE outbox.installation SET restore_mark = current_setting('outbox_relay.restore_mark')
                    WHERE current_setting('outbox_relay.restore_mark') NOT IN ('0', restore_mark) RETURNING 1)
-    INSERT INTO outbox.restore_pause SELECT * FROM outbox.paused_by_restore WHERE EXISTS (TABLE seen) ON CONFLICT DO NOTHING;
+    INSERT INTO outbox.restore_pause SELECT id, min(paused_at) FROM outbox.paused_by_restore WHERE EXISTS (TABLE seen) GROUP BY id
+        ON CONFLICT (id) DO UPDATE SET paused_at = excluded.paused_at, ended_at = NULL;
     INSERT INTO outbox.restore_protection
     SELECT clock_timestamp() WHERE current_setting('outbox_relay.pause_restored') = 'on' AND NOT EXISTS (TABLE outbox.restore_protection);
 $$;
 COMMENT ON FUNCTION outbox.store_restore_pause IS
     'Internal. Stores outbox.paused_by_restore, and what the setting outbox_relay.pause_restored says.';
 
+-- Nobody can resume the scheduled events or an unused "default", so they go on with the first destination. Neither reaches
+-- anything outside by itself.
 CREATE OR REPLACE FUNCTION outbox.end_restore_pause(id bigint) RETURNS void
-    LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
-    SELECT outbox.store_restore_pause() WHERE EXISTS (SELECT FROM outbox.paused_by_restore WHERE id = $1);
-    DELETE FROM outbox.restore_pause WHERE id = $1;
+    LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    IF EXISTS (SELECT FROM outbox.paused_by_restore AS p WHERE p.id IN ($1, 0, 1)) THEN
+        PERFORM outbox.store_restore_pause();
+        UPDATE outbox.restore_pause AS p SET ended_at = clock_timestamp()
+         WHERE ended_at IS NULL AND (p.id = $1 OR $1 <> -1 AND (p.id = 0 OR p.id = 1 AND outbox.is_dormant(1)));
+    END IF;
+END
 $$;
-COMMENT ON FUNCTION outbox.end_restore_pause IS 'Internal. Removes one row of outbox.paused_by_restore.';
+COMMENT ON FUNCTION outbox.end_restore_pause IS 'Internal. Removes a row from outbox.paused_by_restore.';
 
-CREATE OR REPLACE FUNCTION outbox.resume_database() RETURNS void
-    LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
-    SELECT outbox.end_restore_pause(0), outbox.end_restore_pause(-1);
-    UPDATE outbox.archive AS a SET log_id = here.log_id FROM outbox.installation AS here WHERE a.log_id IS DISTINCT FROM here.log_id;
+-- A test copy may try one destination, and must not write to the original's archive then. So the archive of a dump starts with
+-- the last destination, which is how version 1.5 moves a database, and that of a physical backup only with outbox.archive_to().
+CREATE OR REPLACE FUNCTION outbox.begin_resume(kind text, name text) RETURNS void
+    LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    resumed record;
+BEGIN
+    SELECT id, restored AND id NOT IN (SELECT id FROM outbox.paused_by_restore) AS is_of_dump INTO resumed
+      FROM outbox.destination_state AS d WHERE (d.kind, d.name) = ($1, $2);
+    IF resumed.is_of_dump AND kind IN ('relay', 'webhook') THEN
+        RAISE WARNING '% "%" came with a dump or a copied database', kind, name
+              USING DETAIL = 'A dump omits the log, so the events that were pending in the log of the original are not delivered here.',
+                    HINT = 'Unless it was drained before the dump, drain it in the original, or send the rows with outbox.backfill().';
+    END IF;
+    IF resumed.is_of_dump AND NOT EXISTS (SELECT FROM outbox.destination_state AS d
+                                           WHERE restored AND NOT paused AND id <> resumed.id AND d.name <> 'outbox.webhooks'
+                                             AND NOT (id = 1 AND outbox.is_dormant(1))) THEN
+        UPDATE outbox.archive AS a SET log_id = here.log_id FROM outbox.installation AS here WHERE a.log_id IS DISTINCT FROM here.log_id;
+    END IF;
+    PERFORM outbox.end_restore_pause(resumed.id);
+END
 $$;
-COMMENT ON FUNCTION outbox.resume_database IS
-    'Internal. Lets the archive and the scheduled events of a restored database go on. The resume of any destination does that.';
+COMMENT ON FUNCTION outbox.begin_resume IS
+    'Internal. What a resume does about a restore or a copy. It must run before the destination gets this database''s log_id.';

@@ -99,9 +99,9 @@ BEGIN
     IF target IS NULL THEN
         RAISE undefined_object USING MESSAGE = format('webhook "%s" does not exist', name), HINT = 'outbox.webhooks lists the webhooks.';
     END IF;
-    -- The worker finds the losses of a dump only when the webhook is resumed, so that resume cannot have acknowledged them.
+    -- Nobody has chosen the pause of a restore, so its end acknowledges no loss. The worker finds those of a dump only then.
     INSERT INTO outbox.webhook_change (webhook_id, retry, keeps_loss)
-    SELECT target, retry, w.log_id <> (SELECT log_id FROM outbox.installation) FROM outbox.webhook AS w WHERE webhook_id = target;
+    SELECT target, retry, restored FROM outbox.destination_state WHERE kind = 'webhook' AND id = target;
     PERFORM outbox.wake_workers();
     RETURN target;
 END
@@ -157,9 +157,8 @@ COMMENT ON FUNCTION outbox.pause_webhook IS
 
 CREATE OR REPLACE FUNCTION outbox.resume_webhook(name text) RETURNS void
     LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-    SELECT outbox.lock_webhook($1, retry => true), outbox.start_webhooks();
+    SELECT outbox.lock_webhook($1, retry => true), outbox.start_webhooks(), outbox.begin_resume('webhook', $1);
     UPDATE outbox.webhook SET paused_at = NULL, pause_reason = NULL, log_id = (SELECT log_id FROM outbox.installation) WHERE name = $1;
-    SELECT outbox.end_restore_pause(webhook_id), outbox.resume_database() FROM outbox.webhook WHERE name = $1;
 $$;
 COMMENT ON FUNCTION outbox.resume_webhook IS
     'Older form of outbox.resume_destination(). Resumes a paused, restored or disabled webhook, and retries its backlog now.';

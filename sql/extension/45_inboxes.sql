@@ -49,9 +49,8 @@ COMMENT ON FUNCTION outbox.pause_inbox IS
 
 CREATE OR REPLACE FUNCTION outbox.resume_inbox(name text) RETURNS void
     LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-    SELECT outbox.lock_inbox($1);
+    SELECT outbox.lock_inbox($1), outbox.begin_resume('inbox', $1);
     UPDATE outbox.inbox SET paused_at = NULL, resumed_by = session_user, log_id = (SELECT log_id FROM outbox.installation) WHERE name = $1;
-    SELECT outbox.end_restore_pause(inbox_id), outbox.resume_database() FROM outbox.inbox WHERE name = $1;
 $$;
 COMMENT ON FUNCTION outbox.resume_inbox IS
     'Older form of outbox.resume_destination(). Resumes an inbox that was paused manually or by a restore.';

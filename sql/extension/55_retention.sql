@@ -100,7 +100,10 @@ CREATE OR REPLACE FUNCTION outbox.kept_by(slice smallint) RETURNS text[]
                   WHERE size <= coalesce(outbox.max_retained(r.options), size))
         || ARRAY(SELECT format('webhook "%s"', w.name)
                    FROM outbox.webhooks AS w
-                  WHERE w.deferred > 0 AND (outbox.holds_log(w.options, w.state, w.since) OR w.webhook_id IN (SELECT id FROM outbox.paused_by_restore))
+                  WHERE w.deferred > 0
+                    AND (outbox.holds_log(w.options, w.state, w.since)
+                         -- All that has waited for a restore's pause reaches the webhook at once, and needs time to drain.
+                         OR w.webhook_id IN (SELECT id FROM outbox.restore_pause WHERE (ended_at < now() - interval '1 day') IS NOT TRUE))
                     AND size <= coalesce(outbox.max_retained('{}'), size)
                     AND EXISTS (SELECT FROM outbox.webhook_deferred AS d
                                  WHERE d.webhook_id = w.webhook_id AND lowest_id <= (SELECT max(id) FROM outbox.event AS e WHERE e.slice = $1))

@@ -38,20 +38,14 @@ BEGIN
     IF outbox.resting_state(kind, name) IS NULL THEN
         RAISE NOTICE '% "%" was not paused', kind, name;
     END IF;
-    IF kind IN ('relay', 'webhook') AND EXISTS (SELECT FROM outbox.destination_state AS d WHERE (d.kind, d.name) = ($1, $2) AND restored
-                                                    AND id NOT IN (SELECT id FROM outbox.paused_by_restore)) THEN
-        RAISE WARNING '% "%" came with a dump or a copied database', kind, name
-              USING DETAIL = 'A dump omits the log, so the events that were pending in the log of the original are not delivered here.',
-                    HINT = 'Unless it was drained before the dump, drain it in the original, or send the rows with outbox.backfill().';
-    END IF;
     CASE kind
         WHEN 'relay' THEN PERFORM outbox.resume(name);
         WHEN 'webhook' THEN PERFORM outbox.resume_webhook(name);
         WHEN 'inbox' THEN PERFORM outbox.resume_inbox(name);
         WHEN 'pull' THEN
+            PERFORM outbox.begin_resume(kind, name);
             UPDATE outbox.pull SET paused_at = NULL, paused_by = NULL, pause_reason = NULL, log_id = (SELECT log_id FROM outbox.installation)
              WHERE target::text = name;
-            PERFORM outbox.end_restore_pause(pull_id), outbox.resume_database() FROM outbox.pull WHERE target::text = name;
             PERFORM outbox.wake_workers();
     END CASE;
     PERFORM outbox.warn_if_resting(kind, name);     -- the relay that serves all webhooks may still be paused

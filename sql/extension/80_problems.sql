@@ -21,7 +21,7 @@ CREATE OR REPLACE FUNCTION outbox.database_problems() RETURNS SETOF outbox.probl
     HAVING count(*) > 0
     UNION ALL
     SELECT 'degraded', 'archive fails', NULL, NULL,
-           'it was restored or copied, and is paused: outbox.archive_to() or a resume of any destination starts it'
+           'it was restored or copied, and is paused: if this database replaces the original, repeat outbox.archive_to()'
      WHERE outbox.archive_is_paused()
     UNION ALL
     SELECT CASE WHEN is_urgent THEN 'failing' ELSE 'degraded' END, 'log full', NULL, NULL,

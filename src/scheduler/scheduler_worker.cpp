@@ -96,7 +96,7 @@ Scan Scheduler::scan(const Range &range)
     std::optional<Scan> result;
     relay::in_transaction("releasing scheduled events", [&] { result = release(range, held_); });
     if (!result)
-        throw Held{"they were restored or copied, and no relay or webhook has been resumed since"};
+        throw Held{"they were restored or copied, and no relay or webhook has been resumed or created since"};
     relay::set_resting_activity(result->locked ? "an open transaction has changed an event that is due"
                                                : "waiting for the next scheduled event");
     scanned_at_ = Clock::now();

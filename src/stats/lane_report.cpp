@@ -21,7 +21,7 @@ SELECT r.name, r.relay_id, l.lane, r.lanes, r.takes_all, r.resting, r.detail,
                CASE WHEN relay.log_id <> here.log_id
                     THEN 'came with a dump or a copied database: ' || $1::text || ' lets it relay'
                     WHEN paused THEN concat_ws(': ', 'by ' || paused_by, pause_reason)
-                    WHEN relay_id = ANY ($2::int8[]) THEN 'restored from a physical backup: ' || $1::text || ' lets it relay'
+                    WHEN relay_id = ANY ($2::int8[]) THEN 'restored from a physical backup: resume it only if this server replaces the original'
                     WHEN lanes <> wanted THEN format('changing from %s to %s lanes', lanes, wanted) END AS detail,
                options ? 'consumer' AS has_consumer
           FROM outbox.relay, coalesce((options ->> 'lanes')::int, 1) AS wanted, outbox.installation AS here

@@ -23,9 +23,9 @@
 #include "worker/notes.hpp"
 #include "worker/turns.hpp"
 #include "relay/store/relay_table.hpp"
+#include "relay/store/restore_pause.hpp"
 #include "worker/server_log.hpp"
 #include "worker/worker.hpp"
-#include "relay/store/restore_pause.hpp"
 #include "supervisor/stored_names.hpp"
 
 #include <algorithm>

@@ -18,18 +18,25 @@ namespace {
 constexpr char mark_path[] = "base/pgsql_tmp_outbox_relay_restored";
 constexpr char new_mark_path[] = "base/pgsql_tmp_outbox_relay_restored.new";
 
+// A standby ignores recovery.signal, and its promotion leaves that file for the next start, which is then no restore.
+constexpr int was_standby = -1;
+
 bool file_exists(const char *path)
 {
     return access(path, F_OK) == 0;
 }
 
 // Each restore gets another number, so that a backup of a recovered server is paused again.
-int write_mark()
+int new_mark()
 {
     int mark = 0;
     if (!pg_strong_random(&mark, sizeof(mark)))
         mark = static_cast<int>(time(nullptr));
-    mark = (mark & INT_MAX) | 1;
+    return (mark & INT_MAX) | 1;
+}
+
+int write_mark(int mark)
+{
     FILE *file = AllocateFile(new_mark_path, PG_BINARY_W);
     const bool is_written = file != nullptr && fwrite(&mark, sizeof(mark), 1, file) == 1;
     if (file == nullptr || FreeFile(file) != 0 || !is_written || durable_rename(new_mark_path, mark_path, LOG) != 0)
@@ -52,20 +59,25 @@ int read_mark()
 
 } // namespace
 
-// Patroni and pg_rewind recover a former primary or standby in single-user mode, without standby.signal.
+// Single-user mode counts, because it uses up backup_label too. After a failover tool has used it, the node starts as a
+// standby. A restart after a crash keeps the postmaster's value.
 void find_restore_mark()
 {
-    if (!IsPostmasterEnvironment || IsUnderPostmaster)
+    if (IsUnderPostmaster)
         return;
-    if (file_exists(STANDBY_SIGNAL_FILE)) {
-        if (file_exists(mark_path))
-            durable_unlink(mark_path, FATAL);
-        pg::settings::restore_mark = 0;
-    } else if (file_exists(BACKUP_LABEL_FILE) || file_exists(RECOVERY_SIGNAL_FILE)) {
-        pg::settings::restore_mark = write_mark();
-    } else if (pg::settings::restore_mark == 0) {
-        pg::settings::restore_mark = read_mark();
-    }
+    const int known = read_mark();
+    const bool recovers = file_exists(RECOVERY_SIGNAL_FILE);
+    const bool is_standby = file_exists(STANDBY_SIGNAL_FILE);
+    int mark = pg::settings::restore_mark != 0 ? pg::settings::restore_mark : known;
+    if (is_standby)
+        mark = recovers ? write_mark(was_standby) : 0;
+    else if (file_exists(BACKUP_LABEL_FILE) || (recovers && known != was_standby))
+        mark = write_mark(new_mark());
+    else if (known == was_standby && !recovers)
+        mark = 0;
+    if (mark == 0 && known != 0)
+        durable_unlink(mark_path, FATAL);
+    pg::settings::restore_mark = std::max(mark, 0);
 }
 
 } // namespace outbox::supervisor

@@ -197,6 +197,7 @@ void on_utility(PlannedStmt *planned, const char *text, bool read_only_tree, Pro
     if (subscribes(statement))
         pg::entry(note_subscription);
     const bool restores = restores_extension(statement);
+    const bool creates = restores && !OidIsValid(pg::extension_oid());
     const bool takes_name = supervisor::may_take_name(statement);
     const List *names = takes_name ? pg::entry([&] { return supervisor::names_at_risk(statement); }) : NIL;
 
@@ -218,7 +219,7 @@ void on_utility(PlannedStmt *planned, const char *text, bool read_only_tree, Pro
         worker::set_alarm_after_commit_prepared();
     }
     if (restores)
-        pg::entry(note_restore);
+        pg::entry([&] { note_restore(creates); });
     if (takes_name)
         pg::entry([&] { supervisor::warn_of_lost_names(statement, names); });
 }

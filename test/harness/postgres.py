@@ -91,7 +91,8 @@ class Postgres:
 
     def resume_restored(self):
         """The manual's step after a recovery from a physical backup."""
-        self.execute("SELECT outbox.resume_destination(kind, name) FROM outbox.destinations WHERE detail LIKE 'restored%'")
+        self.execute("SELECT outbox.resume_destination(kind, name) FROM outbox.destinations"
+                     " WHERE state = 'paused' AND detail LIKE 'restored%'")
         return self
 
     def upgrade(self, old):

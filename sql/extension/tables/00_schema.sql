@@ -33,7 +33,8 @@ COMMENT ON TABLE outbox.restore_protection IS
 
 CREATE TABLE outbox.restore_pause (
     id        bigint      PRIMARY KEY,
-    paused_at timestamptz NOT NULL
+    paused_at timestamptz NOT NULL,
+    ended_at  timestamptz
 );
 COMMENT ON TABLE outbox.restore_pause IS 'Internal. The stored part of outbox.paused_by_restore.';
 

@@ -20,9 +20,9 @@
 #include "relay/store/parked_table.hpp"
 #include "relay/store/relay_start.hpp"
 #include "relay/store/relay_table.hpp"
+#include "relay/store/restore_pause.hpp"
 #include "relay/store/worker_demand.hpp"
 #include "stats/lane_stats.hpp"
-#include "relay/store/restore_pause.hpp"
 
 namespace outbox::relay {
 
@@ -272,6 +272,7 @@ std::string create_relay(const std::string &name, const std::string &options)
                                 {name, kept, std::to_string(lanes), own_the_log()});
     const int relay_id = std::stoi(*rows.front().front());
     record_start(relay_id, lanes, options);
+    end_restore_pause(id_of_schedule);
     if (name != default_relay && (parsed.kind != RelayKind::broker || *pg::settings::amqp_url() != '\0'))
         warn_of_unused_default();
     announce_relay_change_at_commit();
@@ -341,12 +342,17 @@ void pause_relay(const std::string &name, const pg::Value &reason)
 void resume_relay(const std::string &name)
 {
     const int relay_id = lock_relay(name);
+    const std::string log_id = own_the_log();
+    // Nobody has chosen the pause of a restore, so its end acknowledges no loss.
+    const bool clears_loss = pg::has_catalog(pg::Catalog::v1_5) && !is_paused_by_restore(relay_id);
+    if (pg::has_catalog(pg::Catalog::v1_6) && name != webhook_relay)
+        log::as_owner([&] { pg::query("SELECT outbox.begin_resume('relay', $1)", {name}); });
     pg::query("UPDATE outbox.relay SET resumed_at = clock_timestamp(), resumed_by = session_user,"
               "       lanes_change = CASE log_id WHEN $2::uuid THEN lanes_change END,"
               "       start = CASE log_id WHEN $2::uuid THEN start END, log_id = $2::uuid"
               " WHERE relay_id = $1::int",
-              {std::to_string(relay_id), own_the_log()});
-    if (pg::has_catalog(pg::Catalog::v1_5))
+              {std::to_string(relay_id), log_id});
+    if (clears_loss)
         pg::query("UPDATE outbox.relay SET lost_at = NULL WHERE relay_id = $1::int", {std::to_string(relay_id)});
     end_restore_pause(relay_id);
     if (const auto relay = load_relay(relay_id))

@@ -95,11 +95,7 @@ Datum outbox_resume(PG_FUNCTION_ARGS)
     using namespace outbox;
     pg::require_preload();
     pg::require_arguments(fcinfo, {"name"});
-    pg::entry([&] {
-        relay::resume_relay(pg::text_argument(fcinfo, 0));
-        if (pg::has_catalog(pg::Catalog::v1_6))
-            log::as_owner([] { pg::query("SELECT outbox.resume_database()"); });
-    });
+    pg::entry([&] { relay::resume_relay(pg::text_argument(fcinfo, 0)); });
     PG_RETURN_VOID();
 }
 

@@ -17,6 +17,7 @@
 #include "relay/store/installation.hpp"
 #include "relay/store/parked_table.hpp"
 #include "relay/store/relay_table.hpp"
+#include "relay/store/restore_pause.hpp"
 #include "relay/store/worker_demand.hpp"
 #include "relay/webhook_store/endpoint_table.hpp"
 #include "relay/webhook/url.hpp"
@@ -24,7 +25,6 @@
 #include "transport/pem.hpp"
 #include "worker/commit_actions.hpp"
 #include "worker/registry.hpp"
-#include "relay/store/restore_pause.hpp"
 
 namespace outbox::relay {
 
@@ -175,6 +175,7 @@ std::int64_t start_webhooks()
     if (const auto found = find(); found.empty()) {
         create_relay(webhook_relay, "{}");
         pg::query("UPDATE outbox.relay SET options = '{\"webhooks\": true}' WHERE name = $1", {webhook_relay});
+        end_restore_pause(id_of_schedule); // only now is an unused `default` dormant
         warn_of_unused_default();
         warn_if_slots_are_short();
     } else if (found.front().front() != own_the_log()) {

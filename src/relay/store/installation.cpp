@@ -1,6 +1,8 @@
 #include "relay/store/installation.hpp"
 
 #include "log/read/progress.hpp"
+#include "log/as_owner.hpp"
+#include "pg/catalog_version.hpp"
 #include "pg/query.hpp"
 
 namespace outbox::relay {
@@ -23,8 +25,16 @@ std::string own_the_log()
     pg::query("INSERT INTO outbox.installation (database_oid) SELECT oid FROM pg_database"
               " WHERE datname = current_database() AND NOT EXISTS (SELECT FROM outbox.installation)"
               " ON CONFLICT DO NOTHING");
-    pg::query("UPDATE outbox.installation SET log_id = gen_random_uuid(), database_oid = here.oid"
-              "  FROM pg_database AS here WHERE here.datname = current_database() AND database_oid <> here.oid");
+    const bool is_copy =
+        !pg::query("UPDATE outbox.installation SET log_id = gen_random_uuid(), database_oid = here.oid"
+                   "  FROM pg_database AS here WHERE here.datname = current_database() AND database_oid <> here.oid"
+                   " RETURNING 1")
+             .empty();
+    // A restore of the server concerns only the template, and the new log_id pauses what came from there.
+    if (is_copy && pg::has_catalog(pg::Catalog::v1_6))
+        log::as_owner([] {
+            pg::query("UPDATE outbox.installation SET restore_mark = DEFAULT; DELETE FROM outbox.restore_pause");
+        });
     return log_id();
 }
 

@@ -39,13 +39,14 @@ void pause_fresh_default()
 
 } // namespace
 
-void note_restore()
+void note_restore(bool has_created_extension)
 {
     if (!has_guard())
         return;
-    log::as_owner([] {
+    log::as_owner([&] {
         pg::query("UPDATE outbox.installation SET restored = true");
-        if (pg::has_catalog(pg::Catalog::v1_6)) // a dump of 1.5 counts as updated, and a later one has its own choice
+        // A dump of 1.5 counts as updated, and a later one has its own choice.
+        if (has_created_extension && pg::has_catalog(pg::Catalog::v1_6))
             pg::query("DELETE FROM outbox.restore_protection");
         if (!pg::select<>("SELECT FROM pg_subscription WHERE subdbid = $1", {MyDatabaseId}).empty())
             pause_fresh_default();

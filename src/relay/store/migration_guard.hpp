@@ -8,7 +8,7 @@
 namespace outbox::relay {
 
 // After a dump's CREATE EXTENSION.
-void note_restore();
+void note_restore(bool has_created_extension);
 // Before a subscription is created or changed.
 void note_subscription();
 

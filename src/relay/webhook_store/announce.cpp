@@ -108,7 +108,8 @@ pg_uuid_t ping(const std::string &name)
             .at(0);
     if (state == "paused" || state == "disabled")
         throw pg::Error("webhook \"" + name + "\" is " + state, ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
-                        "Call " + pg::function_for(pg::Verb::resume, "webhook") + " first.");
+                        "Call " + pg::function_for(pg::Verb::resume, "webhook") +
+                            " first, which also sends its waiting events. In a test copy, change its URL before that.");
     notice_obstacles_to_ping(name);
     const log::NewEvent event{.event_type = as_text(ping_type),
                               .payload = as_text(payload),

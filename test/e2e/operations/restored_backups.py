@@ -11,11 +11,12 @@ import pytest
 
 from harness import handlers, processes, releases, sources
 from harness.pages import blocks, problem_sections, section
-from harness.receiver import create_webhook, first_arrivals, in_order
+from harness.receiver import create_webhook, first_arrivals, in_order, wait_webhook
 from harness.waiting import wait_until
 
 LOOPBACK = {"outbox_relay__webhook_allowed_networks": "127.0.0.1"}
 (_, RESUME), _ = blocks(section("how-to/operations.md", "### Physical backups and point-in-time recovery"))
+STORED = "SELECT 1 FROM outbox.restore_pause WHERE ended_at IS NULL AND id > 1"
 
 
 @pytest.fixture
@@ -37,7 +38,7 @@ def delivers(pg, receiver, dbname="postgres"):
     def outcome():
         if any(event_id in request.headers["webhook-id"] for request in receiver.requests):
             return "delivered"
-        return pg.execute("SELECT 1 FROM outbox.restore_pause", dbname=dbname) and time.monotonic() - began > 1 and "paused"
+        return pg.execute(STORED, dbname=dbname) and time.monotonic() - began > 1 and "paused"
 
     wait_until(lambda: not pg.value("SELECT pg_is_in_recovery()"))
     (event_id,), = pg.execute("SELECT outbox.emit('t', '{}')::text", dbname=dbname)
@@ -91,6 +92,8 @@ def test_a_restored_server_connects_to_nothing_and_then_delivers_what_waited(sta
         assert [copy.value(severity, (delay,)) for delay in ("1 hour", "1 second")] == ["degraded", "failing"]
 
         assert RESUME in problem_sections()["restored from a backup"]
+        copy.execute("SELECT outbox.resume_destination('relay', 'app')")
+        assert copy.value("SELECT outbox.archive_is_paused()")
         copy.execute(RESUME)
         assert first_arrivals(receiver.wait(15, "/w")) == in_order(3, 5)
         wait_until(lambda: handlers.calls(copy) == 16 and not copy.execute("TABLE outbox.scheduled") and connections())
@@ -111,6 +114,44 @@ def test_each_restore_pauses_once_and_a_standby_never(pg, make_server, receiver)
     processes.run([str(standby.bin / "postgres"), "-D", str(standby.data), "-C", "port"], check=False)
     standby.start_standby(copy).execute("SELECT pg_promote()")
     assert delivers(standby, receiver) and delivers(standby.restart("immediate"), receiver)
+
+
+def test_the_resume_delivers_a_tenants_long_backlog_and_keeps_the_report_of_a_loss(brokerless, make_server, receiver):
+    brokerless.execute("""SELECT outbox.create_relay('app', '{"consumer": "postgres", "event_types": "none"}');
+                          UPDATE outbox.relay SET lost_at = now() WHERE name = 'app'""")
+    create_webhook(brokerless, receiver, "w", workspace_id=7, max_backlog=10)
+    copy = backup_of(brokerless, make_server, outbox_relay__retention="1s").start()
+    copy.execute("SELECT outbox.emit('t', '{}', workspace_id => '7') FROM generate_series(1, 150)")
+    wait_until(lambda: copy.execute("SELECT 1 FROM outbox.slices WHERE state <> 'writing' AND size > 0 AND kept_by <> '{}'"))
+    receiver.answer = lambda _: time.sleep(0.1) or 200
+    copy.execute(RESUME)
+    wait_webhook(copy, "w", "delivered + dropped = 150")
+    assert copy.execute("SELECT dropped, (SELECT count(lost_at) FROM outbox.relay) FROM outbox.webhooks") == [(0, 1)]
+
+
+def test_no_pause_is_left_that_the_manuals_step_cannot_end(start_installed, make_server, receiver):
+    pg = start_installed(**LOOPBACK)
+    create_webhook(pg, receiver, "old")
+    pg.execute("SELECT outbox.schedule('k', now() + '1 day', 't', '{}')")
+    pg.execute("CREATE DATABASE model")
+    pg.execute("CREATE EXTENSION outbox_relay", dbname="model")
+    copy = backup_of(pg, make_server).start()
+    copy.execute("SELECT outbox.drop_webhook('old')")
+    copy.execute("CREATE DATABASE tenant TEMPLATE model")
+    for name in "postgres", "tenant":
+        copy.execute(f"SELECT outbox.create_webhook('w', '{receiver.url}')", dbname=name)
+        assert copy.execute("SELECT id FROM outbox.paused_by_restore WHERE id IN (0, 1)", dbname=name) == []
+
+
+def test_single_user_mode_hides_no_restore_and_a_leftover_signal_file_invents_none(pg, make_server, receiver):
+    copy = backup_of(pg, make_server)
+    copy.set()
+    processes.run([str(copy.bin / "postgres"), "--single", "-D", str(copy.data), "postgres"])
+    assert not delivers(copy.start(), receiver)
+    standby = backup_of(pg, make_server, as_standby=True, restore_command="false")
+    (standby.data / "recovery.signal").touch()
+    standby.start_standby(pg).execute("SELECT pg_promote()")
+    assert delivers(standby.restart(), receiver) and delivers(standby.restart(), receiver)
 
 
 def test_a_crash_before_the_first_keeper_and_a_lack_of_worker_slots_change_nothing(pg, make_server, receiver):
@@ -155,6 +196,10 @@ def test_a_full_dump_keeps_the_choice(make_server, version, is_protected):
     pg.run_client("pg_dump", "-Fc", "-f", pg.directory / "dump")
     pg.run_client("pg_restore", "--exit-on-error", "-d", "copy", pg.directory / "dump")
     assert len(pg.execute("TABLE outbox.restore_protection", dbname="copy")) == is_protected
+    if is_protected:        # a script of pg_dump that finds the extension installed
+        pg.execute("SET check_function_bodies = off; SET row_security = off; SET search_path = '';"
+                   " CREATE EXTENSION IF NOT EXISTS outbox_relay")
+        assert pg.execute("TABLE outbox.restore_protection")
 
 
 @pytest.mark.long

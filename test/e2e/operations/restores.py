@@ -100,12 +100,13 @@ def test_a_copy_keeps_its_events_out_of_the_archive_until_it_is_told(start_insta
         pg.run_client("pg_restore", "--exit-on-error", "-d", "copy", dump(pg))
     run("SELECT outbox.emit('scrubbed', '{}')")
     wait_until(lambda: run("SELECT 1 FROM outbox.problems() WHERE problem = 'archive fails'"))
-    run("SELECT outbox.drop_relay('app')")
-    wait_until(lambda: run("SELECT 1 FROM outbox.slices WHERE kept_by = '{archive}'"))
+    run("""SELECT outbox.create_relay('new', '{"consumer": "postgres"}'), outbox.resume('new'), outbox.drop_relay('new')""")
+    wait_until(lambda: run("SELECT 1 FROM outbox.slices WHERE 'archive' = ANY (kept_by) OR kept_by::text ~ 'app'"))
     time.sleep(1.5)
     assert not file.exists()
-    run("""SELECT outbox.create_relay('app', '{"consumer": "postgres"}')""")
+    assert run("SELECT outbox.archive_is_paused()") == [(True,)]
     run(f"SELECT outbox.{end}")
+    run("SELECT outbox.drop_relay('app')")
     wait_until(lambda: file.exists() and "scrubbed" in file.read_text())
     assert run("SELECT 1 FROM outbox.problems() WHERE problem = 'archive fails'") == []
 
@@ -122,7 +123,7 @@ def test_the_resume_after_a_dump_names_the_missing_log_and_keeps_the_report_of_a
     copy.run_client("pg_restore", "--exit-on-error", "-d", "postgres", dump(brokerless))
     with copy.connect() as session:
         warnings = warnings_of(session)
-        session.execute("SELECT outbox.resume_destination('webhook', 'w')")
+        session.execute("SELECT outbox.resume_webhook('w')")
         wait_webhook(copy, "w", "(delivered, dropped) = (5, 15)")
         assert (warnings, health()) == (['webhook "w" came with a dump or a copied database'], [("webhook overflow",)])
     copy.execute("SELECT outbox.resume_destination('webhook', 'w')")

@@ -53,6 +53,8 @@ def recall_workers(pg):
 @pytest.mark.parametrize("version", [CURRENT, "1.1"])
 def test_more_databases_than_slots_all_deliver_once_and_are_healthy(stage, version):
     names = create_databases(stage.pg, 8, version)
+    for name in names:      # they share it on purpose
+        stage.pg.execute("""SELECT outbox.alter_relay('default', '{"exchange": "outbox"}')""", dbname=name)
     sent = []
     for turn in range(3):
         sent += [str(stage.pg.value("SELECT outbox.emit('t', '{}')", dbname=name)) for name in names]
