@@ -88,17 +88,18 @@ void require_retained(std::int64_t after)
 Progress replay_chunk(Job &job, int size)
 {
     const std::int64_t after = std::stoll(job.after.value());
-    pg::Argument ids = std::vector<std::int64_t>();
+    std::vector<std::int64_t> ids;
     const auto read = read_range(after, std::stoll(job.last.value()), size, [&](const log::EventView &event) {
         if (job.options.matches(event) && job.receiver.accepts(event) && !relay::replay_of(event))
-            ids.append(event.id.value);
+            ids.push_back(event.id.value);
     });
     require_retained(after); // after the read, whose locks prevent truncation
     if (read.shown > 0)
         job.after = std::to_string(read.last.value);
     const std::string headers = "{\"outbox-replay\":" + std::to_string(job.id) + "," + job.receiver.address() + "}";
     Progress progress{.scanned = static_cast<int>(read.shown), .finished = !read.limited};
-    pg::call([&] { append_copies(ids.text->c_str(), headers.c_str(), job.options.fresh_ids, &progress); });
+    const std::string copied = pg::array_text(ids);
+    pg::call([&] { append_copies(copied.c_str(), headers.c_str(), job.options.fresh_ids, &progress); });
     return progress;
 }
 

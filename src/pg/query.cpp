@@ -5,6 +5,7 @@ extern "C" {
 #include "commands/trigger.h"
 #include "executor/spi.h"
 #include "funcapi.h"
+#include "utils/array.h"
 #include "utils/builtins.h"
 #include "utils/guc.h"
 #include "utils/jsonb.h"
@@ -20,6 +21,8 @@ namespace outbox::pg {
 namespace {
 
 bool in_callers_snapshot = false;
+
+constexpr int64 postgres_epoch = int64{POSTGRES_EPOCH_JDATE - UNIX_EPOCH_JDATE} * USECS_PER_DAY;
 
 // The result as the guarded part leaves it: palloc'd in the caller's memory context, row after row.
 struct RawResult {
@@ -39,11 +42,46 @@ void check_columns(TupleDesc descriptor, std::span<const Oid> types)
 
 char *unix_microseconds(HeapTuple row, TupleDesc descriptor, int column)
 {
-    constexpr int64 epoch = int64{POSTGRES_EPOCH_JDATE - UNIX_EPOCH_JDATE} * USECS_PER_DAY;
     bool is_null = false;
     const Datum time = SPI_getbinval(row, descriptor, column, &is_null);
     return is_null ? nullptr
-                   : psprintf(INT64_FORMAT, std::min(DatumGetTimestampTz(time), PG_INT64_MAX - epoch) + epoch);
+                   : psprintf(INT64_FORMAT,
+                              std::min(DatumGetTimestampTz(time), PG_INT64_MAX - postgres_epoch) + postgres_epoch);
+}
+
+Datum datum_of(const Argument &argument, std::int64_t element)
+{
+    switch (argument.type) {
+    case TEXTOID:
+        return PointerGetDatum(argument.texts.data() + element);
+    case INT8OID:
+    case TIMESTAMPTZOID:
+        return Int64GetDatum(element);
+    case OIDOID:
+        return ObjectIdGetDatum(static_cast<Oid>(element));
+    default:
+        return Int32GetDatum(static_cast<int32>(element));
+    }
+}
+
+Datum array_of(const Argument &argument)
+{
+    int count = static_cast<int>(argument.elements.size());
+    auto *values = static_cast<Datum *>(palloc0(sizeof(Datum) * count));
+    auto *nulls = static_cast<bool *>(palloc(count));
+    for (int i = 0; i < count; ++i) {
+        const std::optional<std::int64_t> element = argument.elements[i];
+        nulls[i] = !element;
+        if (element)
+            values[i] = datum_of(argument, *element);
+    }
+    int16 length = 0;
+    bool by_value = false;
+    char alignment = 0;
+    int first_index = 1;
+    get_typlenbyvalalign(argument.type, &length, &by_value, &alignment);
+    return PointerGetDatum(
+        construct_md_array(values, nulls, 1, &count, &first_index, argument.type, length, by_value, alignment));
 }
 
 // kept: where the plan is kept; null: it is not. columns: the expected types, if any.
@@ -59,12 +97,13 @@ RawResult run(const char *statement, SPIPlanPtr *kept, const Arguments &argument
         types[i] = argument.is_array ? get_array_type(argument.type) : argument.type;
         if (kept != nullptr && *kept != nullptr && types[i] != SPI_getargtypeid(*kept, i))
             elog(ERROR, "query was planned with another type of argument %d", i + 1);
-        Oid input = InvalidOid;
-        Oid parameter = InvalidOid;
-        getTypeInputInfo(types[i], &input, &parameter);
-        nulls[i] = argument.text ? ' ' : 'n';
-        if (argument.text)
-            values[i] = OidInputFunctionCall(input, const_cast<char *>(argument.text->c_str()), parameter, -1);
+        nulls[i] = ' ';
+        if (argument.is_array)
+            values[i] = array_of(argument);
+        else if (const std::optional<std::int64_t> element = argument.elements.front())
+            values[i] = datum_of(argument, *element);
+        else
+            nulls[i] = 'n';
     }
 
     const int nest_level = enter_own_statement();
@@ -166,32 +205,42 @@ std::vector<Row> detail::run_typed(const char *statement, SPIPlanPtr *plan, cons
     return in_temporary_memory([&] { return rows_of(run(statement, plan, arguments, columns)); });
 }
 
-void Argument::assign(std::string_view value)
+// A text ends at its first null byte, as in the server.
+void Argument::append(std::string_view value)
 {
-    text.emplace(value);
+    value = value.substr(0, value.find('\0'));
+    if (!AllocSizeIsValid(VARHDRSZ + value.size()))
+        throw Error("an argument of a query is too long", ERRCODE_PROGRAM_LIMIT_EXCEEDED);
+    const std::size_t offset = INTALIGN(texts.size());
+    texts.resize(offset + VARHDRSZ);
+    SET_VARSIZE(&texts[offset], VARHDRSZ + value.size());
+    texts.append(value);
+    elements.emplace_back(offset);
 }
 
-void Argument::assign(Time value)
+void Argument::append(Time value)
 {
-    if (value != Time{})
-        text = relay::timestamp_text(value.time_since_epoch().count());
+    append(value == Time{} ? std::nullopt : std::optional(value.time_since_epoch().count() - postgres_epoch));
 }
 
-void Argument::assign_integer(std::int64_t value)
+std::string array_text(const std::vector<std::string_view> &elements)
 {
-    text = std::to_string(value);
-}
-
-void Argument::append(const Argument &element)
-{
-    text->pop_back();
-    text->append(text->size() > 1 ? "," : "").append(element.text ? "\"" : "NULL");
-    for (const char c : element.text ? std::string_view(*element.text) : "") {
-        if (c == '"' || c == '\\')
-            *text += '\\';
-        *text += c;
+    std::string text = "{";
+    for (const std::string_view element : elements) {
+        text.append(text.size() > 1 ? ",\"" : "\"");
+        for (const char c : element)
+            text.append(c == '"' || c == '\\' ? "\\" : "").push_back(c);
+        text.push_back('"');
     }
-    text->append(element.text ? "\"}" : "}");
+    return text + "}";
+}
+
+std::string array_text(const std::vector<std::int64_t> &elements)
+{
+    std::string text = "{";
+    for (const std::int64_t element : elements)
+        text.append(text.size() > 1 ? "," : "").append(std::to_string(element));
+    return text + "}";
 }
 
 std::int64_t detail::parse_integer(const Value &text)

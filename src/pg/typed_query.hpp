@@ -34,43 +34,49 @@ constexpr Oid sql_type = std::is_same_v<T, bool>           ? BOOLOID
 template <typename T>
 inline constexpr Oid sql_type<std::optional<T>> = sql_type<T>;
 
-// A value of one of those types, a string, or a vector of them, which becomes an array.
+// A value of one of those types, a string, or a vector of them, which becomes an array. It reaches the server in binary
+// form, because parsing the text of large arrays would cost a fifth of storing their rows.
 struct Argument {
     Oid type = TEXTOID;
     bool is_array = false;
-    Value text;
+    std::vector<std::optional<std::int64_t>> elements; // a number, a timestamptz, or the offset of a text in `texts`
+    std::string texts;                                 // each is aligned, and has the server's header
 
     template <typename T>
     Argument(const T &value) : type(sql_type<T>) // NOLINT(google-explicit-constructor)
     {
-        assign(value);
+        append(value);
     }
     template <typename T>
     Argument(const std::vector<T> &values) // NOLINT(google-explicit-constructor)
-        : type(sql_type<T>), is_array(true), text("{}")
+        : type(sql_type<T>), is_array(true)
     {
         for (const T &value : values)
             append(value);
     }
-    void append(const Argument &element);
 
-  private:
-    void assign(std::string_view value);
-    void assign(Time value);
-    void assign_integer(std::int64_t value);
-    void assign(std::integral auto value)
+    // The value must have the argument's type.
+    void append(std::string_view value);
+    void append(Time value);
+    void append(std::integral auto value)
     {
         static_assert(sql_type<decltype(value)> != TEXTOID, "this integer type has no SQL type");
-        assign_integer(value);
+        elements.emplace_back(value);
     }
     template <typename T>
-    void assign(const std::optional<T> &value)
+    void append(const std::optional<T> &value)
     {
         if (value)
-            assign(*value);
+            append(*value);
+        else
+            elements.emplace_back();
     }
 };
 using Arguments = std::vector<Argument>;
+
+// The text form of an array, for another server or as an element of an array.
+std::string array_text(const std::vector<std::string_view> &elements);
+std::string array_text(const std::vector<std::int64_t> &elements);
 
 namespace detail {
 

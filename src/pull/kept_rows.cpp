@@ -190,9 +190,10 @@ bool KeptRows::release(SourceTable &source)
     if (last > std::max(numbers_.delivered, numbers_.expired))
         return true;
     if (rows.size() > dead.size())
-        source.session().select("DELETE FROM outbox.sql_edition_kept"
-                                " WHERE pull_order > $1 AND pull_order <= $2 AND event_id <> ALL ($3::uuid[])",
-                                {after, std::to_string(last), pg::Argument(dead).text.value_or("")});
+        source.session().select(
+            "DELETE FROM outbox.sql_edition_kept"
+            " WHERE pull_order > $1 AND pull_order <= $2 AND event_id <> ALL ($3::uuid[])",
+            {after, std::to_string(last), pg::array_text(std::vector<std::string_view>(dead.begin(), dead.end()))});
     numbers_.released = last;
     if (!dead.empty())
         next_sweep_at_ = next_sweep_at_.value_or(now + sweep_interval);

@@ -128,7 +128,7 @@ std::vector<std::string> SourceTable::arrays_of(std::span<const SourceRow> rows)
     std::vector<std::string> arrays;
     arrays.reserve(columns.size());
     for (const auto &column : columns)
-        arrays.push_back(pg::Argument(column).text.value_or(""));
+        arrays.push_back(pg::array_text(column));
     return arrays;
 }
 
@@ -162,7 +162,7 @@ bool SourceTable::confirm_start()
         session_
             .select("SELECT pg_relation_filenode($1::oid), min((" + lowest_pending +
                         ")) FROM unnest($2::bigint[], $3::bigint[]) AS unused (first, last)",
-                    {shape_.sequence, pg::Argument(firsts).text.value_or(""), pg::Argument(lasts).text.value_or("")})
+                    {shape_.sequence, pg::array_text(firsts), pg::array_text(lasts)})
             .at(0);
     if (found.front() != shape_.sequence_file) {
         search_start_ = {};

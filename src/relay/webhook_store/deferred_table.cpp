@@ -10,11 +10,6 @@ namespace {
 // Of payload for one endpoint, so that several have their turn before the scheduler must write.
 constexpr std::size_t bytes_per_load = 256 << 10;
 
-std::string array_of(const std::vector<std::int64_t> &ids)
-{
-    return pg::Argument(ids).text.value_or("{}");
-}
-
 void remove_taken(const std::vector<TakenIds> &taken)
 {
     static pg::Query<> erase(R"sql(
@@ -47,7 +42,7 @@ void write_deferred(const Changes &changes)
     remove_taken(changes.taken);
     pg::Batch rows;
     for (const auto &[page, ids] : changes.deferred)
-        rows.add(page.first, page.second, std::ranges::min(ids), array_of(ids));
+        rows.add(page.first, page.second, std::ranges::min(ids), pg::array_text(ids));
     rows.run(append);
     for (const auto &[webhook, event_id] : changes.dropped)
         rows.add(webhook, event_id);

@@ -184,7 +184,7 @@ void write_states(const Changes &changes, const Scheduler::Endpoints &endpoints)
         rows.add(id, state.last_id, state.backlog, state.dead, state.delivered, state.failed, state.dropped,
                  state.failing_since, state.disabled_at, state.not_before, state.outage_since, state.filtered,
                  state.deferred, policy.mostly_fails() ? policy.arrears_since() : WallTime{},
-                 state.backlog > 0 ? pg::Argument(policy.save()).text : std::nullopt);
+                 state.backlog > 0 ? pg::Value(pg::array_text(policy.save())) : std::nullopt);
     }
     rows.run(pg::has_catalog(pg::Catalog::v1_6)   ? upsert_1_6
              : pg::has_catalog(pg::Catalog::v1_3) ? upsert_1_3
