@@ -19,6 +19,7 @@ import debezium
 import destinations
 import drain
 import edition
+import growth
 import hot_key
 import instructions
 import lanes
@@ -55,7 +56,8 @@ def run_capture(pg, rounds):
 
 
 DELIVERY = {"drain": drain, "hot_key": hot_key, "latency": latency, "scale": scale, "consumers": consumers,
-            "destinations": destinations, "slots": slots, "remote": remote, "instructions": instructions, "lanes": lanes}
+            "destinations": destinations, "slots": slots, "remote": remote, "instructions": instructions, "lanes": lanes,
+            "growth": growth}
 WITHOUT_BROKER = {
     "receiving": receiving.run, "scheduling": scheduling.run, "citus": sharding.run, "debezium": debezium.run,
     "console": console.run, "webhooks": lambda pg, rounds: webhooks.run(pg, build_programs(), rounds),
