@@ -1,4 +1,5 @@
 // The queries that run only after a failure or a TRUNCATE are planned each time, for the table's size at that moment.
+// delivery_table.cpp says why a key is given as a range.
 #include "relay/webhook_store/mirror_table.hpp"
 
 #include "pg/typed_query.hpp"
@@ -15,12 +16,12 @@ constexpr std::size_t successor_bytes_per_load = 1 << 20;
 // then follows its own retry schedule.
 constexpr const char *successor_of_earlier = R"sql(
     (SELECT id, awaits_transform, queued_at FROM outbox.webhook_delivery
-      WHERE webhook_id = earlier.webhook_id AND key_hash = earlier.key_hash AND NOT dead AND id + 0 > earlier.id
+      WHERE webhook_id = earlier.webhook_id AND key_hash BETWEEN earlier.key_hash AND earlier.key_hash AND NOT dead AND id + 0 > earlier.id
         AND (effect = 'row' OR effect = 'replayed row' AND (effect, job_id) = (earlier.effect, earlier.job_id))
         AND (entity_type, entity_id) = (earlier.entity_type, earlier.entity_id)
         AND coalesce(event_id, message_id) <> coalesce(earlier.event_id, earlier.message_id)
         AND (NOT awaits_transform OR first_failed_at IS NULL OR next_attempt_at IS NOT NULL)
-      ORDER BY id DESC LIMIT 1))sql";
+      ORDER BY key_hash DESC, id DESC LIMIT 1))sql";
 
 // These two give the IDs of what the deliveries $2 of webhook $1 replace.
 constexpr const char *earlier_of_rows = R"sql(
@@ -107,6 +108,23 @@ void hold_later_events(WebhookId webhook, const Barrier &oldest, const Barrier &
                    {webhook, relay::in_database(oldest.entity_type), oldest.id, newest.key});
 }
 
+// Makes the keys due that have waited for this truncation, which has ended. Those behind the next one of its type still
+// wait, so a backlog with many truncations is read only once.
+void release_later_events(const Delivery &truncation)
+{
+    static pg::Query<> update(R"sql(
+        UPDATE outbox.webhook_delivery SET next_attempt_at = queued_at WHERE next_attempt_at IS NULL AND ctid = ANY (ARRAY(
+            SELECT (SELECT ctid FROM outbox.webhook_delivery WHERE webhook_id = $1 AND key_hash BETWEEN key AND key AND NOT dead
+                     ORDER BY key_hash, id LIMIT 1)
+              FROM (SELECT DISTINCT key_hash FROM outbox.webhook_delivery
+                     WHERE webhook_id = $1 AND entity_type = $2 AND next_attempt_at IS NULL AND dead::integer = 0 AND id > $3
+                       AND id <= coalesce((SELECT id FROM outbox.webhook_delivery
+                                            WHERE webhook_id = $1 AND effect = 'truncate' AND entity_type BETWEEN $2 AND $2
+                                              AND id > $3 AND dead::integer = 0 ORDER BY entity_type, id LIMIT 1), 9223372036854775807)
+                   ) AS held (key))))sql");
+    update({truncation.webhook, relay::in_database(truncation.change->entity_type), truncation.id});
+}
+
 // A truncation is ready to be sent only when nothing else of its type is in the load or in memory.
 void screen_truncation(Scheduler &scheduler, const Endpoint &endpoint, const Barrier &barrier,
                        std::vector<Delivery> &deliveries)
@@ -149,8 +167,8 @@ std::map<std::int64_t, FailedKey> failed_keys(const Endpoint &endpoint, const st
     const std::string query = std::string(R"sql(
         SELECT DISTINCT ON (key) key, head, successor.id, successor.awaits_transform IS TRUE
           FROM unnest($2, $3) AS c (key, head) CROSS JOIN LATERAL (
-               SELECT * FROM (SELECT * FROM outbox.webhook_delivery WHERE webhook_id = $1 AND key_hash = key AND NOT dead
-                               ORDER BY id LIMIT 1) AS oldest
+               SELECT * FROM (SELECT * FROM outbox.webhook_delivery WHERE webhook_id = $1 AND key_hash BETWEEN key AND key AND NOT dead
+                               ORDER BY key_hash, id LIMIT 1) AS oldest
                 WHERE first_failed_at IS NOT NULL OR id < head
                UNION ALL
                SELECT * FROM outbox.webhook_delivery WHERE webhook_id + 0 = $1 AND key_hash = key AND dead AND entity_id IS NOT NULL
@@ -215,13 +233,12 @@ void schedule_for_mirrors(const Changes &changes)
     static pg::Query<> make_due(std::string(R"sql(
         UPDATE outbox.webhook_delivery AS d SET next_attempt_at = now(), attempts = 0, queued_at = successor.queued_at
           FROM (SELECT DISTINCT * FROM unnest($1, $2)) AS c (webhook, key),
-               LATERAL (SELECT ctid, * FROM outbox.webhook_delivery WHERE webhook_id = c.webhook AND key_hash = c.key AND NOT dead
-                         ORDER BY id LIMIT 1) AS earlier,
+               LATERAL (SELECT ctid, * FROM outbox.webhook_delivery WHERE webhook_id = c.webhook AND key_hash BETWEEN c.key AND c.key
+                           AND NOT dead ORDER BY key_hash, id LIMIT 1) AS earlier,
                LATERAL )sql") + successor_of_earlier +
                                 R"sql( AS successor
          WHERE d.ctid = earlier.ctid AND earlier.first_failed_at IS NOT NULL AND (earlier.attempts > 0 OR earlier.next_attempt_at > now()))sql");
     pg::Batch keys;
-    std::set<WebhookId> released;
     for (const auto *written : {&changes.inserted, &changes.updated, &changes.deleted})
         for (const Delivery &each : *written) {
             const bool is_pending = written != &changes.deleted && !each.dead;
@@ -230,11 +247,9 @@ void schedule_for_mirrors(const Changes &changes)
             if (is_pending && !is_queued && each.change && each.change->entity_id)
                 keys.add(each.webhook, each.key);
             else if (!is_pending && each.has_effect(Effect::truncate))
-                released.insert(each.webhook);
+                release_later_events(each);
         }
     keys.run(make_due);
-    for (const WebhookId id : released)
-        schedule_resent(id);
 }
 
 } // namespace outbox::webhook
