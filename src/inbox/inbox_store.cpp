@@ -5,12 +5,16 @@
 namespace outbox::inbox {
 
 // Scalar subqueries probe the index for each row. EXISTS could be planned as a hash of the whole table.
+//
+// If the statistics say that all rows have one key, any index seems to find a key's row at once. So queries for a key
+// give it as a range, and ask for an order that only the index of keys has.
 std::vector<InboxStore::Known> InboxStore::look_up(std::span<const InboxItem> items) const
 {
     static pg::Query<std::optional<bool>, std::optional<bool>> select(R"sql(
         SELECT (SELECT true FROM outbox.inbox_seen WHERE inbox_id = $1 AND message_id = m.id),
                (SELECT true FROM outbox.inbox_parked
-                 WHERE inbox_id = $1 AND key_hash = m.key AND (state = 'parked' OR $4) LIMIT 1)
+                 WHERE inbox_id = $1 AND key_hash BETWEEN m.key AND m.key AND (state = 'parked' OR $4)
+                 ORDER BY key_hash, id LIMIT 1)
           FROM unnest($2, $3) WITH ORDINALITY AS m (id, key, place) ORDER BY place)sql");
     std::vector<std::string_view> ids;
     std::vector<KeyHash> keys;
@@ -119,8 +123,8 @@ void InboxStore::schedule_head(KeyHash key_hash) const
         UPDATE outbox.inbox_parked SET next_attempt_at = clock_timestamp()
          WHERE inbox_id = $1 AND state = 'parked' AND next_attempt_at IS NULL
            AND id = (SELECT id FROM outbox.inbox_parked
-                      WHERE inbox_id = $1 AND key_hash = $2 AND (state = 'parked' OR $3)
-                      ORDER BY id LIMIT 1))sql");
+                      WHERE inbox_id = $1 AND key_hash BETWEEN $2 AND $2 AND (state = 'parked' OR $3)
+                      ORDER BY key_hash, id LIMIT 1))sql");
     if (key_hash)
         update({inbox_, key_hash, dead_blocks_});
 }

@@ -152,8 +152,8 @@ std::vector<transport::Receipt> InboxProcessor::process(bool may_handle)
     }
     may_handle = may_handle && !policy_.is_backing_off();
     const pg::Time began = relay::wall_now();
-    const std::span<InboxItem> batch =
-        std::span(items_).first(std::min(items_.size(), may_handle ? runner_.batch_limit() : parking_batch));
+    const std::size_t size = may_handle ? std::max(runner_.batch_limit(), 2 * uncalled_) : parking_batch;
+    const std::span<InboxItem> batch = std::span(items_).first(std::min(items_.size(), size));
     std::vector<std::size_t> called; // positions in the batch
     std::vector<Action> committed;
     auto failure = runner_.transaction([&] {
@@ -161,8 +161,10 @@ std::vector<transport::Receipt> InboxProcessor::process(bool may_handle)
             return;
         std::vector<Action> actions = plan(batch, may_handle);
         std::vector<relay::HandlerCall> calls;
-        for (std::size_t i = 0; i < batch.size(); ++i)
-            if (actions[i] == Action::handle) {
+        for (std::size_t i = 0; i < actions.size(); ++i)
+            if (actions[i] == Action::handle && calls.size() == runner_.batch_limit()) {
+                actions.resize(i);
+            } else if (actions[i] == Action::handle) {
                 called.push_back(i);
                 calls.push_back(call_of(batch[i]));
             }
@@ -172,6 +174,7 @@ std::vector<transport::Receipt> InboxProcessor::process(bool may_handle)
         ForceSyncCommit(); // workers commit asynchronously, but an acknowledged message does not come back
         committed = std::move(actions);
     });
+    uncalled_ = called.empty() ? std::min(committed.size(), parking_batch / 2) : 0;
     if (failure) {
         classify_failure(batch[called.front()], *failure, {}, began); // a first failure counts, whoever is at fault
         batch[called.front()].failure = std::move(failure);           // the next batch parks it

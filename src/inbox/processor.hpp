@@ -71,6 +71,9 @@ class InboxProcessor {
     TryOrder order_;
     ProbeHints hints_;
     std::vector<InboxItem> items_;
+    // Of the last batch, if it needed no call. The runner's limit is 1 after a failure and grows only with calls, so
+    // the events behind a failed one would get a commit each.
+    std::size_t uncalled_ = 0;
     std::size_t parked_ = 0;  // an upper bound, which is corrected when it reaches the limit
     bool is_counted_ = false; // parked_ is exact
     bool catching_up_ = false;

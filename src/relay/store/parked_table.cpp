@@ -5,6 +5,7 @@
 #include "log/utf8.hpp"
 #include "pg/advisory_lock.hpp"
 #include "pg/encoding.hpp"
+#include "pg/nested_settings.hpp"
 #include "pg/query.hpp"
 #include "pg/transaction_lock.hpp"
 #include "pg/catalog_version.hpp"
@@ -223,6 +224,12 @@ std::string copied_columns()
 
 void load_parked(int relay_id, const std::function<void(const ParkedRow &)> &each)
 {
+    // With outdated statistics, the planner would read and sort all remaining rows for each page.
+    const int nest_level = pg::call([] {
+        const int level = NewGUCNestLevel();
+        pg::set_nested({{"enable_sort", "off"}});
+        return level;
+    });
     std::int64_t last = 0;
     for (std::size_t found = page; found == page;) {
         const auto rows =
@@ -240,6 +247,7 @@ void load_parked(int relay_id, const std::function<void(const ParkedRow &)> &eac
         if (found > 0)
             last = std::stoll(*rows.back()[0]);
     }
+    pg::call([&] { AtEOXact_GUC(false, nest_level); });
 }
 
 std::vector<EventId> load_skipped(int relay_id)

@@ -1,5 +1,6 @@
 // The plans are made while the table is empty. Subqueries with LIMIT force an index probe per row, whatever the
-// statistics.
+// statistics. If those say that all rows have one key, the primary key seems to find any key's oldest row at once. So a
+// query gives the key as a range, and asks for an order that only the index of keys has.
 #include "relay/webhook_store/delivery_table.hpp"
 
 #include "log/utf8.hpp"
@@ -44,10 +45,14 @@ std::string insert_statement(const std::string &new_columns)
            new_columns + R"sql()
         SELECT webhook, id, key, attempts, dead, message_id, event_type, content_type, body, coalesce(queued_at, now()),
                CASE WHEN due IS NOT NULL AND (SELECT id FROM outbox.webhook_delivery
-                                               WHERE webhook_id = c.webhook AND key_hash = c.key AND NOT dead ORDER BY id LIMIT 1) IS NULL
+                                               WHERE webhook_id = c.webhook AND key_hash BETWEEN c.key AND c.key AND NOT dead
+                                               ORDER BY key_hash, id LIMIT 1) IS NULL
                     THEN due END)sql" +
            new_columns + R"sql(
-          FROM unnest($1, $2, $3, $4, $5, $6::uuid[], $7, $8, $9, $10, $11, $12, $13, $14, $15::uuid[], $16, $17, $18, $19)
+          -- In FROM, each unnest() would first copy its array into a tuplestore.
+          FROM (SELECT unnest($1), unnest($2), unnest($3), unnest($4), unnest($5), unnest($6)::uuid, unnest($7), unnest($8), unnest($9),
+                       unnest($10), unnest($11), unnest($12), unnest($13), unnest($14), unnest($15)::uuid, unnest($16), unnest($17),
+                       unnest($18), unnest($19))
                AS c (webhook, id, key, attempts, dead, message_id, event_type, content_type, body, due, first_failed_at, job_id, headers,
                      awaits_transform, event_id, queued_at, effect, entity_type, entity_id))sql";
 }
@@ -162,7 +167,8 @@ void schedule_keys(pg::Batch &keys)
 {
     static pg::Query<> schedule(R"sql(
         UPDATE outbox.webhook_delivery SET next_attempt_at = now() WHERE next_attempt_at IS NULL AND ctid = ANY (ARRAY(
-            SELECT (SELECT ctid FROM outbox.webhook_delivery WHERE webhook_id = c.webhook AND key_hash = c.key AND NOT dead ORDER BY id LIMIT 1)
+            SELECT (SELECT ctid FROM outbox.webhook_delivery WHERE webhook_id = c.webhook AND key_hash BETWEEN c.key AND c.key AND NOT dead
+                     ORDER BY key_hash, id LIMIT 1)
               FROM (SELECT DISTINCT * FROM unnest($1, $2)) AS c (webhook, key))))sql");
     keys.run(schedule);
 }
@@ -220,7 +226,8 @@ std::string due_deliveries(pg::Catalog catalog)
                      UNION ALL
                      (SELECT key_hash FROM unnest($6) WITH ORDINALITY AS promising (key, place),
                              LATERAL (SELECT key_hash, attempts, next_attempt_at FROM outbox.webhook_delivery
-                                       WHERE webhook_id = $1 AND key_hash = key AND NOT dead ORDER BY id LIMIT 1) AS head
+                                       WHERE webhook_id = $1 AND key_hash BETWEEN key AND key AND NOT dead
+                                       ORDER BY key_hash, id LIMIT 1) AS head
                        WHERE $4 AND attempts = 0 AND next_attempt_at <= now() AND key_hash <> ALL ($2) ORDER BY place DESC)
                      UNION ALL
                      (SELECT key_hash FROM (TABLE heads ORDER BY next_attempt_at DESC LIMIT $5) AS newest WHERE $4 AND attempts = 0
@@ -232,8 +239,8 @@ std::string due_deliveries(pg::Catalog catalog)
         .append(R"sql(
           FROM (SELECT d.*, sum(octet_length(body)) OVER (ORDER BY id) - octet_length(body) AS bytes_before
                   FROM keys, LATERAL (SELECT * FROM outbox.webhook_delivery
-                                       WHERE webhook_id = $1 AND key_hash = keys.key_hash AND NOT dead
-                                       ORDER BY id LIMIT (SELECT $3 / count(*) FROM keys)) AS d) AS due
+                                       WHERE webhook_id = $1 AND key_hash BETWEEN keys.key_hash AND keys.key_hash AND NOT dead
+                                       ORDER BY key_hash, id LIMIT (SELECT $3 / count(*) FROM keys)) AS d) AS due
          WHERE bytes_before < 1000000 ORDER BY id)sql");
 }
 
@@ -248,7 +255,8 @@ void write_deliveries(Changes &changes)
     static pg::Query<> update(R"sql(
         UPDATE outbox.webhook_delivery AS d SET attempts = c.attempts, dead = c.dead,
                next_attempt_at = CASE WHEN NOT c.dead AND c.id = (SELECT id FROM outbox.webhook_delivery
-                                           WHERE webhook_id = c.webhook AND key_hash = c.key AND NOT dead ORDER BY id LIMIT 1)
+                                           WHERE webhook_id = c.webhook AND key_hash BETWEEN c.key AND c.key AND NOT dead
+                                           ORDER BY key_hash, id LIMIT 1)
                                       THEN due END
           FROM unnest($1, $2, $3, $4, $5, $6) AS c (webhook, id, key, attempts, dead, due),
                LATERAL (SELECT ctid FROM outbox.webhook_delivery WHERE webhook_id = c.webhook AND id = c.id LIMIT 1) AS found
