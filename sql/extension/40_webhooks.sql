@@ -91,8 +91,9 @@ CREATE OR REPLACE FUNCTION outbox.start_webhooks() RETURNS bigint
 COMMENT ON FUNCTION outbox.start_webhooks IS
     'Internal. Creates the relay for webhooks, or resumes it after a restore. Returns an unused webhook_id.';
 
+-- A pooled session keeps the plans that it made when there were few webhooks.
 CREATE OR REPLACE FUNCTION outbox.lock_webhook(name text, retry boolean DEFAULT false) RETURNS bigint
-    LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+    LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET jit = off AS $$
 DECLARE
     target bigint := (SELECT webhook_id FROM outbox.webhook AS w WHERE w.name = $1 FOR UPDATE);
 BEGIN
@@ -124,7 +125,7 @@ COMMENT ON FUNCTION outbox.alter_webhook IS
     'Changes the given options, "url" or "secret"; null resets an option. Returns the options without headers and auth.';
 
 CREATE OR REPLACE FUNCTION outbox.drop_webhook(name text) RETURNS void
-    LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+    LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET jit = off AS $$
 DECLARE
     target bigint := outbox.lock_webhook(name);
 BEGIN
@@ -182,8 +183,13 @@ COMMENT ON FUNCTION outbox.ping_webhook IS 'Sends a test event to this webhook o
 -- The worker schedules the oldest delivery of each key when it reloads. With its old queued_at, a delivery would overtake the
 -- backlog of all keys, and outbox.health() would report it as late. A dead TRUNCATE has let later rows pass, which it
 -- must not remove.
+-- These two are planned for their arguments, so that they find one event by its index. With "+ 0", the index of all the
+-- webhook's dead letters does not suit then.
 CREATE OR REPLACE FUNCTION outbox.revive_deliveries(webhook_id bigint, event_id uuid) RETURNS bigint
-    LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
+    LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_custom_plan AS $$
+DECLARE
+    letters bigint;
+BEGIN
     WITH revived AS (
         UPDATE outbox.webhook_delivery AS d
            SET dead = false, skipped = false, queued_at = now(), attempts = 0, first_failed_at = NULL, last_error = NULL, envelope = NULL,
@@ -191,20 +197,28 @@ CREATE OR REPLACE FUNCTION outbox.revive_deliveries(webhook_id bigint, event_id 
                body = CASE WHEN w.options ? 'transform' THEN coalesce(envelope, body) ELSE body END,
                awaits_transform = awaits_transform OR w.options ? 'transform' AND envelope IS NOT NULL
           FROM outbox.webhook AS w
-         WHERE w.webhook_id = $1 AND d.webhook_id = $1 AND dead AND CASE WHEN $2 IS NULL THEN NOT skipped ELSE $2 IN (message_id, d.event_id) END
+         WHERE w.webhook_id = $1 AND dead
+           AND ($2 IS NULL AND d.webhook_id = $1 AND NOT skipped OR d.webhook_id + 0 = $1 AND $2 IN (message_id, d.event_id))
         RETURNING 1)
-    SELECT count(*) FROM revived
+    SELECT count(*) INTO letters FROM revived;
+    RETURN letters;
+END
 $$;
 COMMENT ON FUNCTION outbox.revive_deliveries IS
     'Internal. Makes the dead deliveries of an event pending, or with null all but skipped ones. A transform then runs again.';
 
 CREATE OR REPLACE FUNCTION outbox.discard_deliveries(webhook_id bigint, event_id uuid, died_before timestamptz, job_id bigint) RETURNS bigint
-    LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
+    LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_custom_plan AS $$
+DECLARE
+    letters bigint;
+BEGIN
     WITH gone AS (DELETE FROM outbox.webhook_delivery AS d
-                   WHERE d.webhook_id = $1 AND dead AND died_at < $3 AND ($2 IS NULL OR $2 IN (message_id, d.event_id))
+                   WHERE dead AND died_at < $3 AND ($2 IS NULL AND d.webhook_id = $1 OR d.webhook_id + 0 = $1 AND $2 IN (message_id, d.event_id))
                      AND ($4 IS NULL OR d.job_id = $4)
                   RETURNING coalesce(d.event_id, message_id) AS event_id)
-    SELECT outbox.record_undelivered($1, 'discarded', array_agg(outbox.event_number(event_id))) FROM gone
+    SELECT outbox.record_undelivered($1, 'discarded', array_agg(outbox.event_number(gone.event_id))) INTO letters FROM gone;
+    RETURN letters;
+END
 $$;
 COMMENT ON FUNCTION outbox.discard_deliveries IS
     'Internal. Deletes dead deliveries of a webhook, records them for traces, and returns their number. A null event or job means any.';
@@ -226,6 +240,8 @@ COMMENT ON FUNCTION outbox.discard_webhook IS
 
 -- A URL can have secrets anywhere but in its host. With a volatile function such as clock_timestamp(), every join with this
 -- view would compute all of its rows.
+-- Every slot is in the range below. Without it and without statistics, the planner expects a 200th of all attempts for each
+-- webhook, and JIT then compiles the view for half a second.
 CREATE OR REPLACE VIEW outbox.webhooks AS
     SELECT w.id AS webhook_id, w.name, substring(url FROM '://(?:[^/?#]*@)?([^/?#]*)') AS host,
            w.options ->> 'workspace_id' AS workspace_id, w.options ->> 'project_id' AS project_id,
@@ -241,9 +257,10 @@ CREATE OR REPLACE VIEW outbox.webhooks AS
            coalesce(s.backlog + s.deferred, 0) AS backlog, coalesce(s.dead, 0) AS dead, coalesce(s.delivered, 0) AS delivered,
            coalesce(s.failed, 0) AS failed, coalesce(s.dropped, 0) AS dropped, s.dropped_at,
            (SELECT error FROM outbox.webhook_attempt AS a
-             WHERE a.webhook_id = w.id AND error IS NOT NULL ORDER BY finished_at DESC LIMIT 1) AS last_error,
+             WHERE a.webhook_id = w.id AND slot BETWEEN 0 AND 99 AND error IS NOT NULL ORDER BY finished_at DESC LIMIT 1) AS last_error,
            coalesce(s.filtered, 0) AS filtered, coalesce(s.deferred, 0) AS deferred,
-           (SELECT max(finished_at) FROM outbox.webhook_attempt AS a WHERE a.webhook_id = w.id AND error IS NOT NULL) AS last_error_at,
+           (SELECT max(finished_at) FROM outbox.webhook_attempt AS a
+             WHERE a.webhook_id = w.id AND slot BETWEEN 0 AND 99 AND error IS NOT NULL) AS last_error_at,
            coalesce(s.replaced, 0) AS replaced
       FROM outbox.destination_state AS w
       LEFT JOIN outbox.webhook ON webhook.webhook_id = w.id     -- the planner drops this outer join unless a query reads host

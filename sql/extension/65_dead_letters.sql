@@ -5,15 +5,18 @@ CREATE OR REPLACE VIEW outbox.destinations AS
     -- A relay shows the lane that is furthest from working.
     SELECT 'relay' AS kind, relay AS name, (array_agg(state ORDER BY rank, lane))[1] AS state, (array_agg(detail ORDER BY rank, lane))[1] AS detail,
            sum(backlog + parked)::bigint AS backlog,
-           least(min(oldest_pending), (SELECT min(p.created_at) FROM outbox.parked AS p JOIN outbox.relay AS r USING (relay_id)
-                                        WHERE r.name = s.relay AND p.state = 'parked')) AS oldest_pending,
+           least(min(oldest_pending), min(oldest_parked)) AS oldest_pending,
            sum(dead)::bigint AS dead,
            sum(confirmed) FILTER (WHERE relay <> 'outbox.webhooks')::bigint AS delivered, -- each webhook counts its own
            (array_agg(last_error ORDER BY last_error_at DESC NULLS LAST))[1] AS last_error, max(last_error_at) AS last_error_at,
            (SELECT options ->> 'consumer' FROM outbox.relay AS r WHERE r.name = s.relay) AS consumer
-      FROM outbox.stats() AS s, LATERAL (SELECT CASE state WHEN 'failing' THEN 0 WHEN 'relaying' THEN 2 WHEN 'idle' THEN 3 ELSE 1 END) AS l (rank)
+      FROM outbox.stats() AS s
+      -- A view cannot turn JIT off. The planner would count a subquery 200 times, and then compile for half a second.
+      LEFT JOIN (SELECT r.name, min(p.created_at) FROM outbox.parked AS p JOIN outbox.relay AS r USING (relay_id)
+                  WHERE p.state = 'parked' GROUP BY r.name) AS p (relay, oldest_parked) USING (relay),
+           LATERAL (SELECT CASE state WHEN 'failing' THEN 0 WHEN 'relaying' THEN 2 WHEN 'idle' THEN 3 ELSE 1 END) AS l (rank)
      WHERE outbox.note_other_nodes()
-     GROUP BY relay
+     GROUP BY s.relay
     UNION ALL
     SELECT 'webhook', name, state, pause_reason, backlog,
            CASE WHEN backlog > 0 THEN least(
@@ -40,7 +43,7 @@ CREATE OR REPLACE VIEW outbox.dead_letters WITH (security_barrier) AS
           FROM outbox.webhook_delivery AS d JOIN outbox.webhook AS w USING (webhook_id)
          WHERE d.dead
         UNION ALL
-        SELECT 'inbox', i.name, coalesce(p.message_id, '#' || p.id), p.event ->> 'event_type', p.attempts, p.last_error, p.failed_at,
+        SELECT 'inbox', i.name, coalesce(p.message_id, '#' || p.id::text), p.event ->> 'event_type', p.attempts, p.last_error, p.failed_at,
                coalesce(p.event::text, encode(p.body, 'escape'))
           FROM outbox.inbox_parked AS p JOIN outbox.inbox AS i USING (inbox_id)
          WHERE p.state = 'dead'
@@ -68,7 +71,7 @@ CREATE OR REPLACE VIEW outbox.retries WITH (security_barrier) AS
           FROM outbox.webhook_delivery AS d JOIN outbox.webhook AS w USING (webhook_id)
          WHERE d.next_attempt_at IS NOT NULL AND NOT d.dead AND d.first_failed_at IS NOT NULL
         UNION ALL
-        SELECT 'inbox', i.name, coalesce(p.message_id, '#' || p.id), p.event ->> 'event_type', p.attempts, p.last_error, p.next_attempt_at
+        SELECT 'inbox', i.name, coalesce(p.message_id, '#' || p.id::text), p.event ->> 'event_type', p.attempts, p.last_error, p.next_attempt_at
           FROM outbox.inbox_parked AS p JOIN outbox.inbox AS i USING (inbox_id)
          WHERE p.state = 'parked' AND p.attempts > 0) AS failed
      WHERE outbox.note_other_nodes();
@@ -165,7 +168,7 @@ COMMENT ON FUNCTION outbox.warn_if_resting IS
 
 -- It only changes rows. The workers send them, so no handler or transform runs with the rights of this function.
 CREATE OR REPLACE FUNCTION outbox.resend(kind text, name text, event_id text DEFAULT NULL) RETURNS bigint
-    LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off AS $$
+    LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off SET plan_cache_mode = force_custom_plan AS $$
 DECLARE
     destination CONSTANT bigint := outbox.lock_destination(kind, name);
     only_event CONSTANT uuid := CASE WHEN kind IN ('relay', 'webhook') THEN outbox.event_uuid(event_id) END;
@@ -178,13 +181,13 @@ BEGIN
         letters := outbox.redrive(name);
     ELSIF kind = 'relay' THEN
         SELECT count(outbox.redrive($2, p.id)) INTO letters
-          FROM outbox.parked AS p WHERE p.relay_id = destination AND p.state = 'dead' AND p.event_id = only_event;
+          FROM outbox.parked AS p WHERE p.relay_id + 0 = destination AND p.state = 'dead' AND p.event_id::text = only_event::text;
     ELSIF kind = 'webhook' THEN
         letters := outbox.revive_deliveries(destination, only_event);
     ELSE
         -- The worker schedules the oldest event of each key when it reloads.
         UPDATE outbox.inbox_parked AS p SET state = 'parked', skipped = false, attempts = 0, next_attempt_at = NULL
-         WHERE p.inbox_id = destination AND p.state = 'dead' AND coalesce($3 = coalesce(p.message_id, '#' || p.id), NOT p.skipped);
+         WHERE p.inbox_id = destination AND p.state = 'dead' AND ($3 IS NULL AND NOT p.skipped OR $3 = coalesce(p.message_id, '#' || p.id::text));
         GET DIAGNOSTICS letters = ROW_COUNT;
     END IF;
 
@@ -204,7 +207,7 @@ COMMENT ON FUNCTION outbox.resend IS
 -- outbox.discard() is the released function for relays. A second signature would make grants by its name ambiguous.
 CREATE OR REPLACE FUNCTION outbox.discard_dead(kind text, name text, event_id text DEFAULT NULL, reason text DEFAULT NULL, older_than interval DEFAULT NULL)
     RETURNS bigint
-    LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off AS $$
+    LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off SET plan_cache_mode = force_custom_plan AS $$
 DECLARE
     destination CONSTANT bigint := outbox.lock_destination(kind, name);
     only_event CONSTANT uuid := CASE WHEN kind <> 'inbox' THEN outbox.event_uuid(event_id) END;
@@ -223,7 +226,7 @@ BEGIN
         letters := outbox.discard(name, NULL, reason, older_than);
     ELSIF kind = 'relay' THEN
         SELECT count(outbox.discard($2, p.id, $4)) INTO letters
-          FROM outbox.parked AS p WHERE p.relay_id = destination AND p.state = 'dead' AND p.event_id = only_event AND p.since < cutoff;
+          FROM outbox.parked AS p WHERE p.relay_id + 0 = destination AND p.state = 'dead' AND p.event_id::text = only_event::text AND p.since < cutoff;
     ELSE
         IF kind = 'webhook' THEN
             letters := outbox.discard_deliveries(destination, only_event, cutoff, NULL);
@@ -231,7 +234,7 @@ BEGIN
             letters := outbox.discard_parked(destination::integer, ARRAY(
                 SELECT p.id FROM outbox.inbox_parked AS p
                  WHERE p.inbox_id = destination AND p.state = 'dead' AND p.failed_at < cutoff
-                   AND ($3 IS NULL OR $3 = coalesce(p.message_id, '#' || p.id))));
+                   AND ($3 IS NULL OR $3 = coalesce(p.message_id, '#' || p.id::text))));
         ELSE
             DELETE FROM outbox.pull_dead AS d
              WHERE d.id::text IN (SELECT l.event_id FROM outbox.dead_letters AS l WHERE l.kind = 'pull' AND l.name = $2)

@@ -134,7 +134,8 @@ BEGIN
                    CASE WHEN p.next_attempt_at IS NOT NULL THEN 'its next attempt' WHEN p.state = 'parked' THEN 'an earlier event of its key' END,
                    p.attempts, p.next_attempt_at, p.last_error
               FROM (SELECT * FROM outbox.inbox_seen WHERE message_id IN ($1::text, upper($1::text))) AS s
-              FULL JOIN (SELECT * FROM outbox.inbox_parked WHERE message_id IN ($1::text, upper($1::text))) AS p USING (inbox_id)
+              FULL JOIN (SELECT * FROM outbox.inbox_parked WHERE coalesce(message_id, '#' || id::text) IN ($1::text, upper($1::text))) AS p
+                   USING (inbox_id)
               JOIN outbox.inbox AS i USING (inbox_id)) AS others
      ORDER BY kind DESC, name;
 END
@@ -146,7 +147,7 @@ CREATE OR REPLACE FUNCTION outbox.trace_event(event_id uuid)
     RETURNS TABLE (kind text, name text, state text, since timestamptz, detail text, attempts integer, next_attempt_at timestamptz, last_error text)
     LANGUAGE sql STRICT SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off AS $$
     SELECT * FROM outbox.trace_destinations($1, coalesce(
-        (SELECT min(id) FROM outbox.parked AS p WHERE p.event_id = $1 AND headers ? 'outbox-replay' IS NOT TRUE), outbox.event_number($1)))
+        (SELECT min(id + 0) FROM outbox.parked AS p WHERE p.event_id::text = $1::text AND headers ? 'outbox-replay' IS NOT TRUE), outbox.event_number($1)))
 $$;
 COMMENT ON FUNCTION outbox.trace_event IS
     'Returns the state of an event at each relay, at each webhook of its tenant, and at each inbox that has received it. kind '

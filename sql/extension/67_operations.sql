@@ -109,7 +109,7 @@ BEGIN
     CASE kind
         WHEN 'relay' THEN
             FOREACH number IN ARRAY coalesce((SELECT array_agg(id ORDER BY id) FROM outbox.parked AS p
-                                               WHERE relay_id = destination AND p.event_id = event AND (state = 'parked' OR blocking)),
+                                               WHERE relay_id + 0 = destination AND p.event_id::text = event::text AND (state = 'parked' OR blocking)),
                                              outbox.numbers_in_log(event)) LOOP
                 BEGIN
                     PERFORM outbox.skip(name, number, coalesce(reason, 'no reason was given')) WHERE NOT outbox.is_dormant(destination::integer);
@@ -132,7 +132,7 @@ BEGIN
             END IF;
         WHEN 'inbox' THEN
             UPDATE outbox.inbox_parked AS p SET state = 'dead', skipped = true, failed_at = clock_timestamp(), next_attempt_at = NULL, last_error = error
-             WHERE inbox_id = destination AND state = 'parked' AND $3 = coalesce(message_id, '#' || id);
+             WHERE inbox_id = destination AND state = 'parked' AND $3 = coalesce(message_id, '#' || id::text);
             is_skipped := FOUND;
         WHEN 'pull' THEN
             RAISE feature_not_supported USING MESSAGE = 'a pull has no pending events to skip', DETAIL = 'Its pending rows are at the source.',

@@ -148,7 +148,8 @@ CREATE TABLE outbox.parked (
 );
 -- After a restore, the clock of event IDs is raised to the highest parked ID.
 CREATE INDEX parked_id ON outbox.parked (id);
-CREATE INDEX parked_dead_event ON outbox.parked (event_id) WHERE state = 'dead';
+-- The views show the ID as text. A query that also names the relay writes relay_id + 0, for the reason that follows.
+CREATE INDEX parked_event ON outbox.parked ((event_id::text), relay_id);
 -- A relay with a consumer keeps nothing in memory, and searches these. Their first conditions keep other queries away:
 -- with stale statistics, the planner would prefer them to the primary key, and read all rows of a relay to find one.
 CREATE INDEX parked_due ON outbox.parked (relay_id, next_attempt_at) WHERE next_attempt_at IS NOT NULL AND state = 'parked';

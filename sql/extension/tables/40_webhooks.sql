@@ -125,6 +125,7 @@ CREATE INDEX webhook_delivery_dead ON outbox.webhook_delivery (webhook_id, died_
 -- For traces. Pending deliveries are left out, so that sending them costs no more.
 CREATE INDEX webhook_delivery_dead_message ON outbox.webhook_delivery (message_id) WHERE dead;
 CREATE INDEX webhook_delivery_dead_event ON outbox.webhook_delivery (event_id) WHERE dead AND event_id IS NOT NULL;
+CREATE INDEX webhook_delivery_dead_letter ON outbox.webhook_delivery ((coalesce(event_id, message_id)::text), webhook_id) WHERE dead;
 CREATE INDEX webhook_delivery_dead_row ON outbox.webhook_delivery (key_hash) WHERE dead AND entity_id IS NOT NULL;
 CREATE INDEX webhook_delivery_truncation ON outbox.webhook_delivery (webhook_id, entity_type, id) WHERE effect = 'truncate';
 COMMENT ON TABLE outbox.webhook_delivery IS 'Pending and dead webhook deliveries.';

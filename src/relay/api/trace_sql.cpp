@@ -44,7 +44,7 @@ std::optional<std::string> id_of(const pg_uuid_t &event_id, const std::string &t
         SELECT id FROM outbox.emitted WHERE event_id = $1::uuid AND ($2::bigint <= 0 OR id = $2::bigint)
          UNION ALL
         SELECT id FROM outbox.parked
-         WHERE event_id = $1::uuid AND ($2::bigint <= 0 OR id = $2::bigint OR headers ? 'outbox-replay')
+         WHERE event_id::text = $1 AND ($2::bigint <= 0 OR id = $2::bigint OR headers ? 'outbox-replay')
          LIMIT 1)sql",
                                    {text, std::to_string(known.value)});
     if (!emitted.empty())
@@ -69,10 +69,10 @@ constexpr const char *standing =
     "SELECT l.lane, coalesce(p.state, s.state), p.reason, p.routing_key, p.attempts, p.next_attempt_at, p.last_error,"
     "       t.claimed_at, t.processed_at, coalesce(p.since, t.processed_at, t.claimed_at,"
     "                                              CASE s.state WHEN 'unclaimed' THEN e.created_at END),"
-    "       (SELECT min(h.id) FROM outbox.parked AS h"
-    "         WHERE h.relay_id = p.relay_id AND h.key_hash = p.key_hash AND h.id < p.id"
-    "           AND (h.state = 'parked' OR h.blocking))"
-    "  FROM " EVENT "  LEFT JOIN outbox.parked AS p ON p.relay_id = $2::integer AND p.id = e.id"
+    "       (SELECT nullif(least(h.id, p.id), p.id) FROM outbox.parked AS h"
+    "         WHERE h.relay_id = p.relay_id AND h.key_hash BETWEEN p.key_hash AND p.key_hash"
+    "           AND (h.state = 'parked' OR h.blocking) ORDER BY h.key_hash, h.id LIMIT 1)"
+    "  FROM " EVENT "  LEFT JOIN outbox.parked AS p ON p.relay_id = $2::integer AND p.id = $1::bigint"
     " CROSS JOIN LATERAL (SELECT outbox.lane_of($2::integer, e.id, e.event_type, e.entity_type, e.entity_id,"
     "                                           e.ordering_key, e.initiator_type) AS lane) AS l"
     " CROSS JOIN LATERAL (SELECT outbox.state_of($2::integer, l.lane, e.id, e.xid) AS state) AS s"

@@ -5,7 +5,8 @@
 
 -- An update that alters tables must first wait for their VACUUM, before it takes any lock that blocks other sessions. Name
 -- those tables here, in one statement: LOCK ... IN SHARE UPDATE EXCLUSIVE MODE.
-LOCK outbox.installation, outbox.pull, outbox.webhook_state, outbox.webhook_change, outbox.archive IN SHARE UPDATE EXCLUSIVE MODE;
+LOCK outbox.installation, outbox.pull, outbox.webhook_state, outbox.webhook_change, outbox.archive, outbox.parked,
+     outbox.inbox_parked, outbox.webhook_delivery IN SHARE UPDATE EXCLUSIVE MODE;
 
 -- after/10_privileges.sql needs to know which objects are new. Their transaction ID cannot tell, because the scripts of earlier
 -- versions may run in the same transaction.
