@@ -38,6 +38,7 @@ constexpr std::size_t round_size = 256;
 constexpr auto round_time = 40ms;
 constexpr auto load_interval = 5ms; // between loads from the table, and the most time that they take
 constexpr auto change_interval = 50ms;
+constexpr auto show_interval = 10ms; // a slow receiver wakes the lane for each response
 constexpr auto usual_delivery_time = 2s;
 
 struct ClientSettings {
@@ -110,6 +111,7 @@ class WebhookSession final : public Session {
     std::size_t in_round_ = 0;
     Time round_began_{};
     Time stored_at_{};
+    Time shown_at_{};
     Time changes_checked_at_{};
 };
 
@@ -171,7 +173,10 @@ void WebhookSession::wait(const Now & /*before_checkpoint*/)
 
     lane_.display.counts().in_flight = static_cast<std::int64_t>(scheduler_.in_flight());
     lane_.display.moved();
-    show({.publisher = {}, .awaits_standby = standby_.is_overdue(now.steady)});
+    if (scheduler_.in_flight() == 0 || now.steady >= shown_at_ + show_interval) {
+        show({.publisher = {}, .awaits_standby = standby_.is_overdue(now.steady)});
+        shown_at_ = now.steady;
+    }
     const WallTime next_request = yielding() ? WallTime::max() : scheduler_.next_deadline();
     const Time timer = now.steady + (std::min<WallTime>(next_request, now.wall + 1s) - now.wall);
     const Time deadline = std::min({timer, store_deadline(), http_.next_deadline(), standby_.next_poll(now.steady)});
