@@ -15,7 +15,7 @@ from pathlib import Path
 from statistics import median
 
 from cost import time_on_cpu
-from debezium_sides import WORKLOADS, Side, Workload, debezium, logical_replica, outbox_relay
+from debezium_sides import WORKLOADS, Side, Updates, Workload, debezium, logical_replica, outbox_relay
 from harness import processes
 from harness.kafka_cluster import KafkaCluster
 from harness.memory import PeakMemory
@@ -37,21 +37,22 @@ Figures = dict[str, float]
 
 @dataclass
 class Trial:
-    """The measurements of one side. Each begins with an empty table, and ends when Kafka has every event exactly once."""
+    """The measurements of one side. Each begins with a reset of the table, and ends when Kafka has every event exactly once."""
 
     side: Side
     workload: Workload
     topic: Topic
 
     def begin(self) -> list[int]:
-        self.side.pg.execute(f"TRUNCATE {self.workload.table}")
+        for statement in self.workload.reset():
+            self.side.pg.execute(statement)
         time.sleep(0.3)     # for that backend to exit, and the reader to become idle
         return self.topic.ends()
 
     def write(self, events: int, *options: str, rows: int = 1, keys: int | None = None) -> float:
         """Returns transactions per second."""
         command = [str(self.side.pg.bin / "pgbench"), "-n", "-f-", "-Mprepared", f"-c{CLIENTS}", f"-t{events // rows // CLIENTS}"]
-        report = subprocess.check_output([*command, *options, self.side.pg.dsn()], input=self.workload.insert(rows, keys),
+        report = subprocess.check_output([*command, *options, self.side.pg.dsn()], input=self.workload.change(rows, keys),
                                          text=True)
         return float(re.findall(r"tps = ([\d.]+)", report)[0])
 
@@ -111,9 +112,20 @@ class Trial:
         committed = pg.execute(f"SELECT {self.workload.key}::bigint, extract(epoch FROM pg_xact_commit_timestamp(xmin))::float8"
                                f" * 1e6 FROM {self.workload.table}")
         arrived = {int(re.findall(rb"\d+", record.key())[0]): at * 1e6 for record, at in records}
-        middle, high = percentiles(delays(dict(committed), arrived))
+        middle, high = percentiles(delays({key: at for key, at in committed if key in arrived}, arrived))
         figures = {"median latency, ms": middle, "p99 latency, ms": high} | costs
         return {f"{RATE}/s, {name}": value for name, value in figures.items()}
+
+    def between_checkpoints(self) -> Figures:
+        """After every row has been changed once, few changes write a whole page."""
+        if not isinstance(self.workload, Updates):
+            return {}
+        self.deliver(Updates.ROWS, ROWS_PER_TRANSACTION)
+        start, before = self.topic.ends(), self.side.pg.value("SELECT pg_current_wal_insert_lsn()")
+        self.write(STEADY_EVENTS, f"--rate={RATE}")
+        self.topic.wait_for(start, STEADY_EVENTS)
+        wal = self.side.pg.value("SELECT pg_current_wal_insert_lsn() - %s", (before,))
+        return {f"{RATE}/s, source's WAL long after a checkpoint, bytes": float(wal) / STEADY_EVENTS}
 
     def flat_out(self) -> Figures:
         """The application's rate. With the reader frozen, it shows the cost of capture without competition for the cores."""
@@ -128,7 +140,7 @@ class Trial:
 # By the goal that Debezium is tuned for.
 MEASUREMENTS: dict[str, list[Callable[[Trial], Figures]]] = {
     "throughput": [Trial.backlog, Trial.few_keys, Trial.flat_out],
-    "CPU": [Trial.steady],
+    "CPU": [Trial.steady, Trial.between_checkpoints],
     "latency": [Trial.steady],
 }
 
@@ -189,6 +201,6 @@ def run(pg: Postgres, rounds: int) -> None:
         columns = "".join(f" Debezium, {name} | outbox_relay | Ratio | Replica | Ratio |" for name in WORKLOADS)
         print(f"| Debezium tuned for {goal} |{columns}")
         print("|---|" + "---:|" * 5 * len(WORKLOADS))
-        for name in (name for tuning, name in results[0] if tuning == goal):
+        for name in dict.fromkeys(name for result in results for tuning, name in result if tuning == goal):
             print(f"| {name} | {' | '.join(cell for result in results for cell in cells(result.get((goal, name))))} |")
         print(flush=True)

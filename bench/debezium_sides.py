@@ -46,9 +46,40 @@ class Workload:
     capture: str
     relay: dict[str, str]
 
-    def insert(self, rows: int, keys: int | None = None) -> str:
+    def setup(self, is_debezium: bool) -> str:
+        return f"CREATE TABLE {self.table} ({self.columns})"
+
+    def reset(self) -> list[str]:
+        """What comes before each measurement."""
+        return [f"TRUNCATE {self.table}"]
+
+    def change(self, rows: int, keys: int | None = None) -> str:
         number = "nextval('number')" + (f" % {keys}" if keys else "")
         return f"INSERT INTO {self.table} SELECT {self.values} FROM (SELECT {number} FROM generate_series(1, {rows})) AS s (n)"
+
+
+class Updates(Workload):
+    """Each event is an update of one of the existing rows, in scattered order, and has their previous values.
+
+    Each measurement follows a checkpoint, so the first change of a page writes all of it to the WAL.
+    """
+
+    ROWS = 20_000
+    INDEXED = ("workspace_id", "project_id", "parent_id", "state_id", "type_id", "created_by_id", "updated_by_id")
+
+    def setup(self, is_debezium: bool) -> str:
+        """Django indexes each foreign key. Debezium gets the previous values only if the WAL has the whole old row."""
+        return ";".join([super().setup(is_debezium),
+                         f"INSERT INTO {self.table} SELECT {self.values} FROM generate_series(0, {self.ROWS - 1}) AS n",
+                         *(f"CREATE INDEX ON {self.table} ({column})" for column in self.INDEXED),
+                         f"ALTER TABLE {self.table} REPLICA IDENTITY {'FULL' if is_debezium else 'DEFAULT'}"])
+
+    def reset(self) -> list[str]:
+        return [f"VACUUM {self.table}", "CHECKPOINT"]
+
+    def change(self, rows: int, keys: int | None = None) -> str:
+        return f"""UPDATE {self.table} SET state_id = md5(random()::text)::uuid, sort_order = sort_order + 1, updated_at = now()
+                    WHERE id = ANY (ARRAY(SELECT nextval('number') * 7919 % {self.ROWS} FROM generate_series(1, {rows})))"""
 
 
 WORKLOADS = {
@@ -66,6 +97,17 @@ WORKLOADS = {
         values="n, gen_random_uuid(), 'new', n % 10, now(), repeat(md5(n::text), 10)",
         key="id", topic="shop.public.orders", connector={"table.include.list": "public.orders"},
         capture="""SELECT outbox.track('orders', '{"verbs": {"truncate": null}}')""",
+        relay={"routing_key": "shop.public.{entity_type}"}),
+    # An issue of demo/tables.sql that moves to another state. That column has an index, so the update is not HOT.
+    "updates": Updates(
+        table="issues",
+        columns="id bigint PRIMARY KEY, " + "".join(f"{column} uuid, " for column in Updates.INDEXED) + """name varchar(255),
+                   description_html text, priority varchar(30), sort_order float8,
+                   created_at timestamptz, updated_at timestamptz""",
+        values="n, " + "".join(f"md5('{column}' || n % 50)::uuid, " for column in Updates.INDEXED)
+               + "'Issue ' || n, repeat(md5(n::text), 10), 'none', n, now(), now()",
+        key="id", topic="shop.public.issues", connector={"table.include.list": "public.issues"},
+        capture="""SELECT outbox.track('issues', '{"verbs": {"truncate": null}}')""",
         relay={"routing_key": "shop.public.{entity_type}"}),
 }
 
@@ -137,7 +179,7 @@ class ReplicaSide(Side):
 def server(model: Postgres, name: str, workload: Workload, settings: dict[str, str]) -> Iterator[Postgres]:
     pg = Postgres(model.directory.parent / name, model.bin / "pg_config", model.settings | DURABLE | settings)
     try:
-        pg.create().start().execute(f"CREATE SEQUENCE number; CREATE TABLE {workload.table} ({workload.columns})")
+        pg.create().start().execute("CREATE SEQUENCE number;" + workload.setup(is_debezium=name == "debezium"))
         yield pg
     finally:
         pg.remove()
@@ -162,7 +204,7 @@ def outbox_relay(model: Postgres, cluster: KafkaCluster, workload: Workload) -> 
     with server(model, "outbox_relay", workload, {"wal_level": "replica"}) as pg:
         install_relay(pg, cluster, workload)
         pg.execute(workload.capture)
-        pg.execute(workload.insert(rows=1))     # a lane starts with its first event
+        pg.execute(workload.change(rows=1))     # a lane starts with its first event
         wait_relay(pg, "confirmed = 1")
         yield RelaySide(pg)
 
@@ -183,8 +225,8 @@ def logical_replica(model: Postgres, cluster: KafkaCluster, workload: Workload) 
         if workload is WORKLOADS["outbox"]:
             replicate_outbox_table(pg, replica)
         else:
-            replica.execute(workload.capture)
+            replica.execute(f"TRUNCATE {workload.table};" + workload.capture)       # the subscription copies the rows
             replicas.subscribe(pg, replica)
-        pg.execute(workload.insert(rows=1))
+        pg.execute(workload.change(rows=1))
         wait_relay(replica, "confirmed = 1")
         yield ReplicaSide(pg, replica)
