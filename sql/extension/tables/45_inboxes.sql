@@ -47,7 +47,7 @@ CREATE TABLE outbox.inbox_parked (
     PRIMARY KEY (id, inbox_id)
 );
 -- The event_id of the views.
-CREATE INDEX inbox_parked_event ON outbox.inbox_parked ((coalesce(message_id, '#' || id::text)));
+CREATE INDEX inbox_parked_event ON outbox.inbox_parked ((coalesce(message_id, '#' || id::text)), inbox_id);
 CREATE INDEX inbox_parked_key ON outbox.inbox_parked (inbox_id, key_hash, id) WHERE key_hash IS NOT NULL;
 CREATE INDEX inbox_parked_due ON outbox.inbox_parked (inbox_id, next_attempt_at, id) WHERE next_attempt_at IS NOT NULL;
 COMMENT ON TABLE outbox.inbox_parked IS
