@@ -161,13 +161,16 @@ std::vector<transport::Receipt> InboxProcessor::process(bool may_handle)
             return;
         std::vector<Action> actions = plan(batch, may_handle);
         std::vector<relay::HandlerCall> calls;
-        for (std::size_t i = 0; i < actions.size(); ++i)
-            if (actions[i] == Action::handle && calls.size() == runner_.batch_limit()) {
+        for (std::size_t i = 0; i < batch.size(); ++i) {
+            if (actions[i] != Action::handle)
+                continue;
+            if (calls.size() == runner_.batch_limit()) {
                 actions.resize(i);
-            } else if (actions[i] == Action::handle) {
-                called.push_back(i);
-                calls.push_back(call_of(batch[i]));
+                break;
             }
+            called.push_back(i);
+            calls.push_back(call_of(batch[i]));
+        }
         if (const std::size_t done = may_handle ? runner_.run(calls) : 0; done < calls.size())
             actions.resize(called[done]);
         store(batch, actions);

@@ -214,13 +214,23 @@ void Argument::append(std::string_view value)
     const std::size_t offset = INTALIGN(texts.size());
     texts.resize(offset + VARHDRSZ);
     SET_VARSIZE(&texts[offset], VARHDRSZ + value.size());
-    texts.append(value);
-    elements.emplace_back(offset);
+    texts.insert(texts.end(), value.begin(), value.end());
+    add(TEXTOID, static_cast<std::int64_t>(offset));
 }
 
 void Argument::append(Time value)
 {
-    append(value == Time{} ? std::nullopt : std::optional(value.time_since_epoch().count() - postgres_epoch));
+    if (value == Time{})
+        elements.emplace_back();
+    else
+        add(TIMESTAMPTZOID, std::max<int64>(value.time_since_epoch().count(), 0) - postgres_epoch);
+}
+
+void Argument::add(Oid of_type, std::int64_t element)
+{
+    if (of_type != type)
+        throw Error("an array for a query mixes types", ERRCODE_INTERNAL_ERROR);
+    elements.emplace_back(element);
 }
 
 std::string array_text(const std::vector<std::string_view> &elements)

@@ -40,7 +40,7 @@ struct Argument {
     Oid type = TEXTOID;
     bool is_array = false;
     std::vector<std::optional<std::int64_t>> elements; // a number, a timestamptz, or the offset of a text in `texts`
-    std::string texts;                                 // each is aligned, and has the server's header
+    std::vector<char> texts;                           // each is aligned, and has the server's header
 
     template <typename T>
     Argument(const T &value) : type(sql_type<T>) // NOLINT(google-explicit-constructor)
@@ -55,13 +55,13 @@ struct Argument {
             append(value);
     }
 
-    // The value must have the argument's type.
+    // These throw unless the value has the argument's type.
     void append(std::string_view value);
     void append(Time value);
     void append(std::integral auto value)
     {
         static_assert(sql_type<decltype(value)> != TEXTOID, "this integer type has no SQL type");
-        elements.emplace_back(value);
+        add(sql_type<decltype(value)>, value);
     }
     template <typename T>
     void append(const std::optional<T> &value)
@@ -71,6 +71,9 @@ struct Argument {
         else
             elements.emplace_back();
     }
+
+  private:
+    void add(Oid of_type, std::int64_t element);
 };
 using Arguments = std::vector<Argument>;
 
