@@ -84,7 +84,7 @@ def measure(trial: MeasuredTrial, incident: Incident) -> dict[str, tuple[float, 
     with trial.session:
         trial.value("VACUUM ANALYZE")
         if trial.statistics == "stale":
-            trial.size, size = 20, trial.size
+            trial.size, size = 100, trial.size
             incident.begin(trial)
             trial.value("ANALYZE")
             trial.remove_destinations()

@@ -235,6 +235,18 @@ def refresh_mirror(trial: Trial) -> None:
     trial.wait(has("backlog", 100 * rounds))
 
 
+def reload_tables(trial: Trial) -> None:
+    """Each of many tables is truncated and filled once."""
+    tables = trial.size // 100
+    trial.value("SET client_min_messages = warning; DROP SCHEMA IF EXISTS night CASCADE; CREATE SCHEMA night")
+    trial.create("webhook", "a", mirror=True)
+    trial.value("SELECT outbox.pause_destination('webhook', 'a')")
+    for table in (f"night.t{number}" for number in range(tables)):
+        trial.value(f"CREATE TABLE {table} (id int PRIMARY KEY); SELECT outbox.track('{table}')")
+        trial.value(f"TRUNCATE {table}; INSERT INTO {table} SELECT generate_series(1, 99)")
+    trial.wait(has("backlog", 100 * tables))
+
+
 def catch_mirror_up(trial: Trial) -> None:
     trial.work("deliver them", trial.size, "SELECT outbox.resume_destination('webhook', 'a')", has("backlog", 0))
 
@@ -261,6 +273,19 @@ def use_webhooks(trial: Trial) -> None:
                f"SELECT sum(delivered) = {trial.size + GOOD} FROM outbox.webhook_state")
 
 
+def fail_webhooks(trial: Trial) -> None:
+    trial.value(f"""SELECT count(outbox.create_webhook('w' || i, '{trial.url}/broken', jsonb_build_object('workspace_id', i)))
+                      FROM generate_series(1, {trial.size}) AS i""")
+    trial.value(";".join([emit("t", trial.size)] * 5))
+    trial.wait(f"SELECT sum(backlog) = {5 * trial.size} AND min(failed) > 0 FROM outbox.webhook_state")
+
+
+def resume_webhooks(trial: Trial) -> None:
+    trial.report()
+    trial.call("`resume_destination()` of all", trial.size, commits=True,
+               sql="SELECT outbox.resume_destination('webhook', name) FROM outbox.webhooks WHERE state IN ('failing', 'disabled')")
+
+
 INCIDENTS = [
     Incident("Unroutable events", 4000, park_unroutable, route_parked),
     Incident("Events behind one key of a handler", 4000, block_handler, lambda trial: retry_parked(trial, "relay")),
@@ -273,4 +298,6 @@ INCIDENTS = [
     Incident("The backlog of a webhook", 4000, store_backlog, drain_backlog),
     Incident("Deferred events of a webhook", 4000, lambda trial: store_backlog(trial, max_backlog=1000), drain_backlog),
     Incident("The backlog of a mirror, with TRUNCATEs", 4000, refresh_mirror, catch_mirror_up),
-    Incident("Webhooks", 1000, create_webhooks, use_webhooks)]
+    Incident("The backlog of a mirror, with reloaded tables", 4000, reload_tables, catch_mirror_up),
+    Incident("Webhooks", 1000, create_webhooks, use_webhooks),
+    Incident("Failing webhooks", 400, fail_webhooks, resume_webhooks)]

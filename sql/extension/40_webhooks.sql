@@ -247,7 +247,8 @@ CREATE OR REPLACE VIEW outbox.webhooks AS
            w.options ->> 'workspace_id' AS workspace_id, w.options ->> 'project_id' AS project_id,
            w.options - 'headers' AS options,
            CASE WHEN w.paused OR only_restored THEN 'paused'
-                WHEN w.id IN (SELECT webhook_id FROM outbox.webhook_change WHERE retry) THEN 'active'
+                -- With EXISTS, the planner may hash the whole table, which is empty whenever it is analyzed.
+                WHEN (SELECT true FROM outbox.webhook_change AS c WHERE c.webhook_id = w.id AND retry LIMIT 1) THEN 'active'
                 WHEN s.disabled_at IS NOT NULL THEN 'disabled'
                 WHEN s.failing_since IS NOT NULL THEN 'failing'
                 ELSE 'active' END AS state,

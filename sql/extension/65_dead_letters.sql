@@ -11,7 +11,8 @@ CREATE OR REPLACE VIEW outbox.destinations AS
            (array_agg(last_error ORDER BY last_error_at DESC NULLS LAST))[1] AS last_error, max(last_error_at) AS last_error_at,
            (SELECT options ->> 'consumer' FROM outbox.relay AS r WHERE r.name = s.relay) AS consumer
       FROM outbox.stats() AS s
-      -- A view cannot turn JIT off. The planner would count a subquery 200 times, and then compile for half a second.
+      -- A view cannot turn JIT off. The planner would count a subquery for each destination that it expects, and then
+      -- compile for half a second.
       LEFT JOIN (SELECT r.name, min(p.created_at) FROM outbox.parked AS p JOIN outbox.relay AS r USING (relay_id)
                   WHERE p.state = 'parked' GROUP BY r.name) AS p (relay, oldest_parked) USING (relay),
            LATERAL (SELECT CASE state WHEN 'failing' THEN 0 WHEN 'relaying' THEN 2 WHEN 'idle' THEN 3 ELSE 1 END) AS l (rank)
@@ -20,7 +21,10 @@ CREATE OR REPLACE VIEW outbox.destinations AS
     UNION ALL
     SELECT 'webhook', name, state, pause_reason, backlog,
            CASE WHEN backlog > 0 THEN least(
-               (SELECT min(queued_at) FROM outbox.webhook_delivery AS d WHERE d.webhook_id = w.webhook_id AND NOT d.dead),
+               -- This runs at most once. With a join, the planner would expect many rows for each webhook.
+               ((SELECT jsonb_object_agg(webhook_id, oldest)
+                   FROM (SELECT webhook_id, min(queued_at) AS oldest FROM outbox.webhook_delivery WHERE NOT dead GROUP BY 1) AS stored
+                ) ->> w.webhook_id::text)::timestamptz,
                (SELECT queued_at FROM outbox.webhook_deferred AS d WHERE d.webhook_id = w.webhook_id ORDER BY page LIMIT 1)) END,
            dead, delivered, last_error, last_error_at, NULL
       FROM outbox.webhooks AS w
@@ -66,7 +70,8 @@ CREATE OR REPLACE VIEW outbox.retries WITH (security_barrier) AS
         UNION ALL
         SELECT 'webhook', w.name, coalesce(d.event_id, d.message_id)::text, d.event_type, d.attempts,
                (SELECT error FROM outbox.webhook_attempt AS a
-                 WHERE (a.webhook_id, a.message_id) = (d.webhook_id, d.message_id) ORDER BY finished_at DESC LIMIT 1),
+                 WHERE (a.webhook_id, a.message_id) = (d.webhook_id, d.message_id) AND slot BETWEEN 0 AND 99   -- see outbox.webhooks
+                 ORDER BY finished_at DESC LIMIT 1),
                d.next_attempt_at
           FROM outbox.webhook_delivery AS d JOIN outbox.webhook AS w USING (webhook_id)
          WHERE d.next_attempt_at IS NOT NULL AND NOT d.dead AND d.first_failed_at IS NOT NULL
@@ -181,7 +186,7 @@ BEGIN
         letters := outbox.redrive(name);
     ELSIF kind = 'relay' THEN
         SELECT count(outbox.redrive($2, p.id)) INTO letters
-          FROM outbox.parked AS p WHERE p.relay_id + 0 = destination AND p.state = 'dead' AND p.event_id::text = only_event::text;
+          FROM outbox.parked AS p WHERE p.relay_id + 0 = destination AND p.state = 'dead' AND p.event_id = only_event;
     ELSIF kind = 'webhook' THEN
         letters := outbox.revive_deliveries(destination, only_event);
     ELSE
@@ -226,7 +231,7 @@ BEGIN
         letters := outbox.discard(name, NULL, reason, older_than);
     ELSIF kind = 'relay' THEN
         SELECT count(outbox.discard($2, p.id, $4)) INTO letters
-          FROM outbox.parked AS p WHERE p.relay_id + 0 = destination AND p.state = 'dead' AND p.event_id::text = only_event::text AND p.since < cutoff;
+          FROM outbox.parked AS p WHERE p.relay_id + 0 = destination AND p.state = 'dead' AND p.event_id = only_event AND p.since < cutoff;
     ELSE
         IF kind = 'webhook' THEN
             letters := outbox.discard_deliveries(destination, only_event, cutoff, NULL);

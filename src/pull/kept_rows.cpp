@@ -34,7 +34,7 @@ constexpr const char *select_releasable = R"sql(
 // A dead letter that is resent becomes pending, so both must be read in one snapshot.
 constexpr const char *select_delivered_and_dead = R"sql(
     SELECT (SELECT outbox.delivered_mark($1, only_critical => false)), event_id
-      FROM (SELECT event_id::text FROM outbox.parked WHERE state = 'dead' AND event_id::text = ANY ($2)
+      FROM (SELECT event_id::text FROM outbox.parked WHERE state = 'dead' AND event_id = ANY ($2::uuid[])
             UNION SELECT message_id::text FROM outbox.webhook_delivery WHERE dead AND message_id = ANY ($2::uuid[])
             UNION SELECT event_id::text FROM outbox.webhook_delivery WHERE dead AND event_id = ANY ($2::uuid[])
             UNION SELECT fields ->> 'event_id' FROM outbox.pull_dead WHERE fields ->> 'event_id' = ANY ($2)

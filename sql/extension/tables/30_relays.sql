@@ -148,6 +148,7 @@ CREATE TABLE outbox.parked (
 );
 -- After a restore, the clock of event IDs is raised to the highest parked ID.
 CREATE INDEX parked_id ON outbox.parked (id);
+CREATE INDEX parked_dead_event ON outbox.parked (event_id) WHERE state = 'dead';
 -- The views show the ID as text. A query that also names the relay writes relay_id + 0, for the reason that follows.
 CREATE INDEX parked_event ON outbox.parked ((event_id::text), relay_id);
 -- A relay with a consumer keeps nothing in memory, and searches these. Their first conditions keep other queries away:

@@ -33,6 +33,8 @@ CREATE TABLE outbox.webhook_change (
     reason     text,
     keeps_loss boolean
 );
+-- One statement may resume thousands of webhooks, and reads the state of each.
+CREATE INDEX webhook_change_retry ON outbox.webhook_change (webhook_id) WHERE retry;
 -- Without a replica identity, a publication FOR ALL TABLES would make deletes fail.
 ALTER TABLE outbox.webhook_change REPLICA IDENTITY FULL;
 COMMENT ON TABLE outbox.webhook_change IS
@@ -128,6 +130,9 @@ CREATE INDEX webhook_delivery_dead_event ON outbox.webhook_delivery (event_id) W
 CREATE INDEX webhook_delivery_dead_letter ON outbox.webhook_delivery ((coalesce(event_id, message_id)::text), webhook_id) WHERE dead;
 CREATE INDEX webhook_delivery_dead_row ON outbox.webhook_delivery (key_hash) WHERE dead AND entity_id IS NOT NULL;
 CREATE INDEX webhook_delivery_truncation ON outbox.webhook_delivery (webhook_id, entity_type, id) WHERE effect = 'truncate';
+-- The rows of a mirror that may wait for a truncation.
+CREATE INDEX webhook_delivery_waiting ON outbox.webhook_delivery (webhook_id, entity_type, id)
+    WHERE entity_type IS NOT NULL AND next_attempt_at IS NULL;
 COMMENT ON TABLE outbox.webhook_delivery IS 'Pending and dead webhook deliveries.';
 COMMENT ON COLUMN outbox.webhook_delivery.next_attempt_at IS 'Null if the delivery is dead, or waits behind another of its key.';
 COMMENT ON COLUMN outbox.webhook_delivery.first_failed_at IS 'The start of its retry schedule. Resuming the webhook clears it.';

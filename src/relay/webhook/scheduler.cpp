@@ -7,7 +7,8 @@ namespace outbox::webhook {
 
 namespace {
 
-// An endpoint's log has two rings, so that successes do not push out failures.
+// An endpoint's log has two rings, so that successes do not push out failures. The view outbox.webhooks expects
+// at most 100 slots.
 constexpr int logged_successes = 10;
 constexpr int logged_failures = 20;
 

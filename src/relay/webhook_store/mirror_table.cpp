@@ -53,11 +53,17 @@ bool remove_replaced(Scheduler &scheduler, WebhookId id, const char *earlier, co
     const std::string statement = std::string("WITH found AS MATERIALIZED (") + earlier + R"sql(),
         gone AS (DELETE FROM outbox.webhook_delivery WHERE webhook_id = $1 AND id = ANY (ARRAY(
                      SELECT id FROM outbox.webhook_delivery WHERE webhook_id = $1 AND id = ANY (ARRAY(TABLE found)) FOR UPDATE SKIP LOCKED))
-                 RETURNING dead, coalesce(event_id, message_id) AS event_id)
-        SELECT (SELECT count(*) FROM found), count(*) FILTER (WHERE dead),
-               outbox.record_undelivered($1, 'replaced', array_agg(outbox.event_number(event_id)))
-          FROM gone)sql";
-    const auto [found, dead, removed] = pg::select<Count, Count, Count>(statement, {id, newer}).at(0);
+                 RETURNING dead, key_hash, coalesce(event_id, message_id) AS event_id)
+        SELECT * FROM (SELECT (SELECT count(*) FROM found), count(*) FILTER (WHERE dead),
+                              outbox.record_undelivered($1, 'replaced', array_agg(outbox.event_number(event_id))) FROM gone) AS counts
+          LEFT JOIN (SELECT DISTINCT key_hash FROM gone WHERE NOT dead) AS keys ON true)sql";
+    const auto rows = pg::select<Count, Count, Count, std::optional<std::int64_t>>(statement, {id, newer});
+    std::vector<std::int64_t> keys; // that may have lost their head
+    for (const auto &row : rows)
+        if (const std::optional<std::int64_t> key = std::get<3>(row))
+            keys.push_back(*key);
+    schedule_heads(id, keys);
+    const auto [found, dead, removed, first_key] = rows.at(0);
     if (removed > 0) {
         pg::change(R"sql(
             UPDATE outbox.webhook_state SET backlog = backlog - $2, dead = dead - $3, replaced = replaced + $2 + $3
@@ -98,30 +104,38 @@ std::vector<std::pair<Barrier, Barrier>> barriers_of(WebhookId webhook)
 void hold_later_events(WebhookId webhook, const Barrier &oldest, const Barrier &newest,
                        std::vector<Delivery> &deliveries)
 {
-    const auto must_wait = [&](const Delivery &each) {
-        return oldest.concerns(each) && each.id > oldest.id && each.key != newest.key;
-    };
-    if (std::erase_if(deliveries, must_wait) > 0)
-        pg::change(R"sql(
-            UPDATE outbox.webhook_delivery SET next_attempt_at = NULL
-             WHERE webhook_id = $1 AND next_attempt_at IS NOT NULL AND entity_type = $2 AND id + 0 > $3 AND key_hash <> $4)sql",
-                   {webhook, relay::in_database(oldest.entity_type), oldest.id, newest.key});
+    static pg::Query<> update(R"sql(
+        UPDATE outbox.webhook_delivery SET next_attempt_at = NULL WHERE ctid = ANY (ARRAY(
+            SELECT (SELECT ctid FROM outbox.webhook_delivery WHERE webhook_id = c.webhook AND id = c.id LIMIT 1)
+              FROM unnest($1, $2) AS c (webhook, id))))sql");
+    pg::Batch rows;
+    std::erase_if(deliveries, [&](const Delivery &each) {
+        const bool must_wait = oldest.concerns(each) && each.id > oldest.id && each.key != newest.key;
+        if (must_wait)
+            rows.add(webhook, each.id);
+        return must_wait;
+    });
+    rows.run(update);
 }
 
 // Makes the keys due that have waited for this truncation, which has ended. Those behind the next one of its type still
-// wait, so a backlog with many truncations is read only once.
+// wait, so a backlog with many truncations is read only once. The newest is due too: it may have been held while this
+// one was newer.
 void release_later_events(const Delivery &truncation)
 {
     static pg::Query<> update(R"sql(
+        WITH truncations AS NOT MATERIALIZED (
+            SELECT entity_type, id, key_hash FROM outbox.webhook_delivery
+             WHERE webhook_id = $1 AND effect = 'truncate' AND entity_type BETWEEN $2 AND $2 AND dead::integer = 0),
+        held (key) AS (
+            SELECT key_hash FROM outbox.webhook_delivery
+             WHERE webhook_id = $1 AND entity_type = $2 AND next_attempt_at IS NULL AND dead::integer = 0 AND id > $3
+               AND id <= coalesce((SELECT id FROM truncations WHERE id > $3 ORDER BY entity_type, id LIMIT 1), 9223372036854775807)
+            UNION
+            (SELECT key_hash FROM truncations ORDER BY entity_type DESC, id DESC LIMIT 1))
         UPDATE outbox.webhook_delivery SET next_attempt_at = queued_at WHERE next_attempt_at IS NULL AND ctid = ANY (ARRAY(
             SELECT (SELECT ctid FROM outbox.webhook_delivery WHERE webhook_id = $1 AND key_hash BETWEEN key AND key AND NOT dead
-                     ORDER BY key_hash, id LIMIT 1)
-              FROM (SELECT DISTINCT key_hash FROM outbox.webhook_delivery
-                     WHERE webhook_id = $1 AND entity_type = $2 AND next_attempt_at IS NULL AND dead::integer = 0 AND id > $3
-                       AND id <= coalesce((SELECT id FROM outbox.webhook_delivery
-                                            WHERE webhook_id = $1 AND effect = 'truncate' AND entity_type BETWEEN $2 AND $2
-                                              AND id > $3 AND dead::integer = 0 ORDER BY entity_type, id LIMIT 1), 9223372036854775807)
-                   ) AS held (key))))sql");
+                     ORDER BY key_hash, id LIMIT 1) FROM held)))sql");
     update({truncation.webhook, relay::in_database(truncation.change->entity_type), truncation.id});
 }
 
@@ -208,9 +222,7 @@ void screen_failed_keys(Scheduler &scheduler, const Endpoint &endpoint, std::vec
     if (keys.empty())
         return;
     const WebhookId id = endpoint.config.id;
-    const bool all_are_gone = remove_replaced(scheduler, id, earlier_of_rows, successors);
-    schedule_heads(id, keys);
-    if (!all_are_gone)
+    if (!remove_replaced(scheduler, id, earlier_of_rows, successors))
         postpone_keys(id, keys);
 }
 

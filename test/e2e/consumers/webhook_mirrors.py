@@ -154,3 +154,30 @@ def test_a_replay_passes_the_refused_events_that_it_corrects_itself(pg, receiver
     write(pg, """SELECT outbox.replay('outbox.webhooks', '{"webhook": "w", "from": "beginning"}')""",
           "(delivered, replaced, backlog) = (4, 4, 0)")
     assert sorted(accepted(receiver)[2:]) == ["good", "t.deleted"]
+
+
+def test_a_key_goes_on_when_a_truncation_has_replaced_its_head(pg, receiver):
+    """The update is queued while the webhook is no mirror, so the truncation leaves it."""
+    pg.execute("""SELECT outbox.track('other', '{"verbs": {"truncate": "emptied"}}')""")
+    write(pg, "INSERT INTO other VALUES (1, 'bad')", "failed = 1")
+    alter_webhook(pg, "w", mirror=False)
+    write(pg, "UPDATE other SET name = 'between'", "backlog = 2")
+    alter_webhook(pg, "w", mirror=True)
+    write(pg, "TRUNCATE other", "delivered > 0")
+    write(pg, "INSERT INTO other VALUES (1, 'last')", "backlog = 0 AND delivered = 3")
+    assert accepted(receiver)[-1] == "last"
+
+
+def test_a_truncation_overtakes_a_failed_one_when_the_newest_is_skipped(brokerless, receiver):
+    pg = brokerless
+    pg.execute("""CREATE TABLE t (id int PRIMARY KEY); SELECT outbox.track('t');
+        CREATE FUNCTION unless_marked(event jsonb, destination text) RETURNS text
+        RETURN CASE WHEN event ->> 'initiator_id' IS NULL THEN event ->> 'event_type' END""")
+    pg.execute("""SELECT outbox.alter_rule('t', '{"initiator_id_setting": "app.mark"}')""")
+    receiver.answer = lambda _: 400
+    create_webhook(pg, receiver, "w", mirror=True, transform="unless_marked", retry_schedule=[3600])
+    write(pg, "TRUNCATE t", "failed = 1")
+    receiver.answer = lambda _: 200
+    write(pg, "TRUNCATE t; SET LOCAL app.mark = 'x'; TRUNCATE t; RESET app.mark; INSERT INTO t VALUES (1)",
+          "backlog = 0 AND filtered = 1")
+    assert accepted(receiver) == ["t.truncated", "t.created"]

@@ -72,9 +72,11 @@ def test_the_views_stay_below_the_cost_at_which_jit_optimizes(idle):
         INSERT INTO outbox.webhook (webhook_id, name, url, options, log_id)
         SELECT -i, i, url, options, log_id FROM outbox.webhook, generate_series(2, 10000) AS i;
         INSERT INTO outbox.webhook_attempt (webhook_id, slot, finished_at, duration, message_id, event_type, response)
-        SELECT webhook_id, 0, now(), '0', gen_random_uuid(), 't', '' FROM outbox.webhook""")
+        SELECT webhook_id, 0, now(), '0', gen_random_uuid(), 't', '' FROM outbox.webhook;
+        INSERT INTO outbox.webhook_delivery (webhook_id, id, key_hash, message_id, attempts, dead, event_type, content_type, body)
+        SELECT webhook_id, 1, 1, gen_random_uuid(), 0, false, 't', '', '' FROM outbox.webhook""")
     idle.execute("ANALYZE outbox.webhook")
-    assert cost("webhooks") < 300_000 and cost("destinations") < cost("webhooks") + 50_000
+    assert cost("webhooks") < 300_000 and cost("destinations") < cost("webhooks") + 150_000
 
 
 def test_a_session_that_knew_few_webhooks_finds_one_of_many_by_its_index(idle):
@@ -86,17 +88,24 @@ def test_a_session_that_knew_few_webhooks_finds_one_of_many_by_its_index(idle):
         assert rows_read_by(session, "webhook", "SELECT outbox.drop_webhook('500')") < 50
 
 
+def test_a_resume_does_not_read_the_earlier_resumes_of_its_transaction(idle):
+    with idle.connect(autocommit=False) as session:
+        session.execute("INSERT INTO outbox.webhook_change (webhook_id, retry) SELECT -i, true FROM generate_series(1, 5000) AS i")
+        assert rows_read_by(session, "webhook_change", "SELECT outbox.resume_destination('webhook', 'a')") < 20
+
+
 def test_a_lane_reads_its_parked_events_once_when_it_starts(idle):
-    rows = 16 * ROWS    # four pages
+    rows = 40 * ROWS    # eight pages
+    idle.execute("ALTER TABLE outbox.parked ALTER blocking SET DEFAULT true")
     add_dead_letters(idle, "relay", rows)
     idle.execute("""UPDATE outbox.relay SET options = '{"handler": "app.on_event", "role": "app", "on_dead": "block"}'
                      WHERE name = 'a';
-                    UPDATE outbox.parked SET blocking = true; SELECT outbox.drop_inbox('a'), outbox.emit('t', '{}')""")
+                    SELECT outbox.drop_inbox('a'), outbox.drop_webhook('a'), outbox.emit('t', '{}')""")
     before = rows_read(idle, "parked")
     idle.set(outbox_relay__databases="postgres")
     handlers.wait_calls(idle, 1)
     idle.set(outbox_relay__databases="none")
-    assert rows_read(idle, "parked") - before < 5 * rows
+    assert rows_read(idle, "parked") - before < 4 * rows     # the search for skipped events reads two indexes
 
 
 def test_other_keys_do_not_read_the_backlog_of_a_webhooks_only_stored_key(brokerless, receiver):
