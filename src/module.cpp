@@ -1,8 +1,8 @@
 // The front door: the server loads the library here, and the parts are hooked up.
 #include "capture/watch/trigger_watch.hpp"
-#include "capture/utility/before_ddl.hpp"
-#include "capture/utility/write_hooks.hpp"
-#include "capture/utility/object_hook.hpp"
+#include "capture/guard/before_ddl.hpp"
+#include "capture/write/write_hooks.hpp"
+#include "capture/guard/object_hook.hpp"
 #include "capture/event/statement_tags.hpp"
 #include "capture/event/trace_context.hpp"
 #include "consumer/shared_lane.hpp"

@@ -1,6 +1,6 @@
 #include "replica/rule_inputs.hpp"
 
-#include "capture/ddl/stored_rule.hpp"
+#include "capture/catalog/stored_rule.hpp"
 #include "capture/lists/entity_plan.hpp"
 #include "capture/plan/queries.hpp"
 #include "capture/plan/query_check.hpp"

@@ -1,11 +1,11 @@
 #include "capture/migration/changed_values.hpp"
 
 #include "capture/adopt/adopt.hpp"
-#include "capture/ddl/ddl_report.hpp"
-#include "capture/ddl/rule_dependency.hpp"
+#include "capture/catalog/ddl_report.hpp"
+#include "capture/catalog/rule_dependency.hpp"
 #include "capture/migration/list_edit.hpp"
 #include "capture/rule/rule_sql.hpp"
-#include "capture/watch/exposed_columns.hpp"
+#include "capture/rule/exposed_columns.hpp"
 #include "pg/array.hpp"
 
 extern "C" {

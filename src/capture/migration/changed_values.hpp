@@ -2,7 +2,7 @@
 // regime.
 #pragma once
 
-#include "capture/ddl/schema_change.hpp"
+#include "capture/catalog/schema_change.hpp"
 
 namespace outbox::capture {
 

@@ -1,6 +1,6 @@
 #include "capture/migration/contract_guard.hpp"
 
-#include "capture/ddl/rule_lookup.hpp"
+#include "capture/catalog/rule_lookup.hpp"
 #include "capture/schema/contract.hpp"
 #include "pg/before_commit.hpp"
 #include "pg/extension.hpp"

@@ -1,7 +1,7 @@
 // Finds the contracts (schema/contract.hpp) that a DDL command can affect, and checks them. Server regime.
 #pragma once
 
-#include "capture/ddl/stored_rule.hpp"
+#include "capture/catalog/stored_rule.hpp"
 
 namespace outbox::capture {
 

@@ -2,7 +2,7 @@
 // the next. Server regime.
 #pragma once
 
-#include "capture/ddl/stored_rule.hpp"
+#include "capture/catalog/stored_rule.hpp"
 
 namespace outbox::capture {
 

@@ -1,7 +1,7 @@
 #include "capture/migration/deferred_renames.hpp"
 
-#include "capture/ddl/meaning_guard.hpp"
-#include "capture/ddl/rule_edit.hpp"
+#include "capture/guard/meaning_guard.hpp"
+#include "capture/migration/rule_edit.hpp"
 #include "capture/rule/target.hpp"
 #include "capture/schema/contract.hpp"
 #include "pg/before_commit.hpp"

@@ -2,8 +2,8 @@
 // name by then, and the rule reads the replacement. Server regime.
 #pragma once
 
-#include "capture/ddl/schema_change.hpp"
-#include "capture/ddl/stored_rule.hpp"
+#include "capture/catalog/schema_change.hpp"
+#include "capture/catalog/stored_rule.hpp"
 
 namespace outbox::capture {
 

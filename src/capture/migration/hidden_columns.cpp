@@ -1,7 +1,7 @@
 #include "capture/migration/hidden_columns.hpp"
 
 #include "capture/migration/list_edit.hpp"
-#include "capture/migration/rule_notes.hpp"
+#include "capture/catalog/rule_notes.hpp"
 
 extern "C" {
 #include "utils/builtins.h"

@@ -7,8 +7,8 @@
 // Server regime.
 #pragma once
 
-#include "capture/ddl/schema_change.hpp"
-#include "capture/ddl/stored_rule.hpp"
+#include "capture/catalog/schema_change.hpp"
+#include "capture/catalog/stored_rule.hpp"
 
 namespace outbox::capture {
 

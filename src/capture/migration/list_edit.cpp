@@ -1,9 +1,9 @@
 #include "capture/migration/list_edit.hpp"
 
-#include "capture/ddl/list_triggers.hpp"
-#include "capture/ddl/rule_dependency.hpp"
-#include "capture/ddl/rule_edit.hpp"
-#include "capture/ddl/rule_names.hpp"
+#include "capture/catalog/list_triggers.hpp"
+#include "capture/catalog/rule_dependency.hpp"
+#include "capture/migration/rule_edit.hpp"
+#include "capture/catalog/rule_names.hpp"
 #include "capture/lists/list_table.hpp"
 #include "capture/migration/deferred_list_checks.hpp"
 #include "pg/attempt.hpp"

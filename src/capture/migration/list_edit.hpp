@@ -1,8 +1,8 @@
 // Makes the lists of a rule follow DDL on their tables. Server regime.
 #pragma once
 
-#include "capture/ddl/schema_change.hpp"
-#include "capture/ddl/stored_rule.hpp"
+#include "capture/catalog/schema_change.hpp"
+#include "capture/catalog/stored_rule.hpp"
 
 namespace outbox::capture {
 

@@ -1,8 +1,8 @@
 #include "capture/migration/schema_guard.hpp"
 
-#include "capture/ddl/ddl_report.hpp"
+#include "capture/catalog/ddl_report.hpp"
 #include "capture/migration/list_edit.hpp"
-#include "capture/ddl/rule_lookup.hpp"
+#include "capture/catalog/rule_lookup.hpp"
 #include "capture/rule/search_path.hpp"
 
 extern "C" {

@@ -1,5 +1,5 @@
 // The statements that are changing rows in this backend, and whose AFTER triggers may therefore not have fired yet.
-// utility/write_hooks.hpp keeps this state. Server regime.
+// write/write_hooks.hpp keeps this state. Server regime.
 #pragma once
 
 #include "pg/postgres.hpp"

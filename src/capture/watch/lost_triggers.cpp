@@ -1,7 +1,7 @@
 #include "capture/watch/lost_triggers.hpp"
 
 #include "capture/rule/target.hpp"
-#include "capture/watch/own_tables.hpp"
+#include "capture/catalog/own_tables.hpp"
 #include "capture/watch/vacated_names.hpp"
 #include "log/as_owner.hpp"
 #include "pg/catalog_version.hpp"

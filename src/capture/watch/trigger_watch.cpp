@@ -6,7 +6,7 @@
 #include "capture/rule/hypertable.hpp"
 #include "capture/rule/target.hpp"
 #include "capture/watch/lost_triggers.hpp"
-#include "capture/watch/own_commands.hpp"
+#include "capture/catalog/own_commands.hpp"
 #include "capture/watch/vacated_names.hpp"
 #include "pg/before_commit.hpp"
 #include "pg/extension.hpp"

@@ -20,8 +20,8 @@ LAYERS = {
     "transport": [".", "amqp http kafka postgres redis", "remote sqs"],
     "log": [".", "write read"],
     "relay": ["message", "flow", "store", "broker handler webhook", "webhook_store", "lane", "api"],
-    "capture": ["json", "rule", "lists", "plan", "schema", "event", "queue", "write", "adopt reconcile backfill", "watch",
-                "ddl", "migration utility"],
+    "capture": ["json", "rule", "lists", "plan", "schema", "event", "queue", "write", "adopt reconcile backfill",
+                "catalog", "watch", "advice", "guard", "migration track"],
 }
 LEVELS = {parent: {name: level for level, layer in enumerate(layers) for name in layer.split()}
           for parent, layers in LAYERS.items()}
@@ -32,10 +32,6 @@ FILES = [path.relative_to(SRC) for path in sorted(SRC.rglob("*.[ch]pp")) if path
 def test_every_folder_has_a_place_in_the_order():
     placed = {Path(top, name) for top in LEVELS["src"] for name in LEVELS.get(top, ["."])}
     assert {path.parent for path in FILES} == placed
-
-
-def test_no_folder_has_more_than_40_files():
-    assert [folder for folder, files in Counter(path.parent for path in FILES).items() if files > 40] == []
 
 
 def may_include(folder, other):

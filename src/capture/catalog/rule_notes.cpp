@@ -1,0 +1,64 @@
+#include "capture/catalog/rule_notes.hpp"
+
+#include "capture/catalog/rule_names.hpp"
+
+extern "C" {
+#include "access/xact.h"
+#include "catalog/pg_trigger.h"
+#include "commands/comment.h"
+}
+
+namespace outbox::capture {
+
+namespace {
+
+// Each line after it is one note.
+constexpr const char *heading = "outbox_relay: former names of what this rule uses\n";
+
+const char *comment_of(const StoredRule &stored)
+{
+    const char *comment = GetComment(stored.trigger.tgoid, TriggerRelationId, 0);
+    return comment != nullptr ? comment : "";
+}
+
+void set_comment(const StoredRule &stored, const char *comment)
+{
+    CreateComments(stored.trigger.tgoid, TriggerRelationId, 0, comment);
+    CommandCounterIncrement();
+    index_rules_of(stored.rule.table, OtherKeys::keep);
+}
+
+// Returns the line break before the note; null: there is no such note.
+const char *find_note(const char *comment, const char *note)
+{
+    const char *notes = strstr(comment, heading);
+    return notes != nullptr ? strstr(notes, psprintf("\n%s\n", note)) : nullptr;
+}
+
+} // namespace
+
+bool has_note(const StoredRule &stored, const char *note)
+{
+    return find_note(comment_of(stored), note) != nullptr;
+}
+
+void add_note(const StoredRule &stored, const char *note)
+{
+    const char *comment = comment_of(stored);
+    if (find_note(comment, note) != nullptr)
+        return;
+    if (strstr(comment, heading) == nullptr)
+        comment = psprintf("%s%s%s", comment, comment[0] != '\0' ? "\n" : "", heading);
+    set_comment(stored, psprintf("%s%s\n", comment, note));
+}
+
+bool remove_note(const StoredRule &stored, const char *note)
+{
+    const char *comment = comment_of(stored);
+    const char *found = find_note(comment, note);
+    if (found != nullptr)
+        set_comment(stored, psprintf("%s%s", pnstrdup(comment, found - comment), found + 1 + strlen(note)));
+    return found != nullptr;
+}
+
+} // namespace outbox::capture
