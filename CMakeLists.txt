@@ -41,7 +41,6 @@ list(APPEND PLAIN_SOURCES
     src/relay/broker/protocols.cpp
     src/relay/broker/queue_options.cpp
     src/relay/broker/server_options.cpp
-    src/relay/broker/sqs_options.cpp
     src/log/event_id.cpp
     src/log/read/overtaking.cpp
     src/log/read/position.cpp

@@ -1,8 +1,7 @@
 // The front door: the server loads the library here, and the parts are hooked up.
 #include "capture/watch/trigger_watch.hpp"
-#include "capture/guard/before_ddl.hpp"
+#include "capture/guard/hooks.hpp"
 #include "capture/write/write_hooks.hpp"
-#include "capture/guard/object_hook.hpp"
 #include "capture/event/statement_tags.hpp"
 #include "capture/event/trace_context.hpp"
 #include "consumer/shared_lane.hpp"

@@ -3,13 +3,29 @@
 // be seen, and neither can the query around a function that calls receive().
 #pragma once
 
-#include "consumer/plan_effects.hpp"
+#include "pg/postgres.hpp"
 
 #include <memory>
 
+struct PlannedStmt;
 struct SnapshotData;
 
 namespace outbox::consumer {
+
+// What a plan can do to the rows of one call of outbox.receive() on their way to the result.
+
+struct PlanEffects {
+    bool filters = false; // with a condition or a join
+    bool reorders = false;
+    bool limits = false;     // to the first rows
+    bool aggregates = false; // so the number of its rows says nothing about the events
+
+    // Whether the client sees every event before the last one that it sees, in order.
+    bool keeps_sequence() const { return !filters && !reorders; }
+};
+
+// `call` is the function's expression in that plan. If a CTE hands its rows to several readers, all of them count.
+PlanEffects effects_on_call(const PlannedStmt &statement, const void *call);
 
 struct Statement {
     PlanEffects plan;

@@ -1,7 +1,7 @@
 // How many rows a job reads in one transaction. Plain C++.
 //
 // A backfill locks its rows, so the application may have to wait for a whole chunk. The size therefore follows the
-// measured speed, and shrinks when a chunk meets a lock. The receiver's backlog (send_window.hpp) and the option
+// measured speed, and shrinks when a chunk meets a lock. The receiver's backlog (job_worker.cpp) and the option
 // max_rate limit events, not rows, so those limits are raised by the rows that the last chunk has filtered out.
 #pragma once
 

@@ -3,27 +3,140 @@
 // receiver's lanes settle them, so that a job never gets far ahead of live events.
 #include "jobs/chunk_size.hpp"
 #include "jobs/job.hpp"
-#include "jobs/job_status.hpp"
-#include "jobs/send_window.hpp"
+#include "log/event.hpp"
 #include "log/write/written_events.hpp"
 #include "pg/catalog_version.hpp"
 #include "worker/notes.hpp"
 #include "worker/turns.hpp"
 #include "worker/worker.hpp"
 
-#include <climits>
-#include <map>
-
 extern "C" {
 #include "access/xact.h"
 #include "storage/ipc.h"
-
 PGDLLEXPORT void outbox_jobs_main(Datum argument);
 }
+
+#include <algorithm>
+#include <chrono>
+#include <climits>
+#include <deque>
+#include <map>
 
 namespace outbox::jobs {
 
 namespace {
+
+// Limits the unsettled events of a job to about one second of its receiver's work, because live events queue behind
+// them. The window grows while chunks settle within that second, and shrinks otherwise.
+
+class SendWindow {
+  public:
+    using Time = std::chrono::steady_clock::time_point;
+
+    struct Chunk {
+        std::uint64_t xid;
+        log::EventId last;
+        int events;
+        Time sent_at;
+    };
+
+    // Continues the window of an earlier worker: nothing is allowed until the last event that it wrote is settled.
+    void resume(int size, std::uint64_t xid, log::EventId last, Time now)
+    {
+        size_ = std::clamp(size, smallest, largest);
+        add({xid, last, size_ / 2, now});
+        is_resuming_ = true;
+    }
+    int size() const { return size_; }
+
+    // The receiver is waiting for a worker slot, which says nothing about its speed.
+    void restart_clock(Time now)
+    {
+        for (Chunk &chunk : chunks_)
+            chunk.sent_at = now;
+    }
+
+    void add(const Chunk &chunk)
+    {
+        chunks_.push_back(chunk);
+        unsettled_ += chunk.events;
+    }
+
+    template <typename F>
+    void settle(Time now, F &&is_settled)
+    {
+        for (; !chunks_.empty() && is_settled(chunks_.front()); chunks_.pop_front()) {
+            const int events = chunks_.front().events;
+            unsettled_ -= events;
+            is_resuming_ = false;
+            size_ = std::clamp(size_ + (is_late(now) ? -events / 2 : 2 * events), smallest, largest);
+        }
+    }
+
+    // How many events the next chunk may have, if the receiver has this much room.
+    int allowance(Time now, int room) const
+    {
+        return is_resuming_ || is_late(now) || unsettled_ >= size_ ? 0 : std::clamp(room - unsettled_, 0, size_ / 2);
+    }
+
+    bool is_late(Time now) const { return !chunks_.empty() && now - chunks_.front().sent_at > std::chrono::seconds(1); }
+
+  private:
+    // Two chunks of the smallest size, so that one can be written while the other is delivered.
+    static constexpr int smallest = 32;
+    // It bounds the delay of live events if a fast receiver suddenly slows down.
+    static constexpr int largest = 20'000;
+
+    std::deque<Chunk> chunks_;
+    int unsettled_ = 0;
+    int size_ = smallest;
+    bool is_resuming_ = false;
+};
+
+// What the view outbox.jobs says about a job that waits or has failed. C++ regime, inside a transaction.
+//
+// These change nothing if the job is no longer running, or if a user has locked its row to cancel it.
+
+void store(JobId id, const char *state, const std::string &detail, const pg::Value &sqlstate = {})
+{
+    const std::int64_t changed = pg::change(R"sql(
+        UPDATE outbox.job SET state = $2, detail = $3, finished_at = CASE $2 WHEN 'failed' THEN clock_timestamp() END
+         WHERE job_id = (SELECT job_id FROM outbox.job
+                          WHERE job_id = $1 AND state = 'running' AND (state, detail) IS DISTINCT FROM ($2, $3)
+                            FOR UPDATE SKIP LOCKED))sql",
+                                            {id, state, detail});
+    if (changed > 0 && pg::has_catalog(pg::Catalog::v1_2))
+        pg::change("UPDATE outbox.job SET sqlstate = $2 WHERE job_id = $1", {id, sqlstate});
+}
+
+// The view shows an error of user code to most roles as its SQLSTATE. An older view cannot hide the message, so only
+// the server log has it then.
+void store_error(JobId id, const char *state, const std::exception &error)
+{
+    const auto *of_user = dynamic_cast<const UserCodeError *>(&error);
+    if (of_user == nullptr)
+        return store(id, state, error.what());
+    const std::string sqlstate = unpack_sql_state(of_user->sqlstate());
+    const bool view_hides_message = pg::has_catalog(pg::Catalog::v1_2);
+    store(id, state, view_hides_message ? error.what() : "backfill failed (SQLSTATE " + sqlstate + ")", sqlstate);
+}
+
+void show_waiting(JobId id, const std::string &reason)
+{
+    store(id, "running", reason);
+}
+
+// The job keeps running, and will try again.
+void show_error(JobId id, const std::exception &error)
+{
+    store_error(id, "running", error);
+}
+
+// Ends the job.
+void mark_failed(JobId id, const std::exception &error)
+{
+    store_error(id, "failed", error);
+}
 
 using namespace std::chrono_literals;
 using relay::Clock;

@@ -10,7 +10,7 @@
 #include "pull/kept_rows.hpp"
 #include "pull/poll_schedule.hpp"
 #include "pull/pulled_rows.hpp"
-#include "pull/source_lease.hpp"
+#include "pull/source_session.hpp"
 #include "relay/lane/lane_process.hpp"
 #include "relay/store/log_room.hpp"
 #include "relay/store/parked_table.hpp"
@@ -19,17 +19,73 @@
 #include "worker/turns.hpp"
 #include "worker/worker.hpp"
 
-#include <set>
-
 extern "C" {
 #include "utils/guc.h"
-
 PGDLLEXPORT void outbox_pull_main(Datum argument);
 }
+
+#include <set>
 
 namespace outbox::pull {
 
 namespace {
+
+// The advisory lock at the source that admits one puller for a table. C++ regime; throws what a SourceSession throws.
+//
+// Behind a pooler, a session's lock would pass to the application. So the lock belongs to a transaction, which stays
+// open on a connection of its own. That transaction has neither an ID nor a snapshot, and so does not hold back VACUUM.
+
+class SourceLease {
+  public:
+    // The source ends a lease that is not renewed for 30 seconds.
+    static constexpr std::chrono::seconds longest_gap{20};
+
+    SourceLease(const SourceLogin &login, SourceSession::Attend attend) : session_(login, std::move(attend)) {}
+
+    // Takes or renews the lease of the table with this OID. False: another puller has it.
+    bool hold(const std::string &table_oid);
+
+  private:
+    void release();
+
+    SourceSession session_;
+    std::string held_; // "": none
+    std::chrono::steady_clock::time_point renewed_at_;
+};
+
+using Clock = std::chrono::steady_clock;
+
+// A renewal also finds out whether the lease is lost, which a standby notices within a second.
+constexpr std::chrono::seconds renewal_interval{1};
+// The last statement of a transaction keeps its snapshot until the next one starts. This one takes none.
+constexpr const char *renewal = "SHOW transaction_isolation";
+
+bool SourceLease::hold(const std::string &table_oid)
+{
+    if (held_ == table_oid) {
+        if (Clock::now() - renewed_at_ >= renewal_interval) {
+            session_.exchange({{renewal}});
+            renewed_at_ = Clock::now();
+        }
+        return true;
+    }
+    if (!held_.empty()) // the table was replaced
+        release();
+    const auto take_result = [&](const SourceSession::Row &row) { held_ = row.at(0) == "t" ? table_oid : ""; };
+    // The first number spells "obox".
+    session_.begin(
+        {{"SELECT pg_try_advisory_xact_lock(1868722040, $1::oid::int)", {table_oid}, take_result}, {renewal}});
+    renewed_at_ = Clock::now();
+    if (held_.empty())
+        release();
+    return !held_.empty();
+}
+
+void SourceLease::release()
+{
+    held_.clear();
+    session_.exchange({{"ROLLBACK"}});
+}
 
 using namespace std::chrono_literals;
 using namespace relay;

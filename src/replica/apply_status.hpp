@@ -20,7 +20,7 @@ struct ApplyError {
     std::array<char, 512> message;
 };
 
-// The result of comparing this server with the source (source_report.hpp). An empty text means that all is well.
+// The result of comparing this server with the source (replica_sql.cpp). An empty text means that all is well.
 struct SourceReport {
     TimestampTz made_at; // 0: never
     bool has_lost_slot;

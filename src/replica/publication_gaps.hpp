@@ -1,4 +1,4 @@
-// Finds what the rules need (rule_inputs.hpp) but a subscription does not carry. PostgreSQL reports none of this: the
+// Finds what the rules need but a subscription does not carry. PostgreSQL reports none of this: the
 // replica just has a default in place of a value, or lacks a row. C++ regime, inside a transaction.
 #pragma once
 

@@ -3,12 +3,36 @@
 // and adds the delivery. Whatever ends a session, the lane's place says where the next one continues.
 #pragma once
 
+#include "relay/flow/dispatcher.hpp"
 #include "relay/lane/checkpoint.hpp"
-#include "relay/lane/lane_state.hpp"
+#include "relay/lane/lane_config.hpp"
 #include "relay/lane/log_source.hpp"
 #include "relay/lane/retry_source.hpp"
+#include "stats/lane_stats.hpp"
 
 namespace outbox::relay {
+
+// The state and detail that outbox.stats() shows for a connected lane.
+
+inline constexpr const char *parked_are_locked =
+    "the parked events are being changed in a transaction that has not ended";
+
+struct DeliveryState {
+    const transport::Status &publisher;
+    WaitReason reason = WaitReason::events;
+    bool probing = false;
+    bool awaits_standby = false;
+};
+
+struct LaneSituation : DeliveryState {
+    const LaneConfig &config;
+    const Ledger &ledger;
+    bool caught_up;
+    bool locked_out;
+    bool disk_full;
+};
+
+std::pair<stats::LaneState, std::string> describe(const LaneSituation &lane);
 
 // A session cannot begin while a user's transaction is changing the relay's parked events.
 class Busy : public std::runtime_error {

@@ -1,18 +1,23 @@
-#include "capture/guard/before_ddl.hpp"
+#include "capture/guard/hooks.hpp"
 
-#include "capture/guard/contract_baseline.hpp"
-#include "capture/guard/meaning_guard.hpp"
-#include "capture/catalog/rule_names.hpp"
-#include "capture/guard/trigger_guard.hpp"
-#include "capture/event/key_wait.hpp"
-#include "capture/queue/commit_queue.hpp"
-#include "capture/guard/entity_locks.hpp"
 #include "capture/advice/mirror_advice.hpp"
+#include "capture/catalog/rule_names.hpp"
+#include "capture/event/key_wait.hpp"
+#include "capture/guard/citus_guard.hpp"
+#include "capture/guard/contract_baseline.hpp"
+#include "capture/guard/entity_locks.hpp"
+#include "capture/guard/hypertable_guard.hpp"
+#include "capture/guard/meaning_guard.hpp"
+#include "capture/guard/trigger_guard.hpp"
+#include "capture/queue/commit_queue.hpp"
 #include "pg/before_commit.hpp"
 #include "pg/tables/lookup.hpp"
 
 extern "C" {
 #include "catalog/namespace.h"
+#include "catalog/objectaccess.h"
+#include "catalog/pg_class.h"
+#include "catalog/pg_trigger.h"
 #include "tcop/utility.h"
 #include "utils/lsyscache.h"
 }
@@ -20,6 +25,22 @@ extern "C" {
 namespace outbox::capture {
 
 namespace {
+
+object_access_hook_type previous_object_hook;
+
+void on_object_access(ObjectAccessType access, Oid catalog, Oid object, int part, void *argument)
+{
+    if (previous_object_hook != nullptr)
+        previous_object_hook(access, catalog, object, part, argument);
+    if (access == OAT_POST_CREATE && catalog == TriggerRelationId) {
+        if (static_cast<const ObjectAccessPostCreate *>(argument)->is_internal)
+            guard_citus_distribution(object);
+        else
+            guard_timescale_trigger(object);
+    } else if (access == OAT_DROP && catalog == RelationRelationId && part == 0) {
+        guard_dropped_chunk(object);
+    }
+}
 
 ProcessUtility_hook_type previous_hook;
 
@@ -109,6 +130,11 @@ void on_utility(PlannedStmt *planned, const char *text, bool read_only_tree, Pro
 }
 
 } // namespace
+
+void install_object_hook()
+{
+    previous_object_hook = std::exchange(object_access_hook, on_object_access);
+}
 
 void install_ddl_hook()
 {
