@@ -48,15 +48,15 @@ void check_type(const Option &option, std::string_view json_types);
 
 // Puts what is given in its place. Throws OptionError for an unknown key, a value of the wrong type, or one that its
 // setter refuses.
-template <typename Options, std::size_t N>
-void set_options(const KnownOption<Options> (&known)[N], const std::vector<Option> &given, Options &options)
+template <typename Row, std::size_t N, typename Options>
+void set_options(const Row (&known)[N], const std::vector<Option> &given, Options &options)
 {
     for (const Option &option : given) {
-        const auto *found = std::find_if(std::begin(known), std::end(known),
-                                         [&](const KnownOption<Options> &each) { return each.name == option.key; });
+        const auto *found =
+            std::find_if(std::begin(known), std::end(known), [&](const Row &each) { return each.name == option.key; });
         if (found == std::end(known)) {
             std::vector<std::string_view> names;
-            for (const KnownOption<Options> &each : known)
+            for (const Row &each : known)
                 names.push_back(each.name);
             refuse_unknown(option, names);
         }

@@ -266,8 +266,7 @@ void check_messages(const Protocol &protocol, const RelayOptions &options)
 
 void check_relay_option(const Protocol &protocol, const std::string &key)
 {
-    if (!protocol.is_amqp() && is_one_of(key, {"declare", "exchange", "exchange_type", "expiration", "lease",
-                                               "max_depth", "priority", "resume_depth", "watch_queues"}))
+    if (!protocol.is_amqp() && is_only_for_rabbitmq(key))
         refuse(protocol, "option \"" + key + "\"",
                "Omit it, or set it to null. \"routing_key\" names the topic, stream or queue.");
 }

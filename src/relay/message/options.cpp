@@ -29,24 +29,9 @@ void set_consumer(RelayOptions &options, const Option &option)
     options.consumer = option.text;
 }
 
-void set_handler_timeout(RelayOptions &options, const Option &option)
-{
-    options.handler.timeout = whole_number(option, "milliseconds", 1, 600'000);
-}
-
-void set_role(RelayOptions &options, const Option &option)
-{
-    options.handler.role = options.transform.role = option.text;
-}
-
 void set_transform(RelayOptions &options, const Option &option)
 {
     set_transform_option(options.transform, option);
-}
-
-void set_server(RelayOptions &options, const Option &option)
-{
-    options.server = option.text;
 }
 
 void set_exchange(RelayOptions &options, const Option &option)
@@ -63,16 +48,6 @@ void set_exchange_type(RelayOptions &options, const Option &option)
                           "Use topic, fanout, direct, headers, or a type provided by a broker plugin.");
     const std::string type = lowercase(std::string(trimmed(option.text)));
     options.exchange_type = is_standard_exchange_type(type) ? type : option.text;
-}
-
-void set_declare(RelayOptions &options, const Option &option)
-{
-    options.declare = truth(option);
-}
-
-void set_lease(RelayOptions &options, const Option &option)
-{
-    options.lease = truth(option);
 }
 
 void set_routing_key(RelayOptions &options, const Option &option)
@@ -108,126 +83,10 @@ void set_correlation_id(RelayOptions &options, const Option &option)
     check_length(option, options.correlation_id.expand({}));
 }
 
-void set_expiration(RelayOptions &options, const Option &option)
-{
-    options.expiration = number_template(option, "milliseconds", longest_expiration);
-}
-
-void set_priority(RelayOptions &options, const Option &option)
-{
-    options.priority = number_template(option, "", highest_priority);
-}
-
 void set_app_id(RelayOptions &options, const Option &option)
 {
     check_length(option, option.text);
     options.app_id = option.text;
-}
-
-void set_body(RelayOptions &options, const Option &option)
-{
-    options.body = choice<Body>(option, body_names);
-}
-
-void set_task(RelayOptions &options, const Option &option)
-{
-    options.task = parse_task(option);
-}
-
-void set_task_keyword(RelayOptions &options, const Option &option)
-{
-    options.task_keyword = parse_task_keyword(option);
-}
-
-void set_event_types(RelayOptions &options, const Option &option)
-{
-    options.filter.event_types = PatternList(option.key, text_list(option));
-}
-
-void set_entities(RelayOptions &options, const Option &option)
-{
-    options.filter.entities = PatternList(option.key, text_list(option));
-}
-
-void set_initiator_types(RelayOptions &options, const Option &option)
-{
-    options.filter.initiator_types = PatternList(option.key, text_list(option));
-}
-
-// The ranges of these are those of the settings.
-void set_max_in_flight(RelayOptions &options, const Option &option)
-{
-    options.max_in_flight = whole_number(option, "messages", 1, 65'535);
-}
-
-void set_batch_size(RelayOptions &options, const Option &option)
-{
-    options.batch_size = whole_number(option, "events", 1, 100'000);
-}
-
-void set_batch_events(RelayOptions &options, const Option &option)
-{
-    options.batch_events = whole_number(option, "events", 1, 10'000);
-}
-
-void set_batch_body_size(RelayOptions &options, const Option &option)
-{
-    options.batch_body_size = whole_number(option, "bytes", 1, 512 * 1024 * 1024);
-}
-
-void set_linger(RelayOptions &options, const Option &option)
-{
-    options.linger = whole_number(option, "milliseconds", 0, 60'000);
-}
-
-void set_confirm_timeout(RelayOptions &options, const Option &option)
-{
-    options.confirm_timeout = whole_number(option, "milliseconds", 1'000, INT_MAX);
-}
-
-void set_max_attempts(RelayOptions &options, const Option &option)
-{
-    options.max_attempts = whole_number(option, "attempts", 1, 1'000'000);
-}
-
-void set_max_parked(RelayOptions &options, const Option &option)
-{
-    options.max_parked = whole_number(option, "events", 1, 10'000'000);
-}
-
-void set_max_retained(RelayOptions &options, const Option &option)
-{
-    options.max_retained = whole_number(option, "megabytes", 1, 1'000'000'000);
-}
-
-void set_unroutable_ttl(RelayOptions &options, const Option &option)
-{
-    options.unroutable_ttl = whole_number(option, "seconds", 1, INT_MAX);
-}
-
-void set_ordering(RelayOptions &options, const Option &option)
-{
-    options.ordering = choice<Ordering>(option, ordering_names);
-}
-
-void set_on_unroutable(RelayOptions &options, const Option &option)
-{
-    options.on_unroutable = choice<OnUnroutable>(option, on_unroutable_names);
-}
-
-void set_on_dead(RelayOptions &options, const Option &option)
-{
-    options.on_dead = choice<OnDead>(option, on_dead_names);
-}
-
-void set_lanes(RelayOptions &options, const Option &option)
-{
-    options.lanes = whole_number(option, "lanes", 1, max_lanes);
-}
-
-void set_max_rate(RelayOptions &options, const Option &option)
-{
-    options.max_rate = whole_number(option, "events per second", 1, 1'000'000);
 }
 
 void set_watch_queues(RelayOptions &options, const Option &option)
@@ -244,80 +103,128 @@ void set_watch_queues(RelayOptions &options, const Option &option)
     }
 }
 
-void set_max_depth(RelayOptions &options, const Option &option)
-{
-    options.max_depth = whole_number(option, "messages", 1, INT_MAX);
-}
-
-void set_resume_depth(RelayOptions &options, const Option &option)
-{
-    options.resume_depth = whole_number(option, "messages", 0, INT_MAX);
-}
-
-constexpr KnownOption<RelayOptions> known_options[] = {
-    {"app_id", "string", set_app_id},
-    {"batch_body_size", "number", set_batch_body_size},
-    {"batch_events", "number", set_batch_events},
-    {"batch_size", "number", set_batch_size},
-    {"body", "string", set_body},
-    {"confirm_timeout", "number", set_confirm_timeout},
-    {"consumer", "string", set_consumer},
-    {"correlation_id", "string", set_correlation_id},
-    {"declare", "boolean", set_declare},
-    {"entities", text_or_list, set_entities},
-    {"event_types", text_or_list, set_event_types},
-    {"exchange", "string", set_exchange},
-    {"exchange_type", "string", set_exchange_type},
-    {"expiration", "number or string", set_expiration},
-    {"handler", "string", set_handler},
-    {"handler_timeout", "number", set_handler_timeout},
-    {"header_templates", "object", set_header_templates},
-    {"initiator_types", text_or_list, set_initiator_types},
-    {"lanes", "number", set_lanes},
-    {"lease", "boolean", set_lease},
-    {"linger", "number", set_linger},
-    {"max_attempts", "number", set_max_attempts},
-    {"max_depth", "number", set_max_depth},
-    {"max_in_flight", "number", set_max_in_flight},
-    {"max_parked", "number", set_max_parked},
-    {"max_rate", "number", set_max_rate},
-    {"max_retained", "number", set_max_retained},
-    {"on_dead", "string", set_on_dead},
-    {"on_unroutable", "string", set_on_unroutable},
-    {"ordering", "string", set_ordering},
-    {"priority", "number or string", set_priority},
-    {"resume_depth", "number", set_resume_depth},
-    {"role", "string", set_role},
-    {"routing_key", "string", set_routing_key},
-    {"server", "string", set_server},
-    {"source", "string", set_source},
-    {"task", "string", set_task},
-    {"task_keyword", "string", set_task_keyword},
-    {"transform", "string", set_transform},
-    {"transform_timeout", "number", set_transform},
-    {"unroutable_ttl", "number", set_unroutable_ttl},
-    {"watch_queues", text_or_list, set_watch_queues},
+// The relays that take an option.
+enum Takers : std::uint8_t {
+    rabbitmq = 1,
+    other_brokers = 2,
+    handlers = 4,
+    consumers = 8,
+    brokers = rabbitmq | other_brokers,
+    all = brokers | handlers | consumers,
 };
 
-void check_applicability(const Option &option, const RelayOptions &options)
+// What an option requires of the others.
+struct Need {
+    bool (*is_met)(const RelayOptions &);
+    const char *message;
+    const char *hint = "Omit the option, or set it to null.";
+};
+
+constexpr Need needs_function{[](auto &in) { return in.kind == RelayKind::handler || !in.transform.function.empty(); },
+                              "option \"role\" does not apply to a relay without a handler"};
+constexpr Need needs_transform{[](auto &in) { return !in.transform.function.empty(); },
+                               "option \"transform_timeout\" needs \"transform\""};
+constexpr Need needs_celery{
+    [](auto &in) { return in.body == Body::celery || (in.task.empty() && in.task_keyword.empty()); },
+    "options \"task\" and \"task_keyword\" need body \"celery\"", "Add \"body\": \"celery\", or set them to null."};
+constexpr Need needs_queues{[](auto &in) { return !in.watch_queues.empty(); },
+                            "option \"max_depth\" needs \"watch_queues\"",
+                            "List the queues to monitor in \"watch_queues\"."};
+constexpr Need needs_higher_depth{[](auto &in) { return in.resume_depth < in.max_depth; },
+                                  "option \"resume_depth\" must be below \"max_depth\"",
+                                  "Publishing pauses above max_depth and resumes at resume_depth."};
+
+struct RelayOption {
+    std::string_view name;
+    int takers;
+    std::string_view json_types;
+    void (*set)(RelayOptions &, const Option &);
+    const Need *need = nullptr;
+};
+
+// In alphabetical order, as an error lists them. An option that overrides a setting has the range of that setting.
+// test/docs/options_page.py compares these rows with docs/reference/options.md.
+constexpr RelayOption known_options[] = {
+    {"app_id", brokers, "string", set_app_id},
+    {"batch_body_size", brokers, "number",
+     [](auto &to, auto &from) { to.batch_body_size = whole_number(from, "bytes", 1, 512 * 1024 * 1024); }},
+    {"batch_events", brokers, "number",
+     [](auto &to, auto &from) { to.batch_events = whole_number(from, "events", 1, 10'000); }},
+    {"batch_size", brokers | handlers, "number",
+     [](auto &to, auto &from) { to.batch_size = whole_number(from, "events", 1, 100'000); }},
+    {"body", brokers, "string", [](auto &to, auto &from) { to.body = choice<Body>(from, body_names); }},
+    {"confirm_timeout", brokers, "number",
+     [](auto &to, auto &from) { to.confirm_timeout = whole_number(from, "milliseconds", 1'000, INT_MAX); }},
+    {"consumer", all, "string", set_consumer},
+    {"correlation_id", brokers, "string", set_correlation_id},
+    {"declare", rabbitmq, "boolean", [](auto &to, auto &from) { to.declare = truth(from); }},
+    {"entities", all, text_or_list, set_filter<&Filter::entities>},
+    {"event_types", all, text_or_list, set_filter<&Filter::event_types>},
+    {"exchange", rabbitmq, "string", set_exchange},
+    {"exchange_type", rabbitmq, "string", set_exchange_type},
+    {"expiration", rabbitmq, "number or string",
+     [](auto &to, auto &from) { to.expiration = number_template(from, "milliseconds", longest_expiration); }},
+    {"handler", handlers, "string", set_handler},
+    {"handler_timeout", handlers, "number",
+     [](auto &to, auto &from) { to.handler.timeout = whole_number(from, "milliseconds", 1, 600'000); }},
+    {"header_templates", brokers, "object", set_header_templates},
+    {"initiator_types", all, text_or_list, set_filter<&Filter::initiator_types>},
+    {"lanes", all, "number", [](auto &to, auto &from) { to.lanes = whole_number(from, "lanes", 1, max_lanes); }},
+    {"lease", rabbitmq, "boolean", [](auto &to, auto &from) { to.lease = truth(from); }},
+    {"linger", brokers, "number",
+     [](auto &to, auto &from) { to.linger = whole_number(from, "milliseconds", 0, 60'000); }},
+    {"max_attempts", all, "number",
+     [](auto &to, auto &from) { to.max_attempts = whole_number(from, "attempts", 1, 1'000'000); }},
+    {"max_depth", rabbitmq, "number",
+     [](auto &to, auto &from) { to.max_depth = whole_number(from, "messages", 1, INT_MAX); }, &needs_queues},
+    {"max_in_flight", brokers, "number",
+     [](auto &to, auto &from) { to.max_in_flight = whole_number(from, "messages", 1, 65'535); }},
+    {"max_parked", all, "number",
+     [](auto &to, auto &from) { to.max_parked = whole_number(from, "events", 1, 10'000'000); }},
+    {"max_rate", brokers | handlers, "number",
+     [](auto &to, auto &from) { to.max_rate = whole_number(from, "events per second", 1, 1'000'000); }},
+    {"max_retained", all, "number",
+     [](auto &to, auto &from) { to.max_retained = whole_number(from, "megabytes", 1, 1'000'000'000); }},
+    {"on_dead", all, "string", [](auto &to, auto &from) { to.on_dead = choice<OnDead>(from, on_dead_names); }},
+    {"on_unroutable", brokers, "string",
+     [](auto &to, auto &from) { to.on_unroutable = choice<OnUnroutable>(from, on_unroutable_names); }},
+    {"ordering", brokers, "string", [](auto &to, auto &from) { to.ordering = choice<Ordering>(from, ordering_names); }},
+    {"priority", rabbitmq, "number or string",
+     [](auto &to, auto &from) { to.priority = number_template(from, "", highest_priority); }},
+    {"resume_depth", rabbitmq, "number",
+     [](auto &to, auto &from) { to.resume_depth = whole_number(from, "messages", 0, INT_MAX); }, &needs_higher_depth},
+    {"role", brokers | handlers, "string",
+     [](auto &to, auto &from) { to.handler.role = to.transform.role = from.text; }, &needs_function},
+    {"routing_key", brokers, "string", set_routing_key},
+    {"server", brokers, "string", [](auto &to, auto &from) { to.server = from.text; }},
+    {"source", brokers, "string", set_source},
+    {"task", brokers, "string", [](auto &to, auto &from) { to.task = parse_task(from); }, &needs_celery},
+    {"task_keyword", brokers, "string", [](auto &to, auto &from) { to.task_keyword = parse_task_keyword(from); },
+     &needs_celery},
+    {"transform", brokers, "string", set_transform},
+    {"transform_timeout", brokers, "number", set_transform, &needs_transform},
+    {"unroutable_ttl", brokers, "number",
+     [](auto &to, auto &from) { to.unroutable_ttl = whole_number(from, "seconds", 1, INT_MAX); }},
+    {"watch_queues", rabbitmq, text_or_list, set_watch_queues},
+};
+
+// With the words that an error has for it.
+std::pair<Takers, std::string> taker_of(const RelayOptions &options)
 {
-    if (is_one_of(option.key, {"consumer", "entities", "event_types", "initiator_types", "lanes", "max_attempts",
-                               "max_parked", "max_retained", "on_dead"}))
-        return;
     if (!options.consumer.empty())
-        throw OptionError("option \"" + option.key + "\" does not apply to a relay with a consumer",
+        return {consumers, "with a consumer"};
+    if (options.kind == RelayKind::handler)
+        return {handlers, "with a handler"};
+    return {brokers, "without a handler"};
+}
+
+void check_applicability(const RelayOption &option, const RelayOptions &options)
+{
+    if (const auto [taker, words] = taker_of(options); (option.takers & taker) == 0)
+        throw OptionError("option \"" + std::string(option.name) + "\" does not apply to a relay " + words,
                           "Omit the option, or set it to null.");
-    const bool has_handler = options.kind == RelayKind::handler;
-    if (!has_handler && is_one_of(option.key, {"role", "transform_timeout"}) && !options.transform.function.empty())
-        return;
-    if (option.key == "transform_timeout" && !has_handler)
-        throw OptionError("option \"transform_timeout\" needs \"transform\"", "Omit the option, or set it to null.");
-    if (is_one_of(option.key, {"batch_size", "max_rate"}) ||
-        is_one_of(option.key, {"handler", "handler_timeout", "role"}) == has_handler)
-        return;
-    throw OptionError("option \"" + option.key + "\" does not apply to a relay " + (has_handler ? "with" : "without") +
-                          " a handler",
-                      "Omit the option, or set it to null.");
+    if (option.need != nullptr && !option.need->is_met(options))
+        throw OptionError(option.need->message, option.need->hint);
 }
 
 } // namespace
@@ -337,6 +244,11 @@ void set_relay_option(RelayOptions &options, const Option &option)
     set_options(known_options, {option}, options);
 }
 
+bool is_only_for_rabbitmq(std::string_view option)
+{
+    return std::ranges::any_of(known_options, [&](auto &row) { return row.name == option && row.takers == rabbitmq; });
+}
+
 RelayOptions parse_options(const std::vector<Option> &options)
 {
     if (options.size() == 1 && options.front().key == "webhooks")
@@ -348,7 +260,7 @@ RelayOptions parse_options(const std::vector<Option> &options)
                               "Use \"routing_key\" for a topic, stream, SQS queue or Celery queue.");
     set_options(known_options, options, parsed);
     for (const Option &option : options)
-        check_applicability(option, parsed);
+        check_applicability(*std::ranges::find(known_options, option.key, &RelayOption::name), parsed);
     if (!parsed.transform.function.empty() && parsed.body != Body::envelope && !embeds_envelope(parsed.body))
         throw OptionError("a transform replaces the envelope, which this \"body\" does not have",
                           "Use the body envelope, batch or celery.");
@@ -360,16 +272,7 @@ RelayOptions parse_options(const std::vector<Option> &options)
     if (parsed.body == Body::celery && parsed.task.empty())
         throw OptionError("body \"celery\" needs option \"task\"",
                           "Add the task's name, such as \"task\": \"app.tasks.on_event\".");
-    if (parsed.body != Body::celery && !(parsed.task.empty() && parsed.task_keyword.empty()))
-        throw OptionError("options \"task\" and \"task_keyword\" need body \"celery\"",
-                          "Add \"body\": \"celery\", or set them to null.");
     check_headers_suit_body(parsed);
-    if (parsed.max_depth && parsed.watch_queues.empty())
-        throw OptionError("option \"max_depth\" needs \"watch_queues\"",
-                          "List the queues to monitor in \"watch_queues\".");
-    if (parsed.resume_depth && parsed.resume_depth >= parsed.max_depth)
-        throw OptionError("option \"resume_depth\" must be below \"max_depth\"",
-                          "Publishing pauses above max_depth and resumes at resume_depth.");
     return parsed;
 }
 

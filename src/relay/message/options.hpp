@@ -100,6 +100,8 @@ constexpr std::uint64_t longest_expiration = 4'294'967'295; // milliseconds
 // Throws OptionError for an unknown key, a value of the wrong type, or one that cannot work.
 RelayOptions parse_options(const std::vector<Option> &options);
 
+bool is_only_for_rabbitmq(std::string_view option);
+
 // Parses "transform", "transform_timeout" or "role".
 void set_transform_option(HandlerOptions &transform, const Option &option);
 
