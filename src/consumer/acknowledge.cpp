@@ -1,10 +1,9 @@
 #include "consumer/acknowledge.hpp"
 
+#include "consumer/one_per_key.hpp"
 #include "consumer/receipts.hpp"
 #include "pg/before_commit.hpp"
 #include "stats/lane_stats.hpp"
-
-#include <set>
 
 extern "C" {
 #include "access/xact.h"
@@ -78,40 +77,16 @@ void warn_of_skipped_call(const std::string &relay)
         });
 }
 
-std::set<int> relays_with_named_events; // of this session
-
-void note_form(const ConsumerRelay &relay, bool names_events)
-{
-    if (names_events)
-        relays_with_named_events.insert(relay.relay_id);
-    else
-        relays_with_named_events.erase(relay.relay_id);
-    const relay::RegistryLock lock;
-    if (const std::optional<SharedLane> first = find_shared_lane(relay, 0))
-        first->state.has_named_events = names_events;
-}
-
-// Other sessions hide events on purpose: an operator only looks, and the next ack() of an older program covers them.
-bool ends_when_hidden(const Batch &batch)
-{
-    return session_names_events(batch.relay) && batch.has_one_per_key;
-}
-
 std::size_t finish(const Batch &batch, const Outcome &outcome)
 {
     end_receipt(batch.relay.name, outcome);
     const std::size_t acknowledged = outcome.count(Fate::acknowledged);
-    if (batch.has_one_per_key && acknowledged > 0 && acknowledged == batch.deliveries.size())
-        note_order_error(batch, false);
+    if (acknowledged > 0 && acknowledged == batch.deliveries.size())
+        note_whole_acknowledgement(batch);
     return acknowledged;
 }
 
 } // namespace
-
-bool session_names_events(const ConsumerRelay &relay)
-{
-    return relays_with_named_events.contains(relay.relay_id);
-}
 
 std::size_t ack_events(const std::string &relay, const NamedEvents &named)
 {

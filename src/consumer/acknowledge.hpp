@@ -10,9 +10,6 @@ std::size_t ack_events(const std::string &relay, const NamedEvents &named);
 std::size_t ack(const std::string &relay);
 std::size_t nack(const std::string &relay, std::string_view event_id, const std::string &utf8_error);
 
-// Whether this session's last acknowledgement for the relay was by ack_events(). The lanes forget that in a pause.
-bool session_names_events(const ConsumerRelay &relay);
-
 // A client that gets no rows has no reason to acknowledge anything, so events that its query hides would stall the
 // lane. The commit of its transaction block therefore counts as an empty ack_events(). Call this for each new batch.
 void end_at_commit_if_hidden(const Batch &batch);

@@ -36,7 +36,7 @@ struct Batch {
     bool has_moved = false; // the position differs from the record
     bool is_held = false;   // by max_parked
     bool backs_off = false;
-    bool has_one_per_key = false;
+    bool has_one_per_key = false; // see one_per_key.hpp
     // Reading has opened, advanced or closed a window. That can cost as much as the whole backlog, and every reader
     // pays it again until the position is recorded. A record leaves the deliveries outstanding, to be read by ID.
     bool has_searched = false;
@@ -53,8 +53,8 @@ struct BatchLimits {
 Batch read_batch(const RelayState &state, int lane, int slot, const BatchLimits &limits, ParkedSummary &summary,
                  const Failures &failures);
 
-// Leaves only the first event of each key. No query can then break the order of a key, whatever it hides or reorders.
-void keep_one_per_key(Batch &batch);
+// The other deliveries will be read again.
+void keep_if(Batch &batch, const std::function<bool(const relay::ParkedRow &)> &is_kept);
 void keep_first(Batch &batch, std::size_t events);
 
 } // namespace outbox::consumer

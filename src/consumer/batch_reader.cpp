@@ -323,17 +323,6 @@ void BatchReader::check_room()
                batch_.passed >= (batch_.deliveries.empty() ? limits_.passed : longest_search);
 }
 
-// The other deliveries will be read again.
-void keep_if(Batch &batch, const std::function<bool(const relay::ParkedRow &)> &is_kept)
-{
-    for (Delivery &delivery : std::exchange(batch.deliveries, {})) {
-        if (is_kept(delivery.row))
-            batch.deliveries.push_back(std::move(delivery));
-        else if (!delivery.is_retry)
-            batch.progress.position.outstanding.insert(delivery.row.id);
-    }
-}
-
 } // namespace
 
 Batch read_batch(const RelayState &state, int lane, int slot, const BatchLimits &limits, ParkedSummary &summary,
@@ -342,11 +331,14 @@ Batch read_batch(const RelayState &state, int lane, int slot, const BatchLimits 
     return BatchReader(state, lane, slot, limits, summary, failures).read();
 }
 
-void keep_one_per_key(Batch &batch)
+void keep_if(Batch &batch, const std::function<bool(const relay::ParkedRow &)> &is_kept)
 {
-    std::unordered_set<relay::OrderingKey> keys;
-    keep_if(batch, [&](const relay::ParkedRow &row) { return !row.key || keys.insert(row.key).second; });
-    batch.has_one_per_key = true;
+    for (Delivery &delivery : std::exchange(batch.deliveries, {})) {
+        if (is_kept(delivery.row))
+            batch.deliveries.push_back(std::move(delivery));
+        else if (!delivery.is_retry)
+            batch.progress.position.outstanding.insert(delivery.row.id);
+    }
 }
 
 void keep_first(Batch &batch, std::size_t events)

@@ -1,5 +1,7 @@
 #include "consumer/outcome.hpp"
 
+#include "consumer/one_per_key.hpp"
+
 #include <unordered_map>
 
 namespace outbox::consumer {
@@ -51,7 +53,7 @@ void require_key_order(const Batch &batch, const PlanEffects &plan, const std::v
         if (earlier == place || fates[place] == Fate::again)
             continue;
         if (fates[earlier] != Fate::acknowledged || (plan.reorders && ranks[earlier] > ranks[place])) {
-            note_order_error(batch, true);
+            note_order_error(batch);
             throw pg::Error(event_at(batch, place) + " was handled before " + event_at(batch, earlier) +
                                 ", which precedes it in its ordering key",
                             ERRCODE_INVALID_PARAMETER_VALUE, hint);
@@ -78,12 +80,6 @@ void count_omission(const Batch &batch, const Statement &statement, Outcome &out
 }
 
 } // namespace
-
-void note_order_error(const Batch &batch, bool has_error)
-{
-    const relay::RegistryLock lock;
-    shared_lane(batch.relay, batch.lane).state.has_order_error = has_error;
-}
 
 std::size_t place_in(const Batch &batch, std::string_view event_id)
 {

@@ -37,10 +37,6 @@ struct NamedEvents {
 // Throws pg::Error if the batch has no such event.
 std::size_t place_in(const Batch &batch, std::string_view event_id);
 
-// While it has such an error, the batch's lane hands out one event per key, so that the client's next try succeeds. A
-// rollback does not undo this.
-void note_order_error(const Batch &batch, bool has_error);
-
 // The first deliveries are acknowledged. With an error, the next one has failed.
 Outcome outcome_of_prefix(const Batch &batch, std::size_t acknowledged, const std::string &error = {});
 // Throws pg::Error if the result would break the order of a key.

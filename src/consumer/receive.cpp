@@ -2,6 +2,7 @@
 
 #include "consumer/acknowledge.hpp"
 #include "consumer/batch_report.hpp"
+#include "consumer/one_per_key.hpp"
 #include "consumer/receipts.hpp"
 #include "consumer/upkeep.hpp"
 #include "log/read/standby_gate.hpp"
@@ -277,9 +278,7 @@ std::optional<Batch> Receiver::read(int number)
     shared.state.parked = known.parked;
     if (!uncommitted)
         share_failures(shared, batch->failures);
-    const bool names_events = session_names_events(relay_) || shared_lane(relay_, 0).state.has_named_events;
-    if (shared.state.has_order_error || (!statement_->plan.keeps_sequence() && names_events))
-        keep_one_per_key(*batch);
+    limit_keys(*batch, statement_->plan);
     if (batch->deliveries.empty()) {
         report_empty(shared, *batch);
         if (needs_record(*batch))

@@ -41,12 +41,19 @@ struct Failures {
     Omissions omissions;
 };
 
+// What one_per_key.hpp remembers of a lane's clients.
+struct OrderRisk {
+    bool has_error = false;
+    bool names_events = false; // only in lane 0, for the whole relay
+};
+
 struct LaneState {
     TryOrder order;
     ProbeHints hints;
     Omissions omissions;
     ParkedSummary parked;
     Suspects suspects;
+    OrderRisk order_risk;
     Clock::time_point looked_at;
     pid_t looked_by = 0;
     Clock::time_point taken_at;        // of the last batch
@@ -55,16 +62,12 @@ struct LaneState {
     Clock::time_point reserved_at;     // for the keeper
     std::size_t wanted_events = 0;     // the most that a client has asked for since the last ack or pass of the keeper
     bool needs_keeper = false;
-    bool has_order_error = false;       // of ack_events(), since a client last acknowledged a whole batch
     bool awaits_standby = false;        // the last batch had to wait long for it, and was not handed over
     std::uint32_t reclaim_requests = 0; // when the batch was taken
 
     // Only in lane 0: when the keeper last scheduled the relay's heads (parked_queries.hpp).
     Clock::time_point scheduled_at;
     std::uint32_t scheduled_at_change = 0;
-    // Only in lane 0: the last acknowledgement was by ack_events(). Otherwise batches stay as programs for release 1.4
-    // know them.
-    bool has_named_events = false;
 };
 
 struct SharedLane {
