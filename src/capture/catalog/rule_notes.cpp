@@ -6,6 +6,7 @@ extern "C" {
 #include "access/xact.h"
 #include "catalog/pg_trigger.h"
 #include "commands/comment.h"
+#include "utils/builtins.h"
 }
 
 namespace outbox::capture {
@@ -37,9 +38,25 @@ const char *find_note(const char *comment, const char *note)
 
 } // namespace
 
+const char *column_phrase(const char *column, const ListRule *list)
+{
+    const char *own = psprintf("column %s", quote_identifier(column));
+    return list != nullptr ? psprintf("%s of list %s", own, quote_identifier(list->name)) : own;
+}
+
+const char *hidden_note(const char *column, const ListRule *list, const char *way)
+{
+    return psprintf("%s, hidden by %s", column_phrase(column, list), way);
+}
+
 bool has_note(const StoredRule &stored, const char *note)
 {
-    return find_note(comment_of(stored), note) != nullptr;
+    return has_note(comment_of(stored), note);
+}
+
+bool has_note(const char *comment, const char *note)
+{
+    return find_note(comment, note) != nullptr;
 }
 
 void add_note(const StoredRule &stored, const char *note)

@@ -4,7 +4,6 @@
 #include "capture/catalog/rule_notes.hpp"
 
 extern "C" {
-#include "utils/builtins.h"
 #include "utils/lsyscache.h"
 }
 
@@ -14,22 +13,7 @@ namespace {
 
 using Kind = SchemaChange::Kind;
 
-// A column is hidden by "exclude", or by one of the masks. The notes store these words.
-constexpr std::string_view by_exclusion = "exclude";
-constexpr std::array ways{"exclude", "null", "redact", "sha256"};
-
-// As the notes and the messages have it. `list` is null for a column of the rule's own table.
-const char *describe(const char *column, const ListRule *list)
-{
-    const char *own = psprintf("column %s", quote_identifier(column));
-    return list != nullptr ? psprintf("%s of list %s", own, quote_identifier(list->name)) : own;
-}
-
-// watch/vacated_names.cpp reads these notes too.
-const char *note_for(const char *column, const ListRule *list, const char *way)
-{
-    return psprintf("%s, hidden by %s", describe(column, list), way);
-}
+constexpr std::string_view by_exclusion = hiding_ways.front();
 
 // Null: the column has no mask.
 const char *mask_of(const Value &masks, const char *column)
@@ -45,8 +29,8 @@ const char *mask_of(const Value &masks, const char *column)
 const char *take_note(const StoredRule &stored, const char *column, const ListRule *list)
 {
     const char *found = nullptr;
-    for (const char *way : ways)
-        if (remove_note(stored, note_for(column, list, way)) && found == nullptr)
+    for (const char *way : hiding_ways)
+        if (remove_note(stored, hidden_note(column, list, way)) && found == nullptr)
             found = way;
     return found;
 }
@@ -75,7 +59,7 @@ void report_hidden(const Rule &rule, const char *column, const ListRule *list, c
 {
     ereport(NOTICE,
             errmsg("the rule of table \"%s\" %s the new %s", get_rel_name(rule.table),
-                   way == by_exclusion ? "excludes" : "masks", describe(column, list)),
+                   way == by_exclusion ? "excludes" : "masks", column_phrase(column, list)),
             errdetail("The rule hid an earlier column of that name."),
             errhint("To publish it, change the rule with outbox.alter_rule()."));
 }
@@ -101,11 +85,11 @@ bool hide_in_table(StoredRule *stored, const char *column)
     else
         hiding.rule.mask = with_mask(rule.mask, column, way);
     if (const char *obstacle = obstacle_to(hiding, *stored)) {
-        ereport(
-            WARNING,
-            errmsg("the new %s of table \"%s\" will be published", describe(column, nullptr), get_rel_name(rule.table)),
-            errdetail("The rule hid an earlier column of that name, but cannot hide this one: %s.", obstacle),
-            errhint("If it is confidential, change the rule with outbox.alter_rule() before the next write."));
+        ereport(WARNING,
+                errmsg("the new %s of table \"%s\" will be published", column_phrase(column, nullptr),
+                       get_rel_name(rule.table)),
+                errdetail("The rule hid an earlier column of that name, but cannot hide this one: %s.", obstacle),
+                errhint("If it is confidential, change the rule with outbox.alter_rule() before the next write."));
         return false;
     }
     *stored = hiding;
@@ -132,11 +116,11 @@ void remember_hidden_column(const StoredRule &stored, const SchemaChange &change
         return;
     const Rule &rule = stored.rule;
     if (change.object == rule.table)
-        if (const char *way = rule.exclude.has(change.name) ? ways.front() : mask_of(rule.mask, change.name))
-            add_note(stored, note_for(change.name, nullptr, way));
+        if (const char *way = rule.exclude.has(change.name) ? hiding_ways.front() : mask_of(rule.mask, change.name))
+            add_note(stored, hidden_note(change.name, nullptr, way));
     for (const ListRule &list : rule.lists)
         if (const char *way = mask_of(list.mask, change.name); way != nullptr && is_column_of(rule, list, change))
-            add_note(stored, note_for(change.name, &list, way));
+            add_note(stored, hidden_note(change.name, &list, way));
 }
 
 bool hide_replacement(StoredRule *stored, const SchemaChange &change)

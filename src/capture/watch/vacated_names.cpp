@@ -6,6 +6,7 @@
 #include "capture/rule/exposed_columns.hpp"
 #include "capture/catalog/own_commands.hpp"
 #include "capture/catalog/own_tables.hpp"
+#include "capture/catalog/rule_notes.hpp"
 #include "log/as_owner.hpp"
 #include "pg/attempt.hpp"
 #include "pg/before_commit.hpp"
@@ -61,15 +62,14 @@ constexpr const char *select_hidden_by_view = R"sql(
     SELECT FROM outbox.vacated_name
      WHERE schema_name = $1::name AND table_name = $2::name AND NOT is_list AND NOT outbox.is_compatibility_view($3, source, false))sql";
 
-// A copy may already have a column that the predecessor would have hidden on its return. The notes in the comment ($2)
-// are those of migration/hidden_columns.cpp. A rule with "columns" publishes no others anyway.
+// A copy may already have a column that the predecessor would have hidden on its return. A rule with "columns"
+// publishes no others anyway.
 constexpr const char *hide_returned_columns = R"sql(
     SELECT $1::jsonb || jsonb_strip_nulls(jsonb_build_object(
                'exclude', coalesce(nullif($1::jsonb -> 'exclude', 'null'), '[]') || jsonb_agg(attname) FILTER (WHERE way = 'exclude'),
                'mask', coalesce(nullif($1::jsonb -> 'mask', 'null'), '{}') || jsonb_object_agg(attname, way) FILTER (WHERE way <> 'exclude')))
-      FROM pg_attribute, unnest(ARRAY['exclude', 'null', 'redact', 'sha256']) AS way
-     WHERE attrelid = $3 AND strpos($2, format(E'\ncolumn %I, hidden by %s\n', attname, way)) > 0 AND $1::jsonb ->> 'columns' IS NULL
-       AND ($1::jsonb -> 'exclude' ? attname OR $1::jsonb -> 'mask' ? attname) IS NOT TRUE)sql";
+      FROM unnest($2, $3) AS hidden (attname, way)
+     WHERE $1::jsonb ->> 'columns' IS NULL AND ($1::jsonb -> 'exclude' ? attname OR $1::jsonb -> 'mask' ? attname) IS NOT TRUE)sql";
 
 // If the table has returned to its own name, those that it had in between mean nothing either.
 constexpr const char *delete_vacated = R"sql(
@@ -240,8 +240,19 @@ char *rule_for_successor(Oid table, const Predecessor &predecessor)
     char *rule = predecessor.rule;
     if (predecessor.comment != nullptr)
         with_vacated_names([&] {
+            std::vector<std::string> columns;
+            std::vector<const char *> ways;
+            for (const auto &row : pg::select<std::string>(
+                     "SELECT attname FROM pg_attribute WHERE attrelid = $1 ORDER BY attnum", {table})) {
+                const char *column = std::get<0>(row).c_str();
+                for (const char *way : hiding_ways)
+                    if (pg::call([&] { return has_note(predecessor.comment, hidden_note(column, nullptr, way)); })) {
+                        columns.emplace_back(column);
+                        ways.push_back(way);
+                    }
+            }
             const std::string merged =
-                pg::select_value(hide_returned_columns, {static_cast<const char *>(rule), predecessor.comment, table});
+                pg::select_value(hide_returned_columns, {static_cast<const char *>(rule), columns, ways});
             rule = pg::call([&] { return pstrdup(merged.c_str()); });
         });
     return rule;
