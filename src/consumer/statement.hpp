@@ -1,6 +1,7 @@
-// What the statement that has called outbox.receive() does with its rows. The plan shows whether it can drop or reorder
-// them, and an executor hook sees whether the client stops fetching. Rows that a driver fetches and then drops cannot
-// be seen, and neither can the query around a function that calls receive().
+// What the statement that has called outbox.receive() does with its rows, so that an acknowledgement does not silently
+// cover events that the client never saw. The plan shows whether it can drop or reorder them, and an executor hook sees
+// whether the client stops fetching. Rows that a driver fetches and then drops cannot be seen, and neither can the
+// query around a function that calls receive().
 #pragma once
 
 #include "pg/postgres.hpp"

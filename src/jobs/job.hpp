@@ -8,7 +8,7 @@
 
 namespace outbox::jobs {
 
-// The one relay or webhook that gets the events of a job. C++ regime, inside a transaction.
+// The one relay or webhook that gets the events of a job.
 
 using JobId = std::int64_t;
 using WebhookId = std::optional<std::int64_t>; // empty: the receiver is a relay

@@ -1,4 +1,5 @@
-// Server regime.
+// Sets a global variable for the duration of a call. The longjmp of an error skips destructors, so a scope guard cannot
+// restore it. Server regime.
 #pragma once
 
 #include "pg/postgres.hpp"

@@ -1,5 +1,5 @@
-// Finds what the rules need but a subscription does not carry. PostgreSQL reports none of this: the
-// replica just has a default in place of a value, or lacks a row. C++ regime, inside a transaction.
+// Finds what the rules need but a subscription does not carry. PostgreSQL reports none of this: the replica just has a
+// default in place of a value, or lacks a row. C++ regime, inside a transaction.
 #pragma once
 
 #include "pg/postgres.hpp"

@@ -1,4 +1,5 @@
-// outbox.subscription_findings() and outbox.compare_with_source().
+// outbox.subscription_findings() and outbox.compare_with_source(), which tell health() whether a subscription still
+// carries what the rules need. They change nothing at the source.
 #include "pg/attempt.hpp"
 #include "pg/compat.hpp"
 #include "pg/encoding.hpp"

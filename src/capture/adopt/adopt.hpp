@@ -1,4 +1,5 @@
-// outbox.adopt(): the rows inserted into an application's own outbox table become events. Server regime.
+// outbox.adopt(): the rows inserted into an application's own outbox table become events. Adoption must never make the
+// application's inserts fail, so it checks the table first, and again after each change of it. Server regime.
 #pragma once
 
 #include "pg/postgres.hpp"

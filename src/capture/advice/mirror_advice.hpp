@@ -1,5 +1,5 @@
-// A webhook with the option "mirror" keeps a copy of a table, but some commands change rows without events. Server
-// regime.
+// Warns of commands that change rows without events, because a webhook with the option "mirror" would then keep a stale
+// copy. Like all advice, it changes and refuses nothing. Server regime.
 #pragma once
 
 #include "pg/postgres.hpp"

@@ -1,4 +1,5 @@
-// Notices about rules that work, but probably not as their author expects. Each names the key to set. Server regime.
+// Notices about rules that work, but probably not as their author expects, such as one that publishes a password. Each
+// names the key to set. They are guesses, so none changes or refuses a rule. Server regime.
 #pragma once
 
 #include "capture/plan/plan.hpp"

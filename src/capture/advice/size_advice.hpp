@@ -1,4 +1,5 @@
-// A notice about columns that make every event of a table very large. Server regime.
+// A notice about columns that make every event of a table very large. It reads only a sample, so its cost does not grow
+// with the table. Server regime.
 #pragma once
 
 #include "capture/rule/rule.hpp"

@@ -13,7 +13,7 @@ extern "C" {
 
 namespace outbox::capture {
 
-// Reads a table in key order, one chunk per transaction. Server regime; needs SPI and the rule's context.
+// Reads a table in key order, one chunk per transaction. Needs SPI and the rule's context.
 
 // All null before the first chunk. The bounds are lists of SQL constants.
 struct ScanPosition {

@@ -1,4 +1,5 @@
-// Creates and drops the triggers on the tables of a rule's lists (lists/list_table.hpp). Server regime.
+// Creates and drops the triggers on the tables of a rule's lists (lists/list_table.hpp). They change in the same
+// transaction as the rule, so no writer sees a list without its trigger. Server regime.
 #pragma once
 
 #include "capture/lists/entity_plan.hpp"

@@ -1,4 +1,5 @@
-// What a DDL command changed, as far as rules can depend on it. Server regime, inside an event trigger.
+// What a DDL command changed, as far as rules can depend on it. The guards read this list instead of the command, so
+// they treat all spellings of a change alike. Server regime, inside an event trigger.
 #pragma once
 
 #include "pg/postgres.hpp"

@@ -1,4 +1,5 @@
-// outbox.emitted: the event ids that are not derived from their event's id. Server regime.
+// outbox.emitted: the event ids that are not derived from their event's id. Its primary key lets only the first event
+// with an event_id through, also between concurrent transactions. Server regime.
 #pragma once
 
 #include "log/write/append.hpp"

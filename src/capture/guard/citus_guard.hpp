@@ -1,5 +1,6 @@
 // Refuses what would fail a write, or make a false event, on a table of Citus (rule/citus.hpp). A table can be tracked
-// first or distributed first, so the same checks run at both moments. Server regime.
+// first or distributed first, so the same checks run at both moments. A trigger that Citus creates again keeps its
+// rule's notes. Server regime.
 #pragma once
 
 #include "capture/rule/rule.hpp"

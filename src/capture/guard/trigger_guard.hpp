@@ -1,4 +1,5 @@
-// Who may create a capture trigger. Server regime.
+// Decides who may create a capture trigger without outbox.track(), as a restore or a schema tool does. A rule's SQL
+// runs as the table's owner, so no role with fewer rights may supply it. Server regime.
 #pragma once
 
 #include "pg/postgres.hpp"

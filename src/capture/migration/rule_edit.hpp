@@ -1,5 +1,5 @@
-// Makes a rule follow a renamed or dropped column. The functions edit the rule in memory and return true if it changed.
-// Server regime.
+// Makes a rule follow a renamed or dropped column. The functions edit the rule only in memory, so that the caller can
+// check the result before it stores it. They return true if it changed. Server regime.
 #pragma once
 
 #include "capture/catalog/schema_change.hpp"

@@ -1,4 +1,5 @@
-// Finds hidden values that a rule would publish. Server regime.
+// Finds hidden values that a rule would publish, so that no change of a rule or a table exposes one without a warning.
+// Server regime.
 #pragma once
 
 #include "capture/rule/rule.hpp"

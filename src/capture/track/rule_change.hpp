@@ -1,4 +1,5 @@
-// Replacing the rule of a tracked table. Server regime.
+// What outbox.alter_rule() and a repeated outbox.track() do with a table's current rule. The new rule never publishes a
+// hidden column, or loses a contract or a list, without a warning. Server regime.
 #pragma once
 
 #include "capture/plan/plan.hpp"

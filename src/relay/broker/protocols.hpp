@@ -1,4 +1,5 @@
-// The values of the server option "protocol". AMQP is built in, and each other is the module of its name. Plain C++.
+// The values of the server option "protocol". AMQP is built in, and each other is the module of its name. What a
+// protocol cannot send is refused when the relay is configured, as far as its options show that. Plain C++.
 #pragma once
 
 #include "relay/message/options.hpp"
