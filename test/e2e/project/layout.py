@@ -85,3 +85,9 @@ def test_the_namespace_of_a_new_file_follows_its_folder():
         folders = [name.removesuffix("_store") for name in path.parent.parts]       # the tables of the folder with that name
         allowed = {"outbox", "base", path.stem} if path.parts[0] == "base" else {*folders, path.stem}
         assert f"src/{path}" in older or all(name.split("::")[-1] in allowed for name in opened), path
+
+
+def test_each_step_of_the_tour_names_a_function_of_its_file():
+    steps = re.findall(r"^### \d+\. \[`([\w:]+)\(\)`\]\((.*?)\)", (SRC / "README.md").read_text(encoding="utf-8"), re.MULTILINE)
+    assert len(steps) == 12
+    assert [name for name, file in steps if f" {name}(" not in (SRC / file).read_text(encoding="utf-8")] == []
