@@ -13,7 +13,6 @@
 #include "relay/api/relay_change.hpp"
 #include "relay/store/installation.hpp"
 #include "relay/store/parked_table.hpp"
-#include "relay/store/relay_table.hpp"
 #include "relay/store/worker_demand.hpp"
 #include "stats/lane_stats.hpp"
 #include "stats/shown_values.hpp"

@@ -1,7 +1,5 @@
 #include "log/slice_writers.hpp"
 
-#include "pg/postgres.hpp"
-
 extern "C" {
 #include "access/transam.h"
 }

@@ -1,6 +1,5 @@
 #include "supervisor/restore_mark.hpp"
 
-#include "pg/postgres.hpp"
 #include "pg/settings.hpp"
 
 #include <unistd.h>

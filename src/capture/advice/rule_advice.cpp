@@ -8,7 +8,6 @@
 #include "capture/rule/exposed_columns.hpp"
 #include "capture/rule/inheritance.hpp"
 #include "capture/watch/lost_triggers.hpp"
-#include "pg/postgres.hpp"
 
 extern "C" {
 #include "access/genam.h"

@@ -2,7 +2,6 @@
 
 #include "log/log_owner.hpp"
 #include "pg/extension.hpp"
-#include "pg/postgres.hpp"
 #include "pg/query.hpp"
 
 extern "C" {

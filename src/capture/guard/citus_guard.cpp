@@ -13,7 +13,6 @@
 #include "pg/catalog_version.hpp"
 #include "pg/compat.hpp"
 #include "pg/extension.hpp"
-#include "pg/postgres.hpp"
 #include "pg/typed_query.hpp"
 
 extern "C" {

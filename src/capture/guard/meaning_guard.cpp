@@ -3,7 +3,6 @@
 #include "capture/catalog/rule_dependency.hpp"
 #include "capture/plan/queries.hpp"
 #include "capture/plan/trigger_rule.hpp"
-#include "capture/rule/condition.hpp"
 #include "capture/rule/rule_context.hpp"
 #include "capture/rule/rule_sql.hpp"
 #include "capture/rule/sql_tokens.hpp"

@@ -4,7 +4,6 @@
 #include "capture/event/key_lock.hpp"
 #include "capture/event/new_event.hpp"
 #include "capture/plan/diff.hpp"
-#include "capture/plan/queries.hpp"
 #include "capture/queue/change_queue.hpp"
 #include "capture/queue/held_events.hpp"
 #include "capture/queue/merged_events.hpp"

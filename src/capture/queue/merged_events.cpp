@@ -6,7 +6,6 @@
 #include "capture/lists/list_items.hpp"
 #include "capture/plan/capture_triggers.hpp"
 #include "capture/plan/payload_limit.hpp"
-#include "capture/plan/queries.hpp"
 #include "capture/queue/entity_change.hpp"
 #include "capture/queue/rule_scope.hpp"
 #include "pg/attempt.hpp"

@@ -1,7 +1,6 @@
 #include "capture/write/partial_truncation.hpp"
 
 #include "log/as_owner.hpp"
-#include "log/event.hpp"
 #include "log/header_names.hpp"
 #include "pg/catalog_version.hpp"
 #include "pg/text_view.hpp"

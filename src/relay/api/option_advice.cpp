@@ -8,7 +8,6 @@
 #include "pg/json_options.hpp"
 #include "pg/typed_query.hpp"
 #include "relay/api/pasted_values.hpp"
-#include "relay/message/options.hpp"
 #include "relay/store/parked_table.hpp"
 
 #include <limits>

@@ -3,7 +3,6 @@
 #include "log/utf8.hpp"
 #include "pg/array.hpp"
 #include "pg/jsonb_size.hpp"
-#include "pg/postgres.hpp"
 #include "relay/handler/failure.hpp"
 #include "relay/handler/sandbox.hpp"
 #include "worker/worker.hpp"

@@ -4,7 +4,6 @@
 #include "pg/settings.hpp"
 #include "relay/store/claim_board.hpp"
 #include "worker/crash_mark.hpp"
-#include "worker/registry.hpp"
 #include "worker/server_log.hpp"
 #include "worker/worker.hpp"
 

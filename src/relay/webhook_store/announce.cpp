@@ -8,7 +8,6 @@
 #include "relay/store/parked_table.hpp"
 #include "relay/store/relay_table.hpp"
 #include "relay/webhook_store/endpoint_table.hpp"
-#include "relay/webhook/router.hpp"
 #include "worker/notes.hpp"
 
 extern "C" {

@@ -3,7 +3,6 @@
 #include "transport/amqp/amqp_session.hpp"
 
 #include <cerrno>
-#include <cstring>
 #include <utility>
 
 #include <netinet/in.h>

@@ -4,7 +4,6 @@
 
 #include "base/text_writer.hpp"
 
-#include <algorithm>
 #include <chrono>
 #include <cstdint>
 #include <cstring>
