@@ -1,7 +1,6 @@
 #include "consumer/batch_report.hpp"
 
 #include "base/handler_error.hpp"
-#include "consumer/settle.hpp"
 #include "pg/guard.hpp"
 #include "pg/verbs.hpp"
 #include "relay/store/parked_table.hpp"
@@ -60,15 +59,11 @@ void show_client(const SharedLane &lane, stats::LaneStats &shown, const char *de
 
 Settlement end_batch(const Batch &batch, const Outcome &outcome)
 {
-    Settlement settlement{outcome, relay::wall_now(), batch.failures, std::ssize(batch.waiting)};
-    for (std::size_t place = 0; place < batch.deliveries.size(); ++place)
-        if (batch.deliveries[place].is_retry && outcome.fates[place] != Fate::again)
-            --settlement.parked;
+    Settlement settlement{outcome, relay::wall_now(), batch.failures};
     if (outcome.is_postponed())
         settlement.problem = fit_to_last_error("postponed: " + relay::in_database(outcome.error));
     write_as_owner([&] {
-        for (const auto &[delivery, row] : settle(batch, outcome, settlement.failures)) {
-            settlement.parked += !row.dead || row.blocking ? 1 : 0;
+        for (const auto &[delivery, row] : settle(batch, settlement)) {
             const std::string problem = "event " + std::string(delivery->event->event_id) +
                                         (row.dead ? " is dead, as its attempts are used up: " : ": ") +
                                         relay::in_database(row.error);

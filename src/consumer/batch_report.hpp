@@ -1,18 +1,9 @@
 // What the start and the end of a batch change in shared memory and in the server log. C++ regime.
 #pragma once
 
-#include "consumer/outcome.hpp"
+#include "consumer/settle.hpp"
 
 namespace outbox::consumer {
-
-// The end of a batch, until its transaction commits.
-struct Settlement {
-    Outcome outcome;
-    relay::WallTime at;
-    Failures failures;       // after the batch
-    std::int64_t parked = 0; // the change in the number of events that are parked or blocking
-    std::string problem{};   // for outbox.stats(); may be empty
-};
 
 // Calls settle(), and logs the events that are now dead.
 Settlement end_batch(const Batch &batch, const Outcome &outcome);

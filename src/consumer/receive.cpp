@@ -1,6 +1,5 @@
 #include "consumer/receive.hpp"
 
-#include "consumer/acknowledge.hpp"
 #include "consumer/batch_report.hpp"
 #include "consumer/one_per_key.hpp"
 #include "consumer/receipts.hpp"

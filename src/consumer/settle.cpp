@@ -66,8 +66,10 @@ std::set<std::int64_t> changed_keys(const Batch &batch, const Outcome &outcome)
 } // namespace
 
 // An event counts in the tally when it is acknowledged from the log, or by the statement that removes its parked row.
-std::vector<FailedDelivery> settle(const Batch &batch, const Outcome &outcome, Failures &failures)
+std::vector<FailedDelivery> settle(const Batch &batch, Settlement &settlement)
 {
+    const Outcome &outcome = settlement.outcome;
+    Failures &failures = settlement.failures;
     const relay::WallTime now = relay::wall_now();
     log::Progress progress = batch.progress;
     relay::Tally tally = batch.filtered;
@@ -77,7 +79,7 @@ std::vector<FailedDelivery> settle(const Batch &batch, const Outcome &outcome, F
     if (has_succeeded)
         failures.policy.succeeded(now);
     failures.omissions = outcome.omissions;
-    std::int64_t parked = batch.parked + std::ssize(batch.waiting);
+    settlement.parked = std::ssize(batch.waiting);
     for (std::size_t place = 0; place < batch.deliveries.size(); ++place) {
         const Delivery &delivery = batch.deliveries[place];
         const Fate fate = outcome.fates[place];
@@ -86,7 +88,7 @@ std::vector<FailedDelivery> settle(const Batch &batch, const Outcome &outcome, F
                 progress.position.outstanding.insert(delivery.row.id);
             continue;
         }
-        parked -= delivery.is_retry ? 1 : 0;
+        settlement.parked -= delivery.is_retry ? 1 : 0;
         if (fate == Fate::acknowledged) {
             if (delivery.row.key)
                 failures.hints.delivered(*delivery.row.key);
@@ -99,7 +101,7 @@ std::vector<FailedDelivery> settle(const Batch &batch, const Outcome &outcome, F
             row.error = fate == Fate::failed ? outcome.error : omissions_error();
             failures.order.failed(batch.read_at, now);
             delivery.is_retry ? changes.change(row) : changes.add(row);
-            parked += !row.dead || row.blocking ? 1 : 0;
+            settlement.parked += !row.dead || row.blocking ? 1 : 0;
             failed.push_back({&delivery, std::move(row)});
         }
         progress.settled += delivery.is_retry ? 0 : 1;
@@ -108,7 +110,8 @@ std::vector<FailedDelivery> settle(const Batch &batch, const Outcome &outcome, F
         changes.add(to_be_parked(row, batch.relay, now));
     const auto deaths =
         std::ranges::count_if(failed, [](const auto &each) { return each.row.dead && !each.row.blocking; });
-    failures.policy.count(parked, static_cast<std::int64_t>(outcome.count(Fate::acknowledged)) - deaths, now);
+    failures.policy.count(batch.parked + settlement.parked,
+                          static_cast<std::int64_t>(outcome.count(Fate::acknowledged)) - deaths, now);
 
     ++progress.seq;
     log::record_progress(batch.relay.relay_id, batch.lane, progress);

@@ -5,12 +5,21 @@
 
 namespace outbox::consumer {
 
+// The end of a batch, until its transaction commits.
+struct Settlement {
+    Outcome outcome;
+    relay::WallTime at;
+    Failures failures;       // after the batch
+    std::int64_t parked = 0; // the change in the number of events that are parked or blocking
+    std::string problem{};   // for outbox.stats(); may be empty
+};
+
 struct FailedDelivery {
     const Delivery *delivery;
     relay::ParkedRow row; // after the failure
 };
 
-// Updates `failures`.
-std::vector<FailedDelivery> settle(const Batch &batch, const Outcome &outcome, Failures &failures);
+// Updates the settlement's `failures`, and sets its `parked`.
+std::vector<FailedDelivery> settle(const Batch &batch, Settlement &settlement);
 
 } // namespace outbox::consumer

@@ -68,6 +68,7 @@ bool has_filtered_aggregate(const Plan &plan)
     return false;
 }
 
+// `call` is the function's expression in the plan. If a CTE hands its rows to several readers, all of them count.
 class PlanWalk {
   public:
     PlanWalk(const PlannedStmt &statement, const void *call) : statement_(statement), call_(call) {}
@@ -220,11 +221,6 @@ bool reads_tables(const PlannedStmt &plan)
 
 } // namespace
 
-PlanEffects effects_on_call(const PlannedStmt &statement, const void *call)
-{
-    return PlanWalk(statement, call).run();
-}
-
 // A snapshot has IDs of 32 bits, so it would misjudge a very old transaction.
 bool Statement::misses_rows_of(std::uint64_t xid) const
 {
@@ -240,7 +236,7 @@ std::shared_ptr<const Statement> watch_statement(FunctionCallInfo receive_call)
     EState *execution = reinterpret_cast<ReturnSetInfo *>(receive_call->resultinfo)->econtext->ecxt_estate;
     if (execution == nullptr || execution->es_plannedstmt == nullptr)
         return statement;
-    statement->plan = effects_on_call(*execution->es_plannedstmt, receive_call->flinfo->fn_expr);
+    statement->plan = PlanWalk(*execution->es_plannedstmt, receive_call->flinfo->fn_expr).run();
     if (reads_tables(*execution->es_plannedstmt))
         statement->snapshot = execution->es_snapshot;
     pg::call([&] { forget_at_end(execution); });

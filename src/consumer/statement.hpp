@@ -8,13 +8,11 @@
 
 #include <memory>
 
-struct PlannedStmt;
 struct SnapshotData;
 
 namespace outbox::consumer {
 
 // What a plan can do to the rows of one call of outbox.receive() on their way to the result.
-
 struct PlanEffects {
     bool filters = false; // with a condition or a join
     bool reorders = false;
@@ -24,9 +22,6 @@ struct PlanEffects {
     // Whether the client sees every event before the last one that it sees, in order.
     bool keeps_sequence() const { return !filters && !reorders; }
 };
-
-// `call` is the function's expression in that plan. If a CTE hands its rows to several readers, all of them count.
-PlanEffects effects_on_call(const PlannedStmt &statement, const void *call);
 
 struct Statement {
     PlanEffects plan;

@@ -5,7 +5,6 @@
 #include "pg/settings.hpp"
 #include "pg/typed_query.hpp"
 #include "relay/lane/lane_config.hpp"
-#include "relay/lane/lane_keeping.hpp"
 #include "relay/store/lanes_change.hpp"
 #include "relay/store/parked_table.hpp"
 #include "stats/lane_stats.hpp"
