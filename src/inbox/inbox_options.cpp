@@ -6,30 +6,22 @@ namespace outbox::inbox {
 
 namespace {
 
-void set_shared(InboxOptions &options, const relay::Option &option)
+using relay::Option;
+
+void set_shared(InboxOptions &options, const Option &option)
 {
     relay::set_relay_option(options.shared, option);
 }
 
-void set_queue(InboxOptions &options, const relay::Option &option)
+template <std::string InboxOptions::*Name>
+void set_name(InboxOptions &options, const Option &option)
 {
     relay::check_length(option, option.text);
-    options.queue = option.text;
-}
-
-void set_id_header(InboxOptions &options, const relay::Option &option)
-{
-    relay::check_length(option, option.text);
-    options.id_header = option.text;
-}
-
-void set_dedup_retention(InboxOptions &options, const relay::Option &option)
-{
-    options.dedup_retention = relay::whole_number(option, "seconds", 1, INT_MAX);
+    options.*Name = option.text;
 }
 
 template <std::string InboxOptions::*Path>
-void set_path(InboxOptions &options, const relay::Option &option)
+void set_path(InboxOptions &options, const Option &option)
 {
     const std::string path = option.text.substr(option.text.starts_with("$.") ? 2 : 0);
     if (('.' + path + '.').find("..") != std::string::npos)
@@ -39,21 +31,21 @@ void set_path(InboxOptions &options, const relay::Option &option)
 }
 
 constexpr relay::KnownOption<InboxOptions> known_options[] = {
-    {"dedup_retention", "number", set_dedup_retention},
+    {"dedup_retention", "number",
+     [](InboxOptions &to, const Option &from) { to.dedup_retention = whole_number(from, "seconds", 1, INT_MAX); }},
     {"entities", relay::text_or_list, set_shared},
     {"event_types", relay::text_or_list, set_shared},
     {"handler", "string", set_shared},
     {"handler_timeout", "number", set_shared},
-    {"id_header", "string", set_id_header},
+    {"id_header", "string", set_name<&InboxOptions::id_header>},
     {"id_path", "string", set_path<&InboxOptions::id_path>},
-    {"include_headers", "boolean",
-     [](InboxOptions &to, const relay::Option &from) { to.include_headers = relay::truth(from); }},
+    {"include_headers", "boolean", [](InboxOptions &to, const Option &from) { to.include_headers = truth(from); }},
     {"initiator_types", relay::text_or_list, set_shared},
     {"key_path", "string", set_path<&InboxOptions::key_path>},
     {"max_attempts", "number", set_shared},
     {"max_parked", "number", set_shared},
     {"on_dead", "string", set_shared},
-    {"queue", "string", set_queue},
+    {"queue", "string", set_name<&InboxOptions::queue>},
     {"role", "string", set_shared},
     {"server", "string", set_shared},
 };

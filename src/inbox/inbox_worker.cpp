@@ -52,9 +52,8 @@ InboxConfig load_inbox_config(const relay::LaneIdentity &identity)
                                                            std::to_string(identity.relay_id)));
     config.rules = relay::parking_rules(config.options.shared);
     config.broker = relay::load_broker(config.options.shared);
-    if (config.broker)
-        relay::require_amqp(*config.broker->protocol, "an inbox");
     if (config.broker) {
+        relay::require_amqp(*config.broker->protocol, "an inbox");
         transport::Target &target = config.broker->target;
         target.exchange.clear();
         target.connection_name = "outbox_relay inbox " + pg::utf8(identity.relay_name);
@@ -221,7 +220,6 @@ void InboxWorker::process(bool may_handle)
     exchange();
 }
 
-// Returns when there is more to do.
 // The messages are safer in the queue while the worker is about to leave, or has to get through parked events first.
 bool InboxWorker::should_connect() const
 {
@@ -250,6 +248,7 @@ void InboxWorker::show_state()
         display_.enter(is_active ? LaneState::relaying : LaneState::idle, subscription_->limitation());
 }
 
+// Returns when there is more to do.
 Clock::time_point InboxWorker::work()
 {
     configure();
