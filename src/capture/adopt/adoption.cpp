@@ -19,22 +19,20 @@ const Option *member(const std::vector<Option> &object, const std::string &key)
     return found != object.end() ? &*found : nullptr;
 }
 
+char *in_server_encoding(const std::string &utf8)
+{
+    const std::string_view text = log::from_utf8(utf8);
+    return pnstrdup(text.data(), text.size());
+}
+
 void set_columns(Adoption &adoption, const Option &option)
 {
     adoption.names_deliver_at = member(option.items, "deliver_at") != nullptr;
     for (const Option &item : option.items)
         pg::call([&] {
-            const std::string_view name = log::from_utf8(item.text);
-            adoption.map.set(item.key.c_str(),
-                             name.empty() ? nullptr
-                                          : resolve_column(adoption.columns, pnstrdup(name.data(), name.size())));
+            const char *name = in_server_encoding(item.text);
+            adoption.map.set(item.key.c_str(), *name != '\0' ? resolve_column(adoption.columns, name) : nullptr);
         });
-}
-
-char *in_server_encoding(const std::string &utf8)
-{
-    const std::string_view text = log::from_utf8(utf8);
-    return pnstrdup(text.data(), text.size());
 }
 
 void set_pending(Adoption &adoption, const Option &option)

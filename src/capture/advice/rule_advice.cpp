@@ -21,8 +21,6 @@ extern "C" {
 #include "utils/lsyscache.h"
 }
 
-#include <string_view>
-
 namespace outbox::capture {
 
 namespace {

@@ -133,6 +133,29 @@ class KeyScan {
     TupleDesc columns_ = CreateTupleDescCopy(RelationGetDescr(table_));
 };
 
+struct Chunk {
+    int scanned;
+    List *rows; // slots of those that passed the filter; valid until SPI_finish
+};
+
+// Locks the rows FOR SHARE, and advances the position. Only a chunk of one row waits for its lock, so the scan never
+// waits for a row while it holds another. A larger chunk raises lock_not_available instead. Needs SPI and the rule's
+// context.
+Chunk lock_next_chunk(Relation table, const char *filter, int size, ScanPosition *position)
+{
+    // With outdated statistics, the planner would sort the rest of the table for every chunk.
+    const int nest_level = NewGUCNestLevel();
+    pg::set_nested({{"enable_sort", "off"}, {"jit", "off"}});
+    const KeyScan scan(table);
+    if (position->key == nullptr || strcmp(position->key, scan.describe_key()) != 0)
+        *position = {.key = scan.describe_key(), .last = scan.highest_key()};
+    scan.run(filter, size, *position);
+    if (SPI_processed > 0)
+        position->after = scan.last_key(RelationGetNumberOfAttributes(table) + 1);
+    AtEOXact_GUC(false, nest_level);
+    return {static_cast<int>(SPI_processed), scan.locked_rows()};
+}
+
 // A trigger and its rule, compiled for snapshots.
 struct Source {
     const Trigger *trigger;
@@ -232,21 +255,6 @@ void warn_of_ignored_when(const Trigger &trigger)
 }
 
 } // namespace
-
-Chunk lock_next_chunk(Relation table, const char *filter, int size, ScanPosition *position)
-{
-    // With outdated statistics, the planner would sort the rest of the table for every chunk.
-    const int nest_level = NewGUCNestLevel();
-    pg::set_nested({{"enable_sort", "off"}, {"jit", "off"}});
-    const KeyScan scan(table);
-    if (position->key == nullptr || strcmp(position->key, scan.describe_key()) != 0)
-        *position = {.key = scan.describe_key(), .last = scan.highest_key()};
-    scan.run(filter, size, *position);
-    if (SPI_processed > 0)
-        position->after = scan.last_key(RelationGetNumberOfAttributes(table) + 1);
-    AtEOXact_GUC(false, nest_level);
-    return {static_cast<int>(SPI_processed), scan.locked_rows()};
-}
 
 std::int64_t estimated_rows(Oid table)
 {

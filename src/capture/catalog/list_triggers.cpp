@@ -60,12 +60,11 @@ void drop_list_triggers(Oid oid, Oid parent)
     const Trigger *for_rows = find_list_trigger(table, parent);
     const bool is_last = list_length(list_triggers(table)) == (for_rows != nullptr ? 1 : 0);
     ObjectAddresses *triggers = new_object_addresses();
-    for (const Trigger *trigger : {for_rows, is_last ? find_truncate_trigger(table) : nullptr}) {
-        const ObjectAddress address{.classId = TriggerRelationId,
-                                    .objectId = trigger != nullptr ? trigger->tgoid : InvalidOid};
-        if (trigger != nullptr)
+    for (const Trigger *trigger : {for_rows, is_last ? find_truncate_trigger(table) : nullptr})
+        if (trigger != nullptr) {
+            const ObjectAddress address{.classId = TriggerRelationId, .objectId = trigger->tgoid};
             add_exact_object_address(&address, triggers);
-    }
+        }
     relation_close(table, NoLock);
     performMultipleDeletions(triggers, DROP_RESTRICT, PERFORM_DELETION_INTERNAL);
     CommandCounterIncrement();

@@ -75,17 +75,17 @@ struct EntitySearch {
     }
 };
 
-List *tables_with_entity(const char *entity)
+} // namespace
+
+List *rules_with_entity(const char *entity)
 {
     EntitySearch search{entity};
     if (!search_index(entity, entity_scope, EntitySearch::visit, &search))
         for (const RuleText &rule : all_rule_texts())
             if (rule.may_contain(entity) && !EntitySearch::visit(rule.table, &search))
                 break;
-    return search.tables;
+    return stored_rules(search.tables);
 }
-
-} // namespace
 
 List *rules_of(Oid table)
 {
@@ -121,11 +121,6 @@ List *stored_rules(List *tables)
         rules = list_concat(rules, rules_of(lfirst_oid(cell)));
     }
     return rules;
-}
-
-List *rules_with_entity(const char *entity)
-{
-    return stored_rules(tables_with_entity(entity));
 }
 
 List *stored_rules()

@@ -138,8 +138,7 @@ void install_object_hook()
 
 void install_ddl_hook()
 {
-    previous_hook = ProcessUtility_hook;
-    ProcessUtility_hook = on_utility;
+    previous_hook = std::exchange(ProcessUtility_hook, on_utility);
 }
 
 } // namespace outbox::capture

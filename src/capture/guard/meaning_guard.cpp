@@ -154,6 +154,15 @@ void collect_bindings(StoredRule stored, StringInfo bindings)
     table_close(table, AccessShareLock);
 }
 
+// In the current memory context; none if the rule does not compile. Keeps no lock.
+std::optional<Bindings> bindings_of(const StoredRule &stored)
+{
+    StringInfo bindings = makeStringInfo();
+    if (pg::attempt([&] { collect_bindings(stored, bindings); }, pg::OnSuccess::roll_back) != nullptr)
+        return std::nullopt;
+    return Bindings(reinterpret_cast<const Binding *>(bindings->data), bindings->len / sizeof(Binding));
+}
+
 bool is_same(const Binding &a, const Binding &b)
 {
     if (a.sql != b.sql || a.token != b.token || a.level != b.level || a.entry != b.entry || a.is_field != b.is_field ||
@@ -162,6 +171,17 @@ bool is_same(const Binding &a, const Binding &b)
     if (a.relation != b.relation)
         return a.schema == b.schema;
     return a.column == b.column || strcmp(NameStr(a.column_name), NameStr(b.column_name)) == 0;
+}
+
+// A table may have been replaced by another in its schema, and a column by another of its name.
+bool have_same_meaning(Bindings before, Bindings after)
+{
+    const auto covers = [](Bindings all, Bindings some) {
+        return std::ranges::all_of(some, [&](const Binding &wanted) {
+            return std::ranges::any_of(all, [&](const Binding &known) { return is_same(known, wanted); });
+        });
+    };
+    return covers(before, after) && covers(after, before);
 }
 
 // A column is the last name of "schema.table.column". A field is the first name after its value.
@@ -205,24 +225,6 @@ void record_meaning(const StoredRule &stored)
 }
 
 } // namespace
-
-std::optional<Bindings> bindings_of(const StoredRule &stored)
-{
-    StringInfo bindings = makeStringInfo();
-    if (pg::attempt([&] { collect_bindings(stored, bindings); }, pg::OnSuccess::roll_back) != nullptr)
-        return std::nullopt;
-    return Bindings(reinterpret_cast<const Binding *>(bindings->data), bindings->len / sizeof(Binding));
-}
-
-bool have_same_meaning(Bindings before, Bindings after)
-{
-    const auto covers = [](Bindings all, Bindings some) {
-        return std::ranges::all_of(some, [&](const Binding &wanted) {
-            return std::ranges::any_of(all, [&](const Binding &known) { return is_same(known, wanted); });
-        });
-    };
-    return covers(before, after) && covers(after, before);
-}
 
 bool rename_bound_column(Rule *rule, Bindings before, const SchemaChange &change)
 {

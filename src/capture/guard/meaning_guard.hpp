@@ -26,12 +26,6 @@ struct Binding {
 
 using Bindings = std::span<const Binding>;
 
-// In the current memory context; none if the rule does not compile. Keeps no lock.
-std::optional<Bindings> bindings_of(const StoredRule &stored);
-
-// A table may have been replaced by another in its schema, and a column by another of its name.
-bool have_same_meaning(Bindings before, Bindings after);
-
 // Edits the references that meant the renamed column. Returns true if there were any.
 bool rename_bound_column(Rule *rule, Bindings before, const SchemaChange &change);
 

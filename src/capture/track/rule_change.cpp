@@ -2,7 +2,6 @@
 
 #include "capture/lists/list_table.hpp"
 #include "capture/plan/trigger_rule.hpp"
-#include "capture/rule/target.hpp"
 #include "capture/rule/exposed_columns.hpp"
 #include "capture/watch/lost_triggers.hpp"
 #include "pg/attempt.hpp"

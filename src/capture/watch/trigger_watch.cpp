@@ -13,8 +13,6 @@
 #include "pg/table_owner.hpp"
 #include "pg/transaction_list.hpp"
 
-#include <optional>
-
 extern "C" {
 #include "access/htup_details.h"
 #include "access/relation.h"
@@ -255,8 +253,7 @@ void report(const Note &note, Origin origin)
 
 void install_trigger_watch()
 {
-    previous_hook = object_access_hook;
-    object_access_hook = on_object_access;
+    previous_hook = std::exchange(object_access_hook, on_object_access);
 }
 
 void report_lost_triggers()
