@@ -1,6 +1,7 @@
 #include "capture/rule/own_ddl.hpp"
 
 #include "pg/nested_settings.hpp"
+#include "pg/with_value.hpp"
 
 extern "C" {
 #include "catalog/namespace.h"
@@ -18,14 +19,14 @@ struct CallersPath {
     Oid role;
     const char *path;
 };
-CallersPath callers_path;
+const CallersPath *callers_path; // null outside with_fixed_search_path()
 
 // A role's path must never decide what runs with the privileges of another. If a function such as outbox.track_schema()
 // has already replaced the path, the session's default stands in for it.
 const char *path_for_event_triggers()
 {
-    if (callers_path.role == GetUserId() && strcmp(callers_path.path, fixed_path) != 0)
-        return callers_path.path;
+    if (callers_path != nullptr && callers_path->role == GetUserId() && strcmp(callers_path->path, fixed_path) != 0)
+        return callers_path->path;
     return GetUserId() == GetOuterUserId() && !InSecurityRestrictedOperation()
                ? pstrdup(GetConfigOptionResetString("search_path"))
                : fixed_path;
@@ -35,22 +36,14 @@ const char *path_for_event_triggers()
 
 Datum with_fixed_search_path(PGFunction body, FunctionCallInfo fcinfo)
 {
-    const volatile CallersPath outer = std::exchange(callers_path, {GetUserId(), pstrdup(namespace_search_path)});
-    volatile Datum result = 0;
-    PG_TRY();
-    {
+    const CallersPath caller{.role = GetUserId(), .path = pstrdup(namespace_search_path)};
+    Datum result = 0;
+    pg::with_value(&callers_path, &caller, [&] {
         const int nest_level = NewGUCNestLevel();
         pg::set_nested({{"search_path", fixed_path}});
         result = body(fcinfo);
         AtEOXact_GUC(true, nest_level);
-    }
-    PG_CATCH();
-    {
-        callers_path = {outer.role, outer.path};
-        PG_RE_THROW();
-    }
-    PG_END_TRY();
-    callers_path = {outer.role, outer.path};
+    });
     return result;
 }
 
