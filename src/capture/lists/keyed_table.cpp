@@ -74,6 +74,24 @@ bool is_text(Oid type)
     return type == TEXTOID || type == VARCHAROID;
 }
 
+// The types are comparable. Returns false if the value is out of range, and so equals no value of the other type.
+bool convert_key(Datum *value, Oid from, Oid to)
+{
+    if (likely(from == to) || !is_integer(to))
+        return true;
+    const auto read = [](Datum integer, Oid type) -> std::int64_t {
+        if (type == INT8OID)
+            return DatumGetInt64(integer);
+        return type == INT4OID ? DatumGetInt32(integer) : DatumGetInt16(integer);
+    };
+    const std::int64_t number = read(*value, from);
+    if (to == INT8OID)
+        *value = Int64GetDatum(number);
+    else
+        *value = Int32GetDatum(to == INT4OID ? static_cast<std::int32_t>(number) : static_cast<std::int16_t>(number));
+    return read(*value, to) == number;
+}
+
 bool agree_on_equality(Oid collation, Oid other)
 {
     const auto is_deterministic = [](Oid oid) { return !OidIsValid(oid) || get_collation_isdeterministic(oid); };
@@ -213,23 +231,6 @@ text *identity_of(const EntityKey &key, const KeyValues &values)
 bool are_comparable_keys(Oid type, Oid other)
 {
     return type == other || (is_integer(type) && is_integer(other)) || (is_text(type) && is_text(other));
-}
-
-bool convert_key(Datum *value, Oid from, Oid to)
-{
-    if (likely(from == to) || !is_integer(to))
-        return true;
-    const auto read = [](Datum integer, Oid type) -> std::int64_t {
-        if (type == INT8OID)
-            return DatumGetInt64(integer);
-        return type == INT4OID ? DatumGetInt32(integer) : DatumGetInt16(integer);
-    };
-    const std::int64_t number = read(*value, from);
-    if (to == INT8OID)
-        *value = Int64GetDatum(number);
-    else
-        *value = Int32GetDatum(to == INT4OID ? static_cast<std::int32_t>(number) : static_cast<std::int16_t>(number));
-    return read(*value, to) == number;
 }
 
 KeyedTable::KeyedTable(Relation table, const EntityKey &key, const Value &names, const Condition *condition)

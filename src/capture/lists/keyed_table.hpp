@@ -50,9 +50,6 @@ text *identity_of(const EntityKey &key, const KeyValues &values);
 // Whether a column of one type can refer to a column of the other. Both are base types.
 bool are_comparable_keys(Oid type, Oid other);
 
-// Converts between such types. Returns false if the value is out of range, and so equals no value of the other type.
-bool convert_key(Datum *value, Oid from, Oid to);
-
 class KeyedTable {
   public:
     // `names` are the table's columns that hold the key. A scan may skip rows that do not meet the condition.

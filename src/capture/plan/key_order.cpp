@@ -115,14 +115,4 @@ const char *KeyOrder::equal(Values left, Values right) const
     return all;
 }
 
-const char *KeyOrder::greater(Values left, Values right) const
-{
-    return compare(left, right, 0, BTGreaterStrategyNumber);
-}
-
-const char *KeyOrder::less_or_equal(Values left, Values right) const
-{
-    return compare(left, right, 0, BTLessEqualStrategyNumber);
-}
-
 } // namespace outbox::capture

@@ -28,8 +28,11 @@ class KeyOrder {
     // For ORDER BY: BTLessStrategyNumber is ascending.
     const char *sort_list(Values key, StrategyNumber strategy) const;
     const char *equal(Values left, Values right) const;
-    const char *greater(Values left, Values right) const;
-    const char *less_or_equal(Values left, Values right) const;
+    const char *greater(Values left, Values right) const { return compare(left, right, 0, BTGreaterStrategyNumber); }
+    const char *less_or_equal(Values left, Values right) const
+    {
+        return compare(left, right, 0, BTLessEqualStrategyNumber);
+    }
 
   private:
     struct Column {

@@ -1,7 +1,6 @@
 #include "capture/plan/table_source.hpp"
 
 #include "capture/rule/inheritance.hpp"
-#include "capture/rule/rule.hpp"
 #include "capture/rule/target.hpp"
 #include "pg/compat.hpp"
 

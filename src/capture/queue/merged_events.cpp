@@ -21,13 +21,23 @@ namespace outbox::capture {
 
 namespace {
 
-// What remains of one entity's changes after equal contents have cancelled each other (entity_change.hpp). Its memory
-// does not grow with the number of changes. Server regime; it lives in the current memory context.
-
 // A copy of a record.
 class KeptChange {
   public:
-    void assign(std::string_view record);
+    void assign(std::string_view record)
+    {
+        if (has_value())
+            pfree(const_cast<char *>(record_.data()));
+        record_ = pg::copy_of(record);
+        change_ = decode_change(record_);
+    }
+
+    void assign_if_later(std::string_view record, std::int64_t position)
+    {
+        if (!has_value() || position > change_.position)
+            assign(record);
+    }
+
     std::string_view record() const { return record_; }
     bool has_value() const { return record_.data() != nullptr; }
     const EntityChange *operator->() const { return &change_; }
@@ -37,13 +47,39 @@ class KeptChange {
     EntityChange change_{};
 };
 
+// What remains of one entity's changes after equal contents have cancelled each other (entity_change.hpp). Its memory
+// does not grow with the number of changes. It lives in the current memory context.
 class NetChange {
   public:
-    explicit NetChange(const CapturePlan &plan);
+    explicit NetChange(const CapturePlan &plan)
+        : list_edits(pg::make_array<ListEdit>(plan.entity->lists.size())), plan_(plan)
+    {
+    }
 
-    // Takes the records of one entity, in sorted order. end() follows the last.
-    void add(std::string_view record, const EntityChange &change);
-    void end() { end_run(); }
+    // Takes the records of one entity, in sorted order. end_run() follows the last.
+    void add(std::string_view record, const EntityChange &change)
+    {
+        if (!run_.has_value() || run_->list != change.list || run_->content != change.content) {
+            end_run();
+            run_.assign(record);
+        }
+        run_sum_ += change.sign;
+        first_position = std::min(first_position, change.position);
+        last.assign_if_later(record, change.position);
+        if (change.initiator_id.data() != nullptr)
+            last_with_initiator.assign_if_later(record, change.position);
+        if (change.list.empty())
+            last_of_row.assign_if_later(record, change.position);
+    }
+
+    void end_run()
+    {
+        if (run_sum_ != 0 && run_->list.empty())
+            end_row_version();
+        else if (run_sum_ != 0)
+            end_list_item();
+        run_sum_ = 0;
+    }
 
     std::int64_t first_position = PG_INT64_MAX;
     KeptChange before; // these two: the entity's row, if it has a net change
@@ -57,75 +93,28 @@ class NetChange {
     KeptChange last_of_row;
 
   private:
-    void end_run();
-    void end_row_version();
-    void end_list_item();
+    void end_row_version()
+    {
+        KeptChange &side = run_sum_ > 0 ? after : before;
+        has_several_rows |= side.has_value() || std::abs(run_sum_) > 1;
+        side.assign(run_.record());
+    }
+
+    void end_list_item()
+    {
+        const std::span<ListPlan> lists = plan_.entity->lists;
+        const auto list = std::ranges::find(lists, run_->list, &ListPlan::signature);
+        if (list == lists.end())
+            raise_rule_was_replaced(plan_.table);
+        list_edits[list - lists.begin()].add(run_->content, run_sum_, payload_limit(plan_));
+        if (key.empty())
+            key = pg::copy_of(run_->key);
+    }
 
     const CapturePlan &plan_;
     KeptChange run_; // the first of the consecutive records with one content
     std::int64_t run_sum_ = 0;
 };
-
-void keep_if_later(KeptChange *kept, std::string_view record, std::int64_t position)
-{
-    if (!kept->has_value() || position > (*kept)->position)
-        kept->assign(record);
-}
-
-void KeptChange::assign(std::string_view record)
-{
-    if (has_value())
-        pfree(const_cast<char *>(record_.data()));
-    record_ = pg::copy_of(record);
-    change_ = decode_change(record_);
-}
-
-NetChange::NetChange(const CapturePlan &plan)
-    : list_edits(pg::make_array<ListEdit>(plan.entity->lists.size())), plan_(plan)
-{
-}
-
-void NetChange::add(std::string_view record, const EntityChange &change)
-{
-    if (!run_.has_value() || run_->list != change.list || run_->content != change.content) {
-        end_run();
-        run_.assign(record);
-    }
-    run_sum_ += change.sign;
-    first_position = std::min(first_position, change.position);
-    keep_if_later(&last, record, change.position);
-    if (change.initiator_id.data() != nullptr)
-        keep_if_later(&last_with_initiator, record, change.position);
-    if (change.list.empty())
-        keep_if_later(&last_of_row, record, change.position);
-}
-
-void NetChange::end_run()
-{
-    if (run_sum_ != 0 && run_->list.empty())
-        end_row_version();
-    else if (run_sum_ != 0)
-        end_list_item();
-    run_sum_ = 0;
-}
-
-void NetChange::end_row_version()
-{
-    KeptChange &side = run_sum_ > 0 ? after : before;
-    has_several_rows |= side.has_value() || std::abs(run_sum_) > 1;
-    side.assign(run_.record());
-}
-
-void NetChange::end_list_item()
-{
-    const std::span<ListPlan> lists = plan_.entity->lists;
-    const auto list = std::ranges::find(lists, run_->list, &ListPlan::signature);
-    if (list == lists.end())
-        raise_rule_was_replaced(plan_.table);
-    list_edits[list - lists.begin()].add(run_->content, run_sum_, payload_limit(plan_));
-    if (key.empty())
-        key = pg::copy_of(run_->key);
-}
 
 // The larger plans of a batch pay off only for more events.
 constexpr int events_before_batch = 3;
@@ -278,7 +267,7 @@ void build_table(Cursor *cursor, SortedEvents *events)
             net.add(cursor->record, cursor->change);
             cursor->advance();
         } while (cursor->change.table == table && cursor->change.identity == net.last->identity);
-        net.end();
+        net.end_run();
         builder.build(net);
     }
     MemoryContextSwitchTo(caller);

@@ -18,8 +18,7 @@ constexpr int window_size = 64 * 1024;
 File open_file()
 {
     PrepareTempTablespaces();
-    ResourceOwner statement = CurrentResourceOwner;
-    CurrentResourceOwner = TopTransactionResourceOwner;
+    ResourceOwner statement = std::exchange(CurrentResourceOwner, TopTransactionResourceOwner);
     const File file = OpenTemporaryFile(false);
     CurrentResourceOwner = statement;
     return file;

@@ -1,6 +1,5 @@
 #include "capture/rule/hypertable.hpp"
 
-#include "pg/extension.hpp"
 #include "pg/table_owner.hpp"
 
 extern "C" {

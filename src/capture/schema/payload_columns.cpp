@@ -64,7 +64,7 @@ void add_query(const ReturnSetInfo &result, const char *part, const Queries &que
 {
     if (query.plan == nullptr)
         return;
-    TupleDesc attributes = static_cast<CachedPlanSource *>(linitial(SPI_plan_get_plan_sources(query.plan)))->resultDesc;
+    TupleDesc attributes = source_of(query.plan).resultDesc;
     const ColumnList list = describe_columns(attributes);
     if (queries.numbers_as_strings)
         write_numbers_as_strings(list);
