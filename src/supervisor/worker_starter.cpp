@@ -57,25 +57,15 @@ Time due_at(const WorkerSlot &entry)
 
 BackgroundWorker describe(const WorkerSlot &entry)
 {
-    const auto named = [](const std::string &kind, const std::string &suffix = {}) {
-        const std::string type = "outbox_relay " + kind;
-        return relay::describe_worker(("outbox_" + kind + "_main").c_str(), type.c_str(), type + suffix);
-    };
-    const std::string name = std::string(" ").append(entry.name);
-    switch (entry.key.kind) {
-    case WorkerKind::keeper:
-        return named("keeper");
-    case WorkerKind::lane:
-        return entry.lane_kind != LaneKind::relay ? named(relay::noun_of(entry.lane_kind), name)
-                                                  : named("lane", name + "/" + std::to_string(entry.key.shard));
-    case WorkerKind::archiver:
-        return named("archiver");
-    case WorkerKind::jobs:
-        return named("jobs");
-    case WorkerKind::scheduler:
-        return named("scheduler");
+    const std::string kind = kind_name(entry);
+    const std::string type = "outbox_relay " + kind;
+    std::string name = type;
+    if (entry.key.kind == WorkerKind::lane) {
+        name.append(" ").append(entry.name);
+        if (entry.lane_kind == LaneKind::relay)
+            name.append("/").append(std::to_string(entry.key.shard));
     }
-    pg_unreachable();
+    return relay::describe_worker(("outbox_" + kind + "_main").c_str(), type.c_str(), name);
 }
 
 // Under the registry's lock. False: the server has no room for it.

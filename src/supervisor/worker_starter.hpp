@@ -19,6 +19,14 @@ namespace outbox::supervisor {
 
 using relay::Clock;
 
+// What users see as the kind of a worker. The function that runs it is named outbox_KIND_main().
+inline const char *kind_name(const relay::WorkerSlot &entry)
+{
+    constexpr std::array kinds{"keeper", "lane", "archiver", "jobs", "scheduler"};
+    return entry.lane_kind != relay::LaneKind::relay ? relay::noun_of(entry.lane_kind)
+                                                     : kinds.at(static_cast<std::size_t>(entry.key.kind));
+}
+
 class WorkerStarter {
   public:
     // Returns when to call it again, unless the launcher is woken earlier. Throws pg::Error.

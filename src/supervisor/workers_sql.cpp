@@ -3,6 +3,7 @@
 #include "pg/extension.hpp"
 #include "pg/query.hpp"
 #include "stats/lane_stats.hpp"
+#include "supervisor/worker_starter.hpp"
 #include "worker/commit_actions.hpp"
 #include "worker/turns.hpp"
 
@@ -25,13 +26,11 @@ namespace {
 
 pg::Row row_of_worker(const WorkerSlot &entry, int processes)
 {
-    constexpr std::array kinds{"keeper", "lane", "archiver", "jobs", "scheduler"};
     const bool is_lane = entry.key.kind == WorkerKind::lane;
     pg::Value waited;
     if (const auto since = entry.turn.waiting_since; since && !entry.occupies_process())
         waited = std::to_string((relay::Clock::now() - *since) / std::chrono::milliseconds(1)) + " ms";
-    return {entry.lane_kind != LaneKind::relay ? relay::noun_of(entry.lane_kind)
-                                               : kinds.at(static_cast<std::size_t>(entry.key.kind)),
+    return {kind_name(entry),
             is_lane ? pg::Value(entry.name) : std::nullopt,
             is_lane && entry.lane_kind == LaneKind::relay ? pg::Value(std::to_string(entry.key.shard)) : std::nullopt,
             entry.pid == 0 && entry.failures > 0 ? "true" : "false",
