@@ -1,5 +1,6 @@
 #include "supervisor/giving_way.hpp"
 
+#include "pg/array.hpp"
 #include "pg/attempt.hpp"
 #include "pg/nested_settings.hpp"
 
@@ -56,33 +57,18 @@ void on_tick()
         CheckDeadLockAlert();
 }
 
-// The locks on which earlier attempts gave way, the latest first.
-class ContestedLocks {
-  public:
-    void acquire() const
-    {
-        for (int i = 0; i < list_length(locks_); i++)
-            (void)LockAcquire(&at(i)->tag, at(i)->mode, false, false);
-    }
-
-    // Returns false if the next attempt has no lock to take that the last one did not have.
-    bool put_first(const TableLock &lock)
-    {
-        if (lock.mode == NoLock || lock.tag.locktag_type != LOCKTAG_RELATION)
-            return false;
-        const int known = list_length(locks_);
-        for (int i = list_length(locks_) - 1; i >= 0; i--)
-            if (*at(i) == lock)
-                locks_ = list_delete_nth_cell(locks_, i);
-        locks_ = lcons(new (palloc(sizeof(TableLock))) TableLock(lock), locks_);
-        return list_length(locks_) > known;
-    }
-
-  private:
-    const TableLock *at(int i) const { return static_cast<TableLock *>(list_nth(locks_, i)); }
-
-    List *locks_ = NIL;
-};
+// Returns false if the next attempt has no lock to take that the last one did not have.
+bool put_first(const TableLock &lock, pg::Vector<TableLock> &contested)
+{
+    if (lock.mode == NoLock || lock.tag.locktag_type != LOCKTAG_RELATION)
+        return false;
+    TableLock *place = std::ranges::find(contested, lock);
+    const bool is_new = place == contested.end();
+    if (is_new)
+        place = contested.push_back(lock);
+    std::rotate(contested.begin(), place, place + 1);
+    return is_new;
+}
 
 template <typename F>
 void with_deadlock_checks(F &&body)
@@ -143,15 +129,16 @@ void detail::run_giving_way(void (*statement)(void *), void *context)
 {
     if (is_running) // an event trigger of the statement has started another
         return statement(context);
-    ContestedLocks contested;
+    pg::Vector<TableLock> contested; // the locks on which earlier attempts gave way, the latest first
     auto attempt = [&] {
         with_deadlock_checks([&] {
-            contested.acquire();
+            for (const TableLock &lock : contested)
+                (void)LockAcquire(&lock.tag, lock.mode, false, false);
             statement(context);
         });
     };
     for (int futile = 0; !completes(attempt, futile < max_futile_attempts);) {
-        if (!contested.put_first(last_awaited)) {
+        if (!put_first(last_awaited, contested)) {
             futile++;
             pause_between_attempts();
         }

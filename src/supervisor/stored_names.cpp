@@ -122,19 +122,14 @@ void warn_of_other_databases(const char *role)
                 "Its events would wait. Check outbox.health() there, and change the option \"role\" or \"consumer\".");
 }
 
-// The roles that the statement renames or drops. Server regime.
-List *vanishing_roles(Node *statement)
+void warn_of_vanished_roles(Node *statement)
 {
     if (IsA(statement, RenameStmt) && castNode(RenameStmt, statement)->renameType == OBJECT_ROLE)
-        return list_make1(castNode(RenameStmt, statement)->subname);
-    List *names = NIL;
-    if (IsA(statement, DropRoleStmt)) {
-        ListCell *cell = nullptr;
-        foreach (cell, castNode(DropRoleStmt, statement)->roles)
-            if (char *name = lfirst_node(RoleSpec, cell)->rolename)
-                names = lappend(names, name);
-    }
-    return names;
+        warn_of_other_databases(castNode(RenameStmt, statement)->subname);
+    const List *dropped = IsA(statement, DropRoleStmt) ? castNode(DropRoleStmt, statement)->roles : NIL;
+    for (int i = 0; i < list_length(dropped); ++i)
+        if (const char *role = list_nth_node(RoleSpec, dropped, i)->rolename)
+            warn_of_other_databases(role);
 }
 
 } // namespace
@@ -167,9 +162,7 @@ void warn_of_lost_names(Node *statement, const List *at_risk)
         if (const auto *warning = static_cast<const Warning *>(list_nth(at_risk, i));
             std::ranges::find(left, warning->message, &Use::message) == left.end())
             pg::warn(warning->message, warning->hint);
-    const List *roles = pg::call([&] { return vanishing_roles(statement); });
-    for (int i = 0; i < list_length(roles); ++i)
-        warn_of_other_databases(static_cast<const char *>(list_nth(roles, i)));
+    warn_of_vanished_roles(statement);
 }
 
 void publish_stored_roles()

@@ -18,10 +18,7 @@ class IgnoredKinds {
             kinds_[free] = kind;
     }
 
-    void clear()
-    {
-        std::ranges::for_each(kinds_, [](std::atomic<std::uint32_t> &kind) { kind = 0; });
-    }
+    void clear() { std::ranges::fill(kinds_, 0U); }
 
   private:
     // Where `value` is among the places that the kind can have; kinds_.size(): nowhere.
