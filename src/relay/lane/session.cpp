@@ -31,27 +31,6 @@ std::string describe_unroutable(const LaneConfig &config, const std::vector<std:
     return unroutable_advice(*config.protocol, !config.options.exchange.empty(), names);
 }
 
-std::string warnings(const LaneSituation &lane)
-{
-    std::string text;
-    const auto add = [&](const std::string &warning) { text.append(text.empty() ? "" : "; ").append(warning); };
-    const Parking &parking = lane.ledger.parking();
-    if (parking.full())
-        add(std::to_string(parking.size()) + " events are parked (max_parked)");
-    if (parking.circuits().any_open())
-        add(lane.ledger.last_refusal().empty() ? "events keep failing, so the lane sends only probes"
-                                               : lane.ledger.last_refusal());
-    if (lane.disk_full)
-        add("progress is not recorded because the disk is full");
-    else if (lane.locked_out)
-        add(parked_are_locked);
-    if (const auto routes = parking.held_routes(max_routes_shown); !routes.empty())
-        add(describe_unroutable(lane.config, routes));
-    if (!lane.publisher.detail.empty())
-        add(lane.publisher.detail);
-    return text;
-}
-
 constexpr std::chrono::seconds longest_wait{1}; // the server must be attended at least this often
 constexpr std::chrono::seconds lasting_lock{1};
 constexpr std::chrono::milliseconds share_interval{250}; // there can be a policy for each parked event
@@ -74,24 +53,6 @@ Ledger make_ledger(LaneContext &lane)
 }
 
 } // namespace
-
-std::pair<LaneState, std::string> describe(const LaneSituation &lane)
-{
-    if (lane.publisher.flow != Flow::open)
-        return {lane.publisher.flow == Flow::blocked ? LaneState::blocked : LaneState::waiting_for_queue,
-                lane.publisher.detail};
-    if (lane.awaits_standby)
-        return {LaneState::holding, stats::awaiting_standby};
-    if (lane.ledger.parking().full() || lane.ledger.parking().circuits().any_open())
-        return {lane.probing ? LaneState::probing : LaneState::holding, warnings(lane)};
-    if (lane.config.limit)
-        return {LaneState::draining, "changing from " + std::to_string(lane.config.lanes) + " to " +
-                                         std::to_string(lane.config.options.lanes) + " lanes"};
-    if (lane.reason == WaitReason::rate)
-        return {LaneState::throttled, warnings(lane)};
-    return {lane.caught_up && lane.ledger.claims().unsettled() == 0 ? LaneState::idle : LaneState::relaying,
-            warnings(lane)};
-}
 
 Session::Session(LaneContext &lane)
     : lane_(lane), ledger_(make_ledger(lane)), reclaims_seen_(lane_entry(lane.slot).reclaim_requests)
@@ -234,14 +195,52 @@ bool Session::is_lock_lasting()
     return now - *locked_out_since_ >= lasting_lock;
 }
 
+std::string Session::warnings(const DeliveryState &delivery, bool locked_out) const
+{
+    std::string text;
+    const auto add = [&](const std::string &warning) { text.append(text.empty() ? "" : "; ").append(warning); };
+    const Parking &parking = ledger_.parking();
+    if (parking.full())
+        add(std::to_string(parking.size()) + " events are parked (max_parked)");
+    if (parking.circuits().any_open())
+        add(ledger_.last_refusal().empty() ? "events keep failing, so the lane sends only probes"
+                                           : ledger_.last_refusal());
+    if (checkpoint_.disk_full())
+        add("progress is not recorded because the disk is full");
+    else if (locked_out)
+        add(parked_are_locked);
+    if (const auto routes = parking.held_routes(max_routes_shown); !routes.empty())
+        add(describe_unroutable(lane_.config, routes));
+    if (!delivery.publisher.detail.empty())
+        add(delivery.publisher.detail);
+    return text;
+}
+
+std::pair<LaneState, std::string> Session::describe(const DeliveryState &delivery, bool locked_out) const
+{
+    if (delivery.publisher.flow != Flow::open)
+        return {delivery.publisher.flow == Flow::blocked ? LaneState::blocked : LaneState::waiting_for_queue,
+                delivery.publisher.detail};
+    if (delivery.awaits_standby)
+        return {LaneState::holding, stats::awaiting_standby};
+    if (ledger_.parking().full() || ledger_.parking().circuits().any_open())
+        return {delivery.probing ? LaneState::probing : LaneState::holding, warnings(delivery, locked_out)};
+    if (lane_.config.limit)
+        return {LaneState::draining, "changing from " + std::to_string(lane_.config.lanes) + " to " +
+                                         std::to_string(lane_.config.options.lanes) + " lanes"};
+    if (delivery.reason == WaitReason::rate)
+        return {LaneState::throttled, warnings(delivery, locked_out)};
+    return {log_.caught_up() && claims_.unsettled() == 0 ? LaneState::idle : LaneState::relaying,
+            warnings(delivery, locked_out)};
+}
+
 void Session::show(const DeliveryState &delivery)
 {
     stats::LaneStats &counts = lane_.display.counts();
     counts.claimed = static_cast<std::int64_t>(claims_.unsettled());
     counts.oldest_claim = claims_.oldest() == nullptr ? 0 : timestamp_of(claims_.oldest()->claimed_at);
     lane_.display.publisher(delivery.publisher);
-    const auto [state, detail] =
-        describe({delivery, lane_.config, ledger_, log_.caught_up(), is_lock_lasting(), checkpoint_.disk_full()});
+    const auto [state, detail] = describe(delivery, is_lock_lasting());
     lane_.display.enter(state, detail);
 }
 

@@ -12,8 +12,6 @@
 
 namespace outbox::relay {
 
-// The state and detail that outbox.stats() shows for a connected lane.
-
 inline constexpr const char *parked_are_locked =
     "the parked events are being changed in a transaction that has not ended";
 
@@ -23,16 +21,6 @@ struct DeliveryState {
     bool probing = false;
     bool awaits_standby = false;
 };
-
-struct LaneSituation : DeliveryState {
-    const LaneConfig &config;
-    const Ledger &ledger;
-    bool caught_up;
-    bool locked_out;
-    bool disk_full;
-};
-
-std::pair<stats::LaneState, std::string> describe(const LaneSituation &lane);
 
 // A session cannot begin while a user's transaction is changing the relay's parked events.
 class Busy : public std::runtime_error {
@@ -104,6 +92,9 @@ class Session : protected Intake {
     std::size_t room() const;
     Time next_work(const Now &now) const;
     bool is_lock_lasting();
+    std::string warnings(const DeliveryState &delivery, bool locked_out) const;
+    // The state and detail that outbox.stats() shows for a connected lane.
+    std::pair<stats::LaneState, std::string> describe(const DeliveryState &delivery, bool locked_out) const;
 
     LogSource log_{lane_, ledger_, *this};
     RetrySource retries_{lane_, ledger_, *this, log_.reader()};
