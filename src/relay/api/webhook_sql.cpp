@@ -14,7 +14,6 @@
 #include "pg/typed_query.hpp"
 #include "relay/api/duplicate_name.hpp"
 #include "relay/api/option_advice.hpp"
-#include "relay/api/pasted_values.hpp"
 #include "relay/api/relay_change.hpp"
 #include "relay/api/webhook_advice.hpp"
 #include "relay/handler/lookup.hpp"
