@@ -56,9 +56,7 @@ std::string in_one_alphabet(std::string text)
     std::ranges::replace(text, ' ', '+');
     std::ranges::replace(text, '-', '+');
     std::ranges::replace(text, '_', '/');
-    std::ranges::transform(text, text.begin(),
-                           [](char c) { return c >= 'A' && c <= 'Z' ? static_cast<char>(c - 'A' + 'a') : c; });
-    return text;
+    return relay::lowercase(std::move(text));
 }
 
 // Which characters of the line belong to a run of a secret. The time is linear in the size of the secrets.

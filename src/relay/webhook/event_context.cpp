@@ -1,8 +1,8 @@
 #include "relay/webhook/event_context.hpp"
 
 #include "base/json_text.hpp"
-#include "base/percent_encoding.hpp"
 #include "relay/message/header_object.hpp"
+#include "relay/webhook/url.hpp"
 
 namespace outbox::webhook {
 
@@ -92,17 +92,6 @@ Route find_route(const Routes &routes, const Delivery &delivery)
 }
 
 } // namespace
-
-std::string header_value(std::string_view text)
-{
-    std::string value;
-    for (const unsigned char byte : text)
-        if (byte > ' ' && byte <= '~' && byte != '%')
-            value += static_cast<char>(byte);
-        else
-            append_percent_encoded(value, byte);
-    return value;
-}
 
 std::string_view utf8_prefix(std::string_view text, std::size_t size)
 {

@@ -21,9 +21,6 @@ void add_event_headers(std::vector<std::string> &headers, const Options &options
 // It is kept in the delivery.
 const Route &route_of(const Options &options, Delivery &delivery);
 
-// Percent-encodes what is not visible ASCII, so that an event's text can neither inject a header nor be misread.
-std::string header_value(std::string_view text);
-
 // Does not split a character.
 std::string_view utf8_prefix(std::string_view text, std::size_t size);
 

@@ -168,4 +168,11 @@ std::string url_component(std::string_view text)
     return encoded;
 }
 
+std::string header_value(std::string_view text)
+{
+    std::string encoded;
+    append_encoding(encoded, text, [](unsigned char byte) { return byte <= ' ' || byte > '~' || byte == '%'; });
+    return encoded;
+}
+
 } // namespace outbox::webhook

@@ -24,4 +24,7 @@ std::string with_target(std::string_view url, std::string_view target);
 // Percent-encodes all but the unreserved characters of RFC 3986.
 std::string url_component(std::string_view text);
 
+// Percent-encodes what is not visible ASCII, so that an event's text can neither inject a header nor be misread.
+std::string header_value(std::string_view text);
+
 } // namespace outbox::webhook

@@ -4,7 +4,6 @@
 #include "pg/typed_query.hpp"
 #include "pg/verbs.hpp"
 #include "relay/store/relay_table.hpp"
-#include "relay/webhook_store/delivery_table.hpp"
 
 namespace outbox::webhook {
 

@@ -54,23 +54,16 @@ State load_state(WebhookId id)
                CASE WHEN failing_since IS NOT NULL THEN (state ->> 'outage_since')::timestamptz END,
                coalesce((state ->> 'filtered')::bigint, 0), coalesce((state ->> 'deferred')::bigint, 0)
           FROM outbox.webhook_state AS s, to_jsonb(s) AS state WHERE webhook_id = $1)sql");
-    for (const auto &[last_id, backlog, dead, delivered, failed, dropped, failing_since, disabled_at, not_before,
-                      outage_since, filtered, deferred] : select({id}))
-        return {last_id,
-                backlog,
-                dead,
-                delivered,
-                failed,
-                dropped,
-                failing_since,
-                disabled_at,
-                not_before,
-                outage_since,
-                filtered,
-                deferred,
-                deferred > 0 ? unused_page(id) : 0,
-                backlog > 0 ? load_policy(id) : std::vector<Count>()};
-    return {};
+    State state;
+    if (const auto rows = select({id}); !rows.empty())
+        std::tie(state.last_id, state.backlog, state.dead, state.delivered, state.failed, state.dropped,
+                 state.failing_since, state.disabled_at, state.not_before, state.outage_since, state.filtered,
+                 state.deferred) = rows.front();
+    if (state.deferred > 0)
+        state.next_page = unused_page(id);
+    if (state.backlog > 0)
+        state.policy = load_policy(id);
+    return state;
 }
 
 void load_endpoint(Router &router, WebhookId id)
