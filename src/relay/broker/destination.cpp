@@ -5,7 +5,6 @@
 #include "base/backoff.hpp"
 #include "relay/broker/amqp_connection.hpp"
 #include "relay/broker/destination.hpp"
-#include "relay/broker/foreign_server.hpp"
 #include "relay/broker/broker_hosts.hpp"
 #include "relay/broker/module_connection.hpp"
 #include "relay/broker/senders.hpp"

@@ -111,9 +111,10 @@ void check_sqs(const RelayOptions &options)
                           std::string("Use ") + transport::sqs::queue_name_rule + ".");
 }
 
-std::string one_of(const Option &option, std::initializer_list<std::string_view> names)
+template <const auto &Names>
+std::string one_of(const Option &option)
 {
-    return std::string(names.begin()[choice_of(option, names.begin(), names.size())]);
+    return std::string(Names[choice_of(option, std::data(Names), std::size(Names))]);
 }
 
 std::string short_text(const Option &option)
@@ -129,26 +130,21 @@ std::string number(const Option &option, std::string_view unit, int lowest, int 
 
 constexpr ProtocolOption amqp_options[] = {{"vhost", short_text}};
 
+constexpr std::string_view address_families[] = {"any", "v4", "v6"};
+constexpr std::string_view compression_types[] = {"none", "gzip", "snappy", "lz4", "zstd"};
+constexpr std::string_view sasl_mechanisms[] = {"PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512"};
+
 // The allowed properties of librdkafka. Others could run code, or weaken the guarantees.
 constexpr ProtocolOption kafka_options[] = {
     {"batch_size", [](const Option &given) { return number(given, "bytes", 1, INT_MAX); }},
-    {"broker_address_family",
-     [](const Option &given) {
-         return one_of(given, {"any", "v4", "v6"});
-     }},
+    {"broker_address_family", one_of<address_families>},
     {"client_id", short_text},
-    {"compression_type",
-     [](const Option &given) {
-         return one_of(given, {"none", "gzip", "snappy", "lz4", "zstd"});
-     }},
+    {"compression_type", one_of<compression_types>},
     {"connections_max_idle_ms", [](const Option &given) { return number(given, "milliseconds", 0, INT_MAX); }},
     {"linger_ms", [](const Option &given) { return number(given, "milliseconds", 0, 500); }},
     {"message_max_bytes", [](const Option &given) { return number(given, "bytes", 1000, 1'000'000'000); }},
     {"request_timeout_ms", [](const Option &given) { return number(given, "milliseconds", 1, 900'000); }},
-    {"sasl_mechanism",
-     [](const Option &given) {
-         return one_of(given, {"PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512"});
-     }},
+    {"sasl_mechanism", one_of<sasl_mechanisms>},
 };
 
 void check_kafka(const RelayOptions &options)
@@ -201,8 +197,7 @@ constexpr Protocol protocols[] = {
      .tls_port = transport::tls_port,
      .server_options = amqp_options,
      .unroutable = "no queue takes routing key",
-     .cure = "bind a queue or grant a denied write",
-     .check = nullptr},
+     .cure = "bind a queue or grant a denied write"},
     {.name = "kafka",
      .port = 9092,
      .tls_port = 9092,
@@ -217,7 +212,6 @@ constexpr Protocol protocols[] = {
      .server_options = redis_options,
      .unroutable = "cannot write to stream",
      .cure = "allow XADD on it or rename a key of another type",
-     .check = nullptr,
      .route_problem = redis_route_problem},
     {.name = "sqs",
      .uses_aws_keys = true,

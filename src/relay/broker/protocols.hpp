@@ -25,7 +25,7 @@ struct Protocol {
     std::span<const ProtocolOption> server_options;
     const char *unroutable; // these two: for unroutable_advice()
     const char *cure;
-    void (*check)(const RelayOptions &); // throws OptionError for what it cannot send; null: no limits
+    void (*check)(const RelayOptions &) = nullptr; // throws OptionError for what it cannot send; null: no limits
     // For a module: why a message with this routing key can never be sent; empty if it can.
     std::string (*route_problem)(std::string_view routing_key) = nullptr;
     // For a service whose own options replace "host", "port" and the TLS options. It may complete them.

@@ -35,10 +35,9 @@ struct Function {
     Oid result;
 };
 
-const char *noun_of(const std::string &json)
+const Signature &signature_of(const std::string &json)
 {
-    return (pg::select_value<bool>("SELECT $1::jsonb ? 'transform'", {json}) ? transform_signature : handler_signature)
-        .noun;
+    return pg::select_value<bool>("SELECT $1::jsonb ? 'transform'", {json}) ? transform_signature : handler_signature;
 }
 
 // A superuser may restore a handler whose role does not exist yet.
@@ -148,14 +147,14 @@ std::string register_transform(const std::string &json, const HandlerOptions &op
 
 void warn_of_new_function(const std::string &old_options, const std::string &options)
 {
-    const std::string noun = noun_of(options);
+    const Signature &signature = signature_of(options);
+    const std::string noun = signature.noun;
     for (const auto &[function, role] : pg::select<std::string, std::string>(R"sql(
             SELECT new ->> $3, new ->> 'role' FROM (SELECT $1::jsonb, $2::jsonb) AS o (old, new)
              WHERE old -> 'role' = new -> 'role' AND old -> $3 <> new -> $3)sql",
                                                                              {old_options, options, noun}))
-        warn_of_superuser(noun, find_function(noun == handler_signature.noun ? handler_signature : transform_signature,
-                                              {.function = pg::utf8(function), .role = pg::utf8(role)})
-                                    .handler);
+        warn_of_superuser(noun,
+                          find_function(signature, {.function = pg::utf8(function), .role = pg::utf8(role)}).handler);
 }
 
 void require_role_of(const std::string &options)
@@ -165,8 +164,8 @@ void require_role_of(const std::string &options)
             const Oid oid = get_role_oid(role.c_str(), true);
             return !OidIsValid(oid) || pg::compat::can_set_role(GetUserId(), oid);
         }))
-        throw pg::Error(std::string("permission denied to change the ") + noun_of(options) + " of role \"" + role +
-                            "\"",
+        throw pg::Error(std::string("permission denied to change the ") + signature_of(options).noun + " of role \"" +
+                            role + "\"",
                         ERRCODE_INSUFFICIENT_PRIVILEGE, "Connect as a role that can SET ROLE to it.");
 }
 
@@ -185,7 +184,7 @@ Datum outbox_guard_handler_role(PG_FUNCTION_ARGS)
                                        columns, SPI_fnumber(columns, "options"));
     pg::entry([&] {
         const std::string json = options != nullptr ? options : "{}";
-        relay::require_role(relay::noun_of(json),
+        relay::require_role(relay::signature_of(json).noun,
                             pg::select_value("SELECT coalesce($1::jsonb ->> 'role', '')", {json}));
     });
     return Datum{0};
