@@ -19,7 +19,6 @@ bool endpoints_changed();
 // Requires that the scheduler's changes are written.
 void load_changed_endpoints(Router &router);
 
-// Also emits an event for each endpoint that was disabled.
 void write_endpoints(const Changes &changes, const Scheduler::Endpoints &endpoints);
 
 } // namespace outbox::webhook
