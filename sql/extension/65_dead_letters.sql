@@ -74,7 +74,8 @@ CREATE OR REPLACE VIEW outbox.retries WITH (security_barrier) AS
                  ORDER BY finished_at DESC LIMIT 1),
                d.next_attempt_at
           FROM outbox.webhook_delivery AS d JOIN outbox.webhook AS w USING (webhook_id)
-         WHERE d.next_attempt_at IS NOT NULL AND NOT d.dead AND d.first_failed_at IS NOT NULL
+         WHERE d.next_attempt_at IS NOT NULL AND NOT d.dead
+           AND d.first_failed_at > '-infinity'      -- with IS NOT NULL and no statistics, the planner would expect every row
         UNION ALL
         SELECT 'inbox', i.name, coalesce(p.message_id, '#' || p.id::text), p.event ->> 'event_type', p.attempts, p.last_error, p.next_attempt_at
           FROM outbox.inbox_parked AS p JOIN outbox.inbox AS i USING (inbox_id)
