@@ -22,7 +22,7 @@ RECIPES = {f"{page.stem}: {text.splitlines()[0].lstrip('# ')}": sql
            if re.search(r"create_(relay|webhook|inbox)\(|declare_queue\(",
                         sql := "".join(code for language, code in blocks(text) if language == "sql"))}
 RECIPES["webhooks: Verify requests"] = RECIPES["webhooks: Webhooks"] + RECIPES["webhooks: Verify requests"]
-QUICK = "consumers: Celery tasks", "consumers: Handlers", "consumers: Inboxes"
+QUICK = "celery: Celery tasks", "handlers: Handlers", "handlers: Inboxes"
 EVENTS = "INSERT INTO issues VALUES (1, 'a'); SELECT outbox.emit('order.paid', '{}', 'order', '7', workspace_id => '7')"
 
 
@@ -82,7 +82,7 @@ def test_a_recipe_ends_healthy(request, start_installed, broker, receiver, name)
 def test_a_default_relay_that_only_parks_copies_can_be_removed(stage, remedy):
     pg = stage.pg
     stage.broker.declare("celery", exchange=None)
-    pg.execute(RECIPES["consumers: Celery tasks"].splitlines()[0])
+    pg.execute(RECIPES["celery: Celery tasks"].splitlines()[0])
     stage.write(3)
     wait_until(lambda: pg.value("SELECT count(*) FROM outbox.parked") == 3 and stage.broker.depth("celery") == 3)
     if remedy == "advice":
@@ -99,6 +99,6 @@ def test_a_default_relay_that_only_parks_copies_can_be_removed(stage, remedy):
 
 @pytest.mark.server(bound=False)
 def test_the_advice_for_a_celery_queue_is_to_start_the_worker(stage):
-    stage.pg.execute(RECIPES["consumers: Celery tasks"])
+    stage.pg.execute(RECIPES["celery: Celery tasks"])
     stage.write(1)
     wait_until(lambda: "start the worker that declares it" in str(stage.pg.execute("SELECT detail FROM outbox.problems()")))
