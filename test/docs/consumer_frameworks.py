@@ -14,7 +14,7 @@ from harness.kafka_cluster import QUICK_START, maven_libraries
 from harness.pages import blocks, examples, run_sql, section
 from harness.waiting import wait_until
 
-PAGE = "how-to/consumer-frameworks.md"
+PAGE = "how-to/rabbitmq-clients.md"
 NESTJS = node.Packages(node.COMMON.manifest / "nestjs", "22")
 SPRING_BOOT = "4.0.0"
 FASTSTREAM = ["faststream[rabbit]==0.7.8", "aio-pika==10.2.1", "fast-depends==3.1.0", "pydantic==2.14.4"]

@@ -147,8 +147,8 @@ def test_the_tour_serves_four_purposes_with_one_table(pg, broker, receiver):
 
 @pytest.mark.parametrize("page", ["how-to/relays.md", "how-to/monitoring.md",
                                   "how-to/operations.md", "reference/options.md",
-                                  "how-to/backfill.md", "how-to/schemas.md", "how-to/configuration.md",
-                                  "how-to/transforms.md", "how-to/receiving.md"])
+                                  "how-to/backfill.md", "how-to/event-schemas.md", "how-to/copy-configuration.md",
+                                  "how-to/transforms.md", "how-to/consumers.md"])
 def test_the_examples_of_a_guide_run(pg, page, receiver):
     pg.execute("CREATE EXTENSION outbox_relay")
     run_page(pg, page, receiver=receiver)

@@ -111,7 +111,7 @@ def pg(brokerless):
 
 
 def test_the_manuals_loop_survives_failing_events_and_a_restart(pg, python, install, wheel):
-    (code,) = (code for language, code in blocks(section("how-to/receiving.md", "## Python")) if language == "python")
+    (code,) = (code for language, code in blocks(section("how-to/consumers.md", "## Python")) if language == "python")
     with running([python, "-c", code.replace("dbname=app ", "")], env=pg.client_variables() | {"PYTHONPATH": str(install(wheel))}):
         check_reconnecting(pg)
 

@@ -1,4 +1,4 @@
-"""export_config() and apply_config(), and the procedures of docs/how-to/configuration.md."""
+"""export_config() and apply_config(), and the procedures of docs/how-to/copy-configuration.md."""
 
 import json
 import re
@@ -30,7 +30,7 @@ def apply(pg, config, dbname="postgres", dry_run=False, prune=False):
 
 
 def shell_steps(heading):
-    found = re.findall(r"^( *)```sh\n(.*?)^\1```$", section("how-to/configuration.md", heading), re.MULTILINE | re.DOTALL)
+    found = re.findall(r"^( *)```sh\n(.*?)^\1```$", section("how-to/copy-configuration.md", heading), re.MULTILINE | re.DOTALL)
     return [textwrap.dedent(code) for _, code in found]
 
 
