@@ -13,7 +13,6 @@ import adopted_wal
 import backfill
 import capture
 import capture_instructions
-import console
 import consumers
 import debezium
 import destinations
@@ -32,12 +31,12 @@ import receiving
 import remote
 import scale
 import scheduling
-import schemas
 import search_index
 import sender_cost
 import sharding
 import slots
 import slow_receiver
+import tenants
 import unchanged
 import webhooks
 from harness import build, processes, releases
@@ -60,9 +59,9 @@ DELIVERY = {"drain": drain, "hot_key": hot_key, "latency": latency, "scale": sca
             "growth": growth}
 WITHOUT_BROKER = {
     "receiving": receiving.run, "scheduling": scheduling.run, "citus": sharding.run, "debezium": debezium.run,
-    "console": console.run, "webhooks": lambda pg, rounds: webhooks.run(pg, build_programs(), rounds),
+    "webhooks": lambda pg, rounds: webhooks.run(pg, build_programs(), rounds),
     "neighbours": lambda pg, _: neighbours.run(pg), "sender_cost": sender_cost.run, "backfill": backfill.run,
-    "schemas": schemas.run, "capture_instructions": lambda pg, _: capture_instructions.run(pg),
+    "schemas": lambda pg, _: tenants.run(pg), "capture_instructions": lambda pg, _: capture_instructions.run(pg),
     "adopted_wal": adopted_wal.run, "slow_receiver": slow_receiver.run, "sql_edition": lambda pg, _: edition.run(pg),
     "search_index": search_index.run, "capture": run_capture, "plane": plane.run, "pgbench": pgbench.run}
 PARTS = [*DELIVERY, *live.PARTS, *WITHOUT_BROKER]

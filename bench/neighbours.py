@@ -1,17 +1,15 @@
-"""The waits that one writer causes for others: a bulk write in the webhook lane, and dead rows at the source of a pull."""
+"""How long one tenant's bulk write delays the webhook of another."""
 
 import json
 import time
 from concurrent.futures import ThreadPoolExecutor
 from statistics import median, quantiles
 
-from harness import processes, sources
 from harness.postgres import Postgres
 from harness.waiting import wait_until
 from webhooks import nginx, take
 
 BULK_ROWS, OTHER_RATE = 1_000_000, 100
-DEAD_ROWS, PULL_SECONDS = 2_000_000, 60
 
 TABLE = """
     CREATE TABLE item (id int PRIMARY KEY, workspace_id text, version int, body text);
@@ -50,44 +48,13 @@ def bulk_write(pg: Postgres) -> None:
         pg.execute("SELECT outbox.drop_webhook(name) FROM outbox.webhook; DROP TABLE item")
     print(f"Another endpoint during an update of {BULK_ROWS:,} rows: median {median(delays):.0f} ms,"
           f" p99 {quantiles(delays, n=100)[98]:,.0f} ms, at most {max(delays):,.0f} ms."
-          f" The lane read the update in {updating.result():.1f} s.", flush=True)
-
-
-def dead_rows(pg: Postgres, source: Postgres) -> None:
-    """The application inserts one row per second."""
-    def cpu() -> float:
-        sessions = source.execute("SELECT pid FROM pg_stat_activity WHERE usename = 'plane'")
-        return float(sum(processes.cpu_seconds(pid) for pid, in sessions))
-
-    sources.prepare(pg, source, """CREATE TABLE outbox (id bigserial PRIMARY KEY, type text DEFAULT 'pulled', payload json,
-                                                        created_at timestamptz DEFAULT clock_timestamp())""")
-    with source.connect(autocommit=False) as old:
-        old.execute("SET TRANSACTION ISOLATION LEVEL REPEATABLE READ; SELECT")
-        source.execute(f"INSERT INTO outbox (payload) SELECT '1' FROM generate_series(1, {DEAD_ROWS}); DELETE FROM outbox")
-        sources.adopt(pg, keep_rows=False)
-        sources.wait_pull(pg, "state = 'idle' AND since < now() - interval '3 s'")
-        before = cpu()
-        for _ in range(PULL_SECONDS):
-            source.execute("INSERT INTO outbox (payload) VALUES ('1')")
-            time.sleep(1)
-        load = (cpu() - before) / PULL_SECONDS
-        sources.wait_pull(pg, f"pulled = {PULL_SECONDS}")
-    # An event's id is the time at which it was written, in microseconds.
-    delays = [delay for delay, in pg.execute(
-        "SELECT (id / 1000.0 - extract(epoch FROM created_at) * 1000)::float8 FROM outbox.event WHERE event_type = 'pulled'")]
-    pg.execute("SELECT outbox.untrack('remote.outbox')")
-    print(f"A pull's delay beside {DEAD_ROWS:,} dead rows: median {median(delays):,.0f} ms, at most {max(delays):,.0f} ms."
-          f" The source spent {load:.1%} of a core.\n", flush=True)
+          f" The lane read the update in {updating.result():.1f} s.\n", flush=True)
 
 
 def run(model: Postgres) -> None:
-    directory, pg_config = model.directory.parent, model.bin / "pg_config"
-    pg = Postgres(directory / "neighbours", pg_config, model.settings)
-    source = Postgres(directory / "source", pg_config, model.settings | {"shared_preload_libraries": ""})
+    pg = Postgres(model.directory.parent / "neighbours", model.bin / "pg_config", model.settings)
     try:
         pg.create().start().execute("CREATE EXTENSION outbox_relay")
         bulk_write(pg)
-        dead_rows(pg, sources.open_source(source.create()))
     finally:
         pg.remove()
-        source.remove()

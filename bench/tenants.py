@@ -32,6 +32,7 @@ IN_NEW_SESSION = {
     "`health()`": "SELECT outbox.health()",
 }
 SAMPLES = 15
+RESET = "DROP EXTENSION outbox_relay CASCADE; CREATE EXTENSION outbox_relay"
 
 
 def milliseconds(session: psycopg.Connection[object], tenant: int, statement: str) -> float:
@@ -61,11 +62,13 @@ def for_each(pg: Postgres, tenants: range, statement: str) -> None:
 
 
 def run(pg: Postgres) -> None:
+    pg.execute(RESET)
     results = []
     for existing, size in zip((0, *SIZES), SIZES):
         for_each(pg, range(existing, size), TENANT)
         results.append(measure(pg, range(size - SAMPLES, size)))
-    print("\n| | " + " | ".join(f"{size:,} tenants, ms" for size in SIZES) + " | Ratio |\n|---|---:|---:|---:|---:|")
+    print("| | " + " | ".join(f"{size:,} tenants, ms" for size in SIZES) + " | Ratio |\n|---|---:|---:|---:|---:|")
     for name, times in zip(STEPS | IN_NEW_SESSION, zip(*results)):
         print(f"| {name} | " + " | ".join(f"{value:.1f}" for value in (*times, times[-1] / times[0])) + " |", flush=True)
     for_each(pg, range(SIZES[-1]), "DROP SCHEMA s{0} CASCADE")
+    pg.execute(RESET)
