@@ -109,7 +109,9 @@ Datum outbox_reclaim(PG_FUNCTION_ARGS)
     const TimestampTz limit = DatumGetTimestampTz(
         DirectFunctionCall2(timestamptz_mi_interval, TimestampTzGetDatum(GetCurrentTimestamp()), PG_GETARG_DATUM(0)));
     const std::int64_t events = pg::entry([&] {
-        const int relay_id = PG_ARGISNULL(1) ? 0 : relay::find_relay(pg::text_argument(fcinfo, 1));
+        int relay_id = 0;
+        if (!PG_ARGISNULL(1))
+            log::as_owner([&] { relay_id = relay::find_relay(pg::text_argument(fcinfo, 1)); });
         return relay::reclaim(relay_id, limit);
     });
     PG_RETURN_INT64(events);

@@ -102,6 +102,7 @@ def test_an_application_manages_a_webhook_and_an_operator_repairs_it(pg, receive
     assert all(call(pg, "operator", "health()", "metrics()", "dead_letters", "trace_entity('thing', '1')", "reclaim()",
                     "events('outbox.webhooks')", "reset_stats()", f"""alter_webhook('acme', '{{"url": "{receiver.url}/new"}}')""",
                     f"resend({acme}, '{event_id}')", f"resume_destination({acme})"))
+    assert all(call(pg, "operator", "reclaim('0', 'outbox.webhooks')", "reset_stats('outbox.webhooks')"))
     run(pg, "operator", f"CALL outbox.drain_destination({acme})")
     assert receiver.wait(1)[0].path == "/new"
     call(pg, "webhooks", "ping_webhook('acme')", "drop_webhook('acme')")
