@@ -269,7 +269,7 @@ void define_limits()
 
 void define_refusal_settings()
 {
-    define_int("outbox_relay.max_attempts", "Sets the number of broker refusals after which an event is dead.",
+    define_int("outbox_relay.max_attempts", "Sets the number of failed attempts after which an event is dead.",
                &max_attempts, 20, 1, 1000000, 0);
     define_int("outbox_relay.max_parked", "Sets the number of parked events at which a lane stops reading.",
                &max_parked, 100000, 1, 10000000, 0);
