@@ -47,10 +47,10 @@ void warn_of_uppercase_uuid(const std::string &options)
 std::string with_plain_retention(const std::string &json)
 {
     const webhook::Options options = webhook::options_of(json);
-    const std::string plain = options.dead_retention == 0
-                                  ? json
-                                  : pg::select_value("SELECT jsonb_set($1::jsonb, '{dead_retention}', to_jsonb($2))",
-                                                     {json, options.dead_retention});
+    std::string plain = options.dead_retention == 0
+                            ? json
+                            : pg::select_value("SELECT jsonb_set($1::jsonb, '{dead_retention}', to_jsonb($2))",
+                                               {json, options.dead_retention});
     if (!options.has_transform())
         return plain;
     pg::call([] { announce_relay_change_at_commit(); }); // the keeper keeps track of the roles

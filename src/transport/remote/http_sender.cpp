@@ -1,5 +1,7 @@
 #include "transport/remote/http_sender.hpp"
 
+#include <algorithm>
+
 namespace outbox::transport::remote {
 
 namespace {
