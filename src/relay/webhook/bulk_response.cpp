@@ -42,12 +42,18 @@ HttpResponse response_of(std::string_view item)
             .excerpt = std::string(item.substr(0, transport::excerpt_size))};
 }
 
-std::vector<HttpResponse> read_items(const std::string &member, std::size_t events, HttpResponse &response)
+std::vector<HttpResponse> items_in(std::string_view body, const std::string &member)
 {
     std::vector<HttpResponse> items;
-    const std::string_view array = child_named(response.excerpt, member);
+    const std::string_view array = child_named(body, member);
     for (const auto &[name, item] : json_children(array.starts_with('[') ? array : ""))
         items.push_back(response_of(item));
+    return items;
+}
+
+std::vector<HttpResponse> judge_items(std::vector<HttpResponse> items, const std::string &member, std::size_t events,
+                                      HttpResponse &response)
+{
     if (items.size() < events) {
         response.error = "the response has " + std::to_string(items.size()) + " items in \"" + member + "\" for " +
                          std::to_string(events) + " events";
@@ -83,7 +89,8 @@ std::string error_in(const std::string &member, bool must_have_it, std::string_v
 
 } // namespace
 
-// Requests that carry no items go to other parts of such an API, whose responses need not have the members.
+// Requests that carry no items go to other parts of such an API, whose responses need not have the members. But a
+// receiver may take a truncation as an item too, and its refusal must not count as a delivery.
 std::vector<HttpResponse> read_bulk_response(const Options &options, std::span<const Position> deliveries,
                                              HttpResponse &response)
 {
@@ -91,8 +98,9 @@ std::vector<HttpResponse> read_bulk_response(const Options &options, std::span<c
     const bool carries_items = transport::has_body(first.route->method) &&
                                (deliveries.size() > 1 || first.content->event_type != ping_type) &&
                                !first.has_effect(Effect::truncate);
-    if (carries_items && !options.items_member.empty())
-        return read_items(options.items_member, deliveries.size(), response);
+    if (!options.items_member.empty())
+        if (auto items = items_in(response.excerpt, options.items_member); carries_items || !items.empty())
+            return judge_items(std::move(items), options.items_member, deliveries.size(), response);
     if (!options.error_member.empty())
         response.error = error_in(options.error_member, carries_items, response.excerpt);
     return {};
