@@ -19,6 +19,7 @@
 extern "C" {
 #include "access/xact.h"
 #include "mb/pg_wchar.h"
+#include "utils/builtins.h"
 #include "utils/fmgrprotos.h"
 }
 
