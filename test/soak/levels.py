@@ -3,6 +3,7 @@
 import statistics
 import time
 from collections import defaultdict
+from itertools import pairwise
 
 from harness import processes
 
@@ -46,11 +47,24 @@ class Levels:
         parts = {name: (in_third(samples, 1), in_third(samples, 2)) for name, samples in sorted(self._samples.items())}
         return {name: [statistics.quantiles(part) for part in both] for name, both in parts.items() if min(map(len, both)) > 1}
 
+    def _grows_steadily(self, name, seconds):
+        """Whether each of the last three sixths of the run is above the one before, as with a leak.
+
+        A rare query still fills its plan cache after minutes, and malloc keeps what it needed for a moment. So a process can
+        grow by megabytes at any time, but only in single steps.
+        """
+        sixths = [[size for at, size in self._samples[name] if number <= 6 * at / seconds < number + 1] for number in range(2, 6)]
+        return all(after > before + SLACK for before, after in pairwise(statistics.median(part) for part in sixths if part))
+
     def check(self, seconds, findings):
         for name, (middle, last) in self._quartiles(seconds).items():
             medians = f"{middle[1] / 1024:.0f} kB, then {last[1] / 1024:.0f} kB"
             print(f"{self._server}, {name}: {medians}")
-            if last[0] > middle[2] * (TABLE_GROWTH if name.startswith("table") else 1) + SLACK:
+            if name.startswith("table"):
+                grows = last[0] > middle[2] * TABLE_GROWTH + SLACK
+            else:
+                grows = last[0] > middle[2] + SLACK and self._grows_steadily(name, seconds)
+            if grows:
                 findings.fault(f"{name} on {self._server} does not level off", medians)
 
     def summary(self, seconds):
