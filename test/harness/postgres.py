@@ -172,7 +172,8 @@ class Postgres:
     def _end_hard(self, family):
         for pid in family:
             if processes.alive(pid):
-                os.kill(pid, signal.SIGKILL)
+                with suppress(ProcessLookupError):
+                    os.kill(pid, signal.SIGKILL)
         self.process.wait(10)
 
     def _accepts(self):

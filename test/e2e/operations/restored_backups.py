@@ -1,8 +1,6 @@
 """A server that is restored from a physical backup starts paused, and no other start does. patroni_failover.py has failovers."""
 
-import os
 import re
-import signal
 import socket
 import time
 from contextlib import closing, suppress
@@ -164,11 +162,7 @@ def test_a_crash_before_the_first_keeper_and_a_lack_of_worker_slots_change_nothi
                    dbname=name)
     copy = backup_of(pg, make_server, outbox_relay__databases="none", max_worker_processes=8).start()
     assert not (copy.data / "backup_label").exists()
-    family = [copy.process.pid, *processes.children(copy.process.pid)]
-    for pid in family:
-        os.kill(pid, signal.SIGKILL)
-    copy.process.wait()
-    processes.wait_ended(family)
+    copy.crash(frozen=processes.children(copy.process.pid))
     copy.settings |= {"outbox_relay.databases": "", "max_worker_processes": 4}
     copy.start()
     wait_until(lambda: all(copy.execute("TABLE outbox.restore_pause", dbname=name) for name in names), 60)
