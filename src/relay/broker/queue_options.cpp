@@ -227,19 +227,18 @@ std::vector<QueueNotice> queue_notices(const std::string &queue, const RelayOpti
 {
     QueueOptions parsed;
     set_options(queue_options, options, parsed);
+    const std::string how_to_change = how_to_change_a_queue;
     std::vector<QueueNotice> notices;
     if (parsed.declare && !sets_ttl(options))
         notices.push_back(
             {"messages that wait in queue \"" + queue + "\" for an hour are " +
                  (parsed.dead_letters ? "moved to \"" + queue + ".dlq\"" : "deleted"),
              "That is the default of the option \"message_ttl\", and a queue's arguments cannot be changed.",
-             std::string("To keep them, the queue needs \"message_ttl\": 0 and a \"max_length\". ") +
-                 how_to_change_a_queue});
+             "To keep them, the queue needs \"message_ttl\": 0 and a \"max_length\". " + how_to_change});
     if (parsed.declare && parsed.type == "quorum" && !parsed.dead_letters && !parsed.delivery_limit)
         notices.push_back({"RabbitMQ 4 deletes a message from queue \"" + queue + "\" after 20 redeliveries",
                            "A consumer that crashes uses one for each message that it has prefetched.",
-                           std::string("To keep them, the queue needs dead letters or \"delivery_limit\": 0. ") +
-                               how_to_change_a_queue});
+                           "To keep them, the queue needs dead letters or \"delivery_limit\": 0. " + how_to_change});
     if (!parsed.declare)
         notices.push_back(
             {"the settings of queue \"" + queue + "\" are not checked",
