@@ -101,12 +101,23 @@ def test_a_ping_does_not_excuse_the_events_of_its_batch(brokerless, receiver):
     wait_webhook(brokerless, "w", "(delivered, failed, backlog) = (1, 1, 1)", 10)
 
 
-def test_a_truncation_needs_no_item_but_fails_with_a_failed_one(brokerless, receiver):
-    pg, bodies = brokerless, iter([b'{"items": [{"status": 500}]}', b'{"deleted": 0}'])
-    receiver.answer = lambda request: (200, {}, next(bodies))
-    pg.execute("CREATE TABLE t (id int PRIMARY KEY); SELECT outbox.track('t')")
-    create_webhook(pg, receiver, "w", mirror=True, body="ndjson", items_member="items", retry_schedule=[3600])
-    pg.execute("TRUNCATE t")
-    wait_until(lambda: pg.execute("TABLE outbox.retries"), 10)
-    pg.execute("SELECT outbox.retry_now('webhook', 'w')")
-    wait_webhook(pg, "w", "(delivered, failed, backlog) = (1, 1, 0)", 10)
+def test_a_request_without_items_fails_only_with_a_failure_in_either_member(brokerless, receiver):
+    good = ['{"deleted": 0}', '{"id": 1, "items": [{"sku": "a"}, {"status": "shipped"}, {"status": 3}]}',
+            '{"errors": false, "items": [1, 2]}', '{"items": [{"status": 200}]}']
+    conflicts = ['{"items": [{"status": 409}]}', '{"items": [{"delete_by_query": {"status": 409}}]}']
+    bad = ['{"items": [{"status": 500}]}', '{"items": [{"sku": "a"}, {"status": 400}]}', '{"errors": true}',
+           '{"errors": true, "items": [{"status": 200}]}', '{"errors": true, "items": [{"sku": "a"}]}']
+    pg, bodies = brokerless, good + conflicts + bad
+    receiver.answer = lambda request: (200, {}, bodies[int(request.path[-2:])].encode())
+    pg.execute("""CREATE TABLE deleted (id int PRIMARY KEY); INSERT INTO deleted VALUES (1); SELECT outbox.track('deleted');
+                  CREATE TABLE truncated (id int PRIMARY KEY); SELECT outbox.track('truncated')""")
+    options = {"mirror": True, "body": "ndjson", "items_member": "items", "error_member": "errors", "retry_schedule": [3600]}
+    for number in range(len(bodies)):
+        create_webhook(pg, receiver, f"d{number:02}", event_types="deleted.*", requests={"deleted.*": f"DELETE /{number:02}"}, **options)
+        create_webhook(pg, receiver, f"p{number:02}", event_types="deleted.created", **options)
+        create_webhook(pg, receiver, f"t{number:02}", event_types="truncated.*", **options)
+    pg.execute("DELETE FROM deleted; TRUNCATE truncated; SELECT outbox.ping_webhook(name) FROM outbox.webhooks WHERE name ~ '^p'")
+    wait_until(lambda: pg.value("SELECT bool_and(delivered + failed > 0) FROM outbox.webhooks"))
+    delivered = pg.execute("SELECT left(name, 1), substr(name, 2)::int FROM outbox.webhooks WHERE delivered > 0 ORDER BY name")
+    assert [(kind, bodies[number]) for kind, number in delivered] == [
+        (kind, body) for kind, accepted in (("d", good + conflicts), ("p", good + conflicts), ("t", good)) for body in accepted]
