@@ -125,6 +125,7 @@ TEST(ServerOptionsTest, WhatCannotWorkIsRefusedWithAHint)
          "invalid value for option \"tls_verify\": \"peer\"",
          "Use full, ca or off."},
         {{{"host", "a"}, {"tls_ca_file", "/ca"}}, "option \"tls_ca_file\" requires TLS", "tls 'on'"},
+        {{{"url", "redis://a"}}, "unknown option \"url\"", "Instead of a URL"},
         {{{"hostname", "a"}},
          "unknown option \"hostname\"",
          "Options of protocol amqp: host, port, protocol, tls, tls_ca_file, tls_cert_file, tls_key_file, tls_verify, "

@@ -20,11 +20,18 @@ struct Server {
     std::string tls_option; // one that was given; empty: none
 };
 
+constexpr const char *hint_for_url =
+    R"(Instead of a URL, give the options "host" (as host:port), "protocol" and "tls", and a user mapping.)";
+
+bool is_url(const Option &option)
+{
+    return option.text.find("://") != std::string::npos;
+}
+
 void set_host(Server &server, const Option &option)
 {
-    if (option.text.find("://") != std::string::npos) // it may hold a password
-        throw OptionError("option \"host\" must not be a URL",
-                          R"(Give host:port, the options "protocol" and "tls", and a user mapping.)");
+    if (is_url(option)) // it may hold a password
+        throw OptionError("option \"host\" must not be a URL", hint_for_url);
     if (option.text.find_first_of("@=") != std::string::npos)
         throw OptionError("option \"host\" must not have a user or settings",
                           "Give host:port, and put the credentials in a user mapping.");
@@ -105,7 +112,9 @@ void set_server_option(Server &server, const Option &option)
         known.append(", ").append(own.name);
     }
     throw OptionError("unknown option \"" + option.key + "\"",
-                      "Options of protocol " + std::string(protocol.name) + ": " + known + ".");
+                      is_url(option) && protocol.locate == nullptr
+                          ? hint_for_url
+                          : "Options of protocol " + std::string(protocol.name) + ": " + known + ".");
 }
 
 void set_user(MappingOptions &credentials, const Option &option)

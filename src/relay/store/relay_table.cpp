@@ -107,10 +107,11 @@ std::string hint_for_missing_relay(const std::string &name)
                                {name});
         });
     if (others.empty())
-        return "outbox.relay lists the relays.";
+        return pg::has_catalog(pg::Catalog::v1_2) ? "outbox.destinations lists the relays."
+                                                  : "outbox.relay lists the relays.";
     return "Its kind is '" + *others.front().front() +
-           "'. Pass that and the name to outbox.pause_destination(), resume_destination(), retry_now(), skip_event(), "
-           "resend() or drain_destination().";
+           "'. Pass that and the name to outbox.pause_destination(), resume_destination(), retry_now(), skip_event() "
+           "or resend(), or to the procedure drain_destination().";
 }
 
 int find_relay_by(const std::string &query, const std::string &name)
