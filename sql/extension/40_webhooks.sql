@@ -128,7 +128,12 @@ CREATE OR REPLACE FUNCTION outbox.drop_webhook(name text) RETURNS void
     LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET jit = off AS $$
 DECLARE
     target bigint := outbox.lock_webhook(name);
+    undelivered record;
 BEGIN
+    SELECT backlog + deferred AS pending, dead INTO undelivered FROM outbox.webhook_state WHERE webhook_id = target;
+    IF undelivered.pending + undelivered.dead > 0 THEN
+        RAISE NOTICE 'dropping webhook "%" discards about % pending and % dead events', name, undelivered.pending, undelivered.dead;
+    END IF;
     DELETE FROM outbox.webhook WHERE webhook_id = target;
     IF EXISTS (SELECT FROM outbox.webhook) OR current_setting('transaction_isolation') <> 'read committed' THEN
         RETURN;

@@ -35,6 +35,7 @@ SELECT r.name, r.relay_id, l.lane, r.lanes, r.takes_all, r.resting, r.detail,
  CROSS JOIN LATERAL (SELECT count(*) FILTER (WHERE state = 'parked') AS parked,
                             count(*) FILTER (WHERE state = 'dead') AS dead
                        FROM outbox.parked WHERE relay_id = r.relay_id AND l.lane = 0) AS aside
+ WHERE r.relay_id = $3::int IS NOT FALSE
  ORDER BY r.relay_id, l.lane
 )sql";
 
@@ -134,14 +135,16 @@ LaneReport report_of(const pg::Row &row, const LanePosition &position, const Bac
 
 } // namespace
 
-std::vector<LaneReport> report_lanes()
+std::vector<LaneReport> report_lanes(std::optional<int> only_relay)
 {
     const bool default_is_dormant =
         pg::has_catalog(pg::Catalog::v1_2) && pg::select_value<bool>("SELECT outbox.is_dormant(1)");
     const std::string restored = pg::has_catalog(pg::Catalog::v1_6)
                                      ? pg::select_value("SELECT ARRAY(SELECT id FROM outbox.paused_by_restore)")
                                      : "{}";
-    const std::vector<pg::Row> rows = pg::query(lanes_query, {pg::function_for(pg::Verb::resume), restored});
+    const std::vector<pg::Row> rows =
+        pg::query(lanes_query, {pg::function_for(pg::Verb::resume), restored,
+                                only_relay ? pg::Value(std::to_string(*only_relay)) : std::nullopt});
     std::vector<LanePosition> positions;
     positions.reserve(rows.size());
     for (const pg::Row &row : rows)

@@ -5,6 +5,7 @@
 #include "stats/backlog.hpp"
 #include "stats/lane_stats.hpp"
 
+#include <optional>
 #include <string>
 #include <vector>
 
@@ -23,6 +24,6 @@ struct LaneReport {
     LaneStats shown;        // by the lane; all zero if it never ran
 };
 
-std::vector<LaneReport> report_lanes();
+std::vector<LaneReport> report_lanes(std::optional<int> only_relay = {});
 
 } // namespace outbox::stats

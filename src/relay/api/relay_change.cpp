@@ -22,7 +22,7 @@
 #include "relay/store/relay_table.hpp"
 #include "relay/store/restore_pause.hpp"
 #include "relay/store/worker_demand.hpp"
-#include "stats/lane_stats.hpp"
+#include "stats/lane_report.hpp"
 
 namespace outbox::relay {
 
@@ -150,6 +150,21 @@ std::string hint_for_undelivered()
            pg::hint_for_dead_letters();
 }
 
+// The number is an estimate: a large backlog is sampled, and the lanes deliver until the commit.
+void notice_pending_events(const std::string &name, int relay_id)
+{
+    std::int64_t pending = 0;
+    log::as_owner([&] {
+        for (const stats::LaneReport &lane : stats::report_lanes(relay_id))
+            pending += lane.backlog.events;
+    });
+    if (pending > 0)
+        pg::call([&] {
+            ereport(NOTICE, errmsg("dropping relay \"%s\" discards about %lld pending events", name.c_str(),
+                                   static_cast<long long>(pending)));
+        });
+}
+
 void require_new_name(const std::string &name)
 {
     require_valid_name("relay", name);
@@ -273,7 +288,8 @@ std::string create_relay(const std::string &name, const std::string &options)
     const int relay_id = std::stoi(*rows.front().front());
     record_start(relay_id, lanes, options);
     end_restore_pause(id_of_schedule);
-    if (name != default_relay && (parsed.kind != RelayKind::broker || *pg::settings::amqp_url() != '\0'))
+    if (name != default_relay && name != webhook_relay && // start_webhooks() warns, once the relay has its kind
+        (parsed.kind != RelayKind::broker || *pg::settings::amqp_url() != '\0'))
         warn_of_unused_default();
     announce_relay_change_at_commit();
     return kept;
@@ -317,6 +333,8 @@ void drop_relay(const std::string &name)
     if (parked.front().front() != "0")
         throw pg::Error("relay \"" + name + "\" has " + *parked.front().front() + " events that are parked or dead",
                         ERRCODE_OBJECT_IN_USE, hint_for_undelivered());
+    if (name != webhook_relay)
+        notice_pending_events(name, relay_id);
     pg::query("DELETE FROM outbox.parked WHERE relay_id = $1::int", {std::to_string(relay_id)});
     pg::query("DELETE FROM outbox.progress WHERE relay_id = $1::int", {std::to_string(relay_id)});
     if (pg::has_catalog(pg::Catalog::v1_6))

@@ -1,11 +1,12 @@
-"""When creating or dropping a destination is refused, the hint names one call that does it."""
+"""What creating or dropping a destination says. If it is refused, the hint names one call that does it."""
 
 import json
 
 import pytest
 from psycopg import errors
 
-from harness import handlers
+from harness import handlers, processes, roles
+from harness.receiver import create_webhook, wait_webhook
 from harness.waiting import wait_until
 
 
@@ -40,3 +41,27 @@ def test_one_call_drops_a_running_relay_with_its_parked_and_dead_events(brokerle
     for name, error in (("gone", errors.UndefinedObject), (None, errors.NullValueNotAllowed)):
         with pytest.raises(error):
             pg.execute("SELECT outbox.force_drop_relay(%s)", (name,))
+
+
+def test_the_first_webhook_mentions_the_relay_default_once(start_installed, receiver):
+    pg = start_installed(outbox_relay__databases="none", outbox_relay__webhook_allowed_networks="127.0.0.1",
+                         outbox_relay__amqp_url=f"amqp://127.0.0.1:{processes.free_port()}")
+    said = roles.notices(pg, "postgres", "SELECT outbox.create_webhook('w', %s)", (receiver.url,))
+    assert sum('relay "default" also publishes' in notice.message for notice in said) == 1
+
+
+def test_a_drop_says_how_many_events_it_discards(brokerless, receiver):
+    pg = brokerless
+    pg.execute("""SELECT outbox.create_relay(name, '{"consumer": "postgres", "lanes": 2}') FROM unnest('{a, b}'::text[]) AS name""")
+    receiver.answer = lambda request: (500, {}, b"")
+    create_webhook(pg, receiver, "w")
+    handlers.emit(pg, 7)
+    wait_webhook(pg, "w", "backlog = 7")
+    pg.execute("""SELECT outbox.create_relay('idle', '{"consumer": "postgres"}')""")
+    create_webhook(pg, receiver, "idle")
+    said = roles.notices(pg, "postgres", """SELECT outbox.drop_relay('a'), outbox.force_drop_relay('b'), outbox.drop_relay('idle'),
+                                                   outbox.drop_webhook('w'), outbox.emit('t', '{}'), outbox.drop_webhook('idle')""")
+    assert [notice.message for notice in said] == [
+        'dropping relay "a" discards about 7 pending events',
+        'dropping relay "b" discards about 7 pending events',
+        'dropping webhook "w" discards about 7 pending and 0 dead events']
