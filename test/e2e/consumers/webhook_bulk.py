@@ -113,7 +113,7 @@ def test_a_request_without_items_fails_only_with_a_failure_in_either_member(brok
                   CREATE TABLE truncated (id int PRIMARY KEY); SELECT outbox.track('truncated')""")
     options = {"mirror": True, "body": "ndjson", "items_member": "items", "error_member": "errors", "retry_schedule": [3600]}
     for number in range(len(bodies)):
-        create_webhook(pg, receiver, f"d{number:02}", event_types="deleted.*", requests={"deleted.*": f"DELETE /{number:02}"}, **options)
+        create_webhook(pg, receiver, f"d{number:02}", event_types="deleted.*", requests={"*": f"DELETE /{number:02}"}, **options)
         create_webhook(pg, receiver, f"p{number:02}", event_types="deleted.created", **options)
         create_webhook(pg, receiver, f"t{number:02}", event_types="truncated.*", **options)
     pg.execute("DELETE FROM deleted; TRUNCATE truncated; SELECT outbox.ping_webhook(name) FROM outbox.webhooks WHERE name ~ '^p'")
