@@ -91,7 +91,7 @@ def sender_failed(stage):
     create_webhook(stage.pg, stage.receiver, "a")
     handlers.emit(stage.pg, 1)
     stage.receiver.wait(1)
-    senders.send_signal(*senders.of(stage.pg), signal.SIGKILL)
+    processes.send_signal(*senders.of(stage.pg), signal.SIGKILL)
     yield
 
 

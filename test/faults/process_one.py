@@ -47,7 +47,7 @@ def test_ending_lanes_and_senders_never_restarts_the_server(pg, receiver, note, 
 
     def signal_senders(number):
         for pid in running():
-            senders.send_signal(pid, number)
+            processes.send_signal(pid, number)
 
     def pause():
         pg.execute("SELECT outbox.pause_destination('relay', 'r')")

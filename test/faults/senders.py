@@ -103,7 +103,7 @@ def fail_under_load(pg, faults, per_round):
         if fault == senders.GROW:
             senders.grow(pg, sender)
         else:
-            senders.send_signal(sender, fault)
+            processes.send_signal(sender, fault)
         senders.wait_failures(pg, failed + 1)
         assert CAUSES[fault] in pg.value(FAILURE)
         assert processes.state(sender) == "X"
@@ -152,7 +152,7 @@ def test_a_sender_shares_nothing_with_the_server_and_counts_in_its_memory(pg, ta
     assert str(pg.data) not in processes.run(["ls", "-l", f"/proc/{sender}/fd"]).stdout
     lane = pg.value("SELECT max(pid) FROM outbox.stats()")
     assert int(Path(f"/proc/{sender}/oom_score_adj").read_bytes()) == int(Path(f"/proc/{lane}/oom_score_adj").read_bytes())
-    senders.send_signal(sender, senders.GROW)
+    processes.send_signal(sender, senders.GROW)
     wait_until(lambda: pg.value("SELECT sum(memory) FROM outbox.stats()") > 200 << 20)
 
 
@@ -188,7 +188,7 @@ def test_no_sender_survives_its_lane(pg, receiver, end, is_stopped):
     receiver.wait(1)
     sender, = senders.of(pg)
     if is_stopped:
-        senders.send_signal(sender, signal.SIGSTOP)
+        processes.send_signal(sender, signal.SIGSTOP)
     if end == "kill the postmaster":
         pg.crash()
     elif end == "kill the lane":
@@ -208,7 +208,7 @@ def test_a_request_to_stop_that_reaches_every_process_causes_no_duplicate(pg, re
     handlers.emit(pg, 1)
     wait_until(lambda: receiver.requests)
     for number in signal.SIGINT, signal.SIGTERM, signal.SIGHUP:
-        senders.send_signal(*senders.of(pg), number)
+        processes.send_signal(*senders.of(pg), number)
     for function in "pg_cancel_backend", "pg_terminate_backend":
         pg.execute(f"SELECT {function}(%s)", pg.pids("outbox_relay lane"))
     wait_until(lambda: pg.value("SELECT state FROM outbox.stats()") == "stopping")
@@ -225,7 +225,7 @@ def test_a_lane_that_restarts_for_its_memory_first_finishes_its_requests(pg, rec
     create_webhook(pg, receiver, "a", timeout=60_000)
     handlers.emit(pg, 1)
     wait_until(lambda: receiver.requests)
-    senders.send_signal(*senders.of(pg), senders.GROW)
+    processes.send_signal(*senders.of(pg), senders.GROW)
     used = wait_until(lambda: re.search(r"uses (\d+) MB of memory", pg.log_text()))
     wait_until(lambda: pg.value("SELECT state = 'stopping' AND since < now() - interval '0.5 s' FROM outbox.stats()"))
     may_answer.set()
@@ -248,7 +248,7 @@ def test_kills_from_outside_do_not_blame_an_event_that_is_alone_in_flight(pg):
         handlers.emit(pg, 1)
         for failures in range(1, 5):
             wait_relay(pg, "in_flight = 1")
-            senders.send_signal(*senders.of(pg), signal.SIGKILL)
+            processes.send_signal(*senders.of(pg), signal.SIGKILL)
             senders.wait_failures(pg, failures)
             wait_relay(pg, f"published = {failures + 1}")
         redis.client.execute_command("CLIENT UNPAUSE")
@@ -273,7 +273,7 @@ def test_senders_serve_a_released_catalog(pg, receiver, release):
         wait_relay(pg, "confirmed = 1")
         wait_webhook(pg, "a", "delivered = 1")
         for sender in senders.of(pg):
-            senders.send_signal(sender, signal.SIGSEGV)
+            processes.send_signal(sender, signal.SIGSEGV)
         senders.wait_failures(pg, 2)
         handlers.emit(pg, 1, first=2)
         assert compare_with_log(pg, redis).duplicates == 0 and len(receiver.wait(2)) == 2

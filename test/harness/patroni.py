@@ -1,7 +1,6 @@
 """Two PostgreSQL servers under Patroni, with etcd, all on loopback."""
 
 import json
-import os
 import signal
 import urllib.request
 from contextlib import suppress
@@ -52,8 +51,7 @@ class Member:
             postmaster = int((self.pg.data / "postmaster.pid").read_text(encoding="ascii").split()[0])
             family = [postmaster, *processes.children(postmaster)] if str(self.pg.data) in processes.title(postmaster) else []
             for pid in family:
-                with suppress(ProcessLookupError):
-                    os.kill(pid, signal.SIGKILL)
+                processes.send_signal(pid, signal.SIGKILL)
             processes.wait_ended(family)
 
     def is_primary(self):

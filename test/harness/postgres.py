@@ -5,7 +5,7 @@ import shutil
 import signal
 import subprocess
 import threading
-from contextlib import nullcontext, suppress
+from contextlib import nullcontext
 from pathlib import Path
 
 import psycopg
@@ -145,8 +145,7 @@ class Postgres:
         family = [self.process.pid, *processes.children(self.process.pid)]
         self.process.kill()
         for pid in frozen:
-            with suppress(ProcessLookupError):
-                os.kill(pid, signal.SIGKILL)
+            processes.send_signal(pid, signal.SIGKILL)
         self.process.wait(10)
         processes.wait_ended(family)
 
@@ -171,9 +170,7 @@ class Postgres:
 
     def _end_hard(self, family):
         for pid in family:
-            if processes.alive(pid):
-                with suppress(ProcessLookupError):
-                    os.kill(pid, signal.SIGKILL)
+            processes.send_signal(pid, signal.SIGKILL)
         self.process.wait(10)
 
     def _accepts(self):

@@ -7,7 +7,7 @@ import random
 import signal
 import socket
 import subprocess
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 
 from harness.waiting import wait_until
 
@@ -133,6 +133,11 @@ def title(pid):
             return command.read().replace("\0", " ").strip()
     except (FileNotFoundError, ProcessLookupError):
         return ""
+
+
+def send_signal(pid, number):
+    with suppress(ProcessLookupError):
+        os.kill(pid, number)
 
 
 def wait_ended(pids, timeout=30):

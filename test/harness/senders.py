@@ -1,9 +1,7 @@
 """The sender processes of a server, and faults in them."""
 
-import os
 import signal
 import subprocess
-from contextlib import suppress
 from pathlib import Path
 
 from harness import processes
@@ -19,16 +17,11 @@ def of(pg):
     return processes.senders(*processes.children(pg.process.pid))
 
 
-def send_signal(pid, number):
-    with suppress(ProcessLookupError):
-        os.kill(pid, number)
-
-
 def grow(pg, sender):
     """The lane must not see the sender halfway, or it would restart cleanly for the memory of both."""
     lane, = (pid for pid in processes.children(pg.process.pid) if sender in processes.senders(pid))
     with processes.frozen(lane):
-        send_signal(sender, GROW)
+        processes.send_signal(sender, GROW)
         wait_until(lambda: processes.anonymous_memory(sender) > GROWTH, 30, "the sender has grown")
 
 

@@ -23,7 +23,7 @@ import tracked_tables
 from activities import Activities, Findings, runs_for
 from application import Importer, RestrictedWriter, Writer
 from disturbances import AUTOVACUUM, Backfills, Disturbances
-from harness import replicas, roles, schedules, seeds, senders, sources, tracker
+from harness import processes, replicas, roles, schedules, seeds, senders, sources, tracker
 from harness.consumer import Consumer
 from harness.destinations import Redis
 from harness.postgres import LONGEST_POLL
@@ -193,7 +193,7 @@ class Soak:
 
     def _kill_a_sender(self, chance):
         if running := senders.of(self._pg):
-            senders.send_signal(chance.choice(running), signal.SIGKILL)
+            processes.send_signal(chance.choice(running), signal.SIGKILL)
             self.findings.count("killed senders")
 
     def drain(self):

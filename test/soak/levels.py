@@ -39,12 +39,13 @@ class Levels:
             if size:
                 self._samples[name].append((time.monotonic() - self._began, size))
 
+    def _sizes(self, name, seconds, parts):
+        """The series, divided into this number of equal parts of the run."""
+        return [[size for at, size in self._samples[name] if int(parts * at / seconds) == number] for number in range(parts)]
+
     def _quartiles(self, seconds):
         """For each series, its three quartiles in the middle third of the run, and those in the last third."""
-        def in_third(samples, number):
-            return [size for at, size in samples if number <= 3 * at / seconds < number + 1]
-
-        parts = {name: (in_third(samples, 1), in_third(samples, 2)) for name, samples in sorted(self._samples.items())}
+        parts = {name: self._sizes(name, seconds, 3)[1:] for name in sorted(self._samples)}
         return {name: [statistics.quantiles(part) for part in both] for name, both in parts.items() if min(map(len, both)) > 1}
 
     def _grows_steadily(self, name, seconds):
@@ -53,7 +54,7 @@ class Levels:
         A rare query still fills its plan cache after minutes, and malloc keeps what it needed for a moment. So a process can
         grow by megabytes at any time, but only in single steps.
         """
-        sixths = [[size for at, size in self._samples[name] if number <= 6 * at / seconds < number + 1] for number in range(2, 6)]
+        sixths = self._sizes(name, seconds, 6)[2:]
         return all(after > before + SLACK for before, after in pairwise(statistics.median(part) for part in sixths if part))
 
     def check(self, seconds, findings):
