@@ -14,19 +14,6 @@ using transport::HttpResponse;
 constexpr int ok = 200;
 constexpr int highest_status = 599;
 
-// What a request asks of a bulk API. The last two usually go to another part of it, whose responses need not have the
-// members, and may use their names for something else.
-enum class Call : std::uint8_t { items, truncation, other };
-
-Call call_of(std::span<const Position> deliveries)
-{
-    const Delivery &first = *deliveries.front();
-    if (first.has_effect(Effect::truncate))
-        return Call::truncation;
-    const bool is_ping = deliveries.size() == 1 && first.content->event_type == ping_type;
-    return transport::has_body(first.route->method) && !is_ping ? Call::items : Call::other;
-}
-
 std::string_view child_named(std::string_view json, const std::string &name)
 {
     for (const auto &[its_name, value] : json_children(json))
@@ -36,35 +23,44 @@ std::string_view child_named(std::string_view json, const std::string &name)
 }
 
 // An item is {"status": 201}, or has that inside the name of its action, as in {"index": {"status": 201}}.
-HttpResponse response_of(std::string_view item, Call call)
+struct Item {
+    std::string_view text;
+    std::string action;
+    int status = 0; // 0: it has no HTTP status
+};
+
+std::vector<Item> items_in(std::string_view body, const std::string &member)
 {
-    const auto members = json_children(item);
-    const bool has_action = members.size() == 1 && members.front().second.starts_with('{');
-    const std::string action = has_action ? members.front().first : "";
-    std::string_view text = child_named(has_action ? members.front().second : item, "status");
-    text.remove_prefix(text.starts_with('"') ? 1 : 0);
-    int status = 0;
-    std::from_chars(text.data(), text.data() + text.size(), status);
-    // In a conflict, the receiver has this version or a newer one. But an update has lost a race, and is not applied,
-    // and a truncation has left rows behind.
-    const bool is_outdated = status == conflict && action != "update" && call != Call::truncation;
-    const bool is_valid = status >= ok && status <= highest_status;
-    if (status / 100 == 2 || is_outdated || (status == not_found && action == "delete") ||
-        (!is_valid && call != Call::items))
-        return {.status = ok};
-    return {.status = is_valid && status != gone ? status : bad_request, // 410 would disable the webhook
-            .error = (is_valid ? "an item has status " + std::to_string(status) : "an item has no \"status\"") +
-                     ": see outbox.webhook_attempts.response",
-            .excerpt = std::string(item.substr(0, transport::excerpt_size))};
+    std::vector<Item> items;
+    const std::string_view array = child_named(body, member);
+    for (const auto &[name, item] : json_children(array.starts_with('[') ? array : "")) {
+        const auto members = json_children(item);
+        const bool has_action = members.size() == 1 && members.front().second.starts_with('{');
+        std::string_view text = child_named(has_action ? members.front().second : item, "status");
+        text.remove_prefix(text.starts_with('"') ? 1 : 0);
+        int status = 0;
+        std::from_chars(text.data(), text.data() + text.size(), status);
+        items.push_back({.text = item,
+                         .action = has_action ? members.front().first : "",
+                         .status = status >= ok && status <= highest_status ? status : 0});
+    }
+    return items;
 }
 
-std::vector<HttpResponse> items_in(std::string_view body, const std::string &member, Call call)
+HttpResponse response_of(const Item &item, const Delivery &first)
 {
-    std::vector<HttpResponse> items;
-    const std::string_view array = child_named(body, member);
-    for (const auto &[name, item] : json_children(array.starts_with('[') ? array : ""))
-        items.push_back(response_of(item, call));
-    return items;
+    // In a conflict, the receiver has this version or a newer one. But an update has lost a race, and is not applied,
+    // and a truncation has left rows behind.
+    const bool is_outdated = item.status == conflict && item.action != "update" && !first.has_effect(Effect::truncate);
+    // is_success() excuses a 404 to a DELETE. If such an item stood for the request, it would hide the other failures.
+    const bool is_deleted = item.status == not_found && (item.action == "delete" || first.route->method == "DELETE");
+    if (item.status / 100 == 2 || is_outdated || is_deleted)
+        return {.status = ok};
+    return {.status = item.status != 0 && item.status != gone ? item.status : bad_request, // 410 disables the webhook
+            .error =
+                (item.status != 0 ? "an item has status " + std::to_string(item.status) : "an item has no \"status\"") +
+                ": see outbox.webhook_attempts.response",
+            .excerpt = std::string(item.text.substr(0, transport::excerpt_size))};
 }
 
 std::vector<HttpResponse> judge_items(std::vector<HttpResponse> items, const std::string &member, std::size_t events,
@@ -105,17 +101,26 @@ std::string error_in(const std::string &member, bool must_have_it, std::string_v
 
 } // namespace
 
-// A receiver may also answer a request without items in its bulk format. So a failure in either member counts.
+// Requests that carry no items usually go to other parts of such an API, whose responses need not have the members, and
+// may use their names for something else. But a receiver may answer them in its bulk format too, so a failure in either
+// member counts. An item that is not 2xx explains the error member, which then cannot overrule it.
 std::vector<HttpResponse> read_bulk_response(const Options &options, std::span<const Position> deliveries,
                                              HttpResponse &response)
 {
-    const Call call = call_of(deliveries);
-    if (!options.items_member.empty())
-        if (auto items = items_in(response.excerpt, options.items_member, call);
-            call == Call::items || !std::ranges::all_of(items, &HttpResponse::succeeded))
+    const Delivery &first = *deliveries.front();
+    const bool carries_items = transport::has_body(first.route->method) &&
+                               (deliveries.size() > 1 || first.content->event_type != ping_type) &&
+                               !first.has_effect(Effect::truncate);
+    if (!options.items_member.empty()) {
+        std::vector<HttpResponse> items;
+        for (const Item &item : items_in(response.excerpt, options.items_member))
+            if (carries_items || item.status / 100 > 2)
+                items.push_back(response_of(item, first));
+        if (carries_items || !items.empty())
             return judge_items(std::move(items), options.items_member, deliveries.size(), response);
+    }
     if (!options.error_member.empty())
-        response.error = error_in(options.error_member, call == Call::items, response.excerpt);
+        response.error = error_in(options.error_member, carries_items, response.excerpt);
     return {};
 }
 

@@ -104,10 +104,12 @@ def test_a_ping_does_not_excuse_the_events_of_its_batch(brokerless, receiver):
 def test_a_request_without_items_fails_only_with_a_failure_in_either_member(brokerless, receiver):
     good = ['{"deleted": 0}', '{"id": 1, "items": [{"sku": "a"}, {"status": "shipped"}, {"status": 3}]}',
             '{"errors": false, "items": [1, 2]}', '{"items": [{"status": 200}]}']
-    conflicts = ['{"items": [{"status": 409}]}', '{"items": [{"delete_by_query": {"status": 409}}]}']
+    conflicts = ['{"items": [{"status": 409}]}', '{"errors": true, "items": [{"delete_by_query": {"status": 409}}]}']
+    missing = ['{"errors": true, "items": [{"status": 404}]}']
     bad = ['{"items": [{"status": 500}]}', '{"items": [{"sku": "a"}, {"status": 400}]}', '{"errors": true}',
-           '{"errors": true, "items": [{"status": 200}]}', '{"errors": true, "items": [{"sku": "a"}]}']
-    pg, bodies = brokerless, good + conflicts + bad
+           '{"errors": true, "items": [{"status": 200}]}', '{"errors": true, "items": [{"sku": "a"}]}',
+           '{"items": [{"status": 404}, {"status": 500}]}']
+    pg, bodies = brokerless, good + conflicts + missing + bad
     receiver.answer = lambda request: (200, {}, bodies[int(request.path[-2:])].encode())
     pg.execute("""CREATE TABLE deleted (id int PRIMARY KEY); INSERT INTO deleted VALUES (1); SELECT outbox.track('deleted');
                   CREATE TABLE truncated (id int PRIMARY KEY); SELECT outbox.track('truncated')""")
@@ -119,5 +121,5 @@ def test_a_request_without_items_fails_only_with_a_failure_in_either_member(brok
     pg.execute("DELETE FROM deleted; TRUNCATE truncated; SELECT outbox.ping_webhook(name) FROM outbox.webhooks WHERE name ~ '^p'")
     wait_until(lambda: pg.value("SELECT bool_and(delivered + failed > 0) FROM outbox.webhooks"))
     delivered = pg.execute("SELECT left(name, 1), substr(name, 2)::int FROM outbox.webhooks WHERE delivered > 0 ORDER BY name")
-    assert [(kind, bodies[number]) for kind, number in delivered] == [
-        (kind, body) for kind, accepted in (("d", good + conflicts), ("p", good + conflicts), ("t", good)) for body in accepted]
+    accepted = {"d": good + conflicts + missing, "p": good + conflicts, "t": good}
+    assert [(kind, bodies[number]) for kind, number in delivered] == [(kind, body) for kind in accepted for body in accepted[kind]]
