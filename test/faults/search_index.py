@@ -201,3 +201,19 @@ def test_versions_cost_a_real_index_at_most_twice_the_requests(start_installed, 
         note(f"{case}: {requests} requests in {seconds:.1f} s;"
              f" without versions {costs[False][case][0]} in {costs[False][case][1]:.1f} s")
         assert requests <= 2 * costs[False][case][0]
+
+
+@pytest.mark.long
+@pytest.mark.timeout(600)
+def test_a_truncation_waits_for_a_closed_index(brokerless, receiver):
+    with OpenSearch(brokerless.directory / "index") as index:
+        index.create()
+        receiver.answer = lambda request: forward(index, request)
+        recipe = Recipe(brokerless, receiver, index)
+        recipe.step(LOAD.format(id=1, rows=10))
+        index.call("/issues/_close", b"")
+        brokerless.execute("TRUNCATE issues")
+        wait_until(lambda: brokerless.value("SELECT count(*) FROM outbox.webhook_attempts WHERE event_type = 'issues.truncated'"))
+        index.call("/issues/_open", b"")
+        recipe.step(LOAD.format(id=100, rows=1))
+        recipe.assert_healthy_and_equal()

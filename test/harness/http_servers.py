@@ -48,10 +48,10 @@ class Server:
         with socket.create_connection(("127.0.0.1", self.port)):
             return True
 
-    def call(self, path, body=None, headers=None):
+    def call(self, path, body=None, headers=None, method=None):
         """Sends a dict as JSON, and returns the JSON of the response."""
         data = json.dumps(body).encode() if isinstance(body, dict) else body
-        request = urllib.request.Request(self.url + path, data, headers or {"content-type": "application/json"})
+        request = urllib.request.Request(self.url + path, data, headers or {"content-type": "application/json"}, method=method)
         with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request, timeout=60) as response:
             return json.loads(response.read() or "null")
 
@@ -138,8 +138,8 @@ class OpenSearch(Server):
 
     def create(self):
         """It refuses a name that is an object. A deleted document's version stays for seconds, as the tests' retries do."""
-        self.call("/_index_template/issues", {"index_patterns": ["issues"], "template": {
-            "settings": {"gc_deletes": "5s"}, "mappings": {"properties": {"id": {"type": "long"}, "name": {"type": "text"}}}}})
+        self.call("/issues", {"settings": {"gc_deletes": "5s"},
+                              "mappings": {"properties": {"id": {"type": "long"}, "name": {"type": "text"}}}}, method="PUT")
 
     def documents(self):
         self.call("/issues/_refresh")
