@@ -41,6 +41,7 @@ SELECT paused, paused_by = session_user AS by_me, pause_reason, resumed_at >= pa
 SELECT outbox.pause('search');
 SELECT paused, pause_reason, resumed_at, resumed_by FROM outbox.relay WHERE name = 'search';
 
+SET LOCAL client_min_messages = error; -- the pending events are those of the earlier tests
 SELECT outbox.drop_relay('search');
 SELECT count(*) FROM outbox.progress p WHERE NOT EXISTS (SELECT FROM outbox.relay r WHERE r.relay_id = p.relay_id);
 SELECT outbox.drop_relay('default');

@@ -68,8 +68,7 @@ BEGIN
     DELETE FROM outbox.parked AS p USING outbox.relay AS r WHERE p.relay_id = r.relay_id AND r.name = $1;
     GET DIAGNOSTICS deleted = ROW_COUNT;
     PERFORM outbox.drop_relay(name);
-    RAISE LOG 'outbox_relay: relay "%" was dropped with % parked or dead events by %', name, deleted, session_user
-        USING DETAIL = 'Any pending events were discarded too.';
+    RAISE LOG 'outbox_relay: relay "%" was dropped with % parked or dead events by %', name, deleted, session_user;
     RETURN deleted;
 END
 $$;

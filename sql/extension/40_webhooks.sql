@@ -128,11 +128,15 @@ CREATE OR REPLACE FUNCTION outbox.drop_webhook(name text) RETURNS void
     LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET jit = off AS $$
 DECLARE
     target bigint := outbox.lock_webhook(name);
+    unread CONSTANT bigint := (SELECT sum(backlog) FROM outbox.stats() WHERE relay = 'outbox.webhooks');
     undelivered record;
 BEGIN
     SELECT backlog + deferred AS pending, dead INTO undelivered FROM outbox.webhook_state WHERE webhook_id = target;
     IF undelivered.pending + undelivered.dead > 0 THEN
-        RAISE NOTICE 'dropping webhook "%" discards about % pending and % dead events', name, undelivered.pending, undelivered.dead;
+        RAISE WARNING 'dropping webhook "%" discards about % pending and % dead events', name, undelivered.pending, undelivered.dead;
+    END IF;
+    IF unread > 0 THEN
+        RAISE WARNING 'dropping webhook "%" discards its share of the % events in the relay "outbox.webhooks"', name, unread;
     END IF;
     DELETE FROM outbox.webhook WHERE webhook_id = target;
     IF EXISTS (SELECT FROM outbox.webhook) OR current_setting('transaction_isolation') <> 'read committed' THEN

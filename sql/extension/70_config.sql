@@ -73,21 +73,8 @@ DECLARE
     changes CONSTANT jsonb := (SELECT coalesce(jsonb_object_agg(key, NULL), '{}') FROM jsonb_object_keys(old - no_options) AS key) || options;
     starts_paused CONSTANT boolean := old IS NULL AND new -> 'paused' NOT IN ('null', 'false', '"false"');
     pause_reason CONSTANT text := nullif(nullif(new -> 'paused', 'true') #>> '{}', '');
-    undelivered bigint;
+    deleted bigint := 0;
 BEGIN
-    IF new IS NULL THEN
-        undelivered := CASE section WHEN 'relays' THEN (SELECT coalesce(sum(backlog), 0) FROM outbox.stats() WHERE relay = name)
-                                                       + (SELECT count(*) FROM outbox.parked JOIN outbox.relay AS r USING (relay_id) WHERE r.name = $2)
-                                    WHEN 'inboxes' THEN (SELECT count(*) FROM outbox.inbox_parked JOIN outbox.inbox AS i USING (inbox_id) WHERE i.name = $2)
-                                    WHEN 'webhooks' THEN (SELECT backlog + dead FROM outbox.webhooks AS w WHERE w.name = $2) END;
-        IF undelivered > 0 THEN
-            RAISE WARNING 'dropping %."%" discards % of its events', section, name, undelivered;
-        END IF;
-        undelivered := (SELECT sum(backlog) FROM outbox.stats() WHERE section = 'webhooks' AND relay = 'outbox.webhooks');
-        IF undelivered > 0 THEN
-            RAISE WARNING 'dropping webhooks."%" discards its share of the % events in the relay "outbox.webhooks"', name, undelivered;
-        END IF;
-    END IF;
     CASE section
     WHEN 'schemas' THEN
         PERFORM outbox.register_schema(name, new);
@@ -108,12 +95,14 @@ BEGIN
         -- As outbox.force_drop_relay() does, whose log line would also appear in a dry run.
         PERFORM outbox.retry(name) WHERE new IS NULL;
         DELETE FROM outbox.parked AS p USING outbox.relay AS r WHERE p.relay_id = r.relay_id AND r.name = $2 AND new IS NULL;
+        GET DIAGNOSTICS deleted = ROW_COUNT;
         PERFORM outbox.drop_relay(name) WHERE new IS NULL;
         PERFORM outbox.create_relay(name, options) WHERE old IS NULL;
         PERFORM outbox.alter_relay(name, changes) WHERE options <> old - no_options;
         PERFORM outbox.pause(name, pause_reason) WHERE starts_paused;
     WHEN 'inboxes' THEN
         DELETE FROM outbox.inbox_parked AS p USING outbox.inbox AS i WHERE p.inbox_id = i.inbox_id AND i.name = $2 AND new IS NULL;
+        GET DIAGNOSTICS deleted = ROW_COUNT;
         PERFORM outbox.drop_inbox(name) WHERE new IS NULL;
         PERFORM outbox.create_inbox(name, options) WHERE old IS NULL;
         PERFORM outbox.alter_inbox(name, changes) WHERE options <> old - no_options;
@@ -132,6 +121,9 @@ BEGIN
         PERFORM outbox.apply_webhook_secrets(name, new);
         PERFORM outbox.pause_webhook(name, pause_reason) WHERE starts_paused;
     END CASE;
+    IF deleted > 0 THEN -- the functions that drop a destination warn of its other events
+        RAISE WARNING 'dropping %."%" discards % parked or dead events', section, name, deleted;
+    END IF;
 END
 $$;
 COMMENT ON FUNCTION outbox.apply_config_entry IS 'Internal. Creates, alters or drops one entry for outbox.apply_config().';

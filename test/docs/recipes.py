@@ -92,7 +92,7 @@ def test_a_default_relay_that_only_parks_copies_can_be_removed(stage, remedy):
         with pg.connect() as session:
             session.add_notice_handler(lambda notice: notices.append(notice.message_primary))
             session.execute("SELECT outbox.apply_config(outbox.export_config() #- '{relays,default}', prune => true)")
-        assert notices == ['dropping relays."default" discards 3 of its events']
+        assert notices == ['dropping relays."default" discards 3 parked or dead events']
     stage.broker.delete(queues=["celery"])
     assert pg.execute("SELECT * FROM outbox.health()") == [("ok", [])]
 

@@ -5,6 +5,7 @@
 #include "pg/catalog_version.hpp"
 #include "pg/extension.hpp"
 #include "pg/modules.hpp"
+#include "pg/nested_settings.hpp"
 #include "pg/settings.hpp"
 #include "pg/transaction_lock.hpp"
 #include "pg/typed_query.hpp"
@@ -151,18 +152,17 @@ std::string hint_for_undelivered()
 }
 
 // The number is an estimate: a large backlog is sampled, and the lanes deliver until the commit.
-void notice_pending_events(const std::string &name, int relay_id)
+void warn_of_pending_events(const std::string &name, int relay_id)
 {
     std::int64_t pending = 0;
     log::as_owner([&] {
+        // The settings of outbox.stats(), for the same reasons.
+        pg::call([] { pg::set_nested({{"jit", "off"}, {"enable_seqscan", "off"}, {"enable_bitmapscan", "off"}}); });
         for (const stats::LaneReport &lane : stats::report_lanes(relay_id))
             pending += lane.backlog.events;
     });
     if (pending > 0)
-        pg::call([&] {
-            ereport(NOTICE, errmsg("dropping relay \"%s\" discards about %lld pending events", name.c_str(),
-                                   static_cast<long long>(pending)));
-        });
+        pg::warn("dropping relay \"" + name + "\" discards about " + std::to_string(pending) + " pending events");
 }
 
 void require_new_name(const std::string &name)
@@ -333,8 +333,8 @@ void drop_relay(const std::string &name)
     if (parked.front().front() != "0")
         throw pg::Error("relay \"" + name + "\" has " + *parked.front().front() + " events that are parked or dead",
                         ERRCODE_OBJECT_IN_USE, hint_for_undelivered());
-    if (name != webhook_relay)
-        notice_pending_events(name, relay_id);
+    if (name != webhook_relay) // outbox.drop_webhook() has warned
+        warn_of_pending_events(name, relay_id);
     pg::query("DELETE FROM outbox.parked WHERE relay_id = $1::int", {std::to_string(relay_id)});
     pg::query("DELETE FROM outbox.progress WHERE relay_id = $1::int", {std::to_string(relay_id)});
     if (pg::has_catalog(pg::Catalog::v1_6))

@@ -129,7 +129,7 @@ def test_a_paused_default_is_copied_paused_but_only_once(pg):
 
 def test_a_dry_run_warns_of_the_events_that_pruning_would_discard(pg):
     pg.execute("SELECT outbox.emit('other', '{}') FROM generate_series(1, 3)")
-    assert 'dropping relays."audit" discards 3 of its events' in pg.psql(
+    assert 'dropping relay "audit" discards about 3 pending events' in pg.psql(
         "-c", """SELECT outbox.apply_config('{"relays": {"default": {}}}', dry_run => true, prune => true)""")
 
 

@@ -59,9 +59,16 @@ def test_a_drop_says_how_many_events_it_discards(brokerless, receiver):
     wait_webhook(pg, "w", "backlog = 7")
     pg.execute("""SELECT outbox.create_relay('idle', '{"consumer": "postgres"}')""")
     create_webhook(pg, receiver, "idle")
-    said = roles.notices(pg, "postgres", """SELECT outbox.drop_relay('a'), outbox.force_drop_relay('b'), outbox.drop_relay('idle'),
-                                                   outbox.drop_webhook('w'), outbox.emit('t', '{}'), outbox.drop_webhook('idle')""")
-    assert [notice.message for notice in said] == [
+    pg.execute("CALL outbox.drain_destination('webhook', 'idle')")
+    assert roles.warnings(pg, "postgres", """SELECT outbox.drop_relay('a'), outbox.force_drop_relay('b'),
+                                                    outbox.drop_relay('idle'), outbox.drop_webhook('w')""") == [
         'dropping relay "a" discards about 7 pending events',
         'dropping relay "b" discards about 7 pending events',
         'dropping webhook "w" discards about 7 pending and 0 dead events']
+    assert 'WARNING:  dropping relay "b" discards about 7 pending events' in pg.log_text()
+
+    pg.execute("SELECT outbox.pause('outbox.webhooks')")
+    wait_until(lambda: pg.value("SELECT state FROM outbox.stat_relay") == "paused" and not pg.pids("outbox_relay lane"))
+    handlers.emit(pg, 5)
+    assert roles.warnings(pg, "postgres", "SELECT outbox.drop_webhook('idle')") == [
+        'dropping webhook "idle" discards its share of the 5 events in the relay "outbox.webhooks"']
