@@ -101,6 +101,17 @@ def test_a_ping_does_not_excuse_the_events_of_its_batch(brokerless, receiver):
     wait_webhook(brokerless, "w", "(delivered, failed, backlog) = (1, 1, 1)", 10)
 
 
+def test_a_truncation_needs_no_item_but_fails_with_a_failed_one(brokerless, receiver):
+    pg, bodies = brokerless, iter([b'{"items": [{"status": 500}]}', b'{"deleted": 0}'])
+    receiver.answer = lambda request: (200, {}, next(bodies))
+    pg.execute("CREATE TABLE t (id int PRIMARY KEY); SELECT outbox.track('t')")
+    create_webhook(pg, receiver, "w", mirror=True, body="ndjson", items_member="items", retry_schedule=[3600])
+    pg.execute("TRUNCATE t")
+    wait_until(lambda: pg.execute("TABLE outbox.retries"), 10)
+    pg.execute("SELECT outbox.retry_now('webhook', 'w')")
+    wait_webhook(pg, "w", "(delivered, failed, backlog) = (1, 1, 0)", 10)
+
+
 def test_a_request_without_items_fails_only_with_a_failure_in_either_member(brokerless, receiver):
     good = ['{"deleted": 0}', '{"id": 1, "items": [{"sku": "a"}, {"status": "shipped"}, {"status": 3}]}',
             '{"errors": false, "items": [1, 2]}', '{"items": [{"status": 200}]}']
