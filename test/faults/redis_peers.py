@@ -169,6 +169,7 @@ def test_two_streams_do_not_take_a_transaction_for_each_run(pg):
 
 
 def test_a_stopping_lane_does_not_wait_for_the_runs_that_its_sender_has_not_begun(pg):
+    """A run needs waiting events and room in the window. So one read takes all events, and the keys are few."""
     transactions, may_answer = [], threading.Event()
 
     def answer(command, _):
@@ -179,13 +180,13 @@ def test_a_stopping_lane_does_not_wait_for_the_runs_that_its_sender_has_not_begu
     pg.set(outbox_relay__stop_timeout="1min")
     pg.restart()
     with closing(ScriptedPeer(answer)) as peer:
-        emit_to_two_streams(pg, 1000, 6)
+        emit_to_two_streams(pg, 20, 10)
         peer.attach(pg, start="beginning", routing_key="{entity_type}", confirm_timeout="10min")
-        wait_until(lambda: transactions)
+        wait_until(lambda: transactions, what="the sender begins a transaction")
         pg.execute("SELECT outbox.pause_destination('relay', 'r')")
         wait_relay(pg, "state = 'paused'", 30)
         may_answer.set()
-        assert pg.value("SELECT confirmed + backlog FROM outbox.stats()") == 6000
+        assert pg.value("SELECT confirmed + backlog FROM outbox.stats()") == 200
 
 
 def test_a_transaction_writes_to_one_stream(pg):
