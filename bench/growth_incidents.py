@@ -269,8 +269,9 @@ def use_webhooks(trial: Trial) -> None:
                             ("alter_webhook", """'w1', '{"timeout": 1000}'"""), ("drop_webhook", "'w1'"),
                             *((verb, "'webhook', 'w1'") for verb in ("pause_destination", "resume_destination", "retry_now"))):
         trial.call(f"`{verb}()`", 1, f"SELECT outbox.{verb}({arguments})")
-    trial.work("events of 100 of them", GOOD, emit("t", GOOD).replace("=> i::text", "=> (1 + mod(i, 100))::text"),
-               f"SELECT sum(delivered) = {trial.size + GOOD} FROM outbox.webhook_state")
+    events = 100_000        # the CPU time of a few thousand varies by a factor of 2
+    trial.work("events of 100 of them", events, emit("t", events).replace("=> i::text", "=> (1 + mod(i, 100))::text"),
+               f"SELECT sum(delivered) = {trial.size + events} FROM outbox.webhook_state")
 
 
 def fail_webhooks(trial: Trial) -> None:
