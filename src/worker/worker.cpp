@@ -97,7 +97,9 @@ constexpr PinnedSetting pinned_settings[] = {
     {"transaction_timeout", "0", true}, // since PostgreSQL 17
     // Someone may hold a lock on our tables for hours: a worker must still answer signals.
     {"lock_timeout", "1000"},
-    // In a deadlock with DDL on our tables the worker notices first, and gives way.
+    // In a deadlock with DDL on our tables the worker notices first, and gives way. The server checks only once per
+    // wait. If the DDL closes the cycle later, lock_timeout ends the wait, so that must not exceed the DDL's
+    // deadlock_timeout, which is 1 s by default.
     {"deadlock_timeout", "10"},
     // Progress is recorded without waiting for the flush.
     {"synchronous_commit", "off", true},

@@ -28,10 +28,12 @@ DEFAULTS = {
     "max_wal_size": "4GB",
     "log_line_prefix": "%m %e [%p] %b ",
     "log_min_messages": "info",
-    "deadlock_timeout": "100ms",
     "restart_after_crash": "on",
     "outbox_relay.crash_limit": "0",     # tests kill lanes as often as they like
 }
+# The options of a session that expects to deadlock. All others keep the default deadlock_timeout, because a worker that waits
+# for a lock gives way within that time, but not within this one.
+QUICK_DEADLOCKS = "-c deadlock_timeout=100ms"
 ENVIRONMENT = {"LD_BIND_NOW": "1"}      # the postmaster resolves the libraries' symbols once, for all backends
 # With these settings, no poll makes up for a lost wake-up.
 LONGEST_POLL = {"outbox_relay__poll_interval_min": "1min", "outbox_relay__poll_interval_max": "10min"}

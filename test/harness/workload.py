@@ -12,6 +12,8 @@ from dataclasses import dataclass, field
 
 import psycopg
 
+from harness.postgres import QUICK_DEADLOCKS
+
 SCHEMA = """
     CREATE TABLE IF NOT EXISTS document (
         id bigint PRIMARY KEY, version bigint NOT NULL DEFAULT 1, title text NOT NULL, body text,
@@ -77,7 +79,7 @@ class Writers:
     def _run(self, count, chance):
         while not self._over():
             try:
-                with self._pg.connect(self._dbname, autocommit=False) as session:
+                with self._pg.connect(self._dbname, autocommit=False, options=QUICK_DEADLOCKS) as session:
                     if self._setup:
                         session.execute(self._setup)
                         session.commit()

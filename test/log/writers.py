@@ -10,6 +10,8 @@ import time
 
 import psycopg
 
+from harness.postgres import QUICK_DEADLOCKS
+
 KEYS = 300
 
 SETUP = f"""
@@ -43,7 +45,7 @@ class Writers:
 
     def _run(self, chance):
         try:
-            with self._pg.connect(autocommit=False) as session:
+            with self._pg.connect(autocommit=False, options=QUICK_DEADLOCKS) as session:
                 while time.monotonic() < self._end:
                     self._transaction(session, chance)
         except Exception as error:  # pylint: disable=broad-except

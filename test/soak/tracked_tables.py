@@ -177,9 +177,6 @@ def create(pg, mixes):
     mixed = [create_mixed(pg, f"mixed{number}", *mix) for number, mix in enumerate(mixes)]
     reloaded = [create_mixed(pg, name, IMPORTER, features) for name, features in RELOADED.items()]
     pg.execute("GRANT SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA public TO users")
-    # A TRUNCATE may wait 100 ms for a backfill to give way, and a PREPARE may wait for another writer's COMMIT PREPARED. With
-    # the short deadlock_timeout of the other tests, a busy machine would make these waits fail.
-    pg.execute(";".join(f"ALTER ROLE {role} SET deadlock_timeout = '1s'" for role in WRITERS))
     return plane_tables() + mixed, reloaded
 
 

@@ -31,7 +31,6 @@ SUITES = [Suite("regress", "pg_regress", "parallel_schedule", "regression"),
 SETTINGS = {
     "outbox_relay.databases": "none",               # a worker's snapshots and locks would disturb the scripts
     "outbox_relay.max_message_size": "256MB",       # a checkpoint has all rows of its table
-    "deadlock_timeout": "1s",
     "log_min_messages": "warning",
     "lc_monetary": "C",
 }

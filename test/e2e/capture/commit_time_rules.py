@@ -9,6 +9,7 @@ import pytest
 
 from harness import processes, seeds, tracker
 from harness.memory import PeakMemory
+from harness.postgres import QUICK_DEADLOCKS
 from harness.tracker import STALE_ISSUES
 from harness.waiting import wait_blocked
 
@@ -52,7 +53,7 @@ def deadlocks_in(pg, workload, connections, transactions):
 
     def write(number):
         chance, deadlocks = random.Random(seed + number), 0
-        with pg.connect() as session:
+        with pg.connect(options=QUICK_DEADLOCKS) as session:
             for _ in range(transactions // connections):
                 try:
                     with session.transaction():

@@ -14,6 +14,7 @@ import psycopg
 import pytest
 
 from harness import tracker
+from harness.postgres import QUICK_DEADLOCKS
 from harness.tracker import LAST_EVENTS, STALE_ISSUES
 from harness.waiting import wait_blocked
 
@@ -135,7 +136,7 @@ class Rounds:
             assert not thread.is_alive(), "a writer hangs"
 
     def _run(self, chance):
-        with self._pg.connect(autocommit=False) as session:
+        with self._pg.connect(autocommit=False, options=QUICK_DEADLOCKS) as session:
             while self._take():
                 try:
                     for _ in range(chance.choice((1, 1, 2, 3))):

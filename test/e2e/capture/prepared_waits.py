@@ -20,12 +20,12 @@ SECOND = "INSERT INTO tags VALUES (2, 1)"
 BOTH = f"{FIRST}; {SECOND}"
 BULK = "INSERT INTO tags SELECT generate_series(10, 5000), 1"      # locks the entity type
 PREPARE = "PREPARE TRANSACTION 'second'"
-SEVERAL_ROUNDS = 0.7        # seconds; a round is twice the harness's deadlock_timeout
+SEVERAL_ROUNDS = 0.7        # seconds; a round is twice the server's deadlock_timeout
 
 
 @pytest.fixture
 def pg(start_installed: Callable[..., Postgres]) -> Postgres:
-    server = start_installed(outbox_relay__databases="none")
+    server = start_installed(outbox_relay__databases="none", deadlock_timeout="100ms")
     server.execute("""CREATE TABLE orders (id int PRIMARY KEY);
                       CREATE TABLE tags (order_id int, tag int);
                       CREATE INDEX ON tags (order_id);

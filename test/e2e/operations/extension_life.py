@@ -112,17 +112,32 @@ def test_a_rolled_back_drop_extension_changes_nothing(stage):
     assert report.exact(), report
 
 
+def block_the_keeper(pg, session, since):
+    """The keeper holds outbox.installation and waits for the session. Its only deadlock check is over."""
+    session.execute("LOCK TABLE outbox.relay")
+    pg.execute("SELECT pg_reload_conf()")
+    wait_until(lambda: pg.value(
+        "SELECT count(*) FROM pg_locks JOIN pg_stat_activity USING (pid) WHERE backend_type = 'outbox_relay keeper'"
+        " AND clock_timestamp() - waitstart BETWEEN %s AND '500 ms'", (since,)), 30, "the keeper waits for the lock", interval=0.02)
+
+
+def test_a_worker_gives_way_in_a_deadlock_with_a_tool_that_locks_every_table(stage):
+    stage.write(1)
+    stage.wait_settled()
+    with stage.pg.connect(autocommit=False) as session:
+        block_the_keeper(stage.pg, session, since="300 ms")
+        session.execute("LOCK TABLE outbox.installation")
+    stage.write(1)
+    report = stage.report()
+    assert report.nothing_wrong() and report.committed == 2, report
+
+
 def test_a_worker_gives_way_in_a_deadlock_with_drop_extension(stage):
-    """The keeper holds one table and waits for another. Its only deadlock check is over before the drop closes the cycle."""
     stage.write(1)
     stage.wait_settled()
     with stage.pg.connect(autocommit=False) as session:
         session.execute("SET deadlock_timeout = '50ms'")        # like a keeper that gets no CPU time to give up
-        session.execute("LOCK TABLE outbox.relay")
-        stage.pg.execute("SELECT pg_reload_conf()")
-        wait_until(lambda: stage.pg.value(
-            "SELECT count(*) FROM pg_locks JOIN pg_stat_activity USING (pid) WHERE backend_type = 'outbox_relay keeper'"
-            " AND clock_timestamp() - waitstart BETWEEN '50 ms' AND '500 ms'"), 30, "the keeper waits for the lock", interval=0.02)
+        block_the_keeper(stage.pg, session, since="50 ms")
         session.execute("DROP EXTENSION outbox_relay CASCADE")
         assert session.execute("SHOW deadlock_timeout").fetchone() == ("50ms",)
     wait_until(lambda: workers(stage.pg, "postgres") == 0, 10, "the workers exit")

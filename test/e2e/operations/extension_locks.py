@@ -17,7 +17,7 @@ MONITORS = [f"SELECT * FROM outbox.{name}" for name in ("metrics()", "health()",
 
 @pytest.fixture
 def pg(make_server):
-    server = make_server(deadlock_timeout="1s", log_lock_waits="on").start()
+    server = make_server(log_lock_waits="on").start()
     server.execute("""CREATE TABLE t (id int PRIMARY KEY); CREATE ROLE admin SUPERUSER; SET LOCAL ROLE admin;
                       CREATE EXTENSION outbox_relay VERSION '1.1'; SELECT outbox.track('t'); INSERT INTO t VALUES (1)""")
     return server

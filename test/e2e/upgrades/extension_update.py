@@ -133,8 +133,7 @@ def test_the_update_does_not_read_the_events_that_followed_a_job(make_server, re
 
 def test_a_library_serves_a_catalog_that_lacks_a_column_it_knows_and_has_one_it_does_not(stage):
     # A renamed column is both.
-    stage.pg.execute("SET LOCAL deadlock_timeout = '5s';"       # as in the update scripts: a worker gives way first
-                     " ALTER TABLE outbox.event RENAME schema_version TO region;"
+    stage.pg.execute("ALTER TABLE outbox.event RENAME schema_version TO region;"
                      " ALTER TABLE outbox.parked RENAME schema_version TO region;"
                      " ALTER TABLE outbox.relay ADD note text NOT NULL DEFAULT ''")
     stage.write(100)
