@@ -228,8 +228,10 @@ void define_broker_settings()
 
 bool check_networks(char **new_value, void **, GucSource)
 {
+    if (is_network_list(*new_value))
+        return true;
     GUC_check_errhint("Use networks or host names separated by commas, such as 10.1.0.0/16, hooks.internal.");
-    return is_network_list(*new_value);
+    return false;
 }
 
 void define_webhook_settings()

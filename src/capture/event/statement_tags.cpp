@@ -149,8 +149,10 @@ Tags &current_tags()
 
 bool check_initiator_tag(char **name, void **, GucSource)
 {
+    if (is_tag_name(*name))
+        return true;
     GUC_check_errhint("Give the name of one tag, such as user_id.");
-    return is_tag_name(*name);
+    return false;
 }
 
 } // namespace

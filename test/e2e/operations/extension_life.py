@@ -174,6 +174,17 @@ def test_a_server_of_many_databases_finds_the_one_with_the_extension_at_once(sta
     wait_until(lambda: stage.broker.depth(stage.queue) == 2, 30, "so is that after a restart")
 
 
+def test_a_reload_leaks_no_hint_of_a_valid_setting(make_server):
+    pg = make_server(outbox_relay__initiator_tag="user_id", outbox_relay__webhook_allowed_networks="10.1.0.0/16").start()
+    with pg.connect() as session:
+        def used_after_reload(size):
+            pg.set(outbox_relay__batch_size=size)
+            wait_until(lambda: session.execute("SHOW outbox_relay.batch_size").fetchone() == (size,), what="the reload")
+            return session.execute("SELECT used_bytes FROM pg_backend_memory_contexts WHERE name = 'ErrorContext'").fetchone()
+
+        assert used_after_reload("10") == used_after_reload("20")
+
+
 def test_the_databases_setting_narrows_what_is_relayed_and_a_reload_widens_it(stage):
     stage.pg.set(outbox_relay__databases="one")
     for name in ("one", "two"):
