@@ -29,7 +29,7 @@ from harness.destinations import Redis
 from harness.postgres import LONGEST_POLL
 from harness.receiver import Receiver
 from harness.waiting import wait_until
-from levels import Levels
+from levels import RETURN_FREED_MEMORY, Levels
 from probes import Probes
 
 SECONDS = {"short": 60, "long": 1800, "longest_poll": 180}      # by the form of the test
@@ -249,8 +249,11 @@ def test_all_features_work_together_beside_maintenance(broker, receivers, make_s
     seconds = float(os.environ.get("SOAK_SECONDS") or SECONDS[form])
     # A worker that takes turns reads the log at each start, which would hide a lost wake-up.
     settings = SETTINGS | LONGEST_POLL | {"max_worker_processes": 40} if form == "longest_poll" else SETTINGS
-    pg = make_server(outbox_relay__amqp_url=broker.url(), **settings, **replicas.SOURCE).start()
-    subscriber = make_server(**settings).start()
+    pg = make_server(outbox_relay__amqp_url=broker.url(), **settings, **replicas.SOURCE)
+    subscriber = make_server(**settings)
+    for server in pg, subscriber:
+        server.environment = RETURN_FREED_MEMORY if form == "long" else {}
+        server.start()
     source = sources.open_source(make_server(shared_preload_libraries="", timezone="UTC"))
     with ExitStack() as sessions:
         soak = Soak(pg, source, subscriber, receivers, sessions)

@@ -23,6 +23,9 @@ PROCESSES = """
 TABLE_GROWTH = 1.15
 # Memory starts at several megabytes, so a ratio would hide a leak. The slack allows for allocators that grow in steps.
 SLACK = 256 * 1024
+# The environment of a measured server. By default, glibc raises its thresholds after a large query, and then keeps megabytes
+# that were freed. That reserve grows in steps that look like a leak, and a real leak could hide in it.
+RETURN_FREED_MEMORY = {"MALLOC_MMAP_THRESHOLD_": str(128 * 1024)}
 
 
 class Levels:
