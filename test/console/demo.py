@@ -2,6 +2,7 @@
 
 import re
 import subprocess
+from pathlib import Path
 
 import psycopg
 
@@ -32,7 +33,9 @@ def check_experiments(demo, output):
             assert demo.poll() is None, output.read_text()[-600:]
 
 
-def test_the_demo_has_a_console_with_live_traffic_and_a_webhook_to_repair(chromium, tmp_path):
+def test_the_demo_has_a_console_with_live_traffic_and_a_webhook_to_repair(chromium, tmp_path, pg_config):
+    library = Path(build.ask(pg_config, "pkglibdir"), "outbox_relay.so")
+    installed_at = library.stat().st_mtime_ns
     output = tmp_path / "output"
     with output.open("wb") as file:
         demo = subprocess.Popen(["bash", build.SOURCE / "demo/run", "--keep"], stdout=file, stderr=file)
@@ -40,6 +43,7 @@ def test_the_demo_has_a_console_with_live_traffic_and_a_webhook_to_repair(chromi
         wait_until(lambda: "as they arrive" in output.read_text() or demo.poll() is not None, 900, interval=0.2)
         found = re.search(r"(http://\S+)\s+Role: (\S+)\s+Password: (\S+)", output.read_text())
         assert found, output.read_text()
+        assert library.stat().st_mtime_ns == installed_at, "the demo has replaced the library that other tests are using"
         visitor = Visitor(chromium, found.group(1))
         visitor.emulate(1280, "light")
         visitor.log_in(*found.groups()[1:])

@@ -148,7 +148,9 @@ def build(*variables, source=SOURCE, progress=None):
         pg_config = copy_server(below / "root", system_pg_config())
         # A copy of conda's server still looks in the original directories.
         root = ask(pg_config, "pkglibdir").removesuffix(ask(system_pg_config(), "pkglibdir"))
-        make(copy_source(source), system_pg_config(), "install", f"DESTDIR={root}", *variables, progress=progress)
+        # Servers may be starting from this tree, and cannot read a file while it is replaced. -C skips unchanged files.
+        make(copy_source(source), system_pg_config(), "install", "INSTALL=install -C", f"DESTDIR={root}", *variables,
+             progress=progress)
     return pg_config
 
 
