@@ -147,7 +147,6 @@ class FailurePolicy {
     std::uint8_t failures_ = 0; // that count toward failures_before_backoff
     bool is_backing_off_ = false;
     bool has_new_failure_ = false;
-    // New members go to the end, so that the statistics files of older releases can still be read.
     Arrears arrears_;
     Time retry_succeeded_at_{};
     std::uint64_t failing_key_ = 0; // the last one during these arrears

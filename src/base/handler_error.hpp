@@ -2,7 +2,7 @@
 // quote rows, so monitoring shows it only to roles that can read them. The functions accept any text that contains such
 // a report, and leave other text unchanged. Plain C++.
 //
-// This text is a storage format, and must not be reworded: the parked events and saved statistics of released versions
+// This text is a storage format, and must not be reworded: stored parked events and saved statistics
 // have nothing else that marks the message. Only this file writes and reads it.
 #pragma once
 

@@ -79,7 +79,6 @@ struct LaneStats : LaneCounts {
     std::int64_t memory; // bytes of private memory of the worker and its senders
     Time lease_seen_at;  // when a connection of this lane was last seen to hold its lease; Time{}: never
     WatchedQueue queues[8];
-    // New members go to the end, so that the statistics files of older releases can still be read.
     SenderFailures sender_failures;
     LostConsumers lost_consumers; // of an inbox
     DeadLetterQueues dead_letter_queues;

@@ -29,15 +29,6 @@ struct Header {
     bool operator==(const Header &) const = default;
 };
 
-constexpr std::size_t size_before_routes = sizeof(LaneStats) - sizeof(RoutePolicies) - sizeof(LaneStats::delivered_at) -
-                                           sizeof(LaneStats::options_hash) - sizeof(LaneStats::broker_risk) -
-                                           sizeof(SharedByLanes);
-constexpr std::size_t route_size_of_1_5 = 72;
-constexpr Header header_of_1_5{.lane_size = size_before_routes + RoutePolicies().size() * route_size_of_1_5 +
-                                            sizeof(LaneStats::delivered_at)};
-constexpr Header header_of_1_4{.lane_size = size_before_routes - sizeof(LostConsumers) - sizeof(DeadLetterQueues)};
-constexpr Header header_of_1_3{.lane_size = header_of_1_4.lane_size - sizeof(SenderFailures)};
-
 template <typename T>
 bool write(FILE *file, const T &value)
 {
@@ -101,25 +92,13 @@ void restore_tables(CaptureStats *tables, int count)
     }
 }
 
-// The members that an older release lacks stay zero.
-bool read_lane(FILE *file, const Header &header, LaneStats *lane)
-{
-    if (header != header_of_1_5)
-        return fread(lane, header.lane_size, 1, file) == 1;
-    bool is_read = fread(lane, size_before_routes, 1, file) == 1;
-    for (RoutePolicy &route : lane->routes)
-        is_read = is_read && fread(&route, route_size_of_1_5, 1, file) == 1;
-    return is_read && read(file, &lane->delivered_at);
-}
-
 bool read_all(FILE *file)
 {
     Header header;
-    if (!read(file, &header) ||
-        (header != Header{} && header != header_of_1_5 && header != header_of_1_4 && header != header_of_1_3))
+    if (!read(file, &header) || header != Header{})
         return false;
     LaneStats lane{};
-    for (int slot = 0; read_lane(file, header, &lane) && OidIsValid(lane.database); ++slot)
+    for (int slot = 0; read(file, &lane) && OidIsValid(lane.database); ++slot)
         if (slot < lane_stats_capacity())
             restore_lane(slot, lane);
     auto *tables = static_cast<CaptureStats *>(palloc(sizeof(CaptureStats) * capture_stats_capacity));
