@@ -1,7 +1,8 @@
 // outbox.adopt() and outbox.untrack() for a foreign table, and the statistics of pulls.
+#include "capture/adopt/adopt.hpp"
 #include "capture/rule/own_ddl.hpp"
+#include "capture/track/track.hpp"
 #include "log/as_owner.hpp"
-#include "pg/catalog_version.hpp"
 #include "pg/compat.hpp"
 #include "pg/modules.hpp"
 #include "pg/nested_settings.hpp"
@@ -19,10 +20,6 @@
 
 extern "C" {
 #include "utils/lsyscache.h"
-
-// For local tables. Older catalogs call these directly.
-Datum outbox_adopt(PG_FUNCTION_ARGS);
-Datum outbox_untrack(PG_FUNCTION_ARGS);
 }
 
 OUTBOX_SQL_FUNCTION(outbox_adopt_any)
@@ -49,11 +46,11 @@ constexpr const char *keeping_hint =
     "At the source, run the SQL edition's current script, and call "
     "outbox.grant_access('ROLE', 'pull') for the puller's role. Then repeat this call.";
 
-// The default applies only where the source allows it, so that the steps of earlier releases still work. The result is
-// stored, and a pull that later loses the grant stalls instead of deleting silently.
+// The default applies only where the source allows it, because its script or its grants may not provide for kept rows.
+// The result is stored, and a pull that later loses the grant stalls instead of deleting silently.
 std::chrono::seconds choose_keep_for(SourceTable &source, const Plan &plan, std::optional<std::chrono::seconds> asked)
 {
-    if (!plan.is_sql_edition || !pg::has_catalog(pg::Catalog::v1_6))
+    if (!plan.is_sql_edition)
         return {};
     if (asked && !plan.keeps_rows()) {
         pg::warn(
@@ -176,7 +173,7 @@ using namespace outbox;
 Datum outbox_adopt_any(PG_FUNCTION_ARGS)
 {
     if (!pull::is_own_foreign_table(fcinfo))
-        return outbox_adopt(fcinfo);
+        return capture::adopt_table(fcinfo);
     pg::require_arguments(fcinfo, {"target", "options"});
     const int nest_level = NewGUCNestLevel();
     pg::set_nested({{"search_path", "pg_catalog, pg_temp"}});
@@ -192,10 +189,11 @@ namespace {
 
 Datum untrack_any(PG_FUNCTION_ARGS)
 {
-    if (!pull::is_own_foreign_table(fcinfo))
-        return outbox_untrack(fcinfo);
     pg::require_arguments(fcinfo, {"target", "if_exists"});
-    pg::entry([&] { pull::end_pull(PG_GETARG_OID(0), PG_GETARG_BOOL(1)); });
+    if (pull::is_own_foreign_table(fcinfo))
+        pg::entry([&] { pull::end_pull(PG_GETARG_OID(0), PG_GETARG_BOOL(1)); });
+    else
+        capture::untrack(PG_GETARG_OID(0), PG_GETARG_BOOL(1));
     PG_RETURN_VOID();
 }
 

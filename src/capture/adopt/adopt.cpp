@@ -33,8 +33,6 @@ extern "C" {
 
 #include <span>
 
-OUTBOX_SQL_FUNCTION(outbox_adopt)
-
 namespace outbox::capture {
 
 namespace {
@@ -303,6 +301,16 @@ std::string adopt(Adoption adoption, const std::string &options)
 
 } // namespace
 
+Datum adopt_table(FunctionCallInfo fcinfo)
+{
+    pg::require_arguments(fcinfo, {"target", "options"});
+    pg::require_new_snapshots("outbox.adopt", "Rows inserted after the transaction's snapshot would be lost.");
+    const Adoption adoption = lock_and_examine(PG_GETARG_OID(0));
+    return pg::entry([&] {
+        return relay::with_sql_errors([&] { return pg::jsonb_result(adopt(adoption, pg::jsonb_argument(fcinfo, 1))); });
+    });
+}
+
 bool end_adoption(Oid table)
 {
     Relation relation = open_target(table);
@@ -337,16 +345,3 @@ void guard_adoption(Oid relation)
 }
 
 } // namespace outbox::capture
-
-using namespace outbox;
-
-Datum outbox_adopt(PG_FUNCTION_ARGS)
-{
-    pg::require_arguments(fcinfo, {"target", "options"});
-    pg::require_new_snapshots("outbox.adopt", "Rows inserted after the transaction's snapshot would be lost.");
-    const capture::Adoption adoption = capture::lock_and_examine(PG_GETARG_OID(0));
-    return pg::entry([&] {
-        return relay::with_sql_errors(
-            [&] { return pg::jsonb_result(capture::adopt(adoption, pg::jsonb_argument(fcinfo, 1))); });
-    });
-}

@@ -6,6 +6,9 @@
 
 namespace outbox::capture {
 
+// outbox.adopt() for a local table.
+Datum adopt_table(FunctionCallInfo fcinfo);
+
 // Drops the triggers. False: the table was not adopted.
 bool end_adoption(Oid table);
 

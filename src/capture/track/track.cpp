@@ -6,6 +6,8 @@
 // server's business. What the commands need is read before the first one runs: they rebuild the relation's cache.
 //
 // Server regime.
+#include "capture/track/track.hpp"
+
 #include "capture/watch/vacated_names.hpp"
 #include "capture/guard/contract_baseline.hpp"
 #include "capture/catalog/stored_rule.hpp"
@@ -284,21 +286,6 @@ void warn_of_remaining_trigger(Oid table_oid)
     relation_close(table, AccessShareLock);
 }
 
-void untrack(Oid table_oid, bool if_exists)
-{
-    if (dismiss_view(table_oid, if_exists))
-        return;
-    as_own_commands([&] { if_exists |= end_adoption(table_oid); });
-    if_exists |= forget_lost_triggers(table_oid);
-    if_exists |= forget_predecessor(table_oid);
-    const Tracking tracking = find_triggers(table_oid, if_exists);
-    if (!tracking.matches()) {
-        lock_for(tracking, table_oid);
-        establish_triggers(table_oid, find_triggers(table_oid, if_exists));
-    }
-    warn_of_remaining_trigger(table_oid);
-}
-
 Datum call_track(PG_FUNCTION_ARGS)
 {
     pg::require_arguments(fcinfo, {"target", "rule"});
@@ -317,11 +304,25 @@ Datum call_alter_rule(PG_FUNCTION_ARGS)
 
 } // namespace
 
+void untrack(Oid table_oid, bool if_exists)
+{
+    if (dismiss_view(table_oid, if_exists))
+        return;
+    as_own_commands([&] { if_exists |= end_adoption(table_oid); });
+    if_exists |= forget_lost_triggers(table_oid);
+    if_exists |= forget_predecessor(table_oid);
+    const Tracking tracking = find_triggers(table_oid, if_exists);
+    if (!tracking.matches()) {
+        lock_for(tracking, table_oid);
+        establish_triggers(table_oid, find_triggers(table_oid, if_exists));
+    }
+    warn_of_remaining_trigger(table_oid);
+}
+
 } // namespace outbox::capture
 
 OUTBOX_SQL_FUNCTION(outbox_track)
 OUTBOX_SQL_FUNCTION(outbox_alter_rule)
-OUTBOX_SQL_FUNCTION(outbox_untrack)
 
 Datum outbox_track(PG_FUNCTION_ARGS)
 {
@@ -331,11 +332,4 @@ Datum outbox_track(PG_FUNCTION_ARGS)
 Datum outbox_alter_rule(PG_FUNCTION_ARGS)
 {
     return outbox::capture::with_fixed_search_path(outbox::capture::call_alter_rule, fcinfo);
-}
-
-Datum outbox_untrack(PG_FUNCTION_ARGS)
-{
-    outbox::pg::require_arguments(fcinfo, {"target", "if_exists"});
-    outbox::capture::untrack(PG_GETARG_OID(0), PG_GETARG_BOOL(1));
-    PG_RETURN_VOID();
 }
