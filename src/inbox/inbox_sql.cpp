@@ -1,5 +1,4 @@
 // The C part of the inbox functions. The rest is in SQL: see sql/extension/45_inboxes.sql.
-#include "pg/catalog_version.hpp"
 #include "relay/api/duplicate_name.hpp"
 #include "relay/broker/foreign_server.hpp"
 #include "relay/handler/lookup.hpp"
@@ -35,8 +34,6 @@ std::string checked_options(const std::string &options, const std::string &chang
     relay::require_object(changes);
     const std::string json = pg::select_value("SELECT jsonb_strip_nulls($1::jsonb || $2::jsonb)", {options, changes});
     const InboxOptions parsed = relay::with_sql_errors([&] { return parse_inbox_options(pg::options_of_json(json)); });
-    if (!parsed.id_header.empty() || parsed.include_headers)
-        pg::require_catalog(pg::Catalog::v1_2, R"(options "id_header" and "include_headers" need)");
     if (!parsed.shared.server.empty())
         relay::with_sql_errors([&] { relay::require_amqp(relay::require_server(parsed.shared.server), "an inbox"); });
     relay::warn_of_likely_mistakes(changes);

@@ -36,9 +36,8 @@ struct InboxConfig {
 relay::Relay find_inbox(const relay::LaneIdentity &identity)
 {
     relay::require_extension(identity);
-    const std::vector<relay::Relay> inboxes = relay::load_inboxes();
-    const auto inbox = std::ranges::find(inboxes, identity.relay_id, &relay::Relay::relay_id);
-    if (inbox == inboxes.end() || inbox->name != identity.relay_name || !inbox->at_home)
+    const auto inbox = relay::load_relay(identity.relay_id, relay::LaneKind::inbox);
+    if (!inbox || inbox->name != identity.relay_name || !inbox->at_home)
         throw relay::Gone("the inbox was dropped");
     return *inbox;
 }

@@ -1,6 +1,5 @@
 #include "jobs/job.hpp"
 
-#include "pg/catalog_version.hpp"
 #include "pg/json_options.hpp"
 #include "relay/message/audience.hpp"
 #include "relay/store/relay_table.hpp"
@@ -81,15 +80,15 @@ bool Receiver::has_settled(std::uint64_t xid, log::EventId id) const
     static pg::Query<> deferred(
         "SELECT FROM outbox.webhook_deferred WHERE webhook_id = $1 AND lowest_id <= $2 ORDER BY page LIMIT 1");
     return unsettled({relay_id_, id.value, std::to_string(xid), webhook_id_}).empty() &&
-           (!webhook_id_ || !pg::has_catalog(pg::Catalog::v1_3) || deferred({webhook_id_, id.value}).empty());
+           (!webhook_id_ || deferred({webhook_id_, id.value}).empty());
 }
 
 bool Receiver::is_paused() const
 {
-    return pg::select_value<bool>(
-        "SELECT EXISTS (SELECT FROM outbox.relay WHERE relay_id = $1 AND paused)"
-        "    OR EXISTS (SELECT FROM outbox.webhook WHERE webhook_id = $2 AND paused_at IS NOT NULL)",
-        {relay_id_, webhook_id_});
+    static pg::Query<> select(R"sql(
+        SELECT FROM outbox.destination_state
+         WHERE (kind = 'relay' AND id = $1 OR kind = 'webhook' AND id = $2) AND (paused OR restored))sql");
+    return !select({relay_id_, webhook_id_}).empty();
 }
 
 // A job may fill half of a webhook's backlog, so that live events are not deferred. A relay has no such limit. But it

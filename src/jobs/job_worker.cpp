@@ -5,7 +5,6 @@
 #include "jobs/job.hpp"
 #include "log/event.hpp"
 #include "log/write/written_events.hpp"
-#include "pg/catalog_version.hpp"
 #include "worker/notes.hpp"
 #include "worker/turns.hpp"
 #include "worker/worker.hpp"
@@ -99,26 +98,19 @@ class SendWindow {
 
 void store(JobId id, const char *state, const std::string &detail, const pg::Value &sqlstate = {})
 {
-    const std::int64_t changed = pg::change(R"sql(
-        UPDATE outbox.job SET state = $2, detail = $3, finished_at = CASE $2 WHEN 'failed' THEN clock_timestamp() END
+    pg::change(R"sql(
+        UPDATE outbox.job SET state = $2, detail = $3, sqlstate = $4, finished_at = CASE $2 WHEN 'failed' THEN clock_timestamp() END
          WHERE job_id = (SELECT job_id FROM outbox.job
                           WHERE job_id = $1 AND state = 'running' AND (state, detail) IS DISTINCT FROM ($2, $3)
                             FOR UPDATE SKIP LOCKED))sql",
-                                            {id, state, detail});
-    if (changed > 0 && pg::has_catalog(pg::Catalog::v1_2))
-        pg::change("UPDATE outbox.job SET sqlstate = $2 WHERE job_id = $1", {id, sqlstate});
+               {id, state, detail, sqlstate});
 }
 
-// The view shows an error of user code to most roles as its SQLSTATE. An older view cannot hide the message, so only
-// the server log has it then.
+// The view shows an error of user code to most roles as its SQLSTATE.
 void store_error(JobId id, const char *state, const std::exception &error)
 {
     const auto *of_user = dynamic_cast<const UserCodeError *>(&error);
-    if (of_user == nullptr)
-        return store(id, state, error.what());
-    const std::string sqlstate = unpack_sql_state(of_user->sqlstate());
-    const bool view_hides_message = pg::has_catalog(pg::Catalog::v1_2);
-    store(id, state, view_hides_message ? error.what() : "backfill failed (SQLSTATE " + sqlstate + ")", sqlstate);
+    store(id, state, error.what(), of_user ? pg::Value(unpack_sql_state(of_user->sqlstate())) : std::nullopt);
 }
 
 void show_waiting(JobId id, const std::string &reason)
@@ -149,7 +141,7 @@ constexpr auto window_poll = 50ms; // the receiver is working, and will soon hav
 // During a stall, the interval is a quarter of the time so far. So a long stall is cheap, and its end is noticed soon.
 constexpr auto shortest_stall_poll = 250ms;
 constexpr auto longest_stall_poll = 5s;
-constexpr auto paused_poll = 1min; // since version 1.2, resuming the receiver wakes the worker
+constexpr auto paused_poll = 1min; // resuming the receiver wakes the worker
 
 constexpr auto lock_retry = 100ms;
 constexpr auto failure_retry = 1s; // matters only if the job's row was locked, so that it could not be marked as failed
@@ -286,7 +278,7 @@ class JobRunner {
         show_waiting(id_, receiver_is_full && !job.receiver.webhook_id()
                               ? "waiting for parked or dead events: see outbox.parked"
                               : "waiting for the receiver to catch up: see outbox.health()");
-        if (job.receiver.is_paused() && pg::has_catalog(pg::Catalog::v1_2))
+        if (job.receiver.is_paused())
             due_ = now + paused_poll;
         else
             due_ = now + std::clamp<Clock::duration>((now - since) / 4, shortest_stall_poll, longest_stall_poll);

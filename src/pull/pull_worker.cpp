@@ -5,7 +5,6 @@
 // its event_id makes it a duplicate. The SQL edition also keeps a marked row until it is delivered (kept_rows.hpp).
 #include "base/backoff.hpp"
 #include "log/read/standby_gate.hpp"
-#include "pg/catalog_version.hpp"
 #include "pg/typed_query.hpp"
 #include "pull/kept_rows.hpp"
 #include "pull/poll_schedule.hpp"
@@ -327,8 +326,6 @@ void PullWorker::check_capture()
     capture_checked_at_ = Clock::now();
     const std::vector<SourceSession::Row> problems = find_capture_problems(source_->session());
     with_pull("recording the source's problems", [&] {
-        if (!pg::has_catalog(pg::Catalog::v1_6))
-            return;
         pg::change("DELETE FROM outbox.pull_problem WHERE pull_id = $1", {identity_.relay_id});
         for (const SourceSession::Row &row : problems)
             pg::change("INSERT INTO outbox.pull_problem VALUES ($1, $2, $3) ON CONFLICT DO NOTHING",
@@ -417,21 +414,21 @@ void PullWorker::move(const std::vector<SourceRow> &rows)
 // Nothing announces a change of the foreign table, so the plan is compared regularly.
 void PullWorker::load_plan()
 {
-    // to_jsonb() reads the column of version 1.3 where it exists. Options of 1.5 lack a field, which must not be
-    // guessed now.
-    static pg::Query<Oid, std::string, std::optional<bool>, bool> select(R"sql(
-        SELECT target::oid, jsonb_set(options, '{columns}', '{"transaction_id": null}' || coalesce(options -> 'columns', '{}')),
-               log_id = (SELECT log_id FROM outbox.installation), to_jsonb(p) ->> 'paused_at' IS NOT NULL
-          FROM outbox.pull AS p WHERE pull_id = $1)sql");
+    // Stored options without the field transaction_id were made without it, so it must not be guessed now.
+    static pg::Query<Oid, std::string, bool> select(R"sql(
+        SELECT target::oid, jsonb_set(p.options, '{columns}', '{"transaction_id": null}' || coalesce(p.options -> 'columns', '{}')),
+               paused OR restored
+          FROM outbox.pull AS p JOIN outbox.destination_state ON kind = 'pull' AND id = pull_id WHERE pull_id = $1)sql");
     Plan plan;
     in_transaction("reading the pull's options", [&] {
         require_extension(identity_);
         const auto rows = select({identity_.relay_id});
-        if (rows.empty() || !std::get<2>(rows.front()).value_or(false))
+        if (rows.empty())
             throw Gone("the pull has ended");
-        if (std::get<3>(rows.front()))
+        const auto &[table, options, is_paused] = rows.front();
+        if (is_paused)
             throw Dismissed("the pull is paused");
-        plan = make_plan(examine_foreign_table(std::get<0>(rows.front()), std::get<1>(rows.front())));
+        plan = make_plan(examine_foreign_table(table, options));
     });
     plan_loaded_at_ = Clock::now();
     if (plan == plan_)

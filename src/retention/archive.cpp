@@ -3,7 +3,6 @@
 #include "log/as_owner.hpp"
 #include "relay/store/installation.hpp"
 #include "relay/store/worker_demand.hpp"
-#include "pg/catalog_version.hpp"
 #include "pg/extension.hpp"
 #include "pg/typed_query.hpp"
 #include "pg/option_sql.hpp"
@@ -80,8 +79,7 @@ void set_archive(const std::string &options)
         throw OptionError("invalid archive: " + options, options_hint);
     (void)archive_of(rows.front());
     pg::query("INSERT INTO outbox.archive (options) VALUES ($1::jsonb)", {options});
-    if (pg::has_catalog(pg::Catalog::v1_6))
-        log::as_owner([] { pg::query("UPDATE outbox.archive SET log_id = $1::uuid", {own_the_log()}); });
+    log::as_owner([] { pg::query("UPDATE outbox.archive SET log_id = $1::uuid", {own_the_log()}); });
     end_restore_pause(id_of_archive);
 }
 
@@ -95,7 +93,7 @@ std::optional<Archive> load_archive()
 
 std::optional<ArchiveTask> next_archive_task(const std::vector<int> &busy)
 {
-    if (pg::has_catalog(pg::Catalog::v1_6) && pg::select_value<bool>("SELECT outbox.archive_is_paused()", {}))
+    if (pg::select_value<bool>("SELECT outbox.archive_is_paused()", {}))
         return std::nullopt;
     std::string passed_over;
     for (const int slice : busy)

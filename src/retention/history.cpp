@@ -1,6 +1,5 @@
 #include "retention/history.hpp"
 
-#include "pg/catalog_version.hpp"
 #include "pg/typed_query.hpp"
 #include "worker/notes.hpp"
 #include "worker/worker.hpp"
@@ -27,8 +26,7 @@ void record_history_if_due()
     std::string failure;
     try {
         relay::in_transaction("recording the history", [&] {
-            if (pg::has_catalog(pg::Catalog::v1_4))
-                pg::query("SELECT outbox.record_history($1::interval)", {std::to_string(seconds) + " seconds"});
+            pg::query("SELECT outbox.record_history($1::interval)", {std::to_string(seconds) + " seconds"});
         });
     } catch (const pg::Error &error) {
         if (!relay::passes_by_itself(error) && !relay::stop_requested())

@@ -1,7 +1,6 @@
 #include "retention/housekeeping.hpp"
 
 #include "log/ring.hpp"
-#include "pg/catalog_version.hpp"
 #include "pg/query.hpp"
 #include "pg/settings.hpp"
 #include "retention/archive.hpp"
@@ -74,12 +73,11 @@ void tell_of(const Loss &loss)
 // Their worker counts the deferred events that they have lost when it reloads them.
 void tell_webhooks_of_truncation()
 {
-    if (pg::has_catalog(pg::Catalog::v1_3))
-        pg::query(R"sql(
-            WITH told AS (INSERT INTO outbox.webhook_change (webhook_id, retry)
-                          SELECT DISTINCT webhook_id, false FROM outbox.webhook_deferred
-                           WHERE lowest_id <= (SELECT max(highest_id) FROM outbox.slice) RETURNING 1)
-            SELECT outbox.wake_workers() FROM told LIMIT 1)sql");
+    pg::query(R"sql(
+        WITH told AS (INSERT INTO outbox.webhook_change (webhook_id, retry)
+                      SELECT DISTINCT webhook_id, false FROM outbox.webhook_deferred
+                       WHERE lowest_id <= (SELECT max(highest_id) FROM outbox.slice) RETURNING 1)
+        SELECT outbox.wake_workers() FROM told LIMIT 1)sql");
 }
 
 // A record outlives its events until the log has no event from before it was made. A dropped event can thus be traced
@@ -87,10 +85,9 @@ void tell_webhooks_of_truncation()
 void forget_undelivered()
 {
     in_transaction("forgetting undelivered events", [] {
-        if (pg::has_catalog(pg::Catalog::v1_3))
-            pg::query(R"sql(
-                DELETE FROM outbox.undelivered USING (SELECT min(id) FROM outbox.event) AS log (oldest)
-                 WHERE highest_id < oldest AND since < to_timestamp(oldest / 1000000.0))sql");
+        pg::query(R"sql(
+            DELETE FROM outbox.undelivered USING (SELECT min(id) FROM outbox.event) AS log (oldest)
+             WHERE highest_id < oldest AND since < to_timestamp(oldest / 1000000.0))sql");
     });
 }
 
@@ -98,8 +95,6 @@ void forget_undelivered()
 void forget_vacated_names()
 {
     in_transaction("forgetting former names of tables", [] {
-        if (!pg::has_catalog(pg::Catalog::v1_5))
-            return;
         // The drop of an untracked table leaves its OID behind if it finds outbox.vacated_name locked.
         pg::query("UPDATE outbox.vacated_name SET source = NULL WHERE source IS NOT NULL AND "
                   "pg_table_is_visible(source) IS NULL");
@@ -109,19 +104,18 @@ void forget_vacated_names()
     });
 }
 
-// outbox_relay.dead_retention does not apply to webhooks: it was released without them, and an update must delete
-// nothing. The keeper has other work, so it takes a limited number of webhooks, and none that a user is changing.
+// outbox_relay.dead_retention does not apply to webhooks, which have an option of their own.
+// The keeper has other work, so it takes a limited number of webhooks, and none that a user is changing.
 void discard_dead_deliveries()
 {
     in_transaction("discarding dead webhook deliveries", [] {
-        if (pg::has_catalog(pg::Catalog::v1_2))
-            pg::query(R"sql(
-                SELECT outbox.discard_dead('webhook', name, reason => 'older than its dead_retention', older_than => retention)
-                  FROM (SELECT name, retention
-                          FROM outbox.webhook AS w, make_interval(secs => (options ->> 'dead_retention')::integer) AS retention
-                         WHERE options ? 'dead_retention'
-                           AND (SELECT min(died_at) FROM outbox.webhook_delivery WHERE webhook_id = w.webhook_id AND dead) < now() - retention
-                         LIMIT 1000 FOR UPDATE OF w SKIP LOCKED) AS due)sql");
+        pg::query(R"sql(
+            SELECT outbox.discard_dead('webhook', name, reason => 'older than its dead_retention', older_than => retention)
+              FROM (SELECT name, retention
+                      FROM outbox.webhook AS w, make_interval(secs => (options ->> 'dead_retention')::integer) AS retention
+                     WHERE options ? 'dead_retention'
+                       AND (SELECT min(died_at) FROM outbox.webhook_delivery WHERE webhook_id = w.webhook_id AND dead) < now() - retention
+                     LIMIT 1000 FOR UPDATE OF w SKIP LOCKED) AS due)sql");
     });
 }
 
@@ -223,10 +217,9 @@ void Housekeeping::truncate(int slice)
         truncated = log::claim_slice(slice, *look);
         if (!truncated)
             return;
-        const std::string note_loss = pg::has_catalog(pg::Catalog::v1_5) ? ", lost_at = clock_timestamp()" : "";
         for (const Loss &loss : losses)
-            pg::query("UPDATE outbox.relay SET discarded = discarded + $2::bigint" + note_loss +
-                          " WHERE relay_id = $1::integer",
+            pg::query("UPDATE outbox.relay SET discarded = discarded + $2::bigint, lost_at = clock_timestamp()"
+                      " WHERE relay_id = $1::integer",
                       {loss.relay_id, loss.events});
         log::truncate_slice(slice);
         tell_webhooks_of_truncation();

@@ -3,7 +3,6 @@
 #include "capture/event/emitted_ids.hpp"
 #include "log/utf8.hpp"
 #include "log/write/append.hpp"
-#include "pg/catalog_version.hpp"
 #include "pg/compat.hpp"
 #include "pg/extension.hpp"
 #include "pg/nested_settings.hpp"
@@ -36,7 +35,7 @@ bool is_losing_events(int relay_id)
     static pg::Query<> select(R"sql(
         SELECT FROM outbox.relay AS r, outbox.slice AS s, outbox.unsettled_in(s.slice) AS u
          WHERE r.relay_id = $1 AND u.relay_id = $1 AND coalesce(s.since, '-infinity') <= r.lost_at LIMIT 1)sql");
-    return pg::has_catalog(pg::Catalog::v1_5) && !select({relay_id}).empty();
+    return !select({relay_id}).empty();
 }
 
 constexpr long events_per_transaction = 1000;
@@ -244,7 +243,7 @@ bool has_scheduled_events()
          WHERE EXISTS (SELECT FROM pg_prepared_xacts WHERE database = current_database())
            AND pid IS NULL AND relation = 'outbox.scheduled_event'::regclass LIMIT 1)sql");
     static pg::Query<> stored("SELECT FROM outbox.scheduled_event LIMIT 1");
-    return pg::has_catalog(pg::Catalog::v1_4) && (!prepared().empty() || !stored().empty());
+    return (!prepared().empty() || !stored().empty());
 }
 
 } // namespace outbox::scheduler

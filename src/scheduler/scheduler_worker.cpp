@@ -3,7 +3,7 @@
 //
 // It sleeps until the next time that it knows, or until a commit sets an earlier alarm (worker/schedule_alarm.hpp).
 // That time is on the wall clock, so it reads the clock every few seconds, but runs no query for that.
-#include "pg/catalog_version.hpp"
+#include "pg/extension.hpp"
 #include "pg/settings.hpp"
 #include "relay/store/log_room.hpp"
 #include "relay/store/parked_table.hpp"
@@ -68,7 +68,7 @@ void Scheduler::check_room()
         return;
     std::vector<FullRelay> relays;
     relay::in_transaction("checking the limits of the log", [&] {
-        if (!pg::has_catalog(pg::Catalog::v1_4))
+        if (!OidIsValid(pg::call([] { return pg::table_oid("scheduled_event"); })))
             throw pg::Error("the extension was dropped", ERRCODE_UNDEFINED_TABLE);
         if (const std::string limit = relay::nearby_common_limit(); !limit.empty())
             throw Held{relay::in_database(limit)};

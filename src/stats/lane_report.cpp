@@ -1,8 +1,6 @@
 #include "stats/lane_report.hpp"
 
-#include "pg/catalog_version.hpp"
 #include "pg/typed_query.hpp"
-#include "pg/verbs.hpp"
 
 namespace outbox::stats {
 
@@ -13,20 +11,20 @@ constexpr const char *lanes_query = R"sql(
 SELECT r.name, r.relay_id, l.lane, r.lanes, r.takes_all, r.resting, r.detail,
        (extract(epoch FROM r.paused_at - '2000-01-01 00:00:00+00') * 1000000)::bigint,
        coalesce(p.done, '1:1:'), p.upper, p.last_id, coalesce(p.outstanding, '{}'),
-       aside.parked, aside.dead, CASE l.lane WHEN 0 THEN r.discarded ELSE 0 END, r.has_consumer
-  FROM (SELECT relay_id, name, lanes, discarded, CASE WHEN paused THEN paused_at END AS paused_at,
-               lanes = 1 AND NOT options ?| '{event_types, entities, initiator_types}' AS takes_all,
-               CASE WHEN paused OR relay.log_id <> here.log_id OR relay_id = ANY ($2::int8[]) THEN 'paused'
-                    WHEN lanes <> wanted THEN 'draining' END AS resting,
-               CASE WHEN relay.log_id <> here.log_id
-                    THEN 'came with a dump or a copied database: ' || $1::text || ' lets it relay'
-                    WHEN paused THEN concat_ws(': ', 'by ' || paused_by, pause_reason)
-                    WHEN relay_id = ANY ($2::int8[]) THEN 'restored from a physical backup: resume it only if this server replaces the original'
+       aside.parked, aside.dead, CASE l.lane WHEN 0 THEN r.discarded ELSE 0 END, r.has_consumer, r.is_dormant
+  FROM (SELECT relay_id, s.name, lanes, discarded, s.paused_at,
+               lanes = 1 AND NOT s.options ?| '{event_types, entities, initiator_types}' AS takes_all,
+               CASE WHEN s.paused OR restored THEN 'paused' WHEN lanes <> wanted THEN 'draining' END AS resting,
+               CASE WHEN log_id <> (SELECT log_id FROM outbox.installation)
+                    THEN 'came with a dump or a copied database: outbox.resume_destination() lets it relay'
+                    WHEN s.paused THEN concat_ws(': ', 'by ' || paused_by, s.pause_reason)
+                    WHEN restored THEN 'restored from a physical backup: resume it only if this server replaces the original'
                     WHEN lanes <> wanted THEN format('changing from %s to %s lanes', lanes, wanted) END AS detail,
-               options ? 'consumer' AS has_consumer
-          FROM outbox.relay, coalesce((options ->> 'lanes')::int, 1) AS wanted, outbox.installation AS here
+               s.options ? 'consumer' AS has_consumer, unused AND outbox.is_dormant(relay_id) AS is_dormant
+          FROM outbox.relay JOIN outbox.destination_state AS s ON kind = 'relay' AND id = relay_id,
+               coalesce((s.options ->> 'lanes')::int, 1) AS wanted
         UNION ALL
-        SELECT 1, 'default', 1, 0, NULL, true, NULL, NULL, false
+        SELECT 1, 'default', 1, 0, NULL, true, NULL, NULL, false, false
          WHERE NOT EXISTS (SELECT FROM outbox.dropped_default)
            AND NOT EXISTS (SELECT FROM outbox.relay WHERE name = 'default')) AS r
  CROSS JOIN generate_series(0, r.lanes - 1) AS l (lane)
@@ -35,7 +33,7 @@ SELECT r.name, r.relay_id, l.lane, r.lanes, r.takes_all, r.resting, r.detail,
  CROSS JOIN LATERAL (SELECT count(*) FILTER (WHERE state = 'parked') AS parked,
                             count(*) FILTER (WHERE state = 'dead') AS dead
                        FROM outbox.parked WHERE relay_id = r.relay_id AND l.lane = 0) AS aside
- WHERE r.relay_id = $3::int IS NOT FALSE
+ WHERE r.relay_id = $1::int IS NOT FALSE
  ORDER BY r.relay_id, l.lane
 )sql";
 
@@ -79,7 +77,7 @@ void describe_consumer_lane(LaneReport &report)
     }
 }
 
-LanePosition position_of(const pg::Row &row, bool default_is_dormant)
+LanePosition position_of(const pg::Row &row)
 {
     return {.relay_id = *row[1],
             .lane = *row[2],
@@ -89,7 +87,7 @@ LanePosition position_of(const pg::Row &row, bool default_is_dormant)
             .upper = row[9],
             .last_id = row[10],
             .outstanding = *row[11],
-            .is_dormant = default_is_dormant && row[1] == "1"};
+            .is_dormant = row[16] == "t"};
 }
 
 LaneReport report_of(const pg::Row &row, const LanePosition &position, const Backlog &backlog)
@@ -137,18 +135,12 @@ LaneReport report_of(const pg::Row &row, const LanePosition &position, const Bac
 
 std::vector<LaneReport> report_lanes(std::optional<int> only_relay)
 {
-    const bool default_is_dormant =
-        pg::has_catalog(pg::Catalog::v1_2) && pg::select_value<bool>("SELECT outbox.is_dormant(1)");
-    const std::string restored = pg::has_catalog(pg::Catalog::v1_6)
-                                     ? pg::select_value("SELECT ARRAY(SELECT id FROM outbox.paused_by_restore)")
-                                     : "{}";
     const std::vector<pg::Row> rows =
-        pg::query(lanes_query, {pg::function_for(pg::Verb::resume), restored,
-                                only_relay ? pg::Value(std::to_string(*only_relay)) : std::nullopt});
+        pg::query(lanes_query, {only_relay ? pg::Value(std::to_string(*only_relay)) : std::nullopt});
     std::vector<LanePosition> positions;
     positions.reserve(rows.size());
     for (const pg::Row &row : rows)
-        positions.push_back(position_of(row, default_is_dormant));
+        positions.push_back(position_of(row));
     const std::vector<Backlog> backlogs = count_backlogs(positions);
     std::vector<LaneReport> reports;
     reports.reserve(rows.size());

@@ -1,6 +1,5 @@
 // outbox.metrics(): what outbox.stats(), capture_stats() and problems() say, in the text format of OpenMetrics. The
 // metrics of a lane are named after the columns of outbox.stats(); times are ages.
-#include "pg/catalog_version.hpp"
 #include "pg/extension.hpp"
 #include "pg/query.hpp"
 #include "stats/lane_report.hpp"
@@ -233,18 +232,14 @@ std::string Metrics::write()
     out_.begin("outbox_log_bytes", Type::gauge, "bytes", "The log on disk, with indexes.");
     out_.add(labels(Labels{}), std::stod(*pg::query("SELECT outbox.log_size()").front().front()));
     add_columns("outbox_capture_", capture_metrics, "table", "outbox.capture_stats() AS s (\"table\")");
-    if (pg::has_catalog(pg::Catalog::v1_1)) {
-        add_columns("outbox_inbox_", inbox_metrics, "inbox", "outbox.inbox_stats()");
-        add_columns("outbox_webhook_", webhook_metrics, "state",
-                    "(SELECT state, count(*) AS endpoints, sum(backlog) AS backlog, sum(dead) AS dead"
-                    " FROM outbox.webhooks GROUP BY state) AS s");
-    }
-    if (pg::has_catalog(pg::Catalog::v1_2))
-        add_columns(
-            "outbox_pull_", pull_metrics, "table",
-            "(SELECT source AS \"table\", extract(epoch FROM lag) AS lag_seconds, * FROM outbox.pull_stats()) AS s");
-    if (pg::has_catalog(pg::Catalog::v1_4))
-        add_scheduled();
+    add_columns("outbox_inbox_", inbox_metrics, "inbox", "outbox.inbox_stats()");
+    add_columns("outbox_webhook_", webhook_metrics, "state",
+                "(SELECT state, count(*) AS endpoints, sum(backlog) AS backlog, sum(dead) AS dead"
+                " FROM outbox.webhooks GROUP BY state) AS s");
+    add_columns(
+        "outbox_pull_", pull_metrics, "table",
+        "(SELECT source AS \"table\", extract(epoch FROM lag) AS lag_seconds, * FROM outbox.pull_stats()) AS s");
+    add_scheduled();
     add_problems();
     return out_.finish();
 }

@@ -90,16 +90,6 @@ bool needs_spare_process(const Worker &worker, Time now)
     return entry.key.kind == WorkerKind::keeper && now - entry.turn.waiting_since.value_or(now) > keeper_patience;
 }
 
-// The keepers of catalogs before 1.2 stay running, and those releases left no process spare. So the spare one is then
-// used too, or installing this library could cause a shortage.
-bool serves_older_catalog()
-{
-    bool found = false;
-    relay::for_each_slot(WorkerKind::keeper, InvalidOid,
-                         [&](const WorkerSlot &keeper, int) { found |= keeper.prefers_to_stay; });
-    return found;
-}
-
 RunningWorker::Role role_of(const WorkerSlot &entry)
 {
     if (entry.key.kind == WorkerKind::keeper)
@@ -124,7 +114,7 @@ void WorkerStarter::refresh_limit(Time now)
 {
     if (now < limit_expires_at_)
         return;
-    limit_ = worker::available_processes() + (serves_older_catalog() ? worker::spare_processes() : 0);
+    limit_ = worker::available_processes();
     limit_expires_at_ = now + limit_lifetime;
 }
 
@@ -187,8 +177,6 @@ void WorkerStarter::make_room(const Census &census, Time now)
 // `wanted` is the number of processes that are missing. Workers that were just asked count toward it.
 void WorkerStarter::ask_to_yield(const Census &census, int wanted, Time now) const
 {
-    // The keepers of older catalogs may keep only half of the processes, or they could leave none for lanes.
-    int may_stay = limit_ > 1 ? (limit_ + 1) / 2 : 0;
     std::vector<RunningWorker> candidates;
     for (std::size_t i = 0; i < census.running.size(); ++i) {
         const WorkerSlot &entry = *census.running[i];
@@ -199,7 +187,7 @@ void WorkerStarter::ask_to_yield(const Census &census, int wanted, Time now) con
             continue; // its turn has not begun
         if (asked_at != Time{})
             wanted -= now - asked_at < yield_time ? 1 : 0;
-        else if (!entry.prefers_to_stay || may_stay-- <= 0)
+        else
             candidates.push_back(
                 {i, role_of(entry), ready_at, idle_since == Time{} ? std::nullopt : std::optional(idle_since)});
     }

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from harness import build, handlers, processes, releases, senders
+from harness import build, handlers, processes, senders
 from harness.destinations import MockKafka, Redis, compare_with_log, wait_relay
 from harness.receiver import Receiver, create_webhook, first_arrivals, in_order, wait_webhook
 from harness.sqs import Sqs
@@ -260,23 +260,6 @@ def test_the_count_of_failures_survives_a_restart(pg):
         fail_under_load(pg, [signal.SIGKILL], 1)
         pg.restart()
         assert senders.failures(pg) == 1
-
-
-@pytest.mark.parametrize("release", [release for release in releases.RELEASES if release != "1.0"])     # it has only RabbitMQ
-def test_senders_serve_a_released_catalog(pg, receiver, release):
-    pg.execute(f"DROP EXTENSION outbox_relay; CREATE EXTENSION outbox_relay VERSION '{release}'")
-    pg.execute("SELECT outbox.drop_relay('default')")
-    create_webhook(pg, receiver, "a")
-    with closing(Redis(pg.directory)) as redis, no_session_ends(pg):
-        redis.attach(pg)
-        handlers.emit(pg, 1)
-        wait_relay(pg, "confirmed = 1")
-        wait_webhook(pg, "a", "delivered = 1")
-        for sender in senders.of(pg):
-            processes.send_signal(sender, signal.SIGSEGV)
-        senders.wait_failures(pg, 2)
-        handlers.emit(pg, 1, first=2)
-        assert compare_with_log(pg, redis).duplicates == 0 and len(receiver.wait(2)) == 2
 
 
 def test_a_library_outside_libdir_uses_the_program_beside_it_and_reports_its_absence(pg, pg_config, target):

@@ -3,7 +3,6 @@
 #include "base/json_text.hpp"
 #include "capture/rule/column_names.hpp"
 #include "log/utf8.hpp"
-#include "pg/catalog_version.hpp"
 #include "pg/guard.hpp"
 #include "pg/json_options.hpp"
 
@@ -119,12 +118,6 @@ void configure_adoption(Adoption &adoption, const std::string &options)
         throw relay::OptionError(
             R"(options "pending_status" and "processed_status" need each other and a status column)",
             R"(If the column has another name, add "columns": {"status": "..."}.)");
-    if (map.columns[ColumnMap::deliver_at] != nullptr)
-        pg::require_catalog(pg::Catalog::v1_4, "the field \"deliver_at\" needs");
-    if (!map.deduplicate)
-        pg::require_catalog(pg::Catalog::v1_5, "the option \"deduplicate\" needs");
-    if (adoption.keep_for)
-        pg::require_catalog(pg::Catalog::v1_6, "the option \"keep_for\" needs");
     pg::call([&] { map.check(adoption.columns); });
 }
 

@@ -34,7 +34,7 @@ bool has_mirrored_rows(const Rule &rule, Oid table)
     const Value &verb = rule.verb(Operation::insert);
     const char *event_type = psprintf("%s.%s", rule.prefix.text(), verb.count > 0 ? verb.text() : "snapshot");
     bool found = false;
-    if (pg::entry([] { return pg::has_catalog(pg::Catalog::v1_5); }) &&
+    if (pg::entry([] { return pg::has_catalog(pg::Catalog::v1_6); }) &&
         ConditionalLockRelationOid(pg::table_oid("webhook"), AccessShareLock))
         pg::entry([&] {
             log::as_owner([&] {

@@ -5,7 +5,6 @@
 #include "capture/rule/schema_history.hpp"
 #include "log/log_owner.hpp"
 #include "pg/attempt.hpp"
-#include "pg/catalog_version.hpp"
 #include "pg/guard.hpp"
 #include "pg/query.hpp"
 #include "pg/transaction_list.hpp"
@@ -35,7 +34,6 @@ pg::TransactionList<Oid> breached;
 
 void record_version(Oid table)
 {
-    pg::entry([] { pg::require_catalog(pg::Catalog::v1_1, R"(rule key "contract" needs)"); });
     const log::CallerIdentity caller = log::become_log_owner();
     const int nest_level = pg::enter_own_statement();
     SPI_connect();

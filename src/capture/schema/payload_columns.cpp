@@ -2,7 +2,6 @@
 #include "capture/plan/queries.hpp"
 #include "capture/plan/query_check.hpp"
 #include "capture/plan/tracked_table.hpp"
-#include "pg/catalog_version.hpp"
 #include "pg/compat.hpp"
 #include "pg/extension.hpp"
 
@@ -96,8 +95,7 @@ Datum outbox_payload_columns(PG_FUNCTION_ARGS)
     if (queries.previous.plan == nullptr)
         add(result, "previous_attributes", RelationGetDescr(table), own);
     add_query(result, "previous_attributes", queries, queries.previous);
-    // An older payload_schema() would take this part for a list.
-    if (plan.names_excluded_changes && outbox::pg::has_catalog(outbox::pg::Catalog::v1_5))
+    if (plan.names_excluded_changes)
         add(result, "excluded_changes", RelationGetDescr(table),
             std::span(plan.watched_excluded.columns, plan.watched_excluded.count));
     table_close(table, AccessShareLock);

@@ -2,7 +2,6 @@
 // schemas, because destinations outlive those.
 #pragma once
 
-#include "pg/catalog_version.hpp"
 #include "pg/guard.hpp"
 
 #include <string>
@@ -12,10 +11,10 @@ namespace outbox::relay {
 // `kind` is relay, webhook or inbox.
 [[noreturn]] inline void refuse_duplicate(const std::string &kind, const std::string &name)
 {
-    std::string hint = "Use outbox.alter_" + kind + "() to change its options.";
-    if (pg::has_catalog(pg::Catalog::v1_2))
-        hint += " In a script that may run again, use outbox.apply_config(), which creates or changes it.";
-    throw pg::Error(kind + " \"" + name + "\" already exists", ERRCODE_DUPLICATE_OBJECT, hint);
+    throw pg::Error(kind + " \"" + name + "\" already exists", ERRCODE_DUPLICATE_OBJECT,
+                    "Use outbox.alter_" + kind +
+                        "() to change its options. In a script that may run again, use outbox.apply_config(), which "
+                        "creates or changes it.");
 }
 
 } // namespace outbox::relay

@@ -1,6 +1,5 @@
 // outbox.declare_queue(): the session that calls it connects to the relay's broker itself, as the relay would. Also the
 // advice for a relay that lacks a queue.
-#include "pg/catalog_version.hpp"
 #include "pg/encoding.hpp"
 #include "pg/extension.hpp"
 #include "pg/query.hpp"
@@ -125,7 +124,7 @@ void retry_unroutable(const std::string &relay)
 // A call that only binds a queue does not know its settings, and keeps what an earlier call has said.
 void remember_queue(const std::string &relay, const std::string &queue, const char *watched)
 {
-    if (XactReadOnly || !pg::has_catalog(pg::Catalog::v1_6))
+    if (XactReadOnly)
         return;
     const auto added =
         pg::query(R"sql(

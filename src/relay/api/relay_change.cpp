@@ -2,14 +2,12 @@
 
 #include "relay/handler/lookup.hpp"
 #include "log/as_owner.hpp"
-#include "pg/catalog_version.hpp"
 #include "pg/extension.hpp"
 #include "pg/modules.hpp"
 #include "pg/nested_settings.hpp"
 #include "pg/settings.hpp"
 #include "pg/transaction_lock.hpp"
 #include "pg/typed_query.hpp"
-#include "pg/verbs.hpp"
 #include "relay/api/duplicate_name.hpp"
 #include "relay/api/option_advice.hpp"
 #include "worker/commit_actions.hpp"
@@ -64,7 +62,6 @@ void check_protocol(const Protocol &protocol, const RelayOptions &options, const
 
 void check_consumer(const std::string &utf8_role)
 {
-    pg::require_catalog(pg::Catalog::v1_4, "the option \"consumer\" needs");
     const std::string role = in_database(utf8_role);
     const auto found = pg::select<bool, std::string>(
         "SELECT has_schema_privilege(oid, 'outbox', 'USAGE'), quote_ident(rolname) FROM pg_roles WHERE rolname = $1",
@@ -140,17 +137,6 @@ std::string stored_form(const std::string &json, const RelayOptions &options)
     return options.kind == RelayKind::handler ? register_handler(plain, options.handler) : plain;
 }
 
-std::string hint_for_undelivered()
-{
-    const std::string deliver = "Deliver the parked events with " + pg::function_for(pg::Verb::retry);
-    if (pg::has_catalog(pg::Catalog::v1_5))
-        return deliver + ", and the dead ones with " + pg::function_for(pg::Verb::resend) +
-               ". To delete them with the relay, use outbox.force_drop_relay(). Either way, its pending events are "
-               "lost.";
-    return deliver + ", or make them dead with " + pg::function_for(pg::Verb::skip) + ". " +
-           pg::hint_for_dead_letters();
-}
-
 // The number is an estimate: a large backlog is sampled, and the lanes deliver until the commit.
 void warn_of_pending_events(const std::string &name, int relay_id)
 {
@@ -193,12 +179,12 @@ void require_valid_name(const std::string &noun, const std::string &name)
 void skip_restored_ids()
 {
     log::as_owner([] {
-        int highest = 0;
-        for (const Relay &relay : load_supervised())
-            highest = std::max(highest, relay.relay_id);
-        pg::query("SELECT nextval('outbox.relay_id') FROM outbox.relay_id, generate_series(last_value + "
-                  "is_called::int, $1::int)",
-                  {std::to_string(highest)});
+        pg::query(R"sql(
+            SELECT nextval('outbox.relay_id')
+              FROM outbox.relay_id,
+                   generate_series(last_value + is_called::int,
+                                   greatest((SELECT max(relay_id) FROM outbox.relay), (SELECT max(inbox_id) FROM outbox.inbox),
+                                            (SELECT max(pull_id) FROM outbox.pull))))sql");
     });
 }
 
@@ -206,7 +192,7 @@ void skip_restored_ids()
 static void warn_of_default_without_queue()
 {
     bool lacks_queue = false;
-    if (pg::has_catalog(pg::Catalog::v1_6) && stats::shown_by(default_relay_id, 0).confirmed == 0)
+    if (stats::shown_by(default_relay_id, 0).confirmed == 0)
         log::as_owner([&] {
             lacks_queue =
                 !pg::query("SELECT FROM outbox.relay WHERE relay_id = $1::int AND options = '{}' AND NOT paused"
@@ -227,10 +213,14 @@ void warn_of_unused_default()
 {
     if (*pg::settings::amqp_url() != '\0')
         return warn_of_default_without_queue();
-    if (pg::query("SELECT FROM outbox.relay WHERE name = $1 AND NOT options ? 'server' AND NOT " + dormant_condition() +
-                      " AND " + is_kind(RelayKind::broker),
-                  {default_relay})
-            .empty())
+    bool keeps_events = false;
+    log::as_owner([&] {
+        keeps_events = !pg::query("SELECT FROM outbox.relay WHERE name = $1 AND NOT options ? 'server'"
+                                  " AND NOT outbox.is_dormant(relay_id) AND outbox.relay_kind(options) = 'broker'",
+                                  {default_relay})
+                            .empty();
+    });
+    if (!keeps_events)
         return;
     pg::call([] {
         ereport(NOTICE, errmsg("relay \"default\" has no broker, so it keeps every event in the log"),
@@ -331,16 +321,17 @@ void drop_relay(const std::string &name)
         pg::query("SELECT count(*) FROM outbox.parked AS p WHERE relay_id = $1::int AND NOT " OUTBOX_AWAITED,
                   {std::to_string(relay_id)});
     if (parked.front().front() != "0")
-        throw pg::Error("relay \"" + name + "\" has " + *parked.front().front() + " events that are parked or dead",
-                        ERRCODE_OBJECT_IN_USE, hint_for_undelivered());
+        throw pg::Error(
+            "relay \"" + name + "\" has " + *parked.front().front() + " events that are parked or dead",
+            ERRCODE_OBJECT_IN_USE,
+            "Deliver the parked events with outbox.retry_now(), and the dead ones with outbox.resend(). To delete them "
+            "with the relay, use outbox.force_drop_relay(). Either way, its pending events are lost.");
     if (name != webhook_relay) // outbox.drop_webhook() has warned
         warn_of_pending_events(name, relay_id);
     pg::query("DELETE FROM outbox.parked WHERE relay_id = $1::int", {std::to_string(relay_id)});
     pg::query("DELETE FROM outbox.progress WHERE relay_id = $1::int", {std::to_string(relay_id)});
-    if (pg::has_catalog(pg::Catalog::v1_6))
-        log::as_owner([&] {
-            pg::query("DELETE FROM outbox.declared_queue WHERE relay_id = $1::int", {std::to_string(relay_id)});
-        });
+    log::as_owner(
+        [&] { pg::query("DELETE FROM outbox.declared_queue WHERE relay_id = $1::int", {std::to_string(relay_id)}); });
     skip_restored_ids();
     pg::query("DELETE FROM outbox.relay WHERE relay_id = $1::int", {std::to_string(relay_id)});
     if (name == default_relay)
@@ -362,8 +353,8 @@ void resume_relay(const std::string &name)
     const int relay_id = lock_relay(name);
     const std::string log_id = own_the_log();
     // Nobody has chosen the pause of a restore, so its end acknowledges no loss.
-    const bool clears_loss = pg::has_catalog(pg::Catalog::v1_5) && !is_paused_by_restore(relay_id);
-    if (pg::has_catalog(pg::Catalog::v1_6) && name != webhook_relay)
+    const bool clears_loss = !is_paused_by_restore(relay_id);
+    if (name != webhook_relay)
         log::as_owner([&] { pg::query("SELECT outbox.begin_resume('relay', $1)", {name}); });
     pg::query("UPDATE outbox.relay SET resumed_at = clock_timestamp(), resumed_by = session_user,"
               "       lanes_change = CASE log_id WHEN $2::uuid THEN lanes_change END,"

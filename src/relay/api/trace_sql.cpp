@@ -3,12 +3,10 @@
 #include "log/citus_nodes.hpp"
 #include "log/event_id.hpp"
 #include "log/read/open_writer.hpp"
-#include "pg/catalog_version.hpp"
 #include "pg/compat.hpp"
 #include "pg/extension.hpp"
 #include "pg/query.hpp"
 #include "pg/settings.hpp"
-#include "pg/verbs.hpp"
 #include "relay/store/relay_table.hpp"
 #include "relay/webhook_store/delivery_trace.hpp"
 #include "stats/lane_stats.hpp"
@@ -93,7 +91,7 @@ constexpr const char *predecessor =
 std::string parked_detail(const pg::Row &row)
 {
     if (row[1] == "dead")
-        return "a decision: " + pg::function_for(pg::Verb::resend) + " or " + pg::function_for(pg::Verb::discard);
+        return "a decision: outbox.resend() or outbox.discard_dead()";
     if (row[10])
         return "event " + *row[10] + ", which is before it in its key";
     if (row[2] == "unroutable")
@@ -107,9 +105,9 @@ std::string lane_detail(const Relay &relay, int lane)
     if (relay.is_dormant)
         return "a broker: the relay is unused, and does not hold the event in the log";
     if (!relay.at_home)
-        return pg::function_for(pg::Verb::resume) + ": the relay came with a dump or a copied database";
+        return "outbox.resume_destination(): the relay came with a dump or a copied database";
     if (relay.pause)
-        return pg::function_for(pg::Verb::resume) + ": " + relay.pause->by + " has paused the relay" +
+        return "outbox.resume_destination(): " + relay.pause->by + " has paused the relay" +
                (relay.pause->reason.empty() ? "" : ": " + relay.pause->reason);
     const stats::LaneStats shown = stats::shown_by(relay.relay_id, lane);
     if (relay.has_consumer && shown.state != stats::LaneState::holding)
@@ -135,11 +133,9 @@ std::string waiting_detail(const std::string &id, const Relay &relay, const pg::
     return "event " + *before.front().front() + ", which is before it in its key";
 }
 
-// The state stays "processed", because programs written for version 1.0 know no other.
+// outbox.trace() shows a discarded or dropped event as "processed", so only the detail tells what became of it.
 pg::Value undelivered_detail(const Relay &relay, const std::string &id)
 {
-    if (!pg::has_catalog(pg::Catalog::v1_3))
-        return std::nullopt;
     const auto rows = pg::query(R"sql(
         SELECT concat('it was ', u.state, ' at webhook "' || w.name || '"')
           FROM outbox.relay AS r, outbox.undelivered_at($2::bigint) AS u LEFT JOIN outbox.webhook AS w ON w.webhook_id = u.destination_id
@@ -218,8 +214,6 @@ std::optional<Trace> trace_open(const std::string &id)
 // Empty unless the log may have events that their UUIDs do not lead to.
 std::string unrecorded_id_caveat()
 {
-    if (!pg::has_catalog(pg::Catalog::v1_5))
-        return {};
     const pg::Value table = pg::query("SELECT outbox.table_without_ids()").front().front();
     if (!table)
         return {};
@@ -230,11 +224,10 @@ std::string unrecorded_id_caveat()
 // Neither in the log nor parked.
 Trace trace_absent(const std::optional<std::string> &id, const std::string &event_id)
 {
-    if (pg::has_catalog(pg::Catalog::v1_4))
-        for (const pg::Row &row : pg::query("SELECT format('its time, %s', deliver_at) FROM outbox.scheduled_event "
-                                            "WHERE event_id = $1::uuid LIMIT 1",
-                                            {event_id}))
-            return {.state = "scheduled", .detail = row.front()};
+    for (const pg::Row &row : pg::query("SELECT format('its time, %s', deliver_at) FROM outbox.scheduled_event "
+                                        "WHERE event_id = $1::uuid LIMIT 1",
+                                        {event_id}))
+        return {.state = "scheduled", .detail = row.front()};
     const std::string caveat = unrecorded_id_caveat();
     // What follows goes by the time in the ID, which says nothing about the event of another node.
     if (log::is_in_citus_cluster())

@@ -18,7 +18,6 @@ struct FlowConfig {
     Ordering ordering = Ordering::strict;
     OnUnroutable on_unroutable = OnUnroutable::park;
     ParkingRules parking;
-    std::string dead_hint; // it names functions, which depend on the catalog's version
     bool operator==(const FlowConfig &) const = default;
 };
 

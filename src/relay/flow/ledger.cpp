@@ -155,7 +155,7 @@ void Ledger::unroutable(Seq seq, const Outcome &outcome, WallTime now)
         return settle(seq);
     }
     if (parking_.returned(event_of(seq), outcome.error, now) == Parking::Fate::dead)
-        report(seq, " is dead: " + outcome.error, config_.dead_hint, "dead");
+        report(seq, " is dead: " + outcome.error, dead_letters_hint, "dead");
     // An expired event that does not block its key leaves the retries behind it loaded.
     if (claim.parked && !parking_.contains(claim.id))
         return settle(seq);
@@ -187,7 +187,7 @@ void Ledger::refused(Seq seq, const Outcome &outcome, Fault fault, std::size_t e
     if (events > 1 && !(has_failed(claims_[seq]) && parking_.circuits().is_open(claims_[seq].message->routing_key)))
         return split(seq, events);
     if (parking_.refused(event_of(seq), outcome.error, now, fault, refuser_of(outcome)) == Parking::Fate::dead)
-        report(seq, " is dead, as its attempts are used up: " + outcome.error, config_.dead_hint, "dead");
+        report(seq, " is dead, as its attempts are used up: " + outcome.error, dead_letters_hint, "dead");
     else
         report(seq, ": " + outcome.error, outcome.hint, "refused");
     set_aside(seq, now);
@@ -201,7 +201,7 @@ void Ledger::unfit(Seq seq, const Outcome &outcome, std::size_t events, WallTime
     const std::string hint = *outcome.hint != '\0'
                                  ? outcome.hint
                                  : "Check the message against the broker's limits and outbox_relay.max_message_size.";
-    report(seq, " is dead: " + outcome.error, hint + " " + config_.dead_hint, "dead");
+    report(seq, " is dead: " + outcome.error, hint + " " + dead_letters_hint, "dead");
     set_aside(seq, now);
 }
 
@@ -250,7 +250,7 @@ void Ledger::expire_unroutable(WallTime now)
     if (const std::size_t dead = parking_.expire(now); dead > 0)
         report_({{},
                  std::to_string(dead) + " events are dead, as no queue took them within unroutable_ttl",
-                 config_.dead_hint,
+                 dead_letters_hint,
                  "dead"});
 }
 

@@ -20,6 +20,10 @@ inline WallTime wall_now()
     return std::chrono::floor<std::chrono::microseconds>(std::chrono::system_clock::now());
 }
 
+// The hint for a message that reports dead letters.
+inline constexpr const char *dead_letters_hint =
+    "Use outbox.resend() to send dead events again, or outbox.discard_dead() to delete them.";
+
 enum class Reason : std::uint8_t {
     refused,    // basic.nack: its attempts count
     unroutable, // no queue takes its routing key: they do not

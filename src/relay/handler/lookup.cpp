@@ -1,6 +1,5 @@
 #include "relay/handler/lookup.hpp"
 
-#include "pg/catalog_version.hpp"
 #include "pg/compat.hpp"
 #include "pg/encoding.hpp"
 #include "pg/extension.hpp"
@@ -106,8 +105,6 @@ std::string register_function(const std::string &noun, const std::string &json, 
 
 Handler find_handler(const HandlerOptions &options)
 {
-    // The 1.0 catalog lacks the trigger that guards the role.
-    pg::require_catalog(pg::Catalog::v1_1, "handlers need");
     const Function found = find_function(handler_signature, options);
     if (!found.is_plain || found.returns_set)
         throw pg::Error("handler " + in_database(options.function) + " is not a plain function",
@@ -117,8 +114,6 @@ Handler find_handler(const HandlerOptions &options)
 
 Handler find_transform(const HandlerOptions &options, TransformUse use)
 {
-    // Older catalogs lack the triggers that guard the role.
-    pg::require_catalog(pg::Catalog::v1_2, "transforms need");
     const Function found = find_function(transform_signature, options);
     const auto require = [&](bool condition, const std::string &problem, const char *hint) {
         if (!condition)

@@ -4,7 +4,6 @@
 #include "pg/extension.hpp"
 #include "pg/guard.hpp"
 #include "pg/settings.hpp"
-#include "pg/verbs.hpp"
 #include "relay/broker/server_changes.hpp"
 #include "relay/store/installation.hpp"
 #include "worker/registry.hpp"
@@ -69,7 +68,6 @@ LaneConfig load_config(const LaneIdentity &identity, Destination &destination)
         config.options = parse_options(load_options(identity.relay_id));
         config.options_hash = options_hash(identity.relay_id);
         config.log = load_log_identity();
-        config.dead_hint = pg::hint_for_dead_letters();
         if (config.options.kind != RelayKind::broker)
             return;
         config.destination =

@@ -1,7 +1,6 @@
 // The session of the relay that sends all webhooks of a database. An event is settled once it is fanned out. Each
 // checkpoint stores the deliveries that are still pending and the IDs of deferred events together with the
 // progress, so no endpoint holds back the lane.
-#include "pg/catalog_version.hpp"
 #include "relay/lane/session.hpp"
 
 #include "log/owned_event.hpp"
@@ -105,7 +104,6 @@ class WebhookSession final : public Session {
     WaitSet wait_set_{http_.socket()};
     webhook::Scheduler scheduler_{http_, max_requests_, lane_.display.counts()};
     webhook::Router router_{scheduler_, lane_.config.log};
-    bool hears_of_changes_ = false;
     bool is_finishing_ = false;
     bool fan_out_is_next_ = false; // rather than deferred events
     std::size_t in_round_ = 0;
@@ -117,11 +115,7 @@ class WebhookSession final : public Session {
 
 void WebhookSession::start(bool /*unfinished*/)
 {
-    in_transaction("reading the webhooks", [&] {
-        webhook::load_all_endpoints(router_);
-        scheduler_.allow_deferral(pg::has_catalog(pg::Catalog::v1_3));
-        hears_of_changes_ = pg::has_catalog(pg::Catalog::v1_2);
-    });
+    in_transaction("reading the webhooks", [&] { webhook::load_all_endpoints(router_); });
 }
 
 std::optional<SessionEnd> WebhookSession::end_requested()
@@ -151,8 +145,7 @@ Intake::Time WebhookSession::next_delivery(const Now &now) const
 {
     if (scheduler_.is_busy())
         return now.steady;
-    // Catalogs before 1.2 do not announce changes of webhooks.
-    const WallTime latest = now.wall + (hears_of_changes_ ? 1h : 10s);
+    const WallTime latest = now.wall + 1h; // a change of a webhook wakes the worker
     return now.steady + (std::min(scheduler_.next_deadline(), latest) - now.wall);
 }
 
@@ -202,7 +195,6 @@ void WebhookSession::read_events_and_endpoints()
     in_transaction("looking for changes", [&] {
         require_relay(); // first, because ALTER EXTENSION UPDATE locks the tables in this order
         changed = webhook::endpoints_changed();
-        scheduler_.allow_deferral(pg::has_catalog(pg::Catalog::v1_3)); // the update does not restart the lane
     });
     if (changed)
         store(true);

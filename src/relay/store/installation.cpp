@@ -2,7 +2,6 @@
 
 #include "log/read/progress.hpp"
 #include "log/as_owner.hpp"
-#include "pg/catalog_version.hpp"
 #include "pg/query.hpp"
 
 namespace outbox::relay {
@@ -31,7 +30,7 @@ std::string own_the_log()
                    " RETURNING 1")
              .empty();
     // A restore of the server concerns only the template, and the new log_id pauses what came from there.
-    if (is_copy && pg::has_catalog(pg::Catalog::v1_6))
+    if (is_copy)
         log::as_owner([] {
             pg::query("UPDATE outbox.installation SET restore_mark = DEFAULT; DELETE FROM outbox.restore_pause");
         });

@@ -1,6 +1,5 @@
 #include "relay/store/log_room.hpp"
 
-#include "pg/catalog_version.hpp"
 #include "pg/encoding.hpp"
 #include "pg/typed_query.hpp"
 
@@ -22,7 +21,7 @@ std::string nearby_common_limit()
          WHERE outbox.log_size() > outbox.max_retained('{}') / 2
            AND EXISTS (SELECT FROM outbox.webhooks WHERE deferred > 0 AND outbox.holds_log(options, state, since)))sql");
     auto limits = select();
-    if (limits.empty() && pg::has_catalog(pg::Catalog::v1_3))
+    if (limits.empty())
         limits = select_for_webhooks();
     return limits.empty() ? "" : pg::utf8(std::get<0>(limits.front()));
 }

@@ -4,7 +4,6 @@
 #include "pg/catalog_version.hpp"
 #include "pg/extension.hpp"
 #include "pg/typed_query.hpp"
-#include "pg/verbs.hpp"
 #include "relay/store/relay_table.hpp"
 #include "worker/commit_actions.hpp"
 
@@ -15,25 +14,23 @@ namespace {
 // The hooks also run in databases without the extension, where any role may own a schema "outbox".
 bool has_guard()
 {
-    return pg::call([] { return OidIsValid(pg::extension_oid()); }) && pg::has_catalog(pg::Catalog::v1_2);
+    return pg::call([] { return OidIsValid(pg::extension_oid()); }) && pg::has_catalog(pg::Catalog::v1_6);
 }
 
-// outbox.apply_config() recognizes this pause by `guarded_at`, and in version 1.2 by `paused_by`.
+// outbox.apply_config() recognizes this pause by `guarded_at`.
 void pause_fresh_default()
 {
     if (pg::change("UPDATE outbox.installation SET restored = false WHERE restored", {}) == 0)
         return;
     ensure_default_relay();
-    const std::int64_t paused = pg::change(R"sql(
+    pg::query(R"sql(
         UPDATE outbox.relay AS r
-           SET paused_at = clock_timestamp(), paused_by = 'the migration guard',
-               pause_reason = 'the dump had no relays, webhooks or inboxes: use outbox.apply_config() or ' || $1
+           SET paused_at = moment, guarded_at = moment, paused_by = 'the migration guard',
+               pause_reason = 'the dump had no relays, webhooks or inboxes: use outbox.apply_config() or outbox.resume_destination()'
+          FROM clock_timestamp() AS moment
          WHERE name = 'default' AND options = '{}' AND paused_at IS NULL AND resumed_at IS NULL AND NOT outbox.is_dormant(relay_id)
            AND log_id = (SELECT log_id FROM outbox.installation)
-           AND NOT EXISTS (SELECT FROM outbox.progress WHERE relay_id = r.relay_id))sql",
-                                           {pg::function_for(pg::Verb::resume)});
-    if (paused > 0 && pg::has_catalog(pg::Catalog::v1_3))
-        pg::query("UPDATE outbox.relay SET guarded_at = paused_at WHERE name = 'default'");
+           AND NOT EXISTS (SELECT FROM outbox.progress WHERE relay_id = r.relay_id))sql");
     pg::call([] { announce_relay_change_at_commit(); });
 }
 
@@ -45,8 +42,8 @@ void note_restore(bool has_created_extension)
         return;
     log::as_owner([&] {
         pg::query("UPDATE outbox.installation SET restored = true");
-        // A dump of 1.5 counts as updated, and a later one has its own choice.
-        if (has_created_extension && pg::has_catalog(pg::Catalog::v1_6))
+        // The dump has its own choice. An old dump without that table counts as not having opted in.
+        if (has_created_extension)
             pg::query("DELETE FROM outbox.restore_protection");
         if (!pg::select<>("SELECT FROM pg_subscription WHERE subdbid = $1", {MyDatabaseId}).empty())
             pause_fresh_default();

@@ -2,7 +2,7 @@
 // therefore publish with the wrong options. So it is paused in a database that was restored from a dump and has a
 // subscription. Other schema-only copies publish, because frameworks create new databases that way.
 //
-// C++ regime, inside a transaction. Both do nothing without the catalog of 1.2.
+// C++ regime, inside a transaction. Both do nothing unless the extension is installed and up to date.
 #pragma once
 
 namespace outbox::relay {

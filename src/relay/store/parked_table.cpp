@@ -8,7 +8,6 @@
 #include "pg/nested_settings.hpp"
 #include "pg/query.hpp"
 #include "pg/transaction_lock.hpp"
-#include "pg/catalog_version.hpp"
 #include "pg/typed_query.hpp"
 #include "base/json_text.hpp"
 #include "relay/store/tally_table.hpp"
@@ -214,12 +213,8 @@ std::string in_utf8(const std::string &text)
 
 std::string copied_columns()
 {
-    return *pg::query("SELECT string_agg(quote_ident(e.attname), ', ')"
-                      "  FROM pg_attribute AS e JOIN pg_attribute AS p USING (attname)"
-                      " WHERE e.attrelid = 'outbox.event'::regclass AND p.attrelid = 'outbox.parked'::regclass"
-                      "   AND e.attnum > 0 AND NOT e.attisdropped")
-                .front()
-                .front();
+    return "id, xid, event_id, event_type, entity_type, entity_id, ordering_key, payload, workspace_id, project_id, "
+           "initiator_id, initiator_type, schema_version, headers, created_at";
 }
 
 void load_parked(int relay_id, const std::function<void(const ParkedRow &)> &each)
@@ -271,16 +266,16 @@ std::int64_t retry_parked(int relay_id, bool only_unroutable)
                       {relay_id, only_unroutable});
 }
 
-// Relays and inboxes share their IDs. Before catalog 1.5 an inbox's request leaves no sign, so any change may be one.
+// Relays and inboxes share their IDs.
 bool has_requested_retry(int id)
 {
     static pg::Query<> select(R"sql(
         SELECT FROM (SELECT attempts, next_attempt_at, since FROM outbox.parked WHERE relay_id = $1 AND state = 'parked'
                      UNION ALL
-                     SELECT attempts, next_attempt_at, coalesce(CASE WHEN $2 THEN failed_at END, next_attempt_at)
+                     SELECT attempts, next_attempt_at, coalesce(failed_at, next_attempt_at)
                        FROM outbox.inbox_parked WHERE inbox_id = $1) AS parked
          WHERE attempts > 0 AND next_attempt_at = since LIMIT 1)sql");
-    return !select({id, pg::has_catalog(pg::Catalog::v1_5)}).empty();
+    return !select({id}).empty();
 }
 
 std::int64_t options_hash(int relay_id)

@@ -27,8 +27,7 @@ std::string in_database(std::string text);
 // The reverse, as for the events of the log. Unlike pg::utf8(), it accepts bytes that have no equivalent.
 std::string in_utf8(const std::string &text);
 
-// What a copy of an event takes along: the columns that outbox.event and outbox.parked both have in this catalog, those
-// that the library does not know included.
+// What a copy of an event takes along: the columns that outbox.event and outbox.parked both have.
 std::string copied_columns();
 
 // Calls each for the relay's rows that are parked or blocking, in the order of ids; a page of them is in memory.

@@ -47,23 +47,21 @@ void ensure_default_relay();
 bool awaits_default_relay();
 // From now on it holds its events in the log, even without a broker.
 void mark_default_relay_used();
-// A SQL condition on a row of outbox.relay. Catalogs before 1.2 have no dormant relay.
-std::string dormant_condition();
 
 // The relay's id. Raises undefined_object. The relay `default` has one before its first event, when it has no row yet.
 int find_relay(const std::string &name);
 // The only or the first row that the query finds for the name.
 int find_relay_by(const std::string &query, const std::string &name);
 
-// A SQL condition on the column `options` of outbox.relay. Catalogs before 1.2 lack outbox.relay_kind().
+// A SQL condition on the column `options` of outbox.relay. A caller may have no right to execute
+// outbox.relay_kind().
 std::string is_kind(RelayKind kind);
 
 std::vector<Relay> load_relays();
-std::vector<Relay> load_inboxes();
 // Relays, inboxes and pulls. They take their ids from one sequence.
 std::vector<Relay> load_supervised();
 bool has_running_jobs();
-std::optional<Relay> load_relay(int relay_id);
+std::optional<Relay> load_relay(int relay_id, LaneKind kind = LaneKind::relay);
 
 // Of those that outbox.declare_queue() has declared for the relay. The names are in UTF-8.
 std::vector<std::string> load_queues_with_dead_letters(int relay_id);

@@ -1,7 +1,6 @@
 #include "relay/store/restore_pause.hpp"
 
 #include "log/as_owner.hpp"
-#include "pg/catalog_version.hpp"
 #include "pg/typed_query.hpp"
 #include "relay/store/relay_table.hpp"
 
@@ -11,34 +10,18 @@ bool is_paused_by_restore(std::int64_t id)
 {
     static pg::Query<> select("SELECT FROM outbox.paused_by_restore WHERE id = $1");
     bool is_paused = false;
-    if (pg::has_catalog(pg::Catalog::v1_6))
-        log::as_owner([&] { is_paused = !select({id}).empty(); });
+    log::as_owner([&] { is_paused = !select({id}).empty(); });
     return is_paused;
-}
-
-std::set<int> paused_by_restore()
-{
-    static pg::Query<int> select("SELECT id::integer FROM outbox.paused_by_restore WHERE id BETWEEN 1 AND 2147483647");
-    std::set<int> ids;
-    if (pg::has_catalog(pg::Catalog::v1_6))
-        log::as_owner([&] {
-            for (const auto &[id] : select())
-                ids.insert(id);
-        });
-    return ids;
 }
 
 void end_restore_pause(std::int64_t id)
 {
-    if (pg::has_catalog(pg::Catalog::v1_6))
-        log::as_owner([&] { pg::query("SELECT outbox.end_restore_pause($1::bigint)", {std::to_string(id)}); });
+    log::as_owner([&] { pg::query("SELECT outbox.end_restore_pause($1::bigint)", {std::to_string(id)}); });
 }
 
 // Without its row, `default` would not show that it is paused, and could not be resumed with the others.
 void store_restore_pause()
 {
-    if (!pg::has_catalog(pg::Catalog::v1_6))
-        return;
     pg::query("SELECT outbox.store_restore_pause()");
     if (awaits_default_relay() && is_paused_by_restore(default_relay_id))
         ensure_default_relay();

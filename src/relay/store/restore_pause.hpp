@@ -1,10 +1,9 @@
 // The pause of a database that was restored from a physical backup. sql/extension/28_restores.sql has its rules.
 //
-// C++ regime, inside a transaction. Catalogs before 1.6 have no such pause.
+// C++ regime, inside a transaction.
 #pragma once
 
 #include <cstdint>
-#include <set>
 
 namespace outbox::relay {
 
@@ -13,8 +12,6 @@ inline constexpr std::int64_t id_of_schedule = 0;
 inline constexpr std::int64_t id_of_archive = -1;
 
 bool is_paused_by_restore(std::int64_t id);
-// Of relays, inboxes and pulls.
-std::set<int> paused_by_restore();
 void end_restore_pause(std::int64_t id);
 
 // For the keeper: stores the pause, and what outbox_relay.pause_restored says.

@@ -1,7 +1,6 @@
 #include "relay/store/tally_table.hpp"
 
 #include "log/as_owner.hpp"
-#include "pg/catalog_version.hpp"
 #include "pg/typed_query.hpp"
 #include "relay/store/parked_table.hpp"
 
@@ -29,10 +28,10 @@ void record_tally(int relay_id, int lane, const Tally &tally)
     record_discarded(relay_id, tally.discarded_);
 }
 
-// As the owner, because the released grants for outbox.discard() do not cover that table.
+// As the owner, because a role that may discard events need not have rights on that table.
 void record_discarded(int relay_id, const std::vector<std::int64_t> &ids)
 {
-    if (!ids.empty() && pg::has_catalog(pg::Catalog::v1_3))
+    if (!ids.empty())
         log::as_owner([&] { pg::select<>("SELECT outbox.record_undelivered($1, 'discarded', $2)", {relay_id, ids}); });
 }
 

@@ -81,7 +81,6 @@ struct Config {
     WallTime old_key_until{};
     bool paused = false;
     std::shared_ptr<const Credentials> credentials{};
-    bool stores_first_failures = true; // catalogs before 1.2 do not
 };
 
 // A row of outbox.webhook_state. Only the worker changes it. WallTime{} is null.

@@ -92,12 +92,12 @@ WallTime reported_first_failure(const Endpoint &endpoint, const Delivery &delive
         return now;
     if (delivery.first_failed_at != WallTime{})
         return delivery.first_failed_at;
-    return delivery.attempts > 0 ? delivery.queued_at : now; // catalogs before 1.2 store only the attempts
+    return delivery.attempts > 0 ? delivery.queued_at : now; // a row of an old dump has only its attempts
 }
 
 bool keeps_schedule(const Endpoint &endpoint)
 {
-    return endpoint.config.options.has_own_schedule || !endpoint.config.stores_first_failures ||
+    return endpoint.config.options.has_own_schedule ||
            is_crowded(endpoint.state.backlog, endpoint.config.options.max_backlog);
 }
 
@@ -184,7 +184,7 @@ bool is_extra_retry(const Endpoint &endpoint, const HttpResponse &response)
 // ends when an outage would have disabled the endpoint.
 bool probes_alone(const Endpoint &endpoint, const Delivery &delivery, const HttpResponse &response, WallTime now)
 {
-    return is_unavailable(endpoint, response) && !is_permanent(response) && endpoint.config.stores_first_failures &&
+    return is_unavailable(endpoint, response) && !is_permanent(response) &&
            !has_outlasted_schedule(endpoint, delivery.first_failed_at, now);
 }
 
@@ -332,7 +332,7 @@ bool apply_failure(Endpoint &endpoint, Delivery &delivery, const HttpResponse &r
     if (response.status == no_response && !is_unavailable(endpoint, response) &&
         endpoint.policy.succeeded_at() > now - response.duration && !endpoint.policy.is_backing_off())
         endpoint.window = window;
-    // Catalogs before 1.2 store only the attempts, which have taken at least this long.
+    // A row of an old dump has only its attempts, which have taken at least this long.
     if (delivery.first_failed_at == WallTime{})
         delivery.first_failed_at = now - scheduled_time(endpoint, delivery.attempts);
     const seconds pause = backoff(endpoint, response, now);
@@ -344,7 +344,7 @@ bool apply_failure(Endpoint &endpoint, Delivery &delivery, const HttpResponse &r
         (!endpoint.config.options.mirror && has_outlasted_schedule(endpoint, state.outage_since, now)))
         return disable(endpoint, now);
     const auto failing_for = now - delivery.first_failed_at;
-    if (is_overloaded && endpoint.config.stores_first_failures && failing_for < longest_excuse) {
+    if (is_overloaded && failing_for < longest_excuse) {
         delivery.next_attempt = now + std::max<WallTime::duration>(failing_for / 2, shortest_backoff);
         return false;
     }

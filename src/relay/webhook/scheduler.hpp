@@ -90,10 +90,8 @@ class Scheduler {
     // Forgets the request for this message, if one is in flight. Same requirement.
     void abandon(WebhookId id, const std::string &message_id);
 
-    // Catalogs before 1.3 cannot store deferred events, so a full endpoint drops them.
-    void allow_deferral(bool allowed) { may_defer_ = allowed; }
     // Whether the event may be added now. Otherwise it is deferred.
-    bool admit(WebhookId id, const log::EventView &event, WallTime now);
+    bool admit(WebhookId id, const log::EventView &event, WallTime now = {});
     void add(Delivery delivery, WallTime now);
     // The next endpoint with room for deferred events. The caller adds some, and calls took_deferred(). It must not
     // call this more often than catching_up() has said before the changes are written.
@@ -197,7 +195,6 @@ class Scheduler {
     std::deque<WebhookId> at_request_limit_; // wait for the shared half of the requests
     std::deque<WebhookId> needs_refill_;
     std::deque<WebhookId> needs_deferred_;
-    bool may_defer_ = true;
     std::set<std::pair<WallTime, WebhookId>> timers_;
     std::unordered_map<transport::Token, Request> requests_;
     transport::Token last_token_ = 0;

@@ -18,17 +18,12 @@ bool has_room_for(const Endpoint &endpoint, const log::EventView &event)
 
 } // namespace
 
-bool Scheduler::admit(WebhookId id, const log::EventView &event, WallTime now)
+bool Scheduler::admit(WebhookId id, const log::EventView &event, WallTime /*now*/)
 {
     Endpoint &endpoint = endpoints_.at(id);
     if (has_room_for(endpoint, event))
         return true;
     State &state = endpoint.state;
-    if (!may_defer_) {
-        ++state.dropped;
-        note_lost(id, 1, now);
-        return false;
-    }
     changes_.touched.insert(id);
     changes_.deferred[{id, state.next_page}].push_back(event.id.value);
     spilled_bytes_ += sizeof(event.id.value);
@@ -81,9 +76,7 @@ void Scheduler::note_lost(WebhookId id, std::int64_t events, WallTime now)
         return;
     counts_.discarded += events;
     changes_.touched.insert(id);
-    notify({Notice::Kind::dropping, id,
-            may_defer_ ? "the log no longer has the events that it had no room for" : "it has reached max_backlog"},
-           now);
+    notify({Notice::Kind::dropping, id, "the log no longer has the events that it had no room for"}, now);
 }
 
 } // namespace outbox::webhook

@@ -45,12 +45,6 @@ struct Options {
         return trace_headers.value_or(workspace_id.empty() && project_id.empty()) && !sends_batches() &&
                !headers.sets("traceparent") && !headers.sets("tracestate");
     }
-    bool needs_catalog_1_2() const
-    {
-        return !headers.templates.empty() || !headers.signature.name.empty() || log_requests || has_transform() ||
-               dead_retention > 0 || !requests.empty();
-    }
-    bool needs_catalog_1_5() const { return mirror || sends_lines || reads_responses(); }
 
     bool matches(const log::EventView &event) const
     {

@@ -3,7 +3,6 @@
 #include "log/write/append.hpp"
 #include "pg/attempt.hpp"
 #include "pg/typed_query.hpp"
-#include "pg/verbs.hpp"
 #include "relay/message/audience.hpp"
 #include "relay/store/parked_table.hpp"
 #include "relay/store/relay_table.hpp"
@@ -32,9 +31,8 @@ void announce_disabled(WebhookId id)
                                                                                           {id});
     for (const auto &[name, error, payload, workspace_id, project_id] : rows) {
         const std::string subject = "outbox_relay: webhook \"" + name + "\"";
-        pg::warn(subject + " was disabled: " + error.value_or(""), "Fix the endpoint or its transform, and then call " +
-                                                                       pg::function_for(pg::Verb::resume, "webhook") +
-                                                                       ".");
+        pg::warn(subject + " was disabled: " + error.value_or(""),
+                 "Fix the endpoint or its transform, and then call outbox.resume_destination().");
         const log::NewEvent event{.event_type = as_text(disabled_type),
                                   .entity_type = as_text("outbox.webhook"),
                                   .entity_id = as_text(name),
@@ -67,7 +65,7 @@ void write_to_log(const Notice &notice)
     case Notice::Kind::failing:
         return pg::warn(subject + " is failing: " + detail, "Its requests are retried. See outbox.webhook_attempts.");
     case Notice::Kind::dead:
-        return pg::warn(subject + " has a dead delivery: " + detail, pg::hint_for_dead_letters("webhook"));
+        return pg::warn(subject + " has a dead delivery: " + detail, relay::dead_letters_hint);
     case Notice::Kind::dropping:
         return pg::warn(subject + " drops events, because " + detail, "Fix the endpoint, or raise max_backlog.");
     case Notice::Kind::recovered:
@@ -107,8 +105,8 @@ pg_uuid_t ping(const std::string &name)
             .at(0);
     if (state == "paused" || state == "disabled")
         throw pg::Error("webhook \"" + name + "\" is " + state, ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
-                        "Call " + pg::function_for(pg::Verb::resume, "webhook") +
-                            " first, which also sends its waiting events. In a test copy, change its URL before that.");
+                        "Call outbox.resume_destination() first, which also sends its waiting events. In a test copy, "
+                        "change its URL before that.");
     notice_obstacles_to_ping(name);
     const log::NewEvent event{.event_type = as_text(ping_type),
                               .payload = as_text(payload),

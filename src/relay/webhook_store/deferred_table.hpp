@@ -1,5 +1,5 @@
 // outbox.webhook_deferred, which has the IDs of the events that wait in the log, in pages and in the order in which the
-// lane has read them. It exists since version 1.3. C++ regime, inside a transaction.
+// lane has read them. C++ regime, inside a transaction.
 //
 // IDs leave their page in the checkpoint that stores their pending deliveries, so a crash can only repeat requests.
 #pragma once

@@ -4,7 +4,6 @@
 #include "relay/webhook_store/delivery_table.hpp"
 
 #include "log/utf8.hpp"
-#include "pg/catalog_version.hpp"
 #include "pg/typed_query.hpp"
 #include "relay/store/parked_table.hpp"
 #include "relay/webhook_store/mirror_table.hpp"
@@ -37,35 +36,24 @@ std::shared_ptr<const MirrorChange> stored_change(const std::string &effect, con
                      relay::in_utf8(entity_type), entity_id ? pg::Value(relay::in_utf8(*entity_id)) : std::nullopt});
 }
 
-std::string insert_statement(const std::string &new_columns)
+void insert(std::vector<Delivery> &deliveries)
 {
-    return R"sql(
+    static pg::Query<> statement(R"sql(
         INSERT INTO outbox.webhook_delivery (webhook_id, id, key_hash, attempts, dead, message_id, event_type, content_type, body, queued_at,
-                                             next_attempt_at)sql" +
-           new_columns + R"sql()
+                                             next_attempt_at, first_failed_at, job_id, headers, awaits_transform, event_id,
+                                             effect, entity_type, entity_id)
         SELECT webhook, id, key, attempts, dead, message_id, event_type, content_type, body, coalesce(queued_at, now()),
                CASE WHEN due IS NOT NULL AND (SELECT id FROM outbox.webhook_delivery
                                                WHERE webhook_id = c.webhook AND key_hash BETWEEN c.key AND c.key AND NOT dead
                                                ORDER BY key_hash, id LIMIT 1) IS NULL
-                    THEN due END)sql" +
-           new_columns + R"sql(
+                    THEN due END,
+               first_failed_at, job_id, headers, awaits_transform, event_id, effect, entity_type, entity_id
           -- In FROM, each unnest() would first copy its array into a tuplestore.
           FROM (SELECT unnest($1), unnest($2), unnest($3), unnest($4), unnest($5), unnest($6)::uuid, unnest($7), unnest($8), unnest($9),
                        unnest($10), unnest($11), unnest($12), unnest($13), unnest($14), unnest($15)::uuid, unnest($16), unnest($17),
                        unnest($18), unnest($19))
                AS c (webhook, id, key, attempts, dead, message_id, event_type, content_type, body, due, first_failed_at, job_id, headers,
-                     awaits_transform, event_id, queued_at, effect, entity_type, entity_id))sql";
-}
-
-void insert(std::vector<Delivery> &deliveries)
-{
-    static pg::Query<> insert_1_1(insert_statement(""));
-    static pg::Query<> insert_1_2(insert_statement(", first_failed_at, job_id, headers, awaits_transform, event_id"));
-    static pg::Query<> insert_1_5(insert_statement(
-        ", first_failed_at, job_id, headers, awaits_transform, event_id, effect, entity_type, entity_id"));
-    pg::Query<> &statement = pg::has_catalog(pg::Catalog::v1_5)   ? insert_1_5
-                             : pg::has_catalog(pg::Catalog::v1_2) ? insert_1_2
-                                                                  : insert_1_1;
+                     awaits_transform, event_id, queued_at, effect, entity_type, entity_id))sql");
     std::ranges::sort(deliveries, {}, &Delivery::id);
     std::set<std::pair<WebhookId, std::int64_t>> keys;
     pg::Batch rows;
@@ -147,19 +135,13 @@ void write_deaths(const std::vector<Death> &deaths)
     rows.run(update);
 }
 
-// Version 1.1 has no first_failed_at, so there all deliveries become due.
 void write_recoveries(const Changes &changes)
 {
-    static pg::Query<> update_1_1(R"sql(
-        UPDATE outbox.webhook_delivery SET next_attempt_at = now() WHERE webhook_id = $1 AND next_attempt_at > now())sql");
-    static pg::Query<> update_1_2(R"sql(
+    static pg::Query<> update(R"sql(
         UPDATE outbox.webhook_delivery SET next_attempt_at = now()
          WHERE webhook_id = $1 AND next_attempt_at > now() AND first_failed_at >= $2)sql");
     for (const auto &[id, since] : changes.recovered)
-        if (pg::has_catalog(pg::Catalog::v1_2))
-            update_1_2({id, since});
-        else
-            update_1_1({id});
+        update({id, since});
 }
 
 // The rows are pairs of a webhook and a key.
@@ -177,16 +159,10 @@ using DueQuery =
     pg::Query<std::int64_t, std::int64_t, int, std::string, std::string, std::string, std::string, WallTime, WallTime,
               std::string, bool, std::optional<std::int64_t>, pg::Value, int, bool, pg::Value, pg::Value, pg::Value>;
 
-// For DueQuery. Constants stand for the columns that an older catalog lacks.
-std::string select_list(pg::Catalog catalog)
-{
-    return std::string(" SELECT id, key_hash, attempts, message_id, event_type, content_type, body, queued_at")
-        .append(catalog >= pg::Catalog::v1_2
-                    ? ", first_failed_at, coalesce(headers, ''), awaits_transform, job_id, event_id"
-                    : ", NULL::timestamptz, '', false, NULL::bigint, NULL")
-        .append(catalog >= pg::Catalog::v1_3 ? ", part, has_next_part" : ", 0, false")
-        .append(catalog >= pg::Catalog::v1_5 ? ", effect, entity_type, entity_id" : ", NULL, NULL, NULL");
-}
+// For DueQuery.
+constexpr const char *select_list = R"sql(
+        SELECT id, key_hash, attempts, message_id, event_type, content_type, body, queued_at, first_failed_at, coalesce(headers, ''),
+               awaits_transform, job_id, event_id, part, has_next_part, effect, entity_type, entity_id)sql";
 
 std::vector<Delivery> read_deliveries(const Config &config, DueQuery &select, const pg::Arguments &arguments)
 {
@@ -216,7 +192,7 @@ std::vector<Delivery> read_deliveries(const Config &config, DueQuery &select, co
 // $4 asks for untried keys. No index tells them from the others, so the search reads only the two ends of the due keys.
 // New events are at the recent end. A key that fails moves there too, which leaves an untried backlog at the other.
 // The promising keys in $6 go first. With $7, the search at the recent end takes its oldest keys.
-std::string due_deliveries(pg::Catalog catalog)
+std::string due_deliveries()
 {
     return std::string(R"sql(
         WITH heads AS NOT MATERIALIZED (SELECT key_hash, attempts, next_attempt_at FROM outbox.webhook_delivery
@@ -235,7 +211,7 @@ std::string due_deliveries(pg::Catalog catalog)
                      UNION ALL
                      SELECT key_hash FROM (TABLE heads ORDER BY next_attempt_at LIMIT $5) AS oldest WHERE $4 AND attempts = 0
                      LIMIT $3) AS found))sql")
-        .append(select_list(catalog))
+        .append(select_list)
         .append(R"sql(
           FROM (SELECT d.*, sum(octet_length(body)) OVER (ORDER BY id) - octet_length(body) AS bytes_before
                   FROM keys, LATERAL (SELECT * FROM outbox.webhook_delivery
@@ -276,26 +252,16 @@ void write_deliveries(Changes &changes)
     rows.run(update);
     schedule_keys(keys);
     insert(changes.inserted);
-    if (pg::has_catalog(pg::Catalog::v1_2)) {
-        write_first_failures(changes.updated);
-        write_deaths(changes.deaths);
-    }
-    if (pg::has_catalog(pg::Catalog::v1_3))
-        write_envelopes(changes.envelopes);
+    write_first_failures(changes.updated);
+    write_deaths(changes.deaths);
+    write_envelopes(changes.envelopes);
     write_recoveries(changes);
     schedule_for_mirrors(changes);
 }
 
 void load_deliveries(Scheduler &scheduler)
 {
-    static DueQuery select_1_1(due_deliveries(pg::Catalog::v1_1));
-    static DueQuery select_1_2(due_deliveries(pg::Catalog::v1_2));
-    static DueQuery select_1_3(due_deliveries(pg::Catalog::v1_3));
-    static DueQuery select_1_5(due_deliveries(pg::Catalog::v1_5));
-    DueQuery &select = pg::has_catalog(pg::Catalog::v1_5)   ? select_1_5
-                       : pg::has_catalog(pg::Catalog::v1_3) ? select_1_3
-                       : pg::has_catalog(pg::Catalog::v1_2) ? select_1_2
-                                                            : select_1_1;
+    static DueQuery select(due_deliveries());
     static pg::Query<WallTime> next(R"sql(
         SELECT next_attempt_at FROM outbox.webhook_delivery
          WHERE webhook_id = $1 AND next_attempt_at IS NOT NULL AND key_hash <> ALL ($2)
@@ -325,7 +291,7 @@ void load_deliveries(Scheduler &scheduler)
 
 Delivery read_delivery(const Config &config, std::int64_t id)
 {
-    static DueQuery select(select_list(pg::Catalog::v1_5) +
+    static DueQuery select(std::string(select_list) +
                            " FROM outbox.webhook_delivery WHERE webhook_id = $1 AND id = $2 LIMIT 1");
     return read_deliveries(config, select, {config.id, id}).at(0);
 }
@@ -388,8 +354,7 @@ void retry_deliveries(WebhookId id)
     static pg::Query<> forget(R"sql(
         UPDATE outbox.webhook_delivery SET first_failed_at = NULL WHERE webhook_id = $1 AND NOT dead AND first_failed_at IS NOT NULL)sql");
     update({id});
-    if (pg::has_catalog(pg::Catalog::v1_2))
-        forget({id});
+    forget({id});
 }
 
 } // namespace outbox::webhook

@@ -11,7 +11,7 @@ void write_deliveries(Changes &changes);
 // Gives the next endpoint that needs a refill its due deliveries, except those of keys that it has in memory.
 void load_deliveries(Scheduler &scheduler);
 
-// Requires that it exists, and version 1.5.
+// Requires that it exists.
 Delivery read_delivery(const Config &config, std::int64_t id);
 
 // Makes the oldest pending delivery of each key due, unless it already has a next attempt.
@@ -21,7 +21,7 @@ void schedule_heads(WebhookId id, const std::vector<std::int64_t> &keys);
 // oldest.
 void schedule_resent(WebhookId id);
 
-// Ends the waits of the webhook and its keys. Their attempts keep counting. These two need version 1.3.
+// Ends the waits of the webhook and its keys. Their attempts keep counting.
 void make_deliveries_due(WebhookId id);
 // Makes the pending deliveries of the event dead, and returns their message IDs. schedule_resent() must follow.
 // The webhook stops failing if no delivery that has failed is left.

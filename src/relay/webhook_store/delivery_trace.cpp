@@ -1,19 +1,17 @@
 #include "relay/webhook_store/delivery_trace.hpp"
 
-#include "pg/catalog_version.hpp"
 #include "pg/typed_query.hpp"
-#include "pg/verbs.hpp"
 #include "relay/store/relay_table.hpp"
 
 namespace outbox::webhook {
 
 namespace {
 
-// $3 to $5 name the functions that resend, discard and resume.
+// A delivery's id is never below that of its event. Each alternative of the WHERE clause has an index.
 constexpr const char *find_delivery = R"sql(
     SELECT r.name, CASE WHEN d.dead THEN 'dead' ELSE 'parked' END, d.queued_at,
-           concat(CASE WHEN d.dead THEN format('a call of %s or %s', $3, $4)
-                       WHEN w.state IN ('paused', 'disabled') THEN format('a call of %s, because the webhook is %s', $5, w.state)
+           concat(CASE WHEN d.dead THEN 'a call of outbox.resend() or outbox.discard_dead()'
+                       WHEN w.state IN ('paused', 'disabled') THEN 'a call of outbox.resume_destination(), because the webhook is ' || w.state
                        WHEN d.next_attempt_at IS NULL THEN 'an earlier event of its key'
                        WHEN d.attempts > 0 OR w.backoff_until IS NOT NULL THEN 'its next attempt'
                        ELSE 'its turn' END,
@@ -24,12 +22,9 @@ constexpr const char *find_delivery = R"sql(
                       WHERE a.webhook_id = d.webhook_id AND a.message_id = d.message_id ORDER BY finished_at DESC LIMIT 1),
                     CASE WHEN w.state IN ('failing', 'disabled') THEN w.last_error END)
       FROM outbox.webhook_delivery AS d JOIN outbox.webhooks AS w USING (webhook_id), r
-     WHERE )sql";
-// A delivery's id is never below that of its event. Since version 1.2, each alternative has an index.
-constexpr const char *of_event_1_1 = "d.id >= $2 AND d.message_id = $1::uuid";
-constexpr const char *of_event_1_2 = "d.dead AND d.message_id = $1::uuid OR d.dead AND d.event_id = $1::uuid"
-                                     " OR NOT d.dead AND d.id >= $2 AND $1::uuid IN (d.message_id, d.event_id)";
-constexpr const char *worst_first = " ORDER BY d.dead DESC, d.attempts DESC, w.name, d.id LIMIT 1";
+     WHERE d.dead AND d.message_id = $1::uuid OR d.dead AND d.event_id = $1::uuid
+        OR NOT d.dead AND d.id >= $2 AND $1::uuid IN (d.message_id, d.event_id)
+     ORDER BY d.dead DESC, d.attempts DESC, w.name, d.id LIMIT 1)sql";
 
 constexpr const char *find_drops = R"sql(
     SELECT format(CASE WHEN w.dropped_at >= e.created_at THEN 'webhook "%s" has dropped events since, and this may be one of them'
@@ -48,8 +43,6 @@ constexpr const char *find_deferred = R"sql(
 template <typename... Columns>
 std::vector<std::tuple<Columns...>> with_relay(const std::string &query, const pg::Arguments &arguments)
 {
-    if (!pg::has_catalog(pg::Catalog::v1_1))
-        return {};
     return pg::select<Columns...>(
         "WITH r AS (SELECT * FROM outbox.relay WHERE " + is_kind(relay::RelayKind::webhooks) + ")" + query, arguments);
 }
@@ -59,17 +52,11 @@ std::vector<std::tuple<Columns...>> with_relay(const std::string &query, const p
 std::optional<PendingDelivery> pending_delivery(const std::string &event_id, std::int64_t id)
 {
     using Text = std::string;
-    const Text of_event = pg::has_catalog(pg::Catalog::v1_2) ? of_event_1_2 : of_event_1_1;
-    const Text resend = pg::function_for(pg::Verb::resend, "webhook");
-    const Text discard = pg::function_for(pg::Verb::discard, "webhook");
-    const Text resume = pg::function_for(pg::Verb::resume, "webhook");
     for (const auto &[relay, state, since, detail, attempts, next_attempt_at, last_error] :
-         with_relay<Text, Text, Text, Text, int, pg::Value, pg::Value>(find_delivery + of_event + worst_first,
-                                                                       {event_id, id, resend, discard, resume}))
+         with_relay<Text, Text, Text, Text, int, pg::Value, pg::Value>(find_delivery, {event_id, id}))
         return PendingDelivery{relay, state, since, detail, attempts, next_attempt_at, last_error};
-    if (pg::has_catalog(pg::Catalog::v1_3))
-        for (const auto &[relay, since, detail] : with_relay<Text, Text, Text>(find_deferred, {id}))
-            return PendingDelivery{relay, "parked", since, detail, 0};
+    for (const auto &[relay, since, detail] : with_relay<Text, Text, Text>(find_deferred, {id}))
+        return PendingDelivery{relay, "parked", since, detail, 0};
     return std::nullopt;
 }
 

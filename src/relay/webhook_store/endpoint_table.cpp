@@ -1,7 +1,6 @@
 #include "relay/webhook_store/endpoint_table.hpp"
 
 #include "base/handler_error.hpp"
-#include "pg/catalog_version.hpp"
 #include "pg/encoding.hpp"
 #include "pg/json_options.hpp"
 #include "pg/typed_query.hpp"
@@ -9,7 +8,6 @@
 #include "relay/webhook_store/deferred_table.hpp"
 #include "relay/webhook_store/delivery_table.hpp"
 #include "relay/webhook/url.hpp"
-#include "relay/store/restore_pause.hpp"
 
 extern "C" {
 #include "utils/builtins.h"
@@ -37,13 +35,11 @@ std::vector<std::int64_t> load_policy(WebhookId id)
 {
     static pg::Query<std::int64_t> select("SELECT unnest(policy) FROM outbox.webhook_state WHERE webhook_id = $1");
     std::vector<std::int64_t> numbers;
-    if (pg::has_catalog(pg::Catalog::v1_6))
-        for (const auto &[number] : select({id}))
-            numbers.push_back(number);
+    for (const auto &[number] : select({id}))
+        numbers.push_back(number);
     return numbers;
 }
 
-// to_jsonb() reads the columns of later versions where they exist.
 State load_state(WebhookId id)
 {
     using Count = std::int64_t;
@@ -51,9 +47,8 @@ State load_state(WebhookId id)
         select(
             R"sql(
         SELECT last_id, backlog, dead, delivered, failed, dropped, failing_since, disabled_at, not_before,
-               CASE WHEN failing_since IS NOT NULL THEN (state ->> 'outage_since')::timestamptz END,
-               coalesce((state ->> 'filtered')::bigint, 0), coalesce((state ->> 'deferred')::bigint, 0)
-          FROM outbox.webhook_state AS s, to_jsonb(s) AS state WHERE webhook_id = $1)sql");
+               CASE WHEN failing_since IS NOT NULL THEN outage_since END, filtered, deferred
+          FROM outbox.webhook_state WHERE webhook_id = $1)sql");
     State state;
     if (const auto rows = select({id}); !rows.empty())
         std::tie(state.last_id, state.backlog, state.dead, state.delivered, state.failed, state.dropped,
@@ -66,65 +61,68 @@ State load_state(WebhookId id)
     return state;
 }
 
-void load_endpoint(Router &router, WebhookId id)
+void erase_endpoint(Router &router, WebhookId id)
 {
-    using Text = std::string;
-    static pg::Query<Text, Text, Text, Text, pg::Value, pg::Value, WallTime, std::optional<bool>, pg::Value> select(
-        R"sql(
-        SELECT name, url, options, coalesce(whole ->> 'secret_text', 'whsec_' || encode(secret, 'base64')),
-               encode(secret, 'hex'), encode(old_secret, 'hex'), old_secret_until,
-               paused_at IS NOT NULL OR log_id <> (SELECT log_id FROM outbox.installation), whole ->> 'auth'
-          FROM outbox.webhook AS w, to_jsonb(w) AS whole WHERE webhook_id = $1)sql");
     static pg::Query<> erase(R"sql(
         DELETE FROM outbox.webhook_delivery WHERE webhook_id = $1 AND dead;
         DELETE FROM outbox.webhook_delivery WHERE webhook_id = $1 AND NOT dead;
         DELETE FROM outbox.webhook_attempt WHERE webhook_id = $1;
-        DELETE FROM outbox.webhook_state WHERE webhook_id = $1)sql");
+        DELETE FROM outbox.webhook_state WHERE webhook_id = $1;
+        DELETE FROM outbox.webhook_deferred WHERE webhook_id = $1)sql");
+    erase({id});
+    router.remove(id);
+}
+
+void configure_endpoint(Router &router, Config config)
+{
     static pg::Query<> forget_requests(R"sql(
         UPDATE outbox.webhook_attempt SET request_headers = NULL, request_body = NULL WHERE webhook_id = $1 AND request_body IS NOT NULL)sql");
-    const auto rows = select({id});
-    if (rows.empty()) {
-        erase({id});
-        if (pg::has_catalog(pg::Catalog::v1_3))
-            pg::change("DELETE FROM outbox.webhook_deferred WHERE webhook_id = $1", {id});
-        return router.remove(id);
-    }
-    const auto &[name, url, json, secret, key, old_key, old_key_until, paused, auth] = rows.front();
-    Options options = options_of(json);
-    if (!options.log_requests && pg::has_catalog(pg::Catalog::v1_2))
+    const WebhookId id = config.id;
+    if (!config.options.log_requests)
         forget_requests({id});
     State state = load_state(id);
     const std::int64_t lost = state.deferred > 0 ? expire_deferred(id, state) : 0;
-    auto credentials = make_credentials(id, auth_of(auth), options);
-    router.configure({id, name, encoded_url(pg::utf8(url)), std::move(options), pg::utf8(secret), from_hex(key),
-                      from_hex(old_key), old_key_until, paused.value_or(false) || relay::is_paused_by_restore(id),
-                      std::move(credentials), pg::has_catalog(pg::Catalog::v1_2)},
-                     state, relay::wall_now());
+    router.configure(std::move(config), state, relay::wall_now());
     router.scheduler().note_lost(id, lost, relay::wall_now());
 }
 
-std::string upsert_attempts(const std::string &new_columns, const std::string &new_assignments)
+// One query serves all of them, because each use of the view reads the pauses of all restored destinations.
+// The view has no rows while outbox.installation is empty, and a webhook must not look dropped then.
+void load_endpoints(Router &router, const std::vector<WebhookId> &ids)
 {
-    return R"sql(
-        INSERT INTO outbox.webhook_attempt (webhook_id, slot, message_id, event_type, finished_at, status, duration, error, response)sql" +
-           new_columns + R"sql()
-        SELECT webhook, slot, message_id, event_type, at, nullif(status, 0), duration * interval '1 microsecond', nullif(error, ''), response)sql" +
-           new_columns + R"sql(
-          FROM unnest($1, $2, $3::uuid[], $4, $5, $6, $7, $8, $9, $10::jsonb[], $11)
-               AS c (webhook, slot, message_id, event_type, at, status, duration, error, response, request_headers, request_body)
-            ON CONFLICT (webhook_id, slot) DO UPDATE
-           SET message_id = excluded.message_id, event_type = excluded.event_type, finished_at = excluded.finished_at,
-               status = excluded.status, duration = excluded.duration, error = excluded.error, response = excluded.response)sql" +
-           new_assignments;
+    using Text = std::string;
+    static pg::Query<WebhookId, Text, Text, Text, Text, pg::Value, pg::Value, WallTime, bool, pg::Value> select(R"sql(
+        SELECT webhook_id, w.name, url, w.options, coalesce(secret_text, 'whsec_' || encode(secret, 'base64')),
+               encode(secret, 'hex'), encode(old_secret, 'hex'), old_secret_until, coalesce(paused OR restored, true), auth
+          FROM outbox.webhook AS w
+          LEFT JOIN outbox.destination_state ON kind = 'webhook' AND id = webhook_id AND id = ANY ($1)
+         WHERE webhook_id = ANY ($1) ORDER BY webhook_id)sql");
+    std::set<WebhookId> dropped(ids.begin(), ids.end());
+    for (const auto &[id, name, url, json, secret, key, old_key, old_key_until, paused, auth] : select({ids})) {
+        dropped.erase(id);
+        Options options = options_of(json);
+        auto credentials = make_credentials(id, auth_of(auth), options);
+        configure_endpoint(router, {id, name, encoded_url(pg::utf8(url)), std::move(options), pg::utf8(secret),
+                                    from_hex(key), from_hex(old_key), old_key_until, paused, std::move(credentials)});
+    }
+    for (const WebhookId id : dropped)
+        erase_endpoint(router, id);
 }
 
 // pg_monitor sees the error, so the message of a transform is only in the response.
 void write_attempts(const Changes &changes)
 {
-    static pg::Query<> upsert_1_1(upsert_attempts("", ""));
-    static pg::Query<> upsert_1_2(
-        upsert_attempts(", request_headers, request_body",
-                        ", request_headers = excluded.request_headers, request_body = excluded.request_body"));
+    static pg::Query<> upsert(R"sql(
+        INSERT INTO outbox.webhook_attempt (webhook_id, slot, message_id, event_type, finished_at, status, duration, error, response,
+                                            request_headers, request_body)
+        SELECT webhook, slot, message_id, event_type, at, nullif(status, 0), duration * interval '1 microsecond', nullif(error, ''), response,
+               request_headers, request_body
+          FROM unnest($1, $2, $3::uuid[], $4, $5, $6, $7, $8, $9, $10::jsonb[], $11)
+               AS c (webhook, slot, message_id, event_type, at, status, duration, error, response, request_headers, request_body)
+            ON CONFLICT (webhook_id, slot) DO UPDATE
+           SET message_id = excluded.message_id, event_type = excluded.event_type, finished_at = excluded.finished_at,
+               status = excluded.status, duration = excluded.duration, error = excluded.error, response = excluded.response,
+               request_headers = excluded.request_headers, request_body = excluded.request_body)sql");
     pg::Batch rows;
     for (const auto &[place, attempt] : changes.attempts) {
         const transport::HttpResponse &response = attempt.response;
@@ -135,41 +133,26 @@ void write_attempts(const Changes &changes)
                  printable(response.excerpt), request ? pg::Value(request->headers) : std::nullopt,
                  request ? pg::Value(printable(request->body)) : std::nullopt);
     }
-    rows.run(pg::has_catalog(pg::Catalog::v1_2) ? upsert_1_2 : upsert_1_1);
+    rows.run(upsert);
 }
 
-std::string upsert_states(const std::string &new_columns, const std::string &new_assignments)
+void write_states(const Changes &changes, const Scheduler::Endpoints &endpoints)
 {
-    const std::string columns =
-        "webhook_id, last_id, backlog, dead, delivered, failed, dropped, failing_since, disabled_at, not_before" +
-        new_columns;
-    return "INSERT INTO outbox.webhook_state AS s (dropped_at, " + columns +
-           ") SELECT CASE WHEN dropped > 0 THEN now() END, " + columns + R"sql(
+    static pg::Query<> upsert(R"sql(
+        INSERT INTO outbox.webhook_state AS s (webhook_id, last_id, backlog, dead, delivered, failed, dropped, failing_since, disabled_at,
+                                               not_before, outage_since, filtered, deferred, mostly_failing_since, policy, dropped_at)
+        SELECT webhook_id, last_id, backlog, dead, delivered, failed, dropped, failing_since, disabled_at, not_before,
+               outage_since, filtered, deferred, mostly_failing_since, policy::bigint[], CASE WHEN dropped > 0 THEN now() END
           FROM unnest($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15)
                AS c (webhook_id, last_id, backlog, dead, delivered, failed, dropped, failing_since, disabled_at, not_before,
-                     outage_since, filtered, deferred, mostly_failing_since, policy_text),
-               LATERAL (SELECT policy_text::bigint[]) AS p (policy)
+                     outage_since, filtered, deferred, mostly_failing_since, policy)
             ON CONFLICT (webhook_id) DO UPDATE
            SET last_id = excluded.last_id, backlog = excluded.backlog, dead = excluded.dead, delivered = excluded.delivered,
                failed = excluded.failed, dropped = excluded.dropped, failing_since = excluded.failing_since,
-               disabled_at = excluded.disabled_at, not_before = excluded.not_before,
-               dropped_at = CASE WHEN excluded.dropped > s.dropped THEN now() ELSE s.dropped_at END)sql" +
-           new_assignments;
-}
-
-// Version 1.1 has no outage_since, so there a new worker restarts the outage. That only delays disabling the endpoint.
-void write_states(const Changes &changes, const Scheduler::Endpoints &endpoints)
-{
-    static pg::Query<> upsert_1_1(upsert_states("", ""));
-    static pg::Query<> upsert_1_2(upsert_states(
-        ", outage_since, filtered", ", outage_since = excluded.outage_since, filtered = excluded.filtered"));
-    static pg::Query<> upsert_1_3(upsert_states(
-        ", outage_since, filtered, deferred",
-        ", outage_since = excluded.outage_since, filtered = excluded.filtered, deferred = excluded.deferred"));
-    static pg::Query<> upsert_1_6(upsert_states(
-        ", outage_since, filtered, deferred, mostly_failing_since, policy",
-        ", outage_since = excluded.outage_since, filtered = excluded.filtered, deferred = excluded.deferred"
-        ", mostly_failing_since = excluded.mostly_failing_since, policy = excluded.policy"));
+               disabled_at = excluded.disabled_at, not_before = excluded.not_before, outage_since = excluded.outage_since,
+               filtered = excluded.filtered, deferred = excluded.deferred,
+               mostly_failing_since = excluded.mostly_failing_since, policy = excluded.policy,
+               dropped_at = CASE WHEN excluded.dropped > s.dropped THEN now() ELSE s.dropped_at END)sql");
     pg::Batch rows;
     for (const WebhookId id : changes.touched) {
         const State &state = endpoints.at(id).state;
@@ -179,10 +162,7 @@ void write_states(const Changes &changes, const Scheduler::Endpoints &endpoints)
                  state.deferred, policy.mostly_fails() ? policy.arrears_since() : WallTime{},
                  state.backlog > 0 ? pg::Value(pg::array_text(policy.save())) : std::nullopt);
     }
-    rows.run(pg::has_catalog(pg::Catalog::v1_6)   ? upsert_1_6
-             : pg::has_catalog(pg::Catalog::v1_3) ? upsert_1_3
-             : pg::has_catalog(pg::Catalog::v1_2) ? upsert_1_2
-                                                  : upsert_1_1);
+    rows.run(upsert);
 }
 
 // A route that has found a resource once stays null.
@@ -205,20 +185,16 @@ struct Request {
     std::vector<std::pair<std::string, std::string>> skips; // event IDs with their reasons
 };
 
-// to_jsonb() reads the columns of version 1.3 where they exist.
 std::map<WebhookId, Request> take_requests()
 {
-    static pg::Query<WebhookId, bool, std::optional<bool>, pg::Value, pg::Value, bool> take(R"sql(
-        WITH taken AS (DELETE FROM outbox.webhook_change AS c RETURNING webhook_id, retry, to_jsonb(c) AS change)
-        SELECT webhook_id, retry, (change ->> 'retry_now')::boolean, change ->> 'skip', change ->> 'reason',
-               (change ->> 'keeps_loss')::boolean IS TRUE
-          FROM taken)sql");
+    static pg::Query<WebhookId, bool, bool, pg::Value, pg::Value, bool> take(R"sql(
+        DELETE FROM outbox.webhook_change RETURNING webhook_id, retry, retry_now IS TRUE, skip, reason, keeps_loss IS TRUE)sql");
     std::map<WebhookId, Request> requests;
     for (const auto &[id, retry, retry_now, skip, reason, keeps_loss] : take()) {
         Request &request = requests[id];
         request.resumes |= retry;
         request.clears_loss |= retry && !keeps_loss;
-        request.retries_now |= retry_now.value_or(false);
+        request.retries_now |= retry_now;
         if (skip)
             request.skips.emplace_back(*skip, reason.value_or(""));
     }
@@ -229,12 +205,7 @@ std::map<WebhookId, Request> take_requests()
 
 Options options_of(const std::string &json)
 {
-    Options options = webhook::parse_options(pg::options_of_json(json));
-    if (options.needs_catalog_1_2())
-        pg::require_catalog(pg::Catalog::v1_2, "these webhook options need");
-    if (options.needs_catalog_1_5())
-        pg::require_catalog(pg::Catalog::v1_5, "these webhook options need");
-    return options;
+    return webhook::parse_options(pg::options_of_json(json));
 }
 
 Auth auth_of(const pg::Value &json)
@@ -244,9 +215,11 @@ Auth auth_of(const pg::Value &json)
 
 void load_all_endpoints(Router &router)
 {
+    std::vector<WebhookId> ids;
     for (const auto &[id] : pg::select<WebhookId>(
              "SELECT webhook_id FROM outbox.webhook UNION SELECT webhook_id FROM outbox.webhook_state"))
-        load_endpoint(router, id);
+        ids.push_back(id);
+    load_endpoints(router, ids);
 }
 
 bool endpoints_changed()
@@ -263,9 +236,10 @@ void load_changed_endpoints(Router &router)
                dead = (SELECT count(*) FROM outbox.webhook_delivery WHERE webhook_id = $1 AND dead)
          WHERE webhook_id = $1)sql");
     static pg::Query<> enable(R"sql(
-        UPDATE outbox.webhook_state SET failing_since = NULL, disabled_at = NULL, not_before = NULL,
+        UPDATE outbox.webhook_state SET failing_since = NULL, disabled_at = NULL, not_before = NULL, delete_routes = NULL,
                dropped_at = CASE WHEN NOT $2 THEN dropped_at END
          WHERE webhook_id = $1)sql");
+    std::vector<WebhookId> ids;
     for (const auto &[id, request] : take_requests()) {
         for (const auto &[event_id, reason] : request.skips)
             for (const std::string &message_id : skip_deliveries(id, event_id, reason))
@@ -275,24 +249,22 @@ void load_changed_endpoints(Router &router)
         if (request.resumes) {
             enable({id, request.clears_loss});
             retry_deliveries(id);
-            if (pg::has_catalog(pg::Catalog::v1_5))
-                pg::change("UPDATE outbox.webhook_state SET delete_routes = NULL WHERE webhook_id = $1", {id});
         } else {
             schedule_resent(id);
         }
         recount({id});
-        load_endpoint(router, id);
+        ids.push_back(id);
     }
+    if (!ids.empty())
+        load_endpoints(router, ids);
 }
 
 void write_endpoints(const Changes &changes, const Scheduler::Endpoints &endpoints)
 {
     write_states(changes, endpoints);
     write_attempts(changes);
-    if (pg::has_catalog(pg::Catalog::v1_3))
-        write_deferred(changes);
-    if (pg::has_catalog(pg::Catalog::v1_5))
-        write_delete_routes(changes);
+    write_deferred(changes);
+    write_delete_routes(changes);
 }
 
 } // namespace outbox::webhook

@@ -9,7 +9,7 @@
 
 namespace outbox::webhook {
 
-// Both throw OptionError, or pg::Error if the catalog is too old for an option.
+// Both throw OptionError.
 Options options_of(const std::string &json);
 Auth auth_of(const pg::Value &json);
 

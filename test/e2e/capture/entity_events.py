@@ -185,20 +185,6 @@ def test_lists_survive_a_dump_and_restore(pg, jobs):
     assert pg.execute("SELECT tgname FROM pg_trigger WHERE tgname LIKE '!outbox%'", dbname="copy") == []
 
 
-@pytest.mark.parametrize("version", ["1.0", "1.1"])
-def test_an_older_catalog_coalesces_and_gets_lists_with_its_update(make_server, version):
-    pg = make_server(outbox_relay__databases="none").start()
-    tables, lists = f"CREATE EXTENSION outbox_relay VERSION '{version}'; {SCHEMA}".split("SELECT outbox.track")
-    pg.execute(tables + """SELECT outbox.track('orders', '{"coalesce": true}')""")
-    pg.execute("INSERT INTO orders VALUES (1); UPDATE orders SET status = 1")
-    with pytest.raises(psycopg.errors.ObjectNotInPrerequisiteState, match="needs version 1.2"):
-        pg.execute("SELECT outbox.track" + lists)
-    pg.execute("ALTER EXTENSION outbox_relay UPDATE; SELECT outbox.track" + lists)
-    pg.execute("INSERT INTO tags (order_id, tag) VALUES (1, 7)")
-    assert [row[3]["data"] for row in pg.execute(EVENTS)] == [
-        {"id": 1, "status": 1}, {"id": 1, "status": 1, "tags": [7], "lines": []}]
-
-
 @pytest.mark.parametrize("rows, orders", [
     (100_000, 10_000), *(pytest.param(1_000_000, orders, marks=pytest.mark.long) for orders in (1, 10_000, 1_000_000))])
 def test_many_link_rows_in_one_transaction_need_little_memory(pg, note, rows, orders):

@@ -82,14 +82,6 @@ def test_a_reload_may_be_the_first_change_that_a_subscription_applies(servers: P
     assert_same_log(servers)
 
 
-def test_the_catalog_of_the_first_release_with_replicas_needs_no_update(servers: Pair) -> None:
-    servers[1].execute("DROP EXTENSION outbox_relay; CREATE EXTENSION outbox_relay VERSION '1.3'")
-    source, replica = subscribe(servers, RULES["lists"])
-    source.execute(RELOAD.format("issues"))
-    assert_same_log(servers)
-    assert replica.execute("SELECT detail FROM outbox.problems() WHERE problem ~ 'capture|subscription|replicated'") == []
-
-
 def test_the_worker_that_copies_a_table_also_applies_a_truncate_in_order(servers: Pair) -> None:
     """The apply worker skips the changes of a table that is being copied, and the copying worker applies them afterwards."""
     source, replica = subscribe(servers, RULES["coalesce"])

@@ -283,11 +283,9 @@ def test_the_steps_of_1_5_delete_each_row_until_the_pull_is_switched(make_server
         pg.stop()
         pg.bin = current
         pg.start()
-        deliver(3)
         releases.update(pg)
         assert "still delete each row" in pg.log_text()
-    else:
-        deliver(3)
+    deliver(3)
     deliver(4)
     assert source.value("SELECT pg_relation_size('outbox.sql_edition_kept')") == 0
     assert "pulls" not in pg.value("SELECT outbox.export_config()")
